@@ -41,6 +41,33 @@ pub(super) fn save(p: &Parser, out: &mut Vec<u8>) {
     }
 }
 
+/// Appends the bytes that bring a new parser to where this one stands. An unfinished DCS (a query or an image) or an
+/// oversized sequence becomes one that is read to its end and dropped.
+pub(super) fn write_unfinished(p: &Parser, out: &mut Vec<u8>) {
+    let inter = &p.inter[..p.inter_len];
+    match p.state {
+        State::Ground => out.extend_from_slice(&p.utf8[..p.utf8_len]),
+        State::Escape | State::EscapeInter => out.extend([b"\x1b", inter].concat()),
+        State::Csi | State::CsiInter if !p.overfull => {
+            out.extend_from_slice(b"\x1b[");
+            // Private markers come before the parameters, intermediates after them.
+            out.extend(inter.iter().filter(|b| **b >= 0x3c));
+            let done = p.params.values[..p.params.len].iter().enumerate();
+            let done = done.map(|(i, value)| (*value, p.params.sub >> i & 1 == 1));
+            let open = (p.last != 0).then_some((p.param, p.next_is_sub));
+            for (i, (value, sub)) in done.chain(open).enumerate() {
+                out.extend((i > 0).then_some(if sub { b':' } else { b';' }));
+                out.extend(value.to_string().bytes());
+            }
+            out.extend(inter.iter().filter(|b| **b < 0x3c));
+        }
+        State::Csi | State::CsiInter | State::CsiIgnore => out.extend_from_slice(b"\x1b[ 0"),
+        State::Osc if p.text_overfull => out.extend_from_slice(b"\x1b];"),
+        State::Osc => out.extend([b"\x1b]", p.text.as_slice()].concat()),
+        State::Dcs | State::DcsInter | State::DcsBody | State::Swallow => out.extend_from_slice(b"\x1b_"),
+    }
+}
+
 pub(super) fn load(r: &mut Reader<'_>) -> Result<Parser, RestoreError> {
     let mut p = Parser::new();
     let utf8 = r.bytes(3)?;

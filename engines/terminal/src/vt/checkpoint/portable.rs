@@ -1,6 +1,6 @@
 //! The form that every build reads: an emulator as the stream that draws it anew. It is for the moment when another build
 //! takes over that knows another form of checkpoints. The text with its looks and links, the shell's marks, the cursor, the
-//! modes, the title and the colours are in it; tab stops, the saved cursor and a sequence that was cut are not.
+//! modes, the title, the colours and an unfinished sequence or character are in it; tab stops and the saved cursor are not.
 
 use std::ops::Range;
 
@@ -33,12 +33,13 @@ impl Vt {
             write_cursor(c, out);
         });
         if alt {
-            out.extend_from_slice(b"\x1b[?1049h\x1b[H");
+            out.extend_from_slice(b"\x1b[?1049h\x1b[m\x1b[2J\x1b[H");
             write_lines(core, core.first_line()..core.end_line(), out);
             write_keyboard(&core.kitty[1], out);
         }
         write_modes(core, out);
         write_cursor(core, out);
+        super::parser::write_unfinished(&self.parser, out);
     }
 
     /// The lines from one number up to another with their looks, as they are printed on an empty terminal.
@@ -209,5 +210,22 @@ fn write_cursor(core: &Core, out: &mut Vec<u8>) {
     let top = if origin { core.region.start } else { 0 };
     let row = usize::try_from(at.line.0).unwrap_or(0).saturating_sub(top);
     let look = core.sgr_report();
-    put(out, format!("\x1b[{};{}H\x1b[{look}m", row + 1, at.column.0 + 1));
+    put(out, format!("\x1b[{};{}H", row + 1, at.column.0 + 1));
+    let number = core.end_line() - core.dims.rows as u64 + u64::try_from(at.line.0).unwrap_or(0);
+    if let Some(line) = core.line(number).filter(|_| core.term.grid().cursor.input_needs_wrap) {
+        // No sequence sets a pending wrap: only printing the row's last character again does.
+        let mut cells = vec![Cell::BLANK; core.dims.cols];
+        line.fill(&mut cells);
+        if let Some((x, last)) = cells
+            .iter()
+            .enumerate()
+            .rfind(|(_, c)| !c.attrs.contains(Attrs::WIDE_TAIL))
+        {
+            put(out, format!("\x1b[{};{}H\x1b[m", row + 1, x + 1));
+            write_look(&Cell::BLANK, last, out);
+            last.sym.push_bytes(out);
+            write_look(last, &Cell::BLANK, out);
+        }
+    }
+    put(out, format!("\x1b[{look}m"));
 }

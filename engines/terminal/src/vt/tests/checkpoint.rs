@@ -591,3 +591,23 @@ fn every_build_reads_the_stream_that_draws_it_anew() {
     a.feed(b"\x1b[?1049h\x1b[H\x1b[2J\x1b[1;44mother\x1b[5;20Hx\x1b[2;2H");
     check(&mut a);
 }
+
+#[test]
+fn the_portable_form_continues_a_stream_cut_at_any_byte() {
+    let stream = "\x1b[1;38:5:120m0123456789wraps\x1b[m\r\n01234567世界é\x1b]2;title\x07\x1b[?2004h\x1b[5 q\
+        \x1b_Gimage\x1b\\\x1bPqsixel\x1b\\\x1b(B\x1b[;4m\r\nend";
+    let state = |v: &Vt| {
+        let text = String::from_utf8(v.styled_lines(0..u64::MAX)).unwrap();
+        (text, v.title().to_owned(), v.cursor(), v.modes())
+    };
+    for cut in 0..stream.len() {
+        let (head, tail) = stream.as_bytes().split_at(cut);
+        let (mut a, mut bytes) = (vt(10, 3), Vec::new());
+        a.feed(head);
+        a.portable(&mut bytes);
+        let mut b = Vt::restore(&bytes, [], ScrollbackLimits::default()).unwrap().vt;
+        a.feed(tail);
+        b.feed(tail);
+        assert_eq!(state(&a), state(&b), "cut at {cut}");
+    }
+}
