@@ -266,3 +266,39 @@ fn what_is_typed_reaches_all_panes_of_a_synced_tab() {
     shows(&second, "all42");
     assert!(!house.act(&format!("dump-screen --pane-id {apart}")).contains("all"));
 }
+
+#[test]
+fn a_tab_id_alone_means_that_tabs_focused_pane() {
+    let house = House::new();
+    house.ok(&["attach", "-b", "main"]);
+    house.act("new-tab");
+    house.ok(&[
+        "action",
+        "write-chars",
+        "--tab-id",
+        "1",
+        "printf '\\033[31mred%d\\033[m\\n' 42\r",
+    ]);
+    until("the first tab ran it", || {
+        house.act("dump-screen --pane-id 1").contains("red42").then_some(())
+    });
+    assert!(!house.act("dump-screen").contains("red"));
+    let styled = house.act("dump-screen --tab-id 1 --ansi");
+    assert!(styled.contains("\x1b[0;38:5:1mred42\x1b[0m"), "{styled:?}");
+}
+
+#[test]
+fn frames_are_set_and_files_opened_from_the_command_line() {
+    let house = House::new();
+    let editor = house.script("editor", "echo \"editing $*\"; exec sleep 600");
+    let house = house.env("EDITOR", &editor.to_string_lossy());
+    house.ok(&["attach", "-b", "main"]);
+    for (style, columns) in [("none", 80), ("none", 80), ("full", 78)] {
+        house.act(&format!("set-pane-frame-style {style}"));
+        assert_eq!(house.list("list-panes")[0]["columns"], columns);
+    }
+    assert_eq!(house.ok(&["edit", "--in-place", "notes.txt"]), "2\n");
+    until("the editor has it", || {
+        house.act("dump-screen").contains("notes.txt").then_some(())
+    });
+}

@@ -178,6 +178,7 @@ fn example(name: &str) -> &'static [&'static str] {
         "write" => &["27", "91", "65"],
         "write-chars" | "paste" => &["some text"],
         "send-keys" => &["a", "Ctrl-c", "F5", "Alt-Left"],
+        "set-pane-frame-style" => &["full"],
         "set-theme" => &["nord"],
         "select-layout" => &["tiled"],
         "join-pane" | "swap-pane" | "go-to-tab-by-id" | "close-tab-by-id" => &["1"],

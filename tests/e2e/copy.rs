@@ -5,7 +5,7 @@ use base64::Engine as _;
 use crate::{harness::House, term::Term};
 
 /// What the session put on the terminal's clipboard (OSC 52) since a place in its bytes.
-fn clipboard(t: &Term, from: usize) -> String {
+pub(crate) fn clipboard(t: &Term, from: usize) -> String {
     t.wait_wire(from, b"\x1b]52;c;");
     let begin = b"\x1b]52;c;";
     crate::harness::until("the whole of it", || {

@@ -53,10 +53,10 @@ fn a_kind_that_is_not_offered_is_refused() {
 }
 
 /// Numbers that look random and are the same in every run.
-struct Dice(u64);
+pub(crate) struct Dice(pub(crate) u64);
 
 impl Dice {
-    fn roll(&mut self, sides: u16) -> u16 {
+    pub(crate) fn roll(&mut self, sides: u16) -> u16 {
         self.0 = self
             .0
             .wrapping_mul(6_364_136_223_846_793_005)

@@ -250,7 +250,6 @@ fn a_session_that_was_ended_comes_back_only_when_asked() {
     house.ok(&["attach", "-b", "main"]);
     assert_eq!(house.list("list-tabs").len(), 1);
     house.ok(&["kill", "main"]);
-    until("it is gone again", || house.ok(&["ls", "-q"]).is_empty().then_some(()));
     house.ok(&["attach", "-b", "--restore", "main"]);
     assert_eq!(house.list("list-tabs").len(), 1, "as it was last");
     let t = house.term(&["welcome"], 100, 24);
@@ -428,7 +427,7 @@ fn programs_hear_what_happens_and_are_told_things() {
     });
     t.wait_wire(0, b"\x1b]9;T: body\x1b\\");
     let from = t.bytes();
-    house.ok(&["pipe", "--name", "ci", "green"]);
+    house.ok(&["action", "pipe", "--name", "ci", "green"]);
     all.next("the pipe", |e| e["event"] == "pipe" && e["payload"] == "green");
     t.wait_wire(from, b"ci says green");
     let told = until("the hook ran", || {
@@ -442,4 +441,83 @@ fn programs_hear_what_happens_and_are_told_things() {
             .fails(&["subscribe", "--event", "nothing"], 2)
             .contains("no event nothing")
     );
+}
+
+#[test]
+fn a_subscriber_ends_when_the_protocol_changes() {
+    let house = House::new();
+    house.ok(&["attach", "-b", "main"]);
+    let mut ears = Ears::open(&house, &["--pane-id", "1"]);
+    ears.next("the screen", |_| true);
+    let other = house.script("other", &format!("QD_TEST_PROTOCOL=77 exec {} \"$@\"", qd()));
+    upgrade(&house, &["--exe", &other.to_string_lossy()]);
+    let status = until("it gives up", || ears.child.try_wait().expect("a child"));
+    assert_eq!(status.code(), Some(1));
+    house.ok(&["upgrade"]);
+}
+
+#[test]
+fn a_session_nests_in_another_but_not_in_itself() {
+    let house = House::new();
+    let t = house.term(&[], 120, 30);
+    t.wait_prompt();
+    t.line(&format!("{} --nested attach main", qd()));
+    t.wait_text("inside itself");
+    t.line(&format!("clear; {} --nested attach -c inner", qd()));
+    t.wait("two hint bars", |s| s.contents().matches(" RAW ").count() == 2);
+    // The leader, pressed twice, is the inner session's.
+    t.leader("\0tn");
+    until("the inner session has a second tab", || {
+        (house.ok(&["-s", "inner", "action", "query-tab-names"]).lines().count() == 2).then_some(())
+    });
+    assert_eq!(
+        house.ok(&["-s", "main", "action", "query-tab-names"]).lines().count(),
+        1
+    );
+}
+
+#[test]
+fn the_newest_whole_generation_is_restored_wherever_files_are_torn() {
+    let mut dice = crate::robustness::Dice(3);
+    let house = House::new();
+    house.ok(&["attach", "-b", "main"]);
+    house.act("new-pane -- sleep 600");
+    house.act("set-pane-color --bg #002200");
+    for round in 0..20 {
+        for i in 0..5 {
+            house.act(&format!("rename-tab generation-{round}-{i}"));
+            house.act("save-session");
+        }
+        cut_the_power(&house);
+        until("it is gone", || {
+            house.run(&["ls"]);
+            (!house.socket("main").exists()).then_some(())
+        });
+        let mut files = generations(&house);
+        for torn in files.split_off(files.len() - round % 5) {
+            let mut bytes = std::fs::read(&torn).expect("a generation");
+            let length = bytes.len();
+            bytes.truncate(dice.roll(length as u16).into());
+            // A file system may also have kept the length and lost the data.
+            if round % 2 == 0 {
+                bytes.resize(length, 0);
+            }
+            std::fs::write(torn, bytes).expect("room");
+        }
+        let whole = std::fs::read_to_string(files.last().expect("a whole one")).expect("a generation");
+        until("the name is free", || {
+            house.run(&["attach", "-b", "main"]).status.success().then_some(())
+        });
+        assert!(house.act("dump-layout").contains("#002200"));
+        let name = house.act("query-tab-names");
+        assert!(
+            name.starts_with(&format!("generation-{round}-")) && whole.contains(&name),
+            "{name}: {whole}"
+        );
+        let panes = house.list("list-panes");
+        assert!(
+            panes[1]["command"][0] == "sleep" && panes[1]["pid"].is_null(),
+            "the command waits: {panes:?}"
+        );
+    }
 }

@@ -318,6 +318,7 @@ fn fuzz_for_as_long_as_asked() {
     let end = Instant::now() + Duration::from_secs(secs);
     let seed: &[u8] = b"\x1b[<0;3;4M\x1b[200~x\x1b[201~\x1b]11;rgb:1/2/3\x07\x1bP>|x\x1b\\\x1b[97:65;2:3u\x1b[27;5;44~\xe6\xbc\xa2\x1bOA\x1b[M !!";
     let mut x = 0x9e37_79b9_7f4a_7c15u64;
+    let mut cases = 0u64;
     while Instant::now() < end {
         let mut data = seed.to_vec();
         for _ in 0..12 {
@@ -333,5 +334,7 @@ fn fuzz_for_as_long_as_asked() {
             }
         }
         crate::fuzz::decoder(&data);
+        cases += 1;
     }
+    println!("{cases} cases");
 }

@@ -72,6 +72,7 @@ const RENAMED: &[(&str, &str)] = &[
     ("ClosePane", "close-pane"),
     ("CloseTab", "close-tab"),
     ("Copy", "copy-yank"),
+    ("CopyLastCommandOutput", "copy-last-output"),
     ("Detach", "detach"),
     ("DumpLayout", "dump-layout"),
     ("EditScrollback", "edit-scrollback"),
@@ -94,12 +95,14 @@ const RENAMED: &[(&str, &str)] = &[
     ("PageScrollUp", "page-scroll-up"),
     ("PreviousSwapLayout", "previous-swap-layout"),
     ("Quit", "quit"),
+    ("SaveSession", "save-session"),
     ("ScrollDown", "scroll-down"),
     ("ScrollToBottom", "scroll-to-bottom"),
     ("ScrollToNextPrompt", "copy-next-prompt"),
     ("ScrollToPreviousPrompt", "copy-previous-prompt"),
     ("ScrollToTop", "scroll-to-top"),
     ("ScrollUp", "scroll-up"),
+    ("SelectCommandAtScrollPosition", "copy-select-output"),
     ("SetDarkTheme", "set-dark-theme"),
     ("SetLightTheme", "set-light-theme"),
     ("ShowFloatingPanes", "show-floating-panes"),
@@ -123,6 +126,7 @@ const TEXT: &[(&str, &str)] = &[
     ("DumpScreen", "dump-screen"),
     ("OverrideLayout", "override-layout"),
     ("GoToTabName", "go-to-tab-name"),
+    ("RenameSession", "rename-session"),
     ("WriteChars", "write-chars"),
 ];
 
@@ -138,16 +142,11 @@ const PROMPTS: &[&str] = &[
 
 /// zellij's actions that do not exist here yet.
 const MISSING: &[&str] = &[
-    "CopyLastCommandOutput",
     "FocusGuestSession",
     "FocusHostSession",
     "LaunchPlugin",
     "MessagePlugin",
     "MessagePluginId",
-    "RenameSession",
-    "SelectCommandAtScrollPosition",
-    "SetPaneFrameStyle",
-    "SwitchSession",
     "ToggleHostFullscreen",
     "ToggleMouseMode",
 ];
@@ -164,6 +163,8 @@ pub(crate) fn zellij_names() -> impl Iterator<Item = &'static str> {
         "SearchToggleOption",
         "LaunchOrFocusPlugin",
         "EditFile",
+        "SetPaneFrameStyle",
+        "SwitchSession",
     ];
     RENAMED.iter().chain(TEXT).map(|(name, _)| *name).chain(special)
 }
@@ -220,6 +221,15 @@ fn zellij(node: &Node) -> Result<Translated, Wrong> {
         "Search" if first == "up" => words("copy-search-previous", &mut std::iter::empty()),
         "Search" => words("copy-search-next", &mut std::iter::empty()),
         "SearchToggleOption" if first == "casesensitivity" => words("copy-toggle-case", &mut std::iter::empty()),
+        "SearchToggleOption" if first == "wholeword" => words("copy-toggle-words", &mut std::iter::empty()),
+        "SearchToggleOption" if first == "wrap" => words("copy-toggle-wrap", &mut std::iter::empty()),
+        "SetPaneFrameStyle" if first == "titles" => missing("SetPaneFrameStyle \"titles\"".to_owned()),
+        "SetPaneFrameStyle" => words("set-pane-frame-style", &mut lower()),
+        "SwitchSession" => Ok(match with_block(node, "switch-session", &["name"], Vec::new())? {
+            // Here the name is positional.
+            Translated::Words(out) => Translated::Words(out.iter().map(|w| w.replacen("--name=", "", 1)).collect()),
+            other => other,
+        }),
         "SearchToggleOption" => missing(format!("SearchToggleOption \"{}\"", args.join(" "))),
         "LaunchOrFocusPlugin" if matches!(first.as_str(), "session-manager" | "zellij:session-manager") => {
             words("session-picker", &mut std::iter::empty())
@@ -342,6 +352,9 @@ mod tests {
             ("MoveFocus \"Left\"", "move-focus left"),
             ("SwitchToMode \"Normal\"", "switch-mode raw"),
             ("SwitchToMode \"RenameTab\"", "rename-tab-prompt"),
+            ("SearchToggleOption \"Wrap\"", "copy-toggle-wrap"),
+            ("SwitchSession name=\"Web\"", "switch-session Web"),
+            ("CopyLastCommandOutput", "copy-last-output"),
             ("GoToTab 3", "go-to-tab 3"),
             ("Write 27 91", "write 27 91"),
             ("WriteChars \"Ls\"", "write-chars Ls"),

@@ -520,4 +520,5 @@ fn mutated_files_never_panic() {
         }
         rounds += 1;
     }
+    println!("{rounds} cases");
 }

@@ -45,6 +45,16 @@ pub enum Extent {
     Full,
 }
 
+/// Whether dumped text keeps its colours and attributes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+pub enum Styling {
+    /// Text only.
+    #[default]
+    Plain,
+    /// With SGR sequences and hyperlinks.
+    Ansi,
+}
+
 /// Whose manners the copy mode has: where its cursor stands, and what is between it and the mark.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum CopyKeys {
@@ -215,6 +225,7 @@ pub enum Action {
     DumpScreen {
         path: Option<String>,
         full: Extent,
+        styling: Styling,
     },
     DumpLayout,
     ListPanes(Format),
@@ -467,7 +478,10 @@ impl Action {
             Self::SwitchMode(m) => out.word(m),
             Self::Write(bytes) => bytes.iter().for_each(|b| out.word(b)),
             Self::SendKeys(chords) => chords.iter().for_each(|c| out.word(c)),
-            Self::DumpScreen { path, full } => {
+            Self::DumpScreen { path, full, styling } => {
+                if *styling == Styling::Ansi {
+                    out.word("--ansi");
+                }
                 if *full == Extent::Full {
                     out.word("--full");
                 }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     action::{Format, Spelling},
     ids::{Direction, PaneId, TabId},
+    model::Frames,
     place::{Coordinates, Follow, Rgb, Spot, Until},
     registry::Category,
     spec::PaneSpec,
@@ -66,6 +67,7 @@ pane_ops! {
     Settings SetDarkTheme "set-dark-theme" "Change to the dark theme of the configuration.";
     Settings SetLightTheme "set-light-theme" "Change to the light theme of the configuration.";
     Settings ToggleTheme "toggle-theme" "Change between the dark and the light theme of the configuration.";
+    Session SaveSession "save-session" "Write the session to disk now, for resurrection.";
     Inspect AreFloatingPanesVisible "are-floating-panes-visible" "Write true or false; the exit status is 1 when they are not.";
     Inspect QueryTabNames "query-tab-names" "Write the names of the tabs, one a line.";
 }
@@ -129,6 +131,7 @@ pub enum Arrange {
         borderless: Option<bool>,
     },
     Borderless(bool),
+    FrameStyle(Frames),
     /// Without any colour, the pane's own are taken away.
     Color {
         fg: Option<Rgb>,
@@ -171,6 +174,7 @@ impl Arrange {
             Self::Edit(_) => "edit",
             Self::Coordinates { .. } => "change-floating-pane-coordinates",
             Self::Borderless(_) => "set-pane-borderless",
+            Self::FrameStyle(_) => "set-pane-frame-style",
             Self::Color { .. } => "set-pane-color",
             Self::Stack(_) => "stack-panes",
             Self::SelectLayout(_) => "select-layout",
@@ -213,6 +217,8 @@ impl Arrange {
                     out.word("--borderless");
                 }
             }
+            Self::FrameStyle(Frames::On) => out.word("full"),
+            Self::FrameStyle(Frames::Off) => out.word("none"),
             Self::Color { fg, bg } => {
                 out.flag("fg", fg.map(|c| c.to_string()).as_deref());
                 out.flag("bg", bg.map(|c| c.to_string()).as_deref());

@@ -22,7 +22,7 @@ mod sessions;
 mod spec;
 mod words;
 
-pub use action::{Action, Change, CopyKeys, CopyOp, Extent, Format, Invocation, Target};
+pub use action::{Action, Change, CopyKeys, CopyOp, Extent, Format, Invocation, Styling, Target};
 pub use arrange::{Arrange, LayoutSource, Opening, PaneOp, Scope, Surplus};
 pub use context::{Context, enabled};
 pub use error::{ActionError, Refusal, WordsError};

@@ -182,7 +182,8 @@ impl<'a> Given<'a> {
     }
 
     fn format(&self) -> Format {
-        match (self.flag("json"), self.flag("all")) {
+        // Every other switch of a listing asks for more columns.
+        match (self.flag("json"), self.flags.first()) {
             (Some(_), _) => Format::Json,
             (None, Some(_)) => Format::Wide,
             (None, None) => Format::Text,
@@ -313,7 +314,7 @@ fn read_id(flag: &'static str, list: &'static str, value: &str) -> Result<u32, A
 
 /// One function for each action with arguments.
 pub(crate) mod read {
-    use crate::arrange::Arrange;
+    use crate::{action::Styling, arrange::Arrange};
 
     use super::{Action, ActionError, Change, Chord, Extent, Given, PaneId, PaneSpec, read_id};
 
@@ -389,6 +390,7 @@ pub(crate) mod read {
         Ok(Action::DumpScreen {
             path: g.positional.first().copied().or(g.flag("path")).map(str::to_owned),
             full,
+            styling: g.flag("ansi").map_or(Styling::Plain, |_| Styling::Ansi),
         })
     }
 

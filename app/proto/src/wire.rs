@@ -303,6 +303,7 @@ mod tests {
             &mut seed,
         )
         .unwrap();
+        let mut cases = 0u64;
         while std::time::Instant::now() < end {
             let mut data = seed.clone();
             for _ in 0..8 {
@@ -317,7 +318,9 @@ mod tests {
                 }
             }
             crate::fuzz::frames(&data);
+            cases += 1;
         }
+        println!("{cases} cases");
     }
 
     #[test]

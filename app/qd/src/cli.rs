@@ -57,6 +57,17 @@ pub(crate) enum Command {
     Pipe(PipeArgs),
     /// Run a command in a new pane.
     Run(RunArgs),
+    /// Open a file in your editor, in a new pane; the same as `qd action edit`.
+    Edit {
+        /// The file, and flags such as --line-number N, --floating, --in-place or --direction SIDE.
+        #[arg(
+            trailing_var_arg = true,
+            allow_hyphen_values = true,
+            required = true,
+            value_name = "FILE"
+        )]
+        words: Vec<String>,
+    },
     /// Do anything a key can do: `qd action list-commands` names all actions.
     Action {
         /// The action and its arguments.
@@ -171,7 +182,7 @@ pub(crate) struct SubscribeArgs {
 }
 
 /// `qd pipe`.
-#[derive(Debug, Clone, Args)]
+#[derive(Debug, Clone, Parser)]
 pub(crate) struct PipeArgs {
     /// What the messages are called.
     #[arg(short, long, default_value = "pipe")]

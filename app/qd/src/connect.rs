@@ -4,6 +4,7 @@ use std::{
     fs::OpenOptions,
     os::{fd::OwnedFd, unix::process::CommandExt},
     process::{Command, Stdio},
+    time::{Duration, Instant},
 };
 
 use qd_config::Paths;
@@ -21,6 +22,8 @@ use crate::{
 
 /// The session that plain `qd` opens.
 pub(crate) const DEFAULT_SESSION: &str = "main";
+/// How long `qd kill` waits for a session to be gone.
+const SHUTDOWN: Duration = Duration::from_secs(30);
 
 /// The directories of this person.
 pub(crate) fn paths() -> Result<Paths, Failure> {
@@ -57,6 +60,17 @@ fn not_nested(cli: &Cli, name: &str) -> Result<(), Failure> {
         ))),
         _ => Ok(()),
     }
+}
+
+/// As [`not_nested`], for a session of this machine: one that showed itself would redraw and shrink without end.
+fn not_within(cli: &Cli, name: &str) -> Result<(), Failure> {
+    not_nested(cli, name)?;
+    if inside().is_some_and(|s| s == name) {
+        return Err(Failure::usage(format!(
+            "the session {name} cannot be shown inside itself"
+        )));
+    }
+    Ok(())
 }
 
 /// Plain `qd`: attach, or make the session first.
@@ -97,7 +111,7 @@ pub(crate) fn attach(cli: &Cli, a: &AttachArgs) -> Result<(), Failure> {
         };
     }
     need_terminal()?;
-    not_nested(cli, &name)?;
+    not_within(cli, &name)?;
     let shown = Shown {
         place: Place::Here(dir),
         name,
@@ -206,7 +220,7 @@ pub(crate) fn watch(cli: &Cli, name: Option<&str>) -> Result<(), Failure> {
         Some(n) => n,
         None => only_session(&dir)?,
     };
-    not_nested(cli, &name)?;
+    not_within(cli, &name)?;
     let shown = Shown {
         place: Place::Here(dir),
         name,
@@ -325,6 +339,11 @@ pub(crate) fn kill(k: &KillArgs) -> Result<(), Failure> {
     };
     for name in names {
         dir.ask(&name, Purpose::Kill).map_err(|e| Failure::of(&e))?;
+        // The server answers first and shuts down afterwards; the next command of a script may want the name.
+        let deadline = Instant::now() + SHUTDOWN;
+        while dir.socket(&name).exists() && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(2));
+        }
     }
     Ok(())
 }

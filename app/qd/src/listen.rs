@@ -41,7 +41,8 @@ pub(crate) fn subscribe(cli: &Cli, a: &SubscribeArgs) -> Result<(), Failure> {
         let asked = qd_server::greet(&mut stream)
             .and_then(|()| qd_proto::write_msg(&mut stream, &ClientMsg::Open(Purpose::Subscribe(wants))));
         match asked {
-            Err(_) if before => {}
+            // The next server died before it greeted. Any other error (another protocol) would recur forever.
+            Err(qd_proto::ProtoError::Io(_)) if before => {}
             other => other.map_err(|e| Failure::of(&e))?,
         }
         before = true;

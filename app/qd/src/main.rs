@@ -127,6 +127,11 @@ fn main() -> ExitCode {
         Some(Command::Kill(k)) => connect::kill(&k),
         Some(Command::Upgrade(u)) => upgrade::run(&u),
         Some(Command::Run(r)) => connect::run(&cli, r),
+        Some(Command::Edit { words }) => connect::action(&cli, [vec!["edit".to_owned()], words].concat()),
+        // zellij has `pipe` as an action too; it reads standard input, so it cannot run in the server.
+        Some(Command::Action { words }) if words.first().is_some_and(|w| w == "pipe") => {
+            listen::pipe(&cli, cli::PipeArgs::parse_from(words))
+        }
         Some(Command::Action { words }) => connect::action(&cli, words),
         #[cfg(feature = "logs")]
         Some(Command::Logs(c)) => logs::run(&cli, c),

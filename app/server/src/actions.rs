@@ -1,7 +1,7 @@
 //! Carrying actions out. An action from a key, the palette, the mouse, the `:` line or `qd action` is the same value and
 //! takes this one path: danger is asked about, the model decides, and what it hands back is done here.
 
-use qd_mux::{Action, Arrange, Effect, Extent, Follow, Invocation, LayoutSource, PaneId, PaneOp, TabId};
+use qd_mux::{Action, Arrange, Effect, Extent, Follow, Invocation, LayoutSource, PaneId, PaneOp, Styling, TabId};
 use qd_panes::{PaneEvent, SearchDirection};
 use qd_proto::{ActionReply, ActionRequest};
 use serde_json::json;
@@ -217,6 +217,9 @@ impl Session {
             }
         }
         self.run_effects(rest);
+        // An action on a pane that names only a tab means that tab's focused pane.
+        let focused = i.target.tab.and_then(|t| self.model.tab(t)).map(|t| t.focused);
+        i.target.pane = i.target.pane.or(focused);
         for a in delegated {
             done.output.push_str(&match &a {
                 Action::Op(op) => self.operate(*op, i.target)?,
@@ -300,7 +303,9 @@ impl Session {
                 };
                 self.touch_chrome();
             }
-            Action::DumpScreen { path, full } => return self.dump_screen(target, path.as_deref(), *full),
+            Action::DumpScreen { path, full, styling } => {
+                return self.dump_screen(target, path.as_deref(), *full, *styling);
+            }
             Action::DumpLayout => return Ok(qd_config::write_layout(&self.model.dump_layout())),
             Action::ListPanes(f) => return Ok(self.list_panes(*f)),
             Action::ListTabs(f) => return Ok(self.list_tabs(*f)),
@@ -560,13 +565,21 @@ impl Session {
         self.toast(Level::Info, &words);
     }
 
-    fn dump_screen(&mut self, target: Option<PaneId>, path: Option<&str>, full: Extent) -> Result<String, String> {
+    fn dump_screen(
+        &mut self,
+        target: Option<PaneId>,
+        path: Option<&str>,
+        full: Extent,
+        styling: Styling,
+    ) -> Result<String, String> {
         let id = self.pane_of(target)?;
         let Some(s) = self.slots.get_mut(&id) else {
             return Err(format!("there is no pane {id}"));
         };
         let text = guarded(s, |p| {
-            if full == Extent::Full {
+            if let Some(t) = p.terminal().filter(|_| styling == Styling::Ansi) {
+                t.styled_text(full)
+            } else if full == Extent::Full {
                 p.full_text()
             } else {
                 p.screen_text()

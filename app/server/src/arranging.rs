@@ -41,6 +41,7 @@ impl Session {
     pub(crate) fn operate(&mut self, op: PaneOp, target: Target) -> Result<String, String> {
         match op {
             PaneOp::EditScrollback => self.edit_scrollback(target)?,
+            PaneOp::SaveSession => self.archive_now()?,
             PaneOp::AreFloatingPanesVisible => {
                 let tab = target.tab.or(self.model.active_tab().map(|t| t.id));
                 let tab = tab.and_then(|t| self.model.tab(t)).ok_or("there is no tab")?;
@@ -253,9 +254,7 @@ impl Session {
         let color = |c: Option<Rgb>| c.map(|Rgb(r, g, b)| qd_terminal::Rgb::new(r, g, b));
         if let Some(s) = self.slots.get_mut(&id) {
             s.generation += 1;
-            if let Some(t) = s.pane.terminal()
-                && (look.fg, look.bg) != (None, None)
-            {
+            if let Some(t) = s.pane.terminal() {
                 t.set_colors(color(look.fg), color(look.bg));
             }
         }

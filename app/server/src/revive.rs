@@ -133,12 +133,33 @@ impl Session {
         }
     }
 
-    /// The session ends: what it was stays for who asks for it. One whose last pane was closed leaves nothing.
-    pub(crate) fn archive_end(&mut self) {
+    /// Writes a generation on this thread, so that it is on the disk when `save-session` returns.
+    pub(crate) fn archive_now(&mut self) -> Result<(), String> {
+        if !self.config.serialize.is_on() {
+            return Err("session_serialization is off in the configuration".to_owned());
+        }
+        self.await_archive();
+        if self.archiving.busy.load(Ordering::Acquire) {
+            return Err("the disk is still busy with the previous generation; try again".to_owned());
+        }
+        let past = self.past(false);
+        let written = self.archiving.archive.write(&self.name, &past);
+        written.map_err(|e| format!("the session could not be written to the disk: {e}"))?;
+        self.archiving.last = past;
+        Ok(())
+    }
+
+    /// Waits up to a second for a background write to finish.
+    fn await_archive(&self) {
         let until = Instant::now() + Duration::from_secs(1);
         while self.archiving.busy.load(Ordering::Acquire) && Instant::now() < until {
             std::thread::sleep(Duration::from_millis(1));
         }
+    }
+
+    /// The session ends: what it was stays for who asks for it. One whose last pane was closed leaves nothing.
+    pub(crate) fn archive_end(&mut self) {
+        self.await_archive();
         if self.slots.is_empty() || !self.config.serialize.is_on() {
             self.archiving.archive.forget(&self.name);
             return;
@@ -156,6 +177,8 @@ impl Session {
         let lines = u64::from(self.config.serialize_lines);
         for (id, s) in &mut self.slots {
             let mut spec = s.spec.clone();
+            // Colours and the frame may have changed since the pane was opened.
+            spec.look = model.pane(*id).map_or(spec.look, |p| p.spec.look);
             let Some(t) = s.pane.terminal() else { continue };
             if let Some(cwd) = t.engine().cwd() {
                 spec.cwd = Some(cwd.to_string_lossy().into_owned());

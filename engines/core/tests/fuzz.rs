@@ -93,4 +93,5 @@ fn random_filters_hold_what_filters_promise() {
             count += 1;
         }
     }
+    println!("{count} cases");
 }

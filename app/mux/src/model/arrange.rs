@@ -164,6 +164,7 @@ impl Model {
             PaneOp::SetDarkTheme
             | PaneOp::SetLightTheme
             | PaneOp::ToggleTheme
+            | PaneOp::SaveSession
             | PaneOp::AreFloatingPanesVisible
             | PaneOp::QueryTabNames => {
                 fx.push(Effect::Delegate(Action::Op(op)));
@@ -196,6 +197,7 @@ impl Model {
                 let (_, pane) = self.any_pane(target)?;
                 self.change_look(pane, |look| look.borderless = *on);
             }
+            Arrange::FrameStyle(frames) => fx.extend(self.set_frames(*frames)),
             Arrange::Color { fg, bg } => {
                 let (_, pane) = self.any_pane(target)?;
                 let reset = fg.is_none() && bg.is_none();

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::{Action, ActionError, Given, PaneId, TabId, read_id};
 use crate::{
     arrange::{Arrange, LayoutSource, Opening, Scope, Surplus},
+    model::Frames,
     place::{Coordinates, Follow, Spot, Until},
     spec::PaneSpec,
 };
@@ -136,6 +137,15 @@ pub(crate) fn color(g: &mut Given<'_>) -> Read {
         fg: own("fg")?,
         bg: own("bg")?,
     }))
+}
+
+pub(crate) fn frame_style(g: &mut Given<'_>) -> Read {
+    let frames = match g.text().as_str() {
+        "full" => Frames::On,
+        "none" => Frames::Off,
+        other => return Err(g.bad("style", other, "it is full or none")),
+    };
+    Ok(Action::Arrange(Arrange::FrameStyle(frames)))
 }
 
 /// Where a layout is said to come from; `named` is its name or file.

@@ -191,6 +191,13 @@ fn placing() -> Vec<Command> {
             "Give a pane a frame, or take it away.",
         ),
         with(
+            Layout,
+            "set-pane-frame-style",
+            const { &[must("style", ArgKind::OneOf(&["full", "none"]), "The style.")] },
+            read::frame_style,
+            "Draw all panes with frames, or without.",
+        ),
+        with(
             Panes,
             "set-pane-color",
             const {

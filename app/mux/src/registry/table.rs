@@ -93,6 +93,10 @@ pub(super) const COMMAND: Arg = arg(
 );
 pub(super) const JSON: Arg = switch("json", Some('j'), "Write JSON.");
 const ALL_COLUMNS: Arg = switch("all", Some('a'), "Show everything there is; JSON always has it.");
+/// One of zellij's switches for a group of columns.
+const fn columns(name: &'static str) -> Arg {
+    switch(name, None, "The same as --all.")
+}
 const DIRECTION: Arg = must("direction", DIRECTIONS, "Which way.");
 pub(super) const TEXT: Arg = must("text", ArgKind::Text, "The text.");
 pub(super) const NAME: Arg = must("name", ArgKind::Text, "The name; an empty one takes the name away.");
@@ -545,6 +549,7 @@ fn session() -> Vec<Command> {
             const {
                 &[
                     switch("full", Some('f'), "The scrollback too."),
+                    switch("ansi", Some('a'), "Keep a terminal's colours and attributes."),
                     flag("path", None, ArgKind::Path, "The same as FILE."),
                     may("file", ArgKind::Path, "The file to write; standard output unless said."),
                 ]
@@ -561,14 +566,32 @@ fn session() -> Vec<Command> {
         with(
             Inspect,
             "list-panes",
-            const { &[JSON, ALL_COLUMNS] },
+            const {
+                &[
+                    JSON,
+                    ALL_COLUMNS,
+                    columns("tab"),
+                    columns("command"),
+                    columns("state"),
+                    columns("geometry"),
+                ]
+            },
             read::list_panes,
             "List the panes of all tabs.",
         ),
         with(
             Inspect,
             "list-tabs",
-            const { &[JSON, ALL_COLUMNS] },
+            const {
+                &[
+                    JSON,
+                    ALL_COLUMNS,
+                    columns("state"),
+                    columns("dimensions"),
+                    columns("panes"),
+                    columns("layout"),
+                ]
+            },
             read::list_tabs,
             "List the tabs.",
         ),

@@ -8,7 +8,8 @@ use qd_tty::{Chord, Key, Mods};
 use super::parse;
 use crate::{
     Action, ArgKind, Change, CopyOp, Danger, Direction, Extent, Format, Invocation, Mode, OnExit, PaneId, PaneLook,
-    PaneOp, PaneSpec, Required, SessionOp, Side, TabId, Target, closest, command, join_words, registry, split_words,
+    PaneOp, PaneSpec, Required, SessionOp, Side, Styling, TabId, Target, closest, command, join_words, registry,
+    split_words,
 };
 
 fn text() -> BoxedStrategy<String> {
@@ -124,8 +125,9 @@ pub(super) fn any_of(name: &'static str) -> BoxedStrategy<Action> {
         "dump-screen" => (
             proptest::option::of(text()),
             prop_oneof![Just(Extent::Screen), Just(Extent::Full)],
+            prop_oneof![Just(Styling::Plain), Just(Styling::Ansi)],
         )
-            .prop_map(|(path, full)| Action::DumpScreen { path, full })
+            .prop_map(|(path, full, styling)| Action::DumpScreen { path, full, styling })
             .boxed(),
         "list-panes" => prop_oneof![1 => Just(Format::Wide), 2 => format]
             .prop_map(Action::ListPanes)
@@ -348,7 +350,8 @@ fn words_mean_what_a_person_means() {
         parse("dump-screen --full /tmp/x"),
         Ok(Action::DumpScreen {
             path: Some("/tmp/x".into()),
-            full: Extent::Full
+            full: Extent::Full,
+            styling: Styling::Plain
         })
     );
     assert_eq!(parse("list-panes -j"), Ok(Action::ListPanes(Format::Json)));

@@ -99,6 +99,9 @@ pub(super) fn any_of(name: &str) -> Option<BoxedStrategy<Action>> {
             .boxed(),
         "swap-pane" => id.prop_map(Arrange::Swap).boxed(),
         "pipe-pane" => proptest::option::of(text()).prop_map(Arrange::Pipe).boxed(),
+        "set-pane-frame-style" => prop_oneof![Just(crate::Frames::On), Just(crate::Frames::Off)]
+            .prop_map(Arrange::FrameStyle)
+            .boxed(),
         "go-to-tab-by-id" => tab.prop_map(Arrange::GoToTabId).boxed(),
         "close-tab-by-id" => tab.prop_map(Arrange::CloseTabId).boxed(),
         "rename-tab-by-id" => (tab, text()).prop_map(|(t, n)| Arrange::RenameTabId(t, n)).boxed(),

@@ -212,8 +212,10 @@ impl TerminalPane {
 
     /// Tells the program which colours of text and ground were chosen for its pane, for when it asks.
     pub fn set_colors(&mut self, text: Option<Rgb>, ground: Option<Rgb>) {
-        self.own = (text, ground);
-        self.set_scheme(self.scheme);
+        if self.own != (text, ground) {
+            self.own = (text, ground);
+            self.set_scheme(self.scheme);
+        }
     }
 
     /// Lets somebody hear what the program prints from now on, or nobody.
@@ -237,6 +239,18 @@ impl TerminalPane {
     pub fn show_past(&mut self, text: &str) {
         self.term
             .show(format!("{text}\r\n\x1b[2m[until here from before]\x1b[0m\r\n").as_bytes());
+    }
+
+    /// The visible rows, or all rows, with SGR sequences for their colours and attributes.
+    #[must_use]
+    pub fn styled_text(&self, extent: qd_mux::Extent) -> String {
+        let vt = self.term.vt();
+        let (first, top) = match extent {
+            qd_mux::Extent::Screen => (vt.view_top_line(), vt.view_top_line()),
+            qd_mux::Extent::Full => (vt.first_line(), vt.screen_top_line()),
+        };
+        let bytes = vt.styled_lines(first..top + u64::from(vt.size().rows));
+        String::from_utf8_lossy(&bytes).trim_end().replace("\r\n", "\n") + "\n"
     }
 
     /// Leaves the terminal to a server of another build ([`Terminal::hand_over`]).
