@@ -30,6 +30,9 @@ for path in here.values():
     os.makedirs(path, mode=0o700)
 os.makedirs(os.path.join(here["state"], "quarterdeck"))
 open(os.path.join(here["state"], "quarterdeck", "greeted"), "w").close()
+os.makedirs(os.path.join(here["config"], "quarterdeck"))
+with open(os.path.join(here["config"], "quarterdeck", "config.kdl"), "w") as f:
+    f.write('default_layout "single"\n')
 os.makedirs("/run/sshd", exist_ok=True)
 for key in ("host", "user"):
     subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", f"{home}/{key}"], check=True)
@@ -269,7 +272,7 @@ if shutil.which("tmux"):
     theirs = min(flood(t) for _ in range(3))
     t.close()
     text += f", with tmux {theirs:.2f} s"
-    if ours > 1.3 * theirs + 0.1:
+    if ours > 1.3 * theirs:
         fail(text)
 print(text)
 end()

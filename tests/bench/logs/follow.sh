@@ -5,7 +5,7 @@ set -euo pipefail
 dir=$(cd "${1:?the folder of muxbench.py}" && pwd)
 here=$(cd "$(dirname "$0")" && pwd)
 tmp=$(mktemp -d); trap 'rm -rf "$tmp"' EXIT
-cp "$here/../../../target/release/qd" "$tmp/qd"
+cp "${QD:-$here/../../../target/release/qd}" "$tmp/qd"
 export PATH="$tmp:$PATH"
 mkdir -p "$dir/scratch/run" "$dir/scratch/state/quarterdeck"
 touch "$dir/scratch/state/quarterdeck/greeted"
