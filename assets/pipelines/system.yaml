@@ -9,14 +9,17 @@ sources:
     ignore_not_found: true
   pipeline:
     type: internal_logs
+  piped:
+    type: pane
+    channel: "pipeline.in"
 transforms:
   judge:
     type: remap
-    inputs: [files, pipeline]
+    inputs: [files, pipeline, piped]
     source: |
       text, err = string(.message)
       if err != null { text = "" }
-      .level = "info"
+      if !exists(.level) { .level = "info" }
       if match(text, r'(?i)\b(warn|warning|deprecated|retry(ing)?|slow)\b') { .level = "warn" }
       if match(text, r'(?i)\b(err|error|errors|fail|failed|failure|fatal|panic|crit|critical|emerg|alert|denied|refused|timed? ?out)\b') { .level = "error" }
   split:

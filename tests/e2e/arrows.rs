@@ -51,6 +51,8 @@ fn reach(graph: &BTreeMap<String, BTreeSet<String>>, from: &str) -> BTreeSet<Str
 }
 
 const ENGINES: &[&str] = &[
+    "qd-bus",
+    "qd-recorder",
     "qd-core",
     "qd-terminal",
     "qd-tty",

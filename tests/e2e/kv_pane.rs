@@ -150,14 +150,14 @@ fn the_layout_that_people_get_has_a_store_to_break_and_repair() {
     std::fs::remove_file(house.path().join("config/quarterdeck/layouts/default.kdl")).expect("it is there");
     let t = house.term(&[], 80, 24);
     t.wait_prompt();
-    t.leader("5");
+    t.leader("3");
     t.wait_text("3/3 up");
     t.wait_text("leader");
     t.send("2");
-    t.wait_text("there is no key");
+    t.wait_text("session/");
     t.send("+");
     t.wait_text("key = value:");
-    t.send("ship/name = Ada\r");
+    t.send("\x15ship/name = Ada\r");
     t.wait_text("ship/name is written");
     // The leader dies: another is elected, and what was written is there.
     t.send("1");

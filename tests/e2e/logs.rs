@@ -482,7 +482,7 @@ fn every_size_shows_something() {
     let house = House::new();
     let t = open(&house, &entries(0, 100), &[], 100, 30);
     t.wait_text("entry 99");
-    t.send("tt");
+    t.send("th");
     t.wait_text("a bar is");
     t.send("a");
     t.wait_text("what can be done");
@@ -560,7 +560,7 @@ fn without_colour_and_in_ascii_it_is_still_to_be_read() {
     t.send("ge");
     t.wait_text("on from the beginning");
     golden("logs-ascii", &t);
-    t.send("tt");
+    t.send("th");
     t.wait_text("a bar is");
     golden("logs-ascii-strip", &t);
     t.send("\x1b");

@@ -19,8 +19,8 @@ use crate::{
 };
 
 /// A server that answers what it is told to, and counts.
-struct Origin {
-    at: SocketAddr,
+pub(crate) struct Origin {
+    pub(crate) at: SocketAddr,
     status: Arc<AtomicU16>,
     /// Milliseconds before an answer.
     wait: Arc<AtomicU64>,
@@ -28,7 +28,7 @@ struct Origin {
 }
 
 impl Origin {
-    fn new(status: u16, wait: u64) -> Origin {
+    pub(crate) fn new(status: u16, wait: u64) -> Origin {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let origin = Origin {
             at: listener.local_addr().expect("it is bound"),
@@ -112,7 +112,7 @@ fn ask(at: SocketAddr, method: &str, path: &str, body: &str) -> (u16, String) {
     (status, answer)
 }
 
-fn get(at: SocketAddr, path: &str) -> u16 {
+pub(crate) fn get(at: SocketAddr, path: &str) -> u16 {
     ask(at, "GET", path, "").0
 }
 
@@ -132,7 +132,7 @@ fn open(house: &House, arguments: &str, cols: u16, rows: u16) -> (Term, SocketAd
 }
 
 /// Where the only proxy listens.
-fn address(house: &House) -> SocketAddr {
+pub(crate) fn address(house: &House) -> SocketAddr {
     let stat = json(&house.ok(&["proxy", "stat", "--json"]));
     let at = stat["listeners"][0]["address"].as_str().and_then(|a| a.parse().ok());
     at.unwrap_or_else(|| panic!("no address: {stat}"))
@@ -143,7 +143,7 @@ fn to(origins: &[&Origin]) -> String {
     format!("listen \"127.0.0.1:0\"; to \"{}\"", all.join(","))
 }
 
-fn json(text: &str) -> serde_json::Value {
+pub(crate) fn json(text: &str) -> serde_json::Value {
     serde_json::from_str(text).unwrap_or_else(|e| panic!("{e}: {text}"))
 }
 
@@ -678,8 +678,9 @@ fn the_layout_that_people_get_has_traffic_of_its_own() {
     std::fs::remove_file(house.path().join("config/quarterdeck/layouts/default.kdl")).expect("it is there");
     let t = house.term(&[], 120, 30);
     t.wait_prompt();
-    t.leader("4");
-    t.wait_text("no request yet");
+    t.leader("2");
+    // The session's own probe.
+    t.wait_text("/metrics");
     let at = address(&house);
     let (status, metrics) = ask(at, "GET", "/metrics", "");
     assert_eq!(status, 200);
@@ -692,7 +693,7 @@ fn the_layout_that_people_get_has_traffic_of_its_own() {
     let (_, text) = ask(at, "GET", "/api/session", "");
     let body = json(text.split_once("\r\n\r\n").expect("a body").1.trim());
     assert_eq!(
-        (&body["name"], &body["tabs"][3]["name"]),
+        (&body["name"], &body["tabs"][1]["name"]),
         (&"main".into(), &"traffic".into())
     );
     let (_, text) = ask(at, "GET", "/api/panes", "");

@@ -98,10 +98,10 @@ fn the_list_is_walked_folded_marked_and_copied_from() {
     let t = open(&house, 80, 40);
     t.send("needle\r");
     wait_list(&t, "5 in 3 of 3 files");
-    t.send("c");
+    t.send("C");
     t.wait_text("2 lines of context");
     t.wait_text("2 hay");
-    t.send("c");
+    t.send("C");
     t.wait_gone("2 hay");
     t.wait_text("no context");
     golden("search", &t);
@@ -329,7 +329,7 @@ fn a_new_session_has_a_search_of_its_directory_and_it_is_usable_at_any_size() {
     house.file("here.txt", "the one needle\n");
     let t = house.term(&[], 80, 24);
     t.wait_prompt();
-    t.leader("3");
+    house.act("focus-previous-pane");
     t.wait_text("what to search for");
     t.send("one needle");
     t.wait_text("here.txt  1");

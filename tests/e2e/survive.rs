@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// Kills the server of the session `main`, and waits until another has taken its place.
-fn kill(house: &House) {
+pub(crate) fn kill(house: &House) {
     let pid = house.server_pid("main");
     kill_process(Pid::from_raw(pid).expect("a pid"), Signal::KILL).expect("the server is there");
     until("another server", || (house.server_pid("main") != pid).then_some(()));

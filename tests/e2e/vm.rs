@@ -13,7 +13,7 @@ fn layout(house: &House, pane: &str) {
 }
 
 /// A terminal with the demo guest at its prompt. Where no machine can run, the pane says why, and so does this.
-fn demo(house: &House) -> Option<Term> {
+pub(crate) fn demo(house: &House) -> Option<Term> {
     layout(house, "pane kind=\"vm\"");
     let t = house.term(&["--layout", "v"], 80, 24);
     let mut refused = None;

@@ -16,6 +16,8 @@ use crate::{
 
 /// The events that there are, with what each has to tell besides `event`, `time_ms` and `session`.
 pub const EVENTS: &[(&str, &str)] = &[
+    ("alert-fired", "name value text"),
+    ("alert-resolved", "name value text"),
     ("bell", "pane title tab"),
     ("client-attached", "id pid tty columns rows read_only"),
     ("client-detached", "id pid tty columns rows read_only"),

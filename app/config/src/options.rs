@@ -104,6 +104,14 @@ pub struct Config {
     pub monitor_silence: u32,
     /// What is run or said when something happens.
     pub hooks: Vec<Hook>,
+    /// Whether the flight recorder runs.
+    pub recorder: Toggle,
+    /// Bytes that a session's recording takes on the disk at most, 16 MiB or more.
+    pub recorder_bytes: usize,
+    /// Hours after which what was recorded is dropped, 1 to 8760.
+    pub recorder_hours: u32,
+    /// Regular expressions for secrets that are covered in the recording, beside the built-in ones.
+    pub redact: Vec<String>,
 }
 
 impl Default for Config {
@@ -150,6 +158,10 @@ impl Default for Config {
             serialize_lines: 0,
             monitor_silence: 0,
             hooks: Vec::new(),
+            recorder: Toggle::On,
+            recorder_bytes: 512 << 20,
+            recorder_hours: 24,
+            redact: Vec::new(),
         }
     }
 }
@@ -375,6 +387,39 @@ pub(crate) const DEFS: &[Def] = &[
         doc: "Seconds after which a pane that fell silent marks its tab; 0 marks none.",
         read: |c, n| number(n, 0, 86_400).map(|v| c.monitor_silence = v),
         show: |c| c.monitor_silence.to_string(),
+    },
+    Def {
+        name: "recorder",
+        doc: "Whether the records and screens of all panes are kept on the disk; record=#false leaves a pane out.",
+        read: |c, n| toggle(n).map(|v| c.recorder = v),
+        show: |c| shown(c.recorder),
+    },
+    Def {
+        name: "recorder_size",
+        doc: "Room on the disk for a session's recording, 16MiB or more; the oldest goes first.",
+        read: |c, n| match bytes(n)? {
+            size @ 0x100_0000.. => {
+                c.recorder_bytes = size;
+                Ok(())
+            }
+            _ => Err(Wrong::new(&n.span, "“recorder_size” must be 16MiB or more")),
+        },
+        show: |c| shown_bytes(c.recorder_bytes),
+    },
+    Def {
+        name: "recorder_hours",
+        doc: "Hours after which what was recorded is dropped.",
+        read: |c, n| number(n, 1, 8760).map(|v| c.recorder_hours = v),
+        show: |c| c.recorder_hours.to_string(),
+    },
+    Def {
+        name: "redact",
+        doc: "Regular expressions for secrets to cover in the recording, beside values of password, token and the like.",
+        read: |c, n| {
+            c.redact = n.args().map(|e| e.value.word()).collect();
+            Ok(())
+        },
+        show: |c| c.redact.iter().map(|r| quote(r)).collect::<Vec<_>>().join(" "),
     },
     Def {
         name: "hooks",

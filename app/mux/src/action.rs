@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     arrange::{Arrange, PaneOp},
+    console::ConsoleOp,
     ids::{Direction, PaneId, Side, TabId},
     mode::Mode,
     sessions::SessionOp,
@@ -235,6 +236,8 @@ pub enum Action {
     Detach,
     Quit,
     Session(SessionOp),
+    /// Something of time, the recording, pipes or alerts.
+    Console(ConsoleOp),
     Palette,
     CommandLine,
     Help,
@@ -406,6 +409,7 @@ impl Action {
             Self::Detach => "detach",
             Self::Quit => "quit",
             Self::Session(op) => op.name(),
+            Self::Console(op) => op.name(),
             Self::Palette => "palette",
             Self::CommandLine => "command-line",
             Self::Help => "help",
@@ -462,6 +466,7 @@ impl Action {
             | Self::SearchScrollback(s)
             | Self::SetTheme(s) => out.text(s),
             Self::Session(op) => op.spell(out),
+            Self::Console(op) => op.spell(out),
             Self::MoveFocus(d) | Self::MoveFocusOrTab(d) => out.word(d),
             Self::FocusPane(id) => out.word(id),
             Self::Resize { change, direction } => {

@@ -8,6 +8,7 @@
 mod action;
 mod arrange;
 mod arrangement;
+mod console;
 mod context;
 mod error;
 mod ids;
@@ -20,10 +21,12 @@ mod place;
 mod registry;
 mod sessions;
 mod spec;
+mod verbs;
 mod words;
 
 pub use action::{Action, Change, CopyKeys, CopyOp, Extent, Format, Invocation, Styling, Target};
 pub use arrange::{Arrange, LayoutSource, Opening, PaneOp, Scope, Surplus};
+pub use console::{ConsoleOp, Rule, RuleKind};
 pub use context::{Context, enabled};
 pub use error::{ActionError, Refusal, WordsError};
 pub use ids::{Axis, Direction, PaneId, ParseWordError, Side, TabId};
@@ -35,6 +38,7 @@ pub use place::{Coordinates, Follow, Measure, PaneLook, Rgb, Spot, Until};
 pub use registry::{Arg, ArgForm, ArgKind, Category, Command, Danger, Required, closest, command, registry};
 pub use sessions::SessionOp;
 pub use spec::{Dim, Fit, FloatSpec, LayoutSpec, Node, OnExit, PaneSpec, Sight, SwapLayout, TabSpec};
+pub use verbs::{VERBS, Verb};
 pub use words::{join_words, split_words};
 
 #[cfg(test)]

@@ -75,6 +75,8 @@ pub struct Model {
     swap_tiled: Vec<SwapLayout<Node>>,
     #[serde(default)]
     swap_floating: Vec<SwapLayout<Vec<Coordinates>>>,
+    #[serde(default)]
+    rules: Vec<crate::Rule>,
 }
 
 /// What is compared to find out what a change changed.
@@ -105,6 +107,7 @@ impl Model {
             new_tab: None,
             swap_tiled: Vec::new(),
             swap_floating: Vec::new(),
+            rules: Vec::new(),
         }
     }
 
@@ -328,7 +331,19 @@ impl Model {
             new_tab: self.new_tab.clone(),
             swap_tiled: self.swap_tiled.clone(),
             swap_floating: self.swap_floating.clone(),
+            rules: self.rules.clone(),
         }
+    }
+
+    /// The pipes and alerts that are declared.
+    #[must_use]
+    pub fn rules(&self) -> &[crate::Rule] {
+        &self.rules
+    }
+
+    /// The same, to be changed.
+    pub fn rules_mut(&mut self) -> &mut Vec<crate::Rule> {
+        &mut self.rules
     }
 
     /// What there is, to judge what can be done; what the model does not know is as in the default.

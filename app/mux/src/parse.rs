@@ -137,7 +137,7 @@ impl<'a> Given<'a> {
     }
 
     /// The last value of a flag.
-    fn flag(&self, name: &str) -> Option<&'a str> {
+    pub(crate) fn flag(&self, name: &str) -> Option<&'a str> {
         self.flags.iter().rev().find(|(n, _)| *n == name).map(|(_, v)| *v)
     }
 

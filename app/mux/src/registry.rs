@@ -8,6 +8,7 @@ use std::sync::LazyLock;
 use crate::{action::Action, error::ActionError, parse::Given};
 
 mod arranging;
+pub(crate) mod console;
 mod sessions;
 mod table;
 
@@ -36,6 +37,8 @@ pub enum Category {
     Pickers,
     /// The session as a whole.
     Session,
+    /// Time, the recording, pipes and alerts.
+    Console,
     /// Looks and configuration.
     Settings,
     /// Output for scripts.
@@ -58,6 +61,7 @@ impl Category {
             Self::Modes => "Modes",
             Self::Pickers => "Pickers and prompts",
             Self::Session => "Session",
+            Self::Console => "Time and pipes",
             Self::Settings => "Settings",
             Self::Inspect => "Inspection",
         }

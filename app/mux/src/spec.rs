@@ -47,6 +47,8 @@ impl PaneSpec {
     pub const TERMINAL: &'static str = "terminal";
     /// The argument of a pane that runs nothing until Enter is pressed; its value is `true`.
     pub const SUSPENDED: &'static str = "start_suspended";
+    /// The argument of a pane that is left out of the recording; its value is `false`.
+    pub const RECORD: &'static str = "record";
     /// The argument of a terminal that opens a file in the person's editor.
     pub const EDIT: &'static str = "edit";
     /// The line at which it does.
@@ -287,6 +289,9 @@ pub struct LayoutSpec {
     /// Arrangements of floating panes.
     #[serde(default)]
     pub swap_floating: Vec<SwapLayout<Vec<Coordinates>>>,
+    /// Pipes and alerts.
+    #[serde(default)]
+    pub rules: Vec<crate::Rule>,
 }
 
 impl LayoutSpec {

@@ -9,25 +9,22 @@ use std::{
     time::Duration,
 };
 
+use qd_bus::{Bus, Inlet, Outlet};
 use qd_core::{
-    Overflow, RealClock, Schema, SourceId, Wake,
+    RealClock, Schema, SourceId, Wake,
     publish::WakeGuard,
     supervise::{Context, Engine, EngineHandle, EngineState, Handle, Policy, Restart, Supervisor},
 };
 use qd_frame::Frame;
 use qd_mux::{Action, PaneSpec};
-use qd_recorder::{Recorder, Settings};
 use qd_search_live::Source;
 use qd_tty::{Cell, InputEvent, Key, KeyKind, Rect, Size};
 use qd_ui::{Look, Role};
 
 use crate::{Cursor, Focus, Pane, PaneEvent, Refused, SearchPane};
 
-/// Records of an engine that wait for the channel of its pane.
-const ANNOUNCED: usize = 1024;
-
 /// Makes a pane of one kind.
-type Make = Box<dyn Fn(&Engines, Wake, &PaneSpec, Size) -> Result<Box<dyn Pane>, Refused>>;
+type Make = Box<dyn Fn(&Engines, Wake, &PaneSpec, Size, &Arc<Outlet>) -> Result<Box<dyn Pane>, Refused>>;
 
 /// What the session tells about itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,8 +47,8 @@ pub struct Surroundings {
     pub sockets: Option<PathBuf>,
     /// What the session tells about itself.
     pub console: Option<Console>,
-    /// Where what engines say is recorded.
-    pub recording: Option<PathBuf>,
+    /// The session's own log.
+    pub log: Option<PathBuf>,
     /// A directory for what this session's engines keep.
     pub state: Option<PathBuf>,
 }
@@ -71,6 +68,7 @@ pub struct Factories {
     wake: Wake,
     surroundings: Surroundings,
     engines: OnceLock<Engines>,
+    bus: Arc<Bus>,
 }
 
 /// What the engines of a session run on.
@@ -78,47 +76,26 @@ struct Engines {
     runtime: tokio::runtime::Runtime,
     supervisor: Supervisor,
     surroundings: Surroundings,
-    recorder: Option<Arc<Recorder>>,
 }
 
 impl Engines {
-    /// Records what an engine says, and lets pipelines of this process read it: under its pane's name, else under its kind.
-    fn announce(&self, handle: &dyn Handle, spec: &PaneSpec) {
-        let recorder = self.recorder.clone();
-        #[cfg(feature = "logs")]
-        let channel = {
-            let name = spec.name.as_deref().unwrap_or_else(|| handle.kind());
-            qd_logs::pane::Hub::global().channel(name)
-        };
-        #[cfg(not(feature = "logs"))]
-        let _ = spec;
-        let mut records = handle.subscribe(ANNOUNCED, Overflow::DropOldest);
-        self.runtime.spawn(async move {
-            while let Some(r) = records.recv().await {
-                if let Some(recorder) = &recorder {
-                    recorder.record(r.clone());
-                }
-                #[cfg(feature = "logs")]
-                channel.offer(r);
-            }
-        });
+    /// Puts an engine on the bus: what it says, and what pipes to it end in.
+    fn announce(&self, handle: &dyn Handle, outlet: &Arc<Outlet>, inlet: Option<Inlet>) {
+        outlet.forward(handle, self.runtime.handle());
+        outlet.bus().set_inlet(outlet.source().as_str(), inlet);
     }
 }
 
-/// The recording of a session; without one (a disk that cannot be written) its engines work as well.
-fn record_to(path: &std::path::Path) -> Option<Arc<Recorder>> {
-    use std::os::unix::fs::DirBuilderExt as _;
-    let dir = path.parent()?;
-    std::fs::DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(dir)
-        .ok()?;
-    let opened = Recorder::open(path, Settings::default(), Arc::new(|| {}));
-    opened
-        .inspect_err(|e| tracing::warn!("nothing is recorded: {e}"))
-        .ok()
-        .map(Arc::new)
+/// The bus shares its channels with the pipelines' sources and sinks `pane`.
+#[cfg(feature = "logs")]
+fn channels() -> qd_bus::Channels {
+    Box::new(|name| qd_logs::pane::Hub::global().channel(name))
+}
+
+#[cfg(not(feature = "logs"))]
+fn channels() -> qd_bus::Channels {
+    let all = parking_lot::Mutex::new(BTreeMap::<String, qd_core::Hub<qd_core::Record>>::new());
+    Box::new(move |name| all.lock().entry(name.to_owned()).or_default().clone())
 }
 
 impl Factories {
@@ -128,14 +105,28 @@ impl Factories {
         let mut kinds: BTreeMap<&'static str, (&'static str, Make)> = BTreeMap::new();
         #[cfg(feature = "logs")]
         {
-            let make: Make = Box::new(|engines, wake, spec, size| {
-                let pane = crate::logs::LogPane::open(engines.runtime.handle(), wake, spec, size)?;
+            let make: Make = Box::new(|engines, wake, spec, size, outlet| {
+                let pane = crate::logs::LogPane::open(
+                    engines.runtime.handle(),
+                    wake,
+                    spec,
+                    size,
+                    outlet,
+                    engines.surroundings.log.as_deref(),
+                )?;
                 Ok(Box::new(pane))
             });
             kinds.insert("logs", ("log files and streams, followed, filtered and searched", make));
-            let make: Make = Box::new(|engines, wake, spec, _| {
-                let pane = crate::pipeline::PipelinePane::open(&engines.supervisor, wake, spec)?;
-                engines.announce(pane.handle(), spec);
+            let make: Make = Box::new(|engines, wake, spec, _, outlet| {
+                let pane = crate::pipeline::PipelinePane::open(
+                    &engines.supervisor,
+                    wake,
+                    &PaneSpec {
+                        name: Some(outlet.source().to_string()),
+                        ..spec.clone()
+                    },
+                )?;
+                engines.announce(pane.handle(), outlet, Some(Inlet::Pipeline));
                 Ok(Box::new(pane))
             });
             kinds.insert(
@@ -143,13 +134,13 @@ impl Factories {
                 ("a log pipeline: its components, its wiring, the events in it", make),
             );
         }
-        let make: Make = Box::new(|engines, wake, spec, _| {
+        let make: Make = Box::new(|engines, wake, spec, _, outlet| {
             let pane = crate::kv::KvPane::open(&engines.supervisor, engines.surroundings.state.as_deref(), wake, spec)?;
-            engines.announce(pane.handle(), spec);
+            engines.announce(pane.handle(), outlet, Some(pane.inlet()));
             Ok(Box::new(pane))
         });
         kinds.insert("kv", ("a replicated store: its nodes, regions, keys", make));
-        let make: Make = Box::new(|engines, wake, spec, _| {
+        let make: Make = Box::new(|engines, wake, spec, _, outlet| {
             let around = crate::proxy::Around {
                 runtime: engines.runtime.handle(),
                 supervisor: &engines.supervisor,
@@ -157,25 +148,25 @@ impl Factories {
                 console: engines.surroundings.console.clone(),
             };
             let pane = crate::proxy::ProxyPane::open(&around, wake, spec)?;
-            engines.announce(pane.handle(), spec);
+            engines.announce(pane.handle(), outlet, Some(pane.inlet()));
             Ok(Box::new(pane))
         });
         kinds.insert("proxy", ("a proxy: its flows, routes, endpoints, connections", make));
-        let make: Make = Box::new(|engines, wake, spec, size| {
+        let make: Make = Box::new(|engines, wake, spec, size, outlet| {
             let pane = crate::search::SearchPane::open(&engines.supervisor, wake, spec, size)?;
-            engines.announce(pane.handle(), spec);
+            engines.announce(pane.handle(), outlet, None);
             Ok(Box::new(pane))
         });
         kinds.insert("search", ("text in files, found as you type, and replaced", make));
-        let make: Make = Box::new(|engines, wake, spec, size| {
+        let make: Make = Box::new(|engines, wake, spec, size, outlet| {
             let dir = engines.surroundings.sockets.clone();
             let pane = crate::vm::VmPane::open(&engines.supervisor, dir, wake, spec, size)?;
-            engines.announce(pane.handle(), spec);
+            engines.announce(pane.handle(), outlet, None);
             Ok(Box::new(pane))
         });
         kinds.insert("vm", ("a microVM: its console, its numbers, pause and restart", make));
         if tests == TestKinds::Offered {
-            let make: Make = Box::new(|engines, wake, spec, size| {
+            let make: Make = Box::new(|engines, wake, spec, size, outlet| {
                 let source = SourceId::new(spec.name.as_deref().unwrap_or("test"));
                 let policy = Policy {
                     restart: Restart::Never,
@@ -185,17 +176,32 @@ impl Factories {
                     .supervisor
                     .start::<TestEngine>(source, (), policy)
                     .map_err(|e| Refused(e.to_string()))?;
-                engines.announce(&handle, spec);
+                engines.announce(&handle, outlet, None);
                 Ok(Box::new(TestPane::new(handle, wake, size)))
             });
             kinds.insert("test", ("counts, and crashes on p (engine) and d (drawing)", make));
         }
         Self {
+            bus: Bus::new(Arc::new(RealClock::new()), channels(), Arc::clone(&wake)),
             kinds,
             wake,
             surroundings,
             engines: OnceLock::new(),
         }
+    }
+
+    /// Where the records of all panes meet.
+    #[must_use]
+    pub fn bus(&self) -> &Arc<Bus> {
+        &self.bus
+    }
+
+    /// What engines and pipes run on.
+    ///
+    /// # Errors
+    /// When it cannot be started.
+    pub fn runtime(&self) -> Result<&tokio::runtime::Handle, Refused> {
+        Ok(self.engines()?.runtime.handle())
     }
 
     /// The kinds with what they are, the terminal first.
@@ -210,11 +216,11 @@ impl Factories {
             .collect()
     }
 
-    /// Opens a pane of the kind that `spec` names.
+    /// Opens a pane of the kind that `spec` names, which publishes its records through `outlet`.
     ///
     /// # Errors
     /// When there is no such kind, or its engine cannot be started.
-    pub fn make(&self, spec: &PaneSpec, size: Size) -> Result<Box<dyn Pane>, Refused> {
+    pub fn make(&self, spec: &PaneSpec, size: Size, outlet: &Arc<Outlet>) -> Result<Box<dyn Pane>, Refused> {
         let Some((_, make)) = self.kinds.get(spec.kind.as_str()) else {
             let known: Vec<String> = self.kinds().into_iter().map(|(k, _)| k).collect();
             return Err(Refused(format!(
@@ -223,7 +229,7 @@ impl Factories {
                 known.join(", ")
             )));
         };
-        make(self.engines()?, Arc::clone(&self.wake), spec, size)
+        make(self.engines()?, Arc::clone(&self.wake), spec, size, outlet)
     }
 
     /// The search over everything: these sources, with `root` as the directory of relative names.
@@ -245,12 +251,12 @@ impl Factories {
             .enable_all()
             .build()
             .map_err(|e| Refused(format!("the engines' runtime could not be started: {e}")))?;
-        let supervisor = Supervisor::new(runtime.handle().clone(), Arc::new(RealClock::new()));
+        let supervisor = Supervisor::new(runtime.handle().clone(), Arc::clone(self.bus.clock()));
         let surroundings = self.surroundings.clone();
         Ok(self.engines.get_or_init(|| Engines {
             runtime,
             supervisor,
-            recorder: surroundings.recording.as_deref().and_then(record_to),
+
             surroundings,
         }))
     }

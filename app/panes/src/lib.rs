@@ -7,7 +7,7 @@ mod engine;
 mod kv;
 #[cfg(feature = "logs")]
 mod logs;
-mod moment;
+pub mod moment;
 #[cfg(feature = "logs")]
 mod pipeline;
 mod proxy;
@@ -15,7 +15,9 @@ mod screen;
 mod search;
 mod sheet;
 mod state;
+mod still;
 mod terminal;
+mod timeline;
 mod vm;
 
 use std::{
@@ -25,6 +27,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use qd_core::{Record, Timestamp};
 use qd_frame::Frame;
 use qd_mux::{Action, Mode, PaneId};
 use qd_search_live::Source;
@@ -35,7 +38,9 @@ pub use copy::copied_words;
 pub use engine::{Console, Factories, IdlePane, Page, Surroundings, TestKinds, panic_message, put_wrapped};
 pub use screen::Screen;
 pub use search::{SearchPane, editor_at};
+pub use still::Still;
 pub use terminal::{CopyOnSelect, Keeper, SearchDirection, TerminalOptions, TerminalPane, process_cwd};
+pub use timeline::{Recording, Request as TimelineRequest, Timeline};
 
 /// What a pane asks of the session.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -85,6 +90,13 @@ pub enum PaneEvent {
         /// The line's number there.
         line: u64,
     },
+    /// A moment of a session's recording is to be seen.
+    Recorded {
+        /// The session.
+        session: String,
+        /// The moment.
+        at: Timestamp,
+    },
     /// Text for a shell, before whose prompt it is put as if it was pasted; Enter is the person's.
     ToShell(String),
     /// Copy mode asks for a search text.
@@ -93,6 +105,15 @@ pub enum PaneEvent {
         back: bool,
     },
 }
+
+impl From<qd_mux::ConsoleOp> for PaneEvent {
+    fn from(op: qd_mux::ConsoleOp) -> Self {
+        Self::Do(Box::new(op.into()))
+    }
+}
+
+/// Makes the bytes of a file, on whatever thread.
+pub type Export = Box<dyn FnOnce() -> Result<Vec<u8>, String> + Send>;
 
 /// Why a pane refuses an action, in one sentence.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -143,6 +164,37 @@ pub trait Pane {
     /// What of it can be searched, as it is now. The ids of its haystacks begin with the pane's number and that of the part,
     /// four bytes each.
     fn source(&mut self, _id: PaneId, _title: &str) -> Option<Arc<dyn Source>> {
+        None
+    }
+
+    /// Selects and opens what one of its records is about: the request, the line, the key. The time cursor is there already.
+    ///
+    /// # Errors
+    /// One sentence, when the pane no longer has it.
+    fn reveal(&mut self, _record: &Record) -> Result<(), Refused> {
+        Ok(())
+    }
+
+    /// When what is selected happened.
+    fn selected_time(&self) -> Option<Timestamp> {
+        None
+    }
+
+    /// Its filter in the shared language, empty while it has none; `None` for a pane without rows to filter.
+    fn current_filter(&self) -> Option<String> {
+        None
+    }
+
+    /// Takes a filter in the place of [`Pane::current_filter`].
+    ///
+    /// # Errors
+    /// What is wrong with it.
+    fn apply_filter(&mut self, _text: &str) -> Result<(), Refused> {
+        Err(Refused("this pane has no rows to filter".to_owned()))
+    }
+
+    /// Its flows between two moments as a HAR file, where it has flows.
+    fn har(&self, _from: Timestamp, _to: Timestamp) -> Option<Export> {
         None
     }
 

@@ -102,7 +102,17 @@ pub(crate) enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "ARGUMENT")]
         arguments: Vec<std::ffi::OsString>,
     },
-    /// What the engines of a session said in the last 24 hours, also before it was restarted.
+    /// Open an incident bundle, or the recording of a session, as a read-only session.
+    Replay {
+        /// The bundle, or a session's name.
+        file: String,
+        /// The moment to begin at, such as 12:03:41, or 5m before its end.
+        #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+        at: Option<String>,
+    },
+    /// Check this machine and this terminal, and say how to put right what is wrong.
+    Doctor,
+    /// What the panes of a session said in the last 24 hours, also before it was restarted.
     Records(crate::records::RecordsArgs),
     /// Run microVMs from Firecracker's configuration, and speak with those that run.
     ///
@@ -313,4 +323,10 @@ pub(crate) struct ServerArgs {
     /// Open the list of sessions only.
     #[arg(long)]
     pub(crate) welcome: bool,
+    /// Show this recording.
+    #[arg(long)]
+    pub(crate) replay: Option<PathBuf>,
+    /// At this time.
+    #[arg(long)]
+    pub(crate) at: Option<String>,
 }

@@ -161,15 +161,43 @@ fn attach_there(
 
 /// `qd welcome`: a session of its own that shows the list and ends with the choice.
 pub(crate) fn welcome(cli: &Cli) -> Result<(), Failure> {
+    passing(
+        cli,
+        "welcome",
+        &ServerArgs {
+            welcome: true,
+            ..ServerArgs::default()
+        },
+    )
+}
+
+/// `qd replay`.
+pub(crate) fn replay(cli: &Cli, file: &str, at: Option<String>) -> Result<(), Failure> {
+    let found = [file.into(), qd_recorder::place(&paths()?.state_dir, file)]
+        .into_iter()
+        .find(|path| path.is_file());
+    let path =
+        found.ok_or_else(|| Failure::failed(format!("{file} is neither a file nor a session that has a recording")))?;
+    // What is wrong with it is said here, where there is a terminal.
+    qd_server::Replay::open(&path, at.as_deref()).map_err(Failure::failed)?;
+    passing(
+        cli,
+        "replay",
+        &ServerArgs {
+            replay: Some(path),
+            at,
+            ..ServerArgs::default()
+        },
+    )
+}
+
+/// A session that ends when this client leaves it.
+fn passing(cli: &Cli, what: &str, args: &ServerArgs) -> Result<(), Failure> {
     need_terminal()?;
     let dir = sockets()?;
-    let name = format!("welcome-{}", std::process::id());
+    let name = format!("{what}-{}", std::process::id());
     not_nested(cli, &name)?;
-    let args = ServerArgs {
-        welcome: true,
-        ..ServerArgs::default()
-    };
-    launch(cli, &dir, &name, &args)?;
+    launch(cli, &dir, &name, args)?;
     let shown = Shown {
         place: Place::Here(dir),
         name,

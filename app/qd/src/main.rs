@@ -2,10 +2,13 @@
 
 mod cli;
 mod connect;
+mod doctor;
+mod filter;
 mod kv;
 mod listen;
 #[cfg(feature = "logs")]
 mod logs;
+mod manual;
 mod proxy;
 mod records;
 mod remote;
@@ -139,6 +142,8 @@ fn main() -> ExitCode {
         Some(Command::Proxy(a)) => proxy::run(&cli, *a),
         #[cfg(feature = "search")]
         Some(Command::Search { .. }) => Err(Failure::usage("`search` comes first: qd search PATTERN")),
+        Some(Command::Replay { file, at }) => connect::replay(&cli, &file, at),
+        Some(Command::Doctor) => doctor::run(&cli),
         Some(Command::Records(r)) => records::run(&cli, &r),
         Some(Command::Vm(c)) => vm::run(&cli, c),
         Some(Command::Setup(s)) => setup::run(&cli, &s),

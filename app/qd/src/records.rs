@@ -3,7 +3,7 @@
 use std::{fmt::Write as _, path::PathBuf};
 
 use clap::Args;
-use qd_core::{Filter, Now, Record, Schema, Timestamp, When, clock::Clock, clock::RealClock, filter::Diagnostic};
+use qd_core::{Now, Record, Timestamp, When, clock::Clock, clock::RealClock};
 use qd_recorder::{Query, Reader, bundle};
 
 use crate::{Failure, cli::Cli, connect, print};
@@ -12,7 +12,13 @@ use crate::{Failure, cli::Cli, connect, print};
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RecordsArgs {
     /// Only those that match: `level:>=error`, `status:503 path:/api/*`, `since:15m`, any words.
-    filter: Vec<String>,
+    #[arg(value_name = "FILTER")]
+    words: Vec<String>,
+    #[command(flatten)]
+    only: crate::filter::FilterArgs,
+    /// Print a file that a bundle carries (config.kdl, layout.kdl), or with `about` its versions and times.
+    #[arg(long, value_name = "NAME")]
+    show: Option<String>,
     /// As many at the most, the newest; 0 for all.
     #[arg(short = 'n', long, default_value_t = 1000, value_name = "COUNT")]
     limit: usize,
@@ -49,21 +55,6 @@ fn moment(text: &str, now: &Now) -> Result<When, Failure> {
     When::parse(text, now).map_err(|e| Failure::usage(format!("`{text}`: {}", e.message)))
 }
 
-/// The first thing that is wrong with a filter, and where.
-fn refused(text: &str, wrong: &[Diagnostic]) -> Failure {
-    let first = wrong.first().map_or_else(String::new, |d| {
-        let at = text.get(..d.span.start).map_or(0, |t| t.chars().count());
-        let length = text.get(d.span.range()).map_or(1, |t| t.chars().count().max(1));
-        format!(
-            "{}\n    {text}\n    {}{}",
-            d.message,
-            " ".repeat(at),
-            "^".repeat(length)
-        )
-    });
-    Failure::usage(format!("the filter cannot be read: {first}"))
-}
-
 pub(crate) fn run(cli: &Cli, args: &RecordsArgs) -> Result<(), Failure> {
     let path = match &args.file {
         Some(file) => file.clone(),
@@ -74,7 +65,7 @@ pub(crate) fn run(cli: &Cli, args: &RecordsArgs) -> Result<(), Failure> {
     };
     if !path.exists() {
         return Err(Failure::failed(format!(
-            "there is no recording {}: a session makes one when it opens a pane onto an engine",
+            "there is no recording {}: a session makes one unless its recorder is off",
             path.display()
         )));
     }
@@ -85,19 +76,17 @@ pub(crate) fn run(cli: &Cli, args: &RecordsArgs) -> Result<(), Failure> {
             moment(&args.from, &now)?.start(now.at),
             moment(&args.to, &now)?.end(now.at),
         );
-        let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-        let about = [
-            ("version", env!("CARGO_PKG_VERSION").to_owned()),
-            ("host", host.trim().to_owned()),
-        ];
-        let extra = bundle::Extra {
-            about: &about,
-            files: &[],
-        };
+        let extra = bundle::Extra::default();
         return bundle::write(&reader, from, to, &extra, out).map_err(|e| Failure::of(&e));
     }
-    let text = args.filter.join(" ");
-    let filter = Filter::new(&text, &Schema::records().open(), &now).map_err(|wrong| refused(&text, &wrong))?;
+    if let Some(name) = &args.show {
+        return show(&reader, name);
+    }
+    let mut only = args.only.clone();
+    only.filter
+        .extend((!args.words.is_empty()).then(|| args.words.join(" ")));
+    let schema = qd_bus::schema();
+    let filter = only.compile(&schema)?;
     let most = filter
         .limit()
         .and_then(|l| usize::try_from(l).ok())
@@ -105,6 +94,7 @@ pub(crate) fn run(cli: &Cli, args: &RecordsArgs) -> Result<(), Failure> {
     let most = if most == 0 { usize::MAX } else { most };
     let mut query = Query {
         filter,
+        schema,
         limit: most,
         ..Query::default()
     };
@@ -121,13 +111,15 @@ pub(crate) fn run(cli: &Cli, args: &RecordsArgs) -> Result<(), Failure> {
         }
     }
     let mut records: Vec<Record> = pages.into_iter().rev().flatten().collect();
+    records.sort_by_key(Record::wall);
+    records.drain(..records.len().saturating_sub(most));
     if !query.filter.sort().is_empty() {
         records.sort_by(|a, b| query.filter.compare(a, b));
     }
     let mut out = String::new();
-    for record in &records[records.len().saturating_sub(most)..] {
+    for record in &records {
         if args.json {
-            json(record, &mut out);
+            let _ = writeln!(out, "{}", qd_recorder::export::json(record));
         } else {
             line(record, &mut out);
         }
@@ -166,31 +158,22 @@ fn line(record: &Record, out: &mut String) {
     out.push('\n');
 }
 
-fn json(record: &Record, out: &mut String) {
-    let fields: serde_json::Map<String, serde_json::Value> = record
-        .fields()
-        .iter()
-        .map(|(name, value)| {
-            use qd_core::Value;
-            let value = match value {
-                Value::Null => serde_json::Value::Null,
-                Value::Bool(b) => (*b).into(),
-                Value::Int(n) => (*n).into(),
-                Value::Uint(n) => (*n).into(),
-                Value::Float(n) => (*n).into(),
-                Value::Duration(d) => d.as_secs_f64().into(),
-                Value::Bytes(b) => b.0.into(),
-                other => other.as_ref().text().into_owned().into(),
-            };
-            (name.to_string(), value)
-        })
-        .collect();
-    let object = serde_json::json!({
-        "time": record.wall().to_string(),
-        "level": record.severity().name(),
-        "source": record.source().as_str(),
-        "message": record.body(),
-        "fields": fields,
-    });
-    let _ = writeln!(out, "{object}");
+fn show(reader: &Reader, name: &str) -> Result<(), Failure> {
+    let lines: Vec<String> = match reader.file(name).map_err(|e| Failure::of(&e))? {
+        Some(file) => String::from_utf8_lossy(&file).lines().map(str::to_owned).collect(),
+        None if name == "about" => reader
+            .about()
+            .map_err(|e| Failure::of(&e))?
+            .iter()
+            .map(|(name, value)| format!("{name:<8} {value}"))
+            .collect(),
+        None => return Err(Failure::failed(format!("it carries no {name}"))),
+    };
+    let mut out = String::new();
+    for line in lines {
+        put(&mut out, &line);
+        out.push('\n');
+    }
+    print(&out);
+    Ok(())
 }

@@ -85,6 +85,10 @@ pub(crate) fn server_args(cli: &Cli, a: &ServerArgs, command: &str) -> Vec<OsStr
     for (on, flag) in [(a.restore, "--restore"), (a.welcome, "--welcome")] {
         args.extend(on.then(|| OsString::from(flag)));
     }
+    if let Some(file) = &a.replay {
+        args.extend(["--replay".into(), absolute(file).into()]);
+    }
+    args.extend(a.at.iter().map(|at| format!("--at={at}").into()));
     if let Some(size) = &a.detached {
         args.extend(["--detached".into(), size.into()]);
     }
@@ -161,6 +165,12 @@ pub(crate) fn run(cli: &Cli, a: &ServerArgs) -> Result<(), Failure> {
         layout: cli.layout.clone(),
         cwd,
         detached,
+        replay: a
+            .replay
+            .as_ref()
+            .map(|file| qd_server::Replay::open(file, a.at.as_deref()))
+            .transpose()
+            .map_err(Failure::failed)?,
         test_panes,
         revive: if a.restore { Revive::Always } else { Revive::Lost },
         welcome: if a.welcome { Welcome::Yes } else { Welcome::No },

@@ -48,8 +48,7 @@ pub(crate) fn run(cli: &Cli, s: &SetupArgs) -> Result<(), Failure> {
         });
     } else if s.generate_man {
         let mut out = Vec::new();
-        clap_mangen::Man::new(Cli::command())
-            .render(&mut out)
+        crate::manual::write(&mut out)
             .map_err(|e| Failure::failed(format!("the man page could not be written: {e}")))?;
         print(&String::from_utf8_lossy(&out));
     } else {

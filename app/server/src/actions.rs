@@ -55,6 +55,7 @@ impl Session {
     pub(crate) fn run_confirmed(&mut self, client: u32, i: &Invocation) -> bool {
         match self.perform(Some(client), i) {
             Ok(done) => {
+                self.finish_action(None);
                 if !done.output.is_empty() {
                     let lines = done
                         .output
@@ -126,6 +127,11 @@ impl Session {
             i.target.pane = r.from_pane.map(PaneId).filter(|p| self.slots.contains_key(p));
         }
         let (reply, pane) = self.run_requested(&mut i, r);
+        // What is acknowledged outlives this server.
+        self.write_down();
+        if self.finish_action(Some(client)) {
+            return None;
+        }
         match (until, pane) {
             (Some(until), Some(pane)) if reply.status == 0 => {
                 self.wait_for(client, pane, until);
@@ -170,7 +176,9 @@ impl Session {
                 fix(cwd);
                 near(from);
             }
-            Action::DumpScreen { path: Some(path), .. } if !path.starts_with('/') => {
+            Action::DumpScreen { path: Some(path), .. } | Action::Console(qd_mux::ConsoleOp::Export { path, .. })
+                if !path.starts_with('/') =>
+            {
                 if let Some(base) = &r.cwd {
                     *path = std::path::Path::new(base).join(&*path).to_string_lossy().into_owned();
                 }
@@ -201,6 +209,7 @@ impl Session {
     pub(crate) fn perform(&mut self, client: Option<u32>, i: &Invocation) -> Result<Done, String> {
         let mut i = i.clone();
         self.as_opening(&mut i.action, i.target);
+        self.check_read_only(&i.action)?;
         self.inherit_cwd(&mut i.action);
         let effects = self.model.apply(&i).map_err(|e| e.to_string())?;
         let mut done = Done::default();
@@ -266,11 +275,24 @@ impl Session {
                 let id = self.pane_of(target)?;
                 self.restart_pane(id)?;
             }
+            Action::Console(op) => return self.console_op(op, self.pane_of(target)?),
+            Action::DumpScreen { path, .. } if self.options.replay.is_some() => {
+                self.dump_recorded(self.pane_of(target)?, path.clone())?
+            }
+            Action::PaneMenu
+                if self
+                    .pane_of(target)
+                    .is_ok_and(|id| self.is_rewound(id) || self.slots[&id].spec.kind == qd_mux::PaneSpec::TERMINAL) =>
+            {
+                self.open_pane_menu()
+            }
             // The menu of our own views is their key `a`; others have an action for it.
             Action::PaneMenu if self.pane_of(target).is_ok_and(|id| self.navigates(id)) => {
                 let key = qd_tty::KeyEvent::new(qd_tty::Key::Char('a'), qd_tty::Mods::empty());
                 let id = self.pane_of(target)?;
-                self.input_to(id, &qd_tty::InputEvent::Key(key));
+                if !self.input_to(id, &qd_tty::InputEvent::Key(key)) {
+                    self.open_pane_menu();
+                }
             }
             Action::Detach => match client {
                 Some(id) => self.detach_client(id, "detached"),
@@ -334,7 +356,7 @@ impl Session {
     }
 
     /// Whether a pane's keys are those of our own views now.
-    fn navigates(&self, id: PaneId) -> bool {
+    pub(crate) fn navigates(&self, id: PaneId) -> bool {
         let slot = self.slots.get(&id);
         slot.is_some_and(|s| s.pane.home() == qd_mux::Mode::Nav)
     }
@@ -480,6 +502,7 @@ impl Session {
             PaneEvent::Cwd(path) => self.emit_pane("pane-cwd", id, json!({ "cwd": path })),
             PaneEvent::CommandStarted => self.emit_pane("command-started", id, json!({})),
             PaneEvent::CommandEnded { exit, lasted } => {
+                self.record_end(id, exit, lasted);
                 let seconds = lasted.map(|d| d.as_secs_f64());
                 self.emit_pane("command-ended", id, json!({ "exit": exit, "seconds": seconds }));
             }
@@ -494,6 +517,11 @@ impl Session {
                 }
             }
             PaneEvent::Go { pane, part, line } => self.go_to(pane, part, line),
+            PaneEvent::Recorded { session, at } => {
+                if let Err(why) = self.open_recorded(&session, at) {
+                    self.say(Level::Warn, &why);
+                }
+            }
             PaneEvent::ToShell(text) => self.send_to_shell(&text),
             PaneEvent::SearchPrompt { back } => {
                 let dir = if back {

@@ -155,13 +155,18 @@ impl Session {
 
     /// Shows a notification to everybody, and hands it to their terminals (OSC 9).
     pub(crate) fn notify(&mut self, title: &str, body: &str) {
+        self.notify_as(Level::Info, title, body);
+    }
+
+    /// The same, of any level.
+    pub(crate) fn notify_as(&mut self, level: Level, title: &str, body: &str) {
         let text = if title.is_empty() {
             body.to_owned()
         } else {
             format!("{title}: {body}")
         };
         let text: String = text.chars().filter(|c| !c.is_control()).take(1024).collect();
-        self.tell(Level::Info, &text);
+        self.tell(level, &text);
         // Text that begins with a number would be one of ConEmu's commands.
         let said = if text.starts_with(|c: char| c.is_ascii_digit()) {
             format!(" {text}")

@@ -96,6 +96,7 @@ impl Session {
                 self.driver = Some(id);
                 for e in events {
                     self.on_event(id, e);
+                    self.notice_time();
                 }
             }
             (Stage::Attached(AttachMode::ReadOnly), ClientMsg::Input(events)) => {
@@ -226,7 +227,10 @@ impl Session {
         self.emit("client-detached", |s| s.client_json(id));
         let Some(c) = self.clients.get_mut(&id) else { return };
         c.farewell(&ServerMsg::Detached {
-            reason: format!("{why}: qd attach {} comes back", self.name),
+            reason: match self.options.replay {
+                Some(_) => "the replay is closed".to_owned(),
+                None => format!("{why}: qd attach {} comes back", self.name),
+            },
         });
         self.fit_to_clients();
         self.end_welcome();
@@ -323,6 +327,9 @@ impl Session {
     /// A key for the focused pane: its program's, or, when that has ended, ours.
     fn key_to_pane(&mut self, client: u32, k: &KeyEvent) {
         let Some(id) = self.model.focused() else { return };
+        if self.is_rewound(id) {
+            return self.rewound_key(client, id, k);
+        }
         let Some(s) = self.slots.get(&id) else { return };
         let (crashed, dead) = (s.crashed.is_some(), s.pane.is_dead());
         let action = match (k.key, k.mods) {
@@ -333,6 +340,11 @@ impl Session {
         };
         match action {
             Some(a) => self.run_actions(client, &[a]),
+            None if self.navigates(id) && !s.pane.prompts() => {
+                if !self.input_to(id, &InputEvent::Key(*k)) {
+                    self.shared_verb(client, id, k);
+                }
+            }
             None => {
                 for id in self.hearers(id) {
                     self.input_to(id, &InputEvent::Key(*k));
@@ -348,6 +360,9 @@ impl Session {
             return;
         }
         let Some(id) = self.model.focused() else { return };
+        if self.is_rewound(id) {
+            return self.toast(Level::Warn, "this is a screen of the past: Esc goes back to live");
+        }
         let guard = self.config.paste_guard.is_on();
         let ask = guard
             && self

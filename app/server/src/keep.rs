@@ -42,6 +42,8 @@ struct Saved {
     command_history: Vec<String>,
     #[serde(default)]
     env: Vec<(String, Option<String>)>,
+    #[serde(default)]
+    names: BTreeMap<u32, String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -163,6 +165,7 @@ impl Session {
             last_shell: self.last_shell,
             command_history: self.command_history.clone(),
             env: self.env.brought(),
+            names: self.ops.names.clone(),
         };
         let Some(keeping) = &mut self.keeping else { return };
         keeping.chrome = chrome;
@@ -208,6 +211,8 @@ impl Session {
                 self.last_shell = saved.last_shell;
                 self.command_history = saved.command_history;
                 self.env.bring(saved.env);
+                self.ops.names = saved.names;
+                self.sync_rules();
                 saved.slots
             }
             None => self.one_tab_each(&held),
@@ -237,6 +242,10 @@ impl Session {
             None => "without a word".to_owned(),
         };
         let build = env!("CARGO_PKG_VERSION");
+        self.announce(
+            "resumed",
+            &format!("qd {build} took the session over; the server before ended {how}"),
+        );
         if let Some(exe) = &was.refused {
             self.refused = true;
             let exe = exe.display();
@@ -294,6 +303,7 @@ impl Session {
             Box::new(IdlePane::failed(&spec.kind, &why))
         });
         self.model.set_home(id, pane.home());
+        self.connect(id, &spec);
         self.slots.insert(id, Slot::new(pane, spec));
         self.watch(id);
         self.after_pane(id);

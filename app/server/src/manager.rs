@@ -188,11 +188,15 @@ impl Session {
         name.clone_into(&mut self.name);
         name.clone_into(&mut self.options.name);
         self.model.set_name(name);
+        self.configure_recorder();
         self.touch_chrome();
     }
 
     /// A session that is only a list ends with the choice.
     pub(crate) fn end_welcome(&mut self) {
+        if self.options.replay.is_some() && !self.clients.values().any(crate::client::Client::is_attached) {
+            self.fate = Fate::Ending("the replay was closed".to_owned());
+        }
         if self.options.welcome == Welcome::Yes {
             self.fate = Fate::Ending("a session was chosen".to_owned());
         }

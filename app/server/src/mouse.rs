@@ -87,7 +87,7 @@ impl Session {
         let Some(p) = self.model.placements().into_iter().find(|p| p.pane == id) else {
             return;
         };
-        if p.inner.is_empty() {
+        if p.inner.is_empty() || self.is_rewound(id) {
             return;
         }
         let event = MouseEvent {

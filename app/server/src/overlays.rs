@@ -57,6 +57,10 @@ pub(crate) enum Purpose {
     Everything,
     /// An action's missing argument is typed.
     Argument(&'static str),
+    /// The text of one of these actions is typed.
+    Console(fn(String) -> qd_mux::ConsoleOp),
+    /// A command is chosen: it is run, or with `:` before it put on the command line to be completed.
+    Offer,
 }
 
 /// An overlay and its purpose.
@@ -100,6 +104,7 @@ impl Session {
             Outcome::Changed => {
                 self.preview_theme();
                 self.hear_search();
+                self.hear_timeline(client);
                 self.touch_chrome();
             }
             Outcome::Close => {
@@ -132,6 +137,11 @@ impl Session {
                     self.run_named(client, &name);
                 }
             }
+            (Purpose::Console(op), Submit::Text(text)) => self.run_actions(client, &[op(text).into()]),
+            (Purpose::Offer, Submit::Pick { ids, .. }) => match ids.concat().strip_prefix(':') {
+                Some(begun) => self.begin_command(begun),
+                None => self.run_line(client, &ids.concat()),
+            },
             (Purpose::CommandLine, Submit::Text(text)) => self.run_line(client, &text),
             (Purpose::Argument(name), Submit::Text(text)) => self.run_line(client, &format!("{name} {text}")),
             (Purpose::Pane, Submit::Pick { ids, .. }) => {
@@ -212,7 +222,7 @@ impl Session {
         self.touch_chrome();
     }
 
-    fn keys_text(&self, name: &str) -> String {
+    pub(crate) fn keys_text(&self, name: &str) -> String {
         let leader = self.keymap.leader();
         let show = |(mode, chord): &(Mode, Chord)| match (mode, leader) {
             (Mode::Raw, _) => chord.to_string(),

@@ -131,7 +131,7 @@ impl Session {
         // A menu's bar over a pane that fills the whole screen is drawn anew with it.
         let bar = self.model.bottom_bar();
         let over = bar.is_some_and(|bar| !bar.intersect(self.model.area()).is_empty());
-        let covered = !self.overlays.is_empty() || !self.toasts.is_empty() || over;
+        let covered = !self.overlays.is_empty() || !self.toasts.is_empty() || self.ops.tour.is_some() || over;
         let whole = c.drawn_chrome != self.chrome || covered;
         let echo_only = boost == Boost::Yes && !whole;
         if whole {
@@ -142,6 +142,7 @@ impl Session {
         let mut below: Vec<Rect> = Vec::new();
         let floats = placements.iter().any(|p| p.floating);
         for (i, p) in placements.iter().enumerate() {
+            let (rewound, time) = (self.is_rewound(p.pane), self.time_mark(p.pane));
             let Some(s) = self.slots.get_mut(&p.pane) else { continue };
             let fresh = c.drawn.get(&p.pane) == Some(&s.generation);
             let boosted = s.boost_until.is_some_and(|t| now < t);
@@ -161,7 +162,8 @@ impl Session {
                 (false, true) => "marked",
                 (false, false) => "",
             };
-            let cursor = draw_pane(s, p, &mut c, info, marks);
+            let still = self.ops.time.stills.get_mut(&p.pane).filter(|_| rewound);
+            let cursor = draw_pane(still.map_or(s, |(still, _)| still), p, &mut c, info, [time, marks]);
             let hidden =
                 |(x, y, _): &(u16, u16, CursorShape)| placements[i + 1..].iter().any(|p| p.outer.contains(*x, *y));
             let cursor = cursor.filter(|at| !hidden(at));
@@ -178,10 +180,15 @@ impl Session {
             }
             let area = self.screen_of(&c);
             let Client { frame, look, .. } = &mut c;
-            self.toasts.draw(area, frame, look);
+            let tour = self.ops.tour.as_ref().filter(|_| self.toasts.is_empty());
+            tour.map_or(&self.toasts, |tour| &tour.hint).draw(area, frame, look);
             if let Some(top) = self.overlays.last_mut() {
                 frame.set_cursor(None);
                 top.overlay.draw(area, frame, look);
+                // It lies where they are, and stays open for long.
+                if (&*top.overlay as &dyn std::any::Any).is::<qd_panes::Timeline>() {
+                    self.toasts.draw(area, frame, look);
+                }
             }
             let title = self.outer_title();
             if c.title != title {
@@ -292,6 +299,7 @@ impl Session {
             pane.is_some_and(|s| s.pane.prompts())
         };
         let mode = match self.model.mode() {
+            _ if self.rewound_hints().is_some() => qd_mux::Mode::Nav,
             qd_mux::Mode::Nav if prompts() => qd_mux::Mode::Input,
             other => other,
         };
@@ -304,12 +312,13 @@ impl Session {
         if self.hints == qd_config::Hints::Off {
             return Vec::new();
         }
-        if let Some(o) = self.overlays.last() {
-            let own = o
-                .overlay
-                .hints()
-                .into_iter()
-                .map(|(key, label)| Hint::new(key, label, usize::MAX));
+        if let Some(hints) = self
+            .overlays
+            .last()
+            .map(|o| o.overlay.hints())
+            .or_else(|| self.rewound_hints())
+        {
+            let own = hints.into_iter().map(|(key, label)| Hint::new(key, label, usize::MAX));
             return own.collect();
         }
         let mode = self.model.mode();
@@ -419,6 +428,7 @@ impl Session {
                 role: Role::TabBell,
             });
         }
+        out.extend(self.time_status(c.size.cols));
         out
     }
 }
@@ -429,7 +439,7 @@ fn draw_pane(
     p: &Placement,
     c: &mut Client,
     info: &PaneInfo,
-    marks: &str,
+    marks: [&str; 2],
 ) -> Option<(u16, u16, CursorShape)> {
     let focus = if p.focused { Focus::Focused } else { Focus::Unfocused };
     let Client { frame, look, .. } = c;
@@ -459,7 +469,7 @@ fn draw_pane(
             None => s.pane.status(),
         };
         // Where there is no room, what is said last goes first.
-        let status = [status.as_str(), marks];
+        let status = [status.as_str(), marks[0], marks[1]];
         let status: Vec<&str> = status.into_iter().filter(|t| !t.is_empty()).collect();
         let status = status.join(" \u{b7} ");
         let title = if p.folded {

@@ -77,7 +77,8 @@ fn command_line(pid: u32) -> Option<String> {
 impl Session {
     /// Something changed that the archive is to know of.
     pub(crate) fn archive_soon(&mut self) {
-        if self.archiving.due.is_none() && self.config.serialize.is_on() && self.opened {
+        if self.archiving.due.is_none() && self.config.serialize.is_on() && self.opened && self.options.replay.is_none()
+        {
             let wait = if self.config.serialize_lines > 0 {
                 SOON_WITH_TEXT
             } else {
@@ -160,7 +161,8 @@ impl Session {
     /// The session ends: what it was stays for who asks for it. One whose last pane was closed leaves nothing.
     pub(crate) fn archive_end(&mut self) {
         self.await_archive();
-        if self.slots.is_empty() || !self.config.serialize.is_on() {
+
+        if self.slots.is_empty() || self.options.replay.is_some() || !self.config.serialize.is_on() {
             self.archiving.archive.forget(&self.name);
             return;
         }
@@ -199,6 +201,12 @@ impl Session {
             }
             model.describe(*id, spec);
         }
+        // No command runs by itself in a session that is opened again, and its terminals have other numbers.
+        let begins =
+            |rule: &qd_mux::Rule, name, with| rule.settings.get(name).is_some_and(|value| value.starts_with(with));
+        model
+            .rules_mut()
+            .retain(|rule| !begins(rule, "to", "exec:") && !begins(rule, "from", "terminal-"));
         let layout = qd_config::write_layout(&model.dump_layout());
         Past {
             saved: now(),

@@ -124,6 +124,7 @@ impl Session {
             sources.push(Arc::new(ShellHistory::new(&home, var("HISTFILE").as_deref())));
         }
         sources.push(Arc::new(Files::indexed(&root)));
+        sources.push(crate::ops::past_sessions(self));
         let pane = self
             .factories
             .search_everything(sources, root)
@@ -197,6 +198,7 @@ impl Session {
             self.say(Level::Warn, &why);
             return;
         }
+        qd_panes::moment::set(None);
         let text: String = text.chars().filter(|c| !c.is_control()).collect();
         self.paste_into(shell, text.into_bytes());
     }

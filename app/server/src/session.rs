@@ -62,6 +62,8 @@ pub struct Options {
     pub revive: Revive,
     /// Open no layout but the list of sessions; the session ends when one is chosen.
     pub welcome: Welcome,
+    /// Show this recording in the place of a layout; the session ends when its client leaves.
+    pub replay: Option<crate::Replay>,
 }
 
 /// Whether panes that exist for tests are offered.
@@ -127,6 +129,7 @@ pub(crate) struct Session {
     pub(crate) toasts: Toasts,
     pub(crate) overlays: Vec<Open>,
     pub(crate) factories: Factories,
+    pub(crate) ops: crate::ops::Ops,
     /// What its own HTTP service asks for.
     pub(crate) asked: crate::console::Asked,
     /// Grows when anything outside the panes' insides changes.
@@ -223,7 +226,7 @@ impl Session {
         let surroundings = Surroundings {
             sockets: Some(options.sockets.path().to_owned()),
             console: Some(console),
-            recording: Some(qd_recorder::place(&options.state_dir, &options.name)),
+            log: Some(options.state_dir.join(format!("logs/{}.log", options.name))),
             state: Some(options.state_dir.join("engines").join(&options.name)),
         };
         let factories = Factories::new(reactor.waker(), kinds, surroundings);
@@ -245,6 +248,7 @@ impl Session {
             messages,
             toasts: Toasts::new(),
             overlays: Vec::new(),
+            ops: crate::ops::Ops::new(factories.bus()),
             factories,
             asked,
             chrome: 1,
@@ -280,6 +284,7 @@ impl Session {
         };
         session.report_diagnostics(&loaded);
         session.greet_first_run();
+        session.configure_recorder();
         if let Some(handed) = handed {
             session.reactor.add(handed.link.fd(), Token::Holder, Interest::Read)?;
             session.keeping = Some(Keeping::new(handed.link, handed.state));
@@ -346,7 +351,8 @@ impl Session {
                 }
             }
             self.tick();
-            timeout = self.render_due();
+            let ops = self.ops_due();
+            timeout = [self.render_due(), ops, self.record_due()].into_iter().flatten().min();
             if let Some(left) = self.tell_screens() {
                 timeout = Some(timeout.map_or(left, |t| t.min(left)));
             }
@@ -498,6 +504,9 @@ impl Session {
         if self.options.welcome == Welcome::Yes {
             return self.open_session_picker();
         }
+        if self.open_replay() {
+            return;
+        }
         if let Some(spec) = self.revived() {
             let effects = self.model.open(&spec);
             self.run_effects(effects);
@@ -523,10 +532,16 @@ impl Session {
         let effects = self.model.open(&spec);
         self.run_effects(effects);
         self.touch_chrome();
+        self.announce(
+            "started",
+            &format!("qd {} began the session {}", env!("CARGO_PKG_VERSION"), self.name),
+        );
     }
 
     /// Carries out what the model decided.
     pub(crate) fn run_effects(&mut self, effects: Vec<Effect>) {
+        // Before the panes, so that a pipe has their first records.
+        self.sync_rules();
         for e in effects {
             match e {
                 Effect::Spawn { pane, spec } => {
@@ -766,5 +781,6 @@ impl Session {
         self.slots.clear();
         qd_terminal::kill_orphans();
         self.factories.shut_down(ENGINES);
+        self.close_recorder();
     }
 }

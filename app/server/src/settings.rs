@@ -170,6 +170,7 @@ impl Session {
         let well = loaded.diagnostics.is_empty();
         self.config = loaded.config;
         self.keymap = loaded.keymap;
+        self.configure_recorder();
         self.hints = self.config.hints;
         self.env.set_updates(self.config.update_environment.clone());
         let light = self.clients.values().find_map(|c| c.caps.light);
@@ -195,19 +196,16 @@ impl Session {
         self.touch_all();
     }
 
-    /// Says, once in a person's life, how to begin. It is a toast and not a question: whoever types on is not disturbed.
+    /// Says, once in a person's life, how to begin.
     pub(crate) fn greet_first_run(&mut self) {
         let marker = self.options.state_dir.join("greeted");
-        if marker.exists() || self.options.config_path.exists() {
+        if marker.exists() || self.options.replay.is_some() || self.options.config_path.exists() {
             return;
         }
         if let Err(e) = std::fs::create_dir_all(&self.options.state_dir).and_then(|()| std::fs::write(&marker, "")) {
             tracing::warn!("{} could not be written: {e}", marker.display());
         }
-        if let Some(leader) = self.keymap.leader() {
-            let text = format!("Welcome. {leader} opens the menu; {leader} K chooses another key for it.");
-            self.toast(Level::Info, &text);
-        }
+        self.tour_next();
     }
 
     /// Takes another leader: for this session, and for good where there is no configuration file to respect.

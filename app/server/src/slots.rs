@@ -84,11 +84,12 @@ impl Session {
 
     pub(crate) fn spawn(&mut self, id: PaneId, mut spec: PaneSpec) {
         let waits = spec.args.get(PaneSpec::SUSPENDED).is_some_and(|v| v == "true");
+        let outlet = self.connect(id, &spec);
         let past = if waits { None } else { self.take_past(&mut spec) };
         let made = if waits {
             Ok(None)
         } else {
-            self.start(id, &spec).map(Some)
+            self.start(id, &spec, &outlet).map(Some)
         };
         let (pane, runs): (Box<dyn Pane>, bool) = match made {
             Ok(Some(pane)) => (pane, true),
@@ -115,7 +116,15 @@ impl Session {
     }
 
     /// Starts what a pane runs.
-    fn start(&self, id: PaneId, spec: &PaneSpec) -> Result<Box<dyn Pane>, String> {
+    fn start(
+        &self,
+        id: PaneId,
+        spec: &PaneSpec,
+        outlet: &std::sync::Arc<qd_bus::Outlet>,
+    ) -> Result<Box<dyn Pane>, String> {
+        if self.options.replay.is_some() {
+            return Ok(Box::new(qd_panes::Still::saying("")));
+        }
         let size = self.size_of(id);
         if spec.kind == PaneSpec::TERMINAL {
             let t = crate::env::spawn_spec(self, id, spec, size);
@@ -138,7 +147,7 @@ impl Session {
         if spec.cwd.is_none() {
             spec.cwd = self.options.cwd.as_ref().and_then(|c| c.to_str()).map(str::to_owned);
         }
-        self.factories.make(&spec, size).map_err(|e| e.to_string())
+        self.factories.make(&spec, size, outlet).map_err(|e| e.to_string())
     }
 
     /// Watches a pane's PTY.
@@ -167,6 +176,7 @@ impl Session {
     pub(crate) fn close(&mut self, id: PaneId) {
         self.unwatch(id);
         self.pane_closed(id);
+        self.disconnect(id);
         self.orphans_due = Some(Instant::now() + GRACE);
         if let Some(s) = self.slots.remove(&id) {
             // A pane that panics while it is dropped must not take the session along.
@@ -243,15 +253,12 @@ impl Session {
         Some(until.saturating_duration_since(Instant::now()))
     }
 
-    /// Gives input to a pane; a panic there becomes the pane's state.
-    pub(crate) fn input_to(&mut self, id: PaneId, event: &qd_tty::InputEvent) {
-        let Some(s) = self.slots.get_mut(&id) else { return };
-        if s.crashed.is_some() {
-            return;
-        }
-        guarded(s, |pane| {
-            pane.input(event);
-        });
+    /// Gives input to a pane, and says whether it was used; a panic there becomes the pane's state.
+    pub(crate) fn input_to(&mut self, id: PaneId, event: &qd_tty::InputEvent) -> bool {
+        let Some(s) = self.slots.get_mut(&id).filter(|s| s.crashed.is_none()) else {
+            return true;
+        };
+        let used = guarded(s, |pane| pane.input(event)).unwrap_or(true);
         let now = Instant::now();
         // Being told of the focus is no key: a flood that is left is not to be drawn as an echo.
         if !matches!(event, qd_tty::InputEvent::FocusGained | qd_tty::InputEvent::FocusLost) {
@@ -263,6 +270,7 @@ impl Session {
         }
         s.generation += u64::from(s.pane.fd().is_none() || matches!(event, qd_tty::InputEvent::Mouse(_)));
         self.after_pane(id);
+        used
     }
 
     pub(crate) fn on_pane(&mut self, id: PaneId, ready: Ready, budget: usize) {
@@ -405,6 +413,7 @@ impl Session {
         }
         s.generation += 1;
         self.program_ended(id, status);
+        self.record_end(id, status.and_then(|s| s.code.or(s.signal.map(|n| 128 + n))), None);
         let Some(s) = self.slots.get_mut(&id) else { return };
         let close = s.spec.on_exit == qd_mux::OnExit::Close;
         self.after_pane(id);

@@ -55,6 +55,7 @@ impl Session {
     pub(crate) fn hand_over(&mut self, exe: PathBuf, form: Option<u8>) {
         info!(session = %self.name, exe = %exe.display(), "another build takes over");
         self.factories.shut_down(SHUTDOWN);
+        self.close_recorder();
         for s in self.slots.values_mut() {
             if let Some(t) = s.pane.terminal() {
                 t.hand_over(form);

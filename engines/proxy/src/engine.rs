@@ -37,11 +37,83 @@ pub struct EngineConfig {
     pub deadline: Duration,
 }
 
+/// Endpoints that service discovery found. They stand for those of the plan, also of every later one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Discovered {
+    /// The cluster; the plan's first unless said.
+    pub cluster: Option<String>,
+    /// With their weights; none brings back those of the plan.
+    pub endpoints: Vec<(crate::plan::Address, u32)>,
+}
+
+impl Discovered {
+    fn is_for(&self, cluster: &crate::plan::Cluster) -> bool {
+        self.cluster.as_ref().is_none_or(|name| *name == cluster.name)
+    }
+}
+
+/// A plan with the endpoints that were discovered.
+fn overlaid(mut plan: Plan, discovered: &[Discovered]) -> Plan {
+    for found in discovered.iter().filter(|d| !d.endpoints.is_empty()) {
+        if let Some(cluster) = plan.clusters.iter_mut().find(|c| found.is_for(c)) {
+            cluster.endpoints.clone_from(&found.endpoints);
+        }
+    }
+    plan
+}
+
+/// Takes over discovered endpoints, and says so in a record if they are other ones than before.
+async fn discover(
+    proxy: &Proxy,
+    plan: &Plan,
+    known: &mut Vec<Discovered>,
+    found: Discovered,
+    cx: &Context<ProxyEngine>,
+) -> Reply {
+    let Some(cluster) = plan.clusters.iter().find(|c| found.is_for(c)) else {
+        return Reply::Refused(format!(
+            "the proxy has no cluster {}",
+            found.cluster.unwrap_or_default()
+        ));
+    };
+    let before = known
+        .iter()
+        .find(|d| d.cluster == found.cluster)
+        .map_or(&[][..], |d| &d.endpoints);
+    if before == found.endpoints {
+        return Reply::Done(false);
+    }
+    let used = if found.endpoints.is_empty() {
+        &cluster.endpoints
+    } else {
+        &found.endpoints
+    };
+    let names: Vec<String> = used.iter().map(|(address, _)| address.to_string()).collect();
+    let mut all: Vec<Discovered> = known.iter().filter(|d| d.cluster != found.cluster).cloned().collect();
+    all.push(found);
+    let (proxy, new) = (proxy.clone(), overlaid(plan.clone(), &all));
+    match tokio::task::spawn_blocking(move || proxy.apply(&new)).await {
+        Ok(Ok(_)) => *known = all,
+        Ok(Err(e)) => return Reply::Refused(e.to_string()),
+        Err(e) => return Reply::Refused(e.to_string()),
+    }
+    let body = format!("the endpoints of {} are {}", cluster.name, names.join(", "));
+    cx.records().offer(
+        cx.record(Severity::Info)
+            .field("event", "endpoints")
+            .body(body)
+            .finish(),
+    );
+    Reply::Done(true)
+}
+
 /// What the engine can be asked.
 #[derive(Debug)]
 pub enum Command {
     /// Take over another plan.
     Apply(Box<Plan>),
+    /// Take over endpoints. [`Reply::Done`] says whether they were other ones.
+    Discovered(Discovered),
     /// Look at flows as they pass.
     Tap(TapRequest),
     /// End a connection.
@@ -75,6 +147,8 @@ pub enum Reply {
     Tap(Tap),
     /// Whether there was one of that number.
     Done(bool),
+    /// Why discovered endpoints are not used.
+    Refused(String),
     /// The fault's number.
     Injected(Result<u64, FaultError>),
     /// The number of a rule that holds flows.
@@ -103,8 +177,12 @@ pub fn record(flow: &Flow, cx: &Context<ProxyEngine>) -> Option<Record> {
     let method = text(request.method());
     let target = text(request.target());
     let line = format!("{method} {target} {}", end.status);
-    let mut record = cx
-        .record(severity)
+    // Of the moment when it ended, not of this batch: log lines are put in order with it.
+    let at = qd_core::Instant {
+        wall: flow.started().after(end.timings.end),
+        mono: cx.now().mono,
+    };
+    let mut record = Record::build(cx.source(), at, severity)
         .field("method", method)
         .field("path", target)
         .field("host", request.host().map(text))
@@ -115,6 +193,7 @@ pub fn record(flow: &Flow, cx: &Context<ProxyEngine>) -> Option<Record> {
         .field("endpoint", end.endpoint.as_deref())
         .field("src", flow.client.map(|c| c.to_string()))
         .field("tls", flow.tls)
+        .field("flow", flow.id)
         .field("retry", u64::from(end.attempts.saturating_sub(1)));
     if let Some(status) = flow.grpc_status() {
         record = record.field("grpc.status", status);
@@ -191,7 +270,7 @@ fn answer(proxy: &Proxy, command: Command) -> Reply {
         Command::EndHold(id) => Reply::Done(proxy.end_hold(id)),
         Command::Held(id) => Reply::Held(proxy.held(id).map(Box::new)),
         Command::Release(id, release) => Reply::Released(proxy.release(id, *release)),
-        Command::Replay(_) => Reply::Done(false),
+        Command::Replay(_) | Command::Discovered(_) => Reply::Done(false),
     }
 }
 
@@ -227,6 +306,7 @@ impl Engine for ProxyEngine {
     async fn run(config: EngineConfig, mut cx: Context<Self>) -> Result<(), PlanError> {
         let (plan, options) = (config.plan, config.options);
         let mut deadline = config.deadline;
+        let (mut configured, mut discovered) = (plan.clone(), Vec::new());
         // Binding and reading certificates block.
         let started = tokio::task::spawn_blocking(move || Proxy::start(&plan, options)).await;
         let proxy = started.map_err(|e| PlanError::Stopped(e.to_string()))??;
@@ -257,16 +337,21 @@ impl Engine for ProxyEngine {
                         // It takes as long as the upstream does.
                         tokio::spawn(async move { reply.send(Reply::Replayed(proxy.replay(*request).await)) });
                     }
+                    Some(Request { command: Command::Discovered(found), reply }) => {
+                        reply.send(discover(&proxy, &configured, &mut discovered, found, &cx).await);
+                    }
                     Some(Request { command, reply }) => {
-                        let next = match &command {
-                            Command::Apply(plan) => plan.deadline,
-                            _ => deadline,
+                        let (command, next) = match command {
+                            Command::Apply(plan) => {
+                                (Command::Apply(Box::new(overlaid((*plan).clone(), &discovered))), Some(plan))
+                            }
+                            other => (other, None),
                         };
                         let proxy = proxy.clone();
                         let said = tokio::task::spawn_blocking(move || answer(&proxy, command)).await;
                         if let Ok(said) = said {
-                            if matches!(said, Reply::Applied(Ok(_))) {
-                                deadline = next;
+                            if let (Reply::Applied(Ok(_)), Some(plan)) = (&said, next) {
+                                (deadline, configured) = (plan.deadline, *plan);
                             }
                             reply.send(said);
                         }

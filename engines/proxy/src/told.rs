@@ -80,9 +80,13 @@ impl Flow {
         })
     }
 
+    /// When it began, by the wall clock.
+    pub fn started(&self) -> Timestamp {
+        Timestamp(0).after(self.at().duration_since(UNIX_EPOCH).unwrap_or_default())
+    }
+
     /// The flow as far as it is, with owned texts, that filters and exports take. What is secret in heads is covered.
     pub fn told(&self) -> Told {
-        let at = self.at().duration_since(UNIX_EPOCH).unwrap_or_default();
         let (request, end) = (self.request(), self.end());
         let grpc = self.grpc_status().map(qd_proxy_policy::GrpcCode);
         let fault = end.and_then(|e| e.fault.as_ref());
@@ -93,7 +97,7 @@ impl Flow {
         });
         Told {
             id: self.id,
-            started: Timestamp(i64::try_from(at.as_nanos()).unwrap_or(i64::MAX)),
+            started: self.started(),
             spoken: match (self.status(), self.version) {
                 (_, "TCP") => Spoken::Tcp,
                 (Some(101), _) => Spoken::WebSocket,

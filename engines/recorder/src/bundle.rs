@@ -8,13 +8,14 @@ use qd_core::Timestamp;
 use rusqlite::types::ToSqlOutput;
 use rusqlite::{Connection, params};
 
-use crate::store::{self, TALLY};
-use crate::{Reader, RecorderError};
+use crate::store::{self, RECORDS};
+use crate::tape::{Tape, pieces};
+use crate::{Piece, Reader, RecorderError, pack};
 
 /// What a bundle carries besides the recording.
 #[derive(Debug, Clone, Default)]
 pub struct Extra<'a> {
-    /// Facts about it: versions, the host, a note.
+    /// Facts about it, beside its times, the host and the versions of this program and the kernel, which it has anyway.
     pub about: &'a [(&'a str, String)],
     /// Files, by name: the configuration, the layout.
     pub files: &'a [(&'a str, Vec<u8>)],
@@ -46,9 +47,12 @@ pub fn write(
         path: new.to_owned(),
         source,
     };
+    store::create_private(new)?;
     let db = Connection::open(new).map_err(failed)?;
-    db.execute_batch("PRAGMA page_size=8192; PRAGMA journal_mode=OFF; PRAGMA synchronous=FULL;")
-        .map_err(failed)?;
+    db.execute_batch(
+        "PRAGMA page_size=8192; PRAGMA journal_mode=OFF; PRAGMA secure_delete=ON; PRAGMA synchronous=FULL;",
+    )
+    .map_err(failed)?;
     store::prepare(&db, new)?;
     copy(recording.db(), &db, from, to, extra).map_err(failed)?;
     db.close().map_err(|(_, e)| failed(e))?;
@@ -84,6 +88,8 @@ fn copy(
     extra: &Extra<'_>,
 ) -> rusqlite::Result<()> {
     let tx = into.unchecked_transaction()?;
+    // One state of a recording that is being written.
+    let _snapshot = source.unchecked_transaction()?;
     // Of each terminal also the packs back to the picture that the first moment rests on.
     let packs = "SELECT id, track, first, last, count, whole, size, data FROM pack p
          WHERE first <= ?2 AND (last >= ?1 OR track >= 0 AND id >= (
@@ -91,11 +97,11 @@ fn copy(
          ORDER BY id";
     let times = [from.0, to.0];
     pour(source, packs, times, &tx, "INSERT INTO pack VALUES(?,?,?,?,?,?,?,?)")?;
-    let sieves = "SELECT pack, bits FROM sieve JOIN pack ON pack.id = sieve.pack WHERE last >= ?1 AND first <= ?2";
+    let sieves = "SELECT pack, bits FROM sieve JOIN pack ON pack.id = sieve.pack WHERE first >= ?1 AND last <= ?2";
     pour(source, sieves, times, &tx, "INSERT INTO sieve VALUES(?,?)")?;
-    let tally = "SELECT at, source, severity, count FROM tally WHERE at > ?1 AND at <= ?2";
-    let reaching = [from.0.saturating_sub(TALLY), to.0];
-    pour(source, tally, reaching, &tx, "INSERT INTO tally VALUES(?,?,?,?)")?;
+    let tally = "SELECT span, at, source, severity, count FROM tally WHERE at + span > ?1 AND at <= ?2";
+    pour(source, tally, times, &tx, "INSERT INTO tally VALUES(?,?,?,?,?)")?;
+    trim(&tx, from, to)?;
     pour(
         source,
         "SELECT id, name FROM track",
@@ -107,6 +113,15 @@ fn copy(
     for (name, value) in extra.about {
         put.execute(params![name, value])?;
     }
+    put.execute(["version", env!("CARGO_PKG_VERSION")])?;
+    for (name, file) in [("host", "hostname"), ("kernel", "osrelease")] {
+        put.execute([
+            name,
+            std::fs::read_to_string(format!("/proc/sys/kernel/{file}"))
+                .unwrap_or_default()
+                .trim(),
+        ])?;
+    }
     put.execute(params!["from", from.to_string()])?;
     put.execute(params!["to", to.to_string()])?;
     let mut put_file = tx.prepare("INSERT OR REPLACE INTO file VALUES(?,?)")?;
@@ -115,4 +130,44 @@ fn copy(
     }
     drop((put, put_file));
     tx.commit()
+}
+
+/// Cuts the packs that reach beyond the stretch, since a bundle is given to others. A tape keeps what leads up to the first
+/// moment from the picture before it.
+fn trim(db: &Connection, from: Timestamp, to: Timestamp) -> rusqlite::Result<()> {
+    let mut beyond = db.prepare("SELECT id FROM pack WHERE last > ?2 OR track = ?3 AND first < ?1")?;
+    let ids: Vec<i64> = beyond
+        .query_map([from.0, to.0, RECORDS], |r| r.get(0))?
+        .collect::<Result<_, _>>()?;
+    for id in ids {
+        let read = |r: &rusqlite::Row<'_>| Ok((r.get(0)?, r.get(1)?, pack::unsqueeze(r.get_ref(2)?.as_blob()?)));
+        let (track, first, raw): (i64, i64, _) =
+            db.query_row("SELECT track, first, data FROM pack WHERE id=?", [id], read)?;
+        let mut kept = Tape::default();
+        if track == RECORDS {
+            for record in pack::records(&raw).filter(|r| (from..=to).contains(&r.wall())) {
+                kept.record(&record);
+            }
+        } else {
+            for (at, piece) in pieces(Timestamp(first), &raw).take_while(|(at, _)| *at <= to) {
+                match piece {
+                    Piece::Picture(bytes) => kept.picture(at, &bytes),
+                    Piece::Output(bytes) => kept.output(at, &bytes),
+                    Piece::Size { cols, rows } => kept.size(at, cols, rows),
+                }
+            }
+        }
+        let row = params![
+            kept.first.0,
+            kept.last.0,
+            store::signed(kept.count),
+            pack::squeeze(&kept.raw),
+            id
+        ];
+        db.execute(
+            "UPDATE pack SET first=?1, last=?2, count=?3, data=?4, size=length(?4) WHERE id=?5",
+            row,
+        )?;
+    }
+    db.execute("DELETE FROM pack WHERE count = 0", []).map(drop)
 }

@@ -12,17 +12,15 @@ pub(crate) const RECORD_MOST: usize = 1 << 20;
 
 /// Puts a record behind those that are there; says whether it was small enough.
 pub(crate) fn push(raw: &mut Vec<u8>, record: &Record) -> bool {
-    let Ok(bytes) = postcard::to_allocvec(record) else {
-        return false;
-    };
-    let Ok(len) = u32::try_from(bytes.len()) else {
-        return false;
-    };
-    if bytes.len() > RECORD_MOST {
+    let start = raw.len();
+    raw.extend_from_slice(&[0; 4]);
+    let written = postcard::to_io(record, &mut *raw).is_ok();
+    let len = raw.len() - start - 4;
+    if !written || len > RECORD_MOST {
+        raw.truncate(start);
         return false;
     }
-    raw.extend_from_slice(&len.to_le_bytes());
-    raw.extend_from_slice(&bytes);
+    raw[start..start + 4].copy_from_slice(&(len as u32).to_le_bytes());
     true
 }
 
@@ -39,7 +37,7 @@ pub(crate) fn records(mut raw: &[u8]) -> impl Iterator<Item = Record> + '_ {
 /// Compresses: quickly, since most of what is written is never read.
 pub(crate) fn squeeze(raw: &[u8]) -> Vec<u8> {
     // Writing to memory fails only without memory.
-    zstd::bulk::compress(raw, 3).unwrap_or_default()
+    zstd::bulk::compress(raw, 1).unwrap_or_default()
 }
 
 /// Uncompresses, at most [`MOST`] bytes; what is damaged gives what comes before the damage.

@@ -4,11 +4,11 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use qd_core::{Filter, Record, Timestamp};
+use qd_core::{Filter, Record, Schema, Timestamp};
 use rusqlite::{Connection, OpenFlags, OptionalExtension as _, params};
 
 use crate::sieve::Need;
-use crate::store::{self, RECORDS, TALLY};
+use crate::store::{self, COARSE, RECORDS, TALLY};
 use crate::tape::{Moment, Piece, pieces};
 use crate::{RecorderError, Track, pack};
 
@@ -24,6 +24,8 @@ pub struct Reader {
 pub struct Query {
     /// What must match; its `since:` and `until:` count as well as the times here.
     pub filter: Filter,
+    /// What the filter was compiled with.
+    pub schema: Schema,
     /// The first moment, included.
     pub from: Timestamp,
     /// The last moment, included.
@@ -41,11 +43,37 @@ impl Default for Query {
     fn default() -> Self {
         Self {
             filter: Filter::default(),
+            schema: Schema::records(),
             from: Timestamp(i64::MIN),
             to: Timestamp(i64::MAX),
             limit: 1000,
             before: None,
             within: Duration::from_millis(100),
+        }
+    }
+}
+
+impl Query {
+    /// The condition that the records of one source meet, in the filter language.
+    #[must_use]
+    pub fn source_term(source: &str) -> String {
+        if source.chars().all(|c| c.is_alphanumeric() || c == '-') {
+            return format!("source:{source}");
+        }
+        format!("source:\"{}\"", source.replace('\\', "\\\\").replace('"', "\\\""))
+    }
+
+    /// The records of one source.
+    #[must_use]
+    pub fn of_source(source: &str) -> Self {
+        let filter = Filter::new(
+            &Self::source_term(source),
+            &Schema::records(),
+            &qd_core::Now::utc(Timestamp(0)),
+        );
+        Self {
+            filter: filter.unwrap_or_default(),
+            ..Self::default()
         }
     }
 }
@@ -123,7 +151,7 @@ impl Reader {
 
     fn page(&self, query: &Query) -> rusqlite::Result<Page> {
         let began = Instant::now();
-        let need = Need::of(&query.filter.query().expr);
+        let need = Need::of(&query.filter.query().expr, &query.schema);
         let (since, until) = query.filter.window();
         let from = since.map_or(query.from, |s| s.max(query.from));
         let to = until.map_or(query.to, |u| u.min(query.to));
@@ -139,17 +167,16 @@ impl Reader {
         let mut next = None;
         while let Some(row) = rows.next()? {
             let id: i64 = row.get(0)?;
-            if count >= query.limit || next.is_some() && began.elapsed() >= query.within {
+            let may = sieve
+                .query_row([id], |r| Ok(need.met(r.get_ref(0)?.as_blob()?)))
+                .optional()?;
+            // A page never ends before a small pack, which has no index: by the next page it may be part of a newer one.
+            if may.is_some() && next.is_some() && (count >= query.limit || began.elapsed() >= query.within) {
                 let records = found.into_iter().rev().flatten().collect();
                 return Ok(Page { records, next });
             }
             next = Some(id);
-            let may = need == Need::Nothing
-                || sieve
-                    .query_row([id], |r| Ok(need.met(r.get_ref(0)?.as_blob()?)))
-                    .optional()?
-                    .unwrap_or(true);
-            if !may {
+            if may == Some(false) {
                 continue;
             }
             // The writer may have put it together with others meanwhile.
@@ -168,35 +195,119 @@ impl Reader {
         Ok(Page { records, next: None })
     }
 
-    /// How many records there were, in stretches of equal length that cover `from` to `to`. No stretch is shorter than ten
-    /// seconds; those without records are left out.
+    /// How many records there were in each of `stretches` stretches of `length` from `from` on. Counts are kept by the second,
+    /// and for stretches of a minute or more by the minute: each goes to the stretch in which it begins.
     ///
     /// # Errors
     /// When the file cannot be read.
-    pub fn tally(&self, from: Timestamp, to: Timestamp, stretches: u32) -> Result<Vec<Tally>, RecorderError> {
-        let length = to.0.saturating_sub(from.0) / i64::from(stretches.max(1));
-        let length = length.max(TALLY);
-        let read = || -> rusqlite::Result<Vec<Tally>> {
+    pub fn tally(&self, from: Timestamp, length: Duration, stretches: u32) -> Result<Vec<Tally>, RecorderError> {
+        let at = |n: u32| from.after(length.saturating_mul(n));
+        let mut all: Vec<Tally> = (0..stretches)
+            .map(|n| Tally {
+                at: at(n),
+                counts: [0; 6],
+            })
+            .collect();
+        let length = i64::try_from(length.as_nanos()).unwrap_or(i64::MAX).max(1);
+        let span = if length >= COARSE { COARSE } else { TALLY };
+        let mut read = || -> rusqlite::Result<()> {
             let mut rows = self.db.prepare_cached(
-                "SELECT (at - ?1) / ?3, severity, sum(count) FROM tally WHERE at >= ?1 AND at <= ?2 GROUP BY 1, 2",
+                "SELECT (at - ?1) / ?3, severity, count FROM tally WHERE span = ?4 AND at >= ?1 AND at < ?2",
             )?;
-            // A row that begins before the first stretch reaches into it.
-            let start = from.0.saturating_sub(TALLY - 1);
-            let mut rows = rows.query(params![start, to.0, length])?;
-            let mut all: Vec<Tally> = Vec::new();
+            let mut rows = rows.query([from.0, at(stretches).0, length, span])?;
             while let Some(row) = rows.next()? {
-                let (n, severity, count): (i64, u8, i64) = (row.get(0)?, row.get(1)?, row.get(2)?);
-                let at = Timestamp(from.0.saturating_add(n.saturating_mul(length)));
-                if all.last().is_none_or(|t| t.at != at) {
-                    all.push(Tally { at, counts: [0; 6] });
-                }
-                if let Some(of) = all.last_mut().and_then(|t| t.counts.get_mut(usize::from(severity))) {
-                    *of += store::counted(count);
+                let (n, severity): (u32, u8) = (row.get(0)?, row.get(1)?);
+                if let Some(of) = all
+                    .get_mut(n as usize)
+                    .and_then(|t| t.counts.get_mut(usize::from(severity)))
+                {
+                    *of = of.saturating_add(store::counted(row.get(2)?));
                 }
             }
-            Ok(all)
+            Ok(())
+        };
+        read().map_err(|e| self.failed(e))?;
+        Ok(all)
+    }
+
+    /// The names of all who made records.
+    ///
+    /// # Errors
+    /// When the file cannot be read.
+    pub fn sources(&self) -> Result<Vec<String>, RecorderError> {
+        let query = "SELECT DISTINCT source FROM tally WHERE span = ? ORDER BY 1";
+        let read = || -> rusqlite::Result<_> {
+            self.db
+                .prepare_cached(query)?
+                .query_map([COARSE], |r| r.get(0))?
+                .collect()
         };
         read().map_err(|e| self.failed(e))
+    }
+
+    /// The first and the last moment of which there is something; `None` when it is empty.
+    ///
+    /// # Errors
+    /// When the file cannot be read.
+    pub fn extent(&self) -> Result<Option<(Timestamp, Timestamp)>, RecorderError> {
+        let ends = |r: &rusqlite::Row<'_>| Ok(r.get::<_, Option<i64>>(0)?.zip(r.get::<_, Option<i64>>(1)?));
+        let found = self.db.query_row("SELECT min(first), max(last) FROM pack", [], ends);
+        Ok(found
+            .map_err(|e| self.failed(e))?
+            .map(|(first, last)| (Timestamp(first), Timestamp(last))))
+    }
+
+    /// Gives every record that matches to `each`, the oldest first, until it says `false`; one pack is in memory at a time. The
+    /// query's limit of number does not count; when its time is up, the rest is left out.
+    ///
+    /// # Errors
+    /// When the file cannot be read.
+    pub fn scan(&self, query: &Query, mut each: impl FnMut(Record) -> bool) -> Result<(), RecorderError> {
+        let began = Instant::now();
+        let need = Need::of(&query.filter.query().expr, &query.schema);
+        let mut read = || -> rusqlite::Result<()> {
+            let mut packs = self.db.prepare_cached(
+            "SELECT bits, data FROM pack LEFT JOIN sieve ON sieve.pack = id WHERE track=? AND last>=? AND first<=? ORDER BY id")?;
+            let mut rows = packs.query([RECORDS, query.from.0, query.to.0])?;
+            while let Some(row) = rows.next()? {
+                if row.get_ref(0)?.as_blob_or_null()?.is_some_and(|index| !need.met(index)) {
+                    continue;
+                }
+                let raw = pack::unsqueeze(row.get_ref(1)?.as_blob()?);
+                let wanted = |r: &Record| (query.from..=query.to).contains(&r.wall()) && query.filter.matches(r);
+                if !pack::records(&raw).filter(wanted).all(&mut each) || began.elapsed() >= query.within {
+                    break;
+                }
+            }
+            Ok(())
+        };
+        read().map_err(|e| self.failed(e))
+    }
+
+    /// What explains a moment: of each source its last `each` records up to `at` and its first within a second after it, the
+    /// oldest first. A source that has long been silent is there too, since a cause may be much older than its effect.
+    ///
+    /// # Errors
+    /// When the file cannot be read.
+    pub fn around(&self, at: Timestamp, each: usize) -> Result<Vec<Vec<Record>>, RecorderError> {
+        let mut groups = Vec::new();
+        for source in self.sources()? {
+            let mut query = Query {
+                to: at,
+                limit: each,
+                ..Query::of_source(&source)
+            };
+            let mut group = self.records(&query)?.records;
+            group.sort_by_key(Record::wall);
+            group.drain(..group.len().saturating_sub(each));
+            (query.from, query.to) = (Timestamp(at.0.saturating_add(1)), at.after(Duration::from_secs(1)));
+            self.scan(&query, |record| {
+                group.push(record);
+                false
+            })?;
+            groups.extend((!group.is_empty()).then_some(group));
+        }
+        Ok(groups)
     }
 
     /// The terminals of which there is something.

@@ -1,30 +1,37 @@
-//! What is not to be written down: rules by which secrets in records are covered before they reach the disk.
+//! What is not to be written down: rules by which secrets in records and on tapes are covered before they reach the disk.
 
 use std::borrow::Cow;
 
-use regex::{Captures, Regex, RegexBuilder};
+use std::ops::Range;
+
+use regex::{Regex, RegexBuilder};
 
 use qd_core::{Record, Value};
+
+use crate::printable::{Class, Scanner};
 
 /// What stands in the place of a secret.
 const COVER: &str = "[redacted]";
 
-/// Names of fields whose values are secrets, as the end of a dotted name, in lower case.
-const SECRET_FIELDS: [&str; 10] = [
+/// How the names of secrets end, in either case.
+const SECRET_NAMES: [&str; 14] = [
     "password",
     "passwd",
     "secret",
     "token",
     "authorization",
     "cookie",
-    "set-cookie",
     "api_key",
+    "api-key",
     "apikey",
     "private_key",
+    "private-key",
+    "privatekey",
+    "access_key",
+    "secret_key",
 ];
-
-/// `name=value`, `name: value` and `"name":"value"` of such names, the scheme of an authorization included.
-const IN_TEXT: &str = r#"(?i)((?:password|passwd|secret|token|authorization|cookie|api[_-]?key|private[_-]?key)["']?\s*[:=]\s*)("[^"]*"|'[^']*'|(?:(?:bearer|basic|digest)\s+)?[^\s"',;&]+)"#;
+/// Bytes of a terminal's unfinished line that are looked at again with what follows them.
+const CONTEXT: usize = 4096;
 
 /// A rule that cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -36,23 +43,18 @@ pub struct RuleError {
     pub source: Box<regex::Error>,
 }
 
-/// Rules for secrets in records. What terminals show is not looked at: a secret that a program prints comes in any pieces;
-/// a terminal can be left out of the recording as a whole.
-#[derive(Debug, Clone)]
+/// Rules for secrets. Values beside names such as `password`, `token` and `authorization` are always covered, in fields and
+/// in texts.
+#[derive(Debug, Clone, Default)]
 pub struct Redaction {
-    text: Option<Regex>,
     rules: Vec<Regex>,
 }
 
-impl Default for Redaction {
-    /// Values beside names such as `password`, `token` and `authorization`, in fields and in texts.
-    fn default() -> Self {
-        Self {
-            // The pattern is a constant that a test compiles; without it there would be only the rules of fields.
-            text: Regex::new(IN_TEXT).ok(),
-            rules: Vec::new(),
-        }
-    }
+/// What is remembered of a terminal between two pieces of its output, since a secret comes in any pieces.
+#[derive(Debug, Default)]
+pub(crate) struct Context {
+    scanner: Scanner,
+    line: String,
 }
 
 impl Redaction {
@@ -72,26 +74,65 @@ impl Redaction {
         Ok(all)
     }
 
-    fn text<'a>(&self, text: &'a str) -> Cow<'a, str> {
-        let mut now = match &self.text {
-            Some(rx) => rx.replace_all(text, |c: &Captures<'_>| format!("{}{COVER}", &c[1])),
-            None => Cow::Borrowed(text),
-        };
-        for rule in &self.rules {
-            if let Cow::Owned(new) = rule.replace_all(&now, covered) {
-                now = Cow::Owned(new);
+    /// Where the secrets of a text are, in the order in which they begin; they may overlap.
+    fn secrets(&self, text: &str) -> Vec<Range<usize>> {
+        let mut found = named_secrets(text);
+        for captures in self.rules.iter().flat_map(|rule| rule.captures_iter(text)) {
+            let parts = || captures.iter().flatten().filter(|m| !m.is_empty());
+            found.extend(parts().skip(usize::from(parts().count() > 1)).map(|m| m.range()));
+        }
+        found.sort_by_key(|range| range.start);
+        found
+    }
+
+    /// A text with `[redacted]` in the place of each secret.
+    #[must_use]
+    pub fn text<'a>(&self, text: &'a str) -> Cow<'a, str> {
+        let (mut out, mut from) = (String::new(), 0);
+        for secret in self.secrets(text) {
+            if secret.start >= from {
+                out.push_str(&text[from..secret.start]);
+                out.push_str(COVER);
+            }
+            from = from.max(secret.end);
+        }
+        if from == 0 {
+            Cow::Borrowed(text)
+        } else {
+            Cow::Owned(out + &text[from..])
+        }
+    }
+
+    /// Puts a star in the place of each character of a secret in the `pieces` of `raw`, which are consecutive output of one
+    /// terminal. Sequences stay as they are, so the screen keeps its shape. Rules see `?` for each byte outside of ASCII.
+    pub(crate) fn mask(&self, raw: &mut [u8], pieces: &[Range<usize>], context: &mut Context) {
+        let known = context.line.len();
+        let mut places = Vec::new();
+        for at in pieces.iter().cloned().flatten() {
+            context.line.push(match context.scanner.step(raw[at]) {
+                Class::Skip => continue,
+                Class::Break => '\n',
+                Class::Text | Class::Payload if raw[at].is_ascii() => char::from(raw[at]),
+                Class::Text | Class::Payload => '?',
+            });
+            places.push(at);
+        }
+        for n in self.secrets(&context.line).into_iter().flatten() {
+            if n >= known && context.line.as_bytes()[n] != b'\n' {
+                let byte = &mut raw[places[n - known]];
+                // The further bytes of a character become NULs, which terminals pass over.
+                *byte = if *byte & 0xc0 == 0x80 || *byte == 0 { 0 } else { b'*' };
             }
         }
-        now
+        let line = context.line.rsplit('\n').next().unwrap_or_default();
+        context.line = line[line.len().saturating_sub(CONTEXT)..].to_owned();
     }
 
     /// The record as it may be written down; the same one where there is nothing to cover.
     pub(crate) fn record(&self, record: &Record) -> Record {
-        let secret = |name: &str| {
-            let name = name.to_ascii_lowercase();
-            let last = name.rsplit('.').next().unwrap_or(&name);
-            SECRET_FIELDS.contains(&last)
-        };
+        // A store's record has the name in one field and the value in another.
+        let secret_key = matches!(record.get("key"), Some(Value::Str(key)) if names_secret(key));
+        let secret = |name: &str| names_secret(name) || secret_key && name == "value";
         let covered: Vec<Option<Value>> = record
             .fields()
             .iter()
@@ -121,23 +162,39 @@ impl Redaction {
     }
 }
 
-/// A match with its groups covered, or all of it when there is none.
-fn covered(c: &Captures<'_>) -> String {
-    let Some(whole) = c.get(0) else { return String::new() };
-    let mut out = String::new();
-    let mut from = whole.start();
-    for group in c.iter().skip(1).flatten().filter(|g| !g.is_empty()) {
-        if group.start() >= from {
-            out.push_str(&whole.as_str()[from - whole.start()..group.start() - whole.start()]);
-            out.push_str(COVER);
-            from = group.end();
+fn names_secret(name: &str) -> bool {
+    let end = |len: usize| name.as_bytes().get(name.len().checked_sub(len)?..);
+    SECRET_NAMES
+        .iter()
+        .any(|s| end(s.len()).is_some_and(|end| end.eq_ignore_ascii_case(s.as_bytes())))
+}
+
+/// The values of `name=value`, `name: value` and `"name":"value"` where the name is a secret's, the scheme of an authorization
+/// included. It is no regular expression because every session runs it, and one of those costs a megabyte of memory.
+fn named_secrets(text: &str) -> Vec<Range<usize>> {
+    let mut found: Vec<Range<usize>> = Vec::new();
+    for (at, _) in text.bytes().enumerate().filter(|(_, b)| matches!(b, b':' | b'=')) {
+        let inside = found.last().is_some_and(|last| at < last.end);
+        if inside || !names_secret(text[..at].trim_end_matches([' ', '\t', '"', '\''])) {
+            continue;
         }
+        let value = text[at + 1..].trim_start_matches([' ', '\t']);
+        let len = match value.chars().next() {
+            Some(quote @ ('"' | '\'')) => value[1..].find([quote, '\n']).map_or(value.len(), |end| end + 2),
+            _ => {
+                let begins = |s: &&str| value.get(..s.len()).is_some_and(|v| v.eq_ignore_ascii_case(s));
+                let scheme = ["bearer ", "basic ", "digest "]
+                    .into_iter()
+                    .find(begins)
+                    .map_or(0, str::len);
+                let ends = |c: char| c.is_whitespace() || "\"',;&".contains(c);
+                value[scheme..].find(ends).map_or(value.len(), |end| scheme + end)
+            }
+        };
+        let start = text.len() - value.len();
+        found.extend((len > 0).then_some(start..start + len));
     }
-    if from == whole.start() {
-        return COVER.to_owned();
-    }
-    out.push_str(&whole.as_str()[from - whole.start()..]);
-    out
+    found
 }
 
 #[cfg(test)]
@@ -155,7 +212,7 @@ mod tests {
     #[test]
     fn secrets_beside_their_names_are_covered() {
         let usual = Redaction::default();
-        assert!(usual.text.is_some());
+
         assert_eq!(
             body(&usual, "login password=hunter2&user=ada"),
             "login password=[redacted]&user=ada"

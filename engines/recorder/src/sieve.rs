@@ -3,10 +3,12 @@
 //! It may say yes where there is nothing, and never no where there is something. Case does not count, so that both ways of
 //! looking (exact, and in either case) can ask it.
 
-use qd_core::filter::{Expr, Glob, TermKind};
-use qd_core::{Fields as _, Record};
+use qd_core::filter::{Expr, FieldType, Glob, Op, Query, Term, TermKind, Test};
+use qd_core::{Fields as _, Filter, Now, Record, Schema, Timestamp};
 
-/// Bytes of a sieve. A pack of 512 KiB has some ten thousand pieces; with 2^16 bits a seventh of them is set.
+use crate::summary::{Probe, Summary};
+
+/// Bytes of a sieve. A pack of 1 MiB has some ten thousand pieces; with 2^16 bits a seventh of them is set.
 pub(crate) const BYTES: usize = 8192;
 
 /// The pieces of one pack's texts.
@@ -61,20 +63,13 @@ impl Sieve {
         self.0[at / 8] |= 1 << (at % 8);
     }
 
-    /// Adds all that another has.
-    pub(crate) fn join(&mut self, other: &Sieve) {
-        for (a, b) in self.0.iter_mut().zip(&other.0) {
-            *a |= b;
-        }
-    }
-
     pub(crate) fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 }
 
 /// What a pack must have for a filter to find anything in it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub(crate) enum Need {
     /// Nothing that can be told.
     Nothing,
@@ -84,20 +79,61 @@ pub(crate) enum Need {
     All(Vec<Need>),
     /// One of these.
     Any(Vec<Need>),
+    /// A value of a field; where its values are many texts, those pieces.
+    Field(Probe, Box<Need>),
 }
 
 impl Need {
-    /// What a condition needs. Conditions on fields need nothing: their values are compared in more ways than as text.
-    pub(crate) fn of(expr: &Expr) -> Need {
+    /// What a condition needs, which was compiled with this schema.
+    pub(crate) fn of(expr: &Expr, schema: &Schema) -> Need {
+        let each = |list: &[Expr]| list.iter().map(|e| Need::of(e, schema)).collect();
         match expr {
             Expr::All | Expr::Not(_) => Need::Nothing,
-            Expr::And(list) => Need::All(list.iter().map(Need::of).collect()),
-            Expr::Or(list) => Need::Any(list.iter().map(Need::of).collect()),
+            Expr::And(list) => Need::All(each(list)),
+            Expr::Or(list) => Need::Any(each(list)),
             Expr::Term(term) => match &term.kind {
                 TermKind::Text(glob) => Need::text(glob),
-                TermKind::Regex(_) | TermKind::Fuzzy(_) | TermKind::Field { .. } => Need::Nothing,
+                _ => Need::field(term, schema).unwrap_or(Need::Nothing),
             },
         }
+    }
+
+    fn field(term: &Term, schema: &Schema) -> Option<Need> {
+        let TermKind::Field { name, test, value } = &term.kind else {
+            return None;
+        };
+        let compile = |test: Test| {
+            let kind = TermKind::Field {
+                name: name.clone(),
+                test,
+                value: *value,
+            };
+            let query = Query {
+                expr: Expr::Term(Term { kind, ..term.clone() }),
+                ..Query::default()
+            };
+            Filter::compile(query, schema, &Now::utc(Timestamp(0))).ok()
+        };
+        let texts = match (schema.get(name).map_or(FieldType::Any, |f| f.kind), test) {
+            (FieldType::Time, _) => return None,
+            (FieldType::Any | FieldType::Keyword | FieldType::Text, Test::Is(glob)) => Need::text(glob),
+            _ => Need::Nothing,
+        };
+        let (low, high) = match test {
+            Test::Is(glob) => (glob.as_literal(), glob.as_literal()),
+            Test::Compare(Op::Eq, n) => (Some(n.as_str()), Some(n.as_str())),
+            Test::Compare(Op::Gt | Op::Ge, n) => (Some(n.as_str()), None),
+            Test::Compare(Op::Lt | Op::Le, n) => (None, Some(n.as_str())),
+            Test::Range(low, high) => (low.as_deref(), high.as_deref()),
+            _ => (None, None),
+        };
+        let bound = |(op, end): (Op, Option<&str>)| compile(Test::Compare(op, end?.to_owned()));
+        let probe = Probe {
+            name: name.clone(),
+            filter: compile(test.clone())?,
+            bounds: [(Op::Ge, low), (Op::Le, high)].into_iter().filter_map(bound).collect(),
+        };
+        Some(Need::Field(probe, Box::new(texts)))
     }
 
     fn text(glob: &Glob) -> Need {
@@ -114,16 +150,22 @@ impl Need {
         }
     }
 
-    /// Whether a pack with this sieve can hold what is needed; one that is damaged is looked at.
-    pub(crate) fn met(&self, sieve: &[u8]) -> bool {
-        if sieve.len() != BYTES {
+    /// Whether a pack can hold what is needed, by its index: the sieve, then the summary. One that is damaged is looked at.
+    pub(crate) fn met(&self, index: &[u8]) -> bool {
+        let Some((sieve, summary)) = index.split_at_checked(BYTES) else {
             return true;
-        }
+        };
+        let summary = std::cell::LazyCell::new(|| postcard::from_bytes::<Summary>(summary).ok());
+        self.met_by(sieve, &|| summary.as_ref())
+    }
+
+    fn met_by<'s>(&self, sieve: &[u8], summary: &dyn Fn() -> Option<&'s Summary>) -> bool {
         match self {
             Need::Nothing => true,
             Need::Places(places) => places.iter().all(|at| sieve[at / 8] & (1 << (at % 8)) != 0),
-            Need::All(list) => list.iter().all(|n| n.met(sieve)),
-            Need::Any(list) => list.iter().any(|n| n.met(sieve)),
+            Need::All(list) => list.iter().all(|n| n.met_by(sieve, summary)),
+            Need::Any(list) => list.iter().any(|n| n.met_by(sieve, summary)),
+            Need::Field(probe, texts) => summary().is_none_or(|s| s.admits(probe, || texts.met_by(sieve, summary))),
         }
     }
 }
@@ -132,7 +174,7 @@ impl Need {
 mod tests {
     use super::*;
     use proptest::prelude::*;
-    use qd_core::filter::Schema;
+
     use qd_core::{Filter, Instant, Now, Severity, SourceId, Timestamp};
 
     fn record(body: &str, user: &str) -> Record {
@@ -151,7 +193,7 @@ mod tests {
     fn a_word_that_is_not_there_rules_a_pack_out() {
         let mut sieve = Sieve::default();
         sieve.add(&record("upstream refused the connection", "Ada"));
-        let met = |text: &str| Need::of(&filter(text).unwrap().query().expr).met(sieve.as_bytes());
+        let met = |text: &str| Need::of(&filter(text).unwrap().query().expr, &Schema::records()).met(sieve.as_bytes());
         assert!(met("refused") && met("REFUSED") && met("ada") && met("502") && met("refused OR zebra") && met("re"));
         assert!(!met("zebra") && !met("refused zebra") && !met("zebra OR quagga"));
         assert!(met("-zebra") && met("user:zebra"));
@@ -164,7 +206,7 @@ mod tests {
             let mut sieve = Sieve::default();
             sieve.add(&r);
             if let Some(f) = filter(&word) && f.matches(&r) {
-                prop_assert!(Need::of(&f.query().expr).met(sieve.as_bytes()), "{body:?} {word:?}");
+                prop_assert!(Need::of(&f.query().expr, &Schema::records()).met(sieve.as_bytes()), "{body:?} {word:?}");
             }
         }
     }

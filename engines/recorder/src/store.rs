@@ -1,9 +1,10 @@
 //! The file of a recording, as its writer sees it: packs of records and of tapes, and how many records there were when.
 //!
 //! A pack is written small, twice a second, and once more with its neighbours when together they are worth it; then the
-//! small ones go. Whatever is deleted leaves room that is used again, so the file has a size that it does not pass by much.
+//! small ones go. Whatever is deleted leaves room that is used again, so the file stays within its limit.
 //! It is SQLite with a write-ahead log: what was committed is there after a process was killed.
 
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -17,21 +18,25 @@ use crate::{Limits, RecorderError, Track};
 /// Marks the file as ours: "qdfr".
 pub(crate) const APPLICATION: i64 = 0x7164_6672;
 /// The form of the tables; another one for every change of it.
-pub(crate) const FORM: i64 = 1;
+pub(crate) const FORM: i64 = 2;
 /// How long a row of the tally is, in nanoseconds.
-pub(crate) const TALLY: i64 = 10_000_000_000;
+pub(crate) const TALLY: i64 = 1_000_000_000;
+/// The same of the coarse tally, which long stretches are read from.
+pub(crate) const COARSE: i64 = 60 * TALLY;
+/// Room that is left for the write-ahead log and for one batch, within the limit.
+const RESERVE: u64 = 8 << 20;
 /// The track of records.
 pub(crate) const RECORDS: i64 = -1;
 
 const TABLES: &str = "
     CREATE TABLE pack(
-        id INTEGER PRIMARY KEY, track INTEGER NOT NULL, first INTEGER NOT NULL, last INTEGER NOT NULL,
+        id INTEGER PRIMARY KEY AUTOINCREMENT, track INTEGER NOT NULL, first INTEGER NOT NULL, last INTEGER NOT NULL,
         count INTEGER NOT NULL, whole INTEGER NOT NULL, size INTEGER NOT NULL, data BLOB NOT NULL);
-    CREATE INDEX pack_of_track ON pack(track, id);
+    CREATE INDEX pack_of_track ON pack(track, id, first, last, whole);
     CREATE TABLE sieve(pack INTEGER PRIMARY KEY, bits BLOB NOT NULL);
     CREATE TABLE tally(
-        at INTEGER NOT NULL, source TEXT NOT NULL, severity INTEGER NOT NULL, count INTEGER NOT NULL,
-        PRIMARY KEY(at, source, severity)) WITHOUT ROWID;
+        span INTEGER NOT NULL, at INTEGER NOT NULL, source TEXT NOT NULL, severity INTEGER NOT NULL, count INTEGER NOT NULL,
+        PRIMARY KEY(span, at, source, severity)) WITHOUT ROWID;
     CREATE TABLE track(id INTEGER PRIMARY KEY, name TEXT NOT NULL);
     CREATE TABLE about(name TEXT PRIMARY KEY, value TEXT NOT NULL) WITHOUT ROWID;
     CREATE TABLE file(name TEXT PRIMARY KEY, data BLOB NOT NULL);
@@ -64,8 +69,38 @@ pub(crate) struct Pack<'a> {
 pub(crate) struct Store {
     db: Connection,
     path: PathBuf,
-    /// Bytes of all packs.
-    size: u64,
+}
+
+/// The files that a database is: itself, its write-ahead log, and the log's index.
+pub(crate) fn files(path: &Path) -> [PathBuf; 3] {
+    ["", "-wal", "-shm"].map(|end| {
+        let mut name = path.as_os_str().to_owned();
+        name.push(end);
+        name.into()
+    })
+}
+
+/// Makes a file that only its owner can read, unless it is there.
+pub(crate) fn create_private(path: &Path) -> Result<(), RecorderError> {
+    // One that is there is not opened: closing it again would let go of the locks that SQLite has on it.
+    match std::fs::File::options()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(path)
+    {
+        Err(source) if source.kind() != std::io::ErrorKind::AlreadyExists => Err(RecorderError::Io {
+            path: path.to_owned(),
+            source,
+        }),
+        _ => Ok(()),
+    }
+}
+
+/// Bytes of the pages that are in use.
+fn used(db: &Connection) -> rusqlite::Result<u64> {
+    let number = |name| db.pragma_query_value(None, name, |r| r.get(0).map(counted));
+    Ok(number("page_count")?.saturating_sub(number("freelist_count")?) * number("page_size")?)
 }
 
 /// Makes the tables of an empty file, or checks that they are ours.
@@ -82,9 +117,11 @@ pub(crate) fn prepare(db: &Connection, path: &Path) -> Result<(), RecorderError>
         .query_row("SELECT count(*) FROM sqlite_master", [], |r| r.get(0))
         .map_err(failed)?;
     if tables == 0 {
-        db.pragma_update(None, "application_id", APPLICATION).map_err(failed)?;
-        db.pragma_update(None, "user_version", FORM).map_err(failed)?;
-        return db.execute_batch(TABLES).map_err(failed);
+        // Together, so that a process which is killed here leaves no half of a recording.
+        let marks = format!("PRAGMA application_id={APPLICATION}; PRAGMA user_version={FORM};");
+        return db
+            .execute_batch(&format!("BEGIN; {marks} {TABLES} COMMIT;"))
+            .map_err(failed);
     }
     if number("application_id")? != APPLICATION {
         return Err(RecorderError::Foreign(path.to_owned()));
@@ -100,27 +137,33 @@ pub(crate) fn prepare(db: &Connection, path: &Path) -> Result<(), RecorderError>
 }
 
 impl Store {
-    /// Opens a recording or begins one. A damaged file is put aside under another name, and a new one begun.
+    /// Opens a recording or begins one. A file that is damaged or of another form is put aside under another name.
     pub(crate) fn open(path: &Path) -> Result<Self, RecorderError> {
-        match Self::try_open(path) {
-            Err(RecorderError::Database { source, .. }) if is_damage(&source) => {
-                let aside = path.with_extension("damaged");
-                std::fs::rename(path, &aside).map_err(|source| RecorderError::Io {
-                    path: path.to_owned(),
-                    source,
-                })?;
-                for end in ["-wal", "-shm"] {
-                    let mut name = path.as_os_str().to_owned();
-                    name.push(end);
-                    let _ = std::fs::remove_file(name);
-                }
-                Self::try_open(path)
-            }
-            other => other,
+        let io = |source| RecorderError::Io {
+            path: path.to_owned(),
+            source,
+        };
+        if let Some(dir) = path.parent() {
+            std::fs::DirBuilder::new()
+                .recursive(true)
+                .mode(0o700)
+                .create(dir)
+                .map_err(io)?;
         }
+        let aside = match Self::try_open(path) {
+            Err(RecorderError::Database { source, .. }) if is_damage(&source) => "damaged",
+            Err(RecorderError::Form { .. }) => "old",
+            other => return other,
+        };
+        std::fs::rename(path, path.with_extension(aside)).map_err(io)?;
+        for file in files(path) {
+            let _ = std::fs::remove_file(file);
+        }
+        Self::try_open(path)
     }
 
     fn try_open(path: &Path) -> Result<Self, RecorderError> {
+        create_private(path)?;
         let failed = |source| RecorderError::Database {
             path: path.to_owned(),
             source,
@@ -129,22 +172,19 @@ impl Store {
         db.busy_timeout(Duration::from_secs(2)).map_err(failed)?;
         db.execute_batch(
             "PRAGMA page_size=8192; PRAGMA auto_vacuum=INCREMENTAL; PRAGMA journal_mode=WAL;
-             PRAGMA synchronous=NORMAL; PRAGMA journal_size_limit=4194304; PRAGMA cache_size=-512;",
+             PRAGMA synchronous=NORMAL; PRAGMA wal_autocheckpoint=256; PRAGMA journal_size_limit=2097152; PRAGMA cache_size=-128;",
         )
         .map_err(failed)?;
         prepare(&db, path)?;
-        let size = db
-            .query_row("SELECT coalesce(sum(size), 0) FROM pack", [], |r| r.get(0).map(counted))
-            .map_err(failed)?;
         Ok(Self {
             db,
             path: path.to_owned(),
-            size,
         })
     }
 
+    /// Bytes that are in use.
     pub(crate) fn size(&self) -> u64 {
-        self.size
+        used(&self.db).unwrap_or(0)
     }
 
     /// Does several things or none of them.
@@ -157,14 +197,11 @@ impl Store {
             source,
         };
         let tx = self.db.transaction().map_err(failed)?;
-        let mut changes = Changes {
-            db: &tx,
-            size: self.size,
-        };
+        let mut changes = Changes { db: &tx };
         let done = work(&mut changes).map_err(failed)?;
-        let size = changes.size;
+
         tx.commit().map_err(failed)?;
-        self.size = size;
+
         Ok(done)
     }
 
@@ -176,7 +213,8 @@ impl Store {
                 .unwrap_or(0)
         };
         if count("freelist_count") > count("page_count") / 4 + 256 {
-            let _ = self.db.execute_batch("PRAGMA incremental_vacuum(512)");
+            // It frees one page for each row that is asked of it.
+            let _ = self.db.pragma(None, "incremental_vacuum", 512, |_| Ok(()));
         }
     }
 }
@@ -189,7 +227,6 @@ fn is_damage(e: &rusqlite::Error) -> bool {
 /// Changes within one transaction.
 pub(crate) struct Changes<'a> {
     db: &'a Connection,
-    size: u64,
 }
 
 impl Changes<'_> {
@@ -212,7 +249,7 @@ impl Changes<'_> {
                 .prepare_cached("INSERT INTO sieve(pack, bits) VALUES(?,?)")?
                 .execute(params![id, bits])?;
         }
-        self.size += size;
+
         Ok(id)
     }
 
@@ -232,25 +269,27 @@ impl Changes<'_> {
     }
 
     pub(crate) fn drop(&mut self, pack: i64) -> rusqlite::Result<()> {
-        let size: Option<u64> = self
-            .db
-            .prepare_cached("DELETE FROM pack WHERE id=? RETURNING size")?
-            .query_row([pack], |r| r.get(0).map(counted))
-            .optional()?;
+        self.db.prepare_cached("DELETE FROM pack WHERE id=?")?.execute([pack])?;
         self.db
             .prepare_cached("DELETE FROM sieve WHERE pack=?")?
             .execute([pack])?;
-        self.size = self.size.saturating_sub(size.unwrap_or(0));
+
         Ok(())
     }
 
     pub(crate) fn count(&mut self, at: Timestamp, source: &str, severity: u8, more: u64) -> rusqlite::Result<()> {
-        self.db
-            .prepare_cached(
-                "INSERT INTO tally(at, source, severity, count) VALUES(?,?,?,?)
-                 ON CONFLICT DO UPDATE SET count = count + excluded.count",
-            )?
-            .execute(params![at.0.div_euclid(TALLY) * TALLY, source, severity, signed(more)])?;
+        let mut add = self.db.prepare_cached(
+            "INSERT INTO tally VALUES(?,?,?,?,?) ON CONFLICT DO UPDATE SET count = count + excluded.count",
+        )?;
+        for span in [TALLY, COARSE] {
+            add.execute(params![
+                span,
+                at.0.saturating_sub(at.0.rem_euclid(span)),
+                source,
+                severity,
+                signed(more)
+            ])?;
+        }
         Ok(())
     }
 
@@ -263,7 +302,8 @@ impl Changes<'_> {
 
     /// Drops what is too old, and the oldest of what is too much.
     pub(crate) fn keep_within(&mut self, limits: Limits, now: Timestamp) -> rusqlite::Result<()> {
-        let oldest = now.before(limits.age);
+        let mut oldest = now.before(limits.age);
+        let (too_old, room) = (oldest.0, limits.bytes - RESERVE.min(limits.bytes / 2));
         loop {
             let first: Option<(i64, i64)> = self
                 .db
@@ -271,13 +311,19 @@ impl Changes<'_> {
                 .query_row([], |r| Ok((r.get(0)?, r.get(1)?)))
                 .optional()?;
             match first {
-                Some((id, last)) if self.size > limits.bytes || last < oldest.0 => self.drop(id)?,
+                Some((id, last)) if last < too_old || used(self.db)? > room => {
+                    self.drop(id)?;
+                    oldest = oldest.max(Timestamp(last).min(now));
+                }
                 Some(_) | None => break,
             }
         }
-        self.db
-            .prepare_cached("DELETE FROM tally WHERE at < ?")?
-            .execute([oldest.0 - TALLY])?;
+        // The coarse counts outlive the records that made room for others, so the histogram covers the whole age.
+        let mut forget = self
+            .db
+            .prepare_cached("DELETE FROM tally WHERE span = ?1 AND at < ?2 - ?1")?;
+        forget.execute([TALLY, oldest.0])?;
+        forget.execute([COARSE, too_old])?;
         Ok(())
     }
 }

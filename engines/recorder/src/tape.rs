@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use qd_core::Timestamp;
 
+use crate::redact::{Context, Redaction};
+
 /// One thing that happened to a terminal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Piece {
-    /// The whole state of its emulator at this time, in the emulator's own form.
+    /// Its whole screen at this time: [`picture_header`], then the output that draws it on an empty terminal.
     Picture(Vec<u8>),
     /// What its program printed.
     Output(Vec<u8>),
@@ -32,6 +34,21 @@ pub struct Moment {
     pub picture: Vec<u8>,
     /// What came after it, in order.
     pub after: Vec<(Timestamp, Piece)>,
+}
+
+/// How a picture begins: with its size, as xterm is asked for one (`CSI 8 ; rows ; columns t`).
+#[must_use]
+pub fn picture_header(cols: u16, rows: u16) -> Vec<u8> {
+    format!("\x1b[8;{rows};{cols}t").into_bytes()
+}
+
+/// Columns and rows of a picture, and the output that draws it; `None` for a damaged one.
+#[must_use]
+pub fn picture_size(picture: &[u8]) -> Option<(u16, u16, &[u8])> {
+    let rest = picture.strip_prefix(b"\x1b[8;")?;
+    let end = rest.iter().position(|b| *b == b't')?;
+    let (rows, cols) = std::str::from_utf8(&rest[..end]).ok()?.split_once(';')?;
+    Some((cols.parse().ok()?, rows.parse().ok()?, &rest[end + 1..]))
 }
 
 const PICTURE: u8 = 0;
@@ -107,6 +124,46 @@ impl Tape {
         self.start(SIZE, at);
         put(&mut self.raw, u64::from(cols));
         put(&mut self.raw, u64::from(rows));
+    }
+
+    /// Adds a record, to a buffer of records; says whether it was small enough.
+    pub(crate) fn record(&mut self, record: &qd_core::Record) -> bool {
+        let fits = crate::pack::push(&mut self.raw, record);
+        if fits {
+            let at = record.wall();
+            (self.first, self.last) = if self.count == 0 {
+                (at, at)
+            } else {
+                (self.first.min(at), self.last.max(at))
+            };
+            self.count += 1;
+        }
+        fits
+    }
+
+    /// Covers the secrets in it; `context` is of the output that came before.
+    pub(crate) fn redact(&mut self, rules: &Redaction, context: &mut Context) {
+        let (mut outputs, mut pictures) = (Vec::new(), Vec::new());
+        let mut from = self.raw.as_slice();
+        while let Some((&tag, rest)) = from.split_first() {
+            from = rest;
+            take(&mut from);
+            if tag == SIZE {
+                take(&mut from);
+                take(&mut from);
+            } else if let Some(bytes) = take_bytes(&mut from) {
+                let end = self.raw.len() - from.len();
+                let list = if tag == PICTURE { &mut pictures } else { &mut outputs };
+                list.push(end - bytes.len()..end);
+            }
+        }
+        rules.mask(&mut self.raw, &outputs, context);
+        rules.mask(&mut self.raw, &pictures, &mut Context::default());
+    }
+
+    /// Whether it begins with a picture.
+    pub(crate) fn is_whole(&self) -> bool {
+        self.raw.first() == Some(&PICTURE)
     }
 
     /// Puts another tape behind this one.

@@ -1,32 +1,38 @@
 //! Taking what happens, and writing it down on a thread of its own.
 //!
 //! Whoever tells something puts it into an inbox that is bounded, and goes on. The writer sleeps until there is something,
-//! gathers for half a second, packs and commits; when nothing happens it does nothing.
+//! gathers for a moment, packs and commits; when nothing happens it does nothing. It opens the file too, so that a session
+//! waits for no disk when it starts, and tries again with every batch while it cannot.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
-use qd_core::{Record, Severity, Timestamp, Wake};
+use qd_core::{Clock as _, RealClock, Record, Severity, Timestamp};
 
+use crate::redact::Context;
 use crate::sieve::Sieve;
-use crate::store::{Changes, Pack, RECORDS, Store};
+use crate::store::{Changes, Pack, RECORDS, Store, TALLY};
+use crate::summary::Summary;
 use crate::tape::Tape;
 use crate::{Limits, RecorderError, Redaction, Track, pack};
 
-/// How long is gathered before it is written: what a killed process loses at the most.
-const GATHER: Duration = Duration::from_millis(500);
-/// Records that wait to be written, at the most.
+/// How long is gathered before it is written: what a killed process loses.
+const GATHER: Duration = Duration::from_millis(400);
+/// Records that wait to be written, at the most, and bytes of their texts.
 const RECORDS_WAIT: usize = 50_000;
+const TEXT_WAIT: usize = 32 << 20;
 /// Bytes of one terminal that are gathered at the most; beyond, the next picture says what came of it.
 const TAPE_WAIT: usize = 128 << 10;
 /// Bytes after which a terminal's pack ends, and another begins with a picture.
 const TAPE_PACK: usize = 128 << 10;
-/// The same of records.
-const RECORD_PACK: usize = 512 << 10;
+/// The same as a time, so that the picture which a moment rests on is not dropped long before the moment.
+const TAPE_AGE: Duration = Duration::from_secs(300);
+/// Bytes after which a pack of records ends.
+const RECORD_PACK: usize = 1 << 20;
 /// As many small packs are made one at the latest.
 const SMALL: usize = 128;
 
@@ -45,7 +51,9 @@ pub struct Settings {
 pub enum Wants {
     /// Nothing but what comes.
     Output,
-    /// A picture of the terminal as it is after the output that was told: [`Recorder::picture`]. Without it the output is lost.
+    /// A [`Recorder::picture`], when it suits: the last one is far back. Nothing is lost meanwhile.
+    Keyframe,
+    /// A [`Recorder::picture`]: until then the terminal's output is left out.
     Picture,
 }
 
@@ -68,65 +76,59 @@ pub struct Stats {
 struct Slot {
     tape: Tape,
     name: Option<String>,
-    /// Bytes since the last picture; none, when there was no picture.
-    since: Option<usize>,
+    /// When the last picture was taken, and the bytes since; none while output is left out.
+    since: Option<(Timestamp, usize)>,
     /// Bytes of output that wait.
     waiting: usize,
-    /// It had more than is gathered; until that is written nothing more is taken.
-    full: bool,
+    ended: bool,
 }
 
 #[derive(Default)]
 struct Inbox {
     records: Vec<Record>,
+    text: usize,
     tapes: BTreeMap<Track, Slot>,
+    settings: Option<Settings>,
     fresh: bool,
+    /// Somebody waits for the next batch.
+    urgent: bool,
     closing: bool,
-    records_lost: u64,
-    output_skipped: u64,
+    /// Batches that the writer has taken, and that it is done with.
+    taken: u64,
+    done: u64,
+    stats: Stats,
 }
 
+#[derive(Default)]
 struct Shared {
     inbox: Mutex<Inbox>,
     more: Condvar,
-    stats: Mutex<Stats>,
-    wake: Wake,
+    written: Condvar,
 }
 
 /// A recording that is being made.
 pub struct Recorder {
     shared: Arc<Shared>,
-    thread: Option<JoinHandle<()>>,
+    thread: Mutex<Option<JoinHandle<()>>>,
 }
 
 impl std::fmt::Debug for Recorder {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Recorder")
-            .field("stats", &*self.shared.stats.lock())
-            .finish()
+        f.debug_struct("Recorder").field("stats", &self.stats()).finish()
     }
 }
 
 impl Recorder {
-    /// Goes on with the recording at `path`, or begins one. `wake` is called when a terminal has to be asked for a picture
-    /// ([`Recorder::wanting`]) though its program may print no more.
+    /// Goes on with the recording at `path`, or begins one that only its owner can read. What is wrong with the file is told
+    /// by [`Recorder::stats`] and [`Recorder::flush`].
     ///
     /// # Errors
-    /// When the file cannot be written, is not ours, or no thread can be had.
-    pub fn open(path: &Path, settings: Settings, wake: Wake) -> Result<Self, RecorderError> {
-        let store = Store::open(path)?;
-        let stats = Stats {
-            size: store.size(),
-            ..Stats::default()
-        };
-        let shared = Arc::new(Shared {
-            inbox: Mutex::default(),
-            more: Condvar::new(),
-            stats: Mutex::new(stats),
-            wake,
-        });
+    /// When no thread can be had.
+    pub fn open(path: &Path, settings: Settings) -> Result<Self, RecorderError> {
+        let shared = Arc::<Shared>::default();
         let writer = Writer {
-            store,
+            path: path.to_owned(),
+            store: None,
             settings,
             records: Open::default(),
             tapes: BTreeMap::new(),
@@ -142,7 +144,7 @@ impl Recorder {
             })?;
         Ok(Self {
             shared,
-            thread: Some(thread),
+            thread: Mutex::new(Some(thread)),
         })
     }
 
@@ -155,13 +157,19 @@ impl Recorder {
         done
     }
 
+    /// Works by other settings from the next batch on.
+    pub fn configure(&self, settings: Settings) {
+        self.tell(|inbox| inbox.settings = Some(settings));
+    }
+
     /// Something that an engine said.
     pub fn record(&self, record: Record) {
         self.tell(|inbox| {
-            if inbox.records.len() < RECORDS_WAIT {
+            if inbox.records.len() < RECORDS_WAIT && inbox.text < TEXT_WAIT {
+                inbox.text += record.body().len();
                 inbox.records.push(record);
             } else {
-                inbox.records_lost += 1;
+                inbox.stats.records_lost += 1;
             }
         });
     }
@@ -170,32 +178,34 @@ impl Recorder {
     pub fn output(&self, track: Track, at: Timestamp, bytes: &[u8]) -> Wants {
         self.tell(|inbox| {
             let slot = inbox.tapes.entry(track).or_default();
-            if slot.full {
-                inbox.output_skipped += bytes.len() as u64;
-                return Wants::Output;
-            }
-            match &mut slot.since {
-                Some(since) if *since < TAPE_PACK && slot.waiting + bytes.len() <= TAPE_WAIT => {
-                    *since += bytes.len();
-                    slot.waiting += bytes.len();
-                    slot.tape.output(at, bytes);
-                    Wants::Output
+            let Some((taken, since)) = slot.since.as_mut().filter(|_| slot.waiting + bytes.len() <= TAPE_WAIT) else {
+                slot.since = None;
+                inbox.stats.output_skipped += bytes.len() as u64;
+                return Wants::Picture;
+            };
+            *since += bytes.len();
+            slot.waiting += bytes.len();
+            slot.tape.output(at, bytes);
+            match *since / TAPE_PACK {
+                0 if at < taken.after(TAPE_AGE) => Wants::Output,
+                0..8 => Wants::Keyframe,
+                _ => {
+                    slot.since = None;
+                    Wants::Picture
                 }
-                Some(since) if *since < TAPE_PACK => {
-                    (slot.full, slot.since) = (true, None);
-                    inbox.output_skipped += bytes.len() as u64;
-                    Wants::Output
-                }
-                Some(_) | None => Wants::Picture,
             }
         })
     }
 
-    /// The whole state of a terminal's emulator, in its own form.
+    /// The whole screen of a terminal, see [`crate::Piece::Picture`].
     pub fn picture(&self, track: Track, at: Timestamp, state: &[u8]) {
         self.tell(|inbox| {
             let slot = inbox.tapes.entry(track).or_default();
-            slot.since = Some(0);
+            // The disk stands still: the newest picture stands for all that waited.
+            if slot.tape.raw.len() > 32 * TAPE_WAIT {
+                inbox.stats.output_skipped += std::mem::take(&mut slot.tape).raw.len() as u64;
+            }
+            slot.since = Some((at, 0));
             slot.tape.picture(at, state);
         });
     }
@@ -215,34 +225,37 @@ impl Recorder {
         self.tell(|inbox| inbox.tapes.entry(track).or_default().name = Some(name.to_owned()));
     }
 
-    /// The terminals whose pictures are missing after more output than was kept.
-    #[must_use]
-    pub fn wanting(&self) -> Vec<Track> {
-        let inbox = self.shared.inbox.lock();
-        let missing = |s: &Slot| s.since.is_none() && !s.full;
-        inbox
-            .tapes
-            .iter()
-            .filter(|(_, s)| missing(s))
-            .map(|(t, _)| *t)
-            .collect()
+    /// A terminal is gone; nothing of it is kept in memory once its tape is written.
+    pub fn end(&self, track: Track) {
+        self.tell(|inbox| inbox.tapes.entry(track).or_default().ended = true);
     }
 
     /// What it says of itself.
     #[must_use]
     pub fn stats(&self) -> Stats {
-        self.shared.stats.lock().clone()
+        self.shared.inbox.lock().stats.clone()
+    }
+
+    /// Waits until what was told is committed: readers see it, and it outlives this process.
+    ///
+    /// # Errors
+    /// Why it could not be written, in a sentence.
+    pub fn flush(&self) -> Result<(), String> {
+        let mut inbox = self.shared.inbox.lock();
+        let wanted = inbox.taken + u64::from(inbox.fresh);
+        inbox.urgent = inbox.fresh;
+        self.shared.more.notify_one();
+        while inbox.done < wanted {
+            self.shared.written.wait(&mut inbox);
+        }
+        inbox.stats.trouble.clone().map_or(Ok(()), Err)
     }
 
     /// Writes what was told, and ends.
-    pub fn close(mut self) {
-        self.end();
-    }
-
-    fn end(&mut self) {
-        self.shared.inbox.lock().closing = true;
+    pub fn close(&self) {
+        self.tell(|inbox| (inbox.closing, inbox.urgent) = (true, true));
         self.shared.more.notify_one();
-        if let Some(thread) = self.thread.take() {
+        if let Some(thread) = self.thread.lock().take() {
             let _ = thread.join();
         }
     }
@@ -250,7 +263,7 @@ impl Recorder {
 
 impl Drop for Recorder {
     fn drop(&mut self) {
-        self.end();
+        self.close();
     }
 }
 
@@ -260,220 +273,219 @@ struct Open {
     small: Vec<i64>,
     /// Bytes in them before they were compressed.
     raw: usize,
-    sieve: Option<Sieve>,
+    index: Option<(Sieve, Summary)>,
 }
 
 struct Writer {
-    store: Store,
+    path: PathBuf,
+    store: Option<Store>,
     settings: Settings,
     records: Open,
-    tapes: BTreeMap<Track, Open>,
+    tapes: BTreeMap<Track, (Open, Context)>,
+}
+
+/// What is written in one transaction.
+struct Batch {
+    records: Vec<Record>,
+    tapes: Vec<(Track, Slot)>,
+    closing: bool,
+}
+
+impl Inbox {
+    fn take(&mut self) -> Batch {
+        (self.fresh, self.urgent, self.text) = (false, false, 0);
+        self.taken += 1;
+        let mut tapes = Vec::new();
+        self.tapes.retain(|track, slot| {
+            let ended = slot.ended || self.closing;
+            let taken = std::mem::replace(
+                slot,
+                Slot {
+                    since: slot.since,
+                    ..Slot::default()
+                },
+            );
+            if ended || !taken.tape.is_empty() || taken.name.is_some() {
+                tapes.push((*track, Slot { ended, ..taken }));
+            }
+            !ended
+        });
+        Batch {
+            records: std::mem::take(&mut self.records),
+            tapes,
+            closing: self.closing,
+        }
+    }
 }
 
 fn run(shared: &Shared, mut writer: Writer) {
     loop {
         let mut inbox = shared.inbox.lock();
-        while !inbox.fresh && !inbox.closing {
+        while !inbox.fresh {
             shared.more.wait(&mut inbox);
         }
-        if !inbox.closing {
-            let until = std::time::Instant::now() + GATHER;
-            while !inbox.closing && !shared.more.wait_until(&mut inbox, until).timed_out() {}
+        let until = std::time::Instant::now() + GATHER;
+        while !inbox.urgent && !shared.more.wait_until(&mut inbox, until).timed_out() {}
+        let batch = inbox.take();
+        if let Some(settings) = inbox.settings.take() {
+            writer.settings = settings;
         }
-        inbox.fresh = false;
-        let records = std::mem::take(&mut inbox.records);
-        let (lost, skipped) = (
-            std::mem::take(&mut inbox.records_lost),
-            std::mem::take(&mut inbox.output_skipped),
-        );
-        let mut tapes = Vec::new();
-        let mut want = false;
-        for (track, slot) in &mut inbox.tapes {
-            want |= std::mem::take(&mut slot.full);
-            slot.waiting = 0;
-            if !slot.tape.is_empty() || slot.name.is_some() {
-                tapes.push((*track, std::mem::take(&mut slot.tape), slot.name.take()));
-            }
-        }
-        let closing = inbox.closing;
         drop(inbox);
-        let told = records.len() as u64;
-        let written = writer.write(&records, &tapes, closing);
-        if written.is_err() {
+
+        let (told, closing) = (batch.records.len() as u64, batch.closing);
+        let written = writer.write(batch);
+        let size = writer.store.as_ref().map_or(0, Store::size);
+
+        let mut inbox = shared.inbox.lock();
+        let count = *written.as_ref().unwrap_or(&0);
+        inbox.stats.size = size;
+        inbox.stats.records += count;
+        inbox.stats.records_lost += told - count;
+        inbox.stats.trouble = written.err().map(|e| e.to_string());
+        if inbox.stats.trouble.is_some() {
             // What was lost of a terminal is made up for by a picture.
-            shared.inbox.lock().tapes.values_mut().for_each(|s| s.since = None);
-            want = true;
+            inbox.tapes.values_mut().for_each(|s| s.since = None);
         }
-        {
-            let mut stats = shared.stats.lock();
-            stats.size = writer.store.size();
-            stats.output_skipped += skipped;
-            stats.records_lost += lost;
-            match written {
-                Ok(n) => {
-                    stats.records += n;
-                    stats.records_lost += told - n;
-                    stats.trouble = None;
-                }
-                Err(e) => {
-                    stats.records_lost += told;
-                    stats.trouble = Some(e.to_string());
-                }
-            }
-        }
+        inbox.done = if closing { u64::MAX } else { inbox.taken };
+        shared.written.notify_all();
         if closing {
             return;
-        }
-        if want {
-            (shared.wake)();
         }
     }
 }
 
 impl Writer {
-    fn write(
-        &mut self,
-        records: &[Record],
-        tapes: &[(Track, Tape, Option<String>)],
-        closing: bool,
-    ) -> Result<u64, RecorderError> {
-        // What is open changes only when the transaction has gone through: a failure loses this half second, no more.
-        let (mut new, mut sieve) = (Tape::default(), Sieve::default());
-        let mut tally: BTreeMap<(i64, String, Severity), u64> = BTreeMap::new();
-        for record in records {
-            let record = self.settings.redaction.record(record);
-            if !pack::push(&mut new.raw, &record) {
-                continue;
-            }
-            sieve.add(&record);
-            let at = record.wall();
-            (new.first, new.last) = if new.count == 0 {
-                (at, at)
-            } else {
-                (new.first.min(at), new.last.max(at))
-            };
-            new.count += 1;
-            let ten = at.0.div_euclid(crate::store::TALLY);
-            *tally
-                .entry((ten, record.source().as_str().to_owned(), record.severity()))
-                .or_default() += 1;
-        }
-        let limits = self.settings.limits;
-        let now = newest(records, tapes);
-        let (open, open_tapes) = (&mut self.records, &mut self.tapes);
-        let written = self.store.together(|changes| {
-            for ((ten, source, severity), count) in &tally {
-                let at = Timestamp(ten * crate::store::TALLY);
-                changes.count(at, source, *severity as u8, *count)?;
-            }
-            if new.count > 0 {
-                let small = changes.put(&Pack {
-                    track: RECORDS,
-                    first: new.first,
-                    last: new.last,
-                    count: new.count,
-                    whole: true,
-                    data: &pack::squeeze(&new.raw),
-                    sieve: None,
-                })?;
-                open.small.push(small);
-                open.raw += new.raw.len();
-                open.sieve.get_or_insert_default().join(&sieve);
-            }
+    /// Gives how many records were written.
+    fn write(&mut self, batch: Batch) -> Result<u64, RecorderError> {
+        let mut store = self.store.take().map_or_else(|| Store::open(&self.path), Ok)?;
+        let times = batch
+            .records
+            .iter()
+            .map(Record::wall)
+            .chain(batch.tapes.iter().map(|(_, s)| s.tape.last));
+        // A record that claims to be of the future must not age all others.
+        let now = times.max().unwrap_or_default().min(RealClock::new().now().wall);
+        let written = store.together(|changes| {
             // Before old packs are put together with new ones.
-            if let Some(now) = now {
-                changes.keep_within(limits, now)?;
+            changes.keep_within(self.settings.limits, now)?;
+            let count = self.write_records(changes, &batch.records)?;
+            if batch.closing {
+                self.records.finish(changes, RECORDS)?;
             }
-            if open.raw >= RECORD_PACK || open.small.len() >= SMALL || closing {
-                open.finish(changes, RECORDS)?;
+            for (track, slot) in batch.tapes {
+                self.write_tape(changes, track, slot)?;
             }
-            for (track, tape, name) in tapes {
-                if let Some(name) = name {
-                    changes.name(*track, name)?;
-                }
-                let open = open_tapes.entry(*track).or_default();
-                for (whole, part) in tape.parts() {
-                    if whole {
-                        open.finish(changes, i64::from(track.0))?;
-                    }
-                    let small = changes.put(&Pack {
-                        track: i64::from(track.0),
-                        first: part.first,
-                        last: part.last,
-                        count: part.count,
-                        whole,
-                        data: &pack::squeeze(&part.raw),
-                        sieve: None,
-                    })?;
-                    open.small.push(small);
-                }
-                if open.small.len() >= SMALL {
-                    open.merge(changes, i64::from(track.0))?;
-                }
-            }
-            if closing {
-                for (track, open) in open_tapes.iter_mut() {
-                    open.finish(changes, i64::from(track.0))?;
-                }
-            }
-            Ok(new.count)
+            Ok(count)
         });
-        if written.is_err() {
+        if written.is_ok() {
+            store.tidy();
+            self.store = Some(store);
+        } else {
             // The numbers of packs that were taken back mean nothing; what was committed stays as small packs.
             self.records = Open::default();
-            self.tapes.clear();
+            self.tapes.values_mut().for_each(|(open, _)| *open = Open::default());
         }
-        self.store.tidy();
         written
+    }
+
+    fn write_records(&mut self, changes: &mut Changes<'_>, records: &[Record]) -> rusqlite::Result<u64> {
+        let mut tally: BTreeMap<(i64, Severity, &str), u64> = BTreeMap::new();
+        let (open, mut new) = (&mut self.records, Tape::default());
+        for told in records {
+            let record = self.settings.redaction.record(told);
+            if !new.record(&record) {
+                continue;
+            }
+            let (sieve, summary) = open.index.get_or_insert_default();
+            sieve.add(&record);
+            summary.add(&record);
+            *tally
+                .entry((told.wall().0 / TALLY, told.severity(), told.source().as_str()))
+                .or_default() += 1;
+            if open.raw + new.raw.len() >= RECORD_PACK || open.small.len() >= SMALL {
+                open.merge(changes, RECORDS, std::mem::take(&mut new))?;
+                *open = Open::default();
+            }
+        }
+        open.put(changes, RECORDS, &new, None)?;
+        for ((second, severity, source), count) in &tally {
+            changes.count(Timestamp(second * TALLY), source, *severity as u8, *count)?;
+        }
+        Ok(tally.values().sum())
+    }
+
+    fn write_tape(&mut self, changes: &mut Changes<'_>, track: Track, mut slot: Slot) -> rusqlite::Result<()> {
+        if let Some(name) = &slot.name {
+            changes.name(track, name)?;
+        }
+        let (open, context) = self.tapes.entry(track).or_default();
+        slot.tape.redact(&self.settings.redaction, context);
+        for (whole, part) in slot.tape.parts() {
+            if whole {
+                open.finish(changes, track.0)?;
+            }
+            open.put(changes, track.0, &part, None)?;
+        }
+        if open.small.len() >= SMALL || slot.ended {
+            open.merge(changes, track.0, Tape::default())?;
+        }
+        if slot.ended {
+            self.tapes.remove(&track);
+        }
+        Ok(())
     }
 }
 
-fn newest(records: &[Record], tapes: &[(Track, Tape, Option<String>)]) -> Option<Timestamp> {
-    let of_records = records.iter().map(Record::wall).max();
-    let of_tapes = tapes
-        .iter()
-        .filter(|(_, t, _)| !t.is_empty())
-        .map(|(_, t, _)| t.last)
-        .max();
-    of_records.max(of_tapes)
-}
-
 impl Open {
-    /// Makes one pack of the small ones, which then counts as one of them.
-    fn merge(&mut self, changes: &mut Changes<'_>, track: i64) -> rusqlite::Result<()> {
-        if self.small.len() < 2 && self.sieve.is_none() {
+    fn put(
+        &mut self,
+        changes: &mut Changes<'_>,
+        track: i64,
+        tape: &Tape,
+        index: Option<&[u8]>,
+    ) -> rusqlite::Result<()> {
+        if !tape.is_empty() {
+            self.raw += tape.raw.len();
+            self.small.push(changes.put(&Pack {
+                track,
+                first: tape.first,
+                last: tape.last,
+                count: tape.count,
+                whole: track == RECORDS || tape.is_whole(),
+                data: &pack::squeeze(&tape.raw),
+                sieve: index,
+            })?);
+        }
+        Ok(())
+    }
+
+    /// Makes one pack of the small ones and the records in `more`, which then counts as one of them.
+    fn merge(&mut self, changes: &mut Changes<'_>, track: i64, more: Tape) -> rusqlite::Result<()> {
+        if self.small.len() < 2 && self.index.is_none() {
             return Ok(());
         }
         let mut all = Tape::default();
-        for small in &self.small {
-            let Some(part) = changes.get(*small)? else { continue };
-            if track == RECORDS {
-                all.join(part);
-            } else {
-                all.append(&part);
-            }
-        }
         for small in self.small.drain(..) {
+            match changes.get(small)? {
+                Some(part) if track == RECORDS => all.join(part),
+                Some(part) => all.append(&part),
+                None => {}
+            }
             changes.drop(small)?;
         }
-        if all.is_empty() {
-            return Ok(());
+        if !more.is_empty() {
+            all.join(more);
         }
-        self.small.push(changes.put(&Pack {
-            track,
-            first: all.first,
-            last: all.last,
-            count: all.count,
-            whole: true,
-            data: &pack::squeeze(&all.raw),
-            sieve: self.sieve.as_ref().map(Sieve::as_bytes),
-        })?);
-        Ok(())
+        let index = self
+            .index
+            .as_ref()
+            .and_then(|(sieve, summary)| postcard::to_extend(summary, sieve.as_bytes().to_vec()).ok());
+        self.put(changes, track, &all, index.as_deref())
     }
 
     /// The same, and what comes next begins another.
     fn finish(&mut self, changes: &mut Changes<'_>, track: i64) -> rusqlite::Result<()> {
-        self.merge(changes, track)?;
+        self.merge(changes, track, Tape::default())?;
         *self = Self::default();
         Ok(())
     }

@@ -3,8 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+
 use std::time::{Duration, Instant};
 
 use qd_core::filter::Schema;
@@ -27,7 +26,7 @@ fn open(path: &Path, limits: Limits) -> Recorder {
         limits,
         ..Settings::default()
     };
-    Recorder::open(path, settings, Arc::new(|| {})).unwrap()
+    Recorder::open(path, settings).unwrap()
 }
 
 fn ages() -> Limits {
@@ -80,7 +79,7 @@ fn records_are_found_while_it_goes_on_and_after_it_was_closed() {
     assert_eq!(find(&reader, "level:>=error"), ["upstream refused", "gone"]);
     assert_eq!(find(&reader, "\"request 77 \""), ["request 77 password=[redacted]"]);
     assert_eq!(find(&reader, "request").len(), 20_000);
-    let tally = reader.tally(Timestamp(T0), Timestamp(T0 + 400 * SECOND), 4).unwrap();
+    let tally = reader.tally(Timestamp(T0), Duration::from_secs(50), 7).unwrap();
     assert_eq!(tally.iter().map(|t| t.counts[2]).sum::<u64>(), 20_000);
     assert_eq!(tally.last().unwrap().counts, [0, 0, 0, 0, 1, 1]);
 }
@@ -152,7 +151,7 @@ fn text(reader: &Reader, track: Track, second: i64) -> Option<String> {
 fn feed(recorder: &Recorder, track: Track, second: i64, state: &mut String, more: &str) {
     state.push_str(more);
     let at = Timestamp(T0 + second * SECOND);
-    if recorder.output(track, at, more.as_bytes()) == Wants::Picture {
+    if recorder.output(track, at, more.as_bytes()) != Wants::Output {
         recorder.picture(track, at, state.as_bytes());
     }
 }
@@ -173,14 +172,7 @@ fn a_terminal_is_shown_as_it_was_at_any_moment() {
         }
         then.push(a.clone());
         if second % 100 == 0 {
-            until("written", || {
-                Reader::open(&path)
-                    .unwrap()
-                    .tracks()
-                    .unwrap()
-                    .first()
-                    .is_some_and(|t| t.last.0 >= T0 + second * SECOND)
-            });
+            recorder.flush().unwrap();
         }
     }
     recorder.resized(two, Timestamp(T0 + 500 * SECOND), 80, 24);
@@ -203,21 +195,13 @@ fn a_terminal_is_shown_as_it_was_at_any_moment() {
 fn a_flood_is_left_out_and_a_picture_is_asked_for() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("r.db");
-    let woken = Arc::new(AtomicUsize::new(0));
-    let wake = Arc::clone(&woken);
-    let waker = Arc::new(move || {
-        wake.fetch_add(1, Ordering::SeqCst);
-    });
-    let recorder = Recorder::open(&path, Settings::default(), waker).unwrap();
+    let recorder = open(&path, ages());
     let track = Track(7);
-    let mut state = String::new();
-    for _ in 0..200 {
-        feed(&recorder, track, 1, &mut state, &"y\n".repeat(4_000));
-    }
-    until("woken", || woken.load(Ordering::SeqCst) > 0);
-    assert_eq!(recorder.wanting(), [track]);
+    recorder.picture(track, Timestamp(T0), b"");
+    assert_eq!(recorder.output(track, Timestamp(T0), &[b'y'; 200_000]), Wants::Picture);
+    assert_eq!(recorder.output(track, Timestamp(T0), b"y"), Wants::Picture);
     recorder.picture(track, Timestamp(T0 + 2 * SECOND), b"the end of it");
-    assert!(recorder.wanting().is_empty());
+    assert_eq!(recorder.stats().output_skipped, 200_001);
     recorder.close();
     let reader = Reader::open(&path).unwrap();
     assert_eq!(text(&reader, track, 2).unwrap(), "the end of it");
@@ -244,7 +228,8 @@ fn a_bundle_has_its_stretch_and_what_it_rests_on() {
     bundle::write(&reader, from, to, &extra, &out).unwrap();
     let carried = Reader::open(&out).unwrap();
     assert_eq!(text(&carried, Track(1), 4).unwrap(), "1234");
-    assert!(find(&carried, "\"at 4\"").len() == 1);
+    assert_eq!(find(&carried, ""), ["at 3", "at 4"]);
+    assert_eq!(text(&carried, Track(1), 5).unwrap(), "1234");
     assert_eq!(carried.file("config.kdl").unwrap().unwrap(), b"theme \"nord\"");
     assert!(
         carried
@@ -269,4 +254,116 @@ fn files_that_are_no_recordings_are_refused_or_put_aside() {
     recorder.close();
     assert_eq!(find(&Reader::open(&path).unwrap(), ""), ["new"]);
     assert!(dir.path().join("r.damaged").exists());
+}
+
+#[test]
+fn a_secret_is_covered_on_a_tape_however_it_is_cut() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("r.db");
+    let redaction = qd_recorder::Redaction::with([r"card (\d+)"]).unwrap();
+    let recorder = Recorder::open(
+        &path,
+        Settings {
+            limits: ages(),
+            redaction,
+        },
+    )
+    .unwrap();
+    recorder.picture(Track(1), Timestamp(T0), b"token: abc|\r\n");
+    for byte in "DB_PASSWORD=\x1b[1mhu\x1b[mn\u{e9} card 42 ok\r\nPassword: \r\nnext".bytes() {
+        let _ = recorder.output(Track(1), Timestamp(T0), &[byte]);
+        recorder.flush().unwrap();
+    }
+    let shown = text(&Reader::open(&path).unwrap(), Track(1), 1).unwrap();
+    assert_eq!(
+        shown,
+        "token: ****\r\nDB_PASSWORD=\x1b[1m**\x1b[m**\0 card ** ok\r\nPassword: \r\nnext"
+    );
+}
+
+#[test]
+fn the_index_never_hides_what_a_filter_matches() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("r.db");
+    let mut all = Vec::new();
+    // Each life of the recorder ends a pack: of few values, of many, and of several types.
+    for (pack, values) in [1_u64, 3, 40, 40, 200, 40].into_iter().enumerate() {
+        let recorder = open(&path, ages());
+        for n in (0..values).map(|n| n + 100 * pack as u64) {
+            let at = qd_core::Instant {
+                wall: Timestamp(T0),
+                mono: Mono(0),
+            };
+            let mixed: qd_core::Value = if pack == 5 && n % 2 == 0 {
+                n.to_string().into()
+            } else {
+                n.into()
+            };
+            let made = Record::build(&SourceId::new(format!("s{pack}")), at, Severity::ALL[pack])
+                .field("n", mixed)
+                .field("took", Duration::from_millis(n))
+                .field("path", format!("/Api/{n}"))
+                .field(format!("f{n}"), true);
+            all.push(made.body(format!("body {n}")).finish());
+            recorder.record(all.last().unwrap().clone());
+        }
+    }
+    let reader = Reader::open(&path).unwrap();
+    let mut found = 0;
+    for n in (0..620).step_by(17) {
+        for form in "n:#,n:>#,n:<=#,n:!=#,n:#..400,-n:#,n:#*,took:>#ms,took:#ms,path:/api/#,path:*#*,path:/#$/,f#:true,\
+                     body:#,source:s2 OR n:#,level:>=warn n:<#"
+            .split(',')
+        {
+            let text = form.replace('#', &n.to_string());
+            let filter = Filter::new(&text, &Schema::records(), &Now::utc(Timestamp(T0))).unwrap();
+            let want: Vec<&str> = all.iter().filter(|r| filter.matches(*r)).map(Record::body).collect();
+            assert_eq!(find(&reader, &text), want, "{text}");
+            found += want.len();
+        }
+    }
+    assert!(found > 1000);
+}
+
+#[test]
+fn a_tape_leaves_as_asciicast() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("r.db");
+    let (recorder, at) = (open(&path, ages()), |second| Timestamp(T0 + second * SECOND));
+    recorder.picture(
+        Track(1),
+        at(0),
+        &[qd_recorder::picture_header(80, 24), b"$ ".to_vec()].concat(),
+    );
+    let _ = recorder.output(Track(1), at(2), b"caf\xc3");
+    let _ = recorder.output(Track(1), at(3), b"\xa9");
+    recorder.resized(Track(1), at(4), 100, 30);
+    recorder.close();
+    let mut cast = Vec::new();
+    qd_recorder::export::asciicast(&Reader::open(&path).unwrap(), Track(1), at(1), at(9), &mut cast).unwrap();
+    let lines: Vec<serde_json::Value> = String::from_utf8(cast)
+        .unwrap()
+        .lines()
+        .map(|l| l.parse().unwrap())
+        .collect();
+    let want = serde_json::json!([
+        { "version": 2, "width": 80, "height": 24, "timestamp": 1_700_000_001 },
+        [0.0, "o", "\x1bc$ "], [1.0, "o", "caf"], [2.0, "o", "\u{e9}"], [3.0, "r", "100x30"]
+    ]);
+    assert_eq!(serde_json::Value::from(lines), want);
+}
+
+#[test]
+fn a_place_that_cannot_be_written_is_told_and_tried_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let (blocked, path) = (dir.path().join("d"), dir.path().join("d/r.db"));
+    std::fs::write(&blocked, "a file where the directory should be").unwrap();
+    let recorder = open(&path, ages());
+    recorder.record(record(1, Severity::Info, "lost"));
+    assert!(recorder.flush().unwrap_err().contains("d/r.db"));
+    std::fs::remove_file(&blocked).unwrap();
+    recorder.record(record(2, Severity::Info, "kept"));
+    recorder.flush().unwrap();
+    assert_eq!(recorder.stats().records_lost, 1);
+    assert_eq!(find(&Reader::open(&path).unwrap(), ""), ["kept"]);
 }

@@ -324,15 +324,29 @@ impl Terminal {
     /// # Errors
     /// When reading fails otherwise than by the end of the stream.
     pub fn read_turn(&mut self, budget: usize) -> Result<Turn, TerminalError> {
+        self.read_turn_with(budget, &mut |_| {})
+    }
+
+    /// The same, and `heard` gets what was read, after the emulator has.
+    ///
+    /// # Errors
+    /// When reading fails otherwise than by the end of the stream.
+    pub fn read_turn_with(&mut self, budget: usize, heard: &mut dyn FnMut(&[u8])) -> Result<Turn, TerminalError> {
         let Some(master) = self.master.as_ref() else {
             return Ok(Turn {
                 bytes: 0,
                 more: More::Eof,
             });
         };
+        let mut hear = |bytes: &[u8]| {
+            if !bytes.is_empty() {
+                heard(bytes);
+                self.tap.iter_mut().for_each(|tap| tap(bytes));
+            }
+        };
         let read = match &mut self.held {
-            None => read_plain(master, &mut self.vt, &mut self.tap, budget),
-            Some(held) => read_held(master, &mut self.vt, &mut self.tap, held, budget),
+            None => read_plain(master, &mut self.vt, &mut hear, budget),
+            Some(held) => read_held(master, &mut self.vt, &mut hear, held, budget),
         };
         let (bytes, more) = match read {
             Ok(read) => read,
@@ -701,7 +715,7 @@ fn read(master: &OwnedFd, buffer: &mut [u8]) -> Result<Got, TerminalError> {
 fn read_plain(
     master: &OwnedFd,
     vt: &mut Vt,
-    tap: &mut Option<Tap>,
+    hear: &mut dyn FnMut(&[u8]),
     budget: usize,
 ) -> Result<(usize, More), TerminalError> {
     let mut bytes = 0;
@@ -721,7 +735,7 @@ fn read_plain(
             }
             bytes += got;
             vt.feed(&buffer[..got]);
-            hear(tap, &buffer[..got]);
+            hear(&buffer[..got]);
             if let Some(end) = end {
                 return end;
             }
@@ -730,17 +744,11 @@ fn read_plain(
     })
 }
 
-fn hear(tap: &mut Option<Tap>, bytes: &[u8]) {
-    if let Some(tap) = tap.as_mut().filter(|_| !bytes.is_empty()) {
-        tap(bytes);
-    }
-}
-
 /// Reads into the store and parses from there.
 fn read_held(
     master: &OwnedFd,
     vt: &mut Vt,
-    tap: &mut Option<Tap>,
+    hear: &mut dyn FnMut(&[u8]),
     held: &mut Held,
     budget: usize,
 ) -> Result<(usize, More), TerminalError> {
@@ -767,7 +775,7 @@ fn read_held(
         }
         bytes += got;
         vt.feed(held.store.last(got));
-        hear(tap, held.store.last(got));
+        hear(held.store.last(got));
         if let Some(end) = end {
             return end;
         }

@@ -54,11 +54,11 @@ pub fn load_arrangements(text: &str, file: &str) -> LoadedLayout {
     }
 }
 
-/// The text of a layout that is built in: `default`, `single` or `shell`.
+/// The text of a layout that is built in: `ops` (which `default` is), `single` or `shell`.
 #[must_use]
 pub fn builtin_layout(name: &str) -> Option<&'static str> {
     match name {
-        "default" => Some(include_str!("../../../../assets/layouts/default.kdl")),
+        "default" | "ops" => Some(include_str!("../../../../assets/layouts/ops.kdl")),
         "single" => Some(include_str!("../../../../assets/layouts/single.kdl")),
         "shell" => Some(include_str!("../../../../assets/layouts/shell.kdl")),
         _ => None,
@@ -68,7 +68,7 @@ pub fn builtin_layout(name: &str) -> Option<&'static str> {
 /// The names of the built-in layouts.
 #[must_use]
 pub const fn builtin_layouts() -> &'static [&'static str] {
-    &["default", "single", "shell"]
+    &["default", "ops", "single", "shell"]
 }
 
 #[cfg(test)]

@@ -240,6 +240,9 @@ impl PaneReader<'_, '_> {
 
     /// What any pane may say of itself.
     fn rest(&mut self, node: &Node, spec: &mut PaneSpec) {
+        if setting(node, PaneSpec::RECORD).is_some() && !self.flag(node, PaneSpec::RECORD) {
+            spec.args.insert(PaneSpec::RECORD.to_owned(), "false".to_owned());
+        }
         if self.flag(node, "start_suspended") {
             spec.args.insert(PaneSpec::SUSPENDED.to_owned(), "true".to_owned());
         }

@@ -1,7 +1,7 @@
 //! Reads a layout from its tree. What a pane may say is listed once, in [`is_setting`]; a setting may stand as a property
 //! or in the block, as zellij allows.
 
-use qd_mux::{Coordinates, Fit, LayoutSpec, Node as Part, PaneSpec, Sight, SwapLayout, TabSpec};
+use qd_mux::{Coordinates, Fit, LayoutSpec, Node as Part, PaneSpec, Rule, RuleKind, Sight, SwapLayout, TabSpec};
 
 use crate::{
     diagnostic::{Report, did_you_mean},
@@ -32,6 +32,7 @@ pub(super) const SETTINGS: &[&str] = &[
     "exclude_from_sync",
     "default_fg",
     "default_bg",
+    "record",
     "contents_file",
 ];
 
@@ -51,6 +52,8 @@ const BESIDE: &[&str] = &[
     "floating_panes",
     "swap_tiled_layout",
     "swap_floating_layout",
+    "pipe",
+    "alert",
 ];
 
 /// The most tabs and the most panes a layout may open.
@@ -219,6 +222,8 @@ fn beside_tabs(node: &Node, templates: &Templates, layout: &mut LayoutSpec, repo
                 name: swap_name(node, layout.swap_floating.len()),
             });
         }
+        "pipe" => layout.rules.push(rule(RuleKind::Pipe, node, report)),
+        "alert" => layout.rules.push(rule(RuleKind::Alert, node, report)),
         name if BESIDE.contains(&name) => {}
         name => {
             let known = BESIDE.iter().copied().chain(["tab", "pane"]);
@@ -226,6 +231,27 @@ fn beside_tabs(node: &Node, templates: &Templates, layout: &mut LayoutSpec, repo
             report.error(node.name_span.clone(), format!("a layout has no “{name}”"), help);
         }
     }
+}
+
+/// A pipe or an alert. What its settings' values mean is checked by the session, which knows the engines.
+fn rule(kind: RuleKind, node: &Node, report: &mut Report<'_>) -> Rule {
+    let known: Vec<&str> = kind.settings().iter().map(|a| a.name).collect();
+    check_settings(node, &known, &format!("rule “{}”", kind.word()), report);
+    if let Some(child) = node.children.first() {
+        report.error(child.span.clone(), format!("“{}” takes no block", kind.word()), None);
+    }
+    for name in known[..2].iter().filter(|name| setting(node, name).is_none()) {
+        report.error(
+            node.name_span.clone(),
+            format!("“{}” needs “{name}”", kind.word()),
+            None,
+        );
+    }
+    let settings = node
+        .props()
+        .map(|(key, entry)| (key.to_owned(), entry.value.word()))
+        .collect();
+    Rule { kind, settings }
 }
 
 fn swap_name(node: &Node, at: usize) -> String {

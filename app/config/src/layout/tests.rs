@@ -172,9 +172,14 @@ fn built_in_layouts_read_clean_and_have_a_shell() {
     // Without its engine a pane says so; the shell is always there, and has the focus.
     let default = read(builtin_layout("default").unwrap());
     let names: Vec<_> = default.tabs.iter().map(|t| t.name.as_deref().unwrap()).collect();
-    assert_eq!(names, ["shell", "logs", "search", "traffic", "store", "vm"]);
+    assert_eq!(names, ["console", "traffic", "cluster", "vm"]);
     assert!(default.tabs[0].focus);
-    assert_eq!(default.tabs[0].root, pane(PaneSpec::default()));
+    let Node::Split { children, .. } = &default.tabs[0].root else {
+        unreachable!()
+    };
+    assert!(matches!(&children[0], Node::Pane { spec, focus: true, .. } if *spec == PaneSpec::default()));
+    assert_eq!(default.rules.len(), 4);
+    assert_eq!(read(&write_layout(&default)), default);
     assert_eq!(builtin_layout("none"), None);
 }
 

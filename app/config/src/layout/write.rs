@@ -17,6 +17,13 @@ pub fn write_layout(layout: &LayoutSpec) -> String {
     if let Some(tab) = &layout.new_tab {
         write_tab("new_tab_template", tab, &mut out);
     }
+    for rule in &layout.rules {
+        out.push_str(&format!("    {}", rule.kind.word()));
+        rule.settings
+            .iter()
+            .for_each(|(key, value)| property(&mut out, key, value));
+        out.push('\n');
+    }
     for swap in &layout.swap_tiled {
         out.push_str("    swap_tiled_layout");
         property(&mut out, "name", &swap.name);
@@ -201,6 +208,10 @@ fn write_spec(spec: &PaneSpec, indent: &str, out: &mut String) {
     for (key, value) in &spec.args {
         if key == PaneSpec::SUSPENDED && value == "true" {
             out.push_str(" start_suspended=#true");
+            continue;
+        }
+        if key == PaneSpec::RECORD && value == "false" {
+            out.push_str(" record=#false");
             continue;
         }
         if key == PaneSpec::EDIT && terminal {

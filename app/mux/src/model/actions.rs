@@ -198,7 +198,7 @@ impl Model {
             | Action::ListClients(_)
             | Action::ListCommands(_)
             | Action::Detach
-            | Action::Session(_)
+            | Action::Session(_) | Action::Console(_)
             | Action::Palette
             | Action::CommandLine
             | Action::Help

@@ -270,6 +270,11 @@ impl Model {
 
     /// Takes what a layout file says beside its tabs.
     pub(super) fn learn(&mut self, layout: &LayoutSpec) {
+        for rule in &layout.rules {
+            if !self.rules.contains(rule) {
+                self.rules.push(rule.clone());
+            }
+        }
         if !layout.swap_tiled.is_empty() {
             self.swap_tiled.clone_from(&layout.swap_tiled);
         }

@@ -165,6 +165,7 @@ pub(super) static ALL: LazyLock<Vec<Command>> = LazyLock::new(|| {
     );
     all.extend(session());
     all.extend(super::sessions::sessions());
+    all.extend(super::console::console());
     all
 });
 

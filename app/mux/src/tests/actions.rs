@@ -135,6 +135,14 @@ pub(super) fn any_of(name: &'static str) -> BoxedStrategy<Action> {
         "list-tabs" => format.prop_map(Action::ListTabs).boxed(),
         "list-clients" => format.prop_map(Action::ListClients).boxed(),
         "list-commands" => format.prop_map(Action::ListCommands).boxed(),
+        name if command(name).is_some_and(|c| c.category == crate::Category::Console && !c.args.is_empty()) => {
+            let c = command(name).unwrap();
+            let read = move |(first, value): (String, String)| {
+                let flags = c.args[1..].iter().map(|a| format!("--{}={value}", a.name));
+                Action::parse(c.name, &flags.chain(["--".to_owned(), first]).collect::<Vec<_>>()).unwrap()
+            };
+            (text(), text()).prop_map(read).boxed()
+        }
         bare => Just(Action::parse(bare, &[]).unwrap()).boxed(),
     }
 }
@@ -180,7 +188,7 @@ proptest! {
 
 /// How many actions there are, counted where a new one cannot be forgotten: the match is exhaustive.
 fn number(action: &Action) -> (u32, u32) {
-    const LAST: u32 = 75;
+    const LAST: u32 = 76;
     let n = match action {
         Action::NewPane { .. } => 0,
         Action::ClosePane => 1,
@@ -257,6 +265,7 @@ fn number(action: &Action) -> (u32, u32) {
         Action::Session(SessionOp::Switch(_)) => 72,
         Action::Session(SessionOp::RenamePrompt) => 73,
         Action::PaneMenu => 74,
+        Action::Console(_) => 75,
         Action::RenameTabPrompt => LAST,
     };
     (n, LAST)
@@ -274,7 +283,11 @@ fn every_command_has_exactly_one_action() {
         let (n, of) = number(&action);
         last = of;
         assert!(
-            seen.insert(n) || matches!(action, Action::Copy(_) | Action::Op(_) | Action::Arrange(_)),
+            seen.insert(n)
+                || matches!(
+                    action,
+                    Action::Copy(_) | Action::Op(_) | Action::Arrange(_) | Action::Console(_)
+                ),
             "{} is there twice",
             c.name
         );

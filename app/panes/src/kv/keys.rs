@@ -26,7 +26,15 @@ pub(super) fn hints(pane: &KvPane) -> Vec<(String, String)> {
     }
     match (pane.panel, pane.pending) {
         (_, Some('y')) => return own(&[("k", "key"), ("v", "value")]),
-        (_, Some('t')) => return own(&[("c", "time of this event"), (":", "a time"), ("l", "live")]),
+        (_, Some('t')) => {
+            return own(&[
+                ("c", "time of this event"),
+                (":", "a time"),
+                ("l", "live"),
+                ("t", "timeline"),
+                ("b", "back"),
+            ]);
+        }
         (_, Some('g')) => return own(&[("g", "first row"), ("k", "keys that begin with\u{2026}")]),
         (Some(Panel::Menu(_)), _) => return own(&[("j k", "move"), ("Enter", "do"), ("Esc", "close")]),
         (Some(_), _) => return own(&[("j k", "scroll"), ("Esc", "close")]),
@@ -122,6 +130,7 @@ pub(super) const HELP: &[(&str, &str)] = &[
         "r",
         "bring a node back that was paused, killed or cut off; else look again",
     ),
+    ("t t, t b", "the timeline of all panes; back from a jump in time"),
     ("a", "all actions, and why one cannot be done now"),
     ("?", "these keys"),
     ("Esc", "one level out: panel, lower part, filter, view"),
@@ -253,6 +262,8 @@ impl KvPane {
             ('g', 'k') => self.consider(Do::Ask(Box::new(Ask::Prefix))),
             ('t', 'c') => self.set_moment_here(),
             ('t', ':') => self.ask(Ask::Moment, ""),
+            ('t', 't') => self.events.push(qd_mux::ConsoleOp::Timeline(String::new()).into()),
+            ('t', 'b') => self.events.push(qd_mux::ConsoleOp::Back.into()),
             ('t', 'l') => self.go_live(),
             ('y', c) => self.copy(c),
             _ => self.tell(format!("{first} {c} does nothing here; ? shows the keys"), true),

@@ -20,6 +20,7 @@ pub(super) enum Do {
     Undo,
     Writes(Writes),
     Space(Keyspace),
+    Pipe,
 }
 
 /// A row of the menu.
@@ -66,7 +67,7 @@ impl KvPane {
             Do::Live => p.refuses(Verb::Watch),
             Do::Undo if self.undo.is_none() => Some("nothing was written from here".to_owned()),
             Do::Undo => p.refuses(Verb::Put),
-            Do::Writes(_) | Do::Space(_) => None,
+            Do::Writes(_) | Do::Space(_) | Do::Pipe => None,
         }
     }
 
@@ -221,6 +222,7 @@ impl KvPane {
             Writes::On => self.offer("only look from now on", "W", Do::Writes(Writes::Off)),
             Writes::Off => self.offer("let this pane write", "W", Do::Writes(Writes::On)),
         });
+        out.push(self.offer("pipe to\u{2026}", "|", Do::Pipe));
         out.sort_by_key(|o| o.off.is_some());
         out
     }
@@ -301,6 +303,7 @@ impl KvPane {
             Do::Delete => self.delete(),
             Do::Live => self.toggle_live(),
             Do::Undo => self.take_back(),
+            Do::Pipe => self.events.push(qd_mux::ConsoleOp::PipePicker.into()),
             Do::Writes(writes) => self.allow(writes),
             Do::Space(space) => {
                 self.space = space;

@@ -8,6 +8,7 @@ mod cluster;
 mod detail;
 mod draw;
 mod keys;
+mod link;
 mod menu;
 mod origin;
 mod prompt;
@@ -18,11 +19,11 @@ mod value;
 use std::{
     path::Path,
     sync::Arc,
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+    time::{Duration, Instant},
 };
 
 use qd_core::{
-    EngineState, Filter, Now, Timestamp, Wake, WakeGuard,
+    EngineState, Filter, Timestamp, Wake, WakeGuard,
     supervise::{Handle, Pending, Supervisor},
 };
 use qd_frame::Frame;
@@ -31,7 +32,7 @@ use qd_mux::{Action, Mode, PaneSpec};
 use qd_tty::{InputEvent, KeyKind, MouseButton, MouseKind, Rect, Size};
 use qd_ui::Look;
 
-use crate::{Cursor, Focus, Pane, PaneEvent, Refused};
+use crate::{Cursor, Focus, Pane, PaneEvent, Refused, moment::now};
 
 /// How long a stop of the engine may take.
 const DEADLINE: Duration = Duration::from_secs(3);
@@ -100,7 +101,11 @@ struct Made {
 
 /// A pane onto a cluster.
 pub(crate) struct KvPane {
-    cluster: Box<dyn Cluster>,
+    cluster: Arc<dyn Cluster>,
+    /// The keys that were searched last, in their order.
+    searched: link::Searched,
+    /// A key that is to be opened as soon as it is listed.
+    sought: Option<Vec<u8>>,
     _guard: WakeGuard,
     wake: Wake,
     titled: String,
@@ -150,11 +155,6 @@ pub(crate) struct KvPane {
     origin: (u16, u16),
 }
 
-fn now() -> Now {
-    let at = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
-    Now::local(Timestamp(i64::try_from(at.as_nanos()).unwrap_or(i64::MAX)))
-}
-
 impl KvPane {
     /// Attaches to the cluster that a layout names.
     ///
@@ -189,7 +189,9 @@ impl KvPane {
         let cluster = origin::open(supervisor, state, spec)?;
         let mut pane = KvPane {
             _guard: cluster.on_change(Arc::clone(&wake)),
-            cluster,
+            cluster: cluster.into(),
+            searched: link::Searched::default(),
+            sought: None,
             wake,
             titled: String::new(),
             hinted: Vec::new(),
@@ -260,6 +262,7 @@ impl KvPane {
         self.follow_moment();
         self.look_again();
         self.fill();
+        self.open_sought();
     }
 
     /// Sets the filter of this view; an empty text takes it away.
@@ -366,6 +369,31 @@ impl Pane for KvPane {
             _ => return Err(Refused("a kv pane cannot do that".to_owned())),
         }
         Ok(())
+    }
+
+    fn reveal(&mut self, record: &qd_core::Record) -> Result<(), Refused> {
+        self.open_record(record);
+        Ok(())
+    }
+
+    fn selected_time(&self) -> Option<Timestamp> {
+        self.current()?.at
+    }
+
+    fn source(&mut self, id: qd_mux::PaneId, title: &str) -> Option<Arc<dyn qd_search_live::Source>> {
+        Some(self.haystack(id, title))
+    }
+
+    fn go_to(&mut self, _part: Option<u32>, line: u64) -> Result<(), Refused> {
+        self.open_searched(line)
+    }
+
+    fn current_filter(&self) -> Option<String> {
+        Some(self.filter().map(|(text, _)| text.clone()).unwrap_or_default())
+    }
+
+    fn apply_filter(&mut self, text: &str) -> Result<(), Refused> {
+        self.set_filter(text).map_err(Refused)
     }
 
     fn status(&self) -> String {

@@ -79,7 +79,8 @@ pub(super) const HELP: &[(&str, &str)] = &[
     ("p", "this entry laid out for reading"),
     ("c", "fields as columns"),
     ("m, ' \"", "bookmark this line; next, previous mark"),
-    ("t t, t h", "the strip: lines over time, by level"),
+    ("t h", "the strip: lines over time, by level"),
+    ("t t, t b", "the timeline of all panes; back from a jump in time"),
     ("t r", "times: hidden, clock, distance from this line"),
     ("w", "wrap long lines"),
     ("y", "copy: y line, b body, f fields, j JSON, p place"),
@@ -235,7 +236,9 @@ impl LogPane {
             },
             ('g', 'l') => self.ask(Ask::Line, ""),
             ('g', '%') => self.ask(Ask::Percent, ""),
-            ('t', 't' | 'h') => self.toggle_strip(),
+            ('t', 't') => self.events.push(qd_mux::ConsoleOp::Timeline(String::new()).into()),
+            ('t', 'b') => self.events.push(qd_mux::ConsoleOp::Back.into()),
+            ('t', 'h') => self.toggle_strip(),
             ('t', 'l') => {
                 self.set_follow(true);
                 self.set_moment(None);

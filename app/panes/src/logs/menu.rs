@@ -31,6 +31,7 @@ pub(super) enum Act {
     SaveView,
     Edit,
     Shell,
+    Pipe,
 }
 
 /// The actions in their order.
@@ -55,6 +56,7 @@ pub(super) const ACTS: &[Act] = &[
     Act::SaveView,
     Act::Edit,
     Act::Shell,
+    Act::Pipe,
 ];
 
 impl Act {
@@ -79,6 +81,7 @@ impl Act {
             Act::Views => "saved views",
             Act::SaveView => "save this view",
             Act::Edit => "edit the log at this line",
+            Act::Pipe => "pipe to\u{2026}",
             Act::Shell => "a shell where it is",
         }
     }
@@ -89,11 +92,12 @@ impl Act {
             Act::Find => "/ Ctrl-t",
             Act::Level => "< >",
             Act::Columns => "c",
-            Act::Strip => "t t",
+            Act::Strip => "t h",
             Act::Bookmark => "m",
             Act::Clock => "t a",
             Act::Edit => "e",
             Act::Shell => "s",
+            Act::Pipe => "|",
             Act::Open => "o",
             Act::Reopen => "r",
             Act::Sql | Act::Export | Act::Comment | Act::Tags => "",
@@ -186,6 +190,7 @@ impl LogPane {
             Act::SaveView => self.ask(Ask::SaveView, ""),
             Act::Edit => self.edit(),
             Act::Shell => self.shell(),
+            Act::Pipe => self.events.push(qd_mux::ConsoleOp::PipePicker.into()),
         }
     }
 }

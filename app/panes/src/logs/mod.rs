@@ -10,6 +10,7 @@ mod draw;
 mod haystack;
 mod jobs;
 mod keys;
+mod link;
 mod marks;
 mod menu;
 mod moment;
@@ -25,13 +26,9 @@ mod ticks;
 mod undo;
 mod views;
 
-use std::{
-    path::PathBuf,
-    sync::Arc,
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
-};
+use std::{path::PathBuf, sync::Arc, time::Instant};
 
-use qd_core::{Now, Severity, Timestamp, Wake, publish::WakeGuard};
+use qd_core::{Severity, Timestamp, Wake, publish::WakeGuard};
 use qd_frame::Frame;
 use qd_logs_view::{FilterKind, Marks, Pattern, Pos, View};
 use qd_mux::{Action, Mode, PaneId, PaneSpec};
@@ -39,7 +36,7 @@ use qd_search_live::Source;
 use qd_tty::{InputEvent, KeyKind, MouseButton, MouseKind, Rect, Size};
 use qd_ui::Look;
 
-use crate::{Cursor, Focus, Pane, PaneEvent, Refused};
+use crate::{Cursor, Focus, Pane, PaneEvent, Refused, moment::now};
 use jobs::{Jump, Work};
 use panel::Panel;
 use prompt::{History, Typing};
@@ -84,6 +81,8 @@ pub(crate) struct LogPane {
     view: View,
     /// What other panes say, as far as it is open here.
     feeds: open::Feeds,
+    /// Puts new lines on the bus.
+    publisher: link::Publisher,
     /// What their records are taken over on.
     runtime: tokio::runtime::Handle,
     wake: Wake,
@@ -160,14 +159,9 @@ enum Tone {
     Error,
 }
 
-/// This moment.
-fn now() -> Now {
-    let at = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
-    Now::local(Timestamp(i64::try_from(at.as_nanos()).unwrap_or(i64::MAX)))
-}
-
 impl LogPane {
-    /// Opens what `spec` names by its `path` argument; the machine's own logs when it names nothing.
+    /// Opens what `spec` names by its `path` argument; the machine's own logs when it names nothing, and `own_log` where
+    /// none of those can be read.
     ///
     /// # Errors
     /// When nothing of it can be opened.
@@ -176,12 +170,24 @@ impl LogPane {
         wake: Wake,
         spec: &PaneSpec,
         size: Size,
+        outlet: &Arc<qd_bus::Outlet>,
+        own_log: Option<&std::path::Path>,
     ) -> Result<LogPane, Refused> {
-        let places = open::places_of(spec);
-        let (view, feeds) = open::open_all(&places, runtime).map_err(Refused)?;
+        let mut places = open::places_of(spec);
+        let system = places.is_empty();
+        if system {
+            places.push(open::system_logs().to_owned());
+        }
+        let mut opened = open::open_all(&places, runtime);
+        if let Some(own) = own_log.filter(|_| system && opened.is_err()) {
+            places = vec![own.display().to_string()];
+            opened = open::open_all(&places, runtime);
+        }
+        let (view, feeds) = opened.map_err(Refused)?;
         let guard = view.published().on_change(Arc::clone(&wake));
         let state = crate::state::state_dir(spec, "logs");
         let mut pane = LogPane {
+            publisher: link::Publisher::start(&view, outlet, runtime),
             view,
             feeds,
             runtime: runtime.clone(),
@@ -291,15 +297,7 @@ impl LogPane {
             all if self.places.len() == 1 => format!("{} \u{b7} {} logs", self.places.concat(), all.len()),
             [first, rest @ ..] => format!("{} and {} more", first.name, rest.len()),
         };
-        let of = |kind| s.filters.iter().filter(move |f| f.enabled && f.kind == kind);
-        // As one would type it: each of them takes something away.
-        let apart = |t: &str| t.contains(" OR ") || qd_logs_condition::program(t).is_some();
-        let kept = |t: &str| if apart(t) { format!("({t})") } else { t.to_owned() };
-        let filters: Vec<String> = of(FilterKind::In)
-            .map(|f| kept(&f.text))
-            .chain(of(FilterKind::Out).map(|f| format!("-({})", f.text)))
-            .chain(s.level.map(|l| format!("level:>={l}")))
-            .collect();
+        let filters = self.filter_terms();
         let mut title = format!("logs \u{25b8} {subject}");
         if !filters.is_empty() {
             title.push_str(&format!("  [{}]", filters.join(" ")));
@@ -410,6 +408,22 @@ impl Pane for LogPane {
         Some(Arc::new(haystack::OpenLogs::new(id, title, self.view.clone())))
     }
 
+    fn reveal(&mut self, record: &qd_core::Record) -> Result<(), Refused> {
+        self.open_record(record)
+    }
+
+    fn selected_time(&self) -> Option<Timestamp> {
+        self.selected()?.time
+    }
+
+    fn current_filter(&self) -> Option<String> {
+        Some(self.filter_terms().join(" "))
+    }
+
+    fn apply_filter(&mut self, text: &str) -> Result<(), Refused> {
+        self.replace_filters(text).map_err(Refused)
+    }
+
     fn status(&self) -> String {
         let s = self.snapshot();
         let count = if s.filters.iter().any(|f| f.enabled) || s.level.is_some() {
@@ -458,6 +472,7 @@ impl Pane for LogPane {
         view.search(self.search.clone());
         self.work = None;
         self.guard = view.published().on_change(Arc::clone(&self.wake));
+        self.publisher = link::Publisher::start(&view, &self.publisher.outlet, &self.runtime);
         self.view = view;
         self.feeds = feeds;
         self.cursor = None;

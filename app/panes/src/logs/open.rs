@@ -63,16 +63,28 @@ pub(super) fn places_of(spec: &PaneSpec) -> Vec<String> {
         .map(|(name, text)| (name.len(), name.as_str(), text.as_str()))
         .collect();
     found.sort_unstable();
-    let places: Vec<String> = found
+    found
         .iter()
         .flat_map(|(_, _, text)| text.lines())
         .filter(|p| !p.is_empty())
         .map(|p| absolute(p, spec.cwd.as_deref()))
-        .collect();
-    if places.is_empty() {
-        return vec!["/var/log".to_owned()];
+        .collect()
+}
+
+/// Where the machine's logs are: the journal where this person may read the system's, else `/var/log`.
+pub(super) fn system_logs() -> &'static str {
+    let machines = ["/run/log/journal", "/var/log/journal"]
+        .into_iter()
+        .flat_map(std::fs::read_dir)
+        .flatten();
+    let readable = machines
+        .flatten()
+        .any(|dir| std::fs::File::open(dir.path().join("system.journal")).is_ok());
+    if readable && Path::new("/run/systemd/journal").exists() {
+        "journal://"
+    } else {
+        "/var/log"
     }
-    places
 }
 
 /// A path that means the same wherever the session stands; a location with a scheme is one already.

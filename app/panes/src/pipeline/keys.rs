@@ -247,17 +247,15 @@ impl PipelinePane {
         let Some(text) = self.typing.as_ref().map(|t| t.text().to_owned()) else {
             return;
         };
+        self.wrong = self.set_filter(&text).err();
+    }
+
+    /// Sets the filter; an empty text takes it away.
+    pub(super) fn set_filter(&mut self, text: &str) -> Result<(), String> {
         self.scrolled = 0;
-        if text.trim().is_empty() {
-            (self.filter, self.wrong) = (None, None);
-            return;
-        }
-        match Filter::new(&text, &schema(), &now()) {
-            Ok(f) => {
-                self.filter = Some((text, f));
-                self.wrong = None;
-            }
-            Err(all) => self.wrong = all.first().map(ToString::to_string),
-        }
+        let filter = Filter::new(text, &schema(), &now())
+            .map_err(|all| all.first().map(ToString::to_string).unwrap_or_default())?;
+        self.filter = (!text.trim().is_empty()).then(|| (text.to_owned(), filter));
+        Ok(())
     }
 }

@@ -154,9 +154,13 @@ fn origin_of(spec: &PaneSpec) -> Result<(Origin, Option<tempfile::TempDir>), Ref
         .tempdir()
         .map_err(|e| Refused(format!("no directory for the pipeline's positions: {e}")))?;
     let quoted = format!("'{}'", dir.path().to_string_lossy().replace('\'', "''"));
+    let inlet = serde_json::Value::from(format!("{}.in", spec.name.as_deref().unwrap_or("pipeline")));
     let origin = Origin::Text {
         name: "the machine's own logs".to_owned(),
-        text: format!("data_dir: {quoted}\n{SYSTEM}"),
+        text: format!(
+            "data_dir: {quoted}\n{}",
+            SYSTEM.replace("\"pipeline.in\"", &inlet.to_string())
+        ),
         format: Format::Yaml,
     };
     Ok((origin, Some(dir)))
@@ -365,6 +369,14 @@ impl Pane for PipelinePane {
             _ => return Err(Refused("a pipeline pane cannot do that".to_owned())),
         }
         Ok(())
+    }
+
+    fn current_filter(&self) -> Option<String> {
+        Some(self.filter.as_ref().map(|(text, _)| text.clone()).unwrap_or_default())
+    }
+
+    fn apply_filter(&mut self, text: &str) -> Result<(), Refused> {
+        self.set_filter(text).map_err(Refused)
     }
 
     fn status(&self) -> String {

@@ -19,7 +19,15 @@ pub(super) fn hints(pane: &ProxyPane) -> Vec<(String, String)> {
     }
     match (&pane.panel, pane.pending) {
         (_, Some('y')) => return own(&[("c", "curl"), ("h", "HAR"), ("r", "raw"), ("b", "body"), ("u", "URL")]),
-        (_, Some('t')) => return own(&[("c", "time of this flow"), (":", "a time"), ("l", "live")]),
+        (_, Some('t')) => {
+            return own(&[
+                ("c", "time of this flow"),
+                (":", "a time"),
+                ("l", "live"),
+                ("t", "timeline"),
+                ("b", "back"),
+            ]);
+        }
         (Some(Panel::Held(_)), _) => {
             return own(&[("Enter", "let go"), ("e", "edit"), ("D", "kill"), ("Esc", "close")]);
         }
@@ -119,6 +127,8 @@ pub(super) const HELP: &[(&str, &str)] = &[
     ),
     ("w", "wrap long lines"),
     ("r", "read the configuration again; restart, when it does not run"),
+    ("t t, t b", "the timeline of all panes; back from a jump in time"),
+    ("l", "logs and events of all panes around this flow"),
     ("a", "all actions, and why one cannot be done now"),
     ("?", "these keys"),
     ("Esc", "one level out: panel, lower part, filter, view"),
@@ -247,6 +257,8 @@ impl ProxyPane {
             ('g', 'g') => self.step(i64::MIN),
             ('t', 'c') => self.set_moment_here(),
             ('t', ':') => self.ask(Ask::Moment, ""),
+            ('t', 't') => self.events.push(qd_mux::ConsoleOp::Timeline(String::new()).into()),
+            ('t', 'b') => self.events.push(qd_mux::ConsoleOp::Back.into()),
             ('t', 'l') => self.go_live(),
             ('y', c) => match self.current() {
                 Some(seen) => self.copy(&seen, c),

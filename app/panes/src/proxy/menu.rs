@@ -30,10 +30,11 @@ pub(super) enum Act {
     Drain,
     Close,
     Reload,
+    Pipe,
 }
 
 /// The actions in their order.
-const ACTS: [Act; 21] = [
+const ACTS: [Act; 22] = [
     Act::Filter,
     Act::Follow,
     Act::Mark,
@@ -55,6 +56,7 @@ const ACTS: [Act; 21] = [
     Act::Drain,
     Act::Close,
     Act::Reload,
+    Act::Pipe,
 ];
 
 impl Act {
@@ -83,6 +85,7 @@ impl Act {
             Act::Kill(_) => "kill what is held",
             Act::Drain => "drain this endpoint, or end that",
             Act::Close => "close this connection",
+            Act::Pipe => "pipe to\u{2026}",
             Act::Reload => "read the configuration again",
         }
     }
@@ -108,6 +111,7 @@ impl Act {
             Act::ShowHeld => "H",
             Act::Drain | Act::Close => "D",
             Act::Reload => "r",
+            Act::Pipe => "|",
             Act::Save | Act::SendEdited | Act::EndHolds | Act::Kill(_) => "",
         }
     }
@@ -145,7 +149,7 @@ impl ProxyPane {
             Act::Close if self.connection().is_none() => why("no connection is selected"),
             Act::Close => None,
             Act::Reload if self.source.path().is_none() => why("it was not opened with a configuration file"),
-            Act::Reload => None,
+            Act::Reload | Act::Pipe => None,
         }
     }
 
@@ -237,6 +241,7 @@ impl ProxyPane {
             (Act::Kill(id), _) => self.release(id, qd_proxy::Release::Kill),
             (Act::Drain, _) => self.drain(),
             (Act::Close, _) => self.close(),
+            (Act::Pipe, _) => self.events.push(qd_mux::ConsoleOp::PipePicker.into()),
             (Act::Reload, _) => self.reload(),
             _ => {}
         }

@@ -14,6 +14,7 @@ mod fault;
 mod haystack;
 mod held;
 mod keys;
+mod link;
 mod live;
 mod menu;
 mod origin;
@@ -25,11 +26,11 @@ use std::{
     collections::VecDeque,
     path::PathBuf,
     sync::{Arc, mpsc},
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+    time::{Duration, Instant},
 };
 
 use qd_core::{
-    EngineHandle, EngineState, Filter, Now, SourceId, Supervisor, Timestamp, Wake, WakeGuard,
+    EngineHandle, EngineState, Filter, SourceId, Supervisor, Timestamp, Wake, WakeGuard,
     supervise::{Backoff, Handle, Pending, Policy, Restart},
 };
 use qd_frame::Frame;
@@ -44,7 +45,7 @@ use qd_search_live::Source as Searched;
 use qd_tty::{InputEvent, KeyKind, MouseButton, MouseKind, Rect, Size};
 use qd_ui::Look;
 
-use crate::{Console, Cursor, Focus, Pane, PaneEvent, Refused};
+use crate::{Console, Cursor, Focus, Pane, PaneEvent, Refused, moment::now};
 use book::{Book, Seen};
 
 /// The most characters of a filter that the frame shows.
@@ -140,6 +141,7 @@ pub(crate) struct ProxyPane {
     book: Book,
     follower: tokio::task::AbortHandle,
     watcher: Option<tokio::task::AbortHandle>,
+    prober: Option<tokio::task::AbortHandle>,
     _control: Option<Control>,
     _console: Option<console::Service>,
     source: Source,
@@ -197,11 +199,6 @@ pub(crate) struct ProxyPane {
     origin: (u16, u16),
 }
 
-fn now() -> Now {
-    let at = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
-    Now::local(Timestamp(i64::try_from(at.as_nanos()).unwrap_or(i64::MAX)))
-}
-
 impl ProxyPane {
     /// Starts the proxy that a layout names.
     ///
@@ -256,6 +253,7 @@ impl ProxyPane {
             book,
             follower,
             watcher: None,
+            prober: None,
             _control: control,
             _console: service,
             source,
@@ -317,6 +315,9 @@ impl ProxyPane {
             pane.tell(first.replace('\n', " "), true);
         }
         pane.watch();
+        if let Some(path) = spec.args.get("probe") {
+            pane.probe(path)?;
+        }
         Ok(pane)
     }
 
@@ -507,6 +508,26 @@ impl Pane for ProxyPane {
         Some(self.haystacks(id))
     }
 
+    fn reveal(&mut self, record: &qd_core::Record) -> Result<(), Refused> {
+        self.open_record(record)
+    }
+
+    fn selected_time(&self) -> Option<Timestamp> {
+        self.current().map(|seen| link::ended(&seen))
+    }
+
+    fn har(&self, from: Timestamp, to: Timestamp) -> Option<crate::Export> {
+        Some(self.har_between(from, to))
+    }
+
+    fn current_filter(&self) -> Option<String> {
+        Some(self.filter.as_ref().map(|(text, _)| text.clone()).unwrap_or_default())
+    }
+
+    fn apply_filter(&mut self, text: &str) -> Result<(), Refused> {
+        self.set_filter(text).map_err(Refused)
+    }
+
     fn status(&self) -> String {
         match &*self.handle.state() {
             EngineState::Running { .. } => {
@@ -574,7 +595,7 @@ impl Pane for ProxyPane {
 impl Drop for ProxyPane {
     fn drop(&mut self) {
         self.follower.abort();
-        if let Some(task) = &self.watcher {
+        for task in self.watcher.iter().chain(&self.prober) {
             task.abort();
         }
         // The future only waits; the request to end holds without it.

@@ -91,12 +91,24 @@ impl SearchPane {
     fn open_find(&mut self, find: &Find) {
         match self.kind_of(find) {
             Some(Kind::Files) => self.open_file(find),
-            Some(Kind::Scrollback | Kind::Logs | Kind::Bodies) => {
+            Some(Kind::Scrollback | Kind::Logs | Kind::Bodies | Kind::Keys) => {
                 let Some((pane, part)) = pane_of(find) else { return };
                 let v = self.view();
                 let source = v.sources.get(usize::from(find.source));
                 let line = source.map_or(find.line, |s| s.number(&find.name, find.line));
                 self.events.push(PaneEvent::Go { pane, part, line });
+            }
+            Some(Kind::Recorded) => {
+                // The number of a recording's line is its moment.
+                let at = self
+                    .view()
+                    .sources
+                    .get(usize::from(find.source))
+                    .map_or(0, |s| s.number(&find.name, find.line));
+                self.events.push(PaneEvent::Recorded {
+                    session: String::from_utf8_lossy(&find.name).into_owned(),
+                    at: qd_core::Timestamp(at.cast_signed()),
+                });
             }
             Some(Kind::History) => {
                 let line = find.text.trim().to_owned();

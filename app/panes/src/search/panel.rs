@@ -38,16 +38,17 @@ const MENU: &[(&str, &str)] = &[
     ("y r", "copy the rg command that finds the same"),
     ("s p", "send the path to a shell, without Enter"),
     ("s t", "send the text to a shell, without Enter"),
-    ("S", "a shell where the file is"),
+    ("s s", "a shell where the file is"),
     ("R", "replace what was found \u{2026}"),
     ("u", "take the last replacement back"),
     ("m", "give this search a name \u{2026}"),
     ("'", "searches with a name"),
     ("p", "the file around the line"),
-    ("c", "lines of context"),
+    ("C", "lines of context"),
     ("X", "fold all files, or unfold them"),
     ("l", "what was not searched, and what the index did"),
     ("r", "search again, everywhere"),
+    ("|", "pipe to\u{2026}"),
 ];
 
 impl Panel {
@@ -164,14 +165,10 @@ impl SearchPane {
                     Content::Faults | Content::Help => {}
                 }
             }
-            (Key::Char(c), m) if content == Content::Menu && !m.intersects(Mods::CTRL | Mods::ALT) => {
+            (Key::Char(_), m) if content == Content::Menu && !m.intersects(Mods::CTRL | Mods::ALT) => {
                 // The menu's own letters.
                 self.panel = None;
-                if c == 'S' {
-                    self.shell();
-                } else {
-                    return false;
-                }
+                return false;
             }
             _ => return k.mods.is_empty() || matches!(k.key, Key::Tab),
         }
@@ -180,8 +177,8 @@ impl SearchPane {
 
     /// Does what keys of the list do.
     fn press(&mut self, keys: &str) {
-        if keys == "S" {
-            self.shell();
+        if keys == "|" {
+            self.events.push(qd_mux::ConsoleOp::PipePicker.into());
             return;
         }
         self.region = super::Region::List;

@@ -72,6 +72,8 @@ pub struct TerminalPane {
     exit: Option<ExitStatus>,
     view: ScreenView,
     events: Vec<PaneEvent>,
+    /// What the program printed since [`TerminalPane::take_printed`].
+    printed: Vec<u8>,
     /// When the shell's command began.
     since: Option<Instant>,
     /// How far a long job is, as the program tells it.
@@ -119,6 +121,7 @@ impl TerminalPane {
             view: ScreenView::new(options),
             events: Vec::new(),
             since: None,
+            printed: Vec::new(),
             progress: Progress::Clear,
             size,
             scheme: Scheme::Dark,
@@ -145,14 +148,30 @@ impl TerminalPane {
 
     /// Reads what the program has written, at most about `budget` bytes.
     pub fn read_turn(&mut self, budget: usize) -> Turn {
-        let turn = self.term.read_turn(budget).unwrap_or(Turn {
-            bytes: 0,
-            more: More::Eof,
-        });
+        let turn = self
+            .term
+            .read_turn_with(budget, &mut |bytes| self.printed.extend_from_slice(bytes))
+            .unwrap_or(Turn {
+                bytes: 0,
+                more: More::Eof,
+            });
         if turn.bytes > 0 {
             self.collect();
         }
         turn
+    }
+
+    /// What was read since the last call, which is due after every round of turns.
+    pub fn take_printed(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.printed)
+    }
+
+    /// The screen as the recorder keeps it.
+    pub fn picture(&mut self) -> Vec<u8> {
+        let size = self.term.vt().size();
+        let mut picture = qd_recorder::picture_header(size.cols, size.rows);
+        self.term.vt_mut().redraw(0, &mut picture);
+        picture
     }
 
     fn collect(&mut self) {

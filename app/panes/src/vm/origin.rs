@@ -79,7 +79,7 @@ pub(super) fn read(spec: &PaneSpec) -> Result<Origin, Refused> {
         ("vm", Source::Api)
     } else {
         // A guest that nobody looks at needs no processor.
-        waits = true;
+        waits = word("autostart") != Some("true");
         let demo = Demo::new().map_err(|e| Refused(e.to_string()))?;
         ("demo", Source::Demo(Arc::new(demo)))
     };

@@ -269,6 +269,7 @@ pub(crate) fn fold(g: &str) -> &str {
         "\u{201c}" | "\u{201d}" => "\"",
         "\u{d7}" | "\u{2717}" => "x",
         "\u{2713}" => "+",
+        "\u{23f8}" => "@",
         "\u{a0}" => " ",
         "\u{2502}" | "\u{2503}" | "\u{258c}" => "|",
         // Eighths of a block, as in sparklines.

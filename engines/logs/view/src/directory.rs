@@ -73,7 +73,8 @@ fn list(path: &Path) -> Result<Listing> {
             continue;
         }
         let named = name.ends_with(".log") || name.contains(".log.") || is_packed(&name);
-        if named || is_text(&item.path()) {
+        // Most of /var/log is not for everybody; what is must open all the same.
+        if named && File::open(item.path()).is_ok() || is_text(&item.path()) {
             found.push((meta.modified().ok(), item.path()));
         }
     }

@@ -75,6 +75,7 @@ mod shared;
 mod source;
 mod stamp;
 mod store;
+mod tail;
 mod view;
 mod walk;
 mod work;
@@ -94,4 +95,5 @@ pub use row::{Entry, LineNumber, Pos, Predicate, Row, Screen, SharedPredicate, S
 pub use sanitize::{Colour, Piece, Style, TAB, plain, sanitize};
 pub use screen::{Anchor, MAX_ROWS};
 pub use store::Identity;
+pub use tail::Tail;
 pub use view::{Live, MAX_SOURCES, Options, SearchState, Snapshot, SourceState, View};

@@ -66,7 +66,10 @@ fn plan(location: &str) -> Result<Plan> {
         }
         "journal" => {
             let mut argv = words(&["journalctl", "--follow", "--no-tail", "--all", "--output=json"]);
-            if !rest.is_empty() {
+            if rest.is_empty() {
+                // The whole journal of a machine may be gigabytes.
+                argv[2] = "--lines=10000".to_owned();
+            } else {
                 argv.push(format!("--unit={rest}"));
             }
             Ok(Plan {

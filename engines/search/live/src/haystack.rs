@@ -23,6 +23,8 @@ pub enum Kind {
     Bodies,
     /// Keys and values of a store.
     Keys,
+    /// What the flight recorder has of past sessions.
+    Recorded,
 }
 
 impl Kind {
@@ -36,6 +38,7 @@ impl Kind {
             Self::History => "history",
             Self::Bodies => "body",
             Self::Keys => "key",
+            Self::Recorded => "past",
         }
     }
 }

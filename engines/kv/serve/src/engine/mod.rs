@@ -13,6 +13,7 @@ use tokio::time::MissedTickBehavior;
 use crate::{Listen, ListenError, Server};
 
 mod answer;
+mod changes;
 mod picture;
 
 /// How often the cluster is looked at.
@@ -97,6 +98,7 @@ impl Engine for KvEngine {
         let (cluster, address) = started.await.map_err(|e| EngineError::Cut(e.to_string()))??;
         let (server, said) = listen(&cluster, &address).await?;
         let server = Arc::new(server);
+        changes::publish(&cluster, &cx);
         let mut looks = picture::Looks::new(cluster.clone(), Arc::clone(&server));
         let (mut last, mut writes) = (Picture::default(), Writes::On);
         let mut own: Vec<Event> = Vec::new();

@@ -25,10 +25,21 @@ impl Vt {
         out.extend_from_slice(&MAGIC);
         out.extend_from_slice(&size.cols.to_le_bytes());
         out.extend_from_slice(&size.rows.to_le_bytes());
+        self.redraw(u64::MAX, out);
+    }
+
+    /// Appends the output that draws the screen on an empty terminal of its size, with at most `history` lines of the scrollback
+    /// before it, and leaves that terminal in the same modes.
+    pub fn redraw(&mut self, history: u64, out: &mut Vec<u8>) {
+        let wanted = history.saturating_add(self.core.told.rows.into());
         let core = &mut self.core;
         let alt = core.alt();
         core.with_main(|c| {
-            write_lines(c, c.first_line()..c.end_line(), out);
+            write_lines(
+                c,
+                c.first_line().max(c.end_line().saturating_sub(wanted))..c.end_line(),
+                out,
+            );
             write_keyboard(&c.kitty[0], out);
             write_cursor(c, out);
         });
@@ -40,6 +51,25 @@ impl Vt {
         write_modes(core, out);
         write_cursor(core, out);
         super::parser::write_unfinished(&self.parser, out);
+    }
+
+    /// Whether the output so far ends within an escape sequence, which [`Vt::redraw`] would leave cut.
+    #[must_use]
+    pub fn is_within_sequence(&self) -> bool {
+        self.parser.state != crate::vt::parser::State::Ground
+    }
+
+    /// Appends the output that makes row `y` (from 0) of a terminal these cells.
+    pub fn draw_row(y: u16, cells: &[Cell], out: &mut Vec<u8>) {
+        put(out, format!("\x1b[{}H\x1b[2K", u32::from(y) + 1));
+        let used = cells.iter().rposition(|c| *c != Cell::BLANK).map_or(0, |x| x + 1);
+        let mut now = Cell::BLANK;
+        for cell in cells[..used].iter().filter(|c| !c.attrs.contains(Attrs::WIDE_TAIL)) {
+            write_look(&now, cell, out);
+            now = *cell;
+            cell.sym.push_bytes(out);
+        }
+        write_look(&now, &Cell::BLANK, out);
     }
 
     /// The lines from one number up to another with their looks, as they are printed on an empty terminal.

@@ -1,0 +1,87 @@
+//! The verbs of NAV mode: keys that mean the same in every pane. A pane gives such a key this meaning or leaves it alone; what
+//! it leaves, the session does or declines by name. Panes' own keys are those that are not here.
+
+/// One verb.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Verb {
+    /// Its key, as chords are written.
+    pub key: &'static str,
+    /// What it means.
+    pub name: &'static str,
+    /// The action that does it where the pane does not.
+    pub action: Option<&'static str>,
+}
+
+const fn verb(key: &'static str, name: &'static str) -> Verb {
+    Verb {
+        key,
+        name,
+        action: None,
+    }
+}
+
+const fn shared(key: &'static str, name: &'static str, action: &'static str) -> Verb {
+    Verb {
+        key,
+        name,
+        action: Some(action),
+    }
+}
+
+/// All of them.
+pub const VERBS: &[Verb] = &[
+    verb("j", "down"),
+    verb("k", "up"),
+    verb("G", "end"),
+    verb("g", "go to"),
+    verb("Ctrl-d", "half a page down"),
+    verb("Ctrl-u", "half a page up"),
+    verb("Tab", "next region"),
+    verb("Enter", "drill in"),
+    verb("Esc", "out"),
+    shared("-", "last view", "go-back"),
+    verb("[", "back in history"),
+    verb("]", "forward in history"),
+    verb("/", "filter"),
+    verb("n", "next match"),
+    verb("N", "previous match"),
+    verb("*", "filter by this"),
+    verb("!", "invert"),
+    verb("\\", "clear"),
+    verb("d", "describe"),
+    shared("l", "logs", "time-around"),
+    verb("x", "tree"),
+    verb("p", "preview"),
+    verb("w", "wrap"),
+    verb("S", "sort"),
+    verb("c", "columns"),
+    shared("z", "zoom", "toggle-fullscreen"),
+    verb("a", "actions"),
+    verb("e", "edit"),
+    shared("s", "shell", "new-pane"),
+    verb("o", "open"),
+    verb("y", "yank"),
+    verb("r", "refresh"),
+    verb(".", "repeat"),
+    verb("u", "undo"),
+    verb("D", "destroy"),
+    shared("t", "time", "time-menu"),
+    verb("f", "follow"),
+    verb("Space", "mark"),
+    verb("V", "mark a range"),
+    verb("m", "bookmark"),
+    verb("'", "bookmarks"),
+    shared(":", "command", "command-line"),
+    verb("?", "keys"),
+    shared("|", "pipe to", "pipe-picker"),
+    shared("@", "saved views", "view-picker"),
+];
+
+impl Verb {
+    /// The verb of a key, if it is one.
+    #[must_use]
+    pub fn of(chord: &qd_tty::Chord) -> Option<&'static Self> {
+        let key = chord.to_string();
+        VERBS.iter().find(|verb| verb.key == key)
+    }
+}

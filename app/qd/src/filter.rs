@@ -1,0 +1,39 @@
+//! `--filter` and `--view` of the commands that list something.
+
+use clap::Args;
+use qd_core::{Clock as _, Filter, Now, RealClock, Schema};
+
+use crate::{Failure, connect};
+
+/// Which rows a command prints.
+#[derive(Debug, Clone, Default, Args)]
+pub(crate) struct FilterArgs {
+    /// Only what matches, in the filter language: words, field:value, field:>=500, -term, a OR b.
+    #[arg(long, value_name = "FILTER", allow_hyphen_values = true)]
+    pub(crate) filter: Vec<String>,
+    /// The same, by the name that a filter was saved under (:save-view in a session).
+    #[arg(long, value_name = "NAME")]
+    pub(crate) view: Option<String>,
+}
+
+impl FilterArgs {
+    /// What all of them match, over these fields.
+    pub(crate) fn compile(&self, schema: &Schema) -> Result<Filter, Failure> {
+        let mut all = self.filter.clone();
+        if let Some(name) = &self.view {
+            all.push(qd_server::saved_view(&connect::paths()?.state_dir, name).map_err(Failure::failed)?);
+        }
+        let part = |text: &String| {
+            if all.len() > 1 && text.contains(" OR ") {
+                format!("({text})")
+            } else {
+                text.clone()
+            }
+        };
+        let text = all.iter().map(part).collect::<Vec<_>>().join(" ");
+        Filter::new(&text, schema, &Now::local(RealClock::new().now().wall)).map_err(|wrong| {
+            let shown: Vec<String> = wrong.iter().map(|d| d.render(&text)).collect();
+            Failure::usage(format!("the filter cannot be read:\n{}", shown.join("\n")))
+        })
+    }
+}

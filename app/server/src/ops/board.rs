@@ -1,0 +1,250 @@
+//! The graph of the pipes with their counts, the alerts, and the state of the recorder, as one view that stays up to date.
+
+use qd_bus::pipe::Pipe;
+use qd_core::Bytes;
+use qd_frame::Frame;
+use qd_mux::join_words;
+use qd_tty::{Key, KeyEvent, MouseEvent, Rect};
+use qd_ui::{
+    Look, Outcome, Overlay, Role, Submit, fit,
+    pane_frame::{FrameState, PaneFrame},
+};
+
+use crate::{overlays::Purpose, session::Session};
+
+#[derive(Debug, Clone, PartialEq)]
+struct Row {
+    text: String,
+    /// What stands at the right.
+    counts: String,
+    role: Role,
+    /// The command that takes away what it shows.
+    remove: Option<String>,
+}
+
+fn row(text: impl Into<String>, role: Role) -> Row {
+    Row {
+        text: text.into(),
+        counts: String::new(),
+        role,
+        remove: None,
+    }
+}
+
+struct Board {
+    rows: Vec<Row>,
+    /// Which of the rows that can be taken away is selected.
+    at: usize,
+}
+
+/// Adds the pipes that begin at `from`, and below each those that begin where it ends; each pipe once.
+fn grow(pipes: &[Pipe], from: &str, depth: usize, done: &mut [bool], rows: &mut Vec<Row>) {
+    for (n, pipe) in pipes.iter().enumerate() {
+        if end(pipe, "from") != from || std::mem::replace(&mut done[n], true) {
+            continue;
+        }
+        let (counts, indent) = (pipe.counters(), "    ".repeat(depth));
+        let more = pipe
+            .settings()
+            .iter()
+            .filter(|(name, _)| !["from", "to"].contains(&name.as_str()));
+        let more: Vec<String> = more.map(|(name, value)| format!("{name}={value}")).collect();
+        rows.push(Row {
+            text: format!(
+                "{indent} \u{2500}{}\u{2500}\u{25b8} {}  {}",
+                n + 1,
+                end(pipe, "to"),
+                more.join(" ")
+            ),
+            counts: format!(
+                "{:>9} {:>8} {:>7} {:>6}",
+                counts.delivered, counts.filtered, counts.dropped, counts.queued
+            ),
+            role: if counts.dropped > 0 { Role::TextWarn } else { Role::Text },
+            remove: Some(format!(":remove-pipe {}", n + 1)),
+        });
+        rows.extend(
+            counts
+                .trouble
+                .map(|why| row(format!("{indent}      \u{2717} {why}"), Role::TextError)),
+        );
+        grow(pipes, end(pipe, "to"), depth + 1, done, rows);
+    }
+}
+
+fn end<'a>(pipe: &'a Pipe, which: &str) -> &'a str {
+    pipe.settings().get(which).map_or("", String::as_str)
+}
+
+impl Session {
+    fn board_rows(&self) -> Vec<Row> {
+        let pipes = &self.ops.rules.pipes;
+        let mut rows = vec![Row {
+            counts: "delivered filtered dropped queued".to_owned(),
+            ..row("PIPES", Role::TextDim)
+        }];
+        let mut done = vec![false; pipes.len()];
+        // Where nothing leads to comes first, so that a chain is drawn from its beginning.
+        let mut order: Vec<usize> = (0..pipes.len()).collect();
+        order.sort_by_key(|n| pipes.iter().any(|other| end(other, "to") == end(&pipes[*n], "from")));
+        for n in order {
+            if !done[n] {
+                let from = end(&pipes[n], "from");
+                let known = from == qd_bus::SESSION || self.ops.names.values().any(|name| name == from);
+                rows.push(row(
+                    format!("{from}{}", if known { "" } else { "  (no pane has this name)" }),
+                    Role::TextInfo,
+                ));
+                grow(pipes, from, 0, &mut done, &mut rows);
+            }
+        }
+        rows.extend([row("", Role::Text), row("ALERTS", Role::TextDim)]);
+        let bus = self.factories.bus();
+        bus.alerts(|all, _| {
+            rows.extend(all.iter().map(|alert| Row {
+                text: format!("{}: {}", alert.name(), alert.describe()),
+                counts: if alert.is_firing() { "FIRING" } else { "ok" }.to_owned(),
+                role: if alert.is_firing() { Role::TextError } else { Role::Text },
+                remove: Some(format!(":remove-alert {}", join_words(&[alert.name().to_owned()]))),
+            }));
+        });
+        rows.extend([row("", Role::Text), row("RECORDER", Role::TextDim)]);
+        match bus.recorder().map(|r| r.stats()) {
+            None => rows.push(row("off", Role::Text)),
+            Some(s) => {
+                let (size, limit, flood) = (
+                    Bytes(s.size),
+                    Bytes(self.config.recorder_bytes as u64),
+                    Bytes(s.output_skipped),
+                );
+                rows.push(row(
+                    format!(
+                        "{size} of {limit}; {} records, {} lost; {flood} of floods left out",
+                        s.records, s.records_lost
+                    ),
+                    Role::Text,
+                ));
+                rows.extend(s.trouble.map(|why| row(format!("\u{2717} {why}"), Role::TextError)));
+            }
+        }
+        rows
+    }
+
+    pub(super) fn open_board(&mut self) {
+        self.open_overlay(
+            Box::new(Board {
+                rows: self.board_rows(),
+                at: 0,
+            }),
+            Purpose::Offer,
+        );
+    }
+
+    pub(super) fn refresh_board(&mut self) {
+        let Some(rows) = self.top_overlay::<Board>().is_some().then(|| self.board_rows()) else {
+            return;
+        };
+        if let Some(board) = self.top_overlay::<Board>().filter(|board| board.rows != rows) {
+            board.rows = rows;
+            self.touch_chrome();
+        }
+    }
+}
+
+impl Board {
+    fn choices(&self) -> Vec<usize> {
+        (0..self.rows.len())
+            .filter(|n| self.rows[*n].remove.is_some())
+            .collect()
+    }
+}
+
+impl Overlay for Board {
+    fn key(&mut self, e: &KeyEvent) -> Outcome {
+        let run = |line: &str| {
+            Outcome::Submit(Submit::Pick {
+                ids: vec![line.to_owned()],
+                verb: None,
+            })
+        };
+        match e.key {
+            Key::Down | Key::Char('j') => self.at = (self.at + 1).min(self.choices().len().saturating_sub(1)),
+            Key::Up | Key::Char('k') => self.at = self.at.saturating_sub(1),
+            Key::Char('D') => {
+                return self
+                    .choices()
+                    .get(self.at)
+                    .and_then(|n| self.rows[*n].remove.as_deref())
+                    .map_or(Outcome::Ignored, run);
+            }
+            Key::Char('|') => return run("pipe-picker"),
+            Key::Char('+') => return run(super::verbs::NEW_ALERT),
+            Key::Esc | Key::Char('q') => return Outcome::Close,
+            _ => return Outcome::Ignored,
+        }
+        Outcome::Changed
+    }
+
+    fn mouse(&mut self, _: &MouseEvent) -> Outcome {
+        Outcome::Ignored
+    }
+
+    fn paste(&mut self, _: &str) -> Outcome {
+        Outcome::Ignored
+    }
+
+    fn draw(&mut self, area: Rect, frame: &mut Frame, look: &Look) {
+        let (width, height) = (
+            area.w.min(120),
+            area.h
+                .saturating_sub(2)
+                .min(u16::try_from(self.rows.len() + 2).unwrap_or(u16::MAX)),
+        );
+        let outer = Rect::new(
+            area.x + (area.w - width) / 2,
+            area.y + (area.h - height) / 2,
+            width,
+            height,
+        );
+        frame.fill(outer, look.blank(Role::Background));
+        PaneFrame {
+            title: "pipes and alerts",
+            right: "",
+            state: FrameState::Focused,
+            scroll: None,
+            ticks: &[],
+        }
+        .draw(frame, outer, look);
+        let selected = self.choices().get(self.at).copied();
+        let (room, lines) = (width.saturating_sub(4), height.saturating_sub(2));
+        let top = (selected.unwrap_or(0) + 5)
+            .min(self.rows.len())
+            .saturating_sub(lines.into())
+            .min(selected.unwrap_or(0));
+        for (y, (n, row)) in (outer.y + 1..).zip(self.rows.iter().enumerate().skip(top).take(lines.into())) {
+            let left = usize::from(room).saturating_sub(row.counts.len() + 1);
+            let text = row.text.replace(char::is_control, " ");
+            let pointer = if selected == Some(n) { look.marks().pointer } else { " " };
+            let line = format!(
+                "{pointer}{:<left$} {}",
+                fit(&text, left, look.marks().ellipsis),
+                row.counts
+            );
+            frame.put_str(outer.x + 1, y, room + 1, &look.text(&line), look.style(row.role));
+        }
+    }
+
+    fn mode(&self) -> &'static str {
+        "NAV"
+    }
+
+    fn hints(&self) -> Vec<(String, String)> {
+        super::verbs::hints(&[
+            ("|", "new pipe"),
+            ("+", "new alert"),
+            ("j k", "move"),
+            ("D", "remove"),
+            ("Esc", "close"),
+        ])
+    }
+}

@@ -1,0 +1,175 @@
+//! What makes the panes one instrument: the [`recording`] of all of them, the [`time`] cursor, pipes and alerts ([`rules`]),
+//! shared filters and [`verbs`], and the [`export`] and [`replay`] of incidents. Whatever reads or writes the recording does so
+//! on another thread, and the session's thread gets the result ([`Session::in_background`]).
+
+mod board;
+mod export;
+mod recording;
+mod replay;
+mod rules;
+mod time;
+mod tour;
+mod verbs;
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, mpsc},
+    time::{Duration, Instant},
+};
+
+use qd_bus::{Bus, Outlet};
+use qd_core::Severity;
+use qd_mux::{ConsoleOp, PaneId};
+use qd_proto::{ActionReply, ServerMsg};
+use qd_ui::Prompt;
+
+use crate::{messages::Level, overlays::Purpose, session::Session};
+pub(crate) use export::past_sessions;
+pub use replay::Replay;
+pub use verbs::saved_view;
+
+/// What is left to do on the session's thread when work beside it has ended.
+type Finish = Box<dyn FnOnce(&mut Session) + Send>;
+/// The slow part of an action; gives its output, or why it failed.
+type Slow = Box<dyn FnOnce() -> Result<String, String> + Send>;
+
+/// The state of all of it.
+pub(crate) struct Ops {
+    /// Where the session itself publishes.
+    outlet: Arc<Outlet>,
+    /// What records, pipes and filters know each pane by. It outlives a server.
+    pub(crate) names: BTreeMap<u32, String>,
+    tapes: recording::Tapes,
+    rules: rules::Running,
+    pub(crate) time: time::Time,
+    pub(crate) tour: Option<tour::Tour>,
+    /// Left by the action that ran last.
+    slow: Option<Slow>,
+    finished: (mpsc::Sender<Finish>, mpsc::Receiver<Finish>),
+}
+
+impl Ops {
+    pub(crate) fn new(bus: &Arc<Bus>) -> Self {
+        Self {
+            outlet: bus.outlet(qd_bus::SESSION),
+            names: BTreeMap::new(),
+            tapes: recording::Tapes::default(),
+            rules: rules::Running::default(),
+            time: time::Time::default(),
+            tour: None,
+            slow: None,
+            finished: mpsc::channel(),
+        }
+    }
+}
+
+impl Session {
+    /// Does `work` on a thread of its own, and `then` here with what came of it.
+    fn in_background<T: Send + 'static>(
+        &mut self,
+        work: impl FnOnce() -> Result<T, String> + Send + 'static,
+        then: impl FnOnce(&mut Self, Result<T, String>) + Copy + Send + 'static,
+    ) {
+        let (finished, wake) = (self.ops.finished.0.clone(), self.reactor.waker());
+        let spawned = std::thread::Builder::new().name("qd-background".into()).spawn(move || {
+            let done = std::panic::catch_unwind(std::panic::AssertUnwindSafe(work))
+                .unwrap_or_else(|p| Err(qd_panes::panic_message(&*p)));
+            let _ = finished.send(Box::new(move |session| then(session, done)));
+            wake();
+        });
+        if let Err(e) = spawned {
+            then(self, Err(format!("there is no thread for it: {e}")));
+        }
+    }
+
+    /// Starts the slow part that an action left, if it left one. A command line waits for it; a person hears of it.
+    pub(crate) fn finish_action(&mut self, waiting: Option<u32>) -> bool {
+        let Some(slow) = self.ops.slow.take() else { return false };
+        self.in_background(slow, move |session, done| match (waiting, done) {
+            (Some(client), done) => {
+                let reply = ActionReply {
+                    status: u8::from(done.is_err()),
+                    output: done.clone().unwrap_or_default(),
+                    error: done.err().unwrap_or_default(),
+                };
+                session.answer(client, &ServerMsg::Action(reply));
+                session.after_client(client, false);
+            }
+            (None, Ok(said)) => session.say(Level::Info, &said),
+            (None, Err(why)) => session.say(Level::Error, &why),
+        });
+        true
+    }
+
+    /// What is due before the frames of a round; says how long it can wait after that.
+    pub(crate) fn ops_due(&mut self) -> Option<Duration> {
+        let now = Instant::now();
+        while let Ok(finish) = self.ops.finished.1.try_recv() {
+            finish(self);
+        }
+        let due = [self.follow_time(now), self.evaluate_rules(now), self.tour_due(now)];
+        due.into_iter()
+            .flatten()
+            .min()
+            .map(|at| at.saturating_duration_since(now))
+    }
+
+    /// Publishes something that the session itself has to say.
+    pub(crate) fn announce(&self, event: &str, text: &str) {
+        let outlet = &self.ops.outlet;
+        outlet.publish([outlet.record(Severity::Info).field("event", event).body(text).finish()]);
+    }
+
+    /// Opens the command line with the beginning of a command.
+    pub(crate) fn begin_command(&mut self, line: &str) {
+        self.open_overlay(Box::new(Prompt::new(":", line).with_enter("run")), Purpose::CommandLine);
+    }
+
+    /// Asks for the one text of an action, which is taken as it is typed: quotes and dashes mean nothing.
+    fn ask_text(&mut self, label: &str, op: fn(String) -> ConsoleOp) {
+        self.open_overlay(
+            Box::new(Prompt::new(label, "").with_enter("done")),
+            Purpose::Console(op),
+        );
+    }
+
+    /// Carries out an action of this part, for a pane.
+    pub(crate) fn console_op(&mut self, op: &ConsoleOp, pane: PaneId) -> Result<String, String> {
+        match op {
+            ConsoleOp::Timeline(filter) => self.open_timeline(filter, |_| {})?,
+            ConsoleOp::Around => self.show_around(self.slots.get(&pane).and_then(|s| s.pane.selected_time()))?,
+            ConsoleOp::GoToAlert => self.show_around(Some(self.alert_moment()?))?,
+            ConsoleOp::Time(text) => self.set_time(text)?,
+            ConsoleOp::TimeMenu => self.open_overlay(Box::new(time::Menu), Purpose::Offer),
+            ConsoleOp::TimePrompt => self.ask_text("time (12:03:41, 5m, A..B, live): ", ConsoleOp::Time),
+            ConsoleOp::Back => self.go_back()?,
+            ConsoleOp::NotePrompt => self.ask_text("note: ", ConsoleOp::Note),
+            ConsoleOp::Note(text) => {
+                let recorder = self.recording()?.writer.ok_or(replay::READ_ONLY)?;
+                self.announce("note", text);
+                self.ops.slow = Some(Box::new(move || recorder.flush().map(|()| "noted\n".to_owned())));
+            }
+            ConsoleOp::Export { path, from, to } => self.export(pane, path, from.as_deref(), to.as_deref())?,
+            ConsoleOp::ToggleRecording => self.toggle_recording(pane),
+            ConsoleOp::Add(rule) => self.add_rule(rule.clone(), pane)?,
+            ConsoleOp::RemovePipe(number) => self.remove_pipe(number)?,
+            ConsoleOp::RemoveAlert(name) => self.remove_alert(name)?,
+            ConsoleOp::Pipes => self.open_board(),
+            ConsoleOp::PipePicker => self.open_pipe_picker(pane),
+            ConsoleOp::Status => return Ok(format!("{}\n", self.console_status())),
+            ConsoleOp::Filter(text) => self.filter_pane(pane, text)?,
+            ConsoleOp::SaveView(name) => self.save_view(pane, name)?,
+            ConsoleOp::ViewPicker => self.open_view_picker(),
+            ConsoleOp::TourNext => self.tour_next(),
+            ConsoleOp::TourSkip => self.ops.tour = None,
+        }
+        self.touch_chrome();
+        Ok(String::new())
+    }
+
+    /// The overlay on top, if it is one of this type.
+    fn top_overlay<T: 'static>(&mut self) -> Option<&mut T> {
+        let any: &mut dyn std::any::Any = &mut *self.overlays.last_mut()?.overlay;
+        any.downcast_mut()
+    }
+}

@@ -1,0 +1,430 @@
+//! Puts every pane on the bus and its screen on a tape. A terminal's tape is what its program printed, handed over after the
+//! frames of a round so that no echo waits for it. A pane of our own is drawn aside, and the rows that changed are its output.
+
+use std::{
+    collections::BTreeMap,
+    path::PathBuf,
+    sync::Arc,
+    time::{Duration, Instant, UNIX_EPOCH},
+};
+
+use qd_bus::{Outlet, Recording as Switch};
+use qd_core::{Severity, Timestamp};
+use qd_frame::{ColorDepth, Frame};
+use qd_mux::{PaneId, PaneSpec};
+use qd_panes::{Focus, Recording, TerminalPane};
+use qd_recorder::{Limits, Lines, Recorder, Redaction, Settings, Track, Wants};
+use qd_terminal::Vt;
+use qd_tty::Size;
+use qd_ui::{Glyphs, Look};
+
+use crate::{
+    messages::Level,
+    session::{Session, Welcome},
+    slots::{Slot, guarded},
+};
+
+/// The shortest time between two pictures of a terminal, and between two drawings of a pane of our own.
+const PICTURE_PACE: Duration = Duration::from_millis(250);
+const DRAWING_PACE: Duration = Duration::from_millis(500);
+/// How long a pane that nobody sees is drawn after its last record: its rates take a while to fall.
+const AFTERGLOW: Duration = Duration::from_secs(3);
+/// Bits of a track's number that are the pane's; the others are the second in which the session was made.
+const PANE_BITS: u32 = 24;
+
+/// The tapes of a session.
+#[derive(Default)]
+pub(super) struct Tapes {
+    path: PathBuf,
+    panes: BTreeMap<PaneId, Tape>,
+    /// What was last said of the recorder's trouble.
+    trouble: Option<String>,
+}
+
+struct Tape {
+    outlet: Arc<Outlet>,
+    track: Track,
+    wants: Wants,
+    /// Before this no picture is taken and nothing is drawn.
+    rest: Instant,
+    /// Of a terminal: its size and its process, and its output as lines for pipes.
+    shape: Option<(Size, Option<u32>)>,
+    lines: Lines,
+    /// Of another pane: what it showed last, at which generation, after how many records, and until when it is drawn unseen.
+    drawn: (Frame, String),
+    generation: u64,
+    published: u64,
+    lively: Instant,
+}
+
+impl Tape {
+    fn picture(&mut self, recorder: &Recorder, at: Timestamp, picture: &[u8]) {
+        recorder.name(self.track, self.outlet.source().as_str());
+        recorder.picture(self.track, at, picture);
+        self.wants = Wants::Output;
+    }
+
+    /// Gives when to come again.
+    fn follow_terminal(&mut self, terminal: &mut TerminalPane, now: Instant) -> Option<Instant> {
+        let (printed, shape) = (
+            terminal.take_printed(),
+            (terminal.engine().vt().size(), terminal.engine().pid()),
+        );
+        if printed.is_empty() && self.shape == Some(shape) && self.wants == Wants::Output {
+            return None;
+        }
+        if self.outlet.channel().is_read() {
+            let outlet = &self.outlet;
+            self.lines.feed(&printed, |line| {
+                outlet
+                    .channel()
+                    .offer(outlet.record(Severity::Info).body(line).finish())
+            });
+        }
+        let (recorder, at) = (self.outlet.recorder()?, self.outlet.bus().clock().now().wall);
+        if self.shape.replace(shape) != Some(shape) && self.wants == Wants::Output {
+            // Lines come back from the scrollback, which a tape does not have.
+            recorder.resized(self.track, at, shape.0.cols, shape.0.rows);
+            self.wants = Wants::Keyframe;
+        }
+        if !printed.is_empty()
+            && let wants @ (Wants::Keyframe | Wants::Picture) = recorder.output(self.track, at, &printed)
+        {
+            self.wants = wants;
+        }
+        match self.wants {
+            Wants::Output => {}
+            Wants::Keyframe if terminal.engine().vt().is_within_sequence() => {}
+            _ if now < self.rest => return Some(self.rest),
+            _ => {
+                self.picture(&recorder, at, &terminal.picture());
+                self.rest = now + PICTURE_PACE;
+            }
+        }
+        None
+    }
+
+    fn draw(&mut self, slot: &mut Slot, size: Size, title: &str, look: &Look, recorder: &Recorder) {
+        let mut frame = Frame::new(size);
+        let area = frame.area();
+        guarded(slot, |pane| pane.draw(&mut frame, area, look, Focus::Unfocused));
+        let whole = self.wants != Wants::Output || self.drawn.0.size() != size;
+        let mut out = if whole {
+            qd_recorder::picture_header(size.cols, size.rows)
+        } else {
+            Vec::new()
+        };
+        for y in (0..size.rows).filter(|y| whole || frame.row(*y) != self.drawn.0.row(*y)) {
+            Vt::draw_row(y, frame.row(y), &mut out);
+        }
+        if !out.is_empty() || title != self.drawn.1 {
+            out.extend_from_slice(format!("\x1b[H\x1b]2;{}\x07", title.replace(char::is_control, "")).as_bytes());
+            let at = self.outlet.bus().clock().now().wall;
+            match whole {
+                true => self.picture(recorder, at, &out),
+                false => self.wants = recorder.output(self.track, at, &out),
+            }
+        }
+        self.drawn = (frame, title.to_owned());
+    }
+}
+
+impl Session {
+    /// Starts, stops or adjusts the recorder, by the configuration and the session's name.
+    pub(crate) fn configure_recorder(&mut self) {
+        let bus = Arc::clone(self.factories.bus());
+        if self.options.welcome == Welcome::Yes || self.options.replay.is_some() {
+            return;
+        }
+        let redaction = Redaction::with(self.config.redact.iter().map(String::as_str));
+        if let Err(e) = &redaction {
+            // Better no recording than one with the secrets that the rule was written for.
+            self.say(
+                Level::Error,
+                &format!("nothing is recorded until this is put right: {e}"),
+            );
+        }
+        let Some(redaction) = redaction.ok().filter(|_| self.config.recorder.is_on()) else {
+            self.stop_tapes(None);
+            return bus.set_recorder(None);
+        };
+        let age = Duration::from_secs(3600) * self.config.recorder_hours;
+        let settings = Settings {
+            limits: Limits {
+                bytes: self.config.recorder_bytes as u64,
+                age,
+            },
+            redaction,
+        };
+        let path = qd_recorder::place(&self.options.state_dir, &self.name);
+        let before = std::mem::replace(&mut self.ops.tapes.path, path.clone());
+        match bus.recorder() {
+            Some(recorder) if before == path => return recorder.configure(settings),
+            Some(recorder) => {
+                recorder.close();
+                qd_recorder::rename(&before, &path);
+            }
+            None => {
+                let (state, sockets) = (self.options.state_dir.clone(), self.options.sockets.clone());
+                let own = self.name.clone();
+                // Asking the sessions takes time, so it is done only where there is something to sweep.
+                let old = |(name, written): &(String, std::time::SystemTime)| {
+                    *name != own && written.elapsed().is_ok_and(|idle| idle > age)
+                };
+                if qd_recorder::sessions(&state).iter().any(old) {
+                    self.in_background(
+                        move || {
+                            sockets
+                                .names()
+                                .map(|running| qd_recorder::sweep(&state, age, &running))
+                                .map_err(|e| e.to_string())
+                        },
+                        |_, _| {},
+                    );
+                }
+            }
+        }
+        match Recorder::open(&path, settings) {
+            Ok(recorder) => bus.set_recorder(Some(recorder)),
+            Err(e) => self.say(Level::Error, &format!("nothing is recorded: {e}")),
+        }
+        self.ops
+            .tapes
+            .panes
+            .values_mut()
+            .for_each(|tape| tape.wants = Wants::Picture);
+    }
+
+    /// Ends the tape of one pane or of all with a picture that says so: the last screen must not pass for later ones.
+    fn stop_tapes(&mut self, only: Option<PaneId>) {
+        for (_, tape) in self
+            .ops
+            .tapes
+            .panes
+            .iter_mut()
+            .filter(|(id, _)| only.is_none_or(|only| only == **id))
+        {
+            if let Some(recorder) = tape.outlet.recorder() {
+                let picture = [
+                    qd_recorder::picture_header(40, 1),
+                    b"The recording was off at this time.".to_vec(),
+                ]
+                .concat();
+                recorder.picture(tape.track, tape.outlet.bus().clock().now().wall, &picture);
+            }
+            tape.wants = Wants::Picture;
+        }
+    }
+
+    /// Writes all that is told and lets go of the file, before this server ends.
+    pub(crate) fn close_recorder(&mut self) {
+        self.factories.bus().recorder().inspect(|recorder| recorder.close());
+    }
+
+    /// The way to this session's recording.
+    pub(super) fn recording(&self) -> Result<Recording, String> {
+        if let Some(replay) = &self.options.replay {
+            return Ok(replay.recording.clone());
+        }
+        let writer = self
+            .factories
+            .bus()
+            .recorder()
+            .ok_or("the recorder is off: recorder #true in the configuration starts it")?;
+        Ok(Recording {
+            path: self.ops.tapes.path.clone(),
+            writer: Some(writer),
+            end: None,
+        })
+    }
+
+    /// The tracks of this session are those from this one on.
+    pub(super) fn first_track(&self) -> Track {
+        Track((self.created.duration_since(UNIX_EPOCH).map_or(0, |d| d.as_secs()) << PANE_BITS).cast_signed())
+    }
+
+    pub(super) fn track(&self, id: PaneId) -> Option<Track> {
+        self.ops.tapes.panes.get(&id).map(|tape| tape.track)
+    }
+
+    /// What records, pipes and filters know a pane by.
+    pub(super) fn source_of(&self, id: PaneId) -> &str {
+        self.ops.names.get(&id.0).map_or("", String::as_str)
+    }
+
+    /// Puts a pane on the bus: under its name, else its kind, and with its number where that is taken or it is a terminal.
+    pub(crate) fn connect(&mut self, id: PaneId, spec: &PaneSpec) -> Arc<Outlet> {
+        let replayed = self.options.replay.as_ref().and_then(|_| super::replay::origin(spec));
+        let base = spec.name.as_ref().unwrap_or(&spec.kind);
+        let taken = [PaneSpec::TERMINAL, qd_bus::SESSION].contains(&base.as_str())
+            || self.ops.names.values().any(|name| name == base);
+        let own = Track(self.first_track().0 + i64::from(id.0 % (1 << PANE_BITS)));
+        let (name, track) =
+            replayed.unwrap_or_else(|| (if taken { format!("{base}-{id}") } else { base.clone() }, own));
+        let outlet = self.factories.bus().outlet(self.ops.names.entry(id.0).or_insert(name));
+        if is_left_out(spec) {
+            outlet.set_recording(Switch::Off);
+        }
+        let now = Instant::now();
+        let tape = Tape {
+            outlet: Arc::clone(&outlet),
+            track,
+            wants: Wants::Picture,
+            rest: now,
+            shape: None,
+            lines: Lines::default(),
+            drawn: (Frame::new(Size::default()), String::new()),
+            generation: 0,
+            published: 0,
+            lively: now + AFTERGLOW,
+        };
+        self.ops.tapes.panes.insert(id, tape);
+        outlet
+    }
+
+    /// Takes a pane that closes off the bus, with its last words.
+    pub(crate) fn disconnect(&mut self, id: PaneId) {
+        self.ops.names.remove(&id.0);
+        self.ops.time.stills.remove(&id);
+        let Some(mut tape) = self.ops.tapes.panes.remove(&id) else {
+            return;
+        };
+        if let Some(terminal) = self.slots.get_mut(&id).and_then(|s| s.pane.terminal()) {
+            tape.follow_terminal(terminal, tape.rest);
+        }
+        let bus = self.factories.bus();
+        bus.set_inlet(tape.outlet.source().as_str(), None);
+        bus.recorder().inspect(|recorder| recorder.end(tape.track));
+    }
+
+    pub(super) fn toggle_recording(&mut self, id: PaneId) {
+        self.stop_tapes(Some(id));
+        let (Some(slot), Some(tape)) = (self.slots.get_mut(&id), self.ops.tapes.panes.get(&id)) else {
+            return;
+        };
+        if is_left_out(&slot.spec) {
+            slot.spec.args.remove(PaneSpec::RECORD);
+            tape.outlet.set_recording(Switch::On);
+        } else {
+            slot.spec.args.insert(PaneSpec::RECORD.to_owned(), "false".to_owned());
+            tape.outlet.set_recording(Switch::Off);
+        }
+        let look = self.model.pane(id).map_or(slot.spec.look, |p| p.spec.look);
+        self.model.describe(
+            id,
+            PaneSpec {
+                look,
+                ..slot.spec.clone()
+            },
+        );
+    }
+
+    /// A command's or a program's end, as a record of its pane.
+    pub(crate) fn record_end(&mut self, id: PaneId, exit: Option<i32>, lasted: Option<Duration>) {
+        let (Some(slot), Some(tape)) = (self.slots.get_mut(&id), self.ops.tapes.panes.get(&id)) else {
+            return;
+        };
+        let typed = lasted.and_then(|_| Some(slot.pane.terminal()?.engine().vt().commands().last()?.to_owned()));
+        let what = typed.unwrap_or_else(|| slot.spec.fallback_title());
+        let record = tape.outlet.record(if exit.is_some_and(|code| code != 0) {
+            Severity::Warn
+        } else {
+            Severity::Info
+        });
+        let how = exit.map_or_else(|| "ended".to_owned(), |code| format!("exit {code}"));
+        let record = record
+            .field("event", "command-ended")
+            .field("exit", exit)
+            .field("duration", lasted);
+        tape.outlet.publish([record.body(format!("{what} ({how})")).finish()]);
+    }
+
+    /// Puts every screen on its tape as it is now.
+    pub(super) fn record_now(&mut self) {
+        let now = Instant::now();
+        self.ops
+            .tapes
+            .panes
+            .values_mut()
+            .for_each(|tape| (tape.wants, tape.rest) = (Wants::Picture, now));
+        self.record_due();
+    }
+
+    /// Hands over what the panes showed in this round; says when to come again.
+    pub(crate) fn record_due(&mut self) -> Option<Duration> {
+        let now = Instant::now();
+        let (mut next, mut stale): (Option<Instant>, Vec<PaneId>) = (None, Vec::new());
+        for (id, tape) in &mut self.ops.tapes.panes {
+            let Some(slot) = self.slots.get_mut(id) else { continue };
+            let published = tape.outlet.published();
+            let again = match slot.pane.terminal() {
+                Some(terminal) => tape.follow_terminal(terminal, now),
+                None if (tape.generation, tape.published) == (slot.generation, published)
+                    && tape.wants != Wants::Picture =>
+                {
+                    None
+                }
+                None if slot.crashed.is_some() || tape.outlet.recorder().is_none() => None,
+                None if now < tape.rest => Some(tape.rest),
+                None => {
+                    if std::mem::replace(&mut tape.published, published) != published || tape.wants == Wants::Picture {
+                        tape.lively = now + AFTERGLOW;
+                    }
+                    (tape.generation, tape.rest) = (slot.generation, now + DRAWING_PACE);
+                    stale.push(*id);
+                    None
+                }
+            };
+            next = next.into_iter().chain(again).min();
+        }
+        if !stale.is_empty() {
+            self.draw_aside(&stale, now);
+        }
+        next.map(|at| at.saturating_duration_since(now))
+    }
+
+    fn draw_aside(&mut self, panes: &[PaneId], now: Instant) {
+        let Some(recorder) = self.factories.bus().recorder() else {
+            return;
+        };
+        let look = Look::new(&self.theme, ColorDepth::True, Glyphs::Unicode);
+        self.for_each_tab(|session, tab| {
+            let seen = session.is_seen(Some(tab));
+            for p in session
+                .model
+                .placements_of(tab)
+                .iter()
+                .filter(|p| panes.contains(&p.pane))
+            {
+                let title = session.model.pane(p.pane).map_or("", |info| info.label());
+                if let (Some(slot), Some(tape)) =
+                    (session.slots.get_mut(&p.pane), session.ops.tapes.panes.get_mut(&p.pane))
+                    && (seen || now < tape.lively)
+                    && p.content.cols >= 18
+                    && p.content.rows >= 3
+                {
+                    tape.draw(slot, p.content, title, &look, &recorder);
+                }
+            }
+        });
+    }
+
+    /// Says once that the recorder cannot write.
+    pub(super) fn tell_recorder_trouble(&mut self) {
+        let trouble = self
+            .factories
+            .bus()
+            .recorder()
+            .and_then(|recorder| recorder.stats().trouble);
+        if std::mem::replace(&mut self.ops.tapes.trouble, trouble.clone()).is_none()
+            && let Some(why) = trouble
+        {
+            self.tell(Level::Warn, &format!("nothing is recorded: {why}"));
+        }
+    }
+}
+
+/// Whether a pane is left out of the recording.
+pub(super) fn is_left_out(spec: &PaneSpec) -> bool {
+    spec.args.get(PaneSpec::RECORD).is_some_and(|value| value == "false")
+}

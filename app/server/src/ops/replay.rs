@@ -1,0 +1,204 @@
+//! A session that shows a recording. The file may come from anybody, so nothing of it is ever started: every pane is a recorded
+//! screen, its pipes and its configuration are not read, and only actions that look are allowed.
+
+use std::path::Path;
+
+use qd_core::{Filter, Now, Timestamp, Value, When};
+use qd_mux::{Action, Category, ConsoleOp, LayoutSpec, PaneId, PaneSpec, TabSpec};
+use qd_panes::{Pane, Recording, Still, moment};
+use qd_recorder::{Query, Reader, RecorderError, Track};
+
+use crate::{messages::Level, session::Session};
+
+/// The file of a bundle that says where each tape was on the screen.
+pub(super) const LAYOUT: &str = "replay.kdl";
+pub(super) const READ_ONLY: &str = "a replay is read-only";
+/// Tapes without a place in the layout that get a tab, those nearest to the moment first.
+const LOOSE: usize = 32;
+
+/// A recording that is opened as a session.
+#[derive(Debug, Clone)]
+pub struct Replay {
+    pub(super) recording: Recording,
+    pub(super) last_alert: Option<Timestamp>,
+    at: Timestamp,
+    layout: LayoutSpec,
+    about: String,
+}
+
+/// A pane that shows a tape.
+pub(super) fn spec(kind: &str, source: &str, title: &str, track: Track) -> PaneSpec {
+    let args = [("source", source), ("title", title), ("track", &track.0.to_string())];
+    PaneSpec {
+        kind: kind.to_owned(),
+        args: args.map(|(k, v)| (k.to_owned(), v.to_owned())).into(),
+        ..PaneSpec::default()
+    }
+}
+
+/// The source and the track that [`spec`] was given.
+pub(super) fn origin(spec: &PaneSpec) -> Option<(String, Track)> {
+    Some((
+        spec.args.get("source")?.clone(),
+        Track(spec.args.get("track")?.parse().ok()?),
+    ))
+}
+
+impl Replay {
+    /// Opens a bundle or a session's recording, at a time as the filter language writes one, else at its end.
+    ///
+    /// # Errors
+    /// A sentence, when the file is no recording or is empty, or the time is none.
+    pub fn open(path: &Path, at: Option<&str>) -> Result<Self, String> {
+        let said = |e: RecorderError| e.to_string();
+        let reader = Reader::open(path).map_err(said)?;
+        let (_, end) = reader
+            .extent()
+            .map_err(said)?
+            .ok_or_else(|| format!("{} has nothing in it", path.display()))?;
+        let now = Now::local(end);
+        let at = at.map_or(Ok(end), |text| {
+            When::parse(text, &now)
+                .map(|w| w.end(end))
+                .map_err(|e| format!("{text}: {e}"))
+        })?;
+
+        let text = reader.file(LAYOUT).map_err(said)?.unwrap_or_default();
+        let placed = qd_config::parse_layout(&String::from_utf8_lossy(&text), LAYOUT).unwrap_or_default();
+        let mut layout = LayoutSpec {
+            tabs: placed.tabs,
+            ..LayoutSpec::default()
+        };
+        let mut model = qd_mux::Model::new("", qd_tty::Size::new(500, 200));
+        model.open(&layout);
+        let mut loose = reader.tracks().map_err(said)?;
+        loose.retain(|t| {
+            !model
+                .panes()
+                .filter_map(|p| origin(&p.spec))
+                .any(|(_, track)| track == t.track)
+        });
+        loose.sort_by_cached_key(|t| {
+            let played = reader.moment(t.track, at).ok().flatten();
+            std::cmp::Reverse(played.map(|m| m.after.last().map_or(m.taken, |(when, _)| *when)))
+        });
+        for tape in loose.iter().take(LOOSE) {
+            let own = LayoutSpec::single(spec(PaneSpec::TERMINAL, &tape.name, &tape.name, tape.track)).tabs;
+            layout.tabs.extend(own.into_iter().map(|tab| TabSpec {
+                name: Some(tape.name.clone()),
+                focus: false,
+                ..tab
+            }));
+        }
+        if layout.tabs.is_empty() {
+            layout = LayoutSpec::single(PaneSpec::default());
+        }
+
+        let filter =
+            Filter::new("source:session event:alert-fired", &qd_core::Schema::records(), &now).unwrap_or_default();
+        let alert = reader
+            .records(&Query {
+                filter,
+                limit: 1,
+                ..Query::default()
+            })
+            .map_err(said)?
+            .records
+            .pop();
+        let last_alert = alert.map(|r| {
+            if let Some(Value::Time(at)) = r.get("evidence") {
+                *at
+            } else {
+                r.wall()
+            }
+        });
+        let about: Vec<String> = reader
+            .about()
+            .map_err(said)?
+            .iter()
+            .map(|(name, value)| format!("{name} {value}"))
+            .collect();
+        let recording = Recording {
+            path: path.to_owned(),
+            writer: None,
+            end: Some(end),
+        };
+        Ok(Self {
+            recording,
+            last_alert,
+            at,
+            layout,
+            about: about.join(", ").replace(char::is_control, " "),
+        })
+    }
+}
+
+impl Session {
+    /// Opens the panes of the recording, if this session is a replay.
+    pub(crate) fn open_replay(&mut self) -> bool {
+        let Some(replay) = self.options.replay.clone() else {
+            return false;
+        };
+        let effects = self.model.open(&replay.layout);
+        self.run_effects(effects);
+        for (id, slot) in &self.slots {
+            self.model
+                .set_title(*id, slot.spec.args.get("title").cloned().unwrap_or_default());
+        }
+        self.messages.push(
+            Level::Info,
+            &format!("{}: {}", replay.recording.path.display(), replay.about),
+        );
+        moment::set(Some(replay.at));
+        true
+    }
+
+    /// Refuses what would start, change or end something in a replay.
+    pub(crate) fn check_read_only(&self, action: &Action) -> Result<(), String> {
+        use Category::{Focus, Inspect, Modes, Pickers, Settings};
+        let looks = || match action {
+            Action::Console(op) => !matches!(
+                op,
+                ConsoleOp::Add(_) | ConsoleOp::PipePicker | ConsoleOp::NotePrompt | ConsoleOp::ToggleRecording
+            ),
+            Action::SearchEverything => false,
+            _ => {
+                let name = action.name();
+                let named = [
+                    "go-to-",
+                    "toggle-tab",
+                    "toggle-fullscreen",
+                    "toggle-floating",
+                    "resize",
+                    "pane-menu",
+                    "detach",
+                    "quit",
+                ];
+                named.iter().any(|n| name.starts_with(n))
+                    || qd_mux::command(name)
+                        .is_some_and(|c| matches!(c.category, Focus | Inspect | Modes | Pickers | Settings))
+            }
+        };
+        if self.options.replay.is_none() || looks() {
+            Ok(())
+        } else {
+            Err(READ_ONLY.to_owned())
+        }
+    }
+
+    /// `dump-screen` of a replay: a pane's screen at the cursor.
+    pub(crate) fn dump_recorded(&mut self, pane: PaneId, path: Option<String>) -> Result<(), String> {
+        let (recording, track) = (self.recording()?, self.track(pane).ok_or("this pane has no tape")?);
+        let at = moment::shared().1.unwrap_or(self.present().at);
+        self.ops.slow = Some(Box::new(move || {
+            let text = Still::play(&recording.open()?, track, at).screen_text();
+            match path {
+                Some(path) => std::fs::write(&path, text)
+                    .map(|()| String::new())
+                    .map_err(|e| format!("{path}: {e}")),
+                None => Ok(text),
+            }
+        }));
+        Ok(())
+    }
+}

@@ -1,0 +1,406 @@
+//! The time cursor. Logs, flows and a cluster's events go to its moment by themselves; terminals, machines and pipelines are
+//! *rewound*: their screen of that moment is drawn in their place, and keys move the cursor and reach no program. That holds
+//! only for the client that moved the cursor, and only for panes that were open then, so that nobody else's shell freezes and
+//! an editor that is opened for the fix is live.
+
+use std::{
+    collections::BTreeMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use qd_core::{Cursor, Record, Timestamp};
+use qd_frame::Frame;
+use qd_mux::{Action, ConsoleOp, Mode, PaneId, PaneSpec};
+use qd_panes::{Still, Timeline, TimelineRequest, moment};
+use qd_tty::{Key, KeyEvent, MouseEvent, Rect};
+use qd_ui::{Look, Outcome, Overlay, Role, Submit, Viewer, ViewerLine, bars::StatusItem};
+
+use super::verbs::hints;
+use crate::{
+    messages::Level,
+    overlays::Purpose,
+    session::Session,
+    slots::{Slot, guarded},
+};
+
+/// The kinds that are rewound.
+const REWOUND: [&str; 3] = [PaneSpec::TERMINAL, "vm", "pipeline"];
+/// Jumps that can be gone back from.
+const JUMPS: usize = 100;
+/// Below so many columns the hints matter more than the word that all is live.
+const WIDE: u16 = 120;
+
+/// The keys of a rewound pane.
+const KEYS: &[(&str, &str)] = &[
+    ("\u{2190} \u{2192}", "a second"),
+    ("Esc", "live"),
+    ("PgUp PgDn", "a minute"),
+    ("t", "time"),
+    ("l", "logs"),
+    ("y", "copy"),
+    ("a", "actions"),
+    ("?", "keys"),
+];
+
+#[derive(Default)]
+pub(crate) struct Time {
+    /// How often the cursor had been set when it was last followed, and where it is.
+    followed: (u64, Option<Timestamp>),
+    /// The other end of the range, if there is one.
+    anchor: Option<Timestamp>,
+    /// Who moved it.
+    owner: Option<u32>,
+    /// What is drawn in the place of the panes that are rewound, and of which moment it is.
+    pub(crate) stills: BTreeMap<PaneId, (Slot, Option<Timestamp>)>,
+    loading: bool,
+    jumps: Vec<(PaneId, Option<Timestamp>)>,
+    /// When the status line's distance from the present is drawn anew.
+    tick: Option<Instant>,
+}
+
+impl Session {
+    pub(super) fn cursor(&self) -> Cursor {
+        match (moment::shared().1, self.ops.time.anchor) {
+            (None, _) => Cursor::Live,
+            (Some(at), None) => Cursor::At(at),
+            (Some(at), Some(anchor)) => Cursor::range(anchor, at),
+        }
+    }
+
+    /// The present, which in a replay is the recording's end.
+    pub(super) fn present(&self) -> qd_core::Now {
+        let end = self.options.replay.as_ref().and_then(|r| r.recording.end);
+        end.map_or_else(moment::now, qd_core::Now::local)
+    }
+
+    pub(super) fn set_time(&mut self, text: &str) -> Result<(), String> {
+        let (anchor, at) = match Cursor::parse(text, &self.present()).map_err(|e| format!("{text}: {e}"))? {
+            Cursor::Live => (None, None),
+            Cursor::At(at) => (None, Some(at)),
+            Cursor::Range(from, to) => (Some(from), Some(to)),
+        };
+        self.ops.time.anchor = anchor;
+        moment::set(at);
+        Ok(())
+    }
+
+    /// Whether the client in the seat sees a pane's past in its place.
+    pub(crate) fn is_rewound(&self, id: PaneId) -> bool {
+        let own = self.ops.time.owner == self.seated && self.model.mode() != Mode::Copy;
+        self.ops.time.stills.contains_key(&id) && (own || self.options.replay.is_some())
+    }
+
+    /// Takes note of a cursor that was moved, by whatever pane.
+    pub(crate) fn notice_time(&mut self) {
+        if self.options.replay.is_some() && moment::shared().1.is_none() {
+            moment::set(Some(self.present().at));
+        }
+        let (time, cursor) = (&mut self.ops.time, moment::shared());
+        if std::mem::replace(&mut time.followed, cursor) == cursor {
+            return;
+        }
+        time.owner = self.seated;
+        if cursor.1.is_none() {
+            (time.stills, time.anchor, time.tick) = Default::default();
+        } else {
+            let recorded = self.factories.bus().recorder().is_some();
+            let rewinds = |s: &Slot| {
+                recorded && REWOUND.contains(&s.spec.kind.as_str()) && !super::recording::is_left_out(&s.spec)
+            };
+            for (id, slot) in self
+                .slots
+                .iter()
+                .filter(|(_, s)| self.options.replay.is_some() || rewinds(s))
+            {
+                time.stills
+                    .entry(*id)
+                    .or_insert_with(|| (Slot::new(Box::new(Still::saying("")), slot.spec.clone()), None));
+            }
+        }
+        self.touch_all();
+    }
+
+    /// Follows the cursor with the screens that are seen; gives when to come again.
+    pub(super) fn follow_time(&mut self, now: Instant) -> Option<Instant> {
+        if self
+            .ops
+            .time
+            .owner
+            .take_if(|owner| !self.clients.contains_key(owner))
+            .is_some()
+            && moment::shared().1.is_some()
+        {
+            moment::set(None);
+        }
+        self.notice_time();
+        let at = self.ops.time.followed.1?;
+        let stale = self
+            .ops
+            .time
+            .stills
+            .iter()
+            .filter(|(id, (_, of))| *of != Some(at) && self.is_seen(self.model.pane_tab(**id)));
+        let wanted: Vec<_> = stale.filter_map(|(id, _)| Some((*id, self.track(*id)?))).collect();
+        if !wanted.is_empty() && !std::mem::replace(&mut self.ops.time.loading, true) {
+            let recording = self.recording();
+            let play = move || {
+                let reader = recording?.open()?;
+                Ok(wanted
+                    .into_iter()
+                    .map(|(id, track)| (id, Still::play(&reader, track, at)))
+                    .collect())
+            };
+            self.in_background(play, move |session, played| session.show_stills(at, played));
+        }
+        if self.options.replay.is_none() && self.ops.time.tick.is_none_or(|tick| now >= tick) {
+            self.ops.time.tick = Some(now + Duration::from_secs(1));
+            self.touch_chrome();
+        }
+        self.ops.time.tick
+    }
+
+    fn show_stills(&mut self, at: Timestamp, played: Result<Vec<(PaneId, Still)>, String>) {
+        self.ops.time.loading = false;
+        let stills = &mut self.ops.time.stills;
+        for (id, still) in played.unwrap_or_else(|why| stills.keys().map(|id| (*id, Still::saying(&why))).collect()) {
+            if self.options.replay.is_some() && !still.title().is_empty() {
+                self.model.set_title(id, still.title().to_owned());
+            }
+            if let Some((slot, of)) = stills.get_mut(&id) {
+                (slot.pane, *of) = (Box::new(still), Some(at));
+            }
+        }
+        self.touch_all();
+    }
+
+    /// What a pane's frame says of time and the recording.
+    pub(crate) fn time_mark(&self, id: PaneId) -> &'static str {
+        let Some(slot) = self.slots.get(&id) else { return "" };
+        let follows = self.is_rewound(id) || ["logs", "proxy", "kv"].contains(&slot.spec.kind.as_str());
+        match self.ops.time.followed.1 {
+            _ if super::recording::is_left_out(&slot.spec) => "not recorded",
+            Some(_) if !follows && self.ops.time.owner == self.seated => "live only",
+            _ => "",
+        }
+    }
+
+    /// Alerts and the cursor, for a status line of so many columns.
+    pub(crate) fn time_status(&self, cols: u16) -> Vec<StatusItem> {
+        let alerts = match self.firing().as_slice() {
+            [] => None,
+            [one] => Some(format!("! {one:.20}")),
+            all => Some(format!("! {} alerts", all.len())),
+        };
+        let cursor = match self.cursor() {
+            Cursor::Live => (cols >= WIDE && self.slots.values().any(|s| s.spec.kind != PaneSpec::TERMINAL))
+                .then(|| "\u{25cf} LIVE".to_owned()),
+            cursor => {
+                let (now, mark) = (
+                    self.present(),
+                    if self.options.replay.is_some() {
+                        "replay"
+                    } else {
+                        "\u{23f8}"
+                    },
+                );
+                Some(format!("{mark} {}", cursor.describe(now.at, &now.zone)))
+            }
+        };
+        let items = [(alerts, Role::TabBell), (cursor, Role::BarText)];
+        items
+            .into_iter()
+            .filter_map(|(text, role)| Some(StatusItem { text: text?, role }))
+            .collect()
+    }
+
+    /// The keys of the focused pane, if that is rewound and has them.
+    pub(crate) fn rewound_hints(&self) -> Option<Vec<(String, String)>> {
+        self.model
+            .focused()
+            .filter(|id| matches!(self.model.mode(), Mode::Raw | Mode::Nav | Mode::Lock) && self.is_rewound(*id))?;
+        let mut keys = KEYS.to_vec();
+        if self.options.replay.is_some() {
+            keys[1] = ("q", "quit");
+        }
+        Some(hints(&keys))
+    }
+
+    pub(crate) fn rewound_key(&mut self, client: u32, id: PaneId, k: &KeyEvent) {
+        let seconds = match k.key {
+            Key::Left | Key::Up | Key::Char('k') => -1,
+            Key::Right | Key::Down | Key::Char('j') => 1,
+            Key::PageUp => -60,
+            Key::PageDown => 60,
+            Key::Char('q') if self.options.replay.is_some() => return self.detach_client(client, "detached"),
+            Key::Esc | Key::End | Key::Char('G' | 'f' | 'q') => i64::from(i32::MAX),
+            Key::Char('y') => {
+                let text = self.ops.time.stills.get(&id).map(|(slot, _)| slot.pane.screen_text());
+                return self.copy_out(&text.unwrap_or_default());
+            }
+            Key::Char('?') => {
+                let keys = self.rewound_hints().unwrap_or_default();
+                let lines = keys
+                    .iter()
+                    .map(|(key, what)| ViewerLine::new(format!("{key:<12}{what}"), Role::Text));
+                return self.open_overlay(
+                    Box::new(Viewer::new("keys of a screen of the past", lines.collect())),
+                    Purpose::Look,
+                );
+            }
+            _ => return self.shared_verb(client, id, k),
+        };
+        let to = moment::shared()
+            .1
+            .map(|at| Timestamp(at.0.saturating_add(seconds * 1_000_000_000)));
+        moment::set(to.filter(|to| *to <= self.present().at));
+    }
+
+    fn remember_place(&mut self) {
+        let jumps = &mut self.ops.time.jumps;
+        jumps.extend(self.model.focused().map(|pane| (pane, moment::shared().1)));
+        jumps.dedup();
+        jumps.drain(..jumps.len().saturating_sub(JUMPS));
+    }
+
+    pub(super) fn go_back(&mut self) -> Result<(), String> {
+        self.ops.time.jumps.retain(|(pane, _)| self.slots.contains_key(pane));
+        let (pane, at) = self.ops.time.jumps.pop().ok_or("there was no jump to go back from")?;
+        moment::set(at);
+        self.perform(None, &Action::FocusPane(pane).into()).map(drop)
+    }
+
+    /// Opens the timeline, or takes the one that is open, and prepares it.
+    pub(super) fn open_timeline(&mut self, filter: &str, prepare: impl FnOnce(&mut Timeline)) -> Result<(), String> {
+        let (finished, wake) = (self.ops.finished.0.clone(), self.reactor.waker());
+        let redraw = Arc::new(move || {
+            let _ = finished.send(Box::new(Self::touch_chrome));
+            wake();
+        });
+        let mut timeline = Timeline::open(self.recording()?, redraw).map_err(|e| e.to_string())?;
+        timeline.set_filter(filter).map_err(|e| e.render(filter))?;
+        match self.top_overlay::<Timeline>() {
+            Some(_) => drop(self.overlays.pop()),
+            None => self.remember_place(),
+        }
+        prepare(&mut timeline);
+        self.toasts.clear();
+        self.open_overlay(Box::new(timeline), Purpose::Look);
+        Ok(())
+    }
+
+    /// Shows what each pane did around a moment, else around the cursor.
+    pub(crate) fn show_around(&mut self, at: Option<Timestamp>) -> Result<(), String> {
+        let from_row = at.is_some()
+            && self
+                .model
+                .focused()
+                .and_then(|id| self.slots.get(&id)?.pane.selected_time())
+                == at;
+        // Going back is to the row, where the jump is from one.
+        if from_row {
+            moment::set(at);
+        }
+        self.open_timeline("", |timeline| {
+            moment::set(at.or(moment::shared().1));
+            timeline.show_around();
+        })
+    }
+
+    /// Does what the timeline asks for.
+    pub(crate) fn hear_timeline(&mut self, client: u32) {
+        for request in self.top_overlay().map(Timeline::requests).unwrap_or_default() {
+            match request {
+                TimelineRequest::Reveal(record) => {
+                    if let Err(why) = self.reveal(&record) {
+                        self.toast(Level::Warn, &why);
+                    }
+                }
+                TimelineRequest::Range => {
+                    self.ops.time.anchor = moment::shared().1.filter(|_| self.ops.time.anchor.is_none())
+                }
+                TimelineRequest::Export => self.begin_command("export incident.qdb"),
+                TimelineRequest::SaveView => self.ask_text("save the filter as: ", ConsoleOp::SaveView),
+                TimelineRequest::Do(op) => self.run_actions(client, &[op.into()]),
+            }
+        }
+    }
+
+    fn reveal(&mut self, record: &Record) -> Result<(), String> {
+        self.overlays.pop();
+        moment::set(Some(record.wall()));
+        let source = record.source().as_str();
+        let Some(id) = self
+            .ops
+            .names
+            .iter()
+            .find(|(_, name)| *name == source)
+            .map(|(id, _)| PaneId(*id))
+        else {
+            return if source == qd_bus::SESSION {
+                Ok(())
+            } else {
+                Err(format!("the pane {source} is closed"))
+            };
+        };
+        // A screen goes on its tape after the record that changed it.
+        if self.options.replay.is_some()
+            || self
+                .slots
+                .get(&id)
+                .is_some_and(|s| REWOUND.contains(&s.spec.kind.as_str()))
+        {
+            moment::set(Some(
+                record.wall().after(Duration::from_millis(600)).min(self.present().at),
+            ));
+        }
+        self.perform(None, &Action::FocusPane(id).into())?;
+        let shown = self
+            .slots
+            .get_mut(&id)
+            .and_then(|s| guarded(s, |pane| pane.reveal(record)));
+        self.after_pane(id);
+        shown.unwrap_or(Ok(())).map_err(|e| e.to_string())
+    }
+}
+
+/// The time menu of panes that have none of their own: it is its hints.
+pub(super) struct Menu;
+
+const MENU: [(&str, &str, &str); 5] = [
+    ("t", "timeline", "timeline"),
+    ("c", "stand still now", "time now"),
+    (":", "a time", "time-prompt"),
+    ("l", "live", "time live"),
+    ("b", "back", "go-back"),
+];
+
+impl Overlay for Menu {
+    fn key(&mut self, e: &KeyEvent) -> Outcome {
+        let chosen = MENU.iter().find(|(key, ..)| *key == e.chord().to_string());
+        chosen.map_or(Outcome::Close, |(.., line)| {
+            Outcome::Submit(Submit::Pick {
+                ids: vec![(*line).to_owned()],
+                verb: None,
+            })
+        })
+    }
+
+    fn mouse(&mut self, _: &MouseEvent) -> Outcome {
+        Outcome::Ignored
+    }
+
+    fn paste(&mut self, _: &str) -> Outcome {
+        Outcome::Close
+    }
+
+    fn draw(&mut self, _: Rect, _: &mut Frame, _: &Look) {}
+
+    fn mode(&self) -> &'static str {
+        "NAV"
+    }
+
+    fn hints(&self) -> Vec<(String, String)> {
+        hints(&MENU.map(|(key, label, _)| (key, label)))
+    }
+}

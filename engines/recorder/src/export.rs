@@ -1,0 +1,181 @@
+//! A recording in forms that other programs read: records as JSON lines, a tape as asciicast v2
+//! (<https://docs.asciinema.org/manual/asciicast/v2/>), and all of it as plain text to be searched.
+
+use std::collections::VecDeque;
+use std::io::{self, Write};
+
+use qd_core::{Record, Timestamp, Value};
+use serde_json::json;
+
+use crate::{Lines, Piece, Query, Reader, RecorderError, Track, picture_size};
+
+/// A record as `{time, level, source, message, fields}`; durations are in seconds, sizes in bytes.
+#[must_use]
+pub fn json(record: &Record) -> serde_json::Value {
+    let value = |value: &Value| match value {
+        Value::Null => serde_json::Value::Null,
+        Value::Bool(b) => (*b).into(),
+        Value::Int(n) => (*n).into(),
+        Value::Uint(n) => (*n).into(),
+        Value::Float(n) => (*n).into(),
+        Value::Duration(d) => d.as_secs_f64().into(),
+        Value::Bytes(b) => b.0.into(),
+        other => other.to_string().into(),
+    };
+    let fields: serde_json::Map<_, _> = record
+        .fields()
+        .iter()
+        .map(|(name, v)| (name.to_string(), value(v)))
+        .collect();
+    json!({
+        "time": record.wall().to_string(),
+        "level": record.severity().name(),
+        "source": record.source().as_str(),
+        "message": record.body(),
+        "fields": fields,
+    })
+}
+
+/// Writes the records that match, one JSON object a line, the oldest first.
+///
+/// # Errors
+/// When the recording cannot be read or `out` cannot be written.
+pub fn json_lines(reader: &Reader, query: &Query, out: &mut impl Write) -> io::Result<()> {
+    let mut written = Ok(());
+    let read = reader.scan(
+        &Query {
+            within: std::time::Duration::MAX,
+            ..query.clone()
+        },
+        |record| {
+            written = writeln!(out, "{}", json(&record));
+            written.is_ok()
+        },
+    );
+    read.map_err(io::Error::other).and(written)
+}
+
+/// Writes a tape from `from` to `to` as asciicast v2. What leads up to the first moment is played at time 0.
+///
+/// # Errors
+/// When there is nothing of the tape in that stretch, the recording cannot be read, or `out` cannot be written.
+pub fn asciicast(
+    reader: &Reader,
+    track: Track,
+    from: Timestamp,
+    to: Timestamp,
+    out: &mut impl Write,
+) -> io::Result<()> {
+    let mut cast = Cast {
+        from,
+        size: None,
+        unfinished: Vec::new(),
+    };
+    let mut written = Ok(());
+    let read = reader.tape(track, from, to, |at, piece| {
+        if written.is_ok() {
+            written = cast.write(at, &piece, out);
+        }
+    });
+    read.map_err(io::Error::other).and(written)?;
+    cast.size
+        .map(drop)
+        .ok_or_else(|| io::Error::other("nothing of this pane was recorded in that time"))
+}
+
+struct Cast {
+    from: Timestamp,
+    /// Known from the first picture on.
+    size: Option<(u16, u16)>,
+    /// The first bytes of a character whose others come with the next piece: JSON holds whole ones only.
+    unfinished: Vec<u8>,
+}
+
+impl Cast {
+    fn write(&mut self, at: Timestamp, piece: &Piece, out: &mut impl Write) -> io::Result<()> {
+        let (size, bytes) = match (piece, self.size) {
+            (Piece::Picture(picture), _) => {
+                let Some((cols, rows, bytes)) = picture_size(picture) else {
+                    return Ok(());
+                };
+                self.unfinished = b"\x1bc".to_vec();
+                ((cols, rows), bytes)
+            }
+            (_, None) => return Ok(()),
+            (Piece::Output(bytes), Some(size)) => (size, bytes.as_slice()),
+            (Piece::Size { cols, rows }, _) => ((*cols, *rows), &[][..]),
+        };
+        if self.size.is_none() {
+            self.from = self.from.max(at);
+            let began = self.from.0 / 1_000_000_000;
+            writeln!(
+                out,
+                "{}",
+                json!({ "version": 2, "width": size.0, "height": size.1, "timestamp": began })
+            )?;
+        }
+        let seconds = at.max(self.from).since(self.from).as_secs_f64();
+        if self.size.replace(size).is_some_and(|before| before != size) {
+            writeln!(out, "{}", json!([seconds, "r", format!("{}x{}", size.0, size.1)]))?;
+        }
+        self.unfinished.extend_from_slice(bytes);
+        let whole = self.unfinished.len() - self.unfinished.utf8_chunks().last().map_or(0, |c| c.invalid().len());
+        if whole > 0 {
+            writeln!(
+                out,
+                "{}",
+                json!([seconds, "o", String::from_utf8_lossy(&self.unfinished[..whole])])
+            )?;
+            self.unfinished.drain(..whole);
+        }
+        Ok(())
+    }
+}
+
+/// The newest lines of a recording, each with its moment and its source in front, the oldest first: about `most`
+/// bytes of the records before `to`, and as many of what the tapes that `wanted` names printed.
+///
+/// # Errors
+/// When the recording cannot be read.
+pub fn text(
+    reader: &Reader,
+    to: Timestamp,
+    most: usize,
+    wanted: impl Fn(Track) -> bool,
+) -> Result<Vec<(Timestamp, String)>, RecorderError> {
+    let mut all = Vec::new();
+    let (mut query, mut room) = (Query { to, ..Query::default() }, most);
+    while room > 0 {
+        let page = reader.records(&query)?;
+        for record in page.records {
+            let line = format!("{}: {}", record.source(), record.body().replace(['\n', '\0'], " "));
+            room = room.saturating_sub(line.len());
+            all.push((record.wall(), line));
+        }
+        query.before = page.next;
+        room *= usize::from(page.next.is_some());
+    }
+    let tracks: Vec<_> = reader.tracks()?.into_iter().filter(|t| wanted(t.track)).collect();
+    for info in &tracks {
+        let (mut lines, mut kept, mut bytes) = (Lines::default(), VecDeque::new(), 0);
+        reader.tape(info.track, info.first, info.last, |at, piece| {
+            // The first picture holds what was printed before the tape began; later ones repeat what is known.
+            let output = match piece {
+                Piece::Picture(output) if at <= info.first => output,
+                Piece::Output(output) => output,
+                _ => return,
+            };
+            lines.feed(&output, |line| {
+                let line = format!("{}: {line}", info.name);
+                bytes += line.len();
+                kept.push_back((at, line));
+                while bytes > most / tracks.len() {
+                    bytes -= kept.pop_front().map_or(bytes, |(_, old)| old.len());
+                }
+            });
+        })?;
+        all.extend(kept);
+    }
+    all.sort_by_key(|(at, _)| *at);
+    Ok(all)
+}
