@@ -104,6 +104,8 @@ fn an_alert_leads_to_the_request_its_log_line_and_the_key_and_the_bundle_replays
     go_to(&change);
     t.wait_text("e edit");
     t.send("e");
+    t.wait_text("write services/shop");
+    t.send("y");
     until("the fix", || {
         (records(&house, &format!("event:endpoints \"{}\"", good.at))
             .iter()

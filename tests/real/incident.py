@@ -168,6 +168,8 @@ def investigate_and_fix(life):
         home.keys("Enter")
     until("the key in its pane", lambda: re.search(rf"{bad}[\s\S]*e edit", home.screen()), life)
     home.keys("e")
+    until("the question", lambda: "y yes" in home.screen(), life)
+    home.keys("y")
     until("the fix", lambda: endpoint_is(good), life)
 
 

@@ -18,6 +18,8 @@ mod state;
 mod still;
 mod terminal;
 mod timeline;
+#[cfg(all(test, feature = "logs"))]
+mod verbs;
 mod vm;
 
 use std::{

@@ -83,6 +83,9 @@ impl Session {
     }
 
     pub(crate) fn spawn(&mut self, id: PaneId, mut spec: PaneSpec) {
+        if self.options.replay.is_some() {
+            crate::ops::disarm(&mut spec);
+        }
         let waits = spec.args.get(PaneSpec::SUSPENDED).is_some_and(|v| v == "true");
         let outlet = self.connect(id, &spec);
         let past = if waits { None } else { self.take_past(&mut spec) };

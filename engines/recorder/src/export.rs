@@ -158,7 +158,8 @@ pub fn text(
     let tracks: Vec<_> = reader.tracks()?.into_iter().filter(|t| wanted(t.track)).collect();
     for info in &tracks {
         let (mut lines, mut kept, mut bytes) = (Lines::default(), VecDeque::new(), 0);
-        reader.tape(info.track, info.first, info.last, |at, piece| {
+        let from = reader.recent(info.track, most / tracks.len())?.unwrap_or(info.first);
+        reader.tape(info.track, from, info.last, |at, piece| {
             // The first picture holds what was printed before the tape began; later ones repeat what is known.
             let output = match piece {
                 Piece::Picture(output) if at <= info.first => output,

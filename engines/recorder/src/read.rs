@@ -383,6 +383,19 @@ impl Reader {
             .map_err(|e| self.failed(e))
     }
 
+    /// From when on a tape has about `bytes` of output; `None` when all of it has less. Output is taken to shrink to an eighth.
+    pub(crate) fn recent(&self, track: Track, bytes: usize) -> Result<Option<Timestamp>, RecorderError> {
+        let query =
+            "SELECT first FROM (SELECT first, sum(size) OVER (ORDER BY id DESC) AS newer FROM pack WHERE track=?)
+                     WHERE newer > ? LIMIT 1";
+        let found = self
+            .db
+            .query_row(query, [track.0, store::signed(bytes as u64 / 8)], |r| {
+                r.get(0).map(Timestamp)
+            });
+        found.optional().map_err(|e| self.failed(e))
+    }
+
     fn pieces(
         &self,
         track: Track,

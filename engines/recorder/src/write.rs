@@ -357,6 +357,9 @@ fn run(shared: &Shared, mut writer: Writer) {
 impl Writer {
     /// Gives how many records were written.
     fn write(&mut self, batch: Batch) -> Result<u64, RecorderError> {
+        if self.store.is_none() && batch.closing && batch.records.is_empty() && batch.tapes.is_empty() {
+            return Ok(0);
+        }
         let mut store = self.store.take().map_or_else(|| Store::open(&self.path), Ok)?;
         let times = batch
             .records

@@ -241,7 +241,8 @@ impl KvPane {
                 None => {
                     let mut out = Vec::new();
                     // How much of the keys stands above them already, by depth.
-                    let mut above = vec![self.tree.root.len()];
+                    let folder = self.tree.root.iter().rposition(|b| *b == self.usual);
+                    let mut above = vec![folder.map_or(0, |end| end + 1)];
                     for (depth, item) in self.tree.items() {
                         above.truncate(depth + 1);
                         let parent = above.last().copied().unwrap_or(0);

@@ -98,7 +98,7 @@ pub(super) fn hints(pane: &KvPane) -> Vec<(String, String)> {
 }
 
 /// The keys and what they do, for the help.
-pub(super) const HELP: &[(&str, &str)] = &[
+pub(crate) const HELP: &[(&str, &str)] = &[
     ("1 2 3 4 5", "the cluster, keys, regions, leases and locks, events"),
     ("j k \u{2191} \u{2193}", "another row; in the lower part: scroll"),
     ("Ctrl-d Ctrl-u PgDn PgUp", "half a page, a page"),

@@ -7,7 +7,7 @@ mod browse;
 mod cluster;
 mod detail;
 mod draw;
-mod keys;
+pub(crate) mod keys;
 mod link;
 mod menu;
 mod origin;

@@ -49,7 +49,7 @@ pub(super) fn hints(pane: &LogPane) -> Hints {
 }
 
 /// The keys and what they do, for the help.
-pub(super) const HELP: &[(&str, &str)] = &[
+pub(crate) const HELP: &[(&str, &str)] = &[
     ("j k \u{2191} \u{2193}", "one line down, up"),
     ("Ctrl-d Ctrl-u PgDn PgUp", "half a page, a page"),
     ("\u{2190} \u{2192}", "to the side; with columns, to another cell"),
@@ -74,7 +74,7 @@ pub(super) const HELP: &[(&str, &str)] = &[
     ("\\", "end the search, or take the last filter away"),
     ("< >", "lower, raise the minimum level"),
     ("F", "the filters: Space switches, D removes"),
-    ("x", "the sources: + adjusts the clock, D removes"),
+    ("x", "the tree of sources: + adjusts the clock, D removes"),
     ("d, Enter", "this entry and its fields"),
     ("p", "this entry laid out for reading"),
     ("c", "fields as columns"),
@@ -83,6 +83,7 @@ pub(super) const HELP: &[(&str, &str)] = &[
     ("t t, t b", "the timeline of all panes; back from a jump in time"),
     ("t r", "times: hidden, clock, distance from this line"),
     ("w", "wrap long lines"),
+    ("S", "logs are always sorted by time"),
     ("y", "copy: y line, b body, f fields, j JSON, p place"),
     ("a", "everything else: SQL, write to a file, comment, \u{2026}"),
     ("o, r", "open another log, open everything again"),

@@ -9,7 +9,7 @@ mod complete;
 mod draw;
 mod haystack;
 mod jobs;
-mod keys;
+pub(crate) mod keys;
 mod link;
 mod marks;
 mod menu;

@@ -40,17 +40,18 @@ pub(super) fn hints(pane: &PipelinePane) -> Hints {
 }
 
 /// The keys and what they do, for the help.
-pub(super) const HELP: &[(&str, &str)] = &[
+pub(crate) const HELP: &[(&str, &str)] = &[
     (
         "j k \u{2191} \u{2193}, G, g",
         "another component; in the lower part: scroll",
     ),
+    ("Ctrl-d Ctrl-u PgDn PgUp", "half a page, a page of the lower part"),
     ("Tab", "between the components and the lower part"),
     ("Enter", "into the lower part"),
-    ("x", "the wiring: the events of one edge; again: the table"),
+    ("x", "the wiring as a tree: the events of one edge; again: the table"),
     ("S", "sort: as the data flows, by rate, by trouble, by buffer"),
     ("d", "describe the component; again: its events"),
-    ("l", "what the components say; again: events"),
+    ("l", "the components' own log; again: events"),
     ("/", "show only events that match: words, field:value, \u{2026}"),
     ("\\", "take the filter away"),
     ("f", "pause the events, and go on"),

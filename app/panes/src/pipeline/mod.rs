@@ -3,7 +3,7 @@
 //! cursor stands.
 
 mod draw;
-mod keys;
+pub(crate) mod keys;
 mod tap;
 mod tree;
 

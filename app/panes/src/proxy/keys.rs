@@ -90,7 +90,7 @@ pub(super) fn hints(pane: &ProxyPane) -> Vec<(String, String)> {
 }
 
 /// The keys and what they do, for the help.
-pub(super) const HELP: &[(&str, &str)] = &[
+pub(crate) const HELP: &[(&str, &str)] = &[
     (
         "1 2 3 4 5",
         "live flows, routes, endpoints, connections, errors; below the flows that have ended stand those that go on",

@@ -13,7 +13,7 @@ mod export;
 mod fault;
 mod haystack;
 mod held;
-mod keys;
+pub(crate) mod keys;
 mod link;
 mod live;
 mod menu;

@@ -65,8 +65,9 @@ pub(super) fn hints(pane: &SearchPane) -> Hints {
 }
 
 /// The keys and what they do, for the help.
-pub(super) const HELP: &[(&str, &str)] = &[
-    ("/", "to the query; Enter, Tab: on from there to the list"),
+pub(crate) const HELP: &[(&str, &str)] = &[
+    ("/", "to the query; Enter: on from there to the list"),
+    ("Tab", "between the query, its globs and types, and the list"),
     ("Alt-r Alt-w Alt-c Alt-h", "regex, whole words, case, hidden files"),
     ("Alt-g Alt-t", "files by globs (*.rs !doc/**), by types (rust !js)"),
     ("Ctrl-p Ctrl-n, [ ]", "the searches of before"),
@@ -75,7 +76,7 @@ pub(super) const HELP: &[(&str, &str)] = &[
     ("g g, G", "to the beginning, to the end"),
     ("n N", "the next, previous file"),
     ("Enter, o, e", "go to the line, in an editor or its pane"),
-    ("x X", "fold this file, all files; Enter on its heading"),
+    ("x X", "fold the tree: this file, all files; Enter on its heading"),
     ("C, > <", "lines of context: none, two; more, fewer"),
     ("p", "the file around the line"),
     ("Space, V", "mark this line; from the last mark to here"),

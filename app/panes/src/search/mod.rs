@@ -5,7 +5,7 @@
 mod beside;
 mod draw;
 mod highlight;
-mod keys;
+pub(crate) mod keys;
 mod list;
 mod outside;
 mod panel;

@@ -34,7 +34,7 @@ pub(super) fn hints(pane: &VmPane) -> Vec<(String, String)> {
 }
 
 /// The keys and what they do, for the help.
-pub(super) const HELP: &[(&str, &str)] = &[
+pub(crate) const HELP: &[(&str, &str)] = &[
     ("leader a", "this menu, while the guest has the keys"),
     (
         "r",

@@ -7,7 +7,7 @@ mod desk;
 mod draw;
 mod facts;
 mod form;
-mod keys;
+pub(crate) mod keys;
 mod origin;
 
 use std::{

@@ -26,6 +26,7 @@ use qd_ui::Prompt;
 use crate::{messages::Level, overlays::Purpose, session::Session};
 pub(crate) use export::past_sessions;
 pub use replay::Replay;
+pub(crate) use replay::disarm;
 pub use verbs::saved_view;
 
 /// What is left to do on the session's thread when work beside it has ended.
@@ -144,6 +145,9 @@ impl Session {
             ConsoleOp::TimePrompt => self.ask_text("time (12:03:41, 5m, A..B, live): ", ConsoleOp::Time),
             ConsoleOp::Back => self.go_back()?,
             ConsoleOp::NotePrompt => self.ask_text("note: ", ConsoleOp::Note),
+            ConsoleOp::Note(text) if text.trim().is_empty() || text.len() > 64 << 10 => {
+                return Err("a note has 1 to 65,536 bytes".to_owned());
+            }
             ConsoleOp::Note(text) => {
                 let recorder = self.recording()?.writer.ok_or(replay::READ_ONLY)?;
                 self.announce("note", text);

@@ -36,6 +36,13 @@ pub(super) fn spec(kind: &str, source: &str, title: &str, track: Track) -> PaneS
     }
 }
 
+/// Leaves of a pane's description only what [`spec`] puts there.
+pub(crate) fn disarm(spec: &mut PaneSpec) {
+    (spec.command, spec.cwd) = (None, None);
+    spec.args
+        .retain(|name, _| ["source", "title", "track"].contains(&name.as_str()));
+}
+
 /// The source and the track that [`spec`] was given.
 pub(super) fn origin(spec: &PaneSpec) -> Option<(String, Track)> {
     Some((

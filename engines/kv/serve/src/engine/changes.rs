@@ -12,12 +12,14 @@ use super::KvEngine;
 /// Bytes of a value that its record has.
 const SHOWN: usize = 256;
 /// The pause while the cluster has no leader.
-const RETRY: Duration = Duration::from_millis(20);
+const RETRY: Duration = Duration::from_millis(100);
 
 /// Publishes the changes of both kinds of keys for as long as this life of the engine lasts.
 pub(super) fn publish(cluster: &Cluster, cx: &Context<KvEngine>) {
+    // From a moment, and not from whenever the watch has begun: the first write may come with the first leader.
+    let since = Ts::compose(cx.now().wall.0.unsigned_abs() / 1_000_000, 0);
     for space in [Space::Txn, Space::Raw] {
-        let mut watch = cluster.watch(space, b"", b"", Ts::ZERO);
+        let mut watch = cluster.watch(space, b"", b"", since);
         let (records, clock, source, mut stop) = (cx.records(), cx.clock(), cx.source().clone(), cx.stop_token());
         let follow = async move {
             loop {
