@@ -17,6 +17,8 @@ use qd_vm::model::VmConfig;
 
 /// Where control groups are.
 const CGROUPS: &str = "/sys/fs/cgroup";
+/// Marks a directory as a jail, and names the process that owns it.
+const PID_FILE: &str = "qd-jail.pid";
 /// Devices that a machine opens.
 const DEVICES: [&str; 3] = ["/dev/kvm", "/dev/net/tun", "/dev/urandom"];
 
@@ -108,9 +110,12 @@ impl Jail {
     /// Takes away jails whose process is gone.
     fn sweep(&self) {
         for entry in fs::read_dir(&self.base).into_iter().flatten().flatten() {
-            let pid = fs::read_to_string(entry.path().join("pid")).unwrap_or_default();
-            let alive = !pid.is_empty() && Path::new("/proc").join(pid.trim()).exists();
-            if !alive && let Some(id) = entry.file_name().to_str() {
+            // The base directory is the user's choice: whatever has no PID file of ours is not ours to delete.
+            let pid = fs::read_to_string(entry.path().join(PID_FILE))
+                .ok()
+                .and_then(|p| p.parse::<u32>().ok());
+            let stale = pid.is_some_and(|pid| !Path::new(&format!("/proc/{pid}")).exists());
+            if stale && let Some(id) = entry.file_name().to_str() {
                 let old = Jail {
                     id: id.to_owned(),
                     ..self.clone()
@@ -144,7 +149,7 @@ impl Jail {
             made => made.map_err(host(at()))?,
         }
         let mut traces = Traces(dir.clone(), None);
-        fs::write(dir.join("pid"), std::process::id().to_string()).map_err(host(at()))?;
+        fs::write(dir.join(PID_FILE), std::process::id().to_string()).map_err(host(at()))?;
         let root = self.root();
         fs::DirBuilder::new().mode(0o700).create(&root).map_err(host(at()))?;
         std::os::unix::fs::chown(&root, Some(self.uid), Some(self.gid)).map_err(host(at()))?;
@@ -294,4 +299,36 @@ fn mount(from: Option<&Path>, to: &Path, flags: libc::c_ulong) -> io::Result<()>
     // SAFETY: the names are strings with an ending zero that live as long as the call, or null, which the kernel takes for
     // none; so are the kind of file system and its options.
     check(unsafe { libc::mount(from, to.as_ptr(), std::ptr::null(), flags, std::ptr::null()) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_stale_jails_are_swept() {
+        let base = tempfile::tempdir().unwrap();
+        let cases = [
+            ("stale", PID_FILE, u32::MAX),
+            ("live", PID_FILE, std::process::id()),
+            ("unrelated", "pid", u32::MAX),
+        ];
+        for (name, file, pid) in cases {
+            fs::create_dir(base.path().join(name)).unwrap();
+            fs::write(base.path().join(name).join(file), pid.to_string()).unwrap();
+        }
+        let jail = Jail {
+            id: "new".to_owned(),
+            base: base.path().to_owned(),
+            uid: 1,
+            gid: 1,
+            netns: None,
+            limits: Vec::new(),
+        };
+        jail.sweep();
+        assert_eq!(
+            cases.map(|(name, ..)| base.path().join(name).exists()),
+            [false, true, true]
+        );
+    }
 }
