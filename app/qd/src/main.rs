@@ -91,6 +91,15 @@ pub(crate) fn complain(text: &str) {
     let _ = writeln!(std::io::stderr(), "qd: {}", text.trim_end());
 }
 
+/// Raises the soft limit on open files to the hard one: the usual 1,024 is too few for many connections, files or VMs.
+pub(crate) fn raise_descriptor_limit() {
+    use rustix::process::{Resource, getrlimit, setrlimit};
+    let mut limit = getrlimit(Resource::Nofile);
+    limit.current = limit.maximum;
+    // Each engine copes with running out of descriptors.
+    let _unchanged = setrlimit(Resource::Nofile, limit);
+}
+
 /// Whether a person sits before the screen.
 pub(crate) fn need_terminal() -> Result<(), Failure> {
     if std::io::stdin().is_terminal() && std::io::stdout().is_terminal() {

@@ -127,6 +127,7 @@ pub(crate) fn run(cli: &Cli, a: &ServerArgs) -> Result<(), Failure> {
         other => Failure::of(&other),
     })?;
     let cwd = leave()?;
+    crate::raise_descriptor_limit();
     tracing_subscriber::fmt()
         .with_writer(std::io::stderr)
         .with_ansi(false)

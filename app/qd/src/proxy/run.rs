@@ -90,6 +90,7 @@ pub(super) fn run(cli: &Cli, a: &ProxyArgs) -> Result<(), Failure> {
     if connect::inside().is_some() && std::io::stdout().is_terminal() && !a.headless {
         return pane(cli, a, &source);
     }
+    crate::raise_descriptor_limit();
     let deadline = a.deadline.map(Duration::from_secs).unwrap_or(read.deadline);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
