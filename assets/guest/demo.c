@@ -86,9 +86,10 @@ static void do_help(void) {
          "cpuid         what the processor says it is\n"
          "mem           the memory map\n"
          "ticks         the timer, for a tenth of a second\n"
-         "blk           tests the first drive: reads, writes and restores its last sector\n"
+         "blk           reads, writes and restores the last sector of the first drive\n"
          "crash         a triple fault\n"
-         "halt          resets the machine, which ends it\n");
+         "reboot        resets the machine\n"
+         "halt          powers the machine off\n");
 }
 
 void guest_main(const u8 *params, int pvh) {
@@ -108,7 +109,8 @@ void guest_main(const u8 *params, int pvh) {
         else if (streq(line, "ticks")) do_ticks();
         else if (streq(line, "blk")) do_blk();
         else if (streq(line, "crash")) do_crash();
-        else if (streq(line, "halt")) puts("bye\n"), reset();
+        else if (streq(line, "reboot")) reset();
+        else if (streq(line, "halt")) puts("bye\n"), outb(0x600, 1 << 5 | 5 << 2); /* ACPI sleep control: enter S5 */
         else puts(line), puts(": no such command; help lists them\n");
     }
 }

@@ -57,14 +57,14 @@ fn a_guest_is_spoken_with_crashes_and_lives_again() {
     t.wait_text("press Ctrl-Alt-Del");
     t.wait_mode("NAV");
     t.send("d");
-    t.wait_text("to the first word");
+    t.wait_text("to the first byte");
     t.send("\x1b");
     t.wait_mode("RAW");
     t.send("crash\r");
     t.wait_text("triple fault");
     t.wait_mode("NAV");
     t.send("r");
-    t.wait_text("started anew");
+    t.wait_text("restarted");
     t.wait_mode("RAW");
     t.send("echo again\r");
     t.wait_text("\u{2502}again");
@@ -125,14 +125,26 @@ fn a_snapshot_becomes_another_machine() {
     t.send("x");
     t.wait_text("demo-s1");
     t.send("\r");
-    t.wait_text("make another all the same?");
-    t.send("y");
     t.wait_text("demo-2");
     t.wait_mode("RAW");
     t.send("echo from the copy\r");
     t.wait_text("\u{2502}from the copy");
     let list = house.ok(&["vm", "ls"]);
     assert!(list.contains("demo ") && list.contains("demo-2 "), "{list}");
+    // A snapshot of the clone is a child of the first, and its machine can be put back to it.
+    t.leader("a");
+    t.wait_text("take a snapshot");
+    t.send("W");
+    t.wait_text("demo-2-s1");
+    t.send("halt\r");
+    t.wait_text("powered off");
+    t.wait_mode("NAV");
+    t.send("x=");
+    t.wait_text("changed since demo-s1: memory");
+    t.send("u");
+    t.wait_mode("RAW");
+    t.send("blk\r");
+    t.wait_text("restoring it: ok");
     // By the command line into a directory of one's own, and back.
     let dir = house.path().join("snap").display().to_string();
     house.ok(&["vm", "snapshot", &dir, "--name", "demo"]);

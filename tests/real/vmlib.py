@@ -1,8 +1,9 @@
-"""What the tests with a real Linux guest have in common: a machine, its shell, and its control socket."""
-import json, os, re, shutil, socket, subprocess, sys, threading, time
+"""What the VM scripts have in common: a VM's API, its serial console, and its memory map."""
+import atexit, http.client, json, os, re, shutil, socket, subprocess, sys, threading, time
+from session import QD, enter_home, until
 
-MACHINE = os.environ.get("MACHINE", "target/release/examples/machine")
-GUEST = os.environ.get("GUEST", "")
+HERE = os.path.dirname(os.path.abspath(__file__))
+GUEST = os.path.abspath(os.environ.get("GUEST", ""))
 # For hosts whose KVM emulates ring 0; harmless elsewhere.
 ARGS = ("console=ttyS0 reboot=k panic=-1 mitigations=off nopti noxsave nokaslr "
         "clearcpuid=popcnt,cx16,rdtscp,smap,invpcid,pcid,erms,fsrm,rdrand,rdseed quiet")
@@ -14,19 +15,29 @@ def skip(reason):
 
 
 def ready():
-    """Looks for all that is needed; the network is one of the script's own."""
-    if not os.path.exists(MACHINE):
-        sys.exit(f"there is no {MACHINE}: cargo build --release -p qd-vm --example machine")
+    """Checks the prerequisites, then moves into a new network namespace with `tap0` and a temporary directory with the guest."""
+    if not os.path.exists(QD):
+        sys.exit(f"there is no {QD}: cargo build --release")
     if not all(os.path.exists(f"{GUEST}/{f}") for f in ("vmlinux", "initrd.cpio")):
         skip("GUEST names no directory with `vmlinux` (virtio-mmio, ext4, vsock) and a busybox `initrd.cpio` that says GUEST-READY")
     if os.geteuid() != 0 or not os.access("/dev/kvm", os.W_OK):
         skip("needs root for a tap, and /dev/kvm")
-    missing = [p for p in ("ip", "cc", "mkfs.ext4", "debugfs", "unshare", "ping") if not shutil.which(p)]
+    missing = [p for p in ("ip", "cc", "mkfs.ext4", "debugfs", "unshare", "ping", "tmux", "curl", "cpio") if not shutil.which(p)]
     if missing:
         skip(f"not installed: {', '.join(missing)}")
     if not os.environ.get("IN_NETWORK"):
         os.environ["IN_NETWORK"] = "1"
         os.execvp("unshare", ["unshare", "-n", sys.executable, *sys.argv])
+    home = enter_home()
+    os.symlink(QD, "firecracker")
+    for name in ("vmlinux", "initrd.cpio"):
+        shutil.copy(f"{GUEST}/{name}", name)
+    run("ip link set lo up && ip tuntap add tap0 mode tap && ip addr add 10.0.0.1/24 dev tap0 && ip link set tap0 up", check=True)
+    return home
+
+
+def run(command, **more):
+    return subprocess.run(command, shell=True, capture_output=True, text=True, **more)
 
 
 class Count:
@@ -49,23 +60,26 @@ class Count:
 
 
 class Machine:
-    """A machine in a process of its own. `how` is `run` with a configuration or `load` with a snapshot's files."""
+    """A process whose standard input and output are a VM's console, and that VM's API socket.
+
+    By default it is a new `firecracker` process that waits for requests.
+    """
 
     count = 0
 
-    def __init__(self, tmp, how, body):
+    def __init__(self, command=None, api_sock=None, wrapper=(), flags=()):
         Machine.count += 1
-        self.control = f"{tmp}/control{Machine.count}"
-        path = f"{tmp}/{how}{Machine.count}.json"
-        with open(path, "w") as f:
-            json.dump(body, f)
-        self.begin = time.time()
-        self.process = subprocess.Popen([MACHINE, self.control, how, path], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        self.api_sock = api_sock or f"api{Machine.count}.sock"
+        command = command or [*wrapper, "./firecracker", "--api-sock", self.api_sock, *flags]
+        self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        atexit.register(self.kill)
+        self.first_byte = None
         self.text, self.news, self.marks = "", threading.Condition(), 0
         threading.Thread(target=self.read, daemon=True).start()
 
     def read(self):
         while data := os.read(self.process.stdout.fileno(), 65536):
+            self.first_byte = self.first_byte or time.perf_counter()
             with self.news:
                 self.text += data.decode(errors="replace")
                 self.news.notify_all()
@@ -90,13 +104,11 @@ class Machine:
     def shell(self):
         """Waits for the guest's prompt and takes a shell that neither echoes nor edits lines."""
         self.expect("GUEST-READY")
-        ready = time.time() - self.begin
         self.expect("[#$] ")
         # What is typed before the loop reads would be the line editor's. (`cat | sh` would not do: a splice from a terminal keeps
         # the pipe locked until the next line comes.)
         self.say("stty -echo; echo NEW''SHELL; while IFS= read -r l; do eval \"$l\"; done\n")
         self.expect("NEWSHELL")
-        return ready
 
     def sh(self, command, seconds=300):
         """Runs a command in the guest's shell: its status and what it printed."""
@@ -105,40 +117,58 @@ class Machine:
         before, m = self.expect(rf"END-(\d+)-{self.marks}\r?\n", seconds)
         return int(m[1]), before.replace("\r", "").strip()
 
-    def ask(self, word):
-        """A word to the control socket."""
-        for _ in range(200):
-            try:
-                with socket.socket(socket.AF_UNIX) as s:
-                    s.connect(self.control)
-                    s.sendall(word.encode() + b"\n")
-                    return json.loads(s.makefile().readline())
-            except (FileNotFoundError, ConnectionRefusedError):
-                time.sleep(0.05)
-        sys.exit("the machine has no control socket")
+    def request(self, method, path, **body):
+        """The status and the JSON of the answer."""
+        client = http.client.HTTPConnection("localhost")
+        with socket.socket(socket.AF_UNIX) as client.sock:
+            until(lambda: client.sock.connect_ex(self.api_sock) == 0)
+            client.request(method, path, json.dumps(body) if body else None)
+            answer = client.getresponse()
+            return answer.status, json.loads(answer.read() or "null")
 
-    def rss(self):
-        """Resident bytes: guest memory (its mapping is the largest), and all else."""
-        guest = other = 0
-        size = 0
-        for line in open(f"/proc/{self.process.pid}/smaps"):
-            if re.match(r"[0-9a-f]+-", line):
-                a, b = line.split(" ")[0].split("-")
-                size = int(b, 16) - int(a, 16)
-            elif line.startswith("Rss:"):
-                n = int(line.split()[1]) << 10
-                guest, other = (guest + n, other) if size >= 32 << 20 else (guest, other + n)
-        return guest, other
+    def api(self, method, path, **body):
+        """The JSON of a request that must succeed."""
+        status, answer = self.request(method, path, **body)
+        assert status < 300, (path, answer)
+        return answer
 
-    def stop(self):
-        self.process.terminate()
+    def kill(self):
+        self.process.kill()
         self.process.wait()
 
 
+def extract_demo_guest():
+    """Writes the built-in guest's image to the file `demo`."""
+    demo = Machine([QD, "vm", "demo"], "run/quarterdeck/vm/demo.sock")
+    demo.expect("demo> ")
+    shutil.copyfile(demo.api("GET", "/vm/config")["boot-source"]["kernel_image_path"], "demo")
+    demo.say("halt\r")
+    demo.process.wait()
+
+
+def resident(pid, guest_mib=96):
+    """MiB by smaps: RSS of guest memory (the mappings of that size), RSS of all else, and the anonymous part of the latter."""
+    guest = other = anonymous = 0
+    for line in open(f"/proc/{pid}/smaps"):
+        key, value = line.split()[:2]
+        if key == "Size:":
+            is_guest = int(value) == guest_mib << 10
+        elif key == "Rss:" and is_guest:
+            guest += int(value)
+        elif key == "Rss:":
+            other += int(value)
+        elif key == "Anonymous:" and not is_guest:
+            anonymous += int(value)
+    return guest / 1024, other / 1024, anonymous / 1024
+
+
 def config(**more):
-    """A machine of 96 MiB that starts the guest."""
-    return {
-        "boot-source": {"kernel_image_path": f"{GUEST}/vmlinux", "initrd_path": f"{GUEST}/initrd.cpio", "boot_args": ARGS},
+    """Writes and returns `vm.json`: the Linux guest with 96 MiB, and further sections."""
+    sections = {
+        "boot-source": {"kernel_image_path": "vmlinux", "initrd_path": "initrd.cpio", "boot_args": ARGS},
         "machine-config": {"vcpu_count": 1, "mem_size_mib": 96, "track_dirty_pages": True},
         **{k.replace("_", "-"): v for k, v in more.items()},
     }
+    with open("vm.json", "w") as file:
+        json.dump(sections, file)
+    return sections

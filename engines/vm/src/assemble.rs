@@ -1,7 +1,7 @@
 //! Machines are put together here, from a configuration or from a snapshot.
 
-use std::sync::Arc;
-use std::sync::atomic::AtomicI32;
+use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use kvm_bindings::{KVM_MEM_LOG_DIRTY_PAGES, KVM_PIT_SPEAKER_DUMMY, kvm_pit_config, kvm_userspace_memory_region};
@@ -12,7 +12,7 @@ use qd_vm_devices::i8042::{self, I8042};
 use qd_vm_devices::serial::{self, Serial};
 use qd_vm_devices::virtio::mmio::{self, Mmio};
 use qd_vm_devices::{Backing, Memory, allocate_on};
-use qd_vm_model::config::{HugePages, Machine as MachineConfig};
+use qd_vm_model::config::{HugePages, Machine as MachineConfig, RateLimiter};
 use qd_vm_model::file::CpuSource;
 use qd_vm_model::{VmConfig, cpu::CpuConfig};
 use vm_memory::{Address, Bytes, GuestAddress, GuestMemoryBackend, GuestMemoryRegion};
@@ -62,7 +62,10 @@ fn memory(machine: &MachineConfig) -> Result<Memory, VmError> {
     if let Some(all) = host_memory()
         && bytes > all
     {
-        return Err(failed(format!("the host has {} MiB with its swap", all >> 20)));
+        return Err(failed(format!(
+            "the host has {} MiB with its swap; lower mem_size_mib",
+            all >> 20
+        )));
     }
     let (backing, hint) = match machine.huge_pages {
         HugePages::None => (Backing::Pages, ""),
@@ -100,6 +103,21 @@ fn connect(vm: &VmFd, memory: &Memory, dirty: bool) -> Result<(), VmError> {
     Ok(())
 }
 
+/// Where the UART's output goes. Bytes above a configured rate are dropped and counted, as in Firecracker.
+fn serial_output(config: &VmConfig, console: Arc<Console>, dropped: Arc<AtomicU64>) -> impl FnMut(u8) + Send + use<> {
+    let bandwidth = config.serial.as_ref().and_then(|s| s.rate_limiter);
+    let mut limiter = setup::limiter(Some(RateLimiter { bandwidth, ops: None }));
+    let start = Instant::now();
+    move |byte| {
+        let now = || u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX);
+        if limiter.is_open() || limiter.take(1, now()).is_ok() {
+            console.put(byte);
+        } else {
+            dropped.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+}
+
 impl Parts {
     /// Makes the machine around its memory and devices.
     pub(crate) fn new(
@@ -116,23 +134,28 @@ impl Parts {
             .map_err(kvm("take the address of its page table"))?;
         vm.set_tss_address(tss)
             .map_err(kvm("take the address of its task state"))?;
+        // Before the in-kernel devices: they start SRCU grace periods, which a new memory slot would have to wait for.
+        let dirty = config.machine_config.as_ref().is_some_and(|m| m.track_dirty_pages);
+        connect(&vm, &memory, dirty)?;
         vm.create_irq_chip().map_err(kvm("make interrupt controllers"))?;
         let pit = kvm_pit_config {
             flags: KVM_PIT_SPEAKER_DUMMY,
             ..Default::default()
         };
         vm.create_pit2(pit).map_err(kvm("make a timer"))?;
-        let dirty = config.machine_config.as_ref().is_some_and(|m| m.track_dirty_pages);
-        connect(&vm, &memory, dirty)?;
 
         let console = Console::new(options.console, Arc::clone(&options.watch));
         let copy = Copy::open(config.serial.as_ref(), &console)?;
-        let out = Arc::clone(&console);
-        let serial = Serial::new(Line::new(&vm, serial::IRQ)?, Box::new(move |b| out.put(b)));
+        let serial_dropped = Arc::default();
+        let output = serial_output(config, Arc::clone(&console), Arc::clone(&serial_dropped));
+        let serial = Serial::new(Line::new(&vm, serial::IRQ)?, Box::new(output));
         let mut bus = Bus {
             serial: Arc::new(Mutex::new(serial)),
             keyboard: Arc::new(Mutex::new(I8042::new(Line::new(&vm, i8042::IRQ)?))),
             slots: Vec::new(),
+            serial_dropped,
+            boot_complete: OnceLock::new(),
+            watch: Arc::clone(&options.watch),
         };
         let (mut names, mut irq) = (Vec::new(), layout::FIRST_IRQ);
         let mut at = layout::DEVICES;
@@ -202,9 +225,10 @@ impl Parts {
             config,
             mmds: options.mmds,
             dirty: Mutex::default(),
+            page_fault_handler: Mutex::default(),
             latencies: crate::metrics::Latencies::default(),
         };
-        machine.spawn(worker)?;
+        machine.spawn(worker, options.seccomp)?;
         Ok(machine)
     }
 }
@@ -232,9 +256,12 @@ impl Machine {
         let initrd = source
             .initrd_path
             .as_deref()
-            .map(|p| setup::open("initrd", p, false))
+            .map(|path| {
+                let file = setup::open("initrd", path, false)?;
+                crate::truncation::check("initrd", path, &file).map(|()| file)
+            })
             .transpose()?;
-        let devices = setup::devices(config, &options.mmds)?;
+        let devices = setup::devices(config, &options.mmds, setup::Startup::Boot)?;
         let parts = Parts::new(&host, config, devices, memory(&machine)?, &options)?;
 
         let places: Vec<Announced> = parts.bus.slots.iter().map(|s| s.place).collect();

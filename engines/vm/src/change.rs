@@ -68,14 +68,19 @@ impl Machine {
         let id = &update.drive_id;
         if let Some(path) = &update.path_on_host {
             let known = self.current();
-            let read_only = known.drives.iter().any(|d| d.drive_id == *id && d.read_only());
-            let file = setup::open("drive", path, !read_only)?;
+            let drive = known.drives.iter().find(|d| d.drive_id == *id);
+            let file = setup::open("drive", path, !drive.is_some_and(|d| d.read_only()))?;
+            let to_lock = file.try_clone();
             let swapped = self.with(Kind::Drive, id, Tell::Driver, |b: &mut Block| b.swap(file))?;
             swapped.map_err(|why| VmError::Open {
                 what: "drive",
                 path: path.clone(),
                 why,
             })?;
+            // Only now: a rescan names the same file, whose old descriptor held the lock.
+            if let (Some(drive), Ok(file)) = (drive, to_lock) {
+                let _best_effort = setup::lock(drive, &file);
+            }
         }
         if let Some(new) = update.rate_limiter {
             self.with(Kind::Drive, id, Tell::Nobody, |b: &mut Block| {

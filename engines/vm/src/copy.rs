@@ -8,13 +8,12 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::sync::Arc;
 
-use qd_vm_devices::limiter::Limiter;
 use qd_vm_model::config::Serial;
-use vmm_sys_util::eventfd::{EFD_NONBLOCK, EventFd};
+use vmm_sys_util::eventfd::EventFd;
 
+use crate::VmError;
 use crate::console::Console;
 use crate::error::system;
-use crate::{VmError, setup};
 
 /// Bytes that are written at a time.
 const PIECE: usize = 16 << 10;
@@ -26,7 +25,6 @@ pub(crate) struct Copy {
     console: Arc<Console>,
     file: File,
     from: u64,
-    limiter: Limiter,
     lost: u64,
     /// What wakes the devices' thread when there is something to write.
     pub(crate) bell: EventFd,
@@ -35,7 +33,7 @@ pub(crate) struct Copy {
 impl Copy {
     /// One where the configuration says so.
     pub(crate) fn open(config: Option<&Serial>, console: &Arc<Console>) -> Result<Option<Copy>, VmError> {
-        let Some((serial, path)) = config.and_then(|s| s.serial_out_path.as_ref().map(|p| (s, p))) else {
+        let Some(path) = config.and_then(|s| s.serial_out_path.as_ref()) else {
             return Ok(None);
         };
         let file = File::options()
@@ -50,23 +48,19 @@ impl Copy {
                 path: path.clone(),
                 why,
             })?;
-        let bell = EventFd::new(EFD_NONBLOCK).map_err(system("an event"))?;
+        let bell = crate::wiring::eventfd()?;
         console.wake(bell.try_clone().map_err(system("an event"))?);
         Ok(Some(Copy {
             bell,
             console: Arc::clone(console),
             file,
             from: 0,
-            limiter: Limiter {
-                bytes: serial.rate_limiter.as_ref().and_then(setup::bucket),
-                ops: None,
-            },
             lost: 0,
         }))
     }
 
     /// Writes what is new: nanoseconds after which there is more to do, if it could not write all.
-    pub(crate) fn work(&mut self, now: u64) -> Option<u64> {
+    pub(crate) fn work(&mut self) -> Option<u64> {
         loop {
             let new = self.console.peek(self.from, PIECE);
             self.lost += new.lost;
@@ -75,13 +69,9 @@ impl Copy {
             }
             let start = new.next - u64::try_from(new.bytes.len()).unwrap_or(0);
             self.from = start;
-            if let Err(wait) = self.limiter.ready(now) {
-                return Some(wait);
-            }
             match self.file.write(&new.bytes) {
                 Ok(n) => {
                     let n = u64::try_from(n).unwrap_or(0);
-                    self.limiter.spend(n);
                     self.from = start + n;
                 }
                 Err(e) if e.kind() == std::io::ErrorKind::WouldBlock => return Some(FULL),
@@ -93,12 +83,6 @@ impl Copy {
                 }
             }
         }
-    }
-
-    /// Writes what it can before the machine is gone.
-    pub(crate) fn finish(&mut self) {
-        self.limiter = Limiter::default();
-        self.work(0);
     }
 }
 

@@ -37,6 +37,21 @@ pub enum VmError {
         /// What the host said.
         why: std::io::Error,
     },
+    /// An image is shorter than its own headers say.
+    #[error("the {what} {path} is truncated ({len} of at least {needed} bytes): copy or build it again")]
+    Truncated {
+        /// What it is for.
+        what: &'static str,
+        /// Its path.
+        path: String,
+        /// Its length in bytes.
+        len: u64,
+        /// The length that its headers require, in bytes.
+        needed: u64,
+    },
+    /// Another VM has the drive at this path open, and one of the two would write to it.
+    #[error("the drive {0} is in use: stop the VM that has it, use a copy, or attach it read-only to both")]
+    DriveLocked(String),
     /// A tap cannot be used.
     #[error(transparent)]
     Tap(#[from] qd_vm_devices::virtio::tap::TapError),

@@ -21,16 +21,18 @@ mod seccomp;
 mod setup;
 mod snapshot;
 mod state;
+mod truncation;
 mod vcpu;
 mod wiring;
 mod worker;
 
 pub use console::{Console, Read};
 pub use error::VmError;
-pub use machine::{Counts, DriveCounts, Exits, Machine, Options, State, Watch};
+pub use machine::{Counts, DriveCounts, Exits, Machine, Options, Seccomp, State, Watch};
 pub use metrics::since;
 pub use probe::{Host, Missing, host};
 pub use setup::{Kind, limiter};
+pub use snapshot::copy_sparse;
 pub use vcpu::End;
 
 pub use qd_vm_boot as boot;

@@ -38,12 +38,24 @@ pub struct Options {
     pub watch: Watch,
     /// What guests are told by MMDS. Whoever writes it (the API) shares it with the machine, before its start too.
     pub mmds: Arc<Mmds>,
+    /// Whether its threads are filtered.
+    pub seccomp: Seccomp,
+}
+
+/// Whether vCPU and device threads run under a seccomp filter.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Seccomp {
+    /// They do, where the kernel supports it.
+    Enabled,
+    /// They do not: Firecracker's `--no-seccomp`.
+    Disabled,
 }
 
 impl Default for Options {
     fn default() -> Options {
         Options {
             console: 256 << 10,
+            seccomp: Seccomp::Enabled,
             watch: Arc::new(|| ()),
             mmds: Arc::new(Mmds::new(mmds::DEFAULT_LIMIT, Box::new(setup::random))),
         }
@@ -130,6 +142,7 @@ pub struct Machine {
     pub(crate) current: Mutex<VmConfig>,
     pub(crate) mmds: Arc<Mmds>,
     pub(crate) dirty: Mutex<Dirty>,
+    pub(crate) page_fault_handler: Mutex<Option<crate::snapshot::Handler>>,
     pub(crate) latencies: Latencies,
     // Kept, because KVM forgets a line whose event is closed.
     pub(crate) _generation: Arc<Line>,
@@ -145,7 +158,13 @@ impl std::fmt::Debug for Machine {
 }
 
 impl Machine {
-    pub(crate) fn spawn(&self, worker: worker::Worker) -> Result<(), VmError> {
+    pub(crate) fn spawn(&self, worker: worker::Worker, filter: Seccomp) -> Result<(), VmError> {
+        let restrict = move |role| {
+            if filter == Seccomp::Enabled {
+                // A kernel without filters runs machines all the same.
+                let _ = seccomp::restrict(role);
+            }
+        };
         let mut threads = self.threads.lock();
         let (ids, control) = (Arc::clone(&threads.ids), Arc::clone(&self.control));
         *self.shared.on_end.lock() = Some(Box::new(move || {
@@ -156,8 +175,7 @@ impl Machine {
             .name("qd-vm-devices".to_owned())
             .stack_size(256 << 10)
             .spawn(move || {
-                // A kernel without filters runs machines all the same.
-                let _ = seccomp::restrict(Role::Devices);
+                restrict(Role::Devices);
                 worker.run();
             })
             .map_err(system("a thread"))?;
@@ -169,7 +187,7 @@ impl Machine {
                 if let Some(id) = ids.get(i) {
                     id.store(vcpu::thread_id(), Ordering::SeqCst);
                 }
-                let _ = seccomp::restrict(Role::Vcpu);
+                restrict(Role::Vcpu);
                 vcpu::run(&cpu, &bus, &memory, &shared);
                 if let Some(id) = ids.get(i) {
                     id.store(0, Ordering::SeqCst);
@@ -234,6 +252,8 @@ impl Machine {
     /// Ends it, if it has not ended by itself.
     pub fn stop(&self) {
         self.shared.end(End::Stopped);
+        // Releases threads that wait for a page from a handler that has died.
+        self.page_fault_handler.lock().take();
     }
 
     /// Where it is in its life.
@@ -304,6 +324,36 @@ impl Machine {
     /// KVM's handle of it.
     pub const fn vm(&self) -> &VmFd {
         &self.vm
+    }
+
+    /// Whether it was restored from a snapshot rather than booted.
+    pub fn is_restored(&self) -> bool {
+        self.latencies.load.load(Ordering::Relaxed) > 0
+    }
+
+    /// When the guest reported the end of its boot to the boot timer, if it has.
+    pub fn boot_complete(&self) -> Option<Instant> {
+        self.bus.boot_complete.get().copied()
+    }
+
+    /// CPU time of each vCPU thread, guest and host mode together. Empty where `/proc` is not mounted.
+    pub fn vcpu_times(&self) -> Vec<Duration> {
+        let time = |id: &AtomicI32| {
+            let text =
+                std::fs::read_to_string(format!("/proc/self/task/{}/schedstat", id.load(Ordering::SeqCst))).ok()?;
+            text.split(' ').next()?.parse().ok().map(Duration::from_nanos)
+        };
+        let ids = Arc::clone(&self.threads.lock().ids);
+        ids.iter().map_while(time).collect()
+    }
+
+    /// Bytes of guest memory dirtied so far; a page counts once between two calls. `None` without `track_dirty_pages`, and
+    /// while a snapshot is written.
+    pub fn dirtied_bytes(&self) -> Option<u64> {
+        self.config.machine_config.as_ref().filter(|m| m.track_dirty_pages)?;
+        let mut dirty = self.dirty.try_lock()?;
+        dirty.gather(&self.vm, &self.memory).ok()?;
+        Some(dirty.total * qd_vm_devices::PAGE)
     }
 
     /// Its numbers.

@@ -151,7 +151,11 @@ impl Machine {
                 "failures": e.other,
             }),
         );
-        out.insert("uart".to_owned(), json!({ "write_count": counts.console }));
+        let dropped = self.bus.serial_dropped.load(Ordering::Relaxed);
+        out.insert(
+            "uart".to_owned(),
+            json!({ "write_count": counts.console, "rate_limiter_dropped_bytes": dropped }),
+        );
         let m = self.mmds.counts();
         out.insert(
             "mmds".to_owned(),

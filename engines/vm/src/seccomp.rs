@@ -16,9 +16,7 @@ const COMMON: &[libc::c_long] = &[
     libc::SYS_write,
     libc::SYS_writev,
     libc::SYS_close,
-    libc::SYS_mmap,
     libc::SYS_munmap,
-    libc::SYS_mprotect,
     libc::SYS_mremap,
     libc::SYS_madvise,
     libc::SYS_brk,
@@ -52,7 +50,6 @@ const DEVICES: &[libc::c_long] = &[
     libc::SYS_epoll_pwait,
     libc::SYS_epoll_ctl,
     libc::SYS_accept4,
-    libc::SYS_socket,
     libc::SYS_connect,
     libc::SYS_shutdown,
     libc::SYS_sendmsg,
@@ -87,6 +84,20 @@ fn program(role: Role) -> Result<BpfProgram, seccompiler::BackendError> {
         SeccompRule::new(vec![is])
     };
     rules.insert(libc::SYS_ioctl, ioctls.iter().map(only).collect::<Result<_, _>>()?);
+    let argument = |index, op, value: libc::c_int| {
+        let is = SeccompCondition::new(index, SeccompCmpArgLen::Dword, op, value.unsigned_abs().into())?;
+        SeccompRule::new(vec![is]).map(|rule| vec![rule])
+    };
+    // No new executable memory, and no sockets but vsock's unix ones.
+    for call in [libc::SYS_mmap, libc::SYS_mprotect] {
+        rules.insert(
+            call,
+            argument(2, SeccompCmpOp::MaskedEq(libc::PROT_EXEC.unsigned_abs().into()), 0)?,
+        );
+    }
+    if role == Role::Devices {
+        rules.insert(libc::SYS_socket, argument(0, SeccompCmpOp::Eq, libc::AF_UNIX)?);
+    }
     let no = SeccompAction::Errno(libc::EPERM.unsigned_abs());
     SeccompFilter::new(rules, no, SeccompAction::Allow, TargetArch::x86_64)?.try_into()
 }
@@ -109,6 +120,8 @@ mod tests {
         for role in [Role::Vcpu, Role::Devices] {
             let said = std::thread::spawn(move || {
                 restrict(role)?;
+                let connected = std::net::TcpStream::connect(std::net::SocketAddr::from(([127, 0, 0, 1], 1)));
+                assert_eq!(connected.unwrap_err().kind(), std::io::ErrorKind::PermissionDenied);
                 let room = vec![1u8; 1 << 22];
                 Ok::<_, String>((room.len(), std::fs::File::open("/etc/passwd").map_err(|e| e.kind())))
             });

@@ -1,6 +1,6 @@
 //! From a configuration to devices: files, taps and sockets are opened here, before anything of KVM is made.
 
-use std::fs::{File, OpenOptions};
+use std::fs::{File, OpenOptions, TryLockError};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -69,9 +69,33 @@ pub(crate) fn open(what: &'static str, path: &str, write: bool) -> Result<File, 
     Ok(file)
 }
 
-fn drive(d: &Drive) -> Result<Block, VmError> {
+/// How a machine comes to run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Startup {
+    Boot,
+    /// Drives are not checked: Firecracker's API gives clones of a snapshot no way to name other files.
+    Restore,
+}
+
+/// Takes the advisory lock on a drive's file: shared to read, exclusive to write.
+pub(crate) fn lock(drive: &Drive, file: &File) -> Result<(), TryLockError> {
+    if drive.read_only() {
+        file.try_lock_shared()
+    } else {
+        file.try_lock()
+    }
+}
+
+fn drive(d: &Drive, startup: Startup) -> Result<Block, VmError> {
     let path = d.path_on_host.as_deref().unwrap_or_default();
     let file = open("drive", path, !d.read_only())?;
+    let in_use = matches!(lock(d, &file), Err(TryLockError::WouldBlock));
+    if startup == Startup::Boot {
+        if in_use {
+            return Err(VmError::DriveLocked(path.to_owned()));
+        }
+        crate::truncation::check("drive", path, &file)?;
+    }
     let options = block::Options {
         read_only: d.read_only(),
         writeback: d.cache_type == CacheType::Writeback,
@@ -114,7 +138,7 @@ pub(crate) fn random(out: &mut [u8]) {
 }
 
 /// All devices that are configured, in the order in which kernels find them.
-pub(crate) fn devices(config: &VmConfig, mmds: &Arc<Mmds>) -> Result<Vec<Named>, VmError> {
+pub(crate) fn devices(config: &VmConfig, mmds: &Arc<Mmds>, startup: Startup) -> Result<Vec<Named>, VmError> {
     let mut all = Vec::new();
     let mut add = |kind, id: &str, device: Box<dyn Device>| {
         all.push(Named {
@@ -134,7 +158,7 @@ pub(crate) fn devices(config: &VmConfig, mmds: &Arc<Mmds>) -> Result<Vec<Named>,
         add(Kind::Balloon, "balloon", Box::new(Balloon::new(options)));
     }
     for d in &config.drives {
-        add(Kind::Drive, &d.drive_id, Box::new(drive(d)?));
+        add(Kind::Drive, &d.drive_id, Box::new(drive(d, startup)?));
     }
     if let Some(m) = &config.mmds_config {
         let session = match m.version {
@@ -172,12 +196,12 @@ pub(crate) fn devices(config: &VmConfig, mmds: &Arc<Mmds>) -> Result<Vec<Named>,
 pub(crate) fn command_line(config: &VmConfig, given: &str) -> String {
     let mut line = given.to_owned();
     if let Some(root) = config.drives.iter().find(|d| d.is_root_device) {
-        line.push_str(" root=");
-        match &root.partuuid {
-            Some(id) => line.extend(["PARTUUID=", id]),
-            None => line.push_str("/dev/vda"),
-        }
-        line.push_str(if root.read_only() { " ro" } else { " rw" });
+        let device = root
+            .partuuid
+            .as_ref()
+            .map_or("/dev/vda".to_owned(), |id| format!("PARTUUID={id}"));
+        let mode = if root.read_only() { "ro" } else { "rw" };
+        qd_vm_boot::add_parameter(&mut line, &format!("root={device} {mode}"));
     }
     line
 }

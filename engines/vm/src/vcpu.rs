@@ -12,7 +12,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use kvm_ioctls::{VcpuExit, VcpuFd};
 use parking_lot::{Condvar, Mutex};
 use qd_vm_devices::Memory;
-use qd_vm_devices::i8042::Asked;
 use vm_memory::{Bytes, GuestAddress};
 
 use crate::wiring::Bus;
@@ -22,6 +21,8 @@ use crate::wiring::Bus;
 pub enum End {
     /// The guest asked for a reset (i8042, `reboot`): machines of this kind end by it.
     Reset,
+    /// The guest entered ACPI S5 (`poweroff`).
+    PowerOff,
     /// Its owner stopped it.
     Stopped,
     /// A triple fault: the processor gave up.
@@ -51,6 +52,7 @@ impl std::fmt::Display for End {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             End::Reset => write!(f, "the guest reset the machine"),
+            End::PowerOff => write!(f, "the guest powered off"),
             End::Stopped => write!(f, "stopped"),
             End::TripleFault { rip } => write!(f, "triple fault: the guest's processor shut down at {rip:#x}"),
             End::Internal { suberror, rip, code } => {
@@ -243,8 +245,8 @@ fn enter(cpu: &mut VcpuFd, bus: &Bus, memory: &Memory, shared: &Shared) -> Optio
         match exit {
             VcpuExit::IoOut(port, data) => {
                 count(&exits.io_out);
-                if bus.port_write(port, data) == Asked::Reset {
-                    return Some(End::Reset);
+                if let Some(end) = bus.port_write(port, data) {
+                    return Some(end);
                 }
             }
             VcpuExit::IoIn(port, data) => {

@@ -1,19 +1,28 @@
 //! Which device answers at which port and address, and how their events reach KVM.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Instant;
 
 use kvm_ioctls::{IoEventAddress, VmFd};
 use parking_lot::Mutex;
-use qd_vm_boot::Announced;
+use qd_vm_boot::{Announced, layout};
 use qd_vm_devices::i8042::{self, Asked, I8042};
 use qd_vm_devices::serial::{self, Serial};
 use qd_vm_devices::virtio::mmio::{self, Mmio};
 use qd_vm_devices::{Interrupt, Memory};
-use vmm_sys_util::eventfd::{EFD_NONBLOCK, EventFd};
+use vmm_sys_util::eventfd::{EFD_CLOEXEC, EFD_NONBLOCK, EventFd};
 
-use crate::VmError;
 use crate::error::{kvm, system};
+use crate::{End, VmError, Watch};
+
+/// `SLP_EN` with the sleep type of S5.
+const POWER_OFF: u8 = 1 << 5 | layout::SLEEP_TYPE_OFF << 2;
+
+/// A non-blocking eventfd that child processes do not inherit.
+pub(crate) fn eventfd() -> Result<EventFd, VmError> {
+    EventFd::new(EFD_NONBLOCK | EFD_CLOEXEC).map_err(system("an eventfd"))
+}
 
 /// A line into the guest: an event that KVM turns into an edge.
 pub(crate) struct Line {
@@ -24,7 +33,7 @@ pub(crate) struct Line {
 
 impl Line {
     pub(crate) fn new(vm: &VmFd, line: u32) -> Result<Arc<Line>, VmError> {
-        let event = EventFd::new(EFD_NONBLOCK).map_err(system("an event"))?;
+        let event = eventfd()?;
         vm.register_irqfd(&event, line).map_err(kvm("connect an interrupt"))?;
         Ok(Arc::new(Line {
             event,
@@ -55,7 +64,7 @@ impl Slot {
     pub(crate) fn new(vm: &VmFd, mmio: Arc<Mmio>, place: Announced) -> Result<Slot, VmError> {
         let mut events = Vec::new();
         for q in 0..mmio.queues() {
-            let event = EventFd::new(EFD_NONBLOCK).map_err(system("an event"))?;
+            let event = eventfd()?;
             let at = IoEventAddress::Mmio(place.at + mmio::NOTIFY);
             let index = u32::try_from(q).map_err(|e| VmError::Config(e.to_string()))?;
             vm.register_ioevent(&event, &at, index)
@@ -86,13 +95,18 @@ pub(crate) struct Bus {
     pub(crate) serial: Arc<Mutex<Serial>>,
     pub(crate) keyboard: Arc<Mutex<I8042>>,
     pub(crate) slots: Vec<Slot>,
+    /// Bytes of serial output that the rate limiter dropped.
+    pub(crate) serial_dropped: Arc<AtomicU64>,
+    /// When the guest first wrote to the boot timer.
+    pub(crate) boot_complete: OnceLock<Instant>,
+    pub(crate) watch: Watch,
 }
 
 /// Ports of the keyboard controller.
 const KEYBOARD_END: u16 = i8042::PORT + 5;
 
 impl Bus {
-    pub(crate) fn port_write(&self, port: u16, data: &[u8]) -> Asked {
+    pub(crate) fn port_write(&self, port: u16, data: &[u8]) -> Option<End> {
         // Both devices have ports of a byte; more bytes are one after the other, as `rep outs` has them.
         match port {
             serial::PORT..0x400 => {
@@ -103,13 +117,14 @@ impl Bus {
                 let mut keyboard = self.keyboard.lock();
                 for byte in data {
                     if keyboard.write(port - i8042::PORT, *byte) == Asked::Reset {
-                        return Asked::Reset;
+                        return Some(End::Reset);
                     }
                 }
             }
+            layout::SLEEP_PORT if data == [POWER_OFF] => return Some(End::PowerOff),
             _ => {}
         }
-        Asked::Nothing
+        None
     }
 
     pub(crate) fn port_read(&self, port: u16, data: &mut [u8]) {
@@ -144,6 +159,10 @@ impl Bus {
     }
 
     pub(crate) fn write(&self, at: u64, data: &[u8], memory: &Memory) {
+        if at == layout::BOOT_TIMER && data == [layout::BOOT_COMPLETE] && self.boot_complete.set(Instant::now()).is_ok()
+        {
+            (self.watch)();
+        }
         if let Some((slot, offset)) = self.slot(at, data.len())
             && let Some(queue) = slot.mmio.write(offset, data, memory)
         {

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex};
 use qd_vm_devices::Memory;
 use vmm_sys_util::epoll::{ControlOperation, Epoll, EpollEvent, EventSet};
-use vmm_sys_util::eventfd::{EFD_NONBLOCK, EventFd};
+use vmm_sys_util::eventfd::EventFd;
 
 use crate::VmError;
 use crate::copy::Copy;
@@ -38,7 +38,7 @@ impl Control {
         Ok(Control {
             wanted: Mutex::new((Wanted::Pause, false)),
             changed: Condvar::new(),
-            event: EventFd::new(EFD_NONBLOCK).map_err(system("an event"))?,
+            event: crate::wiring::eventfd()?,
         })
     }
 
@@ -181,10 +181,9 @@ impl Worker {
     }
 
     fn copy(&mut self) {
-        let now = self.now();
         // Its place in the list is one that no device has.
         self.later.retain(|l| l.slot != usize::MAX);
-        if let Some(wait) = self.copy.as_mut().and_then(|c| c.work(now)) {
+        if let Some(wait) = self.copy.as_mut().and_then(Copy::work) {
             self.after(wait, usize::MAX, 0);
         }
     }
@@ -217,7 +216,7 @@ impl Worker {
             }
         }
         if let Some(copy) = &mut self.copy {
-            copy.finish();
+            copy.work();
         }
     }
 }

@@ -190,7 +190,7 @@ fn a_drive_gets_another_file_and_the_console_one_as_well() {
     rig.expect("restoring it: ok");
     rig.say("halt\r");
     let (end, _) = rig.end();
-    assert_eq!(end, End::Reset);
+    assert_eq!(end, End::PowerOff);
     let all = rig.machine.console().read(0, 1 << 20).bytes;
     drop(rig);
     assert_eq!(std::fs::read(&out).unwrap(), all, "all that was said is in the file");

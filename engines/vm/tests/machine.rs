@@ -339,7 +339,7 @@ fn the_demo_guest_answers() {
     rig.say("blk\rhalt\r");
     let (end, said) = rig.end();
     assert!(
-        end == End::Reset && said.contains("no drive") && said.ends_with("bye\n"),
+        end == End::PowerOff && said.contains("no drive") && said.ends_with("bye\n"),
         "{end} {said}"
     );
     assert!(rig.machine.wait(LIMIT).is_some());

@@ -40,7 +40,7 @@ fn load(c: &Create) -> Load {
         track_dirty_pages: true,
         resume_vm: false,
         network_overrides: Vec::new(),
-        vsock_override: None,
+        ..Load::default()
     }
 }
 

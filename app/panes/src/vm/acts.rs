@@ -1,7 +1,7 @@
 //! What can be done with a machine, and why not where it cannot.
 
 use qd_ui::edit::LineEdit;
-use qd_vm_host::{Command, Life, Seen, Verb, shelf::Kept};
+use qd_vm_host::{Command, Life, Verb, shelf::Kept};
 
 use super::{Ask, Panel, VmPane, form::Form, origin};
 
@@ -25,6 +25,10 @@ pub(super) enum Act {
     Snapshots,
     /// Make a machine of the snapshot under the cursor; offered by the list of them.
     Clone,
+    /// Put its machine back into that state.
+    Restore,
+    /// Compare it with its parent.
+    Diff,
     /// Delete it.
     Forget,
 }
@@ -51,24 +55,26 @@ const ACTS: [Act; 15] = [
 impl Act {
     fn words(self, life: &Life) -> &'static str {
         match self {
-            Act::Pause if *life == Life::Paused => "let it go on",
-            Act::Pause => "pause it",
-            Act::Restart if life.is_alive() => "end it and start it anew",
-            Act::Restart => "start it",
+            Act::Pause if *life == Life::Paused => "resume",
+            Act::Pause => "pause",
+            Act::Restart if life.is_alive() => "restart",
+            Act::Restart => "start",
             Act::Keys => "press Ctrl-Alt-Del",
-            Act::Stop => "ask the guest to end",
-            Act::Kill => "kill it",
-            Act::Remove => "take it off the list",
+            Act::Stop => "shut down",
+            Act::Kill => "kill",
+            Act::Remove => "remove from the list",
             Act::Size => "type `stty` with this pane's size",
-            Act::Facts => "everything about it",
-            Act::Calls => "what was asked by its API",
-            Act::Side => "numbers beside the console, or not",
+            Act::Facts => "describe: state and metrics",
+            Act::Calls => "API log",
+            Act::Side => "show or hide the side panel",
             Act::Machines => "all machines",
-            Act::New => "make a new machine",
-            Act::Edit => "change it and start it anew",
+            Act::New => "new machine",
+            Act::Edit => "edit and restart",
             Act::Snapshot => "take a snapshot",
-            Act::Snapshots => "snapshots, and machines of them",
-            Act::Clone => "make a machine of this snapshot",
+            Act::Snapshots => "snapshots: clone, restore, diff",
+            Act::Clone => "clone this snapshot",
+            Act::Restore => "restore this snapshot",
+            Act::Diff => "compare this snapshot with its parent",
             Act::Forget => "delete this snapshot",
         }
     }
@@ -85,7 +91,15 @@ impl Act {
             Act::Edit => "e",
             Act::Snapshot => "W",
             Act::Snapshots => "x",
-            Act::Keys | Act::Stop | Act::Remove | Act::Size | Act::Side | Act::Clone | Act::Forget => "",
+            Act::Keys
+            | Act::Stop
+            | Act::Remove
+            | Act::Size
+            | Act::Side
+            | Act::Clone
+            | Act::Restore
+            | Act::Diff
+            | Act::Forget => "",
         }
     }
 }
@@ -115,7 +129,7 @@ impl VmPane {
         let why = |no: bool, text: &str| no.then(|| text.to_owned());
         match act {
             Act::Pause | Act::Keys | Act::Stop | Act::Kill | Act::Size | Act::Snapshot => {
-                why(!alive, "it does not run")
+                why(!alive, "it is not running")
             }
             Act::Remove if alive => why(true, "it runs; kill it first"),
             Act::Remove => why(self.seen.len() < 2, "it is the only one"),
@@ -123,7 +137,9 @@ impl VmPane {
                 !self.shorts.contains_key(&id),
                 "its configuration is elsewhere; r reads its file again",
             ),
-            Act::Clone | Act::Forget => why(self.kept().is_none(), "no snapshot is selected"),
+            Act::Clone | Act::Restore | Act::Diff | Act::Forget => {
+                why(self.kept().is_none(), "no snapshot is selected")
+            }
             Act::Snapshots => None,
             Act::Restart | Act::Facts | Act::Calls | Act::Side | Act::Machines | Act::New => None,
         }
@@ -157,25 +173,24 @@ impl VmPane {
         match act {
             Act::Kill => self.ask = Some(Ask::Name(LineEdit::new(""), id)),
             Act::Restart if self.life_of(&id).is_alive() => {
-                self.ask = Some(Ask::Sure(format!("end {id} and start it anew?"), act, id));
+                self.ask = Some(Ask::Sure(format!("kill and restart {id}?"), act, id));
             }
             Act::Forget => {
                 let name = self.kept().map(|k| k.name.clone()).unwrap_or_default();
                 self.ask = Some(Ask::Sure(format!("delete the snapshot {name}?"), act, name));
             }
-            Act::Clone => {
-                let Some(kept) = self.kept().cloned() else { return };
-                let shares =
-                    |m: &Seen| m.instance.life().is_alive() && m.instance.id() == kept.vm && !m.view.drives.is_empty();
-                match self.seen.iter().any(shares) {
-                    true => {
-                        let words = format!(
-                            "{} runs and writes to the same drives; make another all the same?",
-                            kept.vm
-                        );
-                        self.ask = Some(Ask::Sure(words, act, kept.name));
-                    }
-                    false => self.carry_out(act, &kept.name),
+            Act::Clone | Act::Restore | Act::Diff => {
+                let Some(Kept { name, vm, .. }) = self.kept().cloned() else {
+                    return;
+                };
+                if act == Act::Restore && self.life_of(&vm).is_alive() {
+                    self.ask = Some(Ask::Sure(
+                        format!("kill {vm} and restore {name} on temporary drives?"),
+                        act,
+                        name,
+                    ));
+                } else {
+                    self.carry_out(act, &name);
                 }
             }
             _ => self.carry_out(act, &id),
@@ -205,13 +220,15 @@ impl VmPane {
             Act::Side => self.side = !self.side,
             Act::Snapshot => self.order(id, Verb::Snapshot),
             Act::Clone => self.call(Command::Clone(id.to_owned())),
+            Act::Restore => self.call(Command::Restore(id.to_owned())),
+            Act::Diff => self.call(Command::Diff(id.to_owned())),
             Act::Forget => self.call(Command::Forget(id.to_owned())),
             Act::Snapshots => {
                 let last = self.snapshots.len().saturating_sub(1);
                 self.panel = Some(Panel::Snapshots(last));
             }
-            Act::Facts => self.panel = Some(Panel::Facts(0)),
-            Act::Calls => self.panel = Some(Panel::Calls(0)),
+            Act::Facts => (self.at, self.panel) = (id.to_owned(), Some(Panel::Facts(0))),
+            Act::Calls => (self.at, self.panel) = (id.to_owned(), Some(Panel::Calls(0))),
             Act::Machines => {
                 let here = self.seen.iter().position(|m| m.instance.id() == self.at);
                 self.panel = Some(Panel::Machines(here.unwrap_or(0)));
@@ -229,13 +246,19 @@ impl VmPane {
     /// A form was filled in.
     pub(super) fn make(&mut self, id: &str, short: qd_vm_host::Short, changes: Option<String>) {
         match origin::birth(id, &short) {
+            Ok(_) if self.desks.contains_key(id) && changes.as_deref() != Some(id) => {
+                self.note = Some((
+                    format!("there is a machine named {id} already: choose another name"),
+                    true,
+                ));
+            }
             Ok(birth) => {
-                if let Some(old) = changes {
-                    self.shorts.remove(&old);
-                    self.order(&old, Verb::Remove);
-                }
+                self.shorts.retain(|name, _| Some(name) != changes.as_ref());
                 self.shorts.insert(id.to_owned(), short);
-                self.call(Command::Create(Box::new(birth)));
+                self.call(match changes {
+                    Some(old) => Command::Replace(old, Box::new(birth)),
+                    None => Command::Create(Box::new(birth)),
+                });
             }
             Err(why) => self.note = Some((why, true)),
         }

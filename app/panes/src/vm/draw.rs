@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use qd_core::Handle;
 use qd_frame::Frame;
 use qd_tty::{Attrs, Cell, CursorShape, Rect, Size};
 use qd_ui::{Look, Role, fit};
@@ -112,13 +113,16 @@ impl VmPane {
         };
         if line.is_empty() && !life.is_alive() && self.panel.is_none() {
             line = match &life {
-                Life::New if self.desks.is_empty() => text("making the machine", Role::TextDim),
+                Life::New if self.desks.is_empty() => match self.handle.state().failure() {
+                    Some(failure) => text(facts::clean(&failure.message), Role::TextError),
+                    None => text("creating the machine", Role::TextDim),
+                },
                 Life::New => text("not started \u{b7} r starts it \u{b7} a actions", Role::TextDim),
                 life => {
                     let why = life.reason().unwrap_or_default();
                     let next = match life {
                         Life::Refused(_) => "r tries again",
-                        _ => "r starts it anew",
+                        _ => "r restarts",
                     };
                     text(
                         format!("{}: {} \u{b7} {next} \u{b7} a actions", life.word(), facts::clean(&why)),
@@ -206,7 +210,7 @@ impl VmPane {
                 let calls = seen.map(|m| m.view.calls.iter().rev().map(facts::call).collect());
                 let calls: Vec<Line> = calls.unwrap_or_default();
                 match calls.is_empty() {
-                    true => (vec![text("nothing was asked by the API yet", Role::TextDim)], None),
+                    true => (vec![text("no API requests yet", Role::TextDim)], None),
                     false => (calls, None),
                 }
             }

@@ -1,10 +1,10 @@
 //! A machine in lines: its state, its numbers, its parts, what was asked of it. For the side panel and the views.
 
-use std::time::{Duration, Instant};
+use std::{sync::Arc, time::Duration};
 
 use qd_core::{Bytes, HumanDuration, Now, Timestamp};
 use qd_ui::Role;
-use qd_vm_host::{Call, Life, Seen, View, shelf::Kept};
+use qd_vm_host::{Call, Life, Part, Seen, View, model::config::TokenBucket, shelf::Kept};
 
 /// A line of pieces with their looks.
 pub(super) type Line = Vec<(String, Role)>;
@@ -43,81 +43,119 @@ pub(super) fn role_of(life: &Life) -> Role {
     }
 }
 
-/// A file, or that it is held in memory.
+/// A file, or that it has no name.
 pub(super) fn file(path: &str) -> String {
     if path.starts_with("/proc/") && path.contains("/fd/") {
-        return "in memory".to_owned();
+        return "(temporary)".to_owned();
     }
     clean(path)
 }
 
-/// What exits of vCPUs were a moment ago, for rates.
+/// The shortest interval that rates are computed over.
+const MIN_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Two samples of one run of a machine, from which rates are computed.
 #[derive(Debug, Default)]
 pub(super) struct Rates {
-    last: Option<(Instant, String, u64, [u64; 6])>,
-    per_second: [f64; 6],
-}
-
-fn exits(v: &View) -> [(&'static str, u64); 6] {
-    let e = &v.exits;
-    [
-        ("port reads", e.io_in),
-        ("port writes", e.io_out),
-        ("mmio reads", e.mmio_read),
-        ("mmio writes", e.mmio_write),
-        ("signals", e.interrupted),
-        ("others", e.other),
-    ]
+    older: Arc<View>,
+    newer: Arc<View>,
 }
 
 impl Rates {
-    /// Takes the numbers of a new look.
-    pub(super) fn take(&mut self, v: &View) {
-        let now = exits(v).map(|(_, n)| n);
-        let fresh = match &self.last {
-            Some((at, id, life, old)) if *id == v.id && *life == v.lives => {
-                if *old == now && at.elapsed() < Duration::from_millis(900) {
-                    return;
-                }
-                let span = at.elapsed().as_secs_f64();
-                if span < 0.2 {
-                    return;
-                }
-                let mut rates = [0.0; 6];
-                for (rate, (new, old)) in rates.iter_mut().zip(now.iter().zip(old)) {
-                    *rate = new.saturating_sub(*old) as f64 / span;
-                }
-                rates
-            }
-            _ => [0.0; 6],
-        };
-        self.per_second = fresh;
-        self.last = Some((Instant::now(), v.id.clone(), v.lives, now));
+    /// Takes a new sample.
+    pub(super) fn take(&mut self, view: &Arc<View>) {
+        let last = &self.newer;
+        if (&last.id, last.lives) != (&view.id, view.lives) || view.uptime < last.uptime {
+            (self.older, self.newer) = (Arc::clone(view), Arc::clone(view));
+        } else if view.uptime >= last.uptime.map(|t| t + MIN_INTERVAL) {
+            self.older = std::mem::replace(&mut self.newer, Arc::clone(view));
+        }
     }
+
+    /// How fast a counter grows; 0 until two samples have it.
+    fn per_second(&self, counter: impl Fn(&View) -> Option<u64>) -> u64 {
+        let rate = || {
+            let interval = self.newer.uptime?.checked_sub(self.older.uptime?)?;
+            let growth = counter(&self.newer)?.checked_sub(counter(&self.older)?)?;
+            u64::try_from((u128::from(growth) * 1000).checked_div(interval.as_millis())?).ok()
+        };
+        rate().unwrap_or(0)
+    }
+}
+
+type Counter = fn(&View) -> u64;
+
+const EXITS: [(&str, Counter); 6] = [
+    ("port reads", |v| v.exits.io_in),
+    ("port writes", |v| v.exits.io_out),
+    ("mmio reads", |v| v.exits.mmio_read),
+    ("mmio writes", |v| v.exits.mmio_write),
+    ("signals", |v| v.exits.interrupted),
+    ("others", |v| v.exits.other),
+];
+
+/// The counters of a drive and of a network interface, as labels and Firecracker's metric names.
+const DEVICE_METRICS: [(&str, &str); 11] = [
+    ("reads", "read_count"),
+    ("read bytes", "read_bytes"),
+    ("writes", "write_count"),
+    ("write bytes", "write_bytes"),
+    ("throttled", "rate_limiter_throttled_events"),
+    ("rx packets", "rx_packets_count"),
+    ("rx bytes", "rx_bytes_count"),
+    ("rx throttled", "rx_rate_limiter_throttled"),
+    ("tx packets", "tx_packets_count"),
+    ("tx bytes", "tx_bytes_count"),
+    ("tx throttled", "tx_rate_limiter_throttled"),
+];
+
+/// A counter's total and rate, unless it is 0. A label that ends in `bytes` gets units.
+fn counter_row(label: &str, v: &View, rates: &Rates, counter: impl Fn(&View) -> Option<u64>) -> Option<Line> {
+    let show = |n: u64| {
+        if label.ends_with("bytes") {
+            Bytes(n).to_string()
+        } else {
+            n.to_string()
+        }
+    };
+    let total = show(counter(v).filter(|n| *n > 0)?);
+    let rate = show(rates.per_second(counter));
+    Some(vec![
+        dim(format!("  {label:<12}")),
+        plain(format!("{total:>10}{rate:>10}/s")),
+    ])
 }
 
 /// The whole machine in lines.
 pub(super) fn lines(seen: &Seen, rates: &Rates) -> Vec<Line> {
     let v = &seen.view;
     let life = seen.instance.life();
-    let mut out: Vec<Line> = vec![vec![(life.word().to_owned(), role_of(&life))]];
-    if let Some(up) = v.uptime {
-        let word = if life.is_alive() { " for " } else { " after " };
-        if let Some(first) = out.first_mut() {
-            first.push(plain(format!("{word}{}", uptime(up))));
-        }
-    }
-    if let Some(why) = life.reason() {
-        out.push(vec![(clean(&why), role_of(&life))]);
-    }
+    let mut state = vec![(life.word().to_owned(), role_of(&life))];
+    let word = if life.is_alive() { "for" } else { "after" };
+    state.extend(v.uptime.map(|up| plain(format!(" {word} {}", uptime(up)))));
+    let mut out = vec![state];
+    out.extend(life.reason().map(|why| vec![(clean(&why), role_of(&life))]));
     let mut row = |name: &str, value: String| out.push(vec![dim(format!("{name:<8}")), plain(value)]);
     if let Some(boot) = v.boot {
-        row("boot", format!("{} to the first word", HumanDuration(boot)));
+        row("boot", format!("{} to the first byte", HumanDuration(boot)));
     }
     row("vcpus", v.vcpus.to_string());
+    let percent = |i: usize| rates.per_second(|v| u64::try_from(v.vcpu_times.get(i)?.as_millis()).ok()) / 10;
+    let loads: Vec<String> = (0..v.vcpu_times.len())
+        .map(|i| format!("{}%", percent(i).min(100)))
+        .collect();
+    for some in loads.chunks(4) {
+        row("load", some.join(" "));
+    }
     row("memory", format!("{} MiB", v.mem_mib));
     if v.resident > 0 {
-        row("held", Bytes(v.resident).to_string());
+        row("rss", Bytes(v.resident).to_string());
+    }
+    if v.dirtied.is_some() {
+        row("dirty", format!("{}/s", Bytes(rates.per_second(|v| v.dirtied))));
+    }
+    if let Some((actual, target)) = v.balloon_mib {
+        row("balloon", format!("{actual} MiB, target {target} MiB"));
     }
     if !v.kernel.is_empty() {
         row("kernel", file(&v.kernel));
@@ -126,75 +164,59 @@ pub(super) fn lines(seen: &Seen, rates: &Rates) -> Vec<Line> {
         row("starts", v.lives.to_string());
     }
     if v.unheard > 0 {
-        row("unheard", format!("{} typed bytes", v.unheard));
+        row("dropped", format!("{} bytes of input", v.unheard));
     }
     if life.is_alive() {
-        out.push(vec![dim("exits, and in a second")]);
-        for ((name, n), rate) in exits(v).into_iter().zip(rates.per_second).filter(|((_, n), _)| *n > 0) {
-            out.push(vec![dim(format!("  {name:<12}")), plain(format!("{n:>10}{rate:>8.0}"))]);
-        }
+        out.push(vec![dim("exits")]);
+        out.extend(
+            EXITS
+                .iter()
+                .filter_map(|(label, count)| counter_row(label, v, rates, |v| Some(count(v)))),
+        );
     }
-    for (head, parts) in [("drives", &v.drives), ("networks", &v.nets)] {
-        if parts.is_empty() {
-            continue;
-        }
-        out.push(vec![dim(head)]);
-        for p in parts {
-            out.push(vec![plain(format!("  {} ", clean(&p.id))), dim(file(&p.what))]);
-            if let Some(words) = traffic(v, &p.id) {
-                out.push(vec![dim(format!("    {words}"))]);
-            }
-            if let Some(why) = v.devices.iter().find(|d| d.id == p.id).and_then(|d| d.broken.as_ref()) {
-                out.push(vec![(format!("    broken: {}", clean(why)), Role::TextError)]);
-            }
-        }
+    for (kind, parts) in [("block", &v.drives), ("net", &v.nets)] {
+        out.extend(parts.iter().flat_map(|part| device(kind, part, v, rates)));
     }
     if let Some(socket) = &seen.socket {
-        out.push(vec![dim("api")]);
-        out.push(vec![plain(format!("  {}", clean(&socket.display().to_string())))]);
+        out.push(vec![dim("api "), plain(clean(&socket.display().to_string()))]);
     }
     out.extend(v.calls.iter().rev().take(5).rev().map(call));
     out
 }
 
-/// What went through a drive or an interface.
-fn traffic(v: &View, id: &str) -> Option<String> {
-    let number = |group: &str, name: &str| v.metrics.get(group)?.get(name)?.as_u64();
-    let (drive, net) = (format!("block_{id}"), format!("net_{id}"));
-    let (group, what) = match v.metrics.get(&drive) {
-        Some(_) => (
-            drive,
-            [
-                ("read", "read_count", "read_bytes"),
-                ("written", "write_count", "write_bytes"),
-            ],
-        ),
-        None => (
-            net,
-            [
-                ("in", "rx_packets_count", "rx_bytes_count"),
-                ("out", "tx_packets_count", "tx_bytes_count"),
-            ],
-        ),
+/// A drive or a network interface with its limits and counters. `kind` is the prefix of its metrics group.
+fn device(kind: &str, part: &Part, v: &View, rates: &Rates) -> Vec<Line> {
+    let mut out = vec![vec![
+        dim(kind),
+        plain(format!(" {} ", clean(&part.id))),
+        dim(file(&part.what)),
+    ]];
+    let rate = |b: TokenBucket| {
+        b.size
+            .saturating_mul(1000)
+            .checked_div(b.refill_time)
+            .filter(|_| b.size > 0)
     };
-    let mut parts = Vec::new();
-    for (word, count, bytes) in what {
-        parts.push(format!(
-            "{} {word}, {}",
-            number(&group, count)?,
-            Bytes(number(&group, bytes)?)
-        ));
+    for (label, limiter) in &part.limits {
+        let bytes = limiter.bandwidth.and_then(rate).map(|n| Bytes(n).to_string());
+        let ops = limiter.ops.and_then(rate).map(|n| format!("{n} ops"));
+        let limits = bytes.into_iter().chain(ops);
+        out.extend(limits.map(|limit| vec![dim(format!("  {label:<12}")), plain(format!("{limit:>20}/s"))]));
     }
-    let throttled = [
-        "rate_limiter_throttled_events",
-        "rx_rate_limiter_throttled",
-        "tx_rate_limiter_throttled",
-    ];
-    let held: u64 = throttled.iter().filter_map(|name| number(&group, name)).sum();
-    if held > 0 {
-        parts.push(format!("held back {held} times"));
+    let group = format!("{kind}_{}", part.id);
+    for (label, name) in DEVICE_METRICS {
+        out.extend(counter_row(label, v, rates, |v| {
+            v.metrics.get(&group)?.get(name)?.as_u64()
+        }));
     }
-    Some(parts.join("; "))
+    let counts = |v: &View| v.devices.iter().find(|d| d.id == part.id).cloned();
+    out.extend(counter_row("interrupts", v, rates, |v| {
+        Some(counts(v)?.transport.interrupts)
+    }));
+    if let Some(why) = counts(v).and_then(|d| d.broken) {
+        out.push(vec![(format!("  broken: {}", clean(&why)), Role::TextError)]);
+    }
+    out
 }
 
 /// A snapshot in a row of the tree.

@@ -28,7 +28,7 @@ use qd_terminal::Scheme;
 use qd_tty::{InputEvent, KeyEvent, KeyKind, MouseButton, MouseKind, Rect, Size};
 use qd_ui::{Look, edit::LineEdit, pane_frame::Scroll};
 use qd_vm_host::{
-    Command, EngineConfig, Life, Reply, Seen, Short, Verb, VmEngine,
+    Command, EngineConfig, Life, OnReboot, Reply, Seen, Short, Verb, VmEngine,
     shelf::{Kept, Shelf},
 };
 
@@ -127,6 +127,12 @@ impl VmPane {
             dir: dir.map(|d| d.join("vm")),
             shelf: Shelf(crate::state::state_dir(spec, "vm").join("snapshots")),
             wake: Arc::clone(&wake),
+            cwd: spec.cwd.as_deref().map(PathBuf::from).unwrap_or_default(),
+            on_reboot: spec
+                .args
+                .get("on-reboot")
+                .map_or(Ok(OnReboot::Stop), |v| v.parse())
+                .map_err(Refused)?,
         };
         let policy = Policy {
             restart: Restart::Never,
@@ -240,6 +246,7 @@ impl VmPane {
                 // The answer to a birth is a name.
                 Ok(Ok(name)) if shows => {
                     self.at = name;
+                    self.waits = false;
                     self.panel = None;
                 }
                 Ok(Ok(words)) => self.tell(words, false),
@@ -262,7 +269,10 @@ impl VmPane {
     }
 
     fn call(&mut self, command: Command) {
-        let shows = matches!(command, Command::Create(_) | Command::Clone(_));
+        let shows = matches!(
+            command,
+            Command::Create(_) | Command::Replace(..) | Command::Clone(_) | Command::Restore(_)
+        );
         match self.handle.call(command) {
             Ok(answer) => self.pending.push((answer, shows)),
             Err(e) => self.tell(e.to_string(), true),

@@ -74,7 +74,10 @@ pub(super) fn read(spec: &PaneSpec) -> Result<Origin, Refused> {
         short = Some(words);
         ("vm", Source::Config(Box::new(config)))
     } else if let Some(dir) = word("snapshot") {
-        ("vm", Source::Snapshot(base.join(dir)))
+        (
+            "vm",
+            Source::Snapshot(base.join(dir), word("net").map(list).unwrap_or_default()),
+        )
     } else if word("api-sock").is_some() {
         ("vm", Source::Api)
     } else {

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use qd_vm_host::Short;
+use qd_vm_host::{OnReboot, Short};
 
 /// `qd vm`.
 #[derive(Debug, Clone, Subcommand)]
@@ -29,21 +29,21 @@ pub(crate) enum VmCommand {
     },
     /// Join a machine's serial console; Ctrl-] leaves it.
     Console(WhichArgs),
-    /// Let a machine's vCPUs stand still.
+    /// Pause a machine.
     Pause(WhichArgs),
-    /// Let a paused machine go on.
+    /// Resume a paused machine.
     Resume(WhichArgs),
     /// Ask a machine's guest to end, and end it when it does not within 10 seconds.
     Stop(WhichArgs),
     /// End a machine at once.
     Kill(WhichArgs),
-    /// End a machine and start it anew.
+    /// Kill a machine and boot it again.
     Restart(WhichArgs),
-    /// Write a snapshot of a machine into a new directory; a machine that runs stands still meanwhile.
+    /// Save a machine's state, memory and writable drives into a new directory; it is paused meanwhile.
     Snapshot(SnapshotArgs),
-    /// Run the machine of a snapshot: in a session in a pane, elsewhere on this terminal.
+    /// Run a snapshot on temporary copies of its drives: in a session in a pane, elsewhere on this terminal.
     Restore(RestoreArgs),
-    /// A machine's numbers, as JSON.
+    /// A machine's metrics, as JSON.
     Metrics(WhichArgs),
     /// Send a request to a machine's API: `qd vm api GET /vm/config`. Without one, print where its socket is.
     Api(ApiArgs),
@@ -93,6 +93,9 @@ pub(crate) struct RunArgs {
     /// A socket for Firecracker's API. Without a configuration or a kernel the machine waits for what is said there.
     #[arg(long, value_name = "PATH")]
     pub(crate) api_sock: Option<PathBuf>,
+    /// What a reboot of the guest does: stop the machine, as Firecracker does, or restart it.
+    #[arg(long, value_name = "stop|restart", default_value = "stop")]
+    pub(crate) on_reboot: OnReboot,
     #[command(flatten)]
     pub(crate) place: PlaceArgs,
 }
@@ -169,6 +172,9 @@ pub(crate) struct SnapshotArgs {
 pub(crate) struct RestoreArgs {
     /// The snapshot's directory.
     pub(crate) dir: PathBuf,
+    /// Another tap for the first network interface. May be given again for the next.
+    #[arg(long, value_name = "TAP")]
+    pub(crate) net: Vec<String>,
     /// The machine's name.
     #[arg(long, default_value = "vm")]
     pub(crate) id: String,

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use qd_vm_host::{client, names, shelf};
+use qd_vm_host::{client, names};
 use serde_json::{Value, json};
 
 use super::{
@@ -102,24 +102,14 @@ pub(super) fn order(w: &WhichArgs, what: &str) -> Result<(), Failure> {
 
 /// `qd vm snapshot`.
 pub(super) fn snapshot(a: &SnapshotArgs) -> Result<(), Failure> {
-    let name = a.name.as_deref();
-    let dir = std::path::absolute(&a.dir).map_err(|e| Failure::failed(format!("{}: {e}", a.dir.display())))?;
-    let at = |e: std::io::Error| Failure::failed(format!("{}: {e}", dir.display()));
-    let runs = ask(name, "GET", "/", None)?.1["state"] == "Running";
-    std::fs::create_dir(&dir).map_err(at)?;
-    let vm = |state: &str| ask(name, "PATCH", "/vm", Some(&json!({ "state": state })));
-    if runs {
-        vm("Paused")?;
+    let (name, socket) = which(a.name.as_deref())?;
+    if socket.is_symlink() {
+        return Err(Failure::failed(format!(
+            "{name} is jailed and cannot write outside its root: use qd vm api PUT /snapshot/create with paths in the jail"
+        )));
     }
-    let create = serde_json::to_value(shelf::create(&dir)).map_err(|e| Failure::of(&e))?;
-    let done = ask(name, "PUT", "/snapshot/create", Some(&create));
-    if runs {
-        vm("Resumed")?;
-    }
-    if done.is_err() {
-        let _left = std::fs::remove_dir_all(&dir);
-    }
-    done.map(drop)
+    let dir = super::run::full(&a.dir)?;
+    ask(Some(&name), "PUT", "/qd/snapshot", Some(&json!(dir))).map(drop)
 }
 
 /// `qd vm metrics`.

@@ -13,6 +13,7 @@ use qd_vm_host::{
         config::{Level, Logger, Metrics},
     },
     names,
+    vm::Seccomp,
 };
 
 use super::{
@@ -149,7 +150,6 @@ fn serve(flags: &Flags) -> Result<(), Failure> {
             flags.seccomp_filter.is_some(),
             "other seccomp filters (--seccomp-filter)",
         ),
-        (flags.boot_timer, "the boot timer (--boot-timer)"),
     ] {
         if asked {
             return Err(Failure::usage(format!("{what} cannot be used with this engine")));
@@ -157,7 +157,15 @@ fn serve(flags: &Flags) -> Result<(), Failure> {
     }
     let runtime = runtime()?;
     runtime.block_on(async {
-        let instance = Instance::new(Settings::new(&flags.id, Arc::new(|| ())));
+        let instance = Instance::new(Settings {
+            boot_timer: flags.boot_timer,
+            seccomp: if flags.no_seccomp {
+                Seccomp::Disabled
+            } else {
+                Seccomp::Enabled
+            },
+            ..Settings::new(&flags.id, Arc::new(|| ()))
+        });
         let act = |action| instance.act(action).map(drop).map_err(Failure::failed);
         let logger = Logger {
             log_path: flags.log_path.clone(),

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use qd_vm_host::{
-    Demo, Instance, Life, Settings,
+    Demo, Instance, Life, OnReboot, Settings,
     api::{self, Api, Paths},
     model::{Action, VmConfig},
     names, shelf,
@@ -44,7 +44,7 @@ fn pane(cli: &Cli, place: &PlaceArgs, settings: &[(&str, Option<String>)]) -> Re
     connect::action(&there, words)
 }
 
-fn full(path: &Path) -> Result<String, Failure> {
+pub(super) fn full(path: &Path) -> Result<String, Failure> {
     let full = std::path::absolute(path).map_err(|e| Failure::failed(format!("{}: {e}", path.display())))?;
     Ok(full.display().to_string())
 }
@@ -68,8 +68,9 @@ pub(super) fn run(cli: &Cli, a: &RunArgs) -> Result<(), Failure> {
     }
     if !in_pane(&a.place) {
         let id = a.id.as_deref().unwrap_or("vm");
-        let action = config.is_some().then_some(Action::Start);
-        return headless(id, config, action, a.api_sock.as_deref());
+        return headless(id, a.on_reboot, a.api_sock.as_deref(), |vm| {
+            config.map_or(Ok(()), |c| boot(vm, c))
+        });
     }
     let paths = |all: &[String]| -> Result<Option<String>, Failure> {
         let all: Result<Vec<String>, Failure> = all.iter().map(|p| full(Path::new(p))).collect();
@@ -85,6 +86,10 @@ pub(super) fn run(cli: &Cli, a: &RunArgs) -> Result<(), Failure> {
         ("cpus", a.cpus.clone()),
         ("memory", a.memory.clone()),
         ("append", a.append.clone()),
+        (
+            "on-reboot",
+            (a.on_reboot == OnReboot::Restart).then(|| "restart".to_owned()),
+        ),
         ("id", a.id.clone()),
         ("api-sock", path(a.api_sock.as_ref())?),
     ];
@@ -97,7 +102,7 @@ pub(super) fn demo(cli: &Cli, place: &PlaceArgs) -> Result<(), Failure> {
         return pane(cli, place, &[]);
     }
     let demo = Demo::new().map_err(Failure::failed)?;
-    headless("demo", Some(demo.config()), Some(Action::Start), None)
+    headless("demo", OnReboot::Stop, None, |vm| boot(vm, demo.config()))
 }
 
 /// `qd vm restore`.
@@ -105,20 +110,45 @@ pub(super) fn restore(cli: &Cli, a: &RestoreArgs) -> Result<(), Failure> {
     names::check(&a.id).map_err(Failure::usage)?;
     let dir = full(&a.dir)?;
     if in_pane(&a.place) {
-        return pane(cli, &a.place, &[("snapshot", Some(dir)), ("id", Some(a.id.clone()))]);
+        return pane(
+            cli,
+            &a.place,
+            &[
+                ("snapshot", Some(dir)),
+                ("id", Some(a.id.clone())),
+                ("net", Some(a.net.join(",")).filter(|t| !t.is_empty())),
+            ],
+        );
     }
-    let load = shelf::load(Path::new(&dir), &a.id);
-    headless(&a.id, None, Some(Action::SnapshotLoad(load)), None)
+    headless(&a.id, OnReboot::Stop, None, |vm| {
+        shelf::restore(Path::new(&dir), &a.net, vm).map_err(Failure::failed)
+    })
 }
 
-/// Runs a machine on this terminal: what is configured, and how it begins.
-fn headless(id: &str, config: Option<VmConfig>, begin: Option<Action>, api_sock: Option<&Path>) -> Result<(), Failure> {
+fn boot(instance: &Instance, config: VmConfig) -> Result<(), Failure> {
+    instance
+        .configure(config)
+        .and_then(|()| instance.act(Action::Start))
+        .map(drop)
+        .map_err(Failure::failed)
+}
+
+/// Runs a machine on this terminal; `begin` boots or restores it.
+fn headless(
+    id: &str,
+    on_reboot: OnReboot,
+    api_sock: Option<&Path>,
+    begin: impl FnOnce(&Instance) -> Result<(), Failure>,
+) -> Result<(), Failure> {
     let runtime = runtime()?;
     runtime.block_on(async {
         let dir = sockets()?;
         let fail = |e: std::io::Error| Failure::failed(format!("{}: {e}", dir.display()));
         let (id, path, listener) = names::enter(&dir, id).map_err(fail)?;
-        let instance = Instance::new(Settings::new(&id, Arc::new(|| ())));
+        let instance = Instance::new(Settings {
+            on_reboot,
+            ..Settings::new(&id, Arc::new(|| ()))
+        });
         let _own = Api::serve(&path, listener, &instance, Paths::Ours, api::PAYLOAD).map_err(fail)?;
         let _api = api_sock
             .map(|p| {
@@ -126,12 +156,7 @@ fn headless(id: &str, config: Option<VmConfig>, begin: Option<Action>, api_sock:
                     .map_err(|e| Failure::failed(format!("the API's socket {}: {e}", p.display())))
             })
             .transpose()?;
-        if let Some(config) = config {
-            instance.configure(config).map_err(Failure::failed)?;
-        }
-        if let Some(action) = begin {
-            act(&instance, action).await?;
-        }
+        begin(&instance)?;
         serve(
             &instance,
             &format!("{id}: Ctrl-] asks the guest to end, twice ends it at once"),
@@ -159,9 +184,10 @@ pub(super) async fn serve(instance: &Arc<Instance>, hint: &str) -> Result<(), Fa
     let attends = tokio::spawn(Arc::clone(instance).attend(|_| ()));
     let asked = Arc::new(AtomicBool::new(false));
     let end = {
-        let (instance, asked) = (Arc::clone(instance), Arc::clone(&asked));
+        let (instance, asked, stop) = (Arc::clone(instance), Arc::clone(&asked), Arc::clone(&stop));
         let handle = tokio::runtime::Handle::current();
         Arc::new(move || {
+            stop.fetch_or(!instance.life().is_alive(), Ordering::SeqCst);
             let again = asked.swap(true, Ordering::SeqCst);
             let instance = Arc::clone(&instance);
             handle.spawn_blocking(move || match again {
@@ -174,8 +200,11 @@ pub(super) async fn serve(instance: &Arc<Instance>, hint: &str) -> Result<(), Fa
         while !stop.load(Ordering::SeqCst) {
             tokio::time::sleep(LOOK).await;
         }
-        end();
-        std::future::pending::<()>().await;
+        // A machine that was never started has no console whose end could be awaited.
+        if instance.life().is_alive() {
+            end();
+            std::future::pending::<()>().await;
+        }
     };
     let (ours, theirs) = tokio::io::duplex(64 << 10);
     let console = tokio::spawn(api::join(theirs, Arc::clone(instance)));
@@ -196,7 +225,7 @@ pub(super) async fn serve(instance: &Arc<Instance>, hint: &str) -> Result<(), Fa
         me.life()
     });
     match life.await.map_err(Failure::failed)? {
-        Life::Ended(End::Reset | End::Stopped) => Ok(()),
+        Life::New | Life::Ended(End::Reset | End::PowerOff | End::Stopped) => Ok(()),
         life => {
             let why = life.reason().unwrap_or_else(|| life.word().to_owned());
             complain(&format!("the machine {}: {why}", life.word()));

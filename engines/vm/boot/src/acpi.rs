@@ -92,7 +92,9 @@ fn dsdt(devices: &[Announced]) -> Vec<u8> {
         ));
     }
     inside.extend(generation());
-    table(b"DSDT", 2, &package(&[0x10], &[b"\\_SB_".to_vec(), inside].concat()))
+    let bus = package(&[0x10], &[b"\\_SB_".to_vec(), inside].concat());
+    let soft_off = name(b"_S5_", &package(&[0x12], &[1, 0x0a, layout::SLEEP_TYPE_OFF]));
+    table(b"DSDT", 2, &[bus, soft_off].concat())
 }
 
 /// The machine's generation: sixteen bytes that are others in each copy of it, and an event that says so.
@@ -138,6 +140,11 @@ fn fadt(dsdt: u64) -> Vec<u8> {
     set(112, &(1u32 << 20 | 1 << 4 | 1 << 5).to_le_bytes());
     set(131, &[5]);
     set(140, &dsdt.to_le_bytes());
+    // SLEEP_CONTROL_REG and SLEEP_STATUS_REG: eight bits in system I/O space.
+    for register in [244, 256] {
+        set(register, &[1, 8, 0, 1]);
+        set(register + 4, &layout::SLEEP_PORT.to_le_bytes());
+    }
     set(268, b"QDVM    ");
     table(b"FACP", 6, &body)
 }
@@ -221,8 +228,9 @@ mod tests {
         assert_eq!(&read(word(&xsdt, 44))[..4], b"APIC");
         let dsdt = read(word(&fadt, 140));
         assert_eq!(&dsdt[..4], b"DSDT");
-        // The scope's package is as long as the rest of the table.
+        // The scope's package ends where the sleep state begins.
         let package = usize::from(dsdt[37] & 0x0f) | usize::from(dsdt[38]) << 4;
-        assert_eq!((dsdt[36], dsdt[37] >> 6, package), (0x10, 1, dsdt.len() - 37));
+        assert_eq!((dsdt[36], dsdt[37] >> 6), (0x10, 1));
+        assert_eq!(&dsdt[37 + package..], b"\x08_S5_\x12\x04\x01\x0a\x05");
     }
 }

@@ -40,6 +40,14 @@ pub const IOAPIC: u64 = 0xfec0_0000;
 pub const TSS: u64 = 0xfffb_d000;
 /// The page table that KVM needs for real mode.
 pub const IDENTITY_MAP: u64 = 0xfffb_c000;
+/// Firecracker's boot timer: a guest writes [`BOOT_COMPLETE`] here when it is ready.
+pub const BOOT_TIMER: u64 = 0xc000_0000;
+/// The byte that stops the boot timer.
+pub const BOOT_COMPLETE: u8 = 123;
+/// The I/O port of ACPI's sleep control and status registers (ACPI 6.5, 4.8.3.7).
+pub const SLEEP_PORT: u16 = 0x600;
+/// The sleep type of S5, soft off.
+pub const SLEEP_TYPE_OFF: u8 = 5;
 /// Where the first virtio device is; the others follow.
 pub const DEVICES: u64 = 0xd000_0000;
 /// The line of the first virtio device; the others follow.

@@ -33,11 +33,11 @@ pub enum BootError {
         why: std::io::Error,
     },
     /// The kernel is nothing that can be started.
-    #[error("the kernel is neither an ELF image for x86-64 nor a bzImage: {0}")]
+    #[error("the kernel is neither an ELF image for x86-64 nor a bzImage: {0}; use a complete vmlinux or bzImage")]
     Kernel(String),
     /// Something does not fit into memory.
     #[error(
-        "the {what} does not fit into memory: it needs {from:#x} to {to:#x}, and memory below the device hole ends at {end:#x}"
+        "the {what} does not fit into memory: it needs {from:#x} to {to:#x}, and memory below the device hole ends at {end:#x}; raise mem_size_mib"
     )]
     Room {
         /// What does not fit.
@@ -105,6 +105,16 @@ fn low_end(memory: &Memory) -> u64 {
     memory.find_region(GuestAddress(0)).map_or(0, GuestMemoryRegion::len)
 }
 
+/// Adds a kernel parameter to a command line, before the `--` that begins the arguments of init.
+pub fn add_parameter(cmdline: &mut String, parameter: &str) {
+    let padded = format!(" {cmdline} ");
+    let unquoted = |at: &usize| padded.bytes().take(*at).filter(|b| *b == b'"').count() % 2 == 0;
+    match padded.match_indices(" -- ").map(|(at, _)| at).find(unquoted) {
+        Some(at) => cmdline.insert_str(at, &format!("{parameter} ")),
+        None => cmdline.extend([" ", parameter]),
+    }
+}
+
 /// Puts everything into memory.
 ///
 /// # Errors
@@ -121,9 +131,8 @@ pub fn load(memory: &Memory, request: &Request<'_>) -> Result<Entry, BootError> 
     };
     let mut cmdline = request.cmdline.to_owned();
     for d in request.devices {
-        use std::fmt::Write;
-        // Writing to a String cannot fail.
-        let _ = write!(cmdline, " virtio_mmio.device={}K@{:#x}:{}", d.len / 1024, d.at, d.irq);
+        let parameter = format!("virtio_mmio.device={}K@{:#x}:{}", d.len / 1024, d.at, d.irq);
+        add_parameter(&mut cmdline, &parameter);
     }
     let cmdline = cmdline.trim_start();
     if cmdline.len() >= layout::CMDLINE_MAX {

@@ -192,3 +192,17 @@ proptest! {
         let _ = load(&m, &request(&file(&image), None));
     }
 }
+
+#[test]
+fn parameters_are_added_before_the_arguments_of_init() {
+    for (given, expected) in [
+        ("quiet", "quiet x=1"),
+        ("quiet -- -s", "quiet x=1 -- -s"),
+        ("-- a -- b", "x=1 -- a -- b"),
+        ("a=\"b -- c\"", "a=\"b -- c\" x=1"),
+    ] {
+        let mut cmdline = given.to_owned();
+        crate::add_parameter(&mut cmdline, "x=1");
+        assert_eq!(cmdline, expected);
+    }
+}

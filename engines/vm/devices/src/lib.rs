@@ -11,7 +11,7 @@ pub mod mmds;
 pub mod serial;
 pub mod virtio;
 
-pub use memory::{Backing, GIB, HOLE, HOLE_END, Memory, PAGE, allocate, allocate_on, regions};
+pub use memory::{Backing, GIB, HOLE, HOLE_END, Mapping, Memory, PAGE, allocate, allocate_on, regions};
 
 /// Where a device's interrupt goes: an edge on its line.
 pub trait Interrupt: Send + Sync {

@@ -148,18 +148,14 @@ async fn answer(
     payload: usize,
 ) -> Response<Full<Bytes>> {
     let (method, path) = (request.method().as_str().to_owned(), request.uri().path().to_owned());
-    if paths == Paths::Ours
-        && let Some(what) = path.strip_prefix("/qd/")
-    {
-        if what == "console" && request.headers().contains_key(UPGRADE) {
-            tokio::spawn(console(hyper::upgrade::on(&mut request), instance));
-            let mut response = reply(101, None);
-            let headers = response.headers_mut();
-            headers.insert(UPGRADE, hyper::header::HeaderValue::from_static("console"));
-            headers.insert(CONNECTION, hyper::header::HeaderValue::from_static("upgrade"));
-            return response;
-        }
-        return own(&method, what, instance).await;
+    let own_path = path.strip_prefix("/qd/").filter(|_| paths == Paths::Ours);
+    if own_path == Some("console") && request.headers().contains_key(UPGRADE) {
+        tokio::spawn(console(hyper::upgrade::on(&mut request), instance));
+        let mut response = reply(101, None);
+        let headers = response.headers_mut();
+        headers.insert(UPGRADE, hyper::header::HeaderValue::from_static("console"));
+        headers.insert(CONNECTION, hyper::header::HeaderValue::from_static("upgrade"));
+        return response;
     }
     let body = match Limited::new(request.into_body(), payload).collect().await {
         Ok(body) => body.to_bytes(),
@@ -174,6 +170,9 @@ async fn answer(
         }
         Err(e) => return reply(400, fault(&format!("The request's body cannot be read: {e}"))),
     };
+    if let Some(what) = own_path {
+        return own(&method, what, body, instance).await;
+    }
     let done = tokio::task::spawn_blocking(move || {
         let body = (!body.is_empty()).then_some(body.as_ref());
         instance.request(&method, &path, body)
@@ -185,9 +184,9 @@ async fn answer(
 }
 
 /// Paths of the command line.
-async fn own(method: &str, what: &str, instance: Arc<Instance>) -> Response<Full<Bytes>> {
+async fn own(method: &str, what: &str, body: Bytes, instance: Arc<Instance>) -> Response<Full<Bytes>> {
     let what = match (method, what) {
-        ("GET", "state") | ("PUT", "stop" | "kill" | "restart") => what.to_owned(),
+        ("GET", "state") | ("PUT", "stop" | "kill" | "restart" | "snapshot") => what.to_owned(),
         _ => return reply(400, fault("there is no such path below /qd/")),
     };
     let done = tokio::task::spawn_blocking(move || match what.as_str() {
@@ -196,6 +195,13 @@ async fn own(method: &str, what: &str, instance: Arc<Instance>) -> Response<Full
             Ok(()) => reply(204, None),
             Err(e) => reply(400, Some(e.body())),
         },
+        "snapshot" => {
+            let dir = serde_json::from_slice::<PathBuf>(&body).map_err(|e| e.to_string());
+            match dir.and_then(|dir| crate::shelf::write(&dir, &instance)) {
+                Ok(()) => reply(204, None),
+                Err(why) => reply(400, fault(&why)),
+            }
+        }
         "stop" => {
             instance.stop(PATIENCE);
             reply(204, None)

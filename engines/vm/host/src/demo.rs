@@ -2,10 +2,11 @@
 
 use std::fs::File;
 use std::io::{Seek, Write};
-use std::os::fd::AsRawFd;
 
 use qd_vm::model::VmConfig;
 use rustix::fs::MemfdFlags;
+
+use crate::shelf::path_of;
 
 /// Bytes of the demo's drive.
 const DRIVE: u64 = 1 << 20;
@@ -46,11 +47,10 @@ impl Demo {
 
     /// The machine's configuration: one vCPU, 16 MiB, the drive, entropy.
     pub fn config(&self) -> VmConfig {
-        let path = |f: &File| format!("/proc/{}/fd/{}", std::process::id(), f.as_raw_fd());
         let text = serde_json::json!({
-            "boot-source": { "kernel_image_path": path(&self.kernel), "boot_args": "" },
+            "boot-source": { "kernel_image_path": path_of(&self.kernel), "boot_args": "" },
             "machine-config": { "vcpu_count": 1, "mem_size_mib": 16 },
-            "drives": [{ "drive_id": "scratch", "is_root_device": false, "path_on_host": path(&self.drive) }],
+            "drives": [{ "drive_id": "scratch", "is_root_device": false, "path_on_host": path_of(&self.drive) }],
             "entropy": {},
         });
         VmConfig::read(&text.to_string()).unwrap_or_default()

@@ -4,7 +4,7 @@
 //! cannot be started says why in its [`Life`]. What a guest says on its console are the engine's records. The picture it
 //! publishes has numbers that cost something to find, so it is made when somebody looks.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,10 +16,10 @@ use qd_vm::End;
 use qd_vm::model::{Action, Fault, VmConfig};
 
 use crate::api::{self, Api, Paths};
-use crate::instance::{Settings, Told};
+use crate::instance::Told;
 use crate::shelf::{self, Kept, Shelf};
 use crate::view::{Life, View};
-use crate::{Demo, Instance, names};
+use crate::{Demo, Instance, OnReboot, Settings, names};
 
 /// Where a machine's configuration comes from.
 #[derive(Debug, Clone)]
@@ -30,19 +30,19 @@ pub enum Source {
     File(String),
     /// This.
     Config(Box<VmConfig>),
-    /// A snapshot's directory.
-    Snapshot(PathBuf),
+    /// A snapshot's directory, and taps to replace those of its network interfaces.
+    Snapshot(PathBuf, Vec<String>),
     /// The API alone.
     Api,
 }
 
 impl Source {
-    fn read(&self) -> Result<VmConfig, Fault> {
+    fn read(&self, cwd: &Path) -> Result<VmConfig, Fault> {
         match self {
             Source::Demo(demo) => Ok(demo.config()),
-            Source::File(path) => Instance::read_config(path),
+            Source::File(path) => Instance::read_config_in(cwd, path),
             Source::Config(config) => Ok(VmConfig::clone(config)),
-            Source::Snapshot(_) | Source::Api => Ok(VmConfig::default()),
+            Source::Snapshot(..) | Source::Api => Ok(VmConfig::default()),
         }
     }
 }
@@ -73,6 +73,10 @@ pub struct EngineConfig {
     pub shelf: Shelf,
     /// Called when a console has something new.
     pub wake: Wake,
+    /// The directory that relative paths in configurations and requests refer to.
+    pub cwd: PathBuf,
+    /// What a reset by a guest does.
+    pub on_reboot: OnReboot,
 }
 
 impl std::fmt::Debug for EngineConfig {
@@ -112,6 +116,12 @@ pub enum Verb {
 pub enum Command {
     /// Make a machine. The answer is its name.
     Create(Box<Birth>),
+    /// Remove the machine of this name, then make another. The answer is its name.
+    Replace(String, Box<Birth>),
+    /// Put the machine that a snapshot was taken of back into that state; it is made if it is gone. The answer is its name.
+    Restore(String),
+    /// Compare a snapshot with its parent.
+    Diff(String),
     /// Tell a machine something.
     Tell(String, Verb),
     /// Make a machine of a snapshot that is kept. The answer is its name.
@@ -150,7 +160,9 @@ struct Entry {
     source: Source,
     patience: Duration,
     socket: Option<PathBuf>,
-    _apis: Vec<Api>,
+    _api: Option<Api>,
+    /// Where Firecracker's API is to listen, and the listener once that has worked.
+    api_sock: Option<(PathBuf, Option<Api>)>,
     attends: tokio::task::AbortHandle,
 }
 
@@ -166,7 +178,8 @@ struct House {
     shelf: Shelf,
     /// What is on the shelf.
     kept: Mutex<Vec<Kept>>,
-    wake: Wake,
+    /// Those of every instance, but for the name.
+    settings: Settings,
     records: Hub<Record>,
     clock: Arc<dyn qd_core::Clock>,
     source: SourceId,
@@ -177,7 +190,9 @@ struct House {
 /// How grave it is that a machine is there in its life.
 fn severity(life: &Life) -> Severity {
     match life {
-        Life::Ended(End::Reset | End::Stopped) | Life::New | Life::Running | Life::Paused => Severity::Info,
+        Life::Ended(End::Reset | End::PowerOff | End::Stopped) | Life::New | Life::Running | Life::Paused => {
+            Severity::Info
+        }
         Life::Ended(_) | Life::Refused(_) => Severity::Error,
     }
 }
@@ -196,16 +211,15 @@ impl House {
             None if taken(&birth.id) => return Err(format!("there is a machine named {} already", birth.id)),
             None => (birth.id.clone(), None),
         };
-        let instance = Instance::new(Settings::new(&id, Arc::clone(&self.wake)));
-        let (mut apis, mut socket) = (Vec::new(), None);
+        let instance = Instance::new(Settings {
+            id: id.clone(),
+            ..self.settings.clone()
+        });
+        let (mut own_api, mut socket) = (None, None);
         if let Some((path, listener)) = own {
             let api = Api::serve(&path, listener, &instance, Paths::Ours, api::PAYLOAD);
-            apis.push(api.map_err(|e| format!("{}: {e}", path.display()))?);
+            own_api = Some(api.map_err(|e| format!("{}: {e}", path.display()))?);
             socket = Some(path);
-        }
-        if let Some(path) = &birth.api_sock {
-            let api = Api::listen(path, &instance, Paths::Firecracker, api::PAYLOAD);
-            apis.push(api.map_err(|e| format!("the API's socket {}: {e}", path.display()))?);
         }
         let me = Arc::clone(self);
         let name: Arc<str> = id.as_str().into();
@@ -234,10 +248,11 @@ impl House {
             source: birth.source.clone(),
             patience: birth.patience,
             socket,
-            _apis: apis,
+            _api: own_api,
+            api_sock: birth.api_sock.map(|path| (path, None)),
             attends,
         });
-        begin(&instance, &birth.source, birth.start);
+        self.begin(&instance, &birth.source, birth.start);
         self.publish();
         Ok(id)
     }
@@ -254,7 +269,7 @@ impl House {
         let done = match verb {
             Verb::Start => act(Action::Start).map(|()| "started"),
             Verb::Pause => act(Action::Pause).map(|()| "paused"),
-            Verb::Resume => act(Action::Resume).map(|()| "goes on"),
+            Verb::Resume => act(Action::Resume).map(|()| "resumed"),
             Verb::CtrlAltDel => act(Action::CtrlAltDel).map(|()| "Ctrl-Alt-Del was pressed"),
             Verb::Snapshot => self.shelf.take(&instance).map(|name| {
                 *self.kept.lock() = self.shelf.all();
@@ -271,10 +286,13 @@ impl House {
             }
             Verb::Restart => {
                 instance.kill();
-                begin(&instance, &source, true);
+                // A machine that its clients have not configured yet keeps waiting for them.
+                let waits = matches!(source, Source::Api) && instance.config().boot_source.is_none();
+                self.begin(&instance, &source, !waits);
                 match instance.life() {
                     Life::Refused(why) => Err(why),
-                    _ => Ok("started anew"),
+                    Life::New => Ok("waiting for API requests"),
+                    _ => Ok("restarted"),
                 }
             }
             Verb::Remove => {
@@ -287,21 +305,90 @@ impl House {
         done.map(|words| format!("{id}: {words} {snapshot}").trim_end().to_owned())
     }
 
-    /// Makes a machine of a snapshot.
-    fn restore(self: &Arc<House>, name: &str) -> Reply {
-        let kept = self.kept.lock().iter().find(|k| k.name == name).cloned();
-        let kept = kept.ok_or_else(|| format!("there is no snapshot named {name}"))?;
-        let id = self.create(Birth {
-            id: kept.vm,
-            source: Source::Snapshot(self.shelf.dir(name)),
+    /// The name of the machine that a snapshot was taken of.
+    fn origin_of(&self, snapshot: &str) -> Reply {
+        let vm = self
+            .kept
+            .lock()
+            .iter()
+            .find(|k| k.name == snapshot)
+            .map(|k| k.vm.clone());
+        vm.ok_or_else(|| format!("there is no snapshot named {snapshot}"))
+    }
+
+    fn clone_snapshot(self: &Arc<House>, name: &str) -> Reply {
+        self.create(Birth {
+            id: self.origin_of(name)?,
+            source: Source::Snapshot(self.shelf.dir(name), Vec::new()),
             start: true,
             api_sock: None,
             patience: PATIENCE,
-        })?;
-        if let Some(e) = self.all.lock().iter().find(|e| e.instance.id() == id) {
-            e.instance.set_snapshot(Some(name.to_owned()));
-        }
+        })
+    }
+
+    fn restore(self: &Arc<House>, name: &str) -> Reply {
+        let id = self.origin_of(name)?;
+        let found = self
+            .all
+            .lock()
+            .iter()
+            .map(|e| &e.instance)
+            .find(|i| i.id() == id)
+            .cloned();
+        let Some(instance) = found else {
+            return self.clone_snapshot(name);
+        };
+        instance.kill();
+        self.begin(&instance, &Source::Snapshot(self.shelf.dir(name), Vec::new()), true);
+        self.publish();
         Ok(id)
+    }
+
+    /// Opens the socket for Firecracker's API, if the machine is to have one and it is not open yet.
+    fn listen(&self, instance: &Arc<Instance>) -> Result<(), String> {
+        let mut all = self.all.lock();
+        let entry = all.iter_mut().find(|e| Arc::ptr_eq(&e.instance, instance));
+        if let Some((path, api @ None)) = entry.and_then(|e| e.api_sock.as_mut()) {
+            let opened = Api::listen(path, instance, Paths::Firecracker, api::PAYLOAD);
+            let failed = |e| {
+                format!(
+                    "the API socket {} cannot be opened: {e}; free it or name another",
+                    path.display()
+                )
+            };
+            *api = Some(opened.map_err(failed)?);
+            instance.clear_refusal();
+        }
+        Ok(())
+    }
+
+    /// Configures a machine from its source, and starts it. A failure becomes the machine's state.
+    fn begin(&self, instance: &Arc<Instance>, source: &Source, start: bool) {
+        let done = self.listen(instance).and_then(|()| {
+            let configured = match source {
+                // What its clients have said stays.
+                Source::Api => Ok(()),
+                Source::Snapshot(dir, taps) => return shelf::restore(dir, taps, instance),
+                source => {
+                    instance.forget();
+                    source
+                        .read(&self.settings.cwd)
+                        .and_then(|config| instance.configure(config))
+                }
+            };
+            let started = match configured {
+                Ok(()) if start => instance.act(Action::Start).map(drop),
+                other => other,
+            };
+            started.map_err(|fault| match fault {
+                // The sentence without the words that a client of the API looks for.
+                Fault::Start(text) => text,
+                other => other.to_string(),
+            })
+        });
+        if let Err(why) = done {
+            instance.refuse(why);
+        }
     }
 
     fn forget(&self, name: &str) -> Reply {
@@ -341,46 +428,20 @@ impl House {
     }
 }
 
-/// Configures a machine from its source, and starts it.
-fn begin(instance: &Arc<Instance>, source: &Source, start: bool) {
-    let configured = match source {
-        // What its clients have said stays.
-        Source::Api => Ok(()),
-        Source::Snapshot(dir) => {
-            instance.forget();
-            let load = shelf::load(dir, instance.id());
-            if let Err(why) = instance.act(Action::SnapshotLoad(load)) {
-                instance.refuse(why.to_string());
-            }
-            return;
-        }
-        source => {
-            instance.forget();
-            source.read().and_then(|config| instance.configure(config))
-        }
-    };
-    let done = match configured {
-        Ok(()) if start => instance.act(Action::Start).map(drop),
-        other => other,
-    };
-    if let Err(why) = done {
-        let why = match &why {
-            // The sentence without the words that a client of the API looks for.
-            Fault::Start(text) => text.clone(),
-            other => other.to_string(),
-        };
-        instance.refuse(why);
-    }
-}
-
 /// The engine.
 #[derive(Debug)]
 pub struct VmEngine;
 
-/// Why the engine ends by itself: it does not.
+/// Why the engine ends by itself.
 #[derive(Debug, thiserror::Error)]
-#[error("the work was cut off: {0}")]
-pub struct CutOff(#[from] tokio::task::JoinError);
+pub enum EngineError {
+    /// One of the first machines got no name or no socket.
+    #[error("{0}")]
+    Create(String),
+    /// A task panicked or was cancelled.
+    #[error("the work was cut off: {0}")]
+    Task(#[from] tokio::task::JoinError),
+}
 
 /// How long a guest that was restored may take to end when it is asked to.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -392,7 +453,7 @@ impl Engine for VmEngine {
     type Command = Command;
     type Reply = Reply;
     type Snapshot = Picture;
-    type Error = CutOff;
+    type Error = EngineError;
     const KIND: &'static str = "vm";
 
     fn schema() -> Schema {
@@ -401,12 +462,16 @@ impl Engine for VmEngine {
             .with("stream", FieldType::Keyword, "console, or life")
     }
 
-    async fn run(config: EngineConfig, mut cx: Context<Self>) -> Result<(), CutOff> {
+    async fn run(config: EngineConfig, mut cx: Context<Self>) -> Result<(), EngineError> {
         let house = Arc::new(House {
             dir: config.dir,
             kept: Mutex::new(config.shelf.all()),
             shelf: config.shelf,
-            wake: config.wake,
+            settings: Settings {
+                cwd: config.cwd,
+                on_reboot: config.on_reboot,
+                ..Settings::new("", config.wake)
+            },
             records: cx.records(),
             clock: cx.clock(),
             source: cx.source().clone(),
@@ -420,13 +485,9 @@ impl Engine for VmEngine {
         cx.running();
         for birth in config.births {
             let house = Arc::clone(&house);
-            let id = birth.id.clone();
-            let records = cx.records();
-            let failed = cx.record(Severity::Error);
-            let made = tokio::task::spawn_blocking(move || house.create(birth)).await?;
-            if let Err(why) = made {
-                records.offer(failed.field("vm", id).body(why).finish());
-            }
+            tokio::task::spawn_blocking(move || house.create(birth))
+                .await?
+                .map_err(EngineError::Create)?;
         }
         while let Some(Request { command, reply }) = cx.next().await {
             let house = Arc::clone(&house);
@@ -434,8 +495,11 @@ impl Engine for VmEngine {
             tokio::task::spawn_blocking(move || {
                 let done = match command {
                     Command::Create(birth) => house.create(*birth),
+                    Command::Replace(old, birth) => house.tell(&old, Verb::Remove).and_then(|_| house.create(*birth)),
+                    Command::Restore(name) => house.restore(&name),
+                    Command::Diff(name) => house.shelf.diff(&name),
                     Command::Tell(id, verb) => house.tell(&id, verb),
-                    Command::Clone(name) => house.restore(&name),
+                    Command::Clone(name) => house.clone_snapshot(&name),
                     Command::Forget(name) => house.forget(&name),
                     Command::Look => {
                         house.publish();

@@ -1,11 +1,12 @@
 //! What the API asks for, done for real: files are looked at, a machine is built, changed, paused, written down, restored.
 
 use std::fs::OpenOptions;
+use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
 use std::sync::Arc;
 use std::time::Instant;
 
 use qd_vm::devices::mmds::{Mmds, StoreError};
-use qd_vm::model::config::{Level, Serial};
+use qd_vm::model::config::Level;
 use qd_vm::model::controller::{Access, Host, Outcome, Work};
 use qd_vm::model::snapshot::Load;
 use qd_vm::model::{Fault, VmConfig};
@@ -27,6 +28,7 @@ pub(crate) struct Real {
     pub(crate) mmds: Arc<Mmds>,
     /// Bytes of the console that are kept.
     pub(crate) console: usize,
+    pub(crate) seccomp: qd_vm::Seccomp,
 }
 
 fn vmm(e: VmError) -> Fault {
@@ -75,6 +77,7 @@ impl Real {
         let first = Arc::default();
         let options = Options {
             console: self.console,
+            seccomp: self.seccomp,
             watch: Arc::clone(&self.stage).watch(&first),
             mmds: Arc::clone(&self.mmds),
         };
@@ -83,11 +86,7 @@ impl Real {
         Ok(self.stage.enter(Live { machine, since, first }))
     }
 
-    fn start(&mut self, mut config: VmConfig) -> Result<(), Fault> {
-        // The console's file is written here and not by the machine.
-        if let Some(serial) = &mut config.serial {
-            serial.serial_out_path = None;
-        }
+    fn start(&mut self, config: VmConfig) -> Result<(), Fault> {
         self.log(Level::Info, "vmm", "The microVM is being built.");
         let made = self.enter(|options| Machine::build(&config, options).and_then(|m| m.resume().map(|()| m)));
         if let Err(e) = made {
@@ -107,19 +106,6 @@ impl Real {
         self.log(Level::Info, "vmm", "The microVM is restored.");
         Ok(Outcome::Restored(Box::new(live.machine.current())))
     }
-
-    fn serial(&self, serial: &Serial) -> Result<(), Fault> {
-        let file = serial
-            .serial_out_path
-            .as_deref()
-            .map(|path| logger::open(path).map_err(Fault::Serial))
-            .transpose()?;
-        if serial.rate_limiter.is_some() {
-            return Err(Fault::NotSupported("a rate limiter of the serial port.".to_owned()));
-        }
-        *self.stage.copy.lock() = file;
-        Ok(())
-    }
 }
 
 impl Host for Real {
@@ -127,10 +113,13 @@ impl Host for Real {
         let file = OpenOptions::new()
             .read(true)
             .write(access == Access::Write)
+            // Opening a named pipe would wait for its other end.
+            .custom_flags(libc::O_NONBLOCK)
             .open(path)
-            .map_err(|e| e.to_string())?;
+            .map_err(|e| format!("{e}; check the path and its permissions"))?;
         match file.metadata() {
             Ok(m) if m.is_dir() => Err("it is a directory".to_owned()),
+            Ok(m) if m.file_type().is_fifo() => Err("it is a named pipe".to_owned()),
             Ok(_) => Ok(()),
             Err(e) => Err(e.to_string()),
         }
@@ -140,7 +129,15 @@ impl Host for Real {
         match work {
             Work::Logger(settings) => self.logger.update(settings).map_err(Fault::Logger)?,
             Work::Metrics(m) => self.metrics.open(&m.metrics_path).map_err(Fault::Metrics)?,
-            Work::Serial(serial) => self.serial(&serial)?,
+            Work::Serial(serial) => {
+                // The machine opens the file when it starts; a wrong path is refused now.
+                serial
+                    .serial_out_path
+                    .as_deref()
+                    .map(logger::open)
+                    .transpose()
+                    .map_err(Fault::Serial)?;
+            }
             Work::Start(config) => self.start(*config)?,
             Work::Pause => self.live()?.machine.pause().map_err(vmm)?,
             Work::Resume => self.live()?.machine.resume().map_err(vmm)?,

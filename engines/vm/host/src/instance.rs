@@ -6,8 +6,8 @@
 
 use std::collections::VecDeque;
 use std::fs::File;
-use std::io::Write;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -26,6 +26,7 @@ use crate::lines::Lines;
 use crate::logger::Logger;
 use crate::metrics::Metrics;
 use crate::resident::resident;
+use crate::settings::{OnReboot, Settings};
 use crate::view::{Call, Life, Part, View};
 
 /// Requests that are remembered.
@@ -38,36 +39,12 @@ const AGAIN: Duration = Duration::from_millis(2);
 const REST: Duration = Duration::from_millis(10);
 /// Bytes that are read of a console at once.
 const PIECE: usize = 64 << 10;
+/// A guest that resets sooner is in a boot loop and is not restarted.
+const MIN_UPTIME: Duration = Duration::from_secs(1);
+/// How long the teardown of a machine waits for other threads to let go of it.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often metrics are written by themselves.
 const METRICS: Duration = Duration::from_secs(60);
-
-/// What an instance is given.
-#[derive(Clone)]
-pub struct Settings {
-    /// Its name.
-    pub id: String,
-    /// Called when its console has something new, or it has changed.
-    pub wake: Wake,
-    /// Bytes of its console that are kept.
-    pub console: usize,
-}
-
-impl Settings {
-    /// A name and what to call; 256 KiB of console.
-    pub fn new(id: &str, wake: Wake) -> Settings {
-        Settings {
-            id: id.to_owned(),
-            wake,
-            console: 256 << 10,
-        }
-    }
-}
-
-impl std::fmt::Debug for Settings {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Settings").field("id", &self.id).finish_non_exhaustive()
-    }
-}
 
 /// The console of one life of an instance.
 #[derive(Debug)]
@@ -76,6 +53,8 @@ pub struct Output {
     pub console: Arc<Console>,
     /// Which life it is, from 1.
     pub life: u64,
+    /// Whether it continues a snapshot, whose earlier output is not here.
+    pub restored: bool,
 }
 
 /// A machine and when it began.
@@ -97,8 +76,6 @@ pub(crate) struct Stage {
     times: Mutex<(Option<Duration>, Option<Duration>)>,
     queue: Mutex<VecDeque<u8>>,
     unheard: AtomicU64,
-    /// A file that gets what the console says.
-    pub(crate) copy: Mutex<Option<File>>,
     /// Grows whenever the console has something new or the life changed.
     news: watch::Sender<u64>,
     wake: Wake,
@@ -129,7 +106,11 @@ impl Stage {
         let life = self.lives.fetch_add(1, Ordering::SeqCst) + 1;
         let console = Arc::clone(live.machine.console());
         self.queue.lock().clear();
-        self.output.store(Some(Arc::new(Output { console, life })));
+        self.output.store(Some(Arc::new(Output {
+            console,
+            life,
+            restored: live.machine.is_restored(),
+        })));
         let live = Arc::new(live);
         self.live.store(Some(Arc::clone(&live)));
         self.ring();
@@ -162,7 +143,11 @@ pub struct Answer {
 
 /// An instance.
 pub struct Instance {
-    id: String,
+    settings: Settings,
+    /// The host asked the guest to end, so its next reset is a shutdown.
+    stopping: AtomicBool,
+    /// Unnamed copies of a snapshot's drives, which exist as long as they are open.
+    pub(crate) scratch_drives: Mutex<Vec<File>>,
     stage: Arc<Stage>,
     desk: Mutex<Desk>,
     calls: Mutex<VecDeque<Call>>,
@@ -175,7 +160,7 @@ pub struct Instance {
 impl std::fmt::Debug for Instance {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Instance")
-            .field("id", &self.id)
+            .field("id", &self.id())
             .field("life", &self.life())
             .finish_non_exhaustive()
     }
@@ -197,12 +182,11 @@ impl Instance {
             times: Mutex::default(),
             queue: Mutex::default(),
             unheard: AtomicU64::new(0),
-            copy: Mutex::default(),
             news: watch::Sender::new(0),
-            wake: settings.wake,
+            wake: Arc::clone(&settings.wake),
         });
         let desk = Desk {
-            controller: Controller::new(&settings.id),
+            controller: Controller::new(&settings.id).with_cwd(settings.cwd.clone()),
             real: Real {
                 id: settings.id.clone(),
                 stage: Arc::clone(&stage),
@@ -210,10 +194,13 @@ impl Instance {
                 metrics: Metrics::default(),
                 mmds: qd_vm::Options::default().mmds,
                 console: settings.console,
+                seccomp: settings.seccomp,
             },
         };
         Arc::new(Instance {
-            id: settings.id,
+            settings,
+            stopping: AtomicBool::new(false),
+            scratch_drives: Mutex::default(),
             stage,
             desk: Mutex::new(desk),
             calls: Mutex::default(),
@@ -227,10 +214,15 @@ impl Instance {
     /// # Errors
     /// A file that cannot be read, or is no configuration, with its place.
     pub fn read_config(path: &str) -> Result<VmConfig, Fault> {
+        Instance::read_config_in(Path::new(""), path)
+    }
+
+    /// As [`Instance::read_config`], with the CPU template's path relative to `cwd`.
+    pub(crate) fn read_config_in(cwd: &Path, path: &str) -> Result<VmConfig, Fault> {
         let text = std::fs::read_to_string(path).map_err(|e| unreadable(path, e))?;
         let mut config = VmConfig::read(&text).map_err(|e| unreadable(path, e))?;
         if let Some(CpuSource::Path(template)) = &config.cpu_config {
-            let text = std::fs::read_to_string(template).map_err(|e| unreadable(template, e))?;
+            let text = std::fs::read_to_string(cwd.join(template)).map_err(|e| unreadable(template, e))?;
             let read = serde_json::from_str(&text).map_err(|e| unreadable(template, e))?;
             config.cpu_config = Some(CpuSource::Inline(read));
         }
@@ -239,7 +231,7 @@ impl Instance {
 
     /// Its name.
     pub fn id(&self) -> &str {
-        &self.id
+        &self.settings.id
     }
 
     /// Forgets what is configured, unless it runs.
@@ -247,8 +239,9 @@ impl Instance {
         self.settle();
         let mut desk = self.desk.lock();
         if self.stage.live.load().is_none() {
-            desk.controller = Controller::new(&self.id);
-            *self.stage.copy.lock() = None;
+            desk.controller = Controller::new(self.id()).with_cwd(self.settings.cwd.clone());
+            self.scratch_drives.lock().clear();
+            self.set_snapshot(None);
         }
     }
 
@@ -256,6 +249,11 @@ impl Instance {
     pub fn refuse(&self, why: String) {
         *self.stage.last.lock() = Life::Refused(why);
         self.stage.ring();
+    }
+
+    /// Takes back [`Instance::refuse`] before the first start.
+    pub(crate) fn clear_refusal(&self) {
+        *self.stage.last.lock() = Life::New;
     }
 
     /// Takes a whole configuration, and starts nothing.
@@ -278,6 +276,11 @@ impl Instance {
         self.settle();
         let mut desk = self.desk.lock();
         let desk = &mut *desk;
+        match action {
+            Action::Start | Action::SnapshotLoad(_) => self.stopping.store(false, Ordering::SeqCst),
+            Action::CtrlAltDel => self.stopping.store(true, Ordering::SeqCst),
+            _ => {}
+        }
         let done = desk.controller.request(action, &mut desk.real);
         if done.is_ok() {
             self.shown.lock().clone_from(desk.controller.config());
@@ -356,14 +359,25 @@ impl Instance {
 
     /// Ends it at once, if it runs, and waits until it is gone.
     pub fn kill(&self) {
-        if let Some(live) = self.stage.live.load_full() {
-            live.machine.stop();
-        }
+        self.stopping.store(true, Ordering::SeqCst);
+        let stop = || self.stage.live.load().iter().for_each(|live| live.machine.stop());
+        // First without the lock, which a request that waits for this machine may hold. Then again, for a machine that was
+        // being started meanwhile.
+        stop();
+        drop(self.desk.lock());
+        stop();
         self.settle();
+        // Another thread may be the one that tears it down.
+        drop(self.desk.lock());
+    }
+
+    fn reboots_after(&self, end: &End) -> bool {
+        *end == End::Reset && self.settings.on_reboot == OnReboot::Restart && !self.stopping.load(Ordering::SeqCst)
     }
 
     /// Asks the guest to end, and ends it when it has not within this time. It waits.
     pub fn stop(&self, patience: Duration) {
+        self.stopping.store(true, Ordering::SeqCst);
         if let Some(live) = self.stage.live.load_full() {
             // A guest that stands still hears nothing.
             let _ended = live.machine.resume();
@@ -390,20 +404,32 @@ impl Instance {
         let Some(end) = ended(&live) else { return false };
         let counts = live.machine.metrics();
         *self.stage.times.lock() = times(&live);
-        *self.stage.last.lock() = Life::Ended(end.clone());
+        let reboots = self.reboots_after(&end) && live.since.elapsed() >= MIN_UPTIME;
+        *self.stage.last.lock() = if reboots {
+            Life::Running
+        } else {
+            Life::Ended(end.clone())
+        };
         self.stage.live.store(None);
         desk.controller.ended();
         let level = match end {
-            End::Reset | End::Stopped => Level::Info,
+            End::Reset | End::PowerOff | End::Stopped => Level::Info,
             _ => Level::Error,
         };
         desk.real.log(level, "vmm", &format!("The microVM has ended: {end}"));
         if desk.real.metrics.is_on() {
             desk.real.metrics.flush(Some(counts));
         }
-        drop(desk);
-        // Its threads are joined here, if nobody else looks at it just now.
+        // Taps, sockets and drive locks are released under the lock, so that the next start finds them free.
+        let deadline = Instant::now() + RELEASE_TIMEOUT;
+        while Arc::strong_count(&live) > 1 && Instant::now() < deadline {
+            std::thread::sleep(AGAIN);
+        }
         drop(live);
+        let Desk { controller, real } = &mut *desk;
+        if reboots && let Err(why) = controller.request(Action::Start, real) {
+            self.refuse(why.to_string());
+        }
         self.stage.ring();
         true
     }
@@ -413,6 +439,7 @@ impl Instance {
         match self.stage.live.load().as_ref().map(|l| l.machine.state()) {
             Some(State::Running) => Life::Running,
             Some(State::Paused) => Life::Paused,
+            Some(State::Ended(end)) if self.reboots_after(&end) => Life::Running,
             Some(State::Ended(end)) => Life::Ended(end),
             None => self.stage.last.lock().clone(),
         }
@@ -459,13 +486,14 @@ impl Instance {
         self.stage.news.subscribe()
     }
 
-    /// Does what an instance needs while it exists: what is typed reaches the guest, lines of the console are told, files
+    /// Does what an instance needs while it exists: what is typed reaches the guest, lines of the console are told, metrics
     /// are written, an end is noticed. It goes on until it is dropped.
     pub async fn attend(self: Arc<Instance>, tell: impl Fn(Told<'_>) + Send) {
         let mut news = self.news();
         let mut lines = Lines::default();
         let (mut life, mut from) = (0, 0);
         let mut last = Life::New;
+        let mut logged_boot = None;
         let mut flushed = Instant::now();
         loop {
             let waits = self.offer();
@@ -485,19 +513,24 @@ impl Instance {
                     if read.bytes.is_empty() {
                         break;
                     }
-                    if let Some(file) = self.stage.copy.lock().as_mut() {
-                        // A pipe that is full, or a disk, loses it; the console has it still.
-                        let _lost = file.write_all(&read.bytes);
-                    }
                     lines.feed(&read.bytes, |line| tell(Told::Line(line)));
                 }
             }
             let now = self.life();
             let due = flushed.elapsed() >= METRICS;
-            if due || (matches!(now, Life::Ended(_)) && now != last) {
+            let (ended, boot) = self.stage.live.load().as_ref().map_or((false, None), |live| {
+                let boot = live.machine.boot_complete().map(|at| at - live.since);
+                (matches!(live.machine.state(), State::Ended(_)), boot)
+            });
+            let boot = boot.filter(|time| self.settings.boot_timer && logged_boot.replace(*time) != Some(*time));
+            if due || ended || boot.is_some() {
                 let me = Arc::clone(&self);
                 // Joining a machine's threads may wait, and so may a request that is being done.
                 let _settled = tokio::task::spawn_blocking(move || {
+                    if let Some(time) = boot {
+                        let text = format!("Guest-boot-time = {:>6} us {} ms", time.as_micros(), time.as_millis());
+                        me.desk.lock().real.log(Level::Info, "vmm", &text);
+                    }
                     me.settle();
                     if due {
                         me.flush();
@@ -541,13 +574,18 @@ impl Instance {
                 d.path_on_host.as_deref().unwrap_or_default(),
                 if d.read_only() { " (read only)" } else { "" }
             ),
+            limits: Vec::from_iter(d.rate_limiter.map(|l| ("limit", l))),
         });
         let nets = config.network_interfaces.iter().map(|n| Part {
             id: n.iface_id.clone(),
             what: n.host_dev_name.clone(),
+            limits: [("rx limit", n.rx_rate_limiter), ("tx limit", n.tx_rate_limiter)]
+                .into_iter()
+                .filter_map(|(name, l)| Some((name, l?)))
+                .collect(),
         });
         View {
-            id: self.id.clone(),
+            id: self.id().to_owned(),
             life: self.life(),
             lives: self.stage.lives.load(Ordering::SeqCst),
             uptime,
@@ -562,6 +600,12 @@ impl Instance {
                 .unwrap_or_default(),
             drives: drives.collect(),
             nets: nets.collect(),
+            vcpu_times: live.as_ref().map(|l| l.machine.vcpu_times()).unwrap_or_default(),
+            dirtied: live.as_ref().and_then(|l| l.machine.dirtied_bytes()),
+            balloon_mib: live
+                .as_ref()
+                .and_then(|l| l.machine.balloon_statistics().ok())
+                .map(|s| (s.actual_mib, s.target_mib)),
             exits: counts.exits,
             devices: counts.devices,
             metrics: live.as_ref().map(|l| l.machine.metrics()).unwrap_or_default(),

@@ -16,13 +16,15 @@ mod logger;
 mod metrics;
 pub mod names;
 mod resident;
+mod settings;
 pub mod shelf;
 mod short;
 mod view;
 
 pub use demo::{Demo, NoDemo};
 pub use engine::{Birth, Command, EngineConfig, Picture, Reply, Seen, Source, Verb, VmEngine};
-pub use instance::{Answer, Instance, Output, Settings, Told};
+pub use instance::{Answer, Instance, Output, Told};
+pub use settings::{OnReboot, Settings};
 pub use short::Short;
 pub use view::{Call, Life, Part, View};
 

@@ -1,13 +1,17 @@
 //! Snapshots on disk, each a directory with a state, the memory, and what it was taken of. Those that were taken in panes
 //! are kept together and know from which other one their machine came, which makes a tree of them.
+//!
+//! Memory is only consistent with the drives as they were, so a snapshot also holds a copy of each writable drive file. A
+//! restored machine writes to a temporary copy of that: clones never share a writable file.
 
-use std::fs;
+use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use qd_vm::model::snapshot::{BackendType, Create, Load, MemBackend, SnapshotType, VsockOverride};
+use qd_vm::model::snapshot::{Create, Load, NetworkOverride, SnapshotType, VsockOverride};
 use qd_vm::model::{Action, VmConfig};
 use serde_json::{Value, json};
 
@@ -41,7 +45,7 @@ fn about(dir: &Path) -> Value {
 }
 
 /// The request that writes a snapshot into a directory.
-pub fn create(dir: &Path) -> Create {
+fn create(dir: &Path) -> Create {
     Create {
         snapshot_type: SnapshotType::Full,
         snapshot_path: dir.join(STATE).display().to_string(),
@@ -49,26 +53,106 @@ pub fn create(dir: &Path) -> Create {
     }
 }
 
-/// The request that restores a machine named `id` from a directory and lets it run. Its vsock gets a socket of its own, since
-/// the first one may still be there.
-pub fn load(dir: &Path, id: &str) -> Load {
-    let about = about(dir);
+/// The strings of a JSON array.
+fn strings(list: &Value) -> impl Iterator<Item = &str> {
+    list.as_array().into_iter().flatten().filter_map(Value::as_str)
+}
+
+fn drive_file(id: &str) -> String {
+    format!("drive-{id}")
+}
+
+/// The path by which an open file can be opened again.
+pub(crate) fn path_of(file: &File) -> String {
+    format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd())
+}
+
+/// Restores the snapshot in `dir` into an instance that does not run, and resumes it. `taps` replace those of the network
+/// interfaces, in order. Under another name the machine gets its own vsock socket, `PATH-NAME`.
+///
+/// # Errors
+/// One sentence: the files are missing or damaged, a drive cannot be copied, or a tap is busy.
+pub fn restore(dir: &Path, taps: &[String], instance: &Instance) -> Result<(), String> {
+    instance.forget();
+    let (about, id) = (about(dir), instance.id());
+    let interfaces = strings(&about["interfaces"]).count();
+    if taps.len() > interfaces {
+        return Err(format!(
+            "{} taps are given, but {} has {interfaces} network interfaces",
+            taps.len(),
+            dir.display()
+        ));
+    }
     let socket = about["vsock"].as_str().filter(|_| about["vm"] != id);
-    Load {
+    let overrides = strings(&about["interfaces"])
+        .zip(taps)
+        .map(|(iface, tap)| NetworkOverride {
+            iface_id: iface.to_owned(),
+            host_dev_name: tap.clone(),
+        });
+    let mut load = Load {
         snapshot_path: dir.join(STATE).display().to_string(),
-        mem_backend: Some(MemBackend {
-            backend_path: dir.join(MEMORY).display().to_string(),
-            backend_type: BackendType::File,
-        }),
-        mem_file_path: None,
-        enable_diff_snapshots: false,
-        track_dirty_pages: false,
+        mem_file_path: Some(dir.join(MEMORY).display().to_string()),
+        track_dirty_pages: about["track_dirty_pages"] == true,
         resume_vm: true,
-        network_overrides: Vec::new(),
+        network_overrides: overrides.collect(),
         vsock_override: socket.map(|s| VsockOverride {
             uds_path: format!("{s}-{id}"),
         }),
+        ..Load::default()
+    };
+    for drive in strings(&about["drives"]) {
+        let path = dir.join(drive_file(drive));
+        let failed = |e| format!("{} cannot be copied: {e}", path.display());
+        // Beside the original if possible, where a reflink works.
+        let copy = tempfile::tempfile_in(dir)
+            .or_else(|_| tempfile::tempfile())
+            .map_err(failed)?;
+        File::open(&path)
+            .and_then(|from| qd_vm::copy_sparse(&from, &copy))
+            .map_err(failed)?;
+        load.drive_overrides.insert(drive.to_owned(), path_of(&copy));
+        instance.scratch_drives.lock().push(copy);
     }
+    instance.act(Action::SnapshotLoad(load)).map_err(|e| e.to_string())?;
+    instance.set_snapshot(dir.file_name().map(|name| name.to_string_lossy().into_owned()));
+    Ok(())
+}
+
+/// Copies the writable drives that are regular files into `dir`, and returns their ids.
+fn save_drives<'c>(dir: &Path, config: &'c VmConfig) -> Result<Vec<&'c str>, String> {
+    let mut saved = Vec::new();
+    for drive in config.drives.iter().filter(|d| !d.read_only()) {
+        let path = drive.path_on_host.as_deref().unwrap_or_default();
+        let failed = |e| format!("the drive {path} cannot be copied into {}: {e}", dir.display());
+        let from = File::open(path).map_err(failed)?;
+        if from.metadata().map_err(failed)?.is_file() {
+            let to = File::create_new(dir.join(drive_file(&drive.drive_id))).map_err(failed)?;
+            qd_vm::copy_sparse(&from, &to)
+                .and_then(|()| to.sync_all())
+                .map_err(failed)?;
+            saved.push(drive.drive_id.as_str());
+        }
+    }
+    Ok(saved)
+}
+
+/// Bytes in the 4 KiB pages that differ between two files, and the length of the longer one.
+fn changed_bytes(a: &Path, b: &Path) -> io::Result<(u64, u64)> {
+    const CHUNK: usize = 1 << 20;
+    let (a, b) = (File::open(a)?, File::open(b)?);
+    let (a_len, b_len) = (a.metadata()?.len(), b.metadata()?.len());
+    let (common, mut changed) = (a_len.min(b_len), a_len.abs_diff(b_len));
+    let (mut left, mut right) = (vec![0; CHUNK], vec![0; CHUNK]);
+    for at in (0..common).step_by(CHUNK) {
+        for (file, buffer) in [(&a, &mut left), (&b, &mut right)] {
+            buffer.truncate(usize::try_from(common - at).unwrap_or(CHUNK));
+            file.read_exact_at(buffer, at)?;
+        }
+        let pages = left.chunks(4096).zip(right.chunks(4096));
+        changed += pages.filter(|(l, r)| l != r).map(|(l, _)| l.len() as u64).sum::<u64>();
+    }
+    Ok((changed, a_len.max(b_len)))
 }
 
 /// Writes a snapshot of an instance into a new directory. One that runs stands still meanwhile.
@@ -86,19 +170,22 @@ pub fn write(dir: &Path, instance: &Instance) -> Result<(), String> {
     }
     fs::DirBuilder::new().mode(0o700).create(dir).map_err(at)?;
     let act = |action| instance.act(action).map(drop).map_err(|e| e.to_string());
+    let config = instance.config();
     let runs = instance.life() == Life::Running;
     let taken = match runs {
         true => act(Action::Pause),
         false => Ok(()),
     }
-    .and_then(|()| act(Action::SnapshotCreate(create(dir))));
+    .and_then(|()| act(Action::SnapshotCreate(create(dir))))
+    .and_then(|()| save_drives(dir, &config));
     // It goes on whether or not the snapshot was written.
     let goes = if runs { act(Action::Resume) } else { Ok(()) };
-    let config: VmConfig = instance.config();
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let text = json!({
         "vm": instance.id(), "parent": instance.snapshot(), "at": now.as_secs(),
-        "vsock": config.vsock.map(|v| v.uds_path),
+        "vsock": config.vsock.as_ref().map(|v| &v.uds_path), "drives": taken.as_ref().ok(),
+        "interfaces": Vec::from_iter(config.network_interfaces.iter().map(|n| &n.iface_id)),
+        "track_dirty_pages": config.machine_config.as_ref().is_some_and(|m| m.track_dirty_pages),
     });
     let done = taken
         .and(goes)
@@ -125,13 +212,13 @@ impl Shelf {
             let (name, dir) = (entry.file_name().into_string().ok()?, entry.path());
             names::check(&name).ok()?;
             let about = about(&dir);
-            let size = |file| fs::metadata(dir.join(file)).map_or(0, |m| m.blocks() * 512);
+            let files = fs::read_dir(&dir).ok()?.filter_map(|f| f.ok()?.metadata().ok());
             Some(Kept {
                 vm: about["vm"].as_str()?.to_owned(),
                 parent: about["parent"].as_str().map(str::to_owned),
                 depth: 0,
                 at: UNIX_EPOCH + Duration::from_secs(about["at"].as_u64()?),
-                bytes: size(STATE) + size(MEMORY),
+                bytes: files.map(|m| m.blocks() * 512).sum(),
                 name,
             })
         };
@@ -173,6 +260,30 @@ impl Shelf {
         write(&self.dir(&name), instance)?;
         instance.set_snapshot(Some(name.clone()));
         Ok(name)
+    }
+
+    /// Says how much memory, and how much of each drive, differs between a snapshot and its parent.
+    ///
+    /// # Errors
+    /// It has no parent, or a file cannot be read.
+    pub fn diff(&self, name: &str) -> Result<String, String> {
+        let about = about(&self.dir(name));
+        let parent = about["parent"].as_str().filter(|p| self.dir(p).exists());
+        let parent = parent.ok_or_else(|| format!("{name} has no parent to compare with"))?;
+        let mut parts = Vec::new();
+        for file in [MEMORY.to_owned()]
+            .into_iter()
+            .chain(strings(&about["drives"]).map(drive_file))
+        {
+            let (changed, total) = changed_bytes(&self.dir(parent).join(&file), &self.dir(name).join(&file))
+                .map_err(|e| format!("{file} of {parent} and {name}: {e}"))?;
+            parts.push(format!(
+                "{file} {} of {}",
+                qd_core::Bytes(changed),
+                qd_core::Bytes(total)
+            ));
+        }
+        Ok(format!("changed since {parent}: {}", parts.join(", ")))
     }
 
     /// Deletes a snapshot. Machines that came from it go on.

@@ -28,7 +28,7 @@ impl Life {
             Life::New => "not started",
             Life::Running => "running",
             Life::Paused => "paused",
-            Life::Ended(End::Reset | End::Stopped) => "ended",
+            Life::Ended(End::Reset | End::PowerOff | End::Stopped) => "ended",
             Life::Ended(_) => "crashed",
             Life::Refused(_) => "refused",
         }
@@ -73,6 +73,8 @@ pub struct Part {
     pub id: String,
     /// Its file or tap, and what is special about it.
     pub what: String,
+    /// Its rate limiters, each with a label.
+    pub limits: Vec<(&'static str, qd_vm::model::config::RateLimiter)>,
 }
 
 /// An instance at a moment.
@@ -100,6 +102,12 @@ pub struct View {
     pub drives: Vec<Part>,
     /// Its network interfaces.
     pub nets: Vec<Part>,
+    /// CPU time of each vCPU.
+    pub vcpu_times: Vec<Duration>,
+    /// Bytes of memory dirtied so far; `None` without `track_dirty_pages`.
+    pub dirtied: Option<u64>,
+    /// The balloon's actual and target size in MiB.
+    pub balloon_mib: Option<(u32, u32)>,
     /// Exits of its vCPUs.
     pub exits: Exits,
     /// The numbers of its devices.
@@ -124,6 +132,7 @@ impl View {
             "id": self.id, "state": self.life.word(), "reason": self.life.reason(), "pid": std::process::id(),
             "starts": self.lives, "uptime_ms": ms(self.uptime), "boot_ms": ms(self.boot),
             "vcpus": self.vcpus, "mem_size_mib": self.mem_mib, "resident_bytes": self.resident, "kernel": self.kernel,
+            "vcpu_time_ms": Vec::from_iter(self.vcpu_times.iter().map(|t| ms(Some(*t)))), "dirtied_bytes": self.dirtied,
             "metrics": self.metrics, "drives": parts(&self.drives), "network_interfaces": parts(&self.nets), "console_bytes": self.console,
         })
     }

@@ -60,6 +60,8 @@ fn machines_are_made_told_and_gone() {
         dir: Some(dir.path().to_owned()),
         shelf: Shelf(shelf.path().to_owned()),
         wake: Arc::new(|| ()),
+        cwd: shelf.path().to_owned(),
+        on_reboot: qd_vm_host::OnReboot::Restart,
     };
     let h = supervisor
         .start::<VmEngine>(SourceId::new("vms"), config, Policy::default())
@@ -76,13 +78,31 @@ fn machines_are_made_told_and_gone() {
         (Err(e), _) => return println!("skipped the rest: {e}"),
         (_, Err(e)) => return println!("skipped the rest: {e}"),
     };
-    let source = Source::Demo(demo);
-    for name in ["demo", "demo-2"] {
-        let made = ask(&h, Command::Create(Box::new(birth("demo", source.clone(), true))));
+    for (name, demo) in [("demo", Arc::clone(&demo)), ("demo-2", Arc::new(Demo::new().unwrap()))] {
+        let made = ask(&h, Command::Create(Box::new(birth("demo", Source::Demo(demo), true))));
         assert_eq!(made.as_deref(), Ok(name));
         assert_eq!(life(&h, name), Life::Running);
     }
     let tell = |id: &str, verb| ask(&h, Command::Tell(id.to_owned(), verb));
+    // Two machines never boot from one writable drive.
+    ask(&h, Command::Create(Box::new(birth("twin", Source::Demo(demo), true)))).unwrap();
+    assert!(life(&h, "twin").reason().unwrap().contains("is in use"));
+    // The replacement has the same name, and its relative paths are those of the engine's directory.
+    std::fs::write(shelf.path().join("kernel"), qd_vm_guest::demo().unwrap()).unwrap();
+    let limited = r#"{"boot-source": {"kernel_image_path": "kernel"},
+        "serial": {"serial_out_path": "out", "rate_limiter": {"size": 11, "refill_time": 100000000}}}"#;
+    let limited = Source::Config(Box::new(qd_vm::model::VmConfig::read(limited).unwrap()));
+    let replaced = ask(
+        &h,
+        Command::Replace("twin".to_owned(), Box::new(birth("twin", limited, true))),
+    );
+    assert_eq!((replaced.as_deref(), life(&h, "twin")), (Ok("twin"), Life::Running));
+    let twin = Arc::clone(&h.snapshot().machines.last().unwrap().instance);
+    until("output is dropped", || {
+        twin.view().metrics["uart"]["rate_limiter_dropped_bytes"].as_u64() > Some(0)
+    });
+    tell("twin", Verb::Remove).unwrap();
+    assert_eq!(std::fs::read(shelf.path().join("out")).unwrap(), b"Quarterdeck");
     assert!(tell("demo", Verb::Pause).is_ok() && life(&h, "demo") == Life::Paused);
     assert!(tell("demo", Verb::Resume).is_ok() && life(&h, "demo") == Life::Running);
     let machine = h
@@ -105,6 +125,11 @@ fn machines_are_made_told_and_gone() {
         .unwrap()
         .clone();
     assert_eq!(copy.instance.life(), Life::Running, "{:?}", copy.instance.life());
+    assert_ne!(
+        copy.instance.config().drives,
+        machine.instance.config().drives,
+        "a clone has its own drive"
+    );
     copy.instance.input(b"echo hello\r");
     until("the copy answers", || {
         let out = copy.instance.output().unwrap().console.read(0, 1 << 16).bytes;
@@ -128,6 +153,23 @@ fn machines_are_made_told_and_gone() {
     );
     assert!(tell("demo", Verb::Restart).is_ok() && life(&h, "demo") == Life::Running);
     assert_eq!(machine.instance.output().unwrap().life, 2);
+    until("a reset is no boot loop", || {
+        machine.instance.view().uptime > Some(Duration::from_secs(1))
+    });
+    machine.instance.input(b"reboot\r");
+    until("it boots again", || machine.instance.output().unwrap().life == 3);
+    until("it prompts", || {
+        machine
+            .instance
+            .output()
+            .unwrap()
+            .console
+            .read(0, 4096)
+            .bytes
+            .ends_with(b"demo> ")
+    });
+    machine.instance.input(b"halt\r");
+    until("it stays off", || life(&h, "demo") == Life::Ended(qd_vm::End::PowerOff));
     assert!(tell("demo-2", Verb::Remove).is_ok());
     assert_eq!(names::alive(dir.path()), ["demo", "missing"]);
     runtime.block_on(h.shutdown(Duration::from_secs(30)));

@@ -132,6 +132,7 @@ pub trait Host {
 #[derive(Debug, Clone, Default)]
 pub struct Controller {
     id: String,
+    cwd: std::path::PathBuf,
     config: VmConfig,
     phase: Phase,
     // After anything that belongs to a start of its own a snapshot cannot be loaded any more.
@@ -149,6 +150,12 @@ impl Controller {
             id: id.to_owned(),
             ..Controller::default()
         }
+    }
+
+    /// Resolves relative paths against `cwd` instead of the process's working directory.
+    #[must_use]
+    pub fn with_cwd(self, cwd: std::path::PathBuf) -> Controller {
+        Controller { cwd, ..self }
     }
 
     /// Where the machine is in its life.
@@ -230,7 +237,8 @@ impl Controller {
     ///
     /// # Errors
     /// The request is wrong, comes at the wrong time, or was not done; everything is as before.
-    pub fn request(&mut self, action: Action, host: &mut dyn Host) -> Result<Outcome, Fault> {
+    pub fn request(&mut self, mut action: Action, host: &mut dyn Host) -> Result<Outcome, Fault> {
+        action.resolve_paths(&self.cwd);
         let started = self.phase != Phase::NotStarted;
         match action {
             Action::GetInfo => return answer(&self.info()),
@@ -438,12 +446,13 @@ impl Controller {
         Ok(Outcome::Done)
     }
 
-    fn restore(&mut self, load: Load, host: &mut dyn Host) -> Result<Outcome, Fault> {
+    fn restore(&mut self, mut load: Load, host: &mut dyn Host) -> Result<Outcome, Fault> {
         if self.configured {
             return Err(Fault::SnapshotLoad(
                 "Loading a microVM snapshot not allowed after configuring boot-specific resources.".to_owned(),
             ));
         }
+        load.serial.clone_from(&self.config.serial);
         let resume = load.resume_vm;
         if let Outcome::Restored(config) = host.work(Work::SnapshotLoad(load))? {
             let (logger, metrics) = (self.config.logger.take(), self.config.metrics.take());

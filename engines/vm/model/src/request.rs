@@ -180,6 +180,30 @@ fn named<T: DeserializeOwned>(path: Option<&str>, body: &[u8], id: fn(&T) -> &st
 }
 
 impl Action {
+    /// Makes the request's relative host paths relative to `dir`.
+    pub fn resolve_paths(&mut self, dir: &std::path::Path) {
+        let paths = match self {
+            Action::BootSource(b) => vec![Some(&mut b.kernel_image_path), b.initrd_path.as_mut()],
+            Action::Drive(d) => vec![d.path_on_host.as_mut()],
+            Action::DriveUpdate(d) => vec![d.path_on_host.as_mut()],
+            Action::Vsock(v) => vec![Some(&mut v.uds_path)],
+            Action::Serial(s) => vec![s.serial_out_path.as_mut()],
+            Action::Logger(l) => vec![l.log_path.as_mut()],
+            Action::Metrics(m) => vec![Some(&mut m.metrics_path)],
+            Action::SnapshotCreate(c) => vec![Some(&mut c.snapshot_path), Some(&mut c.mem_file_path)],
+            Action::SnapshotLoad(l) => vec![
+                Some(&mut l.snapshot_path),
+                l.mem_file_path.as_mut(),
+                l.mem_backend.as_mut().map(|b| &mut b.backend_path),
+                l.vsock_override.as_mut().map(|v| &mut v.uds_path),
+            ],
+            _ => Vec::new(),
+        };
+        for path in paths.into_iter().flatten().filter(|p| !p.is_empty()) {
+            *path = dir.join(&*path).display().to_string();
+        }
+    }
+
     /// What a request asks for. `path` is the absolute path without a query; `body` is `None` where the request has none.
     ///
     /// # Errors

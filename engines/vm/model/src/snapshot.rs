@@ -65,7 +65,7 @@ pub struct VsockOverride {
 }
 
 /// `PUT /snapshot/load`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Load {
     /// The file with the machine's state.
@@ -88,6 +88,12 @@ pub struct Load {
     pub network_overrides: Vec<NetworkOverride>,
     /// Another socket for vsock.
     pub vsock_override: Option<VsockOverride>,
+    /// Other backing files, by drive id. Not part of the API.
+    #[serde(skip)]
+    pub drive_overrides: std::collections::BTreeMap<String, String>,
+    /// What `PUT /serial` configured before the load; a snapshot's own setting is not restored. Not part of the request.
+    #[serde(skip)]
+    pub serial: Option<crate::config::Serial>,
 }
 
 impl Load {

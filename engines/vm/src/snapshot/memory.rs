@@ -1,8 +1,7 @@
 //! The memory file, and which pages of memory have been written.
 
 use std::fs::File;
-use std::io;
-use std::os::fd::AsFd;
+use std::io::{self, Read, Seek};
 use std::os::unix::fs::FileExt;
 
 use kvm_ioctls::VmFd;
@@ -22,11 +21,13 @@ const SIZE: usize = 4096;
 #[derive(Debug, Default)]
 pub(crate) struct Dirty {
     regions: Vec<Vec<u64>>,
+    /// Pages found dirty, summed over all calls of [`Dirty::gather`].
+    pub(crate) total: u64,
 }
 
 impl Dirty {
     /// Adds what vCPUs and devices have written since it was asked last.
-    pub(super) fn gather(&mut self, vm: &VmFd, memory: &Memory) -> Result<(), VmError> {
+    pub(crate) fn gather(&mut self, vm: &VmFd, memory: &Memory) -> Result<(), VmError> {
         self.regions.resize(memory.num_regions(), Vec::new());
         for (i, (region, bits)) in memory.iter().zip(&mut self.regions).enumerate() {
             let slot = u32::try_from(i).unwrap_or(u32::MAX);
@@ -34,7 +35,12 @@ impl Dirty {
             let log = vm
                 .get_dirty_log(slot, size)
                 .map_err(kvm("say which pages were written"))?;
-            let ours = region.get_mmap().bitmap().get_and_reset();
+            let ours = region.get_mmap().bitmap().take_dirty();
+            self.total += log
+                .iter()
+                .zip(&ours)
+                .map(|(a, b)| u64::from((a | b).count_ones()))
+                .sum::<u64>();
             bits.resize(log.len().max(ours.len()), 0);
             for source in [&log, &ours] {
                 bits.iter_mut().zip(source).for_each(|(b, s)| *b |= s);
@@ -54,8 +60,11 @@ impl Dirty {
     }
 }
 
-/// Makes a copy that shares its blocks where the file system can, and has the same holes where not.
-fn copy(from: &File, to: &File) -> io::Result<()> {
+/// Copies a file into an empty one: by reflink where the file system can, otherwise preserving holes.
+///
+/// # Errors
+/// Reading or writing fails, for example on a full disk.
+pub fn copy_sparse(mut from: &File, mut to: &File) -> io::Result<()> {
     if rustix::fs::ioctl_ficlone(to, from).is_ok() {
         return Ok(());
     }
@@ -69,13 +78,10 @@ fn copy(from: &File, to: &File) -> io::Result<()> {
             Err(e) => return Err(e.into()),
         };
         let end = rustix::fs::seek(from, SeekFrom::Hole(data))?;
-        let (mut source, mut target) = (data, data);
-        while source < end {
-            let left = usize::try_from(end - source).unwrap_or(usize::MAX);
-            let n = rustix::fs::copy_file_range(from.as_fd(), Some(&mut source), to.as_fd(), Some(&mut target), left)?;
-            if n == 0 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
+        from.seek(io::SeekFrom::Start(data))?;
+        to.seek(io::SeekFrom::Start(data))?;
+        if io::copy(&mut from.take(end - data), &mut to)? < end - data {
+            return Err(io::ErrorKind::UnexpectedEof.into());
         }
         at = end;
     }
@@ -84,7 +90,7 @@ fn copy(from: &File, to: &File) -> io::Result<()> {
 
 /// Writes the pages of one region that `wanted` names, in runs. `base` is where the region begins in the file.
 fn region(
-    from: &GuestRegionMmap<vm_memory::bitmap::AtomicBitmap>,
+    from: &GuestRegionMmap<qd_vm_devices::Mapping>,
     file: &File,
     base: u64,
     wanted: impl Fn(usize, &[u8]) -> bool,
@@ -130,7 +136,7 @@ pub(super) fn write(memory: &Memory, pages: Option<&Dirty>, path: &str) -> io::R
         && let Ok(old) = File::open(path)
         && old.metadata().is_ok_and(|m| m.is_file() && m.len() == size)
     {
-        copy(&old, &out.file)?;
+        copy_sparse(&old, &out.file)?;
     }
     out.file.set_len(size)?;
     let mut base = 0;

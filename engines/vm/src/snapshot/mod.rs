@@ -26,6 +26,8 @@ use crate::state::{Chips, Cpu};
 use crate::{VmError, probe, setup};
 
 pub(crate) use memory::Dirty;
+pub use memory::copy_sparse;
+pub(crate) use uffd::Handler;
 
 /// What is in a state file.
 #[derive(Debug, Serialize, Deserialize)]
@@ -130,10 +132,10 @@ impl Machine {
         let config = configured(&saved, load)?;
         let backend = load.memory().map_err(|e| VmError::Config(e.to_string()))?;
         let host = probe::host()?;
-        let devices = setup::devices(&config, &options.mmds)?;
-        let memory = match backend.backend_type {
-            BackendType::File => memory::open(&backend.backend_path, saved.memory)?,
-            BackendType::Uffd => uffd::open(&backend.backend_path, saved.memory)?,
+        let devices = setup::devices(&config, &options.mmds, setup::Startup::Restore)?;
+        let (memory, handler) = match backend.backend_type {
+            BackendType::File => (memory::open(&backend.backend_path, saved.memory)?, None),
+            BackendType::Uffd => uffd::open(&backend.backend_path, saved.memory).map(|(m, h)| (m, Some(h)))?,
         };
         let parts = Parts::new(&host, &config, devices, memory, &options)?;
         let mut cpus = Vec::new();
@@ -161,6 +163,7 @@ impl Machine {
         parts.generate();
         parts.generation.raise();
         let machine = parts.start(cpus, config, options, start)?;
+        *machine.page_fault_handler.lock() = handler;
         Latencies::note(&machine.latencies.load, start);
         Ok(machine)
     }
@@ -182,6 +185,12 @@ fn configured(saved: &Saved, load: &Load) -> Result<VmConfig, VmError> {
         };
         n.host_dev_name.clone_from(&change.host_dev_name);
     }
+    for drive in &mut config.drives {
+        if let Some(path) = load.drive_overrides.get(&drive.drive_id) {
+            drive.path_on_host = Some(path.clone());
+        }
+    }
+    config.serial.clone_from(&load.serial);
     match (&load.vsock_override, &mut config.vsock) {
         (Some(change), Some(v)) => v.uds_path.clone_from(&change.uds_path),
         (Some(_), None) => {

@@ -51,8 +51,15 @@ fn ask(fd: &OwnedFd, what: libc::Ioctl, words: &mut [u64]) -> io::Result<()> {
     }
 }
 
+/// What must stay open while the machine runs: the userfaultfd, or the guest would read zeros once the handler died, and the
+/// socket, whose end tells the handler that the machine is gone.
+pub(crate) struct Handler {
+    _uffd: OwnedFd,
+    _socket: UnixStream,
+}
+
 /// Empty memory whose pages come from the process that listens at `path`.
-pub(super) fn open(path: &str, bytes: u64) -> Result<Memory, VmError> {
+pub(super) fn open(path: &str, bytes: u64) -> Result<(Memory, Handler), VmError> {
     let no = |why: String| VmError::Snapshot {
         what: "page fault handler's socket",
         path: path.to_owned(),
@@ -92,5 +99,11 @@ pub(super) fn open(path: &str, bytes: u64) -> Result<Memory, VmError> {
     if sent != text.len() {
         return Err(no("it did not take the description".to_owned()));
     }
-    Ok(memory)
+    Ok((
+        memory,
+        Handler {
+            _uffd: fd,
+            _socket: socket,
+        },
+    ))
 }

@@ -256,9 +256,9 @@ pub(crate) mod tests {
     use super::*;
 
     pub(crate) fn store() -> Mmds {
-        let mut n = 0;
+        let mut n = 0u8;
         let random = move |b: &mut [u8]| {
-            n += 1;
+            n = n.wrapping_add(1);
             b.fill(n);
         };
         let m = Mmds::new(200, Box::new(random));

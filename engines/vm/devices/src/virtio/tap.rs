@@ -32,7 +32,7 @@ pub enum TapError {
     )]
     Missing(String),
     /// Somebody else has it.
-    #[error("the tap {0} is in use: another machine or program has it open")]
+    #[error("the tap {0} is in use: stop the VM or program that has it open, or name another tap")]
     Busy(String),
     /// It belongs to somebody else.
     #[error("the tap {0} may not be opened: make it for yourself (`sudo ip tuntap add {0} mode tap user $USER`)")]
