@@ -184,6 +184,12 @@ fn example(name: &str) -> &'static [&'static str] {
         "join-pane" | "swap-pane" | "go-to-tab-by-id" | "close-tab-by-id" => &["1"],
         "rename-tab-by-id" => &["1", "named"],
         "edit" => &["notes"],
+        "add-pipe" => &["file:piped"],
+        "add-alert" => &["named", "--filter", "level:error"],
+        "export" => &["all.qdb"],
+        "time" => &["live"],
+        "note" | "save-view" | "remove-alert" => &["named"],
+        "remove-pipe" => &["1"],
         other => panic!("{other} needs arguments: give it an example here"),
     }
 }

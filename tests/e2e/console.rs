@@ -358,6 +358,12 @@ fn a_machine_at_80x24_and_its_verbs() {
     let house = House::new();
     let Some(t) = crate::vm::demo(&house) else { return };
     house.act("add-pipe file:serial");
+    assert!(
+        house
+            .ok(&["vm", "ls", "--filter", "state:running vcpus:>0"])
+            .contains("demo")
+    );
+    assert!(!house.ok(&["vm", "ls", "--filter", "vcpus:>8"]).contains("demo"));
     t.line("echo hello");
     until("its console in the pipe", || {
         read(&house, "serial").contains("\nhello\n").then_some(())

@@ -15,7 +15,7 @@ const LAYOUT: &str = r#"layout {
     tab name="cluster" { pane kind="kv" { listen "127.0.0.1:0"; }; }
     pipe from="deploy" to="kv" filter="endpoint:*" key="services/{service}" value="{endpoint}"
     pipe from="kv" to="proxy" prefix="services/"
-    alert name="errors" filter="status:>=500" above="20%" of="source:proxy" within="20s"
+    alert name="errors" filter="status:>=500" above="20%" of="status:*" within="20s"
 }"#;
 
 fn deploy(house: &House, origin: &Origin) {

@@ -42,6 +42,7 @@ fn keys_are_browsed_written_and_taken_back() {
         t.wait_text(&format!("{key} is written"));
     }
     // A folder opens in place, and a value below.
+    t.wait_text("+ app/");
     t.send("gg\r");
     t.wait_text("+ users/");
     t.send("jd");
@@ -157,8 +158,8 @@ fn the_layout_that_people_get_has_a_store_to_break_and_repair() {
     t.wait_text("session/");
     t.send("+");
     t.wait_text("key = value:");
-    t.send("\x15ship/name = Ada\r");
-    t.wait_text("ship/name is written");
+    t.send("\x15ship = Ada\r");
+    t.wait_text("ship is written");
     // The leader dies: another is elected, and what was written is there.
     t.send("1");
     t.send("/role:leader\r");

@@ -174,7 +174,7 @@ fn the_default_layout_judges_the_machines_logs() {
     let house = House::new();
     let real = include_str!("../../assets/layouts/ops.kdl");
     house.file("config/quarterdeck/layouts/real.kdl", real);
-    let t = house.term(&["--layout", "real"], 110, 36);
+    let t = house.term(&["--layout", "real"], 110, 70);
     t.wait_prompt();
     t.send("\0");
     t.send("2");

@@ -736,12 +736,7 @@ fn requests_are_recorded_and_outlive_their_session() {
     let house = House::new();
     let (_t, at) = open(&house, &to(&[&origin]), 80, 24);
     assert_eq!(get(at, "/lost/parcel?token=abc"), 503);
-    until("the request is on disk", || {
-        house
-            .ok(&["records", "path:/lost/*", "status:503"])
-            .contains("/lost/parcel")
-            .then_some(())
-    });
+    crate::console::wait_record(&house, "path:/lost/* status:503");
     house.ok(&["kill", "main"]);
     let records = house.ok(&["records", "--json", "path:/lost/*"]);
     let record = json(records.lines().next().expect("one record"));

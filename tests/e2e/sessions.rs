@@ -233,7 +233,7 @@ fn what_ran_in_a_shell_is_typed_again_and_not_run() {
             .nth(usize::from(row))
             .is_some_and(|l| l.contains("$ sleep 4321"))
     });
-    t.send("\x03");
+    t.send("\x15");
     t.shell("echo alive$((1+1))");
     t.wait_text("alive2");
 }

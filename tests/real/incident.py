@@ -155,7 +155,7 @@ def investigate_and_fix(life):
     if "around" in home.screen():
         home.keys("q")
     home.keys("C-Space", "A")
-    wanted = [r"error proxy +GET /orders/\d+ 50", r"error app +\{", rf'│.(\d) .* kv +put services/shop = "{bad}"']
+    wanted = [r"error proxy +GET /orders/\d+ 50", r"error app +no table orders_v2", rf'│.(\d) .* kv +put services/shop = "{bad}"']
     # After a kill the change may be in the second that was lost; then the key is reached by search.
     screen = until("the timeline", lambda: re.search(r"around[\s\S]*GET /orders[\s\S]*", home.screen()), life)[0]
     if all(re.search(pattern, screen) for pattern in wanted):
@@ -213,11 +213,12 @@ def check_replay():
         return [line for line in screen.splitlines() if line.startswith("│")]
 
     home.write("still", "")
+    time.sleep(10)  # until the toasts are gone
     seen = []
     for tab in "1234":
         home.qd("action", "go-to-tab", tab)
         before = None
-        while insides(now := home.screen()) != before or "▌" in now:
+        while insides(now := home.screen()) != before:
             before, moment = insides(now), datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(seconds=1)
             time.sleep(1.5)
         seen.append((tab, moment.isoformat(), before))

@@ -68,7 +68,7 @@ fn every_option_can_be_set() {
         env { EDITOR "vim"; N 3; }
         update_environment "A" "B"
         open_command "firefox"; mirror_session #true; session_serialization #false; scrollback_lines_to_serialize 7
-        monitor_silence 30
+        monitor_silence 30; recorder #false; recorder_size "1GiB"; recorder_hours 2; redact "a+" "b"
         hooks { on "bell" notify=""; on "command-ended" longer=10 run="logger x"; }
         keybinds preset="tmux" copy="emacs" leader="F12"
     "##;
@@ -103,6 +103,10 @@ fn every_option_can_be_set() {
         serialize: Toggle::Off,
         serialize_lines: 7,
         monitor_silence: 30,
+        recorder: Toggle::Off,
+        recorder_bytes: 1 << 30,
+        recorder_hours: 2,
+        redact: vec!["a+".into(), "b".into()],
         hooks: vec![
             hook("bell", None, Some(""), 0),
             hook("command-ended", Some("logger x"), None, 10),

@@ -1,7 +1,7 @@
 //! `--filter` and `--view` of the commands that list something.
 
 use clap::Args;
-use qd_core::{Clock as _, Filter, Now, RealClock, Schema};
+use qd_core::{Clock as _, Fields, Filter, Now, RealClock, Schema, ValueRef};
 
 use crate::{Failure, connect};
 
@@ -35,5 +35,27 @@ impl FilterArgs {
             let shown: Vec<String> = wrong.iter().map(|d| d.render(&text)).collect();
             Failure::usage(format!("the filter cannot be read:\n{}", shown.join("\n")))
         })
+    }
+}
+
+/// A row as `--json` prints it; its fields have those names, with dots between nested ones.
+pub(crate) struct Object<'a>(pub(crate) &'a serde_json::Value);
+
+impl Fields for Object<'_> {
+    fn field(&self, name: &str) -> Option<ValueRef<'_>> {
+        let value = name.split('.').try_fold(self.0, |value, part| value.get(part))?;
+        let number = value
+            .as_i64()
+            .map(ValueRef::Int)
+            .or(value.as_f64().map(ValueRef::Float));
+        number
+            .or(value.as_str().map(ValueRef::Str))
+            .or(value.as_bool().map(ValueRef::Bool))
+    }
+
+    fn search(&self, found: &mut dyn FnMut(&str) -> bool) -> bool {
+        self.0
+            .as_object()
+            .is_some_and(|all| all.values().filter_map(|value| value.as_str()).any(found))
     }
 }

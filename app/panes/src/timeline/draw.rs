@@ -48,6 +48,14 @@ const fn role(severity: Severity) -> Role {
     }
 }
 
+/// What a row shows: of a structured log line its message, since the line begins with what has columns here.
+fn message(record: &Record) -> &str {
+    match record.get("message").or(record.get("msg")) {
+        Some(Value::Str(text)) => text,
+        _ => record.body(),
+    }
+}
+
 fn fields(record: &Record) -> String {
     let given = record.fields().iter().filter(|(_, value)| *value != Value::Null);
     escape(
@@ -204,7 +212,7 @@ impl Timeline {
                     Role::TextInfo,
                 ),
                 (
-                    escape(&record.body().chars().take(area.w.into()).collect::<String>()),
+                    escape(&message(record).chars().take(area.w.into()).collect::<String>()),
                     Role::Text,
                 ),
             ];

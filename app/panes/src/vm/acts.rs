@@ -23,6 +23,7 @@ pub(super) enum Act {
     Edit,
     Snapshot,
     Snapshots,
+    Pipe,
     /// Make a machine of the snapshot under the cursor; offered by the list of them.
     Clone,
     /// Put its machine back into that state.
@@ -34,7 +35,7 @@ pub(super) enum Act {
 }
 
 /// The actions in their order.
-const ACTS: [Act; 15] = [
+const ACTS: [Act; 16] = [
     Act::Pause,
     Act::Restart,
     Act::Facts,
@@ -50,6 +51,7 @@ const ACTS: [Act; 15] = [
     Act::Stop,
     Act::Kill,
     Act::Remove,
+    Act::Pipe,
 ];
 
 impl Act {
@@ -68,6 +70,7 @@ impl Act {
             Act::Calls => "API log",
             Act::Side => "show or hide the side panel",
             Act::Machines => "all machines",
+            Act::Pipe => "pipe to\u{2026}",
             Act::New => "new machine",
             Act::Edit => "edit and restart",
             Act::Snapshot => "take a snapshot",
@@ -86,7 +89,8 @@ impl Act {
             Act::Kill => "D",
             Act::Facts => "d",
             Act::Calls => "l",
-            Act::Machines => "m",
+            Act::Machines => "M",
+            Act::Pipe => "|",
             Act::New => "+",
             Act::Edit => "e",
             Act::Snapshot => "W",
@@ -141,7 +145,7 @@ impl VmPane {
                 why(self.kept().is_none(), "no snapshot is selected")
             }
             Act::Snapshots => None,
-            Act::Restart | Act::Facts | Act::Calls | Act::Side | Act::Machines | Act::New => None,
+            Act::Restart | Act::Facts | Act::Calls | Act::Side | Act::Pipe | Act::Machines | Act::New => None,
         }
     }
 
@@ -229,6 +233,7 @@ impl VmPane {
             }
             Act::Facts => (self.at, self.panel) = (id.to_owned(), Some(Panel::Facts(0))),
             Act::Calls => (self.at, self.panel) = (id.to_owned(), Some(Panel::Calls(0))),
+            Act::Pipe => self.events.push(qd_mux::ConsoleOp::PipePicker.into()),
             Act::Machines => {
                 let here = self.seen.iter().position(|m| m.instance.id() == self.at);
                 self.panel = Some(Panel::Machines(here.unwrap_or(0)));

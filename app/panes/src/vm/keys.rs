@@ -31,7 +31,7 @@ pub(super) fn hints(pane: &VmPane) -> Vec<(String, String)> {
         (None, None) => own(&[
             ("r", "restart"),
             ("a", "actions"),
-            ("m", "machines"),
+            ("M", "machines"),
             ("+", "new"),
             ("d", "describe"),
             ("?", "keys"),
@@ -45,7 +45,7 @@ pub(crate) const HELP: &[(&str, &str)] = &[
     ("r", "start or restart the machine; its config file is read again"),
     ("P", "pause or resume"),
     ("D", "kill the machine, after typing its name"),
-    ("m", "all machines; Enter shows the console of one"),
+    ("M", "all machines; Enter shows the console of one"),
     ("W", "take a snapshot; the machine is paused meanwhile"),
     ("x", "snapshot tree: Enter clones, u restores, = diffs, D deletes"),
     ("+", "new machine"),
@@ -53,8 +53,10 @@ pub(crate) const HELP: &[(&str, &str)] = &[
     ("d", "describe: state and metrics"),
     ("l", "API log"),
     ("j k G g", "scroll the console of a guest that has ended"),
+    ("Ctrl-d Ctrl-u", "half a page"),
     ("leader [", "copy mode: search, select and copy of the console"),
     ("a", "all actions, and why one cannot be done now"),
+    ("?", "these keys"),
     ("Esc", "one level out, at last to the console"),
 ];
 
@@ -131,7 +133,7 @@ impl VmPane {
                     'x' => Act::Snapshots,
                     'd' => Act::Facts,
                     'l' => Act::Calls,
-                    'm' => Act::Machines,
+                    'M' => Act::Machines,
                     '+' => Act::New,
                     'e' => Act::Edit,
                     'a' => {

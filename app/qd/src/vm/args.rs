@@ -23,6 +23,8 @@ pub(crate) enum VmCommand {
     Jailed(Box<JailArgs>),
     /// List the machines that run.
     Ls {
+        #[command(flatten)]
+        only: crate::filter::FilterArgs,
         /// As JSON, with all their numbers.
         #[arg(long)]
         json: bool,

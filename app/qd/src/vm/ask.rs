@@ -47,7 +47,8 @@ fn ask(name: Option<&str>, method: &str, target: &str, body: Option<&Value>) -> 
 }
 
 /// `qd vm ls`.
-pub(super) fn list(as_json: bool) -> Result<(), Failure> {
+pub(super) fn list(as_json: bool, only: &crate::filter::FilterArgs) -> Result<(), Failure> {
+    let filter = only.compile(&qd_core::Schema::empty())?;
     let dir = sockets()?;
     let runtime = runtime()?;
     let all: Vec<Value> = names::alive(&dir)
@@ -57,6 +58,7 @@ pub(super) fn list(as_json: bool) -> Result<(), Failure> {
             let path = names::socket(&dir, n);
             runtime.block_on(client::ask(&path, "GET", "/qd/state", None)).ok()
         })
+        .filter(|machine| filter.matches(&crate::filter::Object(machine)))
         .collect();
     if as_json {
         print(&format!("{}\n", Value::Array(all)));

@@ -22,7 +22,7 @@ pub(crate) fn run(cli: &Cli, c: VmCommand) -> Result<(), Failure> {
         VmCommand::Demo(p) => run::demo(cli, &p),
         VmCommand::Jail(a) => jail::run(&a),
         VmCommand::Jailed(a) => jail::inside(&a),
-        VmCommand::Ls { json } => ask::list(json),
+        VmCommand::Ls { json, only } => ask::list(json, &only),
         VmCommand::Console(w) => ask::console(&w),
         VmCommand::Pause(w) => ask::state(&w, "Paused"),
         VmCommand::Resume(w) => ask::state(&w, "Resumed"),

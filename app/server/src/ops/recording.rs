@@ -325,6 +325,10 @@ impl Session {
             return;
         };
         let typed = lasted.and_then(|_| Some(slot.pane.terminal()?.engine().vt().commands().last()?.to_owned()));
+        // A shell or an editor that ends well and closes its pane is no news.
+        if lasted.is_none() && exit == Some(0) && slot.spec.on_exit == qd_mux::OnExit::Close {
+            return;
+        }
         let what = typed.unwrap_or_else(|| slot.spec.fallback_title());
         let record = tape.outlet.record(if exit.is_some_and(|code| code != 0) {
             Severity::Warn
