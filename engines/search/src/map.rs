@@ -82,6 +82,14 @@ impl Mapped {
     pub(crate) fn was_cut(&self) -> bool {
         self.place.cut.load(SeqCst)
     }
+
+    /// Fails if the file [was cut](Self::was_cut).
+    pub(crate) fn intact(&self) -> std::io::Result<()> {
+        match self.was_cut() {
+            true => Err(std::io::Error::other("it lost its end while it was searched")),
+            false => Ok(()),
+        }
+    }
 }
 
 impl Deref for Mapped {

@@ -24,6 +24,7 @@ use self::total::Total;
 use crate::engine::Engine;
 use crate::flags::low::{Context, Encoding, EngineChoice, Show};
 use crate::haystack::Haystack;
+use crate::map::Mapped;
 use crate::marked::marks;
 use crate::ordered::Belt;
 use crate::plan::Plan;
@@ -38,7 +39,7 @@ mod total;
 /// Smaller files are searched by one thread.
 const SMALLEST_FILE: u64 = 8 << 20;
 
-/// The size of a part, in bytes: small enough to stay in the processor's cache between being read and being searched.
+/// The size of a part, in bytes: small enough to stay in the processor's cache between searching it and counting its lines.
 const PART: u64 = 512 << 10;
 
 /// Of a very large file parts are larger, so that there are no more than this.
@@ -71,6 +72,8 @@ pub(crate) struct Pieces<'a> {
     wanted: Wanted,
     path: &'a Path,
     file: File,
+    /// The whole file; without a map, each piece is read into a buffer.
+    map: Option<Mapped>,
     size: u64,
     part: u64,
     /// How many lines before and after its own a piece is searched with.
@@ -104,7 +107,15 @@ impl<'a> Pieces<'a> {
         let file = File::open(path).ok()?;
         let data = file.metadata().ok().filter(std::fs::Metadata::is_file)?;
         let pieces = Self::new(plan, show, path, file, data.len(), PART.max(data.len() / MOST_PARTS))?;
-        (pieces.size >= SMALLEST_FILE).then_some(pieces)
+        (pieces.size >= SMALLEST_FILE).then(|| pieces.mapped())
+    }
+
+    /// Maps the file if the system allows: copying it costs about as much as searching it for a literal.
+    fn mapped(mut self) -> Self {
+        self.map = usize::try_from(self.size)
+            .ok()
+            .and_then(|size| Mapped::new(&self.file, size));
+        self
     }
 
     fn new(plan: &'a Plan, show: Show, path: &'a Path, file: File, size: u64, part: u64) -> Option<Self> {
@@ -159,6 +170,7 @@ impl<'a> Pieces<'a> {
             wanted,
             path,
             file,
+            map: None,
             size,
             part,
             around,
@@ -182,6 +194,7 @@ impl<'a> Pieces<'a> {
             Wanted::Lines | Wanted::Json => self.show(matcher, parts, hands, &mut out),
             _ => self.count(matcher, parts, hands, &mut out),
         };
+        let searched = self.map.as_ref().map_or(Ok(()), Mapped::intact).and(searched);
         match out.flush() {
             Err(error) if error.kind() != ErrorKind::BrokenPipe => searched.and(Err(error)),
             _ => searched,

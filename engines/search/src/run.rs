@@ -32,7 +32,7 @@ const NOTHING: u8 = 1;
 pub(crate) const TROUBLE: u8 = 2;
 
 /// Of sorted files, so many are searched as one piece of work once there are many.
-const LARGEST_BATCH: usize = 16;
+const LARGEST_BATCH: usize = 128;
 
 /// Of sorted results, so much may wait for its turn before no new files are searched.
 const MOST_HELD: usize = 32 << 20;
@@ -360,7 +360,7 @@ impl Run<'_> {
             batch.extend(held.take().into_iter().map(Item::Said));
             batch.extend(haystack.map(Item::Haystack));
             if batch.len() >= size || (ended && !batch.is_empty()) {
-                size = (2 * size).min(LARGEST_BATCH);
+                size = (size + 1).min(LARGEST_BATCH);
                 if !belt.put(std::mem::replace(&mut batch, Vec::with_capacity(size))) {
                     break;
                 }

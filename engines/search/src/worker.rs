@@ -165,10 +165,7 @@ impl<W: WriteColor> Worker<W> {
             && let Some(map) = usize::try_from(size).ok().and_then(|size| Mapped::new(&file, size))
         {
             let outcome = self.run(path, Source::Bytes(&map))?;
-            return match map.was_cut() {
-                true => Err(io::Error::other("it lost its end while it was searched")),
-                false => Ok(outcome),
-            };
+            return map.intact().map(|()| outcome);
         }
         if size == 0 || size > LARGEST_WHOLE_FILE {
             return self.run(path, Source::File(file));

@@ -132,7 +132,7 @@ impl<'a, M: Matcher> Hand<'a, M> {
         if let Some(left) = left.filter(|_| last) {
             let mut buffer = PageBuffer::default();
             if let Some(window) = self.pieces.load(shown.number, &mut buffer)? {
-                shown = self.shown(shown.number, &buffer[window.text.clone()], &window, Some(left))?;
+                shown = self.shown(shown.number, self.pieces.text(&window, &buffer), &window, Some(left))?;
             }
         }
         let go_on = !last && !shown.cut;
@@ -145,7 +145,7 @@ impl<'a, M: Matcher> Hand<'a, M> {
         let mut buffer = std::mem::take(&mut self.buffer);
         let found = match self.pieces.load(part, &mut buffer) {
             Ok(Some(window)) => {
-                let text = &buffer[window.text.clone()];
+                let text = self.pieces.text(&window, &buffer);
                 match self.pieces.wanted {
                     Wanted::Json => self.messages(text, &window),
                     _ => self.shown(part, text, &window, None),
@@ -169,7 +169,7 @@ impl<'a, M: Matcher> Hand<'a, M> {
         let Some(window) = self.pieces.load(part, &mut buffer)? else {
             return Ok(None);
         };
-        let count = self.count_in(&buffer[window.text]);
+        let count = self.count_in(self.pieces.text(&window, &buffer));
         self.keep(buffer);
         count.map(Some)
     }

@@ -38,6 +38,15 @@ pub(super) struct Window {
 }
 
 impl Pieces<'_> {
+    /// The text of a window that was loaded with this buffer.
+    pub(super) fn text<'t>(&'t self, window: &Window, buffer: &'t PageBuffer) -> &'t [u8] {
+        match &self.map {
+            // Offsets in a mapped file fit an address.
+            Some(map) => &map[window.at as usize..][..window.text.len()],
+            None => &buffer[window.text.clone()],
+        }
+    }
+
     /// Reads the lines that begin in a part, and what is around them. The rest of the buffer is of no use, but clearing it would
     /// take time. None if lines are so long that the file is to be searched as a whole.
     pub(super) fn load(&self, part: u64, buffer: &mut PageBuffer) -> io::Result<Option<Window>> {
@@ -52,6 +61,7 @@ impl Pieces<'_> {
             let (begin, stop) = ((start - from) as usize, (end - from) as usize);
             let mut read = Reading {
                 file: &self.file,
+                map: self.map.as_deref().map(|map| &map[from as usize..]),
                 size: self.size,
                 from,
                 filled: 0,
@@ -93,6 +103,8 @@ impl Pieces<'_> {
 /// A stretch of the file that is read on as it is needed.
 struct Reading<'a> {
     file: &'a File,
+    /// The mapped file from `from` on, which stands in for the buffer.
+    map: Option<&'a [u8]>,
     size: u64,
     /// The place of the buffer's first byte.
     from: u64,
@@ -104,10 +116,21 @@ struct Reading<'a> {
 }
 
 impl Reading<'_> {
+    fn bytes(&self) -> &[u8] {
+        match self.map {
+            Some(map) => map,
+            None => &self.buffer[..],
+        }
+    }
+
     /// Reads so many more bytes, up to the end of the file. Says whether there were any.
     fn more(&mut self, bytes: usize) -> io::Result<bool> {
         let at = self.from + self.filled as u64;
         let bytes = bytes.min(usize::try_from(self.size.saturating_sub(at)).unwrap_or(bytes));
+        if self.map.is_some() {
+            self.filled += bytes;
+            return Ok(bytes > 0);
+        }
         self.buffer.grow(self.filled + bytes);
         let read = read_at(self.file, &mut self.buffer[self.filled..self.filled + bytes], at)?;
         self.filled += read;
@@ -119,7 +142,7 @@ impl Reading<'_> {
         match begin {
             0 => (self.filled > 0).then_some(0),
             _ => {
-                let text = self.buffer.get(begin - 1..(stop - 1).min(self.filled))?;
+                let text = self.bytes().get(begin - 1..(stop - 1).min(self.filled))?;
                 let first = begin + memchr::memchr(self.end_of_line, text)?;
                 (first < self.filled).then_some(first)
             }
@@ -130,7 +153,7 @@ impl Reading<'_> {
     fn line_end(&mut self, place: usize, furthest: usize) -> io::Result<Option<usize>> {
         let mut at = place.min(self.filled);
         loop {
-            if let Some(i) = memchr::memchr(self.end_of_line, &self.buffer[at..self.filled]) {
+            if let Some(i) = memchr::memchr(self.end_of_line, &self.bytes()[at..self.filled]) {
                 return Ok(Some(at + i + 1));
             }
             at = self.filled;
@@ -149,7 +172,7 @@ impl Reading<'_> {
     fn lines_back(&self, place: usize, lines: usize) -> Option<(usize, u64)> {
         let (mut at, mut count) = (place, 0);
         while count < lines as u64 && (at > 0 || self.from > 0) {
-            let text = self.buffer.get(..at.checked_sub(1)?)?;
+            let text = self.bytes().get(..at.checked_sub(1)?)?;
             at = match memchr::memrchr(self.end_of_line, text) {
                 Some(i) => i + 1,
                 None if self.from == 0 => 0,

@@ -148,6 +148,8 @@ fn both(arguments: &[std::ffi::OsString], path: &Path, part: u64) -> Option<[(bo
     let file = File::open(path).unwrap();
     let size = file.metadata().unwrap().len();
     let pieces = Pieces::new(&plan, show, path, file, size, part)?;
+    // About half of the files are mapped, the others read.
+    let pieces = if size % 2 == 1 { pieces.mapped() } else { pieces };
     let mut ours = Vec::new();
     let searched = pieces.search(worker.engine(), &mut ours).unwrap();
     let whole = worker.search(&found.unwrap()).unwrap();
