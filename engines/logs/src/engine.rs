@@ -296,6 +296,11 @@ impl Engine for LogsEngine {
             let records = all.iter().map(|w| cx.record(Severity::Warn).body(w.as_str()).finish());
             records.for_each(|r| cx.records().offer(r));
         };
+        if !view.warnings.is_empty() {
+            // Whoever starts an engine can subscribe only afterwards, and may not have got that far yet.
+            let records = cx.records();
+            let _ = tokio::time::timeout(Duration::from_secs(1), records.wanted()).await;
+        }
         warn(&cx, &view.warnings);
         cx.publish(view.clone());
         cx.running();
