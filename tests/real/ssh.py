@@ -43,8 +43,9 @@ env = {"PATH": f"{home}:" + os.environ["PATH"], "HOME": here["home"], "TERM": "x
 with open(f"{home}/qd", "w") as f:
     f.write("#!/bin/sh\n" + "".join(f"export {k}='{v}'\n" for k, v in env.items()) + f"exec {qd} \"$@\"\n")
 os.chmod(f"{home}/qd", 0o755)
-with open(f"{here['home']}/.bashrc", "w") as f:
-    f.write("PS1='$ '\n")
+for rc in (".bashrc", ".bash_profile"):  # tmux starts a login shell
+    with open(f"{here['home']}/{rc}", "w") as f:
+        f.write("PS1='$ '\n")
 
 
 def free_port():

@@ -125,6 +125,8 @@ pub(crate) struct Client {
     sent: VecDeque<(u64, Instant, usize)>,
     /// The time from a frame to its acknowledgement, smoothed.
     pub(crate) round_trip: Option<Duration>,
+    /// The round trip for which the bottom line was last redrawn.
+    round_trip_shown: Option<Duration>,
     paint_buf: Vec<u8>,
     /// Its view of the session, while another client is in the seat.
     pub(crate) seat: Option<Box<Seat>>,
@@ -174,6 +176,7 @@ impl Client {
             acked: 0,
             sent: VecDeque::new(),
             round_trip: None,
+            round_trip_shown: None,
             paint_buf: Vec::new(),
             seat: None,
             ears: None,
@@ -274,7 +277,14 @@ impl Client {
     }
 
     fn took(&mut self, time: Duration) {
-        self.round_trip = Some(self.round_trip.map_or(time, |old| (old * 7 + time) / 8));
+        let smoothed = self.round_trip.map_or(time, |old| (old * 7 + time) / 8);
+        self.round_trip = Some(smoothed);
+        // Showing it takes a frame, which is measured in turn: only a marked change is shown, so that this comes to rest.
+        let stale = |shown: Duration| shown.abs_diff(smoothed) > shown / 4 + Duration::from_millis(5);
+        if self.remote && self.round_trip_shown.is_none_or(stale) {
+            self.round_trip_shown = Some(smoothed);
+            self.drawn_chrome = 0;
+        }
     }
 
     /// Takes the client's offer of its terminal, where that can be.
