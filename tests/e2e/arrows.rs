@@ -60,6 +60,7 @@ const ENGINES: &[&str] = &[
     "qd-kv-serve",
     "qd-kv-sim",
     "qd-kv-store",
+    "qd-kv-tikv",
     "qd-kv-txn",
     "qd-kv-view",
     "qd-kv-wire",

@@ -20,6 +20,7 @@ mod direct;
 mod firsts;
 mod harness;
 mod input;
+mod kv_cli;
 mod kv_pane;
 mod lifecycle;
 mod logs;

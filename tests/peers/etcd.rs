@@ -123,3 +123,28 @@ impl Drop for Etcd {
         }
     }
 }
+
+/// An authority, a server's certificate and a client's, in a directory.
+pub(crate) fn certificates(dir: &Path) {
+    use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
+    let mut params = CertificateParams::new(Vec::new()).unwrap();
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let key = KeyPair::generate().unwrap();
+    std::fs::write(dir.join("ca.pem"), params.self_signed(&key).unwrap().pem()).unwrap();
+    let issuer = Issuer::new(params, key);
+    for (name, names) in [
+        ("server", vec!["127.0.0.1".to_owned()]),
+        ("client", vec!["client".to_owned()]),
+    ] {
+        let mut params = CertificateParams::new(names).unwrap();
+        // A common name would be taken for the user's.
+        params.distinguished_name = rcgen::DistinguishedName::new();
+        let key = KeyPair::generate().unwrap();
+        std::fs::write(
+            dir.join(format!("{name}.pem")),
+            params.signed_by(&key, &issuer).unwrap().pem(),
+        )
+        .unwrap();
+        std::fs::write(dir.join(format!("{name}.key")), key.serialize_pem()).unwrap();
+    }
+}

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# TiKV's own client against `qd kv serve`: tests/real/tikv.sh [PATH_OF_QD [kills N]]
+# TiKV's own client against `qd kv serve`: tests/real/tikv.sh [PATH_OF_QD]
 # Builds the client outside the workspace (its dependencies are many); without them it says so and is no failure.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -10,4 +10,4 @@ if ! cargo build --release --manifest-path tests/real/tikv/Cargo.toml; then
     echo "skipped: tikv-client 0.4.0 cannot be built here"
     exit 0
 fi
-exec "$CARGO_TARGET_DIR/release/qd-real-tikv" "$qd" "${@:2}"
+exec "$CARGO_TARGET_DIR/release/qd-real-tikv" "$qd"

@@ -5,20 +5,35 @@
 //! on its disk, as after a crash.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, RandomState};
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
-use qd_kv_model::{NewRegion, NodeId, Peer, PeerChange, PeerId, Region, RegionId, Ts};
-use qd_kv_node::{Config, Envelope, Node, NodeError, Outcome, Refusal, Standings, first_region};
+use qd_kv_model::{NodeId, Peer, PeerId, Region, RegionId, Ts};
+use qd_kv_node::{Config, Envelope, Node, NodeError, Refusal, Standings, first_region};
 use qd_kv_store::Identity;
 use qd_kv_txn::WaitGraph;
 
 use crate::placement::Book;
 use crate::service::READERS;
-use crate::{Disk, DiskError, Fail, Member, MemberHandle, Placement, ROOT, Service, Transport};
+use crate::{Disk, DiskError, Member, MemberHandle, Placement, ROOT, Service, Transport};
+
+/// A node of another process is down when it has not reported for this long; it does so every second.
+const SILENCE: Duration = Duration::from_secs(3);
+
+/// A transaction that waits: who, for whom, at which key.
+pub type Wait = (Ts, Ts, Vec<u8>);
+
+/// What a node of another process said last.
+#[derive(Debug)]
+struct Report {
+    standings: Arc<Standings>,
+    waits: Vec<Wait>,
+    at: Instant,
+}
 
 /// Why a member cannot be started.
 #[derive(Debug, thiserror::Error)]
@@ -68,6 +83,10 @@ pub trait Abroad: Send + Sync + 'static {
 
     /// As [`Placement::raise_safe_point`], from the process that answers for the cluster.
     fn raise_safe_point(&self, to: Ts) -> Soon<Ts>;
+    /// The start of the oldest transaction up to `limit` that has a lock in a region, from the process that leads it.
+    fn oldest_lock(&self, route: &Route, limit: Ts) -> Soon<Option<Ts>>;
+    /// Resolves the abandoned locks of all regions up to `limit`; answers the timestamp up to which none is left.
+    fn resolve_locks(&self, limit: Ts) -> Soon<Ts>;
 }
 
 /// What a cluster is to be.
@@ -87,6 +106,8 @@ pub struct Settings {
     pub region_bytes: u64,
     /// How long old versions are kept; not collected at all when it is zero.
     pub keep_versions: Duration,
+    /// The replicas of a node that is down for longer are rebuilt on other nodes, where there are any.
+    pub max_down_time: Duration,
     /// The way to other processes.
     pub abroad: Option<Arc<dyn Abroad>>,
 }
@@ -113,6 +134,7 @@ impl Settings {
             tick: Duration::from_millis(50),
             region_bytes: 64 << 20,
             keep_versions: Duration::from_secs(600),
+            max_down_time: Duration::from_secs(1800),
             abroad: None,
         }
     }
@@ -131,7 +153,9 @@ struct Inner {
     graph: Arc<Mutex<WaitGraph>>,
     cuts: Cuts,
     /// What nodes of other processes say of their regions.
-    others: RwLock<BTreeMap<NodeId, Arc<Standings>>>,
+    others: RwLock<BTreeMap<NodeId, Report>>,
+    /// Held while a member is started or stopped, which may take long.
+    changing: Mutex<()>,
 }
 
 type Cuts = Arc<RwLock<BTreeSet<(NodeId, NodeId)>>>;
@@ -141,6 +165,8 @@ struct Seat {
     // The service goes first: it only speaks to the member.
     service: Option<Service>,
     member: Option<Member>,
+    /// Why it could not be started.
+    refusal: Option<String>,
 }
 
 /// What a member is doing.
@@ -192,7 +218,7 @@ impl Cluster {
     /// Starts the members.
     ///
     /// # Errors
-    /// When a directory cannot be used, or what is on it cannot be gone on from.
+    /// When no majority of them can use their directories. A minority is [`MemberState::Failed`] instead.
     pub fn start(settings: Settings) -> Result<Self, StartError> {
         let book = Book::default();
         let this = Self(Arc::new(Inner {
@@ -202,10 +228,19 @@ impl Cluster {
             graph: Service::graph(),
             cuts: Cuts::default(),
             others: RwLock::default(),
+            changing: Mutex::default(),
             settings,
         }));
-        for node in this.0.settings.members.clone() {
-            this.start_member(node)?;
+        let all = &this.0.settings.members;
+        let mut errors: Vec<StartError> = all.iter().filter_map(|n| this.start_member(*n).err()).collect();
+        if !errors.is_empty() && errors.len() * 2 >= all.len() {
+            return Err(errors.swap_remove(0));
+        }
+        // Nodes that start together know that nobody leads, and need not wait for a timeout.
+        if all.len() > 1 {
+            for (route, member) in this.routes().iter().zip(this.members().iter().cycle()) {
+                member.campaign(route.region.id);
+            }
         }
         Ok(this)
     }
@@ -229,13 +264,45 @@ impl Cluster {
         if !s.members.contains(&node) {
             return Err(StartError::Unknown(node));
         }
-        let mut seats = self.0.seats.write();
-        let seat = seats.entry(node).or_default();
-        if seat.member.as_ref().is_some_and(|m| m.handle().failure().is_none()) {
-            return Ok(());
-        }
+        let _changing = self.0.changing.lock();
+        let refusal = match self.state(node) {
+            MemberState::Up | MemberState::Paused => return Ok(()),
+            MemberState::Down => None,
+            MemberState::Failed(why) => Some(why),
+        };
         // A member that failed lets go of its directory first.
-        (seat.service, seat.member) = (None, None);
+        drop(self.vacate(node, refusal));
+        let member = self.open_member(node).inspect_err(|e| {
+            let cause = std::error::Error::source(e).map_or_else(|| e.to_string(), ToString::to_string);
+            self.vacate(node, Some(cause));
+        })?;
+        self.0.book.write().insert(node, member.handle());
+        let service = Service::new(member.handle(), self.0.placement.clone(), Arc::clone(&self.0.graph));
+        self.0.seats.write().insert(
+            node,
+            Seat {
+                service: Some(service),
+                member: Some(member),
+                refusal: None,
+            },
+        );
+        Ok(())
+    }
+
+    fn vacate(&self, node: NodeId, refusal: Option<String>) -> Option<Member> {
+        let seat = self.0.seats.write().insert(
+            node,
+            Seat {
+                refusal,
+                ..Seat::default()
+            },
+        );
+        self.0.book.write().remove(&node);
+        seat?.member
+    }
+
+    fn open_member(&self, node: NodeId) -> Result<Member, StartError> {
+        let s = &self.0.settings;
         let peers: Vec<(PeerId, NodeId)> = s.founders.iter().map(|n| (100 + n, *n)).collect();
         let first = first_region(ROOT, &peers, node);
         let identity = Identity {
@@ -244,24 +311,31 @@ impl Cluster {
         };
         let (disk, found) = Disk::open(&s.root.join(node.to_string()), identity, first.as_ref(), READERS)
             .map_err(|source| StartError::Disk { node, source })?;
-        // Nodes of one cluster should not stand for election at the same time, time and again.
-        let core = Node::new(Config::new(node, s.cluster ^ node), found.regions, found.logs)
+        let seed = RandomState::new().hash_one(node);
+        let core = Node::new(Config::new(node, seed), found.regions, found.logs)
             .map_err(|source| StartError::Node { node, source })?;
         let wires = Wires {
             book: Arc::clone(&self.0.book),
             cuts: Arc::clone(&self.0.cuts),
             abroad: s.abroad.clone(),
         };
-        let member =
-            Member::start(node, core, disk, s.tick, wires).map_err(|source| StartError::Thread { node, source })?;
-        self.0.book.write().insert(node, member.handle());
-        seat.service = Some(Service::new(
-            member.handle(),
-            self.0.placement.clone(),
-            Arc::clone(&self.0.graph),
-        ));
-        seat.member = Some(member);
-        Ok(())
+        Member::start(node, core, disk, s.tick, wires).map_err(|source| StartError::Thread { node, source })
+    }
+
+    /// Stops all members as [`Member::shut_down`] does. Not for asynchronous code.
+    ///
+    /// # Errors
+    /// The first of theirs.
+    pub fn shut_down(&self) -> Result<(), DiskError> {
+        let _changing = self.0.changing.lock();
+        let all: Vec<Member> = self
+            .0
+            .settings
+            .members
+            .iter()
+            .filter_map(|n| self.vacate(*n, None))
+            .collect();
+        all.into_iter().try_for_each(Member::shut_down)
     }
 
     /// Stops a member. Waits for what it is writing; not for asynchronous code.
@@ -269,13 +343,11 @@ impl Cluster {
     /// # Errors
     /// When it is not of this process.
     pub fn stop_member(&self, node: NodeId) -> Result<(), StartError> {
-        let seat = {
-            let mut seats = self.0.seats.write();
-            let seat = seats.get_mut(&node).ok_or(StartError::Unknown(node))?;
-            self.0.book.write().remove(&node);
-            std::mem::take(seat)
-        };
-        drop(seat);
+        if !self.0.settings.members.contains(&node) {
+            return Err(StartError::Unknown(node));
+        }
+        let _changing = self.0.changing.lock();
+        drop(self.vacate(node, None));
         Ok(())
     }
 
@@ -334,7 +406,10 @@ impl Cluster {
     /// How a member of this process is.
     pub fn state(&self, node: NodeId) -> MemberState {
         match self.member(node) {
-            None => MemberState::Down,
+            None => {
+                let refusal = self.0.seats.read().get(&node).and_then(|s| s.refusal.clone());
+                refusal.map_or(MemberState::Down, MemberState::Failed)
+            }
             Some(m) => match m.failure() {
                 Some(why) => MemberState::Failed(why),
                 None if m.is_paused() => MemberState::Paused,
@@ -343,30 +418,67 @@ impl Cluster {
         }
     }
 
-    /// All nodes that are known: members of this process that are up, and those of others.
-    pub(crate) fn nodes(&self) -> Vec<NodeId> {
+    /// Why a member of this process has failed, if one has.
+    pub fn failure(&self) -> Option<String> {
+        self.0.settings.members.iter().find_map(|node| match self.state(*node) {
+            MemberState::Failed(why) => Some(format!("node {node} has failed: {why}")),
+            _ => None,
+        })
+    }
+
+    /// The nodes that are up, in this process and in others.
+    pub fn nodes(&self) -> Vec<NodeId> {
         let up = self
             .members()
             .into_iter()
             .filter(|m| m.failure().is_none() && !m.is_paused());
         let mut all: Vec<NodeId> = up
             .map(|m| m.node())
-            .chain(self.0.others.read().keys().copied())
+            .chain(
+                self.0
+                    .others
+                    .read()
+                    .iter()
+                    .filter(|(_, r)| r.at.elapsed() < SILENCE)
+                    .map(|(n, _)| *n),
+            )
             .collect();
         all.sort_unstable();
         all.dedup();
         all
     }
 
-    /// Takes what a node of another process says of its regions.
-    pub fn learn(&self, node: NodeId, standings: Standings) {
-        self.0.others.write().insert(node, Arc::new(standings));
+    /// Takes what a node of another process says of its regions, and of the transactions that wait there: a deadlock may
+    /// span processes.
+    pub fn learn(&self, node: NodeId, standings: Standings, waits: Vec<Wait>) {
+        let mut others = self.0.others.write();
+        let mut graph = self.0.graph.lock();
+        for (waiter, holder, key) in others.get(&node).into_iter().flat_map(|r| &r.waits) {
+            graph.done(*waiter, *holder, key);
+        }
+        for (waiter, holder, key) in &waits {
+            graph.insert(*waiter, *holder, key);
+        }
+        others.insert(
+            node,
+            Report {
+                standings: Arc::new(standings),
+                waits,
+                at: Instant::now(),
+            },
+        );
     }
 
-    /// Transactions that wait for others: who, for whom, at which key.
-    pub fn waits(&self) -> Vec<(Ts, Ts, Vec<u8>)> {
+    /// The transactions that wait in this process.
+    pub fn waits(&self) -> Vec<Wait> {
+        let others = self.0.others.read();
+        let foreign: BTreeSet<&Wait> = others.values().flat_map(|r| &r.waits).collect();
         let graph = self.0.graph.lock();
-        graph.edges().map(|(a, b, key)| (a, b, key.to_vec())).collect()
+        graph
+            .edges()
+            .map(|(a, b, key)| (a, b, key.to_vec()))
+            .filter(|w| !foreign.contains(w))
+            .collect()
     }
 
     /// All regions in the order of their keys, each as the newest that is known of it.
@@ -377,7 +489,14 @@ impl Cluster {
         }
         let mut all: BTreeMap<RegionId, Known> = BTreeMap::new();
         let here: Vec<Arc<Standings>> = self.0.book.read().values().map(MemberHandle::standings).collect();
-        let others: Vec<Arc<Standings>> = self.0.others.read().values().cloned().collect();
+        let others: Vec<Arc<Standings>> = self
+            .0
+            .others
+            .read()
+            .values()
+            .filter(|r| r.at.elapsed() < SILENCE)
+            .map(|r| Arc::clone(&r.standings))
+            .collect();
         for s in here.iter().chain(&others).flat_map(|s| s.iter()) {
             let k = all.entry(s.region.id).or_insert_with(|| Known {
                 region: Arc::clone(&s.region),
@@ -386,8 +505,13 @@ impl Cluster {
             if s.region.epoch > k.region.epoch || s.region.epoch.version > k.region.epoch.version {
                 k.region = Arc::clone(&s.region);
             }
-            if s.leads && k.leader.is_none_or(|(term, _)| term < s.term) {
-                k.leader = Some((s.term, s.peer));
+            // A follower knows of a new leader in another process before that one's report has come.
+            let elsewhere = s
+                .region
+                .peer(s.leader)
+                .is_some_and(|p| !self.0.settings.members.contains(&p.node));
+            if (s.leads || elsewhere) && k.leader.is_none_or(|(term, _)| term < s.term) {
+                k.leader = Some((s.term, s.leader));
             }
         }
         let mut routes: Vec<Route> = all
@@ -425,93 +549,5 @@ impl Cluster {
             Some((standing.term, service))
         });
         leading.max_by_key(|(term, _)| *term).map(|(_, s)| s.clone())
-    }
-
-    fn lead(&self, region: RegionId) -> Result<Service, Fail> {
-        let none = Refusal::NotLeader { region, leader: None };
-        self.leader(region).ok_or_else(|| none.into())
-    }
-
-    /// Splits the region that has a stored key before that key. Answers the regions that came of it; none if a region begins
-    /// there already.
-    ///
-    /// # Errors
-    /// When nobody here leads the region, or it has just changed.
-    pub async fn split(&self, key: Vec<u8>) -> Result<Vec<Region>, Fail> {
-        let no_region = || Fail::Bad("no region is known that has the key".to_owned());
-        let route = self.route(&key).ok_or_else(no_region)?;
-        if route.region.start == key {
-            return Ok(Vec::new());
-        }
-        let service = self.lead(route.region.id)?;
-        let first = self.placement().numbers(route.region.peers.len() as u64 + 1).await?;
-        let new = NewRegion {
-            id: first,
-            start: key,
-            peers: (first + 1..).take(route.region.peers.len()).collect(),
-        };
-        match service.member().split(route.region.id, vec![new]).await? {
-            Outcome::Split(all) => Ok(all),
-            Outcome::StaleEpoch(now) => Err(Refusal::StaleEpoch(now).into()),
-            Outcome::Refused(why) => Err(Fail::Bad(why)),
-            other => Err(Fail::Bad(format!("a split came to {other:?}"))),
-        }
-    }
-
-    /// Hands the leadership of a region to its peer on a node.
-    ///
-    /// # Errors
-    /// When nobody here leads the region, or the node has no voter of it.
-    pub async fn transfer_leader(&self, region: RegionId, node: NodeId) -> Result<(), Fail> {
-        let service = self.lead(region)?;
-        let standing = service.member().standing(region).ok_or(Refusal::NoRegion(region))?;
-        let to = standing
-            .region
-            .peer_on(node)
-            .ok_or_else(|| Fail::Bad(format!("node {node} has no peer of region {region}")))?;
-        Ok(service.member().transfer_leader(region, to.id).await?)
-    }
-
-    /// Gives a node a peer of a region, as a learner that does not vote.
-    ///
-    /// # Errors
-    /// When nobody here leads the region, or the node has a peer of it already.
-    pub async fn add_learner(&self, region: RegionId, node: NodeId) -> Result<Region, Fail> {
-        let id = self.placement().numbers(1).await?;
-        self.change(region, PeerChange::Learner { id, node }).await
-    }
-
-    /// Makes a learner a voter.
-    ///
-    /// # Errors
-    /// When nobody here leads the region, or the node has no learner of it.
-    pub async fn promote(&self, region: RegionId, node: NodeId) -> Result<Region, Fail> {
-        let id = self.peer_on(region, node)?;
-        self.change(region, PeerChange::Voter { id, node }).await
-    }
-
-    /// Takes a region's peer away from a node. A leader has to hand over first.
-    ///
-    /// # Errors
-    /// When nobody here leads the region, or the node has no peer of it.
-    pub async fn remove_peer(&self, region: RegionId, node: NodeId) -> Result<Region, Fail> {
-        let id = self.peer_on(region, node)?;
-        self.change(region, PeerChange::Remove { id }).await
-    }
-
-    fn peer_on(&self, region: RegionId, node: NodeId) -> Result<PeerId, Fail> {
-        let standing = self.lead(region)?.member().standing(region);
-        let peer = standing.and_then(|s| s.region.peer_on(node).copied());
-        peer.map(|p| p.id)
-            .ok_or_else(|| Fail::Bad(format!("node {node} has no peer of region {region}")))
-    }
-
-    async fn change(&self, region: RegionId, change: PeerChange) -> Result<Region, Fail> {
-        match self.lead(region)?.member().change_peers(region, vec![change]).await? {
-            Outcome::Peers(now) => Ok(*now),
-            Outcome::StaleEpoch(now) => Err(Refusal::StaleEpoch(now).into()),
-            Outcome::Refused(why) => Err(Fail::Bad(why)),
-            other => Err(Fail::Bad(format!("a change of peers came to {other:?}"))),
-        }
     }
 }

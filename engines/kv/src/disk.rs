@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use qd_kv_model::{Cf, CodecError, LogWrite, Modify, ReadError, Reader, RegionId, RegionLog, RegionState, Writer};
-use qd_kv_node::{Applied, ApplyTask, Install, Target, apply};
+use qd_kv_model::{
+    Cf, CodecError, LogWrite, Modify, ReadError, Reader, RegionId, RegionLog, RegionState, Role, Writer,
+};
+use qd_kv_node::{Applied, ApplyTask, INIT_INDEX, Install, Target, apply, destroy};
 use qd_kv_store::{
     Durable, Export, Identity, KvDb, LogDb, Readers, StoreDir, StoreError, TransferError, Written, install,
 };
@@ -27,9 +29,12 @@ pub enum DiskError {
     /// A snapshot cannot be taken.
     #[error(transparent)]
     Transfer(#[from] TransferError),
+    /// The log has entries, and the data is new.
+    #[error("raft.db has entries and kv.db is empty; run `qd kv remove-node` on the node, then delete its directory")]
+    NoData,
     /// The data has regions, and the log is new: somebody has taken it away, and with it the node's promises.
     #[error(
-        "the data has {regions} regions and raft.db is empty; take the node out of the cluster and let it come back empty"
+        "the data has {regions} regions and raft.db is empty; run `qd kv remove-node` on the node, then delete its directory"
     )]
     NoLog {
         /// How many.
@@ -111,6 +116,9 @@ impl Disk {
         if logs.is_empty() && !regions.is_empty() {
             return Err(DiskError::NoLog { regions: regions.len() });
         }
+        if regions.is_empty() && logs.iter().any(|l| !l.entries.is_empty() || l.purged > INIT_INDEX) {
+            return Err(DiskError::NoData);
+        }
         if let Some(first) = first.filter(|_| regions.is_empty() && logs.is_empty()) {
             // The log comes first: a log without data is a node that has nothing, data without a log is an error.
             log.commit(&[LogWrite::Reset(first.region.id, first.applied, first.applied_term)])?;
@@ -153,6 +161,47 @@ impl Disk {
             },
             Opened { regions, logs },
         ))
+    }
+
+    /// Makes a stopped node the only voter of every region it has, after the majority was lost for good. Its whole log counts
+    /// as committed; what only the others had is lost. Returns the regions.
+    ///
+    /// # Errors
+    /// As [`Disk::open`].
+    pub fn unsafe_recover(path: &std::path::Path, identity: Identity) -> Result<Vec<RegionState>, DiskError> {
+        /// Added to the epoch, to overtake whatever the lost replicas had reached.
+        const LEAP: u64 = 1 << 20;
+        let (mut disk, found) = Self::open(path, identity, None, 1)?;
+        let mut ids: Vec<RegionId> = found.regions.iter().map(|s| s.region.id).collect();
+        // In the order of their numbers, so a region's log comes after the split that makes it.
+        for log in found.logs {
+            let task = ApplyTask {
+                region: log.region,
+                entries: log.entries,
+            };
+            ids.extend(
+                disk.apply(&[task])?
+                    .iter()
+                    .flat_map(|done| &done.born)
+                    .map(|s| s.region.id),
+            );
+        }
+        let mut batch = Batch::new(&disk.data.views);
+        let mut recovered = Vec::new();
+        for id in ids {
+            let Some(mut state) = batch.region(id)?.filter(|s| !s.gone) else {
+                continue;
+            };
+            state.region.peers.retain(|p| p.id == state.peer);
+            state.region.peers.iter_mut().for_each(|p| p.role = Role::Voter);
+            state.region.epoch.conf_ver += LEAP;
+            state.merging = None;
+            batch.put_region(&state)?;
+            recovered.push(state);
+        }
+        batch.commit();
+        disk.checkpoint()?;
+        Ok(recovered)
     }
 
     /// Its two halves, for a thread each.
@@ -256,6 +305,13 @@ impl DataDisk {
         self.fresh.flush(&mut kv)?;
         let mut batch = kv.begin()?;
         for i in installs {
+            if let Some(tombstone) = &i.absorbed {
+                let region = &tombstone.region;
+                for cf in Cf::ALL {
+                    batch.modify(&Modify::DeleteRange(cf, region.start.clone(), region.end.clone()))?;
+                }
+                batch.put_region(tombstone)?;
+            }
             install(&mut batch, &i.state, pieces(&i.data)?)?;
         }
         batch.commit()?;
@@ -293,14 +349,7 @@ impl DataDisk {
         }
         let mut batch = Batch::new(&self.views);
         for state in regions {
-            for cf in Cf::ALL {
-                batch.modify(&Modify::DeleteRange(
-                    cf,
-                    state.region.start.clone(),
-                    state.region.end.clone(),
-                ))?;
-            }
-            batch.put_region(state)?;
+            destroy(&mut batch, state)?;
         }
         batch.commit();
         Ok(())

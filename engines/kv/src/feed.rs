@@ -3,15 +3,16 @@
 //! A member says what it applies, as long as somebody listens. Whoever listens to a member and then waits until that member
 //! has everything ([`crate::MemberHandle::confirm`]) has heard of everything too.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use qd_kv_model::{Cf, Command, LogEntry, Modify, Payload, RawValue, Snapshot, Space, Ts, join_ts, split_ts};
-use qd_kv_node::ApplyTask;
+use qd_kv_node::{Applied, ApplyTask, Outcome};
 use qd_kv_txn::{Write, WriteKind};
 use tokio::sync::broadcast;
 
 /// Changes that may wait for a listener; one that is slower misses some, and is told.
-const QUEUE: usize = 8192;
+const QUEUE: usize = 2048;
 
 /// A key that got a value, or lost it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,42 +27,67 @@ pub struct Change {
     pub at: Ts,
 }
 
+/// What a listener hears.
+#[derive(Debug, Clone)]
+pub(crate) enum Update {
+    Changes(Arc<Vec<Change>>),
+    /// Keys changed that are not named: by a snapshot, or by the deletion of a range of raw keys.
+    Gap,
+}
+
 /// Where a member says what it applies. Clones are the same.
 #[derive(Debug, Clone)]
-pub(crate) struct Feed(broadcast::Sender<Arc<Vec<Change>>>);
+pub(crate) struct Feed(broadcast::Sender<Update>);
 
 impl Feed {
     pub(crate) fn new() -> Self {
         Self(broadcast::channel(QUEUE).0)
     }
 
-    pub(crate) fn listen(&self) -> broadcast::Receiver<Arc<Vec<Change>>> {
+    pub(crate) fn listen(&self) -> broadcast::Receiver<Update> {
         self.0.subscribe()
     }
 
+    pub(crate) fn gap(&self) {
+        let _ = self.0.send(Update::Gap);
+    }
+
     /// Says what these entries did; `data` has them.
-    pub(crate) fn applied(&self, tasks: &[ApplyTask], data: impl FnOnce() -> Option<Box<dyn Snapshot>>) {
+    pub(crate) fn applied(
+        &self,
+        tasks: &[ApplyTask],
+        done: &[Applied],
+        data: impl FnOnce() -> Option<Box<dyn Snapshot>>,
+    ) {
         if self.0.receiver_count() == 0 {
             return;
         }
         let Some(data) = data() else { return };
-        let entries = tasks.iter().flat_map(|t| &t.entries);
-        let all: Vec<Change> = entries.flat_map(|e| changes(e, &*data)).collect();
+        // An entry made for another epoch is in the log and has no effect.
+        let written: HashSet<_> = done
+            .iter()
+            .flat_map(|d| {
+                let written = d.outcomes.iter().filter(|(.., o)| *o == Outcome::Written);
+                written.map(|(index, ..)| (d.state.region.id, *index))
+            })
+            .collect();
+        let entries = tasks
+            .iter()
+            .flat_map(|t| t.entries.iter().filter(|e| written.contains(&(t.region, e.index))));
+        let writes: Vec<Modify> = entries.flat_map(writes).collect();
+        let all: Vec<Change> = writes.iter().filter_map(|m| change(m, &*data)).collect();
         if !all.is_empty() {
-            let _ = self.0.send(Arc::new(all));
+            let _ = self.0.send(Update::Changes(Arc::new(all)));
+        }
+        if writes.iter().any(|m| matches!(m, Modify::DeleteRange(Cf::Raw, ..))) {
+            self.gap();
         }
     }
 }
 
-fn changes(e: &LogEntry, data: &dyn Snapshot) -> Vec<Change> {
-    if e.kind != 0 || e.data.is_empty() {
-        return Vec::new();
-    }
-    match Command::decode(&e.data) {
-        Ok(Command {
-            payload: Payload::Write(all),
-            ..
-        }) => all.iter().filter_map(|m| change(m, data)).collect(),
+fn writes(e: &LogEntry) -> Vec<Modify> {
+    match Command::decode(&e.data).map(|c| c.payload) {
+        Ok(Payload::Write(all)) => all,
         _ => Vec::new(),
     }
 }

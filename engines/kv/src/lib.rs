@@ -5,6 +5,7 @@
 //! threads; [`Service`] reads and writes at the right moment; [`Placement`] gives timestamps and numbers; [`Cluster`] is all
 //! members of a process, and tends them.
 
+mod admin;
 mod cluster;
 mod disk;
 mod feed;
@@ -20,13 +21,14 @@ mod threads;
 mod turns;
 mod watch;
 
-pub use cluster::{Abroad, Cluster, MemberState, Route, Settings, Soon, StartError};
+pub use cluster::{Abroad, Cluster, MemberState, Route, Settings, Soon, StartError, Wait};
 pub use disk::{DataDisk, Disk, DiskError, Keeper, LogDisk, Opened};
 pub use feed::Change;
 pub use fresh::{View, Views};
 pub use home::{HomeError, cluster_number};
 pub use member::{Member, MemberHandle, Transport, WorkDone};
 pub use placement::{Placement, ROOT};
+pub use qd_kv_store::Identity;
 pub use reach::{Version, Wrote};
-pub use service::{Fail, Place, RawPair, Service, Swapped, Traffic};
+pub use service::{Fail, Place, RawPair, ReadMode, Service, Swapped, Traffic};
 pub use watch::{Told, Watch};

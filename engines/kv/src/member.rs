@@ -20,9 +20,9 @@ use qd_kv_node::{
 };
 use tokio::sync::{broadcast, oneshot};
 
-use crate::feed::{Change, Feed};
+use crate::feed::{Feed, Update};
 use crate::threads::{Applier, Decider};
-use crate::{Disk, View, Views};
+use crate::{Disk, DiskError, Keeper, View, Views};
 
 /// Inputs that may wait. Beyond that the member is busy.
 const MOST_WAITING: usize = 4096;
@@ -37,9 +37,28 @@ pub trait Transport: Send + 'static {
 
 pub(crate) type Reply<T> = oneshot::Sender<Result<T, Refusal>>;
 
+/// What must still hold when a write is proposed.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Fence {
+    pub(crate) term: Option<u64>,
+    /// The version of the range. Keys that were split off, written and merged back leave the term as it was.
+    pub(crate) version: Option<u64>,
+}
+
+impl From<&Standing> for Fence {
+    fn from(s: &Standing) -> Self {
+        Self {
+            term: Some(s.term),
+            version: Some(s.region.epoch.version),
+        }
+    }
+}
+
 pub(crate) enum Input {
     Mail(Box<Envelope>),
-    Write(RegionId, Option<u64>, Vec<Modify>, Reply<Outcome>),
+    Write(RegionId, Fence, Vec<Modify>, Reply<Outcome>),
+    Merge(RegionId, Reply<Outcome>),
+    Campaign(RegionId),
     Hash(RegionId, Reply<Outcome>),
     Split(RegionId, Vec<NewRegion>, Reply<Outcome>),
     Peers(RegionId, Vec<PeerChange>, Reply<Outcome>),
@@ -125,6 +144,7 @@ impl std::fmt::Debug for MemberHandle {
 pub struct Member {
     handle: MemberHandle,
     threads: Vec<JoinHandle<()>>,
+    keeper: Keeper,
 }
 
 impl Member {
@@ -143,7 +163,11 @@ impl Member {
         let (tasks, todo) = sync_channel(MOST_TASKS);
         let readers = disk.readers();
         let (log, data) = disk.split();
+        let keeper = data.keeper();
         let shared = Arc::new(Shared::default());
+        let mut standings = Standings::default();
+        node.update(&mut standings);
+        shared.standings.store(Arc::new(standings));
         let handle = MemberHandle {
             node: id,
             input: input.clone(),
@@ -161,7 +185,18 @@ impl Member {
         Ok(Self {
             handle,
             threads: vec![decider, applier],
+            keeper,
         })
+    }
+
+    /// Stops it and brings what it has applied into the database, so that the next start replays nothing.
+    ///
+    /// # Errors
+    /// When that cannot be written; the log still has it.
+    pub fn shut_down(self) -> Result<(), DiskError> {
+        let keeper = self.handle.failure().is_none().then(|| self.keeper.clone());
+        drop(self);
+        keeper.map_or(Ok(()), |k| k.checkpoint().map(drop))
     }
 
     /// A way to speak to it.
@@ -184,6 +219,11 @@ impl MemberHandle {
     /// The node's number.
     pub const fn node(&self) -> NodeId {
         self.node
+    }
+
+    /// Whether both speak to the same life of the same node.
+    pub(crate) fn is(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.shared, &other.shared)
     }
 
     /// Why it stopped, if it did.
@@ -279,7 +319,9 @@ impl MemberHandle {
     /// # Errors
     /// As [`Node::propose`]; with [`Refusal::Timeout`] nobody knows.
     pub fn write(&self, region: RegionId, term: Option<u64>, writes: Vec<Modify>) -> Result<Outcome, Refusal> {
-        self.call(region, |r| Input::Write(region, term, writes, r))
+        self.call(region, |r| {
+            Input::Write(region, Fence { term, version: None }, writes, r)
+        })
     }
 
     /// The data, with everything that was acknowledged before the call. Not for asynchronous code.
@@ -304,7 +346,26 @@ impl MemberHandle {
     /// # Errors
     /// As there.
     pub async fn propose(&self, region: RegionId, term: Option<u64>, writes: Vec<Modify>) -> Result<Outcome, Refusal> {
-        self.later(region, |r| Input::Write(region, term, writes, r)).await
+        self.propose_fenced(region, Fence { term, version: None }, writes).await
+    }
+
+    pub(crate) async fn propose_fenced(
+        &self,
+        region: RegionId,
+        fence: Fence,
+        writes: Vec<Modify>,
+    ) -> Result<Outcome, Refusal> {
+        self.later(region, |r| Input::Write(region, fence, writes, r)).await
+    }
+
+    /// As [`Node::propose_merge`].
+    pub(crate) async fn prepare_merge(&self, source: RegionId) -> Result<Outcome, Refusal> {
+        self.later(source, |r| Input::Merge(source, r)).await
+    }
+
+    /// Stands for election at once. A region that has a leader is not disturbed, because of the pre-vote.
+    pub(crate) fn campaign(&self, region: RegionId) {
+        let _ = self.input.send(Input::Campaign(region));
     }
 
     /// Waits until the data here has everything that was acknowledged before the call; what is read then
@@ -325,7 +386,7 @@ impl MemberHandle {
     }
 
     /// What is applied here from now on. Who listens too slowly misses some, and is told.
-    pub fn changes(&self) -> broadcast::Receiver<Arc<Vec<Change>>> {
+    pub(crate) fn changes(&self) -> broadcast::Receiver<Update> {
         self.feed.listen()
     }
 
@@ -337,10 +398,9 @@ impl MemberHandle {
         self.later(region, |r| Input::Hash(region, r)).await
     }
 
-    /// The hash this replica had of a region at an entry that asked for it, if it was the last such one.
-    pub fn hashed(&self, region: RegionId, index: u64) -> Option<u64> {
-        let hashes = self.shared.hashes.lock();
-        hashes.get(&region).filter(|(at, _)| *at == index).map(|(_, h)| *h)
+    /// The last entry of a region that asked for a hash, and the hash this replica had there.
+    pub fn last_hash(&self, region: RegionId) -> Option<(u64, u64)> {
+        self.shared.hashes.lock().get(&region).copied()
     }
 
     /// Splits a region.

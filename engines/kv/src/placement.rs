@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use parking_lot::RwLock;
 use qd_kv_model::{Cf, CodecError, Modify, NodeId, Reader, RegionId, Snapshot, Ts, Writer};
@@ -71,6 +71,20 @@ struct Reign {
     term: u64,
     record: Record,
     oracle: Oracle,
+    /// The last reading of the wall clock that was believed, in milliseconds, and when that was.
+    anchor: (u64, Instant),
+}
+
+impl Reign {
+    /// The wall clock. While that is behind what was given out, time goes on at half speed until it has caught up: locks
+    /// expire by timestamps, and would otherwise stay for as long as the clock was set back.
+    fn clock_ms(&mut self) -> u64 {
+        let (wall, slewed) = (now_ms(), self.anchor.0 + self.anchor.1.elapsed().as_millis() as u64 / 2);
+        if wall >= slewed {
+            self.anchor = (wall, Instant::now());
+        }
+        wall.max(slewed)
+    }
 }
 
 /// Answers for the cluster, or asks the process that does. Clones are the same.
@@ -163,6 +177,7 @@ impl Placement {
                 term,
                 record,
                 oracle: Oracle::new(record.bound_ms),
+                anchor: (record.bound_ms, Instant::now()),
             });
         }
         Ok(reign)
@@ -206,7 +221,7 @@ impl Placement {
         }
         let (ts, member, term) = {
             let mut reign = self.reign().await?;
-            let now = now_ms();
+            let now = reign.as_mut().map_or(0, Reign::clock_ms);
             let wanted = reign.as_ref().and_then(|r| Some((r.oracle.wants(now)?, r.record)));
             if let Some((bound_ms, record)) = wanted {
                 Self::write(&mut reign, Record { bound_ms, ..record }).await?;

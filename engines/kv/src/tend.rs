@@ -1,11 +1,13 @@
 //! What a cluster does by itself: members that failed come back, regions that grew are split, leaders are spread, regions get
-//! as many replicas as they should have, old versions and raw keys whose life is over go.
+//! as many replicas as they should have, spread evenly over nodes that are up, old
+//! versions and raw keys whose life is over go.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
 
-use qd_kv_model::{NodeId, RegionId, Role, Ts};
-use qd_kv_node::RegionView;
+use qd_kv_model::{NodeId, Region, RegionId, Role, Ts};
+
+use tokio::time::{sleep, timeout};
 
 use crate::{Cluster, Fail, MemberState, Place, Service};
 
@@ -20,51 +22,59 @@ const LONGEST_WAIT: Duration = Duration::from_secs(30);
 const REPLICAS: usize = 3;
 /// Locks that are looked at in one go.
 const LOCKS: usize = 1024;
-/// A learner that is so many entries behind, or fewer, may vote.
-const CLOSE: u64 = 64;
+/// A chore that waits longer, for a leader that is paused or cut off, is begun again in the next round.
+const PATIENCE: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
 struct Memory {
     /// Bytes written to each region by each node, as of the last time it was measured.
     grown: HashMap<RegionId, u64>,
-    failed: BTreeMap<NodeId, (Instant, Duration)>,
-    collected: Option<Instant>,
+    /// Since when nodes that have replicas are down.
+    down: BTreeMap<NodeId, Instant>,
 }
 
 impl Cluster {
     /// Tends the cluster for as long as it is awaited.
     pub async fn tend(&self) {
-        let mut memory = Memory::default();
-        let mut rounds = tokio::time::interval(ROUND);
-        rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        loop {
-            rounds.tick().await;
-            self.bring_back(&mut memory).await;
-            self.split_grown(&mut memory).await;
-            self.spread_leaders().await;
-            self.replicate().await;
-            if memory.collected.is_none_or(|at| at.elapsed() >= COLLECT) {
-                if memory.collected.is_some() {
-                    // A lock that cannot be resolved now is met again next time.
-                    let _ = self.collect().await;
-                }
-                memory.collected = Some(Instant::now());
+        let restart = async {
+            let mut failed = BTreeMap::new();
+            loop {
+                sleep(ROUND).await;
+                self.bring_back(&mut failed).await;
             }
-        }
+        };
+        // What fails now is met again next time.
+        let schedule = async {
+            let mut memory = Memory::default();
+            loop {
+                sleep(ROUND).await;
+                let round = async {
+                    self.split_grown(&mut memory).await;
+                    self.replicate(&mut memory).await;
+                    self.spread_leaders().await;
+                };
+                let _ = timeout(PATIENCE, round).await;
+            }
+        };
+        let collect = async {
+            loop {
+                sleep(COLLECT).await;
+                let _ = timeout(10 * COLLECT, self.collect()).await;
+            }
+        };
+        tokio::join!(restart, schedule, collect);
     }
 
-    async fn bring_back(&self, memory: &mut Memory) {
+    async fn bring_back(&self, failed: &mut BTreeMap<NodeId, (Instant, Duration)>) {
         for node in self.settings().members.clone() {
             if !matches!(self.state(node), MemberState::Failed(_)) {
                 continue;
             }
-            let (since, wait) = *memory.failed.entry(node).or_insert((Instant::now(), FIRST_WAIT));
+            let (since, wait) = *failed.entry(node).or_insert((Instant::now(), FIRST_WAIT));
             if since.elapsed() >= wait {
                 let this = self.clone();
                 let _ = tokio::task::spawn_blocking(move || this.start_member(node)).await;
-                memory
-                    .failed
-                    .insert(node, (Instant::now(), (wait * 2).min(LONGEST_WAIT)));
+                failed.insert(node, (Instant::now(), (wait * 2).min(LONGEST_WAIT)));
             }
         }
     }
@@ -94,66 +104,63 @@ impl Cluster {
 
     /// One at a time, and only when it is clearly uneven, so that a leader that was moved by hand stays where it is.
     async fn spread_leaders(&self) {
-        let mut led: BTreeMap<NodeId, Vec<RegionId>> = self
-            .members()
-            .iter()
-            .filter(|m| self.state(m.node()) == MemberState::Up)
-            .map(|m| (m.node(), Vec::new()))
-            .collect();
+        let mut led: BTreeMap<NodeId, Vec<_>> = self.nodes().into_iter().map(|n| (n, Vec::new())).collect();
         for r in self.routes() {
             if let Some(l) = r.leader
                 && let Some(all) = led.get_mut(&l.node)
             {
-                all.push(r.region.id);
+                all.push(r.region);
             }
         }
         let most = led.iter().max_by_key(|(_, all)| all.len());
         let least = led.iter().min_by_key(|(_, all)| all.len());
         if let (Some((_, many)), Some((to, few))) = (most, least)
             && many.len() >= few.len() + 3
-            && let Some(region) = many.last()
+            && let Some(region) = many.iter().rfind(|r| r.peer_on(*to).is_some())
         {
-            let _ = self.transfer_leader(*region, *to).await;
+            let _ = self.transfer_leader(region.id, *to).await;
         }
     }
 
-    /// Gives regions that are led here the replicas they lack: a learner first, which votes as soon as it is close.
-    async fn replicate(&self) {
-        let nodes = self.nodes();
-        if nodes.len() < 2 {
-            return;
+    /// Does for the regions that are led here what [`plan`] says.
+    async fn replicate(&self, memory: &mut Memory) {
+        let (routes, up) = (self.routes(), self.nodes());
+        let mut load: BTreeMap<NodeId, usize> = up.iter().map(|n| (*n, 0)).collect();
+        memory.down.retain(|node, _| !up.contains(node));
+        for peer in routes.iter().flat_map(|r| &r.region.peers) {
+            match load.get_mut(&peer.node) {
+                Some(count) => *count += 1,
+                None => {
+                    memory.down.entry(peer.node).or_insert_with(Instant::now);
+                }
+            }
         }
-        for member in self.members() {
-            let lacking = |r: &qd_kv_node::Standing| {
-                let peers = &r.region.peers;
-                r.leads
-                    && !r.region.is_joint()
-                    && (peers.len() < REPLICAS.min(nodes.len()) || peers.iter().any(|p| p.role == Role::Learner))
-            };
-            if !member.standings().iter().any(lacking) {
+        let lost = |node| {
+            memory
+                .down
+                .get(&node)
+                .is_some_and(|since| since.elapsed() > self.settings().max_down_time)
+        };
+        for route in routes {
+            let region = route.region.id;
+            let Some(leader) = self
+                .leader(region)
+                .map(|s| s.member().node())
+                .filter(|n| up.contains(n))
+            else {
                 continue;
-            }
-            for view in member.look().await.into_iter().filter(|v| v.leads) {
-                let _ = self.replicate_one(&view, &nodes).await;
+            };
+            let done = match plan(&route.region, leader, &load, lost) {
+                None => continue,
+                Some(Operator::Add(node)) => self.add_peer(region, node).await,
+                Some(Operator::Move { from, to }) => self.move_peer(region, from, to).await,
+            };
+            let Ok(now) = done else { continue };
+            for (node, count) in &mut load {
+                *count = *count + usize::from(now.peer_on(*node).is_some())
+                    - usize::from(route.region.peer_on(*node).is_some());
             }
         }
-    }
-
-    async fn replicate_one(&self, view: &RegionView, nodes: &[NodeId]) -> Result<(), Fail> {
-        let region = &view.region;
-        let voters = region.peers.iter().filter(|p| p.role == Role::Voter).count();
-        if region.is_joint() || voters >= REPLICAS {
-            return Ok(());
-        }
-        if let Some(l) = region.peers.iter().find(|p| p.role == Role::Learner) {
-            let close = |p: &qd_kv_node::PeerView| p.peer == l.id && p.matched + CLOSE >= view.last && p.matched > 0;
-            if view.peers.iter().any(close) {
-                self.promote(region.id, l.node).await?;
-            }
-        } else if let Some(free) = nodes.iter().find(|n| region.peer_on(**n).is_none()) {
-            self.add_learner(region.id, *free).await?;
-        }
-        Ok(())
     }
 
     fn led(&self) -> Vec<(RegionId, Service)> {
@@ -207,8 +214,13 @@ impl Cluster {
                 }
             }
             to = self.placement().raise_safe_point(to).await?;
+        } else if let Some(abroad) = &self.settings().abroad {
+            to = self
+                .placement()
+                .raise_safe_point(abroad.resolve_locks(to).await?)
+                .await?;
         } else {
-            // What others lead may have locks that are not known here; who sees all of it says how far it goes.
+            // A region without a leader may have locks that are not known.
             to = self.placement().safe_point().await?;
         }
         let mut gone = 0;
@@ -216,5 +228,80 @@ impl Cluster {
             gone += service.collect(*region, to).await?;
         }
         Ok(gone)
+    }
+}
+
+/// A change of a region's replicas.
+#[derive(Debug, PartialEq, Eq)]
+enum Operator {
+    Add(NodeId),
+    Move { from: NodeId, to: NodeId },
+}
+
+/// What a region needs: a replica that it lacks, one in place of a lost node's, or one off a crowded node. `load` has the
+/// number of replicas on each node that is up.
+fn plan(
+    region: &Region,
+    leader: NodeId,
+    load: &BTreeMap<NodeId, usize>,
+    lost: impl Fn(NodeId) -> bool,
+) -> Option<Operator> {
+    if region.is_joint() {
+        return None;
+    }
+    let voters: Vec<NodeId> = region
+        .peers
+        .iter()
+        .filter(|p| p.role == Role::Voter)
+        .map(|p| p.node)
+        .collect();
+    // A learner has the data already.
+    let spare = load.iter().filter(|(node, _)| !voters.contains(node));
+    let (&to, &fewest) = spare.min_by_key(|(node, count)| (region.peer_on(**node).is_none(), **count))?;
+    if voters.len() < REPLICAS {
+        return Some(Operator::Add(to));
+    }
+    if let Some(&from) = voters.iter().find(|node| lost(**node)) {
+        return Some(Operator::Move { from, to });
+    }
+    let healthy = region.peers.len() == voters.len() && voters.iter().all(|node| load.contains_key(node));
+    let (&from, &most) = load
+        .iter()
+        .filter(|(node, _)| **node != leader && voters.contains(node))
+        .max_by_key(|(_, count)| **count)?;
+    // Only when it is clearly uneven, so that a replica that was moved by hand stays.
+    (healthy && most >= fewest + 3).then_some(Operator::Move { from, to })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn replicas_are_completed_replaced_and_spread() {
+        let on = |nodes: &[NodeId]| Region {
+            peers: nodes
+                .iter()
+                .map(|&node| qd_kv_model::Peer {
+                    id: node,
+                    node,
+                    role: Role::Voter,
+                })
+                .collect(),
+            ..Region::default()
+        };
+        let even = [(1, 5), (2, 5), (3, 5), (4, 4)].into();
+        assert_eq!(plan(&on(&[1, 2]), 1, &even, |_| false), Some(Operator::Add(4)));
+        assert_eq!(plan(&on(&[1, 2, 3]), 1, &even, |_| false), None);
+        assert_eq!(plan(&on(&[1, 2, 9]), 1, &even, |_| false), None);
+        assert_eq!(
+            plan(&on(&[1, 2, 9]), 1, &even, |n| n == 9),
+            Some(Operator::Move { from: 9, to: 4 })
+        );
+        let uneven = [(1, 9), (2, 6), (3, 5), (4, 0)].into();
+        assert_eq!(
+            plan(&on(&[1, 2, 3]), 1, &uneven, |_| false),
+            Some(Operator::Move { from: 2, to: 4 })
+        );
     }
 }

@@ -23,6 +23,11 @@ const KEEP_BYTES: usize = 32 << 20;
 const KEEP_AFTER: Duration = Duration::from_secs(10);
 /// With so many bytes nothing more is applied before the database has taken some.
 const MOST_BYTES: usize = 4 * KEEP_BYTES;
+/// The log's WAL is checkpointed at this size, to which a commit adds about so much beside its entries.
+const WAL_BYTES: u64 = 4 << 20;
+const COMMIT_BYTES: u64 = 8 << 10;
+/// How soon it is tried again when the database is still taking the last batch.
+const KEEP_RETRY: Duration = Duration::from_millis(10);
 /// Events that are kept until somebody asks.
 const MOST_EVENTS: usize = 1024;
 
@@ -36,8 +41,8 @@ pub(crate) struct Decider<T> {
     next: u64,
     writes: BTreeMap<u64, Reply<Outcome>>,
     reads: BTreeMap<u64, Reply<u64>>,
-    /// Commits of the log since its file was last brought down.
-    since: usize,
+    /// About how many bytes the log's WAL has.
+    since: u64,
     /// What was published last.
     standings: Standings,
 }
@@ -68,7 +73,21 @@ impl<T: Transport> Decider<T> {
 
     /// Works until it is stopped, or cannot go on.
     pub(crate) fn run_to_end(mut self, tick: Duration) {
-        if let Err(why) = self.run(tick) {
+        // Raft's own checks end in a panic.
+        let ended = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| self.run(tick)));
+        let ended = ended.unwrap_or_else(|p| {
+            Err(p
+                .downcast_ref::<String>()
+                .map_or("Raft found its state broken", |s| s)
+                .to_owned())
+        });
+        if let Err(why) = ended {
+            // When the other thread went first, it knows the cause.
+            let cause = self.inbox.try_iter().find_map(|i| match i {
+                Input::Failed(why) => Some(why),
+                _ => None,
+            });
+            let why = cause.unwrap_or(why);
             self.shared.standings.store(Arc::default());
             *self.shared.failure.lock() = Some(why);
         }
@@ -134,6 +153,7 @@ impl<T: Transport> Decider<T> {
             Input::Mail(_)
                 | Input::Write(..)
                 | Input::Hash(..)
+                | Input::Merge(..)
                 | Input::Split(..)
                 | Input::Peers(..)
                 | Input::Transfer(..)
@@ -145,8 +165,15 @@ impl<T: Transport> Decider<T> {
         }
         match i {
             Input::Mail(env) => self.node.receive(*env),
-            Input::Write(region, term, all, reply) => {
-                self.proposed(reply, |n, id| n.propose(region, id, term, Payload::Write(all)));
+            Input::Write(region, fence, all, reply) => self.proposed(reply, |n, id| match n.region(region) {
+                Some(now) if fence.version.is_some_and(|v| v != now.epoch.version) => {
+                    Err(Refusal::StaleEpoch(Box::new(now.clone())))
+                }
+                _ => n.propose(region, id, fence.term, Payload::Write(all)),
+            }),
+            Input::Merge(source, reply) => self.proposed(reply, |n, id| n.propose_merge(source, id)),
+            Input::Campaign(region) => {
+                let _ = self.node.campaign(region);
             }
             Input::Hash(region, reply) => {
                 self.proposed(reply, |n, id| n.propose(region, id, None, Payload::Admin(Admin::Hash)));
@@ -220,6 +247,21 @@ impl<T: Transport> Decider<T> {
             if !work.apply.is_empty() {
                 self.task(Task::Apply(work.apply))?;
             }
+            // These were decided by earlier syncs, and do not wait for the next.
+            for (id, o) in work.outcomes {
+                if let Some(reply) = self.writes.remove(&id) {
+                    let _ = reply.send(o);
+                }
+            }
+            for (id, r) in work.reads {
+                if let Some(reply) = self.reads.remove(&id) {
+                    let _ = reply.send(r);
+                }
+            }
+            // Before snapshots, which may be for the range that becomes free.
+            if !work.destroy.is_empty() {
+                self.task(Task::Destroy(work.destroy))?;
+            }
             if !work.installs.is_empty() {
                 let (done, wait) = sync_channel(1);
                 self.task(Task::Install(work.installs, done))?;
@@ -230,7 +272,7 @@ impl<T: Transport> Decider<T> {
                 if !work.writes.is_empty() {
                     let begun = Instant::now();
                     let written = self.log.commit(&work.writes).map_err(|e| e.to_string())?;
-                    self.since += 1;
+                    self.since += written.bytes + COMMIT_BYTES;
                     let c = &self.shared.work;
                     c.commits.fetch_add(1, Ordering::Relaxed);
                     c.entries.fetch_add(written.entries, Ordering::Relaxed);
@@ -245,21 +287,8 @@ impl<T: Transport> Decider<T> {
                 }
                 self.node.persisted(seq).map_err(|e| e.to_string())?;
             }
-            if !work.destroy.is_empty() {
-                self.task(Task::Destroy(work.destroy))?;
-            }
             if !work.snapshots.is_empty() {
                 self.task(Task::Build(work.snapshots))?;
-            }
-            for (id, o) in work.outcomes {
-                if let Some(reply) = self.writes.remove(&id) {
-                    let _ = reply.send(o);
-                }
-            }
-            for (id, r) in work.reads {
-                if let Some(reply) = self.reads.remove(&id) {
-                    let _ = reply.send(r);
-                }
             }
             if !work.events.is_empty() {
                 let mut events = self.shared.events.lock();
@@ -267,7 +296,7 @@ impl<T: Transport> Decider<T> {
                 let over = events.len().saturating_sub(MOST_EVENTS);
                 events.drain(..over);
             }
-            if self.since >= 512 {
+            if self.since >= WAL_BYTES {
                 self.since = 0;
                 self.log.checkpoint().map_err(|e| e.to_string())?;
             }
@@ -281,6 +310,8 @@ pub(crate) struct Applier {
     out: Sender<Input>,
     feed: Feed,
     keeping: Option<JoinHandle<()>>,
+    /// When what is applied goes into the database.
+    due: Option<Instant>,
 }
 
 impl Drop for Applier {
@@ -300,6 +331,7 @@ impl Applier {
             out,
             feed,
             keeping: None,
+            due: None,
         }
     }
 
@@ -310,9 +342,8 @@ impl Applier {
     }
 
     fn work(&mut self) -> Result<(), DiskError> {
-        let mut due: Option<Instant> = None;
         loop {
-            let wait = due.map_or(Duration::from_secs(3600), |d| {
+            let wait = self.due.map_or(Duration::from_secs(3600), |d| {
                 d.saturating_duration_since(Instant::now())
             });
             match self.todo.recv_timeout(wait) {
@@ -340,10 +371,10 @@ impl Applier {
             }
             let waiting = self.data.waiting();
             if waiting > 0 {
-                due.get_or_insert_with(|| Instant::now() + KEEP_AFTER);
+                self.due.get_or_insert_with(|| Instant::now() + KEEP_AFTER);
             }
-            if (waiting >= KEEP_BYTES || due.is_some_and(|d| d <= Instant::now())) && self.keep(waiting >= MOST_BYTES) {
-                due = None;
+            if waiting >= KEEP_BYTES || self.due.is_some_and(|d| d <= Instant::now()) {
+                self.due = (!self.keep(waiting >= MOST_BYTES)).then(|| Instant::now() + KEEP_RETRY);
             }
         }
     }
@@ -373,10 +404,16 @@ impl Applier {
 
     fn apply(&mut self, all: &[ApplyTask]) -> Result<(), DiskError> {
         let done = self.data.apply(all)?;
+        // A merge waits until the epochs of its regions are durable.
+        let mut outcomes = done.iter().flat_map(|d| &d.outcomes);
+        if outcomes.any(|(.., o)| matches!(o, Outcome::Merge(_) | Outcome::Split(_) | Outcome::Peers(_))) {
+            self.due = Some(Instant::now());
+        }
         // Who watches hears of it before anybody is told that it is done.
         let readers = self.data.readers();
-        self.feed
-            .applied(all, move || Some(Box::new(readers.view().ok()?) as Box<dyn Snapshot>));
+        self.feed.applied(all, &done, move || {
+            Some(Box::new(readers.view().ok()?) as Box<dyn Snapshot>)
+        });
         let _ = self.out.send(Input::Applied(done));
         Ok(())
     }
@@ -387,6 +424,7 @@ impl Applier {
             Task::Destroy(all) => self.data.destroy(&all)?,
             Task::Install(all, done) => {
                 self.data.install(&all)?;
+                self.feed.gap();
                 let _ = done.send(());
             }
             Task::Build(regions) => {

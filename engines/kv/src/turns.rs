@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use qd_kv_model::{RegionId, Ts, contains};
+use qd_kv_node::Standing;
 use qd_kv_txn::{LatchId, Latches};
 use tokio::sync::{oneshot, watch};
 
@@ -98,8 +99,8 @@ struct Seen {
     max: Ts,
     next: u64,
     quick: BTreeMap<(Vec<u8>, u64), watch::Receiver<()>>,
-    /// In which term of a region the moment was brought up to the cluster's time: others may have read before.
-    synced: HashMap<RegionId, u64>,
+    /// In which term and version of a region the moment was brought up to the cluster's time: others may have read before.
+    synced: HashMap<RegionId, (u64, u64)>,
 }
 
 /// A commit under way; it is over when this is dropped.
@@ -159,16 +160,17 @@ impl Horizon {
         self.0.lock().max
     }
 
-    /// Whether the moment was brought up to the cluster's time since a region is led from here.
-    pub(crate) fn is_synced(&self, region: RegionId, term: u64) -> bool {
-        self.0.lock().synced.get(&region) == Some(&term)
+    /// Whether the moment was brought up to the cluster's time since a region is led from here with its present
+    /// range: a merge brings keys that were read elsewhere.
+    pub(crate) fn is_synced(&self, s: &Standing) -> bool {
+        self.0.lock().synced.get(&s.region.id) == Some(&(s.term, s.region.epoch.version))
     }
 
     /// It was.
-    pub(crate) fn synced(&self, region: RegionId, term: u64, now: Ts) {
-        let mut s = self.0.lock();
-        s.max = s.max.max(now);
-        s.synced.insert(region, term);
+    pub(crate) fn synced(&self, s: &Standing, now: Ts) {
+        let mut seen = self.0.lock();
+        seen.max = seen.max.max(now);
+        seen.synced.insert(s.region.id, (s.term, s.region.epoch.version));
     }
 }
 

@@ -1,17 +1,16 @@
 //! Watching a range of keys: what was committed since a moment, and then what is, with moments up to which all is told.
 
-use std::collections::VecDeque;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use qd_kv_model::{Cf, Direction, Range, RegionId, Snapshot, Space, Ts, contains, split_ts};
+use qd_kv_model::{Cf, Direction, NodeId, Range, Snapshot, Space, Ts, contains, split_ts};
 use qd_kv_node::Refusal;
 use qd_kv_txn::TxnError;
-use tokio::sync::broadcast::{self, error::RecvError};
-use tokio::time::Instant;
+use tokio::sync::broadcast::{self, error::TryRecvError};
+use tokio::time::{Instant, timeout};
 
-use crate::feed::{Change, committed};
-use crate::{Cluster, Fail, MemberHandle, MemberState, Place};
+use crate::feed::{Change, Update, committed};
+use crate::{Cluster, Fail, MemberHandle, MemberState, Route};
 
 /// How often it is said up to which moment all is told.
 const RESOLVE: Duration = Duration::from_secs(1);
@@ -21,9 +20,10 @@ const RESOLVE: Duration = Duration::from_secs(1);
 pub enum Told {
     /// A key changed.
     Change(Change),
-    /// Every change up to this moment was told. A watch that begins here again misses nothing.
+    /// Every change up to this moment was told. A watch that begins here again misses nothing. Comes every second; for raw
+    /// keys, which have no timestamps, it is zero.
     Resolved(Ts),
-    /// Raw keys changed meanwhile of which nothing was heard: they have to be read.
+    /// Keys may have changed of which nothing is told, and have to be read: raw keys, or versions that are collected already.
     Missed,
 }
 
@@ -35,133 +35,220 @@ pub struct Watch {
     start: Vec<u8>,
     end: Vec<u8>,
     resolved: Ts,
-    from: Option<(MemberHandle, broadcast::Receiver<Arc<Vec<Change>>>)>,
+    /// The members that are listened to: as a rule one, more where no node has every region of the range.
+    sources: Vec<Source>,
+    /// Whether changes may have passed unheard.
+    gap: bool,
+    /// Commits after `resolved` that were told: a second source, or a scan after a gap, has them again.
+    told: BTreeSet<(Ts, Vec<u8>)>,
     ready: VecDeque<Told>,
     due: Instant,
 }
 
+#[derive(Debug)]
+struct Source {
+    member: MemberHandle,
+    /// The stored ranges that it is listened to for.
+    ranges: Ranges,
+    updates: broadcast::Receiver<Update>,
+}
+
+type Ranges = Vec<(Vec<u8>, Vec<u8>)>;
+
 impl Cluster {
     /// Watches a range of keys from a moment on: [`Ts::ZERO`] for now. Of raw keys only what changes from now on is told.
     pub fn watch(&self, space: Space, start: &[u8], end: &[u8], since: Ts) -> Watch {
-        Watch {
+        let mut watch = Watch {
             cluster: self.clone(),
             space,
-            start: start.to_vec(),
-            end: end.to_vec(),
+            start: space.stored(start),
+            end: space.stored_end(end),
             resolved: since,
-            from: None,
+            sources: Vec::new(),
+            gap: false,
+            told: BTreeSet::new(),
             ready: VecDeque::new(),
             due: Instant::now(),
-        }
+        };
+        // What cannot be listened to yet is tried again by `next`, which says why.
+        let _ = watch.subscribe();
+        watch.gap = !since.is_zero();
+        watch
     }
 }
 
 impl Watch {
-    /// What is told next. After a member failed, changes since the last [`Told::Resolved`] may be told again.
+    /// What is told next: each commit once, those of one key in their order.
     ///
     /// # Errors
-    /// When nobody gives a timestamp, or the data cannot be read; it may be asked again.
+    /// With [`Fail::Refused`] while a leader is missing; it may be asked again. Otherwise when the data cannot be read, or
+    /// this process has no replica of a part of the range.
     pub async fn next(&mut self) -> Result<Told, Fail> {
         loop {
             if let Some(t) = self.ready.pop_front() {
                 return Ok(t);
             }
-            let up = |m: &MemberHandle| self.cluster.state(m.node()) == MemberState::Up;
-            if !self.from.as_ref().is_some_and(|(m, _)| up(m)) {
-                self.begin().await?;
+            if self.gap || self.sources.is_empty() || self.due <= Instant::now() {
+                self.due = Instant::now() + RESOLVE;
+                self.resolve().await?;
                 continue;
             }
-            let Some((_, heard)) = &mut self.from else { continue };
-            match tokio::time::timeout_at(self.due, heard.recv()).await {
-                Ok(Ok(all)) => self.take(&all),
-                Ok(Err(RecvError::Lagged(_))) => self.from = None,
-                Ok(Err(RecvError::Closed)) => self.from = None,
-                Err(_) => self.resolve().await?,
+            let updates = self.sources.iter_mut().map(|s| Box::pin(s.updates.recv()));
+            let heard = tokio::time::timeout_at(self.due, futures::future::select_all(updates))
+                .await
+                .map(|(update, source, _)| (update, source));
+            if let Ok((update, source)) = heard {
+                self.take(source, &update.unwrap_or(Update::Gap));
             }
         }
     }
 
-    fn take(&mut self, all: &[Change]) {
-        for c in all {
-            let told = c.space == Space::Txn && c.at <= self.resolved;
-            if c.space == self.space && contains(&self.start, &self.end, &c.key) && !told {
-                self.ready.push_back(Told::Change(c.clone()));
+    fn take(&mut self, source: usize, update: &Update) {
+        let Update::Changes(all) = update else {
+            self.gap = true;
+            return;
+        };
+        for c in all.iter() {
+            let stored = c.space.stored(&c.key);
+            if self.sources[source]
+                .ranges
+                .iter()
+                .any(|(start, end)| contains(start, end, &stored))
+            {
+                self.tell(c.clone());
             }
         }
     }
 
-    /// Regions that have keys of the range.
-    fn regions(&self) -> Vec<RegionId> {
-        let (start, end) = (self.space.stored(&self.start), self.space.stored_end(&self.end));
-        let all = self.cluster.routes().into_iter();
-        all.filter(|r| r.region.overlaps(Range::new(&start, &end)))
-            .map(|r| r.region.id)
-            .collect()
-    }
-
-    /// Listens to a member, and reads what was committed before that.
-    async fn begin(&mut self) -> Result<(), Fail> {
-        let mut members = self.cluster.members().into_iter();
-        let member = members
-            .find(|m| self.cluster.state(m.node()) == MemberState::Up && m.standings().iter().next().is_some())
-            .ok_or(Refusal::NotReady(crate::ROOT))?;
-        let again = self.from.take().is_some();
-        let heard = member.changes();
-        if self.space == Space::Raw {
-            if again {
-                self.ready.push_back(Told::Missed);
-            }
-        } else if self.resolved.is_zero() {
-            self.resolved = self.cluster.placement().now().await?;
-        } else {
-            for region in self.regions() {
-                member.confirm(region).await?;
-            }
-            let (from, since) = (member.clone(), self.resolved);
-            let (start, end) = (self.space.stored(&self.start), self.space.stored_end(&self.end));
-            let read = move || past(&from, start, &end, since);
-            let past = tokio::task::spawn_blocking(read).await;
-            let past = past.unwrap_or_else(|e| Err(Fail::Bad(format!("a read ended early: {e}"))))?;
-            self.ready.extend(past.into_iter().map(Told::Change));
+    fn tell(&mut self, c: Change) {
+        if c.space == Space::Raw || (c.at > self.resolved && self.told.insert((c.at, c.key.clone()))) {
+            self.ready.push_back(Told::Change(c));
         }
-        self.from = Some((member, heard));
-        self.due = Instant::now() + RESOLVE;
-        Ok(())
     }
 
-    /// Finds the newest moment before which nothing can be committed any more that was not told.
+    /// Chooses a member for each region of the range, and listens to those. Returns the regions with their members.
+    fn subscribe(&mut self) -> Result<Vec<(Route, MemberHandle)>, Fail> {
+        let mut members = self.cluster.members();
+        members.retain(|m| self.cluster.state(m.node()) == MemberState::Up);
+        let mut chosen = Vec::new();
+        let mut ranges: BTreeMap<NodeId, Ranges> = BTreeMap::new();
+        let mut covered = self.start.clone();
+        for route in self.cluster.routes() {
+            let region = &route.region;
+            if !region.overlaps(Range::new(&self.start, &self.end)) {
+                continue;
+            }
+            if !self
+                .cluster
+                .settings()
+                .members
+                .iter()
+                .any(|n| region.peer_on(*n).is_some())
+            {
+                return Err(Fail::Bad(format!(
+                    "this node has no replica of region {}; watch at one that has",
+                    region.id
+                )));
+            }
+            // One that hears its leader, and if possible the same as before.
+            let fit = members
+                .iter()
+                .filter_map(|m| Some((m, m.standing(region.id)?.leader == 0)));
+            let best = fit.min_by_key(|(m, cut_off)| (*cut_off, !self.sources.iter().any(|s| s.member.is(m))));
+            let (member, _) = best
+                .filter(|_| region.contains(&covered))
+                .ok_or(Refusal::NotReady(region.id))?;
+            let end = if !self.end.is_empty() && region.contains(&self.end) {
+                &self.end
+            } else {
+                &region.end
+            };
+            let start = std::mem::replace(&mut covered, end.clone());
+            let own = ranges.entry(member.node()).or_default();
+            match own.last_mut() {
+                Some(last) if last.1 == start => last.1.clone_from(end),
+                _ => own.push((start, end.clone())),
+            }
+            chosen.push((route, member.clone()));
+        }
+        if covered != self.end || chosen.is_empty() {
+            return Err(Refusal::NotReady(crate::ROOT).into());
+        }
+        let same =
+            |s: &Source| members.iter().any(|m| s.member.is(m)) && ranges.get(&s.member.node()) == Some(&s.ranges);
+        if self.sources.len() != ranges.len() || !self.sources.iter().all(same) {
+            self.gap |= !self.sources.is_empty();
+            let source = |member: MemberHandle| {
+                Some(Source {
+                    ranges: ranges.remove(&member.node())?,
+                    updates: member.changes(),
+                    member,
+                })
+            };
+            self.sources = members.into_iter().filter_map(source).collect();
+        }
+        Ok(chosen)
+    }
+
+    /// Closes a gap, and finds the newest moment before which nothing can be committed any more that was not told.
     async fn resolve(&mut self) -> Result<(), Fail> {
-        self.due = Instant::now() + RESOLVE;
+        let regions = self.subscribe()?;
         if self.space == Space::Raw {
+            self.ready.push_back(if std::mem::take(&mut self.gap) {
+                Told::Missed
+            } else {
+                Told::Resolved(Ts::ZERO)
+            });
             return Ok(());
         }
         let mut to = self.cluster.placement().now().await?;
-        for region in self.regions() {
-            let none = Refusal::NotLeader { region, leader: None };
-            let service = self.cluster.leader(region).ok_or(none)?;
-            let range = (self.start.clone(), self.end.clone());
-            let at = Place { region, epoch: None };
-            for l in service.locks(at, range, to, usize::MAX).await? {
-                to = to.min(l.lock.start_ts.prev());
-            }
-            if let Some((m, _)) = &self.from {
-                m.confirm(region).await?;
-            }
+        for (route, member) in regions {
+            let barrier = async {
+                let resolved = self.cluster.resolved_ts(&route, to).await?;
+                member.confirm(route.region.id).await?;
+                Ok::<_, Fail>(resolved)
+            };
+            to = timeout(RESOLVE, barrier)
+                .await
+                .map_err(|_| Refusal::Timeout(route.region.id))??;
         }
-        // All of it was said before the member answered.
-        while let Some((_, heard)) = &mut self.from {
-            match heard.try_recv() {
-                Ok(all) => self.take(&all),
-                Err(broadcast::error::TryRecvError::Empty) => break,
-                Err(_) => {
-                    self.from = None;
-                    return Ok(());
+        if self.gap && !self.resolved.is_zero() {
+            self.rescan().await?;
+        }
+        self.gap = false;
+        // All of it was said before the members answered.
+        for source in 0..self.sources.len() {
+            while !self.gap {
+                match self.sources[source].updates.try_recv() {
+                    Err(TryRecvError::Empty) => break,
+                    update => self.take(source, &update.unwrap_or(Update::Gap)),
                 }
             }
         }
-        if to > self.resolved {
-            self.resolved = to;
-            self.ready.push_back(Told::Resolved(to));
+        if !self.gap {
+            self.resolved = self.resolved.max(to);
+            self.told.retain(|(at, _)| *at > self.resolved);
+            self.ready.push_back(Told::Resolved(self.resolved));
+        }
+        Ok(())
+    }
+
+    /// Reads from the data what was committed since the resolved timestamp.
+    async fn rescan(&mut self) -> Result<(), Fail> {
+        let (since, safe_point) = (self.resolved, self.cluster.placement().safe_point().await?);
+        let parts: Vec<_> = self
+            .sources
+            .iter()
+            .flat_map(|s| s.ranges.iter().map(|r| (s.member.clone(), r.clone())))
+            .collect();
+        if since < safe_point {
+            self.ready.push_back(Told::Missed);
+        }
+        for (member, (start, end)) in parts {
+            let past = tokio::task::spawn_blocking(move || past(&member, start, &end, since)).await;
+            for change in past.map_err(|e| Fail::Bad(format!("a read ended early: {e}")))?? {
+                self.tell(change);
+            }
         }
         Ok(())
     }

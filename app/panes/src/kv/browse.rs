@@ -39,7 +39,8 @@ pub(super) struct Sift {
 /// the clock.
 fn mark(p: &Picture) -> u64 {
     match p.backend {
-        Backend::Etcd => p.newest.unwrap_or(0),
+        // PD tells nothing of writes, so its keys are read again as the clock goes.
+        Backend::Etcd | Backend::TiKv => p.newest.unwrap_or(0),
         _ => p
             .regions
             .iter()

@@ -317,6 +317,9 @@ impl KvPane {
     fn region_lines(&self, region: &Region, p: &Picture, width: u16, block: &str) -> Vec<Line> {
         let mut out = vec![field("range", rows::range_text(region))];
         out.extend(cluster::peer_lines(region, p, width, block));
+        for (key, rate) in region.hot_keys.iter().take(3) {
+            out.push(field("hot key", format!("{}  {rate:.0}/s", value::key_text(key))));
+        }
         out.push(Vec::new());
         match (&self.opened.log, p.refuses(qd_kv_view::Verb::Log)) {
             (_, Some(why)) => out.push(dim(escape(&why))),

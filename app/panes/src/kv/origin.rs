@@ -8,6 +8,7 @@ use qd_core::{
 };
 use qd_kv_etcd::{Config, EtcdEngine, Tls, User};
 use qd_kv_serve::{EngineConfig, KvEngine};
+use qd_kv_tikv::TikvEngine;
 use qd_kv_view::{Cluster, Writes};
 use qd_mux::PaneSpec;
 
@@ -18,8 +19,8 @@ pub(super) fn word<'s>(spec: &'s PaneSpec, key: &str) -> Option<&'s str> {
     spec.args.get(key).map(|v| v.trim()).filter(|v| !v.is_empty())
 }
 
-/// What it says of an etcd.
-fn etcd(spec: &PaneSpec, endpoints: &str) -> Result<Config, Refused> {
+/// What it says of somebody else's cluster.
+fn attachment(spec: &PaneSpec, endpoints: &str) -> Result<Config, Refused> {
     let base = spec.cwd.as_deref().map(PathBuf::from).unwrap_or_default();
     let file = |key: &str| word(spec, key).map(|f| base.join(f));
     let identity = match (file("cert"), file("key")) {
@@ -100,13 +101,33 @@ pub(super) fn open(
 ) -> Result<Box<dyn Cluster>, Refused> {
     let source = SourceId::new(spec.name.as_deref().unwrap_or("kv"));
     let refused = |e: SupervisorError| Refused(e.to_string());
-    Ok(match word(spec, "etcd") {
-        Some(endpoints) => {
-            let config = etcd(spec, endpoints)?;
+    Ok(match (word(spec, "etcd"), word(spec, "pd")) {
+        (Some(_), Some(_)) => return Err(Refused("a kv pane has `etcd` or `pd`, not both".to_owned())),
+        (None, Some(endpoints)) => {
+            let Config {
+                endpoints,
+                tls,
+                writes,
+                user: None,
+            } = attachment(spec, endpoints)?
+            else {
+                return Err(Refused(
+                    "TiKV has no users; it knows clients by `cert` and `key`".to_owned(),
+                ));
+            };
+            let handle = supervisor.start::<TikvEngine>(
+                source,
+                qd_kv_tikv::Config { endpoints, tls, writes },
+                Policy::default(),
+            );
+            Box::new(handle.map_err(refused)?)
+        }
+        (Some(endpoints), None) => {
+            let config = attachment(spec, endpoints)?;
             let handle = supervisor.start::<EtcdEngine>(source, config, Policy::default());
             Box::new(handle.map_err(refused)?)
         }
-        None => {
+        (None, None) => {
             let handle = supervisor.start::<KvEngine>(source, own(state, spec)?, Policy::default());
             Box::new(handle.map_err(refused)?)
         }
@@ -127,17 +148,17 @@ mod tests {
 
     #[test]
     fn a_layout_says_who_asks_and_whether_it_writes() {
-        let config = etcd(&spec(&[("ca", "ca.pem")]), "http://a:1, b:2").unwrap();
+        let config = attachment(&spec(&[("ca", "ca.pem")]), "http://a:1, b:2").unwrap();
         assert_eq!((config.endpoints.len(), config.writes), (2, Writes::Off));
         assert_eq!(config.tls.ca, Some("/etc/ca.pem".into()));
-        assert_eq!(etcd(&spec(&[("write", "true")]), "a").unwrap().writes, Writes::On);
+        assert_eq!(attachment(&spec(&[("write", "true")]), "a").unwrap().writes, Writes::On);
         assert_eq!(
             own(None, &spec(&[("data", "kv")])).unwrap().data,
             PathBuf::from("/etc/kv")
         );
         assert!(own(None, &spec(&[("nodes", "0")])).is_err());
         for wrong in [("cert", "c"), ("user", "root"), ("write", "maybe")] {
-            assert!(etcd(&spec(&[wrong]), "a").is_err(), "{wrong:?}");
+            assert!(attachment(&spec(&[wrong]), "a").is_err(), "{wrong:?}");
         }
     }
 }

@@ -13,7 +13,7 @@ pub(crate) enum KvCommand {
     /// It runs until SIGTERM or SIGINT; killed at any moment it has everything that was acknowledged.
     Serve(ServeArgs),
     /// Print the value of a key.
-    Get(KeyArgs),
+    Get(GetArgs),
     /// Write a key; when this returns, it is on the disks of a majority.
     Put(PutArgs),
     /// Take a key away.
@@ -30,6 +30,14 @@ pub(crate) enum KvCommand {
     /// Write everything a cluster has to a file, as of one moment, or put it into a cluster.
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
+    /// Print keys with their values as lines of JSON, for `import`.
+    Export(ExportArgs),
+    /// Write keys from lines of JSON on standard input: `{"key": "a", "value": "1"}`.
+    Import(ImportArgs),
+    /// List the versions of a key, the newest first.
+    Mvcc(MvccArgs),
+    /// Collect old versions now.
+    Compact(CompactArgs),
     /// Show nodes and regions, as each node says it is.
     Status(Where),
     /// List the nodes.
@@ -41,12 +49,24 @@ pub(crate) enum KvCommand {
     TransferLeader(RegionArgs),
     /// Give a node a replica of a region that does not vote.
     AddLearner(RegionArgs),
+    /// Give a node a replica of a region that votes, once it has caught up.
+    AddPeer(RegionArgs),
+    /// Move a replica of a region from one node to another, by joint consensus.
+    MovePeer(MoveArgs),
+    /// Give up a node that is down: rebuild its replicas on other nodes, or remove them where there are none.
+    RemoveNode(RemoveNodeArgs),
+    /// Make a stopped node a cluster of its own, after the majority was lost for good.
+    ///
+    /// Writes that only the other nodes had are lost, and those nodes must never be started with their old directories.
+    UnsafeRecover(RecoverArgs),
     /// Let a node's replica of a region vote.
     Promote(RegionArgs),
     /// Take a node's replica of a region away.
     RemovePeer(RegionArgs),
     /// Split a region before a key.
     Split(SplitArgs),
+    /// Merge a region with the one behind it.
+    Merge(MergeArgs),
     /// Compare what the replicas of regions have.
     Check(CheckArgs),
     /// Stop, start, pause or cut off a node of the cluster, to see what the others do.
@@ -69,6 +89,49 @@ pub(crate) struct Where {
     /// Print JSON.
     #[arg(long)]
     pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) tls: TlsArgs,
+}
+
+/// Certificates, as PEM files. Any of them turns TLS on.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct TlsArgs {
+    /// The authority that the other side's certificate must be of; a server then lets in only clients that have one.
+    #[arg(long, value_name = "FILE", visible_alias = "cacert")]
+    pub(crate) tls_ca: Option<PathBuf>,
+    /// This side's certificate; read again when the file changes.
+    #[arg(long, value_name = "FILE", visible_alias = "cert", requires = "tls_key")]
+    pub(crate) tls_cert: Option<PathBuf>,
+    /// The key of that certificate.
+    #[arg(long, value_name = "FILE", visible_alias = "key", requires = "tls_cert")]
+    pub(crate) tls_key: Option<PathBuf>,
+}
+
+/// A cluster that may be an etcd.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct StoreArgs {
+    /// Use an etcd instead: its endpoints, with commas between.
+    #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
+    pub(crate) etcd: Vec<String>,
+    /// The user of that etcd; without a password here, it is taken from ETCDCTL_PASSWORD.
+    #[arg(long, value_name = "NAME[:PASSWORD]", requires = "etcd")]
+    pub(crate) user: Option<String>,
+    #[command(flatten)]
+    pub(crate) at: Where,
+}
+
+/// As of when, and where, keys are read.
+#[derive(Debug, Clone, Default, Args)]
+pub(crate) struct ReadArgs {
+    /// Read as of a timestamp, or of a revision of etcd.
+    #[arg(long, value_name = "TIMESTAMP", conflicts_with_all = ["raw", "stale"])]
+    pub(crate) as_of: Option<u64>,
+    /// Read from a follower, which catches up with its leader first.
+    #[arg(long, conflicts_with_all = ["etcd", "stale"])]
+    pub(crate) follower: bool,
+    /// Read as of so long ago, from a follower, which need not ask its leader.
+    #[arg(long, value_name = "DURATION", conflicts_with_all = ["etcd", "raw"])]
+    pub(crate) stale: Option<String>,
 }
 
 /// `qd kv serve`.
@@ -101,6 +164,11 @@ pub(crate) struct ServeArgs {
     /// How long old versions of keys are kept; 0s for ever.
     #[arg(long, value_name = "DURATION", default_value = "10m")]
     pub(crate) keep_versions: String,
+    /// How long a node may be down before its replicas are rebuilt on other nodes.
+    #[arg(long, value_name = "DURATION", default_value = "30m")]
+    pub(crate) max_down_time: String,
+    #[command(flatten)]
+    pub(crate) tls: TlsArgs,
     /// Print no line but the address.
     #[arg(short, long)]
     pub(crate) quiet: bool,
@@ -125,7 +193,7 @@ pub(crate) struct KeyArgs {
     #[command(flatten)]
     pub(crate) kind: Kind,
     #[command(flatten)]
-    pub(crate) at: Where,
+    pub(crate) store: StoreArgs,
 }
 
 /// `qd kv put`.
@@ -141,7 +209,7 @@ pub(crate) struct PutArgs {
     #[command(flatten)]
     pub(crate) kind: Kind,
     #[command(flatten)]
-    pub(crate) at: Where,
+    pub(crate) store: StoreArgs,
 }
 
 /// `qd kv scan`.
@@ -162,9 +230,11 @@ pub(crate) struct ScanArgs {
     #[arg(long)]
     pub(crate) keys_only: bool,
     #[command(flatten)]
+    pub(crate) read: ReadArgs,
+    #[command(flatten)]
     pub(crate) kind: Kind,
     #[command(flatten)]
-    pub(crate) at: Where,
+    pub(crate) store: StoreArgs,
 }
 
 /// `qd kv watch`.
@@ -179,7 +249,7 @@ pub(crate) struct WatchArgs {
     #[command(flatten)]
     pub(crate) kind: Kind,
     #[command(flatten)]
-    pub(crate) at: Where,
+    pub(crate) store: StoreArgs,
 }
 
 /// `qd kv snapshot`.
@@ -213,7 +283,7 @@ pub(crate) struct CasArgs {
     #[command(flatten)]
     pub(crate) kind: Kind,
     #[command(flatten)]
-    pub(crate) at: Where,
+    pub(crate) store: StoreArgs,
 }
 
 /// `qd kv txn`.
@@ -223,7 +293,7 @@ pub(crate) struct TxnArgs {
     #[arg(value_name = "STEP")]
     pub(crate) steps: Vec<String>,
     #[command(flatten)]
-    pub(crate) at: Where,
+    pub(crate) store: StoreArgs,
 }
 
 /// A region and a node.
@@ -301,18 +371,111 @@ pub(crate) struct BenchArgs {
     /// How many of a hundred operations read.
     #[arg(long, value_name = "PERCENT", default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=100))]
     pub(crate) reads: u8,
+    /// Make each operation a transaction; raw keys are used otherwise.
+    #[arg(long, conflicts_with = "etcd")]
+    pub(crate) txn: bool,
     /// Keys are chosen among so many.
     #[arg(long, value_name = "N", default_value_t = 100_000)]
     pub(crate) keys: u64,
     /// Connections the clients share.
     #[arg(long, value_name = "N", default_value_t = 4)]
     pub(crate) connections: usize,
-    /// Measure an etcd instead: the address of its leader.
-    #[arg(long, value_name = "ADDRESS")]
-    pub(crate) etcd: Option<String>,
     /// The servers' processes, for the processor time and the bytes written of an operation; several with commas between.
     #[arg(long, value_name = "PID", value_delimiter = ',')]
     pub(crate) pid: Vec<u32>,
     #[command(flatten)]
+    pub(crate) store: StoreArgs,
+}
+
+/// `qd kv get`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct GetArgs {
+    #[command(flatten)]
+    pub(crate) of: KeyArgs,
+    #[command(flatten)]
+    pub(crate) read: ReadArgs,
+}
+
+/// `qd kv export`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct ExportArgs {
+    /// Only keys that begin so.
+    #[arg(default_value = "")]
+    pub(crate) prefix: String,
+    #[command(flatten)]
+    pub(crate) kind: Kind,
+    #[command(flatten)]
+    pub(crate) store: StoreArgs,
+}
+
+/// `qd kv import`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct ImportArgs {
+    #[command(flatten)]
+    pub(crate) kind: Kind,
+    #[command(flatten)]
+    pub(crate) store: StoreArgs,
+}
+
+/// `qd kv mvcc`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct MvccArgs {
+    /// The key.
+    pub(crate) key: String,
+    /// The key is given, and values are printed, in hexadecimal digits.
+    #[arg(long)]
+    pub(crate) hex: bool,
+    #[command(flatten)]
     pub(crate) at: Where,
+}
+
+/// `qd kv compact`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct CompactArgs {
+    /// The oldest timestamp that stays readable; now when not given.
+    pub(crate) before: Option<u64>,
+    #[command(flatten)]
+    pub(crate) at: Where,
+}
+
+/// `qd kv merge`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct MergeArgs {
+    /// The region's number, which the merged region keeps.
+    pub(crate) region: u64,
+    #[command(flatten)]
+    pub(crate) at: Where,
+}
+
+/// `qd kv move-peer`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct MoveArgs {
+    /// The region's number.
+    pub(crate) region: u64,
+    /// The node that has the replica.
+    pub(crate) from: u64,
+    /// The node that gets it.
+    pub(crate) to: u64,
+    #[command(flatten)]
+    pub(crate) at: Where,
+}
+
+/// `qd kv remove-node`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct RemoveNodeArgs {
+    /// The node's number.
+    pub(crate) node: u64,
+    #[command(flatten)]
+    pub(crate) at: Where,
+}
+
+/// `qd kv unsafe-recover`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct RecoverArgs {
+    /// The directory that was given to `qd kv serve`.
+    #[arg(long, value_name = "DIR")]
+    pub(crate) data: PathBuf,
+    /// The node that is left.
+    #[arg(long, value_name = "ID")]
+    pub(crate) node: u64,
 }

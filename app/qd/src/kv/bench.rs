@@ -9,44 +9,12 @@ use std::{
 };
 
 use qd_core::{Bytes, parse_duration};
-use qd_kv_client::Client;
-use qd_kv_wire::{call, connect, etcd};
+use qd_kv_model::Space;
 use serde_json::json;
 
-use super::args::BenchArgs;
+use super::args::{BenchArgs, ReadArgs};
+use super::store::Store;
 use crate::{Failure, print};
-
-#[derive(Clone)]
-enum Target {
-    Cluster(Client),
-    Etcd(tonic::transport::Channel),
-}
-
-impl Target {
-    async fn put(&self, key: Vec<u8>, value: Vec<u8>) -> Result<(), String> {
-        match self {
-            Self::Cluster(c) => c.raw_put(&key, &value, 0).await.map_err(|e| e.to_string()),
-            Self::Etcd(c) => call(c, etcd::PutRequest { key, value }, Duration::from_secs(15))
-                .await
-                .map(drop)
-                .map_err(|e| e.message().to_owned()),
-        }
-    }
-
-    async fn get(&self, key: Vec<u8>) -> Result<(), String> {
-        match self {
-            Self::Cluster(c) => c.raw_get(&key).await.map(drop).map_err(|e| e.to_string()),
-            Self::Etcd(c) => {
-                let r = etcd::RangeRequest {
-                    key,
-                    ..etcd::RangeRequest::default()
-                };
-                let done = call(c, r, Duration::from_secs(15)).await;
-                done.map(drop).map_err(|e| e.message().to_owned())
-            }
-        }
-    }
-}
 
 /// Microseconds of a tick in `/proc/PID/stat`: a hundredth of a second, whatever the kernel's own clock does.
 const TICK: u64 = 10_000;
@@ -79,14 +47,19 @@ pub(super) fn run(a: &BenchArgs) -> Result<(), Failure> {
     let targets = runtime.block_on(async {
         let mut all = Vec::new();
         for _ in 0..a.connections.max(1) {
-            all.push(match &a.etcd {
-                Some(address) => Target::Etcd(connect(address).map_err(|e| Failure::of(&e))?),
-                None => Target::Cluster(Client::connect(&a.at.pd).await.map_err(|e| Failure::of(&e))?),
-            });
+            all.push(
+                a.store
+                    .open(if a.store.etcd.is_empty() && !a.txn {
+                        Space::Raw
+                    } else {
+                        Space::Txn
+                    })
+                    .await?,
+            );
         }
         Ok::<_, Failure>(all)
     })?;
-    if !a.at.json {
+    if !a.store.at.json {
         print(&format!(
             "{:>8} {:>10} {:>9} {:>9} {:>9} {:>9} {:>12} {:>12}\n",
             "CLIENTS", "OPS/S", "P50 MS", "P99 MS", "P99.9 MS", "ERRORS", "CPU µs/OP", "WRITTEN/OP"
@@ -110,7 +83,7 @@ pub(super) fn run(a: &BenchArgs) -> Result<(), Failure> {
             (cpu as f64 / ops, bytes as f64 / ops)
         });
         let rate = ops / took.as_secs_f64();
-        if a.at.json {
+        if a.store.at.json {
             print(&format!(
                 "{}\n",
                 json!({
@@ -138,7 +111,7 @@ pub(super) fn run(a: &BenchArgs) -> Result<(), Failure> {
 
 async fn measure(
     a: &BenchArgs,
-    targets: &[Target],
+    targets: &[Store],
     clients: usize,
     time: Duration,
     size: usize,
@@ -158,14 +131,14 @@ async fn measure(
                 let key = format!("bench/{:012}", (n >> 20) % keys).into_bytes();
                 let at = Instant::now();
                 let done = if (n >> 8) % 100 < reads {
-                    target.get(key).await
+                    target.get(&key, &ReadArgs::default()).await.map(drop)
                 } else {
                     let value = n.to_le_bytes().iter().copied().cycle().take(size).collect();
-                    target.put(key, value).await
+                    target.put(key, value, 0).await.map(drop)
                 };
                 match done {
                     Ok(()) => times.push(u32::try_from(at.elapsed().as_micros()).unwrap_or(u32::MAX)),
-                    Err(e) => errors.push(e),
+                    Err(e) => errors.push(e.text),
                 }
             }
             (times, errors)

@@ -3,41 +3,27 @@
 use std::io::{Read, Write};
 
 use qd_core::parse_duration;
-use qd_kv_client::{Client, ClientError};
+use qd_kv_etcd::Step;
+use qd_kv_model::{Space, hex, unhex};
+use qd_kv_view::prefix_end;
 use serde_json::{Value, json};
 
-use super::args::{CasArgs, KeyArgs, Kind, PutArgs, ScanArgs, TxnArgs, Where};
+use super::args::{CasArgs, GetArgs, KeyArgs, Kind, PutArgs, ScanArgs, TxnArgs};
 use crate::{Failure, print};
 
-/// What a command waits for, on a runtime of its own.
-pub(super) fn with<T>(at: &Where, work: impl AsyncFnOnce(Client) -> Result<T, ClientError>) -> Result<T, Failure> {
-    let runtime = super::runtime(1)?;
-    runtime.block_on(async {
-        let client = Client::connect(&at.pd).await.map_err(|e| Failure::of(&e))?;
-        work(client).await.map_err(|e| Failure::of(&e))
-    })
-}
-
-pub(super) fn unhex(text: &str) -> Result<Vec<u8>, Failure> {
-    let digits: Option<Vec<u32>> = text.chars().map(|c| c.to_digit(16)).collect();
-    digits
-        .filter(|d| d.len() % 2 == 0)
-        .map(|d| d.chunks_exact(2).map(|p| (p[0] * 16 + p[1]) as u8).collect())
-        .ok_or_else(|| Failure::usage(format!("{text:?} are no pairs of hexadecimal digits")))
-}
-
-pub(super) fn hex(bytes: &[u8]) -> String {
-    use std::fmt::Write;
-    bytes.iter().fold(String::new(), |mut s, b| {
-        let _ = write!(s, "{b:02x}");
-        s
-    })
-}
-
 impl Kind {
+    pub(super) const fn space(&self) -> Space {
+        if self.raw { Space::Raw } else { Space::Txn }
+    }
+
+    /// Bytes for a column of a line.
+    pub(super) fn cell(&self, bytes: &[u8]) -> String {
+        self.text(bytes).replace(char::is_control, "\u{fffd}")
+    }
+
     pub(super) fn read(&self, text: &str) -> Result<Vec<u8>, Failure> {
         if self.hex {
-            unhex(text)
+            unhex(text).map_err(Failure::usage)
         } else {
             Ok(text.as_bytes().to_vec())
         }
@@ -51,7 +37,7 @@ impl Kind {
         }
     }
 
-    fn json(&self, key: &[u8], value: Option<&[u8]>) -> Value {
+    pub(super) fn json(&self, key: &[u8], value: Option<&[u8]>) -> Value {
         json!({"key": self.text(key), "value": value.map(|v| self.text(v))})
     }
 }
@@ -83,16 +69,10 @@ fn line(value: &Value) {
 }
 
 /// `qd kv get`.
-pub(super) fn get(a: &KeyArgs) -> Result<(), Failure> {
+pub(super) fn get(GetArgs { of: a, read }: &GetArgs) -> Result<(), Failure> {
     let key = a.kind.read(&a.key)?;
-    let value = with(&a.at, async |c| {
-        if a.kind.raw {
-            c.raw_get(&key).await
-        } else {
-            c.get(&key).await
-        }
-    })?;
-    if a.at.json {
+    let value = a.store.with(a.kind.space(), async |s| s.get(&key, read).await)?;
+    if a.store.at.json {
         line(&a.kind.json(&key, value.as_deref()));
     } else if let Some(v) = &value {
         if a.kind.hex {
@@ -125,15 +105,9 @@ pub(super) fn put(a: &PutArgs) -> Result<(), Failure> {
         Some(t) => parse_duration(t).map_err(Failure::usage)?.as_secs().max(1),
         None => 0,
     };
-    let ts = with(&a.at, async |c| {
-        if a.kind.raw {
-            c.raw_put(&key, &value, ttl).await.map(|()| None)
-        } else {
-            c.put(&key, Some(&value)).await.map(Some)
-        }
-    })?;
-    if a.at.json {
-        line(&json!({"written": true, "commit_ts": ts.map(|t| t.0)}));
+    let ts = a.store.with(a.kind.space(), async |s| s.put(key, value, ttl).await)?;
+    if a.store.at.json {
+        line(&json!({"written": true, "commit_ts": ts}));
     }
     Ok(())
 }
@@ -141,29 +115,11 @@ pub(super) fn put(a: &PutArgs) -> Result<(), Failure> {
 /// `qd kv delete`.
 pub(super) fn delete(a: &KeyArgs) -> Result<(), Failure> {
     let key = a.kind.read(&a.key)?;
-    with(&a.at, async |c| {
-        if a.kind.raw {
-            c.raw_delete(&key).await
-        } else {
-            c.put(&key, None).await.map(drop)
-        }
-    })?;
-    if a.at.json {
+    a.store.with(a.kind.space(), async |s| s.delete(key).await)?;
+    if a.store.at.json {
         line(&json!({"deleted": true}));
     }
     Ok(())
-}
-
-/// The key behind all that begin so; empty when there is none.
-pub(super) fn behind(prefix: &[u8]) -> Vec<u8> {
-    let mut end = prefix.to_vec();
-    while let Some(last) = end.pop() {
-        if last < 0xff {
-            end.push(last + 1);
-            break;
-        }
-    }
-    end
 }
 
 /// `qd kv scan`.
@@ -171,7 +127,7 @@ pub(super) fn scan(a: &ScanArgs) -> Result<(), Failure> {
     let (start, end) = match &a.prefix {
         Some(p) => {
             let p = a.kind.read(p)?;
-            let end = behind(&p);
+            let end = prefix_end(&p);
             (p, end)
         }
         None => (
@@ -179,15 +135,11 @@ pub(super) fn scan(a: &ScanArgs) -> Result<(), Failure> {
             a.kind.read(a.end.as_deref().unwrap_or_default())?,
         ),
     };
-    let pairs = with(&a.at, async |c| {
-        if a.kind.raw {
-            c.raw_scan(&start, &end, a.limit).await
-        } else {
-            c.begin().await?.scan(&start, &end, a.limit).await
-        }
-    })?;
+    let pairs = a
+        .store
+        .with(a.kind.space(), async |s| s.scan(&start, &end, a.limit, &a.read).await)?;
     for (k, v) in pairs {
-        match (a.at.json, a.keys_only) {
+        match (a.store.at.json, a.keys_only) {
             (true, true) => line(&json!({"key": a.kind.text(&k)})),
             (true, false) => line(&a.kind.json(&k, Some(&v))),
             (false, only) => {
@@ -207,24 +159,10 @@ pub(super) fn scan(a: &ScanArgs) -> Result<(), Failure> {
 pub(super) fn cas(a: &CasArgs) -> Result<(), Failure> {
     let (key, value) = (a.kind.read(&a.key)?, a.kind.read(&a.value)?);
     let expected = a.expect.as_ref().map(|e| a.kind.read(e)).transpose()?;
-    let (done, before) = with(&a.at, async |c| {
-        if a.kind.raw {
-            return c.raw_swap(&key, expected.as_deref(), &value).await;
-        }
-        let mut txn = c.begin().await?;
-        let before = txn.get(&key).await?;
-        if before != expected {
-            return Ok((false, before));
-        }
-        txn.set(&key, Some(&value));
-        match txn.commit().await {
-            Ok(_) => Ok((true, before)),
-            // Somebody else has written it since.
-            Err(ClientError::Conflict) => Ok((false, c.get(&key).await?)),
-            Err(e) => Err(e),
-        }
+    let (done, before) = a.store.with(a.kind.space(), async |s| {
+        s.swap(&key, expected.as_deref(), &value).await
     })?;
-    if a.at.json {
+    if a.store.at.json {
         line(&json!({"swapped": done, "before": before.as_ref().map(|b| a.kind.text(b))}));
     }
     if done {
@@ -236,18 +174,12 @@ pub(super) fn cas(a: &CasArgs) -> Result<(), Failure> {
     }))
 }
 
-enum StepOf {
-    Get(String),
-    Put(String, String),
-    Delete(String),
-}
-
-fn step(text: &str) -> Result<StepOf, Failure> {
+fn step(text: &str) -> Result<Step, Failure> {
     let mut words = text.trim().splitn(3, char::is_whitespace);
     Ok(match (words.next(), words.next(), words.next()) {
-        (Some("get"), Some(k), None) => StepOf::Get(k.to_owned()),
-        (Some("put"), Some(k), Some(v)) => StepOf::Put(k.to_owned(), v.to_owned()),
-        (Some("delete" | "del"), Some(k), None) => StepOf::Delete(k.to_owned()),
+        (Some("get"), Some(k), None) => Step::Get(k.into()),
+        (Some("put"), Some(k), Some(v)) => Step::Put(k.into(), v.into()),
+        (Some("delete" | "del"), Some(k), None) => Step::Delete(k.into()),
         _ => {
             return Err(Failure::usage(format!(
                 "{text:?}: a step is get KEY, put KEY VALUE or delete KEY"
@@ -265,29 +197,19 @@ pub(super) fn txn(a: &TxnArgs) -> Result<(), Failure> {
         lines.extend(text.lines().filter(|l| !l.trim().is_empty()).map(str::to_owned));
     }
     let steps = lines.iter().map(|l| step(l)).collect::<Result<Vec<_>, _>>()?;
-    let (found, ts) = with(&a.at, async |c| {
-        let mut txn = c.begin().await?;
-        let mut found = Vec::new();
-        for s in &steps {
-            match s {
-                StepOf::Get(k) => found.push((k.clone(), txn.get(k.as_bytes()).await?)),
-                StepOf::Put(k, v) => txn.set(k.as_bytes(), Some(v.as_bytes())),
-                StepOf::Delete(k) => txn.set(k.as_bytes(), None),
-            }
-        }
-        Ok((found, txn.commit().await?))
-    })?;
+    let (values, ts) = a.store.with(Space::Txn, async |s| s.txn(&steps).await)?;
+    let keys = steps
+        .iter()
+        .filter_map(|s| if let Step::Get(key) = s { Some(key) } else { None });
+    let found: Vec<_> = keys.zip(values).collect();
     let kind = Kind { raw: false, hex: false };
-    if a.at.json {
-        let found: Vec<Value> = found
-            .iter()
-            .map(|(k, v)| kind.json(k.as_bytes(), v.as_deref()))
-            .collect();
-        line(&json!({"read": found, "commit_ts": ts.0}));
+    if a.store.at.json {
+        let found: Vec<Value> = found.iter().map(|(k, v)| kind.json(k, v.as_deref())).collect();
+        line(&json!({"read": found, "commit_ts": ts}));
         return Ok(());
     }
     for (k, v) in found {
-        out(k.as_bytes());
+        out(k);
         if let Some(v) = v {
             out(b"\t");
             out(&v);
@@ -310,7 +232,7 @@ mod tests {
 
     #[test]
     fn steps() {
-        assert!(matches!(step("put a b c"), Ok(StepOf::Put(k, v)) if k == "a" && v == "b c"));
+        assert!(matches!(step("put a b c"), Ok(Step::Put(k, v)) if k == "a" && v == "b c"));
         assert!(step("put a").is_err() && step("get").is_err() && step("get a b").is_err());
     }
 }

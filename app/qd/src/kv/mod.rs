@@ -6,8 +6,13 @@ mod data;
 mod operate;
 mod serve;
 mod snapshot;
+mod store;
+mod watch;
 
 pub(crate) use args::KvCommand;
+use args::{MoveArgs, RegionArgs};
+use operate::order;
+use qd_kv_serve::Order;
 
 use crate::{Failure, cli::Cli};
 
@@ -22,15 +27,26 @@ pub(crate) fn run(_cli: &Cli, c: KvCommand) -> Result<(), Failure> {
         KvCommand::Scan(a) => data::scan(&a),
         KvCommand::Cas(a) => data::cas(&a),
         KvCommand::Txn(a) => data::txn(&a),
-        KvCommand::Watch(a) => operate::watch(&a),
+        KvCommand::Watch(a) => watch::run(&a),
         KvCommand::Snapshot(c) => snapshot::run(&c),
         KvCommand::Status(w) => operate::status(&w),
         KvCommand::Members(w) => operate::members(&w),
         KvCommand::Regions(w) => operate::regions(&w),
-        KvCommand::TransferLeader(a) => operate::on_region(&a, operate::What::Transfer),
-        KvCommand::AddLearner(a) => operate::on_region(&a, operate::What::Learner),
-        KvCommand::Promote(a) => operate::on_region(&a, operate::What::Promote),
-        KvCommand::RemovePeer(a) => operate::on_region(&a, operate::What::Remove),
+        KvCommand::TransferLeader(RegionArgs { region, node, at }) => {
+            order(&at, &Order::TransferLeader { region, node })
+        }
+        KvCommand::AddLearner(RegionArgs { region, node, at }) => order(&at, &Order::AddLearner { region, node }),
+        KvCommand::AddPeer(RegionArgs { region, node, at }) => order(&at, &Order::AddPeer { region, node }),
+        KvCommand::Promote(RegionArgs { region, node, at }) => order(&at, &Order::Promote { region, node }),
+        KvCommand::RemovePeer(RegionArgs { region, node, at }) => order(&at, &Order::RemovePeer { region, node }),
+        KvCommand::MovePeer(MoveArgs { region, from, to, at }) => order(&at, &Order::MovePeer { region, from, to }),
+        KvCommand::RemoveNode(a) => order(&a.at, &Order::RemoveNode { node: a.node }),
+        KvCommand::Merge(a) => order(&a.at, &Order::Merge { region: a.region }),
+        KvCommand::Compact(a) => order(&a.at, &Order::Compact { before: a.before }),
+        KvCommand::Mvcc(a) => operate::mvcc(&a),
+        KvCommand::Export(a) => snapshot::export(&a),
+        KvCommand::Import(a) => snapshot::import(&a),
+        KvCommand::UnsafeRecover(a) => serve::unsafe_recover(&a),
         KvCommand::Split(a) => operate::split(&a),
         KvCommand::Check(a) => operate::check(&a),
         KvCommand::Node(a) => operate::node(&a),

@@ -1,129 +1,90 @@
 //! Commands that look at a cluster and give it orders.
 
-use std::{
-    io::{BufRead, BufReader, Read, Write},
-    net::{TcpStream, ToSocketAddrs},
-    time::Duration,
-};
+use std::time::Duration;
 
-use qd_kv_model::Space;
+use qd_kv_client::{Client, ClientError};
+use qd_kv_model::{Space, hex, unhex};
 use qd_kv_serve::{Order, Status};
+use qd_kv_wire::rest::{RestError, fetch};
+use serde_json::{Value, json};
+use tonic::transport::Channel;
 
-use super::args::{CheckArgs, NodeAct, NodeArgs, RegionArgs, SplitArgs, WatchArgs, Where};
-use super::data::{hex, with};
+use super::args::{CheckArgs, Kind, MvccArgs, NodeAct, NodeArgs, SplitArgs, Where};
 use crate::{Failure, print};
 
-/// How long an order may take.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// Bytes of an answer at most.
-const ANSWER: u64 = 64 << 20;
-/// Bytes of a line of its head at most.
-const HEAD: u64 = 1 << 16;
+/// How long an order may take: that for a node moves all its regions.
+const PATIENCE: Duration = Duration::from_secs(3600);
 
-/// Asks the cluster's address over HTTP, in a version that ends an answer by hanging up.
-fn open(at: &Where, method: &str, path: &str, body: &str) -> Result<BufReader<TcpStream>, Failure> {
-    let address = at.pd.first().map_or("", String::as_str).trim_start_matches("http://");
-    let fail = |e: std::io::Error| {
-        Failure::failed(format!(
-            "no cluster of qd kv serve answers at {address}: {e}; start one, or name it with --pd"
-        ))
-    };
-    let to = address.to_socket_addrs().map_err(fail)?.next();
-    let to = to.ok_or_else(|| Failure::usage(format!("{address:?} is no address")))?;
-    let mut socket = TcpStream::connect_timeout(&to, Duration::from_secs(3)).map_err(fail)?;
-    socket.set_read_timeout(Some(PATIENCE)).map_err(fail)?;
-    let head = format!(
-        "{method} {path} HTTP/1.0\r\nhost: {address}\r\ncontent-length: {}\r\n\r\n",
-        body.len()
-    );
-    socket.write_all(head.as_bytes()).map_err(fail)?;
-    socket.write_all(body.as_bytes()).map_err(fail)?;
-    let mut answer = BufReader::new(socket);
-    let mut status = String::new();
-    answer.by_ref().take(HEAD).read_line(&mut status).map_err(fail)?;
-    let mut line = String::new();
-    while answer.by_ref().take(HEAD).read_line(&mut line).map_err(fail)? > 2 {
-        line.clear();
-    }
-    match status.split(' ').nth(1) {
-        Some("200") => Ok(answer),
-        Some("404") | None => Err(Failure::failed(format!("{address} is not a cluster of qd kv serve"))),
-        Some(_) => {
-            let mut said = String::new();
-            answer.take(HEAD).read_to_string(&mut said).map_err(fail)?;
-            Err(Failure::failed(said.trim_end()))
+/// Asks the first endpoint that can be reached.
+pub(super) async fn at_any<T>(at: &Where, ask: impl AsyncFn(&Channel) -> Result<T, RestError>) -> Result<T, Failure> {
+    let (dialer, mut last) = (at.tls.dialer()?, String::new());
+    for endpoint in &at.pd {
+        match ask(&dialer.channel_to(endpoint)?).await {
+            Err(RestError::Unavailable(why)) => last = why,
+            done => return done.map_err(Failure::failed),
         }
     }
+    if last.starts_with(qd_kv_wire::dial::UNREACHED) {
+        last += "; start a cluster with qd kv serve, or name one with --pd";
+    }
+    Err(Failure::failed(last))
 }
 
-fn ask(at: &Where, method: &str, path: &str, body: &str) -> Result<String, Failure> {
-    let mut text = String::new();
-    let answer = open(at, method, path, body)?;
-    let read = answer.take(ANSWER).read_to_string(&mut text);
-    read.map_err(|e| Failure::failed(format!("the answer broke off: {e}")))?;
-    Ok(text)
+fn ask(at: &Where, path: &str, order: Option<&Order>) -> Result<String, Failure> {
+    let body = order.map(|o| json!(o).to_string());
+    super::runtime(1)?.block_on(at_any(at, async |channel| {
+        fetch(channel, path, body.clone(), PATIENCE).await
+    }))
 }
 
-/// `qd kv watch`.
-pub(super) fn watch(a: &WatchArgs) -> Result<(), Failure> {
-    let prefix = a.kind.read(&a.prefix)?;
-    let path = format!(
-        "/watch?raw={}&start={}&end={}&since={}",
-        u8::from(a.kind.raw),
-        hex(&prefix),
-        hex(&super::data::behind(&prefix)),
-        a.since.unwrap_or(0)
-    );
-    let answer = open(&a.at, "GET", &path, "")?;
-    // A quiet range is no reason to give up: the cluster says every second how far it is.
-    for line in answer.lines() {
-        let line = line.map_err(|e| Failure::failed(format!("the cluster hung up: {e}")))?;
-        let told: serde_json::Value = serde_json::from_str(&line).map_err(Failure::failed)?;
-        if let Some(why) = told.get("error").and_then(|e| e.as_str()) {
-            return Err(Failure::failed(why));
-        }
-        if a.at.json {
-            print(&format!("{line}\n"));
-            continue;
-        }
-        let text = |name: &str| {
-            let digits = told.get(name)?.as_str()?;
-            let bytes = super::data::unhex(digits).ok()?;
-            Some(if a.kind.hex {
-                digits.to_owned()
-            } else {
-                String::from_utf8_lossy(&bytes).replace(|c: char| c.is_control(), "\u{fffd}")
-            })
-        };
-        match (text("key"), text("value")) {
-            (Some(k), Some(v)) => print(&format!("put\t{k}\t{v}\n")),
-            (Some(k), None) => print(&format!("delete\t{k}\n")),
-            _ if told.get("missed").is_some() => print("missed\n"),
-            _ => {}
-        }
-    }
-    Err(Failure::failed("the cluster hung up"))
+fn with<T>(at: &Where, work: impl AsyncFnOnce(Client) -> Result<T, ClientError>) -> Result<T, Failure> {
+    super::runtime(1)?.block_on(async { Ok(work(at.connect().await?).await?) })
 }
 
 fn look(at: &Where) -> Result<Status, Failure> {
-    serde_json::from_str(&ask(at, "GET", "/status", "")?)
+    serde_json::from_str(&ask(at, "/status", None)?)
         .map_err(|e| Failure::failed(format!("the status cannot be read: {e}")))
 }
 
-fn order(at: &Where, order: &Order) -> Result<(), Failure> {
-    let body = serde_json::to_string(order).map_err(Failure::failed)?;
-    let said = ask(at, "POST", "/order", &body)?;
-    if at.json {
-        print(&format!("{}\n", serde_json::json!({"done": said.trim_end()})));
+/// Gives an order and prints what came of it.
+pub(super) fn order(at: &Where, order: &Order) -> Result<(), Failure> {
+    let said = ask(at, "/order", Some(order))?;
+    print(&if at.json {
+        format!("{}\n", json!({"done": said}))
     } else {
-        print(&said);
+        said + "\n"
+    });
+    Ok(())
+}
+
+/// `qd kv mvcc`.
+pub(super) fn mvcc(a: &MvccArgs) -> Result<(), Failure> {
+    let kind = Kind { raw: false, hex: a.hex };
+    let key = kind.read(&a.key)?;
+    let mut rows = vec![row(["COMMIT TS", "START TS", "KIND", "VALUE"])];
+    for line in ask(&a.at, "/order", Some(&Order::Mvcc { key: hex(&key) }))?.lines() {
+        let mut v: Value = serde_json::from_str(line).map_err(Failure::failed)?;
+        let value = v["value"].as_str().and_then(|digits| unhex(digits).ok());
+        if a.at.json {
+            v["value"] = kind.json(&key, value.as_deref())["value"].take();
+            print(&format!("{v}\n"));
+        }
+        rows.push(vec![
+            v["commit_ts"].to_string(),
+            v["start_ts"].to_string(),
+            v["kind"].as_str().unwrap_or_default().to_owned(),
+            kind.cell(&value.unwrap_or_default()),
+        ]);
+    }
+    if !a.at.json {
+        table(&rows);
     }
     Ok(())
 }
 
 /// A stored key for people: as its client says it, with what it is.
 fn key(digits: &str) -> String {
-    let Ok(stored) = super::data::unhex(digits) else {
+    let Ok(stored) = unhex(digits) else {
         return digits.to_owned();
     };
     if stored.is_empty() {
@@ -211,6 +172,22 @@ pub(super) fn status(at: &Where) -> Result<(), Failure> {
         ]);
     }
     table(&rows);
+    if !s.slow.is_empty() {
+        print("\n");
+        let newest = s.slow.iter().rev().take(5).map(|r| {
+            vec![
+                r.method.clone(),
+                format!("{} ms", r.millis),
+                format!("{} s", r.age_seconds),
+            ]
+        });
+        table(
+            &[row(["SLOW REQUEST", "TOOK", "AGO"])]
+                .into_iter()
+                .chain(newest)
+                .collect::<Vec<_>>(),
+        );
+    }
     Ok(())
 }
 
@@ -219,17 +196,20 @@ pub(super) fn members(at: &Where) -> Result<(), Failure> {
     let all = with(at, async |c| c.stores().await)?;
     if at.json {
         for s in &all {
-            let up = s.state == 0;
+            let up = s.is_up();
             print(&format!(
                 "{}\n",
-                serde_json::json!({"node": s.id, "address": s.address, "up": up, "version": s.version})
+                json!({"node": s.id, "address": s.address, "up": up, "version": s.version})
             ));
         }
         return Ok(());
     }
     let mut rows = vec![row(["NODE", "ADDRESS", "STATE", "VERSION"])];
     for s in all {
-        let state = ["up", "offline", "gone"].get(s.state as usize).copied().unwrap_or("?");
+        let state = [if s.is_up() { "up" } else { "down" }, "offline", "gone"]
+            .get(s.state as usize)
+            .copied()
+            .unwrap_or("?");
         rows.push(vec![s.id.to_string(), s.address, state.to_owned(), s.version]);
     }
     table(&rows);
@@ -248,7 +228,7 @@ pub(super) fn regions(at: &Where) -> Result<(), Failure> {
         if at.json {
             print(&format!(
                 "{}\n",
-                serde_json::json!({"region": region.id, "start": start, "end": end, "leader": leader, "nodes": nodes})
+                json!({"region": region.id, "start": start, "end": end, "leader": leader, "nodes": nodes})
             ));
             continue;
         }
@@ -264,27 +244,6 @@ pub(super) fn regions(at: &Where) -> Result<(), Failure> {
         table(&rows);
     }
     Ok(())
-}
-
-/// What is done to a region on a node.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum What {
-    Transfer,
-    Learner,
-    Promote,
-    Remove,
-}
-
-/// `qd kv transfer-leader` and others.
-pub(super) fn on_region(a: &RegionArgs, what: What) -> Result<(), Failure> {
-    let (region, node) = (a.region, a.node);
-    let o = match what {
-        What::Transfer => Order::TransferLeader { region, node },
-        What::Learner => Order::AddLearner { region, node },
-        What::Promote => Order::Promote { region, node },
-        What::Remove => Order::RemovePeer { region, node },
-    };
-    order(&a.at, &o)
 }
 
 /// `qd kv split`.

@@ -9,12 +9,13 @@ use std::{
 };
 
 use qd_core::{Bytes, parse_duration};
-use qd_kv::{Cluster, Settings, cluster_number};
+use qd_kv::{Cluster, Disk, Identity, MemberState, Settings, cluster_number};
 use qd_kv_serve::{Listen, Others, Secret, Server};
+use qd_kv_wire::tls::{Acceptor, Tls};
 use signal_hook::consts::{SIGINT, SIGTERM};
 
-use super::args::ServeArgs;
-use crate::{Failure, connect, print};
+use super::args::{RecoverArgs, ServeArgs};
+use crate::{Failure, complain, connect, print};
 
 /// How often a signal is looked for.
 const LOOK: Duration = Duration::from_millis(200);
@@ -26,7 +27,11 @@ fn others(a: &ServeArgs) -> Result<Option<Others>, Failure> {
     };
     let said = |e: String| Failure::failed(format!("{}: {e}", file.display()));
     let text = std::fs::read(file).map_err(|e| said(e.to_string()))?;
-    Ok(Some(Others::new(node, Secret::new(&text).map_err(said)?)))
+    Ok(Some(Others::new(
+        node,
+        Secret::new(&text).map_err(said)?,
+        a.tls.dialer()?,
+    )))
 }
 
 /// `qd kv serve`.
@@ -44,17 +49,24 @@ pub(super) fn run(a: &ServeArgs) -> Result<(), Failure> {
         text => parse_duration(text).map_err(Failure::usage)?,
     };
     let runtime = super::runtime(2)?;
+    let files = a.tls.files();
+    let tls = (files != Tls::default()).then(|| Acceptor::new(&files)).transpose()?;
     let others = others(a)?;
     let settings = match (a.node, &others) {
         (Some(node), Some(others)) => {
             // The number of a cluster that is joined is learnt once; the directory has it from then on.
             let known = root.join("cluster").exists();
-            let found = if a.join.is_empty() || known {
-                None
-            } else {
-                Some(runtime.block_on(others.find(&a.join)).map_err(Failure::failed)?)
+            let found = match runtime.block_on(others.find(&a.join)) {
+                Err(why) if !known && !a.join.is_empty() => return Err(Failure::failed(why)),
+                found => found.ok(),
             };
             let cluster = cluster_number(&root, found).map_err(|e| Failure::of(&e))?;
+            if let Some(other) = found.filter(|n| *n != cluster) {
+                return Err(Failure::failed(format!(
+                    "{} belongs to cluster {cluster}, and --join leads to cluster {other}; join with an empty directory",
+                    root.display()
+                )));
+            }
             Settings {
                 members: vec![node],
                 founders: if a.join.is_empty() { vec![node] } else { Vec::new() },
@@ -69,6 +81,7 @@ pub(super) fn run(a: &ServeArgs) -> Result<(), Failure> {
     };
     let settings = Settings {
         region_bytes: region.0,
+        max_down_time: parse_duration(&a.max_down_time).map_err(Failure::usage)?,
         keep_versions,
         ..settings
     };
@@ -82,6 +95,7 @@ pub(super) fn run(a: &ServeArgs) -> Result<(), Failure> {
         public: a.public.clone(),
         others,
         join: a.join.clone(),
+        tls,
     };
     let server = runtime
         .block_on(Server::start(cluster.clone(), listen))
@@ -97,12 +111,50 @@ pub(super) fn run(a: &ServeArgs) -> Result<(), Failure> {
             root.display()
         ));
     }
+    let mut failures = std::collections::BTreeMap::new();
     while !ended.load(Ordering::Relaxed) {
+        for node in &cluster.settings().members {
+            match cluster.state(*node) {
+                MemberState::Failed(why) if failures.get(node) != Some(&why) => {
+                    complain(&format!("node {node} does not serve: {why}"));
+                    failures.insert(*node, why);
+                }
+                MemberState::Up if failures.remove(node).is_some() => complain(&format!("node {node} serves again")),
+                _ => {}
+            }
+        }
         std::thread::sleep(LOOK);
+    }
+    if a.node.is_some() {
+        runtime.block_on(hand_over(&cluster));
     }
     drop(server);
     // Answers that are on their way get a moment.
     runtime.shutdown_timeout(Duration::from_secs(2));
-    drop(cluster);
+    cluster.shut_down().map_err(|e| Failure::of(&e))
+}
+
+/// Gives away what this process leads, so that the others need not wait for an election.
+async fn hand_over(cluster: &Cluster) {
+    let mut all = tokio::task::JoinSet::new();
+    for route in cluster.routes() {
+        let cluster = cluster.clone();
+        all.spawn(async move { cluster.step_down(route.region.id).await });
+    }
+    let _ = tokio::time::timeout(Duration::from_millis(500), all.join_all()).await;
+}
+
+/// `qd kv unsafe-recover`.
+pub(super) fn unsafe_recover(a: &RecoverArgs) -> Result<(), Failure> {
+    let (node, dir) = (a.node, a.data.join(a.node.to_string()));
+    if !dir.is_dir() {
+        return Err(Failure::failed(format!("{} has no node {node}", a.data.display())));
+    }
+    let cluster = cluster_number(&a.data, None).map_err(|e| Failure::of(&e))?;
+    let regions = Disk::unsafe_recover(&dir, Identity { cluster, node }).map_err(|e| Failure::of(&e))?;
+    print(&format!(
+        "node {node} is the only voter of {} regions; delete the directories of all other nodes before any is started\n",
+        regions.len()
+    ));
     Ok(())
 }

@@ -4,26 +4,22 @@
 //! Everything is tried again until it is done or its time is over; what may have been done and cannot be repeated is an error
 //! of its own ([`ClientError::Unknown`]).
 
+pub mod backup;
 mod places;
 mod raw;
 mod txn;
 
 use std::time::Duration;
 
-pub use places::{Client, RegionAt};
+pub use places::{Client, ReadFrom, RegionAt};
 pub use txn::Txn;
 
 /// Why something was not done.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// Nobody answers for the cluster.
-    #[error("{address}: {source}")]
-    Address {
-        /// Where it was asked.
-        address: String,
-        /// What came.
-        source: tonic::transport::Error,
-    },
+    /// An address is none.
+    #[error(transparent)]
+    Address(#[from] qd_kv_wire::dial::SetupError),
     /// Nobody of the cluster can be reached.
     #[error("no cluster answers at {endpoints}: {why}")]
     NoCluster {

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use qd_kv_model::{Space, Ts, contains};
-use qd_kv_wire::{Call, Regional, call, connect, fault, kv, meta, pd};
+use qd_kv_wire::{Call, Regional, call, dial::Dialer, fault, kv, meta, pd};
 use tokio::time::Instant;
 use tonic::Code;
 use tonic::transport::Channel;
@@ -65,11 +66,23 @@ impl Places {
 
 /// A client. Clones share what they know.
 #[derive(Debug, Clone)]
-pub struct Client(Arc<Inner>);
+pub struct Client(Arc<Inner>, ReadFrom);
+
+/// Which replica answers reads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReadFrom {
+    /// The leader.
+    Leader,
+    /// Another one, after it has caught up with the leader: as consistent, and less work for the leader.
+    Follower,
+    /// Another one, from what it has, if the timestamp is old enough. For transactional keys.
+    Stale,
+}
 
 #[derive(Debug)]
 struct Inner {
     endpoints: Vec<String>,
+    dialer: Dialer,
     pd: Mutex<(Channel, u64)>,
     places: Mutex<Places>,
 }
@@ -122,13 +135,50 @@ impl Client {
     ///
     /// # Errors
     /// When nobody answers.
-    pub async fn connect(endpoints: &[String]) -> Result<Self, ClientError> {
-        let pd = find(endpoints).await?;
-        Ok(Self(Arc::new(Inner {
-            endpoints: endpoints.to_vec(),
-            pd: Mutex::new(pd),
-            places: Mutex::default(),
-        })))
+    pub async fn connect(endpoints: &[String], dialer: Dialer) -> Result<Self, ClientError> {
+        let pd = find(endpoints, &dialer).await?;
+        Ok(Self(
+            Arc::new(Inner {
+                endpoints: endpoints.to_vec(),
+                pd: Mutex::new(pd),
+                places: Mutex::default(),
+                dialer,
+            }),
+            ReadFrom::Leader,
+        ))
+    }
+
+    /// The same client, with its reads sent elsewhere.
+    #[must_use]
+    pub fn reading_from(&self, from: ReadFrom) -> Self {
+        Self(Arc::clone(&self.0), from)
+    }
+
+    /// The timestamp before which versions may have been collected.
+    ///
+    /// # Errors
+    /// When nobody answers in time.
+    pub async fn safe_point(&self) -> Result<Ts, ClientError> {
+        Ok(Ts(self
+            .ask(|header| pd::GetGcSafePointRequest { header })
+            .await?
+            .safe_point))
+    }
+
+    /// Splits the region that has a transactional key before that key.
+    ///
+    /// # Errors
+    /// When it is not done in time.
+    pub async fn split(&self, key: &[u8]) -> Result<(), ClientError> {
+        let ask = |header| pd::SplitRegionsRequest {
+            header,
+            split_keys: vec![routed(Space::Txn, key)],
+            retry_limit: 3,
+        };
+        match self.ask(ask).await?.finished_percentage {
+            100 => Ok(()),
+            _ => Err(ClientError::Refused("PD did not finish the split".to_owned())),
+        }
     }
 
     /// The cluster's number.
@@ -152,7 +202,7 @@ impl Client {
                 Ok(reply) => return Ok(reply),
                 Err(s) if passes(&s) => {
                     patience.again(s.message()).await?;
-                    if let Ok(pd) = find(&self.0.endpoints).await {
+                    if let Ok(pd) = find(&self.0.endpoints, &self.0.dialer).await {
                         *self.0.pd.lock() = pd;
                     }
                 }
@@ -191,7 +241,7 @@ impl Client {
                 Err(_) => "no timestamp came".to_owned(),
             };
             patience.again(why).await?;
-            if let Ok(pd) = find(&self.0.endpoints).await {
+            if let Ok(pd) = find(&self.0.endpoints, &self.0.dialer).await {
                 *self.0.pd.lock() = pd;
             }
         }
@@ -254,10 +304,7 @@ impl Client {
         if let Some(c) = places.channels.get(&address) {
             return Ok(c.clone());
         }
-        let channel = connect(&address).map_err(|source| ClientError::Address {
-            address: address.clone(),
-            source,
-        })?;
+        let channel = self.0.dialer.channel_to(&address)?;
         places.channels.insert(address, channel.clone());
         Ok(channel)
     }
@@ -293,7 +340,10 @@ impl Client {
                 known.insert(place.region.start_key.clone(), place.clone());
                 return Ok(place);
             }
-            patience.again("the region has no leader").await?;
+            let why = found.header.and_then(|h| h.error).map(|e| e.message);
+            patience
+                .again(why.as_deref().unwrap_or("the region has no leader"))
+                .await?;
         }
     }
 
@@ -314,6 +364,37 @@ impl Client {
         }
     }
 
+    /// Reads where [`ReadFrom`] says. The leader answers when no other replica does.
+    pub(crate) async fn read<C>(
+        &self,
+        space: Space,
+        key: &[u8],
+        make: impl Fn(Option<kv::Context>) -> C,
+    ) -> Result<(C::Reply, RegionAt), ClientError>
+    where
+        C: Call,
+        C::Reply: Regional,
+    {
+        if self.1 != ReadFrom::Leader {
+            let place = self.place(space, &routed(space, key)).await?;
+            for peer in place.region.peers.iter().filter(|p| p.id != place.leader.id) {
+                let context = place.context().map(|c| kv::Context {
+                    peer: Some(*peer),
+                    replica_read: self.1 == ReadFrom::Follower,
+                    stale_read: self.1 == ReadFrom::Stale,
+                    ..c
+                });
+                if let Ok(channel) = self.channel(peer.store_id).await
+                    && let Ok(mut reply) = call(&channel, make(context), CALL).await
+                    && reply.take_region_error().is_none()
+                {
+                    return Ok((reply, place.clone()));
+                }
+            }
+        }
+        self.at(space, key, make).await
+    }
+
     /// Calls who leads the region of a key, until it is done. Only for what may be repeated.
     pub(crate) async fn at<C>(
         &self,
@@ -325,11 +406,25 @@ impl Client {
         C: Call,
         C::Reply: Regional,
     {
+        self.at_region(space, key, |place| make(place.context())).await
+    }
+
+    /// The same, for a request that depends on the region.
+    pub(crate) async fn at_region<C>(
+        &self,
+        space: Space,
+        key: &[u8],
+        make: impl Fn(&RegionAt) -> C,
+    ) -> Result<(C::Reply, RegionAt), ClientError>
+    where
+        C: Call,
+        C::Reply: Regional,
+    {
         let routed = routed(space, key);
         let mut patience = Patience::new();
         loop {
             let place = self.place(space, &routed).await?;
-            let why = match call(&place.channel, make(place.context()), CALL).await {
+            let why = match call(&place.channel, make(&place), CALL).await {
                 Ok(mut reply) => match reply.take_region_error() {
                     None => return Ok((reply, place)),
                     Some(e) => {
@@ -363,26 +458,36 @@ impl<T: Unpin> futures::Stream for OneThenWait<T> {
 }
 
 /// Finds the PD that leads, and the cluster's number.
-async fn find(endpoints: &[String]) -> Result<(Channel, u64), ClientError> {
+async fn find(endpoints: &[String], dialer: &Dialer) -> Result<(Channel, u64), ClientError> {
+    // All at once: one that is cut off does not answer at all.
+    let mut asked = FuturesUnordered::new();
+    for endpoint in endpoints {
+        let channel = dialer.channel_to(endpoint)?;
+        asked.push(async move {
+            (
+                call(&channel, pd::GetMembersRequest { header: None }, CALL).await,
+                channel,
+                endpoint,
+            )
+        });
+    }
     let mut why = "no address was given".to_owned();
-    for e in endpoints {
-        let channel = match connect(e) {
-            Ok(c) => c,
-            Err(source) => {
-                return Err(ClientError::Address {
-                    address: e.clone(),
-                    source,
-                });
-            }
-        };
-        match call(&channel, pd::GetMembersRequest { header: None }, CALL).await {
+    while let Some((members, channel, endpoint)) = asked.next().await {
+        match members {
             Ok(m) => {
-                let id = m.header.map_or(0, |h| h.cluster_id);
                 let url = m.leader.and_then(|l| l.client_urls.into_iter().next());
-                let leader = url.filter(|u| !u.ends_with(e.as_str())).and_then(|u| connect(&u).ok());
-                return Ok((leader.unwrap_or(channel), id));
+                let leader = url
+                    .filter(|u| !u.ends_with(endpoint.as_str()))
+                    .and_then(|u| dialer.channel_to(&u).ok());
+                return Ok((leader.unwrap_or(channel), m.header.map_or(0, |h| h.cluster_id)));
             }
-            Err(s) => why = s.message().to_owned(),
+            Err(s) if s.code() == Code::Unavailable => why = s.message().to_owned(),
+            Err(s) => {
+                why = format!(
+                    "{}; is it a PD, and if it uses TLS, are the certificates right?",
+                    s.message()
+                )
+            }
         }
     }
     Err(ClientError::NoCluster {

@@ -6,10 +6,12 @@ use qd_kv_model::Space;
 use qd_kv_wire::{Regional, call, kv};
 
 use crate::places::{Patience, passes, routed};
-use crate::{Client, ClientError};
+use crate::{Client, ClientError, RegionAt};
 
 /// Pairs that are asked for at once.
 const STEP: usize = 1024;
+/// Bytes that are written at once.
+const STEP_BYTES: usize = 1 << 20;
 
 fn said(error: String) -> Result<(), ClientError> {
     if error.is_empty() {
@@ -30,7 +32,7 @@ impl Client {
             key: key.to_vec(),
             cf: String::new(),
         };
-        let (r, _) = self.at(Space::Raw, key, make).await?;
+        let (r, _) = self.read(Space::Raw, key, make).await?;
         said(r.error)?;
         Ok((!r.not_found).then_some(r.value))
     }
@@ -52,6 +54,21 @@ impl Client {
         said(self.at(Space::Raw, key, make).await?.0.error)
     }
 
+    /// How many seconds a raw key has left: 0 for ever, nothing when it is not there.
+    ///
+    /// # Errors
+    /// When it is not answered in time.
+    pub async fn raw_ttl(&self, key: &[u8]) -> Result<Option<u64>, ClientError> {
+        let make = |context| kv::RawGetKeyTtlRequest {
+            context,
+            key: key.to_vec(),
+            cf: String::new(),
+        };
+        let (r, _) = self.read(Space::Raw, key, make).await?;
+        said(r.error)?;
+        Ok((!r.not_found).then_some(r.ttl))
+    }
+
     /// Writes raw keys, those of a region at once.
     ///
     /// # Errors
@@ -59,11 +76,18 @@ impl Client {
     pub async fn raw_put_all(&self, pairs: &[(Vec<u8>, Vec<u8>)]) -> Result<(), ClientError> {
         let mut left = pairs;
         while let Some((first, _)) = left.first() {
-            let place = self.place(Space::Raw, first).await?;
-            let count = left.iter().take(STEP).take_while(|(k, _)| place.has(k)).count().max(1);
-            let make = |context| kv::RawBatchPutRequest {
-                context,
-                pairs: left[..count]
+            // Counted anew for each attempt: the region may have been split by what was just written.
+            let count = |place: &RegionAt| {
+                let mut bytes = 0;
+                let fits = |(k, v): &&(Vec<u8>, Vec<u8>)| {
+                    bytes += k.len() + v.len();
+                    place.has(k) && bytes <= STEP_BYTES
+                };
+                left.iter().take(STEP).take_while(fits).count().max(1)
+            };
+            let make = |place: &RegionAt| kv::RawBatchPutRequest {
+                context: place.context(),
+                pairs: left[..count(place)]
                     .iter()
                     .map(|(key, value)| kv::KvPair {
                         error: None,
@@ -74,8 +98,9 @@ impl Client {
                 for_cas: true,
                 ..kv::RawBatchPutRequest::default()
             };
-            said(self.at(Space::Raw, first, make).await?.0.error)?;
-            left = &left[count..];
+            let (reply, place) = self.at_region(Space::Raw, first, make).await?;
+            said(reply.error)?;
+            left = &left[count(&place)..];
         }
         Ok(())
     }
@@ -114,7 +139,7 @@ impl Client {
                 end_key: end.to_vec(),
                 ..kv::RawScanRequest::default()
             };
-            let (r, place) = self.at(Space::Raw, &from, make).await?;
+            let (r, place) = self.read(Space::Raw, &from, make).await?;
             let full = r.kvs.len() == step;
             out.extend(r.kvs.into_iter().map(|p| (p.key, p.value)));
             if full {

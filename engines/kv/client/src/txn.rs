@@ -46,6 +46,75 @@ impl Client {
         })
     }
 
+    /// Begins a transaction that reads as of an earlier timestamp.
+    ///
+    /// # Errors
+    /// When the versions of that time may be collected already, or it has not come yet.
+    pub async fn begin_at(&self, start: Ts) -> Result<Txn, ClientError> {
+        let (oldest, now) = (self.safe_point().await?, self.begin().await?);
+        if !(oldest..=now.start).contains(&start) {
+            return Err(ClientError::Refused(format!(
+                "timestamp {} cannot be read: versions are kept from {} to {}",
+                start.0, oldest.0, now.start.0
+            )));
+        }
+        Ok(Txn { start, ..now })
+    }
+
+    /// Resolves the abandoned locks of all regions up to `limit`. Answers the timestamp up to which no lock is left, which is
+    /// how far the safe point may go.
+    ///
+    /// # Errors
+    /// When a region does not answer in time.
+    pub async fn resolve_locks(&self, mut limit: Ts) -> Result<Ts, ClientError> {
+        let mut next = Some(Vec::new());
+        while let Some(from) = next {
+            let make = |context| kv::ScanLockRequest {
+                context,
+                max_version: limit.0,
+                start_key: from.clone(),
+                ..kv::ScanLockRequest::default()
+            };
+            for lock in self.at(Space::Txn, &from, make).await?.0.locks {
+                self.resolve(&lock, Ts::ZERO).await?;
+            }
+            let (alive, place) = self.at(Space::Txn, &from, make).await?;
+            limit = alive
+                .locks
+                .iter()
+                .map(|l| Ts(l.lock_version).prev())
+                .fold(limit, Ts::min);
+            next = Space::Txn.shown(&place.region.end_key);
+        }
+        Ok(limit)
+    }
+
+    /// Writes or deletes a key if it has the expected value, `None` for no value. Answers the commit's timestamp, or else what is
+    /// there.
+    ///
+    /// # Errors
+    /// As [`Txn::commit`].
+    pub async fn swap(
+        &self,
+        key: &[u8],
+        expected: Option<&[u8]>,
+        value: Option<&[u8]>,
+    ) -> Result<Result<Ts, Option<Vec<u8>>>, ClientError> {
+        let mut patience = Patience::new();
+        loop {
+            let mut txn = self.begin().await?;
+            let found = txn.get(key).await?;
+            if found.as_deref() != expected {
+                return Ok(Err(found));
+            }
+            txn.set(key, value);
+            match txn.commit().await {
+                Err(ClientError::Conflict) => patience.again("others write the key").await?,
+                done => return done.map(Ok),
+            }
+        }
+    }
+
     /// Finds out what became of a lock's transaction, and does it to the lock. A lock that lives is waited for by the caller.
     async fn resolve(&self, lock: &kv::LockInfo, caller: Ts) -> Result<(), ClientError> {
         let now = self.timestamp().await?;
@@ -169,7 +238,7 @@ impl Txn {
                 key: key.to_vec(),
                 version: self.start.0,
             };
-            let (r, _) = self.client.at(Space::Txn, key, make).await?;
+            let (r, _) = self.client.read(Space::Txn, key, make).await?;
             match r.error {
                 None => return Ok((!r.not_found).then_some(r.value)),
                 Some(kv::KeyError { locked: Some(l), .. }) => {
@@ -198,7 +267,7 @@ impl Txn {
                 end_key: end.to_vec(),
                 ..kv::ScanRequest::default()
             };
-            let (r, place) = self.client.at(Space::Txn, &from, make).await?;
+            let (r, place) = self.client.read(Space::Txn, &from, make).await?;
             if let Some(e) = r.error {
                 return Err(against(e));
             }
@@ -338,7 +407,11 @@ impl Txn {
                 }
                 Err(s) => return Err(s.into()),
             };
-            patience.again(why).await?;
+            // An attempt in one phase that was not answered may have committed.
+            patience
+                .again(why)
+                .await
+                .map_err(|e| if all { ClientError::Unknown(e.to_string()) } else { e })?;
         }
     }
 

@@ -7,8 +7,9 @@ use qd_kv_view::{Answer, AskError, Command, Keyspace, NodeId, Picture, Reply, Wr
 use tokio::sync::{Notify, mpsc};
 
 use crate::{
+    Tls,
     act::act,
-    dial::{Address, Dialer, SetupError, Tls},
+    dial::{Address, Dialer, SetupError},
     keys::{self, Write},
     picture::{Known, Seen, is_same},
     probe::{self, Told},

@@ -15,8 +15,8 @@ use crate::{
     watch,
 };
 
-const RANGE: &str = "/etcdserverpb.KV/Range";
-const TXN: &str = "/etcdserverpb.KV/Txn";
+pub(crate) const RANGE: &str = "/etcdserverpb.KV/Range";
+pub(crate) const TXN: &str = "/etcdserverpb.KV/Txn";
 /// How much of a value a row of a page carries, in bytes.
 const SHOWN: usize = 4096;
 /// Values that are read at once; etcd allows 128 steps in a transaction.
@@ -36,7 +36,7 @@ pub(crate) fn entry(kv: KeyValue) -> Entry {
 }
 
 /// etcd's end of a range: one zero byte stands for the end of everything.
-fn range_end(to: Vec<u8>) -> Vec<u8> {
+pub(crate) fn range_end(to: Vec<u8>) -> Vec<u8> {
     match to.is_empty() {
         true => vec![0],
         false => to,
@@ -123,7 +123,7 @@ async fn values(reach: &Reach, page: &mut Page, revision: i64) -> Result<(), Ask
     Ok(())
 }
 
-async fn read(reach: &Reach, key: &[u8], at: u64) -> Result<Option<Entry>, Fault> {
+pub(crate) async fn read(reach: &Reach, key: &[u8], at: u64) -> Result<Option<Entry>, Fault> {
     let ask = RangeRequest {
         key: key.to_vec(),
         revision: signed(at),

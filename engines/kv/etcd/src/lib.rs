@@ -6,16 +6,18 @@
 //! of etcd's `rpc.proto` and `kv.proto` (API 3.4; newer servers say more, which is passed by).
 
 mod act;
-mod dial;
 mod engine;
 mod keys;
-mod metrics;
 mod picture;
 mod probe;
 mod proto;
 mod reach;
 mod rpc;
+mod session;
 mod watch;
 
-pub use dial::{SetupError, Tls};
+use qd_kv_wire::{dial, metrics};
+
 pub use engine::{Config, EtcdEngine, User};
+pub use qd_kv_wire::{dial::SetupError, tls::Tls};
+pub use session::{Session, Step};

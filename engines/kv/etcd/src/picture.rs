@@ -150,6 +150,7 @@ impl Known {
             peers,
             keys: self.count,
             bytes: size,
+            hot_keys: Vec::new(),
             load: Load {
                 reads: None,
                 writes: self.writes,

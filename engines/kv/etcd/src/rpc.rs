@@ -68,7 +68,9 @@ fn fault(status: &Status) -> Fault {
 
 /// Whether a token was refused that was good once.
 fn is_stale(status: &Status) -> bool {
-    status.code() == Code::Unauthenticated || status.message().contains("auth store is old")
+    // etcd 3.4 gives the maintenance calls no code for it, only the words.
+    let words = ["auth store is old", "invalid auth token"];
+    status.code() == Code::Unauthenticated || words.iter().any(|w| status.message().contains(w))
 }
 
 /// Who asks, and the token that was given for it.

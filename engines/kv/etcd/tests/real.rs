@@ -13,13 +13,12 @@
 mod etcd;
 
 use std::{
-    path::Path,
     process::Command as Program,
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use etcd::{Etcd, is_there};
+use etcd::{Etcd, certificates, is_there};
 use qd_core::{EngineHandle, Handle, Policy, RealClock, SourceId, Supervisor};
 use qd_kv_etcd::{Config, EtcdEngine, Tls, User};
 use qd_kv_view::{
@@ -286,31 +285,6 @@ async fn three_members_one_of_which_dies() {
         begun.elapsed()
     );
     assert!(kv.done(Action::Check).await.contains("3 members have the same"));
-}
-
-/// An authority, a server's certificate and a client's, in a directory.
-fn certificates(dir: &Path) {
-    use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
-    let mut params = CertificateParams::new(Vec::new()).unwrap();
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let key = KeyPair::generate().unwrap();
-    std::fs::write(dir.join("ca.pem"), params.self_signed(&key).unwrap().pem()).unwrap();
-    let issuer = Issuer::new(params, key);
-    for (name, names) in [
-        ("server", vec!["127.0.0.1".to_owned()]),
-        ("client", vec!["client".to_owned()]),
-    ] {
-        let mut params = CertificateParams::new(names).unwrap();
-        // A common name would be taken for the user's.
-        params.distinguished_name = rcgen::DistinguishedName::new();
-        let key = KeyPair::generate().unwrap();
-        std::fs::write(
-            dir.join(format!("{name}.pem")),
-            params.signed_by(&key, &issuer).unwrap().pem(),
-        )
-        .unwrap();
-        std::fs::write(dir.join(format!("{name}.key")), key.serialize_pem()).unwrap();
-    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

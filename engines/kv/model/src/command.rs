@@ -2,7 +2,7 @@
 
 use crate::codec::{CodecError, Reader, Writer};
 use crate::read::Cf;
-use crate::region::{Epoch, PeerChange, PeerId, RegionId};
+use crate::region::{Epoch, PeerChange, PeerId, Region, RegionId};
 
 /// One write. Keys are as they are stored.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,6 +53,12 @@ pub enum Admin {
     Peers(Vec<PeerChange>),
     /// Every replica says the hash of what it has at this entry.
     Hash,
+    /// Freezes the region so that its left neighbour, the given target, can absorb it.
+    PrepareMerge(Region),
+    /// The region absorbs its frozen right neighbour, the given source.
+    CommitMerge(Region),
+    /// Advances the epoch and unfreezes. In a target's log this rules the merge out; in a source's log it resumes service.
+    RollbackMerge,
 }
 
 /// What an entry does.
@@ -117,6 +123,11 @@ impl Command {
             Payload::Admin(Admin::Hash) => {
                 w.byte(3);
             }
+            Payload::Admin(Admin::PrepareMerge(target)) => target.write(w.byte(4)),
+            Payload::Admin(Admin::CommitMerge(source)) => source.write(w.byte(5)),
+            Payload::Admin(Admin::RollbackMerge) => {
+                w.byte(6);
+            }
         }
         w.finish()
     }
@@ -140,6 +151,9 @@ impl Command {
             1 => Payload::Admin(Admin::Split(read_all(&mut r, read_new)?)),
             2 => Payload::Admin(Admin::Peers(read_all(&mut r, read_change)?)),
             3 => Payload::Admin(Admin::Hash),
+            4 => Payload::Admin(Admin::PrepareMerge(Region::read(&mut r)?)),
+            5 => Payload::Admin(Admin::CommitMerge(Region::read(&mut r)?)),
+            6 => Payload::Admin(Admin::RollbackMerge),
             n => return Err(r.kind(u64::from(n))),
         };
         r.end()?;

@@ -32,6 +32,15 @@ impl Space {
         }
     }
 
+    /// A stored key as people write it: raw keys, which lie behind all others, begin with `raw:`.
+    pub fn label(stored: &[u8]) -> Vec<u8> {
+        match (Self::Txn.shown(stored), Self::Raw.shown(stored)) {
+            (Some(key), _) => key,
+            (_, Some(key)) => [b"raw:", key.as_slice()].concat(),
+            _ => stored.to_vec(),
+        }
+    }
+
     /// How a key of a request is stored.
     pub fn stored(self, key: &[u8]) -> Vec<u8> {
         match self {

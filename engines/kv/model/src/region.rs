@@ -214,6 +214,15 @@ impl Region {
         Ok(next)
     }
 
+    /// Whether `source` begins where this region ends, and both have only voters, on the same nodes.
+    pub fn can_absorb(&self, source: &Self) -> bool {
+        !self.end.is_empty()
+            && self.end == source.start
+            && self.peers.len() == source.peers.len()
+            && self.peers.iter().all(|p| source.peer_on(p.node).is_some())
+            && self.peers.iter().chain(&source.peers).all(|p| p.role == Role::Voter)
+    }
+
     /// The region after the joint configuration.
     pub fn left_joint(&self) -> Self {
         let mut next = self.clone();
@@ -276,7 +285,7 @@ impl Region {
 }
 
 /// What a node knows of a region by having applied its log so far. It is written with the data, in one transaction.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct RegionState {
     /// The region as of `applied`. When the peer is gone, as it was last.
     pub region: Region,
@@ -288,18 +297,26 @@ pub struct RegionState {
     pub applied_term: u64,
     /// Whether this node's peer was removed. Messages to it, or to an older one, are not for anybody.
     pub gone: bool,
+    /// The merge target, while the region is frozen: it serves neither reads nor writes then.
+    pub merging: Option<Region>,
+    /// The region that was last merged into this one, or 0.
+    pub absorbed: RegionId,
 }
 
 impl RegionState {
     /// As bytes.
     pub fn encode(&self) -> Vec<u8> {
         let mut w = Writer::with_capacity(64 + self.region.start.len() + self.region.end.len());
-        w.byte(1)
+        w.byte(2)
             .byte(u8::from(self.gone))
             .num(self.peer)
             .num(self.applied)
             .num(self.applied_term);
         self.region.write(&mut w);
+        w.num(self.absorbed).byte(u8::from(self.merging.is_some()));
+        if let Some(target) = &self.merging {
+            target.write(&mut w);
+        }
         w.finish()
     }
 
@@ -309,13 +326,19 @@ impl RegionState {
     /// When they are none.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let mut r = Reader::new("region state", bytes);
-        match r.byte()? {
-            1 => {}
+        let format = match r.byte()? {
+            n @ (1 | 2) => n,
             n => return Err(r.kind(u64::from(n))),
-        }
+        };
         let gone = r.byte()? != 0;
         let (peer, applied, applied_term) = (r.num()?, r.num()?, r.num()?);
         let region = Region::read(&mut r)?;
+        let (absorbed, frozen) = if format == 1 {
+            (0, false)
+        } else {
+            (r.num()?, r.byte()? != 0)
+        };
+        let merging = frozen.then(|| Region::read(&mut r)).transpose()?;
         r.end()?;
         Ok(Self {
             region,
@@ -323,6 +346,8 @@ impl RegionState {
             applied,
             applied_term,
             gone,
+            merging,
+            absorbed,
         })
     }
 }
@@ -405,6 +430,8 @@ mod tests {
     #[test]
     fn state_comes_back_and_every_cut_is_refused() {
         let s = RegionState {
+            merging: Some(Region::default()),
+            absorbed: 7,
             region: region(&[Role::Voter, Role::Learner]),
             peer: 11,
             applied: 900,

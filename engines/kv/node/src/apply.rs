@@ -7,6 +7,7 @@ use qd_kv_model::{
 
 use crate::boot::{INIT_INDEX, INIT_TERM};
 use crate::hash::region_hash;
+use crate::merge;
 
 /// Where the data is written: one transaction, which reads what it has written.
 pub trait Target: Snapshot {
@@ -45,6 +46,8 @@ pub enum Outcome {
     Split(Vec<Region>),
     /// Its peers are changed.
     Peers(Box<Region>),
+    /// A step of a merge is done; the region is as given now.
+    Merge(Box<Region>),
     /// The hash of all that this replica has, after the entry with this index.
     Hash(u64, u64),
     /// It makes no sense. Nothing is written.
@@ -60,6 +63,8 @@ pub struct Applied {
     pub outcomes: Vec<(u64, u64, Outcome)>,
     /// Regions that are new on this node.
     pub born: Vec<RegionState>,
+    /// Tombstones of the regions that were merged into this one.
+    pub absorbed: Vec<RegionState>,
     /// Changes of peers that Raft has to be told, with the region after each.
     pub conf: Vec<(Vec<PeerChange>, Region)>,
 }
@@ -76,6 +81,7 @@ pub fn apply<T: Target>(target: &mut T, region: RegionId, entries: &[LogEntry]) 
         state,
         outcomes: Vec::with_capacity(entries.len()),
         born: vec![],
+        absorbed: vec![],
         conf: vec![],
     };
     for e in entries {
@@ -97,7 +103,10 @@ pub fn apply<T: Target>(target: &mut T, region: RegionId, entries: &[LogEntry]) 
 }
 
 /// Takes a region's data away and writes that its peer is gone.
-pub(crate) fn destroy<T: Target>(target: &mut T, state: &RegionState) -> Result<(), T::Error> {
+///
+/// # Errors
+/// When the data cannot be written.
+pub fn destroy<T: Target>(target: &mut T, state: &RegionState) -> Result<(), T::Error> {
     for cf in Cf::ALL {
         target.modify(&Modify::DeleteRange(
             cf,
@@ -117,9 +126,10 @@ fn one<T: Target>(target: &mut T, e: &LogEntry, done: &mut Applied) -> Result<Ou
     }
     let command = Command::decode(&e.data)?;
     let region = &done.state.region;
+    let frozen = done.state.merging.is_some();
     match command.payload {
         Payload::Write(all) => {
-            if command.epoch.version != region.epoch.version {
+            if command.epoch.version != region.epoch.version || frozen {
                 return Ok(Outcome::StaleEpoch(Box::new(region.clone())));
             }
             if let Some(m) = all
@@ -144,14 +154,15 @@ fn one<T: Target>(target: &mut T, e: &LogEntry, done: &mut Applied) -> Result<Ou
             }
             Ok(Outcome::Written)
         }
-        Payload::Admin(Admin::Split(new)) => {
-            if command.epoch != region.epoch {
-                return Ok(Outcome::StaleEpoch(Box::new(region.clone())));
-            }
-            split(target, &new, done)
-        }
         Payload::Admin(Admin::Hash) => Ok(Outcome::Hash(e.index, region_hash(target, region)?)),
         Payload::Admin(Admin::Peers(_)) => Ok(Outcome::Refused("a change of peers in a plain entry".to_owned())),
+        Payload::Admin(admin) if command.epoch != region.epoch || (frozen && admin != Admin::RollbackMerge) => {
+            Ok(Outcome::StaleEpoch(Box::new(region.clone())))
+        }
+        Payload::Admin(Admin::Split(new)) => split(target, &new, done),
+        Payload::Admin(Admin::PrepareMerge(into)) => Ok(merge::set_target(&mut done.state, Some(into))),
+        Payload::Admin(Admin::RollbackMerge) => Ok(merge::set_target(&mut done.state, None)),
+        Payload::Admin(Admin::CommitMerge(source)) => merge::commit(target, &source, done),
     }
 }
 
@@ -181,7 +192,7 @@ fn conf(e: &LogEntry, done: &mut Applied) -> Result<Outcome, CodecError> {
             "a change of peers that says something else".to_owned(),
         ));
     };
-    if command.epoch != before.epoch {
+    if command.epoch != before.epoch || done.state.merging.is_some() {
         return Ok(Outcome::StaleEpoch(Box::new(before.clone())));
     }
     let after = match before.changed(&changes) {
@@ -232,7 +243,7 @@ fn split<T: Target>(target: &mut T, new: &[NewRegion], done: &mut Applied) -> Re
             peer,
             applied: INIT_INDEX,
             applied_term: INIT_TERM,
-            gone: false,
+            ..RegionState::default()
         };
         match target.region(r.id)? {
             // It was removed from this node before the node came to know how it was born.

@@ -34,6 +34,6 @@ pub fn first_region(id: RegionId, peers: &[(PeerId, NodeId)], me: NodeId) -> Opt
         peer,
         applied: INIT_INDEX,
         applied_term: INIT_TERM,
-        gone: false,
+        ..RegionState::default()
     })
 }

@@ -3,7 +3,7 @@
 use qd_kv_model::{HardState, LogEntry, PeerChange, Region, RegionState, Role, Writer};
 use raft::eraftpb::{
     ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, ConfState, Entry, EntryType,
-    HardState as RaftHard, Snapshot,
+    HardState as RaftHard, Message, MessageType, Snapshot,
 };
 
 pub(crate) fn log_entry(e: &Entry) -> LogEntry {
@@ -132,4 +132,27 @@ pub(crate) fn read_snapshot(s: &Snapshot) -> Result<(RegionState, &[u8]), qd_kv_
     let data = r.bytes()?;
     r.end()?;
     Ok((state, data))
+}
+
+/// Joins appends to one peer that continue each other: Raft makes a message of every proposal.
+pub(crate) fn coalesce(messages: Vec<Message>) -> Vec<Message> {
+    const MOST_ENTRIES: usize = 256;
+    let is_append = |m: &Message| m.get_msg_type() == MessageType::MsgAppend;
+    let mut out: Vec<Message> = Vec::new();
+    for mut m in messages {
+        match out.iter_mut().rev().find(|earlier| earlier.to == m.to) {
+            Some(earlier)
+                if is_append(earlier)
+                    && is_append(&m)
+                    && earlier.term == m.term
+                    && earlier.entries.len() < MOST_ENTRIES
+                    && earlier.index + earlier.entries.len() as u64 == m.index =>
+            {
+                earlier.commit = m.commit;
+                m.take_entries().into_iter().for_each(|e| earlier.entries.push(e));
+            }
+            _ => out.push(m),
+        }
+    }
+    out
 }

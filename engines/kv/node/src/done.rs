@@ -36,11 +36,15 @@ impl Node {
             && let Some(state) = peer.coming.take()
         {
             let index = state.applied;
-            peer.state = state;
+            peer.advance(state);
+            peer.durable = index;
             peer.initialized = true;
             peer.raw.advance_apply_to(index);
             self.out.events.push(Event::Installed { region, index });
             self.out.events.push(Event::Shape(Box::new(peer.state.region.clone())));
+            if let Some(tombstone) = peer.absorbing.take() {
+                self.retire(tombstone);
+            }
             self.answer_reads(region);
         }
     }
@@ -84,7 +88,7 @@ impl Node {
             peer.raw.mut_store().drop_snapshot();
             peer.settle(&config);
         }
-        if !done.conf.is_empty() || !done.born.is_empty() {
+        if !done.conf.is_empty() || done.state.region.epoch != peer.state.region.epoch {
             self.out.events.push(Event::Shape(Box::new(done.state.region.clone())));
         }
         let index = done.state.applied;
@@ -102,17 +106,19 @@ impl Node {
                 ));
             }
         }
-        peer.state = done.state;
+        peer.advance(done.state);
         if peer.state.gone {
             if let Some(peer) = self.peers.remove(&region) {
                 // Its data is gone with the entry.
-                self.refuse_all(peer, Refusal::NoRegion);
-                self.out.destroy.retain(|s| s.region.id != region);
+                self.remove_keeping_data(peer);
             }
         } else {
             peer.raw.advance_apply_to(index);
             peer.settle(&config);
             self.answer_reads(region);
+        }
+        for tombstone in done.absorbed {
+            self.retire(tombstone);
         }
         for state in done.born {
             let id = state.region.id;
@@ -142,7 +148,7 @@ impl Node {
     pub fn checkpointed(&mut self, durable: &[(RegionId, u64)]) {
         for (region, index) in durable {
             if let Some(peer) = self.peers.get_mut(region) {
-                let write = peer.purge(*index, &self.config);
+                let write = peer.purge(*index, self.now, &self.config);
                 self.out.writes.extend(write);
             } else if let Some((state, forgotten)) = self.gone.get_mut(region)
                 && !*forgotten

@@ -22,21 +22,19 @@ impl Node {
             return;
         }
         match self.peers.get(&env.region) {
+            Some(p)
+                if p.initialized
+                    && env.epoch.conf_ver < p.state.region.epoch.conf_ver
+                    && p.state.region.peer(env.from_peer).is_none() =>
+            {
+                self.say_gone(&env, p.state.region.epoch);
+                return;
+            }
             Some(p) if env.to_peer < p.id() => return,
             Some(p) if env.to_peer > p.id() => {
                 // Another peer of the region was put on this node, so this one was taken away from it.
-                if p.initialized || p.coming.is_none() {
-                    self.destroy(env.region);
-                }
+                self.destroy(env.region);
                 return;
-            }
-            Some(p) if p.initialized => {
-                let epoch = p.state.region.epoch;
-                let member = p.state.region.peer(env.from_peer).is_some();
-                if !member && env.epoch.conf_ver < epoch.conf_ver && matches!(env.body, Body::Raft(_)) {
-                    self.say_gone(&env, epoch);
-                    return;
-                }
             }
             Some(_) => {}
             None => {
@@ -55,6 +53,16 @@ impl Node {
                     self.destroy(env.region);
                 }
             }
+            Body::Probe => {}
+            Body::Merge(vote) => {
+                if let Some(p) = self
+                    .peers
+                    .get_mut(&env.region)
+                    .filter(|p| p.state.region.epoch == env.epoch)
+                {
+                    p.ballot.record(env.from, vote);
+                }
+            }
             Body::Raft(m) => self.step(env.region, env.from_peer, env.from, *m),
         }
     }
@@ -71,6 +79,16 @@ impl Node {
         let Some(peer) = self.peers.get_mut(&region) else {
             return;
         };
+        let last = peer.raw.raft.raft_log.last_index();
+        if m.get_msg_type() == MessageType::MsgHeartbeat && m.term >= peer.raw.raft.term && m.commit > last {
+            let what = format!(
+                "this node acknowledged entry {} and its log ends at {last}; run `qd kv remove-node` on the node, then delete its directory",
+                m.commit
+            );
+            self.fatal = Some(NodeError::Disorder { region, what });
+            return;
+        }
+        peer.heard.insert(from, self.now);
         peer.nodes.insert(from_peer, from);
         while peer.nodes.len() > 64 {
             peer.nodes.pop_first();
@@ -78,15 +96,17 @@ impl Node {
         let index = m.get_snapshot().get_metadata().index;
         peer.step(m);
         peer.settle(&self.config);
-        if let Some(state) = coming
+        if let Some((state, absorbed)) = coming
             && peer.raw.snap().is_some_and(|s| s.get_metadata().index == index)
         {
             peer.coming = Some(state);
+            peer.absorbing = absorbed;
         }
     }
 
     /// Whether a snapshot can be taken: it is of this peer's region, and no other region here has its keys.
-    fn admit(&self, region: RegionId, m: &Message) -> Option<RegionState> {
+    /// With it comes the tombstone of a frozen neighbour that it has absorbed.
+    fn admit(&self, region: RegionId, m: &Message) -> Option<(RegionState, Option<RegionState>)> {
         let (mut state, _) = codec::read_snapshot(m.get_snapshot()).ok()?;
         let me = self.peers.get(&region)?;
         state.region.peer(me.id())?;
@@ -94,17 +114,22 @@ impl Node {
         if state.region.id != region || state.applied != meta.index || state.applied_term != meta.term {
             return None;
         }
-        // One that is on its way to the disk is not overtaken.
-        if me.coming.is_some() || self.taken(region, state.region.range()) {
+        let source = self
+            .peers
+            .get(&state.absorbed)
+            .filter(|_| self.pinned_by(state.absorbed) == Some(region));
+        let own = [region, source.map_or(region, |_| state.absorbed)];
+        // What is on its way to the disk is not overtaken.
+        if me.is_applying() || self.pinned_by(region).is_some() || self.taken(&own, state.region.range()) {
             return None;
         }
         state.peer = me.id();
-        Some(state)
+        Some((state, source.map(|p| crate::merge::tombstone(&p.state))))
     }
 
     /// Whether another region here has keys of a range, or will have.
-    fn taken(&self, but: RegionId, range: Range<'_>) -> bool {
-        self.peers.iter().filter(|(id, _)| **id != but).any(|(_, p)| {
+    fn taken(&self, but: &[RegionId], range: Range<'_>) -> bool {
+        self.peers.iter().filter(|(id, _)| !but.contains(id)).any(|(_, p)| {
             (p.initialized && p.state.region.overlaps(range))
                 || p.coming.as_ref().is_some_and(|c| c.region.overlaps(range))
         })
@@ -117,7 +142,7 @@ impl Node {
             MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot
         );
         // When keys of it are here, a split that was not applied yet brings the region, or a peer goes first.
-        from_leader && env.to_peer != 0 && !self.taken(env.region, Range::new(&env.range.0, &env.range.1))
+        from_leader && env.to_peer != 0 && !self.taken(&[env.region], Range::new(&env.range.0, &env.range.1))
     }
 
     fn bring_up_empty(&mut self, env: &Envelope) -> Result<(), NodeError> {
@@ -142,7 +167,7 @@ impl Node {
             peer: env.to_peer,
             applied: 0,
             applied_term: 0,
-            gone: false,
+            ..RegionState::default()
         };
         let mut peer = Peer::new(&self.config, state, false, &log)?;
         peer.nodes.insert(env.from_peer, env.from);
@@ -151,6 +176,9 @@ impl Node {
     }
 
     fn say_gone(&mut self, env: &Envelope, epoch: Epoch) {
+        if matches!(env.body, Body::Gone(_)) {
+            return;
+        }
         self.out.send.push(Envelope {
             from: env.to,
             to: env.from,

@@ -10,7 +10,7 @@ use qd_kv_model::{CodecError, Epoch, Reader, Region, Writer};
 use raft::eraftpb::Message;
 
 use crate::view::{Standing, Standings};
-use crate::work::{Body, Envelope};
+use crate::work::{Body, Envelope, MergeVote};
 
 /// Why a message cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -43,6 +43,15 @@ impl Envelope {
             Body::Gone(epoch) => {
                 w.byte(1).num(epoch.conf_ver).num(epoch.version);
             }
+            Body::Probe => {
+                w.byte(2);
+            }
+            Body::Merge(MergeVote::Ready) => {
+                w.byte(3);
+            }
+            Body::Merge(MergeVote::Aborted) => {
+                w.byte(4);
+            }
         }
         Ok(w.finish())
     }
@@ -68,6 +77,9 @@ impl Envelope {
                 conf_ver: r.num()?,
                 version: r.num()?,
             }),
+            2 => Body::Probe,
+            3 => Body::Merge(MergeVote::Ready),
+            4 => Body::Merge(MergeVote::Aborted),
             n => return Err(r.kind(u64::from(n)).into()),
         };
         r.end()?;

@@ -22,15 +22,16 @@ mod hash;
 mod inbox;
 mod letter;
 mod memlog;
+mod merge;
 mod node;
 mod peer;
 mod view;
 mod work;
 
-pub use apply::{Applied, Outcome, Target, apply};
+pub use apply::{Applied, Outcome, Target, apply, destroy};
 pub use boot::{INIT_INDEX, INIT_TERM, first_region};
 pub use hash::region_hash;
 pub use letter::LetterError;
 pub use node::{Config, Node};
 pub use view::{PeerView, RegionView, Standing, Standings};
-pub use work::{ApplyTask, Body, Envelope, Event, Install, NodeError, Refusal, Work};
+pub use work::{ApplyTask, Body, Envelope, Event, Install, MergeVote, NodeError, Refusal, Work};

@@ -6,7 +6,7 @@ use qd_kv_model::{
     Admin, Command, HardState, LogWrite, NewRegion, NodeId, Payload, PeerChange, PeerId, Region, RegionId, RegionLog,
     RegionState,
 };
-use raft::eraftpb::{Message, MessageType};
+use raft::eraftpb::{EntryType, Message, MessageType};
 use raft::{SnapshotStatus, StateRole};
 
 use crate::codec;
@@ -23,7 +23,8 @@ pub struct Config {
     pub election_ticks: usize,
     /// A leader is heard of so often.
     pub heartbeat_ticks: usize,
-    /// What the times of elections are spread by. Nodes should have different ones.
+    /// Where the numbers of ReadIndex requests begin. Must differ from start to start, or a late answer to an earlier
+    /// life would be taken for a fresh one.
     pub seed: u64,
     /// The largest message of entries, in bytes; a single entry may be larger.
     pub message_bytes: u64,
@@ -38,7 +39,7 @@ pub struct Config {
 }
 
 impl Config {
-    /// With ticks of 100 ms: a second without a leader before an election, heartbeats every 200 ms.
+    /// An election timeout of ten ticks, and a heartbeat every second tick.
     pub const fn new(node: NodeId, seed: u64) -> Self {
         Self {
             node,
@@ -70,7 +71,9 @@ pub struct Node {
     pub(crate) gone: BTreeMap<RegionId, (RegionState, bool)>,
     pub(crate) pending: VecDeque<Pending>,
     seq: u64,
-    now: u64,
+    pub(crate) now: u64,
+    /// Found while a message was read; the next work reports it.
+    pub(crate) fatal: Option<NodeError>,
     pub(crate) out: Work,
 }
 
@@ -97,6 +100,7 @@ impl Node {
             pending: VecDeque::new(),
             seq: 0,
             now: 0,
+            fatal: None,
             out: Work::default(),
         };
         for state in regions {
@@ -107,6 +111,9 @@ impl Node {
             } else {
                 node.bring_up(state)?;
             }
+        }
+        for peer in node.peers.values_mut() {
+            peer.durable = peer.state.applied;
         }
         Ok(node)
     }
@@ -178,10 +185,15 @@ impl Node {
     /// Time passes.
     pub fn tick(&mut self) {
         self.now += 1;
+        self.tick_merges();
         let late = self.now.saturating_sub(2 * self.config.election_ticks as u64);
         for (region, peer) in &mut self.peers {
             if peer.raw.tick() {
                 peer.settle(&self.config);
+            }
+            // A learner never stands for election, so it would never be told that it was removed.
+            if (peer.raw.raft.election_elapsed + 1).is_multiple_of(4 * self.config.election_ticks) {
+                self.out.send.extend(peer.broadcast(self.config.node, &Body::Probe));
             }
             // A snapshot of which nothing is heard is sent again.
             let lost: Vec<PeerId> = peer
@@ -364,13 +376,19 @@ impl Node {
             .map_or_else(Vec::new, |p| p.raw.store().tail(n).map(codec::log_entry).collect())
     }
 
-    /// This node's peer of a region is not one any more.
+    /// This node's peer of a region is not one any more. Put off, until it is told again, while its data is in use.
     pub(crate) fn destroy(&mut self, region: RegionId) {
-        let Some(peer) = self.peers.remove(&region) else { return };
-        self.refuse_all(peer, Refusal::NoRegion);
+        if self.pinned_by(region).is_none()
+            && !self.peers.get(&region).is_some_and(Peer::is_applying)
+            && let Some(peer) = self.peers.remove(&region)
+        {
+            let with_data = self.remove_keeping_data(peer);
+            self.out.destroy.extend(with_data);
+        }
     }
 
-    pub(crate) fn refuse_all(&mut self, mut peer: Peer, why: impl Fn(RegionId) -> Refusal) {
+    /// Fails what waits for a peer and remembers that it is gone. Returns its tombstone if it had data.
+    pub(crate) fn remove_keeping_data(&mut self, mut peer: Peer) -> Option<RegionState> {
         let region = peer.state.region.id;
         for p in peer.proposals.drain(..) {
             self.out.outcomes.push((p.id, Err(Refusal::Timeout(region))));
@@ -382,14 +400,13 @@ impl Node {
             .chain(asked)
             .chain(peer.waiting.iter().map(|(_, id)| id))
         {
-            self.out.reads.push((*id, Err(why(region))));
+            self.out.reads.push((*id, Err(Refusal::NoRegion(region))));
         }
         // An empty peer has no data; one with a snapshot on its way may have.
         let mut state = peer.coming.take().unwrap_or(peer.state);
         state.gone = true;
         let has_data = peer.initialized || !state.region.peers.is_empty();
         if has_data {
-            self.out.destroy.push(state.clone());
             let (purged, purged_term) = (peer.raw.store().purged, peer.raw.store().purged_term);
             let hard = codec::hard(&peer.raw.raft.hard_state());
             self.orphans.insert(
@@ -406,7 +423,8 @@ impl Node {
             self.out.writes.push(LogWrite::Forget(region));
         }
         self.out.events.push(Event::Gone(region));
-        self.gone.insert(region, (state, !has_data));
+        self.gone.insert(region, (state.clone(), !has_data));
+        has_data.then_some(state)
     }
 
     /// What is to be done by now. To be asked after everything else, until it is empty.
@@ -414,6 +432,9 @@ impl Node {
     /// # Errors
     /// When Raft or an entry cannot be gone on from; the node must stop.
     pub fn work(&mut self) -> Result<Work, NodeError> {
+        if let Some(e) = self.fatal.take() {
+            return Err(e);
+        }
         let mut waits = Vec::new();
         let ids: Vec<RegionId> = self.peers.keys().copied().collect();
         for region in ids {
@@ -456,7 +477,7 @@ impl Node {
             return Ok(());
         }
         let mut rd = peer.raw.ready();
-        for m in rd.take_messages() {
+        for m in codec::coalesce(rd.take_messages()) {
             self.out.send.extend(envelope(me, now, peer, m));
         }
         if let Some(ss) = rd.ss() {
@@ -490,7 +511,11 @@ impl Node {
             self.out
                 .writes
                 .push(LogWrite::Reset(region, state.applied, state.applied_term));
-            self.out.installs.push(Install { state, data });
+            self.out.installs.push(Install {
+                state,
+                data,
+                absorbed: peer.absorbing.clone(),
+            });
             peer.installing = Some(rd.number());
         }
         if !rd.entries().is_empty() {
@@ -500,17 +525,18 @@ impl Node {
                 rd.entries().iter().map(codec::log_entry).collect(),
             ));
         }
-        if let Some(hs) = rd.hs() {
-            // A newer commit alone is not worth a write: it is found again.
-            let old = &peer.raw.store().hard;
-            let promise = hs.term != old.term || hs.vote != old.vote;
-            peer.raw.mut_store().hard = hs.clone();
-            if promise || rd.must_sync() {
-                self.out.writes.push(LogWrite::State(region, codec::hard(hs)));
-            }
+        // A newer commit index alone is not worth a write: it is found again. But with a change of peers it must be on disk
+        // that the change before is committed, or the peer could stand for election two configurations behind.
+        let hard = peer.raw.raft.hard_state();
+        let old = &peer.raw.store().hard;
+        let changes_peers = rd.entries().iter().any(|e| e.entry_type != EntryType::EntryNormal);
+        if hard.term != old.term || hard.vote != old.vote || changes_peers {
+            self.out.writes.push(LogWrite::State(region, codec::hard(&hard)));
         }
+        peer.raw.mut_store().hard = hard;
         let committed = rd.take_committed_entries();
-        if !committed.is_empty() {
+        if let Some(last) = committed.last() {
+            peer.dispatched = last.index;
             let entries = committed.iter().map(codec::log_entry).collect();
             self.out.apply.push(ApplyTask { region, entries });
         }
@@ -537,17 +563,9 @@ impl Node {
 fn envelope(me: NodeId, now: u64, peer: &mut Peer, m: Message) -> Option<Envelope> {
     let to = peer.node_of(m.to)?;
     if m.get_msg_type() == MessageType::MsgSnapshot {
-        peer.sending.insert(m.to, now);
+        // A large one takes its time: a tick more for every 256 KiB.
+        peer.sending
+            .insert(m.to, now + (m.get_snapshot().data.len() >> 18) as u64);
     }
-    let region = &peer.state.region;
-    Some(Envelope {
-        from: me,
-        to,
-        region: region.id,
-        from_peer: peer.id(),
-        to_peer: m.to,
-        epoch: region.epoch,
-        range: (region.start.clone(), region.end.clone()),
-        body: Body::Raft(Box::new(m)),
-    })
+    Some(peer.envelope(me, to, m.to, Body::Raft(Box::new(m))))
 }

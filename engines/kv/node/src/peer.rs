@@ -9,13 +9,17 @@ use slog::{Discard, Logger, o};
 
 use crate::codec;
 use crate::memlog::MemLog;
+use crate::merge::Ballot;
 use crate::node::Config;
-use crate::work::{NodeError, Refusal};
+use crate::work::{Body, Envelope, NodeError, Refusal};
 
 /// Proposals of a region that may be under way at once.
 const MOST_PROPOSALS: usize = 4096;
 /// Reads of a region that may wait at once.
 const MOST_READS: usize = 16_384;
+
+/// The log is not kept for a peer that was silent for this many election timeouts; it gets a snapshot.
+const SILENT: u64 = 10;
 
 pub(crate) struct Proposal {
     pub(crate) id: u64,
@@ -50,16 +54,17 @@ pub(crate) struct Peer {
     pub(crate) installing: Option<u64>,
     pub(crate) role: StateRole,
     pub(crate) leader: PeerId,
-}
-
-/// Spreads the times at which peers stand for election: the same for the same place, seed and term, whoever asks.
-fn spread(seed: u64, peer: PeerId, term: u64, width: usize) -> usize {
-    let mut h = seed ^ peer.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ term.wrapping_mul(0xd1b5_4a32_d192_ed03);
-    for _ in 0..3 {
-        h ^= h >> 31;
-        h = h.wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    }
-    (h >> 33) as usize % width
+    /// The last entry that was handed out to be applied.
+    pub(crate) dispatched: u64,
+    /// The last entry whose effect would survive a loss of power.
+    pub(crate) durable: u64,
+    /// An applied index at which the region had its present epoch.
+    pub(crate) epoch_index: u64,
+    /// The tick at which each node was last heard of.
+    pub(crate) heard: BTreeMap<NodeId, u64>,
+    pub(crate) ballot: Ballot,
+    /// The tombstone that is written with the snapshot in `coming`.
+    pub(crate) absorbing: Option<RegionState>,
 }
 
 impl Peer {
@@ -93,13 +98,19 @@ impl Peer {
             .map_err(|source| NodeError::Raft { region, source })?;
         let mut peer = Self {
             raw,
+            dispatched: 0,
+            durable: 0,
+            epoch_index: state.applied,
+            heard: BTreeMap::new(),
+            ballot: Ballot::default(),
+            absorbing: None,
             state,
             initialized,
             proposals: VecDeque::new(),
             new_reads: Vec::new(),
             asked: BTreeMap::new(),
             waiting: Vec::new(),
-            next_ask: 0,
+            next_ask: config.seed >> 1,
             nodes: BTreeMap::new(),
             sending: BTreeMap::new(),
             coming: None,
@@ -120,10 +131,51 @@ impl Peer {
     }
 
     /// To be called after everything that may have changed the term: Raft draws the time of its next election from a
-    /// source of chance of its own, which nobody could repeat.
+    /// source of chance of its own, which nobody could repeat. Peers take turns instead, two ticks apart, which also avoids
+    /// split votes.
     pub(crate) fn settle(&mut self, config: &Config) {
-        let wait = config.election_ticks + spread(config.seed, self.id(), self.raw.raft.term, config.election_ticks);
+        let region = &self.state.region;
+        let rank = region.peers.iter().position(|p| p.id == self.id()).unwrap_or(0);
+        let turn =
+            (region.id.wrapping_add(self.raw.raft.term + rank as u64) % region.peers.len().max(1) as u64) as usize;
+        let wait = config.election_ticks + (1 + 2 * turn) % config.election_ticks;
         self.raw.raft.set_randomized_election_timeout(wait);
+    }
+
+    /// Takes the state that applying or a snapshot has led to.
+    pub(crate) fn advance(&mut self, state: RegionState) {
+        if state.region.epoch != self.state.region.epoch {
+            self.epoch_index = state.applied;
+            self.ballot = Ballot::default();
+        }
+        self.state = state;
+    }
+
+    /// Whether entries or a snapshot are on their way into the data, so that its range may be about to change.
+    pub(crate) fn is_applying(&self) -> bool {
+        self.dispatched > self.state.applied || self.coming.is_some()
+    }
+
+    pub(crate) fn envelope(&self, from: NodeId, to: NodeId, to_peer: PeerId, body: Body) -> Envelope {
+        let region = &self.state.region;
+        Envelope {
+            from,
+            to,
+            region: region.id,
+            from_peer: self.id(),
+            to_peer,
+            epoch: region.epoch,
+            range: (region.start.clone(), region.end.clone()),
+            body,
+        }
+    }
+
+    /// One message for each of the other peers.
+    pub(crate) fn broadcast(&self, from: NodeId, body: &Body) -> Vec<Envelope> {
+        let others = self.state.region.peers.iter().filter(|p| p.node != from);
+        others
+            .map(|p| self.envelope(from, p.node, p.id, body.clone()))
+            .collect()
     }
 
     pub(crate) fn not_leader(&self) -> Refusal {
@@ -219,15 +271,19 @@ impl Peer {
     }
 
     /// How far the log may be purged when the data is durable up to `durable`.
-    pub(crate) fn purge(&mut self, durable: u64, config: &Config) -> Option<LogWrite> {
+    pub(crate) fn purge(&mut self, durable: u64, now: u64, config: &Config) -> Option<LogWrite> {
+        self.durable = durable;
         let most = durable.min(self.state.applied).min(self.raw.raft.raft_log.applied());
         let log = self.raw.store();
         let crowded = log.bytes > config.log_bytes || log.last() - log.purged > config.log_entries;
         let mut to = most;
         if self.is_leader() && !crowded {
             // A peer that is a little behind gets the entries, which is cheaper than a snapshot.
-            for (_, progress) in self.raw.raft.prs().iter() {
-                to = to.min(progress.matched);
+            for (id, progress) in self.raw.raft.prs().iter() {
+                let heard = self.node_of(*id).and_then(|n| self.heard.get(&n));
+                if heard.is_some_and(|at| now - at < SILENT * config.election_ticks as u64) {
+                    to = to.min(progress.matched);
+                }
             }
         }
         let to = to.min(most.saturating_sub(config.keep_entries));

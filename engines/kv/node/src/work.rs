@@ -12,6 +12,19 @@ pub enum Body {
     Raft(Box<Message>),
     /// The peer it is for was removed; the region is at this epoch.
     Gone(Epoch),
+    /// The sender has heard of no leader for long, and asks whether it was removed.
+    Probe,
+    /// How the merge of this region stands on the sender's node.
+    Merge(MergeVote),
+}
+
+/// What a node knows of a merge.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MergeVote {
+    /// It can apply the merge, also after a crash.
+    Ready,
+    /// The target's log has ruled the merge out.
+    Aborted,
 }
 
 /// A message on its way to another node.
@@ -118,6 +131,8 @@ pub struct Install {
     pub state: RegionState,
     /// The data, as the sender's disk gave it.
     pub data: Vec<u8>,
+    /// The tombstone of a region whose merge the snapshot skips. Its data goes first, in the same transaction.
+    pub absorbed: Option<RegionState>,
 }
 
 /// Something to tell a person.

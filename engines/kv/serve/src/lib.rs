@@ -11,18 +11,22 @@ mod operate;
 mod pd;
 mod peers;
 mod seal;
+mod status;
 mod tikv;
 mod watch;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use qd_kv::Cluster;
+use qd_kv_wire::tls::Acceptor;
 
 pub use engine::{EngineConfig, EngineError, KvEngine};
 pub use listen::{Listen, ListenError, Server};
-pub use operate::{NodeStatus, Order, PeerStatus, RegionStatus, Status};
+pub use operate::Order;
 pub use peers::Others;
 pub use seal::Secret;
+pub use status::{NodeStatus, PeerSays, PeerStatus, RegionStatus, SlowRequest, Status};
 
 /// What answers.
 #[derive(Debug, Clone)]
@@ -36,9 +40,31 @@ struct Inner {
     started: i64,
     /// Nodes of other processes, if there may be some.
     others: Option<Others>,
+    tls: Option<Acceptor>,
+    /// Reads that were answered as follower or stale reads.
+    replica_reads: AtomicU64,
+}
+
+/// Whom a question or an order concerns.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Scope {
+    Cluster,
+    /// This process alone: it comes from another one, and is not sent on.
+    Local,
 }
 
 impl Front {
+    fn others(&self, scope: Scope) -> Option<&Others> {
+        self.0.others.as_ref().filter(|_| scope == Scope::Cluster)
+    }
+
+    /// A sentence with the failure of a node behind it, which is the cause as a rule.
+    fn explained(&self, what: impl std::fmt::Display) -> String {
+        self.cluster()
+            .failure()
+            .map_or_else(|| what.to_string(), |why| format!("{what}; {why}"))
+    }
+
     pub(crate) fn cluster(&self) -> &Cluster {
         &self.0.cluster
     }

@@ -12,13 +12,13 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use qd_kv::Cluster;
-use qd_kv_wire::{Calls, Routes};
+use qd_kv_wire::{Calls, Routes, dial::Stream, rest::RestError, tls::Acceptor};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 use tonic::body::Body;
 
-use crate::{Front, Inner, Others, metrics, operate, watch};
+use crate::{Front, Inner, Order, Others, Scope, SlowRequest, Status, metrics, watch};
 
 /// Connections at once; more wait to be taken.
 const CONNECTIONS: usize = 4096;
@@ -49,6 +49,8 @@ pub struct Listen {
     pub others: Option<Others>,
     /// Where some of them are.
     pub join: Vec<String>,
+    /// With it, everything on the address is TLS.
+    pub tls: Option<Acceptor>,
 }
 
 /// A listener at work. Dropping it ends it, and with it what tends the cluster.
@@ -78,6 +80,8 @@ impl Server {
             address: listen.public.clone().unwrap_or_else(|| address.to_string()),
             started: now.map_or(0, |d| d.as_secs() as i64),
             others: listen.others.clone(),
+            tls: listen.tls,
+            replica_reads: 0.into(),
         }));
         let mut routes = front.pd(front.tikv(Routes::default()));
         if let Some(others) = &listen.others {
@@ -107,16 +111,16 @@ impl Server {
     }
 
     /// The cluster as each of its nodes says it is.
-    pub async fn status(&self) -> operate::Status {
-        operate::status(self.front.cluster(), &self.front.0.address).await
+    pub async fn status(&self) -> Status {
+        self.front.status(Scope::Cluster).await
     }
 
     /// Does what is ordered; answers in a sentence.
     ///
     /// # Errors
     /// In a sentence.
-    pub async fn order(&self, order: operate::Order) -> Result<String, String> {
-        operate::order(self.front.cluster(), order).await
+    pub async fn order(&self, order: Order) -> Result<String, String> {
+        self.front.order(order, Scope::Cluster).await.map_err(|e| e.to_string())
     }
 }
 
@@ -152,6 +156,13 @@ async fn accept(listener: TcpListener, front: Front, routes: Routes) {
 
 async fn serve(stream: TcpStream, front: Front, routes: Routes) {
     let _ = stream.set_nodelay(true);
+    let stream: Box<dyn Stream> = match &front.0.tls {
+        None => Box::new(stream),
+        Some(tls) => match tls.accept(stream).await {
+            Ok(stream) => stream,
+            Err(_) => return,
+        },
+    };
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder
         .http2()
@@ -195,12 +206,19 @@ async fn answer(request: Request<Incoming>, front: Front, routes: Routes) -> Res
     if request.headers().contains_key(header::ORIGIN) {
         return say(StatusCode::FORBIDDEN, "text/plain", "not for web pages\n".to_owned());
     }
+    let scope = match request.uri().query() {
+        Some("local") => Scope::Local,
+        _ => Scope::Cluster,
+    };
     match (request.method(), request.uri().path()) {
         (&Method::GET, "/metrics") => {
-            let text = metrics::text(front.cluster(), &routes);
+            let text = metrics::text(&front, &routes);
             say(StatusCode::OK, "text/plain; version=0.0.4", text)
         }
-        (&Method::GET, "/status") => json(&operate::status(front.cluster(), &front.0.address).await),
+        (&Method::GET, "/status") => json(&Status {
+            slow: routes.slow_calls().iter().map(SlowRequest::from).collect(),
+            ..front.status(scope).await
+        }),
         (&Method::GET, "/watch") => match watch::open(front.cluster(), request.uri().query().unwrap_or_default()) {
             Ok(body) => {
                 let mut r = Response::new(body);
@@ -217,9 +235,10 @@ async fn answer(request: Request<Incoming>, front: Front, routes: Routes) -> Res
                 Ok(Err(e)) => return say(StatusCode::BAD_REQUEST, "text/plain", format!("{e}\n")),
                 Err(e) => return say(StatusCode::BAD_REQUEST, "text/plain", format!("{e}\n")),
             };
-            match operate::order(front.cluster(), order).await {
+            match front.order(order, scope).await {
                 Ok(said) => say(StatusCode::OK, "text/plain", said + "\n"),
-                Err(said) => say(StatusCode::CONFLICT, "text/plain", said + "\n"),
+                Err(RestError::Unavailable(said)) => say(StatusCode::SERVICE_UNAVAILABLE, "text/plain", said + "\n"),
+                Err(RestError::Failed(said)) => say(StatusCode::CONFLICT, "text/plain", said + "\n"),
             }
         }
         _ => say(

@@ -1,11 +1,15 @@
 //! What Prometheus reads.
 
 use std::fmt::Write;
+use std::sync::atomic::Ordering;
 
-use qd_kv::{Cluster, MemberState};
+use qd_kv::MemberState;
 use qd_kv_wire::Routes;
 
-pub(crate) fn text(cluster: &Cluster, routes: &Routes) -> String {
+use crate::Front;
+
+pub(crate) fn text(front: &Front, routes: &Routes) -> String {
+    let cluster = front.cluster();
     let mut out = String::new();
     let head = |out: &mut String, name: &str, kind: &str, help: &str| {
         let _ = writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}");
@@ -14,6 +18,29 @@ pub(crate) fn text(cluster: &Cluster, routes: &Routes) -> String {
     for c in routes.calls() {
         let _ = writeln!(out, "qd_kv_requests_total{{method=\"{}\"}} {}", c.name(), c.count);
     }
+    head(
+        &mut out,
+        "qd_kv_request_seconds",
+        "summary",
+        "Duration of the last 128 calls, by method.",
+    );
+    for c in routes.calls().iter().filter(|c| c.count > 0) {
+        for (quantile, time) in [(0.5, c.p50), (0.99, c.p99)] {
+            let labels = format!("method=\"{}\",quantile=\"{quantile}\"", c.name());
+            let _ = writeln!(out, "qd_kv_request_seconds{{{labels}}} {}", time.as_secs_f64());
+        }
+    }
+    head(
+        &mut out,
+        "qd_kv_replica_reads_total",
+        "counter",
+        "Follower and stale reads.",
+    );
+    let _ = writeln!(
+        out,
+        "qd_kv_replica_reads_total {}",
+        front.0.replica_reads.load(Ordering::Relaxed)
+    );
     let members = &cluster.settings().members;
     head(&mut out, "qd_kv_node_up", "gauge", "Whether a node works.");
     for n in members {

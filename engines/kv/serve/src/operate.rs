@@ -1,98 +1,22 @@
-//! Questions and orders of whoever operates the cluster, in JSON: `GET /status`, `POST /order`.
+//! Orders of whoever operates the cluster: `POST /order`, in JSON. Any process takes them, and sends those about a region on to
+//! the one that leads it.
 
 use std::time::Duration;
 
-use qd_kv::{Cluster, Fail, MemberState};
-use qd_kv_model::{NodeId, PeerId, RegionId, Role, Space};
-use qd_kv_node::{Outcome, RegionView};
+use qd_kv::{Cluster, Fail, Route, StartError};
+use qd_kv_model::{NodeId, RegionId, Role, Space, Ts, hex, unhex};
+use qd_kv_node::{Outcome, Refusal};
+use qd_kv_wire::rest::{RestError, fetch};
 use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tokio::time::{Instant, sleep, timeout};
 
-/// A node that is stopped in the middle of what it does is not waited for.
-const PATIENCE: Duration = Duration::from_millis(300);
+use crate::{Front, Scope};
 
-/// The cluster as each of its nodes says it is.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Status {
-    /// Its number.
-    pub cluster: u64,
-    /// Where clients come.
-    pub address: String,
-    /// The node that gives timestamps.
-    pub timestamps_by: Option<NodeId>,
-    /// The nodes of the process that was asked.
-    pub nodes: Vec<NodeStatus>,
-    /// The regions, in the order of their keys.
-    pub regions: Vec<RegionStatus>,
-}
-
-/// A node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodeStatus {
-    /// Its number.
-    pub node: NodeId,
-    /// `up`, `paused`, `down` or `failed`.
-    pub state: String,
-    /// Why it failed.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub why: Option<String>,
-    /// Regions it has a peer of.
-    pub regions: usize,
-    /// Regions it leads.
-    pub leads: usize,
-    /// Syncs of its log since it was started.
-    pub log_syncs: u64,
-    /// Entries in them.
-    pub log_entries: u64,
-    /// How long a sync took, in microseconds, on average.
-    pub sync_micros: u64,
-}
-
-/// A region.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RegionStatus {
-    /// Its number.
-    pub region: RegionId,
-    /// Its first key, as it is stored, in hexadecimal digits.
-    pub start: String,
-    /// The key behind its last, in hexadecimal digits; empty for none.
-    pub end: String,
-    /// Grows with every change of its peers.
-    pub conf_ver: u64,
-    /// Grows with every change of its range.
-    pub version: u64,
-    /// The node that leads it.
-    pub leader: Option<NodeId>,
-    /// Its replicas.
-    pub peers: Vec<PeerStatus>,
-}
-
-/// A replica.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PeerStatus {
-    /// Its number.
-    pub peer: PeerId,
-    /// Where it lives.
-    pub node: NodeId,
-    /// `voter`, `learner`, `incoming` or `demoting`.
-    pub role: String,
-    /// What it says itself; nothing if it does not answer.
-    pub says: Option<PeerSays>,
-    /// The last entry its leader knows it to have.
-    pub matched: Option<u64>,
-}
-
-/// What a replica says of itself.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PeerSays {
-    /// The newest term it has seen.
-    pub term: u64,
-    /// The last entry it knows to be committed.
-    pub commit: u64,
-    /// The last entry it has applied.
-    pub applied: u64,
-    /// The last entry of its log.
-    pub last: u64,
-}
+/// How long a region's leader is looked for, and how long it may take for an order.
+const ELECTION: Duration = Duration::from_secs(10);
+const ORDER: Duration = Duration::from_secs(60);
+const POLL: Duration = Duration::from_millis(10);
 
 /// An order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -111,6 +35,42 @@ pub enum Order {
         region: RegionId,
         /// To whom.
         node: NodeId,
+    },
+    /// Gives a node a replica that votes, once it has caught up.
+    AddPeer {
+        /// The region.
+        region: RegionId,
+        /// To whom.
+        node: NodeId,
+    },
+    /// Moves a voter to another node, by joint consensus.
+    MovePeer {
+        /// The region.
+        region: RegionId,
+        /// From whom.
+        from: NodeId,
+        /// To whom.
+        to: NodeId,
+    },
+    /// Gives up a node that is not up: its replicas are rebuilt on other nodes where there are any, or else removed.
+    RemoveNode {
+        /// Which.
+        node: NodeId,
+    },
+    /// Merges a region with the one behind it.
+    Merge {
+        /// The region, which keeps its number.
+        region: RegionId,
+    },
+    /// Collects old versions.
+    Compact {
+        /// The oldest timestamp that stays readable; now, without one.
+        before: Option<u64>,
+    },
+    /// Lists the MVCC records of a transactional key, the newest first, as lines of JSON.
+    Mvcc {
+        /// The key, in hexadecimal digits.
+        key: String,
     },
     /// Lets a learner vote.
     Promote {
@@ -170,220 +130,272 @@ pub enum Order {
     },
 }
 
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    use std::fmt::Write;
-    bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut s, b| {
-        let _ = write!(s, "{b:02x}");
-        s
-    })
+type Done = Result<String, RestError>;
+
+fn refused(why: impl ToString) -> RestError {
+    RestError::Failed(why.to_string())
 }
 
-pub(crate) fn unhex(text: &str) -> Result<Vec<u8>, String> {
-    let digits: Option<Vec<u32>> = text.chars().map(|c| c.to_digit(16)).collect();
-    digits
-        .filter(|d| d.len() % 2 == 0)
-        .map(|d| d.chunks_exact(2).map(|p| (p[0] * 16 + p[1]) as u8).collect())
-        .ok_or_else(|| format!("{text:?} are no pairs of hexadecimal digits"))
+fn failed(e: Fail) -> RestError {
+    match e {
+        Fail::Refused(Refusal::Timeout(_) | Refusal::Bad(_)) => refused(e),
+        Fail::Refused(_) => RestError::Unavailable(e.to_string()),
+        _ => refused(e),
+    }
 }
 
-/// What every node that answers says of its regions.
-async fn views(cluster: &Cluster) -> Vec<(NodeId, Vec<RegionView>)> {
-    let mut all = Vec::new();
-    for m in cluster.members() {
-        if let Ok(views) = tokio::time::timeout(PATIENCE, m.look()).await {
-            all.push((m.node(), views));
+fn stored(key: &str, raw: bool) -> Result<Vec<u8>, String> {
+    Ok(if raw { Space::Raw } else { Space::Txn }.stored(&unhex(key)?))
+}
+
+impl Front {
+    /// Does what is ordered; answers in a sentence.
+    pub(crate) async fn order(&self, order: Order, scope: Scope) -> Done {
+        let cluster = self.cluster();
+        match order {
+            Order::RemoveNode { node } => self.remove_node(node).await,
+            Order::Compact { before } => self.compact(before, scope).await,
+            Order::Pause { node } => self.on_node(node, "is paused", |c, n| c.pause_member(n, true)).await,
+            Order::Resume { node } => self.on_node(node, "goes on", |c, n| c.pause_member(n, false)).await,
+            Order::Kill { node } => self.on_node(node, "is down", Cluster::stop_member).await,
+            Order::Start { node } => self.on_node(node, "is up", Cluster::start_member).await,
+            Order::Isolate { node } | Order::Heal { node } if !cluster.settings().members.contains(&node) => {
+                Err(refused(StartError::Unknown(node)))
+            }
+            Order::Isolate { node } => {
+                cluster.isolate(node, true);
+                Ok(format!("node {node} is cut off"))
+            }
+            Order::Heal { node } => {
+                cluster.isolate(node, false);
+                Ok(format!("node {node} is joined again"))
+            }
+            _ => self.at_leader(&order, scope).await,
         }
     }
-    all
-}
 
-pub(crate) async fn status(cluster: &Cluster, address: &str) -> Status {
-    let views = views(cluster).await;
-    let routes = cluster.routes();
-    let of = |node: NodeId, region: RegionId| {
-        let (_, all) = views.iter().find(|(n, _)| *n == node)?;
-        all.iter().find(|v| v.region.id == region)
-    };
-    let nodes = cluster.settings().members.iter().map(|node| {
-        let (state, why) = match cluster.state(*node) {
-            MemberState::Up => ("up", None),
-            MemberState::Paused => ("paused", None),
-            MemberState::Down => ("down", None),
-            MemberState::Failed(why) => ("failed", Some(why)),
+    async fn on_node(&self, node: NodeId, then: &str, act: fn(&Cluster, NodeId) -> Result<(), StartError>) -> Done {
+        let cluster = self.cluster().clone();
+        let done = tokio::task::spawn_blocking(move || act(&cluster, node)).await;
+        done.map_err(refused)?.map_err(refused)?;
+        Ok(format!("node {node} {then}"))
+    }
+
+    fn region_route(&self, region: RegionId) -> Result<Route, RestError> {
+        let found = self.cluster().routes().into_iter().find(|r| r.region.id == region);
+        found.ok_or_else(|| refused(self.explained(format!("there is no region {region}"))))
+    }
+
+    /// The region whose leader carries an order out.
+    fn subject(&self, order: &Order) -> Result<Route, RestError> {
+        let key = match order {
+            Order::Split { key, raw } => stored(key, *raw).map_err(refused)?,
+            Order::Mvcc { key } => stored(key, false).map_err(refused)?,
+            Order::Merge { region } => match self.region_route(*region)?.region.end.clone() {
+                end if end.is_empty() => return Err(refused(format!("there is no region behind region {region}"))),
+                end => end,
+            },
+            Order::TransferLeader { region, .. }
+            | Order::AddLearner { region, .. }
+            | Order::AddPeer { region, .. }
+            | Order::MovePeer { region, .. }
+            | Order::Promote { region, .. }
+            | Order::RemovePeer { region, .. }
+            | Order::Check { region } => return self.region_route(*region),
+            _ => return Err(refused("the order is not about a region")),
         };
-        let done = cluster.member(*node).map(|m| m.work_done()).unwrap_or_default();
-        NodeStatus {
-            node: *node,
-            state: state.to_owned(),
-            why,
-            regions: routes.iter().filter(|r| r.region.peer_on(*node).is_some()).count(),
-            leads: routes
-                .iter()
-                .filter(|r| r.leader.is_some_and(|l| l.node == *node))
-                .count(),
-            log_syncs: done.commits,
-            log_entries: done.entries,
-            sync_micros: done.micros.checked_div(done.commits).unwrap_or(0),
-        }
-    });
-    let regions = routes.iter().map(|r| {
-        let leader = r.leader.and_then(|l| of(l.node, r.region.id));
-        let peers = r.region.peers.iter().map(|p| PeerStatus {
-            peer: p.id,
-            node: p.node,
-            role: match p.role {
-                Role::Voter => "voter",
-                Role::Learner => "learner",
-                Role::Incoming => "incoming",
-                Role::Demoting => "demoting",
-            }
-            .to_owned(),
-            says: of(p.node, r.region.id).map(|v| PeerSays {
-                term: v.term,
-                commit: v.commit,
-                applied: v.applied,
-                last: v.last,
-            }),
-            matched: leader
-                .and_then(|v| v.peers.iter().find(|x| x.peer == p.id))
-                .map(|x| x.matched),
-        });
-        RegionStatus {
-            region: r.region.id,
-            start: hex(&r.region.start),
-            end: hex(&r.region.end),
-            conf_ver: r.region.epoch.conf_ver,
-            version: r.region.epoch.version,
-            leader: r.leader.map(|l| l.node),
-            peers: peers.collect(),
-        }
-    });
-    Status {
-        cluster: cluster.settings().cluster,
-        address: address.to_owned(),
-        timestamps_by: cluster.placement().node(),
-        nodes: nodes.collect(),
-        regions: regions.collect(),
+        self.cluster()
+            .route(&key)
+            .ok_or_else(|| RestError::Unavailable("no region is known that has the key".to_owned()))
     }
-}
 
-async fn blocking(
-    cluster: &Cluster,
-    f: impl FnOnce(Cluster) -> Result<(), qd_kv::StartError> + Send + 'static,
-) -> Result<(), String> {
-    let cluster = cluster.clone();
-    let done = tokio::task::spawn_blocking(move || f(cluster)).await;
-    done.map_err(|e| e.to_string())?.map_err(|e| e.to_string())
-}
-
-/// Does what is ordered; answers in a sentence.
-pub(crate) async fn order(cluster: &Cluster, order: Order) -> Result<String, String> {
-    let said = |e: Fail| e.to_string();
-    match order {
-        Order::TransferLeader { region, node } => {
-            cluster.transfer_leader(region, node).await.map_err(said)?;
-            let begun = tokio::time::Instant::now();
-            while begun.elapsed() < Duration::from_secs(5) {
-                let now = cluster.routes().into_iter().find(|r| r.region.id == region);
-                if now.and_then(|r| r.leader).is_some_and(|l| l.node == node) {
-                    return Ok(format!("region {region} is led by node {node}"));
+    /// Has the region's leader do it, whoever and wherever that is by now.
+    async fn at_leader(&self, order: &Order, scope: Scope) -> Done {
+        let begun = Instant::now();
+        loop {
+            let attempt = async {
+                let route = self.subject(order)?;
+                match self
+                    .others(scope)
+                    .zip(route.leader)
+                    .and_then(|(o, leader)| o.channel(leader.node))
+                {
+                    Some(channel) => fetch(&channel, "/order?local", Some(json!(order).to_string()), ORDER).await,
+                    None => {
+                        let done = timeout(ORDER, self.on_region(order, &route)).await;
+                        done.unwrap_or(Err(Refusal::Timeout(route.region.id).into()))
+                            .map_err(failed)
+                    }
                 }
-                tokio::time::sleep(Duration::from_millis(10)).await;
+            };
+            match attempt.await {
+                Err(RestError::Unavailable(_)) if scope == Scope::Cluster && begun.elapsed() < ELECTION => {
+                    sleep(POLL).await
+                }
+                done => return done,
             }
-            Err(format!("node {node} did not take region {region} over in time"))
         }
-        Order::AddLearner { region, node } => {
-            let now = cluster.add_learner(region, node).await.map_err(said)?;
-            Ok(format!("region {region} has {} peers", now.peers.len()))
-        }
-        Order::Promote { region, node } => {
-            cluster.promote(region, node).await.map_err(said)?;
-            Ok(format!("node {node} votes in region {region}"))
-        }
-        Order::RemovePeer { region, node } => {
-            let now = cluster.remove_peer(region, node).await.map_err(said)?;
-            Ok(format!("region {region} has {} peers", now.peers.len()))
-        }
-        Order::Split { key, raw } => {
-            let space = if raw { Space::Raw } else { Space::Txn };
-            let new = cluster.split(space.stored(&unhex(&key)?)).await.map_err(said)?;
-            let ids: Vec<String> = new.iter().map(|r| r.id.to_string()).collect();
-            Ok(if ids.is_empty() {
-                "a region begins there already".to_owned()
-            } else {
-                format!("regions {}", ids.join(" and "))
+    }
+
+    async fn on_region(&self, order: &Order, route: &Route) -> Result<String, Fail> {
+        let (cluster, region) = (self.cluster(), route.region.id);
+        let now = match *order {
+            Order::RemovePeer { node, .. } | Order::MovePeer { from: node, .. }
+                if route.leader.is_some_and(|l| l.node == node) =>
+            {
+                cluster.step_down(region).await?;
+                return Err(Refusal::TermChanged(region).into());
+            }
+            Order::AddLearner { node, .. } => cluster.add_learner(region, node).await?,
+            Order::AddPeer { node, .. } => cluster.add_peer(region, node).await?,
+            Order::MovePeer { from, to, .. } => cluster.move_peer(region, from, to).await?,
+            Order::Promote { node, .. } => cluster.promote(region, node).await?,
+            Order::RemovePeer { node, .. } => cluster.remove_peer(region, node).await?,
+            Order::TransferLeader { node, .. } => return self.transfer(region, node).await,
+            Order::Merge { region: target } => {
+                cluster.merge(region).await?;
+                return Ok(format!("region {region} is merged into region {target}"));
+            }
+            Order::Split { ref key, raw } => {
+                return Ok(
+                    match cluster.split(stored(key, raw).map_err(Fail::Bad)?).await?.as_slice() {
+                        [left, right] => format!("regions {} and {}", left.id, right.id),
+                        _ => "a region begins there already".to_owned(),
+                    },
+                );
+            }
+            Order::Mvcc { ref key } => return self.mvcc(&unhex(key).map_err(Fail::Bad)?).await,
+            Order::Check { .. } => return self.check(region).await,
+            _ => return Err(Fail::Bad("the order is not about a region".to_owned())),
+        };
+        let nodes: Vec<String> = now
+            .peers
+            .iter()
+            .map(|p| match p.role {
+                Role::Learner => format!("{} (learner)", p.node),
+                _ => p.node.to_string(),
             })
-        }
-        Order::Check { region } => check(cluster, region).await,
-        Order::Pause { node } => {
-            cluster.pause_member(node, true).map_err(|e| e.to_string())?;
-            Ok(format!("node {node} is paused"))
-        }
-        Order::Resume { node } => {
-            cluster.pause_member(node, false).map_err(|e| e.to_string())?;
-            Ok(format!("node {node} goes on"))
-        }
-        Order::Kill { node } => {
-            blocking(cluster, move |c| c.stop_member(node)).await?;
-            Ok(format!("node {node} is down"))
-        }
-        Order::Start { node } => {
-            blocking(cluster, move |c| c.start_member(node)).await?;
-            Ok(format!("node {node} is up"))
-        }
-        Order::Isolate { node } => {
-            cluster.isolate(node, true);
-            Ok(format!("node {node} is cut off"))
-        }
-        Order::Heal { node } => {
-            cluster.isolate(node, false);
-            Ok(format!("node {node} is joined again"))
-        }
+            .collect();
+        Ok(format!("region {region} is on nodes {}", nodes.join(", ")))
     }
-}
 
-async fn check(cluster: &Cluster, region: RegionId) -> Result<String, String> {
-    let service = cluster
-        .leader(region)
-        .ok_or_else(|| format!("nobody here leads region {region}"))?;
-    let outcome = service.member().hash(region).await.map_err(|e| e.to_string())?;
-    let Outcome::Hash(index, hash) = outcome else {
-        return Err(format!("the check came to {outcome:?}"));
-    };
-    let route = cluster.routes().into_iter().find(|r| r.region.id == region);
-    let nodes: Vec<NodeId> = route.map_or_else(Vec::new, |r| r.region.peers.iter().map(|p| p.node).collect());
-    let begun = tokio::time::Instant::now();
-    let mut left = nodes.clone();
-    while !left.is_empty() {
-        if begun.elapsed() > Duration::from_secs(10) {
-            return Err(format!("node {} has not said what it has", left[0]));
+    async fn transfer(&self, region: RegionId, node: NodeId) -> Result<String, Fail> {
+        if !self.cluster().nodes().contains(&node) {
+            return Err(Fail::Bad(format!("node {node} is not up")));
         }
-        let mut waiting = Vec::new();
-        for node in left {
-            match cluster.member(node).and_then(|m| m.hashed(region, index)) {
-                Some(h) if h == hash => {}
-                Some(_) => return Err(format!("node {node} has other data of region {region} than its leader")),
-                None => waiting.push(node),
+        self.cluster().transfer_leader(region, node).await?;
+        // Raft gives a transfer up after an election timeout; it is ordered again then.
+        let begun = Instant::now();
+        while begun.elapsed() < 20 * self.cluster().settings().tick {
+            if self
+                .region_route(region)
+                .is_ok_and(|r| r.leader.is_some_and(|l| l.node == node))
+            {
+                return Ok(format!("region {region} is led by node {node}"));
+            }
+            sleep(POLL).await;
+        }
+        Err(Refusal::Busy(region).into())
+    }
+
+    async fn mvcc(&self, key: &[u8]) -> Result<String, Fail> {
+        let versions = self.cluster().versions(key, Ts::MAX, 10_000, false).await?;
+        let lines = versions.iter().map(|v| {
+            let (kind, value) = (format!("{:?}", v.kind).to_lowercase(), v.value.as_deref().map(hex));
+            format!(
+                "{}\n",
+                json!({"commit_ts": v.commit.0, "start_ts": v.start.0, "kind": kind, "value": value})
+            )
+        });
+        Ok(lines.collect())
+    }
+
+    async fn check(&self, region: RegionId) -> Result<String, Fail> {
+        let service = self
+            .cluster()
+            .leader(region)
+            .ok_or(Refusal::NotLeader { region, leader: None })?;
+        let Outcome::Hash(index, hash) = service.member().hash(region).await? else {
+            return Err(Refusal::Busy(region).into());
+        };
+        let begun = Instant::now();
+        loop {
+            let regions = self.status(Scope::Cluster).await.regions;
+            let peers = &regions
+                .iter()
+                .find(|r| r.region == region)
+                .ok_or(Refusal::NoRegion(region))?
+                .peers;
+            let mut hashes = peers.iter().map(|p| (p.node, p.says.map(|s| (s.applied, s.hash))));
+            match hashes.find(|(_, says)| says.and_then(|s| s.1) != Some((index, hash))) {
+                None => {
+                    return Ok(format!(
+                        "{} replicas of region {region} have the same at entry {index}: {hash:016x}",
+                        peers.len()
+                    ));
+                }
+                Some((node, Some((_, Some((at, _)))))) if at == index => {
+                    return Err(Fail::Bad(format!(
+                        "node {node} has other data of region {region} than its leader"
+                    )));
+                }
+                // It passed the entry by a snapshot, or by another check.
+                Some((_, Some((applied, _)))) if applied >= index => return Err(Refusal::Busy(region).into()),
+                Some((node, _)) if begun.elapsed() > ELECTION => {
+                    return Err(Fail::Bad(format!(
+                        "node {node} has not said what it has of region {region}"
+                    )));
+                }
+                Some(_) => sleep(POLL).await,
             }
         }
-        left = waiting;
-        tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    Ok(format!(
-        "{} replicas of region {region} have the same at entry {index}: {hash:016x}",
-        nodes.len()
-    ))
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+    async fn remove_node(&self, node: NodeId) -> Done {
+        let up = self.cluster().nodes();
+        if up.contains(&node) {
+            return Err(refused(format!("node {node} is up; stop it first")));
+        }
+        let (mut moved, mut removed) = (0, 0);
+        for route in self.cluster().routes() {
+            let (region, Some(peer)) = (route.region.id, route.region.peer_on(node)) else {
+                continue;
+            };
+            let spare = up
+                .iter()
+                .find(|n| route.region.peer_on(**n).is_none_or(|p| p.role == Role::Learner));
+            let order = match spare.filter(|_| peer.role == Role::Voter) {
+                Some(&to) => {
+                    moved += 1;
+                    Order::MovePeer { region, from: node, to }
+                }
+                None => {
+                    removed += 1;
+                    Order::RemovePeer { region, node }
+                }
+            };
+            self.at_leader(&order, Scope::Cluster).await?;
+        }
+        Ok(format!(
+            "node {node} has no replicas: {moved} rebuilt on other nodes, {removed} removed"
+        ))
+    }
 
-    #[test]
-    fn orders_and_digits() {
-        let o: Order = serde_json::from_str(r#"{"do":"transfer-leader","region":1,"node":2}"#).unwrap();
-        assert_eq!(o, Order::TransferLeader { region: 1, node: 2 });
-        assert_eq!(unhex(&hex(b"\x00az\xff")).unwrap(), b"\x00az\xff");
-        assert!(unhex("abc").is_err() && unhex("zz").is_err());
+    async fn compact(&self, before: Option<u64>, scope: Scope) -> Done {
+        let now = self.cluster().placement().now().await.map_err(refused)?;
+        let before = before.map_or(now, Ts);
+        if before > now {
+            return Err(refused(format!("timestamp {} lies in the future", before.0)));
+        }
+        let gone = self.cluster().compact(before).await.map_err(failed)?;
+        let mut said = format!("{gone} old versions are gone");
+        for (node, channel) in self.others(scope).map(|o| o.channels_up()).unwrap_or_default() {
+            let order = json!(Order::Compact { before: Some(before.0) }).to_string();
+            said += &format!(
+                "; node {node}: {}",
+                fetch(&channel, "/order?local", Some(order), ORDER).await?
+            );
+        }
+        Ok(said)
     }
 }

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use qd_kv::{Placement, ROOT, Route};
-use qd_kv_model::{NodeId, Space, Ts};
+use qd_kv_model::{NodeId, Space, Ts, hex};
 use qd_kv_wire::{Messages, Routes, meta, pd};
 use tonic::{Status, Streaming};
 
-use crate::Front;
 use crate::convert::{peer, region, stored_region};
+use crate::{Front, Order, Scope};
 
 type Answer<T> = Result<T, Status>;
 
@@ -25,18 +25,30 @@ impl Front {
         })
     }
 
+    /// Refuses a request that is meant for another cluster, as PD does.
+    fn admit(&self, header: Option<pd::RequestHeader>) -> Answer<()> {
+        let own = self.cluster().settings().cluster;
+        match header.map(|h| h.cluster_id) {
+            Some(id) if id != 0 && id != own => Err(Status::failed_precondition(format!(
+                "mismatch cluster id, need {own} but got {id}"
+            ))),
+            _ => Ok(()),
+        }
+    }
+
     fn missing(&self, message: &str) -> Option<pd::ResponseHeader> {
         Some(pd::ResponseHeader {
             cluster_id: self.cluster().settings().cluster,
             error: Some(pd::Error {
                 kind: 6,
-                message: message.to_owned(),
+                message: self.explained(message),
             }),
         })
     }
 
     fn member(&self, node: NodeId, address: &str) -> pd::Member {
-        let url = format!("http://{address}");
+        let scheme = if self.0.tls.is_some() { "https" } else { "http" };
+        let url = format!("{scheme}://{address}");
         pd::Member {
             name: format!("node-{node}"),
             member_id: node,
@@ -82,7 +94,7 @@ impl Front {
             match ask().await {
                 Ok(t) => return Ok(t),
                 Err(e @ qd_kv_node::Refusal::Bad(_)) => return Err(Status::invalid_argument(e.to_string())),
-                Err(e) if begun.elapsed() > ELECTION => return Err(Status::unavailable(e.to_string())),
+                Err(e) if begun.elapsed() > ELECTION => return Err(Status::unavailable(self.explained(e))),
                 Err(_) => tokio::time::sleep(Duration::from_millis(10)).await,
             }
         }
@@ -99,6 +111,7 @@ impl Front {
     }
 
     async fn more_timestamps(self, r: pd::GetTimestampsRequest) -> Answer<pd::GetTimestampsResponse> {
+        self.admit(r.header)?;
         match self.placement(r.header).timestamps(r.count).await {
             Ok(ts) => Ok(pd::GetTimestampsResponse { last: ts.0 }),
             Err(e) => Err(Status::unavailable(e.to_string())),
@@ -106,6 +119,7 @@ impl Front {
     }
 
     async fn timestamps(&self, r: pd::TsoRequest) -> Answer<pd::TsoResponse> {
+        self.admit(r.header)?;
         let ts = self
             .patiently(|| self.cluster().placement().timestamps(u64::from(r.count)))
             .await?;
@@ -133,7 +147,10 @@ impl Front {
     fn found(&self, route: Option<Route>, space: Space) -> pd::GetRegionResponse {
         match route {
             Some(r) => pd::GetRegionResponse {
-                header: self.header(),
+                header: match r.leader {
+                    None if self.cluster().failure().is_some() => self.missing("the region has no leader"),
+                    _ => self.header(),
+                },
                 region: Some(region(&r.region, space)),
                 leader: r.leader.map(|p| peer(&p)),
             },
@@ -146,6 +163,7 @@ impl Front {
     }
 
     async fn region(self, r: pd::GetRegionRequest) -> Answer<pd::GetRegionResponse> {
+        self.admit(r.header)?;
         let space = Space::of_route(&r.region_key);
         let stored = match space {
             Space::Txn => r.region_key,
@@ -155,6 +173,7 @@ impl Front {
     }
 
     async fn region_by_id(self, r: pd::GetRegionByIdRequest) -> Answer<pd::GetRegionResponse> {
+        self.admit(r.header)?;
         let route = self.cluster().routes().into_iter().find(|x| x.region.id == r.region_id);
         let raw = route.as_ref().is_some_and(|r| Space::Txn.range(&r.region).is_none());
         Ok(self.found(route, if raw { Space::Raw } else { Space::Txn }))
@@ -162,6 +181,7 @@ impl Front {
 
     /// The regions as they are, with keys as they are stored: it is for those who look at the cluster.
     async fn scan_regions(self, r: pd::ScanRegionsRequest) -> Answer<pd::ScanRegionsResponse> {
+        self.admit(r.header)?;
         let limit = usize::try_from(r.limit).ok().filter(|n| *n > 0).unwrap_or(usize::MAX);
         let range = qd_kv_model::Range::new(&r.start_key, &r.end_key);
         let all = self.cluster().routes().into_iter();
@@ -200,12 +220,16 @@ impl Front {
             peer_address: address.to_owned(),
             status_address: address.to_owned(),
             start_timestamp: self.0.started,
-            last_heartbeat: now.map_or(0, |d| d.as_nanos() as i64),
+            last_heartbeat: now
+                .ok()
+                .filter(|_| self.cluster().nodes().contains(&node))
+                .map_or(0, |d| d.as_nanos() as i64),
             node_state: 1,
         }
     }
 
     async fn store(self, r: pd::GetStoreRequest) -> Answer<pd::GetStoreResponse> {
+        self.admit(r.header)?;
         let found = self.all_stores().into_iter().find(|(n, _)| *n == r.store_id);
         Ok(pd::GetStoreResponse {
             header: if found.is_some() {
@@ -217,14 +241,24 @@ impl Front {
         })
     }
 
-    async fn stores(self, _: pd::GetAllStoresRequest) -> Answer<pd::GetAllStoresResponse> {
+    async fn stores(self, r: pd::GetAllStoresRequest) -> Answer<pd::GetAllStoresResponse> {
+        self.admit(r.header)?;
+        // One that is down and has no replicas was removed.
+        let (up, routes) = (self.cluster().nodes(), self.cluster().routes());
+        let is_member = |n: &NodeId| up.contains(n) || routes.iter().any(|r| r.region.peer_on(*n).is_some());
         Ok(pd::GetAllStoresResponse {
             header: self.header(),
-            stores: self.all_stores().iter().map(|(n, a)| self.store_of(*n, a)).collect(),
+            stores: self
+                .all_stores()
+                .iter()
+                .filter(|(n, _)| is_member(n))
+                .map(|(n, a)| self.store_of(*n, a))
+                .collect(),
         })
     }
 
     async fn raise_safe_point(self, r: pd::UpdateGcSafePointRequest) -> Answer<pd::UpdateGcSafePointResponse> {
+        self.admit(r.header)?;
         let (to, placement) = (Ts(r.safe_point), self.placement(r.header));
         let ts = self.patiently(|| placement.raise_safe_point(to)).await?;
         Ok(pd::UpdateGcSafePointResponse {
@@ -233,7 +267,8 @@ impl Front {
         })
     }
 
-    async fn safe_point(self, _: pd::GetGcSafePointRequest) -> Answer<pd::GetGcSafePointResponse> {
+    async fn safe_point(self, r: pd::GetGcSafePointRequest) -> Answer<pd::GetGcSafePointResponse> {
+        self.admit(r.header)?;
         let ts = self.patiently(|| self.cluster().placement().safe_point()).await?;
         Ok(pd::GetGcSafePointResponse {
             header: self.header(),
@@ -242,6 +277,7 @@ impl Front {
     }
 
     async fn alloc_id(self, r: pd::AllocIdRequest) -> Answer<pd::AllocIdResponse> {
+        self.admit(r.header)?;
         let placement = self.placement(r.header);
         let id = self.patiently(|| placement.numbers(r.count.max(1))).await?;
         Ok(pd::AllocIdResponse {
@@ -250,7 +286,8 @@ impl Front {
         })
     }
 
-    async fn config(self, _: pd::GetClusterConfigRequest) -> Answer<pd::GetClusterConfigResponse> {
+    async fn config(self, r: pd::GetClusterConfigRequest) -> Answer<pd::GetClusterConfigResponse> {
+        self.admit(r.header)?;
         Ok(pd::GetClusterConfigResponse {
             header: self.header(),
             cluster: Some(meta::Cluster {
@@ -261,12 +298,25 @@ impl Front {
     }
 
     async fn split_regions(self, r: pd::SplitRegionsRequest) -> Answer<pd::SplitRegionsResponse> {
+        self.admit(r.header)?;
         let mut regions_id = Vec::new();
         for key in r.split_keys {
-            match self.cluster().split(key).await {
-                Ok(new) => regions_id.extend(new.iter().skip(1).map(|r| r.id)),
-                Err(e) => return Err(Status::unavailable(e.to_string())),
-            }
+            let space = Space::of_route(&key);
+            let key = Space::Txn.shown(&key).unwrap_or(key);
+            let order = Order::Split {
+                key: hex(&key),
+                raw: space == Space::Raw,
+            };
+            self.order(order, Scope::Cluster)
+                .await
+                .map_err(|e| Status::unavailable(e.to_string()))?;
+            let stored = space.stored(&key);
+            regions_id.extend(
+                self.cluster()
+                    .route(&stored)
+                    .filter(|r| r.region.start == stored)
+                    .map(|r| r.region.id),
+            );
         }
         Ok(pd::SplitRegionsResponse {
             header: self.header(),
@@ -277,6 +327,7 @@ impl Front {
 
     /// There is one keyspace, the one without a name.
     async fn keyspace(self, r: pd::LoadKeyspaceRequest) -> Answer<pd::LoadKeyspaceResponse> {
+        self.admit(r.header)?;
         if r.name.is_empty() || r.name == "DEFAULT" {
             return Ok(pd::LoadKeyspaceResponse {
                 header: self.header(),

@@ -9,20 +9,23 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::channel::mpsc;
-use futures::{SinkExt, StreamExt};
+use futures::{SinkExt, StreamExt, stream::FusedStream};
 use parking_lot::RwLock;
-use qd_kv::{Abroad, Cluster, ROOT, Soon};
+use qd_kv::{Abroad, Cluster, MemberState, ROOT, Route, Soon};
+use qd_kv_client::Client;
 use qd_kv_model::{CodecError, NodeId, Reader, Ts, Writer};
 use qd_kv_node::{Envelope, Refusal, Standings};
-use qd_kv_wire::{Messages, Routes, call, connect, pd, peers::Frame, stream};
-use tonic::{Status, Streaming};
+use qd_kv_wire::{Call, Messages, Regional, Routes, call, dial::Dialer, kv, pd, peers::Frame, stream};
+use tonic::{Status, Streaming, transport::Channel};
 
 use crate::seal::{Secret, chance};
 
 /// Messages to a process that may wait.
 const QUEUE: usize = 4096;
 /// A process that cannot be reached is tried again after so long.
-const AGAIN: Duration = Duration::from_millis(500);
+const AGAIN: Duration = Duration::from_millis(200);
+/// Connections are pinged so often. One that a partition has cut is then opened anew, which is sooner than TCP sends again.
+const PING: Duration = Duration::from_secs(1);
 /// How often it is looked whether there is something new to say of the regions, and how long nothing may be said.
 const LOOK: Duration = Duration::from_millis(100);
 const SILENCE: u32 = 10;
@@ -44,7 +47,7 @@ struct Hello {
 impl Hello {
     fn encode(&self) -> Vec<u8> {
         let mut w = Writer::default();
-        w.byte(1).num(self.cluster).num(self.node);
+        w.byte(2).num(self.cluster).num(self.node);
         w.bytes(self.address.as_bytes()).bytes(&self.chance);
         w.finish()
     }
@@ -52,7 +55,7 @@ impl Hello {
     fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let mut r = Reader::new("greeting", bytes);
         match r.byte()? {
-            1 => {}
+            2 => {}
             n => return Err(r.kind(u64::from(n))),
         }
         let this = Self {
@@ -69,7 +72,8 @@ impl Hello {
 struct Other {
     address: String,
     queue: mpsc::Sender<Vec<u8>>,
-    leads_root: Option<u64>,
+    /// For calls.
+    channel: Channel,
 }
 
 /// The others, as one process knows them. Clones are the same.
@@ -79,6 +83,7 @@ pub struct Others(Arc<Inner>);
 struct Inner {
     secret: Secret,
     node: NodeId,
+    dialer: Dialer,
     cluster: OnceLock<Cluster>,
     address: OnceLock<String>,
     known: RwLock<BTreeMap<NodeId, Other>>,
@@ -93,10 +98,10 @@ impl std::fmt::Debug for Others {
 /// Opens a conversation: its first words, and what is heard.
 async fn greet(
     address: &str,
-    secret: &Secret,
+    Inner { secret, dialer, .. }: &Inner,
     hello: &Hello,
 ) -> Result<(Hello, mpsc::Sender<Frame>, crate::seal::Row, Streaming<Frame>), String> {
-    let channel = connect(address).map_err(|e| e.to_string())?;
+    let channel = dialer.channel_to(address).map_err(|e| e.to_string())?;
     let (mut say, said) = mpsc::channel(16);
     let mine = hello.encode();
     let first = Frame {
@@ -125,12 +130,26 @@ async fn greet(
     Ok((other, say, row, heard))
 }
 
+/// A message and those that wait behind it, to be sealed and sent as one.
+fn batch(first: &[u8], waiting: &mut mpsc::Receiver<Vec<u8>>) -> Vec<u8> {
+    let (mut w, mut size) = (Writer::with_capacity(first.len() + 256), first.len());
+    w.bytes(first);
+    while size < PIECE
+        && let Ok(next) = waiting.try_recv()
+    {
+        size += next.len();
+        w.bytes(&next);
+    }
+    w.finish()
+}
+
 impl Others {
     /// For a node that is not alone.
-    pub fn new(node: NodeId, secret: Secret) -> Self {
+    pub fn new(node: NodeId, secret: Secret, dialer: Dialer) -> Self {
         Self(Arc::new(Inner {
             secret,
             node,
+            dialer: dialer.with_keep_alive(PING),
             cluster: OnceLock::new(),
             address: OnceLock::new(),
             known: RwLock::default(),
@@ -150,7 +169,7 @@ impl Others {
                 address: String::new(),
                 chance: chance()?,
             };
-            match tokio::time::timeout(PATIENCE, greet(a, &self.0.secret, &hello)).await {
+            match tokio::time::timeout(PATIENCE, greet(a, &self.0, &hello)).await {
                 Ok(Ok((other, ..))) => return Ok(other.cluster),
                 Ok(Err(e)) => why = format!("{a}: {e}"),
                 Err(_) => why = format!("{a}: no answer"),
@@ -163,6 +182,50 @@ impl Others {
     pub(crate) fn addresses(&self) -> Vec<(NodeId, String)> {
         let known = self.0.known.read();
         known.iter().map(|(n, o)| (*n, o.address.clone())).collect()
+    }
+
+    /// The way to a node of another process.
+    pub(crate) fn channel(&self, node: NodeId) -> Option<Channel> {
+        self.0.known.read().get(&node).map(|o| o.channel.clone())
+    }
+
+    pub(crate) fn channels(&self) -> Vec<(NodeId, Channel)> {
+        self.0
+            .known
+            .read()
+            .iter()
+            .map(|(n, o)| (*n, o.channel.clone()))
+            .collect()
+    }
+
+    pub(crate) fn channels_up(&self) -> Vec<(NodeId, Channel)> {
+        let up = self.0.cluster.get().map(Cluster::nodes).unwrap_or_default();
+        self.channels().into_iter().filter(|(n, _)| up.contains(n)).collect()
+    }
+
+    /// Calls the process that leads a region.
+    pub(crate) fn call_leader<C: Call<Reply: Regional>>(
+        &self,
+        route: &Route,
+        make: impl FnOnce(Option<kv::Context>) -> C,
+    ) -> Soon<C::Reply> {
+        let region = route.region.id;
+        let channel = route.leader.and_then(|l| self.channel(l.node));
+        let request = make(Some(kv::Context {
+            region_id: region,
+            region_epoch: crate::convert::stored_region(&route.region).region_epoch,
+            ..kv::Context::default()
+        }));
+        Box::pin(async move {
+            let channel = channel.ok_or(Refusal::NotLeader { region, leader: None })?;
+            let mut reply = call(&channel, request, PATIENCE)
+                .await
+                .map_err(|_| Refusal::Timeout(region))?;
+            match reply.take_region_error() {
+                None => Ok(reply),
+                Some(_) => Err(Refusal::NotReady(region)),
+            }
+        })
     }
 
     /// Begins to speak: to those at the addresses, and to whoever comes.
@@ -190,8 +253,7 @@ impl Others {
     async fn meet(&self, address: &str) {
         loop {
             if let Ok(hello) = self.hello()
-                && let Ok(Ok((other, ..))) =
-                    tokio::time::timeout(PATIENCE, greet(address, &self.0.secret, &hello)).await
+                && let Ok(Ok((other, ..))) = tokio::time::timeout(PATIENCE, greet(address, &self.0, &hello)).await
             {
                 if other.node != self.0.node {
                     self.know(other.node, &other.address);
@@ -211,6 +273,9 @@ impl Others {
         if known.get(&node).is_some_and(|o| o.address == address) {
             return;
         }
+        let Ok(channel) = self.0.dialer.channel_to(address) else {
+            return;
+        };
         let (queue, said) = mpsc::channel(QUEUE);
         // The conversation with an older address ends with its queue.
         known.insert(
@@ -218,7 +283,7 @@ impl Others {
             Other {
                 address: address.to_owned(),
                 queue,
-                leads_root: None,
+                channel,
             },
         );
         let (this, address) = (self.clone(), address.to_owned());
@@ -228,16 +293,25 @@ impl Others {
     async fn speak(&self, address: &str, mut said: mpsc::Receiver<Vec<u8>>) {
         loop {
             let Ok(hello) = self.hello() else { return };
-            let opened = tokio::time::timeout(PATIENCE, greet(address, &self.0.secret, &hello)).await;
-            let Ok(Ok((_, mut say, mut row, _heard))) = opened else {
+            let opened = tokio::time::timeout(PATIENCE, greet(address, &self.0, &hello)).await;
+            let Ok(Ok((_, mut say, mut row, mut heard))) = opened else {
                 // What was to be said meanwhile is old by then.
                 while said.try_recv().is_ok() {}
+                if said.is_terminated() {
+                    return;
+                }
                 tokio::time::sleep(AGAIN).await;
                 continue;
             };
             let mut open = true;
             while open {
-                let Some(message) = said.next().await else { return };
+                let first = tokio::select! {
+                    first = said.next() => first,
+                    // The other side says nothing more, but that it is over.
+                    _ = heard.message() => break,
+                };
+                let Some(first) = first else { return };
+                let message = batch(&first, &mut said);
                 let count = message.len().div_ceil(PIECE);
                 for (i, piece) in message.chunks(PIECE).enumerate() {
                     // Each piece says whether there are more.
@@ -260,7 +334,9 @@ impl Others {
         let (mut before, mut silent) = (Vec::new(), 0);
         loop {
             tokio::time::sleep(LOOK).await;
-            let Some(member) = self.0.cluster.get().and_then(|c| c.member(self.0.node)) else {
+            // A node that does not work is known by its silence.
+            let up = self.0.cluster.get().filter(|c| c.state(self.0.node) == MemberState::Up);
+            let Some((cluster, member)) = up.and_then(|c| Some((c, c.member(self.0.node)?))) else {
                 continue;
             };
             let mut w = Writer::default();
@@ -269,6 +345,9 @@ impl Others {
             w.num(addresses.len() as u64);
             for (n, a) in &addresses {
                 w.num(*n).bytes(a.as_bytes());
+            }
+            for (waiter, holder, key) in cluster.waits() {
+                w.num(waiter.0).num(holder.0).bytes(&key);
             }
             let now = w.finish();
             silent += 1;
@@ -295,19 +374,20 @@ impl Others {
             }
             Some((1, report)) => {
                 let mut r = Reader::new("report", report);
-                let mut read = || -> Result<(Standings, Vec<(NodeId, String)>), CodecError> {
+                let mut read = || -> Result<_, CodecError> {
                     let standings = Standings::decode(r.bytes()?)?;
                     let mut addresses = Vec::new();
                     for _ in 0..r.count()? {
                         addresses.push((r.num()?, String::from_utf8_lossy(r.bytes()?).into_owned()));
                     }
-                    Ok((standings, addresses))
+                    let mut waits = Vec::new();
+                    while r.left() > 0 {
+                        waits.push((Ts(r.num()?), Ts(r.num()?), r.bytes()?.to_vec()));
+                    }
+                    Ok((standings, addresses, waits))
                 };
-                let (standings, addresses) = read().map_err(|e| e.to_string())?;
-                if let Some(o) = self.0.known.write().get_mut(&from) {
-                    o.leads_root = standings.get(ROOT).filter(|s| s.leads).map(|s| s.term);
-                }
-                cluster.learn(from, standings);
+                let (standings, addresses, waits) = read().map_err(|e| e.to_string())?;
+                cluster.learn(from, standings, waits);
                 for (n, a) in addresses {
                     let unknown = !self.0.known.read().contains_key(&n);
                     if unknown {
@@ -364,8 +444,15 @@ impl Others {
             }
             message.extend_from_slice(piece);
             if *more == 0 {
-                self.hear(other.node, &std::mem::take(&mut message))
-                    .map_err(Status::invalid_argument)?;
+                let batch = std::mem::take(&mut message);
+                let mut r = Reader::new("batch", &batch);
+                while r.left() > 0 {
+                    let heard = r
+                        .bytes()
+                        .map_err(|e| e.to_string())
+                        .and_then(|one| self.hear(other.node, one));
+                    heard.map_err(Status::invalid_argument)?;
+                }
             }
         }
         Ok(())
@@ -386,16 +473,16 @@ impl Others {
     }
 
     /// Asks the process that answers for the cluster.
-    fn ask<C: qd_kv_wire::Call, T: Send + 'static>(
+    fn ask<C: Call, T: Send + 'static>(
         &self,
         make: impl FnOnce(Option<pd::RequestHeader>) -> C + Send + 'static,
         read: impl FnOnce(C::Reply) -> Option<T> + Send + 'static,
     ) -> Soon<T> {
-        let leader = {
-            let known = self.0.known.read();
-            let leading = known.values().filter_map(|o| Some((o.leads_root?, o.address.clone())));
-            leading.max_by_key(|(term, _)| *term).map(|(_, a)| a)
-        };
+        let leader = self
+            .0
+            .cluster
+            .get()
+            .and_then(|c| self.channel(c.route(b"")?.leader?.node));
         let header = pd::RequestHeader {
             cluster_id: self.0.cluster.get().map_or(0, |c| c.settings().cluster),
             sender_id: self.0.node,
@@ -405,7 +492,7 @@ impl Others {
             leader: None,
         };
         Box::pin(async move {
-            let channel = leader.and_then(|a| connect(&a).ok()).ok_or(none)?;
+            let channel = leader.ok_or(none)?;
             let reply = call(&channel, make(Some(header)), PATIENCE).await;
             let reply = reply.map_err(|_| Refusal::Timeout(ROOT))?;
             read(reply).ok_or(Refusal::NotReady(ROOT))
@@ -430,6 +517,24 @@ impl Abroad for Others {
             |r| Some(Ts(r.last)).filter(|ts| !ts.is_zero()),
         );
         Box::pin(leader)
+    }
+
+    fn oldest_lock(&self, route: &Route, limit: Ts) -> Soon<Option<Ts>> {
+        let reply = self.call_leader(route, |context| kv::ScanLockRequest {
+            context,
+            max_version: limit.0,
+            ..kv::ScanLockRequest::default()
+        });
+        Box::pin(async move { Ok(reply.await?.locks.iter().map(|l| Ts(l.lock_version)).min()) })
+    }
+
+    fn resolve_locks(&self, limit: Ts) -> Soon<Ts> {
+        let (own, dialer) = (
+            [self.0.address.get().cloned().unwrap_or_default()],
+            self.0.dialer.clone(),
+        );
+        let work = async move { Client::connect(&own, dialer).await?.resolve_locks(limit).await };
+        Box::pin(async move { work.await.map_err(|e| Refusal::Bad(e.to_string())) })
     }
 
     fn numbers(&self, count: u64) -> Soon<u64> {

@@ -1,7 +1,7 @@
 //! How nodes of one cluster know each other: a secret that all have, and that is never sent.
 //!
 //! Each side says a number of chance; both prove that they know the secret by hashing the two numbers with it, and every
-//! message after that carries a hash with a key made of them and its place in the row. Messages are not hidden.
+//! message after that carries a hash with a key made of them and its place in the row. Only TLS hides them.
 
 use ring::hmac::{HMAC_SHA256, Key, sign, verify};
 use ring::rand::{SecureRandom, SystemRandom};

@@ -1,9 +1,12 @@
 //! TiKV's calls.
 
+mod raw;
+
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use qd_kv::{Fail, Place, Service};
-use qd_kv_model::{Direction, Epoch, RawValue, Space, Ts, decode_bytes};
+use qd_kv::{Fail, MemberState, Place, ReadMode, Service};
+use qd_kv_model::{Direction, Epoch, Space, Ts};
 use qd_kv_node::Refusal;
 use qd_kv_txn::{
     Assertion, CheckStatus, Found, Mutation, Op, Pessimism, PessimisticLock, Prewrite, Reply, Secondaries,
@@ -18,14 +21,13 @@ use crate::convert::{Trouble, Troubled, key_error, lock_info, of_lock, region};
 /// How long a pessimistic lock is waited for: the client gives up after two seconds.
 const WAIT: Duration = Duration::from_secs(1);
 
+/// A transaction of this age whose primary was never written is rolled back by whoever asks about it, in milliseconds.
+/// `tikv-client` 0.4.0 does not recognise "transaction not found" and so never asks for that: the other locks of a client that
+/// died between its prewrites would stay. A rollback of what is not committed is always safe.
+const ORPHAN_MS: u64 = 10_000;
+
 type Asked = Option<kv::Context>;
 type Answer<T> = Result<T, Status>;
-
-fn now() -> u64 {
-    std::time::SystemTime::now()
-        .duration_since(std::time::UNIX_EPOCH)
-        .map_or(0, |d| d.as_secs())
-}
 
 /// Transactions whose locks do not concern a read.
 fn known(context: &Asked) -> Vec<Ts> {
@@ -40,23 +42,6 @@ fn bounds(start: Vec<u8>, end: Vec<u8>, reverse: bool) -> (Vec<u8>, Vec<u8>, Dir
     } else {
         (start, end, Direction::Forward)
     }
-}
-
-fn raw_pair((key, v): (Vec<u8>, RawValue)) -> kv::KvPair {
-    kv::KvPair {
-        error: None,
-        key,
-        value: v.value,
-    }
-}
-
-fn raw_cf(cf: &str) -> Answer<()> {
-    if cf.is_empty() || cf == "default" {
-        return Ok(());
-    }
-    Err(Status::invalid_argument(format!(
-        "raw keys have no column family {cf:?}; leave it out"
-    )))
 }
 
 fn mutation(m: kv::Mutation, action: Option<i32>, sure: bool) -> Answer<Mutation> {
@@ -134,12 +119,35 @@ impl Front {
         })
     }
 
+    /// "Busy", with the cause, when most disks of a cluster in one process are full or failing: then no other node helps.
+    fn busy_or(&self, error: Box<fault::Error>) -> Trouble {
+        let members = &self.cluster().settings().members;
+        let failed = members
+            .iter()
+            .filter(|n| matches!(self.cluster().state(**n), MemberState::Failed(_)));
+        if self.0.others.is_some() || failed.count() * 2 < members.len() {
+            return Trouble::Region(error);
+        }
+        let reason = self.explained("the cluster cannot write");
+        Trouble::Region(Box::new(fault::Error {
+            message: reason.clone(),
+            server_is_busy: Some(fault::ServerIsBusy {
+                reason,
+                backoff_ms: 1000,
+            }),
+            ..fault::Error::default()
+        }))
+    }
+
     fn trouble<R: Troubled>(&self, fail: Fail, space: Space) -> Answer<R> {
         let known = |region, peer| {
             let standing = self.cluster().members().into_iter().find_map(|m| m.standing(region))?;
             standing.region.peer(peer).copied()
         };
-        R::troubled(Trouble::of(fail, space, known)?)
+        R::troubled(match Trouble::of(fail, space, known)? {
+            Trouble::Region(e) => self.busy_or(e),
+            other => other,
+        })
     }
 
     /// Does the work at its place and makes an answer of what comes.
@@ -152,12 +160,39 @@ impl Front {
     ) -> Answer<R> {
         let (service, place) = match self.at(context) {
             Ok(at) => at,
-            Err(e) => return R::troubled(Trouble::Region(e)),
+            Err(e) => return R::troubled(self.busy_or(e)),
         };
         match work(service, place).await {
             Ok(t) => Ok(answer(t)),
             Err(fail) => self.trouble(fail, space),
         }
+    }
+
+    /// As [`Front::work`], for a read, which the context may allow any replica to answer. Raw keys have no timestamp.
+    async fn read<T, R: Troubled, W: Future<Output = Result<T, Fail>>>(
+        &self,
+        context: &Asked,
+        ts: Option<Ts>,
+        work: impl FnOnce(Service, Place) -> W,
+        answer: impl FnOnce(T) -> R,
+    ) -> Answer<R> {
+        let mode = context
+            .as_ref()
+            .filter(|c| c.replica_read || c.stale_read)
+            .map(|c| match ts {
+                None => ReadMode::FollowerRaw,
+                Some(ts) if c.stale_read => ReadMode::Stale(ts),
+                Some(ts) => ReadMode::Follower(ts),
+            });
+        let work = |mut service, mut at| async move {
+            if let Some(mode) = mode {
+                (service, at) = self.cluster().replica(service, at, mode).await?;
+                self.0.replica_reads.fetch_add(1, Ordering::Relaxed);
+            }
+            work(service, at).await
+        };
+        self.work(context, ts.map_or(Space::Raw, |_| Space::Txn), work, answer)
+            .await
     }
 
     async fn step<R: Troubled>(
@@ -185,7 +220,7 @@ impl Front {
             value: value.unwrap_or_default(),
             ..kv::GetResponse::default()
         };
-        self.work(&r.context, Space::Txn, work, answer).await
+        self.read(&r.context, Some(Ts(r.version)), work, answer).await
     }
 
     async fn batch_get(self, r: kv::BatchGetRequest) -> Answer<kv::BatchGetResponse> {
@@ -211,7 +246,7 @@ impl Front {
                 ..kv::BatchGetResponse::default()
             }
         };
-        self.work(&r.context, Space::Txn, work, answer).await
+        self.read(&r.context, Some(Ts(r.version)), work, answer).await
     }
 
     async fn scan(self, r: kv::ScanRequest) -> Answer<kv::ScanResponse> {
@@ -237,7 +272,7 @@ impl Front {
                 ..kv::ScanResponse::default()
             }
         };
-        self.work(&r.context, Space::Txn, work, answer).await
+        self.read(&r.context, Some(Ts(r.version)), work, answer).await
     }
 
     async fn prewrite(self, r: kv::PrewriteRequest) -> Answer<kv::PrewriteResponse> {
@@ -336,12 +371,15 @@ impl Front {
 
     async fn check_status(self, r: kv::CheckTxnStatusRequest) -> Answer<kv::CheckTxnStatusResponse> {
         let key = r.primary_key.clone();
+        let age_ms = Ts(r.current_ts)
+            .physical_ms()
+            .saturating_sub(Ts(r.lock_ts).physical_ms());
         let step = Step::CheckStatus(CheckStatus {
             primary: r.primary_key,
             start_ts: Ts(r.lock_ts),
             caller_ts: Ts(r.caller_start_ts),
             now: Ts(r.current_ts),
-            rollback_if_absent: r.rollback_if_not_exist,
+            rollback_if_absent: r.rollback_if_not_exist || age_ms > ORPHAN_MS,
             force_sync: r.force_sync_commit,
             resolving_pessimistic: r.resolving_pessimistic_lock,
             verify_primary: r.verify_is_primary,
@@ -420,7 +458,17 @@ impl Front {
             };
             let done = match self.cluster().leader(region) {
                 Some(service) => service.destroy_range(at, &r.start_key, &r.end_key).await,
-                None => Err(Fail::Refused(Refusal::NotLeader { region, leader: None })),
+                None => match &self.0.others {
+                    Some(others) => {
+                        let make = |context| kv::DeleteRangeRequest {
+                            context,
+                            start_key: r.start_key.clone(),
+                            end_key: r.end_key.clone(),
+                        };
+                        others.call_leader(&route, make).await.map(drop).map_err(Fail::from)
+                    }
+                    None => Err(Fail::Refused(Refusal::NotLeader { region, leader: None })),
+                },
             };
             match done {
                 Ok(()) => {}
@@ -434,164 +482,6 @@ impl Front {
             }
         }
         Ok(kv::UnsafeDestroyRangeResponse::default())
-    }
-
-    /// Where a raw key is, if the client was sent astray: one that looks like an encoded key was looked up as one.
-    fn astray(&self, context: Asked, keys: &[&[u8]]) -> Asked {
-        let key = keys.iter().find(|k| decode_bytes(k).is_ok());
-        match key.and_then(|k| self.cluster().route(&Space::Raw.stored(k))) {
-            Some(route) => Some(kv::Context {
-                region_id: route.region.id,
-                region_epoch: None,
-                peer: route.leader.map(|p| crate::convert::peer(&p)),
-                ..context.unwrap_or_default()
-            }),
-            None => context,
-        }
-    }
-
-    async fn raw_get(self, r: kv::RawGetRequest) -> Answer<kv::RawGetResponse> {
-        raw_cf(&r.cf)?;
-        let context = self.astray(r.context, &[&r.key]);
-        let work = |s: Service, at| async move { s.raw_get(at, vec![r.key]).await };
-        let answer = |mut all: Vec<(Vec<u8>, RawValue)>| {
-            let value = all.pop().map(|(_, v)| v.value);
-            kv::RawGetResponse {
-                not_found: value.is_none(),
-                value: value.unwrap_or_default(),
-                ..kv::RawGetResponse::default()
-            }
-        };
-        self.work(&context, Space::Raw, work, answer).await
-    }
-
-    async fn raw_ttl(self, r: kv::RawGetKeyTtlRequest) -> Answer<kv::RawGetKeyTtlResponse> {
-        raw_cf(&r.cf)?;
-        let context = self.astray(r.context, &[&r.key]);
-        let work = |s: Service, at| async move { s.raw_get(at, vec![r.key]).await };
-        let answer = |mut all: Vec<(Vec<u8>, RawValue)>| {
-            let expires = all.pop().map(|(_, v)| v.expires);
-            kv::RawGetKeyTtlResponse {
-                not_found: expires.is_none(),
-                ttl: match expires {
-                    None | Some(0) => 0,
-                    Some(at) => at.saturating_sub(now()).max(1),
-                },
-                ..kv::RawGetKeyTtlResponse::default()
-            }
-        };
-        self.work(&context, Space::Raw, work, answer).await
-    }
-
-    async fn raw_batch_get(self, r: kv::RawBatchGetRequest) -> Answer<kv::RawBatchGetResponse> {
-        raw_cf(&r.cf)?;
-        let work = |s: Service, at| async move { s.raw_get(at, r.keys).await };
-        let answer = |all: Vec<(Vec<u8>, RawValue)>| kv::RawBatchGetResponse {
-            pairs: all.into_iter().map(raw_pair).collect(),
-            region_error: None,
-        };
-        self.work(&r.context, Space::Raw, work, answer).await
-    }
-
-    async fn raw_put(self, r: kv::RawPutRequest) -> Answer<kv::RawPutResponse> {
-        raw_cf(&r.cf)?;
-        let context = self.astray(r.context, &[&r.key]);
-        let pair = (r.key, r.value, r.ttl);
-        let work = |s: Service, at| async move { s.raw_put(at, vec![pair], r.for_cas).await };
-        self.work(&context, Space::Raw, work, |()| kv::RawPutResponse::default())
-            .await
-    }
-
-    async fn raw_batch_put(self, r: kv::RawBatchPutRequest) -> Answer<kv::RawBatchPutResponse> {
-        raw_cf(&r.cf)?;
-        if r.ttls.len() > 1 && r.ttls.len() != r.pairs.len() {
-            return Err(Status::invalid_argument("there must be one ttl, or one for each pair"));
-        }
-        let ttl = |i: usize| r.ttls.get(i).or(r.ttls.first()).copied().unwrap_or(r.ttl);
-        let pairs = r.pairs.into_iter().enumerate();
-        let pairs: Vec<_> = pairs.map(|(i, p)| (p.key, p.value, ttl(i))).collect();
-        let work = |s: Service, at| async move { s.raw_put(at, pairs, r.for_cas).await };
-        self.work(&r.context, Space::Raw, work, |()| kv::RawBatchPutResponse::default())
-            .await
-    }
-
-    async fn raw_delete(self, r: kv::RawDeleteRequest) -> Answer<kv::RawDeleteResponse> {
-        raw_cf(&r.cf)?;
-        let context = self.astray(r.context, &[&r.key]);
-        let work = |s: Service, at| async move { s.raw_delete(at, vec![r.key], r.for_cas).await };
-        self.work(&context, Space::Raw, work, |()| kv::RawDeleteResponse::default())
-            .await
-    }
-
-    async fn raw_batch_delete(self, r: kv::RawBatchDeleteRequest) -> Answer<kv::RawBatchDeleteResponse> {
-        raw_cf(&r.cf)?;
-        let work = |s: Service, at| async move { s.raw_delete(at, r.keys, r.for_cas).await };
-        self.work(&r.context, Space::Raw, work, |()| kv::RawBatchDeleteResponse::default())
-            .await
-    }
-
-    async fn raw_scan(self, r: kv::RawScanRequest) -> Answer<kv::RawScanResponse> {
-        raw_cf(&r.cf)?;
-        let (start, end, direction) = bounds(r.start_key, r.end_key, r.reverse);
-        let (limit, key_only) = (r.limit as usize, r.key_only);
-        let work = |s: Service, at| async move { s.raw_scan(at, &start, &end, limit, direction).await };
-        let answer = |all: Vec<(Vec<u8>, RawValue)>| kv::RawScanResponse {
-            kvs: only(all, key_only),
-            region_error: None,
-        };
-        self.work(&r.context, Space::Raw, work, answer).await
-    }
-
-    async fn raw_batch_scan(self, r: kv::RawBatchScanRequest) -> Answer<kv::RawBatchScanResponse> {
-        raw_cf(&r.cf)?;
-        let (limit, key_only, reverse) = (r.each_limit as usize, r.key_only, r.reverse);
-        let work = |s: Service, at| async move {
-            let mut out = Vec::new();
-            for range in r.ranges {
-                let (start, end, direction) = bounds(range.start_key, range.end_key, reverse);
-                out.extend(s.raw_scan(at, &start, &end, limit, direction).await?);
-            }
-            Ok(out)
-        };
-        let answer = |all: Vec<(Vec<u8>, RawValue)>| kv::RawBatchScanResponse {
-            kvs: only(all, key_only),
-            region_error: None,
-        };
-        self.work(&r.context, Space::Raw, work, answer).await
-    }
-
-    async fn raw_delete_range(self, r: kv::RawDeleteRangeRequest) -> Answer<kv::RawDeleteRangeResponse> {
-        raw_cf(&r.cf)?;
-        let work = |s: Service, at| async move { s.raw_delete_range(at, &r.start_key, &r.end_key).await };
-        self.work(&r.context, Space::Raw, work, |()| kv::RawDeleteRangeResponse::default())
-            .await
-    }
-
-    async fn raw_cas(self, r: kv::RawCasRequest) -> Answer<kv::RawCasResponse> {
-        raw_cf(&r.cf)?;
-        let context = self.astray(r.context, &[&r.key]);
-        let expected = (!r.previous_not_exist).then_some(r.previous_value);
-        let value = Some((r.value, r.ttl));
-        let work = |s: Service, at| async move {
-            match s.raw_swap(at, r.key, value, expected).await {
-                // To come again would not be the same: what it did may be what it finds.
-                Err(Fail::Refused(Refusal::Timeout(_))) => Ok(None),
-                other => other.map(Some),
-            }
-        };
-        let answer = |done: Option<qd_kv::Swapped>| match done {
-            Some(s) => kv::RawCasResponse {
-                succeed: s.done,
-                previous_not_exist: s.before.is_none(),
-                previous_value: s.before.unwrap_or_default(),
-                ..kv::RawCasResponse::default()
-            },
-            None => kv::RawCasResponse {
-                error: "it is not known whether the value was swapped; read it".to_owned(),
-                ..kv::RawCasResponse::default()
-            },
-        };
-        self.work(&context, Space::Raw, work, answer).await
     }
 
     async fn split(self, r: kv::SplitRegionRequest) -> Answer<kv::SplitRegionResponse> {
@@ -621,14 +511,4 @@ impl Front {
             check_status check_secondaries scan_lock resolve gc delete_range destroy_range raw_get raw_ttl raw_batch_get
             raw_put raw_batch_put raw_delete raw_batch_delete raw_scan raw_batch_scan raw_delete_range raw_cas split)
     }
-}
-
-fn only(all: Vec<(Vec<u8>, RawValue)>, keys: bool) -> Vec<kv::KvPair> {
-    let mut out: Vec<kv::KvPair> = all.into_iter().map(raw_pair).collect();
-    if keys {
-        for p in &mut out {
-            p.value.clear();
-        }
-    }
-    out
 }

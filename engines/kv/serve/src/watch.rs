@@ -7,11 +7,9 @@ use futures::stream;
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use qd_kv::{Cluster, Told};
-use qd_kv_model::{Space, Ts};
+use qd_kv_model::{Space, Ts, hex, unhex};
 use serde_json::{Value, json};
 use tonic::body::Body;
-
-use crate::operate::{hex, unhex};
 
 fn line(told: &Told) -> Value {
     match told {

@@ -107,6 +107,9 @@ impl Disk {
 
     fn write(&mut self, job: &Job, lie: bool) -> Result<(), Violation> {
         for i in &job.installs {
+            if let Some(tombstone) = &i.absorbed {
+                qd_kv_node::destroy(self, tombstone)?;
+            }
             let r = &i.state.region;
             for cf in Cf::ALL {
                 self.modify(&Modify::DeleteRange(cf, r.start.clone(), r.end.clone()))?;

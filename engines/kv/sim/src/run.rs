@@ -1,16 +1,17 @@
 //! One run: the hosts, the network, and what goes wrong.
 
+mod invariants;
+mod nemesis;
+
 use std::collections::{BTreeMap, VecDeque};
 
-use qd_kv_model::{NewRegion, NodeId, PeerChange, RegionId, RegionState, Role, Ts, encode_bytes};
-use qd_kv_node::{
-    Applied, ApplyTask, Config, Envelope, Event, Node, Outcome, Target, apply, first_region, region_hash,
-};
+use qd_kv_model::{NodeId, RegionId, RegionState, Ts, encode_bytes};
+use qd_kv_node::{ApplyTask, Config, Envelope, Event, Node, Target, apply, first_region};
 use qd_kv_txn::Oracle;
 
 use crate::bank::{Banker, Books, opening};
 use crate::disk::{Disk, Job, export};
-use crate::history::is_linearizable;
+
 use crate::luck::Luck;
 use crate::raw::{Histories, KEYS, RawClient};
 use crate::serve::{Ask, Server};
@@ -50,8 +51,8 @@ impl Default for Plan {
         Self {
             hosts: 4,
             storm: 5_000,
-            operations: 22,
-            transactions: 10,
+            operations: 40,
+            transactions: 14,
             mutation: Mutation::None,
         }
     }
@@ -74,6 +75,12 @@ pub struct Report {
     pub elections: u64,
     /// Splits that were applied somewhere.
     pub splits: u64,
+    /// Merges that were applied somewhere.
+    pub merges: u64,
+    /// Merges that a replica learnt of by a snapshot.
+    pub merges_by_snapshot: u64,
+    /// Rollbacks of merges that were applied somewhere.
+    pub merge_rollbacks: u64,
     /// Changes of peers that were applied somewhere.
     pub changes: u64,
     /// Snapshots that were taken.
@@ -129,6 +136,7 @@ enum Ev {
     Ask(usize, usize, u64, Box<Ask>),
     Hear(usize, u64, Box<crate::serve::Answer>),
     Trouble,
+    Order,
     Start(usize),
 }
 
@@ -231,6 +239,7 @@ impl Sim {
             sim.at(250 + 13 * c as u64, Ev::Client(c));
         }
         sim.at(400, Ev::Trouble);
+        sim.at(250, Ev::Order);
         Ok(sim)
     }
 
@@ -298,7 +307,9 @@ impl Sim {
             host.todo.extend(work.apply.into_iter().map(Todo::Apply));
             host.todo.extend(work.destroy.into_iter().map(Todo::Destroy));
             host.todo.extend(work.snapshots.into_iter().map(Todo::Build));
+            let installs = !work.installs.is_empty();
             if let Some(seq) = work.seq {
+                self.report.merges_by_snapshot += work.installs.iter().filter(|i| i.absorbed.is_some()).count() as u64;
                 host.disk.jobs.push_back(Job {
                     seq,
                     installs: work.installs,
@@ -313,6 +324,11 @@ impl Sim {
                 host.disk_free = done;
                 let (life, after) = (host.life, done - self.now);
                 self.at(after, Ev::Disk(h, life));
+            }
+            if installs {
+                // As on a real disk, whatever was handed out before a snapshot is durable before it.
+                self.apply(h)?;
+                self.hosts[h].disk.checkpoint();
             }
             for env in work.send {
                 self.send(env);
@@ -392,17 +408,18 @@ impl Sim {
                     host.disk.commit();
                     if let Some(done) = done {
                         self.look_at(&done)?;
+                        if !done.absorbed.is_empty() {
+                            // The source's leader may have served reads that are not known here.
+                            let now = self.tso();
+                            self.hosts[h].server.leads(now);
+                        }
                         if let Some(node) = &mut self.hosts[h].node {
                             node.applied(done)?;
                         }
                     }
                 }
                 Todo::Destroy(state) => {
-                    for cf in qd_kv_model::Cf::ALL {
-                        let (a, b) = (state.region.start.clone(), state.region.end.clone());
-                        host.disk.modify(&qd_kv_model::Modify::DeleteRange(cf, a, b))?;
-                    }
-                    host.disk.put_region(&state)?;
+                    qd_kv_node::destroy(&mut host.disk, &state)?;
                     host.disk.commit();
                 }
                 Todo::Build(region) => {
@@ -416,44 +433,6 @@ impl Sim {
             }
         }
         self.no_overlap(h)
-    }
-
-    fn look_at(&mut self, done: &Applied) -> Result<(), Violation> {
-        let region = done.state.region.id;
-        for (index, _, o) in &done.outcomes {
-            match o {
-                Outcome::Hash(_, hash) => {
-                    let first = *self.hashes.entry((region, *index)).or_insert(*hash);
-                    if first != *hash {
-                        return Err(Violation::new(format!("region {region}: replicas differ at {index}")));
-                    }
-                }
-                Outcome::Split(_) => self.report.splits += 1,
-                Outcome::Peers(_) => self.report.changes += 1,
-                _ => {}
-            }
-        }
-        Ok(())
-    }
-
-    fn no_overlap(&self, h: usize) -> Result<(), Violation> {
-        let all: Vec<_> = self.hosts[h]
-            .disk
-            .data
-            .regions
-            .values()
-            .filter(|s| !s.gone)
-            .map(|s| &s.region)
-            .collect();
-        for (i, a) in all.iter().enumerate() {
-            if let Some(b) = all[i + 1..].iter().find(|b| a.overlaps(b.range())) {
-                return Err(Violation::new(format!(
-                    "host {h} has regions {} and {} for the same keys",
-                    a.id, b.id
-                )));
-            }
-        }
-        Ok(())
     }
 
     fn one(&mut self, ev: Ev) -> Result<(), Violation> {
@@ -537,6 +516,14 @@ impl Sim {
                     self.trouble()?;
                 }
             }
+            Ev::Order => {
+                if self.now < self.plan.storm {
+                    let after = 10 + self.luck.below(120);
+                    self.at(after, Ev::Order);
+                    let h = self.luck.below(self.plan.hosts) as usize;
+                    self.order(h)?;
+                }
+            }
             Ev::Start(h) => {
                 if self.hosts[h].node.is_none() {
                     self.start(h)?;
@@ -591,99 +578,6 @@ impl Sim {
             let after = 1 + self.luck.below(8);
             self.at(after, Ev::Ask(h, c, op, Box::new(ask)));
         }
-    }
-
-    fn trouble(&mut self) -> Result<(), Violation> {
-        let h = self.luck.below(self.hosts.len() as u64) as usize;
-        match self.luck.below(14) {
-            0 | 1 => self.crash(h)?,
-            2 => {
-                // The power of all goes at once.
-                if self.luck.one_in(3) {
-                    for h in 0..self.hosts.len() {
-                        self.crash(h)?;
-                    }
-                }
-            }
-            3 | 4 => self.hosts[h].paused_until = self.now + 50 + self.luck.below(600),
-            5 | 6 => {
-                for at in 0..self.cut.len() {
-                    self.cut[at] = self.luck.one_in(2);
-                }
-            }
-            7 => self.cut.fill(false),
-            8 => self.loss = [0, 0, 5, 20][self.luck.below(4) as usize],
-            9 => {
-                // The timestamps' server starts again, and its clock may have gone back.
-                self.clock_back = self.luck.below(2_000);
-                let bound = if self.plan.mutation == Mutation::ReuseTimestamps {
-                    0
-                } else {
-                    self.bound
-                };
-                self.oracle = Oracle::new(bound);
-            }
-            _ => self.order(h)?,
-        }
-        Ok(())
-    }
-
-    /// An order to a region that is led from a host.
-    fn order(&mut self, h: usize) -> Result<(), Violation> {
-        let (up, all) = (self.is_up(h), self.hosts.len() as u64);
-        let Some(node) = self.hosts[h].node.as_mut().filter(|_| up) else {
-            return Ok(());
-        };
-        let led: Vec<_> = node.view().into_iter().filter(|v| v.leads).collect();
-        let Some(v) = self.luck.pick(&led).cloned() else {
-            return Ok(());
-        };
-        let (region, peers) = (v.region.id, v.region.peers.clone());
-        self.ids += 10;
-        let id = self.ids;
-        // What becomes of it is seen in what is applied.
-        let _ = match self.luck.below(6) {
-            0 => {
-                let to = self.luck.pick(&peers).map_or(0, |p| p.id);
-                node.transfer_leader(region, to)
-            }
-            1 => node.propose(region, id, None, qd_kv_model::Payload::Admin(qd_kv_model::Admin::Hash)),
-            2 if self.report.splits < 12 => {
-                let all: [Vec<u8>; 5] = [
-                    encode_bytes(b"k"),
-                    encode_bytes(b"p"),
-                    b"dog".to_vec(),
-                    b"m".to_vec(),
-                    b"s".to_vec(),
-                ];
-                let start = all[self.luck.below(5) as usize].clone();
-                let new = NewRegion {
-                    id,
-                    start,
-                    peers: (1..=peers.len() as u64).map(|n| id + n).collect(),
-                };
-                node.propose_split(region, id, vec![new])
-            }
-            _ => {
-                let free = (1..=all).find(|n| peers.iter().all(|p| p.node != *n));
-                let learner = peers.iter().find(|p| p.role == Role::Learner);
-                let other = peers.iter().find(|p| p.role == Role::Voter && p.id != v.peer);
-                let voters = peers.iter().filter(|p| p.role == Role::Voter).count();
-                let change = match (free, learner, other) {
-                    (Some(node), None, _) => vec![PeerChange::Learner { id, node }],
-                    (_, Some(l), Some(o)) if voters >= 3 && self.luck.one_in(2) => vec![
-                        PeerChange::Voter { id: l.id, node: l.node },
-                        PeerChange::Learner { id: o.id, node: o.node },
-                    ],
-                    (_, Some(l), _) if self.luck.one_in(2) => vec![PeerChange::Voter { id: l.id, node: l.node }],
-                    (_, Some(l), _) => vec![PeerChange::Remove { id: l.id }],
-                    (_, None, Some(o)) if voters > 3 => vec![PeerChange::Remove { id: o.id }],
-                    _ => vec![],
-                };
-                node.propose_peers(region, id, change)
-            }
-        };
-        self.pump(h)
     }
 
     fn until(&mut self, end: u64, what: &str, mut over: impl FnMut(&Self) -> bool) -> Result<(), Violation> {
@@ -744,73 +638,5 @@ impl Sim {
         let end = self.now + 20_000;
         self.until(end, "replicas that are the same", Self::is_settled)?;
         self.look_back()
-    }
-
-    /// Whether all replicas of each region have applied the same, and the regions have all keys.
-    fn is_settled(&self) -> bool {
-        let led: Vec<_> = self
-            .hosts
-            .iter()
-            .filter_map(|h| h.node.as_ref())
-            .flat_map(|n| n.view().into_iter().filter(|v| v.leads && n.leads(v.region.id).is_ok()))
-            .collect();
-        let mut regions: Vec<_> = led.iter().map(|v| &v.region).collect();
-        regions.sort_by(|a, b| a.start.cmp(&b.start));
-        let mut at: Option<&[u8]> = Some(b"");
-        for r in &regions {
-            if at != Some(r.start.as_slice()) {
-                return false;
-            }
-            at = (!r.end.is_empty()).then_some(r.end.as_slice());
-        }
-        at.is_none()
-            && led.iter().all(|v| {
-                v.applied == v.last
-                    && v.region.peers.iter().all(|p| {
-                        let data = &self.hosts[p.node as usize - 1].disk.data;
-                        data.regions
-                            .get(&v.region.id)
-                            .is_some_and(|s| !s.gone && s.applied == v.applied)
-                    })
-            })
-    }
-
-    fn look_back(&mut self) -> Result<(), Violation> {
-        let mut hashes: BTreeMap<RegionId, u64> = BTreeMap::new();
-        let led: Vec<_> = self
-            .hosts
-            .iter()
-            .filter_map(|h| h.node.as_ref())
-            .flat_map(Node::view)
-            .filter(|v| v.leads)
-            .collect();
-        for v in led {
-            for p in &v.region.peers {
-                let hash = region_hash(&self.hosts[p.node as usize - 1].disk.data, &v.region)?;
-                if *hashes.entry(v.region.id).or_insert(hash) != hash {
-                    return Err(Violation::new(format!(
-                        "region {}: replicas differ at the end",
-                        v.region.id
-                    )));
-                }
-            }
-        }
-        for (key, ops) in &self.histories.0 {
-            self.report.operations += ops.len() as u64;
-            match is_linearizable(ops) {
-                Some(true) => {}
-                None => self.report.unclear += 1,
-                Some(false) => {
-                    return Err(Violation::new(format!(
-                        "key {} is not linearizable: {ops:?}",
-                        String::from_utf8_lossy(KEYS[*key])
-                    )));
-                }
-            }
-        }
-        self.report.transfers = self.books.transfers;
-        self.report.audits = self.books.audits;
-        self.report.resolved = self.books.resolved;
-        Ok(())
     }
 }

@@ -231,7 +231,11 @@ impl Server {
         let Some(w) = self.waiting.get_mut(&id) else {
             return Ok(());
         };
-        let here = disk.data.regions.get(&w.region).filter(|s| !s.gone);
+        let here = disk
+            .data
+            .regions
+            .get(&w.region)
+            .filter(|s| !s.gone && s.merging.is_none());
         let mine = here.is_some_and(|s| w.ask.keys().iter().all(|k| s.region.contains(k)));
         if r.is_err() || !mine || w.sure.is_some_and(|t| node.leads(w.region) != Ok(t)) {
             return self.finish(node, disk, id, Answer::Refused);

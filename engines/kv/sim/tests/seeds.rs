@@ -46,6 +46,9 @@ fn what_must_hold_holds() {
                 all.crashes += r.crashes;
                 all.elections += r.elections;
                 all.splits += r.splits;
+                all.merges += r.merges;
+                all.merges_by_snapshot += r.merges_by_snapshot;
+                all.merge_rollbacks += r.merge_rollbacks;
                 all.changes += r.changes;
                 all.snapshots += r.snapshots;
                 all.unclear += r.unclear;
@@ -70,6 +73,8 @@ fn what_must_hold_holds() {
             ("crashes", all.crashes),
             ("elections", all.elections / 5),
             ("splits", all.splits),
+            ("merges", all.merges),
+            ("rollbacks of merges", all.merge_rollbacks),
             ("changes of peers", all.changes),
             ("snapshots", all.snapshots),
         ] {

@@ -16,7 +16,7 @@ impl Service {
         let at = Place { region, epoch: None };
         let (mut from, mut gone) = (None::<Vec<u8>>, 0);
         loop {
-            let term = self.lead(at, &[])?.term;
+            let led = self.lead(at, &[])?;
             let begin = from.take();
             let work = move |view: &View, region: &Region| {
                 let start = begin.unwrap_or_else(|| region.start.clone());
@@ -26,7 +26,7 @@ impl Service {
             let found = self.look(at, Vec::new(), work).await?;
             if !found.writes.is_empty() {
                 gone += found.writes.len();
-                self.write(region, Some(term), found.writes).await?;
+                self.write(region, Some(&led), found.writes).await?;
             }
             match found.next {
                 Some(next) => from = Some(next),
@@ -76,7 +76,7 @@ impl Service {
         Self::finish(async move {
             let keys = vec![key.clone()];
             let _turn = this.0.turns.take(keys.clone()).await;
-            let term = this.lead(at, &keys)?.term;
+            let led = this.lead(at, &keys)?;
             let stored = key.clone();
             let now = now_ms() / 1000;
             let read = move |view: &View, _: &Region| {
@@ -85,7 +85,7 @@ impl Service {
             };
             let dead = this.look(at, keys, read).await?;
             if dead {
-                this.write(at.region, Some(term), vec![Modify::Delete(Cf::Raw, key)])
+                this.write(at.region, Some(&led), vec![Modify::Delete(Cf::Raw, key)])
                     .await?;
             }
             Ok(dead)

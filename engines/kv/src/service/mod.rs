@@ -5,8 +5,10 @@
 //! applied, and is proposed for the term in which it looked. Work that was begun is finished even when the client has gone:
 //! a turn that ended early would let the next one look too soon.
 
+mod hot;
 mod keep;
 mod raw;
+mod replica;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -23,6 +25,7 @@ use crate::turns::{Horizon, Turns};
 use crate::{MemberHandle, Placement, Version, View};
 
 pub use raw::{RawPair, Swapped};
+pub use replica::ReadMode;
 
 /// Reads of the disk at once: as many connections as a node's data has.
 pub(crate) const READERS: usize = 4;
@@ -80,7 +83,15 @@ pub struct Traffic {
 
 /// A node's service. Clones are the same.
 #[derive(Debug, Clone)]
-pub struct Service(Arc<Inner>);
+pub struct Service(Arc<Inner>, Access);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Access {
+    /// Reads need the leadership, and confirm it.
+    Leader,
+    /// This replica is known to have what the one read at hand needs.
+    Replica,
+}
 
 #[derive(Debug)]
 struct Inner {
@@ -94,21 +105,29 @@ struct Inner {
     waiting: AtomicU64,
     graph: Arc<Mutex<WaitGraph>>,
     traffic: Mutex<HashMap<RegionId, Traffic>>,
+    /// For each region: the version of its range, and the timestamp up to which this replica has every commit.
+    safe_ts: Mutex<HashMap<RegionId, (u64, Ts)>>,
+    hot: Mutex<hot::HotKeys>,
 }
 
 impl Service {
     pub(crate) fn new(member: MemberHandle, placement: Placement, graph: Arc<Mutex<WaitGraph>>) -> Self {
-        Self(Arc::new(Inner {
-            member,
-            placement,
-            turns: Turns::new(),
-            horizon: Horizon::default(),
-            reads: Semaphore::new(READERS),
-            unlocked: Notify::new(),
-            waiting: AtomicU64::new(0),
-            graph,
-            traffic: Mutex::default(),
-        }))
+        Self(
+            Arc::new(Inner {
+                member,
+                placement,
+                turns: Turns::new(),
+                horizon: Horizon::default(),
+                reads: Semaphore::new(READERS),
+                unlocked: Notify::new(),
+                waiting: AtomicU64::new(0),
+                graph,
+                traffic: Mutex::default(),
+                safe_ts: Mutex::default(),
+                hot: Mutex::default(),
+            }),
+            Access::Leader,
+        )
     }
 
     /// The graph of waiting transactions for [`Service::new`]; one for all nodes of a process.
@@ -171,6 +190,9 @@ impl Service {
     ) -> Result<T, Fail> {
         let region = at.region;
         self.count(region, |t| t.reads += 1);
+        if let Some(key) = keys.first() {
+            self.0.hot.lock().touch(key);
+        }
         let _permit = self.0.reads.acquire().await;
         let member = self.0.member.clone();
         let work = move || {
@@ -184,6 +206,10 @@ impl Service {
             if !same || keys.iter().any(|k| !state.region.contains(k)) {
                 return Err(Refusal::StaleEpoch(Box::new(state.region)).into());
             }
+            // Its keys may be the neighbour's already, on another node.
+            if state.merging.is_some() {
+                return Err(Refusal::Busy(region).into());
+            }
             f(&view, &state.region)
         };
         tokio::task::spawn_blocking(work)
@@ -191,15 +217,24 @@ impl Service {
             .unwrap_or_else(|e| Err(Fail::Bad(format!("a read ended early: {e}"))))
     }
 
-    async fn write(&self, region: RegionId, term: Option<u64>, writes: Vec<Modify>) -> Result<(), Fail> {
+    async fn write(&self, region: RegionId, led: Option<&Standing>, writes: Vec<Modify>) -> Result<(), Fail> {
         let size: usize = writes.iter().map(Modify::size).sum();
         if size > LARGEST_WRITE {
             return Err(Fail::Bad(format!(
                 "a write of {size} bytes is too large; {LARGEST_WRITE} are the most"
             )));
         }
+        // Other writes have looked at their keys, and were counted then.
+        if let (None, Some(first)) = (led, writes.first()) {
+            self.0.hot.lock().touch(first.key());
+        }
         let unlocks = writes.iter().any(|m| matches!(m, Modify::Delete(Cf::Lock, _)));
-        match self.0.member.propose(region, term, writes).await? {
+        match self
+            .0
+            .member
+            .propose_fenced(region, led.map(Into::into).unwrap_or_default(), writes)
+            .await?
+        {
             Outcome::Written => {}
             Outcome::StaleEpoch(now) => return Err(Refusal::StaleEpoch(now).into()),
             Outcome::Refused(_) => {
@@ -239,6 +274,9 @@ impl Service {
 
     /// What comes before a read at a moment: commits that did not see it are over, and the data is the newest.
     async fn read_at(&self, at: Place, ts: Ts, start: &[u8], end: &[u8]) -> Result<(), Fail> {
+        if self.1 == Access::Replica {
+            return Ok(());
+        }
         let term = self.lead(at, &[])?.term;
         self.0.horizon.reads(ts);
         self.0.horizon.wait(start, end).await;
@@ -452,12 +490,12 @@ impl Service {
     async fn step_once(&self, at: Place, step: Arc<Step>) -> Result<Reply, Fail> {
         let keys: Vec<Vec<u8>> = step.keys().into_iter().map(encode_bytes).collect();
         let _turn = self.0.turns.take(keys.clone()).await;
-        let term = self.lead(at, &keys)?.term;
+        let led = self.lead(at, &keys)?;
         let is_quick = matches!(&*step, Step::Prewrite(p) if p.one_phase || p.async_commit.is_some());
-        if is_quick && !self.0.horizon.is_synced(at.region, term) {
+        if is_quick && !self.0.horizon.is_synced(&led) {
             // Whoever led before may have answered reads that are not known here.
             let now = self.0.placement.now().await?;
-            self.0.horizon.synced(at.region, term, now);
+            self.0.horizon.synced(&led, now);
         }
         let _quick = is_quick.then(|| self.0.horizon.begin(&keys));
         if let Some(ts) = step.reads_at() {
@@ -466,9 +504,9 @@ impl Service {
         let max = self.0.horizon.latest();
         let done = self.look(at, keys, move |view, _| Ok(step.run(view, max)?)).await?;
         if done.writes.is_empty() {
-            self.sure(at.region, term).await?;
+            self.sure(at.region, led.term).await?;
         } else {
-            self.write(at.region, Some(term), done.writes).await?;
+            self.write(at.region, Some(&led), done.writes).await?;
         }
         Ok(done.reply)
     }

@@ -3,7 +3,7 @@
 use qd_kv_model::{Cf, Direction, Modify, Range, RawValue, Region, Snapshot, Space};
 use qd_kv_txn::TxnError;
 
-use super::{Fail, Place, Service, cut};
+use super::{Access, Fail, Place, Service, cut};
 use crate::View;
 use crate::placement::now_ms;
 
@@ -20,14 +20,22 @@ pub struct Swapped {
 }
 
 impl Service {
+    /// Waits until the data has everything that was acknowledged.
+    async fn read_index(&self, at: Place, keys: &[Vec<u8>]) -> Result<(), Fail> {
+        if self.1 == Access::Leader {
+            self.lead(at, keys)?;
+            self.0.member.confirm(at.region).await?;
+        }
+        Ok(())
+    }
+
     /// Reads raw keys: those that are there, with their value and the end of their life.
     ///
     /// # Errors
     /// When this is not the place or time, or the data cannot be read.
     pub async fn raw_get(&self, at: Place, keys: Vec<Vec<u8>>) -> Result<Vec<(Vec<u8>, RawValue)>, Fail> {
         let stored: Vec<Vec<u8>> = keys.iter().map(|k| Space::Raw.stored(k)).collect();
-        self.lead(at, &stored)?;
-        self.0.member.confirm(at.region).await?;
+        self.read_index(at, &stored).await?;
         self.look(at, stored, move |view, _| {
             let now = now_ms() / 1000;
             let mut out = Vec::new();
@@ -53,8 +61,7 @@ impl Service {
         limit: usize,
         direction: Direction,
     ) -> Result<Vec<(Vec<u8>, RawValue)>, Fail> {
-        self.lead(at, &[])?;
-        self.0.member.confirm(at.region).await?;
+        self.read_index(at, &[]).await?;
         let (start, end) = (Space::Raw.stored(start), Space::Raw.stored_end(end));
         self.look(at, Vec::new(), move |view, region| {
             let Some((mut start, mut end)) = cut(&start, &end, region) else {
@@ -158,14 +165,14 @@ impl Service {
             let stored = Space::Raw.stored(&key);
             let keys = vec![stored.clone()];
             let _turn = this.0.turns.take(keys.clone()).await;
-            let term = this.lead(at, &keys)?.term;
+            let led = this.lead(at, &keys)?;
             let now = now_ms() / 1000;
             let look = stored.clone();
             let read = move |view: &View, _: &Region| Ok(raw_value(view, &look, now)?.map(|v| v.value));
             let before = this.look(at, keys, read).await?;
             if before != expected {
                 // Nothing is written, so nothing says that this is still the leader.
-                this.sure(at.region, term).await?;
+                this.sure(at.region, led.term).await?;
                 return Ok(Swapped { done: false, before });
             }
             let write = match value {
@@ -175,7 +182,7 @@ impl Service {
                 }
                 None => Modify::Delete(Cf::Raw, stored),
             };
-            this.write(at.region, Some(term), vec![write]).await?;
+            this.write(at.region, Some(&led), vec![write]).await?;
             Ok(Swapped { done: true, before })
         })
         .await

@@ -42,7 +42,7 @@ pub enum StoreError {
         wanted: String,
     },
     /// What is there cannot be right.
-    #[error("{}: damaged: {what}; take the node out of the cluster and let it come back empty", path.display())]
+    #[error("{}: damaged: {what}; run `qd kv remove-node` on the node, then delete its directory", path.display())]
     Damaged {
         /// The database.
         path: PathBuf,
@@ -85,8 +85,17 @@ pub enum StoreError {
 
 impl StoreError {
     pub(crate) fn sql(what: &'static str, path: &Path) -> impl FnOnce(rusqlite::Error) -> Self {
-        let path = path.to_owned();
-        move |source| Self::Sqlite { what, path, source }
+        use rusqlite::ErrorCode::{DatabaseCorrupt, NotADatabase};
+        move |source| {
+            let path = path.to_owned();
+            match source.sqlite_error_code() {
+                Some(DatabaseCorrupt | NotADatabase) => Self::Damaged {
+                    path,
+                    what: source.to_string(),
+                },
+                _ => Self::Sqlite { what, path, source },
+            }
+        }
     }
 
     /// Whether the disk has no room: a state that can pass, in which a node answers that it is busy.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use qd_kv_model::{Cf, Direction, Modify, Pair, Range, ReadError, RegionId, RegionState, Snapshot};
-use rusqlite::{Connection, OptionalExtension, params};
+use rusqlite::{Connection, OptionalExtension, ffi, params};
 
 use crate::pragma::{self, Sync};
 use crate::{Checkpoint, Durable, StoreDir, StoreError};
@@ -32,11 +32,12 @@ impl KvDb {
         let mut tables = String::new();
         for cf in Cf::ALL {
             tables += &format!(
-                "CREATE TABLE IF NOT EXISTS cf_{cf} (key BLOB PRIMARY KEY, value BLOB NOT NULL) WITHOUT ROWID;"
+                "CREATE TABLE IF NOT EXISTS cf_{cf} (key BLOB PRIMARY KEY, value BLOB NOT NULL, sum INTEGER) WITHOUT ROWID;"
             );
         }
         tables += "CREATE TABLE IF NOT EXISTS region (id INTEGER PRIMARY KEY, state BLOB NOT NULL);";
         db.execute_batch(&tables).map_err(StoreError::sql("set up", &path))?;
+        upgrade(&db).map_err(StoreError::sql("upgrade", &path))?;
         dir.sync()?;
         let mut this = Self {
             db,
@@ -45,6 +46,7 @@ impl KvDb {
             applied: BTreeMap::new(),
             failed: false,
         };
+        this.check()?;
         let regions = this.load()?;
         this.applied = regions.iter().map(|r| (r.region.id, r.applied)).collect();
         this.checkpoint()?;
@@ -120,24 +122,50 @@ impl KvDb {
         Ok(done)
     }
 
-    /// What SQLite finds wrong with the file, which takes as long as reading it does.
+    /// Checks the file's structure and every row's checksum, which takes as long as reading it does.
     ///
     /// # Errors
     /// When it is damaged, with the first finding, or cannot be read.
     pub fn check(&self) -> Result<(), StoreError> {
-        let first: String = self
-            .db
-            .query_row("PRAGMA integrity_check(1)", [], |r| r.get(0))
-            .map_err(StoreError::sql("check", &self.path))?;
-        if first == "ok" {
-            Ok(())
-        } else {
-            Err(StoreError::Damaged {
-                path: self.path.clone(),
-                what: first,
-            })
+        pragma::check(&self.db, &self.path)?;
+        for cf in Cf::ALL {
+            let verify = || {
+                self.db
+                    .prepare(&format!("SELECT key, value, sum FROM cf_{cf}"))?
+                    .query_map([], verified)?
+                    .try_for_each(|row| row.map(drop))
+            };
+            verify().map_err(StoreError::sql("check", &self.path))?;
+        }
+        Ok(())
+    }
+}
+
+/// Rows of the first format have no checksum until they are written again.
+fn upgrade(db: &Connection) -> rusqlite::Result<()> {
+    for cf in Cf::ALL {
+        if db.prepare(&format!("SELECT * FROM cf_{cf}"))?.column_count() == 2 {
+            db.execute_batch(&format!("ALTER TABLE cf_{cf} ADD COLUMN sum INTEGER"))?;
         }
     }
+    Ok(())
+}
+
+fn checksum(key: &[u8], value: &[u8]) -> u32 {
+    crc32c::crc32c_append(crc32c::crc32c(key), value)
+}
+
+/// The pair of a row of key, value and checksum. SQLite itself does not notice changed bytes within a row.
+fn verified(row: &rusqlite::Row<'_>) -> rusqlite::Result<Pair> {
+    let (key, value, sum): (Vec<u8>, Vec<u8>, Option<u32>) = row.try_into()?;
+    if sum.is_some_and(|sum| sum != checksum(&key, &value)) {
+        let what = format!("the row of key {} has a wrong checksum", key.escape_ascii());
+        return Err(rusqlite::Error::SqliteFailure(
+            ffi::Error::new(ffi::SQLITE_CORRUPT),
+            Some(what),
+        ));
+    }
+    Ok((key, value))
 }
 
 /// Writes that become one commit.
@@ -170,7 +198,11 @@ impl KvBatch<'_> {
     /// # Errors
     /// As [`KvBatch::modify`].
     pub fn put(&mut self, cf: Cf, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
-        self.run(|db| db.prepare_cached(sql_put(cf))?.execute(params![key, value]).map(drop))
+        self.run(|db| {
+            db.prepare_cached(sql_put(cf))?
+                .execute(params![key, value, checksum(key, value)])
+                .map(drop)
+        })
     }
 
     /// Takes a key away.
@@ -188,7 +220,9 @@ impl KvBatch<'_> {
     pub fn modify(&mut self, m: &Modify) -> Result<(), StoreError> {
         self.run(|db| {
             match m {
-                Modify::Put(cf, k, v) => db.prepare_cached(sql_put(*cf))?.execute(params![k, v])?,
+                Modify::Put(cf, k, v) => db
+                    .prepare_cached(sql_put(*cf))?
+                    .execute(params![k, v, checksum(k, v)])?,
                 Modify::Delete(cf, k) => db.prepare_cached(sql_delete(*cf))?.execute(params![k])?,
                 Modify::DeleteRange(cf, a, b) if b.is_empty() => db
                     .prepare_cached(&format!("DELETE FROM cf_{cf} WHERE key>=?1"))?
@@ -275,10 +309,10 @@ impl Snapshot for KvBatch<'_> {
 
 const fn sql_put(cf: Cf) -> &'static str {
     match cf {
-        Cf::Default => "INSERT OR REPLACE INTO cf_default VALUES (?1,?2)",
-        Cf::Lock => "INSERT OR REPLACE INTO cf_lock VALUES (?1,?2)",
-        Cf::Write => "INSERT OR REPLACE INTO cf_write VALUES (?1,?2)",
-        Cf::Raw => "INSERT OR REPLACE INTO cf_raw VALUES (?1,?2)",
+        Cf::Default => "INSERT OR REPLACE INTO cf_default VALUES (?1,?2,?3)",
+        Cf::Lock => "INSERT OR REPLACE INTO cf_lock VALUES (?1,?2,?3)",
+        Cf::Write => "INSERT OR REPLACE INTO cf_write VALUES (?1,?2,?3)",
+        Cf::Raw => "INSERT OR REPLACE INTO cf_raw VALUES (?1,?2,?3)",
     }
 }
 
@@ -293,10 +327,10 @@ const fn sql_delete(cf: Cf) -> &'static str {
 
 const fn sql_get(cf: Cf) -> &'static str {
     match cf {
-        Cf::Default => "SELECT value FROM cf_default WHERE key=?1",
-        Cf::Lock => "SELECT value FROM cf_lock WHERE key=?1",
-        Cf::Write => "SELECT value FROM cf_write WHERE key=?1",
-        Cf::Raw => "SELECT value FROM cf_raw WHERE key=?1",
+        Cf::Default => "SELECT key, value, sum FROM cf_default WHERE key=?1",
+        Cf::Lock => "SELECT key, value, sum FROM cf_lock WHERE key=?1",
+        Cf::Write => "SELECT key, value, sum FROM cf_write WHERE key=?1",
+        Cf::Raw => "SELECT key, value, sum FROM cf_raw WHERE key=?1",
     }
 }
 
@@ -319,7 +353,7 @@ pub(crate) fn region(db: &Connection, path: &std::path::Path, id: RegionId) -> R
 pub(crate) fn get(db: &Connection, cf: Cf, key: &[u8]) -> Result<Option<Vec<u8>>, ReadError> {
     let run = || {
         db.prepare_cached(sql_get(cf))?
-            .query_row([key], |r| r.get(0))
+            .query_row([key], |r| Ok(verified(r)?.1))
             .optional()
     };
     run().map_err(read_error(cf))
@@ -338,11 +372,10 @@ pub(crate) fn scan(
     };
     let end = if range.end.is_empty() { "?2=?2" } else { "key<?2" };
     let run = || -> rusqlite::Result<Vec<Pair>> {
-        let sql = format!("SELECT key, value FROM cf_{cf} WHERE key>=?1 AND {end} ORDER BY key{order} LIMIT ?3");
+        let sql = format!("SELECT key, value, sum FROM cf_{cf} WHERE key>=?1 AND {end} ORDER BY key{order} LIMIT ?3");
         let limit = i64::try_from(limit).unwrap_or(i64::MAX);
         let mut q = db.prepare_cached(&sql)?;
-        q.query_map(params![range.start, range.end, limit], |r| Ok((r.get(0)?, r.get(1)?)))?
-            .collect()
+        q.query_map(params![range.start, range.end, limit], verified)?.collect()
     };
     run().map_err(read_error(cf))
 }

@@ -19,6 +19,7 @@ mod logdb;
 mod pragma;
 mod readers;
 mod transfer;
+mod watermark;
 
 pub use dir::{Identity, StoreDir};
 pub use durable::Durable;

@@ -1,12 +1,16 @@
 //! `raft.db`: the logs of all regions, and what their peers must not forget.
+//!
+//! Entries of all regions are appended to one table in the order of their writing, so that a commit touches only the table's
+//! last page, however many regions take part. Which rows are a region's is kept in memory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 
 use qd_kv_model::{HardState, LogEntry, LogWrite, RegionId, RegionLog};
 use rusqlite::{Connection, params};
 
 use crate::pragma::{self, Sync};
+use crate::watermark::Watermark;
 use crate::{Checkpoint, Durable, StoreDir, StoreError};
 
 /// The logs. Belongs to one thread, which writes for all regions.
@@ -17,6 +21,11 @@ pub struct LogDb {
     durable: Durable,
     /// The ends of the logs: the index before the first entry, and the last one.
     ends: BTreeMap<RegionId, (u64, u64)>,
+    /// The index and the row of each entry, in order.
+    rows: BTreeMap<RegionId, VecDeque<(u64, i64)>>,
+    /// Counts what was written: every entry, whose row has this number, and every commit that has anything else.
+    sequence: i64,
+    watermark: Watermark,
     failed: bool,
 }
 
@@ -43,6 +52,21 @@ fn checksum(region: RegionId, e: &LogEntry) -> u32 {
     crc32c::crc32c_append(sum, &e.data)
 }
 
+/// Takes over the entries of the first format, which kept them by region and index.
+fn upgrade(db: &Connection) -> rusqlite::Result<()> {
+    if db.prepare("SELECT 1 FROM sqlite_schema WHERE name='log'")?.exists([])? {
+        db.execute_batch(
+            "BEGIN; INSERT INTO entry SELECT *, NULL FROM log ORDER BY region, idx; DROP TABLE log; COMMIT",
+        )?;
+    }
+    Ok(())
+}
+
+fn delete_rows(db: &Connection, rows: impl IntoIterator<Item = (u64, i64)>) -> rusqlite::Result<()> {
+    let mut delete = db.prepare_cached("DELETE FROM entry WHERE id=?1")?;
+    rows.into_iter().try_for_each(|(_, id)| delete.execute([id]).map(drop))
+}
+
 impl LogDb {
     /// Opens it, or makes it, and reads all of it.
     ///
@@ -53,20 +77,31 @@ impl LogDb {
         let db = pragma::open_writer(&path, Sync::Commit, 2048)?;
         dir.claim(&db, &path, "raft")?;
         db.execute_batch(
-            "CREATE TABLE IF NOT EXISTS log (region INTEGER NOT NULL, idx INTEGER NOT NULL, term INTEGER NOT NULL,
+            "CREATE TABLE IF NOT EXISTS entry (region INTEGER NOT NULL, idx INTEGER NOT NULL, term INTEGER NOT NULL,
                  type INTEGER NOT NULL, sum INTEGER NOT NULL, context BLOB NOT NULL, data BLOB NOT NULL,
-                 PRIMARY KEY (region, idx)) WITHOUT ROWID;
+                 id INTEGER PRIMARY KEY);
+             CREATE TABLE IF NOT EXISTS sequence (only INTEGER PRIMARY KEY, last INTEGER NOT NULL);
              CREATE TABLE IF NOT EXISTS hard (region INTEGER PRIMARY KEY, term INTEGER NOT NULL, vote INTEGER NOT NULL,
                  commit_index INTEGER NOT NULL);
              CREATE TABLE IF NOT EXISTS purged (region INTEGER PRIMARY KEY, idx INTEGER NOT NULL, term INTEGER NOT NULL);",
         )
         .map_err(StoreError::sql("set up", &path))?;
+        upgrade(&db).map_err(StoreError::sql("upgrade", &path))?;
+        pragma::check(&db, &path)?;
+        let last = "SELECT max(ifnull((SELECT max(id) FROM entry), 0), ifnull((SELECT last FROM sequence), 0))";
+        let sequence = db
+            .query_row(last, [], |r| r.get(0))
+            .map_err(StoreError::sql("read the log", &path))?;
+        let watermark = Watermark::open(dir)?;
         dir.sync()?;
         let mut this = Self {
             db,
             path,
             durable,
             ends: BTreeMap::new(),
+            rows: BTreeMap::new(),
+            sequence,
+            watermark,
             failed: false,
         };
         let logs = this.load()?;
@@ -74,10 +109,16 @@ impl LogDb {
             this.ends
                 .insert(l.region, (l.purged, l.purged + l.entries.len() as u64));
         }
+        let acknowledged = this.watermark.get();
+        if sequence < acknowledged {
+            return Err(this.damaged(format!("it ends at write {sequence}, but {acknowledged} were made")));
+        }
+        // After a kill or a failed sync, what was just read may be in the kernel's cache alone.
+        this.checkpoint()?;
         Ok((this, logs))
     }
 
-    fn load(&self) -> Result<Vec<RegionLog>, StoreError> {
+    fn load(&mut self) -> Result<Vec<RegionLog>, StoreError> {
         let err = || StoreError::sql("read the log", &self.path);
         let mut logs: BTreeMap<RegionId, RegionLog> = BTreeMap::new();
         let of = |region: i64, logs: &mut BTreeMap<RegionId, RegionLog>| -> RegionId {
@@ -110,7 +151,7 @@ impl LogDb {
         }
         let mut q = self
             .db
-            .prepare("SELECT region, idx, term, type, sum, context, data FROM log ORDER BY region, idx")
+            .prepare("SELECT region, idx, term, type, sum, context, data, id FROM entry ORDER BY id")
             .map_err(err())?;
         let mut rows = q.query([]).map_err(err())?;
         while let Some(r) = rows.next().map_err(err())? {
@@ -130,6 +171,10 @@ impl LogDb {
             if checksum(region, &entry) != r.get::<_, u32>(4).map_err(err())? {
                 return Err(self.damaged(format!("entry {} of region {region} has a wrong checksum", entry.index)));
             }
+            self.rows
+                .entry(region)
+                .or_default()
+                .push_back((entry.index, r.get(7).map_err(err())?));
             log.entries.push(entry);
         }
         Ok(logs.into_values().collect())
@@ -157,6 +202,7 @@ impl LogDb {
         match self.write(writes) {
             Ok(written) => {
                 self.ends = ends;
+                self.watermark.set(self.sequence);
                 Ok(written)
             }
             Err(source) => {
@@ -220,22 +266,17 @@ impl LogDb {
     fn write(&mut self, writes: &[LogWrite]) -> rusqlite::Result<Written> {
         let mut written = Written::default();
         let tx = self.db.transaction()?;
-        let mut last: BTreeMap<RegionId, u64> = BTreeMap::new();
+
         for w in writes {
             match w {
                 LogWrite::Append(region, entries) => {
                     let Some(first) = entries.first() else { continue };
-                    let known = last
-                        .get(region)
-                        .or_else(|| self.ends.get(region).map(|e| &e.1))
-                        .copied();
-                    if known.is_some_and(|l| l >= first.index) {
-                        tx.prepare_cached("DELETE FROM log WHERE region=?1 AND idx>=?2")?
-                            .execute([int(*region), int(first.index)])?;
-                    }
-                    let mut put = tx.prepare_cached("INSERT INTO log VALUES (?1,?2,?3,?4,?5,?6,?7)")?;
+                    let rows = self.rows.entry(*region).or_default();
+                    delete_rows(&tx, rows.drain(rows.partition_point(|(i, _)| *i < first.index)..))?;
+                    let mut put = tx.prepare_cached("INSERT INTO entry VALUES (?1,?2,?3,?4,?5,?6,?7,?8)")?;
                     for e in entries {
                         let sum = checksum(*region, e);
+                        self.sequence += 1;
                         put.execute(params![
                             int(*region),
                             int(e.index),
@@ -243,11 +284,12 @@ impl LogDb {
                             e.kind,
                             sum,
                             e.context,
-                            e.data
+                            e.data,
+                            self.sequence
                         ])?;
                         written.entries += 1;
                         written.bytes += e.data.len() as u64;
-                        last.insert(*region, e.index);
+                        rows.push_back((e.index, self.sequence));
                     }
                 }
                 LogWrite::State(region, h) => {
@@ -255,26 +297,29 @@ impl LogDb {
                         .execute([int(*region), int(h.term), int(h.vote), int(h.commit)])?;
                 }
                 LogWrite::Reset(region, index, term) => {
-                    tx.prepare_cached("DELETE FROM log WHERE region=?1")?
-                        .execute([int(*region)])?;
+                    delete_rows(&tx, self.rows.remove(region).unwrap_or_default())?;
                     tx.prepare_cached("INSERT OR REPLACE INTO purged VALUES (?1,?2,?3)")?
                         .execute([int(*region), int(*index), int(*term)])?;
-                    last.insert(*region, *index);
                 }
                 LogWrite::Purge(region, index, term) => {
-                    tx.prepare_cached("DELETE FROM log WHERE region=?1 AND idx<=?2")?
-                        .execute([int(*region), int(*index)])?;
+                    let rows = self.rows.entry(*region).or_default();
+                    delete_rows(&tx, rows.drain(..rows.partition_point(|(i, _)| i <= index)))?;
                     tx.prepare_cached("INSERT OR REPLACE INTO purged VALUES (?1,?2,?3)")?
                         .execute([int(*region), int(*index), int(*term)])?;
                 }
                 LogWrite::Forget(region) => {
-                    for table in ["log", "hard", "purged"] {
+                    for table in ["hard", "purged"] {
                         tx.prepare_cached(&format!("DELETE FROM {table} WHERE region=?1"))?
                             .execute([int(*region)])?;
                     }
-                    last.insert(*region, 0);
+                    delete_rows(&tx, self.rows.remove(region).unwrap_or_default())?;
                 }
             }
+        }
+        if writes.iter().any(|w| !matches!(w, LogWrite::Append(..))) {
+            self.sequence += 1;
+            tx.prepare_cached("INSERT OR REPLACE INTO sequence VALUES (1,?1)")?
+                .execute([self.sequence])?;
         }
         tx.commit()?;
         Ok(written)

@@ -8,8 +8,6 @@ use crate::StoreError;
 
 /// The first version without the bug of WAL resets.
 const OLDEST: i32 = 3_051_003;
-/// Rows of 1 KiB fit a page of this size without overflow pages.
-const PAGE: u32 = 8192;
 
 /// When a commit has reached the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,12 +42,14 @@ pub(crate) fn open_writer(path: &Path, sync: Sync, cache_kib: u32) -> Result<Con
     }
     let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let db = Connection::open_with_flags(path, flags).map_err(StoreError::sql("open", path))?;
-    let level = match sync {
-        Sync::Commit => "FULL",
-        Sync::Checkpoint => "NORMAL",
+    // Every commit of the log rewrites its last page, so that is small. In the data's tables, which are indexes, rows of
+    // 1 KiB would overflow a page of 4 KiB.
+    let (level, page) = match sync {
+        Sync::Commit => ("FULL", 4096),
+        Sync::Checkpoint => ("NORMAL", 8192),
     };
     db.execute_batch(&format!(
-        "PRAGMA page_size={PAGE}; PRAGMA journal_mode=WAL; PRAGMA synchronous={level}; PRAGMA wal_autocheckpoint=0;
+        "PRAGMA page_size={page}; PRAGMA journal_mode=WAL; PRAGMA synchronous={level}; PRAGMA wal_autocheckpoint=0;
          PRAGMA busy_timeout=10000; PRAGMA cache_size=-{cache_kib}; PRAGMA temp_store=MEMORY; PRAGMA trusted_schema=OFF;"
     ))
     .map_err(StoreError::sql("set up", path))?;
@@ -90,4 +90,18 @@ pub(crate) fn checkpoint(db: &Connection, path: &Path) -> Result<Checkpoint, Sto
             what: "it has lost its WAL".to_owned(),
         }),
     }
+}
+
+/// Checks the structure of the whole file, which takes as long as reading it does.
+pub(crate) fn check(db: &Connection, path: &Path) -> Result<(), StoreError> {
+    let what: String = db
+        .query_row("PRAGMA quick_check(1)", [], |r| r.get(0))
+        .map_err(StoreError::sql("check", path))?;
+    if what == "ok" {
+        return Ok(());
+    }
+    Err(StoreError::Damaged {
+        path: path.to_owned(),
+        what: what.lines().last().unwrap_or_default().to_owned(),
+    })
 }

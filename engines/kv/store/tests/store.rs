@@ -49,7 +49,7 @@ fn state(id: u64, start: &[u8], end: &[u8], applied: u64) -> RegionState {
         peer: 11,
         applied,
         applied_term: 1,
-        gone: false,
+        ..RegionState::default()
     }
 }
 
@@ -137,13 +137,13 @@ fn gaps_and_damage_are_told() {
     }
     drop(log);
     let raw = rusqlite::Connection::open(tmp.path().join("raft.db")).unwrap();
-    raw.execute("UPDATE log SET data=x'00' WHERE idx=2", []).unwrap();
+    raw.execute("UPDATE entry SET data=x'00' WHERE idx=2", []).unwrap();
     let e = LogDb::open(&dir, Durable::new()).unwrap_err();
     assert!(
         e.to_string().contains("entry 2 of region 1 has a wrong checksum"),
         "{e}"
     );
-    raw.execute("DELETE FROM log WHERE idx=1", []).unwrap();
+    raw.execute("DELETE FROM entry WHERE idx=1", []).unwrap();
     let e = LogDb::open(&dir, Durable::new()).unwrap_err();
     assert!(e.to_string().contains("entry 2 where 1 is due"), "{e}");
 }
@@ -157,11 +157,11 @@ fn files_that_are_no_databases_are_refused() {
         let dir = StoreDir::open(tmp.path(), ME).unwrap();
         assert!(matches!(
             LogDb::open(&dir, Durable::new()),
-            Err(StoreError::Sqlite { .. })
+            Err(StoreError::Damaged { .. })
         ));
         assert!(matches!(
             KvDb::open(&dir, Durable::new()),
-            Err(StoreError::Sqlite { .. })
+            Err(StoreError::Damaged { .. })
         ));
     }
 }

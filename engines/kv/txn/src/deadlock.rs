@@ -37,16 +37,14 @@ impl WaitGraph {
             path.insert(0, (waiter, holder, key.to_vec()));
             return Err(Cycle(path));
         }
-        if self
-            .edges
-            .entry(waiter)
-            .or_default()
-            .insert((holder, key.to_vec()), ())
-            .is_none()
-        {
-            self.count += 1;
-        }
+        self.insert(waiter, holder, key);
         Ok(())
+    }
+
+    /// Records a wait that is a fact already, on another node. A circle that it closes is found by the next [`Self::wait`].
+    pub fn insert(&mut self, waiter: Ts, holder: Ts, key: &[u8]) {
+        let known = self.edges.entry(waiter).or_default().insert((holder, key.to_vec()), ());
+        self.count += usize::from(known.is_none());
     }
 
     /// It waits no more at that key.

@@ -125,6 +125,23 @@ pub enum Expect {
     Same(Box<Entry>),
 }
 
+impl Expect {
+    /// For backends that compare values: nothing to compare, or the value that must be there, `None` for no value.
+    ///
+    /// # Errors
+    /// When only a part of the value was read.
+    pub fn value(self) -> Result<Option<Option<Vec<u8>>>, AskError> {
+        match self {
+            Self::Anything => Ok(None),
+            Self::Absent => Ok(Some(None)),
+            Self::Same(e) if e.is_whole() => Ok(Some(Some(e.value))),
+            Self::Same(_) => Err(AskError::Refused(
+                "read the whole value before it is changed".to_owned(),
+            )),
+        }
+    }
+}
+
 /// What comes back.
 pub type Reply = Result<Answer, AskError>;
 
@@ -214,6 +231,19 @@ pub struct Entry {
 }
 
 impl Entry {
+    /// A key with the first `most` bytes of its value.
+    pub fn cut(key: Vec<u8>, mut value: Vec<u8>, modified: u64, most: usize) -> Self {
+        let size = Some(value.len() as u64);
+        value.truncate(most);
+        Self {
+            key,
+            value,
+            size,
+            modified,
+            ..Self::default()
+        }
+    }
+
     /// Whether the value is all there.
     pub fn is_whole(&self) -> bool {
         self.size == Some(self.value.len() as u64)

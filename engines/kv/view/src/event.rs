@@ -183,6 +183,8 @@ fn differences(before: &Picture, now: &Picture) -> Vec<Event> {
         if was.leader != region.leader {
             let node = region.leader_node();
             let (severity, text) = match node {
+                // PD does not tell terms.
+                Some(n) if region.term == 0 => (Info, format!("{about}{} leads", now.node_name(n))),
                 Some(n) => (
                     Info,
                     format!("{about}{} leads in term {}", now.node_name(n), region.term),

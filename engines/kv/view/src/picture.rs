@@ -184,6 +184,8 @@ pub struct Region {
     pub bytes: Option<u64>,
     /// What it has to do.
     pub load: Load,
+    /// The keys that are used most, the first most, each with a lower bound of its requests a second.
+    pub hot_keys: Vec<(Vec<u8>, f64)>,
 }
 
 /// Operations a second, lately.

@@ -77,7 +77,9 @@ impl Picture {
             }
             Action::Split { region, key } => {
                 let region = self.known_region(*region)?;
-                match region.contains(key) && *key != region.start {
+                // Raw keys lie behind all others, whatever the letters say.
+                let place = |key: &[u8]| (key.starts_with(b"raw:"), key.to_vec());
+                match place(&region.start) < place(key) && (region.end.is_empty() || place(key) < place(&region.end)) {
                     true => Ok(()),
                     false => refuse("the key does not lie within the region".to_owned()),
                 }

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 use tonic::{IntoStreamingRequest, Request, Status, Streaming};
 use tonic_prost::ProstCodec;
 
-use crate::{etcd, fault, kv, pd, peers};
+use crate::{fault, kv, pd, peers};
 
 /// The largest message that is sent or taken, in bytes.
 pub(crate) const LARGEST: usize = 64 << 20;
@@ -76,12 +76,6 @@ calls! { "pdpb.PD":
     "SplitRegions" pd::SplitRegionsRequest => SplitRegionsResponse,
 }
 
-calls! { "etcdserverpb.KV":
-    "Put" etcd::PutRequest => PutResponse,
-    "Range" etcd::RangeRequest => RangeResponse,
-    "DeleteRange" etcd::DeleteRangeRequest => DeleteRangeResponse,
-}
-
 calls! { "quarterdeck.Peers":
     "Talk" peers::Frame => Frame,
     "GetTimestamps" pd::GetTimestampsRequest => GetTimestampsResponse,
@@ -114,22 +108,6 @@ regional! {
     UnsafeDestroyRangeResponse RawGetResponse RawBatchGetResponse RawGetKeyTtlResponse RawPutResponse
     RawBatchPutResponse RawDeleteResponse RawBatchDeleteResponse RawScanResponse RawBatchScanResponse
     RawDeleteRangeResponse RawCasResponse SplitRegionResponse
-}
-
-/// A way to an address (`host:port`, with or without `http://`). It is connected when it is used first.
-///
-/// # Errors
-/// When the address is none.
-pub fn connect(address: &str) -> Result<Channel, tonic::transport::Error> {
-    let url = if address.contains("://") {
-        address.to_owned()
-    } else {
-        format!("http://{address}")
-    };
-    Ok(Endpoint::from_shared(url)?
-        .connect_timeout(Duration::from_secs(2))
-        .tcp_nodelay(true)
-        .connect_lazy())
 }
 
 async fn ready(channel: &Channel) -> Result<Grpc<Channel>, Status> {

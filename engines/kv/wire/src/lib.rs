@@ -7,7 +7,11 @@
 //! [`Call`] ties a request to its path and its answer; [`call`] makes one, [`Routes`] answers them.
 
 mod call;
-pub mod etcd;
+pub mod dial;
+pub mod metrics;
+pub mod rest;
+pub mod tls;
+
 pub mod fault;
 pub mod kv;
 pub mod meta;
@@ -15,5 +19,5 @@ pub mod pd;
 pub mod peers;
 mod routes;
 
-pub use call::{Call, Regional, call, connect, stream};
-pub use routes::{Calls, Messages, Routes};
+pub use call::{Call, Regional, call, stream};
+pub use routes::{Calls, Messages, Routes, SlowCall};

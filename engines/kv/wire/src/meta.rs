@@ -1,5 +1,7 @@
 //! `metapb` and `keyspacepb`: stores, regions, peers, keyspaces.
 
+use std::time::{Duration, UNIX_EPOCH};
+
 /// A region's shape.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct RegionEpoch {
@@ -89,6 +91,14 @@ pub struct Store {
     /// 0 preparing, 1 serving, 2 removing, 3 removed.
     #[prost(int32, tag = "13")]
     pub node_state: i32,
+}
+
+impl Store {
+    /// Whether PD has heard of it within 20 seconds, after which PD itself calls a store disconnected.
+    pub fn is_up(&self) -> bool {
+        let heard = UNIX_EPOCH + Duration::from_nanos(self.last_heartbeat.max(0).unsigned_abs());
+        heard.elapsed().unwrap_or_default() < Duration::from_secs(20)
+    }
 }
 
 /// A cluster.

@@ -1,16 +1,17 @@
 //! Answering calls.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::convert::Infallible;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::task::{Context, Poll};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use futures::Stream;
 use http::{Request, Response};
+use parking_lot::Mutex;
 use tonic::body::Body;
 use tonic::codegen::Service;
 use tonic::server::Grpc;
@@ -33,12 +34,14 @@ pub struct Routes(Arc<HashMap<&'static str, (Method, Times)>>);
 struct Times {
     count: AtomicU64,
     recent: [AtomicU32; RECENT],
+    slow: Mutex<VecDeque<SlowCall>>,
 }
 
 impl Times {
     fn new() -> Self {
         Self {
             count: AtomicU64::new(0),
+            slow: Mutex::default(),
             recent: std::array::from_fn(|_| AtomicU32::new(0)),
         }
     }
@@ -46,6 +49,21 @@ impl Times {
 
 /// Calls of a kind whose time is remembered.
 const RECENT: usize = 128;
+
+/// A call that takes this long is in the slow log, which keeps so many of each kind.
+const SLOW: Duration = Duration::from_millis(500);
+const MOST_SLOW: usize = 8;
+
+/// A call that took half a second or more.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SlowCall {
+    /// Service and method.
+    pub path: &'static str,
+    /// When it was answered.
+    pub at: SystemTime,
+    /// How long it took.
+    pub took: Duration,
+}
 
 /// Calls of one kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -164,17 +182,38 @@ impl Routes {
 
     /// Answers a request. Calls that nobody answers are refused as unimplemented.
     pub async fn answer(&self, request: Request<Body>) -> Response<Body> {
-        match self.0.get(request.uri().path()) {
-            Some((method, times)) => {
+        match self.0.get_key_value(request.uri().path()) {
+            Some((path, (method, times))) => {
                 let begun = Instant::now();
                 let reply = method(request).await;
                 let n = times.count.fetch_add(1, Ordering::Relaxed);
-                let took = u32::try_from(begun.elapsed().as_micros()).unwrap_or(u32::MAX);
+                let took = begun.elapsed();
+                if took >= SLOW {
+                    let mut slow = times.slow.lock();
+                    slow.truncate(MOST_SLOW - 1);
+                    slow.push_front(SlowCall {
+                        path,
+                        at: SystemTime::now(),
+                        took,
+                    });
+                }
+                let took = u32::try_from(took.as_micros()).unwrap_or(u32::MAX);
                 times.recent[n as usize % RECENT].store(took, Ordering::Relaxed);
                 reply
             }
             None => Status::unimplemented(format!("{} is not answered here", request.uri().path())).into_http(),
         }
+    }
+
+    /// The slow log, the oldest first.
+    pub fn slow_calls(&self) -> Vec<SlowCall> {
+        let mut all: Vec<SlowCall> = self
+            .0
+            .values()
+            .flat_map(|(_, times)| times.slow.lock().clone())
+            .collect();
+        all.sort_by_key(|c| c.at);
+        all
     }
 
     /// How often each call was made and how long it took, by path.

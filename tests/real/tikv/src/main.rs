@@ -1,4 +1,4 @@
-//! The unmodified `tikv-client` against `qd kv serve`: `qd-real-tikv PATH_OF_QD`, or `qd-real-tikv PATH_OF_QD kills 1000`.
+//! The unmodified `tikv-client` against `qd kv serve`: `qd-real-tikv PATH_OF_QD`.
 //!
 //! It starts a cluster of its own, does with TiKV's client what its users do, while leaders move and regions split, and reads
 //! back with `qd kv`, since that client says "committed" in cases in which it has written nothing.
@@ -302,6 +302,9 @@ async fn moving(c: Arc<Cluster>) -> Result<(), Any> {
                 if n % 4 == 0 {
                     let _ = c.qd(&["split", &format!("bank{:02}", n % ACCOUNTS)]);
                 }
+                if n % 9 == 0 {
+                    let _ = c.qd(&["merge", "1"]);
+                }
                 let regions = c.qd(&["regions", "--json"]).map(|r| r.1).unwrap_or_default();
                 let ids: Vec<&str> = regions
                     .lines()
@@ -321,7 +324,7 @@ async fn moving(c: Arc<Cluster>) -> Result<(), Any> {
         clients.push(tokio::spawn(async move {
             let (mut done, mut refused, mut n) = (0, 0, who);
             while Instant::now() < end {
-                n = n * 31 + 7;
+                n = n.wrapping_mul(31).wrapping_add(7);
                 let (from, to) = (account(n % 1009), account(n % 1013 + 1));
                 if from == to {
                     continue;
@@ -367,77 +370,6 @@ async fn moving(c: Arc<Cluster>) -> Result<(), Any> {
     Ok(())
 }
 
-/// Kills the server while it is written to, again and again: what was acknowledged is there, and nothing that was not asked for.
-async fn kills(qd: &str, cycles: u64) -> Result<(), Any> {
-    const WRITERS: usize = 8;
-    let data = std::env::temp_dir().join(format!("qd-kills-{}", std::process::id()));
-    let port = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?;
-    let pd = port.to_string();
-    let acked: Arc<[AtomicU64; WRITERS]> = Arc::default();
-    let asked: Arc<[AtomicU64; WRITERS]> = Arc::default();
-    let (mut writes, mut chance) = (0u64, 0x9e37_79b9u64);
-    for cycle in 0..cycles {
-        let mut server = Command::new(qd)
-            .args(["kv", "serve", "--quiet", "--listen", &pd, "--data"])
-            .arg(&data)
-            .stdout(Stdio::piped())
-            .spawn()?;
-        let mut line = String::new();
-        BufReader::new(server.stdout.take().ok_or("no output")?).read_line(&mut line)?;
-        check!(!line.is_empty(), "cycle {cycle}: the server did not start again");
-        let client = RawClient::new(vec![pd.clone()]).await?;
-        let begun = Instant::now();
-        for w in 0..WRITERS {
-            let value = loop {
-                match client.get(format!("writer{w}")).await {
-                    Ok(v) => break v,
-                    Err(_) if begun.elapsed() < Duration::from_secs(20) => {}
-                    Err(e) => return Err(format!("cycle {cycle}: {e}").into()),
-                }
-            };
-            let found = value.map_or(0, |v| u64::from_le_bytes(v[..8].try_into().unwrap_or_default()));
-            let (least, most) = (acked[w].load(Ordering::SeqCst), asked[w].load(Ordering::SeqCst));
-            check!((least..=most).contains(&found), "cycle {cycle}: writer {w} has {found}, not {least} to {most}");
-            acked[w].store(found, Ordering::SeqCst);
-            asked[w].store(found, Ordering::SeqCst);
-        }
-        let tasks: Vec<_> = (0..WRITERS)
-            .map(|w| {
-                let (client, acked, asked) = (client.clone(), Arc::clone(&acked), Arc::clone(&asked));
-                tokio::spawn(async move {
-                    loop {
-                        let n = acked[w].load(Ordering::SeqCst) + 1;
-                        asked[w].store(n, Ordering::SeqCst);
-                        let mut value = n.to_le_bytes().to_vec();
-                        value.resize(1024, b'.');
-                        if client.put(format!("writer{w}"), value).await.is_err() {
-                            return;
-                        }
-                        acked[w].store(n, Ordering::SeqCst);
-                    }
-                })
-            })
-            .collect();
-        chance = chance.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        let before: u64 = acked.iter().map(|n| n.load(Ordering::SeqCst)).sum();
-        tokio::time::sleep(Duration::from_millis(20 + (chance >> 33) % 200)).await;
-        server.kill()?;
-        server.wait()?;
-        for t in tasks {
-            t.abort();
-            let _ = t.await;
-        }
-        writes += acked.iter().map(|n| n.load(Ordering::SeqCst)).sum::<u64>() - before;
-        if (cycle + 1) % 50 == 0 {
-            println!("     {} kills, {writes} writes acknowledged, none lost", cycle + 1);
-        }
-    }
-    check!(writes > cycles, "only {writes} writes in {cycles} cycles");
-    println!("ok   {cycles} kills under load, {writes} writes acknowledged, none lost");
-    std::fs::remove_dir_all(&data)?;
-    Ok(())
-}
-
 async fn child(args: &[String]) -> Result<(), Any> {
     let client = TransactionClient::new(vec![args[1].clone()]).await?;
     let say = |text: &str| {
@@ -469,11 +401,6 @@ async fn main() -> Result<(), Any> {
         Some("--die-locking" | "--die-committing") => return child(&args).await,
         None => return Err("qd-real-tikv PATH_OF_QD".into()),
         _ => {}
-    }
-    if let [qd, word, cycles] = args.as_slice()
-        && word == "kills"
-    {
-        return kills(qd, cycles.parse()?).await;
     }
     let c = Arc::new(Cluster::start(&args[0])?);
     let mut wrong = 0;

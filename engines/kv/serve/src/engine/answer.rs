@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use qd_core::{Clock, Overflow};
 use qd_kv::{Change as Changed, Cluster, Fail, Told, Wrote};
+use qd_kv_client::{Client, backup};
 use qd_kv_model::{
-    Admin, Cf, Command as Entered, LogEntry, Modify, NodeId, Payload, PeerId, RegionId, Role, Space, Ts,
+    Admin, Cf, Command as Entered, LogEntry, Modify, NodeId, Payload, PeerId, RegionId, Role, Space, Ts, hex,
 };
 use qd_kv_node::Refusal;
 use qd_kv_txn::WriteKind;
@@ -15,7 +16,7 @@ use qd_kv_view::{
 };
 
 use super::picture::when;
-use crate::operate::{Order, hex};
+use crate::operate::Order;
 use crate::{Server, operate};
 
 /// Bytes of a value in a list.
@@ -45,16 +46,8 @@ fn failed(e: Fail) -> AskError {
     }
 }
 
-fn entry(key: Vec<u8>, mut value: Vec<u8>, modified: Ts, most: usize) -> Entry {
-    let size = Some(value.len() as u64);
-    value.truncate(most);
-    Entry {
-        key,
-        value,
-        size,
-        modified: modified.0,
-        ..Entry::default()
-    }
+fn entry(key: Vec<u8>, value: Vec<u8>, modified: Ts, most: usize) -> Entry {
+    Entry::cut(key, value, modified.0, most)
 }
 
 /// A key for people: as it is if it can be printed.
@@ -94,6 +87,7 @@ fn words(e: &LogEntry) -> String {
     match command.payload {
         Payload::Write(all) => {
             let one = |m: &Modify| match m {
+                Modify::Put(Cf::Default, k, _) if k.is_empty() => "reserve timestamps and numbers".to_owned(),
                 Modify::Put(Cf::Lock, k, _) => format!("lock {}", stored(k)),
                 Modify::Delete(Cf::Lock, k) => format!("unlock {}", stored(k)),
                 Modify::Put(Cf::Write, k, _) => format!("commit {}", stored(k)),
@@ -116,6 +110,9 @@ fn words(e: &LogEntry) -> String {
         }
         Payload::Admin(Admin::Peers(changes)) => format!("change {} peers", changes.len()),
         Payload::Admin(Admin::Hash) => "compare the replicas".to_owned(),
+        Payload::Admin(Admin::PrepareMerge(target)) => format!("prepare to merge into region {}", target.id),
+        Payload::Admin(Admin::CommitMerge(source)) => format!("absorb region {}", source.id),
+        Payload::Admin(Admin::RollbackMerge) => "roll the merge back".to_owned(),
     }
 }
 
@@ -198,16 +195,7 @@ impl Asked {
     }
 
     async fn write(&self, of: Space, key: Vec<u8>, value: Option<Vec<u8>>, expect: Expect) -> Reply {
-        let expected = match expect {
-            Expect::Anything => None,
-            Expect::Absent => Some(None),
-            Expect::Same(e) if e.is_whole() => Some(Some(e.value)),
-            Expect::Same(_) => {
-                return Err(AskError::Refused(
-                    "read the whole value before it is changed".to_owned(),
-                ));
-            }
-        };
+        let expected = expect.value()?;
         match self.cluster.write(of, &key, value, expected).await.map_err(failed)? {
             Wrote::Done(at) => Ok(Answer::Written(at.0)),
             Wrote::Changed => {
@@ -263,12 +251,21 @@ impl Asked {
                     raw: false,
                 },
             },
-            Action::AddPeer { region, node, role } => {
-                self.cluster.add_learner(region, node).await.map_err(failed)?;
-                if role == Role::Learner {
-                    return Ok(Answer::Done(format!("node {node} gets a replica of region {region}")));
-                }
-                Order::Promote { region, node }
+            Action::Merge { region } => Order::Merge { region },
+            Action::AddPeer {
+                region,
+                node,
+                role: Role::Learner,
+            } => Order::AddLearner { region, node },
+            Action::AddPeer { region, node, .. } => Order::AddPeer { region, node },
+            Action::Snapshot { to, .. } if to.exists() => {
+                return Err(AskError::Refused(format!("{} exists already", to.display())));
+            }
+            Action::Snapshot { to, .. } => {
+                let own = [self.server.address().to_string()];
+                let saved = async { backup::save(&Client::connect(&own, Default::default()).await?, &to).await };
+                let (keys, _) = saved.await.map_err(|e| AskError::Refused(e.to_string()))?;
+                return Ok(Answer::Done(format!("{keys} keys are in {}", to.display())));
             }
             Action::RemovePeer { region, peer } => Order::RemovePeer {
                 region,
@@ -278,14 +275,7 @@ impl Asked {
                 region,
                 node: self.node_of(region, peer)?,
             },
-            Action::Compact { before } => {
-                let to = match before {
-                    Some(at) => Ts(at),
-                    None => self.moment(Space::Txn, None).await?,
-                };
-                let gone = self.cluster.compact(to).await.map_err(failed)?;
-                return Ok(Answer::Done(format!("{gone} old versions are gone")));
-            }
+            Action::Compact { before } => Order::Compact { before },
             Action::Check => {
                 let mut said = String::new();
                 for r in self.cluster.routes() {

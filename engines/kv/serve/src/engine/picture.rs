@@ -5,11 +5,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use qd_core::Timestamp;
+use qd_core::{Severity, Timestamp};
 use qd_kv::{Cluster, MemberState, Place, Route};
 use qd_kv_model::{NodeId, RegionId, Space, Ts};
 use qd_kv_node::RegionView;
-use qd_kv_view::{Backend, Latency, Load, Lock, Node, NodeState, Own, Peer, Picture, Progress, Region, Sending, Verb};
+use qd_kv_view::{
+    Backend, Event, EventKind, Latency, Load, Lock, Node, NodeState, Own, Peer, Picture, Progress, Region, Sending,
+    Timeline, Verb,
+};
 
 use crate::Server;
 
@@ -21,12 +24,17 @@ const MOST_LOCKS: usize = 1000;
 /// Over how long rates are taken.
 const RATES: Duration = Duration::from_secs(2);
 
+/// A key with so many requests in that time is hot.
+const HOT: u64 = 10;
+
 /// Looks at the cluster, and remembers what rates need.
 pub(super) struct Looks {
     cluster: Cluster,
     server: Arc<Server>,
     locks: (Option<Instant>, Vec<Lock>),
     rates: Option<(Instant, Counts)>,
+    /// Stored keys with their requests a second.
+    hot: Vec<(Vec<u8>, f64)>,
     shown: (BTreeMap<RegionId, Load>, Vec<Latency>),
 }
 
@@ -41,21 +49,10 @@ fn size(dir: &Path) -> u64 {
     files.filter_map(|f| f.metadata().ok()).map(|m| m.len()).sum()
 }
 
-/// Where a region begins or ends as people write it: raw keys, which are behind all others, with what they are.
-fn shown(key: &[u8]) -> Vec<u8> {
-    match (Space::Txn.shown(key), Space::Raw.shown(key)) {
-        (Some(k), _) => k,
-        (_, Some(k)) => [b"raw:", k.as_slice()].concat(),
-        _ => key.to_vec(),
-    }
-}
-
 /// What this backend cannot do.
 fn cannot() -> BTreeMap<Verb, String> {
     [
-        (Verb::Merge, "regions are split and not merged"),
         (Verb::AddNode, "the number of nodes is chosen when the cluster is made"),
-        (Verb::Snapshot, "`qd kv snapshot save FILE` writes one, from all nodes"),
         (Verb::Defragment, "the nodes do that by themselves"),
         (Verb::Disarm, "there are no alarms"),
         (Verb::Revoke, "there are no leases"),
@@ -71,6 +68,7 @@ impl Looks {
             server,
             locks: (None, Vec::new()),
             rates: None,
+            hot: Vec::new(),
             shown: Default::default(),
         }
     }
@@ -105,8 +103,30 @@ impl Looks {
             newest: known.map(|(newest, _)| newest.0),
             oldest: known.map(|(_, oldest)| oldest.0).filter(|ts| *ts > 0),
             cannot: cannot(),
+            timeline: self.snapshots(at),
             ..Picture::default()
         }
+    }
+
+    /// Snapshots that were installed since the last look: most are over too soon to be seen under way.
+    fn snapshots(&self, at: Timestamp) -> Timeline {
+        let mut timeline = Timeline::default();
+        for member in self.cluster.members() {
+            for event in member.events() {
+                if let qd_kv_node::Event::Installed { region, index } = event {
+                    let node = member.node();
+                    timeline.push(Event {
+                        at,
+                        kind: EventKind::Snapshot,
+                        severity: Severity::Info,
+                        node: Some(node),
+                        region: Some(region),
+                        text: format!("n{node} caught up by a snapshot of region {region} at {index}"),
+                    });
+                }
+            }
+        }
+        timeline
     }
 
     /// Rates of the last seconds.
@@ -137,6 +157,18 @@ impl Looks {
                 };
                 (*id, load)
             };
+            let services = self
+                .cluster
+                .settings()
+                .members
+                .iter()
+                .filter_map(|n| self.cluster.service(*n));
+            let mut hot: Vec<_> = services
+                .flat_map(|s| s.take_hot_keys())
+                .filter(|(_, count)| *count >= HOT)
+                .collect();
+            hot.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
+            self.hot = hot.into_iter().map(|(key, count)| (key, rate(count, 0))).collect();
             self.shown.0 = now.regions.iter().map(load).collect();
             let latency = calls.iter().map(|c| Latency {
                 name: c.name().to_owned(),
@@ -179,19 +211,22 @@ impl Looks {
         });
         let all = views.values().flat_map(|(_, all)| all);
         let term = all.filter(|v| v.region.id == r.region.id).map(|v| v.term).max();
-        let (start, end) = Space::Txn
-            .range(&r.region)
-            .unwrap_or((r.region.start.clone(), r.region.end.clone()));
         Region {
             id: r.region.id,
-            start: if start.is_empty() { start } else { shown(&start) },
-            end: if end.is_empty() { end } else { shown(&end) },
+            start: Space::label(&r.region.start),
+            end: Space::label(&r.region.end),
             epoch: r.region.epoch,
             // A leader that does not answer is one nobody should count on.
             leader: r.leader.filter(|l| of(l.node).is_some()).map(|l| l.id),
             term: term.unwrap_or(0),
             peers: peers.collect(),
             keys: None,
+            hot_keys: self
+                .hot
+                .iter()
+                .filter(|(key, _)| r.region.contains(key))
+                .map(|(key, rate)| (Space::label(key), *rate))
+                .collect(),
             bytes: None,
             load: self.shown.0.get(&r.region.id).copied().unwrap_or_default(),
         }

@@ -6,7 +6,7 @@
 use std::{
     future::Future,
     io,
-    path::{Path, PathBuf},
+    path::PathBuf,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
@@ -22,34 +22,21 @@ use tokio::{
 };
 use tokio_rustls::{
     TlsConnector,
-    rustls::{
-        self, ClientConfig, RootCertStore,
-        crypto::ring,
-        pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject},
-    },
+    rustls::{ClientConfig, pki_types::ServerName},
 };
 use tonic::{
     codegen::Service,
     transport::{Channel, Endpoint},
 };
 
+use crate::tls::{Reloading, Tls, client_config};
+
 /// How long opening a connection may take.
 const CONNECT: Duration = Duration::from_secs(2);
 /// etcd closes connections on which it is pinged more often than every five seconds.
 const KEEP_ALIVE: Duration = Duration::from_secs(8);
 /// How the error of a connection that could not be opened begins.
-pub(crate) const UNREACHED: &str = "cannot connect to ";
-
-/// Files by which both ends know each other, as etcdctl takes them.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Tls {
-    /// Authorities that are trusted, PEM; the system's if absent.
-    pub ca: Option<PathBuf>,
-    /// Our own certificate and its key, PEM.
-    pub identity: Option<(PathBuf, PathBuf)>,
-    /// The name that servers must have; the endpoint's host if absent.
-    pub name: Option<String>,
-}
+pub const UNREACHED: &str = "cannot connect to ";
 
 /// Why a cluster cannot be attached to as it was configured.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -57,6 +44,9 @@ pub enum SetupError {
     /// There is none.
     #[error("no endpoint is given; write one as http://127.0.0.1:2379")]
     NoEndpoint,
+    /// A server is given an authority alone.
+    #[error("a server needs a certificate and its key for TLS")]
+    NoIdentity,
     /// It is none.
     #[error("`{0}` is no endpoint; write it as http://127.0.0.1:2379 or https://host:2379")]
     Endpoint(String),
@@ -72,15 +62,19 @@ pub enum SetupError {
 
 /// Where a member is reached.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Address {
-    secure: bool,
+pub struct Address {
+    /// Whether it asks for TLS; nothing when it names no scheme.
+    secure: Option<bool>,
     host: String,
     port: u16,
 }
 
 impl Address {
     /// Reads `http://host:port`, `https://host:port` or `host:port`.
-    pub(crate) fn parse(text: &str) -> Result<Self, SetupError> {
+    ///
+    /// # Errors
+    /// When it is none of these.
+    pub fn parse(text: &str) -> Result<Self, SetupError> {
         let wrong = || SetupError::Endpoint(text.to_owned());
         let whole = match text.contains("://") {
             true => text.to_owned(),
@@ -94,7 +88,7 @@ impl Address {
         };
         let host = uri.host().filter(|h| !h.is_empty()).ok_or_else(wrong)?;
         Ok(Self {
-            secure,
+            secure: text.contains("://").then_some(secure),
             host: host.trim_matches(['[', ']']).to_owned(),
             port: uri.port_u16().unwrap_or(2379),
         })
@@ -110,75 +104,67 @@ impl std::fmt::Display for Address {
     }
 }
 
-/// Opens connections to members.
-#[derive(Clone)]
-pub(crate) struct Dialer {
-    config: Arc<ClientConfig>,
-    name: Option<String>,
+/// Opens connections. An address without a scheme is reached by TLS if any certificate is configured.
+#[derive(Debug, Clone)]
+pub struct Dialer {
+    config: Arc<Reloading<ClientConfig>>,
+    keep_alive: Duration,
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, SetupError> {
-    let wrong = |reason: String| SetupError::File {
-        path: path.to_owned(),
-        reason,
-    };
-    let found = CertificateDer::pem_file_iter(path).map_err(|e| wrong(e.to_string()))?;
-    let all: Vec<_> = found.collect::<Result<_, _>>().map_err(|e| wrong(e.to_string()))?;
-    match all.is_empty() {
-        true => Err(wrong("there is no certificate in it".to_owned())),
-        false => Ok(all),
+impl Default for Dialer {
+    fn default() -> Self {
+        Self::lazy(Tls::default())
     }
 }
 
 impl Dialer {
-    pub(crate) fn new(tls: &Tls) -> Result<Self, SetupError> {
-        let of = |path: &Path| {
-            let path = path.to_owned();
-            move |e: rustls::Error| SetupError::File {
-                path,
-                reason: e.to_string(),
-            }
-        };
-        let mut roots = RootCertStore::empty();
-        match &tls.ca {
-            Some(path) => {
-                for certificate in certificates(path)? {
-                    roots.add(certificate).map_err(of(path))?;
-                }
-            }
-            None => {
-                roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-            }
+    fn lazy(tls: Tls) -> Self {
+        Self {
+            config: Arc::new(Reloading::new(tls, client_config)),
+            keep_alive: KEEP_ALIVE,
         }
-        let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
-            .with_safe_default_protocol_versions()
-            .map_err(of(Path::new("TLS")))?
-            .with_root_certificates(roots);
-        let config = match &tls.identity {
-            Some((chain, key)) => {
-                let own = PrivateKeyDer::from_pem_file(key).map_err(|e| SetupError::File {
-                    path: key.clone(),
-                    reason: e.to_string(),
-                })?;
-                builder
-                    .with_client_auth_cert(certificates(chain)?, own)
-                    .map_err(of(chain))?
-            }
-            None => builder.with_no_client_auth(),
-        };
-        Ok(Self {
-            config: Arc::new(config),
-            name: tls.name.clone(),
-        })
+    }
+
+    /// With certificates, which are read now and again whenever their files have changed.
+    ///
+    /// # Errors
+    /// When one of the files cannot be used.
+    pub fn new(tls: &Tls) -> Result<Self, SetupError> {
+        let this = Self::lazy(tls.clone());
+        if this.is_secure() {
+            this.config.get()?;
+        }
+        Ok(this)
+    }
+
+    /// Pings so often on connections with calls under way; three seconds without an answer close them.
+    #[must_use]
+    pub fn with_keep_alive(self, keep_alive: Duration) -> Self {
+        Self { keep_alive, ..self }
+    }
+
+    fn is_secure(&self) -> bool {
+        *self.config.files() != Tls::default()
+    }
+
+    /// As [`Dialer::channel`], to an address as people write it.
+    ///
+    /// # Errors
+    /// When it is none.
+    pub fn channel_to(&self, address: &str) -> Result<Channel, SetupError> {
+        self.channel(&Address::parse(address)?)
     }
 
     /// A channel that connects when it is used.
-    pub(crate) fn channel(&self, address: &Address) -> Result<Channel, SetupError> {
+    ///
+    /// # Errors
+    /// When the address makes no URL.
+    pub fn channel(&self, address: &Address) -> Result<Channel, SetupError> {
         // TLS is the connector's business, so that the channel need not know of it.
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|_| SetupError::Endpoint(address.to_string()))?
             .tcp_nodelay(true)
-            .http2_keep_alive_interval(KEEP_ALIVE)
+            .http2_keep_alive_interval(self.keep_alive)
             .keep_alive_timeout(Duration::from_secs(3));
         Ok(endpoint.connect_with_connector_lazy(Connector {
             dialer: self.clone(),
@@ -196,12 +182,12 @@ impl Dialer {
     async fn connect(&self, address: &Address, alpn: &[u8]) -> io::Result<TokioIo<Box<dyn Stream>>> {
         let stream = TcpStream::connect((address.host.as_str(), address.port)).await?;
         let _ = stream.set_nodelay(true);
-        if !address.secure {
+        if !address.secure.unwrap_or_else(|| self.is_secure()) {
             return Ok(TokioIo::new(Box::new(stream)));
         }
-        let name = self.name.as_ref().unwrap_or(&address.host).clone();
+        let name = self.config.files().name.as_ref().unwrap_or(&address.host).clone();
         let name = ServerName::try_from(name).map_err(io::Error::other)?;
-        let mut config = ClientConfig::clone(&self.config);
+        let mut config = ClientConfig::clone(&*self.config.get().map_err(io::Error::other)?);
         config.alpn_protocols = vec![alpn.to_vec()];
         let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await?;
         Ok(TokioIo::new(Box::new(stream)))
@@ -217,7 +203,7 @@ fn words(e: &io::Error) -> String {
 }
 
 /// A connection of either kind.
-pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 struct Connector {
@@ -247,9 +233,9 @@ mod tests {
     #[test]
     fn endpoints_as_people_write_them() {
         let shown = |t: &str| Address::parse(t).map(|a| (a.to_string(), a.secure));
-        assert_eq!(shown("10.0.0.1"), Ok(("10.0.0.1:2379".to_owned(), false)));
-        assert_eq!(shown("https://[::1]:4000/"), Ok(("[::1]:4000".to_owned(), true)));
-        assert_eq!(shown("host:1"), Ok(("host:1".to_owned(), false)));
+        assert_eq!(shown("10.0.0.1"), Ok(("10.0.0.1:2379".to_owned(), None)));
+        assert_eq!(shown("https://[::1]:4000/"), Ok(("[::1]:4000".to_owned(), Some(true))));
+        assert_eq!(shown("host:1"), Ok(("host:1".to_owned(), None)));
         for wrong in ["", "ftp://a", "http://", "a b", "unix:///x"] {
             assert!(Address::parse(wrong).is_err(), "{wrong}");
         }

@@ -1,4 +1,4 @@
-//! What a member says in Prometheus' text form: its processor time, its memory, how long its disk takes.
+//! What a member of etcd or a store of TiKV says in Prometheus' text form: its processor time, its memory, how long its disk takes.
 //!
 //! Members that do not let everybody read it are left alone; everything here is more than is needed.
 
@@ -21,7 +21,7 @@ type Buckets = Vec<(f64, f64)>;
 
 /// What was read at one moment.
 #[derive(Debug, Clone)]
-pub(crate) struct Sample {
+pub struct Sample {
     at: Instant,
     values: BTreeMap<&'static str, f64>,
     buckets: BTreeMap<&'static str, Buckets>,
@@ -29,26 +29,28 @@ pub(crate) struct Sample {
 
 /// What comes of two samples.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
-pub(crate) struct Measures {
+pub struct Measures {
     /// The share of one processor.
-    pub(crate) cpu: Option<f32>,
+    pub cpu: Option<f32>,
     /// Bytes of memory.
-    pub(crate) memory: Option<u64>,
+    pub memory: Option<u64>,
     /// What is older is compacted away.
-    pub(crate) compacted: Option<u64>,
+    pub compacted: Option<u64>,
     /// Syncs of the log.
-    pub(crate) sync: Option<Spread>,
+    pub sync: Option<Spread>,
     /// Commits of the database.
-    pub(crate) commit: Option<Spread>,
+    pub commit: Option<Spread>,
 }
 
 /// How long something took, lately.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
-pub(crate) struct Spread {
+pub struct Spread {
     /// How many a second.
-    pub(crate) rate: f64,
-    pub(crate) p50: Duration,
-    pub(crate) p99: Duration,
+    pub rate: f64,
+    /// The median.
+    pub p50: Duration,
+    /// The 99th percentile.
+    pub p99: Duration,
 }
 
 const CPU: &str = "process_cpu_seconds_total";
@@ -81,7 +83,7 @@ fn parse(text: &str, at: Instant) -> Sample {
 }
 
 /// Asks a member.
-pub(crate) async fn read(dialer: &Dialer, address: &Address) -> Option<Sample> {
+pub async fn read(dialer: &Dialer, address: &Address) -> Option<Sample> {
     let work = async {
         let io = dialer.open(address, b"http/1.1").await.ok()?;
         let (mut sender, connection) = hyper::client::conn::http1::handshake(io).await.ok()?;
@@ -130,7 +132,7 @@ fn quantile(added: &[(f64, f64)], share: f64) -> Duration {
 
 impl Sample {
     /// What happened since an earlier sample.
-    pub(crate) fn since(&self, earlier: &Sample) -> Measures {
+    pub fn since(&self, earlier: &Sample) -> Measures {
         let seconds = self.at.duration_since(earlier.at).as_secs_f64().max(0.001);
         let value = |name| self.values.get(name).copied();
         // Numbers of this size are exact, and never negative.

@@ -1,0 +1,229 @@
+//! The keys of a cluster, be it one that speaks TiKV's protocol or an etcd.
+
+use qd_core::parse_duration;
+use qd_kv_client::{Client, ClientError, ReadFrom, Txn};
+use qd_kv_etcd::{Config, Session, Step, User};
+use qd_kv_model::{Pair, Space, Ts};
+use qd_kv_view::AskError;
+use qd_kv_wire::dial::{Dialer, SetupError};
+use qd_kv_wire::tls::Tls;
+
+use super::args::{ReadArgs, StoreArgs, TlsArgs, Where};
+use crate::Failure;
+
+impl From<ClientError> for Failure {
+    fn from(e: ClientError) -> Self {
+        Self::of(&e)
+    }
+}
+
+impl From<AskError> for Failure {
+    fn from(e: AskError) -> Self {
+        Self::failed(format!("etcd: {e}"))
+    }
+}
+
+impl From<SetupError> for Failure {
+    fn from(e: SetupError) -> Self {
+        Self::usage(e)
+    }
+}
+
+impl TlsArgs {
+    pub(super) fn files(&self) -> Tls {
+        Tls {
+            ca: self.tls_ca.clone(),
+            identity: self.tls_cert.clone().zip(self.tls_key.clone()),
+            name: None,
+        }
+    }
+
+    pub(super) fn dialer(&self) -> Result<Dialer, SetupError> {
+        Dialer::new(&self.files())
+    }
+}
+
+impl Where {
+    pub(super) async fn connect(&self) -> Result<Client, Failure> {
+        Ok(Client::connect(&self.pd, self.tls.dialer()?).await?)
+    }
+}
+
+impl StoreArgs {
+    /// The etcd, if one is named.
+    pub(super) fn etcd(&self, space: Space) -> Result<Option<Session>, Failure> {
+        if self.etcd.is_empty() {
+            return Ok(None);
+        }
+        if space == Space::Raw {
+            return Err(Failure::usage("etcd has no raw keys; leave --raw out"));
+        }
+        Ok(Some(Session::new(Config {
+            endpoints: self.etcd.clone(),
+            tls: self.at.tls.files(),
+            user: self.user.as_deref().map(user).transpose()?,
+            ..Config::default()
+        })?))
+    }
+
+    pub(super) async fn open(&self, space: Space) -> Result<Store, Failure> {
+        Ok(match (self.etcd(space)?, space) {
+            (Some(session), _) => Store::Etcd(session),
+            (None, Space::Txn) => Store::Txn(self.at.connect().await?),
+            (None, Space::Raw) => Store::Raw(self.at.connect().await?),
+        })
+    }
+
+    /// Does a command's work, on a runtime of its own.
+    pub(super) fn with<T>(
+        &self,
+        space: Space,
+        work: impl AsyncFnOnce(Store) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        super::runtime(1)?.block_on(async { work(self.open(space).await?).await })
+    }
+}
+
+fn user(text: &str) -> Result<User, Failure> {
+    let (name, password) = match text.split_once(':') {
+        Some((name, password)) => (name, Ok(password.to_owned())),
+        None => (text, std::env::var("ETCDCTL_PASSWORD")),
+    };
+    let password =
+        password.map_err(|_| Failure::usage(format!("the password of {name} is missing: set ETCDCTL_PASSWORD")))?;
+    Ok(User {
+        name: name.to_owned(),
+        password,
+    })
+}
+
+impl ReadArgs {
+    fn client(&self, client: &Client) -> Client {
+        client.reading_from(match (self.follower, &self.stale) {
+            (true, _) => ReadFrom::Follower,
+            (_, Some(_)) => ReadFrom::Stale,
+            _ => ReadFrom::Leader,
+        })
+    }
+
+    async fn begin(&self, client: &Client) -> Result<Txn, Failure> {
+        let client = self.client(client);
+        let ts = match (self.as_of, &self.stale) {
+            (Some(ts), _) => Ts(ts),
+            (_, Some(ago)) => {
+                let ago = parse_duration(ago).map_err(Failure::usage)?.as_millis() as u64;
+                Ts::compose(client.timestamp().await?.physical_ms().saturating_sub(ago), 0)
+            }
+            _ => return Ok(client.begin().await?),
+        };
+        Ok(client.begin_at(ts).await?)
+    }
+}
+
+/// One keyspace of one cluster.
+#[derive(Clone)]
+pub(super) enum Store {
+    Txn(Client),
+    Raw(Client),
+    Etcd(Session),
+}
+
+impl Store {
+    pub(super) async fn get(&self, key: &[u8], how: &ReadArgs) -> Result<Option<Vec<u8>>, Failure> {
+        Ok(match self {
+            Self::Txn(c) => how.begin(c).await?.get(key).await?,
+            Self::Raw(c) => how.client(c).raw_get(key).await?,
+            Self::Etcd(s) => s.get(key, how.as_of.unwrap_or(0)).await?.map(|e| e.value),
+        })
+    }
+
+    pub(super) async fn scan(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        limit: usize,
+        how: &ReadArgs,
+    ) -> Result<Vec<Pair>, Failure> {
+        Ok(match self {
+            Self::Txn(c) => how.begin(c).await?.scan(start, end, limit).await?,
+            Self::Raw(c) => how.client(c).raw_scan(start, end, limit).await?,
+            Self::Etcd(s) => s
+                .scan(start, end, limit, how.as_of.unwrap_or(0))
+                .await?
+                .into_iter()
+                .map(|e| (e.key, e.value))
+                .collect(),
+        })
+    }
+
+    /// The newest timestamp or revision; raw keys have none.
+    pub(super) async fn now(&self) -> Result<Option<u64>, Failure> {
+        Ok(match self {
+            Self::Txn(c) => Some(c.timestamp().await?.0),
+            Self::Raw(_) => None,
+            Self::Etcd(s) => Some(s.txn(&[]).await?.1),
+        })
+    }
+
+    /// Answers the timestamp or revision. Only raw keys have a `ttl`, in seconds.
+    pub(super) async fn put(&self, key: Vec<u8>, value: Vec<u8>, ttl: u64) -> Result<Option<u64>, Failure> {
+        Ok(match self {
+            Self::Txn(c) => Some(c.put(&key, Some(&value)).await?.0),
+            Self::Raw(c) => c.raw_put(&key, &value, ttl).await.map(|()| None)?,
+            Self::Etcd(s) => Some(s.put(key, value).await?),
+        })
+    }
+
+    pub(super) async fn put_all(&self, pairs: Vec<Pair>) -> Result<(), Failure> {
+        match self {
+            Self::Raw(c) => Ok(c.raw_put_all(&pairs).await?),
+            _ => self
+                .txn(&pairs.into_iter().map(|(k, v)| Step::Put(k, v)).collect::<Vec<_>>())
+                .await
+                .map(drop),
+        }
+    }
+
+    pub(super) async fn delete(&self, key: Vec<u8>) -> Result<(), Failure> {
+        match self {
+            Self::Txn(c) => Ok(c.put(&key, None).await.map(drop)?),
+            Self::Raw(c) => Ok(c.raw_delete(&key).await?),
+            Self::Etcd(_) => self.txn(&[Step::Delete(key)]).await.map(drop),
+        }
+    }
+
+    /// Whether it is written, and what was there.
+    pub(super) async fn swap(
+        &self,
+        key: &[u8],
+        expected: Option<&[u8]>,
+        value: &[u8],
+    ) -> Result<(bool, Option<Vec<u8>>), Failure> {
+        Ok(match self {
+            Self::Txn(c) => match c.swap(key, expected, Some(value)).await? {
+                Ok(_) => (true, expected.map(<[u8]>::to_vec)),
+                Err(found) => (false, found),
+            },
+            Self::Raw(c) => c.raw_swap(key, expected, value).await?,
+            Self::Etcd(s) => s.swap(key, expected, value).await?,
+        })
+    }
+
+    /// The value for each step that reads, and the timestamp or revision.
+    pub(super) async fn txn(&self, steps: &[Step]) -> Result<(Vec<Option<Vec<u8>>>, u64), Failure> {
+        let mut txn = match self {
+            Self::Txn(c) => c.begin().await?,
+            Self::Raw(_) => return Err(Failure::usage("raw keys have no transactions")),
+            Self::Etcd(s) => return Ok(s.txn(steps).await?),
+        };
+        let mut found = Vec::new();
+        for step in steps {
+            match step {
+                Step::Get(key) => found.push(txn.get(key).await?),
+                Step::Put(key, value) => txn.set(key, Some(value)),
+                Step::Delete(key) => txn.set(key, None),
+            }
+        }
+        Ok((found, txn.commit().await?.0))
+    }
+}

@@ -1,0 +1,66 @@
+//! `qd kv watch`.
+
+use qd_kv_model::{hex, unhex};
+use qd_kv_view::prefix_end;
+use qd_kv_wire::rest;
+use serde_json::{Value, json};
+
+use super::args::WatchArgs;
+use super::operate::at_any;
+use crate::{Failure, print};
+
+fn changed(a: &WatchArgs, key: &[u8], value: Option<&[u8]>, at: u64) {
+    print(&match value {
+        _ if a.store.at.json => {
+            let mut line = a.kind.json(key, value);
+            line["at"] = json!(at);
+            format!("{line}\n")
+        }
+        Some(value) => format!("put\t{}\t{}\n", a.kind.cell(key), a.kind.cell(value)),
+        None => format!("delete\t{}\n", a.kind.cell(key)),
+    });
+}
+
+fn heard(a: &WatchArgs, line: &[u8]) -> Result<(), Failure> {
+    let line: Value = serde_json::from_slice(line).map_err(Failure::failed)?;
+    let bytes = |name: &str| unhex(line[name].as_str()?).ok();
+    match (line["error"].as_str(), bytes("key")) {
+        (Some(why), _) => return Err(Failure::failed(why)),
+        (_, Some(key)) => changed(a, &key, bytes("value").as_deref(), line["at"].as_u64().unwrap_or(0)),
+        _ if a.store.at.json => print(&format!("{line}\n")),
+        _ if line["missed"] == true => print("missed\n"),
+        _ => {}
+    }
+    Ok(())
+}
+
+pub(super) fn run(a: &WatchArgs) -> Result<(), Failure> {
+    let prefix = a.kind.read(&a.prefix)?;
+    super::runtime(1)?.block_on(async {
+        if let Some(etcd) = a.store.etcd(a.kind.space())? {
+            return Err(etcd
+                .watch(&prefix, a.since, |key, value, at| changed(a, key, value, at))
+                .await
+                .into());
+        }
+        // To the server, zero means from now on.
+        let path = format!(
+            "/watch?raw={}&start={}&end={}&since={}",
+            u8::from(a.kind.raw),
+            hex(&prefix),
+            hex(&prefix_end(&prefix)),
+            a.since.map_or(0, |ts| ts.max(1))
+        );
+        let mut body = at_any(&a.store.at, async |channel| rest::open(channel, &path, None).await).await?;
+        let mut line = Vec::new();
+        while let Ok(Some(chunk)) = body.next().await {
+            for part in chunk.split_inclusive(|b| *b == b'\n') {
+                line.extend_from_slice(part);
+                if part.ends_with(b"\n") {
+                    heard(a, &std::mem::take(&mut line))?;
+                }
+            }
+        }
+        Err(Failure::failed("the cluster hung up"))
+    })
+}

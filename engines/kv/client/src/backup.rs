@@ -1,0 +1,194 @@
+//! Backups: everything a cluster has, as lines of JSON with a checksum in the last.
+//!
+//! Transactional keys are of one timestamp. Raw keys have no versions: each is as it was when the scan came by, with the time
+//! it had left to live.
+
+use std::fs::File;
+use std::io::{BufRead, BufReader};
+use std::path::{Path, PathBuf};
+
+use futures::future::try_join_all;
+use qd_kv_model::{Pair, Space, Ts, hex, unhex};
+use serde_json::{Value, json};
+use tokio::io::{AsyncWriteExt, BufWriter};
+
+use crate::{Client, ClientError};
+
+/// Pairs that are read or written at once.
+const STEP: usize = 256;
+
+/// Why a backup cannot be made or restored.
+#[derive(Debug, thiserror::Error)]
+pub enum BackupError {
+    /// The cluster.
+    #[error(transparent)]
+    Cluster(#[from] ClientError),
+    /// The file cannot be used.
+    #[error("{}: {}", .0.display(), .1)]
+    File(PathBuf, std::io::Error),
+    /// A line of the file is wrong.
+    #[error("{}:{}: {}", .0.display(), .1, .2)]
+    Line(PathBuf, u64, String),
+}
+
+fn failed(path: &Path) -> impl Fn(std::io::Error) -> BackupError {
+    move |e| BackupError::File(path.to_owned(), e)
+}
+
+/// FNV-1a of the lines, which is enough to find a file that was cut or changed by accident.
+fn checksum(before: Option<u64>, line: &str) -> u64 {
+    line.bytes().fold(before.unwrap_or(0xcbf2_9ce4_8422_2325), |sum, b| {
+        (sum ^ u64::from(b)).wrapping_mul(0x0100_0000_01b3)
+    })
+}
+
+/// Writes a backup while the cluster works; the file gets its name when it is whole. Answers how many keys, as of when.
+///
+/// # Errors
+/// When the cluster does not answer, or the file cannot be written.
+pub async fn save(client: &Client, path: &Path) -> Result<(u64, Ts), BackupError> {
+    let partial = path.with_added_extension("partial");
+    let saved = write(client, &partial).await;
+    match saved {
+        Ok(_) => tokio::fs::rename(&partial, path).await.map_err(failed(path))?,
+        Err(_) => drop(tokio::fs::remove_file(&partial).await),
+    }
+    saved
+}
+
+async fn write(client: &Client, path: &Path) -> Result<(u64, Ts), BackupError> {
+    let mut out = BufWriter::new(tokio::fs::File::create(path).await.map_err(failed(path))?);
+    let txn = client.begin().await?;
+    let mut text = format!(
+        "{}\n",
+        json!({"snapshot": 1, "cluster": client.cluster(), "at": txn.start().0})
+    );
+    let (mut sum, mut pairs) = (None, 0u64);
+    for raw in [false, true] {
+        let mut next = Some(Vec::new());
+        while let Some(from) = next {
+            let (page, ttls) = if raw {
+                let page = client.raw_scan(&from, &[], STEP).await?;
+                let ttls = try_join_all(page.iter().map(|pair| client.raw_ttl(&pair.0))).await?;
+                (page, ttls)
+            } else {
+                (txn.scan(&from, &[], STEP).await?, vec![Some(0); STEP])
+            };
+            next = page.get(STEP - 1).map(|(key, _)| [key.as_slice(), &[0]].concat());
+            for ((key, value), ttl) in page.iter().zip(ttls).filter(|(_, ttl)| ttl.is_some()) {
+                text += &format!(
+                    "{}\n",
+                    json!({"raw": raw, "key": hex(key), "value": hex(value), "ttl": ttl})
+                );
+                pairs += 1;
+            }
+            sum = Some(checksum(sum, &text));
+            out.write_all(std::mem::take(&mut text).as_bytes())
+                .await
+                .map_err(failed(path))?;
+        }
+    }
+    let last = format!("{}\n", json!({"pairs": pairs, "sum": sum.map(|s| format!("{s:016x}"))}));
+    out.write_all(last.as_bytes()).await.map_err(failed(path))?;
+    out.flush().await.map_err(failed(path))?;
+    out.get_ref().sync_all().await.map_err(failed(path))?;
+    Ok((pairs, txn.start()))
+}
+
+struct Lines<'p> {
+    path: &'p Path,
+    file: BufReader<File>,
+    number: u64,
+    sum: Option<u64>,
+}
+
+impl<'p> Lines<'p> {
+    fn open(path: &'p Path) -> Result<Self, BackupError> {
+        let mut this = Self {
+            path,
+            file: BufReader::new(File::open(path).map_err(failed(path))?),
+            number: 0,
+            sum: None,
+        };
+        if this.line()?["snapshot"] != 1 {
+            return Err(this.wrong("this is no snapshot of qd kv"));
+        }
+        Ok(this)
+    }
+
+    fn wrong(&self, what: impl ToString) -> BackupError {
+        BackupError::Line(self.path.to_owned(), self.number, what.to_string())
+    }
+
+    fn line(&mut self) -> Result<Value, BackupError> {
+        let mut text = String::new();
+        self.number += 1;
+        if self.file.read_line(&mut text).map_err(failed(self.path))? == 0 {
+            return Err(self.wrong("the snapshot is cut: its last line is missing"));
+        }
+        self.sum = Some(checksum(self.sum, &text));
+        serde_json::from_str(&text).map_err(|e| self.wrong(e))
+    }
+
+    /// The next pair with its seconds to live; nothing at an end that is right.
+    fn pair(&mut self) -> Result<Option<(Space, Pair, u64)>, BackupError> {
+        let (sum, line) = (self.sum.unwrap_or(0), self.line()?);
+        if line["pairs"].is_u64() {
+            let right = line["sum"] == format!("{sum:016x}");
+            return if right {
+                Ok(None)
+            } else {
+                Err(self.wrong("the snapshot was changed: its checksum is wrong"))
+            };
+        }
+        let bytes = |name: &str| unhex(line[name].as_str()?).ok();
+        let pair = bytes("key")
+            .zip(bytes("value"))
+            .ok_or_else(|| self.wrong("a line that is no key with its value"))?;
+        let space = if line["raw"] == true { Space::Raw } else { Space::Txn };
+        Ok(Some((space, pair, line["ttl"].as_u64().unwrap_or(0))))
+    }
+}
+
+/// Puts the keys of a backup into a cluster, after the whole file was found to be right. Answers how many. Reads the file on the
+/// caller's thread.
+///
+/// # Errors
+/// When the file is wrong, or the cluster does not answer; some keys may be written in the second case.
+pub async fn restore(client: &Client, path: &Path) -> Result<u64, BackupError> {
+    let (mut lines, mut pairs) = (Lines::open(path)?, 0);
+    while lines.pair()?.is_some() {
+        pairs += 1;
+    }
+    let mut lines = Lines::open(path)?;
+    let (mut batch, mut batch_space) = (Vec::new(), Space::Txn);
+    while let Some((space, pair, ttl)) = lines.pair()? {
+        if space != batch_space || batch.len() == STEP {
+            client.put_all(batch_space, &std::mem::take(&mut batch)).await?;
+            batch_space = space;
+        }
+        match ttl {
+            0 => batch.push(pair),
+            _ => client.raw_put(&pair.0, &pair.1, ttl).await?,
+        }
+    }
+    client.put_all(batch_space, &batch).await?;
+    Ok(pairs)
+}
+
+impl Client {
+    /// Writes pairs: transactional ones in one transaction, raw ones region by region.
+    ///
+    /// # Errors
+    /// When it is not done in time.
+    pub async fn put_all(&self, space: Space, pairs: &[Pair]) -> Result<(), ClientError> {
+        if space == Space::Raw {
+            return self.raw_put_all(pairs).await;
+        }
+        let mut txn = self.begin().await?;
+        for (key, value) in pairs {
+            txn.set(key, Some(value));
+        }
+        txn.commit().await.map(drop)
+    }
+}

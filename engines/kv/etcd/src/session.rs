@@ -1,0 +1,202 @@
+//! A plain client of etcd's keys, for commands that end when they are done.
+
+use std::{sync::Arc, time::Duration};
+
+use qd_kv_view::{AskError, Entry, Expect, after, prefix_end};
+
+use crate::{
+    Config, SetupError,
+    dial::Dialer,
+    keys::{self, RANGE, TXN, Write, entry, range_end},
+    proto::{
+        DeleteRequest, Done, OnlyHeader, Op, PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest,
+        TxnResponse, signed, unsigned,
+    },
+    reach::{Reach, Way, refused, unsure},
+    rpc::{Client, Login, SHORT, next},
+    watch,
+};
+
+/// Keys that are read at once.
+const PAGE: usize = 500;
+
+/// One step of a transaction.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Step {
+    /// Reads a key.
+    Get(Vec<u8>),
+    /// Gives a key a value.
+    Put(Vec<u8>, Vec<u8>),
+    /// Deletes a key.
+    Delete(Vec<u8>),
+}
+
+/// A client. The endpoints are tried in their order; clones share the connections.
+///
+/// Every call fails with [`AskError::Unavailable`] when no member answers, with [`AskError::Refused`] when etcd says no, and
+/// with [`AskError::Unknown`] when a write was sent and not answered.
+#[derive(Clone)]
+pub struct Session(Arc<Reach>);
+
+/// An empty key is none to etcd; a zero byte is the first there can be.
+fn first(key: &[u8]) -> Vec<u8> {
+    key.max(&[0]).to_vec()
+}
+
+impl Session {
+    /// Connects when it is first used. Must be called within a Tokio runtime.
+    ///
+    /// # Errors
+    /// When an endpoint or a certificate cannot be used.
+    pub fn new(config: Config) -> Result<Self, SetupError> {
+        let (dialer, login) = (Dialer::new(&config.tls)?, Arc::new(Login::new(config.user)));
+        let way = |name: String| {
+            Ok(Way {
+                node: 0,
+                client: Client::new(dialer.channel_to(&name)?, Arc::clone(&login)),
+                name,
+            })
+        };
+        let reach = Reach::default();
+        reach.ways.store(Arc::new(
+            config
+                .endpoints
+                .into_iter()
+                .map(way)
+                .collect::<Result<_, SetupError>>()?,
+        ));
+        Ok(Self(Arc::new(reach)))
+    }
+
+    /// A key as of a revision; 0 is the newest.
+    pub async fn get(&self, key: &[u8], revision: u64) -> Result<Option<Entry>, AskError> {
+        keys::read(&self.0, key, revision).await.map_err(|f| refused(&f))
+    }
+
+    /// Writes a key; answers the revision.
+    pub async fn put(&self, key: Vec<u8>, value: Vec<u8>) -> Result<u64, AskError> {
+        let put = PutRequest {
+            key,
+            value,
+            ignore_lease: false,
+        };
+        let done: OnlyHeader = self
+            .0
+            .write("/etcdserverpb.KV/Put", put, SHORT)
+            .await
+            .map_err(|f| unsure(&f))?;
+        Ok(unsigned(done.header.unwrap_or_default().revision))
+    }
+
+    /// At most `limit` keys of a range, all as of one revision; 0 is the newest. An empty `end` is the end of everything.
+    pub async fn scan(&self, start: &[u8], end: &[u8], limit: usize, revision: u64) -> Result<Vec<Entry>, AskError> {
+        let (mut all, mut revision) = (Vec::<Entry>::new(), signed(revision));
+        while all.len() < limit {
+            let ask = RangeRequest {
+                key: all.last().map_or_else(|| first(start), |e| after(&e.key)),
+                range_end: range_end(end.to_vec()),
+                limit: (limit - all.len()).min(PAGE) as i64,
+                revision,
+                ..RangeRequest::default()
+            };
+            let found: RangeResponse = self.0.read(RANGE, ask, SHORT).await.map_err(|f| refused(&f))?;
+            if revision == 0 {
+                revision = found.header.unwrap_or_default().revision;
+            }
+            let last = found.kvs.len() < PAGE;
+            all.extend(found.kvs.into_iter().map(entry));
+            if last {
+                break;
+            }
+        }
+        Ok(all)
+    }
+
+    /// Writes a key if it has the expected value, `None` for no value. Answers whether it is written, and what was there.
+    pub async fn swap(
+        &self,
+        key: &[u8],
+        expected: Option<&[u8]>,
+        value: &[u8],
+    ) -> Result<(bool, Option<Vec<u8>>), AskError> {
+        let mut found = self.get(key, 0).await?.map(Box::new);
+        while found.as_ref().map(|e| e.value.as_slice()) == expected {
+            match keys::write(
+                &self.0,
+                key.to_vec(),
+                Write::Put(value.to_vec()),
+                found.map_or(Expect::Absent, Expect::Same),
+            )
+            .await
+            {
+                Err(AskError::Changed(now)) => found = now,
+                done => return done.map(|_| (true, expected.map(<[u8]>::to_vec))),
+            }
+        }
+        Ok((false, found.map(|e| e.value)))
+    }
+
+    /// Does the steps atomically. Answers the value for each [`Step::Get`], and the revision.
+    pub async fn txn(&self, steps: &[Step]) -> Result<(Vec<Option<Vec<u8>>>, u64), AskError> {
+        let op = |step: &Step| match step.clone() {
+            Step::Get(key) => Op::Range(RangeRequest {
+                key,
+                ..RangeRequest::default()
+            }),
+            Step::Put(key, value) => Op::Put(PutRequest {
+                key,
+                value,
+                ignore_lease: false,
+            }),
+            Step::Delete(key) => Op::Delete(DeleteRequest { key }),
+        };
+        let ask = TxnRequest {
+            success: steps.iter().map(|s| RequestOp { request: Some(op(s)) }).collect(),
+            ..TxnRequest::default()
+        };
+        let done: TxnResponse = self.0.write(TXN, ask, SHORT).await.map_err(|f| unsure(&f))?;
+        let values = done.responses.into_iter().filter_map(|r| match r.response? {
+            Done::Range(mut r) => Some(r.kvs.pop().map(|kv| kv.value)),
+            _ => None,
+        });
+        Ok((values.collect(), unsigned(done.header.unwrap_or_default().revision)))
+    }
+
+    /// Calls `changed` with key, value and revision of every change below a prefix after `since`, or from now on. It goes on at
+    /// another member when its own is gone, and ends only with an error.
+    pub async fn watch(
+        &self,
+        prefix: &[u8],
+        since: Option<u64>,
+        mut changed: impl FnMut(&[u8], Option<&[u8]>, u64),
+    ) -> AskError {
+        let mut from = since.map_or(0, |revision| signed(revision).saturating_add(1));
+        loop {
+            let mut stream = match watch::open(&self.0, first(prefix), range_end(prefix_end(prefix)), from).await {
+                Ok(stream) => stream,
+                Err(fault) => return refused(&fault),
+            };
+            while let Ok(Some(r)) = next(&mut stream).await {
+                if r.compact_revision > 0 {
+                    return AskError::Refused(format!("revisions before {} are compacted away", r.compact_revision));
+                }
+                if r.canceled {
+                    return AskError::Refused(r.cancel_reason);
+                }
+                if from == 0 {
+                    from = r.header.unwrap_or_default().revision + 1;
+                }
+                for event in r.events {
+                    let kv = event.kv.unwrap_or_default();
+                    from = kv.mod_revision + 1;
+                    changed(
+                        &kv.key,
+                        (event.kind == 0).then_some(&kv.value),
+                        unsigned(kv.mod_revision),
+                    );
+                }
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
+}

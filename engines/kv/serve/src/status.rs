@@ -1,0 +1,255 @@
+//! `GET /status`: the cluster as each of its nodes says it is, in JSON.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use qd_kv::{Cluster, MemberState};
+use qd_kv_model::{NodeId, PeerId, RegionId, Role, hex};
+use qd_kv_node::RegionView;
+use qd_kv_wire::{SlowCall, rest::fetch};
+use serde::{Deserialize, Serialize};
+
+use crate::{Front, Scope};
+
+/// A node that is stopped in the middle of what it does is not waited for.
+const PATIENCE: Duration = Duration::from_millis(300);
+
+/// The cluster as each of its nodes says it is.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Status {
+    /// Its number.
+    pub cluster: u64,
+    /// Where clients come.
+    pub address: String,
+    /// The node that gives timestamps.
+    pub timestamps_by: Option<NodeId>,
+    /// The nodes.
+    pub nodes: Vec<NodeStatus>,
+    /// The regions, in the order of their keys.
+    pub regions: Vec<RegionStatus>,
+    /// The slow log of the process that was asked, the oldest first.
+    pub slow: Vec<SlowRequest>,
+}
+
+/// A request that took half a second or more.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SlowRequest {
+    /// Service and method.
+    pub method: String,
+    /// How long ago it was answered, in seconds.
+    pub age_seconds: u64,
+    /// How long it took, in milliseconds.
+    pub millis: u64,
+}
+
+impl From<&SlowCall> for SlowRequest {
+    fn from(c: &SlowCall) -> Self {
+        Self {
+            method: c.path.to_owned(),
+            age_seconds: c.at.elapsed().unwrap_or_default().as_secs(),
+            millis: c.took.as_millis() as u64,
+        }
+    }
+}
+
+/// A node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
+pub struct NodeStatus {
+    /// Its number.
+    pub node: NodeId,
+    /// `up`, `paused`, `down` or `failed`.
+    pub state: String,
+    /// Why it failed.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub why: Option<String>,
+    /// Regions it has a peer of.
+    pub regions: usize,
+    /// Regions it leads.
+    pub leads: usize,
+    /// Syncs of its log since it was started.
+    pub log_syncs: u64,
+    /// Entries in them.
+    pub log_entries: u64,
+    /// How long a sync took, in microseconds, on average.
+    pub sync_micros: u64,
+}
+
+/// A region.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RegionStatus {
+    /// Its number.
+    pub region: RegionId,
+    /// Its first key, as it is stored, in hexadecimal digits.
+    pub start: String,
+    /// The key behind its last, in hexadecimal digits; empty for none.
+    pub end: String,
+    /// Grows with every change of its peers.
+    pub conf_ver: u64,
+    /// Grows with every change of its range.
+    pub version: u64,
+    /// The node that leads it.
+    pub leader: Option<NodeId>,
+    /// Its replicas.
+    pub peers: Vec<PeerStatus>,
+}
+
+/// A replica.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerStatus {
+    /// Its number.
+    pub peer: PeerId,
+    /// Where it lives.
+    pub node: NodeId,
+    /// `voter`, `learner`, `incoming` or `demoting`.
+    pub role: String,
+    /// What it says itself; nothing if it does not answer.
+    pub says: Option<PeerSays>,
+    /// The last entry its leader knows it to have.
+    pub matched: Option<u64>,
+}
+
+/// What a replica says of itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerSays {
+    /// The newest term it has seen.
+    pub term: u64,
+    /// The last entry it knows to be committed.
+    pub commit: u64,
+    /// The last entry it has applied.
+    pub applied: u64,
+    /// The last entry of its log.
+    pub last: u64,
+    /// The entry of the last consistency check, and its hash there.
+    pub hash: Option<(u64, u64)>,
+}
+
+/// What every node that answers says of its regions.
+async fn views(cluster: &Cluster) -> Vec<(NodeId, Vec<RegionView>)> {
+    let mut all = Vec::new();
+    for m in cluster.members() {
+        if let Ok(views) = tokio::time::timeout(PATIENCE, m.look()).await {
+            all.push((m.node(), views));
+        }
+    }
+    all
+}
+
+async fn local(cluster: &Cluster, address: &str) -> Status {
+    let views = views(cluster).await;
+    let routes = cluster.routes();
+    let of = |node: NodeId, region: RegionId| {
+        let (_, all) = views.iter().find(|(n, _)| *n == node)?;
+        all.iter().find(|v| v.region.id == region)
+    };
+    let nodes = cluster.settings().members.iter().map(|node| {
+        let (state, why) = match cluster.state(*node) {
+            MemberState::Up => ("up", None),
+            MemberState::Paused => ("paused", None),
+            MemberState::Down => ("down", None),
+            MemberState::Failed(why) => ("failed", Some(why)),
+        };
+        let done = cluster.member(*node).map(|m| m.work_done()).unwrap_or_default();
+        NodeStatus {
+            node: *node,
+            state: state.to_owned(),
+            why,
+            regions: routes.iter().filter(|r| r.region.peer_on(*node).is_some()).count(),
+            leads: routes
+                .iter()
+                .filter(|r| r.leader.is_some_and(|l| l.node == *node))
+                .count(),
+            log_syncs: done.commits,
+            log_entries: done.entries,
+            sync_micros: done.micros.checked_div(done.commits).unwrap_or(0),
+        }
+    });
+    let regions = routes.iter().map(|r| {
+        let leader = r.leader.and_then(|l| of(l.node, r.region.id));
+        let peers = r.region.peers.iter().map(|p| PeerStatus {
+            peer: p.id,
+            node: p.node,
+            role: match p.role {
+                Role::Voter => "voter",
+                Role::Learner => "learner",
+                Role::Incoming => "incoming",
+                Role::Demoting => "demoting",
+            }
+            .to_owned(),
+            says: of(p.node, r.region.id).map(|v| PeerSays {
+                term: v.term,
+                commit: v.commit,
+                applied: v.applied,
+                last: v.last,
+                hash: cluster.member(p.node).and_then(|m| m.last_hash(r.region.id)),
+            }),
+            matched: leader
+                .and_then(|v| v.peers.iter().find(|x| x.peer == p.id))
+                .map(|x| x.matched),
+        });
+        RegionStatus {
+            region: r.region.id,
+            start: hex(&r.region.start),
+            end: hex(&r.region.end),
+            conf_ver: r.region.epoch.conf_ver,
+            version: r.region.epoch.version,
+            leader: r.leader.map(|l| l.node),
+            peers: peers.collect(),
+        }
+    });
+    Status {
+        cluster: cluster.settings().cluster,
+        address: address.to_owned(),
+        timestamps_by: cluster.placement().node(),
+        nodes: nodes.collect(),
+        regions: regions.collect(),
+        slow: Vec::new(),
+    }
+}
+
+impl Status {
+    /// Adds what another process says of its own nodes.
+    fn absorb(&mut self, other: Self) {
+        self.timestamps_by = self.timestamps_by.or(other.timestamps_by);
+        self.nodes.extend(other.nodes);
+        let theirs: std::collections::HashMap<_, _> = other
+            .regions
+            .iter()
+            .flat_map(|r| &r.peers)
+            .map(|p| (p.peer, p))
+            .collect();
+        for peer in self.regions.iter_mut().flat_map(|r| &mut r.peers) {
+            if let Some(their) = theirs.get(&peer.peer) {
+                peer.says = peer.says.or(their.says);
+                peer.matched = peer.matched.or(their.matched);
+            }
+        }
+    }
+}
+
+impl Front {
+    pub(crate) async fn status(&self, scope: Scope) -> Status {
+        let mut status = local(self.cluster(), &self.0.address).await;
+        let Some(others) = self.others(scope) else {
+            return status;
+        };
+        let asked = others.channels().into_iter().map(|(_, channel)| async move {
+            serde_json::from_str(&fetch(&channel, "/status?local", None, 3 * PATIENCE).await.ok()?).ok()
+        });
+        for other in join_all(asked).await.into_iter().flatten() {
+            status.absorb(other);
+        }
+        let replicas = || status.regions.iter().flat_map(|r| &r.peers).map(|p| p.node);
+        for node in replicas() {
+            if status.nodes.iter().all(|n| n.node != node) {
+                status.nodes.push(NodeStatus {
+                    node,
+                    state: "down".to_owned(),
+                    regions: replicas().filter(|n| *n == node).count(),
+                    ..NodeStatus::default()
+                });
+            }
+        }
+        status.nodes.sort_by_key(|n| n.node);
+        status
+    }
+}

@@ -1,0 +1,49 @@
+//! `raft.seq`: a lower bound of how far `raft.db` has come.
+//!
+//! SQLite takes a WAL that is cut short or damaged for one whose last commits never finished, and opens without them. Only a
+//! witness outside the database can tell that they were acknowledged. It is written after each commit and never synced, so it
+//! may lag after a loss of power, and never leads.
+
+use std::fs::{File, OpenOptions};
+use std::os::unix::fs::FileExt;
+
+use crate::{StoreDir, StoreError};
+
+#[derive(Debug)]
+pub(crate) struct Watermark(File);
+
+impl Watermark {
+    pub(crate) fn open(dir: &StoreDir) -> Result<Self, StoreError> {
+        let path = dir.file("raft.seq");
+        let file = OpenOptions::new()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(&path);
+        file.map(Self).map_err(|source| StoreError::File {
+            what: "open",
+            path,
+            source,
+        })
+    }
+
+    /// The bound; 0 when the file is new or is itself damaged.
+    pub(crate) fn get(&self) -> i64 {
+        let mut words = [[0; 8]; 2];
+        let read = self.0.read_exact_at(words.as_flattened_mut(), 0);
+        let [sequence, complement] = words.map(i64::from_le_bytes);
+        if read.is_ok() && sequence == !complement {
+            sequence
+        } else {
+            0
+        }
+    }
+
+    pub(crate) fn set(&self, sequence: i64) {
+        // If this fails the older bound stays, which is still one.
+        let _ = self
+            .0
+            .write_all_at([sequence, !sequence].map(i64::to_le_bytes).as_flattened(), 0);
+    }
+}

@@ -1,0 +1,196 @@
+//! A SQLite VFS that lies between the store and its real files, and fails as disks do (<https://sqlite.org/vfs.html>).
+//!
+//! Writes go through, and what each sector had at its last sync is remembered. A loss of power puts that back for some sectors
+//! and not for others, which drops writes, reorders them and tears pages. Sectors whose sync failed stay undecided even after a
+//! later sync succeeds, as on Linux.
+
+#![allow(unsafe_code, reason = "SQLite's VFS is a C interface; this is test support")]
+
+use std::collections::BTreeMap;
+use std::ffi::{CStr, c_char, c_int, c_void};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+
+use parking_lot::Mutex;
+use rusqlite::ffi::{self, SQLITE_OK, sqlite3_file, sqlite3_io_methods, sqlite3_vfs};
+
+const SECTOR: usize = 512;
+
+/// What a disk does wrong.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Fault {
+    /// Nothing reaches it any more: `EIO`, or the power is gone.
+    Dead,
+    /// `ENOSPC`.
+    Full,
+    /// Syncs fail.
+    SyncFails,
+    /// Syncs succeed and do nothing.
+    SyncLies,
+}
+
+#[derive(Default)]
+struct Unsynced {
+    /// What sectors had at the last sync, by offset.
+    dirty: BTreeMap<i64, [u8; SECTOR]>,
+    /// The same for those whose sync failed.
+    abandoned: BTreeMap<i64, [u8; SECTOR]>,
+}
+
+/// By directory: the fault, and how many operations succeed before it.
+static FAULTS: Mutex<BTreeMap<PathBuf, (Fault, u64)>> = Mutex::new(BTreeMap::new());
+static FILES: Mutex<BTreeMap<PathBuf, Unsynced>> = Mutex::new(BTreeMap::new());
+
+/// Everything below a directory has a fault after so many more writes and syncs.
+pub(crate) fn inject(dir: &Path, fault: Fault, after: u64) {
+    FAULTS.lock().insert(dir.to_owned(), (fault, after));
+}
+
+pub(crate) fn repair(dir: &Path) {
+    FAULTS.lock().remove(dir);
+}
+
+/// Leaves of what was not synced below a directory what a loss of power might. The databases must be closed. Returns how many
+/// sectors were lost.
+pub(crate) fn lose_power(dir: &Path, seed: u64) -> usize {
+    let mut lost = 0;
+    for (path, unsynced) in FILES.lock().extract_if(.., |path, _| path.starts_with(dir)) {
+        let Ok(file) = std::fs::OpenOptions::new().write(true).open(&path) else {
+            continue;
+        };
+        for (offset, old) in unsynced.dirty.iter().chain(&unsynced.abandoned) {
+            let mut luck = DefaultHasher::new();
+            (seed, offset, path.strip_prefix(dir).unwrap()).hash(&mut luck);
+            // All of them, half, or a few.
+            if luck.finish().is_multiple_of([1, 2, 16][seed as usize % 3]) {
+                file.write_all_at(old, offset.unsigned_abs()).unwrap();
+                lost += 1;
+            }
+        }
+    }
+    repair(dir);
+    lost
+}
+
+fn fault(path: &Path) -> Option<Fault> {
+    let mut faults = FAULTS.lock();
+    let (_, (fault, after)) = faults.iter_mut().find(|(dir, _)| path.starts_with(dir))?;
+    *after = after.saturating_sub(1);
+    (*after == 0).then_some(*fault)
+}
+
+type Open = unsafe extern "C" fn(*mut sqlite3_vfs, *const c_char, *mut sqlite3_file, c_int, *mut c_int) -> c_int;
+type Delete = unsafe extern "C" fn(*mut sqlite3_vfs, *const c_char, c_int) -> c_int;
+static REAL: OnceLock<(Open, Delete)> = OnceLock::new();
+
+/// Makes it the default VFS of this process.
+pub(crate) fn install() {
+    // SAFETY: the default VFS exists and is never freed; the copy that is registered is leaked, so it lives as long.
+    REAL.get_or_init(|| unsafe {
+        let real = *ffi::sqlite3_vfs_find(std::ptr::null());
+        let shim = sqlite3_vfs {
+            zName: c"faulty".as_ptr(),
+            xOpen: Some(open),
+            xDelete: Some(delete),
+            ..real
+        };
+        assert_eq!(ffi::sqlite3_vfs_register(Box::into_raw(Box::new(shim)), 1), SQLITE_OK);
+        (real.xOpen.unwrap(), real.xDelete.unwrap())
+    });
+}
+
+/// What an open file's `pMethods` points to, from `open` to `close`.
+#[repr(C)]
+struct Hooked {
+    methods: sqlite3_io_methods,
+    real: sqlite3_io_methods,
+    path: PathBuf,
+}
+
+unsafe extern "C" fn open(
+    vfs: *mut sqlite3_vfs,
+    name: *const c_char,
+    file: *mut sqlite3_file,
+    flags: c_int,
+    out: *mut c_int,
+) -> c_int {
+    // SAFETY: the arguments are SQLite's, for a VFS with the real one's sizes; a file that was opened has methods.
+    unsafe {
+        let code = REAL.wait().0(vfs, name, file, flags, out);
+        if code == SQLITE_OK && !name.is_null() {
+            let real = *(*file).pMethods;
+            let methods = sqlite3_io_methods {
+                xWrite: Some(write),
+                xSync: Some(sync),
+                xClose: Some(close),
+                ..real
+            };
+            let path = CStr::from_ptr(name).to_str().unwrap().into();
+            (*file).pMethods = Box::into_raw(Box::new(Hooked { methods, real, path })).cast();
+        }
+        code
+    }
+}
+
+unsafe extern "C" fn delete(vfs: *mut sqlite3_vfs, name: *const c_char, sync_dir: c_int) -> c_int {
+    // SAFETY: the arguments are SQLite's; the name is a C string.
+    unsafe {
+        let path = Path::new(CStr::from_ptr(name).to_str().unwrap());
+        if fault(path) == Some(Fault::Dead) {
+            return ffi::SQLITE_IOERR_DELETE;
+        }
+        FILES.lock().remove(path);
+        REAL.wait().1(vfs, name, sync_dir)
+    }
+}
+
+unsafe extern "C" fn close(file: *mut sqlite3_file) -> c_int {
+    // SAFETY: `open` made the box, and SQLite closes a file once.
+    unsafe {
+        let hooked = (*file).pMethods.cast::<Hooked>().cast_mut();
+        let code = (*hooked).real.xClose.unwrap()(file);
+        drop(Box::from_raw(hooked));
+        code
+    }
+}
+
+unsafe extern "C" fn write(file: *mut sqlite3_file, data: *const c_void, len: c_int, offset: i64) -> c_int {
+    // SAFETY: only files that `open` has hooked have this method.
+    let Hooked { real, path, .. } = unsafe { &*(*file).pMethods.cast::<Hooked>() };
+    match fault(path) {
+        Some(Fault::Dead) => return ffi::SQLITE_IOERR_WRITE,
+        Some(Fault::Full) => return ffi::SQLITE_FULL,
+        _ => {}
+    }
+    let mut files = FILES.lock();
+    let Unsynced { dirty, abandoned } = files.entry(path.clone()).or_default();
+    for sector in (offset - offset % SECTOR as i64..offset + i64::from(len)).step_by(SECTOR) {
+        dirty.entry(sector).or_insert_with(|| {
+            let mut old = [0u8; SECTOR];
+            // SAFETY: the buffer has that length. Beyond the file's end it stays zeros.
+            unsafe { real.xRead.unwrap()(file, old.as_mut_ptr().cast(), SECTOR as c_int, sector) };
+            abandoned.remove(&sector).unwrap_or(old)
+        });
+    }
+    // SAFETY: the arguments are SQLite's.
+    unsafe { real.xWrite.unwrap()(file, data, len, offset) }
+}
+
+/// The real disk is not asked: what a sync promises is kept here.
+unsafe extern "C" fn sync(file: *mut sqlite3_file, _flags: c_int) -> c_int {
+    // SAFETY: only files that `open` has hooked have this method.
+    let Hooked { path, .. } = unsafe { &*(*file).pMethods.cast::<Hooked>() };
+    let mut files = FILES.lock();
+    let Unsynced { dirty, abandoned } = files.entry(path.clone()).or_default();
+    match fault(path) {
+        Some(Fault::Dead | Fault::SyncFails) => {
+            abandoned.append(dirty);
+            return ffi::SQLITE_IOERR_FSYNC;
+        }
+        Some(Fault::SyncLies) => {}
+        Some(Fault::Full) | None => dirty.clear(),
+    }
+    SQLITE_OK
+}

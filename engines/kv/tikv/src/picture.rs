@@ -1,0 +1,177 @@
+//! What PD and the stores say, as a picture.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::join_all;
+use qd_kv_client::{Client, ClientError};
+use qd_kv_model::{Space, Ts};
+use qd_kv_view::{Epoch, Node, NodeId, NodeState, Peer, Picture, Region, Role, Verb};
+use qd_kv_wire::dial::{Address, Dialer};
+use qd_kv_wire::metrics::{self, Sample};
+use qd_kv_wire::{meta, pd};
+use tokio::time::timeout;
+
+/// How long PD may take.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+/// One look at the cluster.
+pub(crate) struct Look {
+    client: Client,
+    nodes: Vec<Node>,
+    regions: Vec<Region>,
+    /// The safe point and the newest timestamp.
+    times: Option<(Ts, Ts)>,
+}
+
+/// Asks, and remembers what rates need.
+pub(crate) struct Probe {
+    endpoints: Vec<String>,
+    dialer: Dialer,
+    client: Option<Client>,
+    samples: BTreeMap<NodeId, Sample>,
+}
+
+impl Probe {
+    pub(crate) fn new(endpoints: Vec<String>, dialer: Dialer) -> Self {
+        Self {
+            endpoints,
+            dialer,
+            client: None,
+            samples: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) async fn look(&mut self) -> Result<Look, String> {
+        let ask = async {
+            let client = match self.client.take() {
+                Some(client) => client,
+                None => Client::connect(&self.endpoints, self.dialer.clone()).await?,
+            };
+            Ok::<_, ClientError>((client.stores().await?, client.regions().await?, client))
+        };
+        let asked = timeout(PATIENCE, ask).await.map_err(|_| "PD does not answer")?;
+        let (mut stores, regions, client) = asked.map_err(|e| e.to_string())?;
+        stores.sort_by_key(|s| s.id);
+        let dialer = &self.dialer;
+        let samples = join_all(
+            stores
+                .iter()
+                .map(|s| async move { metrics::read(dialer, &Address::parse(&s.status_address).ok()?).await }),
+        );
+        let times = timeout(PATIENCE, async {
+            Some((client.safe_point().await.ok()?, client.timestamp().await.ok()?))
+        });
+        let (samples, times) = tokio::join!(samples, times);
+        self.client = Some(client.clone());
+        Ok(Look {
+            client,
+            nodes: stores
+                .into_iter()
+                .zip(samples)
+                .map(|(store, sample)| self.node(store, sample))
+                .collect(),
+            regions: regions.into_iter().filter_map(region).collect(),
+            times: times.ok().flatten(),
+        })
+    }
+
+    fn node(&mut self, store: meta::Store, sample: Option<Sample>) -> Node {
+        let measures = sample
+            .as_ref()
+            .zip(self.samples.get(&store.id))
+            .map(|(now, before)| now.since(before))
+            .unwrap_or_default();
+        // A status address that never answered may be closed to us; one that stops is news sooner than PD's.
+        let state = if !store.is_up() {
+            NodeState::Lost("PD has no heartbeat of it".to_owned())
+        } else if sample.is_none() && self.samples.contains_key(&store.id) {
+            NodeState::Lost("its status address does not answer".to_owned())
+        } else {
+            NodeState::Up
+        };
+        self.samples.extend(sample.map(|s| (store.id, s)));
+        Node {
+            id: store.id,
+            name: format!("store {}", store.id),
+            address: store.address,
+            state,
+            version: store.version,
+            cpu: measures.cpu,
+            memory: measures.memory,
+            errors: (store.state == 1)
+                .then(|| "offline: its regions are being moved away".to_owned())
+                .into_iter()
+                .collect(),
+            ..Node::default()
+        }
+    }
+}
+
+fn region(info: pd::RegionInfo) -> Option<Region> {
+    let region = info.region?;
+    let meta::RegionEpoch { conf_ver, version } = region.region_epoch.unwrap_or_default();
+    let peer = |p: &meta::Peer| Peer {
+        id: p.id,
+        node: p.store_id,
+        role: match p.role {
+            1 => Role::Learner,
+            2 => Role::Incoming,
+            3 => Role::Demoting,
+            _ => Role::Voter,
+        },
+        own: None,
+        progress: None,
+    };
+    Some(Region {
+        id: region.id,
+        start: Space::label(&region.start_key),
+        end: Space::label(&region.end_key),
+        epoch: Epoch { conf_ver, version },
+        leader: info.leader.map(|l| l.id).filter(|id| *id != 0),
+        peers: region.peers.iter().map(peer).collect(),
+        ..Region::default()
+    })
+}
+
+/// Brings a picture up to date; without an answer what was seen last stays, marked as lost. Returns the way to the cluster.
+pub(crate) fn update(picture: &mut Picture, look: Result<Look, String>) -> Option<Client> {
+    match look {
+        Ok(look) => {
+            (picture.cluster, picture.nodes, picture.regions) = (look.client.cluster(), look.nodes, look.regions);
+            picture.oldest = look.times.map(|(oldest, _)| oldest.0).filter(|ts| *ts > 0);
+            picture.newest = look.times.map(|(_, newest)| newest.0);
+            Some(look.client)
+        }
+        Err(why) => {
+            if picture.nodes.is_empty() {
+                picture.nodes.push(Node {
+                    name: "PD".to_owned(),
+                    address: picture.name.clone(),
+                    ..Node::default()
+                });
+            }
+            for node in &mut picture.nodes {
+                node.state = NodeState::Lost(why.clone());
+            }
+            None
+        }
+    }
+}
+
+/// What cannot be done by these protocols.
+pub(crate) fn cannot() -> BTreeMap<Verb, String> {
+    let why = |verb| match verb {
+        Verb::List | Verb::Get | Verb::Put | Verb::Delete | Verb::Split => None,
+        Verb::History | Verb::Watch | Verb::Log => Some("TiKV's client protocol does not tell it"),
+        Verb::Defragment | Verb::Disarm | Verb::Revoke => Some("only etcd has that"),
+        Verb::Pause | Verb::Resume | Verb::Kill | Verb::Restart | Verb::Partition | Verb::Heal => {
+            Some("only with the nodes of the session's own cluster")
+        }
+        _ => Some("use the cluster's own tool: pd-ctl, or qd kv"),
+    };
+    Verb::ALL
+        .into_iter()
+        .filter_map(|verb| Some((verb, why(verb)?.to_owned())))
+        .collect()
+}

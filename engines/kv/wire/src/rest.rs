@@ -1,0 +1,101 @@
+//! Plain HTTP requests over the channel that carries gRPC: the status, orders and watches of `qd kv serve`.
+
+use std::error::Error;
+use std::future::poll_fn;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{Request, StatusCode};
+use http_body_util::{BodyExt, Full, Limited};
+use tonic::body::Body;
+use tonic::codegen::Service;
+use tonic::transport::Channel;
+
+use crate::call::LARGEST;
+use crate::dial::UNREACHED;
+
+/// Why a request has no answer, in a sentence.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum RestError {
+    /// Nothing was done; it may be tried again, or elsewhere.
+    #[error("{0}")]
+    Unavailable(String),
+    /// It was refused, or its outcome is not known.
+    #[error("{0}")]
+    Failed(String),
+}
+
+fn broken(e: &(dyn Error + 'static)) -> RestError {
+    let cause = std::iter::successors(Some(e), |e| (*e).source())
+        .last()
+        .unwrap_or(e)
+        .to_string();
+    if cause.starts_with(UNREACHED) {
+        RestError::Unavailable(cause)
+    } else {
+        RestError::Failed(format!(
+            "the connection broke: {cause}; if the server uses TLS, check the certificates"
+        ))
+    }
+}
+
+/// The body of an answer, as it comes.
+#[derive(Debug)]
+pub struct Chunks(Body);
+
+impl Chunks {
+    /// The next bytes; nothing at the end.
+    ///
+    /// # Errors
+    /// When the connection breaks.
+    pub async fn next(&mut self) -> Result<Option<Bytes>, RestError> {
+        let frame = self.0.frame().await.transpose().map_err(|e| broken(&e))?;
+        Ok(frame.and_then(|f| f.into_data().ok()))
+    }
+
+    async fn text(self) -> Result<String, RestError> {
+        let all = Limited::new(self.0, LARGEST).collect().await.map_err(|e| broken(&*e))?;
+        Ok(String::from_utf8_lossy(&all.to_bytes()).trim_end().to_owned())
+    }
+}
+
+/// GETs a path, or POSTs a body to it.
+///
+/// # Errors
+/// When the answer is anything but 200.
+pub async fn open(channel: &Channel, path: &str, body: Option<String>) -> Result<Chunks, RestError> {
+    let request = match body {
+        Some(text) => Request::post(path).body(Body::new(Full::from(text))),
+        None => Request::get(path).body(Body::empty()),
+    };
+    let mut channel = channel.clone();
+    poll_fn(|cx| channel.poll_ready(cx)).await.map_err(|e| broken(&e))?;
+    let response = channel
+        .call(request.map_err(|e| broken(&e))?)
+        .await
+        .map_err(|e| broken(&e))?;
+    let (status, body) = (response.status(), Chunks(response.into_body()));
+    match status {
+        StatusCode::OK => Ok(body),
+        StatusCode::SERVICE_UNAVAILABLE => Err(RestError::Unavailable(body.text().await?)),
+        StatusCode::CONFLICT | StatusCode::BAD_REQUEST => Err(RestError::Failed(body.text().await?)),
+        _ => Err(RestError::Failed(format!(
+            "this is no cluster of qd kv serve: it answers {status}"
+        ))),
+    }
+}
+
+/// The same, with the whole answer as text.
+///
+/// # Errors
+/// As [`open`], and when it takes longer than `timeout`.
+pub async fn fetch(
+    channel: &Channel,
+    path: &str,
+    body: Option<String>,
+    timeout: Duration,
+) -> Result<String, RestError> {
+    let work = async { open(channel, path, body).await?.text().await };
+    let late = |_| RestError::Failed(format!("there was no answer within {timeout:?}"));
+    tokio::time::timeout(timeout, work).await.map_err(late)?
+}
