@@ -23,6 +23,7 @@ mod firsts;
 mod harness;
 mod incident;
 mod input;
+mod kv_cli;
 mod kv_pane;
 mod lifecycle;
 mod logs;
