@@ -109,6 +109,7 @@ impl Kv<'_> {
         assert_eq!(self.with_input("import", &exported).line(), "2 keys are imported");
         assert_eq!(watch.line(), "put\ta\t2");
         assert_eq!(self.ok("scan"), "a\t2\nz\t3");
+        assert_eq!(self.ok("scan --limit 1 --filter value:3"), "z\t3");
     }
 }
 

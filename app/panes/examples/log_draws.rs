@@ -49,7 +49,9 @@ fn main() {
     let state = std::env::temp_dir().join(format!("log-draws-{}", std::process::id()));
     spec.args.insert("state".to_owned(), state.display().to_string());
     let factories = Factories::new(Arc::new(|| {}), TestKinds::Hidden, Surroundings::default());
-    let mut pane = factories.make(&spec, size).expect("it opens");
+    let mut pane = factories
+        .make(&spec, size, &factories.bus().outlet("logs"))
+        .expect("it opens");
     pane.resize(size);
     let theme = Theme::builtin("mono").expect("it ships");
     let look = Look::new(&theme, qd_frame::ColorDepth::Mono, Glyphs::Unicode);

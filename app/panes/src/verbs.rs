@@ -90,7 +90,9 @@ fn a_verb_means_the_same_in_every_kind_of_pane() {
             .unwrap();
         let mut press = |key, mods| pane.input(&InputEvent::Key(KeyEvent::new(key, mods)));
         for verb in VERBS {
-            (0..4).for_each(|_| drop(press(Key::Esc, Mods::empty())));
+            for _ in 0..4 {
+                press(Key::Esc, Mods::empty());
+            }
             let chord: Chord = verb.key.parse().unwrap();
             assert_eq!(Verb::of(&chord), Some(verb));
             assert!(

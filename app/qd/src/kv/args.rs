@@ -230,6 +230,8 @@ pub(crate) struct ScanArgs {
     #[arg(long)]
     pub(crate) keys_only: bool,
     #[command(flatten)]
+    pub(crate) only: crate::filter::FilterArgs,
+    #[command(flatten)]
     pub(crate) read: ReadArgs,
     #[command(flatten)]
     pub(crate) kind: Kind,
@@ -246,6 +248,8 @@ pub(crate) struct WatchArgs {
     /// Everything that was committed after this timestamp, too.
     #[arg(long, value_name = "TIMESTAMP", conflicts_with = "raw")]
     pub(crate) since: Option<u64>,
+    #[command(flatten)]
+    pub(crate) only: crate::filter::FilterArgs,
     #[command(flatten)]
     pub(crate) kind: Kind,
     #[command(flatten)]

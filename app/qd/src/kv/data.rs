@@ -2,7 +2,7 @@
 
 use std::io::{Read, Write};
 
-use qd_core::parse_duration;
+use qd_core::{Filter, Schema, parse_duration};
 use qd_kv_etcd::Step;
 use qd_kv_model::{Space, hex, unhex};
 use qd_kv_view::prefix_end;
@@ -11,7 +11,15 @@ use serde_json::{Value, json};
 use super::args::{CasArgs, GetArgs, KeyArgs, Kind, PutArgs, ScanArgs, TxnArgs};
 use crate::{Failure, print};
 
+/// Keys asked for at once while a filter picks among them.
+const FILTERED_PAGE: usize = 1000;
+
 impl Kind {
+    /// The fields are `key` and `value`, as they are printed.
+    pub(super) fn matches(&self, filter: &Filter, key: &[u8], value: Option<&[u8]>) -> bool {
+        filter.is_empty() || filter.matches(&crate::filter::Object(&self.json(key, value)))
+    }
+
     pub(super) const fn space(&self) -> Space {
         if self.raw { Space::Raw } else { Space::Txn }
     }
@@ -135,9 +143,27 @@ pub(super) fn scan(a: &ScanArgs) -> Result<(), Failure> {
             a.kind.read(a.end.as_deref().unwrap_or_default())?,
         ),
     };
-    let pairs = a
-        .store
-        .with(a.kind.space(), async |s| s.scan(&start, &end, a.limit, &a.read).await)?;
+    let filter = a.only.compile(&Schema::empty())?;
+    let pairs = a.store.with(a.kind.space(), async |s| {
+        let (mut read, mut page) = (a.read.clone(), a.limit);
+        if !filter.is_empty() {
+            page = FILTERED_PAGE;
+            // All pages are of one moment.
+            if read.as_of.is_none() && read.stale.is_none() {
+                read.as_of = s.now().await?;
+            }
+        }
+        let (mut from, mut found) = (start.clone(), Vec::new());
+        while found.len() < a.limit {
+            let pairs = s.scan(&from, &end, page, &read).await?;
+            let next = pairs.get(page - 1).map(|(key, _)| [key.as_slice(), &[0]].concat());
+            found.extend(pairs.into_iter().filter(|(k, v)| a.kind.matches(&filter, k, Some(v))));
+            let Some(next) = next else { break };
+            from = next;
+        }
+        found.truncate(a.limit);
+        Ok(found)
+    })?;
     for (k, v) in pairs {
         match (a.store.at.json, a.keys_only) {
             (true, true) => line(&json!({"key": a.kind.text(&k)})),

@@ -1,5 +1,6 @@
 //! `qd kv watch`.
 
+use qd_core::{Filter, Schema};
 use qd_kv_model::{hex, unhex};
 use qd_kv_view::prefix_end;
 use qd_kv_wire::rest;
@@ -9,7 +10,10 @@ use super::args::WatchArgs;
 use super::operate::at_any;
 use crate::{Failure, print};
 
-fn changed(a: &WatchArgs, key: &[u8], value: Option<&[u8]>, at: u64) {
+fn changed(a: &WatchArgs, filter: &Filter, key: &[u8], value: Option<&[u8]>, at: u64) {
+    if !a.kind.matches(filter, key, value) {
+        return;
+    }
     print(&match value {
         _ if a.store.at.json => {
             let mut line = a.kind.json(key, value);
@@ -21,12 +25,18 @@ fn changed(a: &WatchArgs, key: &[u8], value: Option<&[u8]>, at: u64) {
     });
 }
 
-fn heard(a: &WatchArgs, line: &[u8]) -> Result<(), Failure> {
+fn heard(a: &WatchArgs, filter: &Filter, line: &[u8]) -> Result<(), Failure> {
     let line: Value = serde_json::from_slice(line).map_err(Failure::failed)?;
     let bytes = |name: &str| unhex(line[name].as_str()?).ok();
     match (line["error"].as_str(), bytes("key")) {
         (Some(why), _) => return Err(Failure::failed(why)),
-        (_, Some(key)) => changed(a, &key, bytes("value").as_deref(), line["at"].as_u64().unwrap_or(0)),
+        (_, Some(key)) => changed(
+            a,
+            filter,
+            &key,
+            bytes("value").as_deref(),
+            line["at"].as_u64().unwrap_or(0),
+        ),
         _ if a.store.at.json => print(&format!("{line}\n")),
         _ if line["missed"] == true => print("missed\n"),
         _ => {}
@@ -36,10 +46,11 @@ fn heard(a: &WatchArgs, line: &[u8]) -> Result<(), Failure> {
 
 pub(super) fn run(a: &WatchArgs) -> Result<(), Failure> {
     let prefix = a.kind.read(&a.prefix)?;
+    let filter = a.only.compile(&Schema::empty())?;
     super::runtime(1)?.block_on(async {
         if let Some(etcd) = a.store.etcd(a.kind.space())? {
             return Err(etcd
-                .watch(&prefix, a.since, |key, value, at| changed(a, key, value, at))
+                .watch(&prefix, a.since, |key, value, at| changed(a, &filter, key, value, at))
                 .await
                 .into());
         }
@@ -57,7 +68,7 @@ pub(super) fn run(a: &WatchArgs) -> Result<(), Failure> {
             for part in chunk.split_inclusive(|b| *b == b'\n') {
                 line.extend_from_slice(part);
                 if part.ends_with(b"\n") {
-                    heard(a, &std::mem::take(&mut line))?;
+                    heard(a, &filter, &std::mem::take(&mut line))?;
                 }
             }
         }
