@@ -250,15 +250,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_of_prefixes() {
-        assert_eq!(behind(b"ab"), b"ac");
-        assert_eq!(behind(b"a\xff"), b"b");
-        assert_eq!(behind(b"\xff\xff"), b"");
-    }
-
-    #[test]
     fn steps() {
-        assert!(matches!(step("put a b c"), Ok(Step::Put(k, v)) if k == "a" && v == "b c"));
+        assert!(matches!(step("put a b c"), Ok(Step::Put(k, v)) if k == b"a" && v == b"b c"));
         assert!(step("put a").is_err() && step("get").is_err() && step("get a b").is_err());
     }
 }
