@@ -126,9 +126,11 @@ def gust(number):
             pass
 
 
+# Debian's Linux sources ignore everything at their top level, which would leave nothing to check out or to search.
+open(os.path.join(tree, ".gitignore"), "w").write("*.o\n")
 quiet(["git", "init", "-q", "-b", "main", tree])
 quiet(git + ["add", "-A"])
-quiet(git + ["commit", "-q", "-m", "first"])
+subprocess.run(git + ["commit", "-q", "-m", "first"], check=True)
 quiet(git + ["branch", "first"])
 time.sleep(2.1)
 print(subprocess.run(ours + ["index", "build", tree], capture_output=True, text=True, check=True).stdout, end="")
