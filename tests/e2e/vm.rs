@@ -125,7 +125,7 @@ fn a_snapshot_becomes_another_machine() {
     t.send("x");
     t.wait_text("demo-s1");
     t.send("\r");
-    t.wait_text("demo-2");
+    t.wait_text("restored from a snapshot");
     t.wait_mode("RAW");
     t.send("echo from the copy\r");
     t.wait_text("\u{2502}from the copy");

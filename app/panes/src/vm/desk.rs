@@ -51,6 +51,11 @@ impl Desk {
                 self.vt.feed(
                     b"\x1b\\\x1b[?1049l\x1b[!p\x1b[?1000l\x1b[?1002l\x1b[?1003l\x1b[?2004l\x1b[0m\x1b[999;1H\r\n",
                 );
+            }
+            if out.restored {
+                self.vt
+                    .feed(b"\x1b[2m--- restored from a snapshot; Enter gives a new prompt ---\x1b[0m\r\n");
+            } else if self.out.is_some() {
                 self.vt.feed(b"\x1b[2m--- restarted ---\x1b[0m\r\n");
             }
             self.from = 0;

@@ -72,21 +72,22 @@ pub(super) fn list(as_json: bool) -> Result<(), Failure> {
         .map(|v| {
             let up = v["uptime_ms"].as_f64().map(|ms| Duration::from_secs_f64(ms / 1e3));
             let up = up.map(|d| qd_core::HumanDuration(Duration::from_secs(d.as_secs())).to_string());
-            let state = match v["reason"].as_str() {
-                Some(why) => format!("{}: {why}", text(&v["state"])),
-                None => text(&v["state"]),
-            };
             vec![
                 text(&v["id"]),
                 text(&v["vcpus"]),
                 format!("{} MiB", text(&v["mem_size_mib"])),
                 up.unwrap_or_default(),
                 text(&v["pid"]),
-                state,
+                text(&v["state"]),
             ]
         })
         .collect();
-    print(&table(&["NAME", "VCPUS", "MEMORY", "UP", "PID", "STATE"], &rows));
+    let table = table(&["NAME", "VCPUS", "MEMORY", "UP", "PID", "STATE"], &rows);
+    // A reason follows its row, so that it does not widen a column.
+    let reasons = all.iter().map(|v| v["reason"].as_str().map(|why| format!(": {why}")));
+    for (line, reason) in table.lines().zip([None].into_iter().chain(reasons)) {
+        print(&format!("{line}{}\n", reason.unwrap_or_default()));
+    }
     Ok(())
 }
 
