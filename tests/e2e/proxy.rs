@@ -468,6 +468,25 @@ fn one_slow_and_one_failing_endpoint_get_less() {
         (bad.served() > before + 1).then_some(())
     });
     shows("ready");
+    // Once more, with the probe's answer held back until the pane has shown it.
+    bad.status.store(500, Ordering::SeqCst);
+    until("it is ejected again", || {
+        get(at, "/x");
+        row(&t.text(), &bad).filter(|r| r.contains("open"))
+    });
+    bad.wait.store(u64::MAX, Ordering::SeqCst);
+    bad.status.store(200, Ordering::SeqCst);
+    let (served, before) = (Arc::clone(&bad.served), bad.served());
+    let probing = std::thread::spawn(move || {
+        until("the probe is answered", || {
+            get(at, "/probe");
+            (served.load(Ordering::SeqCst) > before).then_some(())
+        });
+    });
+    shows("probing");
+    bad.wait.store(0, Ordering::SeqCst);
+    probing.join().expect("it ends");
+    shows("ready");
     // Drained it gets none, until that ends.
     t.send("gg");
     t.send("D");

@@ -44,7 +44,7 @@ http {{ access_log off; gzip on; gzip_min_length 1; {paths}
  server {{ listen 127.0.0.1:{plain}; {where} }}
  server {{ listen 127.0.0.1:{secure} ssl http2; ssl_certificate {tmp}/localhost.crt; ssl_certificate_key {tmp}/localhost.key; {where} }}
  server {{ listen 127.0.0.1:{bad} ssl; ssl_certificate {tmp}/other.crt; ssl_certificate_key {tmp}/other.key; {where} }} }}""")
-at = {name: port() for name in ("reverse", "h2", "tls", "forward", "intercept", "proxied", "totls")}
+at = {name: port() for name in ("reverse", "h2", "tls", "forward", "intercept", "proxied", "totls", "opaque")}
 with open(f"{tmp}/proxy.yaml", "w") as f:
     f.write(f"""
 listeners:
@@ -55,7 +55,9 @@ listeners:
 - {{name: intercept, address: '127.0.0.1:{at['intercept']}', mode: intercept, intercept: {{ca: {{certificate: {tmp}/own.crt, key: {tmp}/own.key}}, upstreamCa: {tmp}/ca.crt}}}}
 - {{name: proxied, address: '127.0.0.1:{at['proxied']}', proxyProtocolFrom: ['127.0.0.0/8']}}
 - {{name: totls, address: '127.0.0.1:{at['totls']}'}}
+- {{name: opaque, address: '127.0.0.1:{at['opaque']}', mode: opaque, backend: bytes}}
 clusters:
+- {{name: bytes, endpoints: ['127.0.0.1:{secure}']}}
 - {{name: up, protocol: http1, endpoints: [{{address: '127.0.0.1:{plain}'}}]}}
 - {{name: tlsup, protocol: http2, tls: {{ca: {tmp}/ca.crt, serverName: localhost}}, endpoints: [{{address: '127.0.0.1:{secure}'}}]}}
 routes:
@@ -120,6 +122,7 @@ try:
     fetch("TLS by another name", *tls, "--resolve", f"other.example:{at['tls']}:127.0.0.1", f"https://other.example:{at['tls']}/s")
     fetch("to an upstream of TLS and HTTP/2", u("totls"))
     fetch("a PROXY header", "--haproxy-protocol", u("proxied"))
+    fetch("opaque, with TLS and HTTP/2 inside", *tls, u("opaque", scheme="https"), version="2")
     forward = ["-x", f"http://127.0.0.1:{at['forward']}"]
     fetch("forward, absolute target", *forward, f"http://127.0.0.1:{plain}/s")
     fetch("forward, CONNECT", *forward, "-p", f"http://127.0.0.1:{plain}/s")

@@ -32,8 +32,8 @@ const MAX_REQUEST: u64 = 64 * 1024;
 const PATIENCE: Duration = Duration::from_secs(5);
 /// Flows that may wait for a slow reader.
 const QUEUE: usize = 8192;
-/// How long the taking of flows rests after a batch.
-const REST: Duration = Duration::from_millis(20);
+/// How long the taking of flows rests after a batch: short enough that a batch is still in the cache when it is freed.
+const REST: Duration = Duration::from_millis(4);
 /// Bytes of lines that are written at once.
 const LINES: usize = 64 * 1024;
 /// Bytes of each body that are exported.
@@ -289,7 +289,7 @@ async fn answer(stream: UnixStream, handle: &EngineHandle<ProxyEngine>, kept: Op
                     lost = dropped;
                     write.write_all(format!("{words}\n").as_bytes()).await?;
                 }
-                // Many at once are cheaper; nobody reads faster than this.
+                // Many at once are cheaper.
                 tokio::time::sleep(REST).await;
             }
             // Nothing more is asked: this ends when the reader is gone.

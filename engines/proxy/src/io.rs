@@ -17,12 +17,14 @@ use tokio::{
 use tokio_rustls::TlsStream;
 
 /// How much is read at once at first, and at most.
-const READ: usize = 8 * 1024;
+const READ: usize = 2 * 1024;
 const READ_MOST: usize = 64 * 1024;
 /// How much may wait to be written before no more is taken.
 pub(crate) const HIGH: usize = 64 * 1024;
 /// What an idle connection keeps of its write buffer.
 const KEEP: usize = 4 * 1024;
+/// What it keeps of its read buffer.
+const KEEP_READ: usize = 32 * 1024;
 
 /// A byte stream.
 #[derive(Debug)]
@@ -186,6 +188,10 @@ impl Conn {
         if self.eof {
             return Poll::Ready(Ok(0));
         }
+        if self.rbuf.is_empty() {
+            // Back to the start of the allocation, so that small messages reuse the same cache lines.
+            let _at_the_start = self.rbuf.try_reclaim(self.rbuf.capacity() + 1);
+        }
         if self.rbuf.capacity() - self.rbuf.len() < self.next_read / 2 {
             self.rbuf.reserve(self.next_read);
         }
@@ -199,7 +205,7 @@ impl Conn {
         if n == 0 {
             self.eof = true;
         } else if n == room && self.next_read < READ_MOST {
-            self.next_read *= 2;
+            self.next_read = (self.next_read * 8).min(READ_MOST);
         }
         Poll::Ready(Ok(n))
     }
@@ -263,7 +269,7 @@ impl Conn {
         if self.wbuf.is_empty() && self.wbuf.capacity() > KEEP {
             self.wbuf = Vec::new();
         }
-        if self.rbuf.is_empty() && self.rbuf.capacity() > 2 * READ {
+        if self.rbuf.is_empty() && self.rbuf.capacity() > KEEP_READ {
             self.rbuf = BytesMut::new();
         }
     }

@@ -4,16 +4,17 @@
 Usage: tests/bench/proxy/compare.py [ROUNDS [REQUESTS]]
 Needs nginx, haproxy and h2load (Debian: nginx haproxy nghttp2-client). Each proxy has one worker; 64 connections ask for a
 body of 64 bytes. A round measures every proxy once; figures are the medians of the rounds and the least CPU of any. Ours is
-`qd proxy` of the release binary (QD), and a second one that is watched by `qd proxy tap --filter status:599`. With
-PROXY=target/release/examples/proxy it is the engine without the binary around it, watched by a reader of its own.
+`qd proxy` of the release binary (QD), and a second one that is watched by `qd proxy tap --filter status:599`.
+The proxies run on one processor, the origin and the load on another. Latency needs wrk.
 """
 import os, re, signal, socket, statistics, subprocess, sys, tempfile, time
 
 rounds = int(sys.argv[1]) if len(sys.argv) > 1 else 7
 requests = int(sys.argv[2]) if len(sys.argv) > 2 else 100_000
 qd = os.environ.get("QD", "target/release/qd")
-ours = os.environ.get("PROXY", f"{qd} proxy --headless").split()
-bare = "PROXY" in os.environ
+ours = [qd, "proxy", "--headless"]
+load_cpu, proxy_cpu = min(os.sched_getaffinity(0)), max(os.sched_getaffinity(0))
+os.sched_setaffinity(0, {load_cpu})
 only = os.environ.get("ONLY", "").split(",") if os.environ.get("ONLY") else None
 tmp = tempfile.mkdtemp(prefix="proxybench-")
 os.chmod(tmp, 0o755)
@@ -59,7 +60,7 @@ commands = {
     "nginx": (["nginx", "-c", nginx], NGINX),
     "qd": ([*ours, "--listen", f"127.0.0.1:{QD}", "--to", f"127.0.0.1:{ORIGIN}", "--workers", "1"], QD),
     "qd-tap": ([*ours, "--listen", f"127.0.0.1:{QDTAP}", "--to", f"127.0.0.1:{ORIGIN}", "--workers", "1",
-                *(["--tap"] if bare else ["--name", "watched"])], QDTAP),
+                "--name", "watched"], QDTAP),
 }
 
 
@@ -94,7 +95,7 @@ def load(port, n, clients=64):
     return good, rate
 
 
-def quantiles(port, seconds=3):
+def quantiles(port, seconds=1):
     """p50 and p99 in microseconds, by wrk."""
     try:
         out = subprocess.run(["wrk", "-t1", "-c64", f"-d{seconds}s", "--latency", f"http://127.0.0.1:{port}/"],
@@ -111,7 +112,8 @@ try:
     for name, (command, port) in commands.items():
         if only and name not in only and name != "origin":
             continue
-        running[name] = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        pin = [] if name == "origin" else ["taskset", "-c", str(proxy_cpu)]
+        running[name] = subprocess.Popen([*pin, *command], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
         for _ in range(100):
             try:
                 socket.create_connection(("127.0.0.1", port), 0.2).close()
@@ -121,7 +123,7 @@ try:
         else:
             sys.exit(f"{name} does not answer")
     watcher = None
-    if "qd-tap" in running and not bare:
+    if "qd-tap" in running:
         watcher = subprocess.Popen([qd, "proxy", "tap", "--name", "watched", "--filter", "status:599"], stdout=subprocess.DEVNULL)
     time.sleep(0.3)
     if watcher and watcher.poll() is not None:
@@ -140,17 +142,16 @@ try:
             f["cpu"].append(used * 1e6 / requests)
             f["rate"].append(rate)
             f["bad"] += requests - good
-            f["rss"] = rss(pids) / 1024
-    for name in names:
-        f = figures[name]
-        f["p50"], f["p99"] = quantiles(commands[name][1])
-    base = min(figures["haproxy"]["cpu"]) if "haproxy" in figures else None
+            for key, value in zip(("p50", "p99"), quantiles(commands[name][1])):
+                f[key].append(value or 0)
+            f["rss"] = max(f.get("rss", 0), rss(pids) / 1024)
+    base = statistics.median(figures["haproxy"]["cpu"]) if "haproxy" in figures else None
     print(f"{'':8} {'CPU-ms/1000':>12} {'least':>7} {'x haproxy':>9} {'req/s':>8} {'errors':>6} {'RSS MB':>7} {'p50 us':>8} {'p99 us':>8}")
     for name in names:
         f = figures[name]
-        ratio = min(f["cpu"]) / base if base else 0
+        ratio = statistics.median(f["cpu"]) / base if base else 0
         print(f"{name:8} {statistics.median(f['cpu']):12.2f} {min(f['cpu']):7.2f} {ratio:9.2f} {statistics.median(f['rate']):8.0f}"
-              f" {f['bad']:6} {f['rss']:7.1f} {f['p50'] or 0:8.0f} {f['p99'] or 0:8.0f}")
+              f" {f['bad']:6} {f['rss']:7.1f} {statistics.median(f['p50']):8.0f} {statistics.median(f['p99']):8.0f}")
 finally:
     # Who watches ends with the proxy.
     for p in running.values():

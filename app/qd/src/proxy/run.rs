@@ -201,6 +201,7 @@ async fn serve(
             }
         });
     }
+    let mut tls_problems: Vec<String> = Vec::new();
     let mut stamp = source.stamp();
     let mut looked = tokio::time::Instant::now();
     loop {
@@ -216,6 +217,16 @@ async fn serve(
         let mut again = got == SIGHUP;
         if looked.elapsed() >= WATCH {
             looked = tokio::time::Instant::now();
+            let reported = std::mem::take(&mut tls_problems);
+            for listener in &handle.snapshot().listeners {
+                if let Some(why) = &listener.tls_problem {
+                    let text = format!("listener `{}` keeps its old certificate: {why}", listener.name);
+                    if !reported.contains(&text) {
+                        complain(&text);
+                    }
+                    tls_problems.push(text);
+                }
+            }
             let new = source.stamp();
             again |= new.is_some() && new != stamp;
             stamp = new.or(stamp);
