@@ -38,6 +38,10 @@ impl Node {
             let index = state.applied;
             peer.advance(state);
             peer.durable = index;
+            // The snapshot does not tell which of them it has.
+            for p in peer.proposals.drain(..) {
+                self.out.outcomes.push((p.id, Err(Refusal::Timeout(region))));
+            }
             peer.initialized = true;
             peer.raw.advance_apply_to(index);
             self.out.events.push(Event::Installed { region, index });
@@ -93,7 +97,12 @@ impl Node {
         }
         let index = done.state.applied;
         for (index, term, outcome) in done.outcomes {
-            while peer.proposals.front().is_some_and(|p| p.index <= index) {
+            // Nothing of an earlier term follows this entry, however far the log once reached.
+            while peer
+                .proposals
+                .front()
+                .is_some_and(|p| p.index <= index || p.term < term)
+            {
                 let Some(p) = peer.proposals.pop_front() else { break };
                 let ours = p.index == index && p.term == term;
                 self.out.outcomes.push((

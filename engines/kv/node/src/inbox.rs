@@ -13,6 +13,7 @@ impl Node {
     pub fn receive(&mut self, env: Envelope) {
         if let Some((state, _)) = self.gone.get(&env.region)
             && state.peer >= env.to_peer
+            && self.region(env.region).is_none()
         {
             // Whoever speaks to a peer that is gone and not of the region any more is gone too, and does not know.
             let (epoch, member) = (state.region.epoch, state.region.peer(env.from_peer).is_some());
@@ -137,12 +138,17 @@ impl Node {
 
     fn may_be_new(&self, env: &Envelope) -> bool {
         let Body::Raft(m) = &env.body else { return false };
-        let from_leader = matches!(
+        // A candidate counts too: when a majority has passed a split by snapshot, the new region has no leader without them.
+        let from_member = matches!(
             m.get_msg_type(),
-            MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot
+            MessageType::MsgAppend
+                | MessageType::MsgHeartbeat
+                | MessageType::MsgSnapshot
+                | MessageType::MsgRequestPreVote
+                | MessageType::MsgRequestVote
         );
         // When keys of it are here, a split that was not applied yet brings the region, or a peer goes first.
-        from_leader && env.to_peer != 0 && !self.taken(&[env.region], Range::new(&env.range.0, &env.range.1))
+        from_member && env.to_peer != 0 && !self.taken(&[env.region], Range::new(&env.range.0, &env.range.1))
     }
 
     fn bring_up_empty(&mut self, env: &Envelope) -> Result<(), NodeError> {
