@@ -79,10 +79,11 @@ pub struct Node {
 
 impl std::fmt::Debug for Node {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Node")
-            .field("node", &self.config.node)
-            .field("regions", &self.peers.len())
-            .finish()
+        writeln!(f, "node {}", self.config.node)?;
+        self.peers.values().try_for_each(|peer| writeln!(f, "  {peer:?}"))?;
+        self.gone
+            .iter()
+            .try_for_each(|(id, (s, _))| writeln!(f, "  region {id} peer {} gone at {:?}", s.peer, s.region.epoch))
     }
 }
 
@@ -188,7 +189,7 @@ impl Node {
         self.tick_merges();
         let late = self.now.saturating_sub(2 * self.config.election_ticks as u64);
         for (region, peer) in &mut self.peers {
-            if peer.raw.tick() {
+            if peer.may_campaign() && peer.raw.tick() {
                 peer.settle(&self.config);
             }
             // A learner never stands for election, so it would never be told that it was removed.
@@ -333,10 +334,13 @@ impl Node {
     /// Stands for election at once.
     ///
     /// # Errors
-    /// When the region is not here.
+    /// When the region is not here, or is installing a snapshot.
     pub fn campaign(&mut self, region: RegionId) -> Result<(), Refusal> {
         let config = self.config.clone();
         let peer = self.peer(region)?;
+        if !peer.may_campaign() {
+            return Err(Refusal::Busy(region));
+        }
         let _ = peer.raw.campaign();
         peer.settle(&config);
         Ok(())

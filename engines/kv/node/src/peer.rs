@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use qd_kv_model::{LogWrite, NodeId, PeerId, RegionLog, RegionState};
-use raft::eraftpb::Message;
+use raft::eraftpb::{Message, MessageType};
 use raft::{RawNode, StateRole};
 use slog::{Discard, Logger, o};
 
@@ -65,6 +65,36 @@ pub(crate) struct Peer {
     pub(crate) ballot: Ballot,
     /// The tombstone that is written with the snapshot in `coming`.
     pub(crate) absorbing: Option<RegionState>,
+}
+
+impl std::fmt::Debug for Peer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (state, region, raft) = (&self.state, &self.state.region, &self.raw.raft);
+        let members: Vec<_> = region.peers.iter().map(|p| (p.id, p.node, p.role)).collect();
+        write!(
+            f,
+            "region {} peer {} {}..{} {:?} {members:?}",
+            region.id,
+            state.peer,
+            region.start.escape_ascii(),
+            region.end.escape_ascii(),
+            region.epoch
+        )?;
+        write!(
+            f,
+            " {:?} term {} leader {} applied {} commit {} last {}",
+            raft.state,
+            raft.term,
+            raft.leader_id,
+            state.applied,
+            raft.raft_log.committed,
+            raft.raft_log.last_index()
+        )?;
+        state
+            .merging
+            .iter()
+            .try_for_each(|target| write!(f, " merging into {} at {:?}", target.id, target.epoch))
+    }
 }
 
 impl Peer {
@@ -265,7 +295,15 @@ impl Peer {
             .or_else(|| self.nodes.get(&peer).copied())
     }
 
+    /// Before an election Raft reads the unapplied entries, and panics if a snapshot has replaced them.
+    pub(crate) const fn may_campaign(&self) -> bool {
+        self.coming.is_none()
+    }
+
     pub(crate) fn step(&mut self, m: Message) {
+        if m.get_msg_type() == MessageType::MsgTimeoutNow && !self.may_campaign() {
+            return;
+        }
         // What is not for it, or of somebody it does not know, it refuses, and that is all there is to it.
         let _ = self.raw.step(m);
     }

@@ -320,7 +320,8 @@ impl Sim {
                 }
                 let slow = if self.luck.one_in(20) { 80 } else { 8 };
                 let took = 1 + self.luck.below(slow);
-                let done = host.disk_free.max(self.now) + took;
+                // Group commit: work that waits shares a sync, so the queue cannot grow without bound.
+                let done = host.disk_free.max(self.now + took);
                 host.disk_free = done;
                 let (life, after) = (host.life, done - self.now);
                 self.at(after, Ev::Disk(h, life));
@@ -591,7 +592,17 @@ impl Sim {
                 break;
             }
         }
-        Err(Violation::new(format!("at {} it still has not come: {what}", self.now)))
+        let nodes: Vec<_> = self
+            .hosts
+            .iter()
+            .flat_map(|h| &h.node)
+            .map(|node| format!("{node:?}"))
+            .collect();
+        Err(Violation::new(format!(
+            "stalled at {} waiting for {what}\n{}",
+            self.now,
+            nodes.concat()
+        )))
     }
 
     fn go(&mut self) -> Result<(), Violation> {

@@ -96,7 +96,10 @@ fn is_caught(mutation: Mutation) {
         mutation,
         ..Plan::default()
     };
-    let first = (1..=300).find_map(|seed| caught(seed, plan).err().map(|e| (seed, e)));
+    // A stall is no proof that a checker saw anything.
+    let first = (1..=300)
+        .filter_map(|seed| Some((seed, caught(seed, plan).err()?)))
+        .find(|(_, e)| !e.contains("stalled"));
     let (seed, e) = first.expect("nobody noticed");
     let mut what = e;
     what.truncate(200);
