@@ -235,7 +235,9 @@ impl Once<'_> {
         if is_web && framing != Framing::None {
             framing = Framing::Chunked;
         }
-        let keep = self.asked.keep && !self.cx.entry.is_draining();
+        // An upstream that answers early and closes leaves the request unread, which ends the client's connection too.
+        let request_completes = exchange_request.1 || stays || switches;
+        let keep = self.asked.keep && request_completes && !self.cx.entry.is_draining();
         let out = Outgoing {
             framing,
             version,

@@ -207,3 +207,16 @@ fn an_answer_that_is_early_does_not_cost_the_connection() {
     upstream.send(OK);
     assert_eq!(client.message().1, "ok");
 }
+
+#[test]
+fn an_early_answer_that_ends_the_connection_says_so() {
+    let origin = Origin::new();
+    let front = front(&origin);
+    let mut client = front.connect();
+    client.send("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 4\r\n\r\nbo");
+    let mut upstream = origin.accept();
+    upstream.head();
+    upstream.send("HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 0\r\n\r\n");
+    assert_eq!(header(&client.head(), "connection"), Some("close"));
+    assert_eq!(client.rest(), "");
+}
