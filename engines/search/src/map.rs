@@ -10,7 +10,7 @@ use std::ops::Deref;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 
-use memmap2::{Mmap, MmapOptions};
+use memmap2::{Mmap, MmapOptions, UncheckedAdvice};
 
 /// Maps there can be at once.
 const MOST: usize = 64;
@@ -76,6 +76,18 @@ impl Mapped {
         place.end.store(map.as_ptr().addr() + map.len(), SeqCst);
         place.start.store(map.as_ptr().addr(), SeqCst);
         Some(Mapped { map, place })
+    }
+
+    /// Drops the page table entries of one of `shares` equal stretches, so that threads can share what unmapping costs.
+    #[allow(unsafe_code)]
+    pub(crate) fn release(&self, share: usize, shares: usize) {
+        let length = self.map.len() / shares;
+        let start = share % shares * length;
+        // SAFETY: the stretch lies in the map, which nobody writes to: a page that is touched again comes back from the file.
+        let _ = unsafe {
+            self.map
+                .unchecked_advise_range(UncheckedAdvice::DontNeed, start, length)
+        };
     }
 
     /// Whether a part of the file could not be had any more, and zeros were seen instead.

@@ -194,6 +194,10 @@ impl<'a> Pieces<'a> {
             Wanted::Lines | Wanted::Json => self.show(matcher, parts, hands, &mut out),
             _ => self.count(matcher, parts, hands, &mut out),
         };
+        if let Some(map) = &self.map {
+            let next = &std::sync::atomic::AtomicUsize::new(0);
+            on_all(hands, || move || map.release(next.fetch_add(1, Relaxed), hands.max(1)));
+        }
         let searched = self.map.as_ref().map_or(Ok(()), Mapped::intact).and(searched);
         match out.flush() {
             Err(error) if error.kind() != ErrorKind::BrokenPipe => searched.and(Err(error)),
