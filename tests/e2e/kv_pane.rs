@@ -56,7 +56,8 @@ fn keys_are_browsed_written_and_taken_back() {
     t.wait_text("{\"most\": 5}");
     t.send("u");
     t.wait_text("app/limit is written");
-    t.wait_text("{\"most\": 5}");
+    // A deletion is conditional on the revision in the row.
+    t.wait_text("11B         6");
     // Deleted and brought back.
     t.send("D");
     t.wait_text("delete app/limit?");

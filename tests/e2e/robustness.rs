@@ -160,7 +160,8 @@ fn two_hundred_panes_leave_nothing_behind() {
     let t = house.term(&[], 120, 40);
     t.wait_prompt();
     let pid = house.server_pid("main");
-    // What is made once and kept does not count.
+    // What is made once and kept does not count; a note opens the recorder's files.
+    house.act("note before");
     let id = house.act("new-pane");
     house.act(&format!("close-pane --pane-id {id}"));
     let settled = || {
