@@ -6,6 +6,12 @@ fn main() {
     // memory. Libraries, stacks and heaps are still put where chance wants.
     if target("OS") == "linux" && target("ENV") == "gnu" && target("ARCH") == "x86_64" {
         println!("cargo::rustc-link-arg-bins=-no-pie");
+        // Code that runs together shares pages. The default linkers read the script; gold and mold do not.
+        let flags = std::env::var("CARGO_ENCODED_RUSTFLAGS").unwrap_or_default();
+        if !flags.contains("link") && std::env::var_os("RUSTC_LINKER").is_none() {
+            let package = std::env::var("CARGO_MANIFEST_DIR").unwrap_or_default();
+            println!("cargo::rustc-link-arg-bins=-T{package}/order.ld");
+        }
     }
-    println!("cargo::rerun-if-changed=build.rs");
+    println!("cargo::rerun-if-changed=order.ld");
 }
