@@ -115,6 +115,13 @@ impl Node {
                 ));
             }
         }
+        if !done.born.is_empty() {
+            // The new replicas acknowledge entries before the split is durable in the data. With this commit index on disk a restart
+            // repeats the split; without it a snapshot could pass over it, and they would come back without their logs.
+            self.out
+                .writes
+                .push(LogWrite::State(region, codec::hard(&peer.raw.store().hard)));
+        }
         peer.advance(done.state);
         if peer.state.gone {
             if let Some(peer) = self.peers.remove(&region) {

@@ -539,8 +539,7 @@ impl Node {
         }
         peer.raw.mut_store().hard = hard;
         let committed = rd.take_committed_entries();
-        if let Some(last) = committed.last() {
-            peer.dispatched = last.index;
+        if !committed.is_empty() {
             let entries = committed.iter().map(codec::log_entry).collect();
             self.out.apply.push(ApplyTask { region, entries });
         }

@@ -54,8 +54,7 @@ pub(crate) struct Peer {
     pub(crate) installing: Option<u64>,
     pub(crate) role: StateRole,
     pub(crate) leader: PeerId,
-    /// The last entry that was handed out to be applied.
-    pub(crate) dispatched: u64,
+
     /// The last entry whose effect would survive a loss of power.
     pub(crate) durable: u64,
     /// An applied index at which the region had its present epoch.
@@ -128,7 +127,7 @@ impl Peer {
             .map_err(|source| NodeError::Raft { region, source })?;
         let mut peer = Self {
             raw,
-            dispatched: 0,
+
             durable: 0,
             epoch_index: state.applied,
             heard: BTreeMap::new(),
@@ -183,7 +182,7 @@ impl Peer {
 
     /// Whether entries or a snapshot are on their way into the data, so that its range may be about to change.
     pub(crate) fn is_applying(&self) -> bool {
-        self.dispatched > self.state.applied || self.coming.is_some()
+        self.raw.raft.raft_log.committed > self.state.applied || self.coming.is_some()
     }
 
     pub(crate) fn envelope(&self, from: NodeId, to: NodeId, to_peer: PeerId, body: Body) -> Envelope {
