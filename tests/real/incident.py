@@ -158,7 +158,11 @@ def investigate_and_fix(life):
     wanted = [r"error proxy +GET /orders/\d+ 50", r"error app +no table orders_v2", rf'│.(\d) .* kv +put services/shop = "{bad}"']
     # After a kill the change may be in the second that was lost; then the key is reached by search.
     screen = until("the timeline", lambda: re.search(r"around[\s\S]*GET /orders[\s\S]*", home.screen()), life)[0]
-    if all(re.search(pattern, screen) for pattern in wanted):
+    complete, patience = lambda: all(re.search(pattern, screen) for pattern in wanted), time.time() + 2
+    while not complete() and time.time() < patience:  # Log lines arrive a little after their request.
+        time.sleep(0.1)
+        screen = home.screen()
+    if complete():
         home.keys(re.search(wanted[2], screen)[1])
         led.append(screen)
     else:
@@ -259,7 +263,7 @@ try:
     home.open(f"while :; do {QD}; sleep .1; done")
     until("the session", lambda: "tick" in home.screen())
     threads = [threading.Thread(target=work, daemon=True) for work in (requests, writes, killer)]
-    for thread in threads:
+    for thread in threads[:2]:
         thread.start()
     rounds = 0
     while rounds == 0 or threads[2].is_alive():
@@ -273,6 +277,8 @@ try:
                 except Interrupted:
                     pass
         rounds += 1
+        if rounds == 1:  # The first incident is undisturbed, so the short way must work in it.
+            threads[2].start()
     stop.set()
     for thread in threads:
         thread.join()
