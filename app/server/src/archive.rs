@@ -167,8 +167,9 @@ mod tests {
     use super::*;
 
     fn past(n: u64) -> Past {
+        static BEGAN: std::sync::LazyLock<u64> = std::sync::LazyLock::new(now);
         Past {
-            saved: now() + n,
+            saved: *BEGAN + n,
             layout: format!("layout {{ tab name=\"{n}\"; }}"),
             ..Past::default()
         }
@@ -229,7 +230,7 @@ mod tests {
                 let at = at.index(bytes.len());
                 match how {
                     0 => bytes.truncate(at),
-                    1 => bytes[at] ^= 0x20,
+                    1 => bytes[at] ^= 0x01,
                     _ => bytes.extend_from_slice(&vec![0; at + 1]),
                 }
                 fs::write(path, bytes).unwrap();

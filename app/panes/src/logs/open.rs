@@ -161,7 +161,7 @@ mod tests {
     #[test]
     fn paths_are_relative_to_the_pane() {
         let mut spec = PaneSpec::default();
-        assert_eq!(places_of(&spec), ["/var/log"]);
+        assert!(places_of(&spec).is_empty());
         spec.cwd = Some("/srv".to_owned());
         let mut arg = |name: &str, text: &str| spec.args.insert(name.to_owned(), text.to_owned());
         arg("path", "a:1.log\n/b.log");

@@ -476,7 +476,7 @@ mod tests {
         let plan = qd_logs::Plan::new(&loaded.config, &qd_logs::facade::full_catalog());
         let plan = plan.unwrap_or_else(|e| panic!("{e:?}"));
         assert!(plan.warnings.is_empty() && loaded.warnings.is_empty());
-        assert_eq!((plan.sources.len(), plan.transforms.len(), plan.sinks.len()), (2, 2, 2));
+        assert_eq!((plan.sources.len(), plan.transforms.len(), plan.sinks.len()), (3, 2, 2));
         assert!(data.unwrap().path().is_dir());
     }
 

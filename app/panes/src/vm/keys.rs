@@ -48,6 +48,7 @@ pub(crate) const HELP: &[(&str, &str)] = &[
     ("M", "all machines; Enter shows the console of one"),
     ("W", "take a snapshot; the machine is paused meanwhile"),
     ("x", "snapshot tree: Enter clones, u restores, = diffs, D deletes"),
+    ("u", "take the machine back to the selected snapshot"),
     ("+", "new machine"),
     ("e", "edit and restart a machine that has no config file"),
     ("d", "describe: state and metrics"),
