@@ -221,8 +221,11 @@ def check_replay():
     seen = []
     for tab in "1234":
         home.qd("action", "go-to-tab", tab)
-        before = None
+        if tab == "4":
+            home.keys("2")  # The keys; the view of the cluster never stands still.
+        before, patience = None, time.time() + 40
         while insides(now := home.screen()) != before:
+            assert time.time() < patience, now
             before, moment = insides(now), datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(seconds=1)
             time.sleep(1.5)
         seen.append((tab, moment.isoformat(), before))

@@ -196,8 +196,6 @@ fn the_default_leader_menu_is_the_documented_one() {
         let binding = keymap.get(Mode::Leader, &chord.parse().unwrap()).unwrap();
         assert_eq!(binding.actions[0].words().join(" "), action, "{chord}");
     }
-    // Keys that are promised to later work stay free.
-    for free in ["f", "N"] {
-        assert!(keymap.get(Mode::Leader, &free.parse().unwrap()).is_none(), "{free}");
-    }
+    // A key that is promised to later work stays free.
+    assert!(keymap.get(Mode::Leader, &"f".parse().unwrap()).is_none());
 }

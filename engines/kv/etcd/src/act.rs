@@ -99,7 +99,11 @@ pub(crate) async fn act(reach: &Arc<Reach>, action: Action, newest: u64, names: 
             done(format!("{} is defragmented", name(node)))
         }
         Action::Snapshot { node, to } => snapshot(reach, node, &name(node), &to).await,
-        Action::Check => check(reach, newest).await,
+        Action::Check => match check(reach, newest).await {
+            // The picture's revision, which all members are likely to have, may have been compacted since.
+            Err(AskError::Unavailable(_)) => check(reach, crate::keys::newest(reach).await.unwrap_or(newest)).await,
+            answer => answer,
+        },
         Action::Disarm { node, alarm } => {
             let Some(number) = alarm_number(&alarm) else {
                 return Err(AskError::Refused(format!("etcd has no alarm {alarm}")));

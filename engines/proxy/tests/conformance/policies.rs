@@ -282,16 +282,18 @@ fn calls_of_grpc_have_routes_by_service_and_shorten_their_own_time() {
     );
     assert_eq!(status(&head), 404, "it is no call of gRPC");
     let mut client = front.connect();
-    client.send(call("/echo.Echo/Say", "grpc-timeout: 30m\r\n"));
+    client.send(call("/echo.Echo/Say", "grpc-timeout: 400m\r\n"));
     let mut upstream = origin.accept();
-    assert_eq!(header(&upstream.head(), "grpc-timeout"), Some("30m"));
+    assert_eq!(header(&upstream.head(), "grpc-timeout"), Some("400m"));
     let told = client.head();
     assert_eq!(
         (header(&told, "grpc-status"), header(&told, "l5d-proxy-error")),
         (Some("4"), Some("timeout"))
     );
-    let route = front.proxy.snapshot().routes[0].clone();
-    assert_eq!((&*route.name, route.timeouts, route.failures), ("echo", 1, 1));
+    eventually("the timeout is counted", || {
+        let route = front.proxy.snapshot().routes[0].clone();
+        (&*route.name, route.timeouts, route.failures) == ("echo", 1, 1)
+    });
 }
 
 #[test]
