@@ -273,6 +273,8 @@ impl KvPane {
                     value::moment(e.modified)
                 ));
             }
+            // Not every backend tells when.
+            _ if e.modified == 0 => {}
             _ => words.push_str(&format!(" \u{b7} written at {}", value::moment(e.modified))),
         }
         if let Some(lease) = e.lease {
