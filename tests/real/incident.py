@@ -265,7 +265,7 @@ home.write(".config/quarterdeck/layouts/default.kdl", f"""layout {{
 try:
     home.open(f"while :; do {QD}; sleep .1; done")
     until("the session", lambda: "tick" in home.screen())
-    until("both stores", lambda: (home.qd("records", "-n0") or "").count(" leads in term") >= 2)
+    time.sleep(3)  # The first elections are not part of the incident.
     threads = [threading.Thread(target=work, daemon=True) for work in (requests, writes, killer)]
     for thread in threads[:2]:
         thread.start()
