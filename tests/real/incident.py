@@ -101,9 +101,11 @@ def requests():
     for n in itertools.takewhile(lambda _: not stop.wait(0.05), range(100_000)):
         try:
             connection = http.client.HTTPConnection(front, timeout=1)
+            connection.connect()
+            sent = time.time()  # An answer may be read only after the kill.
             connection.request("GET", f"/orders/{n}")
             connection.getresponse().read()
-            answered[f"/orders/{n}"] = time.time()
+            answered[f"/orders/{n}"] = sent
         except (OSError, http.client.HTTPException):
             pass
 
@@ -118,7 +120,7 @@ def writes():
 
 
 def killer():
-    while len(kills) < KILLS and not stop.wait(dice.uniform(0, 8)):
+    while len(kills) < KILLS and not stop.wait(dice.uniform(0, 6)):
         pid = until("a server", lambda: json.loads(home.qd("ls", "--json") or "[]"))[0]["pid"]
         with open(f"/proc/{pid}/stat") as stat:
             holder = int(stat.read().rsplit(")", 1)[1].split()[1])
@@ -195,6 +197,9 @@ def check_losses():
     missing = [window(at) for path, at in answered.items() if path not in paths]
     print(f"{len(notes)} notes and {len(keys)} keys acknowledged, {len(lost)} lost")
     print(f"{len(answered)} requests, {len(missing)} without a record, the oldest {max(missing, default=0):.2f} s before a kill")
+    for path, sent in answered.items():
+        if path not in paths and window(sent) > 1:
+            print(f"{path} has no record, {min((sent - at for at, _ in kills if at < sent), default=0):.3f} s after a kill")
     # The counter prints the time, so the recorded screen of the moment of a kill says how far the tape goes.
     behind = []
     for at, _ in kills:

@@ -308,12 +308,18 @@ impl Engine for ProxyEngine {
         let mut deadline = config.deadline;
         let (mut configured, mut discovered) = (plan.clone(), Vec::new());
         // Binding and reading certificates block.
-        let started = tokio::task::spawn_blocking(move || Proxy::start(&plan, options)).await;
-        let proxy = started.map_err(|e| PlanError::Stopped(e.to_string()))??;
+        let started = tokio::task::spawn_blocking(move || {
+            let proxy = Proxy::idle(options, std::sync::Arc::new(qd_core::RealClock::new()))?;
+            // Before it listens, so that the very first request has a record.
+            let tap = proxy.tap(TapRequest { queue: QUEUE, body: 0 });
+            proxy.apply(&plan).map(|_| (proxy, tap))
+        })
+        .await;
+        let (proxy, tap) = started.map_err(|e| PlanError::Stopped(e.to_string()))??;
         cx.publish(proxy.snapshot());
         cx.running();
         let records = cx.records();
-        let mut flows: Option<Tap> = None;
+        let mut flows = Some(tap);
         let mut lost = 0;
         let mut pace = tokio::time::interval(PACE);
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -322,6 +328,7 @@ impl Engine for ProxyEngine {
         // Until when records rest: a batch of flows is cheaper than one after the other.
         let mut rest = tokio::time::Instant::now();
         loop {
+            let recording = flows.is_some() && records.is_read();
             tokio::select! {
                 request = cx.next() => match request {
                     None => {
@@ -372,7 +379,8 @@ impl Engine for ProxyEngine {
                             records.offer(cx.record(severity).body(body).finish());
                         }
                     }
-                    if !records.is_read() {
+                    // The first round is at once, maybe before the reader has come.
+                    if rounds > 1 && !records.is_read() {
                         flows = None;
                     }
                     let snapshot = proxy.snapshot();
@@ -386,11 +394,11 @@ impl Engine for ProxyEngine {
                     moved = moves;
                 }
                 // Records are made only for those who read them.
-                () = records.wanted(), if flows.is_none() => {
-                    flows = Some(proxy.tap(TapRequest { queue: QUEUE, body: 0 }));
+                () = records.wanted(), if !recording => {
+                    flows.get_or_insert_with(|| proxy.tap(TapRequest { queue: QUEUE, body: 0 }));
                     lost = 0;
                 }
-                flow = next(&mut flows, rest), if flows.is_some() => {
+                flow = next(&mut flows, rest), if recording => {
                     rest = tokio::time::Instant::now() + DRAIN;
                     if let Some(tap) = &mut flows {
                         let mut batch: Vec<_> = flow.into_iter().collect();

@@ -193,6 +193,13 @@ impl Proxy {
     /// # Errors
     /// As [`Proxy::start`].
     pub fn start_by(plan: &Plan, options: Options, clock: Arc<dyn Clock>) -> Result<Proxy, PlanError> {
+        let proxy = Proxy::idle(options, clock)?;
+        proxy.apply(plan)?;
+        Ok(proxy)
+    }
+
+    /// A proxy with its threads and no listener yet.
+    pub(crate) fn idle(options: Options, clock: Arc<dyn Clock>) -> Result<Proxy, PlanError> {
         let count = options.workers.clamp(1, 64);
         let shared = Arc::new(Shared::new(count, clock));
         let mut workers = Vec::new();
@@ -209,13 +216,11 @@ impl Proxy {
             });
         }
         let keeper = Keeper::start(Arc::clone(&shared)).map_err(|e| PlanError::Stopped(e.to_string()))?;
-        let proxy = Proxy(Arc::new(Inner {
+        Ok(Proxy(Arc::new(Inner {
             shared,
             workers: Mutex::new(workers),
             keeper,
-        }));
-        proxy.apply(plan)?;
-        Ok(proxy)
+        })))
     }
 
     /// Takes over a plan, whole or not at all. Requests on their way finish as they began.
