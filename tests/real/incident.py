@@ -120,7 +120,7 @@ def writes():
 
 
 def killer():
-    while len(kills) < KILLS and not stop.wait(dice.uniform(0, 6)):
+    while len(kills) < KILLS and not stop.wait(dice.uniform(0, 5)):
         pid = until("a server", lambda: json.loads(home.qd("ls", "--json") or "[]"))[0]["pid"]
         with open(f"/proc/{pid}/stat") as stat:
             holder = int(stat.read().rsplit(")", 1)[1].split()[1])
@@ -151,9 +151,13 @@ def alert(life):
 
 
 def investigate_and_fix(life):
+    until("the store", lambda: endpoint_is(good) or endpoint_is(bad), life)
     if endpoint_is(good):
         return
     alert(life)
+    while "─ search everything" in home.screen():  # Keys of an interrupted attempt reached the new server.
+        home.keys("Escape")
+        time.sleep(0.2)
     if "around" in home.screen():
         home.keys("q")
     home.keys("C-Space", "A")
