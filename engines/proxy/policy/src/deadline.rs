@@ -159,9 +159,9 @@ mod tests {
             let text = to_grpc_timeout(left);
             let back = grpc_timeout(text.as_bytes()).unwrap();
             prop_assert!(back <= left, "{text}");
-            // Eight digits lose less than one part in ten million, until hours are needed.
+            // Units are 1,000 apart, so at least six of the eight digits are used, until minutes are needed.
             if nanos < 100_000_000 * 1_000_000_000 {
-                prop_assert!(left - back <= left / 10_000_000 + Duration::from_nanos(1), "{text}");
+                prop_assert!(left - back <= left / 100_000 + Duration::from_nanos(1), "{text}");
             }
         }
 
