@@ -226,7 +226,8 @@ impl Vt {
         // What is said of lines that are not there would be looked for in vain, and for long.
         let (top, end) = (core.screen_top(), core.end_line());
         core.view = core.view.map(|v| v.min(top));
-        core.marks.retain(|m| m.at.line < end);
+        // Marks may lie past the end: the main screen is longer than the alternate one, and a screen may have shrunk.
+        core.marks.retain(|m| m.at.line < end + u64::from(u16::MAX));
         Ok(Restored {
             vt: Self { parser, core },
             lost_blocks,
