@@ -387,7 +387,19 @@ impl Model {
         let Some(name) = tab.arranged.clone().filter(|_| tab.layout.panes().len() > 1) else {
             return;
         };
-        let next = self.arranged(tab, &name);
+        let (area, need) = (self.between(), self.least());
+        let fits = |layout: &Layout| {
+            let mut layout = layout.clone();
+            layout.unfold(tab.focused);
+            layout
+                .solve(area)
+                .iter()
+                .any(|(pane, r)| *pane == tab.focused && r.w >= need.cols && r.h >= need.rows)
+        };
+        // An arrangement that would squeeze the focused pane is given up.
+        let next = self
+            .arranged(tab, &name)
+            .filter(|next| fits(next) || !fits(&tab.layout));
         let tab = &mut self.tabs[index];
         match next {
             Some(layout) => {

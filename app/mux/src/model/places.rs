@@ -262,7 +262,8 @@ impl Model {
         side: Option<Direction>,
     ) -> Result<Layout, Refusal> {
         let tab = &self.tabs[tab];
-        self.split_in(&tab.layout, self.area_of(tab), pane, new, side)
+        // A split ends a zoom, which brings the bars back.
+        self.split_in(&tab.layout, self.between(), pane, new, side)
     }
 
     fn split_in(

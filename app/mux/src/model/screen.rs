@@ -53,7 +53,7 @@ impl Model {
     }
 
     /// The rows between the bars.
-    const fn between(&self) -> Rect {
+    pub(super) const fn between(&self) -> Rect {
         let top = Self::tab_bar_at(self.size).is_some() as u16;
         let bottom = Self::bottom_bar_at(self.size).is_some() as u16;
         Rect::new(0, top, self.size.cols, self.size.rows - top - bottom)
