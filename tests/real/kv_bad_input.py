@@ -19,13 +19,13 @@ PIPED = {"stderr": subprocess.PIPE}
 
 
 def fill(server, prefix):
-    lines = (json.dumps({"key": f"{prefix}{n}", "value": "needle" * 50}) for n in range(300))
+    lines = (json.dumps({"key": f"{prefix}{n}", "value": "needle" * n}) for n in range(300))
     ok(server.address, "import", input="\n".join(lines))
     return ok(server.address, "scan")
 
 
 def used(data, nodes):
-    """Leaves a directory with keys in both databases and in the log's WAL; returns them."""
+    """Leaves a directory with keys in both databases and in a segment of the log; returns them."""
     server = serve(data, "--nodes", nodes)
     fill(server, "old")
     server.terminate()
@@ -36,6 +36,10 @@ def used(data, nodes):
     return keys
 
 
+def segment(node):
+    return next(node.glob("raft-*.log"))
+
+
 def damaged_files():
     keys = used(WORK / "one", 1)
     damages = {
@@ -44,7 +48,7 @@ def damaged_files():
         "overwritten": lambda b: random.randbytes(len(b)),
         "with changed bytes": lambda b: b.replace(b"needle", b"noodle"),
     }
-    for name in ("raft.db", "raft.db-wal", "kv.db", "kv.db-wal"):
+    for name in ("raft.db", "raft.db-wal", segment(WORK / "one/1").name, "kv.db", "kv.db-wal", "kv.values"):
         for how, damage in damages.items():
             data = shutil.copytree(WORK / "one", WORK / "copy")
             (data / "1" / name).write_bytes(damage((data / "1" / name).read_bytes()))
@@ -54,7 +58,7 @@ def damaged_files():
                 print(f"{name} {how}: recovers with every key")
             else:
                 said = server.stderr.read().strip()
-                assert server.wait() == 1 and ".db" in said, said
+                assert server.wait() == 1 and str(data) in said, said
                 print(f"{name} {how}: {said}")
             kill(server)
             shutil.rmtree(data)
@@ -62,7 +66,7 @@ def damaged_files():
 
 def repair_of_a_damaged_node():
     keys = used(WORK / "three", 3)
-    (WORK / "three/2/raft.db-wal").write_bytes(b"")
+    segment(WORK / "three/2").write_bytes(b"")
     server = serve(WORK / "three", **PIPED)
     print(server.stderr.readline().strip())
     assert ok(server.address, "scan") == keys

@@ -252,7 +252,7 @@ impl Disk {
     /// # Errors
     /// When it cannot be written; the node stops then.
     pub fn checkpoint(&mut self) -> Result<Vec<(RegionId, u64)>, DiskError> {
-        self.log.checkpoint()?;
+        self.log.log.checkpoint()?;
         self.data.checkpoint()
     }
 }
@@ -266,13 +266,12 @@ impl LogDisk {
         Ok(self.log.commit(writes)?)
     }
 
-    /// Keeps the file from growing.
+    /// Keeps the files from growing, a little at a time.
     ///
     /// # Errors
     /// When it cannot be written; the node stops then.
-    pub fn checkpoint(&mut self) -> Result<(), DiskError> {
-        self.log.checkpoint()?;
-        Ok(())
+    pub fn compact(&mut self) -> Result<(), DiskError> {
+        Ok(self.log.compact()?)
     }
 }
 

@@ -23,9 +23,6 @@ const KEEP_BYTES: usize = 32 << 20;
 const KEEP_AFTER: Duration = Duration::from_secs(10);
 /// With so many bytes nothing more is applied before the database has taken some.
 const MOST_BYTES: usize = 4 * KEEP_BYTES;
-/// The log's WAL is checkpointed at this size, to which a commit adds about so much beside its entries.
-const WAL_BYTES: u64 = 4 << 20;
-const COMMIT_BYTES: u64 = 8 << 10;
 /// How soon it is tried again when the database is still taking the last batch.
 const KEEP_RETRY: Duration = Duration::from_millis(10);
 /// Events that are kept until somebody asks.
@@ -41,8 +38,6 @@ pub(crate) struct Decider<T> {
     next: u64,
     writes: BTreeMap<u64, Reply<Outcome>>,
     reads: BTreeMap<u64, Reply<u64>>,
-    /// About how many bytes the log's WAL has.
-    since: u64,
     /// What was published last.
     standings: Standings,
 }
@@ -66,7 +61,6 @@ impl<T: Transport> Decider<T> {
             next: 0,
             writes: BTreeMap::new(),
             reads: BTreeMap::new(),
-            since: 0,
             standings: Standings::default(),
         }
     }
@@ -127,6 +121,7 @@ impl<T: Transport> Decider<T> {
             let now = Instant::now();
             if now >= due {
                 self.node.tick();
+                self.log.compact().map_err(|e| e.to_string())?;
                 // A process that was stopped has missed ticks; they are not made up for, as nobody could have been heard.
                 due = (due + tick).max(now);
             }
@@ -272,7 +267,6 @@ impl<T: Transport> Decider<T> {
                 if !work.writes.is_empty() {
                     let begun = Instant::now();
                     let written = self.log.commit(&work.writes).map_err(|e| e.to_string())?;
-                    self.since += written.bytes + COMMIT_BYTES;
                     let c = &self.shared.work;
                     c.commits.fetch_add(1, Ordering::Relaxed);
                     c.entries.fetch_add(written.entries, Ordering::Relaxed);
@@ -295,10 +289,6 @@ impl<T: Transport> Decider<T> {
                 events.extend(work.events);
                 let over = events.len().saturating_sub(MOST_EVENTS);
                 events.drain(..over);
-            }
-            if self.since >= WAL_BYTES {
-                self.since = 0;
-                self.log.checkpoint().map_err(|e| e.to_string())?;
             }
         }
     }

@@ -32,13 +32,7 @@ impl StoreDir {
     /// # Errors
     /// When it cannot be made, or another process has it.
     pub fn open(path: &Path, identity: Identity) -> Result<Self, StoreError> {
-        let err = |what| {
-            move |source| StoreError::File {
-                what,
-                path: path.to_owned(),
-                source,
-            }
-        };
+        let err = |what| StoreError::io(what, path);
         let mut builder = std::fs::DirBuilder::new();
         builder.recursive(true);
         #[cfg(unix)]
@@ -71,23 +65,11 @@ impl StoreDir {
         self.path.join(name)
     }
 
-    /// Makes the names of new files durable.
-    pub(crate) fn sync(&self) -> Result<(), StoreError> {
-        File::open(&self.path)
-            .and_then(|d| d.sync_all())
-            .map_err(|source| StoreError::File {
-                what: "sync the directory",
-                path: self.path.clone(),
-                source,
-            })
-    }
-
     /// Compares what a database says it is with what it should be; writes it into a new one.
     pub(crate) fn claim(&self, db: &Connection, path: &Path, kind: &str) -> Result<(), StoreError> {
-        let wanted = format!(
-            "{kind} 1, cluster {}, node {}",
-            self.identity.cluster, self.identity.node
-        );
+        let Identity { cluster, node } = self.identity;
+        // Format 2 has files beside the databases. A program that does not know them must not take the directory.
+        let [older, wanted] = [1, 2].map(|format| format!("{kind} {format}, cluster {cluster}, node {node}"));
         db.execute_batch(
             "CREATE TABLE IF NOT EXISTS whose (only INTEGER PRIMARY KEY CHECK (only = 1), who TEXT NOT NULL)",
         )
@@ -98,13 +80,13 @@ impl StoreDir {
             .map_err(StoreError::sql("read whose it is", path))?;
         match found {
             Some(found) if found == wanted => Ok(()),
-            Some(found) => Err(StoreError::Foreign {
+            Some(found) if found != older => Err(StoreError::Foreign {
                 path: path.to_owned(),
                 found,
                 wanted,
             }),
-            None => db
-                .execute("INSERT INTO whose VALUES (1, ?1)", [&wanted])
+            _ => db
+                .execute("INSERT OR REPLACE INTO whose VALUES (1, ?1)", [&wanted])
                 .map(drop)
                 .map_err(StoreError::sql("write whose it is", path)),
         }

@@ -5,7 +5,7 @@ use qd_kv_model::{ReadError, RegionId};
 /// Why the disk does not do what it should.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// The directory cannot be used.
+    /// The directory, or a file that is not a database, cannot be used.
     #[error("{}: cannot {what}: {source}", path.display())]
     File {
         /// What was tried.
@@ -84,6 +84,21 @@ pub enum StoreError {
 }
 
 impl StoreError {
+    pub(crate) fn io(what: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> Self {
+        move |source| Self::File {
+            what,
+            path: path.to_owned(),
+            source,
+        }
+    }
+
+    pub(crate) fn damaged(path: &Path, what: String) -> Self {
+        Self::Damaged {
+            path: path.to_owned(),
+            what,
+        }
+    }
+
     pub(crate) fn sql(what: &'static str, path: &Path) -> impl FnOnce(rusqlite::Error) -> Self {
         use rusqlite::ErrorCode::{DatabaseCorrupt, NotADatabase};
         move |source| {

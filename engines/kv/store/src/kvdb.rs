@@ -4,9 +4,12 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use qd_kv_model::{Cf, Direction, Modify, Pair, Range, ReadError, RegionId, RegionState, Snapshot};
-use rusqlite::{Connection, OptionalExtension, ffi, params};
+use rusqlite::{Connection, OptionalExtension};
 
+use crate::file::{StoreFile, sync_dir};
 use crate::pragma::{self, Sync};
+use crate::rows::Rows;
+use crate::values::{self, Values};
 use crate::{Checkpoint, Durable, StoreDir, StoreError};
 
 /// The data, for the one thread that writes it.
@@ -14,10 +17,19 @@ use crate::{Checkpoint, Durable, StoreDir, StoreError};
 pub struct KvDb {
     db: Connection,
     path: PathBuf,
+    values: Values,
     durable: Durable,
     /// What is committed, durable or not.
     applied: BTreeMap<RegionId, u64>,
     failed: bool,
+}
+
+impl Drop for KvDb {
+    fn drop(&mut self) {
+        if !self.failed {
+            pragma::close_cleanly(&self.db);
+        }
+    }
 }
 
 impl KvDb {
@@ -38,15 +50,23 @@ impl KvDb {
         tables += "CREATE TABLE IF NOT EXISTS region (id INTEGER PRIMARY KEY, state BLOB NOT NULL);";
         db.execute_batch(&tables).map_err(StoreError::sql("set up", &path))?;
         upgrade(&db).map_err(StoreError::sql("upgrade", &path))?;
-        dir.sync()?;
+        let file = StoreFile::open(dir.file(values::NAME))?;
+        sync_dir(dir.path())?;
+        pragma::check(&db, &path)?;
+        let used = Rows {
+            db: &db,
+            path: &path,
+            values: &file,
+        }
+        .verify()?;
         let mut this = Self {
             db,
             path,
+            values: Values::new(file, used),
             durable,
             applied: BTreeMap::new(),
             failed: false,
         };
-        this.check()?;
         let regions = this.load()?;
         this.applied = regions.iter().map(|r| (r.region.id, r.applied)).collect();
         this.checkpoint()?;
@@ -118,6 +138,7 @@ impl KvDb {
         let done = pragma::checkpoint(&self.db, &self.path).inspect_err(|_| self.failed = true)?;
         if done.complete() {
             self.durable.set(&self.applied);
+            self.values.checkpointed();
         }
         Ok(done)
     }
@@ -128,16 +149,15 @@ impl KvDb {
     /// When it is damaged, with the first finding, or cannot be read.
     pub fn check(&self) -> Result<(), StoreError> {
         pragma::check(&self.db, &self.path)?;
-        for cf in Cf::ALL {
-            let verify = || {
-                self.db
-                    .prepare(&format!("SELECT key, value, sum FROM cf_{cf}"))?
-                    .query_map([], verified)?
-                    .try_for_each(|row| row.map(drop))
-            };
-            verify().map_err(StoreError::sql("check", &self.path))?;
+        self.rows().verify().map(drop)
+    }
+
+    fn rows(&self) -> Rows<'_, &Values> {
+        Rows {
+            db: &self.db,
+            path: &self.path,
+            values: &self.values,
         }
-        Ok(())
     }
 }
 
@@ -151,23 +171,6 @@ fn upgrade(db: &Connection) -> rusqlite::Result<()> {
     Ok(())
 }
 
-fn checksum(key: &[u8], value: &[u8]) -> u32 {
-    crc32c::crc32c_append(crc32c::crc32c(key), value)
-}
-
-/// The pair of a row of key, value and checksum. SQLite itself does not notice changed bytes within a row.
-fn verified(row: &rusqlite::Row<'_>) -> rusqlite::Result<Pair> {
-    let (key, value, sum): (Vec<u8>, Vec<u8>, Option<u32>) = row.try_into()?;
-    if sum.is_some_and(|sum| sum != checksum(&key, &value)) {
-        let what = format!("the row of key {} has a wrong checksum", key.escape_ascii());
-        return Err(rusqlite::Error::SqliteFailure(
-            ffi::Error::new(ffi::SQLITE_CORRUPT),
-            Some(what),
-        ));
-    }
-    Ok((key, value))
-}
-
 /// Writes that become one commit.
 #[derive(Debug)]
 pub struct KvBatch<'a> {
@@ -177,20 +180,20 @@ pub struct KvBatch<'a> {
 }
 
 impl KvBatch<'_> {
-    fn run(&mut self, f: impl FnOnce(&Connection) -> rusqlite::Result<()>) -> Result<(), StoreError> {
+    fn run(&mut self, f: impl FnOnce(&mut Rows<'_, &mut Values>) -> Result<(), StoreError>) -> Result<(), StoreError> {
         if self.kv.failed {
             return Err(StoreError::Stopped {
                 path: self.kv.path.clone(),
             });
         }
-        f(&self.kv.db).map_err(|source| {
-            self.kv.failed = true;
-            StoreError::Sqlite {
-                what: "write",
-                path: self.kv.path.clone(),
-                source,
-            }
-        })
+        let KvDb {
+            db,
+            path,
+            values,
+            failed,
+            ..
+        } = self.kv;
+        f(&mut Rows { db, path, values }).inspect_err(|_| *failed = true)
     }
 
     /// Gives a key a value.
@@ -198,11 +201,7 @@ impl KvBatch<'_> {
     /// # Errors
     /// As [`KvBatch::modify`].
     pub fn put(&mut self, cf: Cf, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
-        self.run(|db| {
-            db.prepare_cached(sql_put(cf))?
-                .execute(params![key, value, checksum(key, value)])
-                .map(drop)
-        })
+        self.run(|rows| rows.put(cf, key, value))
     }
 
     /// Takes a key away.
@@ -210,7 +209,7 @@ impl KvBatch<'_> {
     /// # Errors
     /// As [`KvBatch::modify`].
     pub fn delete(&mut self, cf: Cf, key: &[u8]) -> Result<(), StoreError> {
-        self.run(|db| db.prepare_cached(sql_delete(cf))?.execute(params![key]).map(drop))
+        self.run(|rows| rows.delete(cf, key))
     }
 
     /// Does one write.
@@ -218,21 +217,11 @@ impl KvBatch<'_> {
     /// # Errors
     /// When it cannot be written; nothing can be any more then.
     pub fn modify(&mut self, m: &Modify) -> Result<(), StoreError> {
-        self.run(|db| {
-            match m {
-                Modify::Put(cf, k, v) => db
-                    .prepare_cached(sql_put(*cf))?
-                    .execute(params![k, v, checksum(k, v)])?,
-                Modify::Delete(cf, k) => db.prepare_cached(sql_delete(*cf))?.execute(params![k])?,
-                Modify::DeleteRange(cf, a, b) if b.is_empty() => db
-                    .prepare_cached(&format!("DELETE FROM cf_{cf} WHERE key>=?1"))?
-                    .execute(params![a])?,
-                Modify::DeleteRange(cf, a, b) => db
-                    .prepare_cached(&format!("DELETE FROM cf_{cf} WHERE key>=?1 AND key<?2"))?
-                    .execute(params![a, b])?,
-            };
-            Ok(())
-        })
+        match m {
+            Modify::Put(cf, key, value) => self.put(*cf, key, value),
+            Modify::Delete(cf, key) => self.delete(*cf, key),
+            Modify::DeleteRange(cf, start, end) => self.run(|rows| rows.delete_range(*cf, Range::new(start, end))),
+        }
     }
 
     /// Writes what is known of a region.
@@ -240,11 +229,8 @@ impl KvBatch<'_> {
     /// # Errors
     /// As [`KvBatch::modify`].
     pub fn put_region(&mut self, state: &RegionState) -> Result<(), StoreError> {
-        self.run(|db| {
-            db.prepare_cached("INSERT OR REPLACE INTO region VALUES (?1,?2)")?
-                .execute(params![state.region.id as i64, state.encode()])?;
-            Ok(())
-        })?;
+        let row = (state.region.id as i64, state.encode());
+        self.run(|rows| rows.execute("INSERT OR REPLACE INTO region VALUES (?1,?2)", row))?;
         self.applied.insert(state.region.id, Some(state.applied));
         Ok(())
     }
@@ -262,11 +248,7 @@ impl KvBatch<'_> {
     /// # Errors
     /// As [`KvBatch::modify`].
     pub fn forget_region(&mut self, id: RegionId) -> Result<(), StoreError> {
-        self.run(|db| {
-            db.prepare_cached("DELETE FROM region WHERE id=?1")?
-                .execute([id as i64])
-                .map(drop)
-        })?;
+        self.run(|rows| rows.execute("DELETE FROM region WHERE id=?1", [id as i64]))?;
         self.applied.insert(id, None);
         Ok(())
     }
@@ -276,7 +258,8 @@ impl KvBatch<'_> {
     /// # Errors
     /// When it cannot be written; nothing can be any more then.
     pub fn commit(mut self) -> Result<(), StoreError> {
-        self.run(|db| db.execute_batch("COMMIT"))?;
+        self.run(|rows| rows.values.commit())?;
+        self.run(|rows| rows.execute("COMMIT", []))?;
         self.done = true;
         for (region, applied) in std::mem::take(&mut self.applied) {
             match applied {
@@ -290,7 +273,11 @@ impl KvBatch<'_> {
 
 impl Drop for KvBatch<'_> {
     fn drop(&mut self) {
-        if !self.done && self.kv.db.execute_batch("ROLLBACK").is_err() {
+        if self.done {
+            return;
+        }
+        self.kv.values.roll_back();
+        if self.kv.db.execute_batch("ROLLBACK").is_err() {
             // SQLite has rolled back by itself after some errors; after any other the file is not to be trusted.
             self.kv.failed |= !self.kv.db.is_autocommit();
         }
@@ -299,43 +286,12 @@ impl Drop for KvBatch<'_> {
 
 impl Snapshot for KvBatch<'_> {
     fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Vec<u8>>, ReadError> {
-        get(&self.kv.db, cf, key)
+        Ok(self.kv.rows().get(cf, key)?)
     }
 
     fn scan(&self, cf: Cf, range: Range<'_>, limit: usize, direction: Direction) -> Result<Vec<Pair>, ReadError> {
-        scan(&self.kv.db, cf, range, limit, direction)
+        Ok(self.kv.rows().scan(cf, range, limit, direction)?)
     }
-}
-
-const fn sql_put(cf: Cf) -> &'static str {
-    match cf {
-        Cf::Default => "INSERT OR REPLACE INTO cf_default VALUES (?1,?2,?3)",
-        Cf::Lock => "INSERT OR REPLACE INTO cf_lock VALUES (?1,?2,?3)",
-        Cf::Write => "INSERT OR REPLACE INTO cf_write VALUES (?1,?2,?3)",
-        Cf::Raw => "INSERT OR REPLACE INTO cf_raw VALUES (?1,?2,?3)",
-    }
-}
-
-const fn sql_delete(cf: Cf) -> &'static str {
-    match cf {
-        Cf::Default => "DELETE FROM cf_default WHERE key=?1",
-        Cf::Lock => "DELETE FROM cf_lock WHERE key=?1",
-        Cf::Write => "DELETE FROM cf_write WHERE key=?1",
-        Cf::Raw => "DELETE FROM cf_raw WHERE key=?1",
-    }
-}
-
-const fn sql_get(cf: Cf) -> &'static str {
-    match cf {
-        Cf::Default => "SELECT key, value, sum FROM cf_default WHERE key=?1",
-        Cf::Lock => "SELECT key, value, sum FROM cf_lock WHERE key=?1",
-        Cf::Write => "SELECT key, value, sum FROM cf_write WHERE key=?1",
-        Cf::Raw => "SELECT key, value, sum FROM cf_raw WHERE key=?1",
-    }
-}
-
-fn read_error(cf: Cf) -> impl Fn(rusqlite::Error) -> ReadError {
-    move |e| ReadError::new(format!("cannot read the column family {cf}: {e}"))
 }
 
 pub(crate) fn region(db: &Connection, path: &std::path::Path, id: RegionId) -> Result<Option<RegionState>, StoreError> {
@@ -348,34 +304,4 @@ pub(crate) fn region(db: &Connection, path: &std::path::Path, id: RegionId) -> R
         what: format!("region {id}: {e}"),
     };
     bytes.map(|b| RegionState::decode(&b)).transpose().map_err(damaged)
-}
-
-pub(crate) fn get(db: &Connection, cf: Cf, key: &[u8]) -> Result<Option<Vec<u8>>, ReadError> {
-    let run = || {
-        db.prepare_cached(sql_get(cf))?
-            .query_row([key], |r| Ok(verified(r)?.1))
-            .optional()
-    };
-    run().map_err(read_error(cf))
-}
-
-pub(crate) fn scan(
-    db: &Connection,
-    cf: Cf,
-    range: Range<'_>,
-    limit: usize,
-    direction: Direction,
-) -> Result<Vec<Pair>, ReadError> {
-    let order = match direction {
-        Direction::Forward => "",
-        Direction::Backward => " DESC",
-    };
-    let end = if range.end.is_empty() { "?2=?2" } else { "key<?2" };
-    let run = || -> rusqlite::Result<Vec<Pair>> {
-        let sql = format!("SELECT key, value, sum FROM cf_{cf} WHERE key>=?1 AND {end} ORDER BY key{order} LIMIT ?3");
-        let limit = i64::try_from(limit).unwrap_or(i64::MAX);
-        let mut q = db.prepare_cached(&sql)?;
-        q.query_map(params![range.start, range.end, limit], verified)?.collect()
-    };
-    run().map_err(read_error(cf))
 }

@@ -5,7 +5,10 @@
 //!   has applied its log. A commit of it survives the end of the process; a loss of power may take back the newest ones,
 //!   in order, and the log brings them again.
 //!
-//! From that follows the one law between the two: the log is purged only up to what a checkpoint of `kv.db` has made
+//! SQLite writes everything twice, so the bulk goes past it: new commits of the log into segments (`raft-N.log`), and large
+//! values into `kv.values`.
+//!
+//! There is one law between the two databases: the log is purged only up to what a checkpoint of `kv.db` has made
 //! durable. [`Durable`] carries that knowledge, and a purge beyond it is refused.
 //!
 //! After a write that failed nothing is written any more ([`StoreError::Stopped`]): what the file has is not known, and a
@@ -14,16 +17,21 @@
 mod dir;
 mod durable;
 mod error;
+mod file;
 mod kvdb;
 mod logdb;
 mod pragma;
 mod readers;
+mod rows;
+mod segment;
 mod transfer;
+mod values;
 mod watermark;
 
 pub use dir::{Identity, StoreDir};
 pub use durable::Durable;
 pub use error::StoreError;
+pub use file::{FileShim, install_shim};
 pub use kvdb::{KvBatch, KvDb};
 pub use logdb::{LogDb, Written};
 pub use pragma::Checkpoint;

@@ -1,7 +1,10 @@
 //! `raft.db`: the logs of all regions, and what their peers must not forget.
 //!
-//! Entries of all regions are appended to one table in the order of their writing, so that a commit touches only the table's
-//! last page, however many regions take part. Which rows are a region's is kept in memory.
+//! A commit is one append to the newest [`Segment`] and one sync. Segments are folded into the database later, oldest first,
+//! when most of their entries are purged and need not be written again. So the database alone may have gaps, which the purges in
+//! younger segments cover; opening folds them all.
+//!
+//! Entries of all regions are in one table, in the order of their writing. Which rows are a region's is kept in memory.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
@@ -9,9 +12,16 @@ use std::path::PathBuf;
 use qd_kv_model::{HardState, LogEntry, LogWrite, RegionId, RegionLog};
 use rusqlite::{Connection, params};
 
+use crate::file::sync_dir;
 use crate::pragma::{self, Sync};
+use crate::segment::{Commit, Segment};
 use crate::watermark::Watermark;
-use crate::{Checkpoint, Durable, StoreDir, StoreError};
+use crate::{Durable, StoreDir, StoreError};
+
+/// A segment takes no more commits when it has so many bytes.
+const SEGMENT_BYTES: u64 = 8 << 20;
+/// Of more segments than this the oldest is folded, however little of it is purged.
+const MOST_SEGMENTS: usize = 16;
 
 /// The logs. Belongs to one thread, which writes for all regions.
 #[derive(Debug)]
@@ -23,8 +33,13 @@ pub struct LogDb {
     ends: BTreeMap<RegionId, (u64, u64)>,
     /// The index and the row of each entry, in order.
     rows: BTreeMap<RegionId, VecDeque<(u64, i64)>>,
-    /// Counts what was written: every entry, whose row has this number, and every commit that has anything else.
+    /// Counts what was written: every entry, whose row has this number, and every commit.
     sequence: i64,
+    /// How far of that the database has.
+    folded: i64,
+    dir: PathBuf,
+    /// The oldest first.
+    segments: VecDeque<Segment>,
     watermark: Watermark,
     failed: bool,
 }
@@ -67,6 +82,47 @@ fn delete_rows(db: &Connection, rows: impl IntoIterator<Item = (u64, i64)>) -> r
     rows.into_iter().try_for_each(|(_, id)| delete.execute([id]).map(drop))
 }
 
+/// Up to where these commits leave logs purged, for the regions of which they say so.
+fn purged_by(commits: &[Commit]) -> BTreeMap<RegionId, u64> {
+    let purged = |write: &LogWrite| match *write {
+        LogWrite::Reset(region, index, _) | LogWrite::Purge(region, index, _) => Some((region, index)),
+        // It may begin anew.
+        LogWrite::Forget(region) => Some((region, 0)),
+        LogWrite::Append(..) | LogWrite::State(..) => None,
+    };
+    commits
+        .iter()
+        .flat_map(|commit| &commit.writes)
+        .filter_map(purged)
+        .collect()
+}
+
+impl Written {
+    fn of(writes: &[LogWrite]) -> Self {
+        let mut written = Self::default();
+        for write in writes {
+            if let LogWrite::Append(_, entries) = write {
+                written.entries += entries.len() as u64;
+                written.bytes += entries.iter().map(|e| e.data.len() as u64).sum::<u64>();
+            }
+        }
+        written
+    }
+
+    /// How far the commit advances the sequence number.
+    fn steps(self) -> i64 {
+        int(self.entries) + 1
+    }
+}
+
+impl Drop for LogDb {
+    fn drop(&mut self) {
+        if !self.failed {
+            pragma::close_cleanly(&self.db);
+        }
+    }
+}
+
 impl LogDb {
     /// Opens it, or makes it, and reads all of it.
     ///
@@ -93,7 +149,6 @@ impl LogDb {
             .query_row(last, [], |r| r.get(0))
             .map_err(StoreError::sql("read the log", &path))?;
         let watermark = Watermark::open(dir)?;
-        dir.sync()?;
         let mut this = Self {
             db,
             path,
@@ -101,24 +156,80 @@ impl LogDb {
             ends: BTreeMap::new(),
             rows: BTreeMap::new(),
             sequence,
+            folded: sequence,
+            dir: dir.path().to_owned(),
+            segments: VecDeque::new(),
             watermark,
             failed: false,
         };
+        this.guarded(Self::recover)?;
         let logs = this.load()?;
         for l in &logs {
             this.ends
                 .insert(l.region, (l.purged, l.purged + l.entries.len() as u64));
         }
-        let acknowledged = this.watermark.get();
-        if sequence < acknowledged {
-            return Err(this.damaged(format!("it ends at write {sequence}, but {acknowledged} were made")));
-        }
-        // After a kill or a failed sync, what was just read may be in the kernel's cache alone.
-        this.checkpoint()?;
         Ok((this, logs))
     }
 
-    fn load(&mut self) -> Result<Vec<RegionLog>, StoreError> {
+    /// Folds the segments that were found, in one transaction. After a kill or a failed sync they may be in the kernel's cache
+    /// alone, so nothing is built on them.
+    fn recover(&mut self) -> Result<(), StoreError> {
+        let segments = Segment::all(&self.dir)?;
+        let (mut commits, mut source) = (Vec::new(), self.path.as_path());
+        for segment in &segments {
+            for commit in segment
+                .read()?
+                .0
+                .into_iter()
+                .filter(|commit| commit.after >= self.folded)
+            {
+                if commit.after != self.sequence {
+                    let what = format!(
+                        "it ends at write {}, but the log goes on at {}",
+                        self.sequence, commit.after
+                    );
+                    return Err(StoreError::damaged(source, what));
+                }
+                self.sequence += Written::of(&commit.writes).steps();
+                commits.push(commit);
+            }
+            source = segment.path();
+        }
+        let acknowledged = self.watermark.get();
+        if self.sequence < acknowledged {
+            let what = format!("it ends at write {}, but {acknowledged} were made", self.sequence);
+            return Err(StoreError::damaged(source, what));
+        }
+        self.find_rows().map_err(StoreError::sql("read the log", &self.path))?;
+        let purged = purged_by(&commits);
+        self.fold(&commits, |region| purged.get(&region).copied().unwrap_or(0))?;
+        sync_dir(&self.dir)?;
+        segments.into_iter().try_for_each(Segment::remove)
+    }
+
+    fn find_rows(&mut self) -> rusqlite::Result<()> {
+        let mut query = self.db.prepare("SELECT region, idx, id FROM entry ORDER BY id")?;
+        for row in query.query_map([], |row| <(i64, i64, i64)>::try_from(row))? {
+            let (region, index, id) = row?;
+            self.rows
+                .entry(region as u64)
+                .or_default()
+                .push_back((index as u64, id));
+        }
+        Ok(())
+    }
+
+    /// Does something that writes, unless a write has failed before.
+    fn guarded(&mut self, write: impl FnOnce(&mut Self) -> Result<(), StoreError>) -> Result<(), StoreError> {
+        if self.failed {
+            return Err(StoreError::Stopped {
+                path: self.path.clone(),
+            });
+        }
+        write(self).inspect_err(|_| self.failed = true)
+    }
+
+    fn load(&self) -> Result<Vec<RegionLog>, StoreError> {
         let err = || StoreError::sql("read the log", &self.path);
         let mut logs: BTreeMap<RegionId, RegionLog> = BTreeMap::new();
         let of = |region: i64, logs: &mut BTreeMap<RegionId, RegionLog>| -> RegionId {
@@ -151,7 +262,7 @@ impl LogDb {
         }
         let mut q = self
             .db
-            .prepare("SELECT region, idx, term, type, sum, context, data, id FROM entry ORDER BY id")
+            .prepare("SELECT region, idx, term, type, sum, context, data FROM entry ORDER BY id")
             .map_err(err())?;
         let mut rows = q.query([]).map_err(err())?;
         while let Some(r) = rows.next().map_err(err())? {
@@ -171,49 +282,35 @@ impl LogDb {
             if checksum(region, &entry) != r.get::<_, u32>(4).map_err(err())? {
                 return Err(self.damaged(format!("entry {} of region {region} has a wrong checksum", entry.index)));
             }
-            self.rows
-                .entry(region)
-                .or_default()
-                .push_back((entry.index, r.get(7).map_err(err())?));
             log.entries.push(entry);
         }
         Ok(logs.into_values().collect())
     }
 
     fn damaged(&self, what: String) -> StoreError {
-        StoreError::Damaged {
-            path: self.path.clone(),
-            what,
-        }
+        StoreError::damaged(&self.path, what)
     }
 
-    /// Writes all of it in one transaction. When this returns it is on the disk.
+    /// Writes all of it or nothing. When this returns it is on the disk.
     ///
     /// # Errors
     /// When it cannot be written, after which nothing can be any more, or when a purge goes too far or entries leave a
     /// gap, in which case nothing was written.
     pub fn commit(&mut self, writes: &[LogWrite]) -> Result<Written, StoreError> {
-        if self.failed {
-            return Err(StoreError::Stopped {
-                path: self.path.clone(),
-            });
-        }
-        let ends = self.ends_after(writes)?;
-        match self.write(writes) {
-            Ok(written) => {
-                self.ends = ends;
-                self.watermark.set(self.sequence);
-                Ok(written)
-            }
-            Err(source) => {
-                self.failed = true;
-                Err(StoreError::Sqlite {
-                    what: "write the log",
-                    path: self.path.clone(),
-                    source,
-                })
-            }
-        }
+        let (ends, written) = (self.ends_after(writes)?, Written::of(writes));
+        self.guarded(|this| this.append(writes))?;
+        self.ends = ends;
+        self.sequence += written.steps();
+        self.watermark.set(self.sequence);
+        Ok(written)
+    }
+
+    fn append(&mut self, writes: &[LogWrite]) -> Result<(), StoreError> {
+        let open = self.segments.pop_back_if(|newest| newest.len() < SEGMENT_BYTES);
+        let mut newest = open.map_or_else(|| Segment::create(&self.dir, self.sequence), Ok)?;
+        newest.append(self.sequence, writes)?;
+        self.segments.push_back(newest);
+        Ok(())
     }
 
     /// What the ends will be; refuses what must not be written.
@@ -263,78 +360,127 @@ impl LogDb {
         Ok(ends)
     }
 
-    fn write(&mut self, writes: &[LogWrite]) -> rusqlite::Result<Written> {
-        let mut written = Written::default();
-        let tx = self.db.transaction()?;
-
-        for w in writes {
-            match w {
-                LogWrite::Append(region, entries) => {
-                    let Some(first) = entries.first() else { continue };
-                    let rows = self.rows.entry(*region).or_default();
-                    delete_rows(&tx, rows.drain(rows.partition_point(|(i, _)| *i < first.index)..))?;
-                    let mut put = tx.prepare_cached("INSERT INTO entry VALUES (?1,?2,?3,?4,?5,?6,?7,?8)")?;
-                    for e in entries {
-                        let sum = checksum(*region, e);
-                        self.sequence += 1;
-                        put.execute(params![
-                            int(*region),
-                            int(e.index),
-                            int(e.term),
-                            e.kind,
-                            sum,
-                            e.context,
-                            e.data,
-                            self.sequence
-                        ])?;
-                        written.entries += 1;
-                        written.bytes += e.data.len() as u64;
-                        rows.push_back((e.index, self.sequence));
-                    }
-                }
-                LogWrite::State(region, h) => {
-                    tx.prepare_cached("INSERT OR REPLACE INTO hard VALUES (?1,?2,?3,?4)")?
-                        .execute([int(*region), int(h.term), int(h.vote), int(h.commit)])?;
-                }
-                LogWrite::Reset(region, index, term) => {
-                    delete_rows(&tx, self.rows.remove(region).unwrap_or_default())?;
-                    tx.prepare_cached("INSERT OR REPLACE INTO purged VALUES (?1,?2,?3)")?
-                        .execute([int(*region), int(*index), int(*term)])?;
-                }
-                LogWrite::Purge(region, index, term) => {
-                    let rows = self.rows.entry(*region).or_default();
-                    delete_rows(&tx, rows.drain(..rows.partition_point(|(i, _)| i <= index)))?;
-                    tx.prepare_cached("INSERT OR REPLACE INTO purged VALUES (?1,?2,?3)")?
-                        .execute([int(*region), int(*index), int(*term)])?;
-                }
-                LogWrite::Forget(region) => {
-                    for table in ["hard", "purged"] {
-                        tx.prepare_cached(&format!("DELETE FROM {table} WHERE region=?1"))?
-                            .execute([int(*region)])?;
-                    }
-                    delete_rows(&tx, self.rows.remove(region).unwrap_or_default())?;
-                }
+    /// Brings commits into the database, durably, without the entries up to what `purged` says for their region.
+    fn fold(&mut self, commits: &[Commit], purged: impl Fn(RegionId) -> u64) -> Result<(), StoreError> {
+        let mut write = || {
+            let tx = self.db.transaction()?;
+            for commit in commits {
+                replay(&tx, &mut self.rows, &mut self.folded, &commit.writes, &purged)?;
             }
-        }
-        if writes.iter().any(|w| !matches!(w, LogWrite::Append(..))) {
-            self.sequence += 1;
-            tx.prepare_cached("INSERT OR REPLACE INTO sequence VALUES (1,?1)")?
-                .execute([self.sequence])?;
-        }
-        tx.commit()?;
-        Ok(written)
+            tx.execute("INSERT OR REPLACE INTO sequence VALUES (1,?1)", [self.folded])?;
+            tx.commit()
+        };
+        write().map_err(StoreError::sql("write the log", &self.path))?;
+        pragma::checkpoint(&self.db, &self.path).map(drop)
     }
 
-    /// Moves the WAL into the database, so that it does not grow without end.
+    fn fold_oldest(&mut self) -> Result<(), StoreError> {
+        let Some(segment) = self.segments.pop_front() else {
+            return Ok(());
+        };
+        let (commits, unread) = segment.read()?;
+        if unread > 0 {
+            let what = format!(
+                "the commit at byte {} has a wrong checksum",
+                segment.len() - unread as u64
+            );
+            return Err(StoreError::damaged(segment.path(), what));
+        }
+        let ends = self.ends.clone();
+        self.fold(&commits, |region| purged_in(&ends, region))?;
+        segment.remove()
+    }
+
+    /// Folds the oldest segment if that is due, which takes milliseconds. Called now and then, it keeps the files from growing.
     ///
     /// # Errors
-    /// When that cannot be written; the log is stopped then.
-    pub fn checkpoint(&mut self) -> Result<Checkpoint, StoreError> {
-        if self.failed {
-            return Err(StoreError::Stopped {
-                path: self.path.clone(),
-            });
+    /// When that cannot be read or written; the log is stopped then.
+    pub fn compact(&mut self) -> Result<(), StoreError> {
+        let spent = |oldest: &Segment| {
+            oldest.len() >= SEGMENT_BYTES
+                && oldest.live_bytes(|region| purged_in(&self.ends, region)) <= oldest.len() / 8
+        };
+        if self.segments.front().is_some_and(spent) {
+            self.checkpoint()?;
         }
-        pragma::checkpoint(&self.db, &self.path).inspect_err(|_| self.failed = true)
+        while self.segments.len() > MOST_SEGMENTS {
+            self.checkpoint()?;
+        }
+        Ok(())
     }
+
+    /// Folds the oldest segment into the database, due or not.
+    ///
+    /// # Errors
+    /// As [`LogDb::compact`].
+    pub fn checkpoint(&mut self) -> Result<(), StoreError> {
+        self.guarded(Self::fold_oldest)
+    }
+}
+
+/// Up to where a log is purged: altogether, if its region is forgotten.
+fn purged_in(ends: &BTreeMap<RegionId, (u64, u64)>, region: RegionId) -> u64 {
+    ends.get(&region).map_or(u64::MAX, |(purged, _)| *purged)
+}
+
+/// Does one commit's writes in the database.
+fn replay(
+    tx: &Connection,
+    all: &mut BTreeMap<RegionId, VecDeque<(u64, i64)>>,
+    sequence: &mut i64,
+    writes: &[LogWrite],
+    purged: impl Fn(RegionId) -> u64,
+) -> rusqlite::Result<()> {
+    for w in writes {
+        match w {
+            LogWrite::Append(region, entries) => {
+                let Some(first) = entries.first() else { continue };
+                let rows = all.entry(*region).or_default();
+                delete_rows(tx, rows.drain(rows.partition_point(|(i, _)| *i < first.index)..))?;
+                let mut put = tx.prepare_cached("INSERT INTO entry VALUES (?1,?2,?3,?4,?5,?6,?7,?8)")?;
+                for e in entries {
+                    *sequence += 1;
+                    if e.index <= purged(*region) {
+                        continue;
+                    }
+                    let sum = checksum(*region, e);
+                    put.execute(params![
+                        int(*region),
+                        int(e.index),
+                        int(e.term),
+                        e.kind,
+                        sum,
+                        e.context,
+                        e.data,
+                        *sequence
+                    ])?;
+                    rows.push_back((e.index, *sequence));
+                }
+            }
+            LogWrite::State(region, h) => {
+                tx.prepare_cached("INSERT OR REPLACE INTO hard VALUES (?1,?2,?3,?4)")?
+                    .execute([int(*region), int(h.term), int(h.vote), int(h.commit)])?;
+            }
+            LogWrite::Reset(region, index, term) => {
+                delete_rows(tx, all.remove(region).unwrap_or_default())?;
+                tx.prepare_cached("INSERT OR REPLACE INTO purged VALUES (?1,?2,?3)")?
+                    .execute([int(*region), int(*index), int(*term)])?;
+            }
+            LogWrite::Purge(region, index, term) => {
+                let rows = all.entry(*region).or_default();
+                delete_rows(tx, rows.drain(..rows.partition_point(|(i, _)| i <= index)))?;
+                tx.prepare_cached("INSERT OR REPLACE INTO purged VALUES (?1,?2,?3)")?
+                    .execute([int(*region), int(*index), int(*term)])?;
+            }
+            LogWrite::Forget(region) => {
+                for table in ["hard", "purged"] {
+                    tx.prepare_cached(&format!("DELETE FROM {table} WHERE region=?1"))?
+                        .execute([int(*region)])?;
+                }
+                delete_rows(tx, all.remove(region).unwrap_or_default())?;
+            }
+        }
+    }
+    *sequence += 1;
+    Ok(())
 }

@@ -2,9 +2,11 @@
 
 use std::path::Path;
 
+use rusqlite::config::DbConfig;
 use rusqlite::{Connection, OpenFlags};
 
 use crate::StoreError;
+use crate::file::StoreFile;
 
 /// The first version without the bug of WAL resets.
 const OLDEST: i32 = 3_051_003;
@@ -40,10 +42,18 @@ pub(crate) fn open_writer(path: &Path, sync: Sync, cache_kib: u32) -> Result<Con
             found: rusqlite::version(),
         });
     }
+    // A checkpoint is safe only from a WAL that is durable as a whole: after a loss of power SQLite lays whatever prefix of it
+    // is left over the database, newer pages and all.
+    let wal = path.with_extension("db-wal");
+    if wal.exists() {
+        StoreFile::open(wal)?.rewrite()?;
+    }
     let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let db = Connection::open_with_flags(path, flags).map_err(StoreError::sql("open", path))?;
-    // Every commit of the log rewrites its last page, so that is small. In the data's tables, which are indexes, rows of
-    // 1 KiB would overflow a page of 4 KiB.
+    // For the same reason there is no checkpoint at the end, which may come after a failed sync.
+    db.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true)
+        .map_err(StoreError::sql("set up", path))?;
+    // In the data's tables, which are indexes, rows of 1 KiB would overflow a page of 4 KiB.
     let (level, page) = match sync {
         Sync::Commit => ("FULL", 4096),
         Sync::Checkpoint => ("NORMAL", 8192),
@@ -90,6 +100,12 @@ pub(crate) fn checkpoint(db: &Connection, path: &Path) -> Result<Checkpoint, Sto
             what: "it has lost its WAL".to_owned(),
         }),
     }
+}
+
+/// Lets the connection fold its WAL into the database when it is closed. Only for one none of whose writes has failed.
+pub(crate) fn close_cleanly(db: &Connection) {
+    // If this fails the WAL stays, and is recovered at the next start.
+    let _ = db.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, false);
 }
 
 /// Checks the structure of the whole file, which takes as long as reading it does.

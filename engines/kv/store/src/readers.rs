@@ -1,13 +1,15 @@
 //! Connections that read, as many as there are readers at once, and no more than were asked for.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::{Condvar, Mutex};
 use qd_kv_model::{Cf, Direction, Pair, Range, ReadError, RegionId, RegionState, Snapshot};
 use rusqlite::Connection;
 
-use crate::{StoreDir, StoreError, kvdb, pragma};
+use crate::file::StoreFile;
+use crate::rows::Rows;
+use crate::{StoreDir, StoreError, kvdb, pragma, values};
 
 /// Gives views of the data. Clones share the connections.
 #[derive(Debug, Clone)]
@@ -24,7 +26,22 @@ struct Shared {
 struct Idle {
     open: usize,
     most: usize,
-    free: Vec<Connection>,
+    free: Vec<Reader>,
+}
+
+#[derive(Debug)]
+struct Reader {
+    db: Connection,
+    values: StoreFile,
+}
+
+impl Reader {
+    fn open(path: &Path) -> Result<Self, StoreError> {
+        Ok(Self {
+            db: pragma::open_reader(path, 1024)?,
+            values: StoreFile::open(path.with_file_name(values::NAME))?,
+        })
+    }
 }
 
 impl Readers {
@@ -46,28 +63,28 @@ impl Readers {
     /// # Errors
     /// When the database cannot be opened or read.
     pub fn view(&self) -> Result<View, StoreError> {
-        let db = self.take()?;
         let view = View {
-            db: Some(db),
+            reader: Some(self.take()?),
             home: self.clone(),
         };
         // A transaction sees the moment of its first read, so there is one at once.
-        view.conn()?
+        view.rows()?
+            .db
             .execute_batch("BEGIN; SELECT 1 FROM region LIMIT 1")
             .map_err(StoreError::sql("read", &self.0.path))?;
         Ok(view)
     }
 
-    fn take(&self) -> Result<Connection, StoreError> {
+    fn take(&self) -> Result<Reader, StoreError> {
         let mut idle = self.0.idle.lock();
         loop {
-            if let Some(db) = idle.free.pop() {
-                return Ok(db);
+            if let Some(reader) = idle.free.pop() {
+                return Ok(reader);
             }
             if idle.open < idle.most {
                 idle.open += 1;
                 drop(idle);
-                return pragma::open_reader(&self.0.path, 1024).inspect_err(|_| self.lost());
+                return Reader::open(&self.0.path).inspect_err(|_| self.lost());
             }
             self.0.back.wait(&mut idle);
         }
@@ -82,33 +99,34 @@ impl Readers {
 /// The data at one moment. A view that is kept long keeps checkpoints from being complete.
 #[derive(Debug)]
 pub struct View {
-    db: Option<Connection>,
+    reader: Option<Reader>,
     home: Readers,
 }
 
 impl View {
-    fn conn(&self) -> Result<&Connection, StoreError> {
-        self.db.as_ref().ok_or_else(|| StoreError::Stopped {
-            path: self.home.0.path.clone(),
-        })
+    fn rows(&self) -> Result<Rows<'_, &StoreFile>, StoreError> {
+        let path = &self.home.0.path;
+        let Reader { db, values } = self
+            .reader
+            .as_ref()
+            .ok_or_else(|| StoreError::Stopped { path: path.clone() })?;
+        Ok(Rows { db, path, values })
     }
-}
 
-impl View {
     /// What is known of a region at this moment.
     ///
     /// # Errors
     /// When it cannot be read, or is damaged.
     pub fn region(&self, id: RegionId) -> Result<Option<RegionState>, StoreError> {
-        kvdb::region(self.conn()?, &self.home.0.path, id)
+        kvdb::region(self.rows()?.db, &self.home.0.path, id)
     }
 }
 
 impl Drop for View {
     fn drop(&mut self) {
-        match self.db.take() {
-            Some(db) if db.execute_batch("COMMIT").is_ok() => {
-                self.home.0.idle.lock().free.push(db);
+        match self.reader.take() {
+            Some(reader) if reader.db.execute_batch("COMMIT").is_ok() => {
+                self.home.0.idle.lock().free.push(reader);
                 self.home.0.back.notify_one();
             }
             _ => self.home.lost(),
@@ -118,10 +136,10 @@ impl Drop for View {
 
 impl Snapshot for View {
     fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Vec<u8>>, ReadError> {
-        kvdb::get(self.conn()?, cf, key)
+        Ok(self.rows()?.get(cf, key)?)
     }
 
     fn scan(&self, cf: Cf, range: Range<'_>, limit: usize, direction: Direction) -> Result<Vec<Pair>, ReadError> {
-        kvdb::scan(self.conn()?, cf, range, limit, direction)
+        Ok(self.rows()?.scan(cf, range, limit, direction)?)
     }
 }

@@ -1,6 +1,6 @@
-//! `raft.seq`: a lower bound of how far `raft.db` has come.
+//! `raft.seq`: a lower bound of how far the log has come.
 //!
-//! SQLite takes a WAL that is cut short or damaged for one whose last commits never finished, and opens without them. Only a
+//! A segment or a WAL that is cut short or damaged looks like one whose last commits never finished. Only a
 //! witness outside the database can tell that they were acknowledged. It is written after each commit and never synced, so it
 //! may lag after a loss of power, and never leads.
 

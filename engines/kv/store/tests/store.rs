@@ -135,6 +135,7 @@ fn gaps_and_damage_are_told() {
             Err(StoreError::Gap { .. })
         ));
     }
+    log.checkpoint().unwrap();
     drop(log);
     let raw = rusqlite::Connection::open(tmp.path().join("raft.db")).unwrap();
     raw.execute("UPDATE entry SET data=x'00' WHERE idx=2", []).unwrap();
@@ -190,7 +191,8 @@ fn after_a_failed_write_nothing_is_written() {
             commit: 0,
         },
     )];
-    assert!(matches!(log.commit(&write), Err(StoreError::Sqlite { .. })));
+    log.commit(&write).unwrap();
+    assert!(matches!(log.checkpoint(), Err(StoreError::Sqlite { .. })));
     assert!(matches!(log.commit(&[]), Err(StoreError::Stopped { .. })));
     let mut b = kv.begin().unwrap();
     assert!(b.modify(&Modify::Put(Cf::Raw, b"a".to_vec(), vec![])).is_err());
@@ -231,6 +233,74 @@ fn a_batch_reads_itself_and_a_view_does_not() {
     drop(b);
     assert_eq!(kv.begin().unwrap().get(Cf::Raw, b"c").unwrap(), Some(b"3".to_vec()));
     kv.check().unwrap();
+}
+
+#[test]
+fn a_large_value_stays_while_a_view_sees_it_and_its_room_is_used_again_after() {
+    let tmp = tempfile::tempdir().unwrap();
+    let dir = StoreDir::open(tmp.path(), ME).unwrap();
+    let mut kv = kv(&dir);
+    let overwrite = |kv: &mut KvDb, times| {
+        for n in 0..times {
+            let mut batch = kv.begin().unwrap();
+            match n % 3 {
+                0 => batch.delete(Cf::Raw, b"k").unwrap(),
+                1 => batch.modify(&Modify::DeleteRange(Cf::Raw, vec![], vec![])).unwrap(),
+                _ => {}
+            }
+            batch.put(Cf::Raw, b"k", &[n; 1000]).unwrap();
+            assert_eq!(batch.get(Cf::Raw, b"k").unwrap().unwrap(), [n; 1000]);
+            batch.commit().unwrap();
+            // One that is rolled back neither takes room nor frees any.
+            kv.begin().unwrap().put(Cf::Raw, b"k", &[255; 1000]).unwrap();
+            kv.checkpoint().unwrap();
+        }
+    };
+    overwrite(&mut kv, 30);
+    let path = tmp.path().join("kv.values");
+    assert!(path.metadata().unwrap().len() <= 6000);
+    let view = Readers::new(&dir, 1).view().unwrap();
+    overwrite(&mut kv, 10);
+    assert_eq!(view.get(Cf::Raw, b"k").unwrap().unwrap(), [29; 1000]);
+    kv.check().unwrap();
+    for (damage, words) in [
+        (vec![7; 30_000], "key k has a wrong checksum"),
+        (vec![], "kv.values: damaged"),
+    ] {
+        std::fs::write(&path, damage).unwrap();
+        let refusal = kv.check().unwrap_err().to_string();
+        assert!(refusal.contains(words), "{refusal}");
+    }
+}
+
+#[test]
+fn purged_entries_never_reach_the_database_and_the_others_do() {
+    let tmp = tempfile::tempdir().unwrap();
+    let dir = StoreDir::open(tmp.path(), ME).unwrap();
+    let durable = Durable::new();
+    let (mut kv, _) = KvDb::open(&dir, durable.clone()).unwrap();
+    let (mut log, _) = LogDb::open(&dir, durable.clone()).unwrap();
+    let large = |index| LogEntry {
+        data: vec![1; 1 << 20],
+        ..entry(index, 1)
+    };
+    log.commit(&[LogWrite::Append(2, vec![entry(1, 1)])]).unwrap();
+    for index in 1..=10 {
+        log.commit(&[LogWrite::Append(1, vec![large(index)])]).unwrap();
+        log.compact().unwrap();
+    }
+    let first = tmp.path().join("raft-0.log");
+    let kept = std::fs::read(&first).unwrap();
+    put(&mut kv, &[], &state(1, b"", b"", 9));
+    kv.checkpoint().unwrap();
+    log.commit(&[LogWrite::Purge(1, 9, 1)]).unwrap();
+    log.compact().unwrap();
+    drop(log);
+    assert!(!first.exists() && tmp.path().join("raft.db").metadata().unwrap().len() < 1 << 20);
+    // A loss of power may undo its removal.
+    std::fs::write(first, kept).unwrap();
+    let (_, logs) = LogDb::open(&dir, durable).unwrap();
+    assert!(logs[0].entries == [large(10)] && logs[1].entries == [entry(1, 1)]);
 }
 
 fn pieces(dir: &Path, region: &Region, size: usize) -> Vec<Vec<u8>> {

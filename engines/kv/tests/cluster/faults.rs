@@ -123,7 +123,7 @@ async fn a_node_stops_at_a_failed_sync_or_write_and_comes_back() {
             vfs::inject(&disk, fault, round * 13 % 50);
             acked = write_until_failure(&cluster, acked).await;
             let why = cluster.failure().unwrap();
-            assert!(why.contains(words) && why.contains(".db"), "{why}");
+            assert!(why.contains(words) && why.contains(disk.to_str().unwrap()), "{why}");
             assert!(
                 cluster.member(node).unwrap().confirm(ROOT).await.is_err(),
                 "it serves no more"
@@ -152,7 +152,7 @@ async fn a_sync_that_is_dropped_is_noticed() {
     write(&cluster, 0).await;
     cut_power(cluster, dir, 0);
     let refusal = start(dir, 1).unwrap_err().to_string();
-    assert!(refusal.contains("raft.db: damaged: it ends at write"), "{refusal}");
+    assert!(refusal.contains(".log: damaged: it ends at write"), "{refusal}");
     // Without its witness the node starts, and these tests see the loss.
     std::fs::remove_file(dir.join("1/raft.seq")).unwrap();
     assert!(!has_all(&start(dir, 1).unwrap(), 1).await);

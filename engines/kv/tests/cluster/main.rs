@@ -7,6 +7,7 @@
     reason = "a test may panic, and say what it saw"
 )]
 
+mod crash_points;
 mod faults;
 mod reads;
 mod vfs;

@@ -1,4 +1,5 @@
-//! A SQLite VFS that lies between the store and its real files, and fails as disks do (<https://sqlite.org/vfs.html>).
+//! A SQLite VFS and a [`FileShim`] that lie between the store and its real files, and fail as disks do
+//! (<https://sqlite.org/vfs.html>).
 //!
 //! Writes go through, and what each sector had at its last sync is remembered. A loss of power puts that back for some sectors
 //! and not for others, which drops writes, reorders them and tears pages. Sectors whose sync failed stay undecided even after a
@@ -8,12 +9,15 @@
 
 use std::collections::BTreeMap;
 use std::ffi::{CStr, c_char, c_int, c_void};
+use std::fs::File;
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use parking_lot::Mutex;
+use qd_kv_store::FileShim;
 use rusqlite::ffi::{self, SQLITE_OK, sqlite3_file, sqlite3_io_methods, sqlite3_vfs};
 
 const SECTOR: usize = 512;
@@ -81,12 +85,73 @@ fn fault(path: &Path) -> Option<Fault> {
     (*after == 0).then_some(*fault)
 }
 
+/// Remembers what the sectors of a write have before it. `read` leaves zeros beyond the file's end.
+fn before_write(path: &Path, offset: i64, len: i64, read: impl Fn(&mut [u8; SECTOR], i64)) -> Result<(), Fault> {
+    if let Some(fault @ (Fault::Dead | Fault::Full)) = fault(path) {
+        return Err(fault);
+    }
+    let mut files = FILES.lock();
+    let Unsynced { dirty, abandoned } = files.entry(path.to_owned()).or_default();
+    for sector in (offset - offset % SECTOR as i64..offset + len).step_by(SECTOR) {
+        dirty.entry(sector).or_insert_with(|| {
+            let mut old = [0u8; SECTOR];
+            read(&mut old, sector);
+            abandoned.remove(&sector).unwrap_or(old)
+        });
+    }
+    Ok(())
+}
+
+impl From<Fault> for io::Error {
+    fn from(fault: Fault) -> Self {
+        match fault {
+            Fault::Full => Self::new(io::ErrorKind::StorageFull, "disk is full"),
+            _ => Self::other("disk I/O error"),
+        }
+    }
+}
+
+struct Shim;
+
+impl FileShim for Shim {
+    fn before_write(&self, path: &Path, file: &File, offset: u64, len: usize) -> io::Result<()> {
+        Ok(before_write(path, offset as i64, len as i64, |old, at| {
+            file.read_at(old, at.unsigned_abs()).unwrap();
+        })?)
+    }
+
+    /// The real disk is not asked: what a sync promises is kept here.
+    fn sync(&self, path: &Path) -> io::Result<()> {
+        let mut files = FILES.lock();
+        let Unsynced { dirty, abandoned } = files.entry(path.to_owned()).or_default();
+        match fault(path) {
+            Some(fault @ (Fault::Dead | Fault::SyncFails)) => {
+                abandoned.append(dirty);
+                return Err(fault.into());
+            }
+            Some(Fault::SyncLies) => {}
+            Some(Fault::Full) | None => dirty.clear(),
+        }
+        Ok(())
+    }
+
+    fn before_remove(&self, path: &Path) -> io::Result<()> {
+        if fault(path) == Some(Fault::Dead) {
+            return Err(Fault::Dead.into());
+        }
+        FILES.lock().remove(path);
+        Ok(())
+    }
+}
+
 type Open = unsafe extern "C" fn(*mut sqlite3_vfs, *const c_char, *mut sqlite3_file, c_int, *mut c_int) -> c_int;
 type Delete = unsafe extern "C" fn(*mut sqlite3_vfs, *const c_char, c_int) -> c_int;
 static REAL: OnceLock<(Open, Delete)> = OnceLock::new();
 
 /// Makes it the default VFS of this process.
 pub(crate) fn install() {
+    qd_kv_store::install_shim(&Shim);
+
     // SAFETY: the default VFS exists and is never freed; the copy that is registered is leaked, so it lives as long.
     REAL.get_or_init(|| unsafe {
         let real = *ffi::sqlite3_vfs_find(std::ptr::null());
@@ -138,10 +203,9 @@ unsafe extern "C" fn delete(vfs: *mut sqlite3_vfs, name: *const c_char, sync_dir
     // SAFETY: the arguments are SQLite's; the name is a C string.
     unsafe {
         let path = Path::new(CStr::from_ptr(name).to_str().unwrap());
-        if fault(path) == Some(Fault::Dead) {
+        if Shim.before_remove(path).is_err() {
             return ffi::SQLITE_IOERR_DELETE;
         }
-        FILES.lock().remove(path);
         REAL.wait().1(vfs, name, sync_dir)
     }
 }
@@ -159,38 +223,20 @@ unsafe extern "C" fn close(file: *mut sqlite3_file) -> c_int {
 unsafe extern "C" fn write(file: *mut sqlite3_file, data: *const c_void, len: c_int, offset: i64) -> c_int {
     // SAFETY: only files that `open` has hooked have this method.
     let Hooked { real, path, .. } = unsafe { &*(*file).pMethods.cast::<Hooked>() };
-    match fault(path) {
-        Some(Fault::Dead) => return ffi::SQLITE_IOERR_WRITE,
-        Some(Fault::Full) => return ffi::SQLITE_FULL,
-        _ => {}
+    let allowed = before_write(path, offset, len.into(), |old, at| {
+        // SAFETY: the buffer has that length.
+        unsafe { real.xRead.unwrap()(file, old.as_mut_ptr().cast(), SECTOR as c_int, at) };
+    });
+    match allowed {
+        // SAFETY: the arguments are SQLite's.
+        Ok(()) => unsafe { real.xWrite.unwrap()(file, data, len, offset) },
+        Err(Fault::Full) => ffi::SQLITE_FULL,
+        Err(_) => ffi::SQLITE_IOERR_WRITE,
     }
-    let mut files = FILES.lock();
-    let Unsynced { dirty, abandoned } = files.entry(path.clone()).or_default();
-    for sector in (offset - offset % SECTOR as i64..offset + i64::from(len)).step_by(SECTOR) {
-        dirty.entry(sector).or_insert_with(|| {
-            let mut old = [0u8; SECTOR];
-            // SAFETY: the buffer has that length. Beyond the file's end it stays zeros.
-            unsafe { real.xRead.unwrap()(file, old.as_mut_ptr().cast(), SECTOR as c_int, sector) };
-            abandoned.remove(&sector).unwrap_or(old)
-        });
-    }
-    // SAFETY: the arguments are SQLite's.
-    unsafe { real.xWrite.unwrap()(file, data, len, offset) }
 }
 
-/// The real disk is not asked: what a sync promises is kept here.
 unsafe extern "C" fn sync(file: *mut sqlite3_file, _flags: c_int) -> c_int {
     // SAFETY: only files that `open` has hooked have this method.
     let Hooked { path, .. } = unsafe { &*(*file).pMethods.cast::<Hooked>() };
-    let mut files = FILES.lock();
-    let Unsynced { dirty, abandoned } = files.entry(path.clone()).or_default();
-    match fault(path) {
-        Some(Fault::Dead | Fault::SyncFails) => {
-            abandoned.append(dirty);
-            return ffi::SQLITE_IOERR_FSYNC;
-        }
-        Some(Fault::SyncLies) => {}
-        Some(Fault::Full) | None => dirty.clear(),
-    }
-    SQLITE_OK
+    Shim.sync(path).map_or(ffi::SQLITE_IOERR_FSYNC, |()| SQLITE_OK)
 }

@@ -1,0 +1,119 @@
+//! The files that the store writes itself, beside SQLite's.
+
+use std::fs::{File, OpenOptions};
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+
+use crate::StoreError;
+
+/// Stands between the store and the files it writes itself, as a VFS does for SQLite's. It is how disk faults are injected.
+pub trait FileShim: Sync {
+    /// Is asked before `len` bytes are written at `offset`.
+    ///
+    /// # Errors
+    /// What the write is to fail with.
+    fn before_write(&self, path: &Path, file: &File, offset: u64, len: usize) -> io::Result<()>;
+
+    /// Takes the place of `fdatasync`.
+    ///
+    /// # Errors
+    /// What the sync is to fail with.
+    fn sync(&self, path: &Path) -> io::Result<()>;
+
+    /// Is asked before a file is removed.
+    ///
+    /// # Errors
+    /// What the removal is to fail with.
+    fn before_remove(&self, path: &Path) -> io::Result<()>;
+}
+
+static SHIM: OnceLock<&'static dyn FileShim> = OnceLock::new();
+
+/// Puts a shim under all stores of this process. Only the first call has an effect.
+pub fn install_shim(shim: &'static dyn FileShim) {
+    SHIM.get_or_init(|| shim);
+}
+
+/// A file whose errors name it.
+#[derive(Debug)]
+pub(crate) struct StoreFile {
+    file: File,
+    path: PathBuf,
+}
+
+impl StoreFile {
+    /// Opens it, or makes it.
+    pub(crate) fn open(path: PathBuf) -> Result<Self, StoreError> {
+        let file = OpenOptions::new()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(&path);
+        Ok(Self {
+            file: file.map_err(StoreError::io("open", &path))?,
+            path,
+        })
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    pub(crate) fn len(&self) -> Result<u64, StoreError> {
+        Ok(self.file.metadata().map_err(StoreError::io("read", &self.path))?.len())
+    }
+
+    pub(crate) fn read_at(&self, offset: u64, len: u64) -> Result<Vec<u8>, StoreError> {
+        let mut bytes = vec![0; len as usize];
+        match self.file.read_exact_at(&mut bytes, offset) {
+            Err(e) if e.kind() == io::ErrorKind::UnexpectedEof => Err(StoreError::damaged(
+                &self.path,
+                format!("it ends before byte {}", offset + len),
+            )),
+            read => read.map(|()| bytes).map_err(StoreError::io("read", &self.path)),
+        }
+    }
+
+    pub(crate) fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), StoreError> {
+        SHIM.get()
+            .map_or(Ok(()), |shim| {
+                shim.before_write(&self.path, &self.file, offset, bytes.len())
+            })
+            .and_then(|()| self.file.write_all_at(bytes, offset))
+            .map_err(StoreError::io("write", &self.path))
+    }
+
+    pub(crate) fn sync(&self) -> Result<(), StoreError> {
+        SHIM.get()
+            .map_or_else(|| self.file.sync_data(), |shim| shim.sync(&self.path))
+            .map_err(StoreError::io("sync", &self.path))
+    }
+
+    /// Makes durable what reading it gives. A sync alone does not: Linux marks pages clean when writing them has failed, and
+    /// goes on serving them (Rebello et al., "Can Applications Recover from fsync Failures?", ATC 2020).
+    pub(crate) fn rewrite(&self) -> Result<(), StoreError> {
+        const CHUNK: u64 = 256 << 10;
+        let len = self.len()?;
+        for offset in (0..len).step_by(CHUNK as usize) {
+            self.write_at(offset, &self.read_at(offset, CHUNK.min(len - offset))?)?;
+        }
+        self.sync()
+    }
+
+    pub(crate) fn remove(self) -> Result<(), StoreError> {
+        SHIM.get()
+            .map_or(Ok(()), |shim| shim.before_remove(&self.path))
+            .and_then(|()| std::fs::remove_file(&self.path))
+            .map_err(StoreError::io("remove", &self.path))
+    }
+}
+
+/// Makes the names of a directory's files durable.
+pub(crate) fn sync_dir(path: &Path) -> Result<(), StoreError> {
+    File::open(path)
+        .and_then(|dir| dir.sync_all())
+        .map_err(StoreError::io("sync the directory", path))
+}

@@ -1,0 +1,252 @@
+//! `kv.values`: large values, kept apart from their keys (Lu et al., "WiscKey", FAST 2016).
+//!
+//! In a B-tree a value is written again whenever a neighbour changes, and each time to the WAL too. Here it is written once,
+//! and its row has only its [`Extent`]. The file has no structure of its own: what no row refers to is free.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::StoreError;
+use crate::file::StoreFile;
+
+/// The file's name.
+pub(crate) const NAME: &str = "kv.values";
+/// Shorter values stay in their rows.
+const SMALLEST: u64 = 512;
+/// A row has an extent as one integer: so many bits of length, and the offset above them.
+const LEN_BITS: u32 = 24;
+/// Neighbouring values are written together up to so many bytes.
+const BUFFER: usize = 64 << 10;
+
+/// Where a value is, in bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Extent {
+    pub(crate) offset: u64,
+    pub(crate) len: u64,
+}
+
+impl Extent {
+    pub(crate) const fn unpack(n: i64) -> Self {
+        Self {
+            offset: n as u64 >> LEN_BITS,
+            len: n as u64 % (1 << LEN_BITS),
+        }
+    }
+
+    pub(crate) const fn pack(self) -> i64 {
+        (self.offset << LEN_BITS | self.len) as i64
+    }
+
+    const fn end(self) -> u64 {
+        self.offset + self.len
+    }
+}
+
+/// Which bytes of the file are free.
+///
+/// Filling a hole writes the whole pages it lies in, so the file grows until half of it is free. Then it is swept from its
+/// beginning (next fit), which finds the oldest and emptiest parts first.
+#[derive(Debug, Default)]
+struct Space {
+    /// The length of each hole by its offset. No two touch.
+    holes: BTreeMap<u64, u64>,
+    /// The same as (length, offset).
+    by_len: BTreeSet<(u64, u64)>,
+    free: u64,
+    end: u64,
+    /// Where the sweep is, while there is one.
+    sweep: Option<u64>,
+}
+
+impl Space {
+    fn around(mut used: Vec<Extent>) -> Self {
+        used.sort_unstable();
+        let mut space = Self::default();
+        for extent in used {
+            space.add_hole(space.end, extent.offset.saturating_sub(space.end));
+            space.end = space.end.max(extent.end());
+        }
+        space
+    }
+
+    fn add_hole(&mut self, offset: u64, len: u64) {
+        if len > 0 {
+            self.holes.insert(offset, len);
+            self.by_len.insert((len, offset));
+            self.free += len;
+        }
+    }
+
+    /// Takes away the hole that begins there and returns its length, or 0.
+    fn take_hole(&mut self, offset: u64) -> u64 {
+        let len = self.holes.remove(&offset).unwrap_or(0);
+        self.by_len.remove(&(len, offset));
+        self.free -= len;
+        len
+    }
+
+    fn hole_for(&mut self, len: u64) -> Option<u64> {
+        /// So many holes are tried in order before the one that fits best.
+        const TRIES: usize = 8;
+        let crowded = self.free * 2 < self.end;
+        let from = self.sweep.take().or((!crowded).then_some(0))?;
+        for (&offset, &room) in self.holes.range(from..).take(TRIES) {
+            self.sweep = Some(offset + room.min(len));
+            if room >= len {
+                return Some(offset);
+            }
+        }
+        self.by_len.range((len, 0)..).next().map(|(_, offset)| *offset)
+    }
+
+    fn allocate(&mut self, len: u64) -> Extent {
+        let Some(offset) = self.hole_for(len) else {
+            self.end += len;
+            return Extent {
+                offset: self.end - len,
+                len,
+            };
+        };
+        let room = self.take_hole(offset);
+        self.add_hole(offset + len, room - len);
+        Extent { offset, len }
+    }
+
+    fn release(&mut self, extent: Extent) {
+        let end = extent.end() + self.take_hole(extent.end());
+        let before = self.holes.range(..extent.offset).next_back();
+        let start = before
+            .filter(|(offset, len)| *offset + *len == extent.offset)
+            .map_or(extent.offset, |(offset, _)| *offset);
+        self.take_hole(start);
+        self.add_hole(start, end - start);
+    }
+}
+
+/// The file, for the one who writes `kv.db`.
+#[derive(Debug)]
+pub(crate) struct Values {
+    file: StoreFile,
+    space: Space,
+    /// Bytes that are still to be written, and where.
+    buffer: Vec<u8>,
+    buffer_at: u64,
+    /// What the open transaction has written, and what it has replaced or deleted.
+    added: Vec<Extent>,
+    dropped: Vec<Extent>,
+    /// What commits have dropped. A reader may still see it, and a loss of power may bring it back.
+    retired: Vec<Extent>,
+}
+
+/// Where values are read from.
+pub(crate) trait ReadValue {
+    fn read(&self, extent: Extent) -> Result<Vec<u8>, StoreError>;
+}
+
+impl ReadValue for StoreFile {
+    fn read(&self, extent: Extent) -> Result<Vec<u8>, StoreError> {
+        self.read_at(extent.offset, extent.len)
+    }
+}
+
+impl ReadValue for Values {
+    fn read(&self, extent: Extent) -> Result<Vec<u8>, StoreError> {
+        let start = extent.offset.checked_sub(self.buffer_at);
+        let buffered = start.and_then(|start| self.buffer.get(start as usize..(start + extent.len) as usize));
+        buffered.map_or_else(|| self.file.read(extent), |bytes| Ok(bytes.to_vec()))
+    }
+}
+
+impl Values {
+    /// `used` is all that rows refer to.
+    pub(crate) fn new(file: StoreFile, used: Vec<Extent>) -> Self {
+        Self {
+            file,
+            space: Space::around(used),
+            buffer: Vec::new(),
+            buffer_at: 0,
+            added: Vec::new(),
+            dropped: Vec::new(),
+            retired: Vec::new(),
+        }
+    }
+
+    /// Writes a value, unless it belongs in its row: it is short, or its extent would not fit an integer.
+    pub(crate) fn add(&mut self, value: &[u8]) -> Result<Option<Extent>, StoreError> {
+        let len = value.len() as u64;
+        if !(SMALLEST..1 << LEN_BITS).contains(&len) || self.space.end.leading_zeros() < LEN_BITS {
+            return Ok(None);
+        }
+        let extent = self.space.allocate(len);
+        self.added.push(extent);
+        if self.buffer.len() >= BUFFER || extent.offset != self.buffer_at + self.buffer.len() as u64 {
+            self.flush()?;
+            self.buffer_at = extent.offset;
+        }
+        self.buffer.extend_from_slice(value);
+        Ok(Some(extent))
+    }
+
+    /// Its row is gone.
+    pub(crate) fn remove(&mut self, extent: Extent) {
+        self.dropped.push(extent);
+    }
+
+    fn flush(&mut self) -> Result<(), StoreError> {
+        let buffer = std::mem::take(&mut self.buffer);
+        if buffer.is_empty() {
+            Ok(())
+        } else {
+            self.file.write_at(self.buffer_at, &buffer)
+        }
+    }
+
+    /// Makes the transaction's values durable. It comes before the commit of their rows, which may reach the disk at any time.
+    pub(crate) fn commit(&mut self) -> Result<(), StoreError> {
+        if !std::mem::take(&mut self.added).is_empty() {
+            self.flush()?;
+            self.file.sync()?;
+        }
+        self.retired.append(&mut self.dropped);
+        Ok(())
+    }
+
+    pub(crate) fn roll_back(&mut self) {
+        self.buffer.clear();
+        self.dropped.clear();
+        self.added.drain(..).for_each(|extent| self.space.release(extent));
+    }
+
+    /// Every commit is durable and no reader is older than the last: what they dropped can be written over.
+    pub(crate) fn checkpointed(&mut self) {
+        self.retired.drain(..).for_each(|extent| self.space.release(extent));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_that_replace_each_other_neither_overlap_nor_grow_the_file_for_ever() {
+        let mut space = Space::default();
+        let mut used = BTreeMap::new();
+        let mut luck = 1u64;
+        for _ in 0..50_000 {
+            luck = luck.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            let (key, len) = ((luck >> 33) % 300, SMALLEST + (luck >> 45) % 8000);
+            let new = space.allocate(len);
+            assert!(
+                used.values()
+                    .all(|old: &Extent| old.end() <= new.offset || new.end() <= old.offset)
+            );
+            if let Some(old) = used.insert(key, Extent::unpack(new.pack())) {
+                space.release(old);
+            }
+        }
+        let live: u64 = used.values().map(|extent| extent.len).sum();
+        assert_eq!(space.end - space.free, live);
+        assert!(space.end < 3 * live, "{} for {live}", space.end);
+        used.into_values().for_each(|extent| space.release(extent));
+        assert_eq!(space.holes, BTreeMap::from([(0, space.end)]));
+    }
+}

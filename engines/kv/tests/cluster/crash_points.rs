@@ -1,0 +1,94 @@
+//! One node's files, with a fault at each write and sync in turn. There are no threads, so every run is the same.
+
+use std::path::Path;
+
+use qd_kv_model::{Cf, LogEntry, LogWrite, Region, RegionState, Snapshot};
+use qd_kv_store::{Durable, Identity, KvDb, LogDb, StoreDir, StoreError};
+
+use crate::vfs::{self, Fault};
+
+/// Entry `n` writes key `n % KEYS`, so room of old values is used again.
+const KEYS: u64 = 2;
+
+fn key(n: u64) -> [u8; 8] {
+    (n % KEYS).to_be_bytes()
+}
+
+fn value(n: u64) -> Vec<u8> {
+    n.to_be_bytes().repeat(400)
+}
+
+/// Opens the files, checks that they have all up to `acked`, and goes on for so many entries. `end` comes before they close.
+fn live(path: &Path, acked: &mut u64, entries: u64, end: impl FnOnce()) -> Result<(), StoreError> {
+    let dir = StoreDir::open(path, Identity { cluster: 7, node: 1 })?;
+    let durable = Durable::new();
+    let (mut kv, regions) = KvDb::open(&dir, durable.clone())?;
+    let (mut log, mut logs) = LogDb::open(&dir, durable.clone())?;
+    let (found, mut applied) = (logs.pop().unwrap_or_default(), regions.first().map_or(0, |r| r.applied));
+    let last = found.purged + found.entries.len() as u64;
+    assert!(last >= *acked && (found.purged..=last).contains(&applied));
+    assert!(found.entries.iter().all(|e| e.data == value(e.index)));
+    for n in applied.saturating_sub(KEYS) + 1..=applied {
+        assert!(kv.begin()?.get(Cf::Raw, &key(n)).unwrap() == Some(value(n)));
+    }
+    // What a node has found it may acknowledge.
+    *acked = last;
+    let done = (last + 1..=last + entries).try_for_each(|index| {
+        let entry = LogEntry {
+            index,
+            term: 1,
+            data: value(index),
+            ..LogEntry::default()
+        };
+        log.commit(&[
+            LogWrite::Append(1, vec![entry]),
+            LogWrite::Purge(1, durable.index(1), 1),
+        ])?;
+        *acked = index;
+        let mut batch = kv.begin()?;
+        (applied + 1..=index).try_for_each(|n| batch.put(Cf::Raw, &key(n), &value(n)))?;
+        applied = index;
+        let region = Region {
+            id: 1,
+            ..Region::default()
+        };
+        batch.put_region(&RegionState {
+            region,
+            applied,
+            ..RegionState::default()
+        })?;
+        batch.commit()?;
+        if index % 3 == 0 {
+            kv.checkpoint()?;
+            log.checkpoint()?;
+        }
+        Ok(())
+    });
+    end();
+    done
+}
+
+#[test]
+fn a_fault_at_any_point_then_a_restart_and_a_loss_of_power_lose_nothing() {
+    vfs::install();
+    for (fault, restarts) in [(Fault::Dead, false), (Fault::SyncFails, true), (Fault::Full, true)] {
+        for point in 1.. {
+            let tmp = tempfile::tempdir().unwrap();
+            let (dir, mut acked) = (&tmp.path().canonicalize().unwrap(), 0);
+            println!("{fault:?} at {point}");
+            live(dir, &mut acked, 4, || {}).unwrap();
+            vfs::inject(dir, fault, point);
+            let unharmed = live(dir, &mut acked, 6, || {}).is_ok();
+            if restarts {
+                vfs::repair(dir);
+                live(dir, &mut acked, 0, || vfs::inject(dir, Fault::Dead, 0)).unwrap();
+            }
+            vfs::lose_power(dir, point);
+            live(dir, &mut acked, 1, || {}).unwrap();
+            if unharmed {
+                assert!(point > 50);
+                break;
+            }
+        }
+    }
+}
