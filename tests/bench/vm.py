@@ -86,6 +86,7 @@ def idle():
     # The soft limit of most logins.
     resource.setrlimit(resource.RLIMIT_NOFILE, (1024, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
     with Session() as session:
+        time.sleep(3)  # The session's own timers first: the recorder opens its file, and the layout is saved.
         for n in (1, 2):
             before = resident(session.pid)
             qd("action", "new-pane", "--kind=vm", "--arg=config=vm.json")

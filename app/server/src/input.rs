@@ -260,6 +260,7 @@ impl Session {
 
     /// One key, wherever the keys go now.
     pub(crate) fn on_key(&mut self, client: u32, k: &KeyEvent) {
+        qd_core::courtesy::key_pressed();
         if self.overlays.is_empty() {
             if k.kind == KeyKind::Release {
                 if matches!(self.model.mode(), Mode::Raw | Mode::Lock)

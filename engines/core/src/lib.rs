@@ -5,6 +5,7 @@
 //! engine. It knows no engine and no screen, and must never depend on either.
 
 pub mod clock;
+pub mod courtesy;
 pub mod filter;
 pub mod fuzz;
 pub mod pages;

@@ -6,6 +6,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use qd_core::courtesy::giving_way;
 use qd_core::{
     Record, Schema, Severity,
     filter::FieldType,
@@ -403,7 +404,7 @@ impl Engine for ProxyEngine {
                     if let Some(tap) = &mut flows {
                         let mut batch: Vec<_> = flow.into_iter().collect();
                         tap.drain(&mut batch, QUEUE);
-                        batch.iter().filter_map(|flow| record(flow, &cx)).for_each(|r| records.offer(r));
+                        giving_way(batch).filter_map(|flow| record(&flow, &cx)).for_each(|r| records.offer(r));
                         if tap.dropped() > lost {
                             let body = format!("{} requests have no record: they came too fast", tap.dropped() - lost);
                             lost = tap.dropped();

@@ -225,6 +225,7 @@ impl Conn {
             self.written += n;
             self.sent += n as u64;
         }
+        qd_core::courtesy::give_way();
         self.wbuf.clear();
         self.written = 0;
         match &mut self.io {

@@ -94,6 +94,9 @@ fn main() -> Result<(), Failure> {
         "segfault",
         "path:/api/orders/4242",
         "/can+ary/",
+        "\"order 4242 in\"",
+        "4bf92f3577b34da6a3ce929d0e0e4736",
+        "/\\d{9}/",
     ];
     for text in filters {
         let filter = Filter::new(text, &Schema::records(), &Now::utc(last)).map_err(|_| text)?;

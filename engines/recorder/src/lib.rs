@@ -18,6 +18,7 @@ mod sieve;
 mod store;
 mod summary;
 mod tape;
+mod words;
 mod write;
 
 use std::path::{Path, PathBuf};

@@ -1,8 +1,10 @@
 //! Records as bytes: one behind the other, each with its length, the whole compressed.
 
-use std::io::Read as _;
+use std::io::{Read as _, Write as _};
 
+use memchr::memmem;
 use qd_core::Record;
+use qd_core::courtesy::giving_way;
 
 /// What a pack may have uncompressed: more is never written, and not believed when read.
 pub(crate) const MOST: usize = 32 << 20;
@@ -25,23 +27,61 @@ pub(crate) fn push(raw: &mut Vec<u8>, record: &Record) -> bool {
 }
 
 /// The records of uncompressed bytes; it ends where they make no sense any more.
-pub(crate) fn records(mut raw: &[u8]) -> impl Iterator<Item = Record> + '_ {
-    std::iter::from_fn(move || {
-        let (len, rest) = raw.split_first_chunk::<4>()?;
-        let (bytes, rest) = rest.split_at_checked(u32::from_le_bytes(*len) as usize)?;
-        raw = rest;
-        postcard::from_bytes(bytes).ok()
-    })
+pub(crate) fn records(raw: &[u8]) -> impl Iterator<Item = Record> + '_ {
+    records_with(raw, "")
+}
+
+/// The same without most of those that do not have a piece of lower-case ASCII, in either case: they are not decoded.
+pub(crate) fn records_with<'a>(raw: &'a [u8], clue: &str) -> impl Iterator<Item = Record> + use<'a> {
+    let hits = (!clue.is_empty()).then(|| {
+        let lower = raw.to_ascii_lowercase();
+        // The long s and the Kelvin sign are cases of letters of ASCII.
+        let mut ends: Vec<usize> = [clue, "\u{17f}", "\u{212a}"]
+            .into_iter()
+            .flat_map(|needle| memmem::find_iter(&lower, needle).map(|at| at + needle.len()))
+            .collect();
+        ends.sort_unstable();
+        ends
+    });
+    let mut end = 0;
+    let spans = std::iter::from_fn(move || {
+        let (len, _) = raw.get(end..)?.split_first_chunk::<4>()?;
+        let start = end + 4;
+        end = start + u32::from_le_bytes(*len) as usize;
+        Some(start..end)
+    });
+    spans
+        .filter(move |span| {
+            hits.as_ref().is_none_or(|ends| {
+                ends.get(ends.partition_point(|end| *end <= span.start))
+                    .is_some_and(|end| *end <= span.end)
+            })
+        })
+        .map_while(|span| postcard::from_bytes(raw.get(span)?).ok())
 }
 
 /// Compresses: quickly, since most of what is written is never read.
 pub(crate) fn squeeze(raw: &[u8]) -> Vec<u8> {
+    const STEP: usize = 64 << 10;
+    let write = || {
+        let mut encoder = zstd::Encoder::new(Vec::new(), 1)?;
+        encoder.set_pledged_src_size(Some(raw.len() as u64))?;
+        giving_way(raw.chunks(STEP)).try_for_each(|part| encoder.write_all(part))?;
+        encoder.finish()
+    };
     // Writing to memory fails only without memory.
-    zstd::bulk::compress(raw, 1).unwrap_or_default()
+    write().unwrap_or_default()
 }
 
 /// Uncompresses, at most [`MOST`] bytes; what is damaged gives what comes before the damage.
 pub(crate) fn unsqueeze(packed: &[u8]) -> Vec<u8> {
+    let size = zstd::zstd_safe::get_frame_content_size(packed)
+        .ok()
+        .flatten()
+        .filter(|size| *size <= MOST as u64);
+    if let Some(raw) = size.and_then(|size| zstd::bulk::decompress(packed, size as usize).ok()) {
+        return raw;
+    }
     let mut raw = Vec::new();
     if let Ok(d) = zstd::stream::read::Decoder::new(packed) {
         let _ = d.take(MOST as u64).read_to_end(&mut raw);

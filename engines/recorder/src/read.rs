@@ -149,6 +149,13 @@ impl Reader {
         self.page(query).map_err(|e| self.failed(e))
     }
 
+    /// What is in a pack; nothing, if the writer has put it together with others meanwhile.
+    fn unpacked(&self, id: i64) -> rusqlite::Result<Vec<u8>> {
+        let mut data = self.db.prepare_cached("SELECT data FROM pack WHERE id=?")?;
+        let raw = data.query_row([id], |r| Ok(pack::unsqueeze(r.get_ref(0)?.as_blob()?)));
+        Ok(raw.optional()?.unwrap_or_default())
+    }
+
     fn page(&self, query: &Query) -> rusqlite::Result<Page> {
         let began = Instant::now();
         let need = Need::of(&query.filter.query().expr, &query.schema);
@@ -159,7 +166,6 @@ impl Reader {
             .db
             .prepare_cached("SELECT id FROM pack WHERE track=? AND id<? AND last>=? AND first<=? ORDER BY id DESC")?;
         let mut sieve = self.db.prepare_cached("SELECT bits FROM sieve WHERE pack=?")?;
-        let mut data = self.db.prepare_cached("SELECT data FROM pack WHERE id=?")?;
         let mut rows = packs.query(params![RECORDS, query.before.unwrap_or(i64::MAX), from.0, to.0])?;
         // Packs come from the newest to the oldest, records within them the other way.
         let mut found: Vec<Vec<Record>> = Vec::new();
@@ -167,27 +173,21 @@ impl Reader {
         let mut next = None;
         while let Some(row) = rows.next()? {
             let id: i64 = row.get(0)?;
-            let may = sieve
-                .query_row([id], |r| Ok(need.met(r.get_ref(0)?.as_blob()?)))
+            let indexed = sieve
+                .query_row([id], |r| Ok(need.clue(r.get_ref(0)?.as_blob()?)))
                 .optional()?;
             // A page never ends before a small pack, which has no index: by the next page it may be part of a newer one.
-            if may.is_some() && next.is_some() && (count >= query.limit || began.elapsed() >= query.within) {
+            if indexed.is_some() && next.is_some() && (count >= query.limit || began.elapsed() >= query.within) {
                 let records = found.into_iter().rev().flatten().collect();
                 return Ok(Page { records, next });
             }
             next = Some(id);
-            if may == Some(false) {
-                continue;
-            }
-            // The writer may have put it together with others meanwhile.
-            let Some(raw) = data
-                .query_row([id], |r| Ok(pack::unsqueeze(r.get_ref(0)?.as_blob()?)))
-                .optional()?
-            else {
+            let Some(clue) = indexed.unwrap_or(Some("")) else {
                 continue;
             };
+            let raw = self.unpacked(id)?;
             let wanted = |r: &Record| r.wall() >= from && r.wall() <= to && query.filter.matches(r);
-            let matching: Vec<Record> = pack::records(&raw).filter(wanted).collect();
+            let matching: Vec<Record> = pack::records_with(&raw, clue).filter(wanted).collect();
             count += matching.len();
             found.push(matching);
         }
@@ -267,15 +267,15 @@ impl Reader {
         let need = Need::of(&query.filter.query().expr, &query.schema);
         let mut read = || -> rusqlite::Result<()> {
             let mut packs = self.db.prepare_cached(
-            "SELECT bits, data FROM pack LEFT JOIN sieve ON sieve.pack = id WHERE track=? AND last>=? AND first<=? ORDER BY id")?;
+            "SELECT bits, id FROM pack LEFT JOIN sieve ON sieve.pack = id WHERE track=? AND last>=? AND first<=? ORDER BY id")?;
             let mut rows = packs.query([RECORDS, query.from.0, query.to.0])?;
             while let Some(row) = rows.next()? {
-                if row.get_ref(0)?.as_blob_or_null()?.is_some_and(|index| !need.met(index)) {
+                let Some(clue) = need.clue(row.get_ref(0)?.as_blob_or_null()?.unwrap_or_default()) else {
                     continue;
-                }
-                let raw = pack::unsqueeze(row.get_ref(1)?.as_blob()?);
+                };
+                let raw = self.unpacked(row.get(1)?)?;
                 let wanted = |r: &Record| (query.from..=query.to).contains(&r.wall()) && query.filter.matches(r);
-                if !pack::records(&raw).filter(wanted).all(&mut each) || began.elapsed() >= query.within {
+                if !pack::records_with(&raw, clue).filter(wanted).all(&mut each) || began.elapsed() >= query.within {
                     break;
                 }
             }

@@ -126,6 +126,23 @@ impl Summary {
         }
     }
 
+    /// Whether a field is a text wherever a record of the pack has it.
+    pub(crate) fn is_text(&self, name: &str) -> bool {
+        !matches!(name, "level" | "severity" | "time")
+            && match self.values(name) {
+                None => !self.more,
+                Some(Values::Few(all)) => all.iter().all(|value| matches!(value, Value::Str(_))),
+                Some(values) => *values == Values::Texts,
+            }
+    }
+
+    fn values(&self, name: &str) -> Option<&Values> {
+        self.fields
+            .iter()
+            .find(|(known, _)| known == name)
+            .map(|(_, values)| values)
+    }
+
     /// Whether a record of the pack can meet a condition; `in_texts` says whether one of its texts can.
     pub(crate) fn admits(&self, probe: &Probe, in_texts: impl Fn() -> bool) -> bool {
         let holds = |value| probe.filter.matches(&Only(value));
@@ -137,7 +154,7 @@ impl Summary {
             _ => false,
         };
         built_in
-            || match self.fields.iter().find(|(name, _)| *name == probe.name).map(|(_, v)| v) {
+            || match self.values(&probe.name) {
                 None => self.more,
                 Some(Values::Few(all)) => all.iter().any(|v| holds(v.as_ref())),
                 Some(Values::Between(low, high)) => probe

@@ -11,12 +11,12 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
+use qd_core::courtesy::giving_way;
 use qd_core::{Clock as _, RealClock, Record, Severity, Timestamp};
 
 use crate::redact::Context;
-use crate::sieve::Sieve;
+use crate::sieve::Index;
 use crate::store::{Changes, Pack, RECORDS, Store, TALLY};
-use crate::summary::Summary;
 use crate::tape::Tape;
 use crate::{Limits, RecorderError, Redaction, Track, pack};
 
@@ -32,7 +32,7 @@ const TAPE_PACK: usize = 128 << 10;
 /// The same as a time, so that the picture which a moment rests on is not dropped long before the moment.
 const TAPE_AGE: Duration = Duration::from_secs(300);
 /// Bytes after which a pack of records ends.
-const RECORD_PACK: usize = 1 << 20;
+const RECORD_PACK: usize = 512 << 10;
 /// As many small packs are made one at the latest.
 const SMALL: usize = 128;
 
@@ -273,7 +273,7 @@ struct Open {
     small: Vec<i64>,
     /// Bytes in them before they were compressed.
     raw: usize,
-    index: Option<(Sieve, Summary)>,
+    index: Option<Index>,
 }
 
 struct Writer {
@@ -380,6 +380,7 @@ impl Writer {
             }
             Ok(count)
         });
+        giving_way(batch.records).for_each(drop);
         if written.is_ok() {
             store.tidy();
             self.store = Some(store);
@@ -394,14 +395,12 @@ impl Writer {
     fn write_records(&mut self, changes: &mut Changes<'_>, records: &[Record]) -> rusqlite::Result<u64> {
         let mut tally: BTreeMap<(i64, Severity, &str), u64> = BTreeMap::new();
         let (open, mut new) = (&mut self.records, Tape::default());
-        for told in records {
+        for told in giving_way(records) {
             let record = self.settings.redaction.record(told);
             if !new.record(&record) {
                 continue;
             }
-            let (sieve, summary) = open.index.get_or_insert_default();
-            sieve.add(&record);
-            summary.add(&record);
+            open.index.get_or_insert_default().add(&record);
             *tally
                 .entry((told.wall().0 / TALLY, told.severity(), told.source().as_str()))
                 .or_default() += 1;
@@ -479,10 +478,7 @@ impl Open {
         if !more.is_empty() {
             all.join(more);
         }
-        let index = self
-            .index
-            .as_ref()
-            .and_then(|(sieve, summary)| postcard::to_extend(summary, sieve.as_bytes().to_vec()).ok());
+        let index = self.index.as_mut().and_then(Index::encode);
         self.put(changes, track, &all, index.as_deref())
     }
 

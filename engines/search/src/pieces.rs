@@ -16,6 +16,7 @@ use bstr::ByteSlice;
 use grep_matcher::Matcher;
 use grep_printer::{ColorSpecs, Stats};
 use grep_searcher::{BinaryDetection, Searcher};
+use rustix::thread::{CpuSet, sched_getaffinity, sched_getcpu, sched_setaffinity};
 use termcolor::WriteColor;
 
 use self::hand::{Count, Hand};
@@ -41,6 +42,9 @@ const SMALLEST_FILE: u64 = 8 << 20;
 
 /// The size of a part, in bytes: small enough to stay in the processor's cache between searching it and counting its lines.
 const PART: u64 = 512 << 10;
+
+/// What one page table maps. Threads that fault within the same one wait for each other, so a file with many has parts of this size.
+const TABLE: u64 = 2 << 20;
 
 /// Of a very large file parts are larger, so that there are no more than this.
 const MOST_PARTS: u64 = 1 << 16;
@@ -106,7 +110,12 @@ impl<'a> Pieces<'a> {
         }
         let file = File::open(path).ok()?;
         let data = file.metadata().ok().filter(std::fs::Metadata::is_file)?;
-        let pieces = Self::new(plan, show, path, file, data.len(), PART.max(data.len() / MOST_PARTS))?;
+        let least = if data.len() >= 16 * TABLE * plan.hands as u64 {
+            TABLE
+        } else {
+            PART
+        };
+        let pieces = Self::new(plan, show, path, file, data.len(), least.max(data.len() / MOST_PARTS))?;
         (pieces.size >= SMALLEST_FILE).then(|| pieces.mapped())
     }
 
@@ -343,11 +352,30 @@ impl Pieces<'_> {
 /// Does the work on so many threads, of which this is one.
 fn on_all<F: FnOnce() + Send>(hands: usize, mut work: impl FnMut() -> F) {
     std::thread::scope(|scope| {
+        let here = sched_getcpu();
         for _ in 1..hands {
-            scope.spawn(work());
+            let work = work();
+            scope.spawn(move || {
+                leave_processor(here);
+                work();
+            });
         }
+        std::thread::yield_now();
         work()();
     });
+}
+
+/// Moves this thread off a processor without binding it. A new thread may be put behind its parent until the scheduler's next
+/// tick, which is a quarter of the time that 300 MB take.
+fn leave_processor(cpu: usize) {
+    if sched_getcpu() == cpu
+        && cpu < CpuSet::MAX_CPU
+        && let Ok(allowed) = sched_getaffinity(None)
+    {
+        let mut others = allowed;
+        others.unset(cpu);
+        let _ = sched_setaffinity(None, &others).and_then(|()| sched_setaffinity(None, &allowed));
+    }
 }
 
 /// Whether the printer looks for each match in a line. It then lets the engine see the text before the line.

@@ -4,11 +4,13 @@ Both search at the same time. Patterns are words and pieces of lines of the tree
 files, change what matches and change what is printed. Needs an index of the tree; says how many searches it was used for.
 """
 
+import hashlib
 import os
 import random
 import re
 import subprocess
 import sys
+import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -50,6 +52,17 @@ def pattern():
     )
 
 
+def outcome(command):
+    """The hash of what it prints, which may be gigabytes, without JSON's times; its exit code; whether it complained."""
+    digest = hashlib.sha256()
+    with tempfile.TemporaryFile() as errors, subprocess.Popen(command, stdout=subprocess.PIPE, stderr=errors) as search:
+        while lines := search.stdout.read(1 << 20) + search.stdout.readline():
+            if "--json" in command:
+                lines = re.sub(rb'"elapsed":\{[^}]*\}', b"", lines.split(b'{"data":{"elapsed_total"')[0])
+            digest.update(lines)
+        return digest.hexdigest(), search.wait(), errors.tell() > 0
+
+
 FLAGS = ["-n", "-c", "-l", "-o", "-C2", "-tc", "-Tc", "-g*.h", "-g!*.h", "-.", "-u", "-uu", "-uuu", "-a", "-m2", "-b"]
 FLAGS += ["--max-filesize=20K", "--max-depth=3", "--column", "--heading", "--vimgrep", "--count-matches", "--crlf", "-q"]
 FLAGS += ["-v", "--files-without-match", "--no-unicode", "--json", "--trim", "--binary", "-P", "--iglob=*.TXT"]
@@ -59,19 +72,12 @@ both = ThreadPoolExecutor(2)
 for number in range(count):
     asked = ["--sort=path"] + dice.sample(FLAGS, dice.randint(0, 2)) + pattern()
     where = dice.choice([tree] * 3 + [os.path.join(tree, d) for d in ("drivers", "kernel", "Documentation")])
-
-    def run(command, more=()):
-        done = subprocess.run(command + asked + list(more) + ["--", where], capture_output=True, check=False)
-        return re.sub(rb'"(elapsed|elapsed_total)":\{[^}]*\}', b"", done.stdout), done.returncode, bool(done.stderr)
-
-    theirs, mine = both.map(run, ([rg], ours))
-    if "--json" in asked:
-        theirs, mine = [(re.sub(rb"(?m)^.*summary.*$", b"", r[0]),) + r[1:] for r in (theirs, mine)]
+    theirs, mine = both.map(outcome, ([*command, *asked, "--", where] for command in ([rg], ours)))
     if theirs != mine:
         differ += 1
-        print("DIFFERENT:", asked, where, theirs[1:], mine[1:], len(theirs[0]), len(mine[0]), flush=True)
+        print("DIFFERENT:", asked, where, theirs, mine, flush=True)
     if number % 10 == 0:
-        said = subprocess.run(ours + asked + ["--debug", "--", where], capture_output=True, check=False).stderr
+        said = subprocess.run(ours + asked + ["--debug", "--", where], stdout=subprocess.DEVNULL, stderr=subprocess.PIPE).stderr
         used += b"the index leaves" in said
 print(f"{count} searches in {time.monotonic() - began:.0f} s, {differ} different; of every tenth the index was used for {used}")
 sys.exit(differ > 0)

@@ -10,6 +10,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use qd_core::courtesy::giving_way;
 use qd_core::{EngineHandle, EngineState, Fields, ValueRef, Wake};
 use qd_proxy::{
     Attempt, Flow, Going, ProxyEngine, TapRequest, Timings,
@@ -319,9 +320,9 @@ impl Book {
 
     fn take(&self, flows: impl Iterator<Item = Seen>, lost: u64) {
         // Made, and let go, outside the lock, which the screen waits for.
-        let flows: Vec<Seen> = flows.collect();
+        let flows: Vec<Seen> = giving_way(flows).collect();
         if self.0.sifted.load(Ordering::Relaxed) {
-            flows.iter().for_each(Seen::make);
+            giving_way(&flows).for_each(Seen::make);
         }
         let mut old = Vec::new();
         {
@@ -329,7 +330,7 @@ impl Book {
             kept.lost += lost;
             flows.into_iter().for_each(|s| kept.put(s, &mut old));
         }
-        drop(old);
+        giving_way(old).for_each(drop);
         if !self.0.news.swap(true, Ordering::AcqRel) {
             (self.0.wake)();
         }

@@ -34,11 +34,17 @@ impl ProxyPane {
         }
         let new: Vec<Arc<Seen>> = new.into_iter().filter(|s| self.passes(s)).collect();
         self.shown.extend(new);
-        while self.shown.front().is_some_and(|s| s.seq < first) {
-            self.shown.pop_front();
-            if let Some(top) = self.top.get_mut(View::Live.place()) {
-                *top = top.saturating_sub(1);
-            }
+        let gone: Vec<Arc<Seen>> = self
+            .shown
+            .drain(..self.shown.partition_point(|s| s.seq < first))
+            .collect();
+        if let Some(top) = self.top.get_mut(View::Live.place()) {
+            *top = top.saturating_sub(gone.len());
+        }
+        if !gone.is_empty() {
+            // Freeing hundreds of flows takes longer than the echo of a key may.
+            self.runtime
+                .spawn(async move { qd_core::courtesy::giving_way(gone).for_each(drop) });
         }
         if self.follow && self.view == View::Live {
             self.at = self.last();

@@ -133,7 +133,8 @@ async fn measure(
                 let done = if (n >> 8) % 100 < reads {
                     target.get(&key, &ReadArgs::default()).await.map(drop)
                 } else {
-                    let value = n.to_le_bytes().iter().copied().cycle().take(size).collect();
+                    let mut value = n.to_le_bytes().repeat(size.div_ceil(8));
+                    value.truncate(size);
                     target.put(key, value, 0).await.map(drop)
                 };
                 match done {

@@ -48,7 +48,8 @@ pub(super) fn run(a: &ServeArgs) -> Result<(), Failure> {
         "0" => Duration::ZERO,
         text => parse_duration(text).map_err(Failure::usage)?,
     };
-    let runtime = super::runtime(2)?;
+    // The other half of the processors is for the threads that write the log and apply it.
+    let runtime = super::runtime(std::thread::available_parallelism().map_or(1, |n| (n.get() / 2).clamp(1, 8)))?;
     let files = a.tls.files();
     let tls = (files != Tls::default()).then(|| Acceptor::new(&files)).transpose()?;
     let others = others(a)?;

@@ -83,7 +83,7 @@ fn copy(
         to,
         end,
     })?;
-    let mut block = vec![0; size.min(1 << 20)];
+    let mut block = vec![0; size.min(64 << 10)];
     let mut done = 0;
     while done < size {
         let n = block.len().min(size - done);

@@ -1,0 +1,85 @@
+//! Which packs can hold an identifier: for each pack a Bloom filter of its words (Bloom, CACM 13(7), 1970).
+//!
+//! Every pack has every three digits in a row, so the sieve says nothing about an order's number or a trace's id. A *word* is
+//! a run of ASCII letters and digits, taken with the byte before it. A long word also counts in blocks of eight bytes, for
+//! texts that are looked for without their surroundings.
+
+/// With these, four of a thousand absent keys pass.
+const BITS_PER_KEY: usize = 12;
+const PROBES: u64 = 6;
+const BLOCK: usize = 8;
+/// Stands before the first byte of a text and behind its last.
+pub(crate) const EDGE: u8 = 0;
+
+/// FNV-1a. It is part of the file's form.
+fn key(bytes: &[u8]) -> u32 {
+    bytes.iter().fold(0x811c_9dc5, |hash, byte| {
+        (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193)
+    })
+}
+
+/// The runs of letters and digits, each with its offset.
+fn runs(text: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
+    let all = text.split(|b| !b.is_ascii_alphanumeric());
+    all.scan(0, |at, run| Some((std::mem::replace(at, *at + run.len() + 1), run)))
+        .filter(|(_, run)| !run.is_empty())
+}
+
+/// The keys of the words that are known to begin and to end within a text.
+pub(crate) fn whole(text: &[u8]) -> impl Iterator<Item = u32> {
+    runs(text)
+        .filter(|(at, run)| *at > 0 && at + run.len() < text.len())
+        .map(|(at, run)| key(&text[at - 1..at + run.len()]))
+}
+
+/// Lists of keys of which a pack with this text has one in full, whichever way its longest run lies across the blocks.
+/// None when the run is too short to cover a block each way.
+pub(crate) fn blocks(text: &[u8]) -> Vec<Vec<u32>> {
+    let longest = runs(text).map(|(_, run)| run).max_by_key(|run| run.len());
+    let ways = |run: &[u8]| {
+        (0..BLOCK)
+            .map(|skip| run[skip..].chunks_exact(BLOCK).map(key).collect())
+            .collect()
+    };
+    longest
+        .filter(|run| run.len() >= 2 * BLOCK - 1)
+        .map(ways)
+        .unwrap_or_default()
+}
+
+fn places(key: u32, bytes: usize) -> impl Iterator<Item = usize> {
+    // Two hashes make any number of them (Kirsch and Mitzenmacher, ESA 2006).
+    let [first, step] =
+        [0x9e37_79b9_7f4a_7c15_u64, 0xbf58_476d_1ce4_e5b9].map(|odd| odd.wrapping_mul(key.into()) >> 32);
+    (0..PROBES).map(move |n| ((first + n * step) % (8 * bytes as u64)) as usize)
+}
+
+/// Whether a filter may have a key. Packs of older recordings have an empty one, which may have any.
+pub(crate) fn has(filter: &[u8], key: u32) -> bool {
+    filter.is_empty() || places(key, filter.len()).all(|at| filter[at / 8] & (1 << (at % 8)) != 0)
+}
+
+/// The words of one pack.
+#[derive(Default)]
+pub(crate) struct Words(Vec<u32>);
+
+impl Words {
+    /// Adds those of a text in lower case that has an [`EDGE`] at both ends.
+    pub(crate) fn add(&mut self, text: &[u8]) {
+        self.0.extend(whole(text));
+        for (_, run) in runs(text).filter(|(_, run)| run.len() >= 2 * BLOCK - 1) {
+            self.0.extend(run.chunks_exact(BLOCK).map(key));
+        }
+    }
+
+    pub(crate) fn filter(&mut self) -> Vec<u8> {
+        self.0.sort_unstable();
+        self.0.dedup();
+        let bytes = self.0.len() * BITS_PER_KEY / 8 + 8;
+        let mut filter = vec![0; bytes];
+        for at in self.0.iter().flat_map(|key| places(*key, bytes)) {
+            filter[at / 8] |= 1 << (at % 8);
+        }
+        filter
+    }
+}
