@@ -8,6 +8,8 @@ which a server puts off are counted too.
 import argparse
 import json
 import os
+import shutil
+import statistics
 import sys
 import tempfile
 import time
@@ -63,10 +65,10 @@ def measure(start, clients, seconds):
         os.waitid(os.P_PID, server.pid, os.WEXITED | os.WNOWAIT)
     puts = result["ops_per_second"] * seconds
     cpu, size = (cpu_seconds(servers) - before[0]) / puts, (written(servers) - before[1]) / puts
-    print(
-        f"| {clients} | {start.__name__} | {result['ops_per_second']:,.0f} | {result['p50_ms']:.2f} "
-        f"| {result['p99_ms']:.1f} | {cpu * 1e6:,.0f} | {size / 1024:.1f} |"
-    )
+    for directory in filter(Path.is_dir, WORK.iterdir()):
+        shutil.rmtree(directory)
+    os.sync()
+    return result["ops_per_second"], result["p50_ms"], result["p99_ms"], cpu * 1e6, size / 1024
 
 
 def idle(systems, seconds):
@@ -82,6 +84,7 @@ def idle(systems, seconds):
 SYSTEMS = {start.__name__: start for start in (etcd, one_process, three_processes)}
 parser = argparse.ArgumentParser(description=__doc__)
 parser.add_argument("--seconds", type=int, default=10)
+parser.add_argument("--rounds", type=int, default=3, help="figures are medians of so many turns")
 parser.add_argument("--clients", type=int, nargs="+", default=[1, 32, 256])
 parser.add_argument("--systems", nargs="+", choices=SYSTEMS, default=list(SYSTEMS))
 parser.add_argument("--idle", action="store_true", help="measure idle clusters instead")
@@ -92,5 +95,6 @@ if args.idle:
 else:
     print("| clients | system | puts/s | p50 ms | p99 ms | CPU µs/put | KiB written/put |")
     for count in args.clients:
-        for system in chosen:
-            measure(system, count, args.seconds)
+        rounds = [[measure(system, count, args.seconds) for system in chosen] for _ in range(args.rounds)]
+        for name, runs in zip(args.systems, zip(*rounds)):
+            print("| {} | {} | {:,.0f} | {:.2f} | {:.1f} | {:,.0f} | {:.1f} |".format(count, name, *map(statistics.median, zip(*runs))))

@@ -15,17 +15,9 @@ import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from kvlib import QD, WORK, kill, ok, serve, status
+from kvlib import QD, WORK, field, kill, ok, serve, status, varint
 
 WRITERS, KEYS = 8, 16
-
-
-def varint(n):
-    return bytes([n]) if n < 128 else bytes([n & 127 | 128]) + varint(n >> 7)
-
-
-def field(tag, data):
-    return varint(tag << 3 | 2) + varint(len(data)) + data
 
 
 def frame(kind, flags, stream, body):
@@ -42,7 +34,7 @@ def write(address, region, writer):
         connection.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(4, 0, 0, b""))
         for stream in itertools.count(1, 2):
             key, number = f"w{writer}/{random.randrange(KEYS)}", next(serial)
-            put = field(1, b"\x08" + varint(region)) + field(2, key.encode()) + field(3, b"%01024d" % number)
+            put = field(1, field(1, region)) + field(2, key.encode()) + field(3, b"%01024d" % number)
             allowed.setdefault(key, {None}).add(number)
             connection.sendall(frame(1, 4, stream, HPACK) + frame(0, 1, stream, len(put).to_bytes(5, "big") + put))
             while len(head := replies.read(9)) == 9:

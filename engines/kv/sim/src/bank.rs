@@ -1,11 +1,14 @@
 //! Clients of transactions: money goes from one account to another, and auditors look at all of them at one moment.
 
+use std::collections::BTreeMap;
+
 use qd_kv_model::{MemData, Modify, Ts};
 use qd_kv_txn::{
     Assertion, CheckStatus, LockKind, Locked, Mutation, Op, Pessimism, Prewrite, Reply, Secondaries, Status, Step,
     TxnError, WhyConflict,
 };
 
+use crate::isolation::{Observed, TxnId};
 use crate::luck::Luck;
 use crate::raw::PATIENCE;
 use crate::run::Violation;
@@ -13,6 +16,8 @@ use crate::serve::{Answer, Ask};
 
 pub(crate) const ACCOUNTS: [&[u8]; 4] = [b"anna", b"kurt", b"olga", b"yuri"];
 const EACH: u64 = 100;
+/// An account's value is its balance, plus so many times the number of the transaction that wrote it.
+const WRITER: u64 = 1000;
 /// How long locks count, in milliseconds of the timestamps' clock, which are the steps of the simulation.
 const TTL: u64 = 600;
 
@@ -64,13 +69,15 @@ enum Stage {
 }
 
 /// Counts of what became of transactions.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Default)]
 pub(crate) struct Books {
     pub(crate) transfers: u64,
     pub(crate) audits: u64,
     pub(crate) resolved: u64,
     /// The newest commit that a client knows of.
     pub(crate) newest: Ts,
+    /// All that got as far as having read their keys.
+    pub(crate) history: BTreeMap<TxnId, Observed>,
 }
 
 #[derive(Debug)]
@@ -124,7 +131,7 @@ impl Banker {
         now: u64,
         audit: bool,
         luck: &mut Luck,
-        books: &Books,
+        newest: Ts,
         mut tso: impl FnMut() -> Ts,
     ) -> Result<Option<(u64, Ask)>, Violation> {
         if let Some((_, at)) = self.sent {
@@ -146,10 +153,10 @@ impl Banker {
             self.tries = 0;
             self.start = tso();
             // An async commit may be at the very next timestamp.
-            if self.start < books.newest {
+            if self.start < newest {
                 return Err(Violation::new(format!(
                     "a transaction begins at {} after one was committed at {}",
-                    self.start, books.newest
+                    self.start, newest
                 )));
             }
             let mut keys: Vec<Vec<u8>> = ACCOUNTS.iter().map(|a| a.to_vec()).collect();
@@ -248,6 +255,19 @@ impl Banker {
     }
 
     fn all_read(&mut self, books: &mut Books) -> Result<(), Violation> {
+        let id = books.history.len() as u64 + 1;
+        let observed = Observed {
+            reads: self
+                .keys
+                .iter()
+                .cloned()
+                .zip(self.values.iter().map(|value| value / WRITER))
+                .collect(),
+            writes: if self.is_audit() { Vec::new() } else { self.keys.clone() },
+            acknowledged: false,
+        };
+        books.history.insert(id, observed);
+        self.values.iter_mut().for_each(|value| *value %= WRITER);
         if self.is_audit() {
             books.audits += 1;
             let sum: u64 = self.values.iter().sum();
@@ -262,6 +282,7 @@ impl Banker {
         let some = self.values[0].min(1 + self.start.0 % 30);
         self.values[0] -= some;
         self.values[1] += some;
+        self.values.iter_mut().for_each(|value| *value += id * WRITER);
         self.stage = Some(Stage::Prewrite(0));
         Ok(())
     }
@@ -361,5 +382,6 @@ impl Banker {
 
     fn committed(&mut self, ts: Ts, books: &mut Books) {
         books.newest = books.newest.max(ts);
+        books.history.entry(self.values[0] / WRITER).or_default().acknowledged = true;
     }
 }

@@ -14,6 +14,7 @@
 mod bank;
 mod disk;
 mod history;
+mod isolation;
 mod luck;
 mod raw;
 mod run;

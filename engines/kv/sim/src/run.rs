@@ -504,7 +504,7 @@ impl Sim {
                     self.raw[c].answer(now, op, &answer, &mut self.histories);
                 } else {
                     let mut banker = std::mem::replace(&mut self.bank[c - RAW], Banker::new(0));
-                    let mut books = self.books;
+                    let mut books = std::mem::take(&mut self.books);
                     banker.answer(op, *answer, &mut books, || self.tso())?;
                     self.books = books;
                     self.bank[c - RAW] = banker;
@@ -543,9 +543,9 @@ impl Sim {
             self.raw[c].begin(now, &mut self.luck)
         } else {
             let mut banker = std::mem::replace(&mut self.bank[c - RAW], Banker::new(0));
-            let (now, calm, books) = (self.now, self.calm, self.books);
+            let (now, calm, newest) = (self.now, self.calm, self.books.newest);
             let mut luck = self.luck.clone();
-            let asked = banker.next(now, calm, &mut luck, &books, || self.tso())?;
+            let asked = banker.next(now, calm, &mut luck, newest, || self.tso())?;
             self.luck = luck;
             self.bank[c - RAW] = banker;
             asked
@@ -648,6 +648,7 @@ impl Sim {
         self.until(end, "a last audit", |s| s.books.audits > audits || s.bank[0].is_over())?;
         let end = self.now + 20_000;
         self.until(end, "replicas that are the same", Self::is_settled)?;
+        crate::isolation::check(&self.books.history).map_err(Violation::new)?;
         self.look_back()
     }
 }

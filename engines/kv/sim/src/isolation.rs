@@ -1,0 +1,88 @@
+//! Snapshot isolation, judged from what clients saw and from no timestamp (Kingsbury and Alvaro, "Elle", VLDB 2020).
+//!
+//! Every value names its writer, and a writer has read what it replaces. So the order of a key's versions can be recovered, as
+//! from a list that is appended to. A history is of snapshot isolation when every cycle of dependencies has two
+//! anti-dependencies in a row (Cerone and Gotsman, "Analysing Snapshot Isolation", PODC 2016).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A transaction's number. 0 wrote the first version of every key.
+pub(crate) type TxnId = u64;
+
+/// What a client knows of its transaction.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Observed {
+    /// Whose version of each key it read.
+    pub(crate) reads: BTreeMap<Vec<u8>, TxnId>,
+    /// The keys that it tried to write; all were read.
+    pub(crate) writes: Vec<Vec<u8>>,
+    /// It was told that it is committed. One that was not counts as committed when another has read from it.
+    pub(crate) acknowledged: bool,
+}
+
+/// The first anomaly of a history, in a sentence.
+pub(crate) fn check(history: &BTreeMap<TxnId, Observed>) -> Result<(), String> {
+    let seen: BTreeSet<_> = history.values().flat_map(|txn| txn.reads.values()).collect();
+    let mut replaced_by = BTreeMap::new();
+    for (id, txn) in history.iter().filter(|(id, txn)| txn.acknowledged || seen.contains(id)) {
+        for version in txn.reads.iter().filter(|(key, _)| txn.writes.contains(key)) {
+            if let Some(other) = replaced_by.insert(version, id) {
+                return Err(format!(
+                    "a lost update: transactions {other} and {id} replace one version of {}",
+                    version.0.escape_ascii()
+                ));
+            }
+        }
+    }
+    // An edge is a dependency, perhaps with one anti-dependency behind it.
+    let mut edges = Vec::new();
+    for (id, txn) in history {
+        for after in txn
+            .reads
+            .iter()
+            .filter_map(|version| replaced_by.get(&version).copied())
+            .chain([id])
+        {
+            edges.extend(txn.reads.values().map(|before| (*before, *after)));
+        }
+    }
+    while !edges.is_empty() {
+        let (targets, count): (BTreeSet<_>, _) = (edges.iter().map(|(_, to)| *to).collect(), edges.len());
+        edges.retain(|(from, _)| targets.contains(from));
+        if edges.len() == count {
+            return Err(format!("a cycle of dependencies among transactions {targets:?}"));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Of each transaction, from number 1 on: whose versions of x and y it read, and which of the two it wrote.
+    fn judge(all: &[([TxnId; 2], &str)]) -> Result<(), String> {
+        let observed = |(reads, writes): &([TxnId; 2], &str)| Observed {
+            reads: [b"x".to_vec(), b"y".to_vec()].into_iter().zip(*reads).collect(),
+            writes: writes.bytes().map(|key| vec![key]).collect(),
+            acknowledged: true,
+        };
+        check(&(1..).zip(all.iter().map(observed)).collect())
+    }
+
+    #[test]
+    fn write_skew_is_allowed_and_lost_updates_read_skew_and_long_forks_are_not() {
+        judge(&[([0, 0], "x"), ([0, 0], "y"), ([1, 2], "")]).unwrap();
+        assert!(
+            judge(&[([0, 0], "x"), ([0, 0], "xy")])
+                .unwrap_err()
+                .contains("lost update")
+        );
+        assert!(judge(&[([0, 0], "xy"), ([1, 0], "")]).unwrap_err().contains("cycle"));
+        assert!(
+            judge(&[([0, 0], "x"), ([0, 0], "y"), ([1, 0], ""), ([0, 2], "")])
+                .unwrap_err()
+                .contains("cycle")
+        );
+    }
+}
