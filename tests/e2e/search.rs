@@ -314,6 +314,13 @@ fn everything_is_searched_from_the_menu() {
     t.wait_mode("RAW");
     t.wait_text("$ make the-haystack");
     t.send("\x15");
+    // The leader leads out of it.
+    t.leader("/");
+    t.wait_text("search everything");
+    t.leader("[");
+    t.wait_mode("COPY");
+    t.send("q");
+    t.wait_mode("RAW");
     // It leaves by Esc, and nothing is left of it.
     t.leader("/");
     t.wait_text("search everything");

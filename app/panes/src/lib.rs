@@ -9,6 +9,7 @@ mod kv;
 mod logs;
 pub mod moment;
 #[cfg(feature = "logs")]
+mod paths;
 mod pipeline;
 mod proxy;
 mod screen;

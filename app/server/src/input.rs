@@ -261,6 +261,14 @@ impl Session {
     /// One key, wherever the keys go now.
     pub(crate) fn on_key(&mut self, client: u32, k: &KeyEvent) {
         qd_core::courtesy::key_pressed();
+        // This overlay looks like a pane, so the leader leads out of it as out of one.
+        if let [only] = self.overlays.as_slice()
+            && (&*only.overlay as &dyn std::any::Any).is::<crate::searching::SearchOverlay>()
+            && k.kind != KeyKind::Release
+            && self.keymap.leader() == Some(k.chord())
+        {
+            self.overlay_outcome(client, qd_ui::Outcome::Close);
+        }
         if self.overlays.is_empty() {
             if k.kind == KeyKind::Release {
                 if matches!(self.model.mode(), Mode::Raw | Mode::Lock)

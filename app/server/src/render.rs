@@ -180,8 +180,18 @@ impl Session {
             }
             let area = self.screen_of(&c);
             let Client { frame, look, .. } = &mut c;
-            let tour = self.ops.tour.as_ref().filter(|_| self.toasts.is_empty());
-            tour.map_or(&self.toasts, |tour| &tour.hint).draw(area, frame, look);
+            match self.ops.tour.as_ref().filter(|_| self.toasts.is_empty()) {
+                // It stays for long, so it leaves free the last line of the panes, where their prompts are.
+                Some(tour) => tour.hint.draw(
+                    Rect {
+                        h: area.h.saturating_sub(2),
+                        ..area
+                    },
+                    frame,
+                    look,
+                ),
+                None => self.toasts.draw(area, frame, look),
+            }
             if let Some(top) = self.overlays.last_mut() {
                 frame.set_cursor(None);
                 top.overlay.draw(area, frame, look);

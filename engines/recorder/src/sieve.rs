@@ -192,6 +192,7 @@ impl Need {
         let probe = Probe {
             name: name.clone(),
             filter: compile(test.clone())?,
+            integer: low == high && low.is_some_and(|n| n.parse::<i64>().is_ok_and(|read| read.to_string() == n)),
             bounds: [(Op::Ge, low), (Op::Le, high)].into_iter().filter_map(bound).collect(),
         };
         Some(Need::Field(probe, Box::new(texts)))
@@ -334,6 +335,20 @@ mod tests {
         for (n, expected) in [(4242, Some(1)), (4243, None)] {
             assert_eq!(decoded(&all, &format!("user:u/{n}")), expected);
             assert_eq!(decoded(&all, &id(n)[3..30]), expected);
+        }
+    }
+
+    #[test]
+    fn a_number_between_others_is_not_looked_for_in_vain() {
+        let order = |n: u32| {
+            Record::build(&SourceId::new("t"), Instant::default(), Severity::Info)
+                .field("order", 2 * n)
+                .finish()
+        };
+        let all: Vec<_> = (0..4000).map(order).collect();
+        assert_eq!(decoded(&all, "order:4243"), None);
+        for text in ["order:4242", "order:04242", "order:4k", "order:4241..4243"] {
+            assert!(decoded(&all, text).is_some(), "{text}");
         }
     }
 

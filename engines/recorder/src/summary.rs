@@ -87,6 +87,8 @@ pub(crate) struct Probe {
     pub(crate) filter: Filter,
     /// Conditions with one open end, all of which a matching number meets.
     pub(crate) bounds: Vec<Filter>,
+    /// It asks for one whole number, written as numbers are shown: the words of the pack know of it.
+    pub(crate) integer: bool,
 }
 
 /// Something whose every field has this value.
@@ -157,6 +159,7 @@ impl Summary {
             || match self.values(&probe.name) {
                 None => self.more,
                 Some(Values::Few(all)) => all.iter().any(|v| holds(v.as_ref())),
+                Some(Values::Between(Value::Int(_) | Value::Uint(_), _)) if probe.integer && !in_texts() => false,
                 Some(Values::Between(low, high)) => probe
                     .bounds
                     .iter()

@@ -6,6 +6,8 @@ Opens a session of the release binary (QD, default target/release/qd) in a termi
 has the focus, below a proxy pane in front of nginx. Measures the time from a key to its echo on the terminal while nothing
 passes, then while h2load sends RATE requests a second (default 10,000) through the proxy for SECONDS (default 10), and
 compares the proxy's counter, and what the pane saw, with what h2load says was answered.
+The load and the origin take processors from the echo too. For comparison the same load is sent straight to the origin
+(bypassed), and through an unwatched proxy in another process (outside).
 Needs nginx and h2load (Debian: nginx nghttp2-client).
 """
 import fcntl, json, os, pty, re, select, shutil, statistics, struct, subprocess, sys, tempfile, termios, time
@@ -16,7 +18,7 @@ here = os.path.dirname(os.path.abspath(__file__))
 qd = os.path.abspath(os.environ.get("QD", f"{here}/../../../target/release/qd"))
 tmp = tempfile.mkdtemp(prefix="watched-")
 os.chmod(tmp, 0o755)
-ORIGIN, PROXY = 18111, 18112
+ORIGIN, PROXY, OUTSIDE = 18111, 18112, 18113
 
 
 def write(name, text):
@@ -82,7 +84,7 @@ def echoes(fd, count=None, until=None):
         n += 1
         if n % 40 == 0:
             os.write(fd, b"\x15")
-        time.sleep(0.02)
+        time.sleep(0.007)
     return times
 
 
@@ -97,6 +99,16 @@ def say(name, times):
     print(f"{name:<10} {len(times)} keys: median {statistics.median(times):.2f} ms, p90 {at(.9):.2f} ms, p99 {at(.99):.2f} ms")
 
 
+def under_load(name, port, clients=20):
+    """Prints the echo's times while the load goes to a port; returns how many requests were answered, and in how many seconds."""
+    load = subprocess.Popen(
+        ["h2load", "--h1", "-c", str(clients), "-n", str(rate * seconds), "--rps", str(rate / clients),
+         f"http://127.0.0.1:{port}/x"], stdout=subprocess.PIPE, text=True)
+    begun = time.monotonic()
+    say(name, echoes(fd, until=lambda: load.poll() is not None))
+    return int(re.search(r"(\d+) succeeded", load.stdout.read())[1]), time.monotonic() - begun
+
+
 nginx = subprocess.Popen(["nginx", "-c", origin], stderr=subprocess.DEVNULL)
 pid, fd = pty.fork()
 if pid == 0:
@@ -109,17 +121,17 @@ try:
     cpu = lambda: sum(map(int, open(f"/proc/{server}/stat").read().rsplit(")", 1)[1].split()[11:13]))
     rss = lambda: int(re.search(r"VmRSS:\s+(\d+)", open(f"/proc/{server}/status").read())[1])
     print(f"load before: {os.getloadavg()[0]:.2f}; session {rss()} kB")
-    say("idle", echoes(fd, 300))
+    say("idle", echoes(fd, 1000))
+    under_load("bypassed", ORIGIN)
+    with subprocess.Popen([qd, "proxy", "--headless", "--listen", f"127.0.0.1:{OUTSIDE}", "--to", f"127.0.0.1:{ORIGIN}"],
+                          env=env, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as outside:
+        try:
+            time.sleep(0.5)
+            under_load("outside", OUTSIDE)
+        finally:
+            outside.terminate()
     before = cpu()
-    clients = 20
-    load = subprocess.Popen(
-        ["h2load", "--h1", "-c", str(clients), "-n", str(rate * seconds), "--rps", str(rate / clients),
-         f"http://127.0.0.1:{PROXY}/x"], stdout=subprocess.PIPE, text=True)
-    begun = time.monotonic()
-    say("under load", echoes(fd, until=lambda: load.poll() is not None))
-    took = time.monotonic() - begun
-    out = load.stdout.read()
-    sent = int(re.search(r"(\d+) succeeded", out)[1])
+    sent, took = under_load("watched", PROXY)
     time.sleep(1.5)
     stat = json.loads(ask("proxy", "stat", "--json"))
     counted = stat["totals"]["requests"]

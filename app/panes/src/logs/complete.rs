@@ -11,9 +11,6 @@ use super::{
     text::shown,
 };
 
-/// How many entries of a directory are looked at for completion.
-const ENTRIES: usize = 4096;
-
 /// Something that could stand at the caret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Choice {
@@ -32,36 +29,13 @@ pub(super) struct Choices {
 
 /// What is in a directory and goes on as `text` does: how much of the text stays, and what may follow.
 fn complete_path(text: &str, whole: &Path) -> (usize, Vec<Choice>) {
-    let start = text.rfind('/').map_or(0, |i| i + 1);
-    let typed = text.get(start..).unwrap_or_default();
-    let dir = if whole.as_os_str().to_string_lossy().ends_with('/') || typed.is_empty() {
-        whole.to_path_buf()
-    } else {
-        whole.parent().map(Path::to_path_buf).unwrap_or_default()
+    let (start, names) = crate::paths::complete(text, whole);
+    let choice = |text: String| Choice {
+        label: text.clone(),
+        detail: if text.ends_with('/') { "directory" } else { "" }.to_owned(),
+        text,
     };
-    let Ok(entries) = std::fs::read_dir(&dir) else {
-        return (start, Vec::new());
-    };
-    let mut list: Vec<Choice> = entries
-        .take(ENTRIES)
-        .flatten()
-        .filter_map(|e| {
-            let name = e.file_name().into_string().ok()?;
-            let hidden = name.starts_with('.') && !typed.starts_with('.');
-            if hidden || !name.starts_with(typed) || name.chars().any(char::is_control) {
-                return None;
-            }
-            let dir = e.path().is_dir();
-            let text = if dir { format!("{name}/") } else { name };
-            Some(Choice {
-                label: text.clone(),
-                detail: if dir { "directory" } else { "" }.to_owned(),
-                text,
-            })
-        })
-        .collect();
-    list.sort_by(|a, b| a.text.cmp(&b.text));
-    (start, list)
+    (start, names.into_iter().map(choice).collect())
 }
 
 impl LogPane {

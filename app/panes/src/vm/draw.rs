@@ -279,7 +279,11 @@ impl VmPane {
         );
         let (words, role) = match &form.wrong {
             Some(why) => (facts::clean(why), Role::TextError),
-            None => ("Enter on the last line, or Ctrl-s, makes it.".to_owned(), Role::TextDim),
+            None if !form.offered.is_empty() => (form.offered.join("  "), Role::Text),
+            None => (
+                "Tab completes a path. Enter on the last line, or Ctrl-s, makes it.".to_owned(),
+                Role::TextDim,
+            ),
         };
         if below.h > 0 {
             put_wrapped(frame, below, &look.text(&words), look.style(role));

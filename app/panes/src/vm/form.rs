@@ -23,6 +23,9 @@ pub(super) const FIELDS: [(&str, &str); 8] = [
     ("append", "more words for the kernel's command line"),
 ];
 
+/// The fields that name files.
+const FILES: std::ops::Range<usize> = 1..4;
+
 /// What became of a key.
 pub(super) enum Typed {
     /// The form goes on.
@@ -38,6 +41,8 @@ pub(super) struct Form {
     pub(super) fields: [LineEdit; 8],
     pub(super) at: usize,
     pub(super) wrong: Option<String>,
+    /// The files that fit what was typed, after a Tab that could not decide.
+    pub(super) offered: Vec<String>,
     /// The machine that is changed by it.
     pub(super) changes: Option<String>,
     base: PathBuf,
@@ -54,6 +59,7 @@ impl Form {
             fields: Default::default(),
             at: 0,
             wrong: None,
+            offered: Vec::new(),
             changes: None,
             base: base.to_owned(),
             memory,
@@ -136,12 +142,42 @@ impl Form {
         Typed::Done(id, short)
     }
 
+    /// Completes the path before the caret as far as all that fit agree. False when there is nothing to add or to choose from.
+    fn complete(&mut self) -> bool {
+        let Some(field) = self.fields.get_mut(self.at).filter(|_| FILES.contains(&self.at)) else {
+            return false;
+        };
+        let path = field.before().rsplit(',').next().unwrap_or_default().trim_start();
+        let whole = self.base.join(path);
+        if path.is_empty() || whole.is_file() {
+            return false;
+        }
+        let (start, names) = crate::paths::complete(path, &whole);
+        let (Some(first), Some(last)) = (names.first(), names.last()) else {
+            return false;
+        };
+        let common: String = first
+            .chars()
+            .zip(last.chars())
+            .map_while(|(a, b)| (a == b).then_some(a))
+            .collect();
+        let typed = path.len() - start;
+        field.insert(common.get(typed..).unwrap_or_default());
+        if names.len() > 1 {
+            self.offered = names;
+        }
+        self.wrong = None;
+        true
+    }
+
     pub(super) fn key(&mut self, k: &KeyEvent) -> Typed {
+        self.offered.clear();
         let last = self.fields.len() - 1;
         match k.key {
             Key::Esc => return Typed::Leave,
             Key::Char('s') if k.mods.contains(Mods::CTRL) => return self.done(),
             Key::Enter if self.at == last => return self.done(),
+            Key::Tab if k.mods.is_empty() && self.complete() => {}
             Key::Enter | Key::Down | Key::Tab if !k.mods.contains(Mods::SHIFT) => self.at = (self.at + 1).min(last),
             Key::Up | Key::Tab => self.at = self.at.saturating_sub(1),
             _ => {
@@ -167,6 +203,23 @@ mod tests {
 
     fn press(form: &mut Form, key: Key) -> Typed {
         form.key(&KeyEvent::new(key, Mods::empty()))
+    }
+
+    #[test]
+    fn tab_completes_a_path_and_then_goes_on() {
+        let dir = tempfile::tempdir().unwrap();
+        for name in ["disk-a.ext4", "disk-b.ext4"] {
+            std::fs::write(dir.path().join(name), "x").unwrap();
+        }
+        let mut form = Form::new(dir.path(), dir.path());
+        form.at = 3;
+        form.paste("root, d");
+        press(&mut form, Key::Tab);
+        assert_eq!((form.fields[3].text(), form.offered.len()), ("root, disk-", 2));
+        for key in [Key::Char('b'), Key::Tab, Key::Tab] {
+            press(&mut form, key);
+        }
+        assert_eq!((form.fields[3].text(), form.at), ("root, disk-b.ext4", 4));
     }
 
     #[test]

@@ -189,6 +189,8 @@ impl Session {
     pub(crate) fn time_status(&self, cols: u16) -> Vec<StatusItem> {
         let alerts = match self.firing().as_slice() {
             [] => None,
+            // Beside the cursor a name would push the whole item off the line.
+            all if cols < WIDE && self.cursor() != Cursor::Live => Some(format!("!{}", all.len())),
             [one] => Some(format!("! {one:.20}")),
             all => Some(format!("! {} alerts", all.len())),
         };

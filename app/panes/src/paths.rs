@@ -1,0 +1,31 @@
+//! Completion of paths.
+
+use std::path::Path;
+
+/// How many entries of a directory are looked at.
+const ENTRIES: usize = 4096;
+
+/// What is in a directory and goes on as `text` does, which stands for the path `whole`: how many bytes of the text stay, and the
+/// names that may follow, in order. Those of directories end in a slash.
+pub(crate) fn complete(text: &str, whole: &Path) -> (usize, Vec<String>) {
+    let start = text.rfind('/').map_or(0, |i| i + 1);
+    let typed = text.get(start..).unwrap_or_default();
+    let inside = whole.as_os_str().to_string_lossy().ends_with('/') || typed.is_empty();
+    let dir = if inside { Some(whole) } else { whole.parent() };
+    let entries = dir
+        .into_iter()
+        .flat_map(std::fs::read_dir)
+        .flatten()
+        .take(ENTRIES)
+        .flatten();
+    let mut names: Vec<String> = entries
+        .filter_map(|entry| {
+            let name = entry.file_name().into_string().ok()?;
+            let hidden = name.starts_with('.') && !typed.starts_with('.');
+            let fits = !hidden && name.starts_with(typed) && !name.chars().any(char::is_control);
+            fits.then(|| if entry.path().is_dir() { name + "/" } else { name })
+        })
+        .collect();
+    names.sort();
+    (start, names)
+}
