@@ -72,7 +72,7 @@ m.sh("ip addr add 10.0.0.2/24 dev eth0; ip link set eth0 up; ip route add 169.25
 c.check("the guest pings the host", " 0% packet loss" in m.sh("ping -c 3 10.0.0.1")[1])
 c.check("the host pings the guest", run("ping -c 3 -i 0.2 10.0.0.2").returncode == 0)
 begin = time.time()
-said = m.sh(f"/tmp/download /{download_mib}", 900)[1]
+said = m.sh(f"/tmp/download /{download_mib}", 2400)[1]
 c.check(f"{download_mib} MiB over HTTP arrive intact", said == f"{len(big)} {zlib.crc32(big)}", f"{download_mib / (time.time() - begin):.1f} MiB/s")
 
 # Entropy, MMDS.

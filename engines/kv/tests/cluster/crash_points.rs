@@ -92,3 +92,32 @@ fn a_fault_at_any_point_then_a_restart_and_a_loss_of_power_lose_nothing() {
         }
     }
 }
+
+#[test]
+fn what_a_restart_finds_after_a_failed_sync_is_not_taken_back_by_a_loss_of_power() {
+    vfs::install();
+    for seed in 0..60 {
+        let tmp = tempfile::tempdir().unwrap();
+        let dir = StoreDir::open(&tmp.path().canonicalize().unwrap(), Identity { cluster: 7, node: 1 }).unwrap();
+        let open = || KvDb::open(&dir, Durable::new()).unwrap().0;
+        let mut kv = open();
+        for n in 1..=4 {
+            let mut batch = kv.begin().unwrap();
+            batch.put(Cf::Raw, b"k", &[n]).unwrap();
+            batch.commit().unwrap();
+        }
+        vfs::inject(dir.path(), Fault::SyncFails, 0);
+        kv.checkpoint().unwrap_err();
+        drop(kv);
+        vfs::repair(dir.path());
+        let restarted = open();
+        vfs::inject(dir.path(), Fault::Dead, 0);
+        drop(restarted);
+        vfs::lose_power(dir.path(), seed);
+        assert_eq!(
+            open().begin().unwrap().get(Cf::Raw, b"k").unwrap(),
+            Some(vec![4]),
+            "seed {seed}"
+        );
+    }
+}
