@@ -152,6 +152,7 @@ try:
             if len({(r.stdout, r.returncode, bool(r.stderr)) for r in runs}) != 1:
                 wrong += 1
                 print("DIFFERENT:", number, asked, [len(r.stdout) for r in runs], [r.stderr[:200] for r in runs], flush=True)
+                print(*sorted(set(runs[0].stdout.splitlines()) ^ set(runs[2].stdout.splitlines()))[:5], sep="\n", flush=True)
     print(subprocess.run(ours + ["index", "status", tree], capture_output=True, text=True, check=False).stdout, end="")
     print(subprocess.run(ours + ["index", "audit", "--samples", "300", tree], capture_output=True, text=True, check=False).stdout, end="")
 finally:

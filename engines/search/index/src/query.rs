@@ -86,10 +86,11 @@ impl Index {
         if found * 100 > all * MOST_CANDIDATES {
             return Ok(Answer::Scan("too many files could match"));
         }
-        let changes = match fresh::changes(self, ask.dir, asked, ask.wanted)? {
+        let mut changes = match fresh::changes(self, ask.dir, asked, ask.wanted)? {
             Ok(changes) => changes,
             Err(reason) => return Ok(Answer::Scan(reason)),
         };
+        self.drop_behind_links(&mut changes.dirty, ask.wanted)?;
         if let Some(reason) = self.unfit_now(&changes) {
             return Ok(Answer::Scan(reason));
         }
@@ -133,6 +134,23 @@ impl Index {
             .iter()
             .any(near)
             .then_some("a directory in the tree cannot be read, or has rules that are not understood"))
+    }
+
+    /// A path stays dirty when one of its directories is replaced by a link, and may then name a file that no walk comes to.
+    fn drop_behind_links(&self, dirty: &mut Vec<Vec<u8>>, wanted: Wanted<'_>) -> Result<(), Error> {
+        let (mut seen, mut links) = (HashSet::new(), Vec::new());
+        for path in dirty.iter() {
+            let mut dir = tree::parent(path);
+            while !dir.is_empty() && seen.insert(dir) {
+                wanted.check()?;
+                if tree::below(&self.place.root, dir).is_symlink() {
+                    links.push(dir.to_vec());
+                }
+                dir = tree::parent(dir);
+            }
+        }
+        dirty.retain(|path| !links.iter().any(|link| tree::is_in(path, link)));
+        Ok(())
     }
 
     fn unfit_now(&self, changes: &Changes) -> Option<&'static str> {
@@ -436,6 +454,58 @@ mod tests {
         assert_eq!(unescaped(br"/a\040b\134c\0"), b"/a b\\c\\0");
         assert!(has_mounts(Path::new("/")));
         assert!(!has_mounts(Path::new("/no/such/place")));
+    }
+
+    #[test]
+    fn what_a_watcher_remembers_is_not_looked_for_behind_a_link() {
+        use crate::client::{ASKED, Reply};
+        use std::io::{Read, Write};
+
+        let dir = tempfile::tempdir().unwrap();
+        let root = dir.path().join("tree");
+        std::fs::create_dir_all(root.join("real/deep")).unwrap();
+        for n in 0..100 {
+            std::fs::write(root.join(format!("real/deep/{n}")), "").unwrap();
+        }
+        std::os::unix::fs::symlink("real", root.join("link")).unwrap();
+        let place = crate::Home::new(dir.path().join("indexes")).place(&root).unwrap();
+        let built = crate::update(&place, &HashSet::new(), false, &false.into()).unwrap();
+        // A watcher answers so while an update is under way that began before the directory was replaced.
+        let (behind_link, real) = (b"link/deep/1".to_vec(), b"real/deep/new".to_vec());
+        let reply = Reply {
+            pid: 0,
+            generation: built.generation,
+            behind: None,
+            alarm: None,
+            distrusted: false,
+            watched: 0,
+            changes: Changes {
+                dirty: vec![behind_link.clone(), real.clone()],
+                gone: vec![b"link".to_vec()],
+            },
+        };
+        let watcher = std::os::unix::net::UnixListener::bind(place.dir().join("watch")).unwrap();
+        std::thread::spawn(move || {
+            let bytes = postcard::to_stdvec(&reply).unwrap();
+            let framed = [&(bytes.len() as u32).to_le_bytes()[..], &bytes].concat();
+            for mut stream in watcher.incoming().flatten() {
+                let _ = stream
+                    .read_exact(&mut [0; ASKED])
+                    .and_then(|()| stream.write_all(&framed));
+            }
+        });
+        let ask = Ask {
+            query: &Query::Gram(1),
+            dir: b"",
+            scope: Scope::Files,
+            wanted: Wanted::ALWAYS,
+        };
+        // A late answer is done without.
+        let heard = (0..20).find_map(|_| match Index::open(&place).unwrap().ask(ask).unwrap() {
+            Answer::Files(files) if files.contains(&real) => Some(files),
+            _ => None,
+        });
+        assert!(!heard.unwrap().contains(&behind_link));
     }
 
     #[test]
