@@ -28,6 +28,7 @@ fn terminal() -> Finding {
         (None, _) => Failed("TERM names no terminal that can draw: export TERM=xterm-256color".to_owned()),
         (_, Err(_)) => Warning("standard input is no terminal; over ssh, ask for one with ssh -t".to_owned()),
         (Some(term), Ok((cols @ 80.., rows @ 24..))) => Well(format!("{term}, {cols}x{rows}")),
+        (Some(term), _) if var("QD_PANE_ID").is_some() => Well(format!("{term}, in a pane")),
         (_, Ok((cols, rows))) => Warning(format!(
             "{cols}x{rows} is less than 80x24: enlarge the window, or qd --layout single"
         )),
