@@ -19,6 +19,8 @@ qd = os.path.abspath(os.environ.get("QD", f"{here}/../../../target/release/qd"))
 tmp = tempfile.mkdtemp(prefix="watched-")
 os.chmod(tmp, 0o755)
 ORIGIN, PROXY, OUTSIDE = 18111, 18112, 18113
+TURN = 2  # Seconds. The cases take turns, since a machine's noise comes and goes.
+samples = {name: [] for name in ("idle", "bypassed", "outside", "watched")}
 
 
 def write(name, text):
@@ -100,12 +102,12 @@ def say(name, times):
 
 
 def under_load(name, port, clients=20):
-    """Prints the echo's times while the load goes to a port; returns how many requests were answered, and in how many seconds."""
+    """Notes the echo's times while the load goes to a port; returns how many requests were answered, and in how many seconds."""
     load = subprocess.Popen(
-        ["h2load", "--h1", "-c", str(clients), "-n", str(rate * seconds), "--rps", str(rate / clients),
+        ["h2load", "--h1", "-c", str(clients), "-n", str(rate * TURN), "--rps", str(rate / clients),
          f"http://127.0.0.1:{port}/x"], stdout=subprocess.PIPE, text=True)
     begun = time.monotonic()
-    say(name, echoes(fd, until=lambda: load.poll() is not None))
+    samples[name] += echoes(fd, until=lambda: load.poll() is not None)
     return int(re.search(r"(\d+) succeeded", load.stdout.read())[1]), time.monotonic() - begun
 
 
@@ -121,17 +123,20 @@ try:
     cpu = lambda: sum(map(int, open(f"/proc/{server}/stat").read().rsplit(")", 1)[1].split()[11:13]))
     rss = lambda: int(re.search(r"VmRSS:\s+(\d+)", open(f"/proc/{server}/status").read())[1])
     print(f"load before: {os.getloadavg()[0]:.2f}; session {rss()} kB")
-    say("idle", echoes(fd, 1000))
-    under_load("bypassed", ORIGIN)
+    before, sent, took = cpu(), 0, 0
     with subprocess.Popen([qd, "proxy", "--headless", "--listen", f"127.0.0.1:{OUTSIDE}", "--to", f"127.0.0.1:{ORIGIN}"],
                           env=env, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as outside:
         try:
-            time.sleep(0.5)
-            under_load("outside", OUTSIDE)
+            for _ in range(seconds // TURN):
+                samples["idle"] += echoes(fd, 250)
+                under_load("bypassed", ORIGIN)
+                under_load("outside", OUTSIDE)
+                answered, lasted = under_load("watched", PROXY)
+                sent, took = sent + answered, took + lasted
         finally:
             outside.terminate()
-    before = cpu()
-    sent, took = under_load("watched", PROXY)
+    for name, times in samples.items():
+        say(name, times)
     time.sleep(1.5)
     stat = json.loads(ask("proxy", "stat", "--json"))
     counted = stat["totals"]["requests"]

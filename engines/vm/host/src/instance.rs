@@ -490,6 +490,8 @@ impl Instance {
     /// are written, an end is noticed. It goes on until it is dropped.
     pub async fn attend(self: Arc<Instance>, tell: impl Fn(Told<'_>) + Send) {
         let mut news = self.news();
+        // A quick guest may have said all it has to say before this task runs.
+        news.mark_changed();
         let mut lines = Lines::default();
         let (mut life, mut from) = (0, 0);
         let mut last = Life::New;
