@@ -75,15 +75,17 @@ fn an_alert_leads_to_the_request_its_log_line_and_the_key_and_the_bundle_replays
 
     // Two keys show all three, and a third goes to any of them.
     let change = format!("put services/shop = \"{}\"", bad.at);
-    let go_to = |row: &str| {
+    let around = || {
         t.leader("A");
         t.wait("cause and effect", |s| {
             ["around", "GET /orders/2 500", "no table orders_v2", &change]
                 .iter()
                 .all(|w| s.contents().contains(w))
         });
-        let rows: Vec<String> = t.screen(|s| s.rows(0, 100).collect());
-        let digit = rows
+        t.screen(|s| s.rows(0, 100).collect::<Vec<String>>())
+    };
+    let go_to = |row: &str| {
+        let digit = around()
             .iter()
             .rfind(|line| line.contains(row))
             .and_then(|line| line.chars().nth(2))
@@ -101,7 +103,11 @@ fn an_alert_leads_to_the_request_its_log_line_and_the_key_and_the_bundle_replays
     t.wait_text("rolled out");
     t.send("tb");
     t.wait_text("X-Odd");
-    go_to(&change);
+    // The digit is on a pane's newest record, and the election after the kill may be told later than this change.
+    let rows = around();
+    let [from, to] =
+        ["GET /orders/2 500", &change].map(|text| rows.iter().rposition(|row| row.contains(text)).expect(text));
+    t.send("j".repeat(to - from) + "\r");
     t.wait_text("e edit");
     t.send("e");
     t.wait_text("write services/shop");
