@@ -31,6 +31,39 @@ fn ready(t: &Term) {
 }
 
 #[test]
+fn a_server_that_is_killed_while_it_opens_the_layout_loses_none_of_it() {
+    let house = House::new();
+    house.file(
+        "config/quarterdeck/layouts/default.kdl",
+        r#"layout { tab name="work" { pane; }; tab name="finder" { pane kind="search"; }; }"#,
+    );
+    let t = house.term(&[], 80, 24);
+    t.wait_prompt();
+    // That moment is too short to hit. What it leaves is a shell with the holder, and nothing written down.
+    let pid = house.server_pid("main");
+    let server = Pid::from_raw(pid).expect("a pid");
+    kill_process(server, Signal::STOP).expect("the server is there");
+    until("a stopped server", || {
+        std::fs::read_to_string(format!("/proc/{pid}/stat"))
+            .ok()
+            .filter(|stat| stat.contains(") T "))
+    });
+    let mut files = std::fs::read_dir(format!("/proc/{pid}/fd"))
+        .expect("its files")
+        .flatten()
+        .map(|entry| entry.path());
+    let state = files.find(|fd| {
+        fd.read_link()
+            .is_ok_and(|to| to.to_string_lossy().contains("quarterdeck-session"))
+    });
+    std::fs::write(state.expect("the session's state"), "").expect("it can be emptied");
+    kill_process(server, Signal::KILL).expect("the server is there");
+    until("another server", || (house.server_pid("main") != pid).then_some(()));
+    assert!(house.act("list-tabs").contains("finder"));
+    assert_eq!(ids(&house).len(), 2);
+}
+
+#[test]
 fn a_shell_and_its_screen_outlive_the_server() {
     let house = House::new();
     let t = house.term(&[], 80, 24);

@@ -186,7 +186,11 @@ impl Session {
         let Some(keeping) = &mut self.keeping else { return };
         let link = keeping.link.clone();
         let saved = keeping.load();
-        if saved.is_none() && held.is_empty() {
+        // A server that wrote nothing down ended while it opened the layout. That is opened again: to go on with the terminals it
+        // had got to would lose all other panes, and then the archive's memory of them.
+        let was_opening = keeping.number == 0 && !was.blank;
+        if saved.is_none() && (held.is_empty() || was_opening) {
+            held.into_iter().for_each(|a| link.refuse(a));
             return;
         }
         let look = if was.blank { Look::Nothing } else { Look::Everything };
