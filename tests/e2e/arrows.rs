@@ -54,6 +54,7 @@ const ENGINES: &[&str] = &[
     "qd-bus",
     "qd-recorder",
     "qd-core",
+    "qd-os",
     "qd-terminal",
     "qd-tty",
     "qd-kv",

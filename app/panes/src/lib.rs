@@ -213,6 +213,11 @@ pub trait Pane {
     /// One sentence, when it cannot be started.
     fn restart(&mut self) -> Result<(), Refused>;
 
+    /// Returns what an upgrade of the server would lose in this pane. The upgrade is then refused unless it is forced.
+    fn upgrade_blocker(&self) -> Option<String> {
+        None
+    }
+
     /// Whether its process or engine has ended.
     fn is_dead(&self) -> bool;
 

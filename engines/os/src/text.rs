@@ -1,0 +1,67 @@
+//! Escaping that keeps data from being interpreted by a shell, a terminal or a spreadsheet.
+
+use std::{borrow::Cow, fmt::Write};
+
+/// Quotes one word so that sh, bash, zsh and fish all read it literally.
+///
+/// Backslashes and quotes are written outside the single quotes, because fish interprets them inside.
+#[must_use]
+pub fn shell_quote(word: &str) -> Cow<'_, str> {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:,+@=".contains(c);
+    if !word.is_empty() && !word.starts_with('=') && word.chars().all(is_plain) {
+        return word.into();
+    }
+    let mut quoted = String::from("'");
+    for c in word.chars() {
+        match c {
+            '\'' | '\\' => quoted.extend(['\'', '\\', c, '\'']),
+            _ => quoted.push(c),
+        }
+    }
+    quoted.push('\'');
+    quoted.into()
+}
+
+/// Replaces control characters other than newline and tab by `\xNN`.
+#[must_use]
+pub fn escape_controls(text: &str) -> Cow<'_, str> {
+    let needs_escape = |c: char| c.is_control() && !matches!(c, '\n' | '\t');
+    if !text.contains(needs_escape) {
+        return text.into();
+    }
+    let mut escaped = String::with_capacity(text.len() + 8);
+    for c in text.chars() {
+        if needs_escape(c) {
+            let _ = write!(escaped, "\\x{:02x}", u32::from(c));
+        } else {
+            escaped.push(c);
+        }
+    }
+    escaped.into()
+}
+
+/// Prefixes an apostrophe to a cell that a spreadsheet would evaluate. Numbers and a lone `-` are unchanged.
+#[must_use]
+pub fn spreadsheet_cell(cell: &str) -> Cow<'_, str> {
+    let start = cell.trim_start();
+    let is_formula = start.len() > 1 && start.starts_with(['=', '+', '-', '@']);
+    if is_formula && !start.parse().is_ok_and(f64::is_finite) {
+        format!("'{cell}").into()
+    } else {
+        cell.into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn data_stays_text() {
+        assert_eq!(shell_quote("/var/log/a.log"), "/var/log/a.log");
+        assert_eq!(shell_quote(r"x\'; y"), r"'x'\\''\''; y'");
+        assert_eq!(escape_controls("a\x1b]2;\u{9b}\tb\n"), "a\\x1b]2;\\x9b\tb\n");
+        let cells = ["=1+1", "\t@x", "-1.5", "-", "-1+1"].map(spreadsheet_cell);
+        assert_eq!(cells, ["'=1+1", "'\t@x", "-1.5", "-", "'-1+1"]);
+    }
+}
