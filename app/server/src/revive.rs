@@ -62,16 +62,14 @@ pub enum Revive {
     Always,
 }
 
-/// The command line of a process, as a shell reads it.
-fn command_line(pid: u32) -> Option<String> {
+/// Returns the arguments of a process, unless typing them would send control characters.
+fn arguments(pid: u32) -> Option<Vec<String>> {
     let bytes = std::fs::read(format!("/proc/{pid}/cmdline")).ok()?;
-    let words: Vec<String> = bytes
-        .split(|b| *b == 0)
-        .filter(|w| !w.is_empty())
-        .map(|w| String::from_utf8_lossy(w).into_owned())
-        .collect();
-    let line = qd_mux::join_words(&words);
-    (!line.is_empty() && !line.contains(char::is_control)).then_some(line)
+    let text = String::from_utf8_lossy(&bytes);
+    // A program that sets its own title pads it with NULs.
+    let text = text.trim_end_matches('\0');
+    let is_typable = !text.is_empty() && !text.contains(|c: char| c.is_control() && c != '\0');
+    is_typable.then(|| text.split('\0').map(str::to_owned).collect())
 }
 
 impl Session {
@@ -176,6 +174,7 @@ impl Session {
     fn past(&mut self, ended: bool) -> Past {
         let mut model = self.model.clone();
         let mut texts = std::collections::BTreeMap::new();
+        let redactor = self.archive_redactor();
         let lines = u64::from(self.config.serialize_lines);
         for (id, s) in &mut self.slots {
             let mut spec = s.spec.clone();
@@ -189,11 +188,13 @@ impl Session {
                 spec.args.insert(PaneSpec::SUSPENDED.to_owned(), "true".to_owned());
             } else {
                 let front = t.engine().foreground_group().filter(|g| Some(*g) != t.engine().pid());
-                spec.args
-                    .extend(front.and_then(command_line).map(|line| (TYPED.to_owned(), line)));
+                let line = front
+                    .and_then(arguments)
+                    .and_then(|words| redactor.command_line(&words));
+                spec.args.extend(line.map(|line| (TYPED.to_owned(), line)));
             }
             if lines > 0 && t.exit().is_none() {
-                let text = t.past_text(lines);
+                let text = redactor.scrollback(t.past_text(lines));
                 if !text.is_empty() {
                     texts.insert(id.0.to_string(), text);
                     spec.args.insert(PAST.to_owned(), id.0.to_string());
@@ -213,7 +214,7 @@ impl Session {
             ended,
             layout,
             texts,
-            summary: self.summary(),
+            summary: self.summary().iter().filter_map(|line| redactor.line(line)).collect(),
         }
     }
 
@@ -267,7 +268,7 @@ impl Session {
             .remove(PAST)
             .and_then(|k| self.past_texts.remove(&k))
             .unwrap_or_default();
-        let typed = spec.args.remove(TYPED);
+        let typed = spec.args.remove(TYPED).filter(|line| !line.contains(char::is_control));
         (typed.is_some() || !text.is_empty()).then_some((text, typed))
     }
 

@@ -7,6 +7,7 @@ mod export;
 mod recording;
 mod replay;
 mod rules;
+mod secrets;
 mod time;
 mod tour;
 mod verbs;

@@ -413,13 +413,14 @@ impl Session {
         });
     }
 
+    /// Returns why the recorder cannot store, or `None` while it works or is turned off.
+    pub(crate) fn recorder_problem(&self) -> Option<String> {
+        self.factories.bus().recorder()?.stats().trouble
+    }
+
     /// Says once that the recorder cannot write.
     pub(super) fn tell_recorder_trouble(&mut self) {
-        let trouble = self
-            .factories
-            .bus()
-            .recorder()
-            .and_then(|recorder| recorder.stats().trouble);
+        let trouble = self.recorder_problem();
         if std::mem::replace(&mut self.ops.tapes.trouble, trouble.clone()).is_none()
             && let Some(why) = trouble
         {

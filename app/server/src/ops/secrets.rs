@@ -1,0 +1,32 @@
+//! Redaction of the text that is saved with a session.
+
+use qd_recorder::Redaction;
+
+use crate::session::Session;
+
+/// Redacts a saved session. While a `redact` rule is invalid, it returns no text at all.
+pub(crate) struct ArchiveRedactor(Option<Redaction>);
+
+impl ArchiveRedactor {
+    /// Redacts scrollback, which contains escape sequences.
+    pub(crate) fn scrollback(&self, text: String) -> String {
+        self.line(&text).unwrap_or_default()
+    }
+
+    /// Redacts a line of plain text.
+    pub(crate) fn line(&self, text: &str) -> Option<String> {
+        Some(self.0.as_ref()?.text(text).into_owned())
+    }
+
+    /// Returns a redacted command line that every shell reads as these words.
+    pub(crate) fn command_line(&self, words: &[String]) -> Option<String> {
+        let words: Vec<_> = words.iter().map(|word| qd_os::text::shell_quote(word)).collect();
+        self.line(&words.join(" "))
+    }
+}
+
+impl Session {
+    pub(crate) fn archive_redactor(&self) -> ArchiveRedactor {
+        ArchiveRedactor(Redaction::with(self.config.redact.iter().map(String::as_str)).ok())
+    }
+}
