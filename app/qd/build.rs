@@ -8,7 +8,9 @@ fn main() {
         println!("cargo::rustc-link-arg-bins=-no-pie");
         // Code that runs together shares pages. The default linkers read the script; gold and mold do not.
         let flags = std::env::var("CARGO_ENCODED_RUSTFLAGS").unwrap_or_default();
-        if !flags.contains("link") && std::env::var_os("RUSTC_LINKER").is_none() {
+        // With the many sections of an unoptimised build, the script makes linking take minutes.
+        let is_optimised = std::env::var("OPT_LEVEL").is_ok_and(|level| level != "0");
+        if is_optimised && !flags.contains("link") && std::env::var_os("RUSTC_LINKER").is_none() {
             let package = std::env::var("CARGO_MANIFEST_DIR").unwrap_or_default();
             println!("cargo::rustc-link-arg-bins=-T{package}/order.ld");
         }
