@@ -140,6 +140,11 @@ pub trait Pane {
     /// The pane's kind, as layouts name it.
     fn kind(&self) -> &str;
 
+    /// Returns the client address of the KV store that this pane runs, or why the store is not serving.
+    fn store_address(&self) -> Option<Result<String, String>> {
+        None
+    }
+
     /// Draws into `area` of `frame`; says where the cursor stands, when the pane is focused.
     fn draw(&mut self, frame: &mut Frame, area: Rect, look: &Look, focus: Focus) -> Cursor;
 

@@ -36,6 +36,8 @@ impl Session {
                     "x": p.inner.x, "y": p.inner.y, "columns": p.inner.w, "rows": p.inner.h,
                     "floating": p.floating, "pinned": tab.is_pinned(p.pane), "folded": p.folded, "waiting": waits,
                     "marked": self.model.group().contains(&pane),
+                    "store_address": s.pane.store_address().and_then(Result::ok),
+                    "store_error": s.pane.store_address().and_then(Result::err),
                     "command": info.spec.command, "cwd": s.pane.pid().and_then(qd_panes::process_cwd),
                 }));
             }

@@ -322,6 +322,17 @@ pub fn blocker(scope: &str) -> Option<String> {
     })
 }
 
+/// Leaves an open file for the next server.
+pub fn save_file(scope: &str, name: &str, file: File) {
+    registry().parked.push((format!("state {scope} {name}"), file.into()));
+}
+
+/// Takes the file that the previous server passed to [`save_file`]. Its offset is unchanged.
+#[must_use]
+pub fn take_file(scope: &str, name: &str) -> Option<File> {
+    registry().claim(&format!("state {scope} {name}")).map(File::from)
+}
+
 /// Leaves bytes for the next server in a memory file, which needs no disk.
 ///
 /// # Errors
@@ -329,14 +340,14 @@ pub fn blocker(scope: &str) -> Option<String> {
 pub fn save_state(scope: &str, name: &str, bytes: &[u8]) -> io::Result<()> {
     let mut file = File::from(rustix::fs::memfd_create("qd-handover", MemfdFlags::CLOEXEC)?);
     file.write_all(bytes)?;
-    registry().parked.push((format!("state {scope} {name}"), file.into()));
+    save_file(scope, name, file);
     Ok(())
 }
 
 /// Takes the bytes that the previous server passed to [`save_state`].
 #[must_use]
 pub fn take_state(scope: &str, name: &str) -> Option<Vec<u8>> {
-    let mut file = File::from(registry().claim(&format!("state {scope} {name}"))?);
+    let mut file = take_file(scope, name)?;
     let mut bytes = Vec::new();
     file.rewind().and_then(|()| file.read_to_end(&mut bytes)).ok()?;
     Some(bytes)

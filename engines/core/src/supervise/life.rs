@@ -100,6 +100,18 @@ impl Supervisor {
         config: E::Config,
         policy: Policy,
     ) -> Result<EngineHandle<E>, SupervisorError> {
+        self.start_with::<E, _>(source, config, policy, E::run)
+    }
+
+    /// Starts an engine as [`Supervisor::start`] does, but calls `run` in place of [`Engine::run`] for every run.
+    pub fn start_with<E: Engine, F: Future<Output = Result<(), E::Error>> + Send + 'static>(
+        &self,
+        source: SourceId,
+        config: E::Config,
+        policy: Policy,
+        run: impl Fn(E::Config, Context<E>) -> F + Send + Sync + 'static,
+    ) -> Result<EngineHandle<E>, SupervisorError> {
+        let run: RunFn<E> = Arc::new(move |cx| Box::pin(run(config.clone(), cx)));
         let mut charges = self.charges.lock();
         if charges.closing {
             return Err(SupervisorError::Closing {
@@ -130,7 +142,7 @@ impl Supervisor {
         let handle = EngineHandle(Arc::clone(&shared));
         let life = Life {
             shared,
-            config,
+            run,
             policy,
             runtime: self.runtime.clone(),
             failures: 0,
@@ -194,9 +206,12 @@ enum Outcome {
     CutOff,
 }
 
+type RunFuture<E> = std::pin::Pin<Box<dyn Future<Output = Result<(), <E as Engine>::Error>> + Send>>;
+type RunFn<E> = Arc<dyn Fn(Context<E>) -> RunFuture<E> + Send + Sync>;
+
 struct Life<E: Engine> {
     shared: Arc<Shared<E>>,
-    config: E::Config,
+    run: RunFn<E>,
     policy: Policy,
     runtime: Runtime,
     failures: u32,
@@ -249,9 +264,9 @@ impl<E: Engine> Life<E> {
         };
         self.set(EngineState::Starting);
         self.shared.requests.store(Some(Arc::new(request_sender)));
-        let config = self.config.clone();
+        let run = Arc::clone(&self.run);
         // The call itself may panic before there is a future, so it happens inside the caught one.
-        let run = Caught::new(async move { E::run(config, cx).await.map_err(|error| chain(&error)) });
+        let run = Caught::new(async move { run(cx).await.map_err(|error| chain(&error)) });
         let task = self.runtime.spawn(run);
         let begun = {
             // The timer belongs to the runtime, and this may be another thread.
