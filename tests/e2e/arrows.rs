@@ -57,6 +57,7 @@ const ENGINES: &[&str] = &[
     "qd-os",
     "qd-terminal",
     "qd-tty",
+    "qd-http",
     "qd-kv",
     "qd-kv-client",
     "qd-kv-etcd",

@@ -102,7 +102,7 @@ fn ask(at: SocketAddr, method: &str, path: &str, body: &str) -> (u16, String) {
     stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     let length = body.len();
     let text = format!(
-        "{method} {path} HTTP/1.1\r\nHost: shop.test\r\nX-Who: me\r\nContent-Length: {length}\r\nConnection: \
+        "{method} {path} HTTP/1.1\r\nHost: localhost\r\nX-Who: me\r\nContent-Length: {length}\r\nConnection: \
          close\r\n\r\n{body}"
     );
     stream.write_all(text.as_bytes()).expect("it is sent");
@@ -307,10 +307,10 @@ fn requests_are_sent_again_as_they_were_and_edited() {
     t.send("gg j=");
     t.wait_text("1 flows are marked, not two");
     t.send("G =");
-    t.wait_text("- GET http://shop.test/one");
-    t.wait_text("+ GET http://shop.test/two");
+    t.wait_text("- GET http://localhost/one");
+    t.wait_text("+ GET http://localhost/two");
     t.send("\x1b");
-    t.wait_gone("- GET http://shop.test/one");
+    t.wait_gone("- GET http://localhost/one");
     t.send("#");
     t.wait_text("comment:");
     t.send("look here\r");
@@ -726,7 +726,7 @@ fn the_layout_that_people_get_has_traffic_of_its_own() {
     let dir = house.path().join("run/quarterdeck/proxy");
     let mode = std::os::unix::fs::MetadataExt::mode(&std::fs::metadata(&dir).expect("it is there"));
     assert_eq!(mode & 0o077, 0);
-    assert!(sockets(&dir) >= 2);
+    assert_eq!(sockets(&dir), 1);
     house.ok(&["kill", "--all"]);
     until("the sockets are gone", || (sockets(&dir) == 0).then_some(()));
 }

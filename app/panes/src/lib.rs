@@ -1,6 +1,7 @@
 //! One module a pane kind: what a pane shows and what it answers. A pane is a screen with no logic of its own: the work
 //! is done by an engine, and the place on the screen, the keymap and the modes belong to the multiplexer.
 
+mod access;
 mod copy;
 mod editor;
 mod engine;

@@ -53,14 +53,10 @@ pub fn cluster_number(root: &Path, wanted: Option<u64>) -> Result<u64, HomeError
     chance.write_u32(std::process::id());
     // Some clients keep it in a signed number.
     let number = wanted.unwrap_or((chance.finish() >> 1).max(1));
-    let mut builder = std::fs::DirBuilder::new();
-    builder.recursive(true);
-    #[cfg(unix)]
-    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-    builder.create(root).map_err(err)?;
+    qd_os::private::create_dir_all(root).map_err(err)?;
     let new = root.join("cluster.new");
     let write = || -> std::io::Result<()> {
-        let mut f = File::create(&new)?;
+        let mut f = qd_os::private::create(&new)?;
         writeln!(f, "{number}")?;
         f.sync_all()?;
         std::fs::rename(&new, &path)?;

@@ -18,6 +18,8 @@ const COLLECT: Duration = Duration::from_secs(60);
 /// A member that failed is started again after so long, and longer each time.
 const FIRST_WAIT: Duration = Duration::from_secs(1);
 const LONGEST_WAIT: Duration = Duration::from_secs(30);
+/// The longest wait after an attempt that failed quickly, as it does on a full disk.
+const QUICK_RETRY: Duration = Duration::from_secs(4);
 /// As many replicas a region should have, if there are as many nodes.
 const REPLICAS: usize = 3;
 /// Locks that are looked at in one go.
@@ -72,9 +74,10 @@ impl Cluster {
             }
             let (since, wait) = *failed.entry(node).or_insert((Instant::now(), FIRST_WAIT));
             if since.elapsed() >= wait {
-                let this = self.clone();
+                let (this, start) = (self.clone(), Instant::now());
                 let _ = tokio::task::spawn_blocking(move || this.start_member(node)).await;
-                failed.insert(node, (Instant::now(), (wait * 2).min(LONGEST_WAIT)));
+                let limit = (start.elapsed() * 10).clamp(QUICK_RETRY, LONGEST_WAIT);
+                failed.insert(node, (Instant::now(), (wait * 2).min(limit)));
             }
         }
     }

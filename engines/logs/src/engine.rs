@@ -168,6 +168,25 @@ pub struct EngineView {
     pub unheard: u64,
 }
 
+impl EngineView {
+    /// Describes what an upgrade would lose of the running pipeline whose listeners have the given handover scope.
+    pub fn upgrade_blocker(&self, scope: &str) -> Option<String> {
+        if let Some(problem) = &self.problem {
+            return Some(format!(
+                "its configuration no longer loads: {}",
+                problem.replace('\n', " ")
+            ));
+        }
+        let stuck = self.pipeline.components.iter().find_map(|sink| {
+            let buffer = sink.buffer.filter(|buffer| buffer.on_disk == 0)?;
+            let (id, waiting) = (&sink.id, buffer.events + buffer.unfinished);
+            let is_failing = sink.trouble.is_some() || (sink.errors > 0 && sink.rate_out <= 0.0);
+            (is_failing && waiting > 0).then(|| format!("sink `{id}` is failing and holds {waiting} events in memory"))
+        });
+        stuck.or_else(|| qd_os::handover::blocker(scope))
+    }
+}
+
 /// The log pipeline's engine.
 #[derive(Debug)]
 pub struct LogsEngine;

@@ -19,7 +19,7 @@ use qd_proxy_wire::{Limits, RequestHead, Scan, head::reason};
 use serde::Serialize;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    sync::Notify,
+    sync::{Notify, watch},
     time::timeout,
 };
 
@@ -56,6 +56,8 @@ pub(crate) struct AdminSlot {
     pub(crate) local: Option<SocketAddr>,
     closed: AtomicBool,
     close: Notify,
+    /// The accept loop and each connection hold a receiver.
+    pub(crate) tasks: watch::Sender<()>,
 }
 
 impl AdminSlot {
@@ -65,6 +67,7 @@ impl AdminSlot {
             local: bound.local(),
             closed: AtomicBool::new(false),
             close: Notify::new(),
+            tasks: watch::Sender::new(()),
         }
     }
 
@@ -72,13 +75,15 @@ impl AdminSlot {
         self.closed.store(true, Ordering::Release);
         self.close.notify_one();
         if let Bind::Unix(path) = &self.bind {
-            let _ = std::fs::remove_file(path);
+            qd_os::handover::remove_socket_file(path);
         }
     }
 }
 
 /// Answers until the socket is closed.
 pub(crate) async fn serve(shared: Arc<Shared>, slot: Arc<AdminSlot>, bound: Bound) {
+    let (_registration, task) = (bound.registration(), slot.tasks.subscribe());
+    let is_loopback = slot.local.is_some_and(|at| at.ip().to_canonical().is_loopback());
     let Ok(socket) = Accepting::new(bound) else {
         return;
     };
@@ -87,13 +92,14 @@ pub(crate) async fn serve(shared: Arc<Shared>, slot: Arc<AdminSlot>, bound: Boun
         tokio::select! {
             () = slot.close.notified() => {}
             taken = socket.accept() => match taken {
+                Ok((io, _)) if !io.is_admitted(shared.session.admin_access) => io.reset_on_close(),
                 Ok((io, _)) => {
                     // Whoever finds no seat is closed at once.
                     if let Some(seat) = room.sit() {
-                        let shared = Arc::clone(&shared);
+                        let (shared, task) = (Arc::clone(&shared), task.clone());
                         tokio::spawn(async move {
-                            let _ = timeout(PATIENCE, converse(&shared, io)).await;
-                            drop(seat);
+                            let _ = timeout(PATIENCE, converse(&shared, io, is_loopback)).await;
+                            drop((seat, task));
                         });
                     }
                 }
@@ -131,7 +137,7 @@ impl Said {
     }
 }
 
-async fn converse(shared: &Shared, mut io: Io) -> std::io::Result<()> {
+async fn converse(shared: &Shared, mut io: Io, is_loopback: bool) -> std::io::Result<()> {
     let limits = Limits {
         head_bytes: 16 * 1024,
         fields: 64,
@@ -148,6 +154,13 @@ async fn converse(shared: &Shared, mut io: Io) -> std::io::Result<()> {
             Ok(Some(end)) => {
                 if let Err(e) = head.parse(buffer.get(..end).unwrap_or_default(), &limits) {
                     break Said::text(e.status(), format!("{e}\n"));
+                }
+                if is_loopback
+                    && head
+                        .host()
+                        .is_some_and(|host| !shared.session.admin_access.admits_host(host))
+                {
+                    break Said::text(403, qd_os::access::INVALID_HOST);
                 }
                 let mut body = buffer.split_off(end);
                 let length = head

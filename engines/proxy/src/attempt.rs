@@ -237,7 +237,7 @@ impl Once<'_> {
         }
         // An upstream that answers early and closes leaves the request unread, which ends the client's connection too.
         let request_completes = exchange_request.1 || stays || switches;
-        let keep = self.asked.keep && request_completes && !self.cx.entry.is_draining();
+        let keep = self.asked.keep && request_completes && self.cx.may_keep_alive();
         let out = Outgoing {
             framing,
             version,

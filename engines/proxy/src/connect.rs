@@ -94,9 +94,17 @@ async fn dial(cluster: &Cluster, endpoint: &Endpoint) -> Result<(Io, u32), Fault
             Ok((Io::Tcp(stream), era))
         }
         Address::Unix(path) => {
-            let stream = UnixStream::connect(path).await.map_err(failed)?;
+            let stream = UnixStream::connect(socket_path(path)).await.map_err(failed)?;
             Ok((Io::Unix(stream), endpoint.era()))
         }
+    }
+}
+
+/// Translates `@NAME` to an address in the abstract namespace, unless a file has that name.
+fn socket_path(path: &std::path::Path) -> std::path::PathBuf {
+    match path.to_str().and_then(|text| text.strip_prefix('@')) {
+        Some(name) if !path.exists() => format!("\0{name}").into(),
+        _ => path.to_owned(),
     }
 }
 

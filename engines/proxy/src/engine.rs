@@ -12,12 +12,16 @@ use qd_core::{
     filter::FieldType,
     supervise::{Context, Engine, Health, Request},
 };
+use qd_os::handover;
 use qd_proxy_content::{Rules, escape};
 use tokio::time::MissedTickBehavior;
 
 use crate::{
     Changes, Drain, EndpointView, Flow, Held, Hold, HoldError, ListenerView, Options, Plan, PlanError, Proxy, Release,
-    ReleaseError, ReplayError, ReplayRequest, Snapshot, Tap, TapRequest, policy, policy::fault::FaultError,
+    ReleaseError, ReplayError, ReplayRequest, Snapshot, Tap, TapRequest,
+    handover::{EndpointState, SessionOptions},
+    policy,
+    policy::fault::FaultError,
 };
 
 /// How often the snapshot is taken.
@@ -81,7 +85,8 @@ async fn discover(
         .iter()
         .find(|d| d.cluster == found.cluster)
         .map_or(&[][..], |d| &d.endpoints);
-    if before == found.endpoints {
+    // A pipe that stops for an upgrade withdraws its endpoints, but they stay in use.
+    if before == found.endpoints || handover::in_progress() {
         return Reply::Done(false);
     }
     let used = if found.endpoints.is_empty() {
@@ -304,13 +309,31 @@ impl Engine for ProxyEngine {
             .with("cause", FieldType::Keyword, "why the proxy answered by itself")
     }
 
-    async fn run(config: EngineConfig, mut cx: Context<Self>) -> Result<(), PlanError> {
+    async fn run(config: EngineConfig, cx: Context<Self>) -> Result<(), PlanError> {
+        Self::run_in_session(config, SessionOptions::default(), cx).await
+    }
+}
+
+impl ProxyEngine {
+    /// Runs the engine with restricted access and with listeners that survive an upgrade.
+    ///
+    /// # Errors
+    /// When the first plan cannot be applied.
+    pub async fn run_in_session(
+        config: EngineConfig,
+        session: SessionOptions,
+        mut cx: Context<Self>,
+    ) -> Result<(), PlanError> {
+        let scope = session.scope.clone();
+        let inherited = scope.as_deref().and_then(EndpointState::take).unwrap_or_default();
         let (plan, options) = (config.plan, config.options);
         let mut deadline = config.deadline;
-        let (mut configured, mut discovered) = (plan.clone(), Vec::new());
+        let (mut configured, mut discovered) = (plan.clone(), inherited.discovered());
+        let plan = overlaid(plan, &discovered);
         // Binding and reading certificates block.
         let started = tokio::task::spawn_blocking(move || {
-            let proxy = Proxy::idle(options, std::sync::Arc::new(qd_core::RealClock::new()))?;
+            let proxy = Proxy::idle(options, std::sync::Arc::new(qd_core::RealClock::new()), &session)?;
+            inherited.restore(&proxy, &plan)?;
             // Before it listens, so that the very first request has a record.
             let tap = proxy.tap(TapRequest { queue: QUEUE, body: 0 });
             proxy.apply(&plan).map(|_| (proxy, tap))
@@ -333,7 +356,18 @@ impl Engine for ProxyEngine {
             tokio::select! {
                 request = cx.next() => match request {
                     None => {
-                        let cut = proxy.stop(deadline).await;
+                        let cut = match scope.as_deref().filter(|_| handover::in_progress()) {
+                            Some(scope) => {
+                                if let Err(error) = EndpointState::save(scope, &proxy, &discovered) {
+                                    tracing::warn!("cannot hand over the proxy's endpoints: {error}");
+                                }
+                                proxy.hand_over().await
+                            }
+                            None => proxy.stop(deadline).await,
+                        };
+                        // The last requests get their records too.
+                        let last = std::iter::from_fn(|| flows.as_mut()?.try_next());
+                        last.filter_map(|flow| record(&flow, &cx)).for_each(|r| records.offer(r));
                         if cut > 0 {
                             let body = format!("{cut} connections did not end in time and were closed");
                             records.offer(cx.record(Severity::Warn).body(body).finish());

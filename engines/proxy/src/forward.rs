@@ -171,7 +171,7 @@ pub(crate) async fn serve(cx: &ConnCx, desk: &mut Desk, down: &mut Down<'_>, fra
                     is_grpc,
                     is_head,
                     version,
-                    keep: keep && !matches!(fault, Fault::BodyTooLarge | Fault::Body(_)),
+                    keep: keep && cx.may_keep_alive() && !matches!(fault, Fault::BodyTooLarge | Fault::Body(_)),
                 };
                 answer::fault(down, &fault, kind).await
             };
@@ -284,7 +284,7 @@ async fn route(
     let hop = rules::strip_request(&mut head.fields);
     let asked = Asked {
         web: grpc_web::kind(head),
-        keep: rules::keeps_alive(head.version, hop),
+        keep: rules::keeps_alive(head.version, hop) && cx.may_keep_alive(),
         upgrade: match desk.switch.take() {
             Some(protocol) => Some(protocol),
             None => upgrade.filter(|_| hop.upgrade && head.version == Version::Http11 && framing == Framing::None),

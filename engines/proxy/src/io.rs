@@ -143,6 +143,15 @@ impl AsyncWrite for Io {
 }
 
 impl Io {
+    /// Returns whether `access` admits the client of an accepted connection.
+    pub(crate) fn is_admitted(&self, access: qd_os::access::Access) -> bool {
+        match self {
+            Io::Tcp(s) => access.admits(s),
+            Io::Unix(s) => access.admits(s),
+            Io::Tls(_) | Io::Nobody => false,
+        }
+    }
+
     /// Makes the end of the connection an error for the peer, so that what it got so far does not look complete.
     pub(crate) fn reset_on_close(&self) {
         match self {

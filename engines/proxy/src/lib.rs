@@ -26,6 +26,7 @@ mod flow;
 mod forward;
 mod from_config;
 mod grpc_web;
+mod handover;
 mod hold;
 mod identity;
 mod inject;
@@ -65,6 +66,7 @@ pub use conns::{ConnView, Spoken};
 pub use engine::ProxyEngine;
 pub use flow::{Attempt, Body, Ended, Flow, Stage, Timings};
 pub use from_config::{Unserved, plan as plan_of};
+pub use handover::SessionOptions;
 pub use hold::{
     AnswerEdit, EditError, Held, HeldView, Hold, HoldAt, HoldError, HoldView, MAX_HELD, MAX_HOLD_BODY, MAX_HOLD_TIME,
     MAX_HOLDS, Release, ReleaseError, RequestEdit,

@@ -3,17 +3,20 @@
 use std::{
     io,
     net::SocketAddr,
-    os::unix::fs::FileTypeExt,
+    os::{fd::OwnedFd, unix::fs::FileTypeExt},
     path::Path,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
+use bytes::BytesMut;
+use qd_os::handover::{self, Registration};
 use socket2::{Domain, Socket, Type};
-use tokio::net::{TcpListener, UnixListener};
+use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 
 use crate::{
-    io::Io,
+    handover::Phase,
+    io::{Conn, Io},
     owner,
     plan::Bind,
     serve,
@@ -59,22 +62,28 @@ pub enum BindError {
 /// A bound socket, of which every worker gets a copy.
 #[derive(Debug)]
 pub(crate) enum Bound {
-    Tcp(std::net::TcpListener),
-    Unix(std::os::unix::net::UnixListener),
+    Tcp(std::net::TcpListener, Arc<Registration>),
+    Unix(std::os::unix::net::UnixListener, Arc<Registration>),
 }
 
 impl Bound {
+    /// Returns the registration, which must be held for as long as the socket accepts.
+    pub(crate) fn registration(&self) -> Arc<Registration> {
+        let (Bound::Tcp(_, registration) | Bound::Unix(_, registration)) = self;
+        Arc::clone(registration)
+    }
+
     pub(crate) fn local(&self) -> Option<SocketAddr> {
         match self {
-            Bound::Tcp(l) => l.local_addr().ok(),
-            Bound::Unix(_) => None,
+            Bound::Tcp(l, _) => l.local_addr().ok(),
+            Bound::Unix(..) => None,
         }
     }
 
     pub(crate) fn try_clone(&self) -> io::Result<Bound> {
         Ok(match self {
-            Bound::Tcp(l) => Bound::Tcp(l.try_clone()?),
-            Bound::Unix(l) => Bound::Unix(l.try_clone()?),
+            Bound::Tcp(l, registration) => Bound::Tcp(l.try_clone()?, Arc::clone(registration)),
+            Bound::Unix(l, registration) => Bound::Unix(l.try_clone()?, Arc::clone(registration)),
         })
     }
 }
@@ -103,11 +112,13 @@ fn unix(path: &Path) -> io::Result<std::os::unix::net::UnixListener> {
     Ok(listener)
 }
 
-/// Binds an address.
-pub(crate) fn bind(listener: &str, bind: &Bind) -> Result<Bound, BindError> {
+/// Binds an address, or takes over the previous server's socket.
+pub(crate) fn bind(scope: Option<&str>, listener: &str, bind: &Bind) -> Result<Bound, BindError> {
     let result = match bind {
-        Bind::Tcp(address) => tcp(*address).map(Bound::Tcp),
-        Bind::Unix(path) => unix(path).map(Bound::Unix),
+        Bind::Tcp(address) => handover::listen(scope, &format!("{listener} {address}"), || tcp(*address))
+            .map(|(socket, registration)| Bound::Tcp(socket, registration.into())),
+        Bind::Unix(path) => handover::listen_at_path(scope, path, || unix(path))
+            .map(|(socket, registration)| Bound::Unix(socket, registration.into())),
     };
     result.map_err(|source| {
         let (listener, to) = (listener.to_owned(), bind.clone());
@@ -148,8 +159,20 @@ impl Accepting {
     /// Within a reactor.
     pub(crate) fn new(bound: Bound) -> io::Result<Accepting> {
         match bound {
-            Bound::Tcp(l) => TcpListener::from_std(l).map(Accepting::Tcp),
-            Bound::Unix(l) => UnixListener::from_std(l).map(Accepting::Unix),
+            Bound::Tcp(l, _) => TcpListener::from_std(l).map(Accepting::Tcp),
+            Bound::Unix(l, _) => UnixListener::from_std(l).map(Accepting::Unix),
+        }
+    }
+
+    /// Registers a connection that the previous server accepted on this socket.
+    fn adopt(&self, socket: OwnedFd) -> io::Result<(Io, Option<SocketAddr>)> {
+        match self {
+            Accepting::Tcp(_) => {
+                let stream = TcpStream::from_std(socket.into())?;
+                let peer = stream.peer_addr()?;
+                Ok((Io::Tcp(stream), Some(peer)))
+            }
+            Accepting::Unix(_) => Ok((Io::Unix(UnixStream::from_std(socket.into())?), None)),
         }
     }
 
@@ -165,11 +188,43 @@ impl Accepting {
     }
 }
 
+/// Serves a connection in a task of its own, unless the listener's access or limits refuse it.
+fn admit(shared: &Arc<Shared>, worker: usize, slot: &Arc<Slot>, conn: Conn, peer: Option<SocketAddr>, phase: Phase) {
+    let bounds = &slot.stand.load().plan.bounds;
+    let is_admitted =
+        slot.conns.load(Ordering::Relaxed) < bounds.connections && conn.io.is_admitted(shared.session.access);
+    let listed = is_admitted.then(|| shared.conns.add(&slot.name, &slot.counted, peer, bounds.per_address));
+    let Some(listed) = listed.flatten() else {
+        slot.refused.fetch_add(1, Ordering::Relaxed);
+        conn.io.reset_on_close();
+        return;
+    };
+    slot.conns.fetch_add(1, Ordering::Relaxed);
+    let (shared, slot) = (Arc::clone(shared), Arc::clone(slot));
+    tokio::spawn(async move {
+        let counted = Arc::clone(&slot);
+        serve::connection(shared, worker, slot, conn, peer, listed, phase).await;
+        counted.conns.fetch_sub(1, Ordering::Relaxed);
+    });
+}
+
 /// Takes connections until the listener is closed.
 pub(crate) async fn accept(shared: Arc<Shared>, worker: usize, slot: Arc<Slot>, bound: Bound) {
+    let _registration = bound.registration();
     let Ok(socket) = Accepting::new(bound) else {
         return;
     };
+    if let Some(connections) = slot.handover.as_ref().filter(|_| !slot.closed.load(Ordering::Acquire)) {
+        for phase in [Phase::New, Phase::Http1] {
+            for inherited in connections.take(phase.as_str()) {
+                // This fails if the client has reset the connection meanwhile.
+                if let Ok((io, peer)) = socket.adopt(inherited.socket) {
+                    let conn = Conn::new(io, inherited.buffered.as_slice().into());
+                    admit(&shared, worker, &slot, conn, peer, phase);
+                }
+            }
+        }
+    }
     let mut pause = STARVED;
     loop {
         let close = slot.close.notified();
@@ -186,23 +241,7 @@ pub(crate) async fn accept(shared: Arc<Shared>, worker: usize, slot: Arc<Slot>, 
         match taken {
             Ok((io, peer)) => {
                 pause = STARVED;
-                let bounds = &slot.stand.load().plan.bounds;
-                let listed = match slot.conns.load(Ordering::Relaxed) < bounds.connections {
-                    true => shared.conns.add(&slot.name, &slot.counted, peer, bounds.per_address),
-                    false => None,
-                };
-                let Some(listed) = listed else {
-                    slot.refused.fetch_add(1, Ordering::Relaxed);
-                    io.reset_on_close();
-                    continue;
-                };
-                slot.conns.fetch_add(1, Ordering::Relaxed);
-                let (shared, slot) = (Arc::clone(&shared), Arc::clone(&slot));
-                tokio::spawn(async move {
-                    let counted = Arc::clone(&slot);
-                    serve::connection(shared, worker, slot, io, peer, listed).await;
-                    counted.conns.fetch_sub(1, Ordering::Relaxed);
-                });
+                admit(&shared, worker, &slot, Conn::new(io, BytesMut::new()), peer, Phase::New);
             }
             Err(e) => match e.raw_os_error().map(rustix::io::Errno::from_raw_os_error) {
                 // A descriptor will be there when some connection ends; asking at once would only burn time.

@@ -14,6 +14,7 @@ use std::{
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use qd_core::{Clock, RealClock};
+use qd_os::handover::{DRAIN_TIMEOUT, IDLE_GRACE};
 use qd_proxy_content::Rules;
 use qd_proxy_policy::fault::FaultError;
 use qd_proxy_telemetry::{Direction, PeerSide, TlsState, metrics::ConnectionLabels};
@@ -25,6 +26,7 @@ use crate::{
     admin::{AdminSlot, LogLevel},
     cluster::Cluster,
     flow::Flow,
+    handover::SessionOptions,
     hold::{Held, Hold, HoldError, Release, ReleaseError},
     keeper::{Errand, Keeper},
     listener::{self, BindError, Bound},
@@ -93,6 +95,8 @@ impl Default for Options {
 enum Order {
     Listen(Arc<Slot>, Bound),
     Replay(Box<Job>),
+    /// Drops the sender once the worker has finished the step that it is in.
+    Barrier(oneshot::Sender<()>),
     Stop(oneshot::Sender<()>),
 }
 
@@ -165,6 +169,7 @@ fn work(shared: Arc<Shared>, worker: usize, mut orders: mpsc::UnboundedReceiver<
                     Some(Order::Replay(job)) => {
                         tokio::spawn(replay::run(Arc::clone(&shared), worker, *job));
                     }
+                    Some(Order::Barrier(reply)) => drop(reply),
                     Some(Order::Stop(reply)) => return Some(reply),
                     None => return None,
                 },
@@ -193,15 +198,18 @@ impl Proxy {
     /// # Errors
     /// As [`Proxy::start`].
     pub fn start_by(plan: &Plan, options: Options, clock: Arc<dyn Clock>) -> Result<Proxy, PlanError> {
-        let proxy = Proxy::idle(options, clock)?;
+        let proxy = Proxy::idle(options, clock, &SessionOptions::default())?;
         proxy.apply(plan)?;
         Ok(proxy)
     }
 
     /// A proxy with its threads and no listener yet.
-    pub(crate) fn idle(options: Options, clock: Arc<dyn Clock>) -> Result<Proxy, PlanError> {
+    pub(crate) fn idle(options: Options, clock: Arc<dyn Clock>, session: &SessionOptions) -> Result<Proxy, PlanError> {
         let count = options.workers.clamp(1, 64);
-        let shared = Arc::new(Shared::new(count, clock));
+        let mut shared = Shared::new(count, clock);
+        shared.session = session.clone();
+        let shared = Arc::new(shared);
+        *session.running.lock() = Arc::downgrade(&shared);
         let mut workers = Vec::new();
         for number in 0..count {
             let (orders, receiver) = mpsc::unbounded_channel();
@@ -271,7 +279,7 @@ impl Proxy {
             bound.push(match kept {
                 Some(_) => None,
                 None => {
-                    let socket = listener::bind(&listener.name, &listener.bind)?;
+                    let socket = listener::bind(shared.session.scope.as_deref(), &listener.name, &listener.bind)?;
                     let workers = self.0.workers.lock();
                     let copies = (1..workers.len()).map(|_| socket.try_clone());
                     let copies: std::io::Result<Vec<Bound>> = copies.collect();
@@ -322,6 +330,8 @@ impl Proxy {
                         local: sockets.iter().flatten().find_map(Bound::local),
                         stand: ArcSwap::from_pointee(stand),
                         closed: false.into(),
+                        handover: sockets.iter().flatten().find_map(|s| s.registration().connections()),
+                        handing_over: false.into(),
                         close: tokio::sync::Notify::new(),
                         conns: AtomicUsize::new(0),
                         refused: AtomicU64::new(0),
@@ -375,7 +385,11 @@ impl Proxy {
     fn bind_admin(&self, plan: &Plan) -> Result<Option<Bound>, PlanError> {
         let before = self.0.shared.admin.lock().as_ref().map(|a| a.bind.clone());
         match &plan.admin {
-            Some(bind) if before.as_ref() != Some(bind) => Ok(Some(listener::bind("admin", bind)?)),
+            Some(bind) if before.as_ref() != Some(bind) => Ok(Some(listener::bind(
+                self.0.shared.session.scope.as_deref(),
+                "admin",
+                bind,
+            )?)),
             _ => Ok(None),
         }
     }
@@ -521,6 +535,28 @@ impl Proxy {
     /// Ends a fault; whether there was one of that number.
     pub fn end_fault(&self, id: u64) -> bool {
         self.0.shared.faults.lock().remove(id)
+    }
+
+    /// Stops as [`Proxy::stop`] does, but leaves listeners and idle connections to the next server.
+    pub(crate) async fn hand_over(&self) -> usize {
+        // The admin port goes first, so that it never reports "not ready".
+        let admin = self.0.shared.admin.lock().take();
+        if let Some(admin) = admin {
+            admin.close();
+            let _ = tokio::time::timeout(IDLE_GRACE, admin.tasks.closed()).await;
+        }
+        for (_, slot) in self.0.shared.slots.lock().drain() {
+            slot.handing_over.store(true, Ordering::Release);
+            slot.close();
+        }
+        // A connection that is being accepted right now must be listed before the drain starts.
+        let workers: Vec<_> = self.0.workers.lock().iter().map(|w| w.orders.clone()).collect();
+        for orders in workers {
+            let (reply, passed) = oneshot::channel();
+            let _ = orders.send(Order::Barrier(reply));
+            let _ = passed.await;
+        }
+        self.stop(DRAIN_TIMEOUT).await
     }
 
     /// Takes no more connections, waits until those there are have nothing to do, at most `deadline`, and ends the rest;

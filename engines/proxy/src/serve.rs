@@ -9,6 +9,7 @@ use std::{
 };
 
 use bytes::BytesMut;
+use qd_os::handover::IDLE_GRACE;
 use qd_proxy_policy::breaker::Verdict;
 use qd_proxy_wire::{
     Detected, Framing, HeadError, Known, RequestHead, Scan, Version, body,
@@ -29,6 +30,7 @@ use crate::{
     fault::Fault,
     flow::Stage,
     forward::{self, After, ConnCx, ConnTimes, Desk, Sum, acquire},
+    handover::{DrainMode, Phase},
     identity,
     io::{Conn, Io},
     plan::{Protocol, Transparent},
@@ -51,9 +53,10 @@ pub(crate) async fn connection(
     shared: Arc<Shared>,
     worker: usize,
     slot: Arc<Slot>,
-    io: Io,
+    conn: Conn,
     peer: Option<SocketAddr>,
     listed: Listed,
+    phase: Phase,
 ) {
     let stand = slot.stand.load_full();
     let mut cx = ConnCx {
@@ -71,13 +74,25 @@ pub(crate) async fn connection(
     };
     let entry = Arc::clone(&listed.entry);
     let work = async {
-        let mut conn = Conn::new(io, BytesMut::new());
+        let mut conn = conn;
+        if phase == Phase::Http1 && stand.tls.is_none() {
+            return http1_within(cx, conn, stand.plan.bounds.idle_timeout).await;
+        }
         if let Err(fault) = begin(&mut cx, &stand, &mut conn).await {
             tracing::debug!(connection = cx.entry.id, "not served: {fault}");
             return;
         }
         if stand.plan.transparent == Transparent::On {
             return redirected(cx, &stand, conn).await;
+        }
+        if stand.tls.is_some() && cx.slot.handover.is_some() && conn.rbuf.is_empty() {
+            // A connection can be handed over until its handshake starts.
+            tokio::select! {
+                read = timeout(stand.plan.bounds.handshake_timeout, more(&mut conn)) => {
+                    let Ok(Some(_)) = read else { return };
+                }
+                () = cx.handover_due() => return cx.park(&conn, Phase::New),
+            }
         }
         let conn = match &stand.tls {
             Some(acceptor) => match secure(&stand, acceptor.live.get(), conn).await {
@@ -244,7 +259,12 @@ async fn spoken(mut cx: ConnCx, stand: &Stand, mut conn: Conn) {
                 }
             }
         };
-        match tokio::time::timeout_at(by, read).await {
+        let read = tokio::select! {
+            biased;
+            read = tokio::time::timeout_at(by, read) => read,
+            () = cx.handover_due() => return cx.park(&conn, Phase::New),
+        };
+        match read {
             Ok(Some(false)) => {}
             Ok(Some(true)) => {
                 // An upstream that closes unasked has nothing to say; HTTP may still be spoken over another connection.
@@ -412,6 +432,8 @@ pub(crate) async fn opaque(cx: &ConnCx, stand: &Stand, cluster: &Cluster, conn: 
 enum NoHead {
     /// The connection ended between requests.
     End,
+    /// The next server reads the head.
+    HandOver,
     Bad(HeadError),
     Slow,
 }
@@ -422,19 +444,24 @@ async fn read_head(
     side: &mut H1,
     desk: &mut Desk,
     stand: &Stand,
-    idle: Duration,
+    mut idle: Duration,
 ) -> Result<usize, NoHead> {
     let bounds = &stand.plan.bounds;
     let mut scan = Scan::default();
     let mut begun = !side.conn.rbuf.is_empty();
     let mut armed = false;
     poll_fn(|task| {
+        if cx.entry.poll_drain(task).is_ready() {
+            match cx.drain_mode() {
+                Some(DrainMode::HandOver) => return Poll::Ready(Err(NoHead::HandOver)),
+                Some(DrainMode::CloseAfterGrace) if idle > IDLE_GRACE => (idle, armed) = (IDLE_GRACE, false),
+                Some(DrainMode::Close) if !begun => return Poll::Ready(Err(NoHead::End)),
+                _ => {}
+            }
+        }
         loop {
             if begun && let Some(end) = scan.find(&side.conn.rbuf, &bounds.head).map_err(NoHead::Bad)? {
                 return Poll::Ready(Ok(end));
-            }
-            if !begun && cx.entry.poll_drain(task).is_ready() {
-                return Poll::Ready(Err(NoHead::End));
             }
             match side.conn.poll_read(task) {
                 Poll::Ready(Ok(n)) if n > 0 => {
@@ -483,12 +510,17 @@ fn objection(desk: &Desk) -> Option<Fault> {
 }
 
 /// Serves requests of HTTP/1, one after another.
-pub(crate) async fn http1(cx: ConnCx, conn: Conn) {
+pub(crate) fn http1(cx: ConnCx, conn: Conn) -> impl Future<Output = ()> {
+    let first_request = cx.slot.stand.load().plan.bounds.head_timeout;
+    http1_within(cx, conn, first_request)
+}
+
+/// Serves HTTP/1 requests, the first of which must start within `idle`.
+async fn http1_within(cx: ConnCx, conn: Conn, mut idle: Duration) {
     cx.entry.speaks(Spoken::Http1);
     let mut stand = cx.slot.stand.load_full();
     let mut side = H1::new(conn, stand.plan.bounds.head);
     let mut desk = Desk::default();
-    let mut idle = stand.plan.bounds.head_timeout;
     loop {
         let read = read_head(&cx, &mut side, &mut desk, &stand, idle).await;
         let fault = match read {
@@ -502,6 +534,7 @@ pub(crate) async fn http1(cx: ConnCx, conn: Conn) {
                 }
             }
             Err(NoHead::End) => break,
+            Err(NoHead::HandOver) => return cx.park(&side.conn, Phase::Http1),
             Err(NoHead::Bad(e)) => Some(Fault::Head(e)),
             Err(NoHead::Slow) => Some(Fault::SlowClient),
         };

@@ -13,6 +13,7 @@ use std::{
 use bytes::Bytes;
 use h2::{RecvStream, server::SendResponse};
 use http::Request;
+use qd_os::handover::IDLE_GRACE;
 use qd_proxy_wire::{Framing, body};
 use tokio::time::{Instant, timeout};
 
@@ -47,7 +48,7 @@ pub(crate) async fn connection(cx: ConnCx, stand: &Stand, conn: Conn) {
         return;
     };
     let streams = Arc::new(AtomicUsize::new(0));
-    let mut draining = false;
+    let (mut draining, mut upgrading) = (false, false);
     let mut alarm = crate::alarm::Alarm::default();
     alarm.after(bounds.idle_timeout);
     loop {
@@ -55,7 +56,9 @@ pub(crate) async fn connection(cx: ConnCx, stand: &Stand, conn: Conn) {
             if !draining && cx.entry.poll_drain(task).is_ready() {
                 draining = true;
                 connection.graceful_shutdown();
-                alarm.after(DRAIN);
+                upgrading = cx.slot.handing_over.load(Ordering::Acquire);
+                // An idle client may not read the GOAWAY, and an upgrade must not wait for it.
+                alarm.after(if upgrading { IDLE_GRACE } else { DRAIN });
             }
             if let Poll::Ready(next) = connection.poll_accept(task) {
                 return Poll::Ready(next);
@@ -63,6 +66,7 @@ pub(crate) async fn connection(cx: ConnCx, stand: &Stand, conn: Conn) {
             loop {
                 match alarm.poll(task) {
                     Poll::Pending => return Poll::Pending,
+                    Poll::Ready(()) if upgrading && connection.has_streams() => alarm.after(IDLE_GRACE),
                     Poll::Ready(()) if draining => return Poll::Ready(None),
                     Poll::Ready(()) if streams.load(Ordering::Relaxed) > 0 => alarm.after(bounds.idle_timeout),
                     Poll::Ready(()) => {

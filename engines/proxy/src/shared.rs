@@ -60,6 +60,10 @@ pub(crate) struct Slot {
     pub(crate) stand: ArcSwap<Stand>,
     pub(crate) closed: AtomicBool,
     pub(crate) close: Notify,
+    /// Passes connections between servers. Absent outside a session.
+    pub(crate) handover: Option<qd_os::handover::Connections>,
+    /// Whether the listener was closed for an upgrade.
+    pub(crate) handing_over: AtomicBool,
     pub(crate) conns: AtomicUsize,
     pub(crate) refused: AtomicU64,
     /// Times that no descriptor was left.
@@ -80,6 +84,7 @@ impl Slot {
 
 /// What all workers share.
 pub(crate) struct Shared {
+    pub(crate) session: crate::SessionOptions,
     pub(crate) conns: Arc<Conns>,
     pub(crate) meter: Meter,
     pub(crate) taps: Arc<Taps>,
@@ -125,6 +130,7 @@ impl std::fmt::Debug for Shared {
 impl Shared {
     pub(crate) fn new(workers: usize, clock: Arc<dyn Clock>) -> Shared {
         Shared {
+            session: crate::SessionOptions::default(),
             conns: Arc::default(),
             meter: Meter::new(workers),
             taps: Arc::new(Taps::new(workers)),

@@ -102,6 +102,8 @@ struct Made {
 /// A pane onto a cluster.
 pub(crate) struct KvPane {
     cluster: Arc<dyn Cluster>,
+    is_embedded: bool,
+    handover_scope: Option<String>,
     /// The keys that were searched last, in their order.
     searched: link::Searched,
     /// A key that is to be opened as soon as it is listed.
@@ -190,6 +192,8 @@ impl KvPane {
         let mut pane = KvPane {
             _guard: cluster.on_change(Arc::clone(&wake)),
             cluster: cluster.into(),
+            is_embedded: origin::is_embedded(spec),
+            handover_scope: qd_os::handover::scope(),
             searched: link::Searched::default(),
             sought: None,
             wake,
@@ -421,6 +425,20 @@ impl Pane for KvPane {
     fn restart(&mut self) -> Result<(), Refused> {
         self.cluster.restart();
         Ok(())
+    }
+
+    fn store_address(&self) -> Option<Result<String, String>> {
+        let state = self.cluster.state();
+        self.is_embedded
+            .then(|| match (state.failure(), self.picture().nodes.first()) {
+                (Some(failure), _) => Err(failure.message.clone()),
+                (None, Some(node)) if state.is_running() => Ok(node.address.clone()),
+                (None, _) => Err(format!("it is not serving ({})", state.word())),
+            })
+    }
+
+    fn upgrade_blocker(&self) -> Option<String> {
+        qd_os::handover::blocker(self.handover_scope.as_deref()?)
     }
 
     fn is_dead(&self) -> bool {

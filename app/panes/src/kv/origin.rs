@@ -1,18 +1,27 @@
 //! What a layout says of a KV pane: which cluster, and who asks it.
 
-use std::path::{Path, PathBuf};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use qd_core::{
     SourceId, Supervisor,
-    supervise::{Policy, SupervisorError},
+    supervise::{Backoff, Policy, SupervisorError},
 };
 use qd_kv_etcd::{Config, EtcdEngine, Tls, User};
-use qd_kv_serve::{EngineConfig, KvEngine};
+use qd_kv_serve::{EngineConfig, KvEngine, SessionOptions};
 use qd_kv_tikv::TikvEngine;
 use qd_kv_view::{Cluster, Writes};
 use qd_mux::PaneSpec;
+use qd_os::access::Access;
 
 use crate::{Refused, state::state_dir};
+
+/// The address in the default layout, also in saved sessions. It does not count as chosen by the user.
+const ANY_PORT: &str = "127.0.0.1:0";
+/// The longest pause between attempts to start the session's store.
+const MAX_RESTART_DELAY: Duration = Duration::from_secs(4);
 
 /// A word of the layout; an empty one is none.
 pub(super) fn word<'s>(spec: &'s PaneSpec, key: &str) -> Option<&'s str> {
@@ -90,6 +99,20 @@ fn own(state: Option<&Path>, spec: &PaneSpec) -> Result<EngineConfig, Refused> {
     })
 }
 
+/// Returns whether the pane runs a store, rather than attaching to one.
+pub(super) fn is_embedded(spec: &PaneSpec) -> bool {
+    word(spec, "etcd").or(word(spec, "pd")).is_none()
+}
+
+/// Returns who may use the store at its configured address, and who at the fallback port.
+fn access(spec: &PaneSpec) -> Result<(Access, Access), Refused> {
+    Ok(match (crate::access::from_spec(spec)?, word(spec, "listen")) {
+        (Some(chosen), _) => (chosen, chosen),
+        (None, None | Some(ANY_PORT)) => (Access::Owner, Access::Owner),
+        (None, Some(_)) => (Access::Everyone, Access::Owner),
+    })
+}
+
 /// Attaches to the cluster that a layout names, or starts the session's own.
 ///
 /// # Errors
@@ -128,7 +151,19 @@ pub(super) fn open(
             Box::new(handle.map_err(refused)?)
         }
         (None, None) => {
-            let handle = supervisor.start::<KvEngine>(source, own(state, spec)?, Policy::default());
+            let (access, fallback_access) = access(spec)?;
+            let session = SessionOptions::new(access, fallback_access);
+            // A full or read-only disk may become writable at any time.
+            let policy = Policy {
+                max_failures: None,
+                backoff: Backoff {
+                    cap: MAX_RESTART_DELAY,
+                    ..Backoff::default()
+                },
+                ..Policy::default()
+            };
+            let run = move |config, cx| KvEngine::run_in_session(config, session.clone(), cx);
+            let handle = supervisor.start_with(source, own(state, spec)?, policy, run);
             Box::new(handle.map_err(refused)?)
         }
     })
@@ -144,6 +179,18 @@ mod tests {
             cwd: Some("/etc".to_owned()),
             ..PaneSpec::default()
         }
+    }
+
+    #[test]
+    fn only_a_named_address_is_open() {
+        use Access::{Everyone, Owner};
+        let access = |args: &[(&str, &str)]| access(&spec(args)).unwrap();
+        let named = ("listen", "127.0.0.1:2379");
+        assert_eq!(access(&[]), (Owner, Owner));
+        assert_eq!(access(&[("listen", "127.0.0.1:0")]), (Owner, Owner));
+        assert_eq!(access(&[named]), (Everyone, Owner));
+        assert_eq!(access(&[named, ("allow", "owner")]), (Owner, Owner));
+        assert_eq!(access(&[("allow", "everyone")]), (Everyone, Everyone));
     }
 
     #[test]

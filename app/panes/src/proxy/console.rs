@@ -1,16 +1,15 @@
-//! The session's own small HTTP service: its numbers in Prometheus' text form, itself and its panes as JSON. It listens on a
-//! unix socket that only this person can reach, answers GET and HEAD, and knows nothing of the session but how to ask it.
+//! The session's read-only HTTP service: Prometheus metrics, and the session and its panes as JSON.
+//!
+//! It listens on an abstract unix socket, which needs no directory and no free inode, and admits only the session's user.
 
 use std::{
+    hash::{BuildHasher, RandomState},
     io,
-    path::{Path, PathBuf},
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::Arc,
     time::Duration,
 };
 
+use qd_os::access::{Access, INVALID_HOST};
 use qd_proxy::wire::{HeadError, Limits, RequestHead, Scan};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -22,67 +21,65 @@ use crate::engine::{Console, Page};
 
 /// How long a connection may be silent.
 const IDLE: Duration = Duration::from_secs(60);
-/// How long the session may take to answer.
-const PATIENCE: Duration = Duration::from_secs(5);
-/// Connections at once.
-const CONNECTIONS: usize = 64;
+/// How long the session may take to respond. It responds late while it starts after an upgrade.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Must exceed the proxy's pool, whose idle connections would otherwise keep new ones waiting.
+const MAX_CONNECTIONS: usize = 4096;
+/// The pause after a failed accept, usually for lack of descriptors.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The service; its socket goes when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Service {
-    path: PathBuf,
+    name: String,
     task: tokio::task::AbortHandle,
 }
 
 impl Drop for Service {
     fn drop(&mut self) {
         self.task.abort();
-        let _gone = std::fs::remove_file(&self.path);
     }
 }
 
 impl Service {
-    /// Listens in the directory of the session's sockets.
+    /// Starts the service. `hosts` selects the rule for the `Host` header; `None` accepts any.
     ///
     /// # Errors
-    /// What the system refuses.
-    pub(crate) fn start(runtime: &tokio::runtime::Handle, dir: &Path, console: Console) -> io::Result<Service> {
-        static NUMBER: AtomicU64 = AtomicU64::new(1);
-        let number = NUMBER.fetch_add(1, Ordering::Relaxed);
-        {
-            use std::os::unix::fs::DirBuilderExt;
-            std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
-        }
-        let path = dir.join(format!("console-{}-{number}", std::process::id()));
-        // Whoever had this process number before is gone.
-        let _not_there = std::fs::remove_file(&path);
-        let listener = std::os::unix::net::UnixListener::bind(&path)?;
-        listener.set_nonblocking(true)?;
+    /// When the socket cannot be created.
+    pub(crate) fn start(
+        runtime: &tokio::runtime::Handle,
+        hosts: Option<Access>,
+        console: Console,
+    ) -> io::Result<Service> {
+        // The name is random, so that another user cannot bind it first.
+        let name = format!("qd-console-{:016x}", RandomState::new().hash_one(std::process::id()));
         let _guard = runtime.enter();
-        let listener = UnixListener::from_std(listener)?;
-        let room = Arc::new(tokio::sync::Semaphore::new(CONNECTIONS));
+        let listener = UnixListener::bind(format!("\0{name}"))?;
+        let limit = Arc::new(tokio::sync::Semaphore::new(MAX_CONNECTIONS));
         let task = runtime.spawn(async move {
-            while let Ok((stream, _)) = listener.accept().await {
-                let Ok(seat) = Arc::clone(&room).acquire_owned().await else {
-                    return;
-                };
-                let console = Arc::clone(&console);
-                tokio::spawn(async move {
-                    // Whoever breaks off, breaks off.
-                    let _ended = serve(stream, &console).await;
-                    drop(seat);
-                });
+            while let Ok(permit) = Arc::clone(&limit).acquire_owned().await {
+                match listener.accept().await {
+                    Ok((stream, _)) if Access::Owner.admits(&stream) => {
+                        let console = Arc::clone(&console);
+                        tokio::spawn(async move {
+                            let _ended = serve(stream, hosts, &console).await;
+                            drop(permit);
+                        });
+                    }
+                    Ok(_other_user) => {}
+                    Err(_) => tokio::time::sleep(ACCEPT_BACKOFF).await,
+                }
             }
         });
         Ok(Service {
-            path,
+            name,
             task: task.abort_handle(),
         })
     }
 
-    /// Its socket.
-    pub(crate) fn path(&self) -> &Path {
-        &self.path
+    /// Returns the socket's address in the form that follows `unix:` in a proxy's endpoint.
+    pub(crate) fn address(&self) -> String {
+        format!("@{}", self.name)
     }
 }
 
@@ -117,7 +114,7 @@ async fn page(console: &Console, path: &[u8]) -> Answer {
     };
     let (reply, answer) = oneshot::channel();
     console(page, reply);
-    match tokio::time::timeout(PATIENCE, answer).await {
+    match tokio::time::timeout(PAGE_TIMEOUT, answer).await {
         Ok(Ok(body)) => Answer {
             status: "200 OK",
             kind,
@@ -127,7 +124,7 @@ async fn page(console: &Console, path: &[u8]) -> Answer {
     }
 }
 
-async fn serve(mut stream: UnixStream, console: &Console) -> io::Result<()> {
+async fn serve(mut stream: UnixStream, hosts: Option<Access>, console: &Console) -> io::Result<()> {
     let mut buffer = Vec::new();
     let limits = Limits::default();
     loop {
@@ -149,7 +146,11 @@ async fn serve(mut stream: UnixStream, console: &Console) -> io::Result<()> {
             return refuse(&mut stream, &e).await;
         }
         let only_head = head.method() == b"HEAD";
+        let is_foreign = hosts
+            .zip(head.host())
+            .is_some_and(|(rule, host)| !rule.admits_host(host));
         let answer = match head.method() {
+            _ if is_foreign => Answer::text("403 Forbidden", INVALID_HOST),
             b"GET" | b"HEAD" => page(console, head.path()).await,
             _ => Answer::text("405 Method Not Allowed", "GET and HEAD\n"),
         };
@@ -191,13 +192,14 @@ mod tests {
 
     #[tokio::test]
     async fn it_answers_what_is_asked_and_refuses_the_rest() {
-        let dir = tempfile::tempdir().unwrap();
         let console: Console = Arc::new(|page, reply| {
             let _ = reply.send(format!("{page:?}"));
         });
-        let service = Service::start(&tokio::runtime::Handle::current(), dir.path(), console).unwrap();
-        let mut stream = UnixStream::connect(service.path()).await.unwrap();
+        let service = Service::start(&tokio::runtime::Handle::current(), Some(Access::Everyone), console).unwrap();
+        let path = format!("\0{}", service.name);
+        let mut stream = UnixStream::connect(&path).await.unwrap();
         let asks = "GET /metrics HTTP/1.1\r\nHost: x\r\n\r\nHEAD /api/panes HTTP/1.1\r\nHost: x\r\n\r\n\
+                    GET /api/panes HTTP/1.1\r\nHost: site.example\r\n\r\n\
                     GET /none HTTP/1.1\r\nHost: x\r\n\r\nPOST / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
         stream.write_all(asks.as_bytes()).await.unwrap();
         let mut text = String::new();
@@ -206,15 +208,12 @@ mod tests {
             .lines()
             .filter_map(|l| l.split_once("HTTP/1.1 ")?.1.split(' ').next())
             .collect();
-        assert_eq!(statuses, ["200", "200", "404", "405"]);
+        assert_eq!(statuses, ["200", "200", "403", "404", "405"]);
         assert!(text.contains("\r\n\r\nMetrics") && !text.contains("Panes"), "{text}");
-        let mut stream = UnixStream::connect(service.path()).await.unwrap();
+        let mut stream = UnixStream::connect(&path).await.unwrap();
         stream.write_all(b"\x00\r\n\r\n").await.unwrap();
         let mut text = String::new();
         stream.read_to_string(&mut text).await.unwrap();
         assert!(text.starts_with("HTTP/1.1 400 "), "{text}");
-        let path = service.path().to_owned();
-        drop(service);
-        assert!(!path.exists());
     }
 }

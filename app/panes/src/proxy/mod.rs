@@ -36,7 +36,7 @@ use qd_core::{
 use qd_frame::Frame;
 use qd_mux::{Action, Mode, PaneId, PaneSpec};
 use qd_proxy::{
-    Options, ProxyEngine, Snapshot,
+    Options, ProxyEngine, SessionOptions, Snapshot,
     control::Control,
     engine::{EngineConfig, Reply},
     source::{Source, WATCH},
@@ -144,6 +144,7 @@ pub(crate) struct ProxyPane {
     prober: Option<tokio::task::AbortHandle>,
     _control: Option<Control>,
     _console: Option<console::Service>,
+    session: SessionOptions,
     source: Source,
     /// What it is, for the title.
     subject: String,
@@ -205,16 +206,17 @@ impl ProxyPane {
     /// # Errors
     /// What is wrong with what the layout says.
     pub(crate) fn open(around: &Around<'_>, wake: Wake, spec: &PaneSpec) -> Result<ProxyPane, Refused> {
-        let own = !spec.args.contains_key("config") && spec.args.get("to").is_none_or(|t| t.trim() == CONSOLE);
-        let own = own && spec.args.get("mode").is_none_or(|m| m != "forward");
-        let service = match (&around.console, &around.dir) {
-            (Some(console), Some(dir)) if own => {
-                let service = console::Service::start(around.runtime, dir, Arc::clone(console));
-                Some(service.map_err(|e| Refused(format!("the session's own service: {e}")))?)
+        let (access, admin_access) = origin::access(spec)?;
+        let session = SessionOptions::new(access, admin_access);
+        let service = match &around.console {
+            Some(console) if origin::leads_to_console(spec) => {
+                let hosts = origin::host_check(spec, access);
+                let service = console::Service::start(around.runtime, hosts, Arc::clone(console));
+                Some(service.map_err(|e| Refused(format!("cannot start the session's HTTP service: {e}")))?)
             }
             _ => None,
         };
-        let at = service.as_ref().map(|s| s.path().display().to_string());
+        let at = service.as_ref().map(console::Service::address);
         let (source, subject) = origin::source_of(spec, at.as_deref())?;
         let read = source.read().map_err(Refused)?;
         let name = spec.name.as_deref().unwrap_or("proxy");
@@ -229,9 +231,11 @@ impl ProxyPane {
             stop_deadline: DEADLINE + Duration::from_secs(1),
             ..Policy::default()
         };
+        let options = session.clone();
+        let run = move |config, cx| ProxyEngine::run_in_session(config, options.clone(), cx);
         let handle = around
             .supervisor
-            .start::<ProxyEngine>(SourceId::new(name), config, policy)
+            .start_with(SourceId::new(name), config, policy, run)
             .map_err(|e| Refused(e.to_string()))?;
         let book = Book::new(Arc::clone(&wake));
         let follower = book.follow(around.runtime, handle.clone());
@@ -256,6 +260,7 @@ impl ProxyPane {
             prober: None,
             _control: control,
             _console: service,
+            session,
             source,
             subject,
             titled: String::new(),
@@ -563,6 +568,13 @@ impl Pane for ProxyPane {
     fn restart(&mut self) -> Result<(), Refused> {
         self.handle.restart();
         Ok(())
+    }
+
+    fn upgrade_blocker(&self) -> Option<String> {
+        // The next server reads the file again, and has no older configuration to fall back on.
+        let invalid = self.source.read().err().filter(|_| self.handle.state().is_running());
+        let invalid = invalid.map(|error| format!("its configuration no longer loads: {}", error.replace('\n', " ")));
+        invalid.or_else(|| self.session.upgrade_blocker())
     }
 
     fn is_dead(&self) -> bool {

@@ -3,14 +3,48 @@
 use std::path::PathBuf;
 
 use qd_mux::PaneSpec;
-use qd_proxy::{config::Short, source::Source};
+use qd_os::access::Access;
+use qd_proxy::{
+    config::{Bind, Short},
+    source::Source,
+};
 
 use super::{CONSOLE, LISTEN};
 use crate::Refused;
 
+fn option<'s>(spec: &'s PaneSpec, key: &str) -> Option<&'s str> {
+    spec.args.get(key).map(|v| v.trim()).filter(|v| !v.is_empty())
+}
+
+/// Returns whether requests go to the session's own HTTP service.
+pub(super) fn leads_to_console(spec: &PaneSpec) -> bool {
+    option(spec, "config").is_none()
+        && option(spec, "to").is_none_or(|to| to == CONSOLE)
+        && option(spec, "mode") != Some("forward")
+}
+
+/// Returns who may use the pane's listeners, and who may use its admin port.
+pub(super) fn access(spec: &PaneSpec) -> Result<(Access, Access), Refused> {
+    let names_address = option(spec, "config").or(option(spec, "listen")).is_some();
+    Ok(match crate::access::from_spec(spec)? {
+        Some(chosen) => (chosen, chosen),
+        None if leads_to_console(spec) => (Access::Owner, Access::Owner),
+        None if names_address => (Access::Everyone, Access::Everyone),
+        None => (Access::Owner, Access::Everyone),
+    })
+}
+
+/// Returns the rule for `Host` at the session's HTTP service. There is none once the user opens it to the network.
+pub(super) fn host_check(spec: &PaneSpec, access: Access) -> Option<Access> {
+    let is_public =
+        |address: &str| matches!(address.parse(), Ok(Bind::Tcp(at)) if !at.ip().to_canonical().is_loopback());
+    let mut addresses = option(spec, "listen").unwrap_or(LISTEN).split([',', '\n', ' ']);
+    (access == Access::Owner || !addresses.any(is_public)).then_some(access)
+}
+
 /// What a layout names: a configuration file, or where to listen and where to send to.
 pub(super) fn source_of(spec: &PaneSpec, console: Option<&str>) -> Result<(Source, String), Refused> {
-    let word = |key: &str| spec.args.get(key).map(|v| v.trim()).filter(|v| !v.is_empty());
+    let word = |key: &str| option(spec, key);
     if let Some(file) = word("config") {
         if word("to").is_some() || word("listen").is_some() {
             return Err(Refused(
@@ -70,6 +104,28 @@ mod tests {
             cwd: Some("/etc".to_owned()),
             ..PaneSpec::default()
         }
+    }
+
+    #[test]
+    fn only_named_addresses_that_avoid_the_console_are_open() {
+        let listeners = |args: &[(&str, &str)]| access(&spec(args)).unwrap().0;
+        let (listen, to) = (("listen", "127.0.0.1:8080"), ("to", "app:80"));
+        for args in [
+            &[][..],
+            &[to],
+            &[listen],
+            &[("mode", "forward")],
+            &[listen, ("to", "console")],
+            &[listen, to, ("allow", "owner")],
+        ] {
+            assert_eq!(listeners(args), Access::Owner, "{args:?}");
+        }
+        for args in [&[listen, to][..], &[("config", "p.yaml")], &[("allow", "everyone")]] {
+            assert_eq!(listeners(args), Access::Everyone, "{args:?}");
+        }
+        assert!(access(&spec(&[("allow", "root")])).is_err());
+        assert!(host_check(&spec(&[listen]), Access::Everyone).is_some());
+        assert!(host_check(&spec(&[("listen", "0.0.0.0:80")]), Access::Everyone).is_none());
     }
 
     #[test]

@@ -78,13 +78,8 @@ pub(crate) enum KvCommand {
 /// Which cluster, and how it is printed.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Where {
-    /// Where its PD is: host:port; several with commas between.
-    #[arg(
-        long,
-        value_name = "ADDRESS",
-        default_value = "127.0.0.1:2379",
-        value_delimiter = ','
-    )]
+    /// PD addresses as host:port, separated by commas (default: the session's store, else 127.0.0.1:2379)
+    #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
     pub(crate) pd: Vec<String>,
     /// Print JSON.
     #[arg(long)]

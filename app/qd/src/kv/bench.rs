@@ -13,8 +13,9 @@ use qd_kv_model::Space;
 use serde_json::json;
 
 use super::args::{BenchArgs, ReadArgs};
+use super::output::print;
 use super::store::Store;
-use crate::{Failure, print};
+use crate::Failure;
 
 /// Microseconds of a tick in `/proc/PID/stat`: a hundredth of a second, whatever the kernel's own clock does.
 const TICK: u64 = 10_000;

@@ -1,6 +1,6 @@
 //! Commands that read and write keys.
 
-use std::io::{Read, Write};
+use std::io::Read;
 
 use qd_core::{Filter, Schema, parse_duration};
 use qd_kv_etcd::Step;
@@ -9,7 +9,8 @@ use qd_kv_view::prefix_end;
 use serde_json::{Value, json};
 
 use super::args::{CasArgs, GetArgs, KeyArgs, Kind, PutArgs, ScanArgs, TxnArgs};
-use crate::{Failure, print};
+use super::output::print;
+use crate::Failure;
 
 /// Keys asked for at once while a filter picks among them.
 const FILTERED_PAGE: usize = 1000;
@@ -37,6 +38,14 @@ impl Kind {
         }
     }
 
+    fn print(&self, bytes: &[u8]) {
+        if self.hex {
+            print(&hex(bytes));
+        } else {
+            print(bytes);
+        }
+    }
+
     fn text(&self, bytes: &[u8]) -> String {
         if self.hex {
             hex(bytes)
@@ -48,28 +57,6 @@ impl Kind {
     pub(super) fn json(&self, key: &[u8], value: Option<&[u8]>) -> Value {
         json!({"key": self.text(key), "value": value.map(|v| self.text(v))})
     }
-}
-
-/// Bytes as they are; a terminal gets no control characters.
-fn out(bytes: &[u8]) {
-    use std::io::IsTerminal;
-    let mut stdout = std::io::stdout();
-    let _ = if stdout.is_terminal() {
-        let text = String::from_utf8_lossy(bytes);
-        let safe: String = text
-            .chars()
-            .map(|c| {
-                if c.is_control() && !matches!(c, '\n' | '\t') {
-                    '\u{fffd}'
-                } else {
-                    c
-                }
-            })
-            .collect();
-        stdout.write_all(safe.as_bytes())
-    } else {
-        stdout.write_all(bytes)
-    };
 }
 
 fn line(value: &Value) {
@@ -86,8 +73,8 @@ pub(super) fn get(GetArgs { of: a, read }: &GetArgs) -> Result<(), Failure> {
         if a.kind.hex {
             print(&(hex(v) + "\n"));
         } else {
-            out(v);
-            out(b"\n");
+            print(v);
+            print(b"\n");
         }
     }
     match value {
@@ -169,12 +156,12 @@ pub(super) fn scan(a: &ScanArgs) -> Result<(), Failure> {
             (true, true) => line(&json!({"key": a.kind.text(&k)})),
             (true, false) => line(&a.kind.json(&k, Some(&v))),
             (false, only) => {
-                out(a.kind.text(&k).as_bytes());
+                a.kind.print(&k);
                 if !only {
-                    out(b"\t");
-                    out(a.kind.text(&v).as_bytes());
+                    print(b"\t");
+                    a.kind.print(&v);
                 }
-                out(b"\n");
+                print(b"\n");
             }
         }
     }
@@ -235,12 +222,12 @@ pub(super) fn txn(a: &TxnArgs) -> Result<(), Failure> {
         return Ok(());
     }
     for (k, v) in found {
-        out(k);
+        print(k);
         if let Some(v) = v {
-            out(b"\t");
-            out(&v);
+            print(b"\t");
+            print(&v);
         }
-        out(b"\n");
+        print(b"\n");
     }
     Ok(())
 }

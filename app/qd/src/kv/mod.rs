@@ -3,7 +3,9 @@
 mod args;
 mod bench;
 mod data;
+mod locate;
 mod operate;
+mod output;
 mod serve;
 mod snapshot;
 mod store;
@@ -17,7 +19,16 @@ use qd_kv_serve::Order;
 use crate::{Failure, cli::Cli};
 
 /// `qd kv …`.
-pub(crate) fn run(_cli: &Cli, c: KvCommand) -> Result<(), Failure> {
+pub(crate) fn run(cli: &Cli, mut command: KvCommand) -> Result<(), Failure> {
+    locate::fill_address(cli, &mut command)?;
+    dispatch(command).map_err(|mut failure| {
+        // Errors quote keys and messages from the cluster.
+        failure.text = qd_os::text::escape_controls(&failure.text).into_owned();
+        failure
+    })
+}
+
+fn dispatch(c: KvCommand) -> Result<(), Failure> {
     match c {
         KvCommand::Serve(a) => serve::run(&a),
         KvCommand::Bench(a) => bench::run(&a),

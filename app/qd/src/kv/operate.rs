@@ -10,7 +10,8 @@ use serde_json::{Value, json};
 use tonic::transport::Channel;
 
 use super::args::{CheckArgs, Kind, MvccArgs, NodeAct, NodeArgs, SplitArgs, Where};
-use crate::{Failure, print};
+use super::output::print;
+use crate::Failure;
 
 /// How long an order may take: that for a node moves all its regions.
 const PATIENCE: Duration = Duration::from_secs(3600);

@@ -1,14 +1,14 @@
 //! Keys in bulk: `qd kv snapshot`, `export` and `import`.
 
 use std::collections::BTreeMap;
-use std::io::Write;
 
 use qd_kv_client::backup;
 use qd_kv_view::{after, prefix_end};
 use serde_json::{Value, json};
 
 use super::args::{ExportArgs, ImportArgs, ReadArgs, SnapshotCommand, Where};
-use crate::{Failure, print};
+use super::output::{self, print};
+use crate::Failure;
 
 /// Pairs that are read at once.
 const PAGE: usize = 500;
@@ -68,7 +68,7 @@ pub(super) fn export(a: &ExportArgs) -> Result<(), Failure> {
                         key.escape_ascii()
                     )));
                 }
-                writeln!(std::io::stdout(), "{}", a.kind.json(&key, Some(&value)))
+                output::write(format!("{}\n", a.kind.json(&key, Some(&value))).as_bytes())
                     .map_err(|e| Failure::failed(format!("standard output: {e}")))?;
             }
         }

@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 
 use super::args::WatchArgs;
 use super::operate::at_any;
-use crate::{Failure, print};
+use super::output::print;
+use crate::Failure;
 
 fn changed(a: &WatchArgs, filter: &Filter, key: &[u8], value: Option<&[u8]>, at: u64) {
     if !a.kind.matches(filter, key, value) {

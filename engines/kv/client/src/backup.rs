@@ -57,7 +57,8 @@ pub async fn save(client: &Client, path: &Path) -> Result<(u64, Ts), BackupError
 }
 
 async fn write(client: &Client, path: &Path) -> Result<(u64, Ts), BackupError> {
-    let mut out = BufWriter::new(tokio::fs::File::create(path).await.map_err(failed(path))?);
+    let file = qd_os::private::create(path).map_err(failed(path))?;
+    let mut out = BufWriter::new(tokio::fs::File::from_std(file));
     let txn = client.begin().await?;
     let mut text = format!(
         "{}\n",

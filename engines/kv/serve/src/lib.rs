@@ -11,6 +11,7 @@ mod operate;
 mod pd;
 mod peers;
 mod seal;
+mod socket;
 mod status;
 mod tikv;
 mod watch;
@@ -21,7 +22,7 @@ use std::sync::atomic::AtomicU64;
 use qd_kv::Cluster;
 use qd_kv_wire::tls::Acceptor;
 
-pub use engine::{EngineConfig, EngineError, KvEngine};
+pub use engine::{EngineConfig, EngineError, KvEngine, SessionOptions};
 pub use listen::{Listen, ListenError, Server};
 pub use operate::Order;
 pub use peers::Others;
@@ -41,6 +42,10 @@ struct Inner {
     /// Nodes of other processes, if there may be some.
     others: Option<Others>,
     tls: Option<Acceptor>,
+    http: qd_http::HttpServer,
+    browsers: socket::BrowserFilter,
+    /// Absent outside a session.
+    handover: Option<qd_os::handover::Connections>,
     /// Reads that were answered as follower or stale reads.
     replica_reads: AtomicU64,
 }

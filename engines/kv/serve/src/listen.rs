@@ -1,6 +1,5 @@
 //! The listener: HTTP/2 for gRPC, HTTP/1 or 2 for the rest.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,16 +7,18 @@ use std::time::Duration;
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::rt::TokioExecutor;
 use hyper_util::server::conn::auto;
+use qd_http::HttpServer;
 use qd_kv::Cluster;
-use qd_kv_wire::{Calls, Routes, dial::Stream, rest::RestError, tls::Acceptor};
-use tokio::net::{TcpListener, TcpStream};
+use qd_kv_wire::{Calls, Routes, rest::RestError, tls::Acceptor};
+use qd_os::{access::Access, handover::DRAIN_TIMEOUT};
+use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 use tonic::body::Body;
 
+use crate::socket::{BrowserFilter, Socket};
 use crate::{Front, Inner, Order, Others, Scope, SlowRequest, Status, metrics, watch};
 
 /// Connections at once; more wait to be taken.
@@ -60,6 +61,8 @@ pub struct Server {
     front: Front,
     routes: Routes,
     tasks: Vec<JoinHandle<()>>,
+    /// The accept loop holds the receiver until its last connection has ended.
+    serving: tokio::sync::watch::Sender<()>,
 }
 
 impl Server {
@@ -68,18 +71,29 @@ impl Server {
     /// # Errors
     /// When the address cannot be listened on.
     pub async fn start(cluster: Cluster, listen: Listen) -> Result<Self, ListenError> {
-        let bad = |source| ListenError::Bind {
-            address: listen.address.clone(),
-            source,
-        };
-        let listener = TcpListener::bind(&listen.address).await.map_err(bad)?;
-        let address = listener.local_addr().map_err(bad)?;
+        let socket = Socket::open(None, &listen.address, Access::Everyone)?;
+        Ok(Self::start_on(socket, cluster, listen))
+    }
+
+    /// Serves on a socket that is already listening.
+    pub(crate) fn start_on(socket: Socket, cluster: Cluster, listen: Listen) -> Self {
+        let address = socket.address;
+        let mut builder = auto::Builder::new(TokioExecutor::new());
+        builder
+            .http2()
+            .keep_alive_interval(Some(Duration::from_secs(30)))
+            .initial_stream_window_size(1 << 20)
+            .initial_connection_window_size(4 << 20)
+            .max_concurrent_streams(4096);
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         let front = Front(Arc::new(Inner {
             cluster: cluster.clone(),
             address: listen.public.clone().unwrap_or_else(|| address.to_string()),
             started: now.map_or(0, |d| d.as_secs() as i64),
             others: listen.others.clone(),
+            browsers: BrowserFilter::new(&socket, &listen),
+            http: HttpServer::new(builder, None, socket.registration.connections()),
+            handover: socket.registration.connections(),
             tls: listen.tls,
             replica_reads: 0.into(),
         }));
@@ -88,16 +102,24 @@ impl Server {
             routes = others.routes(routes);
             others.begin(&cluster, &front.0.address, &listen.join);
         }
+        let (serving, guard) = tokio::sync::watch::channel(());
         let tasks = vec![
-            tokio::spawn(accept(listener, front.clone(), routes.clone())),
+            tokio::spawn(accept(socket, front.clone(), routes.clone(), guard)),
             tokio::spawn(async move { cluster.tend().await }),
         ];
-        Ok(Self {
+        Self {
             address,
             front,
             routes,
             tasks,
-        })
+            serving,
+        }
+    }
+
+    /// Stops accepting, and waits for the requests in flight.
+    pub(crate) async fn drain(&self) {
+        self.front.0.http.stop();
+        let _ = tokio::time::timeout(DRAIN_TIMEOUT, self.serving.closed()).await;
     }
 
     /// Where it listens.
@@ -132,51 +154,45 @@ impl Drop for Server {
     }
 }
 
-async fn accept(listener: TcpListener, front: Front, routes: Routes) {
-    let places = Arc::new(Semaphore::new(CONNECTIONS));
+async fn accept(socket: Socket, front: Front, routes: Routes, _serving: tokio::sync::watch::Receiver<()>) {
+    let limit = Arc::new(Semaphore::new(CONNECTIONS));
     let mut connections = tokio::task::JoinSet::new();
+    for (stream, buffered) in front.0.http.inherited() {
+        connections.spawn(serve(stream, buffered, front.clone(), routes.clone()));
+    }
     loop {
-        let Ok(place) = Arc::clone(&places).acquire_owned().await else {
-            return;
+        let next = async { (Arc::clone(&limit).acquire_owned().await, socket.listener.accept().await) };
+        let (permit, accepted) = tokio::select! {
+            biased;
+            () = front.0.http.stopped() => break,
+            next = next => next,
         };
-        match listener.accept().await {
-            Ok((stream, _)) => {
+        match accepted {
+            Ok((stream, _)) if socket.access.admits(&stream) => {
                 let (front, routes) = (front.clone(), routes.clone());
                 connections.spawn(async move {
-                    serve(stream, front, routes).await;
-                    drop(place);
+                    serve(stream, Vec::new(), front, routes).await;
+                    drop(permit);
                 });
             }
+            Ok((other_user, _)) => drop(other_user.set_zero_linger()),
             // Too many open files, most of the time: it passes.
             Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
         }
         while connections.try_join_next().is_some() {}
     }
+    while connections.join_next().await.is_some() {}
 }
 
-async fn serve(stream: TcpStream, front: Front, routes: Routes) {
+async fn serve(stream: TcpStream, buffered: Vec<u8>, front: Front, routes: Routes) {
     let _ = stream.set_nodelay(true);
-    let stream: Box<dyn Stream> = match &front.0.tls {
-        None => Box::new(stream),
-        Some(tls) => match tls.accept(stream).await {
-            Ok(stream) => stream,
-            Err(_) => return,
-        },
+    let handler = |request| answer(request, front.clone(), routes.clone());
+    let Some(tls) = &front.0.tls else {
+        return front.0.http.serve_plain(stream, buffered, handler).await;
     };
-    let mut builder = auto::Builder::new(TokioExecutor::new());
-    builder
-        .http2()
-        .timer(hyper_util::rt::TokioTimer::new())
-        .keep_alive_interval(Some(Duration::from_secs(30)))
-        .initial_stream_window_size(1 << 20)
-        .initial_connection_window_size(4 << 20)
-        .max_concurrent_streams(4096);
-    let service = service_fn(move |request: Request<Incoming>| {
-        let (front, routes) = (front.clone(), routes.clone());
-        async move { Ok::<_, Infallible>(answer(request, front, routes).await) }
-    });
-    // A connection that breaks concerns nobody but its client.
-    let _ = builder.serve_connection(TokioIo::new(stream), service).await;
+    if let Ok(stream) = tls.accept(stream).await {
+        front.0.http.serve(stream, handler).await;
+    }
 }
 
 fn say(status: StatusCode, kind: &'static str, text: String) -> Response<Body> {
@@ -199,12 +215,11 @@ async fn answer(request: Request<Incoming>, front: Front, routes: Routes) -> Res
         .headers()
         .get(header::CONTENT_TYPE)
         .is_some_and(|t| t.as_bytes().starts_with(b"application/grpc"));
+    if let Some(reason) = front.0.browsers.refusal(&request, is_grpc) {
+        return say(StatusCode::FORBIDDEN, "text/plain", reason.to_owned());
+    }
     if is_grpc {
         return routes.answer(request.map(Body::new)).await;
-    }
-    // A page in somebody's browser is not an operator.
-    if request.headers().contains_key(header::ORIGIN) {
-        return say(StatusCode::FORBIDDEN, "text/plain", "not for web pages\n".to_owned());
     }
     let scope = match request.uri().query() {
         Some("local") => Scope::Local,
@@ -219,7 +234,7 @@ async fn answer(request: Request<Incoming>, front: Front, routes: Routes) -> Res
             slow: routes.slow_calls().iter().map(SlowRequest::from).collect(),
             ..front.status(scope).await
         }),
-        (&Method::GET, "/watch") => match watch::open(front.cluster(), request.uri().query().unwrap_or_default()) {
+        (&Method::GET, "/watch") => match watch::open(&front, request.uri().query().unwrap_or_default()) {
             Ok(body) => {
                 let mut r = Response::new(body);
                 let kind = header::HeaderValue::from_static("application/x-ndjson");

@@ -135,11 +135,17 @@ impl Front {
 
     fn tso(self, requests: Streaming<pd::TsoRequest>) -> Messages<pd::TsoResponse> {
         Box::pin(futures::stream::unfold(
-            (requests, self),
-            |(mut requests, front)| async move {
-                let r = requests.message().await.ok().flatten()?;
+            (requests, self, false),
+            |(mut requests, front, has_replied)| async move {
+                // Clients keep this stream open for ever, so a drain ends it. They open another one.
+                let r = tokio::select! {
+                    biased;
+                    () = front.0.http.stopped(), if has_replied => return None,
+                    () = front.0.http.grace_expired() => return None,
+                    request = requests.message() => request.ok().flatten()?,
+                };
                 let reply = front.timestamps(r).await;
-                Some((reply, (requests, front)))
+                Some((reply, (requests, front, true)))
             },
         ))
     }

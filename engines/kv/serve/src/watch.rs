@@ -3,13 +3,15 @@
 use std::convert::Infallible;
 
 use bytes::Bytes;
-use futures::stream;
+use futures::{StreamExt, stream};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
-use qd_kv::{Cluster, Told};
+use qd_kv::Told;
 use qd_kv_model::{Space, Ts, hex, unhex};
 use serde_json::{Value, json};
 use tonic::body::Body;
+
+use crate::Front;
 
 fn line(told: &Told) -> Value {
     match told {
@@ -20,7 +22,7 @@ fn line(told: &Told) -> Value {
 }
 
 /// Opens a watch by the query of its address.
-pub(crate) fn open(cluster: &Cluster, query: &str) -> Result<Body, String> {
+pub(crate) fn open(front: &Front, query: &str) -> Result<Body, String> {
     let (mut space, mut start, mut end, mut since) = (Space::Txn, Vec::new(), Vec::new(), Ts::ZERO);
     for part in query.split('&').filter(|p| !p.is_empty()) {
         match part.split_once('=') {
@@ -32,7 +34,7 @@ pub(crate) fn open(cluster: &Cluster, query: &str) -> Result<Body, String> {
             _ => return Err(format!("{part:?} is nothing that can be asked for")),
         }
     }
-    let watch = Some(cluster.watch(space, &start, &end, since));
+    let watch = Some(front.cluster().watch(space, &start, &end, since));
     let lines = stream::unfold(watch, |watch| async {
         let mut watch = watch?;
         let (line, watch) = match watch.next().await {
@@ -45,6 +47,13 @@ pub(crate) fn open(cluster: &Cluster, query: &str) -> Result<Body, String> {
             Err(e) => (json!({"error": e.to_string()}), None),
         };
         Some((Ok(Frame::data(Bytes::from(format!("{line}\n")))), watch))
+    });
+    let reason = "a client's watch would be cut off";
+    let blocker = front.0.handover.as_ref().map(|h| h.block_upgrade(reason.to_owned()));
+    let stopped = front.0.http.stopped();
+    let lines = lines.take_until(async move {
+        stopped.await;
+        drop(blocker);
     });
     Ok(Body::new(StreamBody::new(lines)))
 }

@@ -1,6 +1,6 @@
 //! The directory of a node: its lock, and whose it is.
 
-use std::fs::{File, OpenOptions, TryLockError};
+use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
 
 use rusqlite::{Connection, OptionalExtension};
@@ -33,12 +33,8 @@ impl StoreDir {
     /// When it cannot be made, or another process has it.
     pub fn open(path: &Path, identity: Identity) -> Result<Self, StoreError> {
         let err = |what| StoreError::io(what, path);
-        let mut builder = std::fs::DirBuilder::new();
-        builder.recursive(true);
-        #[cfg(unix)]
-        std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-        builder.create(path).map_err(err("make the directory"))?;
-        let lock = OpenOptions::new()
+        qd_os::private::create_dir_all(path).map_err(err("make the directory"))?;
+        let lock = qd_os::private::options()
             .create(true)
             .truncate(false)
             .write(true)

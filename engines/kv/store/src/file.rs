@@ -1,6 +1,6 @@
 //! The files that the store writes itself, beside SQLite's.
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -46,7 +46,7 @@ pub(crate) struct StoreFile {
 impl StoreFile {
     /// Opens it, or makes it.
     pub(crate) fn open(path: PathBuf) -> Result<Self, StoreError> {
-        let file = OpenOptions::new()
+        let file = qd_os::private::options()
             .read(true)
             .write(true)
             .create(true)

@@ -48,6 +48,10 @@ pub(crate) fn open_writer(path: &Path, sync: Sync, cache_kib: u32) -> Result<Con
     if wal.exists() {
         StoreFile::open(wal)?.rewrite()?;
     }
+    // SQLite would create the file with mode 0644. Its WAL and shared memory take the mode of the database.
+    if !path.exists() {
+        StoreFile::open(path.to_owned())?;
+    }
     let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let db = Connection::open_with_flags(path, flags).map_err(StoreError::sql("open", path))?;
     // For the same reason there is no checkpoint at the end, which may come after a failed sync.

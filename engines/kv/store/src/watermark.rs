@@ -4,7 +4,7 @@
 //! witness outside the database can tell that they were acknowledged. It is written after each commit and never synced, so it
 //! may lag after a loss of power, and never leads.
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::os::unix::fs::FileExt;
 
 use crate::{StoreDir, StoreError};
@@ -15,7 +15,7 @@ pub(crate) struct Watermark(File);
 impl Watermark {
     pub(crate) fn open(dir: &StoreDir) -> Result<Self, StoreError> {
         let path = dir.file("raft.seq");
-        let file = OpenOptions::new()
+        let file = qd_os::private::options()
             .read(true)
             .write(true)
             .create(true)

@@ -127,6 +127,8 @@ fn the_admin_listener_answers_tools_and_nobody_else() {
     let address = front.proxy.admin_address().unwrap();
     let (head, _) = told(address, "GET /shutdown HTTP/1.1\r\nHost: h\r\n\r\n");
     assert_eq!(status(&head), 405);
+    let (head, _) = told(address, "GET /snapshot HTTP/1.1\r\nHost: site.example\r\n\r\n");
+    assert_eq!(status(&head), 403);
     let (head, _) = told(
         address,
         "POST /shutdown HTTP/1.1\r\nHost: h\r\nOrigin: http://evil.example\r\nContent-Length: 0\r\n\r\n",

@@ -1,5 +1,6 @@
 //! The cluster as an engine of the session: it publishes its picture, and does what a pane asks of it.
 
+use std::net::ToSocketAddrs;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,9 +9,10 @@ use qd_core::supervise::{Context, Engine, Health, Request};
 use qd_core::{Schema, Severity};
 use qd_kv::{Cluster, HomeError, Settings, StartError, cluster_number};
 use qd_kv_view::{Answer, AskError, Command, Event, EventKind, Picture, Reply, Writes};
+use qd_os::{access::Access, handover};
 use tokio::time::MissedTickBehavior;
 
-use crate::{Listen, ListenError, Server};
+use crate::{Listen, ListenError, Server, socket::Socket};
 
 mod answer;
 mod changes;
@@ -18,6 +20,9 @@ mod picture;
 
 /// How often the cluster is looked at.
 const PACE: Duration = Duration::from_millis(250);
+/// How long clients are kept waiting for leaders after an upgrade, and how often that is checked.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
+const ELECTION_POLL: Duration = Duration::from_millis(5);
 
 /// What the engine is started with.
 #[derive(Debug, Clone)]
@@ -51,19 +56,57 @@ pub enum EngineError {
 #[derive(Debug)]
 pub struct KvEngine;
 
-async fn listen(cluster: &Cluster, address: &str) -> Result<(Server, Option<String>), ListenError> {
-    let at = |address: &str| Listen {
-        address: address.to_owned(),
-        ..Listen::default()
-    };
-    match Server::start(cluster.clone(), at(address)).await {
-        Ok(server) => Ok((server, None)),
-        // Another session has it, most of the time.
-        Err(_) => {
-            let server = Server::start(cluster.clone(), at("127.0.0.1:0")).await?;
-            let said = format!("{address} is taken, so clients come to {}", server.address());
-            Ok((server, Some(said)))
+/// Settings of a store that runs in a pane.
+#[derive(Debug, Clone, Default)]
+pub struct SessionOptions {
+    scope: Option<String>,
+    access: Access,
+    fallback_access: Access,
+}
+
+impl SessionOptions {
+    /// Creates options for the current [`handover::scope`].
+    ///
+    /// `access` applies to the configured address, and `fallback_access` to the port that replaces it when it is in use.
+    pub fn new(access: Access, fallback_access: Access) -> Self {
+        Self {
+            scope: handover::scope(),
+            access,
+            fallback_access,
         }
+    }
+
+    /// Opens the store's socket, and returns a warning with it if that is not at `address`.
+    fn listen(&self, address: &str) -> Result<(Socket, Option<String>), ListenError> {
+        let open = |address| Socket::open(self.scope.as_deref(), address, self.access);
+        let mut socket = open(address).or_else(|_| open("127.0.0.1:0"))?;
+        // Compared by address, because an inherited socket may be the previous server's fallback.
+        let bound = socket.address;
+        let mut configured = address.to_socket_addrs().into_iter().flatten();
+        if configured.any(|at| at.ip() == bound.ip() && [0, bound.port()].contains(&at.port())) {
+            return Ok((socket, None));
+        }
+        socket.access = self.fallback_access;
+        Ok((socket, Some(format!("{address} is taken, so clients come to {bound}"))))
+    }
+}
+
+/// Waits until every region has a leader, so that clients from before an upgrade do not use up their retries.
+async fn wait_for_leaders(cluster: &Cluster) {
+    let elected = async {
+        while cluster.routes().iter().any(|route| route.leader.is_none()) {
+            tokio::time::sleep(ELECTION_POLL).await;
+        }
+    };
+    let _ = tokio::time::timeout(ELECTION_TIMEOUT, elected).await;
+}
+
+/// Fails if the data directory was removed: the nodes would acknowledge writes to files that no longer have a name.
+fn check_directory(cluster: &Cluster) -> Result<(), HomeError> {
+    let path = cluster.settings().root.join("cluster");
+    match path.metadata() {
+        Err(source) if source.kind() == std::io::ErrorKind::NotFound => Err(HomeError::File { path, source }),
+        _ => Ok(()),
     }
 }
 
@@ -89,15 +132,39 @@ impl Engine for KvEngine {
         qd_kv_view::schema()
     }
 
-    async fn run(config: EngineConfig, mut cx: Context<Self>) -> Result<(), EngineError> {
+    async fn run(config: EngineConfig, cx: Context<Self>) -> Result<(), EngineError> {
+        Self::run_in_session(config, SessionOptions::default(), cx).await
+    }
+}
+
+impl KvEngine {
+    /// Runs the engine with restricted access and with a listener that survives an upgrade.
+    ///
+    /// # Errors
+    /// When the data directory cannot be used or no socket can be opened.
+    pub async fn run_in_session(
+        config: EngineConfig,
+        session: SessionOptions,
+        mut cx: Context<Self>,
+    ) -> Result<(), EngineError> {
+        let listen = Listen {
+            address: config.listen.clone(),
+            ..Listen::default()
+        };
+        // The snapshot of an earlier run names a port that is no longer ours.
+        cx.publish(Picture::default());
         let started = tokio::task::spawn_blocking(move || -> Result<_, EngineError> {
+            // An inherited socket is claimed first, because opening a large store takes long.
+            let (socket, warning) = session.listen(&config.listen)?;
             let number = cluster_number(&config.data, None)?;
             let cluster = Cluster::start(Settings::local(config.data.clone(), number, config.nodes))?;
-            Ok((cluster, config.listen))
+            Ok((cluster, socket, warning))
         });
-        let (cluster, address) = started.await.map_err(|e| EngineError::Cut(e.to_string()))??;
-        let (server, said) = listen(&cluster, &address).await?;
-        let server = Arc::new(server);
+        let (cluster, socket, said) = started.await.map_err(|e| EngineError::Cut(e.to_string()))??;
+        if socket.registration.is_inherited() {
+            wait_for_leaders(&cluster).await;
+        }
+        let server = Arc::new(Server::start_on(socket, cluster.clone(), listen));
         changes::publish(&cluster, &cx);
         let mut looks = picture::Looks::new(cluster.clone(), Arc::clone(&server));
         let (mut last, mut writes) = (Picture::default(), Writes::On);
@@ -108,10 +175,10 @@ impl Engine for KvEngine {
         let mut pace = tokio::time::interval(PACE);
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
         cx.running();
-        loop {
+        let result = loop {
             tokio::select! {
                 request = cx.next() => match request {
-                    None => break,
+                    None => break Ok(()),
                     Some(Request { command: Command::AllowWrites(w), reply }) => {
                         writes = w;
                         let said = if w == Writes::On { "this pane writes" } else { "this pane only looks" };
@@ -141,6 +208,11 @@ impl Engine for KvEngine {
                     }
                 },
                 _ = pace.tick() => {
+                    if let Err(error) = check_directory(&cluster) {
+                        let text = format!("the store's directory was removed, so the store restarts: {error}");
+                        cx.records().offer(event(&cx, Severity::Error, text).record(cx.source(), cx.now()));
+                        break Err(error.into());
+                    }
                     let mut next = looks.look(cx.now().wall).await;
                     next.writes = writes;
                     for e in own.drain(..) {
@@ -160,6 +232,9 @@ impl Engine for KvEngine {
                     }
                 }
             }
+        };
+        if handover::in_progress() {
+            server.drain().await;
         }
         drop(looks);
         drop(server);
@@ -168,7 +243,8 @@ impl Engine for KvEngine {
                 let _ = cluster.stop_member(node);
             }
         });
-        stopped.await.map_err(|e| EngineError::Cut(e.to_string()))
+        stopped.await.map_err(|e| EngineError::Cut(e.to_string()))?;
+        result
     }
 }
 

@@ -178,8 +178,7 @@ impl SocketFile {
 
 impl Drop for SocketFile {
     fn drop(&mut self) {
-        // Somebody else may have removed it.
-        let _gone = std::fs::remove_file(&self.0);
+        qd_os::handover::remove_socket_file(&self.0);
     }
 }
 

@@ -5,6 +5,7 @@
 
 use qd_logs_model::{Entry, SourceConfig};
 
+mod connection;
 pub mod demo;
 pub mod exec;
 pub mod fd;

@@ -2,6 +2,10 @@
 
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
+    os::{
+        fd::{AsFd, BorrowedFd, OwnedFd},
+        unix::net as unix,
+    },
     path::Path,
     sync::{
         Arc,
@@ -13,14 +17,15 @@ use std::{
 use bytes::{Bytes, BytesMut};
 use memchr::memrchr;
 use qd_core::Severity;
-use qd_logs_codecs::Decoded;
+use qd_logs_codecs::{Decoded, End};
 use qd_logs_config::common::TlsConfig;
 use qd_logs_model::{
     Batch, BoxFuture, BuildError, Closed, ComponentError, Context, Origin, Rows, Shutdown, Source, SourceOut, Value,
 };
+use qd_os::handover::{self, Connections, Registration};
 use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    net::{TcpListener, TcpStream, UdpSocket, UnixDatagram, UnixListener},
+    io::AsyncRead,
+    net::{TcpListener, TcpStream, UdpSocket, UnixDatagram, UnixListener, UnixStream},
     sync::Semaphore,
     task::JoinSet,
 };
@@ -28,8 +33,9 @@ use tokio_rustls::TlsAcceptor;
 use vrl::path::OwnedValuePath;
 
 use super::{
+    connection::{FrameReader, PROTOCOL},
     listen::{Keepalive, Network, SocketFile, acceptor, clear_path, permitted},
-    stream::{Codec, Over, Received, message, origin, pump},
+    stream::{Codec, Over, Received, message, origin},
 };
 
 /// How long a client may take for TLS's handshake if the configuration does not say.
@@ -124,11 +130,13 @@ pub(crate) struct UdpOptions {
 pub(crate) enum Streams {
     Tcp {
         listener: TcpListener,
+        registration: Registration,
         options: Box<TcpOptions>,
         tls: Option<TlsAcceptor>,
     },
     Unix {
         listener: UnixListener,
+        registration: Registration,
         _file: SocketFile,
     },
 }
@@ -137,21 +145,44 @@ fn cannot_bind(what: &dyn std::fmt::Display, key: &str, e: &std::io::Error) -> B
     BuildError::of(key, format!("cannot listen at {what}: {e}"))
 }
 
+/// Takes over the previous server's unix socket, or binds one after `is_in_use` has ruled out another listener.
+fn bind_unix<S: AsFd + From<OwnedFd>>(
+    path: &Path,
+    is_in_use: impl FnOnce() -> bool,
+    bind: impl FnOnce() -> std::io::Result<S>,
+) -> Result<(S, Registration), BuildError> {
+    let mut cleared = Ok(());
+    let bound = handover::listen_at_path(handover::scope().as_deref(), path, || {
+        cleared = clear_path(path, is_in_use());
+        bind()
+    });
+    cleared?;
+    bound.map_err(|e| cannot_bind(&path.display(), "path", &e))
+}
+
 impl Streams {
     pub(crate) async fn tcp(address: SocketAddr, options: TcpOptions) -> Result<Streams, BuildError> {
         let tls = acceptor(options.tls.as_ref())?;
-        let listener = TcpListener::bind(address)
-            .await
+        let (scope, name) = (handover::scope(), format!("tcp {address}"));
+        let (listener, registration) = handover::listen(scope.as_deref(), &name, || handover::bind_tcp(address))
+            .and_then(|(listener, registration)| Ok((TcpListener::from_std(listener)?, registration)))
             .map_err(|e| cannot_bind(&address, "address", &e))?;
         let options = Box::new(options);
-        Ok(Streams::Tcp { listener, options, tls })
+        Ok(Streams::Tcp {
+            listener,
+            registration,
+            options,
+            tls,
+        })
     }
 
     pub(crate) fn unix(path: &Path, mode: Option<u32>) -> Result<Streams, BuildError> {
-        clear_path(path, std::os::unix::net::UnixStream::connect(path).is_ok())?;
-        let listener = UnixListener::bind(path).map_err(|e| cannot_bind(&path.display(), "path", &e))?;
+        let is_in_use = || unix::UnixStream::connect(path).is_ok();
+        let (listener, registration) = bind_unix(path, is_in_use, || unix::UnixListener::bind(path))?;
+        let listener = UnixListener::from_std(listener).map_err(|e| cannot_bind(&path.display(), "path", &e))?;
         Ok(Streams::Unix {
             listener,
+            registration,
             _file: SocketFile::new(path, mode)?,
         })
     }
@@ -168,15 +199,18 @@ enum Socket {
 /// A receiver of datagrams.
 pub(crate) struct Datagrams {
     socket: Socket,
+    _registration: Registration,
     max_length: usize,
 }
 
 impl Datagrams {
     pub(crate) async fn udp(address: SocketAddr, options: &UdpOptions) -> Result<Datagrams, BuildError> {
-        let socket = UdpSocket::bind(address)
-            .await
+        let (scope, name) = (handover::scope(), format!("udp {address}"));
+        let (socket, registration) = handover::listen(scope.as_deref(), &name, || std::net::UdpSocket::bind(address))
+            .and_then(|(socket, registration)| Ok((UdpSocket::from_std(socket)?, registration)))
             .map_err(|e| cannot_bind(&address, "address", &e))?;
-        if !options.groups.is_empty() {
+        // An inherited socket is still a member of its groups.
+        if !options.groups.is_empty() && !registration.is_inherited() {
             let IpAddr::V4(own) = address.ip() else {
                 return Err(BuildError::of("multicast_groups", "only IPv4 multicast is supported"));
             };
@@ -193,16 +227,18 @@ impl Datagrams {
         }
         Ok(Datagrams {
             socket: Socket::Udp(socket),
+            _registration: registration,
             max_length: options.max_length,
         })
     }
 
     pub(crate) fn unix(path: &Path, mode: Option<u32>, max_length: usize) -> Result<Datagrams, BuildError> {
-        let probe = std::os::unix::net::UnixDatagram::unbound();
-        clear_path(path, probe.and_then(|p| p.connect(path)).is_ok())?;
-        let socket = UnixDatagram::bind(path).map_err(|e| cannot_bind(&path.display(), "path", &e))?;
+        let is_in_use = || unix::UnixDatagram::unbound().and_then(|p| p.connect(path)).is_ok();
+        let (socket, registration) = bind_unix(path, is_in_use, || unix::UnixDatagram::bind(path))?;
+        let socket = UnixDatagram::from_std(socket).map_err(|e| cannot_bind(&path.display(), "path", &e))?;
         Ok(Datagrams {
             socket: Socket::Unix(socket, SocketFile::new(path, mode)?),
+            _registration: registration,
             max_length,
         })
     }
@@ -243,6 +279,26 @@ struct Shared {
     fields: Fields,
     received: Received,
     open: AtomicU64,
+    handover: Option<Connections>,
+}
+
+/// An accepted or inherited connection.
+struct Client<S> {
+    stream: S,
+    /// Input that the previous server read and could not decode yet.
+    buffered: Vec<u8>,
+    /// Returns the stream's socket. Absent with TLS, which cannot be handed over.
+    socket: Option<fn(&S) -> BorrowedFd<'_>>,
+}
+
+impl<S: AsFd> Client<S> {
+    fn plain(stream: S, buffered: Vec<u8>) -> Self {
+        Self {
+            stream,
+            buffered,
+            socket: Some(S::as_fd),
+        }
+    }
 }
 
 impl Shared {
@@ -256,28 +312,31 @@ impl Shared {
         gauge.set(before.wrapping_add(by.cast_unsigned()) as f64);
     }
 
-    async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
+    async fn serve<S: AsyncRead + Unpin>(
         &self,
-        stream: S,
+        mut client: Client<S>,
         peer: &Peer,
         most: Option<Duration>,
         out: &SourceOut,
         shutdown: &mut Shutdown,
     ) {
-        let origin = self.origin(peer);
         self.opened(1);
-        let finish = |d: &mut Decoded| self.fields.finish(peer, d);
-        let over = pump(
-            stream,
-            self.codec.decoder(),
-            &origin,
-            &self.received,
+        let mut reader = FrameReader {
+            input: client.buffered.as_slice().into(),
+            decoder: self.codec.decoder(),
+            origin: self.origin(peer),
+            received: &self.received,
             out,
-            shutdown,
-            most,
-            finish,
-        )
-        .await;
+            finish: |d: &mut Decoded| self.fields.finish(peer, d),
+        };
+        let over = reader.read(&mut client.stream, most, shutdown).await;
+        let is_parked = over == Ok(Over::Shutdown)
+            && client
+                .socket
+                .is_some_and(|socket| reader.park(self.handover.as_ref(), socket(&client.stream)));
+        if !is_parked && matches!(over, Ok(Over::End | Over::Shutdown | Over::Time)) {
+            let _closed = reader.send(End::Yes).await;
+        }
         self.opened(-1);
         if over == Ok(Over::Broken) {
             let text = format!("a connection was closed: its stream has no frames any more ({peer:?})");
@@ -296,6 +355,12 @@ impl Source for Service {
                 fields: self.fields,
                 received: self.received,
                 open: AtomicU64::new(0),
+                handover: match &self.listening {
+                    Listening::Streams(Streams::Tcp { registration, .. } | Streams::Unix { registration, .. }) => {
+                        registration.connections()
+                    }
+                    Listening::Datagrams(_) => None,
+                },
             });
             match self.listening {
                 Listening::Streams(streams) => accept(streams, &shared, out, shutdown).await,
@@ -316,6 +381,37 @@ async fn accept(streams: Streams, shared_all: &Arc<Shared>, out: SourceOut, mut 
         Streams::Unix { .. } => None,
     };
     let permits = Arc::new(Semaphore::new(limit.map_or(Semaphore::MAX_PERMITS, |l| l as usize)));
+    for inherited in shared_all.handover.iter().flat_map(|parked| parked.take(PROTOCOL)) {
+        let (shared, out, mut stop) = (shared_all.clone(), out.clone(), shutdown.clone());
+        let permit = permits.clone().try_acquire_owned();
+        let (is_tcp, lifetime) = match &streams {
+            Streams::Tcp { options, .. } => (true, options.most),
+            Streams::Unix { .. } => (false, None),
+        };
+        connections.spawn(async move {
+            let _permit = permit;
+            let resumed: std::io::Result<()> = async {
+                if is_tcp {
+                    let stream = TcpStream::from_std(inherited.socket.into())?;
+                    let peer = Peer::Net(stream.peer_addr()?);
+                    let client = Client::plain(stream, inherited.buffered);
+                    shared.serve(client, &peer, lifetime, &out, &mut stop).await;
+                } else {
+                    let stream = UnixStream::from_std(inherited.socket.into())?;
+                    let peer = unix_peer(&stream.peer_addr()?);
+                    let client = Client::plain(stream, inherited.buffered);
+                    shared.serve(client, &peer, lifetime, &out, &mut stop).await;
+                }
+                Ok(())
+            }
+            .await;
+            if let Err(e) = resumed {
+                shared
+                    .received
+                    .error("connection_failed", format!("cannot resume a connection: {e}"));
+            }
+        });
+    }
     loop {
         while connections.try_join_next().is_some() {}
         let permit = tokio::select! {
@@ -324,7 +420,9 @@ async fn accept(streams: Streams, shared_all: &Arc<Shared>, out: SourceOut, mut 
         };
         let (shared, out, mut stop) = (shared_all.clone(), out.clone(), shutdown.clone());
         let failed = match &streams {
-            Streams::Tcp { listener, options, tls } => {
+            Streams::Tcp {
+                listener, options, tls, ..
+            } => {
                 let accepted = tokio::select! {
                     accepted = listener.accept() => accepted,
                     () = shutdown.wait() => break,
@@ -357,7 +455,8 @@ async fn accept(streams: Streams, shared_all: &Arc<Shared>, out: SourceOut, mut 
                     Ok((stream, peer)) => {
                         connections.spawn(async move {
                             let _permit = permit;
-                            shared.serve(stream, &unix_peer(&peer), None, &out, &mut stop).await;
+                            let client = Client::plain(stream, Vec::new());
+                            shared.serve(client, &unix_peer(&peer), None, &out, &mut stop).await;
                         });
                         None
                     }
@@ -388,14 +487,28 @@ async fn connection(
 ) {
     let at = Peer::Net(peer);
     let Some(tls) = tls else {
-        return shared.serve(stream, &at, most, out, stop).await;
+        return shared
+            .serve(Client::plain(stream, Vec::new()), &at, most, out, stop)
+            .await;
     };
     let shaken = tokio::select! {
         shaken = tokio::time::timeout(handshake, tls.accept(stream)) => shaken,
         () = stop.wait() => return,
     };
     match shaken {
-        Ok(Ok(stream)) => shared.serve(stream, &at, most, out, stop).await,
+        Ok(Ok(stream)) => {
+            let reason = format!(
+                "the TLS stream from {peer} to source `{}` would be cut off",
+                shared.cx.id
+            );
+            let _blocker = shared.handover.as_ref().map(|h| h.block_upgrade(reason));
+            let client = Client {
+                stream,
+                buffered: Vec::new(),
+                socket: None,
+            };
+            shared.serve(client, &at, most, out, stop).await;
+        }
         Ok(Err(e)) => shared.received.error(
             "connection_failed",
             format!("the TLS handshake with {peer} failed: {e}"),

@@ -7,22 +7,19 @@ use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
 use ::http::{Request, Response, StatusCode};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, combinators::UnsyncBoxBody};
-use hyper::{body::Incoming, service::service_fn};
-use hyper_util::{
-    rt::{TokioExecutor, TokioIo, TokioTimer},
-    server::conn::auto,
-};
+use hyper::body::Incoming;
+use hyper_util::{rt::TokioExecutor, server::conn::auto};
 use qd_core::Severity;
+use qd_http::HttpServer;
 use qd_logs_config::common::TlsConfig;
 use qd_logs_model::{BoxFuture, BuildError, Context, InternalLog, Shutdown, Telemetry};
+use qd_os::handover::{self, Registration};
 use tokio::{
-    io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
     sync::Semaphore,
     task::JoinSet,
 };
 use tokio_rustls::TlsAcceptor;
-use tokio_util::sync::CancellationToken;
 
 /// The body of an answer.
 pub(crate) type Body = UnsyncBoxBody<Bytes, Infallible>;
@@ -40,6 +37,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// A socket that listens.
 pub(crate) struct Server {
     listener: TcpListener,
+    registration: Registration,
     tls: Option<TlsAcceptor>,
     telemetry: Telemetry,
     log: InternalLog,
@@ -59,8 +57,9 @@ impl Server {
     /// An address that can't be had, TLS options that can't be used.
     pub(crate) async fn bind(address: SocketAddr, tls: Option<&TlsConfig>, cx: &Context) -> Result<Server, BuildError> {
         let tls = qd_logs_tls::server(tls, &["h2", "http/1.1"])?.map(TlsAcceptor::from);
-        let listener = TcpListener::bind(address)
-            .await
+        let (scope, name) = (handover::scope(), format!("tcp {address}"));
+        let (listener, registration) = handover::listen(scope.as_deref(), &name, || handover::bind_tcp(address))
+            .and_then(|(listener, registration)| Ok((TcpListener::from_std(listener)?, registration)))
             .map_err(|e| BuildError::of("address", format!("can't listen on {address}: {e}")))?;
         if let Ok(at) = listener.local_addr() {
             cx.log.say(
@@ -71,6 +70,7 @@ impl Server {
         }
         Ok(Server {
             listener,
+            registration,
             tls,
             telemetry: cx.telemetry.clone(),
             log: cx.log.clone(),
@@ -80,19 +80,31 @@ impl Server {
     /// Serves until `shutdown` is set; requests under way are answered then.
     pub(crate) async fn serve(self, handler: Handler, mut shutdown: Shutdown) {
         let room = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-        let stop = CancellationToken::new();
+        let mut builder = auto::Builder::new(TokioExecutor::new());
+        builder.http2().max_concurrent_streams(250);
+        let http = Arc::new(HttpServer::new(
+            builder,
+            Some(PATIENCE),
+            self.registration.connections(),
+        ));
+        let mut inherited = http.inherited();
         let mut connections = JoinSet::new();
         let open = self.telemetry.gauge("open_connections");
         loop {
-            let permit = match room.clone().acquire_owned().await {
-                Ok(permit) => permit,
-                Err(_) => break,
-            };
-            let (stream, peer) = tokio::select! {
+            let permit = tokio::select! {
                 biased;
+                permit = room.clone().acquire_owned() => permit,
+                () = shutdown.wait() => break,
+            };
+            let (stream, peer, buffered) = tokio::select! {
+                biased;
+                Some((stream, buffered)) = async { inherited.pop() } => {
+                    let Ok(peer) = stream.peer_addr() else { continue };
+                    (stream, peer, buffered)
+                }
                 () = shutdown.wait() => break,
                 accepted = self.listener.accept() => match accepted {
-                    Ok(accepted) => accepted,
+                    Ok((stream, peer)) => (stream, peer, Vec::new()),
                     Err(e) => {
                         self.telemetry.error("connection_failed", "receiving");
                         self.log.say(Severity::Warn, format!("a connection can't be accepted: {e}"), Vec::new());
@@ -102,10 +114,10 @@ impl Server {
                     }
                 },
             };
-            let (handler, tls, stopped) = (handler.clone(), self.tls.clone(), stop.clone());
+            let (handler, tls, http) = (handler.clone(), self.tls.clone(), http.clone());
             let (telemetry, log) = (self.telemetry.clone(), self.log.clone());
             connections.spawn(async move {
-                if let Err(why) = connection(stream, peer, tls, handler, stopped).await {
+                if let Err(why) = connection(stream, buffered, peer, tls, handler, &http).await {
                     telemetry.error("connection_failed", "receiving");
                     log.say(
                         Severity::Warn,
@@ -118,8 +130,8 @@ impl Server {
             while connections.try_join_next().is_some() {}
             open.set(connections.len() as f64);
         }
-        drop(self.listener);
-        stop.cancel();
+        drop((self.listener, self.registration));
+        http.stop();
         let all = async { while connections.join_next().await.is_some() {} };
         let _overdue = tokio::time::timeout(GRACE, all).await;
         open.set(0.0);
@@ -128,47 +140,26 @@ impl Server {
 
 async fn connection(
     stream: TcpStream,
+    buffered: Vec<u8>,
     peer: SocketAddr,
     tls: Option<TlsAcceptor>,
     handler: Handler,
-    stopped: CancellationToken,
+    http: &HttpServer,
 ) -> Result<(), String> {
     let _delay_stays = stream.set_nodelay(true);
+    let handler = move |request| handler(request, peer);
     match tls {
-        None => exchange(stream, peer, handler, stopped).await,
+        None => http.serve_plain(stream, buffered, handler).await,
         Some(acceptor) => {
             let shaken = tokio::select! {
                 shaken = tokio::time::timeout(PATIENCE, acceptor.accept(stream)) => shaken,
-                () = stopped.cancelled() => return Ok(()),
+                () = http.grace_expired() => return Ok(()),
             };
             let stream = shaken
                 .map_err(|_| "it took too long".to_owned())?
                 .map_err(|e| e.to_string())?;
-            exchange(stream, peer, handler, stopped).await;
+            http.serve(stream, handler).await;
         }
     }
     Ok(())
-}
-
-async fn exchange<S>(stream: S, peer: SocketAddr, handler: Handler, stopped: CancellationToken)
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
-    let service = service_fn(move |request| {
-        let answer = handler(request, peer);
-        async move { Ok::<_, Infallible>(answer.await) }
-    });
-    let mut builder = auto::Builder::new(TokioExecutor::new());
-    builder.http1().timer(TokioTimer::new()).header_read_timeout(PATIENCE);
-    builder.http2().timer(TokioTimer::new()).max_concurrent_streams(250);
-    let connection = builder.serve_connection(TokioIo::new(stream), service);
-    tokio::pin!(connection);
-    // A connection that breaks off is the client's business.
-    tokio::select! {
-        _ended = connection.as_mut() => {}
-        () = stopped.cancelled() => {
-            connection.as_mut().graceful_shutdown();
-            let _ended = connection.await;
-        }
-    }
 }
