@@ -3,6 +3,7 @@
 
 use std::{fmt, ops::Range};
 
+use qd_os::text::escape_controls;
 use unicode_width::UnicodeWidthChar;
 
 /// The widest part of a source line that is shown; longer lines are cut around the span.
@@ -207,8 +208,8 @@ impl<'a> Report<'a> {
             line,
             column,
             span,
-            message,
-            help,
+            message: escape_controls(&message).into_owned(),
+            help: help.map(|help| escape_controls(&help).into_owned()),
             severity,
         });
     }

@@ -10,6 +10,12 @@ use crate::PaneEvent;
 /// Bytes that are taken from an editor at most.
 const EDITED: u64 = 4 << 20;
 
+/// Returns a path that an editor cannot take for an option or a command.
+pub(crate) fn file_argument(path: &str) -> String {
+    let prefix = if path.starts_with(['-', '+', '!']) { "./" } else { "" };
+    format!("{prefix}{path}")
+}
+
 /// A text that is in an editor. The file goes with this.
 #[derive(Debug)]
 pub(crate) struct Editor {
@@ -33,10 +39,10 @@ impl Editor {
     /// # Errors
     /// When the file cannot be written, in a sentence.
     pub(crate) fn open(name: &'static str, text: Vec<u8>) -> Result<(Editor, PaneEvent), String> {
-        let made = tempfile::Builder::new().prefix("quarterdeck-").tempdir();
+        let made = crate::scratch::private_dir("quarterdeck-");
         let dir = made.map_err(|e| format!("no file for the editor: {e}"))?;
         let file = dir.path().join(name);
-        std::fs::write(&file, &text).map_err(|e| format!("{}: {e}", file.display()))?;
+        qd_os::private::write(&file, &text).map_err(|e| format!("{}: {e}", file.display()))?;
         let mut argv = vec![
             "/bin/sh".to_owned(),
             "-c".to_owned(),
@@ -79,5 +85,19 @@ impl Editor {
             is_same: text == self.before,
             text,
         }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::MetadataExt;
+
+    use super::*;
+
+    #[test]
+    fn the_edited_file_is_private() {
+        let (editor, _) = Editor::open("value", b"text".to_vec()).unwrap();
+        let mode = |name| editor.dir.path().join(name).metadata().unwrap().mode() & 0o777;
+        assert_eq!((mode("."), mode("value")), (0o700, 0o600));
     }
 }

@@ -13,6 +13,7 @@ pub mod moment;
 mod paths;
 mod pipeline;
 mod proxy;
+mod scratch;
 mod screen;
 mod search;
 mod sheet;

@@ -3,6 +3,7 @@
 pub mod access;
 pub mod handover;
 mod peer;
+pub mod input;
 pub mod private;
 pub mod socket;
 pub mod text;

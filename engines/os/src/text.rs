@@ -40,6 +40,35 @@ pub fn escape_controls(text: &str) -> Cow<'_, str> {
     escaped.into()
 }
 
+/// Rewrites DEL and C1 controls, which JSON encoders leave raw, as `\u00NN`. The JSON value is unchanged.
+#[must_use]
+pub fn escape_json_controls(json: &str) -> Cow<'_, str> {
+    let needs_escape = |c: char| ('\x7f'..='\u{9f}').contains(&c);
+    if !json.contains(needs_escape) {
+        return json.into();
+    }
+    let mut escaped = String::with_capacity(json.len() + 8);
+    for c in json.chars() {
+        if needs_escape(c) {
+            let _ = write!(escaped, "\\u{:04x}", u32::from(c));
+        } else {
+            escaped.push(c);
+        }
+    }
+    escaped.into()
+}
+
+/// Returns a CSV field for a spreadsheet: [`spreadsheet_cell`], quoted as in RFC 4180.
+#[must_use]
+pub fn csv_field(cell: &str) -> Cow<'_, str> {
+    let cell = spreadsheet_cell(cell);
+    if cell.contains([',', '"', '\n', '\r']) {
+        format!("\"{}\"", cell.replace('"', "\"\"")).into()
+    } else {
+        cell
+    }
+}
+
 /// Prefixes an apostrophe to a cell that a spreadsheet would evaluate. Numbers and a lone `-` are unchanged.
 #[must_use]
 pub fn spreadsheet_cell(cell: &str) -> Cow<'_, str> {
@@ -61,6 +90,8 @@ mod tests {
         assert_eq!(shell_quote("/var/log/a.log"), "/var/log/a.log");
         assert_eq!(shell_quote(r"x\'; y"), r"'x'\\''\''; y'");
         assert_eq!(escape_controls("a\x1b]2;\u{9b}\tb\n"), "a\\x1b]2;\\x9b\tb\n");
+        assert_eq!(escape_json_controls("\"é\u{9b}\""), r#""é\u009b""#);
+        assert_eq!(csv_field("=f(\"a\",1)"), r#""'=f(""a"",1)""#);
         let cells = ["=1+1", "\t@x", "-1.5", "-", "-1+1"].map(spreadsheet_cell);
         assert_eq!(cells, ["'=1+1", "'\t@x", "-1.5", "-", "'-1+1"]);
     }

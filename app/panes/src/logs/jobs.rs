@@ -1,7 +1,7 @@
 //! Work that takes longer than a frame: jumps, exports and SQL. One at a time, on threads of their own; `Esc` gives it up.
 
 use std::{
-    fs::{self, File, OpenOptions},
+    fs::{self, File},
     io::{BufWriter, Write},
     path::{Path, PathBuf},
     sync::{
@@ -392,7 +392,7 @@ impl LogPane {
         if self.is_source(path) {
             return Err("that is one of the logs that are shown".to_owned());
         }
-        let create = |p: &Path| OpenOptions::new().write(true).create_new(true).open(p);
+        let create = |p: &Path| qd_os::private::options().write(true).create_new(true).open(p);
         let (file, part): (File, Option<PathBuf>) = if replace {
             let mut name = path.as_os_str().to_owned();
             name.push(format!(".{}.part", std::process::id()));

@@ -45,11 +45,11 @@ impl LogPane {
         }
         let last = keys.last().map(|(key, _)| *key).ok_or("no line is selected")?;
         // Until it is safely on disk may take a while; the next change waits for that.
-        if let Some(before) = self.saving.take() {
-            let _ = before.join();
+        let is_saved = self.saving.take().is_none_or(|before| before.join().unwrap_or(false));
+        // Other panes keep theirs in the same file. Marks that could not be saved are written with this change.
+        if is_saved {
+            self.marks = Marks::load(&self.state).map_err(|e| e.to_string())?;
         }
-        // Other panes keep theirs in the same file.
-        self.marks = Marks::load(&self.state).map_err(|e| e.to_string())?;
         for (key, line) in keys {
             if !self.marks.edit(key, &line, &change) {
                 return Err("there are too many marks".to_owned());
@@ -61,7 +61,9 @@ impl LogPane {
             if let Err(e) = marks.save() {
                 *unsaved.lock().unwrap_or_else(PoisonError::into_inner) = Some(e.to_string());
                 wake();
+                return false;
             }
+            true
         };
         self.saving = Some(
             std::thread::Builder::new()

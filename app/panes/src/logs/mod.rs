@@ -131,7 +131,7 @@ pub(crate) struct LogPane {
     /// What went wrong in writing the marks.
     unsaved: marks::Unsaved,
     /// The thread that writes them.
-    saving: Option<std::thread::JoinHandle<()>>,
+    saving: Option<std::thread::JoinHandle<bool>>,
     /// Where marks are kept.
     state: PathBuf,
     ticks: Ticks,
@@ -181,6 +181,11 @@ impl LogPane {
         let mut opened = open::open_all(&places, runtime);
         if let Some(own) = own_log.filter(|_| system && opened.is_err()) {
             places = vec![own.display().to_string()];
+            opened = open::open_all(&places, runtime);
+        }
+        if system && opened.is_err() {
+            // The session has no log file while its state directory is not writable.
+            places = vec!["pane://session".to_owned()];
             opened = open::open_all(&places, runtime);
         }
         let (view, feeds) = opened.map_err(Refused)?;

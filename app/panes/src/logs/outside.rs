@@ -40,7 +40,7 @@ impl LogPane {
         if let Some(LineNumber::At(n)) = self.selected().map(|row| row.number) {
             argv.push(format!("+{n}"));
         }
-        argv.push(name);
+        argv.push(crate::editor::file_argument(&name));
         self.open_pane(PaneSpec::command(argv));
     }
 

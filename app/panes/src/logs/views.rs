@@ -1,7 +1,7 @@
 //! Views that were given a name: filters, level, columns, times, search. Kept in one file of the state directory.
 
 use std::{
-    fs::{self, File},
+    fs,
     io::Write,
     path::{Path, PathBuf},
 };
@@ -135,8 +135,8 @@ fn store(state: &Path, views: &[Saved]) -> Result<(), String> {
     let value = json!({ "version": 1, "views": views.iter().map(Saved::json).collect::<Vec<_>>() });
     let temporary = path.with_extension(format!("json.{}", std::process::id()));
     let write = || {
-        fs::create_dir_all(state)?;
-        let mut out = File::create(&temporary)?;
+        qd_os::private::create_dir_all(state)?;
+        let mut out = qd_os::private::create(&temporary)?;
         out.write_all(format!("{value:#}\n").as_bytes())?;
         out.sync_all()?;
         fs::rename(&temporary, &path)

@@ -126,7 +126,7 @@ fn now() -> Now {
 }
 
 /// The configuration that a layout names: `config`, with several one a line; the built-in one without.
-fn origin_of(spec: &PaneSpec) -> Result<(Origin, Option<tempfile::TempDir>), Refused> {
+fn origin_of(spec: &PaneSpec) -> (Origin, Option<tempfile::TempDir>) {
     let base = spec.cwd.as_deref().map(PathBuf::from);
     let named: Vec<ConfigPath> = spec
         .args
@@ -147,32 +147,42 @@ fn origin_of(spec: &PaneSpec) -> Result<(Origin, Option<tempfile::TempDir>), Ref
         })
         .collect();
     if !named.is_empty() {
-        return Ok((Origin::Files(named), None));
+        return (Origin::Files(named), None);
     }
-    let dir = tempfile::Builder::new()
-        .prefix("quarterdeck-pipeline-")
-        .tempdir()
-        .map_err(|e| Refused(format!("no directory for the pipeline's positions: {e}")))?;
-    let quoted = format!("'{}'", dir.path().to_string_lossy().replace('\'', "''"));
+    let dir = crate::scratch::private_dir("quarterdeck-pipeline-");
     let inlet = serde_json::Value::from(format!("{}.in", spec.name.as_deref().unwrap_or("pipeline")));
-    let origin = Origin::Text {
-        name: "the machine's own logs".to_owned(),
-        text: format!(
-            "data_dir: {quoted}\n{}",
-            SYSTEM.replace("\"pipeline.in\"", &inlet.to_string())
-        ),
-        format: Format::Yaml,
+    let mut text = SYSTEM.replace("\"pipeline.in\"", &inlet.to_string());
+    let name = match &dir {
+        Ok(dir) => {
+            let path = serde_json::Value::from(dir.path().to_string_lossy());
+            text.insert_str(0, &format!("data_dir: {path}\n"));
+            "the machine's own logs".to_owned()
+        }
+        Err(error) => {
+            text = without_file_source(&text);
+            format!("piped records only (cannot store file checkpoints: {})", error.kind())
+        }
     };
-    Ok((origin, Some(dir)))
+    let format = Format::Yaml;
+    (Origin::Text { name, text, format }, dir.ok())
+}
+
+/// Removes the only component of the built-in pipeline that needs a data directory.
+fn without_file_source(config: &str) -> String {
+    let mut config = config.replace("[files, ", "[");
+    if let (Some(start), Some(end)) = (config.find("\n  files:"), config.find("\n  pipeline:")) {
+        config.replace_range(start..end, "");
+    }
+    config
 }
 
 impl PipelinePane {
     /// Starts the pipeline that a layout names.
     ///
     /// # Errors
-    /// When the session is ending, or there is no place for what the pipeline keeps.
+    /// When the session is ending.
     pub(crate) fn open(supervisor: &Supervisor, wake: Wake, spec: &PaneSpec) -> Result<PipelinePane, Refused> {
-        let (origin, data) = origin_of(spec)?;
+        let (origin, data) = origin_of(spec);
         let name = origin.name();
         let source = SourceId::new(spec.name.as_deref().unwrap_or("pipeline"));
         let config = EngineConfig {

@@ -5,7 +5,7 @@ use qd_mux::{Action, PaneId, PaneSpec};
 use qd_search_live::{Kind, shell_quote};
 
 use super::{Find, Role, SearchPane};
-use crate::PaneEvent;
+use crate::{PaneEvent, editor::file_argument};
 
 /// The editor's command for a file at a line and a column, as that editor takes them.
 pub(super) fn editor_command(editor: &str, path: &str, line: u64, column: u64) -> Vec<String> {
@@ -15,6 +15,7 @@ pub(super) fn editor_command(editor: &str, path: &str, line: u64, column: u64) -
         .and_then(|p| p.rsplit('/').next())
         .unwrap_or_default()
         .to_owned();
+    let path = &file_argument(path);
     match name.as_str() {
         "vi" | "vim" | "nvim" | "view" | "gvim" => {
             argv.push(format!("+call cursor({line},{column})"));
@@ -218,5 +219,11 @@ mod tests {
         assert_eq!(c("emacsclient -t"), "emacsclient|-t|+7:3|/a b");
         assert_eq!(c("code -w"), "code|-w|--goto|/a b:7:3");
         assert_eq!(c("ed"), "ed|+7|/a b");
+    }
+
+    #[test]
+    fn a_file_name_is_never_an_option_or_a_command() {
+        assert_eq!(editor_command("ed", "+!date", 1, 1), ["ed", "+1", "./+!date"]);
+        assert_eq!(editor_command("hx", "-c.rs", 1, 1), ["hx", "./-c.rs:1:1"]);
     }
 }

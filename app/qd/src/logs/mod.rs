@@ -2,6 +2,7 @@
 
 mod args;
 mod control;
+mod output;
 mod pipeline;
 mod query;
 mod view;

@@ -12,7 +12,8 @@ use qd_logs_config::{ConfigError, ConfigPath, Files, Format, Interpolation, Load
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use super::args::{ConfigArgs, GraphArgs, GraphFormat, RunArgs, ValidateArgs, VrlArgs};
-use crate::{Failure, complain, print};
+use super::output::print;
+use crate::{Failure, complain};
 
 /// How often `--watch-config` looks at the files.
 const WATCH: Duration = Duration::from_secs(1);
@@ -194,7 +195,10 @@ pub(crate) fn test(a: &ConfigArgs) -> Result<(), Failure> {
 pub(crate) fn vrl(a: &VrlArgs) -> Result<(), Failure> {
     let mut program = a.program.clone();
     if let Some(file) = &a.file {
-        program = Some(std::fs::read_to_string(file).map_err(|e| Failure::failed(format!("{}: {e}", file.display())))?);
+        program = Some(
+            qd_os::input::read_text(file, qd_logs_config::MAX_FILE_BYTES)
+                .map_err(|e| Failure::failed(format!("{}: {e}", file.display())))?,
+        );
     }
     let mut objects = Vec::new();
     if let Some(input) = &a.input {

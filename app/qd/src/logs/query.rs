@@ -61,7 +61,7 @@ pub(crate) fn run(a: &QueryArgs) -> Result<(), Failure> {
         OutputFormat::Csv => ExportFormat::Csv,
     };
     let out = Lines {
-        out: std::io::stdout(),
+        out: super::output::stdout(a.output),
         // The header of CSV is no line of the log.
         left: (a.limit > 0).then(|| a.limit + usize::from(a.output == OutputFormat::Csv)),
     };
@@ -94,7 +94,7 @@ fn ended(e: &qd_logs_view::Error) -> bool {
 
 /// Standard output, up to a number of lines.
 struct Lines {
-    out: std::io::Stdout,
+    out: Box<dyn Write + Send>,
     left: Option<usize>,
 }
 
@@ -134,13 +134,7 @@ fn print(table: &Table, a: &QueryArgs) -> Result<(), Failure> {
             }
         }
         OutputFormat::Csv => {
-            let quote = |s: &str| {
-                if s.contains([',', '"', '\n', '\r']) {
-                    format!("\"{}\"", s.replace('"', "\"\""))
-                } else {
-                    s.to_owned()
-                }
-            };
+            let quote = |cell: &str| qd_os::text::csv_field(cell).into_owned();
             let mut line = |cells: Vec<String>| {
                 out.push_str(&cells.join(","));
                 out.push_str("\r\n");
@@ -177,7 +171,11 @@ fn print(table: &Table, a: &QueryArgs) -> Result<(), Failure> {
             }
         }
     }
-    crate::print(&out);
+    if let Err(error) = super::output::stdout(a.output).write_all(out.as_bytes())
+        && error.kind() != std::io::ErrorKind::BrokenPipe
+    {
+        return Err(Failure::failed(format!("cannot write to standard output: {error}")));
+    }
     if let Some(note) = &table.note {
         crate::complain(note);
     }

@@ -6,7 +6,7 @@
 //! (`component_dead_letter_events_total`), what could not be kept is said in the log.
 
 use std::{
-    fs::{self, OpenOptions},
+    fs,
     io::{self, Write},
     path::PathBuf,
     sync::Arc,
@@ -119,13 +119,13 @@ impl DeadLetters {
     fn append(&self, text: &[u8]) -> io::Result<PathBuf> {
         let s = &*self.0;
         let _one_at_a_time = s.writing.lock();
-        fs::create_dir_all(&s.dir)?;
+        qd_os::private::create_dir_all(&s.dir)?;
         let path = s.dir.join(format!("{}.jsonl", s.name));
-        let mut file = OpenOptions::new().create(true).append(true).open(&path)?;
+        let mut file = qd_os::private::options().create(true).append(true).open(&path)?;
         let len = file.metadata()?.len();
         if len > 0 && len + text.len() as u64 > s.max {
             fs::rename(&path, s.dir.join(format!("{}.1.jsonl", s.name)))?;
-            file = OpenOptions::new().create(true).append(true).open(&path)?;
+            file = qd_os::private::options().create(true).append(true).open(&path)?;
         }
         let len = file.metadata()?.len();
         if let Err(e) = file.write_all(text) {

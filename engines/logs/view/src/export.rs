@@ -3,6 +3,7 @@
 use std::io::Write;
 
 use qd_core::ValueRef;
+use qd_os::text::csv_field;
 use serde_json::{Map, Value, json};
 
 use crate::error::{Error, Result};
@@ -20,7 +21,7 @@ pub enum ExportFormat {
     Raw,
     /// An object a line: `time`, `level`, `source`, `line`, `body`, `fields`.
     JsonLines,
-    /// `time,level,source,line,body` after a header, quoted as RFC 4180 says.
+    /// `time,level,source,line,body` after a header, quoted as RFC 4180 says. Formulas get a leading apostrophe.
     Csv,
 }
 
@@ -72,14 +73,6 @@ pub(crate) fn number(row: &Row) -> Option<u64> {
     match row.number {
         LineNumber::At(n) => Some(n),
         _ => None,
-    }
-}
-
-fn quoted(text: &str) -> String {
-    if text.contains([',', '"', '\n', '\r']) {
-        format!("\"{}\"", text.replace('"', "\"\""))
-    } else {
-        text.to_owned()
     }
 }
 
@@ -168,9 +161,9 @@ fn write_row(out: &mut Vec<u8>, row: &Row, source: &str, format: ExportFormat) {
             let line = [
                 row.time.map(|at| at.to_string()).unwrap_or_default(),
                 row.level.map(|level| level.name().to_owned()).unwrap_or_default(),
-                quoted(source),
+                csv_field(source).into_owned(),
                 number(row).map(|n| n.to_string()).unwrap_or_default(),
-                quoted(body(&parsed, &text)),
+                csv_field(body(&parsed, &text)).into_owned(),
             ];
             out.extend_from_slice(line.join(",").as_bytes());
         }

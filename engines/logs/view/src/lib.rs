@@ -73,6 +73,7 @@ mod sanitize;
 mod screen;
 mod shared;
 mod source;
+mod spool;
 mod stamp;
 mod store;
 mod tail;

@@ -120,10 +120,10 @@ impl Marks {
             error,
         };
         let directory = self.path.parent().unwrap_or(Path::new("."));
-        fs::create_dir_all(directory).map_err(wrong)?;
+        qd_os::private::create_dir_all(directory).map_err(wrong)?;
         let temporary = self.path.with_extension(format!("json.{}", std::process::id()));
         let write = || {
-            let mut file = File::create(&temporary)?;
+            let mut file = qd_os::private::create(&temporary)?;
             file.write_all(value.to_string().as_bytes())?;
             file.sync_all()?;
             fs::rename(&temporary, &self.path)?;

@@ -37,11 +37,6 @@ struct Plan {
     journal: bool,
 }
 
-/// A text in quotes that a shell takes as it is.
-fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\'', r"'\''"))
-}
-
 fn plan(location: &str) -> Result<Plan> {
     let wrong = |reason: &str| Error::Location {
         location: location.to_owned(),
@@ -94,7 +89,10 @@ fn plan(location: &str) -> Result<Plan> {
                 argv.extend(words(&["-p", port]));
             }
             argv.push(host.to_owned());
-            argv.push(format!("exec tail -c +1 -F -- {}", quoted(&format!("/{path}"))));
+            argv.push(format!(
+                "exec tail -c +1 -F -- {}",
+                qd_os::text::shell_quote(&format!("/{path}"))
+            ));
             Ok(Plan {
                 argv,
                 both: false,

@@ -5,16 +5,16 @@
 //! ends the unpacking with a note and keeps what came before.
 
 use std::fs::File;
-use std::io::{self, BufReader, Read, Write};
+use std::io::{self, BufReader, Read};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use rustix::fs::{Mode, OFlags};
 
 use crate::error::{Error, Result};
+use crate::spool::Spool;
 
 /// Which file this is, whatever it is called.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
@@ -34,11 +34,17 @@ pub(crate) struct Spill {
     pub note: Mutex<Option<String>>,
 }
 
+#[derive(Debug)]
+enum Backing {
+    File(File),
+    Spool(Arc<Spool>),
+}
+
 /// The bytes of one source.
 #[derive(Debug)]
 pub(crate) struct Store {
     pub path: PathBuf,
-    file: File,
+    backing: Backing,
     pub identity: Identity,
     /// Nanoseconds since 1970 of the last change when it was opened.
     pub mtime: i64,
@@ -110,7 +116,7 @@ impl Store {
                 return Ok(Arc::new(Store {
                     path: path.to_owned(),
                     len: AtomicU64::new(meta.len()),
-                    file,
+                    backing: Backing::File(file),
                     identity,
                     mtime,
                     spill: None,
@@ -149,14 +155,10 @@ impl Store {
         limit: u64,
         grown: Grown,
     ) -> Result<Arc<Store>> {
-        let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
-        let fd =
-            rustix::fs::open(spill_dir, flags, Mode::RUSR | Mode::WUSR).map_err(|e| io_error(spill_dir)(e.into()))?;
-        let file = File::from(fd);
-        let writer = file.try_clone().map_err(io_error(path))?;
+        let writer = Arc::new(Spool::new(spill_dir));
         let store = Arc::new(Store {
             path: path.to_owned(),
-            file,
+            backing: Backing::Spool(Arc::clone(&writer)),
             identity,
             mtime,
             len: AtomicU64::new(0),
@@ -164,7 +166,7 @@ impl Store {
         });
         let weak = Arc::downgrade(&store);
         let run = move || {
-            let note = pour(reader, writer, limit, &|added| {
+            let note = pour(reader, &writer, limit, &|added| {
                 let Some(store) = weak.upgrade() else { return false };
                 store.len.fetch_add(added, Ordering::Release);
                 grown();
@@ -200,7 +202,12 @@ impl Store {
     pub(crate) fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut got = 0;
         while got < buf.len() {
-            match self.file.read_at(&mut buf[got..], offset + got as u64) {
+            let (rest, at) = (&mut buf[got..], offset + got as u64);
+            let read = match &self.backing {
+                Backing::File(file) => file.read_at(rest, at),
+                Backing::Spool(spool) => spool.read_at(rest, at),
+            };
+            match read {
                 Ok(0) => break,
                 Ok(n) => got += n,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -212,13 +219,13 @@ impl Store {
 
     /// Looks at the file again: its length now, and whether its path still leads to it.
     pub(crate) fn look(&self) -> Look {
-        if self.spill.is_some() {
+        let Backing::File(file) = &self.backing else {
             return Look {
                 len: self.len(),
                 moved: false,
             };
-        }
-        let len = self.file.metadata().map_or(0, |meta| meta.len());
+        };
+        let len = file.metadata().map_or(0, |meta| meta.len());
         let moved = match std::fs::metadata(&self.path) {
             Ok(meta) => meta.ino() != self.identity.inode || meta.dev() != self.identity.device,
             Err(_) => false,
@@ -242,7 +249,7 @@ pub(crate) struct Look {
 }
 
 /// Copies at most `limit` bytes; the note says what ended it early.
-fn pour(mut reader: Box<dyn Read + Send>, mut writer: File, limit: u64, more: &dyn Fn(u64) -> bool) -> Option<String> {
+fn pour(mut reader: Box<dyn Read + Send>, writer: &Spool, limit: u64, more: &dyn Fn(u64) -> bool) -> Option<String> {
     let mut buf = vec![0; 256 << 10];
     let mut total = 0u64;
     loop {
@@ -254,7 +261,7 @@ fn pour(mut reader: Box<dyn Read + Send>, mut writer: File, limit: u64, more: &d
         };
         let room = usize::try_from(limit - total).unwrap_or(usize::MAX);
         let take = got.min(room);
-        if let Err(error) = writer.write_all(&buf[..take]) {
+        if let Err(error) = writer.append(&buf[..take]) {
             return Some(format!("it cannot be unpacked further: {error}"));
         }
         total += take as u64;

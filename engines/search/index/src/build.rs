@@ -331,7 +331,7 @@ impl Scratch {
             }
             _ => {}
         }
-        std::fs::create_dir(&path).map_err(at(&path, "cannot be made"))?;
+        qd_os::private::create_dir_all(&path).map_err(at(&path, "cannot be made"))?;
         Ok(Scratch(path))
     }
 }

@@ -179,7 +179,7 @@ fn write_files(files: &[Entry], contents: &mut Contents, writer: &mut Writer) ->
 
 /// Writes pairs of gram (the upper 32 bits) and block, sorted, as a run.
 pub(crate) fn write_run(pairs: &[u64], path: &Path) -> Result<(), Error> {
-    let file = File::create(path).map_err(at(path, "cannot be made"))?;
+    let file = qd_os::private::create(path).map_err(at(path, "cannot be made"))?;
     let mut to = BufWriter::with_capacity(1 << 17, file);
     let (mut bytes, mut next) = (Vec::new(), 0);
     for same in pairs.chunk_by(|a, b| a >> 32 == b >> 32) {

@@ -32,7 +32,12 @@ pub(crate) struct Writer {
 impl Writer {
     /// A new file at `path`.
     pub(crate) fn create(path: &Path) -> Result<Writer, Error> {
-        let file = File::create_new(path).map_err(at(path, "cannot be made"))?;
+        let file = qd_os::private::options()
+            .read(true)
+            .write(true)
+            .create_new(true)
+            .open(path)
+            .map_err(at(path, "cannot be made"))?;
         Ok(Writer {
             to: BufWriter::with_capacity(1 << 18, file),
             path: path.to_owned(),

@@ -180,7 +180,7 @@ impl Manifest {
         let (path, new) = (dir.join(MANIFEST), dir.join("manifest.new"));
         let mut bytes = postcard::to_stdvec(self).map_err(|_| Error::unsuitable(&path, "it cannot be written"))?;
         bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
-        let mut file = File::create(&new).map_err(at(&new, "cannot be made"))?;
+        let mut file = qd_os::private::create(&new).map_err(at(&new, "cannot be made"))?;
         file.write_all(&bytes).map_err(at(&new, "cannot be written"))?;
         file.sync_data().map_err(at(&new, "cannot be written"))?;
         fs::rename(&new, &path).map_err(at(&path, "cannot be renamed to"))?;
@@ -398,7 +398,7 @@ fn make_dir(dir: &Path) -> Result<(), Error> {
 
 fn lock(place: &Place) -> Result<File, Error> {
     let path = place.dir.join("lock");
-    let file = File::create(&path).map_err(at(&path, "cannot be made"))?;
+    let file = qd_os::private::create(&path).map_err(at(&path, "cannot be made"))?;
     match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(file),
         Err(rustix::io::Errno::WOULDBLOCK) => Err(Error::Busy(place.root.clone())),

@@ -52,7 +52,7 @@ impl Keep {
     }
 
     fn write<T: Serialize>(&self, name: &str, list: &[T]) -> io::Result<()> {
-        fs::create_dir_all(&self.dir)?;
+        qd_os::private::create_dir_all(&self.dir)?;
         let text = serde_json::to_vec_pretty(list).map_err(io::Error::other)?;
         let mut f = tempfile::NamedTempFile::new_in(&self.dir)?;
         f.write_all(&text)?;

@@ -288,12 +288,7 @@ impl Compiled {
 /// A word as a shell reads it back.
 #[must_use]
 pub fn shell_quote(word: &str) -> String {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "_-./=:,+@%".contains(c);
-    if !word.is_empty() && word.chars().all(plain) {
-        word.to_owned()
-    } else {
-        format!("'{}'", word.replace('\'', "'\\''"))
-    }
+    qd_os::text::shell_quote(word).into_owned()
 }
 
 #[cfg(test)]

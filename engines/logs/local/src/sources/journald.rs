@@ -132,7 +132,7 @@ impl SourceConfig for Config {
                 }
             }
             let dir = self.data_dir.as_ref().unwrap_or(&cx.globals.data_dir).join(&*cx.id);
-            fs::create_dir_all(&dir)
+            qd_os::private::create_dir_all(&dir)
                 .map_err(|e| BuildError::of("data_dir", format!("cannot make {}: {e}", dir.display())))?;
             let program = self.journalctl_path.clone().unwrap_or_else(|| "journalctl".into());
             let version = systemd_version(&program).await?;
@@ -260,7 +260,7 @@ impl Cursors {
         };
         if let Some(cursor) = &current {
             let temp = self.path.with_extension("new");
-            let mut file = fs::File::create(&temp)?;
+            let mut file = qd_os::private::create(&temp)?;
             writeln!(file, "{cursor}")?;
             file.sync_all()?;
             fs::rename(&temp, &self.path)?;

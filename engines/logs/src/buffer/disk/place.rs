@@ -4,12 +4,7 @@
 //! checksum, so that a write cut short leaves the one before it. The file has its size from the beginning: writing
 //! needs no room on a disk that is full.
 
-use std::{
-    fs::{File, OpenOptions},
-    io,
-    os::unix::fs::FileExt,
-    path::Path,
-};
+use std::{fs::File, io, os::unix::fs::FileExt, path::Path};
 
 use parking_lot::Mutex;
 
@@ -67,7 +62,7 @@ fn read(file: &File, slot: u64) -> Option<(u64, Place)> {
 impl PlaceFile {
     /// Opens or makes the file in a folder, with the place that it holds; `None` if it holds none.
     pub(super) fn open(dir: &Path) -> io::Result<(PlaceFile, Option<Place>)> {
-        let file = OpenOptions::new()
+        let file = qd_os::private::options()
             .create(true)
             .truncate(false)
             .read(true)

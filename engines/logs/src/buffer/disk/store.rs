@@ -3,7 +3,7 @@
 
 use std::{
     collections::VecDeque,
-    fs::{self, File, OpenOptions},
+    fs::{self, File},
     io,
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
@@ -102,9 +102,9 @@ fn segment_path(dir: &Path, id: u64) -> PathBuf {
 impl Store {
     /// Opens or makes the buffer in a folder.
     pub(super) fn open(dir: &Path, max_size: u64, segment_size: u64) -> Result<(Store, Found), BufferError> {
-        fs::create_dir_all(dir).map_err(failed("cannot create", dir))?;
+        qd_os::private::create_dir_all(dir).map_err(failed("cannot create", dir))?;
         let lock_path = dir.join(LOCK);
-        let lock = OpenOptions::new()
+        let lock = qd_os::private::options()
             .create(true)
             .truncate(false)
             .write(true)
@@ -196,7 +196,7 @@ impl Store {
     /// Takes a segment that is there: counts what waits in it, and cuts a bad tail off the last one.
     fn adopt(&mut self, id: u64, last: bool, acked: Option<Place>, found: &mut Found) -> Result<(), BufferError> {
         let path = segment_path(&self.dir, id);
-        let file = OpenOptions::new()
+        let file = qd_os::private::options()
             .read(true)
             .write(true)
             .open(&path)
@@ -278,7 +278,7 @@ impl Store {
             last.file.sync_data()?;
         }
         let path = segment_path(&self.dir, id);
-        let file = OpenOptions::new()
+        let file = qd_os::private::options()
             .create(true)
             .truncate(true)
             .read(true)

@@ -46,7 +46,7 @@ enum RuntimeName {
 impl RemapConfig {
     fn program(&self) -> Result<(String, &'static str), BuildError> {
         let read = |path: &PathBuf, key| {
-            std::fs::read_to_string(path)
+            qd_os::input::read_text(path, qd_logs_config::MAX_FILE_BYTES)
                 .map_err(|e| BuildError::of(key, format!("can't read the VRL program {}: {e}", path.display())))
         };
         match (&self.source, &self.file, &self.files) {

@@ -79,7 +79,7 @@ pub(super) struct Journal {
 /// Writes a file such that it is whole or not there.
 fn write_whole(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let beside = path.with_extension("new");
-    let mut f = File::create(&beside)?;
+    let mut f = qd_os::private::create(&beside)?;
     f.write_all(bytes)?;
     f.sync_all()?;
     fs::rename(&beside, path)
@@ -116,7 +116,7 @@ impl Journal {
     /// Keeps a file's old text.
     pub(super) fn keep(&self, name: &str, text: &[u8]) -> Result<(), ReplaceError> {
         let write = || {
-            let mut f = File::create(self.dir.join(name))?;
+            let mut f = qd_os::private::create(self.dir.join(name))?;
             f.write_all(text)?;
             f.sync_all()
         };

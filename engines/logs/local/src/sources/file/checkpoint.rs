@@ -7,7 +7,7 @@
 
 use std::{
     collections::BTreeMap,
-    fs::{self, File, OpenOptions},
+    fs::{self, File},
     io::{self, Write},
     path::{Path, PathBuf},
     sync::{
@@ -134,7 +134,8 @@ pub(crate) struct Store {
     /// Why the last write failed, until somebody takes it.
     failure: Mutex<Option<io::Error>>,
     written: AtomicU64,
-    _lock: File,
+    /// `None` until a full disk has space for the lock file.
+    lock: Mutex<Option<File>>,
 }
 
 /// Why positions could not be used.
@@ -160,9 +161,31 @@ pub(crate) struct Loaded {
 }
 
 impl Store {
-    /// Takes the directory for this instance alone.
+    /// Takes the directory for this instance alone. On a full disk, the first successful save takes it.
     pub(crate) fn open(dir: &Path) -> Result<Store, StoreError> {
-        fs::create_dir_all(dir).map_err(|error| StoreError::Dir {
+        let lock = match Store::lock_directory(dir) {
+            Err(StoreError::Dir { error, .. } | StoreError::Lock { error, .. })
+                if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) =>
+            {
+                None
+            }
+            lock => Some(lock?),
+        };
+        Ok(Store {
+            dir: dir.to_owned(),
+            progress: Mutex::new(Vec::new()),
+            dirty: AtomicBool::new(false),
+            outstanding: AtomicU64::new(0),
+            ended: AtomicBool::new(false),
+            writing: Mutex::new(()),
+            failure: Mutex::new(None),
+            written: AtomicU64::new(0),
+            lock: Mutex::new(lock),
+        })
+    }
+
+    fn lock_directory(dir: &Path) -> Result<File, StoreError> {
+        qd_os::private::create_dir_all(dir).map_err(|error| StoreError::Dir {
             dir: dir.to_owned(),
             error,
         })?;
@@ -171,7 +194,7 @@ impl Store {
             path: dir.join(LOCK),
             error,
         };
-        let mut lock = OpenOptions::new()
+        let mut lock = qd_os::private::options()
             .create(true)
             .truncate(false)
             .read(true)
@@ -192,17 +215,7 @@ impl Store {
         lock.set_len(0).map_err(failed)?;
         lock.write_all(std::process::id().to_string().as_bytes())
             .map_err(failed)?;
-        Ok(Store {
-            dir: dir.to_owned(),
-            progress: Mutex::new(Vec::new()),
-            dirty: AtomicBool::new(false),
-            outstanding: AtomicU64::new(0),
-            ended: AtomicBool::new(false),
-            writing: Mutex::new(()),
-            failure: Mutex::new(None),
-            written: AtomicU64::new(0),
-            _lock: lock,
-        })
+        Ok(lock)
     }
 
     /// Reads what was saved. A file that can't be read is put aside, with a complaint, and the one before it is used.
@@ -328,8 +341,13 @@ impl Store {
     }
 
     fn write(&self, saved: &Saved) -> io::Result<()> {
+        let mut lock = self.lock.lock();
+        // A cleaner of temporary files may have removed the directory.
+        if lock.is_none() || !self.dir.exists() {
+            *lock = Some(Store::lock_directory(&self.dir).map_err(io::Error::other)?);
+        }
         let (path, temp) = (self.dir.join(FILE), self.dir.join("file-checkpoints.new"));
-        let mut file = File::create(&temp)?;
+        let mut file = qd_os::private::create(&temp)?;
         file.write_all(&serde_json::to_vec(saved).map_err(io::Error::other)?)?;
         file.sync_all()?;
         match fs::rename(&path, self.dir.join(PREVIOUS)) {
