@@ -26,6 +26,7 @@ mod input;
 mod kv_cli;
 mod kv_pane;
 mod lifecycle;
+mod limits;
 mod logs;
 mod logs_cli;
 mod mirror;

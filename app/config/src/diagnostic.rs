@@ -178,11 +178,6 @@ impl<'a> Report<'a> {
         }
     }
 
-    /// The text between two bytes; empty when they are no characters' borders.
-    pub(crate) fn text(&self, span: &Range<usize>) -> &'a str {
-        self.text.get(span.clone()).unwrap_or("")
-    }
-
     pub(crate) fn error(&mut self, span: Range<usize>, message: impl Into<String>, help: Option<String>) {
         self.push(Severity::Error, span, message.into(), help);
     }

@@ -14,13 +14,13 @@ const MAX_STATEMENT: usize = 64 << 10;
 const MAX_COMMENT_DEPTH: usize = 16;
 /// The deepest nesting of braces that is read.
 const MAX_DEPTH: usize = 24;
-/// The deepest nesting of `/-` before a block: the parser's time doubles with each.
+/// The deepest nesting of `/-` before a block.
 const MAX_DROPPED_DEPTH: usize = 3;
-/// The most opening brackets in one statement for the same reason.
+/// The most opening brackets in one statement.
 const MAX_PARENS: usize = 64;
 
 /// Reads on from one place; all positions are bytes.
-struct Scanner<'a> {
+pub(crate) struct Scanner<'a> {
     text: &'a str,
     /// Where the next token is looked for.
     at: usize,
@@ -30,7 +30,7 @@ struct Scanner<'a> {
 
 /// What stands at the scanner's place.
 #[derive(Debug, PartialEq, Eq)]
-enum Token {
+pub(crate) enum Token {
     End,
     Newline,
     Semicolon,
@@ -44,13 +44,27 @@ enum Token {
     Unclosed(&'static str),
 }
 
-impl Scanner<'_> {
+impl<'a> Scanner<'a> {
+    /// Returns a scanner over one range of `text`.
+    pub(crate) fn new(text: &'a str, range: Range<usize>) -> Self {
+        Self {
+            text: &text[..range.end],
+            at: range.start,
+            from: range.start,
+        }
+    }
+
+    /// Returns the span of the last token.
+    pub(crate) const fn span(&self) -> Range<usize> {
+        self.from..self.at
+    }
+
     fn rest(&self) -> &str {
         self.text.get(self.at..).unwrap_or("")
     }
 
     /// Skips blanks and comments but no line break, and consumes one token.
-    fn next(&mut self) -> Token {
+    pub(crate) fn next(&mut self) -> Token {
         loop {
             self.from = self.at;
             let rest = self.rest();
@@ -212,8 +226,10 @@ impl Nest {
     fn paren(&mut self, at: usize) {
         self.parens += 1;
         if self.parens > MAX_PARENS {
-            self.trouble
-                .get_or_insert((at..at + 1, "too many brackets in one statement".to_owned()));
+            self.trouble.get_or_insert((
+                at..at + 1,
+                format!("too many brackets in one statement: the limit is {MAX_PARENS}"),
+            ));
         }
     }
 }
@@ -221,7 +237,7 @@ impl Nest {
 /// The top-level statements of `text` that are fit to be parsed, in order. What is not is reported and left out.
 pub(crate) fn statements(text: &str, report: &mut Report<'_>) -> Vec<Range<usize>> {
     let mut found = Vec::new();
-    let mut scanner = Scanner { text, at: 0, from: 0 };
+    let mut scanner = Scanner::new(text, 0..text.len());
     let mut start: Option<usize> = None;
     let mut nest = Nest::default();
     loop {

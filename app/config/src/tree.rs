@@ -1,4 +1,4 @@
-//! KDL text as a plain tree of nodes with byte spans, whichever version of KDL each statement is written in (v2 is tried
+//! KDL text as a plain tree of nodes with byte spans, whichever version of KDL each node is written in (v2 is tried
 //! first, then v1, so that files made for zellij read unchanged). Owns the boundary to the `kdl` crate; nothing above it
 //! knows that crate, and no text makes it panic or run out of stack.
 
@@ -11,11 +11,17 @@ use kdl::{KdlDocument, KdlNode, KdlValue};
 
 use crate::{
     diagnostic::Report,
-    scan::{MAX_BYTES, statements},
+    scan::{MAX_BYTES, Scanner, Token, statements},
 };
 
 /// More syntax findings than this for one statement are noise.
 const MAX_SYNTAX_FINDINGS: usize = 2;
+
+/// Parsing stops after this many statements with syntax errors.
+const MAX_INVALID_STATEMENTS: usize = 32;
+
+/// The limit on entries of one node that `/-` comments out. The `kdl` crate backtracks over them.
+const MAX_COMMENTED_ENTRIES: usize = 64;
 
 /// A value.
 #[derive(Debug, Clone, PartialEq)]
@@ -80,23 +86,118 @@ pub(crate) fn parse(text: &str, report: &mut Report<'_>) -> Vec<Node> {
         return Vec::new();
     }
     let mut nodes = Vec::new();
+    let mut failed = 0;
     for span in statements(text, report) {
-        let chunk = report.text(&span);
-        match parse_chunk(chunk) {
-            Ok(document) => {
-                let convert = Convert { text, base: span.start };
-                nodes.extend(document.nodes().iter().map(|n| convert.node(n)));
-            }
+        if failed == MAX_INVALID_STATEMENTS {
+            let message = format!("{MAX_INVALID_STATEMENTS} statements are invalid; the rest of the file is not read");
+            report.error(span.start..span.start, message, None);
+            break;
+        }
+        match parse_block(text, &mut Scanner::new(text, span)) {
+            Ok(parsed) => nodes.extend(parsed),
             Err(failures) => {
+                failed += 1;
                 for failure in failures.into_iter().take(MAX_SYNTAX_FINDINGS) {
-                    let at = span.start + failure.at.start.min(chunk.len());
-                    let end = span.start + failure.at.end.min(chunk.len());
-                    report.error(at..end, failure.message, failure.help);
+                    report.error(failure.at, failure.message, failure.help);
                 }
             }
         }
     }
     nodes
+}
+
+/// Parses nodes up to a closing brace or the end. [`statements`] has checked the balance and depth of the braces.
+///
+/// The `kdl` crate is given one node at a time, without its children: across blocks, its backtracking and error
+/// recovery take exponential time.
+fn parse_block(text: &str, scanner: &mut Scanner<'_>) -> Result<Vec<Node>, Vec<Failure>> {
+    let mut nodes = Vec::new();
+    let mut token = next_token(scanner);
+    loop {
+        match token {
+            (Token::End | Token::Close, None) => return Ok(nodes),
+            (Token::Newline | Token::Semicolon, None) => token = next_token(scanner),
+            (Token::Other | Token::Paren, slashdash) => {
+                let (node, terminator) = parse_node(text, scanner)?;
+                if slashdash.is_none() {
+                    nodes.push(node);
+                }
+                token = (terminator, None);
+            }
+            _ => return Err(syntax_error(scanner.span(), "expected a node name")),
+        }
+    }
+}
+
+/// Returns the next token, and the offset of the `/-` that comments it out.
+fn next_token(scanner: &mut Scanner<'_>) -> (Token, Option<usize>) {
+    let mut slashdash = None;
+    loop {
+        match scanner.next() {
+            Token::Dropped => slashdash = Some(scanner.span().start),
+            Token::Newline if slashdash.is_some() => {}
+            token => return (token, slashdash),
+        }
+    }
+}
+
+/// Parses the node that starts at the scanner's last token. Also returns the token that ends it.
+fn parse_node(text: &str, scanner: &mut Scanner<'_>) -> Result<(Node, Token), Vec<Failure>> {
+    let start = scanner.span().start;
+    let mut token = next_token(scanner);
+    let mut commented = 0;
+    while matches!(token.0, Token::Other | Token::Paren) {
+        commented += usize::from(token.1.is_some());
+        if commented > MAX_COMMENTED_ENTRIES {
+            let message = format!("more than {MAX_COMMENTED_ENTRIES} “/-” in one node");
+            return Err(syntax_error(scanner.span(), &message));
+        }
+        token = next_token(scanner);
+    }
+    let mut node = parse_head(text, start..token.1.unwrap_or(scanner.span().start))?;
+    let mut has_block = false;
+    loop {
+        match token {
+            (Token::Open, Some(_)) => drop(parse_block(text, scanner)?),
+            (Token::Open, None) if !has_block => {
+                has_block = true;
+                node.children = parse_block(text, scanner)?;
+                node.span.end = scanner.span().end;
+            }
+            (end @ (Token::End | Token::Close | Token::Newline | Token::Semicolon), None) => return Ok((node, end)),
+            (_, Some(at)) => return Err(syntax_error(at..at + 2, "unexpected “/-”")),
+            _ => {
+                return Err(syntax_error(
+                    scanner.span(),
+                    "expected “;” or a new line after the block",
+                ));
+            }
+        }
+        token = next_token(scanner);
+    }
+}
+
+/// Parses the name and entries of a node.
+fn parse_head(text: &str, span: Range<usize>) -> Result<Node, Vec<Failure>> {
+    let document = parse_chunk(&text[span.clone()]).map_err(|mut failures| {
+        let in_file = |at: usize| span.start + at.min(span.len());
+        for failure in &mut failures {
+            failure.at = in_file(failure.at.start)..in_file(failure.at.end);
+        }
+        failures
+    })?;
+    match document.nodes() {
+        [node] if node.children().is_none() => Ok(Convert { text, base: span.start }.node(node)),
+        _ => Err(syntax_error(span, "expected one node")),
+    }
+}
+
+fn syntax_error(at: Range<usize>, message: &str) -> Vec<Failure> {
+    vec![Failure {
+        at,
+        message: format!("not valid KDL: {message}"),
+        help: None,
+    }]
 }
 
 /// What the parser says about a statement.
@@ -181,10 +282,6 @@ struct Convert<'a> {
 impl Convert<'_> {
     fn node(&self, node: &KdlNode) -> Node {
         let name_span = self.span(node.name().span().offset(), node.name().span().len());
-        let children = node
-            .children()
-            .map(|c| c.nodes().iter().map(|n| self.node(n)).collect())
-            .unwrap_or_default();
         let end = self
             .span(node.span().offset(), node.span().len())
             .end
@@ -194,7 +291,7 @@ impl Convert<'_> {
             span: name_span.start..end,
             name_span,
             entries: node.entries().iter().map(|e| self.entry(e)).collect(),
-            children,
+            children: Vec::new(),
         }
     }
 
@@ -223,5 +320,49 @@ impl Convert<'_> {
         let lead = text.len() - text.trim_start_matches(useless).len();
         let body = text.trim_matches(useless).len();
         start + lead..start + lead + body
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn outline(nodes: &[Node]) -> String {
+        let line = |node: &Node| format!("{} {} [{}]", node.name, node.entries.len(), outline(&node.children));
+        nodes.iter().map(line).collect()
+    }
+
+    fn reference_outline(document: &KdlDocument) -> String {
+        let line = |node: &KdlNode| {
+            let children = node.children().map(reference_outline).unwrap_or_default();
+            format!("{} {} [{children}]", node.name().value(), node.entries().len())
+        };
+        document.nodes().iter().map(line).collect()
+    }
+
+    #[test]
+    fn nested_commented_nodes_are_parsed_once() {
+        let text = format!("a {{{}{}}}", "b; /-c {".repeat(23), "};".repeat(23));
+        assert_eq!(outline(&parse(&text, &mut Report::new("t", &text))), "a 0 [b 0 []]");
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig {
+            rng_seed: proptest::test_runner::RngSeed::Fixed(1),
+            ..ProptestConfig::with_cases(5000)
+        })]
+
+        #[test]
+        fn parsing_node_by_node_matches_the_crate(
+            body in "(a| b-c| \"x;\\{\"| k=1| #true| true| r\"\\\\\"| |\n|;| \\{c;\\}| /-| //z\n| /\\*;\\*/| \\\\\n| \\(t\\)1){0,8}",
+        ) {
+            let text = format!("root {{ n{body}\n}}");
+            if let Ok(whole) = KdlDocument::parse(&text) && body.matches("/-").count() < 2 {
+                let nodes = parse(&text, &mut Report::new("t", &text));
+                prop_assert_eq!(outline(&nodes), reference_outline(&whole), "{:?}", text);
+            }
+        }
     }
 }

@@ -69,7 +69,7 @@ pub fn explain(error: &Error, plan: &Plan, files: &Files) -> String {
 pub fn refusals(failed: &LoadFailed, catalog: &Catalog) -> Vec<ConfigError> {
     let mut all = failed.errors.clone();
     all.extend(crate::plan::strangers(&failed.config, catalog));
-    all
+    qd_logs_config::limit_errors(all)
 }
 
 /// Whether a pipeline could be made of files, without touching anything but them.

@@ -378,8 +378,8 @@ fn event_of(input: &TestInput, plan: &Plan) -> Result<Batch, String> {
                 value.insert(key, Value::Timestamp(Utc::now()));
             }
             for (path, node) in fields {
-                let path = vrl::path::parse_value_path(path.strip_prefix('.').unwrap_or(path))
-                    .map_err(|_| format!("`{path}` in `log_fields` is not a path"))?;
+                let path = qd_logs_limits::parse_value_path(path.strip_prefix('.').unwrap_or(path))
+                    .map_err(|e| format!("`{path}` in `log_fields` is not a path: {e}"))?;
                 value.insert(&path, value_of(node));
             }
         }

@@ -2,8 +2,8 @@
 
 pub mod access;
 pub mod handover;
-mod peer;
 pub mod input;
+mod peer;
 pub mod private;
 pub mod socket;
 pub mod text;

@@ -11,6 +11,9 @@ use crate::{ConfigError, Key, Node, NodeValue};
 /// How far from a right word a wrong one may be to be taken for it: Jaro-Winkler, 0 to 1.
 const CLOSE: f64 = 0.75;
 
+/// Longer words get no suggestion, because comparing them takes quadratic time.
+const MAX_SUGGESTED_BYTES: usize = 128;
+
 /// The name by which [`Node`] asks this deserializer for the node itself.
 const WHOLE: &str = "$qd::tree::Node";
 
@@ -57,6 +60,7 @@ impl de::Error for ConfigError {
 pub fn nearest<'a>(word: &str, right: impl IntoIterator<Item = &'a str>) -> Option<String> {
     right
         .into_iter()
+        .filter(|candidate| word.len().max(candidate.len()) <= MAX_SUGGESTED_BYTES)
         .map(|e| (strsim::osa_distance(word, e), strsim::jaro_winkler(word, e), e))
         .filter(|(distance, alike, e)| {
             let length = word.chars().count().min(e.chars().count());

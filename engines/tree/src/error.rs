@@ -2,6 +2,29 @@
 
 use crate::Span;
 
+/// The number of errors reported for one configuration.
+pub const MAX_ERRORS: usize = 100;
+
+/// Keeps the first [`MAX_ERRORS`] distinct errors, and adds a note if there are more.
+///
+/// Rendering an error scans its file, so an unbounded list would take quadratic time.
+pub fn limit_errors(errors: Vec<ConfigError>) -> Vec<ConfigError> {
+    let mut kept = Vec::new();
+    for error in errors {
+        if kept.contains(&error) {
+            continue;
+        }
+        if kept.len() == MAX_ERRORS {
+            kept.push(ConfigError::new(format!(
+                "only the first {MAX_ERRORS} problems are shown"
+            )));
+            break;
+        }
+        kept.push(error);
+    }
+    kept
+}
+
 /// One finding in a configuration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}{}", .suggestion.as_ref().map(|s| format!("; did you mean `{s}`?")).unwrap_or_default())]

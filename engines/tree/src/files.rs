@@ -10,6 +10,9 @@ use crate::{ConfigError, FileId, Span};
 /// Columns of a line that are shown around the culprit.
 const SHOWN: usize = 120;
 
+/// Errors further right get no excerpt, because masking secrets reads the line from its start.
+const MAX_EXCERPT_COLUMN: usize = 8192;
+
 /// Secrets shorter than this are not looked for in messages: they would be found everywhere.
 const REDACTED_FROM: usize = 4;
 
@@ -149,7 +152,6 @@ impl Files {
         let (Some(place), Some(text)) = (self.position(span), self.text(span.file)) else {
             return;
         };
-        let line = crate::mask::masked(text.lines().nth(place.line - 1).unwrap_or_default());
         let number = place.line.to_string();
         let gutter = " ".repeat(number.len());
         let place_text = format!("{}:{}:{}", visible(&place.file), place.line, place.column);
@@ -158,6 +160,11 @@ impl Files {
         } else {
             writeln!(out, "{gutter}--> {place_text} ({path})")
         };
+        if place.column > MAX_EXCERPT_COLUMN {
+            return;
+        }
+        let line = text.lines().nth(place.line - 1).unwrap_or_default();
+        let line = crate::mask::masked(&line.chars().take(2 * MAX_EXCERPT_COLUMN).collect::<String>());
         let first = place.column - 1;
         let last = if place.end_line > place.line {
             usize::MAX

@@ -16,7 +16,7 @@ mod spanned;
 mod text;
 
 pub use de::{carry, nearest};
-pub use error::ConfigError;
+pub use error::{ConfigError, MAX_ERRORS, limit_errors};
 pub use files::{Diagnostic, Files, Position};
 pub use node::{FileId, Key, Node, NodeValue, Span};
 pub use spanned::Spanned;

@@ -415,3 +415,13 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn aliases_of_a_long_text_are_bounded() {
+    let text = format!("a: &a {}\nb: [{}]", "x".repeat(100_000), "*a,".repeat(100_000));
+    let errors = parse(&text, Format::Yaml, FileId(0)).unwrap_err();
+    assert_eq!(
+        errors[0].message,
+        "anchors and aliases expand to more than 67108864 bytes"
+    );
+}

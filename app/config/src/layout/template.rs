@@ -1,7 +1,7 @@
 //! Templates of a layout: `pane_template`, `tab_template` and `default_tab_template`, expanded as text trees before anything
 //! is read from them. Expansion is bounded, since a template may use another.
 
-use std::collections::BTreeMap;
+use std::{cell::Cell, collections::BTreeMap};
 
 use crate::{
     diagnostic::Report,
@@ -12,6 +12,8 @@ use crate::{
 const MAX_NODES: usize = 4096;
 /// The deepest nesting of templates in templates.
 const MAX_DEPTH: usize = 16;
+/// The limit on template text copied for all tabs together.
+const MAX_EXPANDED_BYTES: usize = 2 << 20;
 
 /// The templates a layout defines.
 #[derive(Debug, Default)]
@@ -19,6 +21,7 @@ pub(super) struct Templates {
     panes: BTreeMap<String, Node>,
     tabs: BTreeMap<String, Node>,
     default_tab: Option<Node>,
+    expanded_bytes: Cell<usize>,
 }
 
 impl Templates {
@@ -64,26 +67,40 @@ impl Templates {
 
     /// A tab with a template of its own laid under it, and every pane template in it expanded.
     pub(super) fn over(&self, template: &Node, node: &Node, report: &mut Report<'_>) -> Node {
-        let mut budget = MAX_NODES;
-        let mut tab = overlay(template, node, "tab");
-        self.expand(&mut tab, 0, &mut budget, report);
-        if budget == 0 {
-            too_large(node, report);
-        }
-        tab
+        self.build_tab(Some(template), node, report)
     }
 
     /// A tab with its template laid under it and every pane template in it expanded.
     pub(super) fn tab(&self, node: &Node, report: &mut Report<'_>) -> Node {
+        self.build_tab(self.tabs.get(&node.name).or(self.default_tab.as_ref()), node, report)
+    }
+
+    fn build_tab(&self, template: Option<&Node>, node: &Node, report: &mut Report<'_>) -> Node {
         let mut budget = MAX_NODES;
-        let template = self.tabs.get(&node.name).or(self.default_tab.as_ref());
+        let template = template.filter(|template| self.reserve(template, node, report));
         let mut tab = template.map_or_else(|| node.clone(), |t| overlay(t, node, "tab"));
         tab.name = "tab".to_owned();
         self.expand(&mut tab, 0, &mut budget, report);
         if budget == 0 {
             too_large(node, report);
         }
+        if budget == 0 || self.expanded_bytes.get() > MAX_EXPANDED_BYTES {
+            // Unexpanded templates would be reported as unknown names.
+            tab.children.clear();
+        }
         tab
+    }
+
+    /// Counts one use of a template, and returns whether it is within the limit. Reports the first that is not.
+    fn reserve(&self, template: &Node, use_site: &Node, report: &mut Report<'_>) -> bool {
+        let before = self.expanded_bytes.get();
+        let after = before + template.span.len();
+        self.expanded_bytes.set(after);
+        if (before..after).contains(&MAX_EXPANDED_BYTES) {
+            let message = format!("the templates of this layout expand to more than {MAX_EXPANDED_BYTES} bytes");
+            report.error(use_site.name_span.clone(), message, None);
+        }
+        after <= MAX_EXPANDED_BYTES
     }
 
     fn expand(&self, node: &mut Node, depth: usize, budget: &mut usize, report: &mut Report<'_>) {
@@ -103,6 +120,9 @@ impl Templates {
                     // An empty pane, so that the name is not reported again.
                     "pane".clone_into(&mut child.name);
                     *budget = 1;
+                    return;
+                }
+                if !self.reserve(template, child, report) {
                     return;
                 }
                 *child = overlay(template, child, "pane");

@@ -521,3 +521,17 @@ proptest! {
         prop_assert_eq!(loaded.layout.unwrap(), layout, "{}", text);
     }
 }
+
+#[test]
+fn template_expansion_is_bounded_across_tabs() {
+    let text = format!(
+        "layout {{ default_tab_template cwd=\"{}\"; {} }}",
+        "a".repeat(30_000),
+        "tab;".repeat(200)
+    );
+    let errors = parse_layout(&text, "t").unwrap_err();
+    assert_eq!(
+        errors[0].message,
+        "the templates of this layout expand to more than 2097152 bytes"
+    );
+}

@@ -410,7 +410,8 @@ fn reference(s: &str) -> Option<(usize, &str, usize)> {
         if close > 0 && inner.get(close..)?.starts_with("}}") {
             return Some((start, inner.get(..close)?, start + 2 + close + 2));
         }
-        from = start + 1;
+        // Every `{{` before this brace would end at it too.
+        from = start + 2 + close;
     }
 }
 

@@ -143,11 +143,12 @@ fn event(entry: &Entry<'_>) -> Value {
     event
 }
 
-/// Puts a field in its place: dots in its name are objects in objects.
+/// Puts a field in its place: dots in its name are objects in objects. A name that would nest too deep stays whole.
 fn insert(object: &mut Map<String, Json>, name: &str, value: Json) {
     if let Some((first, rest)) = name.split_once('.')
         && !first.is_empty()
         && !rest.is_empty()
+        && name.split('.').nth(qd_logs_limits::MAX_DEPTH).is_none()
         && let Json::Object(inner) = object.entry(first).or_insert_with(|| Json::Object(Map::new()))
     {
         return insert(inner, rest, value);

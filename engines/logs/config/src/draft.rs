@@ -1,5 +1,6 @@
 //! Several files to one configuration: merging, conflicts, and reading the result.
 
+use std::collections::HashMap;
 use std::path::Path;
 
 use indexmap::IndexMap;
@@ -45,6 +46,9 @@ const OTHER_KEYS: [&str; 7] = [
 
 const ROLES: [Role; 4] = [Role::Source, Role::Transform, Role::Sink, Role::EnrichmentTable];
 
+/// The limit on each of sources, transforms, sinks and enrichment tables.
+const MAX_COMPONENTS: usize = 10_000;
+
 type Section = IndexMap<String, (Key, Node)>;
 
 /// A configuration that files are still added to.
@@ -54,6 +58,8 @@ pub(crate) struct Draft {
     sections: IndexMap<Role, Section>,
     secret: Section,
     tests: Vec<Node>,
+    /// The index in `tests` of the first test of each name.
+    test_index: HashMap<String, usize>,
     errors: Vec<ConfigError>,
     warnings: Vec<ConfigError>,
 }
@@ -99,6 +105,8 @@ impl Draft {
                     .within("provider")
                 }),
                 name if GLOBAL_KEYS.contains(&name) => self.global(key, node),
+                // Further errors would not be shown.
+                _ if self.errors.len() > qd_tree::MAX_ERRORS => {}
                 name => {
                     let error = ConfigError::new(format!("unknown key `{name}` at the top of a configuration"))
                         .suggest(nearest(name, GLOBAL_KEYS.into_iter().chain(OTHER_KEYS)))
@@ -131,10 +139,8 @@ impl Draft {
 
     pub(crate) fn test(&mut self, node: Node) {
         let name = node.get("name").and_then(Node::as_str);
-        let first = self
-            .tests
-            .iter()
-            .find(|t| name.is_some() && t.get("name").and_then(Node::as_str) == name);
+        let index = name.map(|name| *self.test_index.entry(name.to_owned()).or_insert(self.tests.len()));
+        let first = index.and_then(|at| self.tests.get(at));
         if let (Some(first), Some(name)) = (first, name) {
             self.errors.push(
                 ConfigError::new(format!("there are two tests with the name `{name}`"))
@@ -206,7 +212,13 @@ impl Draft {
         };
         let mut read = |role: Role| -> IndexMap<ComponentId, ComponentSpec> {
             let mut specs = IndexMap::new();
-            for (name, (key, node)) in self.sections.swap_remove(&role).unwrap_or_default() {
+            let section = self.sections.swap_remove(&role).unwrap_or_default();
+            if let Some((_, (key, _))) = section.get_index(MAX_COMPONENTS) {
+                let message = format!("too many {}: the limit is {MAX_COMPONENTS}", role.section());
+                errors.push(ConfigError::new(message).at(key.span));
+                return specs;
+            }
+            for (name, (key, node)) in section {
                 match component(role, &key, node, &mut self.warnings) {
                     Ok(spec) => {
                         specs.insert(ComponentId::from(name.as_str()), spec);
@@ -355,6 +367,10 @@ fn insert(section: &mut Section, what: &str, key: Key, node: Node, errors: &mut 
     }
 }
 
+fn key_index(entries: &[(Key, Node)]) -> HashMap<String, usize> {
+    entries.iter().map(|(key, _)| key.name.clone()).zip(0..).collect()
+}
+
 /// Merges a global option of one file into that of the files before it.
 fn merge_global(path: &str, mine_key: &Key, mine: &mut Node, key: &Key, other: Node, errors: &mut Vec<ConfigError>) {
     // `acknowledgements: true` is `acknowledgements: {enabled: true}`.
@@ -371,8 +387,9 @@ fn merge_global(path: &str, mine_key: &Key, mine: &mut Node, key: &Key, other: N
     let span = mine.span;
     match (&mut mine.value, other.value) {
         (NodeValue::Table(entries), NodeValue::Table(more)) if tables.contains(&path) => {
+            let index = key_index(entries);
             for (key, node) in more {
-                match entries.iter_mut().find(|(k, _)| k.name == key.name) {
+                match index.get(&key.name).and_then(|at| entries.get_mut(*at)) {
                     Some((mine_key, mine)) => {
                         merge_global(&format!("{path}.{}", key.name), mine_key, mine, &key, node, errors);
                     }
@@ -441,8 +458,9 @@ pub(crate) fn merge_tree(path: &str, mine: &mut Node, other: Node) -> Result<(),
     let (kind, span) = (mine.kind(), mine.span);
     match (&mut mine.value, other.value) {
         (NodeValue::Table(entries), NodeValue::Table(more)) => {
+            let index = key_index(entries);
             for (key, node) in more {
-                match entries.iter_mut().find(|(k, _)| k.name == key.name) {
+                match index.get(&key.name).and_then(|at| entries.get_mut(*at)) {
                     Some((_, mine)) => merge_tree(&format!("{path}.{}", key.name), mine, node)?,
                     None => entries.push((key, node)),
                 }

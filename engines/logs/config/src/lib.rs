@@ -21,7 +21,7 @@ pub use load::{
 };
 pub use qd_tree::{
     ConfigError, Diagnostic, FileId, Files, Format, Key, MAX_DEPTH, MAX_FILE_BYTES, MAX_NODES, Node, NodeValue,
-    Position, Span, carry, decode, decode_all, nearest, parse,
+    Position, Span, carry, decode, decode_all, limit_errors, nearest, parse,
 };
 pub use resolve::{Edge, Graph, OutputId, OutputsOf, resolve, resolve_for_tests};
 pub use schema::{

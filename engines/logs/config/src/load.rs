@@ -6,7 +6,6 @@
 
 use std::collections::HashMap;
 use std::fs;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use indexmap::IndexMap;
@@ -15,7 +14,7 @@ use crate::draft::{Draft, merge_tree};
 use crate::interpolate::{self, Mapped};
 use crate::schema::{Config, Role};
 use crate::{ConfigError, FileId, Files, Key, Node, NodeValue, secrets};
-use qd_tree::{Format, MAX_FILE_BYTES};
+use qd_tree::{Format, MAX_FILE_BYTES, limit_errors};
 
 /// The file that is read when none is named.
 pub const DEFAULT_PATH: &str = "/etc/vector/vector.yaml";
@@ -226,19 +225,10 @@ impl<'a> Loader<'a> {
 
     fn read(&mut self, path: &Path, format: Format) -> Option<usize> {
         let name = path.display().to_string();
-        let mut bytes = Vec::new();
-        let read = fs::File::open(path).and_then(|f| f.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes));
-        if let Err(e) = read {
-            self.errors.push(ConfigError::new(format!("cannot read {name}: {e}")));
-            return None;
-        }
-        match String::from_utf8(bytes) {
+        match qd_os::input::read_text(path, MAX_FILE_BYTES) {
             Ok(text) => self.add(name, text, format),
             Err(e) => {
-                self.errors.push(ConfigError::new(format!(
-                    "{name} is not UTF-8: byte {} does not belong there",
-                    e.utf8_error().valid_up_to()
-                )));
+                self.errors.push(ConfigError::new(format!("cannot read {name}: {e}")));
                 None
             }
         }
@@ -477,21 +467,15 @@ impl<'a> Loader<'a> {
         }
         let (config, found, warnings) = self.draft(&trees).finish(self.options.allow_empty);
         errors.extend(found);
-        let mut seen: Vec<ConfigError> = Vec::new();
-        for error in errors {
-            if !seen.contains(&error) {
-                seen.push(error);
-            }
-        }
-        if seen.is_empty() {
+        if errors.is_empty() {
             Ok(Loaded {
                 config,
                 files: self.files,
-                warnings,
+                warnings: limit_errors(warnings),
             })
         } else {
             Err(LoadFailed {
-                errors: seen,
+                errors: limit_errors(errors),
                 files: self.files,
                 config: Box::new(config),
             })

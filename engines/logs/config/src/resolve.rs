@@ -3,6 +3,7 @@
 use std::collections::{HashMap, HashSet};
 
 use indexmap::{IndexMap, IndexSet};
+use qd_tree::{MAX_ERRORS, limit_errors};
 
 use crate::schema::{ComponentId, ComponentSpec, Config, Role, WildcardMatching};
 use crate::{ConfigError, nearest};
@@ -249,7 +250,13 @@ impl<'a> Resolver<'a> {
                     None => input.text == name,
                 };
                 let mut matched = false;
-                for (name, output) in &outputs {
+                // A plain name needs no scan of all outputs.
+                let candidates = if pattern_only(&input.text) {
+                    0..outputs.len()
+                } else {
+                    outputs.get_index_of(&input.text).map_or(0..0, |at| at..at + 1)
+                };
+                for (name, output) in &outputs[candidates] {
                     if !matches(name) || name.as_str() == spec.id.as_str() && pattern_only(&input.text) {
                         continue;
                     }
@@ -272,7 +279,7 @@ impl<'a> Resolver<'a> {
                         });
                     }
                 }
-                if !matched && strictness == Strictness::All {
+                if !matched && strictness == Strictness::All && self.errors.len() <= MAX_ERRORS {
                     self.unmatched(spec, input, &outputs);
                 }
             }
@@ -357,7 +364,7 @@ impl<'a> Resolver<'a> {
 
     fn check_tests(&mut self) {
         let mut errors = Vec::new();
-        let names: Vec<String> = self.graph.outputs.values().flatten().map(ToString::to_string).collect();
+        let names: IndexSet<String> = self.graph.outputs.values().flatten().map(ToString::to_string).collect();
         for test in &self.config.tests {
             let expected = test.outputs.iter().flat_map(|o| &o.extract_from.0);
             for (key, name) in expected
@@ -376,7 +383,7 @@ impl<'a> Resolver<'a> {
                     test.name
                 ))
                 .at(test.span);
-                if !names.contains(name) {
+                if !names.contains(name) && errors.len() <= MAX_ERRORS {
                     error.suggestion = nearest(name, names.iter().map(String::as_str));
                 }
                 errors.push(error);
@@ -447,7 +454,7 @@ impl<'a> Resolver<'a> {
         if self.errors.is_empty() {
             Ok(self.graph)
         } else {
-            Err(self.errors)
+            Err(limit_errors(self.errors))
         }
     }
 }

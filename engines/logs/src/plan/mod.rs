@@ -240,7 +240,12 @@ impl Plan {
                 errors.extend(more.into_iter().map(|e| place(config, e)));
             }
         }
-        if errors.is_empty() { Ok(plan) } else { Err(errors) }
+        plan.warnings = qd_logs_config::limit_errors(plan.warnings);
+        if errors.is_empty() {
+            Ok(plan)
+        } else {
+            Err(qd_logs_config::limit_errors(errors))
+        }
     }
 
     /// Loads the enrichment tables. Blocks while their files are read.
@@ -268,7 +273,14 @@ impl Plan {
             }
         };
         self.warnings.extend(graph.warnings().iter().cloned());
-        let inputs = |id: &str| -> Inputs { graph.inputs_of(id).map(OutputId::from).collect() };
+        let mut by_consumer: IndexMap<&str, Inputs> = IndexMap::new();
+        for edge in graph.edges() {
+            by_consumer
+                .entry(edge.to.as_str())
+                .or_default()
+                .push(OutputId::from(&edge.from));
+        }
+        let inputs = |id: &str| by_consumer.get(id).cloned().unwrap_or_default();
         for (id, t) in &mut self.transforms {
             t.inputs = inputs(id);
         }

@@ -133,10 +133,10 @@ pub(crate) fn globals_of(config: &Config, errors: &mut Vec<ConfigError>) -> Glob
             return None;
         }
         // A leading dot is how paths into an event are mostly written.
-        match vrl::path::parse_value_path(text.strip_prefix('.').unwrap_or(text)) {
+        match qd_logs_limits::parse_value_path(text.strip_prefix('.').unwrap_or(text)) {
             Ok(path) => Some(path),
-            Err(_) => {
-                let mut e = ConfigError::new(format!("`{text}` is not a path to a field"));
+            Err(cause) => {
+                let mut e = ConfigError::new(format!("`{text}` is not a path to a field: {cause}"));
                 e.path = vec!["log_schema".to_owned(), name.to_owned()];
                 errors.push(e);
                 None

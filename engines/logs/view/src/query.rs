@@ -14,8 +14,20 @@ use crate::format::FieldValue;
 use crate::row::Row;
 use crate::view::View;
 
+/// The limit on the length of an SQL statement.
+const MAX_STATEMENT_BYTES: usize = 1 << 20;
+
+/// SQLite recurses over chains of subqueries without a limit, so it gets stack in proportion to the statement.
+const SQL_STACK_PER_BYTE: usize = 256;
+
 /// How many different groups are counted; the rest is counted together.
 pub const MAX_GROUPS: usize = 100_000;
+
+/// The limit on the size of the result of an SQL query.
+const MAX_RESULT_BYTES: usize = 256 << 20;
+
+/// The limit on SQLite's memory, for all connections of the process together.
+const MAX_SQL_HEAP_BYTES: usize = 1 << 30;
 
 /// A table of results.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -165,11 +177,19 @@ impl View {
                 "only statements that read are run: select, with, values, explain".to_owned(),
             ));
         }
+        if statement.len() > MAX_STATEMENT_BYTES {
+            return Err(Error::Sql(format!(
+                "the statement is longer than {MAX_STATEMENT_BYTES} bytes"
+            )));
+        }
         let until = Instant::now() + limits.time;
         // The empty name is a private database in a temporary file, which SQLite deletes.
         let mut database = Connection::open("").map_err(wrong)?;
         database
             .execute_batch("pragma journal_mode = off; pragma synchronous = off; pragma cache_size = -16384")
+            .map_err(wrong)?;
+        database
+            .pragma_update(None, "hard_heap_limit", MAX_SQL_HEAP_BYTES as i64)
             .map_err(wrong)?;
         let fields = self.sql_fields(statement)?;
         let list: String = fields
@@ -201,7 +221,8 @@ impl View {
                     handle.interrupt();
                 }
             });
-        let result = run(&database, statement, limits.results);
+        let stack = (8 << 20) + statement.len() * SQL_STACK_PER_BYTE;
+        let result = stacker::grow(stack, || run(&database, statement, limits.results));
         drop(done);
         if let Ok(guard) = guard {
             let _ = guard.join();
@@ -210,6 +231,10 @@ impl View {
             Some(rusqlite::ErrorCode::OperationInterrupted) => {
                 Error::Sql(format!("it took longer than {:?}", limits.time))
             }
+            Some(rusqlite::ErrorCode::OutOfMemory) => Error::Sql(format!(
+                "the query needs more than {} MiB of memory",
+                MAX_SQL_HEAP_BYTES >> 20
+            )),
             _ => wrong(error),
         })?;
         if more {
@@ -334,10 +359,19 @@ fn run(database: &Connection, statement: &str, most: usize) -> rusqlite::Result<
     };
     let count = table.columns.len();
     let mut rows = prepared.query([])?;
+    let mut bytes = 0;
     while let Some(row) = rows.next()? {
         if table.rows.len() == most {
             table.note = Some(format!("only the first {most} rows are given"));
             break;
+        }
+        for column in 0..count {
+            bytes += size_of::<Value>() + row.get_ref(column)?.as_bytes().map_or(0, <[u8]>::len);
+        }
+        if bytes > MAX_RESULT_BYTES {
+            let message = format!("the result is larger than {} MiB", MAX_RESULT_BYTES >> 20);
+            let code = rusqlite::ffi::Error::new(rusqlite::ffi::SQLITE_TOOBIG);
+            return Err(rusqlite::Error::SqliteFailure(code, Some(message)));
         }
         let cell = |n| -> rusqlite::Result<Value> {
             Ok(match row.get_ref(n)? {

@@ -91,7 +91,7 @@ impl Condition {
     /// VRL's diagnostics, and programs that don't return a boolean.
     pub fn vrl(source: &str) -> Result<Condition, BuildError> {
         let program = Program::compile_condition(source).map_err(|e| BuildError::new(e.0))?;
-        let native = Test::recognise(source);
+        let native = qd_logs_limits::with_compiler_stack(|| Test::recognise(source));
         Ok(Condition(Arc::new(Kind::Vrl(Box::new(Vrl { program, native })))))
     }
 

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use qd_logs_limits::{compile, with_compiler_stack};
 use qd_logs_model::{Globals, LogEvent, Metric, Value};
 use vrl::{
     compiler::{
-        CompileConfig, ExpressionError, Target, TimeZone, TypeState, compile_with_state,
+        CompileConfig, ExpressionError, Target, TimeZone, TypeState,
         runtime::{Runtime, Terminate},
         state::ExternalEnv,
     },
@@ -87,7 +88,7 @@ impl Options {
 /// A compiled program.
 #[derive(Debug, Clone)]
 pub struct Program {
-    program: vrl::compiler::Program,
+    program: Arc<vrl::compiler::Program>,
     source: Arc<str>,
     timezone: TimeZone,
     warnings: Option<String>,
@@ -147,7 +148,7 @@ impl Program {
             config
         };
         let program = Program::with(source, None, &TypeState::default(), &config)?;
-        if !program.program.final_type_info().result.is_boolean() {
+        if !with_compiler_stack(|| program.program.final_type_info().result.is_boolean()) {
             return Err(CompileError("VRL conditions must return a boolean.".to_owned()));
         }
         Ok(program)
@@ -163,12 +164,12 @@ impl Program {
     ) -> Result<Program, CompileError> {
         let timezone = timezone(zone).map_err(CompileError)?;
         let mut remarks = String::new();
-        let compiled = compile_with_state(source, &functions::all(), state, config()).or_else(|refused| {
-            let refused = || CompileError(render(source, refused));
+        let compiled = compile(source, functions::all(), state, config).or_else(|refused| {
+            let refused = || CompileError(refused.to_string());
             if !functions::may_be_older(source) {
                 return Err(refused());
             }
-            let compiled = compile_with_state(source, &functions::older(), state, config()).map_err(|_| refused())?;
+            let compiled = compile(source, functions::older(), state, config).map_err(|_| refused())?;
             remarks.push_str(OLDER);
             Ok(compiled)
         })?;
@@ -177,7 +178,7 @@ impl Program {
         }
         let warnings = (!remarks.is_empty()).then_some(remarks);
         Ok(Program {
-            program: compiled.program,
+            program: Arc::new(compiled.program),
             source: source.into(),
             timezone,
             warnings,
@@ -211,9 +212,7 @@ impl Program {
 
     /// Runs on any target, with a runtime whose variables are kept.
     pub(crate) fn resolve(&self, runtime: &mut Runtime, target: &mut dyn Target) -> Result<Value, RunError> {
-        runtime
-            .resolve(target, &self.program, &self.timezone)
-            .map_err(RunError::from)
+        qd_logs_limits::run(runtime, target, &self.program, &self.timezone).map_err(RunError::from)
     }
 
     /// Runs on a log event; the result is that of the last expression. The event keeps what was written before an error.

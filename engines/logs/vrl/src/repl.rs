@@ -69,7 +69,7 @@ impl Repl {
         let program = Program::with(line, self.zone.as_deref(), &self.state, &config).map_err(|CompileError(e)| e)?;
         let result = program.resolve(&mut self.runtime, &mut LogTarget(&mut self.event));
         // What was assigned before an error is there, and is known to be.
-        self.state = program.inner().final_type_info().state;
+        self.state = qd_logs_limits::with_compiler_stack(|| program.inner().final_type_info().state);
         result.map(Some).map_err(|e| e.message)
     }
 }

@@ -4,12 +4,15 @@
 //! in base 2, 8, 10 and 16, numbers with a fraction or an exponent, and everything else is text, `yes`, `on` and `012`
 //! included.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use saphyr_parser::{Event, Parser, ScalarStyle, StrInput, Tag};
 
 use super::{MAX_DEPTH, MAX_NODES, duplicate, float, too_deep, too_large, too_many};
 use crate::{ConfigError, FileId, Key, Node, NodeValue, Span};
+
+/// The limit on text that anchors and aliases copy.
+const MAX_COPIED_BYTES: usize = 64 << 20;
 
 pub(super) fn parse(text: &str, file: FileId) -> Result<Node, ConfigError> {
     let body = text.strip_prefix('\u{feff}').unwrap_or(text);
@@ -25,6 +28,7 @@ pub(super) fn parse(text: &str, file: FileId) -> Result<Node, ConfigError> {
         places,
         anchors: HashMap::new(),
         nodes: 0,
+        copied_bytes: 0,
     };
     composer.document()
 }
@@ -105,6 +109,7 @@ struct Composer<'a> {
     places: Places<'a>,
     anchors: HashMap<usize, Anchored>,
     nodes: usize,
+    copied_bytes: usize,
 }
 
 impl<'a> Composer<'a> {
@@ -161,7 +166,7 @@ impl<'a> Composer<'a> {
                 if self.nodes.saturating_add(more) > MAX_NODES {
                     return Err(too_many().at(Some(span)));
                 }
-                let mut node = node.clone();
+                let mut node = copy(node, &mut self.copied_bytes, span)?;
                 node.span = Some(span);
                 // Depth was checked where the anchor stands; below an alias it adds up.
                 if depth.saturating_add(height(&node)) > MAX_DEPTH {
@@ -219,7 +224,7 @@ impl<'a> Composer<'a> {
             self.anchors.insert(
                 anchor,
                 Anchored {
-                    node: node.clone(),
+                    node: copy(&node, &mut self.copied_bytes, span)?,
                     nodes,
                 },
             );
@@ -263,6 +268,28 @@ fn join(start: Span, end: Span, last: Option<Span>) -> Span {
     }
 }
 
+/// Clones a node for an anchor or alias, and adds the size of its text to `copied_bytes`.
+fn copy(node: &Node, copied_bytes: &mut usize, span: Span) -> Result<Node, ConfigError> {
+    *copied_bytes += text_bytes(node);
+    if *copied_bytes > MAX_COPIED_BYTES {
+        let message = format!("anchors and aliases expand to more than {MAX_COPIED_BYTES} bytes");
+        return Err(ConfigError::new(message).at(Some(span)));
+    }
+    Ok(node.clone())
+}
+
+fn text_bytes(node: &Node) -> usize {
+    match &node.value {
+        NodeValue::String(text) => text.len(),
+        NodeValue::Array(items) => items.iter().map(text_bytes).sum(),
+        NodeValue::Table(entries) => entries
+            .iter()
+            .map(|(key, value)| key.name.len() + text_bytes(value))
+            .sum(),
+        _ => 0,
+    }
+}
+
 fn height(node: &Node) -> usize {
     match &node.value {
         NodeValue::Array(items) => 1 + items.iter().map(height).max().unwrap_or(0),
@@ -280,10 +307,11 @@ fn merge(mut entries: Vec<(Key, Node)>) -> Result<Vec<(Key, Node)>, ConfigError>
     let refuse = |node: &Node| {
         ConfigError::new(format!("`<<` merges a table or a list of tables, not {}", node.kind())).at(node.span)
     };
+    let mut names: HashSet<String> = entries.iter().map(|(key, _)| key.name.clone()).collect();
     let mut add = |node: Node| match node.value {
         NodeValue::Table(inner) => {
             for (key, value) in inner {
-                if !entries.iter().any(|(k, _)| k.name == key.name) {
+                if names.insert(key.name.clone()) {
                     entries.push((key, value));
                 }
             }

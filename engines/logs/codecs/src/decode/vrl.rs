@@ -6,7 +6,6 @@ use bytes::Bytes;
 use qd_logs_model::{BuildError, LogSchema, Value};
 use vrl::{
     compiler::{TargetValue, TimeZone, runtime::Runtime},
-    diagnostic::Formatter,
     value::{ObjectMap, Secrets},
 };
 
@@ -36,8 +35,8 @@ impl Program {
             Some(name) => TimeZone::parse(name)
                 .ok_or_else(|| BuildError::of("decoding.vrl.timezone", format!("unknown time zone `{name}`")))?,
         };
-        let compiled = vrl::compiler::compile(source, &vrl::stdlib::all())
-            .map_err(|found| BuildError::of("decoding.vrl.source", Formatter::new(source, found).to_string()))?;
+        let compiled = qd_logs_limits::compile(source, vrl::stdlib::all(), &Default::default(), &Default::default)
+            .map_err(|found| BuildError::of("decoding.vrl.source", found.to_string()))?;
         Ok(Program {
             program: Arc::new(compiled.program),
             zone,
@@ -52,8 +51,7 @@ impl Program {
             metadata: Value::Object(ObjectMap::new()),
             secrets: Secrets::default(),
         };
-        Runtime::default()
-            .resolve(&mut target, &self.program, &self.zone)
+        qd_logs_limits::run(&mut Runtime::default(), &mut target, &self.program, &self.zone)
             .map_err(|e| e.to_string())?;
         let values = match target.value {
             Value::Array(values) => values,

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use qd_logs_limits::parse_value_path;
 use qd_logs_model::{BuildError, Context, LogSchema, Value};
 use serde::{Deserialize, Deserializer, de};
-use vrl::path::{OwnedValuePath, parse_value_path};
+use vrl::path::OwnedValuePath;
 
 /// Where a source puts something; the empty text in a configuration suppresses it.
 #[derive(Debug, Clone, PartialEq, Default)]

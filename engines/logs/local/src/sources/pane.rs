@@ -85,7 +85,7 @@ impl Pane {
         let schema = &self.cx.globals.log_schema;
         let mut event = Value::Object(Default::default());
         for (name, v) in record.fields() {
-            let mut parts = name.split('.');
+            let mut parts = name.splitn(qd_logs_limits::MAX_DEPTH, '.');
             let mut path = OwnedValuePath::single_field(parts.next().unwrap_or_default());
             for part in parts {
                 path = path.with_field_appended(part);

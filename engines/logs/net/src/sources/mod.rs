@@ -10,13 +10,14 @@ use std::sync::{Arc, atomic::AtomicBool};
 use ::http::{HeaderMap, HeaderValue};
 use chrono::{DateTime, Utc};
 use qd_logs_config::{ConfigError, Node, carry};
+use qd_logs_limits::parse_value_path;
 use qd_logs_model::{
     Batch, BuildError, Closed, Context, Counter, Delivery, Entry, Finalizers, LogEvent, LogSchema, SourceConfig,
     SourceOut, Token, Value,
 };
 use serde::{Deserialize, Deserializer};
 use tokio::sync::oneshot;
-use vrl::path::{OwnedValuePath, parse_value_path};
+use vrl::path::OwnedValuePath;
 
 /// Reads a source's configuration as its type.
 fn read<T: SourceConfig + serde::de::DeserializeOwned + 'static>(
@@ -75,7 +76,7 @@ impl<'de> Deserialize<'de> for OptionalPath {
         let path = text.strip_prefix('.').unwrap_or(&text);
         parse_value_path(path)
             .map(|p| OptionalPath(Some(p)))
-            .map_err(|_| carry(ConfigError::new(format!("`{text}` is no path to a field"))))
+            .map_err(|e| carry(ConfigError::new(format!("`{text}` is no path to a field: {e}"))))
     }
 }
 

@@ -97,7 +97,7 @@ impl TransformConfig for RemapConfig {
             );
         }
         Ok(Box::new(Remap {
-            plan: Plan::recognise(&source),
+            plan: qd_logs_limits::with_compiler_stack(|| Plan::recognise(&source)),
             vrl: Vrl {
                 program,
                 drop_on_error: self.drop_on_error,
@@ -201,9 +201,10 @@ impl Vrl {
         let mut event = event;
         match self.program.run(&mut event) {
             Ok(_) => split_root(event, &self.schema.message_key, done),
-            Err(e) => match (self.failed(&e), original) {
-                (Fate::Kept, Some(original)) => done.push(original),
-                (Fate::Rerouted, Some(mut original)) => {
+            // An infallible program can still exceed a limit. Its event continues as the program left it.
+            Err(e) => match (self.failed(&e), original.unwrap_or(event)) {
+                (Fate::Kept, original) => done.push(original),
+                (Fate::Rerouted, mut original) => {
                     if let Some(key) = &self.schema.metadata_key {
                         let why = self.why(&e);
                         let key = match kind {
@@ -214,7 +215,7 @@ impl Vrl {
                     }
                     dropped.push(original);
                 }
-                _ => {}
+                (Fate::Dropped, _) => {}
             },
         }
     }

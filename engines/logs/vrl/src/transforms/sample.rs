@@ -4,11 +4,12 @@ use std::{collections::HashMap, num::NonZeroU64};
 
 use qd_logs_codecs::{EventRef, Template};
 use qd_logs_config::Node;
+use qd_logs_limits::parse_value_path;
 use qd_logs_model::{
     Batch, BuildError, Context, InputKinds, LogBatch, OutputPort, Telemetry, Transform, TransformConfig, TransformOut,
     Value, telemetry::Intent,
 };
-use vrl::path::{OwnedTargetPath, OwnedValuePath, parse_value_path};
+use vrl::path::{OwnedTargetPath, OwnedValuePath};
 
 use super::{condition, events, keep, target_path, value_at};
 use crate::Condition;
@@ -93,7 +94,7 @@ impl TransformConfig for SampleConfig {
             None | Some("") => None,
             Some(p) => Some(
                 parse_value_path(p)
-                    .map_err(|_| BuildError::of("sample_rate_key", format!("`{p}` is no path of a field")))?,
+                    .map_err(|e| BuildError::of("sample_rate_key", format!("`{p}` is no path of a field: {e}")))?,
             ),
         };
         let group_by = self
