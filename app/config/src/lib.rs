@@ -28,7 +28,7 @@ pub use layout::{
     LoadedLayout, builtin_layout, builtin_layouts, load_arrangements, load_layout, parse_layout, write_layout,
 };
 pub use options::{Config, Hints, Toggle, options};
-pub use paths::{Paths, PathsError};
+pub use paths::{Paths, PathsError, account_home};
 
 use diagnostic::{Report, did_you_mean};
 

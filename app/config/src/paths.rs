@@ -5,6 +5,21 @@ use std::path::PathBuf;
 
 /// The directory's name below each XDG base directory.
 const NAME: &str = "quarterdeck";
+/// Stands in for a missing home directory. Not even root can create it.
+const NO_HOME: &str = "/proc/no-home";
+
+fn absolute(lookup: &dyn Fn(&str) -> Option<String>, variable: &str) -> Option<PathBuf> {
+    lookup(variable).map(PathBuf::from).filter(|path| path.is_absolute())
+}
+
+/// Returns this user's home directory according to `/etc/passwd`.
+#[must_use]
+pub fn account_home() -> Option<PathBuf> {
+    let uid = rustix::process::geteuid().as_raw().to_string();
+    let accounts = std::fs::read_to_string("/etc/passwd").ok()?;
+    let account = accounts.lines().find(|line| line.split(':').nth(2) == Some(&uid))?;
+    account.split(':').nth(5).map(PathBuf::from).filter(|path| path.is_absolute())
+}
 
 /// The directories of one person.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,19 +54,26 @@ impl Paths {
     /// # Errors
     /// When configuration or state have no place, see [`PathsError`].
     pub fn from_env(lookup: &dyn Fn(&str) -> Option<String>) -> Result<Self, PathsError> {
-        let absolute = |name: &str| lookup(name).map(PathBuf::from).filter(|p| p.is_absolute());
-        let below = |variable: &'static str, in_home: &str, what: &'static str| {
-            absolute(variable)
-                .or_else(|| absolute("HOME").map(|h| h.join(in_home)))
-                .map(|base| base.join(NAME))
-                .ok_or(PathsError::NoHome { what, variable })
-        };
+        for (variable, what) in [("XDG_CONFIG_HOME", "configuration"), ("XDG_STATE_HOME", "state")] {
+            if absolute(lookup, variable).is_none() && absolute(lookup, "HOME").is_none() {
+                return Err(PathsError::NoHome { what, variable });
+            }
+        }
+        Ok(Self::resolve(lookup))
+    }
+
+    /// As [`Paths::from_env`], but never fails. Without `HOME` the account's home directory is used, and without that a
+    /// directory that cannot exist: a session then runs on the defaults and reports that it stores nothing.
+    #[must_use]
+    pub fn resolve(lookup: &dyn Fn(&str) -> Option<String>) -> Self {
+        let home = || absolute(lookup, "HOME").or_else(account_home).unwrap_or_else(|| NO_HOME.into());
+        let below = |variable, in_home| absolute(lookup, variable).unwrap_or_else(|| home().join(in_home)).join(NAME);
         let temporary = || PathBuf::from(format!("/tmp/{NAME}-{}", rustix::process::getuid().as_raw()));
-        Ok(Self {
-            config_dir: below("XDG_CONFIG_HOME", ".config", "configuration")?,
-            state_dir: below("XDG_STATE_HOME", ".local/state", "state")?,
-            runtime_dir: absolute("XDG_RUNTIME_DIR").map_or_else(temporary, |base| base.join(NAME)),
-        })
+        Self {
+            config_dir: below("XDG_CONFIG_HOME", ".config"),
+            state_dir: below("XDG_STATE_HOME", ".local/state"),
+            runtime_dir: absolute(lookup, "XDG_RUNTIME_DIR").map_or_else(temporary, |base| base.join(NAME)),
+        }
     }
 
     /// The configuration file.

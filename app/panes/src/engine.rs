@@ -190,6 +190,14 @@ impl Factories {
         }
     }
 
+    /// Sets the directory for the control sockets of panes that are opened from now on.
+    pub fn set_socket_dir(&mut self, dir: &std::path::Path) {
+        self.surroundings.sockets = Some(dir.to_owned());
+        if let Some(engines) = self.engines.get_mut() {
+            engines.surroundings.sockets = Some(dir.to_owned());
+        }
+    }
+
     /// Where the records of all panes meet.
     #[must_use]
     pub fn bus(&self) -> &Arc<Bus> {

@@ -40,6 +40,9 @@ pub(crate) enum Command {
     Watch {
         /// The session.
         name: Option<String>,
+        /// The qd program on the other host, for a session named ssh://user@host/session.
+        #[arg(long, value_name = "PROGRAM", default_value = "qd")]
+        remote_qd: String,
     },
     /// Choose a session from a list: those that run, and those that were.
     Welcome,

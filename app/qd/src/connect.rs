@@ -1,7 +1,6 @@
 //! The commands that talk to sessions: find one, make one, attach, ask.
 
 use std::{
-    fs::OpenOptions,
     os::{fd::OwnedFd, unix::process::CommandExt},
     process::{Command, Stdio},
     time::{Duration, Instant},
@@ -9,7 +8,7 @@ use std::{
 
 use qd_config::Paths;
 use qd_proto::{ActionRequest, AttachMode, Make, Purpose, ServerMsg, SessionInfo};
-use qd_server::{SocketDir, SocketError};
+use qd_server::{SessionLog, SocketDir, SocketError};
 
 use crate::{
     Failure,
@@ -27,11 +26,18 @@ const SHUTDOWN: Duration = Duration::from_secs(30);
 
 /// The directories of this person.
 pub(crate) fn paths() -> Result<Paths, Failure> {
-    Paths::from_env(&|k| std::env::var(k).ok()).map_err(|e| Failure::of(&e))
+    Ok(Paths::resolve(&|k| std::env::var(k).ok()))
 }
 
 pub(crate) fn sockets() -> Result<SocketDir, Failure> {
-    SocketDir::open(&paths()?.runtime_dir).map_err(|e| Failure::of(&e))
+    Ok(SocketDir::for_user(&paths()?))
+}
+
+/// Returns the directory with the control sockets of one kind of engine, including those started in other logins.
+pub(crate) fn engine_sockets(kind: &str) -> Result<std::path::PathBuf, Failure> {
+    let dir = sockets()?;
+    dir.link_engines();
+    Ok(dir.path().join(kind))
 }
 
 /// The session this process runs in.
@@ -86,7 +92,7 @@ pub(crate) fn open(cli: &Cli) -> Result<(), Failure> {
 
 /// `qd attach`.
 pub(crate) fn attach(cli: &Cli, a: &AttachArgs) -> Result<(), Failure> {
-    if let Some((host, session)) = a.name.as_ref().and_then(|n| Host::parse(n, &a.remote_qd)) {
+    if let Some((host, session)) = a.name.as_ref().and_then(|n| Host::parse(n, &a.remote_qd, cli)) {
         return attach_there(cli, a, host, session, AttachMode::Interactive);
     }
     let dir = sockets()?;
@@ -139,14 +145,17 @@ fn attach_there(
     session: Option<String>,
     mode: AttachMode,
 ) -> Result<(), Failure> {
-    need_terminal()?;
     let make = if session.is_none() && mode == AttachMode::Interactive && !a.restore {
         Make::New
     } else {
         make_of(a)
     };
-    let name = session.unwrap_or_else(|| DEFAULT_SESSION.to_owned());
+    let name = session.or_else(|| cli.session.clone()).unwrap_or_else(|| DEFAULT_SESSION.to_owned());
     qd_server::check_name(&name).map_err(|e| Failure::usage(e.to_string()))?;
+    if a.create_background {
+        return host.create_background(&name, make);
+    }
+    need_terminal()?;
     not_nested(cli, &name)?;
     let shown = Shown {
         place: Place::There(host),
@@ -238,8 +247,8 @@ pub(crate) fn ensure(cli: &Cli, name: &str) -> Result<(), Failure> {
 }
 
 /// `qd watch`.
-pub(crate) fn watch(cli: &Cli, name: Option<&str>) -> Result<(), Failure> {
-    if let Some((host, session)) = name.and_then(|n| Host::parse(n, "qd")) {
+pub(crate) fn watch(cli: &Cli, name: Option<&str>, remote_qd: &str) -> Result<(), Failure> {
+    if let Some((host, session)) = name.and_then(|n| Host::parse(n, remote_qd, cli)) {
         return attach_there(cli, &AttachArgs::default(), host, session, AttachMode::ReadOnly);
     }
     need_terminal()?;
@@ -262,15 +271,25 @@ pub(crate) fn watch(cli: &Cli, name: Option<&str>) -> Result<(), Failure> {
 
 /// Starts a server for a name. The socket listens before the server runs, so whoever connects next is served.
 pub(crate) fn launch(cli: &Cli, dir: &SocketDir, name: &str, args: &ServerArgs) -> Result<(), Failure> {
+    crate::ensure_descriptors();
+    let scope = qd_server::logind::scope_command();
     let claim = dir.claim(name).map_err(|e| Failure::of(&e))?;
-    let log = log_file(name)?;
+    // The server reports a log that cannot be opened, and retries.
+    let log = SessionLog::open(&paths()?.state_dir, name).map_or_else(|_| Stdio::null(), Stdio::from);
     let exe = std::env::current_exe().map_err(|e| Failure::failed(format!("qd could not find its own binary: {e}")))?;
-    let mut command = Command::new(exe);
+    let mut command = if let Some(mut scope) = scope {
+        scope.arg(exe);
+        scope
+    } else {
+        let mut direct = Command::new(exe);
+        direct.arg0("qd");
+        direct
+    };
     let cli = Cli {
         session: Some(name.to_owned()),
         ..cli.clone()
     };
-    command.arg0("qd").args(serve::server_args(&cli, args, "hold"));
+    command.args(serve::server_args(&cli, args, "hold")).env_remove(crate::remote::CONFIG_VARIABLE);
     let Some((listener, lock)) = claim.into_parts() else {
         return Err(Failure::failed(
             "the session's socket could not be handed to its server",
@@ -279,23 +298,11 @@ pub(crate) fn launch(cli: &Cli, dir: &SocketDir, name: &str, args: &ServerArgs) 
     command
         .stdin(Stdio::from(OwnedFd::from(listener)))
         .stdout(Stdio::from(lock))
-        .stderr(Stdio::from(log));
+        .stderr(log);
     command
         .spawn()
         .map_err(|e| Failure::failed(format!("the session's server could not be started: {e}")))?;
     Ok(())
-}
-
-/// Where a session's server writes what it has to tell to no screen.
-pub(crate) fn log_file(name: &str) -> Result<std::fs::File, Failure> {
-    let dir = paths()?.state_dir.join("logs");
-    std::fs::create_dir_all(&dir).map_err(|e| Failure::failed(format!("{} could not be made: {e}", dir.display())))?;
-    let path = dir.join(format!("{name}.log"));
-    OpenOptions::new()
-        .create(true)
-        .append(true)
-        .open(&path)
-        .map_err(|e| Failure::failed(format!("{} could not be opened: {e}", path.display())))
 }
 
 fn infos(dir: &SocketDir) -> Result<Vec<SessionInfo>, Failure> {
@@ -369,8 +376,8 @@ pub(crate) fn kill(k: &KillArgs) -> Result<(), Failure> {
         dir.ask(&name, Purpose::Kill).map_err(|e| Failure::of(&e))?;
         // The server answers first and shuts down afterwards; the next command of a script may want the name.
         let deadline = Instant::now() + SHUTDOWN;
-        while dir.socket(&name).exists() && Instant::now() < deadline {
-            std::thread::sleep(Duration::from_millis(2));
+        while (dir.socket(&name).exists() || dir.connect(&name).is_ok()) && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(10));
         }
     }
     Ok(())

@@ -96,16 +96,9 @@ fn logs() -> Finding {
 }
 
 fn logout() -> Finding {
-    let logind = std::fs::read_to_string("/etc/systemd/logind.conf").unwrap_or_default();
-    match logind
-        .lines()
-        .any(|line| ["KillUserProcesses=yes", "KillUserProcesses=true"].contains(&line.trim()))
-    {
-        true => Warning(
-            "systemd ends your processes at logout: loginctl enable-linger, and systemd-run --scope --user qd"
-                .to_owned(),
-        ),
-        false => Well("logind.conf does not end sessions at logout".to_owned()),
+    match qd_server::logind::login_warning() {
+        Some(warning) => Warning(warning.to_owned()),
+        None => Well("sessions outlive a logout".to_owned()),
     }
 }
 
@@ -139,8 +132,8 @@ pub(crate) fn run(cli: &Cli) -> Result<(), Failure> {
         ("config", config),
         (
             "sockets",
-            connect::sockets().map_or_else(
-                |e| Failed(format!("{}; XDG_RUNTIME_DIR says where they are", e.text)),
+            qd_server::SocketDir::open(connect::sockets()?.path()).map_or_else(
+                |e| Failed(format!("{e}; XDG_RUNTIME_DIR says where they are")),
                 |dir| Well(dir.path().display().to_string()),
             ),
         ),

@@ -91,7 +91,7 @@ pub(crate) fn print(text: &str) {
 
 /// Writes a sentence to standard error.
 pub(crate) fn complain(text: &str) {
-    let _ = writeln!(std::io::stderr(), "qd: {}", text.trim_end());
+    let _ = writeln!(std::io::stderr(), "qd: {}", qd_os::text::escape_controls(text.trim_end()));
 }
 
 /// Raises the soft limit on open files to the hard one: the usual 1,024 is too few for many connections, files or VMs.
@@ -100,6 +100,15 @@ pub(crate) fn raise_descriptor_limit() {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
     // Each engine copes with running out of descriptors.
+    let _unchanged = setrlimit(Resource::Nofile, limit);
+}
+
+/// Raises a very low soft limit on open files to the usual 1,024. Shells inherit it, and `select` fails above that.
+pub(crate) fn ensure_descriptors() {
+    use rustix::process::{Resource, getrlimit, setrlimit};
+    let mut limit = getrlimit(Resource::Nofile);
+    let usual = limit.maximum.unwrap_or(u64::MAX).min(1024);
+    limit.current = limit.current.map(|current| current.max(usual));
     let _unchanged = setrlimit(Resource::Nofile, limit);
 }
 
@@ -121,7 +130,10 @@ fn main() -> ExitCode {
     if let Some(status) = vm::firecracker(std::env::args_os()) {
         return ExitCode::from(status);
     }
-    let cli = Cli::parse();
+    // A process that is started through /proc/self/exe would be named `exe`. Discovery also relies on this name.
+    let _unchanged = rustix::thread::set_name(c"qd");
+    let mut cli = Cli::parse();
+    cli.config = cli.config.or_else(remote::forwarded_config);
     let named = cli.config.as_ref().filter(|c| !c.exists());
     if let Some(missing) = named {
         complain(&format!("there is no configuration file {}", missing.display()));
@@ -134,7 +146,7 @@ fn main() -> ExitCode {
         Some(Command::Subscribe(s)) => listen::subscribe(&cli, &s),
         Some(Command::Pipe(p)) => listen::pipe(&cli, p),
         Some(Command::Bridge(b)) => remote::bridge(&cli, &b),
-        Some(Command::Watch { name }) => connect::watch(&cli, name.as_deref()),
+        Some(Command::Watch { name, remote_qd }) => connect::watch(&cli, name.as_deref(), &remote_qd),
         Some(Command::Ls(l)) => connect::list(&l),
         Some(Command::Kill(k)) => connect::kill(&k),
         Some(Command::Upgrade(u)) => upgrade::run(&u),

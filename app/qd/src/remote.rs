@@ -5,12 +5,17 @@ use std::{
     io::{Read, Write},
     net::Shutdown,
     os::{fd::OwnedFd, unix::net::UnixStream},
+    path::PathBuf,
     process::{Child, Command, Stdio},
 };
 
-use qd_proto::{Make, Purpose};
+use qd_os::text::{escape_controls, shell_quote};
+use qd_proto::{Hello, Make, Purpose};
 use qd_server::{SocketDir, SocketError};
-use rustix::event::{PollFd, PollFlags, poll};
+use rustix::{
+    event::{PollFd, PollFlags, Timespec, poll},
+    net::{RecvFlags, recv},
+};
 
 use crate::{
     Failure,
@@ -21,6 +26,10 @@ use crate::{
 /// What the bridge ends with when there is no such session.
 const MISSING: u8 = 3;
 const SCHEME: &str = "ssh://";
+/// Carries `--config` to the other host. Unlike the flag, it is ignored where the file does not exist.
+pub(crate) const CONFIG_VARIABLE: &str = "QD_FORWARDED_CONFIG";
+/// Bytes that a remote shell may print before qd starts.
+const MAX_PREAMBLE: usize = 1 << 20;
 
 /// Why a session on another host was not reached.
 pub(crate) enum Lost {
@@ -34,19 +43,19 @@ pub(crate) enum Lost {
 pub(crate) struct Host {
     /// `ssh://user@host:port`, as ssh takes it.
     address: String,
-    /// The program there.
-    program: String,
+    /// The remote shell command, up to qd's subcommand.
+    command: String,
     child: Option<Child>,
 }
 
 impl Host {
     /// The host and the session of `ssh://user@host:port/session`; `None` when it is a session's name.
-    pub(crate) fn parse(text: &str, program: &str) -> Option<(Self, Option<String>)> {
+    pub(crate) fn parse(text: &str, program: &str, cli: &Cli) -> Option<(Self, Option<String>)> {
         let rest = text.strip_prefix(SCHEME)?;
         let (host, session) = rest.split_once('/').unwrap_or((rest, ""));
         let host = Self {
             address: format!("{SCHEME}{host}"),
-            program: program.to_owned(),
+            command: remote_command(program, cli),
             child: None,
         };
         Some((host, Some(session.to_owned()).filter(|s| !s.is_empty())))
@@ -68,32 +77,22 @@ impl Host {
             Make::New => " --create",
             Make::Past => " --restore",
         };
-        let mut child = Command::new("ssh")
-            .args(["-T", "-e", "none"])
-            // A link that is cut without a word is found out.
-            .args([
-                "-o",
-                "ServerAliveInterval=3",
-                "-o",
-                "ServerAliveCountMax=3",
-                "-o",
-                "ConnectTimeout=15",
-            ])
-            .args(["--", &self.address])
-            // The name has no sign that means anything to a shell.
-            .arg(format!("exec {} bridge{how} {session}", self.program))
+        let mut child = self.ssh(&format!("bridge{how}"), session)
             .stdin(Stdio::from(OwnedFd::from(theirs)))
             .stdout(Stdio::from(OwnedFd::from(theirs_too)))
             .spawn()
             .map_err(failed)?;
         // The greeting comes when ssh is through with its questions.
-        let mut fds = [PollFd::new(&ours, PollFlags::IN)];
-        while matches!(poll(&mut fds, None), Err(rustix::io::Errno::INTR)) {}
-        let mut first = [0];
-        let there = rustix::net::recv(&ours, &mut first, rustix::net::RecvFlags::PEEK).is_ok_and(|(n, _)| n > 0);
-        if there {
-            self.child = Some(child);
-            return Ok(ours);
+        match skip_preamble(&ours, &mut std::io::stderr()) {
+            Ok(true) => {
+                self.child = Some(child);
+                return Ok(ours);
+            }
+            Err(e) if e.kind() == std::io::ErrorKind::InvalidData => {
+                self.child = Some(child);
+                return Err(Lost::Session(format!("cannot attach to {}: {e}", self.name())));
+            }
+            Ok(false) | Err(_) => {}
         }
         let status = child.wait().ok().and_then(|s| s.code());
         // The other end has said why on standard error.
@@ -102,6 +101,29 @@ impl Host {
             Some(255) | None => Lost::Link(why),
             _ => Lost::Session(why),
         })
+    }
+
+    /// Starts a session there without attaching.
+    pub(crate) fn create_background(&self, session: &str, make: Make) -> Result<(), Failure> {
+        let restore = if make == Make::Past { " --restore" } else { "" };
+        let mut ssh = self.ssh(&format!("attach --create-background{restore}"), session);
+        match ssh.stdin(Stdio::null()).status() {
+            Ok(status) if status.success() => Ok(()),
+            Ok(_) => Err(Failure::failed(format!("cannot start {session} on {}", self.name()))),
+            Err(e) => Err(Failure::failed(format!("cannot start ssh: {e}"))),
+        }
+    }
+
+    fn ssh(&self, subcommand: &str, session: &str) -> Command {
+        let mut ssh = Command::new("ssh");
+        ssh.args(["-T", "-e", "none"]);
+        // Detects a link that is cut silently.
+        for option in ["ServerAliveInterval=3", "ServerAliveCountMax=3", "ConnectTimeout=15"] {
+            ssh.args(["-o", option]);
+        }
+        ssh.args(["--", &self.address]);
+        ssh.arg(format!("{} {subcommand} {}", self.command, shell_quote(session)));
+        ssh
     }
 
     fn end(&mut self) {
@@ -116,6 +138,51 @@ impl Drop for Host {
     fn drop(&mut self) {
         self.end();
     }
+}
+
+/// Returns the remote command with the options that apply to a new session. `program` is shell text, so that `~` works.
+fn remote_command(program: &str, cli: &Cli) -> String {
+    let mut command = "exec".to_owned();
+    if let Some(config) = cli.config.as_ref().and_then(|file| std::path::absolute(file).ok()) {
+        command += &format!(" env {CONFIG_VARIABLE}={}", shell_quote(&config.to_string_lossy()));
+    }
+    command += &format!(" {program}");
+    if let Some(layout) = &cli.layout {
+        command += &format!(" --layout {}", shell_quote(layout));
+    }
+    command
+}
+
+/// Returns the configuration file that a remote client named, if it exists on this host.
+pub(crate) fn forwarded_config() -> Option<PathBuf> {
+    std::env::var_os(CONFIG_VARIABLE).map(PathBuf::from).filter(|file| file.is_file())
+}
+
+/// Copies what the remote shell's start-up files print to `shown`, and leaves the server's greeting unread.
+/// Returns false when the stream ends first.
+fn skip_preamble(mut stream: &UnixStream, shown: &mut impl Write) -> std::io::Result<bool> {
+    // The high byte of the protocol number is zero, which tells a greeting from text that contains its magic.
+    let may_be_greeting = |bytes: &[u8]| Hello::parse(bytes).is_ok() && bytes.get(5).is_none_or(|byte| *byte == 0);
+    let (mut buffer, mut skipped, mut is_closed) = ([0; 4096], 0, false);
+    while skipped < MAX_PREAMBLE {
+        let (length, _) = rustix::io::retry_on_intr(|| recv(stream, &mut buffer, RecvFlags::PEEK))?;
+        match (0..length).find(|at| may_be_greeting(&buffer[*at..length])).unwrap_or(length) {
+            0 if length > 5 => return Ok(true),
+            0 if length == 0 || is_closed => return Ok(false),
+            // Too short to decide: wait for more bytes or the end.
+            0 => {
+                let pause = Timespec { tv_sec: 0, tv_nsec: 5_000_000 };
+                is_closed = poll(&mut [PollFd::new(stream, PollFlags::RDHUP)], Some(&pause)) == Ok(1);
+            }
+            text => {
+                stream.read_exact(&mut buffer[..text])?;
+                let _ = shown.write_all(escape_controls(&String::from_utf8_lossy(&buffer[..text])).as_bytes());
+                skipped += text;
+            }
+        }
+    }
+    let text = "the remote shell printed more than 1 MiB without starting qd; check its start-up files";
+    Err(std::io::Error::new(std::io::ErrorKind::InvalidData, text))
 }
 
 /// `qd bridge`: joins standard input and output to a session's socket.
@@ -171,4 +238,25 @@ fn bring_environment(cli: &Cli, dir: &SocketDir, name: &str) {
         .map(|(v, k)| (k, v))
         .collect();
     let _ = dir.ask(name, Purpose::Environment(env));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn start_up_output_is_skipped_up_to_the_greeting() {
+        for preamble in ["", "Good morning\n", "no newline Q", "QDCK is a word\n", &"x".repeat(4094)] {
+            let (mut ours, mut theirs) = UnixStream::pair().unwrap();
+            theirs.write_all(&[preamble.as_bytes(), &Hello::ours().to_bytes()].concat()).unwrap();
+            let mut shown = Vec::new();
+            assert!(skip_preamble(&ours, &mut shown).unwrap());
+            assert_eq!(shown, preamble.as_bytes());
+            qd_proto::read_hello(&mut ours).unwrap();
+
+            theirs.write_all(preamble.as_bytes()).unwrap();
+            drop(theirs);
+            assert!(!skip_preamble(&ours, &mut shown).unwrap());
+        }
+    }
 }

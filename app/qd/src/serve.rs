@@ -12,9 +12,11 @@ use std::{
     process::{Command, Stdio},
 };
 
-use qd_server::{Handed, Options, Revive, SocketDir, TestPanes, Welcome};
+use qd_os::socket::SocketPin;
+use qd_server::{Handed, Options, Revive, SessionLog, SocketDir, TestPanes, Welcome};
 use qd_terminal::{Link, LinkError};
 use qd_tty::Size;
+use signal_hook::consts::{SIGHUP, SIGXFSZ};
 
 use crate::{
     Failure,
@@ -32,24 +34,21 @@ pub(crate) fn hold(cli: &Cli, a: &ServerArgs) -> Result<(), Failure> {
     let listener = handed_over("socket", rustix::stdio::stdin())?;
     let lock = handed_over("lock", rustix::stdio::stdout())?;
     let listener = UnixListener::from(listener);
-    if listener.local_addr().is_err() {
-        return Err(not_by_hand());
-    }
+    let address = listener.local_addr().map_err(|_| not_by_hand())?;
+    // Keeps the socket reachable for the next server and its clients after the file is removed.
+    let _pin = address.as_pathname().map(SocketPin::open);
     let cwd = leave()?;
-    let log = rustix::io::fcntl_dupfd_cloexec(rustix::stdio::stderr(), 3)
-        .map_err(|e| Failure::failed(format!("the log was not handed over: {e}")))?;
     // This build, also when another one has taken its place on the disk since.
     let own = PathBuf::from("/proc/self/exe");
     let mut start = |exe: Option<&Path>, link: OwnedFd| {
         let mut command = Command::new(exe.unwrap_or(&own));
         command.arg0("qd").args(server_args(cli, a, "server"));
-        if let Some(cwd) = &cwd {
+        if let Some(cwd) = cwd.as_ref().filter(|dir| dir.join(".").is_dir()) {
             command.current_dir(cwd);
         }
         command
             .stdin(Stdio::from(link))
-            .stdout(Stdio::null())
-            .stderr(Stdio::from(log.try_clone()?));
+            ;
         command.spawn()
     };
     let keep = qd_terminal::Keep {
@@ -109,6 +108,10 @@ fn leave() -> Result<Option<PathBuf>, Failure> {
         .map_err(|e| Failure::failed(format!("/dev/null could not be opened: {e}")))?;
     rustix::stdio::dup2_stdin(&null).map_err(|e| err("standard input could not be closed", e))?;
     rustix::stdio::dup2_stdout(&null).map_err(|e| err("standard output could not be closed", e))?;
+    // A hangup or a file size limit must not end the session. Unlike an ignored signal, a handler is not inherited by shells.
+    for signal in [SIGHUP, SIGXFSZ] {
+        signal_hook::flag::register(signal, std::sync::Arc::default()).map_err(|e| Failure::of(&e))?;
+    }
     // Already a leader of a session of its own: started by hand or by a service manager.
     let _ = rustix::process::setsid();
     let cwd = std::env::current_dir().ok();
@@ -124,16 +127,17 @@ pub(crate) fn run(cli: &Cli, a: &ServerArgs) -> Result<(), Failure> {
         .clone()
         .ok_or_else(|| Failure::usage("qd server is started by qd itself"))?;
     let paths = connect::paths()?;
-    let sockets = SocketDir::open(&paths.runtime_dir).map_err(|e| Failure::of(&e))?;
+    crate::raise_descriptor_limit();
     let link = handed_over("connection to the holder", rustix::stdio::stdin())?;
     let (link, greeting) = Link::greet(link).map_err(|e| match e {
         LinkError::Io(_) => Failure::usage("qd server is started by qd itself"),
         other => Failure::of(&other),
     })?;
     let cwd = leave()?;
-    crate::raise_descriptor_limit();
+    SessionLog::install(&paths.state_dir, &name);
     tracing_subscriber::fmt()
-        .with_writer(std::io::stderr)
+        .with_writer(|| SessionLog)
+.log_internal_errors(false)
         .with_ansi(false)
         .with_env_filter(tracing_subscriber::EnvFilter::try_from_env("QD_LOG").unwrap_or_else(|_| "info".into()))
         .init();
@@ -145,7 +149,11 @@ pub(crate) fn run(cli: &Cli, a: &ServerArgs) -> Result<(), Failure> {
                 .ok_or_else(|| Failure::usage(format!("{s} is no size: write it like 80x24")))?,
         ),
     };
-    let claim = sockets.inherit(&name, UnixListener::from(greeting.listener), File::from(greeting.lock));
+    let listener = UnixListener::from(greeting.listener);
+    let address = listener.local_addr().map_err(|e| Failure::of(&e))?;
+    let dir = address.as_pathname().and_then(Path::parent);
+    let sockets = SocketDir::at(dir.unwrap_or(&paths.runtime_dir), &paths);
+    let claim = sockets.inherit(&name, listener, File::from(greeting.lock));
     let handed = Handed {
         link,
         state: greeting.state,

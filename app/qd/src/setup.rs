@@ -65,7 +65,7 @@ fn check(paths: &qd_config::Paths, file: &std::path::Path) -> Result<(), Failure
     print(&format!("layouts    {}\n", paths.layout_dir().display()));
     print(&format!("themes     {}\n", paths.theme_dir().display()));
     print(&format!("state      {}\n", paths.state_dir.display()));
-    print(&format!("sockets    {}\n", paths.runtime_dir.display()));
+    print(&format!("sockets    {}\n", crate::connect::sockets()?.path().display()));
     print(&format!("theme      {}\n", loaded.config.theme));
     print(&format!("keys       {}\n", loaded.config.preset));
     let theme = qd_server::find_theme(&loaded.config.theme).err();

@@ -617,7 +617,7 @@ impl Session {
         match path {
             None => Ok(text),
             Some(p) => {
-                std::fs::write(p, text).map_err(|e| format!("{p} could not be written: {e}"))?;
+                qd_os::private::write(p, text).map_err(|e| format!("{p} could not be written: {e}"))?;
                 Ok(String::new())
             }
         }

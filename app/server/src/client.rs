@@ -97,6 +97,8 @@ pub(crate) struct Client {
     pub(crate) caps: Capabilities,
     pub(crate) tty: Option<String>,
     pub(crate) pid: Option<i32>,
+    /// The socket of its SSH agent.
+    pub(crate) agent: Option<std::path::PathBuf>,
     /// It is on another machine.
     pub(crate) remote: bool,
     /// Its terminal, while it is lent to us.
@@ -157,6 +159,7 @@ impl Client {
             caps: Capabilities::default(),
             tty: None,
             pid,
+            agent: None,
             remote: false,
             direct: None,
             alive: now,

@@ -1,6 +1,5 @@
 //! The environment of the session's programs. What belongs to a connection (`SSH_AUTH_SOCK`, `DISPLAY`, …) is taken anew
-//! from every client that attaches; the agent's socket is reached through a link of the session's own, so that shells
-//! which were started long ago find the agent of the newest connection.
+//! from every client that attaches. The SSH agent is reached through [`crate::agent`].
 
 use std::{
     collections::BTreeMap,
@@ -12,7 +11,7 @@ use qd_mux::{PaneId, PaneSpec};
 use qd_terminal::{ScrollbackLimits, SpawnSpec};
 use qd_tty::Size;
 
-use crate::{session::Session, sockets::SocketDir};
+use crate::{agent::{AGENT_VARIABLE, AgentLink}, session::{Options, Session}};
 
 /// Variables of an outer multiplexer or terminal that would mislead the programs inside.
 const REMOVED: &[&str] = &[
@@ -37,23 +36,19 @@ const REMOVED: &[&str] = &[
 #[derive(Debug)]
 pub(crate) struct SessionEnv {
     vars: BTreeMap<String, Option<String>>,
-    agent_link: PathBuf,
+    pub(crate) agent: AgentLink,
     session: String,
     updates: Vec<String>,
 }
 
 impl SessionEnv {
-    pub(crate) fn new(sockets: &SocketDir, name: &str, config: &Config) -> Self {
-        let mut env = Self {
+    pub(crate) fn new(options: &Options, config: &Config) -> Self {
+        Self {
             vars: BTreeMap::new(),
-            agent_link: sockets.path().join(format!("{name}.agent")),
-            session: name.to_owned(),
+            agent: AgentLink::new(options),
+            session: options.name.clone(),
             updates: config.update_environment.clone(),
-        };
-        if let Ok(agent) = std::env::var("SSH_AUTH_SOCK") {
-            env.link_agent(&agent);
         }
-        env
     }
 
     /// Takes the configured list of variables to refresh.
@@ -63,7 +58,8 @@ impl SessionEnv {
 
     /// What clients brought, to be written down.
     pub(crate) fn brought(&self) -> Vec<(String, Option<String>)> {
-        self.vars.iter().map(|(k, v)| (k.clone(), v.clone())).collect()
+        let link = self.agent.path.iter().map(|path| (AGENT_VARIABLE.to_owned(), Some(path.to_string_lossy().into_owned())));
+        self.vars.clone().into_iter().chain(link).collect()
     }
 
     /// Whether programs of the session have a variable.
@@ -77,38 +73,16 @@ impl SessionEnv {
     /// Takes what clients had brought to the server before.
     pub(crate) fn bring(&mut self, vars: Vec<(String, Option<String>)>) {
         self.vars.extend(vars);
+        self.agent.path = self.vars.remove(AGENT_VARIABLE).flatten().map(PathBuf::from);
     }
 
     /// Takes what a client brought.
     pub(crate) fn update(&mut self, vars: &[(String, Option<String>)]) {
         for (k, v) in vars {
-            if k == "SSH_AUTH_SOCK" {
-                if let Some(agent) = v {
-                    self.link_agent(agent);
-                }
-            } else if self.updates.contains(k) {
+            if k != AGENT_VARIABLE && self.updates.contains(k) {
                 self.vars.insert(k.clone(), v.clone());
             }
         }
-    }
-
-    /// Points the session's link at an agent's socket, by a rename, so that there is always one.
-    fn link_agent(&mut self, agent: &str) {
-        if Path::new(agent) == self.agent_link {
-            return;
-        }
-        let tmp = self.agent_link.with_extension("agent.new");
-        let _ = std::fs::remove_file(&tmp);
-        if std::os::unix::fs::symlink(agent, &tmp).is_ok() && std::fs::rename(&tmp, &self.agent_link).is_ok() {
-            let link = self.agent_link.to_string_lossy().into_owned();
-            self.vars.insert("SSH_AUTH_SOCK".to_owned(), Some(link));
-        }
-    }
-}
-
-impl Drop for SessionEnv {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_file(&self.agent_link);
     }
 }
 
@@ -135,10 +109,10 @@ pub(crate) fn spawn_spec(session: &Session, id: PaneId, spec: &PaneSpec, size: S
     let command = command.unwrap_or_else(|| vec![shell_of(config)]);
     let mut env: Vec<(String, String)> = config.env.iter().map(|(k, v)| (k.clone(), v.clone())).collect();
     let mut env_remove: Vec<String> = REMOVED.iter().map(|s| (*s).to_owned()).collect();
-    for (k, v) in &session.env.vars {
+    for (k, v) in session.env.brought() {
         match v {
-            Some(v) => env.push((k.clone(), v.clone())),
-            None => env_remove.push(k.clone()),
+            Some(v) => env.push((k, v)),
+            None => env_remove.push(k),
         }
     }
     env.push(("QD_SESSION".to_owned(), session.env.session.clone()));

@@ -93,7 +93,9 @@ impl Session {
                 self.fit_to_clients();
             }
             (Stage::Attached(AttachMode::Interactive), ClientMsg::Input(events)) => {
-                self.driver = Some(id);
+                if self.driver.replace(id) != Some(id) {
+                    self.follow_agent();
+                }
                 for e in events {
                     self.on_event(id, e);
                     self.notice_time();
@@ -133,6 +135,7 @@ impl Session {
             }
             Purpose::Environment(env) => {
                 self.env.update(&env);
+self.record_agent(id, &env);
                 let (output, error) = (String::new(), String::new());
                 self.answer(
                     id,
@@ -203,6 +206,7 @@ impl Session {
         }
         if a.mode == AttachMode::Interactive {
             self.env.update(&a.env);
+self.record_agent(id, &a.env);
         }
         if let Some(c) = self.clients.get_mut(&id) {
             c.stage = Stage::Attached(a.mode);
@@ -213,6 +217,7 @@ impl Session {
         }
         if a.mode == AttachMode::Interactive {
             self.seat_new(id);
+self.follow_agent();
         }
         self.emit("client-attached", |s| s.client_json(id));
         self.fit_to_clients();
@@ -232,6 +237,7 @@ impl Session {
                 None => format!("{why}: qd attach {} comes back", self.name),
             },
         });
+        self.follow_agent();
         self.fit_to_clients();
         self.end_welcome();
         self.touch_chrome();

@@ -209,7 +209,7 @@ impl Session {
                 self.model = saved.model;
                 let name = self.model.name().to_owned();
                 if name != self.name && crate::sockets::check_name(&name).is_ok() {
-                    self.claim_is_called(&name);
+                    self.listeners.inherited.is_called(&self.options.sockets, &name);
                     self.take_name(&name);
                 }
                 self.last_shell = saved.last_shell;

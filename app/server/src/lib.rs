@@ -3,22 +3,28 @@
 //! that floods, not on an engine that hangs.
 
 mod actions;
+mod agent;
 mod archive;
 mod arranging;
 mod beside;
 mod client;
 mod console;
 mod direct;
+mod discovery;
 mod env;
 mod events;
 mod input;
 mod keep;
+mod listener;
 mod lists;
+mod log;
+pub mod logind;
 mod manager;
 mod messages;
 mod mouse;
 mod ops;
 mod overlays;
+mod probe;
 mod reactor;
 mod render;
 mod revive;
@@ -29,11 +35,13 @@ mod settings;
 mod signals;
 mod slots;
 mod sockets;
+mod storage;
 mod upgrade;
 
 pub use archive::{Archive, Past};
 pub use keep::Handed;
 pub use lists::age;
+pub use log::SessionLog;
 pub use ops::{Replay, saved_view};
 pub use revive::Revive;
 pub use session::{Options, ServeError, TestPanes, Welcome, serve};

@@ -211,6 +211,7 @@ impl Session {
                 make,
             });
             self.after_client(client, false);
+            self.follow_agent();
             self.fit_to_clients();
         }
         self.end_welcome();

@@ -438,6 +438,7 @@ impl Session {
                 role: Role::TabBell,
             });
         }
+        out.extend(self.storage.item());
         out.extend(self.time_status(c.size.cols));
         out
     }

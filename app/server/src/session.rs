@@ -15,12 +15,13 @@ use qd_panes::{Factories, Surroundings, TestKinds};
 use qd_proto::{ServerMsg, SessionInfo};
 use qd_tty::Size;
 use qd_ui::{Theme, Toasts};
-use tracing::{debug, info, warn};
+use tracing::{debug, info};
 
 use crate::{
     archive::Archive,
     client::{Client, Got, Stage},
     keep::{Handed, Keeping},
+    listener::Listeners,
     messages::{Level, Messages},
     overlays::Open,
     reactor::{Interest, Reactor, Ready, Token},
@@ -174,9 +175,10 @@ pub(crate) struct Session {
     pub(crate) refused: bool,
     /// It ends against its will: it is to come back.
     pub(crate) comes_back: bool,
-    next_client: u32,
+    pub(crate) storage: crate::storage::StorageStatus,
+    pub(crate) next_client: u32,
     signals: Signals,
-    claim: Claim,
+    pub(crate) listeners: Listeners,
 }
 
 /// Serves a session until it ends. The claim's socket is listened on; it and the lock go when this returns.
@@ -192,6 +194,9 @@ pub fn serve(options: Options, claim: Claim, handed: Option<Handed>) -> Result<(
         // What it holds is the next server's.
         std::mem::forget(session);
         return served;
+    }
+    if served.is_ok() {
+        session.listeners.close();
     }
     drop(session);
     // Said last: a server that ends before this is started again.
@@ -226,11 +231,11 @@ impl Session {
         let surroundings = Surroundings {
             sockets: Some(options.sockets.path().to_owned()),
             console: Some(console),
-            log: Some(options.state_dir.join(format!("logs/{}.log", options.name))),
+            log: Some(crate::SessionLog::path(&options.state_dir, &options.name)),
             state: Some(options.state_dir.join("engines").join(&options.name)),
         };
         let factories = Factories::new(reactor.waker(), kinds, surroundings);
-        let env = crate::env::SessionEnv::new(&options.sockets, &options.name, &loaded.config);
+        let env = crate::env::SessionEnv::new(&options, &loaded.config);
         let mut session = Self {
             name: options.name.clone(),
             created: SystemTime::now(),
@@ -279,7 +284,8 @@ impl Session {
             comes_back: false,
             next_client: 1,
             signals,
-            claim,
+            storage: crate::storage::StorageStatus::default(),
+            listeners: Listeners::new(claim),
             options,
         };
         session.report_diagnostics(&loaded);
@@ -289,6 +295,15 @@ impl Session {
             session.reactor.add(handed.link.fd(), Token::Holder, Interest::Read)?;
             session.keeping = Some(Keeping::new(handed.link, handed.state));
             session.resume(handed.was, handed.held);
+        }
+        session.restore_socket();
+        if !session.opened {
+            if let Some(agent) = std::env::var_os(crate::agent::AGENT_VARIABLE) {
+                session.env.agent.point_at(agent.as_ref());
+            }
+            if let Some(warning) = crate::logind::process_warning() {
+                session.say(Level::Error, warning);
+            }
         }
         if session.options.detached.is_some() {
             session.open_layout();
@@ -351,8 +366,8 @@ impl Session {
                 }
             }
             self.tick();
-            let ops = self.ops_due();
-            timeout = [self.render_due(), ops, self.record_due()].into_iter().flatten().min();
+            let due = [self.ops_due(), self.storage_due(), self.accept_due(), self.render_due(), self.record_due()];
+            timeout = due.into_iter().flatten().min();
             if let Some(left) = self.tell_screens() {
                 timeout = Some(timeout.map_or(left, |t| t.min(left)));
             }
@@ -383,45 +398,6 @@ impl Session {
     pub(crate) fn touch(&mut self, id: PaneId) {
         if let Some(s) = self.slots.get_mut(&id) {
             s.generation += 1;
-        }
-    }
-
-    /// The socket and the lock take another name.
-    pub(crate) fn rename_claim(&mut self, new: &str) -> Result<(), crate::sockets::SocketError> {
-        self.claim.rename(&self.options.sockets, new)
-    }
-
-    /// The server before had renamed them.
-    pub(crate) fn claim_is_called(&mut self, name: &str) {
-        self.claim.is_called(&self.options.sockets, name);
-    }
-
-    fn accept(&mut self) {
-        loop {
-            match self.claim.listener.accept() {
-                Ok((stream, _)) => {
-                    if stream.set_nonblocking(true).is_err() {
-                        continue;
-                    }
-                    let id = self.next_client;
-                    self.next_client += 1;
-                    if let Err(e) = self.reactor.add(&stream, Token::Client(id), Interest::Read) {
-                        warn!("a client could not be watched: {e}");
-                        continue;
-                    }
-                    let rate = f64::from(self.config.frame_rate);
-                    let mut c = Client::new(id, stream, &self.theme, rate, Instant::now());
-                    c.send_raw(&qd_proto::Hello::ours().to_bytes());
-                    self.clients.insert(id, c);
-                }
-                Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-                Err(e) => {
-                    if e.kind() != io::ErrorKind::WouldBlock {
-                        warn!("a connection could not be accepted: {e}");
-                    }
-                    return;
-                }
-            }
         }
     }
 
@@ -488,11 +464,13 @@ impl Session {
             }
             if c.is_attached() {
                 debug!(client = id, "left");
+                self.follow_agent();
                 self.end_welcome();
                 self.fit_to_clients();
                 self.touch_chrome();
             }
         }
+        self.listeners.reserve.refill();
     }
 
     /// Opens the layout the session starts with.
@@ -683,6 +661,7 @@ impl Session {
                     self.reap_all();
                     qd_terminal::reap_orphans();
                 }
+                Signal::RestoreSocket => self.restore_socket(),
                 Signal::Terminate => {
                     // As the machine does before it goes down.
                     self.comes_back = true;

@@ -10,7 +10,7 @@ use std::{
 };
 
 use signal_hook::{
-    consts::{SIGCHLD, SIGINT, SIGTERM},
+    consts::{SIGCHLD, SIGINT, SIGTERM, SIGURG},
     flag, low_level,
 };
 
@@ -21,6 +21,8 @@ pub(crate) enum Signal {
     Child,
     /// The server is to stop.
     Terminate,
+    /// A client cannot find the session's socket.
+    RestoreSocket,
 }
 
 /// The signals that came.
@@ -29,23 +31,23 @@ pub(crate) struct Signals {
     pub(crate) read: UnixStream,
     child: Arc<AtomicBool>,
     term: Arc<AtomicBool>,
+    restore: Arc<AtomicBool>,
 }
 
 impl Signals {
-    /// Begins to listen. SIGHUP is ignored by default here: the server has no terminal.
+    /// Begins to listen.
     pub(crate) fn new() -> io::Result<Self> {
         let (read, write) = UnixStream::pair()?;
         read.set_nonblocking(true)?;
         write.set_nonblocking(true)?;
         let child = Arc::new(AtomicBool::new(false));
         let term = Arc::new(AtomicBool::new(false));
-        flag::register(SIGCHLD, Arc::clone(&child))?;
-        low_level::pipe::register(SIGCHLD, write.try_clone()?)?;
-        for s in [SIGTERM, SIGINT] {
-            flag::register(s, Arc::clone(&term))?;
-            low_level::pipe::register(s, write.try_clone()?)?;
+        let restore = Arc::new(AtomicBool::new(false));
+        for (signal, received) in [(SIGCHLD, &child), (SIGTERM, &term), (SIGINT, &term), (SIGURG, &restore)] {
+            flag::register(signal, Arc::clone(received))?;
+            low_level::pipe::register(signal, write.try_clone()?)?;
         }
-        Ok(Self { read, child, term })
+        Ok(Self { read, child, term, restore })
     }
 
     /// What came since the last call.
@@ -58,6 +60,9 @@ impl Signals {
         }
         if self.term.swap(false, Ordering::SeqCst) {
             out.push(Signal::Terminate);
+        }
+        if self.restore.swap(false, Ordering::SeqCst) {
+            out.push(Signal::RestoreSocket);
         }
         out
     }

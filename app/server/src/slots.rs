@@ -89,6 +89,11 @@ impl Session {
         let waits = spec.args.get(PaneSpec::SUSPENDED).is_some_and(|v| v == "true");
         let outlet = self.connect(id, &spec);
         let past = if waits { None } else { self.take_past(&mut spec) };
+        if matches!(spec.kind.as_str(), "vm" | "proxy") {
+            // Their control sockets need a directory, and names that no running engine has.
+            self.restore_socket();
+            self.options.sockets.link_engines();
+        }
         let made = if waits {
             Ok(None)
         } else {

@@ -1,6 +1,6 @@
 //! Where sessions are found: one socket and one lock file a session, in a directory that is ours alone (0700). The lock
 //! is held by the server for as long as it lives, so a socket without one is a dead server's and may be removed, and two
-//! servers never serve one name.
+//! servers never serve one name. Sessions whose files are elsewhere or were removed are found by [`crate::discovery`].
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -10,10 +10,18 @@ use std::{
         net::{UnixListener, UnixStream},
     },
     path::{Path, PathBuf},
+    time::Duration,
 };
 
+use qd_config::Paths;
+use qd_os::socket::{SocketPin, is_same_file, pinned_by};
 use qd_proto::{ClientMsg, Hello, ProtoError, Purpose, ServerMsg};
-use rustix::fs::{FlockOperation, flock};
+use rustix::fs::{Access, FlockOperation, flock};
+
+use crate::discovery::{Discovered, ENGINE_DIRS, candidate_dirs, is_session, sockets_in};
+
+/// How long a server is given to restore its socket file after a signal.
+const RESTORE_WAIT: Duration = Duration::from_millis(150);
 
 /// The longest session name, in bytes: with the directory it must fit a socket address (108 bytes).
 pub const MAX_NAME: usize = 48;
@@ -85,6 +93,8 @@ pub fn check_name(name: &str) -> Result<(), SocketError> {
 #[derive(Debug, Clone)]
 pub struct SocketDir {
     dir: PathBuf,
+    /// The user's directories, when sessions are also looked for outside `dir`.
+    paths: Option<Paths>,
 }
 
 /// What a server holds while it serves a name; the files go when it is dropped.
@@ -93,6 +103,8 @@ pub struct Claim {
     /// The listening socket.
     pub listener: UnixListener,
     lock: Option<File>,
+    /// Keeps the socket reachable without its file.
+    pub(crate) pin: Option<SocketPin>,
     socket: PathBuf,
     lock_path: PathBuf,
     /// Names that it had before.
@@ -101,21 +113,37 @@ pub struct Claim {
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        if self.lock.is_some() {
-            for link in self
-                .links
-                .iter()
-                .filter(|l| fs::read_link(l).is_ok_and(|to| to == self.socket))
-            {
-                let _ = fs::remove_file(link);
-            }
-            let _ = fs::remove_file(&self.socket);
-            let _ = fs::remove_file(&self.lock_path);
-        }
+        self.remove_files();
     }
 }
 
 impl Claim {
+    /// Returns whether the socket's file is in place.
+    pub(crate) fn is_linked(&self) -> bool {
+        self.pin.as_ref().is_some_and(|pin| pin.is_at(&self.socket))
+    }
+
+    /// Removes those of the claim's files that no other server has replaced.
+    pub(crate) fn remove_files(&self) {
+        let Some(lock) = &self.lock else { return };
+        if self.is_linked() {
+            for link in self.links.iter().filter(|l| fs::read_link(l).is_ok_and(|to| to == self.socket)) {
+                let _ = fs::remove_file(link);
+            }
+            let _ = fs::remove_file(&self.socket);
+        }
+        if is_same_file(lock, &self.lock_path) {
+            let _ = fs::remove_file(&self.lock_path);
+        }
+    }
+
+    /// Pins an inherited socket by its file. That is the right one while the lock beside it is ours.
+    fn pin_file(&mut self) {
+        if self.pin.is_none() && self.lock.as_ref().is_some_and(|lock| is_same_file(lock, &self.lock_path)) {
+            self.pin = SocketPin::open(&self.socket).ok();
+        }
+    }
+
     /// Gives the session another name, which nobody else may have. The old name leads to it until somebody claims that.
     ///
     /// # Errors
@@ -138,6 +166,7 @@ impl Claim {
     pub fn is_called(&mut self, dir: &SocketDir, name: &str) {
         self.socket = dir.socket(name);
         self.lock_path = dir.lock_path(name);
+        self.pin_file();
     }
 
     /// Hands the claim on: the files stay, and the lock with whoever inherits these two descriptors.
@@ -174,7 +203,74 @@ impl SocketDir {
             fs::set_permissions(dir, fs::Permissions::from_mode(0o700))
                 .map_err(|e| unsafe_dir(&format!("others may enter it, and that could not be changed ({e})")))?;
         }
-        Ok(Self { dir: dir.to_owned() })
+        Ok(Self { dir: dir.to_owned(), paths: None })
+    }
+
+    /// Opens the first directory in which the user can create sockets, and finds the sessions of other logins too.
+    /// If there is no such directory, existing sessions are still found.
+    #[must_use]
+    pub fn for_user(paths: &Paths) -> Self {
+        let dirs = candidate_dirs(paths);
+        let usable = dirs.iter().find(|dir| Self::open_writable(dir).is_ok());
+        Self::at(usable.or(dirs.last()).unwrap_or(&paths.state_dir), paths)
+    }
+
+    /// As [`SocketDir::for_user`] for a directory that was opened earlier and may have been removed since.
+    #[must_use]
+    pub fn at(dir: &Path, paths: &Paths) -> Self {
+        Self { dir: dir.to_owned(), paths: Some(paths.clone()) }
+    }
+
+    fn open_writable(dir: &Path) -> Result<(), SocketError> {
+        Self::open(dir)?;
+        // A socket and its lock file need two inodes and no blocks.
+        let writable = rustix::fs::access(dir, Access::WRITE_OK).and_then(|()| match rustix::fs::statvfs(dir)? {
+            fs if fs.f_files > 0 && fs.f_favail < 2 => Err(rustix::io::Errno::NOSPC),
+            _ => Ok(()),
+        });
+        writable.map_err(|e| io_at("cannot create a socket in", dir)(e.into()))
+    }
+
+    /// Opens the directory again after its removal, or a fallback. `XDG_RUNTIME_DIR` itself is left for the system to create.
+    pub(crate) fn reopen(&self) -> Result<Self, SocketError> {
+        let Some(paths) = &self.paths else { return Self::open(&self.dir) };
+        let usable = |dir: &PathBuf| dir.parent().is_some_and(Path::is_dir) && Self::open_writable(dir).is_ok();
+        let dir = candidate_dirs(paths).into_iter().find(usable).ok_or_else(|| SocketError::Directory {
+            path: self.dir.clone(),
+            why: "neither it nor a fallback is writable".to_owned(),
+        })?;
+        Ok(Self::at(&dir, paths))
+    }
+
+    fn discover(&self) -> Discovered {
+        let Some(paths) = &self.paths else { return Discovered::default() };
+        let found = Discovered::scan(paths);
+        if !found.request_restore() {
+            return found;
+        }
+        std::thread::sleep(RESTORE_WAIT);
+        Discovered::scan(paths)
+    }
+
+    /// Links the control sockets of running engines into this directory where their files are missing, and removes
+    /// outdated links.
+    pub fn link_engines(&self) {
+        let Some(paths) = &self.paths else { return };
+        let engines = Discovered::scan(paths).engines;
+        for kind in ENGINE_DIRS {
+            let dir = self.dir.join(kind);
+            let of_kind = engines.iter().filter(|((directory, _), _)| directory == kind);
+            let links: Vec<_> = of_kind.map(|((_, name), target)| (dir.join(format!("{name}.sock")), target)).collect();
+            for path in fs::read_dir(&dir).into_iter().flatten().flatten().map(|entry| entry.path()) {
+                // The descriptor that such a link names may have been reused for another socket.
+                if fs::read_link(&path).is_ok_and(|to| to.starts_with("/proc") && !links.contains(&(path.clone(), &to))) {
+                    let _ = fs::remove_file(path);
+                }
+            }
+            for (link, target) in links {
+                let _exists = qd_os::private::create_dir_all(&dir).and_then(|()| std::os::unix::fs::symlink(target, link));
+            }
+        }
     }
 
     /// The socket of a session.
@@ -198,6 +294,16 @@ impl SocketDir {
     /// # Errors
     /// [`SocketError::Taken`] when a server of that name lives.
     pub fn claim(&self, name: &str) -> Result<Claim, SocketError> {
+        let running = self.paths.as_ref().map(Discovered::scan).unwrap_or_default().sessions;
+        if connect_to(name, running).is_some() {
+            return Err(SocketError::Taken(name.to_owned()));
+        }
+        self.claim_files(name)
+    }
+
+    /// Claims a name in this directory only.
+    pub(crate) fn claim_files(&self, name: &str) -> Result<Claim, SocketError> {
+        Self::open(&self.dir)?;
         check_name(name)?;
         let lock_path = self.lock_path(name);
         let socket = self.socket(name);
@@ -227,6 +333,7 @@ impl SocketDir {
             return Ok(Claim {
                 listener,
                 lock: Some(lock),
+                pin: Some(SocketPin::open(&socket).map_err(io_at("cannot open", &socket))?),
                 socket,
                 lock_path,
                 links: Vec::new(),
@@ -237,13 +344,17 @@ impl SocketDir {
     /// Takes over a claim that another process made and handed on.
     #[must_use]
     pub fn inherit(&self, name: &str, listener: UnixListener, lock: File) -> Claim {
-        Claim {
+        let holder_pins = pinned_by(std::os::unix::process::parent_id()).unwrap_or_default();
+        let mut claim = Claim {
             listener,
             lock: Some(lock),
+            pin: holder_pins.into_iter().find(is_session).and_then(|s| SocketPin::open(&s.proc_path).ok()),
             socket: self.socket(name),
             lock_path: self.lock_path(name),
             links: Vec::new(),
-        }
+        };
+        claim.pin_file();
+        claim
     }
 
     /// Connects to a session, without a word. A dead server's socket is removed.
@@ -254,14 +365,13 @@ impl SocketDir {
         check_name(name)?;
         let path = self.socket(name);
         match UnixStream::connect(&path) {
-            Ok(s) => Ok(s),
-            Err(e) if e.kind() == io::ErrorKind::NotFound => Err(SocketError::Missing(name.to_owned())),
-            Err(e) if e.kind() == io::ErrorKind::ConnectionRefused => {
-                self.sweep(name);
-                Err(SocketError::Missing(name.to_owned()))
-            }
-            Err(e) => Err(io_at("could not connect to", &path)(e)),
+            Ok(stream) => return Ok(stream),
+            Err(e) if e.kind() == io::ErrorKind::ConnectionRefused => self.sweep(name),
+            Err(e) if path.exists() => return Err(io_at("could not connect to", &path)(e)),
+            Err(_) => {}
         }
+        let found = self.discover();
+        connect_to(name, [found.sessions, found.holders].concat()).ok_or_else(|| SocketError::Missing(name.to_owned()))
     }
 
     /// Removes a dead server's files, if it is dead.
@@ -282,19 +392,17 @@ impl SocketDir {
     /// # Errors
     /// When the directory cannot be read.
     pub fn names(&self) -> Result<Vec<String>, SocketError> {
+        if self.paths.is_none() {
+            fs::read_dir(&self.dir).map_err(io_at("could not read", &self.dir))?;
+        }
         let mut out = Vec::new();
-        for entry in fs::read_dir(&self.dir).map_err(io_at("could not read", &self.dir))? {
-            // Links are names that sessions had before.
-            let Some(entry) = entry.ok().filter(|e| e.file_type().is_ok_and(|t| !t.is_symlink())) else {
+        for (name, path) in sockets_in(&self.dir).chain(self.discover().sessions) {
+            if out.contains(&name) {
                 continue;
-            };
-            let file = entry.file_name();
-            let Some(name) = file.to_str().and_then(|f| f.strip_suffix(".sock")) else {
-                continue;
-            };
-            match UnixStream::connect(entry.path()) {
-                Ok(_) => out.push(name.to_owned()),
-                Err(e) if e.kind() == io::ErrorKind::ConnectionRefused => self.sweep(name),
+            }
+            match UnixStream::connect(&path) {
+                Ok(_) => out.push(name),
+                Err(e) if e.kind() == io::ErrorKind::ConnectionRefused && path == self.socket(&name) => self.sweep(&name),
                 Err(_) => {}
             }
         }
@@ -312,6 +420,12 @@ impl SocketDir {
         qd_proto::write_msg(&mut stream, &ClientMsg::Open(purpose))?;
         qd_proto::read_msg(&mut stream)?.ok_or_else(|| SocketError::Missing(name.to_owned()))
     }
+}
+
+/// Connects to the first socket of this name that accepts.
+fn connect_to(name: &str, sockets: Vec<(String, PathBuf)>) -> Option<UnixStream> {
+    let mut named = sockets.into_iter().filter(|(other, _)| other == name);
+    named.find_map(|(_, path)| UnixStream::connect(path).ok())
 }
 
 /// Exchanges greetings on a fresh connection.

@@ -87,14 +87,13 @@ pub enum ControlError {
 /// The socket of a running proxy; it is removed when this is dropped.
 #[derive(Debug)]
 pub struct Control {
-    path: PathBuf,
+    _file: qd_os::socket::SocketGuard,
     task: tokio::task::AbortHandle,
 }
 
 impl Drop for Control {
     fn drop(&mut self) {
         self.task.abort();
-        let _gone = std::fs::remove_file(&self.path);
     }
 }
 
@@ -139,29 +138,28 @@ impl Control {
             path: path.clone(),
             source,
         };
-        std::fs::DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(dir)
-            .map_err(fail)?;
         if std::os::unix::net::UnixStream::connect(&path).is_ok() {
             return Err(ControlError::Taken(name.to_owned()));
         }
         // Whoever left it behind is gone.
         let _not_there = std::fs::remove_file(&path);
-        let listener = std::os::unix::net::UnixListener::bind(&path).map_err(fail)?;
-        listener.set_nonblocking(true).map_err(fail)?;
+        let (listener, file) = qd_os::socket::bind(&path).map_err(fail)?;
         let _guard = runtime.enter();
         let listener = UnixListener::from_std(listener).map_err(fail)?;
         let task = runtime.spawn(async move {
-            while let Ok((stream, _)) = listener.accept().await {
+            loop {
+let Ok((stream, _)) = listener.accept().await else {
+// No descriptors are left.
+tokio::time::sleep(Duration::from_millis(100)).await;
+continue;
+};
                 let (handle, kept) = (handle.clone(), kept.clone());
                 // Whoever breaks off, breaks off.
                 tokio::spawn(async move { drop(answer(stream, &handle, kept.as_ref()).await) });
             }
         });
         Ok(Control {
-            path,
+            _file: file,
             task: task.abort_handle(),
         })
     }

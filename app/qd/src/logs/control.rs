@@ -27,21 +27,17 @@ use crate::{Failure, connect, print};
 const MAX_REQUEST: u64 = 64 * 1024;
 /// How long a request may take to come.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// Pause after a failed `accept`, as when no descriptors are left.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 fn folder() -> Result<PathBuf, Failure> {
-    Ok(connect::paths()?.runtime_dir.join("logs"))
+    connect::engine_sockets("logs")
 }
 
 /// The socket of a running pipeline; it is removed when this is dropped.
 pub(super) struct Control {
-    path: PathBuf,
+    _file: qd_os::socket::SocketGuard,
     listener: Option<UnixListener>,
-}
-
-impl Drop for Control {
-    fn drop(&mut self) {
-        let _gone = std::fs::remove_file(&self.path);
-    }
 }
 
 impl Control {
@@ -51,14 +47,6 @@ impl Control {
         let dir = folder()?;
         let path = dir.join(format!("{name}.sock"));
         let fail = |e: std::io::Error| Failure::failed(format!("{}: {e}", path.display()));
-        {
-            use std::os::unix::fs::DirBuilderExt;
-            std::fs::DirBuilder::new()
-                .recursive(true)
-                .mode(0o700)
-                .create(&dir)
-                .map_err(fail)?;
-        }
         if UnixStream::connect(&path).is_ok() {
             return Err(Failure::usage(format!(
                 "a pipeline named {name} runs already; --name gives this one another"
@@ -66,9 +54,10 @@ impl Control {
         }
         // Whoever left it behind is gone.
         let _not_there = std::fs::remove_file(&path);
-        let listener = UnixListener::bind(&path).map_err(fail)?;
+        let (listener, file) = qd_os::socket::bind(&path).map_err(fail)?;
+        let listener = UnixListener::from_std(listener).map_err(fail)?;
         Ok(Control {
-            path,
+            _file: file,
             listener: Some(listener),
         })
     }
@@ -78,7 +67,11 @@ impl Control {
         let Some(listener) = self.listener.take() else { return };
         let pipeline = pipeline.clone();
         tokio::spawn(async move {
-            while let Ok((stream, _)) = listener.accept().await {
+            loop {
+let Ok((stream, _)) = listener.accept().await else {
+tokio::time::sleep(ACCEPT_BACKOFF).await;
+continue;
+};
                 let pipeline = pipeline.clone();
                 // Whoever breaks off, breaks off.
                 tokio::spawn(async move { drop(answer(stream, &pipeline).await) });

@@ -87,9 +87,7 @@ fn spool() -> Result<(PathBuf, JoinHandle<()>), Failure> {
             "standard input is the terminal: there is nothing to view",
         ));
     }
-    let dir = connect::paths()?.runtime_dir;
-    std::fs::create_dir_all(&dir).map_err(|e| Failure::failed(format!("{}: {e}", dir.display())))?;
-    let path = dir.join(format!("stdin-{}.log", std::process::id()));
+    let path = connect::sockets()?.path().join(format!("stdin-{}.log", std::process::id()));
     let file = create(&path)?;
     let input = rustix::io::dup(std::io::stdin()).map_err(|e| Failure::failed(format!("standard input: {e}")))?;
     // What follows talks to the person by the terminal itself.

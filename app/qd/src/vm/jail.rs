@@ -65,7 +65,7 @@ pub(super) fn run(a: &JailArgs) -> Result<(), Failure> {
     let dir = sockets()?;
     let link = names::socket(&dir, &a.id);
     let socket = jail.root().join(SOCKET.trim_start_matches('/'));
-    let linked = std::fs::create_dir_all(&dir).is_ok()
+    let linked = qd_os::private::create_dir_all(&dir).is_ok()
         && names::clean(&link)
         && std::os::unix::fs::symlink(&socket, &link).is_ok();
     let done = jail.run(command, |child| {

@@ -38,7 +38,7 @@ pub(crate) fn run(cli: &Cli, c: VmCommand) -> Result<(), Failure> {
 
 /// The directory of the machines' sockets.
 fn sockets() -> Result<PathBuf, Failure> {
-    Ok(connect::paths()?.runtime_dir.join("vm"))
+    connect::engine_sockets("vm")
 }
 
 /// A runtime for what speaks with sockets.

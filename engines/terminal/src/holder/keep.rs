@@ -12,6 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use qd_os::descriptors::Reserve;
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     process::{Pid, Signal, WaitId, WaitIdOptions, WaitOptions},
@@ -31,6 +32,10 @@ const LONGEST_SERVED: Duration = Duration::from_secs(1);
 const TRIES: u32 = 3;
 /// The longest wait before another server is started, when the last one did not get so far as to serve.
 const LONGEST: Duration = Duration::from_secs(30);
+/// Pause after a failed system call, so that a lasting error does not become a busy loop.
+const ERROR_BACKOFF: Duration = Duration::from_millis(50);
+/// Descriptors that starting a server needs, kept free of terminals.
+const RESERVED_DESCRIPTORS: usize = 6;
 
 /// What a holder keeps from its start on.
 #[derive(Debug)]
@@ -93,7 +98,7 @@ struct Holder {
 /// descriptor as its standard input.
 ///
 /// # Errors
-/// When the first server cannot be started, or the system refuses what the holder itself needs.
+/// When the first server cannot be started, or the holder cannot be set up. No later error ends it.
 pub fn hold(keep: Keep, start: &mut dyn FnMut(Option<&Path>, OwnedFd) -> io::Result<Child>) -> io::Result<Kept> {
     let (mut children, write) = UnixStream::pair()?;
     children.set_nonblocking(true)?;
@@ -117,9 +122,13 @@ pub fn hold(keep: Keep, start: &mut dyn FnMut(Option<&Path>, OwnedFd) -> io::Res
         bye: false,
     };
     let mut server = Some(holder.start(start)?);
+    let mut reserve = Reserve::new(RESERVED_DESCRIPTORS);
     let mut again: Option<Instant> = None;
     loop {
-        holder.wait(server.as_ref(), &children, again)?;
+        // Returning would hang up every terminal.
+        if holder.wait(server.as_ref(), &children, again).is_err() {
+            std::thread::sleep(ERROR_BACKOFF);
+        }
         let mut buf = [0; 64];
         while matches!(children.read(&mut buf), Ok(n) if n > 0) {}
         if let Some(s) = &mut server {
@@ -145,10 +154,12 @@ pub fn hold(keep: Keep, start: &mut dyn FnMut(Option<&Path>, OwnedFd) -> io::Res
         if again.is_some_and(|t| t <= Instant::now()) {
             again = None;
             holder.restarts += 1;
+            reserve.release_all();
             match holder.start(start) {
                 Ok(s) => server = Some(s),
-                Err(_) => again = Some(Instant::now() + LONGEST),
+                Err(_) => again = Some(Instant::now() + LONGEST_SERVED),
             }
+            reserve.refill();
         }
     }
     holder.end(&children);
@@ -229,7 +240,11 @@ impl Holder {
             let message = match receive(&server.link, Wait::No) {
                 Ok(Got::Message(m, _)) => m,
                 Ok(Got::Nothing) => return false,
-                Ok(Got::Gone) | Err(_) => return true,
+                Ok(Got::Gone) => return true,
+                Err(_) => {
+ std::thread::sleep(ERROR_BACKOFF);
+ return false;
+}
             };
             match message {
                 ToHolder::Spawn { meta, spec } => self.spawn(&server.link, meta, spec),

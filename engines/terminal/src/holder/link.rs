@@ -232,9 +232,11 @@ impl Link {
         loop {
             match receive(&self.inner.socket, Wait::Yes)? {
                 Got::Message(FromHolder::Spawned { key, pid }, fds) => {
-                    let [master, store]: [OwnedFd; 2] = fds
-                        .try_into()
-                        .map_err(|_| LinkError::Strange("a terminal without its descriptors".to_owned()))?;
+                    // The kernel drops the descriptors that this process has no room for.
+                    let Ok([master, store]) = <[OwnedFd; 2]>::try_from(fds) else {
+                        self.tell(&ToHolder::Release { key });
+                        return Err(LinkError::Failed("cannot open a terminal: too many open files".to_owned()));
+                    };
                     return Ok((key, pid, master, store));
                 }
                 Got::Message(FromHolder::Failed { why }, _) => return Err(LinkError::Failed(why)),

@@ -47,6 +47,7 @@ pub enum Paths {
 #[derive(Debug)]
 pub struct Api {
     path: PathBuf,
+    _file: Option<qd_os::socket::SocketGuard>,
     task: tokio::task::AbortHandle,
 }
 
@@ -110,6 +111,7 @@ impl Api {
         });
         Ok(Api {
             path: path.to_owned(),
+            _file: qd_os::socket::SocketGuard::new(path).ok(),
             task: task.abort_handle(),
         })
     }
@@ -118,7 +120,6 @@ impl Api {
 impl Drop for Api {
     fn drop(&mut self) {
         self.task.abort();
-        let _gone = std::fs::remove_file(&self.path);
     }
 }
 
