@@ -18,7 +18,11 @@ pub fn account_home() -> Option<PathBuf> {
     let uid = rustix::process::geteuid().as_raw().to_string();
     let accounts = std::fs::read_to_string("/etc/passwd").ok()?;
     let account = accounts.lines().find(|line| line.split(':').nth(2) == Some(&uid))?;
-    account.split(':').nth(5).map(PathBuf::from).filter(|path| path.is_absolute())
+    account
+        .split(':')
+        .nth(5)
+        .map(PathBuf::from)
+        .filter(|path| path.is_absolute())
 }
 
 /// The directories of one person.
@@ -66,8 +70,16 @@ impl Paths {
     /// directory that cannot exist: a session then runs on the defaults and reports that it stores nothing.
     #[must_use]
     pub fn resolve(lookup: &dyn Fn(&str) -> Option<String>) -> Self {
-        let home = || absolute(lookup, "HOME").or_else(account_home).unwrap_or_else(|| NO_HOME.into());
-        let below = |variable, in_home| absolute(lookup, variable).unwrap_or_else(|| home().join(in_home)).join(NAME);
+        let home = || {
+            absolute(lookup, "HOME")
+                .or_else(account_home)
+                .unwrap_or_else(|| NO_HOME.into())
+        };
+        let below = |variable, in_home| {
+            absolute(lookup, variable)
+                .unwrap_or_else(|| home().join(in_home))
+                .join(NAME)
+        };
         let temporary = || PathBuf::from(format!("/tmp/{NAME}-{}", rustix::process::getuid().as_raw()));
         Self {
             config_dir: below("XDG_CONFIG_HOME", ".config"),

@@ -269,6 +269,35 @@ impl Factories {
         }))
     }
 
+    /// Stops all engines but VMs in the background, each within `deadline`. Sends a message and wakes the session when done.
+    pub fn drain(&self, deadline: Duration) -> std::sync::mpsc::Receiver<()> {
+        let (sender, done) = std::sync::mpsc::channel();
+        let wake = Arc::clone(&self.wake);
+        let finish = move || {
+            let _session_ended = sender.send(());
+            wake();
+        };
+        let Some(engines) = self.engines.get() else {
+            finish();
+            return done;
+        };
+        let mut handles = engines.supervisor.handles();
+        handles.retain(|handle| handle.kind() != qd_vm_host::VmEngine::KIND);
+        // Proxies first: their requests may need the other engines, which also receive their records.
+        let (proxies, others): (Vec<_>, Vec<_>) = handles
+            .into_iter()
+            .partition(|h| h.kind() == qd_proxy::ProxyEngine::KIND);
+        engines.runtime.spawn(async move {
+            for group in [proxies, others] {
+                for stopped in Vec::from_iter(group.iter().map(|handle| handle.shutdown(deadline))) {
+                    stopped.await;
+                }
+            }
+            finish();
+        });
+        done
+    }
+
     /// Ends every engine, each within `deadline`.
     pub fn shut_down(&self, deadline: Duration) {
         if let Some(e) = self.engines.get() {

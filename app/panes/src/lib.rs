@@ -225,6 +225,17 @@ pub trait Pane {
         None
     }
 
+    /// Leaves its state in a scope of [`qd_os::handover`] for the next server, after requests have drained. Returns what
+    /// was lost.
+    fn suspend(&mut self, _scope: &str) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Returns what it could not take over from the previous server.
+    fn upgrade_losses(&self) -> &[String] {
+        &[]
+    }
+
     /// Whether its process or engine has ended.
     fn is_dead(&self) -> bool;
 

@@ -5,6 +5,8 @@
 //! | --- | --- |
 //! | `QD! who` | `ok PID PROTOCOL BUILD`, and `refused` when the last build that was to take over did not begin |
 //! | `QD! upgrade FORM PATH` | `ok`, and then the server of `PATH` takes over; FORM is that of its checkpoints, or `-` |
+//! | `QD! force upgrade FORM PATH` | the same, even if panes would lose something (not in the first release) |
+//! | `QD! losses` | `ok` and what the last upgrade has lost (not in the first release) |
 //!
 //! Anything else, or what cannot be done, is answered with `no` and a sentence. The server's greeting comes first, as on
 //! every connection.
@@ -57,6 +59,28 @@ impl Control {
         Some(Some((asked, end + 1)))
     }
 
+    /// Returns the request for what the last upgrade has lost.
+    #[must_use]
+    pub fn losses() -> Self {
+        Self::Unknown("losses".to_owned())
+    }
+
+    /// Returns this request with the prefix `force`.
+    #[must_use]
+    pub fn forced(&self) -> Self {
+        Self::Unknown(format!(
+            "force {}",
+            self.to_line()[BEGIN.len()..].trim_end_matches('\n')
+        ))
+    }
+
+    /// Returns the request inside one that is [`Control::forced`].
+    #[must_use]
+    pub fn unforced(&self) -> Option<Self> {
+        let Self::Unknown(line) = self else { return None };
+        Some(Self::parse(format!("QD! {}\n", line.strip_prefix("force ")?).as_bytes())??.0)
+    }
+
     /// The line that asks this.
     #[must_use]
     pub fn to_line(&self) -> String {
@@ -91,6 +115,7 @@ mod tests {
         ];
         for c in all {
             let line = c.to_line();
+            assert_eq!((c.unforced(), c.forced().unforced()), (None, Some(c.clone())));
             for cut in 0..line.len() {
                 assert_eq!(Control::parse(&line.as_bytes()[..cut]), Some(None), "{line}: {cut}");
             }

@@ -52,7 +52,9 @@ pub(crate) enum Command {
     /// End sessions and everything that runs in them.
     #[command(visible_alias = "kill-session")]
     Kill(KillArgs),
-    /// Let this build serve sessions that another one serves; everything that runs in them goes on.
+    /// Move running sessions to this build, keeping their shells, VMs, ports and requests.
+    ///
+    /// If a pane would lose something, the upgrade is refused and names the pane.
     Upgrade(UpgradeArgs),
     /// Hear what happens in a session, as lines of JSON.
     Subscribe(SubscribeArgs),
@@ -131,6 +133,9 @@ pub(crate) enum Command {
     /// Keep what must outlive a session's server.
     #[command(hide = true)]
     Hold(ServerArgs),
+    /// Print the formats in which this build takes engines over from another.
+    #[command(hide = true)]
+    HandoverFormats,
     /// Serve a session.
     #[command(hide = true)]
     Server(ServerArgs),
@@ -225,6 +230,9 @@ pub(crate) struct UpgradeArgs {
     /// Another program than this one.
     #[arg(long, value_name = "PROGRAM")]
     pub(crate) exe: Option<PathBuf>,
+    /// Upgrade even if a pane would lose connections or a VM; requests get 2 seconds to finish instead of 28.
+    #[arg(short, long)]
+    pub(crate) force: bool,
 }
 
 /// `qd run`.

@@ -150,7 +150,9 @@ fn attach_there(
     } else {
         make_of(a)
     };
-    let name = session.or_else(|| cli.session.clone()).unwrap_or_else(|| DEFAULT_SESSION.to_owned());
+    let name = session
+        .or_else(|| cli.session.clone())
+        .unwrap_or_else(|| DEFAULT_SESSION.to_owned());
     qd_server::check_name(&name).map_err(|e| Failure::usage(e.to_string()))?;
     if a.create_background {
         return host.create_background(&name, make);
@@ -289,7 +291,9 @@ pub(crate) fn launch(cli: &Cli, dir: &SocketDir, name: &str, args: &ServerArgs) 
         session: Some(name.to_owned()),
         ..cli.clone()
     };
-    command.args(serve::server_args(&cli, args, "hold")).env_remove(crate::remote::CONFIG_VARIABLE);
+    command
+        .args(serve::server_args(&cli, args, "hold"))
+        .env_remove(crate::remote::CONFIG_VARIABLE);
     let Some((listener, lock)) = claim.into_parts() else {
         return Err(Failure::failed(
             "the session's socket could not be handed to its server",

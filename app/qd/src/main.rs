@@ -91,7 +91,11 @@ pub(crate) fn print(text: &str) {
 
 /// Writes a sentence to standard error.
 pub(crate) fn complain(text: &str) {
-    let _ = writeln!(std::io::stderr(), "qd: {}", qd_os::text::escape_controls(text.trim_end()));
+    let _ = writeln!(
+        std::io::stderr(),
+        "qd: {}",
+        qd_os::text::escape_controls(text.trim_end())
+    );
 }
 
 /// Raises the soft limit on open files to the hard one: the usual 1,024 is too few for many connections, files or VMs.
@@ -168,6 +172,10 @@ fn main() -> ExitCode {
         Some(Command::Records(r)) => records::run(&cli, &r),
         Some(Command::Vm(c)) => vm::run(&cli, c),
         Some(Command::Setup(s)) => setup::run(&cli, &s),
+        Some(Command::HandoverFormats) => {
+            print(&format!("{}\n", qd_server::HANDOVER_FORMAT));
+            Ok(())
+        }
         Some(Command::Hold(s)) => serve::hold(&cli, &s),
         Some(Command::Server(s)) => serve::run(&cli, &s),
     };

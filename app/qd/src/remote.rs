@@ -77,7 +77,8 @@ impl Host {
             Make::New => " --create",
             Make::Past => " --restore",
         };
-        let mut child = self.ssh(&format!("bridge{how}"), session)
+        let mut child = self
+            .ssh(&format!("bridge{how}"), session)
             .stdin(Stdio::from(OwnedFd::from(theirs)))
             .stdout(Stdio::from(OwnedFd::from(theirs_too)))
             .spawn()
@@ -155,7 +156,9 @@ fn remote_command(program: &str, cli: &Cli) -> String {
 
 /// Returns the configuration file that a remote client named, if it exists on this host.
 pub(crate) fn forwarded_config() -> Option<PathBuf> {
-    std::env::var_os(CONFIG_VARIABLE).map(PathBuf::from).filter(|file| file.is_file())
+    std::env::var_os(CONFIG_VARIABLE)
+        .map(PathBuf::from)
+        .filter(|file| file.is_file())
 }
 
 /// Copies what the remote shell's start-up files print to `shown`, and leaves the server's greeting unread.
@@ -166,12 +169,18 @@ fn skip_preamble(mut stream: &UnixStream, shown: &mut impl Write) -> std::io::Re
     let (mut buffer, mut skipped, mut is_closed) = ([0; 4096], 0, false);
     while skipped < MAX_PREAMBLE {
         let (length, _) = rustix::io::retry_on_intr(|| recv(stream, &mut buffer, RecvFlags::PEEK))?;
-        match (0..length).find(|at| may_be_greeting(&buffer[*at..length])).unwrap_or(length) {
+        match (0..length)
+            .find(|at| may_be_greeting(&buffer[*at..length]))
+            .unwrap_or(length)
+        {
             0 if length > 5 => return Ok(true),
             0 if length == 0 || is_closed => return Ok(false),
             // Too short to decide: wait for more bytes or the end.
             0 => {
-                let pause = Timespec { tv_sec: 0, tv_nsec: 5_000_000 };
+                let pause = Timespec {
+                    tv_sec: 0,
+                    tv_nsec: 5_000_000,
+                };
                 is_closed = poll(&mut [PollFd::new(stream, PollFlags::RDHUP)], Some(&pause)) == Ok(1);
             }
             text => {
@@ -246,9 +255,17 @@ mod tests {
 
     #[test]
     fn start_up_output_is_skipped_up_to_the_greeting() {
-        for preamble in ["", "Good morning\n", "no newline Q", "QDCK is a word\n", &"x".repeat(4094)] {
+        for preamble in [
+            "",
+            "Good morning\n",
+            "no newline Q",
+            "QDCK is a word\n",
+            &"x".repeat(4094),
+        ] {
             let (mut ours, mut theirs) = UnixStream::pair().unwrap();
-            theirs.write_all(&[preamble.as_bytes(), &Hello::ours().to_bytes()].concat()).unwrap();
+            theirs
+                .write_all(&[preamble.as_bytes(), &Hello::ours().to_bytes()].concat())
+                .unwrap();
             let mut shown = Vec::new();
             assert!(skip_preamble(&ours, &mut shown).unwrap());
             assert_eq!(shown, preamble.as_bytes());

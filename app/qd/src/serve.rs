@@ -46,9 +46,7 @@ pub(crate) fn hold(cli: &Cli, a: &ServerArgs) -> Result<(), Failure> {
         if let Some(cwd) = cwd.as_ref().filter(|dir| dir.join(".").is_dir()) {
             command.current_dir(cwd);
         }
-        command
-            .stdin(Stdio::from(link))
-            ;
+        command.stdin(Stdio::from(link));
         command.spawn()
     };
     let keep = qd_terminal::Keep {
@@ -137,7 +135,7 @@ pub(crate) fn run(cli: &Cli, a: &ServerArgs) -> Result<(), Failure> {
     SessionLog::install(&paths.state_dir, &name);
     tracing_subscriber::fmt()
         .with_writer(|| SessionLog)
-.log_internal_errors(false)
+        .log_internal_errors(false)
         .with_ansi(false)
         .with_env_filter(tracing_subscriber::EnvFilter::try_from_env("QD_LOG").unwrap_or_else(|_| "info".into()))
         .init();

@@ -93,7 +93,14 @@ impl Shown {
             Place::Here(dir) => dir,
             Place::There(host) => return reach(host, &self.name, self.make, lost),
         };
-        match dir.connect(&self.name) {
+        let mut connected = dir.connect(&self.name);
+        // Under the first release's holder, a session whose socket file was removed is unreachable between two servers.
+        let deadline = Instant::now() + SOON;
+        while lost > 0 && connected.is_err() && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(50));
+            connected = dir.connect(&self.name);
+        }
+        match connected {
             Err(SocketError::Missing(_)) if lost > 0 => Err(gone(&self.name)),
             Err(SocketError::Missing(_)) if self.make != Make::No || was_lost(&self.name) => {
                 let args = ServerArgs {

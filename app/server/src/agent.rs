@@ -8,7 +8,12 @@ use std::{
 
 use qd_proto::AttachMode;
 
-use crate::{client::Stage, discovery::durable_dir, session::{Options, Session}, sockets::SocketDir};
+use crate::{
+    client::Stage,
+    discovery::durable_dir,
+    session::{Options, Session},
+    sockets::SocketDir,
+};
 
 pub(crate) const AGENT_VARIABLE: &str = "SSH_AUTH_SOCK";
 /// The longest path of a unix socket address.
@@ -27,7 +32,10 @@ impl AgentLink {
     pub(crate) fn new(options: &Options) -> Self {
         let file = format!("{}.agent", options.name);
         Self {
-            candidates: [durable_dir(&options.state_dir).join(&file), options.sockets.path().join(file)],
+            candidates: [
+                durable_dir(&options.state_dir).join(&file),
+                options.sockets.path().join(file),
+            ],
             path: None,
         }
     }
@@ -44,7 +52,10 @@ impl AgentLink {
                 }
             }
             None => {
-                let mut short = self.candidates.iter().filter(|link| link.as_os_str().len() <= MAX_SOCKET_PATH);
+                let mut short = self
+                    .candidates
+                    .iter()
+                    .filter(|link| link.as_os_str().len() <= MAX_SOCKET_PATH);
                 self.path = short.find(|link| replace_link(link, agent).is_ok()).cloned();
             }
         }

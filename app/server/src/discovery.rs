@@ -57,7 +57,12 @@ pub(crate) fn sockets_in(dir: &Path) -> impl Iterator<Item = (String, PathBuf)> 
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     entries
         .filter(|entry| entry.file_type().is_ok_and(|t| !t.is_symlink()))
-        .filter_map(|entry| Some((entry.file_name().to_str()?.strip_suffix(".sock")?.to_owned(), entry.path())))
+        .filter_map(|entry| {
+            Some((
+                entry.file_name().to_str()?.strip_suffix(".sock")?.to_owned(),
+                entry.path(),
+            ))
+        })
 }
 
 /// Returns whether a pinned socket is a session's.
@@ -138,7 +143,10 @@ impl Discovered {
     /// Asks the servers that cannot be inspected to restore their socket files. Returns whether there are any.
     pub(crate) fn request_restore(&self) -> bool {
         // A process without a handler ignores SIGURG.
-        let signalled = self.opaque_servers.iter().filter(|pid| kill_process(**pid, Signal::URG).is_ok());
+        let signalled = self
+            .opaque_servers
+            .iter()
+            .filter(|pid| kill_process(**pid, Signal::URG).is_ok());
         signalled.count() > 0
     }
 }
@@ -153,7 +161,13 @@ fn qd_processes() -> impl Iterator<Item = u32> {
         entry.metadata().ok().filter(|meta| meta.uid() == uid)?;
         let name = fs::read_to_string(entry.path().join("comm")).ok()?;
         // The first release's servers are named `exe`.
-        (name.starts_with("qd") || name == "exe\n" || name == own_name).then_some(pid)
+        if !(name.starts_with("qd") || name == "exe\n" || name == own_name) {
+            return None;
+        }
+        // Another user chooses the name, environment and descriptors of a set-uid program, so the real uid must match too.
+        let status = fs::read_to_string(entry.path().join("status")).ok()?;
+        let uids = status.lines().find_map(|line| line.strip_prefix("Uid:"))?;
+        uids.split_whitespace().all(|id| id.parse() == Ok(uid)).then_some(pid)
     })
 }
 

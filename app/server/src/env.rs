@@ -11,7 +11,10 @@ use qd_mux::{PaneId, PaneSpec};
 use qd_terminal::{ScrollbackLimits, SpawnSpec};
 use qd_tty::Size;
 
-use crate::{agent::{AGENT_VARIABLE, AgentLink}, session::{Options, Session}};
+use crate::{
+    agent::{AGENT_VARIABLE, AgentLink},
+    session::{Options, Session},
+};
 
 /// Variables of an outer multiplexer or terminal that would mislead the programs inside.
 const REMOVED: &[&str] = &[
@@ -58,7 +61,11 @@ impl SessionEnv {
 
     /// What clients brought, to be written down.
     pub(crate) fn brought(&self) -> Vec<(String, Option<String>)> {
-        let link = self.agent.path.iter().map(|path| (AGENT_VARIABLE.to_owned(), Some(path.to_string_lossy().into_owned())));
+        let link = self
+            .agent
+            .path
+            .iter()
+            .map(|path| (AGENT_VARIABLE.to_owned(), Some(path.to_string_lossy().into_owned())));
         self.vars.clone().into_iter().chain(link).collect()
     }
 

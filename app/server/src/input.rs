@@ -135,7 +135,7 @@ impl Session {
             }
             Purpose::Environment(env) => {
                 self.env.update(&env);
-self.record_agent(id, &env);
+                self.record_agent(id, &env);
                 let (output, error) = (String::new(), String::new());
                 self.answer(
                     id,
@@ -206,7 +206,7 @@ self.record_agent(id, &env);
         }
         if a.mode == AttachMode::Interactive {
             self.env.update(&a.env);
-self.record_agent(id, &a.env);
+            self.record_agent(id, &a.env);
         }
         if let Some(c) = self.clients.get_mut(&id) {
             c.stage = Stage::Attached(a.mode);
@@ -217,7 +217,7 @@ self.record_agent(id, &a.env);
         }
         if a.mode == AttachMode::Interactive {
             self.seat_new(id);
-self.follow_agent();
+            self.follow_agent();
         }
         self.emit("client-attached", |s| s.client_json(id));
         self.fit_to_clients();

@@ -36,6 +36,7 @@ mod signals;
 mod slots;
 mod sockets;
 mod storage;
+mod transfer;
 mod upgrade;
 
 pub use archive::{Archive, Past};
@@ -47,3 +48,4 @@ pub use revive::Revive;
 pub use session::{Options, ServeError, TestPanes, Welcome, serve};
 pub use settings::find_theme;
 pub use sockets::{Claim, MAX_NAME, SocketDir, SocketError, check_name, greet};
+pub use upgrade::HANDOVER_FORMAT;

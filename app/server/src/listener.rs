@@ -149,14 +149,22 @@ impl Session {
         let claim = self.options.sockets.claim_files(&self.name)?;
         claim.listener.set_nonblocking(true)?;
         self.reactor.add(&claim.listener, Token::Listener, Interest::Read)?;
-        if let Some(old) = self.listeners.replacement.replace(claim) {
-            self.reactor.remove(&old.listener);
-            while let Ok((stream, _)) = old.listener.accept() {
-                self.add_client(stream);
-            }
-        }
+        self.retire_replacement();
+        self.listeners.replacement = Some(claim);
         self.options.sockets.link_engines();
         Ok(())
+    }
+
+    /// Closes the socket that this server bound, after accepting the clients that wait on it.
+    pub(crate) fn retire_replacement(&mut self) {
+        let Some(old) = self.listeners.replacement.take() else {
+            return;
+        };
+        self.reactor.remove(&old.listener);
+        old.remove_files();
+        while let Ok((stream, _)) = old.listener.accept() {
+            self.add_client(stream);
+        }
     }
 
     /// Renames the socket and the lock.

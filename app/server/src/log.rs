@@ -41,7 +41,11 @@ impl LogState {
             }
         }
         if self.dropped > 0 {
-            writeln!(file, "{} lines were dropped while the log could not be written", self.dropped)?;
+            writeln!(
+                file,
+                "{} lines were dropped while the log could not be written",
+                self.dropped
+            )?;
             self.dropped = 0;
         }
         Ok(())

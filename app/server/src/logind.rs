@@ -3,16 +3,15 @@
 //! The holder then starts in a scope of its own. A user's scope ends with the last login unless lingering is enabled. That
 //! changes the account permanently, so it is left to the user. See logind.conf(5) and systemd-run(1).
 
-use std::{
-    collections::BTreeMap,
-    fs,
-    path::Path,
-    process::Command,
-    time::Duration,
-};
+use std::{collections::BTreeMap, fs, path::Path, process::Command, time::Duration};
 
 /// Configuration directories, the one with the highest priority last.
-const CONFIG_DIRS: [&str; 4] = ["/usr/lib/systemd", "/usr/local/lib/systemd", "/run/systemd", "/etc/systemd"];
+const CONFIG_DIRS: [&str; 4] = [
+    "/usr/lib/systemd",
+    "/usr/local/lib/systemd",
+    "/run/systemd",
+    "/etc/systemd",
+];
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The settings of logind that decide whose processes are killed.
@@ -26,7 +25,11 @@ struct KillPolicy {
 impl KillPolicy {
     fn load() -> Self {
         let dirs = CONFIG_DIRS.map(Path::new);
-        let main = dirs.iter().rev().map(|dir| dir.join("logind.conf")).find(|file| file.exists());
+        let main = dirs
+            .iter()
+            .rev()
+            .map(|dir| dir.join("logind.conf"))
+            .find(|file| file.exists());
         let drop_ins: BTreeMap<_, _> = dirs
             .iter()
             .flat_map(|dir| fs::read_dir(dir.join("logind.conf.d")).into_iter().flatten().flatten())
@@ -63,7 +66,12 @@ impl KillPolicy {
     fn kills(&self, user: &str) -> bool {
         let has_user = |list: &Vec<String>| list.iter().any(|name| name == user);
         let is_excluded = self.excluded.as_ref().map_or(user == "root", has_user);
-        !is_excluded && if self.only.is_empty() { self.enabled } else { has_user(&self.only) }
+        !is_excluded
+            && if self.only.is_empty() {
+                self.enabled
+            } else {
+                has_user(&self.only)
+            }
     }
 }
 
@@ -84,7 +92,9 @@ fn is_in_login_scope() -> bool {
 }
 
 fn user_name() -> String {
-    std::env::var("LOGNAME").or_else(|_| std::env::var("USER")).unwrap_or_default()
+    std::env::var("LOGNAME")
+        .or_else(|_| std::env::var("USER"))
+        .unwrap_or_default()
 }
 
 /// Returns a `systemd-run` command that runs its arguments outside this login, if that is needed and works.
@@ -108,7 +118,8 @@ fn linger_warning() -> Option<&'static str> {
     (!lingers).then_some("systemd ends sessions at your last logout; to keep them, run: loginctl enable-linger")
 }
 
-const NO_SCOPE: &str = "systemd ends sessions at logout (KillUserProcesses), and `systemd-run --user --scope` does not work here";
+const NO_SCOPE: &str =
+    "systemd ends sessions at logout (KillUserProcesses), and `systemd-run --user --scope` does not work here";
 
 /// Returns why a session that is started from this login would end at logout.
 #[must_use]
@@ -139,12 +150,20 @@ mod tests {
             ("#KillUserProcesses=no\nKillUserProcesses = On", true, false),
             ("KillUserProcesses=yes\nKillUserProcesses=no", false, false),
             ("KillUserProcesses=1\nKillExcludeUsers=web app", false, true),
-            ("KillUserProcesses=1\nKillExcludeUsers=app\nKillExcludeUsers=", true, true),
+            (
+                "KillUserProcesses=1\nKillExcludeUsers=app\nKillExcludeUsers=",
+                true,
+                true,
+            ),
             ("KillUserProcesses=no\nKillOnlyUsers=app", true, false),
             ("KillUserProcesses=yes\nKillOnlyUsers=web", false, false),
         ] {
             let policy = KillPolicy::parse(text);
-            assert_eq!((policy.kills("app"), policy.kills("root")), (kills_app, kills_root), "{text}");
+            assert_eq!(
+                (policy.kills("app"), policy.kills("root")),
+                (kills_app, kills_root),
+                "{text}"
+            );
         }
     }
 }

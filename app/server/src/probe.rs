@@ -11,7 +11,10 @@ use qd_os::descriptors::{memory_file, read_whole};
 pub(crate) fn output(command: &mut Command, timeout: Duration) -> Option<String> {
     // A pipe would stay open for as long as any descendant lives.
     let out = memory_file(&[]).ok()?;
-    command.stdin(Stdio::null()).stdout(out.try_clone().ok()?).stderr(Stdio::null());
+    command
+        .stdin(Stdio::null())
+        .stdout(out.try_clone().ok()?)
+        .stderr(Stdio::null());
     let mut child = command.spawn().ok()?;
     let deadline = Instant::now() + timeout;
     while matches!(child.try_wait(), Ok(None)) && Instant::now() < deadline {

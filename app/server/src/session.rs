@@ -176,6 +176,7 @@ pub(crate) struct Session {
     /// It ends against its will: it is to come back.
     pub(crate) comes_back: bool,
     pub(crate) storage: crate::storage::StorageStatus,
+    pub(crate) upgrade: crate::upgrade::UpgradeState,
     pub(crate) next_client: u32,
     signals: Signals,
     pub(crate) listeners: Listeners,
@@ -285,6 +286,7 @@ impl Session {
             next_client: 1,
             signals,
             storage: crate::storage::StorageStatus::default(),
+            upgrade: crate::upgrade::UpgradeState::default(),
             listeners: Listeners::new(claim),
             options,
         };
@@ -294,7 +296,9 @@ impl Session {
         if let Some(handed) = handed {
             session.reactor.add(handed.link.fd(), Token::Holder, Interest::Read)?;
             session.keeping = Some(Keeping::new(handed.link, handed.state));
+            session.receive_descriptors();
             session.resume(handed.was, handed.held);
+            session.report_upgrade_losses();
         }
         session.restore_socket();
         if !session.opened {
@@ -366,7 +370,14 @@ impl Session {
                 }
             }
             self.tick();
-            let due = [self.ops_due(), self.storage_due(), self.accept_due(), self.render_due(), self.record_due()];
+            let due = [
+                self.ops_due(),
+                self.upgrade_due(),
+                self.storage_due(),
+                self.accept_due(),
+                self.render_due(),
+                self.record_due(),
+            ];
             timeout = due.into_iter().flatten().min();
             if let Some(left) = self.tell_screens() {
                 timeout = Some(timeout.map_or(left, |t| t.min(left)));
@@ -401,7 +412,7 @@ impl Session {
         }
     }
 
-    fn on_client(&mut self, id: u32, ready: Ready) {
+    pub(crate) fn on_client(&mut self, id: u32, ready: Ready) {
         let Some(c) = self.clients.get_mut(&id) else { return };
         let mut gone = false;
         if ready.writable {

@@ -202,7 +202,9 @@ impl Session {
         if marker.exists() || self.options.replay.is_some() || self.options.config_path.exists() {
             return;
         }
-        if let Err(e) = qd_os::private::create_dir_all(&self.options.state_dir).and_then(|()| qd_os::private::write(&marker, "")) {
+        if let Err(e) =
+            qd_os::private::create_dir_all(&self.options.state_dir).and_then(|()| qd_os::private::write(&marker, ""))
+        {
             tracing::warn!("{} could not be written: {e}", marker.display());
         }
         self.tour_next();

@@ -47,7 +47,12 @@ impl Signals {
             flag::register(signal, Arc::clone(received))?;
             low_level::pipe::register(signal, write.try_clone()?)?;
         }
-        Ok(Self { read, child, term, restore })
+        Ok(Self {
+            read,
+            child,
+            term,
+            restore,
+        })
     }
 
     /// What came since the last call.

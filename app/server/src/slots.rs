@@ -155,7 +155,12 @@ impl Session {
         if spec.cwd.is_none() {
             spec.cwd = self.options.cwd.as_ref().and_then(|c| c.to_str()).map(str::to_owned);
         }
-        self.factories.make(&spec, size, outlet).map_err(|e| e.to_string())
+        let open = || qd_os::handover::with_scope(&id.0.to_string(), || self.factories.make(&spec, size, outlet));
+        // Libraries may panic when the system refuses a thread or a descriptor.
+        match std::panic::catch_unwind(std::panic::AssertUnwindSafe(open)) {
+            Ok(opened) => opened.map_err(|e| e.to_string()),
+            Err(panic) => Err(format!("cannot open the pane: {}", qd_panes::panic_message(&*panic))),
+        }
     }
 
     /// Watches a pane's PTY.

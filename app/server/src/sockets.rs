@@ -127,7 +127,11 @@ impl Claim {
     pub(crate) fn remove_files(&self) {
         let Some(lock) = &self.lock else { return };
         if self.is_linked() {
-            for link in self.links.iter().filter(|l| fs::read_link(l).is_ok_and(|to| to == self.socket)) {
+            for link in self
+                .links
+                .iter()
+                .filter(|l| fs::read_link(l).is_ok_and(|to| to == self.socket))
+            {
                 let _ = fs::remove_file(link);
             }
             let _ = fs::remove_file(&self.socket);
@@ -139,7 +143,12 @@ impl Claim {
 
     /// Pins an inherited socket by its file. That is the right one while the lock beside it is ours.
     fn pin_file(&mut self) {
-        if self.pin.is_none() && self.lock.as_ref().is_some_and(|lock| is_same_file(lock, &self.lock_path)) {
+        if self.pin.is_none()
+            && self
+                .lock
+                .as_ref()
+                .is_some_and(|lock| is_same_file(lock, &self.lock_path))
+        {
             self.pin = SocketPin::open(&self.socket).ok();
         }
     }
@@ -203,7 +212,10 @@ impl SocketDir {
             fs::set_permissions(dir, fs::Permissions::from_mode(0o700))
                 .map_err(|e| unsafe_dir(&format!("others may enter it, and that could not be changed ({e})")))?;
         }
-        Ok(Self { dir: dir.to_owned(), paths: None })
+        Ok(Self {
+            dir: dir.to_owned(),
+            paths: None,
+        })
     }
 
     /// Opens the first directory in which the user can create sockets, and finds the sessions of other logins too.
@@ -218,7 +230,10 @@ impl SocketDir {
     /// As [`SocketDir::for_user`] for a directory that was opened earlier and may have been removed since.
     #[must_use]
     pub fn at(dir: &Path, paths: &Paths) -> Self {
-        Self { dir: dir.to_owned(), paths: Some(paths.clone()) }
+        Self {
+            dir: dir.to_owned(),
+            paths: Some(paths.clone()),
+        }
     }
 
     fn open_writable(dir: &Path) -> Result<(), SocketError> {
@@ -233,17 +248,24 @@ impl SocketDir {
 
     /// Opens the directory again after its removal, or a fallback. `XDG_RUNTIME_DIR` itself is left for the system to create.
     pub(crate) fn reopen(&self) -> Result<Self, SocketError> {
-        let Some(paths) = &self.paths else { return Self::open(&self.dir) };
+        let Some(paths) = &self.paths else {
+            return Self::open(&self.dir);
+        };
         let usable = |dir: &PathBuf| dir.parent().is_some_and(Path::is_dir) && Self::open_writable(dir).is_ok();
-        let dir = candidate_dirs(paths).into_iter().find(usable).ok_or_else(|| SocketError::Directory {
-            path: self.dir.clone(),
-            why: "neither it nor a fallback is writable".to_owned(),
-        })?;
+        let dir = candidate_dirs(paths)
+            .into_iter()
+            .find(usable)
+            .ok_or_else(|| SocketError::Directory {
+                path: self.dir.clone(),
+                why: "neither it nor a fallback is writable".to_owned(),
+            })?;
         Ok(Self::at(&dir, paths))
     }
 
     fn discover(&self) -> Discovered {
-        let Some(paths) = &self.paths else { return Discovered::default() };
+        let Some(paths) = &self.paths else {
+            return Discovered::default();
+        };
         let found = Discovered::scan(paths);
         if !found.request_restore() {
             return found;
@@ -260,15 +282,24 @@ impl SocketDir {
         for kind in ENGINE_DIRS {
             let dir = self.dir.join(kind);
             let of_kind = engines.iter().filter(|((directory, _), _)| directory == kind);
-            let links: Vec<_> = of_kind.map(|((_, name), target)| (dir.join(format!("{name}.sock")), target)).collect();
-            for path in fs::read_dir(&dir).into_iter().flatten().flatten().map(|entry| entry.path()) {
+            let links: Vec<_> = of_kind
+                .map(|((_, name), target)| (dir.join(format!("{name}.sock")), target))
+                .collect();
+            for path in fs::read_dir(&dir)
+                .into_iter()
+                .flatten()
+                .flatten()
+                .map(|entry| entry.path())
+            {
                 // The descriptor that such a link names may have been reused for another socket.
-                if fs::read_link(&path).is_ok_and(|to| to.starts_with("/proc") && !links.contains(&(path.clone(), &to))) {
+                if fs::read_link(&path).is_ok_and(|to| to.starts_with("/proc") && !links.contains(&(path.clone(), &to)))
+                {
                     let _ = fs::remove_file(path);
                 }
             }
             for (link, target) in links {
-                let _exists = qd_os::private::create_dir_all(&dir).and_then(|()| std::os::unix::fs::symlink(target, link));
+                let _exists =
+                    qd_os::private::create_dir_all(&dir).and_then(|()| std::os::unix::fs::symlink(target, link));
             }
         }
     }
@@ -348,7 +379,10 @@ impl SocketDir {
         let mut claim = Claim {
             listener,
             lock: Some(lock),
-            pin: holder_pins.into_iter().find(is_session).and_then(|s| SocketPin::open(&s.proc_path).ok()),
+            pin: holder_pins
+                .into_iter()
+                .find(is_session)
+                .and_then(|s| SocketPin::open(&s.proc_path).ok()),
             socket: self.socket(name),
             lock_path: self.lock_path(name),
             links: Vec::new(),
@@ -402,7 +436,9 @@ impl SocketDir {
             }
             match UnixStream::connect(&path) {
                 Ok(_) => out.push(name),
-                Err(e) if e.kind() == io::ErrorKind::ConnectionRefused && path == self.socket(&name) => self.sweep(&name),
+                Err(e) if e.kind() == io::ErrorKind::ConnectionRefused && path == self.socket(&name) => {
+                    self.sweep(&name)
+                }
                 Err(_) => {}
             }
         }

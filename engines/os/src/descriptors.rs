@@ -30,7 +30,8 @@ impl Reserve {
     /// Reserves again what was released, as far as descriptors are available.
     pub fn refill(&mut self) {
         let missing = self.held.len()..self.size;
-        self.held.extend(missing.map_while(|_| eventfd(0, EventfdFlags::CLOEXEC).ok()));
+        self.held
+            .extend(missing.map_while(|_| eventfd(0, EventfdFlags::CLOEXEC).ok()));
     }
 
     /// Closes one descriptor. Returns false when none is left.

@@ -126,15 +126,19 @@ pub struct PinnedSocket {
     pub bound_at: SystemTime,
 }
 
-/// Lists the sockets that a process has pinned.
+/// Lists the sockets of this user that a process has pinned.
 ///
 /// # Errors
 /// `PermissionDenied` when the process runs as another user or group, `NotFound` when it has exited.
 pub fn pinned_by(pid: u32) -> io::Result<Vec<PinnedSocket>> {
+    let uid = rustix::process::geteuid().as_raw();
     let pinned = |proc_path: PathBuf, target: &Path| {
         let file = target.file_name()?.to_str()?;
         let name = file.trim_end_matches(" (deleted)").strip_suffix(".sock")?;
-        let meta = proc_path.metadata().ok().filter(|m| m.file_type().is_socket())?;
+        let meta = proc_path
+            .metadata()
+            .ok()
+            .filter(|m| m.file_type().is_socket() && m.uid() == uid)?;
         Some(PinnedSocket {
             directory: target.parent()?.file_name()?.to_string_lossy().into_owned(),
             name: name.to_owned(),

@@ -6,7 +6,6 @@
 
 use std::{
     io,
-    os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -148,11 +147,11 @@ impl Control {
         let listener = UnixListener::from_std(listener).map_err(fail)?;
         let task = runtime.spawn(async move {
             loop {
-let Ok((stream, _)) = listener.accept().await else {
-// No descriptors are left.
-tokio::time::sleep(Duration::from_millis(100)).await;
-continue;
-};
+                let Ok((stream, _)) = listener.accept().await else {
+                    // No descriptors are left.
+                    tokio::time::sleep(Duration::from_millis(100)).await;
+                    continue;
+                };
                 let (handle, kept) = (handle.clone(), kept.clone());
                 // Whoever breaks off, breaks off.
                 tokio::spawn(async move { drop(answer(stream, &handle, kept.as_ref()).await) });

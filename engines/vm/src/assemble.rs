@@ -53,7 +53,7 @@ fn host_memory() -> Option<u64> {
 }
 
 /// Guest memory as the machine is configured.
-fn memory(machine: &MachineConfig) -> Result<Memory, VmError> {
+pub(crate) fn memory(machine: &MachineConfig) -> Result<Memory, VmError> {
     let mib = machine.mem_size_mib;
     let failed = |why: String| VmError::Memory { mib, why };
     let bytes = mib

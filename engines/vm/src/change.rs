@@ -5,6 +5,7 @@ use qd_vm_devices::virtio::Device;
 use qd_vm_devices::virtio::balloon::{Balloon, Hinting, Statistics};
 use qd_vm_devices::virtio::block::Block;
 use qd_vm_devices::virtio::net::Net;
+use qd_vm_devices::virtio::vsock::Vsock;
 use qd_vm_model::VmConfig;
 use qd_vm_model::config::{BalloonStatsUpdate, BalloonUpdate, DriveUpdate, NetworkUpdate, RateLimiter};
 use qd_vm_model::request::HintingStart;
@@ -53,6 +54,39 @@ impl Machine {
 
     fn note(&self, change: impl FnOnce(&mut VmConfig)) {
         change(&mut self.current.lock());
+    }
+
+    /// Returns what [`Machine::suspend`] would lose, or why [`Machine::from_image`] would fail.
+    pub fn suspend_blocker(&self) -> Option<String> {
+        let config = self.current();
+        for drive in &config.drives {
+            let path = drive.path_on_host.as_deref().unwrap_or_default();
+            let is_same = |block: &mut Block| qd_os::socket::is_same_file(block.file(), path.as_ref());
+            if !self
+                .with(Kind::Drive, &drive.drive_id, Tell::Nobody, is_same)
+                .unwrap_or(false)
+            {
+                return Some(format!("its drive {path} was moved, replaced or deleted"));
+            }
+            if let Err(e) = setup::open("drive", path, !drive.read_only()) {
+                return Some(e.to_string());
+            }
+        }
+        let outputs = [
+            config.vsock.map(|v| v.uds_path),
+            config.serial.and_then(|s| s.serial_out_path),
+        ];
+        let lacks_directory = |path: &String| !std::path::Path::new(path).with_file_name(".").is_dir();
+        if let Some(path) = outputs.into_iter().flatten().find(lacks_directory) {
+            return Some(format!("the directory of {path} was removed"));
+        }
+        if self.page_fault_handler.lock().is_some() {
+            return Some("its memory belongs to a page fault handler".to_owned());
+        }
+        if let Ok(open @ 1..) = self.with(Kind::Vsock, "vsock", Tell::Nobody, |v: &mut Vsock| v.connections()) {
+            return Some(format!("{open} vsock connections would be closed"));
+        }
+        crate::probe::host().err().map(|e| e.to_string())
     }
 
     /// The configuration with all that was changed since the start.

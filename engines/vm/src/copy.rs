@@ -36,7 +36,7 @@ impl Copy {
         let Some(path) = config.and_then(|s| s.serial_out_path.as_ref()) else {
             return Ok(None);
         };
-        let file = File::options()
+        let file = qd_os::private::options()
             .create(true)
             .append(true)
             .read(true)

@@ -133,9 +133,9 @@ impl Form {
         let all: Vec<&str> = self.fields.iter().map(LineEdit::text).collect();
         if let Some(dir) = self.memory.parent() {
             // What cannot be remembered is typed again.
-            let _forgotten = std::fs::create_dir_all(dir).and_then(|()| {
+            let _forgotten = qd_os::private::create_dir_all(dir).and_then(|()| {
                 let new = self.memory.with_extension("new");
-                std::fs::write(&new, serde_json::json!(all).to_string())?;
+                qd_os::private::write(&new, serde_json::json!(all).to_string())?;
                 std::fs::rename(&new, &self.memory)
             });
         }

@@ -9,6 +9,7 @@ mod facts;
 mod form;
 pub(crate) mod keys;
 mod origin;
+mod upgrade;
 
 use std::{
     collections::BTreeMap,
@@ -106,6 +107,7 @@ pub(crate) struct VmPane {
     /// Rows of the screen with the rows of a list that stand there, for the mouse.
     rows: Vec<(u16, usize)>,
     due: Option<Instant>,
+    upgrade_losses: Vec<String>,
 }
 
 impl VmPane {
@@ -122,8 +124,10 @@ impl VmPane {
     ) -> Result<VmPane, Refused> {
         let origin = origin::read(spec)?;
         let at = origin.birth.id.clone();
+        let scope = qd_os::handover::scope().unwrap_or_default();
+        let suspended = upgrade::SuspendedPane::take(&scope);
         let config = EngineConfig {
-            births: vec![origin.birth],
+            births: Vec::from_iter(suspended.is_none().then_some(origin.birth)),
             dir: dir.map(|d| d.join("vm")),
             shelf: Shelf(crate::state::state_dir(spec, "vm").join("snapshots")),
             wake: Arc::clone(&wake),
@@ -170,10 +174,14 @@ impl VmPane {
             text: Vec::new(),
             rows: Vec::new(),
             due: None,
+            upgrade_losses: Vec::new(),
             at,
         };
         if let Some(short) = origin.short {
             pane.shorts.insert(pane.at.clone(), short);
+        }
+        if let Some(suspended) = suspended {
+            pane.resume_machines(suspended, &scope);
         }
         Ok(pane)
     }
@@ -536,6 +544,20 @@ impl Pane for VmPane {
         let id = self.at.clone();
         self.order(&id, Verb::Restart);
         Ok(())
+    }
+
+    fn upgrade_blocker(&self) -> Option<String> {
+        let blocker =
+            |(id, desk): (_, &Desk)| Some(format!("VM {id}: {}", qd_vm_host::carry::blocker(&desk.instance)?));
+        self.desks.iter().find_map(blocker)
+    }
+
+    fn suspend(&mut self, scope: &str) -> Vec<String> {
+        self.suspend_machines(scope)
+    }
+
+    fn upgrade_losses(&self) -> &[String] {
+        &self.upgrade_losses
     }
 
     fn is_dead(&self) -> bool {

@@ -68,10 +68,10 @@ impl Control {
         let pipeline = pipeline.clone();
         tokio::spawn(async move {
             loop {
-let Ok((stream, _)) = listener.accept().await else {
-tokio::time::sleep(ACCEPT_BACKOFF).await;
-continue;
-};
+                let Ok((stream, _)) = listener.accept().await else {
+                    tokio::time::sleep(ACCEPT_BACKOFF).await;
+                    continue;
+                };
                 let pipeline = pipeline.clone();
                 // Whoever breaks off, breaks off.
                 tokio::spawn(async move { drop(answer(stream, &pipeline).await) });

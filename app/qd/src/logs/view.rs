@@ -87,7 +87,9 @@ fn spool() -> Result<(PathBuf, JoinHandle<()>), Failure> {
             "standard input is the terminal: there is nothing to view",
         ));
     }
-    let path = connect::sockets()?.path().join(format!("stdin-{}.log", std::process::id()));
+    let path = connect::sockets()?
+        .path()
+        .join(format!("stdin-{}.log", std::process::id()));
     let file = create(&path)?;
     let input = rustix::io::dup(std::io::stdin()).map_err(|e| Failure::failed(format!("standard input: {e}")))?;
     // What follows talks to the person by the terminal itself.

@@ -42,7 +42,7 @@ fn sockets() -> Result<PathBuf, Failure> {
 }
 
 /// A runtime for what speaks with sockets.
-fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
+pub(crate) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
         .thread_name("qd-vm")

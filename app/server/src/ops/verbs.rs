@@ -119,7 +119,7 @@ impl Session {
         );
         let said = format!("saved as {name}; @ in a pane takes it\n");
         self.ops.slow = Some(Box::new(move || {
-            let _failure_shows_below = file.parent().map(std::fs::create_dir_all);
+            let _failure_shows_below = file.parent().map(qd_os::private::create_dir_all);
             super::export::write_whole(&file, |out| std::io::Write::write_all(out, filter.as_bytes())).map(|()| said)
         }));
         Ok(())

@@ -242,9 +242,9 @@ impl Holder {
                 Ok(Got::Nothing) => return false,
                 Ok(Got::Gone) => return true,
                 Err(_) => {
- std::thread::sleep(ERROR_BACKOFF);
- return false;
-}
+                    std::thread::sleep(ERROR_BACKOFF);
+                    return false;
+                }
             };
             match message {
                 ToHolder::Spawn { meta, spec } => self.spawn(&server.link, meta, spec),

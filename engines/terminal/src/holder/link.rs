@@ -235,7 +235,9 @@ impl Link {
                     // The kernel drops the descriptors that this process has no room for.
                     let Ok([master, store]) = <[OwnedFd; 2]>::try_from(fds) else {
                         self.tell(&ToHolder::Release { key });
-                        return Err(LinkError::Failed("cannot open a terminal: too many open files".to_owned()));
+                        return Err(LinkError::Failed(
+                            "cannot open a terminal: too many open files".to_owned(),
+                        ));
                     };
                     return Ok((key, pid, master, store));
                 }

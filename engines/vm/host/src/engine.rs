@@ -157,7 +157,6 @@ pub struct Picture {
 
 struct Entry {
     instance: Arc<Instance>,
-    source: Source,
     patience: Duration,
     socket: Option<PathBuf>,
     _api: Option<Api>,
@@ -215,6 +214,7 @@ impl House {
             id: id.clone(),
             ..self.settings.clone()
         });
+        *instance.birth.lock() = Some(birth.clone());
         let (mut own_api, mut socket) = (None, None);
         if let Some((path, listener)) = own {
             let api = Api::serve(&path, listener, &instance, Paths::Ours, api::PAYLOAD);
@@ -245,7 +245,6 @@ impl House {
         let attends = tokio::spawn(Arc::clone(&instance).attend(tell)).abort_handle();
         self.all.lock().push(Entry {
             instance: Arc::clone(&instance),
-            source: birth.source.clone(),
             patience: birth.patience,
             socket,
             _api: own_api,
@@ -261,9 +260,9 @@ impl House {
         let found = {
             let all = self.all.lock();
             let entry = all.iter().find(|e| e.instance.id() == id);
-            entry.map(|e| (Arc::clone(&e.instance), e.source.clone(), e.patience))
+            entry.map(|e| (Arc::clone(&e.instance), e.patience))
         };
-        let (instance, source, patience) = found.ok_or_else(|| format!("there is no machine named {id}"))?;
+        let (instance, patience) = found.ok_or_else(|| format!("there is no machine named {id}"))?;
         let act = |action| instance.act(action).map(drop).map_err(|e| e.to_string());
         let mut snapshot = String::new();
         let done = match verb {
@@ -286,6 +285,11 @@ impl House {
             }
             Verb::Restart => {
                 instance.kill();
+                let source = instance
+                    .birth
+                    .lock()
+                    .as_ref()
+                    .map_or(Source::Api, |birth| birth.source.clone());
                 // A machine that its clients have not configured yet keeps waiting for them.
                 let waits = matches!(source, Source::Api) && instance.config().boot_source.is_none();
                 self.begin(&instance, &source, !waits);

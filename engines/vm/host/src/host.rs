@@ -3,7 +3,7 @@
 use std::fs::OpenOptions;
 use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use qd_vm::devices::mmds::{Mmds, StoreError};
 use qd_vm::model::config::Level;
@@ -29,6 +29,7 @@ pub(crate) struct Real {
     /// Bytes of the console that are kept.
     pub(crate) console: usize,
     pub(crate) seccomp: qd_vm::Seccomp,
+    pub(crate) incoming: Option<crate::carry::IncomingMachine>,
 }
 
 fn vmm(e: VmError) -> Fault {
@@ -72,13 +73,23 @@ impl Real {
     }
 
     /// Makes a machine, which is seen from then on.
-    fn enter(&mut self, make: impl FnOnce(Options) -> Result<Machine, VmError>) -> Result<Arc<Live>, VmError> {
-        let since = Instant::now();
+    fn enter(
+        &mut self,
+        uptime: Duration,
+        make: impl FnOnce(Options) -> Result<Machine, VmError>,
+    ) -> Result<Arc<Live>, VmError> {
+        let since = Instant::now().checked_sub(uptime).unwrap_or_else(Instant::now);
+        // The boot time of a machine from another server is unknown.
         let first = Arc::default();
+        let watched = if uptime.is_zero() {
+            Arc::clone(&first)
+        } else {
+            Arc::default()
+        };
         let options = Options {
             console: self.console,
             seccomp: self.seccomp,
-            watch: Arc::clone(&self.stage).watch(&first),
+            watch: Arc::clone(&self.stage).watch(&watched),
             mmds: Arc::clone(&self.mmds),
         };
         let machine = make(options)?;
@@ -88,7 +99,9 @@ impl Real {
 
     fn start(&mut self, config: VmConfig) -> Result<(), Fault> {
         self.log(Level::Info, "vmm", "The microVM is being built.");
-        let made = self.enter(|options| Machine::build(&config, options).and_then(|m| m.resume().map(|()| m)));
+        let made = self.enter(Duration::ZERO, |options| {
+            Machine::build(&config, options).and_then(|m| m.resume().map(|()| m))
+        });
         if let Err(e) = made {
             let why = e.to_string();
             self.log(Level::Error, "vmm", &why);
@@ -101,7 +114,10 @@ impl Real {
     }
 
     fn restore(&mut self, load: &Load) -> Result<Outcome, Fault> {
-        let made = self.enter(|options| Machine::restore(load, options));
+        let made = match self.incoming.take() {
+            Some(vm) => self.enter(vm.uptime, |options| Machine::from_image(&vm.image, vm.config, options)),
+            None => self.enter(Duration::ZERO, |options| Machine::restore(load, options)),
+        };
         let live = made.map_err(|e| Fault::SnapshotLoad(e.to_string()))?;
         self.log(Level::Info, "vmm", "The microVM is restored.");
         Ok(Outcome::Restored(Box::new(live.machine.current())))

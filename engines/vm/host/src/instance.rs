@@ -74,7 +74,7 @@ pub(crate) struct Stage {
     pub(crate) last: Mutex<Life>,
     /// Uptime and boot time of the last life.
     times: Mutex<(Option<Duration>, Option<Duration>)>,
-    queue: Mutex<VecDeque<u8>>,
+    pub(crate) queue: Mutex<VecDeque<u8>>,
     unheard: AtomicU64,
     /// Grows whenever the console has something new or the life changed.
     news: watch::Sender<u64>,
@@ -118,9 +118,9 @@ impl Stage {
     }
 }
 
-struct Desk {
+pub(crate) struct Desk {
     controller: Controller,
-    real: Real,
+    pub(crate) real: Real,
 }
 
 /// What [`Instance::attend`] tells.
@@ -148,8 +148,12 @@ pub struct Instance {
     stopping: AtomicBool,
     /// Unnamed copies of a snapshot's drives, which exist as long as they are open.
     pub(crate) scratch_drives: Mutex<Vec<File>>,
-    stage: Arc<Stage>,
-    desk: Mutex<Desk>,
+    /// How the engine created it, for restarts and upgrades.
+    pub(crate) birth: Mutex<Option<crate::Birth>>,
+    /// Its guest continues in the next server, so its end here is not reported.
+    pub(crate) is_suspended: AtomicBool,
+    pub(crate) stage: Arc<Stage>,
+    pub(crate) desk: Mutex<Desk>,
     calls: Mutex<VecDeque<Call>>,
     /// What the view shows of the configuration, so that it waits for no request.
     shown: Mutex<VmConfig>,
@@ -195,12 +199,15 @@ impl Instance {
                 mmds: qd_vm::Options::default().mmds,
                 console: settings.console,
                 seccomp: settings.seccomp,
+                incoming: None,
             },
         };
         Arc::new(Instance {
             settings,
             stopping: AtomicBool::new(false),
             scratch_drives: Mutex::default(),
+            birth: Mutex::default(),
+            is_suspended: AtomicBool::new(false),
             stage,
             desk: Mutex::new(desk),
             calls: Mutex::default(),
@@ -543,7 +550,7 @@ impl Instance {
                     flushed = Instant::now();
                 }
             }
-            if now != last {
+            if now != last && !self.is_suspended.load(Ordering::SeqCst) {
                 tell(Told::Life(&now));
                 last = now;
             }

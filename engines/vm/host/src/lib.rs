@@ -5,6 +5,7 @@
 //! session, [`names`] says where they are found. What a request means, and when it may come, is `engines/vm/model`'s affair.
 
 pub mod api;
+pub mod carry;
 pub mod client;
 mod demo;
 mod engine;

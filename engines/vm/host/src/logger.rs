@@ -10,7 +10,7 @@ use qd_vm::model::config::{Level, Logger as Settings};
 
 /// Opens a file or named pipe for what is written on and on, without waiting for a reader.
 pub(crate) fn open(path: &str) -> Result<File, String> {
-    std::fs::OpenOptions::new()
+    qd_os::private::options()
         // A pipe that is open for reading too needs nobody at its other end.
         .read(true)
         .append(true)

@@ -127,7 +127,7 @@ fn save_drives<'c>(dir: &Path, config: &'c VmConfig) -> Result<Vec<&'c str>, Str
         let failed = |e| format!("the drive {path} cannot be copied into {}: {e}", dir.display());
         let from = File::open(path).map_err(failed)?;
         if from.metadata().map_err(failed)?.is_file() {
-            let to = File::create_new(dir.join(drive_file(&drive.drive_id))).map_err(failed)?;
+            let to = qd_os::private::create(dir.join(drive_file(&drive.drive_id))).map_err(failed)?;
             qd_vm::copy_sparse(&from, &to)
                 .and_then(|()| to.sync_all())
                 .map_err(failed)?;
@@ -189,7 +189,7 @@ pub fn write(dir: &Path, instance: &Instance) -> Result<(), String> {
     });
     let done = taken
         .and(goes)
-        .and_then(|()| fs::write(dir.join(ABOUT), text.to_string()).map_err(at));
+        .and_then(|()| qd_os::private::write(dir.join(ABOUT), text.to_string()).map_err(at));
     if done.is_err() {
         let _left = fs::remove_dir_all(dir);
     }

@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 const ARGS: &str = "console=ttyS0 reboot=k panic=1";
 
 /// A machine in a few words.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(default)]
 pub struct Short {
     /// The kernel's file.
     pub kernel: String,

@@ -47,7 +47,7 @@ pub(super) fn read<T: DeserializeOwned>(path: &str) -> Result<T, VmError> {
     parse(&all).map_err(|e| no(&e))
 }
 
-fn parse<T: DeserializeOwned>(all: &[u8]) -> Result<T, String> {
+pub(super) fn parse<T: DeserializeOwned>(all: &[u8]) -> Result<T, String> {
     let (head, rest) = all.split_at_checked(HEAD).ok_or("it is too short")?;
     let (magic, rest_of_head) = head.split_at(8);
     if magic != MAGIC {
@@ -93,7 +93,7 @@ impl Pending {
         name.push(format!(".{}.new", std::process::id()));
         let at = path.with_file_name(name);
         // What a killed process with the same number has left is nothing.
-        let file = File::options()
+        let file = qd_os::private::options()
             .read(true)
             .write(true)
             .create(true)

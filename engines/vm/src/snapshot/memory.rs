@@ -20,7 +20,7 @@ const SIZE: usize = 4096;
 /// Pages that are in no snapshot yet: a bit for each, for each region.
 #[derive(Debug, Default)]
 pub(crate) struct Dirty {
-    regions: Vec<Vec<u64>>,
+    pub(super) regions: Vec<Vec<u64>>,
     /// Pages found dirty, summed over all calls of [`Dirty::gather`].
     pub(crate) total: u64,
 }
@@ -138,17 +138,48 @@ pub(super) fn write(memory: &Memory, pages: Option<&Dirty>, path: &str) -> io::R
     {
         copy_sparse(&old, &out.file)?;
     }
-    out.file.set_len(size)?;
+    write_to(memory, pages, &out.file)?;
+    out.file.sync_all()?;
+    Ok(out)
+}
+
+/// Writes the given pages, or all that are not zero, into an open file.
+pub(super) fn write_to(memory: &Memory, pages: Option<&Dirty>, file: &File) -> io::Result<()> {
+    file.set_len(memory.iter().map(GuestMemoryRegion::len).sum())?;
     let mut base = 0;
     for (i, r) in memory.iter().enumerate() {
         match pages {
-            None => region(r, &out.file, base, |_, page| page.iter().any(|b| *b != 0))?,
-            Some(dirty) => region(r, &out.file, base, |page, _| dirty.has(i, page))?,
+            None => region(r, file, base, |_, page| page != [0; SIZE])?,
+            Some(dirty) => region(r, file, base, |page, _| dirty.has(i, page))?,
         }
         base += r.len();
     }
-    out.file.sync_all()?;
-    Ok(out)
+    Ok(())
+}
+
+/// Copies a memory file into zeroed memory. Holes are skipped, so that their pages stay unallocated.
+pub(super) fn read_from(file: &File, memory: &Memory) -> io::Result<()> {
+    let mut buffer = vec![0; PIECE];
+    let mut base = 0;
+    for region in memory.iter() {
+        let (mut at, end) = (base, base + region.len());
+        while at < end {
+            let data = match rustix::fs::seek(file, SeekFrom::Data(at)) {
+                Err(rustix::io::Errno::NXIO) => return Ok(()),
+                other => other?,
+            };
+            at = rustix::fs::seek(file, SeekFrom::Hole(data))?.min(end);
+            for offset in (data..at).step_by(PIECE) {
+                let (chunk, _) = buffer.split_at_mut(usize::try_from(at - offset).unwrap_or(PIECE).min(PIECE));
+                file.read_exact_at(chunk, offset)?;
+                region
+                    .write_slice(chunk, MemoryRegionAddress(offset - base))
+                    .map_err(io::Error::other)?;
+            }
+        }
+        base = end;
+    }
+    Ok(())
 }
 
 /// Memory of so many bytes that begins as the file says. What is written stays with the machine.

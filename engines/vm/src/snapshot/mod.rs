@@ -7,6 +7,7 @@
 
 mod file;
 mod memory;
+mod suspend;
 mod uffd;
 
 use std::time::Instant;
@@ -27,6 +28,7 @@ use crate::{VmError, probe, setup};
 
 pub(crate) use memory::Dirty;
 pub use memory::copy_sparse;
+pub use suspend::MachineImage;
 pub(crate) use uffd::Handler;
 
 /// What is in a state file.
@@ -42,6 +44,32 @@ struct Saved {
     keyboard: i8042::State,
     /// The devices in their order, by name.
     devices: Vec<(String, mmio::State)>,
+}
+
+impl Saved {
+    /// Creates the vCPUs and gives them and the devices their state. `path` names the state file in errors.
+    fn apply(&self, parts: &Parts, path: &str) -> Result<Vec<kvm_ioctls::VcpuFd>, VmError> {
+        let mut cpus = Vec::new();
+        for id in 0..self.cpus.len() {
+            let id = u64::try_from(id).unwrap_or(u64::MAX);
+            cpus.push(parts.vm.create_vcpu(id).map_err(kvm("make a vCPU"))?);
+        }
+        for (fd, state) in cpus.iter().zip(&self.cpus) {
+            state.restore(&parts.vm, fd)?;
+        }
+        self.chips.restore(&parts.vm)?;
+        parts.bus.serial.lock().restore(&self.serial);
+        parts.bus.keyboard.lock().restore(&self.keyboard);
+        if self.devices.len() != parts.bus.slots.len() {
+            return Err(file::damaged(path, "it has other devices than its configuration"));
+        }
+        for (slot, (name, state)) in parts.bus.slots.iter().zip(&self.devices) {
+            slot.mmio
+                .restore(state, &parts.memory, 0)
+                .map_err(|e| file::damaged(path, &format!("the device {name}: {e}")))?;
+        }
+        Ok(cpus)
+    }
 }
 
 fn failed(what: &'static str, path: &str) -> impl Fn(std::io::Error) -> VmError {
@@ -138,28 +166,7 @@ impl Machine {
             BackendType::Uffd => uffd::open(&backend.backend_path, saved.memory).map(|(m, h)| (m, Some(h)))?,
         };
         let parts = Parts::new(&host, &config, devices, memory, &options)?;
-        let mut cpus = Vec::new();
-        for id in 0..saved.cpus.len() {
-            let id = u64::try_from(id).unwrap_or(u64::MAX);
-            cpus.push(parts.vm.create_vcpu(id).map_err(kvm("make a vCPU"))?);
-        }
-        for (fd, state) in cpus.iter().zip(&saved.cpus) {
-            state.restore(&parts.vm, fd)?;
-        }
-        saved.chips.restore(&parts.vm)?;
-        parts.bus.serial.lock().restore(&saved.serial);
-        parts.bus.keyboard.lock().restore(&saved.keyboard);
-        if saved.devices.len() != parts.bus.slots.len() {
-            return Err(file::damaged(
-                &load.snapshot_path,
-                "it has other devices than its configuration",
-            ));
-        }
-        for (slot, (name, state)) in parts.bus.slots.iter().zip(&saved.devices) {
-            slot.mmio
-                .restore(state, &parts.memory, 0)
-                .map_err(|e| file::damaged(&load.snapshot_path, &format!("the device {name}: {e}")))?;
-        }
+        let cpus = saved.apply(&parts, &load.snapshot_path)?;
         parts.generate();
         parts.generation.raise();
         let machine = parts.start(cpus, config, options, start)?;

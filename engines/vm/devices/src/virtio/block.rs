@@ -68,6 +68,11 @@ pub struct Block {
 }
 
 impl Block {
+    /// Returns the backing file.
+    pub const fn file(&self) -> &File {
+        &self.file
+    }
+
     /// A drive on a file or a block device, of which the bytes beyond the last whole sector are not seen.
     ///
     /// # Errors

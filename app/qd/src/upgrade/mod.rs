@@ -1,5 +1,7 @@
 //! `qd upgrade`: this build takes over sessions that another one serves, whatever protocol that speaks.
 
+mod legacy;
+
 use std::{
     io::{BufRead, BufReader, Read, Write},
     os::unix::net::UnixStream,
@@ -9,10 +11,10 @@ use std::{
 use qd_proto::{Control, Hello};
 use qd_server::SocketDir;
 
-use crate::{Failure, cli::UpgradeArgs, connect, print};
+use crate::{Failure, cli::UpgradeArgs, complain, connect, print};
 
-/// How long the next server may take to answer.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// How long draining, copying VMs and starting the next server may take.
+const UPGRADE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Who serves a session.
 struct Who {
@@ -26,7 +28,7 @@ struct Who {
 fn ask(dir: &SocketDir, name: &str, asked: &Control) -> Result<String, Failure> {
     let mut stream = dir.connect(name).map_err(|e| Failure::of(&e))?;
     let failed = |e: std::io::Error| Failure::failed(format!("{name}: its server did not answer: {e}"));
-    stream.set_read_timeout(Some(PATIENCE)).map_err(failed)?;
+    stream.set_read_timeout(Some(UPGRADE_TIMEOUT)).map_err(failed)?;
     stream.write_all(asked.to_line().as_bytes()).map_err(failed)?;
     skip_greeting(&mut stream).map_err(failed)?;
     let mut line = String::new();
@@ -87,30 +89,64 @@ pub(crate) fn run(a: &UpgradeArgs) -> Result<(), Failure> {
     };
     let exe = exe.map_err(|e| Failure::failed(format!("the program to go on with could not be found: {e}")))?;
     let exe = exe.to_string_lossy().into_owned();
+    let mut result = Ok(());
     for name in names {
-        let before = who(&dir, &name)?;
-        ask(&dir, &name, &Control::Upgrade { form, exe: exe.clone() })?;
-        let end = Instant::now() + PATIENCE;
-        let now = loop {
-            match who(&dir, &name) {
-                Ok(now) if now.pid != before.pid => break now,
-                _ if Instant::now() > end => {
-                    return Err(Failure::failed(format!(
-                        "{name}: no server answers since the upgrade; its log says more"
-                    )));
-                }
-                _ => std::thread::sleep(Duration::from_millis(5)),
-            }
-        };
-        if now.refused {
+        // One session that refuses does not hold back the others.
+        if let Err(failure) = upgrade(&dir, &name, &exe, form, a) {
+            complain(&failure.text);
+            result = Err(Failure::ended(failure.status, String::new()));
+        }
+    }
+    result
+}
+
+fn upgrade(dir: &SocketDir, name: &str, exe: &str, form: Option<u8>, args: &UpgradeArgs) -> Result<(), Failure> {
+    let before = who(dir, name)?;
+    let is_legacy = ask(dir, name, &Control::losses()).is_err();
+    if is_legacy && !args.force {
+        let blockers = legacy::blockers(dir, name, before.pid)?.join("; ");
+        if !blockers.is_empty() {
             return Err(Failure::failed(format!(
-                "{name}: {exe} did not begin to serve, the build before goes on; its log says more"
+                "{name}: upgrade refused: {blockers}; --force upgrades anyway"
             )));
         }
-        print(&format!(
-            "{name}: served by qd {} (before: {})\n",
-            now.build, before.build
-        ));
     }
-    Ok(())
+    let request = Control::Upgrade {
+        form,
+        exe: exe.to_owned(),
+    };
+    ask(
+        dir,
+        name,
+        &if args.force && !is_legacy {
+            request.forced()
+        } else {
+            request
+        },
+    )?;
+    let end = Instant::now() + UPGRADE_TIMEOUT;
+    let now = loop {
+        match who(dir, name) {
+            Ok(now) if now.pid != before.pid => break now,
+            _ if Instant::now() > end => {
+                return Err(Failure::failed(format!(
+                    "{name}: no server answers since the upgrade; its log says more"
+                )));
+            }
+            _ => std::thread::sleep(Duration::from_millis(5)),
+        }
+    };
+    if now.refused {
+        return Err(Failure::failed(format!(
+            "{name}: {exe} did not begin to serve, the build before goes on; its log says more"
+        )));
+    }
+    print(&format!(
+        "{name}: served by qd {} (before: {})\n",
+        now.build, before.build
+    ));
+    match ask(dir, name, &Control::losses()) {
+        Ok(losses) if !losses.is_empty() => Err(Failure::ended(u8::from(!args.force), format!("{name}: {losses}"))),
+        _ => Ok(()),
+    }
 }
