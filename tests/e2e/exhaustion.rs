@@ -1,0 +1,80 @@
+//! A session starts and keeps its shells when storage or descriptors fail, shows that, and recovers.
+
+use std::{fs, os::unix::fs::PermissionsExt};
+
+use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
+
+use crate::{
+    harness::{House, until},
+    logout::{assert_same_shell, kill_server, start},
+};
+
+#[test]
+fn storing_resumes_when_the_state_directory_becomes_usable() {
+    let house = House::new();
+    // A file in the directory's place stops root too.
+    let obstacle = house.file("blocked", "");
+    let house = house.env("XDG_STATE_HOME", obstacle.to_str().unwrap());
+    let term = house.term(&[], 160, 24);
+    term.wait("all three failures", |screen| {
+        let text = screen.contents();
+        let status = text.lines().last().unwrap_or_default();
+        ["not saving", "log", "layout", "recording"].iter().all(|word| status.contains(word))
+    });
+    fs::remove_file(&obstacle).unwrap();
+    term.wait_gone("not saving");
+    let log = obstacle.join("quarterdeck/logs/main.log");
+    assert!(fs::read_to_string(&log).unwrap().contains("serving"), "early lines were kept");
+    assert_eq!(log.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    assert!(obstacle.join("quarterdeck/sessions/main/000000000001.session").exists());
+    house.act("note recovered");
+    until("the note", || house.ok(&["records", "event:note"]).contains("recovered").then_some(()));
+}
+
+#[test]
+fn a_full_log_ends_neither_server_nor_holder() {
+    let house = House::new();
+    let logs = house.path().join("state/quarterdeck/logs");
+    fs::create_dir(&logs).unwrap();
+    std::os::unix::fs::symlink("/dev/full", logs.join("work.log")).unwrap();
+    start(&house);
+    kill_server(&house, house.server_pid("work"));
+    assert_same_shell(&house, "full");
+    house.term(&["attach"], 120, 24).wait_text("not saving log");
+}
+
+#[test]
+fn a_session_starts_without_home_and_runtime_directory() {
+    let variables = ["HOME", "XDG_STATE_HOME", "XDG_CONFIG_HOME", "XDG_RUNTIME_DIR"];
+    let absent = format!("/proc/absent-{}", std::process::id());
+    let house = variables.iter().fold(House::new(), |house, name| house.env(name, &absent));
+    start(&house);
+    assert_eq!(house.list("list-tabs").len(), 4, "the default layout");
+}
+
+fn limit_descriptors(pid: Pid, current: Option<u64>) {
+    prlimit(Some(pid), Resource::Nofile, Rlimit { current, ..getrlimit(Resource::Nofile) }).unwrap();
+}
+
+#[test]
+fn clients_connect_and_shells_survive_without_descriptors() {
+    let house = House::new();
+    start(&house);
+    let (server, holder) = (house.server_pid("work"), house.holder("work"));
+    limit_descriptors(Pid::from_raw(server).unwrap(), Some(48));
+    // Each terminal takes two descriptors.
+    for _ in 0..24 {
+        house.run(&["action", "new-tab"]);
+    }
+    assert!(house.list("list-panes").iter().any(|pane| pane["pid"].is_null()));
+    let _takes_the_last = std::os::unix::net::UnixStream::connect(house.socket("work")).unwrap();
+    assert_same_shell(&house, "exhausted");
+
+    // With this limit even `poll` fails.
+    limit_descriptors(holder, Some(0));
+    house.run(&["action", "new-tab"]);
+    house.run(&["action", "new-tab"]);
+    limit_descriptors(holder, getrlimit(Resource::Nofile).current);
+    kill_server(&house, server);
+    assert_same_shell(&house, "recovered");
+}

@@ -1,0 +1,72 @@
+//! An upgrade carries VMs across, or is refused.
+
+use std::os::unix::fs::PermissionsExt;
+
+use serde_json::Value;
+
+use crate::{harness::{House, until}, logout::log_out, vm::demo};
+
+fn first_vm(house: &House) -> Value {
+    serde_json::from_str::<Value>(&house.ok(&["vm", "ls", "--json"])).unwrap()[0].take()
+}
+
+#[test]
+fn a_guest_keeps_its_memory_drive_console_and_run_state() {
+    let house = House::new();
+    let Some(term) = demo(&house) else { return };
+    let drive = || first_vm(&house)["drives"][0]["what"].as_str().unwrap().to_owned();
+    std::fs::write(drive(), vec![7; 1 << 20]).unwrap();
+    house.ok(&["vm", "api", "put", "/mmds", r#"{"role":"web"}"#]);
+    term.send("echo water");
+    term.wait_text("echo water");
+    house.ok(&["upgrade"]);
+    house.ok(&["vm", "pause"]);
+    log_out(&house);
+    house.ok(&["upgrade"]);
+    assert_eq!(first_vm(&house)["state"], "paused");
+    house.ok(&["vm", "resume"]);
+    house.ok(&["action", "write-chars", "melon\rblk\r"]);
+    let console = until("the guest", || Some(house.act("dump-screen --full")).filter(|text| text.contains("restoring it: ok")));
+    assert!(console.contains("demo> echo watermelon\nwatermelon"), "{console}");
+    assert!(std::fs::read(drive()).unwrap() == vec![7; 1 << 20]);
+    assert!(house.ok(&["vm", "api", "get", "/mmds"]).contains("web"));
+
+    house.ok(&["vm", "restart"]);
+    assert_eq!(first_vm(&house)["state"], "running");
+    house.ok(&["vm", "kill"]);
+    house.ok(&["upgrade"]);
+    assert_eq!(first_vm(&house)["state"], "not started", "a stopped VM is not booted");
+}
+
+#[test]
+fn an_upgrade_that_would_lose_a_guest_is_refused_unless_forced() {
+    let house = House::new();
+    let Some(_term) = demo(&house) else { return };
+    let server = house.server_pid("main");
+    let older = house.script("older", "exit 2");
+    let refusal = house.fails(&["upgrade", "--exe", older.to_str().unwrap()], 1);
+    assert!(refusal.contains("pane 1") && refusal.contains("cannot take it over"), "{refusal}");
+
+    let drive = house.file("drive", &"x".repeat(4096));
+    let update = serde_json::json!({ "drive_id": "scratch", "path_on_host": drive });
+    house.ok(&["vm", "api", "patch", "/drives/scratch", &update.to_string()]);
+    std::fs::remove_file(&drive).unwrap();
+    house.file("drive", &"y".repeat(4096));
+    let refusal = house.fails(&["upgrade"], 1);
+    assert!(refusal.contains("pane 1") && refusal.contains("replaced"), "{refusal}");
+    assert_eq!(first_vm(&house)["pid"], server);
+    assert_eq!(first_vm(&house)["state"], "running");
+
+    assert!(house.fails(&["upgrade", "--force"], 0).contains("VM demo was shut down"));
+    assert_ne!(house.server_pid("main"), server);
+}
+
+#[test]
+fn snapshots_are_private() {
+    let house = House::new();
+    let Some(_term) = demo(&house) else { return };
+    house.ok(&["vm", "snapshot", "saved"]);
+    let files = std::fs::read_dir(house.path().join("saved")).unwrap();
+    let modes = Vec::from_iter(files.map(|file| file.unwrap().metadata().unwrap().permissions().mode() & 0o777));
+    assert_eq!(modes, [0o600; 4]);
+}
