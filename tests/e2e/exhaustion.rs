@@ -19,16 +19,23 @@ fn storing_resumes_when_the_state_directory_becomes_usable() {
     term.wait("all three failures", |screen| {
         let text = screen.contents();
         let status = text.lines().last().unwrap_or_default();
-        ["not saving", "log", "layout", "recording"].iter().all(|word| status.contains(word))
+        ["not saving", "log", "layout", "recording"]
+            .iter()
+            .all(|word| status.contains(word))
     });
     fs::remove_file(&obstacle).unwrap();
     term.wait_gone("not saving");
     let log = obstacle.join("quarterdeck/logs/main.log");
-    assert!(fs::read_to_string(&log).unwrap().contains("serving"), "early lines were kept");
+    assert!(
+        fs::read_to_string(&log).unwrap().contains("serving"),
+        "early lines were kept"
+    );
     assert_eq!(log.metadata().unwrap().permissions().mode() & 0o777, 0o600);
     assert!(obstacle.join("quarterdeck/sessions/main/000000000001.session").exists());
     house.act("note recovered");
-    until("the note", || house.ok(&["records", "event:note"]).contains("recovered").then_some(()));
+    until("the note", || {
+        house.ok(&["records", "event:note"]).contains("recovered").then_some(())
+    });
 }
 
 #[test]
@@ -47,13 +54,23 @@ fn a_full_log_ends_neither_server_nor_holder() {
 fn a_session_starts_without_home_and_runtime_directory() {
     let variables = ["HOME", "XDG_STATE_HOME", "XDG_CONFIG_HOME", "XDG_RUNTIME_DIR"];
     let absent = format!("/proc/absent-{}", std::process::id());
-    let house = variables.iter().fold(House::new(), |house, name| house.env(name, &absent));
+    let house = variables
+        .iter()
+        .fold(House::new(), |house, name| house.env(name, &absent));
     start(&house);
     assert_eq!(house.list("list-tabs").len(), 4, "the default layout");
 }
 
 fn limit_descriptors(pid: Pid, current: Option<u64>) {
-    prlimit(Some(pid), Resource::Nofile, Rlimit { current, ..getrlimit(Resource::Nofile) }).unwrap();
+    prlimit(
+        Some(pid),
+        Resource::Nofile,
+        Rlimit {
+            current,
+            ..getrlimit(Resource::Nofile)
+        },
+    )
+    .unwrap();
 }
 
 #[test]

@@ -12,8 +12,19 @@ pub(crate) fn start(house: &House) {
 }
 
 pub(crate) fn assert_same_shell(house: &House, step: &str) {
-    house.ok(&["action", "write-chars", "--pane-id", "1", &format!("echo $kept-{step}\n")]);
-    until(step, || house.act("dump-screen --pane-id 1").contains(&format!("same-{step}")).then_some(()));
+    house.ok(&[
+        "action",
+        "write-chars",
+        "--pane-id",
+        "1",
+        &format!("echo $kept-{step}\n"),
+    ]);
+    until(step, || {
+        house
+            .act("dump-screen --pane-id 1")
+            .contains(&format!("same-{step}"))
+            .then_some(())
+    });
 }
 
 pub(crate) fn log_out(house: &House) {

@@ -7,7 +7,10 @@ use crate::{
 
 /// Adds an `ssh` that prints a greeting and runs the remote command here.
 fn with_ssh(house: House) -> House {
-    let ssh = house.script("bin/ssh", "for command; do :; done; printf 'Good morning\\nQ'; exec sh -c \"$command\"");
+    let ssh = house.script(
+        "bin/ssh",
+        "for command; do :; done; printf 'Good morning\\nQ'; exec sh -c \"$command\"",
+    );
     std::os::unix::fs::symlink(qd(), ssh.with_file_name("qd")).unwrap();
     let path = format!("{}:{}", ssh.parent().unwrap().display(), std::env::var("PATH").unwrap());
     house.env("PATH", &path)
@@ -17,7 +20,11 @@ fn with_ssh(house: House) -> House {
 fn options_reach_the_other_host_past_its_greeting() {
     let house = with_ssh(House::new());
     house.file("it's $a.kdl", "layout { tab name=\"chosen\" { pane; }; }");
-    let term = house.term(&["--layout", "./it's $a.kdl", "-s", "work", "attach", "ssh://127.0.0.1"], 80, 24);
+    let term = house.term(
+        &["--layout", "./it's $a.kdl", "-s", "work", "attach", "ssh://127.0.0.1"],
+        80,
+        24,
+    );
     term.wait_text("chosen");
     term.wait_wire(0, b"Good morning");
 
@@ -39,7 +46,11 @@ fn the_agent_follows_a_connected_client() {
     first.wait_prompt();
     first.shell("printf %s $SSH_AUTH_SOCK > link");
     let link = std::fs::read_to_string(house.path().join("link")).unwrap();
-    let wait_agent = |name: &str| until(name, || std::fs::read_to_string(&link).ok().filter(|agent| agent == name));
+    let wait_agent = |name: &str| {
+        until(name, || {
+            std::fs::read_to_string(&link).ok().filter(|agent| agent == name)
+        })
+    };
 
     log_out(&house);
     let login = with_ssh(with_agent(other_login(&house), "second"));

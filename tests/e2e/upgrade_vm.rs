@@ -4,7 +4,11 @@ use std::os::unix::fs::PermissionsExt;
 
 use serde_json::Value;
 
-use crate::{harness::{House, until}, logout::log_out, vm::demo};
+use crate::{
+    harness::{House, until},
+    logout::log_out,
+    vm::demo,
+};
 
 fn first_vm(house: &House) -> Value {
     serde_json::from_str::<Value>(&house.ok(&["vm", "ls", "--json"])).unwrap()[0].take()
@@ -26,7 +30,9 @@ fn a_guest_keeps_its_memory_drive_console_and_run_state() {
     assert_eq!(first_vm(&house)["state"], "paused");
     house.ok(&["vm", "resume"]);
     house.ok(&["action", "write-chars", "melon\rblk\r"]);
-    let console = until("the guest", || Some(house.act("dump-screen --full")).filter(|text| text.contains("restoring it: ok")));
+    let console = until("the guest", || {
+        Some(house.act("dump-screen --full")).filter(|text| text.contains("restoring it: ok"))
+    });
     assert!(console.contains("demo> echo watermelon\nwatermelon"), "{console}");
     assert!(std::fs::read(drive()).unwrap() == vec![7; 1 << 20]);
     assert!(house.ok(&["vm", "api", "get", "/mmds"]).contains("web"));
@@ -45,7 +51,10 @@ fn an_upgrade_that_would_lose_a_guest_is_refused_unless_forced() {
     let server = house.server_pid("main");
     let older = house.script("older", "exit 2");
     let refusal = house.fails(&["upgrade", "--exe", older.to_str().unwrap()], 1);
-    assert!(refusal.contains("pane 1") && refusal.contains("cannot take it over"), "{refusal}");
+    assert!(
+        refusal.contains("pane 1") && refusal.contains("cannot take it over"),
+        "{refusal}"
+    );
 
     let drive = house.file("drive", &"x".repeat(4096));
     let update = serde_json::json!({ "drive_id": "scratch", "path_on_host": drive });
@@ -57,7 +66,11 @@ fn an_upgrade_that_would_lose_a_guest_is_refused_unless_forced() {
     assert_eq!(first_vm(&house)["pid"], server);
     assert_eq!(first_vm(&house)["state"], "running");
 
-    assert!(house.fails(&["upgrade", "--force"], 0).contains("VM demo was shut down"));
+    assert!(
+        house
+            .fails(&["upgrade", "--force"], 0)
+            .contains("VM demo was shut down")
+    );
     assert_ne!(house.server_pid("main"), server);
 }
 

@@ -425,6 +425,12 @@ pub(crate) fn action(cli: &Cli, words: Vec<String>) -> Result<(), Failure> {
     qd_mux::Invocation::parse(&words).map_err(|e| Failure::usage(e.to_string()))?;
     let dir = sockets()?;
     let name = session_of(cli, &dir)?;
+    // A screen has only the escape sequences that --ansi asks for.
+    let print = if words.first().is_some_and(|word| word == "dump-screen") {
+        print
+    } else {
+        crate::print_data
+    };
     let request = ActionRequest {
         words,
         cwd: std::env::current_dir().ok().map(|p| p.to_string_lossy().into_owned()),

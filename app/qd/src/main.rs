@@ -89,6 +89,15 @@ pub(crate) fn print(text: &str) {
     let _ = std::io::stdout().write_all(text.as_bytes());
 }
 
+/// As [`print`], for text or JSON that contains untrusted data: on a terminal, control characters are escaped.
+pub(crate) fn print_data(text: &str) {
+    if std::io::stdout().is_terminal() {
+        print(&qd_os::text::escape_controls(text));
+    } else {
+        print(text);
+    }
+}
+
 /// Writes a sentence to standard error.
 pub(crate) fn complain(text: &str) {
     let _ = writeln!(

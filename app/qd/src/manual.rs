@@ -19,7 +19,7 @@ const FILES: [(&str, &str); 3] = [
     ),
     (
         "$XDG_RUNTIME_DIR/quarterdeck/",
-        "The sockets of sessions, proxies and machines.",
+        "The sockets of sessions, proxies and machines. Without it, /tmp/quarterdeck-UID.",
     ),
 ];
 

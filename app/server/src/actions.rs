@@ -564,6 +564,8 @@ impl Session {
             .clone()
             .or_else(|| display.then(|| "xdg-open".to_owned()));
         match command {
+            // The opener would read it as an option.
+            Some(_) if url.starts_with(['-', '+']) => self.copy_out(url),
             Some(command) => {
                 crate::beside::run(&format!("{command} \"$1\""), &[url], &self.env.brought(), Vec::new());
                 self.toast(Level::Info, &format!("opening {url}"));
@@ -581,6 +583,8 @@ impl Session {
     /// Puts text on the person's clipboard: by OSC 52 through every terminal, and by the configured command.
     pub(crate) fn copy_out(&mut self, text: &str) {
         use base64::Engine as _;
+        // Pasted into a shell, this sequence would end the bracketed paste and run the rest.
+        let text = &text.replace("\x1b[201~", "\\x1b[201~");
         text.clone_into(&mut self.clipboard);
         let code = base64::engine::general_purpose::STANDARD.encode(text.as_bytes());
         for c in self.clients.values_mut().filter(|c| c.is_interactive()) {

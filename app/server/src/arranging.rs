@@ -172,7 +172,8 @@ impl Session {
         });
         let dir = self.scrollback_dir();
         let file = dir.join(format!("{}-{id}.txt", self.name));
-        write_private(&dir, &file, text.as_bytes())
+        qd_os::private::create_dir_all(&dir)
+            .and_then(|()| qd_os::private::write(&file, &text))
             .map_err(|e| format!("{} could not be written: {e}", file.display()))?;
         let args = [
             (PaneSpec::EDIT.to_owned(), file.to_string_lossy().into_owned()),
@@ -354,13 +355,4 @@ impl Session {
             }));
         }
     }
-}
-
-/// Writes a file that only this person can read.
-fn write_private(dir: &Path, file: &Path, bytes: &[u8]) -> std::io::Result<()> {
-    use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
-    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
-    let mut options = std::fs::OpenOptions::new();
-    options.write(true).create(true).truncate(true).mode(0o600);
-    options.open(file)?.write_all(bytes)
 }

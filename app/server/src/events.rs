@@ -147,7 +147,7 @@ impl Session {
         if let Some(run) = &hook.run {
             let mut env = self.env.brought();
             for (k, v) in event.as_object().into_iter().flatten() {
-                env.push((format!("QD_{}", k.to_uppercase()), Some(plain(v))));
+                env.push((format!("QD_{}", k.to_uppercase()), Some(plain(v).replace('\0', ""))));
             }
             crate::beside::run(run, &[], &env, format!("{line}\n").into_bytes());
         }

@@ -3,7 +3,7 @@
 
 use std::{
     sync::{
-        Arc,
+        Arc, Mutex,
         atomic::{AtomicBool, Ordering},
     },
     time::{Duration, Instant},
@@ -34,6 +34,8 @@ pub(crate) struct Archiving {
     due: Option<Instant>,
     last: Past,
     busy: Arc<AtomicBool>,
+    /// Why the last background write failed.
+    error: Arc<Mutex<Option<String>>>,
 }
 
 impl Archiving {
@@ -43,7 +45,13 @@ impl Archiving {
             due: None,
             last: Past::default(),
             busy: Arc::default(),
+            error: Arc::default(),
         }
+    }
+
+    /// Returns why the session is not being saved.
+    pub(crate) fn problem(&self) -> Option<String> {
+        self.error.lock().ok()?.clone()
     }
 
     /// The archive.
@@ -107,7 +115,7 @@ impl Session {
             saved: self.archiving.last.saved,
             ..past.clone()
         } == self.archiving.last;
-        if same {
+        if same && self.archiving.problem().is_none() {
             return;
         }
         self.archiving.last = past.clone();
@@ -117,9 +125,21 @@ impl Session {
             self.archiving.busy.clone(),
         );
         busy.store(true, Ordering::Release);
+        let (error, wake, dir) = (
+            Arc::clone(&self.archiving.error),
+            self.reactor.waker(),
+            self.options.state_dir.clone(),
+        );
         let write = move || {
-            if let Err(e) = archive.write(&name, &past) {
-                tracing::warn!("the session could not be written to the disk: {e}");
+            let failure = archive
+                .write(&name, &past)
+                .err()
+                .map(|e| format!("{}: {e}", dir.display()));
+            if let Ok(mut error) = error.lock()
+                && *error != failure
+            {
+                *error = failure;
+                wake();
             }
             busy.store(false, Ordering::Release);
         };
@@ -129,6 +149,8 @@ impl Session {
             .is_err()
         {
             self.archiving.busy.store(false, Ordering::Release);
+            self.archiving.last = Past::default();
+            self.archive_soon();
         }
     }
 

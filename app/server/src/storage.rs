@@ -37,7 +37,10 @@ impl Session {
             }
         }
         self.report_storage("recording", self.recorder_problem());
-        self.report_storage("layout", self.archiving.problem());
+        self.report_storage(
+            "layout",
+            self.archiving.problem().filter(|_| self.config.serialize.is_on()),
+        );
         self.report_storage("log", SessionLog::problem());
         if self.storage.failing.is_empty() {
             return None;

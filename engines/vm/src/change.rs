@@ -56,21 +56,26 @@ impl Machine {
         change(&mut self.current.lock());
     }
 
+    /// Checks that each drive can be opened again by its path. A guest that resumed on another file would corrupt it.
+    pub(crate) fn check_drives(&self) -> Result<(), VmError> {
+        for drive in self.current().drives {
+            let path = drive.path_on_host.as_deref().unwrap_or_default();
+            let is_same = |block: &mut Block| qd_os::socket::is_same_file(block.file(), path.as_ref());
+            if !self.with(Kind::Drive, &drive.drive_id, Tell::Nobody, is_same)? {
+                return Err(VmError::Config(format!(
+                    "its drive {path} was moved, replaced or deleted"
+                )));
+            }
+            setup::open("drive", path, !drive.read_only())?;
+        }
+        Ok(())
+    }
+
     /// Returns what [`Machine::suspend`] would lose, or why [`Machine::from_image`] would fail.
     pub fn suspend_blocker(&self) -> Option<String> {
         let config = self.current();
-        for drive in &config.drives {
-            let path = drive.path_on_host.as_deref().unwrap_or_default();
-            let is_same = |block: &mut Block| qd_os::socket::is_same_file(block.file(), path.as_ref());
-            if !self
-                .with(Kind::Drive, &drive.drive_id, Tell::Nobody, is_same)
-                .unwrap_or(false)
-            {
-                return Some(format!("its drive {path} was moved, replaced or deleted"));
-            }
-            if let Err(e) = setup::open("drive", path, !drive.read_only()) {
-                return Some(e.to_string());
-            }
+        if let Err(e) = self.check_drives() {
+            return Some(e.to_string());
         }
         let outputs = [
             config.vsock.map(|v| v.uds_path),

@@ -11,7 +11,7 @@ use super::{
     runtime, sockets,
     terminal::{self, Leave},
 };
-use crate::{Failure, print, proxy::table};
+use crate::{Failure, print_data, proxy::table};
 
 /// The socket of a machine: of this name, or of the only one.
 fn which(name: Option<&str>) -> Result<(String, PathBuf), Failure> {
@@ -61,7 +61,7 @@ pub(super) fn list(as_json: bool, only: &crate::filter::FilterArgs) -> Result<()
         .filter(|machine| filter.matches(&crate::filter::Object(machine)))
         .collect();
     if as_json {
-        print(&format!("{}\n", Value::Array(all)));
+        print_data(&format!("{}\n", Value::Array(all)));
         return Ok(());
     }
     let text = |v: &Value| match v {
@@ -88,7 +88,7 @@ pub(super) fn list(as_json: bool, only: &crate::filter::FilterArgs) -> Result<()
     // A reason follows its row, so that it does not widen a column.
     let reasons = all.iter().map(|v| v["reason"].as_str().map(|why| format!(": {why}")));
     for (line, reason) in table.lines().zip([None].into_iter().chain(reasons)) {
-        print(&format!("{line}{}\n", reason.unwrap_or_default()));
+        print_data(&format!("{line}{}\n", reason.unwrap_or_default()));
     }
     Ok(())
 }
@@ -118,7 +118,7 @@ pub(super) fn snapshot(a: &SnapshotArgs) -> Result<(), Failure> {
 /// `qd vm metrics`.
 pub(super) fn metrics(w: &WhichArgs) -> Result<(), Failure> {
     let (_, v) = ask(w.name.as_deref(), "GET", "/qd/state", None)?;
-    print(&format!("{}\n", serde_json::to_string_pretty(&v).unwrap_or_default()));
+    print_data(&format!("{}\n", serde_json::to_string_pretty(&v).unwrap_or_default()));
     Ok(())
 }
 
@@ -126,7 +126,7 @@ pub(super) fn metrics(w: &WhichArgs) -> Result<(), Failure> {
 pub(super) fn api(a: &ApiArgs) -> Result<(), Failure> {
     let (Some(method), Some(path)) = (&a.method, &a.path) else {
         let (_, socket) = which(a.name.as_deref())?;
-        print(&format!("{}\n", socket.display()));
+        print_data(&format!("{}\n", socket.display()));
         return Ok(());
     };
     let body = a
@@ -139,7 +139,7 @@ pub(super) fn api(a: &ApiArgs) -> Result<(), Failure> {
     }
     let (_, answer) = ask(a.name.as_deref(), &method.to_uppercase(), path, body.as_ref())?;
     if !answer.is_null() {
-        print(&format!(
+        print_data(&format!(
             "{}\n",
             serde_json::to_string_pretty(&answer).unwrap_or_default()
         ));

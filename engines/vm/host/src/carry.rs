@@ -36,6 +36,9 @@ pub enum CarryError {
     /// A file cannot be opened.
     #[error("cannot open {0}: {1}")]
     Open(String, std::io::Error),
+    /// The host is short of memory.
+    #[error("its copy needs {0} of memory and {1} are available")]
+    Memory(Bytes, Bytes),
     /// A file did not arrive from the previous server.
     #[error("`{0}` was not handed over")]
     Missing(String),
@@ -111,15 +114,18 @@ fn available_memory() -> Option<u64> {
 /// Returns why an instance cannot be carried across without loss.
 pub fn blocker(instance: &Instance) -> Option<String> {
     let live = instance.stage.live.load_full()?;
-    // Machines are copied and released one at a time.
-    let needed = resident(live.machine.memory());
+    check_memory(&live.machine)
+        .err()
+        .map(|e| e.to_string())
+        .or_else(|| live.machine.suspend_blocker())
+}
+
+/// Checks that there is memory for a copy of one machine; machines are copied and released one at a time.
+fn check_memory(machine: &qd_vm::Machine) -> Result<(), CarryError> {
+    let needed = resident(machine.memory());
     match available_memory() {
-        Some(free) if free < needed => Some(format!(
-            "its copy needs {} of memory and {} are available",
-            Bytes(needed),
-            Bytes(free)
-        )),
-        _ => live.machine.suspend_blocker(),
+        Some(free) if free < needed => Err(CarryError::Memory(Bytes(needed), Bytes(free))),
+        _ => Ok(()),
     }
 }
 
@@ -160,6 +166,7 @@ impl SuspendedVm {
         };
         let mut guest = None;
         if let Some(live) = live {
+            check_memory(&live.machine)?;
             // The lock keeps API requests from resuming the guest between the copy and its end.
             let _requests = instance.desk.lock();
             let is_paused = instance.life() == Life::Paused;

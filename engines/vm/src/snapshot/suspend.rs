@@ -30,8 +30,9 @@ impl Machine {
     /// Pauses the machine and copies it. It must not run again if the image is resumed.
     ///
     /// # Errors
-    /// When it has ended, or the host has no memory for the copy.
+    /// When it has ended, a drive cannot be opened again, or the host has no memory for the copy.
     pub fn suspend(&self) -> Result<MachineImage, VmError> {
+        self.check_drives()?;
         self.pause()?;
         let copy = || -> io::Result<File> {
             let file = memory_file(&[])?;
