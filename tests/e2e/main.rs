@@ -42,6 +42,7 @@ mod proxy;
 mod robustness;
 mod screen;
 mod search;
+mod secrets;
 mod sessions;
 mod ssh;
 mod survive;

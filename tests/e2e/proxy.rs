@@ -97,7 +97,7 @@ fn request(stream: &mut BufReader<TcpStream>) -> Option<(String, String)> {
 }
 
 /// Sends a request on a connection of its own; gives the status and the rest of the answer.
-fn ask(at: SocketAddr, method: &str, path: &str, body: &str) -> (u16, String) {
+pub(crate) fn ask(at: SocketAddr, method: &str, path: &str, body: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(at).expect("the proxy takes connections");
     stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     let length = body.len();
@@ -117,7 +117,7 @@ pub(crate) fn get(at: SocketAddr, path: &str) -> u16 {
 }
 
 /// A terminal with a proxy pane, and where it listens.
-fn open(house: &House, arguments: &str, cols: u16, rows: u16) -> (Term, SocketAddr) {
+pub(crate) fn open(house: &House, arguments: &str, cols: u16, rows: u16) -> (Term, SocketAddr) {
     let at = house.path().display();
     house.file(
         "config/quarterdeck/layouts/p.kdl",
@@ -138,7 +138,7 @@ pub(crate) fn address(house: &House) -> SocketAddr {
     at.unwrap_or_else(|| panic!("no address: {stat}"))
 }
 
-fn to(origins: &[&Origin]) -> String {
+pub(crate) fn to(origins: &[&Origin]) -> String {
     let all: Vec<String> = origins.iter().map(|o| o.at.to_string()).collect();
     format!("listen \"127.0.0.1:0\"; to \"{}\"", all.join(","))
 }
@@ -148,7 +148,7 @@ pub(crate) fn json(text: &str) -> serde_json::Value {
 }
 
 /// What OSC 52 put on the clipboard since a place of the wire.
-fn copied(t: &Term, from: usize) -> String {
+pub(crate) fn copied(t: &Term, from: usize) -> String {
     let code = until("something is copied", || {
         let wire = String::from_utf8_lossy(&t.wire(from)).into_owned();
         let (_, rest) = wire.split_once("\x1b]52;c;")?;

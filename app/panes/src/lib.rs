@@ -203,6 +203,11 @@ pub trait Pane {
         Err(Refused("this pane has no rows to filter".to_owned()))
     }
 
+    /// Returns texts on its screen that the recorder must mask but could not recognise as secrets.
+    fn secret_texts(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Its flows between two moments as a HAR file, where it has flows.
     fn har(&self, _from: Timestamp, _to: Timestamp) -> Option<Export> {
         None

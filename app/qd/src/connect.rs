@@ -190,8 +190,8 @@ pub(crate) fn replay(cli: &Cli, file: &str, at: Option<String>) -> Result<(), Fa
     let path =
         found.ok_or_else(|| Failure::failed(format!("{file} is neither a file nor a session that has a recording")))?;
     // What is wrong with it is said here, where there is a terminal.
-    qd_server::Replay::open(&path, at.as_deref()).map_err(Failure::failed)?;
-    passing(
+    let replay = qd_server::Replay::open(&path, at.as_deref()).map_err(Failure::failed)?;
+    let shown = passing(
         cli,
         "replay",
         &ServerArgs {
@@ -199,7 +199,12 @@ pub(crate) fn replay(cli: &Cli, file: &str, at: Option<String>) -> Result<(), Fa
             at,
             ..ServerArgs::default()
         },
-    )
+    );
+    let Some(damage) = replay.damage() else { return shown };
+    if let Err(failure) = shown {
+        crate::complain(&failure.text);
+    }
+    Err(Failure::failed(damage))
 }
 
 /// A session that ends when this client leaves it.

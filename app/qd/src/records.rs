@@ -4,7 +4,7 @@ use std::{fmt::Write as _, path::PathBuf};
 
 use clap::Args;
 use qd_core::{Now, Record, Timestamp, When, clock::Clock, clock::RealClock};
-use qd_recorder::{Query, Reader, bundle};
+use qd_recorder::{Query, Reader, RecordRedactor, Redaction, bundle};
 
 use crate::{Failure, cli::Cli, connect, print};
 
@@ -69,7 +69,29 @@ pub(crate) fn run(cli: &Cli, args: &RecordsArgs) -> Result<(), Failure> {
             path.display()
         )));
     }
-    let reader = Reader::open(&path).map_err(|e| Failure::of(&e))?;
+    let reader = Reader::open(&path).map_err(failure)?;
+    if args.bundle.is_none() {
+        reader.verify().map_err(failure)?;
+    }
+    let result = read(&reader, args);
+    match (reader.damage(), result) {
+        (Some(damage), Ok(())) => Err(Failure::failed(damage)),
+        (damage, result) => {
+            damage.inspect(|damage| crate::complain(damage));
+            result
+        }
+    }
+}
+
+/// SQLite's messages may quote parts of the file.
+fn failure(error: qd_recorder::RecorderError) -> Failure {
+    Failure::failed(qd_os::text::escape_controls(&error.to_string()).into_owned())
+}
+
+/// Prints or exports the readable part of a recording.
+fn read(reader: &Reader, args: &RecordsArgs) -> Result<(), Failure> {
+    // An earlier version may have recorded what is redacted today.
+    let (rules, mut redactor) = (Redaction::default(), RecordRedactor::default());
     let now = Now::local(RealClock::new().now().wall);
     if let Some(out) = &args.bundle {
         let (from, to) = (
@@ -77,10 +99,12 @@ pub(crate) fn run(cli: &Cli, args: &RecordsArgs) -> Result<(), Failure> {
             moment(&args.to, &now)?.end(now.at),
         );
         let extra = bundle::Extra::default();
-        return bundle::write(&reader, from, to, &extra, out).map_err(|e| Failure::of(&e));
+        let count = bundle::write_redacted(reader, from, to, &extra, &rules, out).map_err(failure)?;
+        crate::complain(&format!("{} is written, {}", out.display(), qd_redact::summary(count)));
+        return Ok(());
     }
     if let Some(name) = &args.show {
-        return show(&reader, name);
+        return show(reader, name);
     }
     let mut only = args.only.clone();
     only.filter
@@ -101,7 +125,7 @@ pub(crate) fn run(cli: &Cli, args: &RecordsArgs) -> Result<(), Failure> {
     let mut pages = Vec::new();
     let mut count = 0;
     loop {
-        let page = reader.records(&query).map_err(|e| Failure::of(&e))?;
+        let page = reader.records(&query).map_err(failure)?;
         count += page.records.len();
         pages.push(page.records);
         query.limit = most.saturating_sub(count);
@@ -112,6 +136,9 @@ pub(crate) fn run(cli: &Cli, args: &RecordsArgs) -> Result<(), Failure> {
     }
     let mut records: Vec<Record> = pages.into_iter().rev().flatten().collect();
     records.sort_by_key(Record::wall);
+    for record in &mut records {
+        *record = redactor.redact(&rules, record);
+    }
     records.drain(..records.len().saturating_sub(most));
     if !query.filter.sort().is_empty() {
         records.sort_by(|a, b| query.filter.compare(a, b));
@@ -119,7 +146,11 @@ pub(crate) fn run(cli: &Cli, args: &RecordsArgs) -> Result<(), Failure> {
     let mut out = String::new();
     for record in &records {
         if args.json {
-            let _ = writeln!(out, "{}", qd_recorder::export::json(record));
+            let _ = writeln!(
+                out,
+                "{}",
+                qd_os::text::escape_json_controls(&qd_recorder::export::json(record).to_string())
+            );
         } else {
             line(record, &mut out);
         }
@@ -159,11 +190,15 @@ fn line(record: &Record, out: &mut String) {
 }
 
 fn show(reader: &Reader, name: &str) -> Result<(), Failure> {
-    let lines: Vec<String> = match reader.file(name).map_err(|e| Failure::of(&e))? {
-        Some(file) => String::from_utf8_lossy(&file).lines().map(str::to_owned).collect(),
+    let lines: Vec<String> = match reader.file(name).map_err(failure)? {
+        Some(file) => qd_redact::Redactor::default()
+            .text(&String::from_utf8_lossy(&file))
+            .lines()
+            .map(str::to_owned)
+            .collect(),
         None if name == "about" => reader
             .about()
-            .map_err(|e| Failure::of(&e))?
+            .map_err(failure)?
             .iter()
             .map(|(name, value)| format!("{name:<8} {value}"))
             .collect(),

@@ -5,7 +5,7 @@
 
 use std::{
     fmt::Write as _,
-    fs::{File, OpenOptions},
+    fs::File,
     io::Write as _,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
@@ -59,7 +59,7 @@ struct Counts {
 }
 
 fn open(path: &Path) -> std::io::Result<File> {
-    OpenOptions::new().append(true).create(true).open(path)
+    qd_os::private::options().append(true).create(true).open(path)
 }
 
 /// Whether the path still leads to the file.
@@ -229,7 +229,7 @@ fn json(told: &Told, l: &Line<'_>) -> String {
         "referrer": told.referrer.as_deref().map(cut),
         "trace": trace,
     });
-    let mut out = line.to_string();
+    let mut out = qd_os::text::escape_json_controls(&line.to_string()).into_owned();
     out.push('\n');
     out
 }

@@ -12,7 +12,7 @@ use std::{
 };
 
 use qd_core::{EngineHandle, Now, Timestamp};
-use qd_proxy_telemetry::{Flow as Told, har::Har};
+use qd_proxy_telemetry::Flow as Told;
 use serde::{Deserialize, Serialize};
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt},
@@ -197,7 +197,7 @@ fn line(flow: &Told) -> String {
 
 /// A flow as an entry of a HAR file, in one line.
 fn entry(flow: &Told) -> Option<String> {
-    let entry = Har::of([flow]).log.entries.pop()?;
+    let entry = crate::export::har_entry(flow);
     Some(format!("{}\n", serde_json::to_string(&entry).ok()?))
 }
 

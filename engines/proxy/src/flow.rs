@@ -418,24 +418,22 @@ pub(crate) fn covered(fields: &Fields, rules: &Rules) -> Fields {
     shown
 }
 
-fn covered_value<'v>(name: &[u8], value: &'v [u8], rules: &Rules) -> Cow<'v, [u8]> {
+pub(crate) fn covered_value<'v>(name: &[u8], value: &'v [u8], rules: &Rules) -> Cow<'v, [u8]> {
     let is_secret = std::str::from_utf8(name).is_ok_and(|name| rules.is_header(name));
     if is_secret {
         return Cow::Owned(COVER.as_bytes().to_vec());
     }
-    match std::str::from_utf8(value) {
-        Ok(text) => match rules.cover(text) {
-            Cow::Borrowed(_) => Cow::Borrowed(value),
-            Cow::Owned(text) => Cow::Owned(text.into_bytes()),
-        },
-        Err(_) => Cow::Borrowed(value),
+    match rules.find(value).as_slice() {
+        [] => Cow::Borrowed(value),
+        secrets => Cow::Owned(qd_redact::replace(value, secrets)),
     }
 }
 
 /// A target whose parameters that are named as secrets are, are covered.
-fn covered_target(target: &[u8], rules: &Rules) -> Vec<u8> {
+pub(crate) fn covered_target(target: &[u8], rules: &Rules) -> Vec<u8> {
+    let target = covered_value(b"", target, rules);
     let Some(at) = target.iter().position(|b| *b == b'?') else {
-        return covered_value(b"", target, rules).into_owned();
+        return target.into_owned();
     };
     let (path, query) = target.split_at(at);
     let mut out = path.to_vec();
@@ -448,7 +446,7 @@ fn covered_target(target: &[u8], rules: &Rules) -> Vec<u8> {
                 out.extend_from_slice(pair.get(..=end).unwrap_or_default());
                 out.extend_from_slice(COVER.as_bytes());
             }
-            _ => out.extend_from_slice(&covered_value(b"", pair, rules)),
+            _ => out.extend_from_slice(pair),
         }
     }
     out

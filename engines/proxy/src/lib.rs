@@ -21,6 +21,7 @@ mod conns;
 pub mod control;
 pub mod engine;
 mod exchange;
+pub mod export;
 mod fault;
 mod flow;
 mod forward;

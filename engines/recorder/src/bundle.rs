@@ -8,9 +8,13 @@ use qd_core::Timestamp;
 use rusqlite::types::ToSqlOutput;
 use rusqlite::{Connection, params};
 
-use crate::store::{self, RECORDS};
-use crate::tape::{Tape, pieces};
-use crate::{Piece, Reader, RecorderError, pack};
+use crate::sieve::Index;
+use crate::store::{self, Changes, RECORDS, StoredPack};
+use crate::tape::Tape;
+use crate::{Piece, Reader, RecordRedactor, RecorderError, Redaction, TrackInfo, integrity, pack};
+
+/// Bytes after which a pack of a tape ends even without a picture.
+const MAX_TAPE_PACK: usize = 1 << 20;
 
 /// What a bundle carries besides the recording.
 #[derive(Debug, Clone, Default)]
@@ -24,7 +28,8 @@ pub struct Extra<'a> {
 /// Writes what happened between `from` and `to` into a new file; an old one of this name is replaced.
 ///
 /// # Errors
-/// When the recording cannot be read or the file cannot be written; the old file is untouched then.
+/// When the recording cannot be read or the file cannot be written; the old file is untouched then. Also when
+/// the recording is damaged, after its readable parts were written.
 pub fn write(
     recording: &Reader,
     from: Timestamp,
@@ -32,31 +37,71 @@ pub fn write(
     extra: &Extra<'_>,
     path: &Path,
 ) -> Result<(), RecorderError> {
-    let mut new = path.as_os_str().to_owned();
-    new.push(".new");
-    let new = Path::new(&new);
-    let io = |path: &Path| {
-        let path = path.to_owned();
-        move |source| RecorderError::Io { path, source }
-    };
-    match std::fs::remove_file(new) {
-        Err(e) if e.kind() != std::io::ErrorKind::NotFound => return Err(io(new)(e)),
-        _ => {}
-    }
-    let failed = |source| RecorderError::Database {
-        path: new.to_owned(),
+    write_redacted(recording, from, to, extra, &Redaction::default(), path)?;
+    recording.check_damage()
+}
+
+/// Like [`write()`], with custom rules. Returns the number of redacted secrets, and leaves damage to [`Reader::damage`].
+/// The caller redacts the files of `extra`, since it knows their syntax.
+///
+/// # Errors
+/// When the recording cannot be read or the file cannot be written; the old file is untouched then.
+pub fn write_redacted(
+    recording: &Reader,
+    from: Timestamp,
+    to: Timestamp,
+    extra: &Extra<'_>,
+    rules: &Redaction,
+    path: &Path,
+) -> Result<u64, RecorderError> {
+    recording.verify()?;
+    let new = path.with_added_extension("new");
+    let io = |source| RecorderError::Io {
+        path: path.to_owned(),
         source,
     };
-    store::create_private(new)?;
-    let db = Connection::open(new).map_err(failed)?;
-    db.execute_batch(
-        "PRAGMA page_size=8192; PRAGMA journal_mode=OFF; PRAGMA secure_delete=ON; PRAGMA synchronous=FULL;",
-    )
-    .map_err(failed)?;
-    store::prepare(&db, new)?;
-    copy(recording.db(), &db, from, to, extra).map_err(failed)?;
-    db.close().map_err(|(_, e)| failed(e))?;
-    std::fs::rename(new, path).map_err(io(path))
+    let failed = |source| RecorderError::Database {
+        path: path.to_owned(),
+        source,
+    };
+    match std::fs::remove_file(&new) {
+        Err(e) if e.kind() != std::io::ErrorKind::NotFound => return Err(io(e)),
+        _ => {}
+    }
+    let attempt = || {
+        store::create_private(&new)?;
+        let db = Connection::open(&new).map_err(failed)?;
+        db.execute_batch("PRAGMA page_size=8192; PRAGMA journal_mode=OFF; PRAGMA synchronous=FULL;")
+            .map_err(failed)?;
+        store::prepare(&db, &new)?;
+        db.execute_batch("BEGIN").map_err(failed)?;
+        let mut builder = Builder {
+            source: recording,
+            into: Changes { db: &db },
+            from,
+            to,
+            rules,
+            redacted: 0,
+            written: Ok(()),
+        };
+        // One state of a recording that is being written.
+        let _snapshot = recording
+            .db()
+            .unchecked_transaction()
+            .map_err(|e| recording.failed(e))?;
+        // The small parts come first, so that a truncated bundle still has them.
+        builder.describe(extra).map_err(failed)?;
+        builder.copy_records()?;
+        recording
+            .tracks()?
+            .iter()
+            .try_for_each(|track| builder.copy_tape(track))?;
+        let redacted = builder.finish().map_err(failed)?;
+        db.close().map_err(|(_, e)| failed(e))?;
+        std::fs::rename(&new, path).map_err(io)?;
+        Ok(redacted)
+    };
+    attempt().inspect_err(|_| drop(std::fs::remove_file(&new)))
 }
 
 /// Puts the rows of a query into a table, as they are.
@@ -80,94 +125,128 @@ fn pour(
     Ok(())
 }
 
-fn copy(
-    source: &Connection,
-    into: &Connection,
+/// A bundle that is being written.
+struct Builder<'a> {
+    source: &'a Reader,
+    into: Changes<'a>,
     from: Timestamp,
     to: Timestamp,
-    extra: &Extra<'_>,
-) -> rusqlite::Result<()> {
-    let tx = into.unchecked_transaction()?;
-    // One state of a recording that is being written.
-    let _snapshot = source.unchecked_transaction()?;
-    // Of each terminal also the packs back to the picture that the first moment rests on.
-    let packs = "SELECT id, track, first, last, count, whole, size, data FROM pack p
-         WHERE first <= ?2 AND (last >= ?1 OR track >= 0 AND id >= (
-             SELECT max(q.id) FROM pack q WHERE q.track = p.track AND q.whole AND q.first <= ?1))
-         ORDER BY id";
-    let times = [from.0, to.0];
-    pour(source, packs, times, &tx, "INSERT INTO pack VALUES(?,?,?,?,?,?,?,?)")?;
-    let sieves = "SELECT pack, bits FROM sieve JOIN pack ON pack.id = sieve.pack WHERE first >= ?1 AND last <= ?2";
-    pour(source, sieves, times, &tx, "INSERT INTO sieve VALUES(?,?)")?;
-    let tally = "SELECT span, at, source, severity, count FROM tally WHERE at + span > ?1 AND at <= ?2";
-    pour(source, tally, times, &tx, "INSERT INTO tally VALUES(?,?,?,?,?)")?;
-    trim(&tx, from, to)?;
-    pour(
-        source,
-        "SELECT id, name FROM track",
-        [],
-        &tx,
-        "INSERT INTO track VALUES(?,?)",
-    )?;
-    let mut put = tx.prepare("INSERT OR REPLACE INTO about VALUES(?,?)")?;
-    for (name, value) in extra.about {
-        put.execute(params![name, value])?;
-    }
-    put.execute(["version", env!("CARGO_PKG_VERSION")])?;
-    for (name, file) in [("host", "hostname"), ("kernel", "osrelease")] {
-        put.execute([
-            name,
-            std::fs::read_to_string(format!("/proc/sys/kernel/{file}"))
-                .unwrap_or_default()
-                .trim(),
-        ])?;
-    }
-    put.execute(params!["from", from.to_string()])?;
-    put.execute(params!["to", to.to_string()])?;
-    let mut put_file = tx.prepare("INSERT OR REPLACE INTO file VALUES(?,?)")?;
-    for (name, data) in extra.files {
-        put_file.execute(params![name, data])?;
-    }
-    drop((put, put_file));
-    tx.commit()
+    rules: &'a Redaction,
+    redacted: u64,
+    /// The first failure to write. It is kept apart from failures to read, which name the other file.
+    written: rusqlite::Result<()>,
 }
 
-/// Cuts the packs that reach beyond the stretch, since a bundle is given to others. A tape keeps what leads up to the first
-/// moment from the picture before it.
-fn trim(db: &Connection, from: Timestamp, to: Timestamp) -> rusqlite::Result<()> {
-    let mut beyond = db.prepare("SELECT id FROM pack WHERE last > ?2 OR track = ?3 AND first < ?1")?;
-    let ids: Vec<i64> = beyond
-        .query_map([from.0, to.0, RECORDS], |r| r.get(0))?
-        .collect::<Result<_, _>>()?;
-    for id in ids {
-        let read = |r: &rusqlite::Row<'_>| Ok((r.get(0)?, r.get(1)?, pack::unsqueeze(r.get_ref(2)?.as_blob()?)));
-        let (track, first, raw): (i64, i64, _) =
-            db.query_row("SELECT track, first, data FROM pack WHERE id=?", [id], read)?;
-        let mut kept = Tape::default();
-        if track == RECORDS {
-            for record in pack::records(&raw).filter(|r| (from..=to).contains(&r.wall())) {
-                kept.record(&record);
-            }
-        } else {
-            for (at, piece) in pieces(Timestamp(first), &raw).take_while(|(at, _)| *at <= to) {
-                match piece {
-                    Piece::Picture(bytes) => kept.picture(at, &bytes),
-                    Piece::Output(bytes) => kept.output(at, &bytes),
-                    Piece::Size { cols, rows } => kept.size(at, cols, rows),
-                }
-            }
+impl Builder<'_> {
+    fn put(&mut self, pack: &StoredPack, index: Option<&[u8]>) {
+        if self.written.is_ok() && pack.count > 0 {
+            self.written = self.into.put(pack, index).map(drop);
         }
-        let row = params![
-            kept.first.0,
-            kept.last.0,
-            store::signed(kept.count),
-            pack::squeeze(&kept.raw),
-            id
-        ];
-        db.execute(
-            "UPDATE pack SET first=?1, last=?2, count=?3, data=?4, size=length(?4) WHERE id=?5",
-            row,
-        )?;
     }
-    db.execute("DELETE FROM pack WHERE count = 0", []).map(drop)
+
+    fn put_about(&self, name: &str, value: &str) -> rusqlite::Result<()> {
+        self.into
+            .db
+            .execute("INSERT OR REPLACE INTO about VALUES(?,?)", [name, value])
+            .map(drop)
+    }
+
+    fn describe(&mut self, extra: &Extra<'_>) -> rusqlite::Result<()> {
+        for (name, value) in extra.about {
+            self.put_about(name, value)?;
+        }
+        self.put_about("version", env!("CARGO_PKG_VERSION"))?;
+        for (name, file) in [("host", "hostname"), ("kernel", "osrelease")] {
+            let value = std::fs::read_to_string(format!("/proc/sys/kernel/{file}")).unwrap_or_default();
+            self.put_about(name, value.trim())?;
+        }
+        self.put_about("from", &self.from.to_string())?;
+        self.put_about("to", &self.to.to_string())?;
+        for (name, data) in extra.files {
+            self.redacted += qd_redact::count_markers(data);
+            self.into
+                .db
+                .execute("INSERT OR REPLACE INTO file VALUES(?,?)", params![name, data])?;
+        }
+        let tally = "SELECT span, at, source, severity, count FROM tally WHERE at + span > ?1 AND at <= ?2";
+        pour(
+            self.source.db(),
+            tally,
+            [self.from.0, self.to.0],
+            self.into.db,
+            "INSERT INTO tally VALUES(?,?,?,?,?)",
+        )
+    }
+
+    fn copy_records(&mut self) -> Result<(), RecorderError> {
+        let (source, range) = (self.source, self.from..=self.to);
+        let mut redactor = RecordRedactor::default();
+        source.each_pack(RECORDS, 0, self.from, self.to, |id| {
+            // A pack with a checksum was recorded under the built-in rules of this version.
+            let is_ready = |pack: &StoredPack| {
+                pack.is_intact == Some(true) && range.contains(&pack.first) && range.contains(&pack.last)
+            };
+            let ready = source.checked_pack(id)?.filter(is_ready);
+            let raw = if let Some(pack) = ready.filter(|_| !self.rules.redactor().has_custom_rules()) {
+                self.put(&pack, source.with_index(id, <[u8]>::to_vec)?.as_deref());
+                pack.unpack().raw
+            } else {
+                // The index holds values of fields, so it is rebuilt too.
+                let (mut kept, mut index) = (Tape::default(), source.with_index(id, |_| Index::default())?);
+                for record in pack::records(&source.unpack(id)?.0.raw) {
+                    let record = redactor.redact(self.rules, &record);
+                    if range.contains(&record.wall())
+                        && kept.record(&record)
+                        && let Some(index) = &mut index
+                    {
+                        index.add(&record);
+                    }
+                }
+                self.put(
+                    &StoredPack::new(RECORDS, &kept),
+                    index.as_mut().and_then(Index::encode).as_deref(),
+                );
+                kept.raw
+            };
+            self.redacted += qd_redact::count_markers(&raw);
+            Ok(self.written.is_ok())
+        })
+    }
+
+    /// Copies a tape from the picture that precedes the bundle's first moment.
+    fn copy_tape(&mut self, info: &TrackInfo) -> Result<(), RecorderError> {
+        let (source, rules, track) = (self.source, self.rules, info.track);
+        let mut tape = Tape::default();
+        let counts = source.redacted_tape(rules.redactor(), track, self.from, self.to, |at, piece| {
+            if matches!(piece, Piece::Picture(_)) || tape.raw.len() >= MAX_TAPE_PACK {
+                self.put(&StoredPack::new(track.0, &std::mem::take(&mut tape)), None);
+            }
+            tape.push(at, &piece);
+        })?;
+        self.put(&StoredPack::new(track.0, &tape), None);
+        self.redacted += counts.iter().map(|(_, count)| count).sum::<u64>();
+        if self.written.is_ok() {
+            self.written = self
+                .into
+                .name(track, &rules.text(&info.name))
+                .and_then(|()| self.into.count_redacted(track, &counts));
+        }
+        Ok(())
+    }
+
+    /// Writes the manifest and commits. Returns the number of redacted secrets.
+    fn finish(mut self) -> rusqlite::Result<u64> {
+        std::mem::replace(&mut self.written, Ok(()))?;
+        self.put_about("redacted", &self.redacted.to_string())?;
+        if let Some(parts) = self.source.damaged_parts() {
+            self.put_about(integrity::OMITTED, &parts)?;
+        }
+        for (part, crc) in integrity::manifest(self.into.db)? {
+            self.into
+                .db
+                .execute("INSERT INTO manifest VALUES(?,?)", params![part, crc])?;
+        }
+        self.into.db.execute_batch("COMMIT")?;
+        Ok(self.redacted)
+    }
 }

@@ -7,7 +7,7 @@ use std::io::{self, Write};
 use qd_core::{Record, Timestamp, Value};
 use serde_json::json;
 
-use crate::{Lines, Piece, Query, Reader, RecorderError, Track, picture_size};
+use crate::{Lines, Piece, Query, Reader, RecordRedactor, RecorderError, Redaction, Track, picture_size};
 
 /// A record as `{time, level, source, message, fields}`; durations are in seconds, sizes in bytes.
 #[must_use]
@@ -41,6 +41,16 @@ pub fn json(record: &Record) -> serde_json::Value {
 /// # Errors
 /// When the recording cannot be read or `out` cannot be written.
 pub fn json_lines(reader: &Reader, query: &Query, out: &mut impl Write) -> io::Result<()> {
+    redacted_json_lines(reader, query, &Redaction::default(), out)?;
+    reader.check_damage().map_err(io::Error::other)
+}
+
+/// Like [`json_lines`], with custom rules. Returns the number of redacted secrets, and leaves damage to [`Reader::damage`].
+///
+/// # Errors
+/// When the recording cannot be read or `out` cannot be written.
+pub fn redacted_json_lines(reader: &Reader, query: &Query, rules: &Redaction, out: &mut impl Write) -> io::Result<u64> {
+    let (mut redactor, mut count) = (RecordRedactor::default(), 0);
     let mut written = Ok(());
     let read = reader.scan(
         &Query {
@@ -48,11 +58,13 @@ pub fn json_lines(reader: &Reader, query: &Query, out: &mut impl Write) -> io::R
             ..query.clone()
         },
         |record| {
-            written = writeln!(out, "{}", json(&record));
+            let line = json(&redactor.redact(rules, &record)).to_string();
+            count += qd_redact::count_markers(line.as_bytes());
+            written = writeln!(out, "{line}");
             written.is_ok()
         },
     );
-    read.map_err(io::Error::other).and(written)
+    read.map_err(io::Error::other).and(written).map(|()| count)
 }
 
 /// Writes a tape from `from` to `to` as asciicast v2. What leads up to the first moment is played at time 0.
@@ -66,21 +78,40 @@ pub fn asciicast(
     to: Timestamp,
     out: &mut impl Write,
 ) -> io::Result<()> {
+    redacted_asciicast(reader, track, from, to, &Redaction::default(), out)?;
+    reader.check_damage().map_err(io::Error::other)
+}
+
+/// Like [`asciicast`], with custom rules. Returns the number of redacted secrets, and leaves damage to [`Reader::damage`].
+///
+/// # Errors
+/// When there is nothing of the tape in that stretch, the recording cannot be read, or `out` cannot be written.
+pub fn redacted_asciicast(
+    reader: &Reader,
+    track: Track,
+    from: Timestamp,
+    to: Timestamp,
+    rules: &Redaction,
+    out: &mut impl Write,
+) -> io::Result<u64> {
     let mut cast = Cast {
         from,
         size: None,
         unfinished: Vec::new(),
     };
     let mut written = Ok(());
-    let read = reader.tape(track, from, to, |at, piece| {
+    let read = reader.redacted_tape(rules.redactor(), track, from, to, |at, piece| {
         if written.is_ok() {
             written = cast.write(at, &piece, out);
         }
     });
-    read.map_err(io::Error::other).and(written)?;
-    cast.size
-        .map(drop)
-        .ok_or_else(|| io::Error::other("nothing of this pane was recorded in that time"))
+    let counts = read.map_err(io::Error::other)?;
+    written?;
+    if cast.size.is_none() {
+        reader.check_damage().map_err(io::Error::other)?;
+        return Err(io::Error::other("nothing of this pane was recorded in that time"));
+    }
+    Ok(counts.iter().map(|(_, count)| count).sum())
 }
 
 struct Cast {

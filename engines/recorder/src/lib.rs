@@ -8,16 +8,20 @@
 //! file while it is written, or an incident bundle ([`bundle`]), which has the same form. Nothing here knows a screen, an
 //! emulator or an engine.
 
+mod batch;
 pub mod bundle;
 pub mod export;
+mod integrity;
 mod pack;
 mod printable;
 mod read;
 mod redact;
+mod salvage;
 mod sieve;
 mod store;
 mod summary;
 mod tape;
+mod tape_redactor;
 mod words;
 mod write;
 
@@ -26,7 +30,7 @@ use std::time::{Duration, SystemTime};
 
 pub use printable::Lines;
 pub use read::{Page, Query, Reader, Tally, TrackInfo};
-pub use redact::{Redaction, RuleError};
+pub use redact::{RecordRedactor, Redaction, RuleError};
 pub use tape::{Moment, Piece, picture_header, picture_size};
 pub use write::{Recorder, Settings, Stats, Wants};
 
@@ -103,7 +107,7 @@ impl Default for Limits {
 #[derive(Debug, thiserror::Error)]
 pub enum RecorderError {
     /// The database said no.
-    #[error("{path}: {source}")]
+    #[error("{path}{}: {source}", if store::is_damage(source) { " is damaged or not a recording" } else { "" })]
     Database {
         /// The file.
         path: PathBuf,

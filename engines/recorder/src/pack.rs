@@ -65,6 +65,7 @@ pub(crate) fn squeeze(raw: &[u8]) -> Vec<u8> {
     const STEP: usize = 64 << 10;
     let write = || {
         let mut encoder = zstd::Encoder::new(Vec::new(), 1)?;
+        encoder.include_checksum(true)?;
         encoder.set_pledged_src_size(Some(raw.len() as u64))?;
         giving_way(raw.chunks(STEP)).try_for_each(|part| encoder.write_all(part))?;
         encoder.finish()
@@ -83,7 +84,11 @@ pub(crate) fn unsqueeze(packed: &[u8]) -> Vec<u8> {
         return raw;
     }
     let mut raw = Vec::new();
-    if let Ok(d) = zstd::stream::read::Decoder::new(packed) {
+    // Bit 2 of the frame header announces a checksum (RFC 8878). Bytes that failed it are not to be trusted.
+    let has_checksum = packed.get(4).is_some_and(|descriptor| descriptor & 4 != 0);
+    if !(has_checksum && size.is_some())
+        && let Ok(d) = zstd::stream::read::Decoder::new(packed)
+    {
         let _ = d.take(MOST as u64).read_to_end(&mut raw);
     }
     raw

@@ -1,6 +1,8 @@
 //! Reading a recording, while it is written or later: records by filter and time, how many there were when, and what makes
 //! the screen of a terminal at any moment.
 
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -10,13 +12,16 @@ use rusqlite::{Connection, OpenFlags, OptionalExtension as _, params};
 use crate::sieve::Need;
 use crate::store::{self, COARSE, RECORDS, TALLY};
 use crate::tape::{Moment, Piece, pieces};
-use crate::{RecorderError, Track, pack};
+use crate::{RecorderError, Track, pack, salvage};
 
 /// A recording, open for reading. One for each thread.
 #[derive(Debug)]
 pub struct Reader {
     db: Connection,
-    path: PathBuf,
+    pub(crate) path: PathBuf,
+    /// Descriptions of the damaged parts found so far.
+    pub(crate) damage: RefCell<BTreeSet<String>>,
+    pub(crate) is_salvaged: Cell<bool>,
 }
 
 /// Which records are looked for.
@@ -122,12 +127,42 @@ impl Reader {
         let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
         let db = Connection::open_with_flags(path, flags).map_err(failed)?;
         db.busy_timeout(Duration::from_secs(2)).map_err(failed)?;
+        // A bundle may come from anyone, and a view can run without end.
+        db.set_db_config(rusqlite::config::DbConfig::SQLITE_DBCONFIG_ENABLE_VIEW, false)
+            .map_err(failed)?;
+        let is_malformed = store::has_check_tables(&db).is_err_and(|e| store::is_damage(&e));
+        if is_malformed {
+            // This makes SQLite accept a file that is shorter than its header states. The connection stays read-only.
+            db.execute_batch("PRAGMA writable_schema=ON").map_err(failed)?;
+        }
         db.pragma_update(None, "cache_size", -1024).map_err(failed)?;
+        let number = |name| {
+            db.pragma_query_value(None, name, |r| r.get::<_, i64>(0))
+                .map_err(failed)
+        };
+        if number("application_id")? != store::APPLICATION {
+            return Err(RecorderError::Foreign(path.to_owned()));
+        }
         store::prepare(&db, path)?;
-        Ok(Self {
+        if !store::has_check_tables(&db).map_err(failed)? {
+            db.execute_batch(&salvage::temporary(store::CHECK_TABLES))
+                .map_err(failed)?;
+        }
+        // While a write-ahead log has pages, the file itself may be in the middle of growing.
+        let [len, log_len, _] = store::files(path).map(|file| file.metadata().map_or(0, |meta| meta.len()));
+        let is_cut = log_len == 0 && !len.is_multiple_of(store::counted(number("page_size")?));
+        let reader = Self {
             db,
             path: path.to_owned(),
-        })
+            damage: RefCell::default(),
+            is_salvaged: Cell::new(false),
+        };
+        if is_cut || is_malformed {
+            let other_cause = if is_cut { "" } else { " or has an invalid schema" };
+            reader.note_damage(format!("file is truncated at {len} bytes{other_cause}"));
+            reader.salvage().map_err(failed)?;
+        }
+        Ok(reader)
     }
 
     pub(crate) fn failed(&self, source: rusqlite::Error) -> RecorderError {
@@ -146,14 +181,7 @@ impl Reader {
     /// # Errors
     /// When the file cannot be read.
     pub fn records(&self, query: &Query) -> Result<Page, RecorderError> {
-        self.page(query).map_err(|e| self.failed(e))
-    }
-
-    /// What is in a pack; nothing, if the writer has put it together with others meanwhile.
-    fn unpacked(&self, id: i64) -> rusqlite::Result<Vec<u8>> {
-        let mut data = self.db.prepare_cached("SELECT data FROM pack WHERE id=?")?;
-        let raw = data.query_row([id], |r| Ok(pack::unsqueeze(r.get_ref(0)?.as_blob()?)));
-        Ok(raw.optional()?.unwrap_or_default())
+        self.recovering(|| self.page(query))
     }
 
     fn page(&self, query: &Query) -> rusqlite::Result<Page> {
@@ -165,7 +193,6 @@ impl Reader {
         let mut packs = self
             .db
             .prepare_cached("SELECT id FROM pack WHERE track=? AND id<? AND last>=? AND first<=? ORDER BY id DESC")?;
-        let mut sieve = self.db.prepare_cached("SELECT bits FROM sieve WHERE pack=?")?;
         let mut rows = packs.query(params![RECORDS, query.before.unwrap_or(i64::MAX), from.0, to.0])?;
         // Packs come from the newest to the oldest, records within them the other way.
         let mut found: Vec<Vec<Record>> = Vec::new();
@@ -173,9 +200,7 @@ impl Reader {
         let mut next = None;
         while let Some(row) = rows.next()? {
             let id: i64 = row.get(0)?;
-            let indexed = sieve
-                .query_row([id], |r| Ok(need.clue(r.get_ref(0)?.as_blob()?)))
-                .optional()?;
+            let indexed = self.with_index(id, |index| need.clue(index))?;
             // A page never ends before a small pack, which has no index: by the next page it may be part of a newer one.
             if indexed.is_some() && next.is_some() && (count >= query.limit || began.elapsed() >= query.within) {
                 let records = found.into_iter().rev().flatten().collect();
@@ -185,7 +210,7 @@ impl Reader {
             let Some(clue) = indexed.unwrap_or(Some("")) else {
                 continue;
             };
-            let raw = self.unpacked(id)?;
+            let raw = self.unpack(id)?.0.raw;
             let wanted = |r: &Record| r.wall() >= from && r.wall() <= to && query.filter.matches(r);
             let matching: Vec<Record> = pack::records_with(&raw, clue).filter(wanted).collect();
             count += matching.len();
@@ -210,7 +235,8 @@ impl Reader {
             .collect();
         let length = i64::try_from(length.as_nanos()).unwrap_or(i64::MAX).max(1);
         let span = if length >= COARSE { COARSE } else { TALLY };
-        let mut read = || -> rusqlite::Result<()> {
+        let read = || -> rusqlite::Result<()> {
+            all.iter_mut().for_each(|tally| tally.counts = [0; 6]);
             let mut rows = self.db.prepare_cached(
                 "SELECT (at - ?1) / ?3, severity, count FROM tally WHERE span = ?4 AND at >= ?1 AND at < ?2",
             )?;
@@ -226,7 +252,7 @@ impl Reader {
             }
             Ok(())
         };
-        read().map_err(|e| self.failed(e))?;
+        self.recovering(read)?;
         Ok(all)
     }
 
@@ -242,7 +268,7 @@ impl Reader {
                 .query_map([COARSE], |r| r.get(0))?
                 .collect()
         };
-        read().map_err(|e| self.failed(e))
+        self.recovering(read)
     }
 
     /// The first and the last moment of which there is something; `None` when it is empty.
@@ -251,10 +277,8 @@ impl Reader {
     /// When the file cannot be read.
     pub fn extent(&self) -> Result<Option<(Timestamp, Timestamp)>, RecorderError> {
         let ends = |r: &rusqlite::Row<'_>| Ok(r.get::<_, Option<i64>>(0)?.zip(r.get::<_, Option<i64>>(1)?));
-        let found = self.db.query_row("SELECT min(first), max(last) FROM pack", [], ends);
-        Ok(found
-            .map_err(|e| self.failed(e))?
-            .map(|(first, last)| (Timestamp(first), Timestamp(last))))
+        let found = self.recovering(|| self.db.query_row("SELECT min(first), max(last) FROM pack", [], ends))?;
+        Ok(found.map(|(first, last)| (Timestamp(first), Timestamp(last))))
     }
 
     /// Gives every record that matches to `each`, the oldest first, until it says `false`; one pack is in memory at a time. The
@@ -265,23 +289,39 @@ impl Reader {
     pub fn scan(&self, query: &Query, mut each: impl FnMut(Record) -> bool) -> Result<(), RecorderError> {
         let began = Instant::now();
         let need = Need::of(&query.filter.query().expr, &query.schema);
-        let mut read = || -> rusqlite::Result<()> {
-            let mut packs = self.db.prepare_cached(
-            "SELECT bits, id FROM pack LEFT JOIN sieve ON sieve.pack = id WHERE track=? AND last>=? AND first<=? ORDER BY id")?;
-            let mut rows = packs.query([RECORDS, query.from.0, query.to.0])?;
+        self.each_pack(RECORDS, 0, query.from, query.to, |id| {
+            let Some(clue) = self.with_index(id, |index| need.clue(index))?.unwrap_or(Some("")) else {
+                return Ok(true);
+            };
+            let raw = self.unpack(id)?.0.raw;
+            let wanted = |r: &Record| (query.from..=query.to).contains(&r.wall()) && query.filter.matches(r);
+            Ok(pack::records_with(&raw, clue).filter(wanted).all(&mut each) && began.elapsed() < query.within)
+        })
+    }
+
+    /// Visits the IDs, from `next` on, of a track's packs that overlap a time range, until `visit` returns false.
+    pub(crate) fn each_pack(
+        &self,
+        track: i64,
+        mut next: i64,
+        from: Timestamp,
+        to: Timestamp,
+        mut visit: impl FnMut(i64) -> rusqlite::Result<bool>,
+    ) -> Result<(), RecorderError> {
+        self.recovering(|| {
+            let mut packs = self
+                .db
+                .prepare_cached("SELECT id FROM pack WHERE track=? AND id>=? AND last>=? AND first<=? ORDER BY id")?;
+            let mut rows = packs.query([track, next, from.0, to.0])?;
             while let Some(row) = rows.next()? {
-                let Some(clue) = need.clue(row.get_ref(0)?.as_blob_or_null()?.unwrap_or_default()) else {
-                    continue;
-                };
-                let raw = self.unpacked(row.get(1)?)?;
-                let wanted = |r: &Record| (query.from..=query.to).contains(&r.wall()) && query.filter.matches(r);
-                if !pack::records_with(&raw, clue).filter(wanted).all(&mut each) || began.elapsed() >= query.within {
+                let id: i64 = row.get(0)?;
+                if !visit(id)? {
                     break;
                 }
+                next = id.saturating_add(1);
             }
             Ok(())
-        };
-        read().map_err(|e| self.failed(e))
+        })
     }
 
     /// What explains a moment: of each source its last `each` records up to `at` and its first within a second after it, the
@@ -331,7 +371,7 @@ impl Reader {
                 })?
                 .collect()
         };
-        read().map_err(|e| self.failed(e))
+        self.recovering(read)
     }
 
     /// What makes a terminal's screen at a moment; `None` before the recording of it begins.
@@ -339,28 +379,35 @@ impl Reader {
     /// # Errors
     /// When the file cannot be read.
     pub fn moment(&self, track: Track, at: Timestamp) -> Result<Option<Moment>, RecorderError> {
-        let read = || -> rusqlite::Result<Option<Moment>> {
-            let start: Option<i64> = self
-                .db
-                .prepare_cached("SELECT id FROM pack WHERE track=? AND first<=? AND whole ORDER BY id DESC LIMIT 1")?
-                .query_row(params![track.0, at.0], |r| r.get(0))
-                .optional()?;
-            let Some(start) = start else { return Ok(None) };
-            let mut moment: Option<Moment> = None;
-            self.pieces(track, start, at, |when, piece| match (&mut moment, piece) {
-                (_, Piece::Picture(picture)) => {
-                    moment = Some(Moment {
-                        taken: when,
-                        picture,
-                        after: Vec::new(),
-                    });
-                }
-                (Some(moment), piece) => moment.after.push((when, piece)),
-                (None, _) => {}
-            })?;
-            Ok(moment)
+        let Some(start) = self.picture_before(track, at)? else {
+            return Ok(None);
         };
-        read().map_err(|e| self.failed(e))
+        let mut moment: Option<Moment> = None;
+        let is_complete = self.pieces(track, start, at, |when, piece| match (&mut moment, piece) {
+            (_, Piece::Picture(picture)) => {
+                moment = Some(Moment {
+                    taken: when,
+                    picture,
+                    after: Vec::new(),
+                })
+            }
+            (Some(moment), piece) => moment.after.push((when, piece)),
+            (None, _) => {}
+        })?;
+        if !is_complete {
+            self.check_damage()?;
+        }
+        Ok(moment)
+    }
+
+    /// Returns the ID of the last pack that starts with a picture at or before a time.
+    fn picture_before(&self, track: Track, at: Timestamp) -> Result<Option<i64>, RecorderError> {
+        self.recovering(|| {
+            self.db
+                .prepare_cached("SELECT id FROM pack WHERE track=? AND first<=? AND whole ORDER BY id DESC LIMIT 1")?
+                .query_row([track.0, at.0], |r| r.get(0))
+                .optional()
+        })
     }
 
     /// Everything of a terminal from the picture before `from` until `to`, in order.
@@ -374,13 +421,8 @@ impl Reader {
         to: Timestamp,
         each: impl FnMut(Timestamp, Piece),
     ) -> Result<(), RecorderError> {
-        let start = self
-            .db
-            .prepare_cached("SELECT coalesce(max(id), 0) FROM pack WHERE track=? AND first<=? AND whole")
-            .and_then(|mut q| q.query_row(params![track.0, from.0], |r| r.get(0)));
-        start
-            .and_then(|start| self.pieces(track, start, to, each))
-            .map_err(|e| self.failed(e))
+        self.pieces(track, self.picture_before(track, from)?.unwrap_or(0), to, each)
+            .map(drop)
     }
 
     /// From when on a tape has about `bytes` of output; `None` when all of it has less. Output is taken to shrink to an eighth.
@@ -396,27 +438,27 @@ impl Reader {
         found.optional().map_err(|e| self.failed(e))
     }
 
+    /// Returns whether all packs up to `to` were readable.
     fn pieces(
         &self,
         track: Track,
         start: i64,
         to: Timestamp,
         mut each: impl FnMut(Timestamp, Piece),
-    ) -> rusqlite::Result<()> {
-        let mut packs = self
-            .db
-            .prepare_cached("SELECT first, data FROM pack WHERE track=? AND id>=? AND first<=? ORDER BY id")?;
-        let mut rows = packs.query(params![track.0, start, to.0])?;
-        while let Some(row) = rows.next()? {
-            let raw = pack::unsqueeze(row.get_ref(1)?.as_blob()?);
-            for (when, piece) in pieces(Timestamp(row.get(0)?), &raw) {
+    ) -> Result<bool, RecorderError> {
+        let mut all_complete = true;
+        self.each_pack(track.0, start, Timestamp(i64::MIN), to, |id| {
+            let (tape, is_complete) = self.unpack(id)?;
+            for (when, piece) in pieces(tape.first, &tape.raw) {
                 if when > to {
-                    return Ok(());
+                    return Ok(false);
                 }
                 each(when, piece);
             }
-        }
-        Ok(())
+            all_complete &= is_complete;
+            Ok(true)
+        })?;
+        Ok(all_complete)
     }
 
     /// What a bundle says about itself, by name.
@@ -430,7 +472,7 @@ impl Reader {
                 .query_map([], |r| Ok((r.get(0)?, r.get(1)?)))?
                 .collect()
         };
-        read().map_err(|e| self.failed(e))
+        self.recovering(read)
     }
 
     /// A file that a bundle carries.
@@ -444,6 +486,6 @@ impl Reader {
                 .query_row([name], |r| r.get(0))
                 .optional()
         };
-        read().map_err(|e| self.failed(e))
+        self.recovering(read)
     }
 }

@@ -1,37 +1,12 @@
-//! What is not to be written down: rules by which secrets in records and on tapes are covered before they reach the disk.
+//! Applies [`qd_redact`] to records.
 
-use std::borrow::Cow;
-
-use std::ops::Range;
-
-use regex::{Regex, RegexBuilder};
+use std::{borrow::Cow, collections::BTreeMap};
 
 use qd_core::{Record, Value};
+use qd_redact::{KeyLines, MARKER, Redactor, is_secret_field, is_secret_name, replace_text};
 
-use crate::printable::{Class, Scanner};
-
-/// What stands in the place of a secret.
-const COVER: &str = "[redacted]";
-
-/// How the names of secrets end, in either case.
-const SECRET_NAMES: [&str; 14] = [
-    "password",
-    "passwd",
-    "secret",
-    "token",
-    "authorization",
-    "cookie",
-    "api_key",
-    "api-key",
-    "apikey",
-    "private_key",
-    "private-key",
-    "privatekey",
-    "access_key",
-    "secret_key",
-];
-/// Bytes of a terminal's unfinished line that are looked at again with what follows them.
-const CONTEXT: usize = 4096;
+/// Maximum number of sources that are tracked as being inside a PEM block.
+const MAX_OPEN_BLOCKS: usize = 256;
 
 /// A rule that cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -43,18 +18,10 @@ pub struct RuleError {
     pub source: Box<regex::Error>,
 }
 
-/// Rules for secrets. Values beside names such as `password`, `token` and `authorization` are always covered, in fields and
-/// in texts.
+/// The built-in rules for secrets, plus the user's.
 #[derive(Debug, Clone, Default)]
 pub struct Redaction {
-    rules: Vec<Regex>,
-}
-
-/// What is remembered of a terminal between two pieces of its output, since a secret comes in any pieces.
-#[derive(Debug, Default)]
-pub(crate) struct Context {
-    scanner: Scanner,
-    line: String,
+    redactor: Redactor,
 }
 
 impl Redaction {
@@ -65,136 +32,109 @@ impl Redaction {
     pub fn with<'a>(rules: impl IntoIterator<Item = &'a str>) -> Result<Self, RuleError> {
         let mut all = Self::default();
         for rule in rules {
-            let built = RegexBuilder::new(rule).size_limit(1 << 20).build();
-            all.rules.push(built.map_err(|e| RuleError {
+            all.redactor.add_rule(rule).map_err(|e| RuleError {
                 rule: rule.to_owned(),
                 source: Box::new(e),
-            })?);
+            })?;
         }
         Ok(all)
     }
 
-    /// Where the secrets of a text are, in the order in which they begin; they may overlap.
-    fn secrets(&self, text: &str) -> Vec<Range<usize>> {
-        let mut found = named_secrets(text);
-        for captures in self.rules.iter().flat_map(|rule| rule.captures_iter(text)) {
-            let parts = || captures.iter().flatten().filter(|m| !m.is_empty());
-            found.extend(parts().skip(usize::from(parts().count() > 1)).map(|m| m.range()));
-        }
-        found.sort_by_key(|range| range.start);
-        found
+    /// Returns the redactor with these rules.
+    #[must_use]
+    pub fn redactor(&self) -> &Redactor {
+        &self.redactor
     }
 
-    /// A text with `[redacted]` in the place of each secret.
+    /// Replaces each secret with `[redacted]`. The quotes around a field's value are replaced with it.
     #[must_use]
     pub fn text<'a>(&self, text: &'a str) -> Cow<'a, str> {
-        let (mut out, mut from) = (String::new(), 0);
-        for secret in self.secrets(text) {
-            if secret.start >= from {
-                out.push_str(&text[from..secret.start]);
-                out.push_str(COVER);
-            }
-            from = from.max(secret.end);
-        }
-        if from == 0 {
-            Cow::Borrowed(text)
-        } else {
-            Cow::Owned(out + &text[from..])
-        }
-    }
-
-    /// Puts a star in the place of each character of a secret in the `pieces` of `raw`, which are consecutive output of one
-    /// terminal. Sequences stay as they are, so the screen keeps its shape. Rules see `?` for each byte outside of ASCII.
-    pub(crate) fn mask(&self, raw: &mut [u8], pieces: &[Range<usize>], context: &mut Context) {
-        let known = context.line.len();
-        let mut places = Vec::new();
-        for at in pieces.iter().cloned().flatten() {
-            context.line.push(match context.scanner.step(raw[at]) {
-                Class::Skip => continue,
-                Class::Break => '\n',
-                Class::Text | Class::Payload if raw[at].is_ascii() => char::from(raw[at]),
-                Class::Text | Class::Payload => '?',
-            });
-            places.push(at);
-        }
-        for n in self.secrets(&context.line).into_iter().flatten() {
-            if n >= known && context.line.as_bytes()[n] != b'\n' {
-                let byte = &mut raw[places[n - known]];
-                // The further bytes of a character become NULs, which terminals pass over.
-                *byte = if *byte & 0xc0 == 0x80 || *byte == 0 { 0 } else { b'*' };
+        let bytes = text.as_bytes();
+        let mut spans = self.redactor.find(bytes);
+        for span in &mut spans {
+            if let [before @ .., quote @ (b'"' | b'\'')] = &bytes[..span.start]
+                && bytes.get(span.end) == Some(quote)
+                && matches!(before.trim_ascii_end().last(), Some(b':' | b'='))
+            {
+                *span = span.start - 1..span.end + 1;
             }
         }
-        let line = context.line.rsplit('\n').next().unwrap_or_default();
-        context.line = line[line.len().saturating_sub(CONTEXT)..].to_owned();
+        replace_text(text, &spans)
     }
 
-    /// The record as it may be written down; the same one where there is nothing to cover.
+    /// Redacts one record, without regard to those before it.
     pub(crate) fn record(&self, record: &Record) -> Record {
         // A store's record has the name in one field and the value in another.
-        let secret_key = matches!(record.get("key"), Some(Value::Str(key)) if names_secret(key));
-        let secret = |name: &str| names_secret(name) || secret_key && name == "value";
-        let covered: Vec<Option<Value>> = record
-            .fields()
+        let secret_key = ["key", "name"]
             .iter()
-            .map(|(name, value)| match value {
-                Value::Null => None,
-                _ if secret(name) => Some(Value::from(COVER)),
-                Value::Str(text) => match self.text(text) {
-                    Cow::Owned(new) => Some(Value::from(new)),
-                    Cow::Borrowed(_) => None,
-                },
-                _ => None,
-            })
-            .collect();
-        let body = self.text(record.body());
-        if matches!(body, Cow::Borrowed(_)) && covered.iter().all(Option::is_none) {
-            return record.clone();
-        }
-        let at = qd_core::Instant {
-            wall: record.wall(),
-            mono: record.mono(),
-        };
-        let mut new = Record::build(record.source(), at, record.severity()).body(body.into_owned());
-        for ((name, value), covered) in record.fields().iter().zip(covered) {
-            new = new.field(name.clone(), covered.unwrap_or_else(|| value.clone()));
-        }
-        new.finish()
-    }
-}
-
-fn names_secret(name: &str) -> bool {
-    let end = |len: usize| name.as_bytes().get(name.len().checked_sub(len)?..);
-    SECRET_NAMES
-        .iter()
-        .any(|s| end(s.len()).is_some_and(|end| end.eq_ignore_ascii_case(s.as_bytes())))
-}
-
-/// The values of `name=value`, `name: value` and `"name":"value"` where the name is a secret's, the scheme of an authorization
-/// included. It is no regular expression because every session runs it, and one of those costs a megabyte of memory.
-fn named_secrets(text: &str) -> Vec<Range<usize>> {
-    let mut found: Vec<Range<usize>> = Vec::new();
-    for (at, _) in text.bytes().enumerate().filter(|(_, b)| matches!(b, b':' | b'=')) {
-        let inside = found.last().is_some_and(|last| at < last.end);
-        if inside || !names_secret(text[..at].trim_end_matches([' ', '\t', '"', '\''])) {
-            continue;
-        }
-        let value = text[at + 1..].trim_start_matches([' ', '\t']);
-        let len = match value.chars().next() {
-            Some(quote @ ('"' | '\'')) => value[1..].find([quote, '\n']).map_or(value.len(), |end| end + 2),
-            _ => {
-                let begins = |s: &&str| value.get(..s.len()).is_some_and(|v| v.eq_ignore_ascii_case(s));
-                let scheme = ["bearer ", "basic ", "digest "]
-                    .into_iter()
-                    .find(begins)
-                    .map_or(0, str::len);
-                let ends = |c: char| c.is_whitespace() || "\"',;&".contains(c);
-                value[scheme..].find(ends).map_or(value.len(), |end| scheme + end)
+            .any(|field| matches!(record.get(field), Some(Value::Str(key)) if qd_redact::is_secret_path(key)));
+        let field = |name: &str, value: &Value| {
+            let is_secret = |bytes| secret_key && name == "value" || is_secret_field(name, bytes);
+            match value {
+                Value::Str(text) if is_secret(text.as_bytes()) => Some(Value::from(MARKER)),
+                Value::Blob(bytes) if is_secret(bytes) => Some(Value::from(MARKER)),
+                Value::Str(text) => changed(self.text(text)),
+                Value::Blob(bytes) => changed(self.text(&String::from_utf8_lossy(bytes))),
+                Value::Null | Value::Bool(_) => None,
+                _ => (secret_key && name == "value" || is_secret_name(name)).then(|| Value::from(MARKER)),
             }
         };
-        let start = text.len() - value.len();
-        found.extend((len > 0).then_some(start..start + len));
+        // The body of such a record is `put KEY = "VALUE"`.
+        let body = match record.body().split_once(" = \"").filter(|_| secret_key) {
+            Some((before, _)) => format!("{} = {MARKER}", self.text(before)).into(),
+            None => self.text(record.body()),
+        };
+        rebuild(record, body, field)
     }
-    found
+}
+
+fn changed(text: Cow<'_, str>) -> Option<Value> {
+    match text {
+        Cow::Owned(new) => Some(Value::from(new)),
+        Cow::Borrowed(_) => None,
+    }
+}
+
+/// Returns the record with another body, and with the values for which `field` returns a replacement.
+fn rebuild(record: &Record, body: Cow<'_, str>, field: impl Fn(&str, &Value) -> Option<Value>) -> Record {
+    let values: Vec<_> = record.fields().iter().map(|(name, value)| field(name, value)).collect();
+    if matches!(body, Cow::Borrowed(_)) && values.iter().all(Option::is_none) {
+        return record.clone();
+    }
+    let at = qd_core::Instant {
+        wall: record.wall(),
+        mono: record.mono(),
+    };
+    let mut new = Record::build(record.source(), at, record.severity()).body(body.into_owned());
+    for ((name, old), value) in record.fields().iter().zip(values) {
+        new = new.field(name.clone(), value.unwrap_or_else(|| old.clone()));
+    }
+    new.finish()
+}
+
+/// Redacts a sequence of records, in which a logged private key has one record per line.
+#[derive(Debug, Default)]
+pub struct RecordRedactor {
+    open_blocks: BTreeMap<String, KeyLines>,
+}
+
+impl RecordRedactor {
+    /// Redacts the next record.
+    pub fn redact(&mut self, rules: &Redaction, record: &Record) -> Record {
+        let (source, body) = (record.source().as_str(), record.body());
+        let mut block = self.open_blocks.remove(source).unwrap_or_default();
+        let key = block.next_line(body.as_bytes());
+        if block != KeyLines::Outside && self.open_blocks.len() < MAX_OPEN_BLOCKS {
+            self.open_blocks.insert(source.to_owned(), block);
+        }
+        if key.is_empty() {
+            return rules.record(record);
+        }
+        let repeats_body = |value: &Value| matches!(value, Value::Str(text) if text.contains(body));
+        rules.record(&rebuild(record, replace_text(body, &key), |_, value| {
+            repeats_body(value).then(|| Value::from(MARKER))
+        }))
+    }
 }
 
 #[cfg(test)]

@@ -90,6 +90,11 @@ impl<'a> Stored<'a> {
     }
 }
 
+/// Returns whether stored bytes have the form of an index.
+pub(crate) fn is_decodable(index: &[u8]) -> bool {
+    Stored::decode(index).is_some()
+}
+
 /// A piece of ASCII that a text must have, in either case.
 #[derive(Debug, Clone)]
 pub(crate) struct Literal {

@@ -4,15 +4,16 @@
 //! small ones go. Whatever is deleted leaves room that is used again, so the file stays within its limit.
 //! It is SQLite with a write-ahead log: what was committed is there after a process was killed.
 
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use qd_core::Timestamp;
 use rusqlite::{Connection, OptionalExtension as _, params};
 
-use crate::pack::unsqueeze;
-use crate::tape::Tape;
+use crate::pack::{squeeze, unsqueeze};
+use crate::tape::{Tape, pieces};
+use crate::tape_redactor::overwrite_end;
 use crate::{Limits, RecorderError, Track};
 
 /// Marks the file as ours: "qdfr".
@@ -25,10 +26,12 @@ pub(crate) const TALLY: i64 = 1_000_000_000;
 pub(crate) const COARSE: i64 = 60 * TALLY;
 /// Room that is left for the write-ahead log and for one batch, within the limit.
 const RESERVE: u64 = 8 << 20;
+/// How long the writer waits for a lock.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The track of records.
 pub(crate) const RECORDS: i64 = -1;
 
-const TABLES: &str = "
+pub(crate) const TABLES: &str = "
     CREATE TABLE pack(
         id INTEGER PRIMARY KEY AUTOINCREMENT, track INTEGER NOT NULL, first INTEGER NOT NULL, last INTEGER NOT NULL,
         count INTEGER NOT NULL, whole INTEGER NOT NULL, size INTEGER NOT NULL, data BLOB NOT NULL);
@@ -42,6 +45,22 @@ const TABLES: &str = "
     CREATE TABLE file(name TEXT PRIMARY KEY, data BLOB NOT NULL);
 ";
 
+/// Tables that older files of the same form lack. Older programs ignore them.
+pub(crate) const CHECK_TABLES: &str = "
+    CREATE TABLE checksum(pack INTEGER PRIMARY KEY, data_crc INTEGER NOT NULL, index_crc INTEGER);
+    CREATE TABLE manifest(part TEXT PRIMARY KEY, crc INTEGER NOT NULL) WITHOUT ROWID;
+    CREATE TABLE redaction(
+        at INTEGER NOT NULL, track INTEGER NOT NULL, count INTEGER NOT NULL, PRIMARY KEY(at, track)) WITHOUT ROWID;
+";
+
+pub(crate) fn has_check_tables(db: &Connection) -> rusqlite::Result<bool> {
+    db.query_row(
+        "SELECT count(*) FROM sqlite_master WHERE name IN ('checksum', 'manifest')",
+        [],
+        |r| r.get(0),
+    )
+}
+
 /// SQLite's whole numbers have a sign; ours are counts, which never come near it.
 pub(crate) fn signed(n: u64) -> i64 {
     i64::try_from(n).unwrap_or(i64::MAX)
@@ -52,23 +71,91 @@ pub(crate) fn counted(n: i64) -> u64 {
     u64::try_from(n).unwrap_or(0)
 }
 
-/// A pack to be written.
-pub(crate) struct Pack<'a> {
+/// A row of the table `pack`.
+pub(crate) struct StoredPack {
     /// [`RECORDS`] or a terminal's number.
     pub(crate) track: i64,
     pub(crate) first: Timestamp,
     pub(crate) last: Timestamp,
     pub(crate) count: u64,
     /// Whether it can be read without the one before it.
-    pub(crate) whole: bool,
-    pub(crate) data: &'a [u8],
-    pub(crate) sieve: Option<&'a [u8]>,
+    whole: bool,
+    data: Vec<u8>,
+    /// Whether it matched its checksum when it was read, if it has one.
+    pub(crate) is_intact: Option<bool>,
+}
+
+impl StoredPack {
+    pub(crate) fn new(track: i64, tape: &Tape) -> Self {
+        Self {
+            track,
+            first: tape.first,
+            last: tape.last,
+            count: tape.count,
+            whole: track == RECORDS || tape.is_whole(),
+            data: squeeze(&tape.raw),
+            is_intact: None,
+        }
+    }
+
+    pub(crate) fn read(db: &Connection, id: i64) -> rusqlite::Result<Option<Self>> {
+        let query = "SELECT track, first, last, count, whole, data, data_crc
+                     FROM pack LEFT JOIN checksum ON checksum.pack = id WHERE id=?";
+        let read = |r: &rusqlite::Row<'_>| {
+            let mut pack = Self {
+                track: r.get(0)?,
+                first: Timestamp(r.get(1)?),
+                last: Timestamp(r.get(2)?),
+                count: counted(r.get(3)?),
+                whole: r.get(4)?,
+                data: r.get(5)?,
+                is_intact: None,
+            };
+            pack.is_intact = r.get::<_, Option<i64>>(6)?.map(|crc| crc == i64::from(pack.checksum()));
+            Ok(pack)
+        };
+        db.prepare_cached(query)?.query_row([id], read).optional()
+    }
+
+    fn checksum(&self) -> u32 {
+        let header = [
+            self.track,
+            self.first.0,
+            self.last.0,
+            signed(self.count),
+            self.whole.into(),
+        ];
+        crc32c::crc32c_append(crc32c::crc32c(header.map(i64::to_le_bytes).as_flattened()), &self.data)
+    }
+
+    pub(crate) fn unpack(&self) -> Tape {
+        Tape {
+            first: self.first,
+            last: self.last,
+            count: self.count,
+            raw: unsqueeze(&self.data),
+        }
+    }
 }
 
 /// The file, open for writing.
 pub(crate) struct Store {
     db: Connection,
     path: PathBuf,
+    inodes: [Option<u64>; 3],
+}
+
+fn inodes(path: &Path) -> [Option<u64>; 3] {
+    files(path).map(|file| file.metadata().ok().map(|meta| meta.ino()))
+}
+
+/// Renames a recording that cannot be continued, so that a new one can start.
+pub(crate) fn set_aside(path: &Path, extension: &str) -> std::io::Result<()> {
+    std::fs::rename(path, path.with_extension(extension))?;
+    for file in files(path) {
+        let _ = std::fs::remove_file(file);
+    }
+    Ok(())
 }
 
 /// The files that a database is: itself, its write-ahead log, and the log's index.
@@ -83,12 +170,7 @@ pub(crate) fn files(path: &Path) -> [PathBuf; 3] {
 /// Makes a file that only its owner can read, unless it is there.
 pub(crate) fn create_private(path: &Path) -> Result<(), RecorderError> {
     // One that is there is not opened: closing it again would let go of the locks that SQLite has on it.
-    match std::fs::File::options()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(path)
-    {
+    match qd_os::private::options().write(true).create_new(true).open(path) {
         Err(source) if source.kind() != std::io::ErrorKind::AlreadyExists => Err(RecorderError::Io {
             path: path.to_owned(),
             source,
@@ -120,7 +202,7 @@ pub(crate) fn prepare(db: &Connection, path: &Path) -> Result<(), RecorderError>
         // Together, so that a process which is killed here leaves no half of a recording.
         let marks = format!("PRAGMA application_id={APPLICATION}; PRAGMA user_version={FORM};");
         return db
-            .execute_batch(&format!("BEGIN; {marks} {TABLES} COMMIT;"))
+            .execute_batch(&format!("BEGIN; {marks} {TABLES} {CHECK_TABLES} COMMIT;"))
             .map_err(failed);
     }
     if number("application_id")? != APPLICATION {
@@ -144,21 +226,14 @@ impl Store {
             source,
         };
         if let Some(dir) = path.parent() {
-            std::fs::DirBuilder::new()
-                .recursive(true)
-                .mode(0o700)
-                .create(dir)
-                .map_err(io)?;
+            qd_os::private::create_dir_all(dir).map_err(io)?;
         }
         let aside = match Self::try_open(path) {
             Err(RecorderError::Database { source, .. }) if is_damage(&source) => "damaged",
             Err(RecorderError::Form { .. }) => "old",
             other => return other,
         };
-        std::fs::rename(path, path.with_extension(aside)).map_err(io)?;
-        for file in files(path) {
-            let _ = std::fs::remove_file(file);
-        }
+        set_aside(path, aside).map_err(io)?;
         Self::try_open(path)
     }
 
@@ -169,17 +244,37 @@ impl Store {
             source,
         };
         let db = Connection::open(path).map_err(failed)?;
-        db.busy_timeout(Duration::from_secs(2)).map_err(failed)?;
+        db.busy_timeout(BUSY_TIMEOUT).map_err(failed)?;
         db.execute_batch(
-            "PRAGMA page_size=8192; PRAGMA auto_vacuum=INCREMENTAL; PRAGMA journal_mode=WAL;
+            "PRAGMA page_size=8192; PRAGMA auto_vacuum=INCREMENTAL; PRAGMA journal_mode=WAL; PRAGMA secure_delete=FAST;
              PRAGMA synchronous=NORMAL; PRAGMA wal_autocheckpoint=256; PRAGMA journal_size_limit=2097152; PRAGMA cache_size=-128;",
         )
         .map_err(failed)?;
         prepare(&db, path)?;
+        if !has_check_tables(&db).map_err(failed)? {
+            db.execute_batch(&format!("BEGIN; {CHECK_TABLES} COMMIT;"))
+                .map_err(failed)?;
+        }
         Ok(Self {
             db,
+            inodes: inodes(path),
             path: path.to_owned(),
         })
+    }
+
+    /// Returns whether one of the files was removed or replaced since it was opened.
+    pub(crate) fn is_unlinked(&self) -> bool {
+        inodes(&self.path) != self.inodes
+    }
+
+    /// Empties the write-ahead log, which holds the old contents of revised packs. Returns false if a reader needs it.
+    pub(crate) fn purge_log(&self) -> bool {
+        let _ = self.db.busy_timeout(Duration::ZERO);
+        let is_busy = self
+            .db
+            .query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |r| r.get::<_, bool>(0));
+        let _ = self.db.busy_timeout(BUSY_TIMEOUT);
+        is_busy == Ok(false)
     }
 
     /// Bytes that are in use.
@@ -219,19 +314,24 @@ impl Store {
     }
 }
 
-fn is_damage(e: &rusqlite::Error) -> bool {
+pub(crate) fn is_damage(e: &rusqlite::Error) -> bool {
+    use rusqlite::Error::{FromSqlConversionFailure, IntegralValueOutOfRange, InvalidColumnType, Utf8Error};
     use rusqlite::ErrorCode::{DatabaseCorrupt, NotADatabase};
     matches!(e.sqlite_error_code(), Some(DatabaseCorrupt | NotADatabase))
+        || matches!(
+            e,
+            FromSqlConversionFailure(..) | IntegralValueOutOfRange(..) | InvalidColumnType(..) | Utf8Error(..)
+        )
 }
 
 /// Changes within one transaction.
 pub(crate) struct Changes<'a> {
-    db: &'a Connection,
+    pub(crate) db: &'a Connection,
 }
 
 impl Changes<'_> {
-    pub(crate) fn put(&mut self, pack: &Pack<'_>) -> rusqlite::Result<i64> {
-        let size = (pack.data.len() + pack.sieve.map_or(0, <[u8]>::len)) as u64;
+    pub(crate) fn put(&mut self, pack: &StoredPack, index: Option<&[u8]>) -> rusqlite::Result<i64> {
+        let size = (pack.data.len() + index.map_or(0, <[u8]>::len)) as u64;
         self.db
             .prepare_cached("INSERT INTO pack(track, first, last, count, whole, size, data) VALUES(?,?,?,?,?,?,?)")?
             .execute(params![
@@ -244,28 +344,58 @@ impl Changes<'_> {
                 pack.data
             ])?;
         let id = self.db.last_insert_rowid();
-        if let Some(bits) = pack.sieve {
+        if let Some(bits) = index {
             self.db
                 .prepare_cached("INSERT INTO sieve(pack, bits) VALUES(?,?)")?
                 .execute(params![id, bits])?;
         }
-
+        self.db
+            .prepare_cached("INSERT OR REPLACE INTO checksum VALUES(?,?,?)")?
+            .execute(params![id, pack.checksum(), index.map(crc32c::crc32c)])?;
         Ok(id)
     }
 
-    /// What is in a pack.
-    pub(crate) fn get(&self, pack: i64) -> rusqlite::Result<Option<Tape>> {
-        self.db
-            .prepare_cached("SELECT first, last, count, data FROM pack WHERE id=?")?
-            .query_row([pack], |r| {
-                Ok(Tape {
-                    first: Timestamp(r.get(0)?),
-                    last: Timestamp(r.get(1)?),
-                    count: counted(r.get(2)?),
-                    raw: unsqueeze(r.get_ref(3)?.as_blob()?),
-                })
-            })
-            .optional()
+    /// Overwrites the end of a track's stored output.
+    pub(crate) fn revise(&mut self, track: Track, mut tail: &[u8]) -> rusqlite::Result<()> {
+        let mut previous = self
+            .db
+            .prepare_cached("SELECT max(id) FROM pack WHERE track=? AND id<?")?;
+        let mut before = i64::MAX;
+        while !tail.is_empty()
+            && let Some(id) = previous.query_row([track.0, before], |r| r.get(0))?
+            && let Some(mut pack) = StoredPack::read(self.db, id)?.filter(|pack| pack.is_intact == Some(true))
+        {
+            let mut all: Vec<_> = pieces(pack.first, &pack.unpack().raw).collect();
+            tail = overwrite_end(&mut all, tail);
+            pack.data = squeeze(&Tape::from_pieces(&all).raw);
+            self.db.execute(
+                "UPDATE pack SET data=?1, size=length(?1) WHERE id=?2",
+                params![pack.data, id],
+            )?;
+            self.db.execute(
+                "UPDATE checksum SET data_crc=? WHERE pack=?",
+                params![pack.checksum(), id],
+            )?;
+            before = id;
+        }
+        Ok(())
+    }
+
+    /// Stores how many secrets were masked on a tape, which its stars do not reveal.
+    pub(crate) fn count_redacted(&mut self, track: Track, counts: &[(Timestamp, u64)]) -> rusqlite::Result<()> {
+        counts.iter().try_for_each(|(at, count)| {
+            self.db
+                .prepare_cached(
+                    "INSERT INTO redaction VALUES(?,?,?) ON CONFLICT DO UPDATE SET count = count + excluded.count",
+                )?
+                .execute([at.0, track.0, signed(*count)])
+                .map(drop)
+        })
+    }
+
+    /// Rewrites the file's header, so that even an empty transaction fails if nothing can be written.
+    pub(crate) fn touch(&mut self) -> rusqlite::Result<()> {
+        self.db.pragma_update(None, "user_version", FORM)
     }
 
     pub(crate) fn drop(&mut self, pack: i64) -> rusqlite::Result<()> {
@@ -273,7 +403,9 @@ impl Changes<'_> {
         self.db
             .prepare_cached("DELETE FROM sieve WHERE pack=?")?
             .execute([pack])?;
-
+        self.db
+            .prepare_cached("DELETE FROM checksum WHERE pack=?")?
+            .execute([pack])?;
         Ok(())
     }
 
@@ -324,6 +456,9 @@ impl Changes<'_> {
             .prepare_cached("DELETE FROM tally WHERE span = ?1 AND at < ?2 - ?1")?;
         forget.execute([TALLY, oldest.0])?;
         forget.execute([COARSE, too_old])?;
+        self.db
+            .prepare_cached("DELETE FROM redaction WHERE at < ?")?
+            .execute([too_old])?;
         Ok(())
     }
 }

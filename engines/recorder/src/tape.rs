@@ -7,8 +7,6 @@ use std::time::Duration;
 
 use qd_core::Timestamp;
 
-use crate::redact::{Context, Redaction};
-
 /// One thing that happened to a terminal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Piece {
@@ -141,24 +139,18 @@ impl Tape {
         fits
     }
 
-    /// Covers the secrets in it; `context` is of the output that came before.
-    pub(crate) fn redact(&mut self, rules: &Redaction, context: &mut Context) {
-        let (mut outputs, mut pictures) = (Vec::new(), Vec::new());
-        let mut from = self.raw.as_slice();
-        while let Some((&tag, rest)) = from.split_first() {
-            from = rest;
-            take(&mut from);
-            if tag == SIZE {
-                take(&mut from);
-                take(&mut from);
-            } else if let Some(bytes) = take_bytes(&mut from) {
-                let end = self.raw.len() - from.len();
-                let list = if tag == PICTURE { &mut pictures } else { &mut outputs };
-                list.push(end - bytes.len()..end);
-            }
+    pub(crate) fn push(&mut self, at: Timestamp, piece: &Piece) {
+        match piece {
+            Piece::Picture(state) => self.picture(at, state),
+            Piece::Output(bytes) => self.output(at, bytes),
+            Piece::Size { cols, rows } => self.size(at, *cols, *rows),
         }
-        rules.mask(&mut self.raw, &outputs, context);
-        rules.mask(&mut self.raw, &pictures, &mut Context::default());
+    }
+
+    pub(crate) fn from_pieces(pieces: &[(Timestamp, Piece)]) -> Self {
+        let mut tape = Self::default();
+        pieces.iter().for_each(|(at, piece)| tape.push(*at, piece));
+        tape
     }
 
     /// Whether it begins with a picture.
@@ -265,14 +257,6 @@ mod tests {
         ]
     }
 
-    fn push(tape: &mut Tape, at: Timestamp, piece: &Piece) {
-        match piece {
-            Piece::Picture(state) => tape.picture(at, state),
-            Piece::Output(bytes) => tape.output(at, bytes),
-            Piece::Size { cols, rows } => tape.size(at, *cols, *rows),
-        }
-    }
-
     proptest! {
         #[test]
         fn what_goes_in_comes_out(list in prop::collection::vec((0u32..5_000_000, piece()), 1..20), cut in 0usize..20) {
@@ -280,7 +264,7 @@ mod tests {
             let (mut one, mut two, mut at, mut want) = (Tape::default(), Tape::default(), Timestamp(1_000), Vec::new());
             for (i, (after, piece)) in list.iter().enumerate() {
                 at = Timestamp(at.0 + i64::from(*after) * 1000);
-                push(if i < cut { &mut one } else { &mut two }, at, piece);
+                Tape::push(if i < cut { &mut one } else { &mut two }, at, piece);
                 want.push((at, piece.clone()));
             }
             one.append(&two);
@@ -292,7 +276,7 @@ mod tests {
         fn parts_begin_with_pictures(list in prop::collection::vec(piece(), 0..20)) {
             let mut tape = Tape::default();
             for (i, p) in list.iter().enumerate() {
-                push(&mut tape, Timestamp(i as i64 * 1_000_000), p);
+                tape.push(Timestamp(i as i64 * 1_000_000), p);
             }
             let parts = tape.parts();
             let mut back = Vec::new();

@@ -5,20 +5,16 @@
 //! waits for no disk when it starts, and tries again with every batch while it cannot.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
-use qd_core::courtesy::giving_way;
-use qd_core::{Clock as _, RealClock, Record, Severity, Timestamp};
+use qd_core::{Record, Timestamp};
 
-use crate::redact::Context;
-use crate::sieve::Index;
-use crate::store::{Changes, Pack, RECORDS, Store, TALLY};
-use crate::tape::Tape;
-use crate::{Limits, RecorderError, Redaction, Track, pack};
+use crate::batch::{Batch, TapeBatch, Writer};
+use crate::{Limits, RecorderError, Redaction, Track};
 
 /// How long is gathered before it is written: what a killed process loses.
 const GATHER: Duration = Duration::from_millis(400);
@@ -31,10 +27,12 @@ const TAPE_WAIT: usize = 128 << 10;
 const TAPE_PACK: usize = 128 << 10;
 /// The same as a time, so that the picture which a moment rests on is not dropped long before the moment.
 const TAPE_AGE: Duration = Duration::from_secs(300);
-/// Bytes after which a pack of records ends.
-const RECORD_PACK: usize = 512 << 10;
-/// As many small packs are made one at the latest.
-const SMALL: usize = 128;
+/// Bytes at the end of a flood that are kept in memory, as context for redacting the next picture.
+const SKIPPED_CONTEXT: usize = 16 << 10;
+/// Maximum number of such contexts that wait for the writer, per terminal.
+const MAX_SKIPPED: usize = 64;
+/// The pause between attempts to store while storing fails and nothing new arrives.
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How a recorder works.
 #[derive(Debug, Clone, Default)]
@@ -74,13 +72,13 @@ pub struct Stats {
 
 #[derive(Default)]
 struct Slot {
-    tape: Tape,
-    name: Option<String>,
+    batch: TapeBatch,
+    /// The end of the output that was left out since the last picture.
+    skipped: Vec<u8>,
     /// When the last picture was taken, and the bytes since; none while output is left out.
     since: Option<(Timestamp, usize)>,
     /// Bytes of output that wait.
     waiting: usize,
-    ended: bool,
 }
 
 #[derive(Default)]
@@ -97,6 +95,8 @@ struct Inbox {
     taken: u64,
     done: u64,
     stats: Stats,
+    gaps: u64,
+    on_change: Option<Arc<dyn Fn() + Send + Sync>>,
 }
 
 #[derive(Default)]
@@ -126,13 +126,7 @@ impl Recorder {
     /// When no thread can be had.
     pub fn open(path: &Path, settings: Settings) -> Result<Self, RecorderError> {
         let shared = Arc::<Shared>::default();
-        let writer = Writer {
-            path: path.to_owned(),
-            store: None,
-            settings,
-            records: Open::default(),
-            tapes: BTreeMap::new(),
-        };
+        let writer = Writer::new(path, settings);
         let own = Arc::clone(&shared);
         let thread = std::thread::Builder::new()
             .name("recorder".to_owned())
@@ -180,12 +174,16 @@ impl Recorder {
             let slot = inbox.tapes.entry(track).or_default();
             let Some((taken, since)) = slot.since.as_mut().filter(|_| slot.waiting + bytes.len() <= TAPE_WAIT) else {
                 slot.since = None;
+                let end = &bytes[bytes.len().saturating_sub(SKIPPED_CONTEXT)..];
+                slot.skipped
+                    .drain(..(slot.skipped.len() + end.len()).saturating_sub(SKIPPED_CONTEXT));
+                slot.skipped.extend_from_slice(end);
                 inbox.stats.output_skipped += bytes.len() as u64;
                 return Wants::Picture;
             };
             *since += bytes.len();
             slot.waiting += bytes.len();
-            slot.tape.output(at, bytes);
+            slot.batch.tape.output(at, bytes);
             match *since / TAPE_PACK {
                 0 if at < taken.after(TAPE_AGE) => Wants::Output,
                 0..8 => Wants::Keyframe,
@@ -202,11 +200,17 @@ impl Recorder {
         self.tell(|inbox| {
             let slot = inbox.tapes.entry(track).or_default();
             // The disk stands still: the newest picture stands for all that waited.
-            if slot.tape.raw.len() > 32 * TAPE_WAIT {
-                inbox.stats.output_skipped += std::mem::take(&mut slot.tape).raw.len() as u64;
+            if slot.batch.tape.raw.len() > 32 * TAPE_WAIT || slot.batch.skipped.len() >= MAX_SKIPPED {
+                slot.batch.skipped.clear();
+                inbox.stats.output_skipped += std::mem::take(&mut slot.batch.tape).raw.len() as u64;
+            }
+            if !slot.skipped.is_empty() {
+                slot.batch
+                    .skipped
+                    .push((slot.batch.tape.count as usize, std::mem::take(&mut slot.skipped)));
             }
             slot.since = Some((at, 0));
-            slot.tape.picture(at, state);
+            slot.batch.tape.picture(at, state);
         });
     }
 
@@ -215,19 +219,35 @@ impl Recorder {
         self.tell(|inbox| {
             let slot = inbox.tapes.entry(track).or_default();
             if slot.since.is_some() {
-                slot.tape.size(at, cols, rows);
+                slot.batch.tape.size(at, cols, rows);
             }
         });
     }
 
     /// What a terminal is called.
     pub fn name(&self, track: Track, name: &str) {
-        self.tell(|inbox| inbox.tapes.entry(track).or_default().name = Some(name.to_owned()));
+        self.tell(|inbox| inbox.tapes.entry(track).or_default().batch.name = Some(name.to_owned()));
     }
 
     /// A terminal is gone; nothing of it is kept in memory once its tape is written.
     pub fn end(&self, track: Track) {
-        self.tell(|inbox| inbox.tapes.entry(track).or_default().ended = true);
+        self.tell(|inbox| inbox.tapes.entry(track).or_default().batch.ended = true);
+    }
+
+    /// Counts secrets that the caller has masked in the output or picture it is about to pass.
+    pub fn count_redacted(&self, track: Track, count: u64) {
+        self.shared.inbox.lock().tapes.entry(track).or_default().batch.redacted += count;
+    }
+
+    /// Sets a function that the writer's thread calls when [`Stats::trouble`] or [`Recorder::gaps`] changes.
+    pub fn on_change(&self, notify: Arc<dyn Fn() + Send + Sync>) {
+        self.shared.inbox.lock().on_change = Some(notify);
+    }
+
+    /// Returns how often storing resumed after a failure or the removal of the file. Each tape then needs a picture.
+    #[must_use]
+    pub fn gaps(&self) -> u64 {
+        self.shared.inbox.lock().gaps
     }
 
     /// What it says of itself.
@@ -267,46 +287,22 @@ impl Drop for Recorder {
     }
 }
 
-/// Small packs that will be one. What is in them is read again then, and not kept.
-#[derive(Default)]
-struct Open {
-    small: Vec<i64>,
-    /// Bytes in them before they were compressed.
-    raw: usize,
-    index: Option<Index>,
-}
-
-struct Writer {
-    path: PathBuf,
-    store: Option<Store>,
-    settings: Settings,
-    records: Open,
-    tapes: BTreeMap<Track, (Open, Context)>,
-}
-
-/// What is written in one transaction.
-struct Batch {
-    records: Vec<Record>,
-    tapes: Vec<(Track, Slot)>,
-    closing: bool,
-}
-
 impl Inbox {
     fn take(&mut self) -> Batch {
         (self.fresh, self.urgent, self.text) = (false, false, 0);
         self.taken += 1;
         let mut tapes = Vec::new();
         self.tapes.retain(|track, slot| {
-            let ended = slot.ended || self.closing;
-            let taken = std::mem::replace(
-                slot,
-                Slot {
-                    since: slot.since,
-                    ..Slot::default()
-                },
-            );
-            if ended || !taken.tape.is_empty() || taken.name.is_some() {
-                tapes.push((*track, Slot { ended, ..taken }));
+            let ended = slot.batch.ended || self.closing;
+            slot.waiting = 0;
+            if ended || !slot.batch.tape.is_empty() || slot.batch.name.is_some() {
+                tapes.push((
+                    *track,
+                    TapeBatch {
+                        ended,
+                        ..std::mem::take(&mut slot.batch)
+                    },
+                ));
             }
             !ended
         });
@@ -322,7 +318,11 @@ fn run(shared: &Shared, mut writer: Writer) {
     loop {
         let mut inbox = shared.inbox.lock();
         while !inbox.fresh {
-            shared.more.wait(&mut inbox);
+            if inbox.stats.trouble.is_none() {
+                shared.more.wait(&mut inbox);
+            } else if shared.more.wait_for(&mut inbox, RETRY_INTERVAL).timed_out() {
+                break;
+            }
         }
         let until = std::time::Instant::now() + GATHER;
         while !inbox.urgent && !shared.more.wait_until(&mut inbox, until).timed_out() {}
@@ -333,159 +333,35 @@ fn run(shared: &Shared, mut writer: Writer) {
         drop(inbox);
 
         let (told, closing) = (batch.records.len() as u64, batch.closing);
-        let written = writer.write(batch);
-        let size = writer.store.as_ref().map_or(0, Store::size);
+        // Callers of `flush` wait for this thread, so it must outlive a bug.
+        let write = std::panic::AssertUnwindSafe(|| writer.write(batch).map_err(|e| e.to_string()));
+        let written = std::panic::catch_unwind(write).unwrap_or_else(|_| {
+            writer.restart();
+            Err("internal error in the recorder".to_owned())
+        });
+        let size = writer.size();
 
         let mut inbox = shared.inbox.lock();
         let count = *written.as_ref().unwrap_or(&0);
         inbox.stats.size = size;
         inbox.stats.records += count;
         inbox.stats.records_lost += told - count;
-        inbox.stats.trouble = written.err().map(|e| e.to_string());
+        let trouble = written.err();
+        let is_changed = trouble != inbox.stats.trouble || writer.gaps != inbox.gaps;
+        (inbox.stats.trouble, inbox.gaps) = (trouble, writer.gaps);
         if inbox.stats.trouble.is_some() {
             // What was lost of a terminal is made up for by a picture.
             inbox.tapes.values_mut().for_each(|s| s.since = None);
         }
         inbox.done = if closing { u64::MAX } else { inbox.taken };
         shared.written.notify_all();
+        let notify = inbox.on_change.clone().filter(|_| is_changed);
+        drop(inbox);
+        if let Some(notify) = notify {
+            notify();
+        }
         if closing {
             return;
         }
-    }
-}
-
-impl Writer {
-    /// Gives how many records were written.
-    fn write(&mut self, batch: Batch) -> Result<u64, RecorderError> {
-        if self.store.is_none() && batch.closing && batch.records.is_empty() && batch.tapes.is_empty() {
-            return Ok(0);
-        }
-        let mut store = self.store.take().map_or_else(|| Store::open(&self.path), Ok)?;
-        let times = batch
-            .records
-            .iter()
-            .map(Record::wall)
-            .chain(batch.tapes.iter().map(|(_, s)| s.tape.last));
-        // A record that claims to be of the future must not age all others.
-        let now = times.max().unwrap_or_default().min(RealClock::new().now().wall);
-        let written = store.together(|changes| {
-            // Before old packs are put together with new ones.
-            changes.keep_within(self.settings.limits, now)?;
-            let count = self.write_records(changes, &batch.records)?;
-            if batch.closing {
-                self.records.finish(changes, RECORDS)?;
-            }
-            for (track, slot) in batch.tapes {
-                self.write_tape(changes, track, slot)?;
-            }
-            Ok(count)
-        });
-        giving_way(batch.records).for_each(drop);
-        if written.is_ok() {
-            store.tidy();
-            self.store = Some(store);
-        } else {
-            // The numbers of packs that were taken back mean nothing; what was committed stays as small packs.
-            self.records = Open::default();
-            self.tapes.values_mut().for_each(|(open, _)| *open = Open::default());
-        }
-        written
-    }
-
-    fn write_records(&mut self, changes: &mut Changes<'_>, records: &[Record]) -> rusqlite::Result<u64> {
-        let mut tally: BTreeMap<(i64, Severity, &str), u64> = BTreeMap::new();
-        let (open, mut new) = (&mut self.records, Tape::default());
-        for told in giving_way(records) {
-            let record = self.settings.redaction.record(told);
-            if !new.record(&record) {
-                continue;
-            }
-            open.index.get_or_insert_default().add(&record);
-            *tally
-                .entry((told.wall().0 / TALLY, told.severity(), told.source().as_str()))
-                .or_default() += 1;
-            if open.raw + new.raw.len() >= RECORD_PACK || open.small.len() >= SMALL {
-                open.merge(changes, RECORDS, std::mem::take(&mut new))?;
-                *open = Open::default();
-            }
-        }
-        open.put(changes, RECORDS, &new, None)?;
-        for ((second, severity, source), count) in &tally {
-            changes.count(Timestamp(second * TALLY), source, *severity as u8, *count)?;
-        }
-        Ok(tally.values().sum())
-    }
-
-    fn write_tape(&mut self, changes: &mut Changes<'_>, track: Track, mut slot: Slot) -> rusqlite::Result<()> {
-        if let Some(name) = &slot.name {
-            changes.name(track, name)?;
-        }
-        let (open, context) = self.tapes.entry(track).or_default();
-        slot.tape.redact(&self.settings.redaction, context);
-        for (whole, part) in slot.tape.parts() {
-            if whole {
-                open.finish(changes, track.0)?;
-            }
-            open.put(changes, track.0, &part, None)?;
-        }
-        if open.small.len() >= SMALL || slot.ended {
-            open.merge(changes, track.0, Tape::default())?;
-        }
-        if slot.ended {
-            self.tapes.remove(&track);
-        }
-        Ok(())
-    }
-}
-
-impl Open {
-    fn put(
-        &mut self,
-        changes: &mut Changes<'_>,
-        track: i64,
-        tape: &Tape,
-        index: Option<&[u8]>,
-    ) -> rusqlite::Result<()> {
-        if !tape.is_empty() {
-            self.raw += tape.raw.len();
-            self.small.push(changes.put(&Pack {
-                track,
-                first: tape.first,
-                last: tape.last,
-                count: tape.count,
-                whole: track == RECORDS || tape.is_whole(),
-                data: &pack::squeeze(&tape.raw),
-                sieve: index,
-            })?);
-        }
-        Ok(())
-    }
-
-    /// Makes one pack of the small ones and the records in `more`, which then counts as one of them.
-    fn merge(&mut self, changes: &mut Changes<'_>, track: i64, more: Tape) -> rusqlite::Result<()> {
-        if self.small.len() < 2 && self.index.is_none() {
-            return Ok(());
-        }
-        let mut all = Tape::default();
-        for small in self.small.drain(..) {
-            match changes.get(small)? {
-                Some(part) if track == RECORDS => all.join(part),
-                Some(part) => all.append(&part),
-                None => {}
-            }
-            changes.drop(small)?;
-        }
-        if !more.is_empty() {
-            all.join(more);
-        }
-        let index = self.index.as_mut().and_then(Index::encode);
-        self.put(changes, track, &all, index.as_deref())
-    }
-
-    /// The same, and what comes next begins another.
-    fn finish(&mut self, changes: &mut Changes<'_>, track: i64) -> rusqlite::Result<()> {
-        self.merge(changes, track, Tape::default())?;
-        *self = Self::default();
-        Ok(())
     }
 }

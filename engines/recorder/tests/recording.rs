@@ -2,6 +2,11 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
+#[path = "recording/damage.rs"]
+mod damage;
+#[path = "recording/secrets.rs"]
+mod secrets;
+
 use std::path::Path;
 
 use std::time::{Duration, Instant};

@@ -80,7 +80,7 @@ pub(super) struct Live {
     pub(super) prefix: Vec<u8>,
     watching: Watching,
     _guard: WakeGuard,
-    changes: VecDeque<Change>,
+    pub(super) changes: VecDeque<Change>,
     came: u64,
 }
 

@@ -13,6 +13,7 @@ mod menu;
 mod origin;
 mod prompt;
 mod rows;
+mod secrets;
 mod tree;
 mod value;
 
@@ -328,6 +329,10 @@ impl Pane for KvPane {
         self.poll();
         self.origin = (area.x, area.y);
         self.paint(frame, area, look, focus)
+    }
+
+    fn secret_texts(&self) -> Vec<String> {
+        self.secret_values()
     }
 
     fn resize(&mut self, _size: Size) {}

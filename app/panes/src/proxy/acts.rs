@@ -6,6 +6,7 @@ use qd_core::When;
 use qd_proxy::{
     ConnView, Drain, EndpointView,
     engine::{Command, Reply},
+    export::{har_entry, har_file, redact_flow},
     telemetry::har::Har,
 };
 
@@ -169,23 +170,38 @@ impl ProxyPane {
 
     /// Copies a flow.
     pub(super) fn copy(&mut self, seen: &Seen, what: char) {
+        // Parts that are not copied must not count as redacted.
+        let mut flow = seen.told().clone();
+        if matches!(what, 'c' | 'u') {
+            flow.response = Default::default();
+        }
+        if matches!(what, 'b' | 'u') {
+            flow.request = Default::default();
+        }
+        let redacted = redact_flow(&flow);
+        let (flow, mut count) = (&redacted.value, redacted.count);
         let text = match what {
-            'c' => self.curl_of(seen).into_bytes(),
-            'h' => serde_json::to_vec_pretty(&Har::of([seen.told()])).unwrap_or_default(),
-            'r' => export::raw(seen.told(), seen.more().version),
-            'b' => export::body(&seen.told().response),
-            'u' => seen.told().url().as_bytes().to_vec(),
+            'c' => export::curl(flow, self.listener_address(seen).as_deref()).into_bytes(),
+            'h' => har_file([har_entry(seen.told())])
+                .map(|file| file.value.into_bytes())
+                .unwrap_or_default(),
+            'r' => export::raw(flow, seen.more().version),
+            'b' => {
+                let body = export::body(&flow.response);
+                count = qd_redact::count_markers(&body);
+                body
+            }
+            'u' => flow.url().as_bytes().to_vec(),
             _ => return self.tell("c curl, h HAR, r raw, b body, u URL", true),
         };
-        self.events
-            .push(PaneEvent::Copied(String::from_utf8_lossy(&text).into_owned()));
+        self.tell(qd_redact::summary(count), false);
+        self.events.push(PaneEvent::Copied(export::clipboard_text(&text)));
     }
 
-    /// The command that asks the same of the same listener.
-    fn curl_of(&self, seen: &Seen) -> String {
-        let s = self.snapshot();
-        let listener = s.listeners.iter().find(|l| *l.name == *seen.more().listener);
-        export::curl(seen.told(), listener.map(|l| l.address.as_str()))
+    fn listener_address(&self, seen: &Seen) -> Option<String> {
+        let snapshot = self.snapshot();
+        let listener = snapshot.listeners.iter().find(|l| *l.name == *seen.more().listener)?;
+        Some(listener.address.clone())
     }
 
     fn file(text: &str) -> Result<PathBuf, String> {
@@ -207,10 +223,13 @@ impl ProxyPane {
         if path.exists() {
             return Err(format!("{} is there already", path.display()));
         }
-        let flows: Vec<_> = self.shown.iter().map(|s| export::covered(s.told())).collect();
-        let json = serde_json::to_vec_pretty(&Har::of(&flows)).map_err(|e| e.to_string())?;
-        std::fs::write(&path, json).map_err(|e| format!("{}: {e}", path.display()))?;
-        self.tell(format!("{} flows are in {}", flows.len(), path.display()), false);
+        let file = har_file(self.shown.iter().map(|s| har_entry(s.told()))).map_err(|e| e.to_string())?;
+        qd_os::private::write(&path, file.value).map_err(|e| format!("{}: {e}", path.display()))?;
+        let redacted = qd_redact::summary(file.count);
+        self.tell(
+            format!("{redacted}; {} flows are in {}", self.shown.len(), path.display()),
+            false,
+        );
         Ok(())
     }
 

@@ -1,11 +1,13 @@
 //! A flow for other programs: a curl command, its bytes, a copy without secrets.
 
+use qd_os::text::{escape_controls, shell_quote};
 use qd_proxy::telemetry::{Flow as Told, Message};
-use qd_proxy_content::{Rules, decode};
-use qd_search_live::shell_quote;
+use qd_proxy_content::decode;
 
 /// Bytes of a decoded body that are copied.
 const DECODED: usize = 4 << 20;
+/// Maximum size of a body passed as an argument. Linux allows 128 KiB.
+const MAX_ARGUMENT: usize = 100_000;
 
 /// Fields that curl writes by itself, or that belong to one connection.
 const OWN: [&str; 7] = [
@@ -18,60 +20,100 @@ const OWN: [&str; 7] = [
     "upgrade",
 ];
 
-/// The command that sends the same request to the listener; to the host of the flow where that is not known.
+/// Returns a `printf` command that writes exactly these bytes, using only printable ASCII itself.
+fn printf(bytes: &[u8]) -> String {
+    let escape = |byte: &u8| {
+        // fish interprets a backslash and a quote within quotes, and printf takes a leading dash for an option.
+        if (b' '..=b'~').contains(byte) && !b"\\'%-".contains(byte) {
+            char::from(*byte).to_string()
+        } else {
+            format!("\\{byte:03o}")
+        }
+    };
+    format!("printf '{}'", bytes.iter().map(escape).collect::<String>())
+}
+
+/// Returns a command that sends the same request to the listener, or to the flow's host if that is unknown.
+///
+/// It is one line without control characters, which sh, bash, zsh and fish read alike. No data makes curl read a file.
 pub(super) fn curl(told: &Told, listener: Option<&str>) -> String {
-    let mut words = vec!["curl".to_owned()];
-    if told.method == "HEAD" {
-        words.push("-I".to_owned());
-    } else if told.method != "GET" {
-        words.push("-X".to_owned());
-        words.push(shell_quote(&told.method));
+    let mut line = "curl".to_owned();
+    let mut add = |words: &[&str]| {
+        for word in words {
+            line.push(' ');
+            line.push_str(&shell_quote(&word.replace(char::is_control, " ")));
+        }
+    };
+    let body = &told.request.body;
+    match told.method.as_str() {
+        "HEAD" if body.is_empty() => add(&["-I"]),
+        "GET" if body.is_empty() => {}
+        method => add(&["-X", method]),
     }
-    let socket = listener.and_then(|l| l.strip_prefix("unix:"));
-    let tcp = listener
-        .filter(|_| socket.is_none())
-        .map(|l| l.replace("0.0.0.0:", "127.0.0.1:"));
-    let url = match (&tcp, socket) {
-        (Some(address), _) => {
-            words.push("-H".to_owned());
-            words.push(shell_quote(&format!("Host: {}", told.host)));
-            format!("{}://{address}{}", told.scheme, told.path)
+    // A loaded HAR file may name any scheme, such as `file` or one that starts with a dash.
+    let scheme = if matches!(told.scheme.as_str(), "https" | "wss") {
+        "https"
+    } else {
+        "http"
+    };
+    let host = match listener {
+        Some(address) if let Some(path) = address.strip_prefix("unix:") => {
+            add(&["--unix-socket", path]);
+            told.host.clone()
         }
-        (None, Some(path)) => {
-            words.push("--unix-socket".to_owned());
-            words.push(shell_quote(path));
-            told.url().to_owned()
+        Some(address) => {
+            add(&["-H", &format!("Host: {}", told.host)]);
+            address.replace("0.0.0.0:", "127.0.0.1:")
         }
-        (None, None) => told.url().to_owned(),
+        None => told.host.clone(),
     };
     for (name, value) in &told.request.headers {
-        if OWN.iter().any(|o| name.eq_ignore_ascii_case(o)) || name.starts_with(':') {
+        // `-H @name` reads a file.
+        if OWN.iter().any(|o| name.eq_ignore_ascii_case(o)) || name.starts_with([':', '@']) {
             continue;
         }
-        let value = String::from_utf8_lossy(value);
-        // curl takes a field without a value for one to be left out.
-        let line = match value.is_empty() {
-            true => format!("{name};"),
-            false => format!("{name}: {value}"),
+        // curl omits a header written as `name:`.
+        let header = if value.is_empty() {
+            format!("{name};")
+        } else {
+            format!("{name}: {}", String::from_utf8_lossy(value))
         };
-        words.push("-H".to_owned());
-        words.push(shell_quote(&line));
+        add(&["-H", &header]);
     }
-    if !told.request.body.is_empty() {
-        words.push("--data-binary".to_owned());
-        match std::str::from_utf8(&told.request.body) {
-            Ok(text) if !text.contains('\0') && !text.starts_with('@') => words.push(shell_quote(text)),
-            _ => {
-                // Bytes that are no text go through printf, which every shell has.
-                let octal: String = told.request.body.iter().map(|b| format!("\\{b:03o}")).collect();
-                words.push("@-".to_owned());
-                words.push(shell_quote(&url));
-                return format!("printf '{octal}' | {}", words.join(" "));
-            }
+    let mut pipe = String::new();
+    match std::str::from_utf8(body) {
+        Ok("") => {}
+        Ok(text) if !text.contains(char::is_control) && !text.starts_with('@') && text.len() <= MAX_ARGUMENT => {
+            add(&["--data-binary", text])
+        }
+        _ => {
+            pipe = printf(body) + " | ";
+            add(&["--data-binary", "@-"]);
         }
     }
-    words.push(shell_quote(&url));
-    words.join(" ")
+    let mut url = format!("{scheme}://{host}");
+    if told.path.starts_with('/') {
+        url.push_str(&told.path);
+    } else {
+        add(&["--request-target", &told.path]);
+    }
+    if url.contains(['[', ']', '{', '}']) {
+        add(&["--globoff"]);
+    }
+    if url.contains("/.") {
+        add(&["--path-as-is"]);
+    }
+    add(&[&url]);
+    pipe + &line
+}
+
+/// Escapes the control characters that would act on a terminal when pasted. Line endings and tabs stay.
+pub(super) fn clipboard_text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes)
+        .split("\r\n")
+        .map(escape_controls)
+        .collect::<Vec<_>>()
+        .join("\r\n")
 }
 
 fn message(out: &mut Vec<u8>, m: &Message) {
@@ -112,21 +154,7 @@ pub(super) fn body(m: &Message) -> Vec<u8> {
 
 /// The flow with the values of secret fields covered.
 pub(super) fn covered(told: &Told) -> Told {
-    let rules = Rules::default();
-    let mut told = told.clone();
-    let cover = |m: &mut Message| {
-        for (name, value) in m.headers.iter_mut().chain(&mut m.trailers) {
-            let text = String::from_utf8_lossy(value).into_owned();
-            let shown = rules.header(name, &text);
-            if shown != text {
-                *value = shown.into_owned().into_bytes();
-            }
-        }
-    };
-    cover(&mut told.request);
-    cover(&mut told.response);
-    told.changed();
-    told
+    qd_proxy::export::redact_flow(told).value
 }
 
 #[cfg(test)]
@@ -169,6 +197,22 @@ mod tests {
             "{line}"
         );
         assert!(curl(&told(), Some("unix:/a b")).contains("--unix-socket '/a b'"));
+    }
+
+    #[test]
+    fn data_never_becomes_an_option_a_file_or_a_glob() {
+        let mut flow = told();
+        (flow.scheme, flow.path) = ("-Kfile".into(), "/a/../[1-9]".into());
+        flow.request.headers = vec![("@file".into(), Vec::new()), ("a".into(), b"\x1b[201~".into())];
+        flow.request.body = b"@file\\'%\n".into();
+        assert_eq!(
+            curl(&flow, None),
+            concat!(
+                r"printf '@file\134\047\045\012' | curl -X POST -H 'a:  [201~' --data-binary @- ",
+                "--globoff --path-as-is 'http://shop.test/a/../[1-9]'"
+            )
+        );
+        assert_eq!(clipboard_text(b"a\r\n\x1b[201~"), "a\r\n\\x1b[201~");
     }
 
     #[test]

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use qd_core::{Record, Timestamp, Value};
-use qd_proxy::telemetry::har::Har;
+use qd_proxy::export::{har_entry, har_file};
 use tokio::io::AsyncWriteExt as _;
 
-use super::{ProxyPane, View, book::Seen, detail::Detail, export};
+use super::{ProxyPane, View, book::Seen, detail::Detail};
 use crate::{Export, Refused};
 
 /// The pause between two probes, and before the first: the tap is there by then.
@@ -48,13 +48,13 @@ impl ProxyPane {
     pub(super) fn har_between(&self, from: Timestamp, to: Timestamp) -> Export {
         let book = self.book.clone();
         Box::new(move || {
-            let flows: Vec<_> = book
-                .all()
-                .iter()
-                .filter(|f| (from..=to).contains(&f.started))
-                .map(export::covered)
-                .collect();
-            serde_json::to_vec_pretty(&Har::of(&flows)).map_err(|e| e.to_string())
+            let file = har_file(
+                book.all()
+                    .iter()
+                    .filter(|f| (from..=to).contains(&f.started))
+                    .map(har_entry),
+            );
+            file.map(|file| file.value.into_bytes()).map_err(|e| e.to_string())
         })
     }
 

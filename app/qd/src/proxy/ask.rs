@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use qd_proxy::{control, control::Ask, telemetry::har};
+use qd_proxy::{control, control::Ask, export, telemetry::har};
 use qd_proxy_content::escape;
 use serde_json::Value;
 
@@ -88,7 +88,7 @@ impl Answers {
             serde_json::from_str(&line).map_err(|e| Failure::failed(format!("a strange answer: {e}")))?;
         match value["error"].as_str() {
             // A request has an error too, but also a method.
-            Some(e) if value["method"].is_null() => Err(Failure::usage(e)),
+            Some(e) if value["method"].is_null() => Err(Failure::usage(qd_os::text::escape_controls(e))),
             _ => Ok(Some(value)),
         }
     }
@@ -147,6 +147,10 @@ pub(crate) fn table(head: &[&str], rows: &[Vec<String>]) -> String {
     out
 }
 
+fn print_json(value: &Value) {
+    print(&qd_os::text::escape_json_controls(&format!("{value}\n")));
+}
+
 fn text(v: &Value) -> String {
     match v {
         Value::String(s) => s.clone(),
@@ -163,7 +167,7 @@ fn number(v: &Value, digits: usize) -> String {
 pub(super) fn stat(a: &WhichArgs) -> Result<(), Failure> {
     let s = snapshot(a)?;
     if a.json {
-        print(&format!("{s}\n"));
+        print_json(&s);
         return Ok(());
     }
     let t = &s["totals"];
@@ -245,7 +249,7 @@ fn endpoint_rows(s: &Value) -> String {
 pub(super) fn endpoints(a: &WhichArgs) -> Result<(), Failure> {
     let s = snapshot(a)?;
     match a.json {
-        true => print(&format!("{}\n", s["endpoints"])),
+        true => print_json(&s["endpoints"]),
         false => print(&endpoint_rows(&s)),
     }
     Ok(())
@@ -282,11 +286,11 @@ pub(super) fn top(a: &TopArgs) -> Result<(), Failure> {
         before = Some((now, requests));
         left = left.map(|n| n - 1);
         if a.which.json {
-            print(&format!("{s}\n"));
+            print_json(&s);
             continue;
         }
         let home = if clear { "\x1b[H\x1b[2J" } else { "" };
-        let connections = text(&s["connection_count"]);
+        let connections = escape(&text(&s["connection_count"]));
         print(&format!(
             "{home}{requests} requests, {rate:.0}/s, {connections} connections\n\n{}",
             endpoint_rows(&s)
@@ -319,7 +323,7 @@ pub(super) fn tap(a: &TapArgs) -> Result<(), Failure> {
         }
         left = left.map(|n| n - 1);
         if a.which.json {
-            print(&format!("{v}\n"));
+            print_json(&v);
             continue;
         }
         let time = text(&v["time"]);
@@ -343,7 +347,7 @@ pub(super) fn tap(a: &TapArgs) -> Result<(), Failure> {
 pub(super) fn routes(a: &WhichArgs) -> Result<(), Failure> {
     let s = snapshot(a)?;
     if a.json {
-        print(&format!("{}\n", s["routes"]));
+        print_json(&s["routes"]);
         return Ok(());
     }
     let rows: Vec<Vec<String>> = s["routes"]
@@ -391,28 +395,29 @@ pub(super) fn har(a: &HarArgs) -> Result<(), Failure> {
     while a.count.is_none_or(|n| entries.len() < n)
         && let Some(v) = answers.next()?
     {
-        if v["request"].is_object() {
-            let entry: har::Entry = serde_json::from_value(v).map_err(|e| Failure::of(&e))?;
-            entries.push(entry);
+        if v["_redacted"].is_u64() {
+            entries.push(serde_json::from_value(v).map_err(|e| Failure::of(&e))?);
+        } else if v["request"].is_object() {
+            // A proxy of an earlier version sends bodies as they are.
+            let mut file = har::Har::default();
+            file.log
+                .entries
+                .push(serde_json::from_value(v).map_err(|e| Failure::of(&e))?);
+            entries.extend(file.flows().iter().map(export::har_entry));
         }
     }
-    let har = har::Har {
-        log: har::Log {
-            version: "1.2".to_owned(),
-            creator: har::Creator {
-                name: "Quarterdeck".to_owned(),
-                version: env!("CARGO_PKG_VERSION").to_owned(),
-            },
-            entries,
-        },
-    };
-    let json = serde_json::to_string_pretty(&har).map_err(|e| Failure::of(&e))?;
+    let flows = entries.len();
+    let file = export::har_file(entries).map_err(|e| Failure::of(&e))?;
+    let redacted = qd_redact::summary(file.count);
     match &a.output {
         Some(path) => {
-            std::fs::write(path, json).map_err(|e| Failure::failed(format!("{}: {e}", path.display())))?;
-            crate::complain(&format!("{} flows are in {}", har.log.entries.len(), path.display()));
+            qd_os::private::write(path, file.value).map_err(|e| Failure::failed(format!("{}: {e}", path.display())))?;
+            crate::complain(&format!("{flows} flows are in {}, {redacted}", path.display()));
         }
-        None => print(&format!("{json}\n")),
+        None => {
+            print(&format!("{}\n", file.value));
+            crate::complain(&format!("{flows} flows, {redacted}"));
+        }
     }
     Ok(())
 }

@@ -3,7 +3,6 @@
 use std::{
     fs::File,
     io::{self, BufWriter, Write as _},
-    os::unix::fs::OpenOptionsExt as _,
     path::Path,
     sync::Arc,
     time::UNIX_EPOCH,
@@ -22,21 +21,53 @@ const SESSIONS: usize = 16;
 const SEARCHED: usize = 4 << 20;
 
 /// Writes a file that only this person can read, whole or not at all.
-pub(super) fn write_whole(
+pub(super) fn write_whole<T>(
     path: &Path,
-    write: impl FnOnce(&mut BufWriter<File>) -> io::Result<()>,
-) -> Result<(), String> {
+    write: impl FnOnce(&mut BufWriter<File>) -> io::Result<T>,
+) -> Result<T, String> {
     let new = path.with_added_extension(format!("{}.new", std::process::id()));
     let attempt = || {
-        let mut out = BufWriter::new(File::options().write(true).create_new(true).mode(0o600).open(&new)?);
-        write(&mut out)?;
+        let mut out = BufWriter::new(qd_os::private::options().write(true).create_new(true).open(&new)?);
+        let result = write(&mut out)?;
         out.into_inner()?.sync_all()?;
-        std::fs::rename(&new, path)
+        std::fs::rename(&new, path).map(|()| result)
     };
     attempt().map_err(|e| {
         let _ = std::fs::remove_file(&new);
         format!("{}: {e}", path.display())
     })
+}
+
+/// The part of an exported HAR file that holds its count of redacted secrets.
+#[derive(serde::Deserialize)]
+struct HarSummary {
+    log: HarLogSummary,
+}
+
+#[derive(serde::Deserialize)]
+struct HarLogSummary {
+    #[serde(default, rename = "_redacted")]
+    redacted: u64,
+}
+
+/// Returns why an export from a recording lacks something, if it does.
+fn omissions(recording: &qd_panes::Recording, reader: &Reader) -> Option<String> {
+    let failure = || {
+        Some(format!(
+            "the recorder cannot store: {}",
+            recording.writer.as_ref()?.stats().trouble?
+        ))
+    };
+    reader.damage().or_else(failure)
+}
+
+/// Describes a finished export. An incomplete one is an error, though its file is kept.
+fn report(path: &Path, redacted: u64, omissions: Option<String>) -> Result<String, String> {
+    let written = format!("{} is written, {}", path.display(), qd_redact::summary(redacted));
+    match omissions {
+        Some(cause) => Err(format!("{written}, but it is incomplete: {cause}")),
+        None => Ok(written + "\n"),
+    }
 }
 
 /// What the recordings have that no pane of this session does: other sessions, earlier ones of its name, closed panes.
@@ -119,10 +150,17 @@ impl Session {
                 );
             }
         }
-        qd_config::write_layout(&qd_mux::LayoutSpec {
+        let layout = qd_config::write_layout(&qd_mux::LayoutSpec {
             tabs: model.dump_layout().tabs,
             ..Default::default()
-        })
+        });
+        // Tabs and panes are often named after their commands.
+        let redacted = redaction.redactor().text(&layout);
+        if qd_config::parse_layout(&redacted, replay::LAYOUT).is_ok() {
+            redacted.into_owned()
+        } else {
+            String::new()
+        }
     }
 
     pub(super) fn export(
@@ -149,47 +187,55 @@ impl Session {
         if from > to {
             return Err("--from is later than --to".to_owned());
         }
-        let said = format!("{} is written\n", path.display());
-        let work: Box<dyn FnOnce() -> Result<(), String> + Send> = match path.extension().and_then(|e| e.to_str()) {
+        let rules = self.redaction().map_err(|e| e.to_string())?;
+        let work: super::Slow = match path.extension().and_then(|e| e.to_str()) {
             Some("har") => {
                 let har = self
                     .slots
                     .get(&pane)
                     .and_then(|s| s.pane.har(from, to))
                     .ok_or("only a proxy pane has flows")?;
-                Box::new(move || har().and_then(|bytes| write_whole(&path, |out| out.write_all(&bytes))))
+                Box::new(move || {
+                    let bytes = har()?;
+                    write_whole(&path, |out| out.write_all(&bytes))?;
+                    let har: HarSummary = serde_json::from_slice(&bytes).map_err(|e| e.to_string())?;
+                    report(&path, har.log.redacted, None)
+                })
             }
             Some("cast") => {
                 let (recording, track) = (self.recording()?, self.track(pane).ok_or("this pane has no tape")?);
                 Box::new(move || {
-                    recording
-                        .open()
-                        .and_then(|r| write_whole(&path, |out| export::asciicast(&r, track, from, to, out)))
+                    let reader = recording.open()?;
+                    let count = write_whole(&path, |out| {
+                        export::redacted_asciicast(&reader, track, from, to, &rules, out)
+                    })?;
+                    report(&path, count, omissions(&recording, &reader))
                 })
             }
             Some("jsonl") => {
-                let (recording, query) = (
-                    self.recording()?,
-                    Query {
-                        from,
-                        to,
-                        ..Query::of_source(self.source_of(pane))
-                    },
-                );
+                let recording = self.recording()?;
+                let query = Query {
+                    from,
+                    to,
+                    ..Query::of_source(self.source_of(pane))
+                };
                 Box::new(move || {
-                    recording
-                        .open()
-                        .and_then(|r| write_whole(&path, |out| export::json_lines(&r, &query, out)))
+                    let reader = recording.open()?;
+                    let count = write_whole(&path, |out| export::redacted_json_lines(&reader, &query, &rules, out))?;
+                    report(&path, count, omissions(&recording, &reader))
                 })
             }
             Some("qdb") => {
-                let (recording, name, files) = (self.recording()?, self.name.clone(), self.bundle_files()?);
+                let (recording, name, files) = (self.recording()?, self.name.clone(), self.bundle_files(&rules));
                 Box::new(move || {
                     let extra = bundle::Extra {
                         about: &[("session", name)],
                         files: &files,
                     };
-                    bundle::write(&recording.open()?, from, to, &extra, &path).map_err(|e| e.to_string())
+                    let reader = recording.open()?;
+                    let count =
+                        bundle::write_redacted(&reader, from, to, &extra, &rules, &path).map_err(|e| e.to_string())?;
+                    report(&path, count, omissions(&recording, &reader))
                 })
             }
             _ => {
@@ -199,13 +245,28 @@ impl Session {
                 );
             }
         };
-        self.ops.slow = Some(Box::new(move || work().map(|()| said)));
+        self.ops.slow = Some(work);
         Ok(())
     }
 
     /// What a bundle carries beside the recording, with secrets covered.
-    fn bundle_files(&self) -> Result<Vec<(&'static str, Vec<u8>)>, String> {
-        let redaction = Redaction::with(self.config.redact.iter().map(String::as_str)).map_err(|e| e.to_string())?;
+    fn bundle_files(&self, redaction: &Redaction) -> Vec<(&'static str, Vec<u8>)> {
+        // A layout separates a program from its arguments, so `-pPASSWORD` cannot be recognised in its text.
+        let mut model = self.model.clone();
+        for info in self.model.panes() {
+            let command = info
+                .spec
+                .command
+                .as_ref()
+                .map(|words| redaction.redactor().arguments(words));
+            model.describe(
+                info.id,
+                PaneSpec {
+                    command,
+                    ..info.spec.clone()
+                },
+            );
+        }
         let mut config = self.config.clone();
         // A rule may be the very secret.
         config
@@ -213,14 +274,11 @@ impl Session {
             .values_mut()
             .chain(&mut config.redact)
             .for_each(|value| "[redacted]".clone_into(value));
-        let covered = |text: String| redaction.text(&text).into_owned().into_bytes();
-        Ok(vec![
-            (replay::LAYOUT, self.recorded_layout(&redaction).into_bytes()),
-            (
-                "layout.kdl",
-                covered(qd_config::write_layout(&self.model.dump_layout())),
-            ),
+        let covered = |text: String| redaction.redactor().text(&text).into_owned().into_bytes();
+        vec![
+            (replay::LAYOUT, self.recorded_layout(redaction).into_bytes()),
+            ("layout.kdl", covered(qd_config::write_layout(&model.dump_layout()))),
             ("config.kdl", covered(qd_config::dump(&config, &self.keymap))),
-        ])
+        ]
     }
 }

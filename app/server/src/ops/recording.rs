@@ -4,7 +4,10 @@
 use std::{
     collections::BTreeMap,
     path::PathBuf,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, Instant, UNIX_EPOCH},
 };
 
@@ -13,7 +16,8 @@ use qd_core::{Severity, Timestamp};
 use qd_frame::{ColorDepth, Frame};
 use qd_mux::{PaneId, PaneSpec};
 use qd_panes::{Focus, Recording, TerminalPane};
-use qd_recorder::{Limits, Lines, Recorder, Redaction, Settings, Track, Wants};
+use qd_recorder::{Limits, Lines, Recorder, Settings, Track, Wants};
+use qd_redact::Redactor;
 use qd_terminal::Vt;
 use qd_tty::Size;
 use qd_ui::{Glyphs, Look};
@@ -39,6 +43,15 @@ pub(super) struct Tapes {
     panes: BTreeMap<PaneId, Tape>,
     /// What was last said of the recorder's trouble.
     trouble: Option<String>,
+    /// Why the recorder's thread could not be started.
+    start_error: Option<String>,
+    /// The recorder's counts of gaps and of lost records when the last gap was noted.
+    gaps: u64,
+    records_lost: u64,
+    /// When storing began to fail, and why.
+    outage: Option<(Timestamp, String)>,
+    /// Set by the recorder's thread when its state changes.
+    is_changed: Arc<AtomicBool>,
 }
 
 struct Tape {
@@ -51,10 +64,40 @@ struct Tape {
     shape: Option<(Size, Option<u32>)>,
     lines: Lines,
     /// Of another pane: what it showed last, at which generation, after how many records, and until when it is drawn unseen.
-    drawn: (Frame, String),
+    drawn: Drawing,
     generation: u64,
     published: u64,
     lively: Instant,
+}
+
+/// The screen of an engine's pane as it is recorded.
+#[derive(Default)]
+struct Drawing {
+    size: Size,
+    title: String,
+    /// The output that draws each row, with secrets masked.
+    rows: Vec<Vec<u8>>,
+    secrets: u64,
+}
+
+impl Drawing {
+    /// Masks the whole screen. The recorder receives only the changed rows, which may lack the name of a secret.
+    fn new(frame: &Frame, title: &str, known: &[String]) -> Self {
+        let (size, mut screen, mut spans) = (frame.size(), Vec::new(), Vec::new());
+        for y in 0..size.rows {
+            let start = screen.len();
+            Vt::draw_row(y, frame.row(y), &mut screen);
+            spans.push(start..screen.len());
+        }
+        let secrets = Redactor::configured().mask_rows(&mut screen, size.cols, known);
+        let rows = spans.into_iter().map(|span| screen[span].to_vec()).collect();
+        Self {
+            size,
+            title: title.to_owned(),
+            rows,
+            secrets,
+        }
+    }
 }
 
 impl Tape {
@@ -108,16 +151,22 @@ impl Tape {
         let mut frame = Frame::new(size);
         let area = frame.area();
         guarded(slot, |pane| pane.draw(&mut frame, area, look, Focus::Unfocused));
-        let whole = self.wants != Wants::Output || self.drawn.0.size() != size;
+        let whole = self.wants != Wants::Output || self.drawn.size != size;
+        let known = guarded(slot, |pane| pane.secret_texts()).unwrap_or_default();
+        let drawing = Drawing::new(&frame, title, &known);
         let mut out = if whole {
             qd_recorder::picture_header(size.cols, size.rows)
         } else {
             Vec::new()
         };
-        for y in (0..size.rows).filter(|y| whole || frame.row(*y) != self.drawn.0.row(*y)) {
-            Vt::draw_row(y, frame.row(y), &mut out);
+        for (y, row) in drawing.rows.iter().enumerate() {
+            if whole || self.drawn.rows.get(y) != Some(row) {
+                out.extend_from_slice(row);
+            }
         }
-        if !out.is_empty() || title != self.drawn.1 {
+        if !out.is_empty() || title != self.drawn.title {
+            let counted = if whole { 0 } else { self.drawn.secrets };
+            recorder.count_redacted(self.track, drawing.secrets.saturating_sub(counted));
             out.extend_from_slice(format!("\x1b[H\x1b]2;{}\x07", title.replace(char::is_control, "")).as_bytes());
             let at = self.outlet.bus().clock().now().wall;
             match whole {
@@ -125,7 +174,7 @@ impl Tape {
                 false => self.wants = recorder.output(self.track, at, &out),
             }
         }
-        self.drawn = (frame, title.to_owned());
+        self.drawn = drawing;
     }
 }
 
@@ -136,7 +185,8 @@ impl Session {
         if self.options.welcome == Welcome::Yes || self.options.replay.is_some() {
             return;
         }
-        let redaction = Redaction::with(self.config.redact.iter().map(String::as_str));
+        let redaction = self.redaction().inspect(|rules| rules.redactor().install());
+        self.ops.tapes.start_error = None;
         if let Err(e) = &redaction {
             // Better no recording than one with the secrets that the rule was written for.
             self.say(
@@ -185,8 +235,19 @@ impl Session {
             }
         }
         match Recorder::open(&path, settings) {
-            Ok(recorder) => bus.set_recorder(Some(recorder)),
-            Err(e) => self.say(Level::Error, &format!("nothing is recorded: {e}")),
+            Ok(recorder) => {
+                let (is_changed, wake) = (Arc::clone(&self.ops.tapes.is_changed), self.reactor.waker());
+                recorder.on_change(Arc::new(move || {
+                    is_changed.store(true, Ordering::Release);
+                    wake();
+                }));
+                (self.ops.tapes.gaps, self.ops.tapes.records_lost) = (0, 0);
+                bus.set_recorder(Some(recorder));
+            }
+            Err(e) => {
+                bus.set_recorder(None);
+                self.ops.tapes.start_error = Some(e.to_string());
+            }
         }
         self.ops
             .tapes
@@ -273,7 +334,7 @@ impl Session {
             rest: now,
             shape: None,
             lines: Lines::default(),
-            drawn: (Frame::new(Size::default()), String::new()),
+            drawn: Drawing::default(),
             generation: 0,
             published: 0,
             lively: now + AFTERGLOW,
@@ -358,6 +419,11 @@ impl Session {
     pub(crate) fn record_due(&mut self) -> Option<Duration> {
         let now = Instant::now();
         let (mut next, mut stale): (Option<Instant>, Vec<PaneId>) = (None, Vec::new());
+        if self.ops.tapes.is_changed.swap(false, Ordering::AcqRel) {
+            self.tell_recorder_trouble();
+            // This round's frames are already drawn.
+            next = Some(now);
+        }
         for (id, tape) in &mut self.ops.tapes.panes {
             let Some(slot) = self.slots.get_mut(id) else { continue };
             let published = tape.outlet.published();
@@ -415,16 +481,47 @@ impl Session {
 
     /// Returns why the recorder cannot store, or `None` while it works or is turned off.
     pub(crate) fn recorder_problem(&self) -> Option<String> {
-        self.factories.bus().recorder()?.stats().trouble
+        self.ops.tapes.trouble.clone()
     }
 
-    /// Says once that the recorder cannot write.
+    /// Reports when the recorder stops storing, and notes the gap in the recording when it resumes.
     pub(super) fn tell_recorder_trouble(&mut self) {
-        let trouble = self.recorder_problem();
-        if std::mem::replace(&mut self.ops.tapes.trouble, trouble.clone()).is_none()
+        if self.ops.tapes.start_error.is_some() {
+            self.configure_recorder();
+        }
+        let bus = self.factories.bus();
+        let (gaps, stats) = bus
+            .recorder()
+            .map(|recorder| (recorder.gaps(), recorder.stats()))
+            .unwrap_or_default();
+        let (now, tapes) = (bus.clock().now().wall, &mut self.ops.tapes);
+        let trouble = stats.trouble.or_else(|| tapes.start_error.clone());
+        if trouble.is_none() && gaps > std::mem::replace(&mut tapes.gaps, gaps) {
+            let lost = stats
+                .records_lost
+                .saturating_sub(std::mem::replace(&mut tapes.records_lost, stats.records_lost));
+            let text = match tapes.outage.take() {
+                Some((since, cause)) => format!("recording resumed after a gap since {since}: {cause}"),
+                None => "recording resumed after a gap: its file was removed or could not be written".to_owned(),
+            };
+            tapes.panes.values_mut().for_each(|tape| tape.wants = Wants::Picture);
+            let record = self
+                .ops
+                .outlet
+                .record(Severity::Warn)
+                .field("event", "recording-gap")
+                .field("lost", lost);
+            self.ops.outlet.publish([record.body(text).finish()]);
+        }
+        let before = std::mem::replace(&mut tapes.trouble, trouble.clone());
+        if before != trouble {
+            self.touch_chrome();
+        }
+        if before.is_none()
             && let Some(why) = trouble
         {
             self.tell(Level::Warn, &format!("nothing is recorded: {why}"));
+            self.ops.tapes.outage = Some((now, why));
         }
     }
 }

@@ -24,6 +24,7 @@ pub struct Replay {
     at: Timestamp,
     layout: LayoutSpec,
     about: String,
+    damage: Option<String>,
 }
 
 /// A pane that shows a tape.
@@ -57,12 +58,14 @@ impl Replay {
     /// # Errors
     /// A sentence, when the file is no recording or is empty, or the time is none.
     pub fn open(path: &Path, at: Option<&str>) -> Result<Self, String> {
-        let said = |e: RecorderError| e.to_string();
+        let said = |e: RecorderError| qd_os::text::escape_controls(&e.to_string()).into_owned();
         let reader = Reader::open(path).map_err(said)?;
-        let (_, end) = reader
-            .extent()
-            .map_err(said)?
-            .ok_or_else(|| format!("{} has nothing in it", path.display()))?;
+        reader.verify().map_err(said)?;
+        let (_, end) = reader.extent().map_err(said)?.ok_or_else(|| {
+            reader
+                .damage()
+                .unwrap_or_else(|| format!("{} has nothing in it", path.display()))
+        })?;
         let now = Now::local(end);
         let at = at.map_or(Ok(end), |text| {
             When::parse(text, &now)
@@ -136,7 +139,14 @@ impl Replay {
             at,
             layout,
             about: about.join(", ").replace(char::is_control, " "),
+            damage: reader.damage(),
         })
+    }
+
+    /// Returns a report of the damaged parts of the file, which the replay leaves out.
+    #[must_use]
+    pub fn damage(&self) -> Option<&str> {
+        self.damage.as_deref()
     }
 }
 
@@ -156,6 +166,9 @@ impl Session {
             Level::Info,
             &format!("{}: {}", replay.recording.path.display(), replay.about),
         );
+        if let Some(damage) = replay.damage() {
+            self.say(Level::Error, damage);
+        }
         moment::set(Some(replay.at));
         true
     }
@@ -200,7 +213,7 @@ impl Session {
         self.ops.slow = Some(Box::new(move || {
             let text = Still::play(&recording.open()?, track, at).screen_text();
             match path {
-                Some(path) => std::fs::write(&path, text)
+                Some(path) => qd_os::private::write(&path, text)
                     .map(|()| String::new())
                     .map_err(|e| format!("{path}: {e}")),
                 None => Ok(text),

@@ -1,6 +1,6 @@
 //! Redaction of the text that is saved with a session.
 
-use qd_recorder::Redaction;
+use qd_recorder::{Redaction, RuleError};
 
 use crate::session::Session;
 
@@ -10,7 +10,11 @@ pub(crate) struct ArchiveRedactor(Option<Redaction>);
 impl ArchiveRedactor {
     /// Redacts scrollback, which contains escape sequences.
     pub(crate) fn scrollback(&self, text: String) -> String {
-        self.line(&text).unwrap_or_default()
+        let Some(rules) = &self.0 else { return String::new() };
+        let mut bytes = text.into_bytes();
+        rules.redactor().mask_lines(&mut bytes);
+        bytes.retain(|byte| *byte != 0);
+        String::from_utf8_lossy(&bytes).into_owned()
     }
 
     /// Redacts a line of plain text.
@@ -20,13 +24,19 @@ impl ArchiveRedactor {
 
     /// Returns a redacted command line that every shell reads as these words.
     pub(crate) fn command_line(&self, words: &[String]) -> Option<String> {
+        let words = self.0.as_ref()?.redactor().arguments(words);
         let words: Vec<_> = words.iter().map(|word| qd_os::text::shell_quote(word)).collect();
-        self.line(&words.join(" "))
+        Some(words.join(" "))
     }
 }
 
 impl Session {
     pub(crate) fn archive_redactor(&self) -> ArchiveRedactor {
-        ArchiveRedactor(Redaction::with(self.config.redact.iter().map(String::as_str)).ok())
+        ArchiveRedactor(self.redaction().ok())
+    }
+
+    /// Compiles the configured rules.
+    pub(super) fn redaction(&self) -> Result<Redaction, RuleError> {
+        Redaction::with(self.config.redact.iter().map(String::as_str))
     }
 }

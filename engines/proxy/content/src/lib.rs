@@ -5,6 +5,7 @@
 //! and output are bounded, and what cannot be read as one kind is shown as a simpler one, hex in the end.
 
 mod decode;
+mod export;
 mod form;
 mod json;
 mod msgpack;
@@ -16,6 +17,7 @@ mod text;
 mod view;
 
 pub use decode::{Decoded, MAX_ENCODINGS, Stopped, decode};
+pub use export::{RedactedBody, redact_body};
 pub use out::{Limits, escape};
 pub use redact::{COVER, Rules};
 pub use view::{Body, Kind, View, show};

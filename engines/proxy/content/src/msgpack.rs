@@ -1,5 +1,8 @@
 //! MessagePack laid out like JSON.
 
+use std::ops::Range;
+
+use crate::Rules;
 use crate::out::{Full, Out};
 use crate::proto::hex;
 use crate::redact::COVER;
@@ -170,4 +173,52 @@ pub(crate) fn show(bytes: &[u8], out: &mut Out<'_>) -> Result<bool, Full> {
         }
     }
     Ok(any)
+}
+
+/// Returns the strings and binaries that follow a secret name, and the secrets within all others.
+pub(crate) fn secrets(bytes: &[u8], rules: &Rules) -> Vec<Range<usize>> {
+    let (mut reader, mut found) = (Reader { bytes, at: 0 }, Vec::new());
+    // The number of values still to come under a secret key.
+    let mut secret_values = 0_usize;
+    // For each open container, its remaining values and whether it is a map.
+    let mut open: Vec<(usize, bool)> = Vec::new();
+    while let Some(&first) = bytes.get(reader.at) {
+        let (start, is_secret) = (reader.at, secret_values > 0);
+        while open.pop_if(|(left, _)| *left == 0).is_some() {}
+        let is_key = open.last_mut().is_some_and(|(left, is_map)| {
+            *left -= 1;
+            *is_map && *left % 2 == 1
+        });
+        secret_values = secret_values.saturating_sub(1);
+        let data = match value(&mut reader) {
+            Ok(Value::Text(text)) => reader.at - text.len()..reader.at,
+            Ok(Value::Plain(_)) if matches!(first, 0xc4..=0xc6) => start + 1 + (1 << (first - 0xc4))..reader.at,
+            Ok(Value::Plain(_)) => continue,
+            Ok(container @ (Value::Array(length) | Value::Map(length))) if open.len() < MAX_DEPTH => {
+                let is_map = matches!(container, Value::Map(_));
+                let values = length.saturating_mul(1 + usize::from(is_map));
+                open.push((values, is_map));
+                secret_values = secret_values.saturating_add(if is_secret { values } else { 0 });
+                continue;
+            }
+            // Cut, invalid or too deep.
+            _ => {
+                reader.at = bytes.len();
+                start..bytes.len()
+            }
+        };
+        if is_secret && !is_key {
+            found.push(data);
+        } else if is_key && !is_secret && rules.is_key(&String::from_utf8_lossy(&bytes[data.clone()])) {
+            secret_values = 1;
+        } else {
+            found.extend(
+                rules
+                    .find(&bytes[data.clone()])
+                    .into_iter()
+                    .map(|span| data.start + span.start..data.start + span.end),
+            );
+        }
+    }
+    found
 }

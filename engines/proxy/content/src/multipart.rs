@@ -48,7 +48,11 @@ pub(crate) fn parameter(value: &str, name: &str) -> Option<String> {
 }
 
 fn find(hay: &[u8], needle: &[u8]) -> Option<usize> {
-    hay.windows(needle.len().max(1)).position(|w| w == needle)
+    memchr::memmem::find(hay, needle)
+}
+
+pub(crate) fn boundary(content_type: &str) -> Option<String> {
+    parameter(content_type, "boundary").filter(|b| (1..=200).contains(&b.len()))
 }
 
 /// The parts of a body, without the line break before the next boundary. `None` when there is no boundary.
@@ -81,7 +85,7 @@ fn parts<'b>(body: &'b [u8], boundary: &str) -> Option<Vec<&'b [u8]>> {
 
 /// Whether it could be shown at all.
 pub(crate) fn show(body: &[u8], content_type: &str, depth: usize, out: &mut Out<'_>) -> Result<bool, Full> {
-    let Some(boundary) = parameter(content_type, "boundary").filter(|b| !b.is_empty() && b.len() <= 200) else {
+    let Some(boundary) = boundary(content_type) else {
         return Ok(false);
     };
     let Some(parts) = parts(body, &boundary) else {

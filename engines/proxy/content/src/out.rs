@@ -59,7 +59,7 @@ pub(crate) struct Full;
 /// Where lines go.
 pub(crate) struct Out<'a> {
     lines: Vec<String>,
-    limits: Limits,
+    pub(crate) limits: Limits,
     pub(crate) rules: &'a Rules,
 }
 

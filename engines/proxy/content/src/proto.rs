@@ -3,6 +3,9 @@
 //! A message is numbered fields of five kinds. What a length-delimited field holds is not said: it is shown as a message
 //! if it can be read as one to its end, else as text if it is printable, else as bytes.
 
+use std::ops::Range;
+
+use crate::Rules;
 use crate::out::{Full, Out};
 use crate::text;
 
@@ -176,4 +179,28 @@ pub(crate) fn show_grpc(bytes: &[u8], encoding: &str, limit: usize, out: &mut Ou
         rest = after.get(length.min(after.len())..).unwrap_or_default();
     }
     Ok(number > 0)
+}
+
+/// Returns the secrets within the string fields of a message. Without a schema, fields have no names to go by.
+pub(crate) fn secrets(bytes: &[u8], rules: &Rules, depth: usize) -> Vec<Range<usize>> {
+    let is_text = || {
+        depth > 0
+            && bytes.first().is_some_and(|b| *b >= b' ')
+            && std::str::from_utf8(bytes).is_ok_and(text::is_printable)
+    };
+    if depth >= MAX_DEPTH || !is_message(bytes) || is_text() {
+        return rules.find(bytes);
+    }
+    let (mut found, mut at) = (Vec::new(), 0);
+    while let Some((_, value)) = field(bytes, &mut at) {
+        if let Value::Bytes(data) = value {
+            let start = at - data.len();
+            found.extend(
+                secrets(data, rules, depth + 1)
+                    .into_iter()
+                    .map(|span| start + span.start..start + span.end),
+            );
+        }
+    }
+    found
 }

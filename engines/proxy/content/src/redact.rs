@@ -1,11 +1,12 @@
 //! Which values are covered before anybody sees them.
 
-use std::{borrow::Cow, sync::LazyLock};
+use std::{borrow::Cow, ops::Range};
 
+use qd_redact::{Redactor, is_secret_name};
 use regex::{Regex, RegexBuilder};
 
 /// What stands for a value that is covered.
-pub const COVER: &str = "[redacted]";
+pub const COVER: &str = qd_redact::MARKER;
 
 /// Patterns at most, and what one may take when compiled.
 const MAX_PATTERNS: usize = 64;
@@ -17,6 +18,7 @@ pub struct Rules {
     headers: Vec<String>,
     keys: Vec<String>,
     patterns: Vec<Regex>,
+    redactor: Option<Redactor>,
 }
 
 const HEADERS: [&str; 10] = [
@@ -48,12 +50,6 @@ const KEYS: [&str; 13] = [
     "cvv",
 ];
 
-/// `Bearer` with what follows, and what looks like a JSON web token.
-const PATTERNS: [&str; 2] = [
-    r"(?i)\b(?:bearer|basic)\s+[a-z0-9._~+/=-]{8,}",
-    r"\beyJ[A-Za-z0-9_-]{5,}\.[A-Za-z0-9_-]{5,}\.[A-Za-z0-9_-]*",
-];
-
 fn compiled(pattern: &str) -> Result<Regex, String> {
     RegexBuilder::new(pattern)
         .size_limit(RX_LIMIT)
@@ -70,16 +66,14 @@ fn compiled(pattern: &str) -> Result<Regex, String> {
         })
 }
 
-/// The patterns that are there by themselves; they are compiled once, when somebody looks.
-static BUILT_IN: LazyLock<Vec<Regex>> = LazyLock::new(|| PATTERNS.iter().filter_map(|p| compiled(p).ok()).collect());
-
 impl Default for Rules {
     /// What is secret nearly everywhere: credentials, cookies, keys that are named so, bearer tokens.
     fn default() -> Self {
         Rules {
             headers: HEADERS.map(str::to_owned).to_vec(),
             keys: KEYS.map(str::to_owned).to_vec(),
-            patterns: BUILT_IN.clone(),
+            patterns: Vec::new(),
+            redactor: Some(Redactor::default()),
         }
     }
 }
@@ -99,6 +93,7 @@ impl Rules {
             headers: Vec::new(),
             keys: Vec::new(),
             patterns: Vec::new(),
+            redactor: None,
         }
     }
 
@@ -131,13 +126,13 @@ impl Rules {
 
     /// Whether the value of a header is covered.
     pub fn is_header(&self, name: &str) -> bool {
-        self.headers.iter().any(|h| h.eq_ignore_ascii_case(name))
+        self.headers.iter().any(|h| h.eq_ignore_ascii_case(name)) || self.redactor.is_some() && is_secret_name(name)
     }
 
     /// Whether the value of a key is covered.
     pub fn is_key(&self, key: &str) -> bool {
-        let key = plain(key);
-        self.keys.iter().any(|k| key.contains(k.as_str()))
+        let letters = plain(key);
+        self.keys.iter().any(|k| letters.contains(k.as_str())) || self.redactor.is_some() && is_secret_name(key)
     }
 
     /// The value of a header as it may be shown.
@@ -151,12 +146,47 @@ impl Rules {
 
     /// A text with what patterns match covered.
     pub fn cover<'t>(&self, text: &'t str) -> Cow<'t, str> {
-        self.patterns.iter().fold(Cow::Borrowed(text), |text, pattern| {
-            match pattern.replace_all(&text, regex::NoExpand(COVER)) {
-                Cow::Borrowed(_) => text,
-                Cow::Owned(covered) => Cow::Owned(covered),
+        qd_redact::replace_text(text, &self.find(text.as_bytes()))
+    }
+
+    /// Uses this redactor, with its custom rules, instead of the default one.
+    #[must_use]
+    pub fn with_redactor(mut self, redactor: Redactor) -> Rules {
+        self.redactor = Some(redactor);
+        self
+    }
+
+    /// Returns the sorted, disjoint ranges of the secrets in any bytes.
+    pub fn find(&self, bytes: &[u8]) -> Vec<Range<usize>> {
+        let mut found = self
+            .redactor
+            .as_ref()
+            .map(|redactor| redactor.find(bytes))
+            .unwrap_or_default();
+        found.extend(self.pattern_matches(bytes));
+        qd_redact::merge(found)
+    }
+
+    fn pattern_matches(&self, bytes: &[u8]) -> Vec<Range<usize>> {
+        let mut found = Vec::new();
+        for pattern in &self.patterns {
+            let mut offset = 0;
+            for chunk in bytes.utf8_chunks() {
+                found.extend(
+                    pattern
+                        .find_iter(chunk.valid())
+                        .map(|m| offset + m.start()..offset + m.end()),
+                );
+                offset += chunk.valid().len() + chunk.invalid().len();
             }
-        })
+        }
+        qd_redact::merge(found)
+    }
+
+    /// Redacts JSON. Returns `None` for anything else.
+    pub(crate) fn json(&self, bytes: &[u8]) -> Option<Vec<u8>> {
+        let redacted = self.redactor.as_ref()?.json(bytes, &|key| self.is_key(key))?;
+        Some(qd_redact::replace(&redacted, &self.pattern_matches(&redacted)))
     }
 }
 

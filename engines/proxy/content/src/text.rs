@@ -14,13 +14,21 @@ pub(crate) fn is_printable(text: &str) -> bool {
 
 /// The text of a body by the charset of its type, else by its mark of byte order, else in UTF-8.
 pub(crate) fn decoded<'b>(bytes: &'b [u8], content_type: &str) -> std::borrow::Cow<'b, str> {
+    charset(content_type).decode(bytes).0
+}
+
+/// Returns the charset that a content type names; default: UTF-8.
+pub(crate) fn charset(content_type: &str) -> &'static encoding_rs::Encoding {
     let named = parameter(content_type, "charset").and_then(|label| encoding_rs::Encoding::for_label(label.as_bytes()));
-    named.unwrap_or(encoding_rs::UTF_8).decode(bytes).0
+    named.unwrap_or(encoding_rs::UTF_8)
 }
 
 /// A text in its lines.
 pub(crate) fn show(text: &str, out: &mut Out<'_>) -> Result<(), Full> {
-    text.lines()
+    // Some secrets span lines.
+    out.rules
+        .cover(text)
+        .lines()
         .try_for_each(|line| out.line(0, line.trim_end_matches('\r')))
 }
 
@@ -31,7 +39,8 @@ pub(crate) fn show_markup(text: &str, out: &mut Out<'_>) -> Result<(), Full> {
         "!doctype",
     ];
     let mut depth = 0usize;
-    let mut rest = text;
+    let text = out.rules.cover(text);
+    let mut rest = &*text;
     while !rest.is_empty() {
         let end = match rest.strip_prefix("<!--") {
             Some(comment) => comment.find("-->").map_or(rest.len(), |at| at + 7),
@@ -58,7 +67,11 @@ pub(crate) fn show_markup(text: &str, out: &mut Out<'_>) -> Result<(), Full> {
             // What scripts and styles hold is no markup.
             if matches!(name.as_str(), "script" | "style") {
                 let close = format!("</{name}");
-                let end = rest.to_ascii_lowercase().find(&close).unwrap_or(rest.len());
+                let end = rest
+                    .as_bytes()
+                    .windows(close.len())
+                    .position(|w| w.eq_ignore_ascii_case(close.as_bytes()))
+                    .unwrap_or(rest.len());
                 let (inner, after) = rest.split_at(end);
                 rest = after;
                 for line in inner.lines().map(str::trim_end).filter(|l| !l.trim().is_empty()) {
@@ -72,7 +85,12 @@ pub(crate) fn show_markup(text: &str, out: &mut Out<'_>) -> Result<(), Full> {
 
 /// Sixteen bytes a line, with their place and what of them is ASCII.
 pub(crate) fn show_hex(bytes: &[u8], out: &mut Out<'_>) -> Result<(), Full> {
-    for (row, chunk) in bytes.chunks(16).enumerate() {
+    let mut masked = bytes.to_vec();
+    out.rules
+        .find(bytes)
+        .into_iter()
+        .for_each(|span| masked[span].fill(b'*'));
+    for (row, chunk) in masked.chunks(16).enumerate() {
         let mut line = format!("{:08x} ", row * 16);
         for at in 0..16 {
             if at == 8 {

@@ -108,7 +108,7 @@ pub struct View {
 }
 
 /// How deep parts may hold parts.
-const MAX_PARTS_DEPTH: usize = 4;
+pub(crate) const MAX_PARTS_DEPTH: usize = 4;
 
 /// Shows a body: as `choice`, or by its type and by what it looks like.
 pub fn show(body: &Body<'_>, choice: Option<Kind>, rules: &Rules, limits: Limits) -> View {
@@ -194,19 +194,16 @@ pub(crate) fn part(body: &Body<'_>, kind: Option<Kind>, depth: usize, out: &mut 
 fn as_json(body: &Body<'_>, out: &mut Out<'_>) -> Result<bool, Full> {
     let plain = text::decoded(body.bytes, body.content_type);
     // Looked at before it is written: half of it laid out and then something else would be no help.
-    let mut probe = Out::new(
-        Limits {
-            lines: usize::MAX,
-            ..Limits::default()
-        },
-        out.rules,
-    );
-    match json::show(&plain, &mut probe) {
-        Ok(()) => match json::show(&plain, out) {
-            Ok(()) | Err(json::NotJson::Other) => Ok(true),
-            Err(json::NotJson::Full) => Err(Full),
-        },
-        Err(_) => Ok(false),
+    // The probe stops at the line limit too; unbounded, deep nesting takes 50 times the body's size in memory.
+    let rules = Rules::none();
+    if json::show(&plain, &mut Out::new(out.limits, &rules)) == Err(json::NotJson::Other) {
+        return Ok(false);
+    }
+    // Some secrets are recognised only by other fields of their object.
+    let redacted = out.rules.json(plain.as_bytes());
+    match json::show(&redacted.as_deref().map_or(plain, String::from_utf8_lossy), out) {
+        Ok(()) | Err(json::NotJson::Other) => Ok(true),
+        Err(json::NotJson::Full) => Err(Full),
     }
 }
 

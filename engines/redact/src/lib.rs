@@ -1,0 +1,193 @@
+//! Finds and redacts secrets: the one implementation behind the recorder, saved scrollback, the proxy and exports.
+//!
+//! A secret is recognised by its name, its format or the command it is passed to, never by entropy alone, so hashes and
+//! IDs stay readable. The built-in rules are hand-written scanners that run in linear time. They are not regular
+//! expressions because every session runs them, and a compiled expression costs about a megabyte of memory.
+
+mod blocks;
+mod commands;
+mod encodings;
+pub mod escapes;
+mod fields;
+mod json;
+mod line_editor;
+mod names;
+mod scan;
+mod screen;
+mod terminal;
+#[cfg(test)]
+mod tests;
+mod tokens;
+mod values;
+mod writer;
+
+use std::{
+    borrow::Cow,
+    ops::Range,
+    sync::{PoisonError, RwLock},
+};
+
+use regex::{Regex, RegexBuilder};
+
+pub use blocks::KeyLines;
+pub use names::{is_secret_field, is_secret_name, is_secret_path};
+pub use terminal::{Masked, TerminalStream};
+pub use writer::RedactingWriter;
+
+/// The replacement for a secret in text. Terminal output and binary data get one `*` per character instead.
+pub const MARKER: &str = "[redacted]";
+/// Maximum compiled size of a custom rule, in bytes.
+const MAX_RULE_SIZE: usize = 1 << 20;
+
+/// A range of bytes.
+type Span = Range<usize>;
+
+/// The built-in rules, plus any custom ones.
+#[derive(Debug, Clone, Default)]
+pub struct Redactor {
+    rules: Vec<Regex>,
+}
+
+static CONFIGURED: RwLock<Redactor> = RwLock::new(Redactor { rules: Vec::new() });
+
+impl Redactor {
+    /// Returns the rules for this process's exports: the built-in ones until [`Redactor::install`] is called.
+    #[must_use]
+    pub fn configured() -> Self {
+        CONFIGURED.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Makes these the rules for this process's exports. A process serves one session, with one configuration.
+    pub fn install(&self) {
+        CONFIGURED
+            .write()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone_from(self);
+    }
+
+    /// Returns whether any rule was added.
+    #[must_use]
+    pub fn has_custom_rules(&self) -> bool {
+        !self.rules.is_empty()
+    }
+
+    /// Adds a regular expression. Its matches are redacted, or only its groups if it has any.
+    ///
+    /// # Errors
+    /// If the expression is invalid or compiles to more than 1 MiB.
+    pub fn add_rule(&mut self, rule: &str) -> Result<(), regex::Error> {
+        self.rules
+            .push(RegexBuilder::new(rule).size_limit(MAX_RULE_SIZE).build()?);
+        Ok(())
+    }
+
+    /// Returns the sorted, disjoint byte ranges of all secrets. They never split a UTF-8 character.
+    #[must_use]
+    pub fn find(&self, text: &[u8]) -> Vec<Range<usize>> {
+        merge(self.find_nested(text, 0))
+    }
+
+    fn find_nested(&self, text: &[u8], depth: usize) -> Vec<Span> {
+        let mut found = scan::find(text);
+        if depth < encodings::MAX_DEPTH {
+            encodings::find(text, &mut found, &|decoded| self.find_nested(decoded, depth + 1));
+        }
+        for rule in &self.rules {
+            let mut offset = 0;
+            for chunk in text.utf8_chunks() {
+                for captures in rule.captures_iter(chunk.valid()) {
+                    let parts = || captures.iter().flatten().filter(|part| !part.is_empty());
+                    let secrets = parts().skip(usize::from(parts().count() > 1));
+                    found.extend(secrets.map(|part| offset + part.start()..offset + part.end()));
+                }
+                offset += chunk.valid().len() + chunk.invalid().len();
+            }
+        }
+        found.retain(|span| !span.is_empty());
+        found
+    }
+
+    /// Replaces each secret with [`MARKER`].
+    #[must_use]
+    pub fn text<'a>(&self, text: &'a str) -> Cow<'a, str> {
+        replace_text(text, &self.find(text.as_bytes()))
+    }
+
+    /// Redacts the arguments of a command, each in the context of the others.
+    #[must_use]
+    pub fn arguments(&self, words: &[String]) -> Vec<String> {
+        // Blanks and quotes within an argument must not end a secret.
+        let joined: Vec<_> = words
+            .iter()
+            .map(|word| word.replace([' ', '"', '\'', ';', '&', '|'], "~"))
+            .collect();
+        let found = self.find(joined.join(" ").as_bytes());
+        let mut start = 0;
+        let redact = |word: &String| {
+            let mut own = self.find(word.as_bytes());
+            own.extend(clip(&found, start..start + word.len()));
+            start += word.len() + 1;
+            replace_text(word, &merge(own)).into_owned()
+        };
+        words.iter().map(redact).collect()
+    }
+}
+
+/// Sorts spans and joins those that overlap or touch.
+#[must_use]
+pub fn merge(mut spans: Vec<Range<usize>>) -> Vec<Range<usize>> {
+    spans.sort_by_key(|span| span.start);
+    spans.dedup_by(|next, last| {
+        let joins = next.start <= last.end;
+        if joins {
+            last.end = last.end.max(next.end);
+        }
+        joins
+    });
+    spans
+}
+
+/// Returns the parts of merged spans that lie in `window`, relative to its start.
+fn clip(spans: &[Span], window: Span) -> impl Iterator<Item = Span> {
+    let Span { start, end } = window;
+    spans[spans.partition_point(|span| span.end <= start)..]
+        .iter()
+        .take_while(move |span| span.start < end && start < end)
+        .map(move |span| span.start.max(start) - start..span.end.min(end) - start)
+}
+
+/// Replaces sorted, disjoint ranges of `bytes` with [`MARKER`].
+#[must_use]
+pub fn replace(bytes: &[u8], spans: &[Range<usize>]) -> Vec<u8> {
+    let (mut out, mut from) = (Vec::with_capacity(bytes.len()), 0);
+    for span in spans {
+        out.extend_from_slice(bytes.get(from..span.start).unwrap_or_default());
+        out.extend_from_slice(MARKER.as_bytes());
+        from = span.end;
+    }
+    out.extend_from_slice(bytes.get(from..).unwrap_or_default());
+    out
+}
+
+/// Like [`replace`], but borrows the text if there is nothing to replace.
+#[must_use]
+pub fn replace_text<'a>(text: &'a str, spans: &[Range<usize>]) -> Cow<'a, str> {
+    if spans.is_empty() {
+        return text.into();
+    }
+    String::from_utf8_lossy(&replace(text.as_bytes(), spans))
+        .into_owned()
+        .into()
+}
+
+/// Counts the occurrences of [`MARKER`].
+#[must_use]
+pub fn count_markers(text: &[u8]) -> u64 {
+    memchr::memmem::find_iter(text, MARKER).count() as u64
+}
+
+/// Formats a count the way every export reports it: `3 secrets redacted`.
+#[must_use]
+pub fn summary(count: u64) -> String {
+    format!("{count} secret{} redacted", if count == 1 { "" } else { "s" })
+}

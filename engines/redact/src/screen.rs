@@ -1,0 +1,104 @@
+//! Masks the screen of an engine's pane, where text wraps inside boxes and columns rather than at the terminal's edge.
+
+use std::collections::BTreeMap;
+
+use unicode_width::UnicodeWidthChar as _;
+
+use crate::{
+    Redactor, Span,
+    escapes::{Class, Scanner},
+    line_editor::char_at,
+    scan::Text,
+    terminal::View,
+};
+
+/// Text that ends within this many cells of its box's edge may continue in the next row.
+const MAX_PADDING: usize = 2;
+/// Bytes of a known secret that are recognised before an ellipsis, and that are recognised anywhere.
+const MIN_CUT_SECRET: usize = 3;
+const MIN_DISTINCT_SECRET: usize = 12;
+
+/// The text of the boxes that start in one screen column.
+#[derive(Default)]
+struct Column {
+    view: View,
+    is_wrapped: bool,
+}
+
+impl Column {
+    /// Adds a row, given as characters with their offsets. `unused` cells lie between it and the edge of the box.
+    fn push_row(&mut self, row: &[(char, usize)], unused: usize) {
+        let end = row.iter().rposition(|(c, _)| *c != ' ').map_or(0, |last| last + 1);
+        let is_margin = |(c, _): &&(char, usize)| self.is_wrapped && matches!(c, ' ' | '↪' | '↳');
+        for (character, at) in row[..end].iter().skip_while(is_margin) {
+            self.view.push_char(*character, Some(*at));
+        }
+        self.is_wrapped = end > 0 && row[end - 1].0.is_ascii() && row.len() - end + unused <= MAX_PADDING;
+        if !self.is_wrapped {
+            self.view.push(b'\n', None);
+        }
+    }
+}
+
+impl Redactor {
+    /// Masks a screen whose rows each start with a cursor movement. Returns the number of secrets.
+    ///
+    /// `known` are texts that the pane knows to be secret. They are masked also where they are cut short.
+    pub fn mask_rows(&self, screen: &mut [u8], cols: u16, known: &[String]) -> u64 {
+        let mut columns: BTreeMap<usize, Column> = BTreeMap::new();
+        let (mut scanner, mut row, mut left, mut x) = (Scanner::default(), Vec::new(), 0, 0);
+        for (at, &byte) in screen.iter().chain(b"\n").enumerate() {
+            match (scanner.step(byte), char_at(screen, at)) {
+                (Class::Break, _) if matches!(byte, b'H' | b'\n') => {
+                    columns
+                        .entry(left)
+                        .or_default()
+                        .push_row(&row, usize::from(cols).saturating_sub(x));
+                    row.clear();
+                    (left, x) = (0, 0);
+                }
+                (Class::Text, Some('│' | '┃' | '║' | '█'..='▐')) => {
+                    columns.entry(left).or_default().push_row(&row, 0);
+                    row.clear();
+                    x += 1;
+                    left = x;
+                }
+                (Class::Text, Some(character)) => {
+                    row.push((character, at));
+                    x += character.width().unwrap_or(0);
+                }
+                _ => {}
+            }
+        }
+        let mut count = self.mask_lines(screen);
+        for Column { view, .. } in columns.values() {
+            let mut spans = self.find(&view.text);
+            spans.extend(
+                known
+                    .iter()
+                    .flat_map(|secret| occurrences(Text(&view.text), secret.trim())),
+            );
+            count += view.mask_spans(crate::merge(spans), screen);
+        }
+        count
+    }
+}
+
+/// Returns where a text appears as a whole word, or cut by an ellipsis or the end of its row.
+fn occurrences(text: Text<'_>, secret: &str) -> impl Iterator<Item = Span> {
+    let head = &secret.as_bytes()[..secret.len().min(MIN_CUT_SECRET)];
+    memchr::memmem::find_iter(text.0, head).filter_map(move |start| {
+        let common = text
+            .rest(start)
+            .iter()
+            .zip(secret.bytes())
+            .take_while(|(a, b)| *a == b)
+            .count();
+        let end = start + secret.floor_char_boundary(common);
+        let is_word = common == secret.len()
+            && !text.before(start).is_ascii_alphanumeric()
+            && !text.at(end).is_ascii_alphanumeric();
+        let is_cut = text.has(end, "…") || text.at(end) == b'\n' || common >= MIN_DISTINCT_SECRET;
+        (is_word || is_cut).then_some(start..end)
+    })
+}

@@ -1,0 +1,82 @@
+//! Redacts lines of text, JSON or CSV on their way to a file.
+
+use std::{
+    io::{self, Write},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+
+use crate::{Redactor, clip, json, replace};
+
+/// Bytes that are collected before they are scanned.
+const CHUNK: usize = 512 << 10;
+/// Bytes already written that are scanned again with the next chunk.
+const CONTEXT: usize = 16 << 10;
+
+/// A writer that redacts whole lines. [`Write::flush`] ends the current line and must be called last.
+#[derive(Debug)]
+pub struct RedactingWriter<W> {
+    inner: W,
+    redactor: Redactor,
+    buffer: Vec<u8>,
+    /// The length of the part of `buffer` that is only context.
+    written: usize,
+    count: Arc<AtomicU64>,
+}
+
+impl<W: Write> RedactingWriter<W> {
+    /// Wraps `inner`.
+    pub fn new(inner: W, redactor: Redactor) -> Self {
+        Self {
+            inner,
+            redactor,
+            buffer: Vec::new(),
+            written: 0,
+            count: Arc::default(),
+        }
+    }
+
+    /// Returns the number of redacted secrets, which stays readable after the writer has moved to another thread.
+    pub fn counter(&self) -> Arc<AtomicU64> {
+        Arc::clone(&self.count)
+    }
+
+    fn write_until(&mut self, end: usize) -> io::Result<()> {
+        let found = self.redactor.find(&self.buffer[..end]);
+        let (mut out, mut at) = (Vec::with_capacity(end), self.written);
+        for line in self.buffer[at..end].split_inclusive(|b| *b == b'\n') {
+            let spans: Vec<_> = clip(&found, at..at + line.trim_ascii_end().len()).collect();
+            at += line.len();
+            if spans.is_empty() {
+                out.extend_from_slice(line);
+                continue;
+            }
+            self.count.fetch_add(spans.len() as u64, Ordering::Relaxed);
+            let as_json = line.starts_with(b"{").then(|| json::redact(line, &spans, &|_| false));
+            out.extend(as_json.flatten().unwrap_or_else(|| replace(line, &spans)));
+        }
+        self.written = end.min(CONTEXT);
+        self.buffer.drain(..end - self.written);
+        self.inner.write_all(&out)
+    }
+}
+
+impl<W: Write> Write for RedactingWriter<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let start = self.buffer.len();
+        self.buffer.extend_from_slice(bytes);
+        if self.buffer.len() >= CHUNK
+            && let Some(newline) = memchr::memrchr(b'\n', bytes)
+        {
+            self.write_until(start + newline + 1)?;
+        }
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.write_until(self.buffer.len())?;
+        self.inner.flush()
+    }
+}

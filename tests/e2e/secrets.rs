@@ -1,0 +1,153 @@
+//! Secrets stay out of recordings, saved sessions and exports, and a failing recording is reported.
+
+use std::process::Command;
+
+use crate::{
+    console::wait_record,
+    harness::{House, installed, until},
+    proxy::{self, Origin, json},
+};
+
+fn read(house: &House, file: &str) -> String {
+    String::from_utf8_lossy(&std::fs::read(house.path().join(file)).unwrap()).into_owned()
+}
+
+#[test]
+fn printed_secrets_reach_no_export_and_no_saved_session() {
+    let house = House::new().config("scrollback_lines_to_serialize 100");
+    let key = "PRIVATE KEY-----";
+    let wrapped = "plum4711".repeat(30);
+    house.file("text", &format!("-----BEGIN {key}\nplum4711\n-----END {key}\npostgres://app:plum4711@db\nDB_PASS={wrapped}\ncommit 9b46f7a\n"));
+    let t = house.term(&["--layout", "single"], 80, 24);
+    t.wait_prompt();
+    t.shell("cat text");
+    t.wait_text("commit 9b46f7a");
+    let report = house.act("export pane.cast");
+    assert!(
+        report.ends_with("secrets redacted") && !report.contains(" 0 secrets"),
+        "{report}"
+    );
+    house.act("save-session");
+    let mut grep = Command::new("grep");
+    let saved = grep
+        .args(["-rah", "--exclude-dir=recordings", "9b46f7a", "state"])
+        .current_dir(house.path())
+        .output()
+        .unwrap()
+        .stdout;
+    for text in [read(&house, "pane.cast"), String::from_utf8_lossy(&saved).into_owned()] {
+        assert!(text.contains("commit 9b46f7a") && !text.contains("plum4711"), "{text}");
+    }
+}
+
+#[test]
+fn a_bundle_has_no_password_of_a_command_and_reports_damage() {
+    let house = House::new();
+    let layout = house.file(
+        "l.kdl",
+        r#"layout { pane command="sh" { args "-c" "cat" "mysql" "-pplum4711"; }; }"#,
+    );
+    house.ok(&["--layout", layout.to_str().unwrap(), "attach", "-b", "main"]);
+    house.act("note readable");
+    house.act("export i.qdb");
+    assert!(!read(&house, "i.qdb").contains("plum4711"));
+    assert!(
+        house
+            .ok(&["records", "-f", "i.qdb", "--show", "layout.kdl"])
+            .contains("-p[redacted]")
+    );
+
+    let path = house.path().join("i.qdb");
+    let mut bytes = std::fs::read(&path).unwrap();
+    let at = bytes
+        .windows(13)
+        .position(|window| window == b"\"-p[redacted]")
+        .unwrap();
+    bytes[at] ^= 1;
+    std::fs::write(path, bytes).unwrap();
+    for command in [&["records", "-f", "i.qdb"][..], &["replay", "i.qdb"]] {
+        assert!(house.fails(command, 1).contains("i.qdb is damaged: file layout.kdl"));
+    }
+    assert!(String::from_utf8_lossy(&house.run(&["records", "-f", "i.qdb"]).stdout).contains("readable"));
+}
+
+#[test]
+fn recording_starts_once_it_can_and_notes_the_gap() {
+    let house = House::new();
+    let obstacle = house.file("state/quarterdeck/recordings", "");
+    let t = house.term(&["--layout", "single"], 120, 24);
+    t.wait_text("nothing is recorded");
+    std::fs::remove_file(obstacle).unwrap();
+    assert!(
+        wait_record(&house, "event:recording-gap")["message"]
+            .as_str()
+            .unwrap()
+            .contains("main.db")
+    );
+}
+
+#[test]
+fn the_value_of_a_secret_key_is_masked_in_the_recorded_store_pane() {
+    let house = House::new();
+    let layout = house.file("l.kdl", r#"layout { pane kind="kv" { listen "127.0.0.1:0"; }; }"#);
+    let t = house.term(&["--layout", layout.to_str().unwrap()], 100, 30);
+    t.wait_text("3/3 up");
+    t.send("2");
+    t.wait_text("there is no key");
+    t.send("+");
+    t.wait_text("key = value:");
+    t.send("\x15api-token = plumpear\r");
+    t.wait_text("api-token is written");
+    t.wait_text("8B");
+    t.send("d");
+    t.wait_text("8B as text");
+    house.act("export pane.cast");
+    let cast = read(&house, "pane.cast");
+    assert!(cast.contains("8B as text") && !cast.contains("plumpear"), "{cast}");
+}
+
+#[test]
+fn proxy_exports_are_redacted_and_a_curl_command_is_text_in_every_shell() {
+    let (origin, house) = (Origin::new(200, 0), House::new().config(r#"redact "pear[0-9]+""#));
+    let (t, at) = proxy::open(&house, &proxy::to(&[&origin]), 100, 30);
+    let hostile = r"x\'; touch marker; # $(touch marker) !!";
+    proxy::ask(at, "POST", "/login", &format!("{hostile} password=plum4711 pear0815"));
+    t.wait_text("/login");
+    let har = until("the complete flow", || {
+        Some(house.ok(&["proxy", "har"])).filter(|har| har.contains("postData"))
+    });
+    let count = json(&har)["log"]["_redacted"].as_u64().unwrap();
+    assert!(
+        count >= 2
+            && house
+                .act("export flows.har")
+                .ends_with(&format!(" {count} secrets redacted"))
+    );
+    let [raw, body, curl] = ["yr", "yb", "yc"].map(|keys| {
+        until("a copy with the body", || {
+            let from = t.bytes();
+            t.send(keys);
+            Some(proxy::copied(&t, from)).filter(|text| text.contains("password="))
+        })
+    });
+    for text in [&har, &read(&house, "flows.har"), &raw, &body, &curl] {
+        assert!(!text.contains("plum4711") && !text.contains("pear0815"), "{text}");
+    }
+    for shell in ["sh", "bash", "zsh", "fish"]
+        .into_iter()
+        .filter(|shell| installed("curl") && installed(shell))
+    {
+        let out = Command::new(shell)
+            .args(["-c", &curl])
+            .env_clear()
+            .envs(house.vars())
+            .current_dir(house.path())
+            .output()
+            .unwrap();
+        assert!(
+            String::from_utf8_lossy(&out.stdout).contains(hostile),
+            "{shell}: {curl}"
+        );
+        assert!(!house.path().join("marker").exists(), "{shell}");
+    }
+}
