@@ -2,11 +2,11 @@
 
 use std::{
     fs::{self, File},
-    io::{BufWriter, Write},
+    io::Write,
     path::{Path, PathBuf},
     sync::{
         Arc, Mutex, PoisonError,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
@@ -69,6 +69,8 @@ pub(super) enum Work {
     Export {
         job: Job<u64>,
         path: PathBuf,
+        /// The number of secrets redacted so far.
+        redacted: Arc<AtomicU64>,
         /// The file it is written to until it is whole, when it replaces another.
         part: Option<PathBuf>,
     },
@@ -260,7 +262,12 @@ impl LogPane {
                 None => self.work = Some(work),
                 Some(found) => self.found(*jump, *wrapped, *more, found),
             },
-            Work::Export { job, path, part } => match job.poll() {
+            Work::Export {
+                job,
+                path,
+                part,
+                redacted,
+            } => match job.poll() {
                 None => self.work = Some(work),
                 Some(result) => {
                     let moved = result.map_err(|e| e.to_string()).and_then(|n| {
@@ -269,7 +276,15 @@ impl LogPane {
                             .map(|()| n)
                     });
                     match moved {
-                        Ok(n) => self.tell(format!("{} lines written to {}", super::grouped(n), path.display())),
+                        Ok(n) => {
+                            // First, because a long path is cut at the edge of the pane.
+                            let redacted = qd_redact::summary(redacted.load(Ordering::Relaxed));
+                            self.tell(format!(
+                                "{redacted}; {} lines written to {}",
+                                super::grouped(n),
+                                path.display()
+                            ));
+                        }
                         Err(e) => {
                             let _ = fs::remove_file(part.as_ref().unwrap_or(path));
                             self.fail(&format!("nothing was written: {e}"));
@@ -410,10 +425,12 @@ impl LogPane {
                 Err(e) => return Err(e.to_string()),
             }
         };
-        let writer: Box<dyn Write + Send> = Box::new(BufWriter::new(file));
-        let job = self.export(writer, format_of(path).0)?;
+        let writer = qd_redact::RedactingWriter::new(file, qd_redact::Redactor::configured());
+        let redacted = writer.counter();
+        let job = self.export(Box::new(writer), format_of(path).0)?;
         self.work = Some(Work::Export {
             job,
+            redacted,
             path: path.to_owned(),
             part,
         });

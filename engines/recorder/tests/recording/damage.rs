@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use super::*;
 
-const PACKS: usize = 4;
+const PACKS: usize = 8;
 const RECORDS_PER_PACK: usize = 300;
 
 /// Writes a bundle with several packs of records, a tape and a file.
