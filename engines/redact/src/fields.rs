@@ -240,6 +240,7 @@ fn juxtaposed(text: Text<'_>, word: &Word<'_>, kind: NameKind, name_end: usize) 
     }
     let mut at = text.skip(name_end, is_blank);
     if at == name_end
+        || text.before(word.start) == b'$'
         || word.bytes.starts_with(b"-")
         || word.bytes.ends_with(b".")
         || is_one_of(word.bytes, "passwd pass pwd sshpass")

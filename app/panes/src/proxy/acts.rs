@@ -194,7 +194,9 @@ impl ProxyPane {
             'u' => flow.url().as_bytes().to_vec(),
             _ => return self.tell("c curl, h HAR, r raw, b body, u URL", true),
         };
-        self.tell(qd_redact::summary(count), false);
+        if count > 0 {
+            self.tell(qd_redact::summary(count), false);
+        }
         self.events.push(PaneEvent::Copied(export::clipboard_text(&text)));
     }
 
