@@ -54,7 +54,7 @@ fn a_filter_reads_an_entry_with_a_very_long_key() {
 #[test]
 fn a_query_escapes_controls_only_on_a_terminal() {
     let house = House::new();
-    let line = "hello \x1b]2;title\x07 \u{9b}2J end\n";
+    let line = "2024-01-01T00:00:00Z hello \x1b]2;title\x07 \u{9b}2J end\n";
     let log = house.file("a\x1b[2J.log", line);
     let query = ["logs", "query", log.to_str().unwrap()];
     assert_eq!(house.ok(&query), line);
@@ -71,7 +71,7 @@ fn a_query_escapes_controls_only_on_a_terminal() {
 #[test]
 fn csv_has_no_formulas_and_keeps_numbers() {
     let house = House::new();
-    house.file("a.log", "=1+1\n");
+    house.file("a.log", "{\"time\":\"2024-01-01T00:00:00Z\",\"message\":\"=1+1\"}\n");
     let csv = |more: &[&str]| house.ok(&[&["logs", "query", "a.log", "-o", "csv"], more].concat());
     assert!(csv(&[]).ends_with(",'=1+1\n"));
     assert_eq!(
@@ -96,10 +96,10 @@ fn an_sql_result_is_bounded() {
 fn a_configuration_reports_a_bounded_number_of_errors() {
     let house = House::new();
     house.file(
-        "a.yaml",
+        "a.YAML",
         &(0..300_000).map(|n| format!("key{n}: 1\n")).collect::<String>(),
     );
-    let errors = house.fails(&["logs", "validate", "a.yaml"], 1);
+    let errors = house.fails(&["logs", "validate", "a.YAML"], 1);
     assert_eq!(errors.matches("unknown key").count(), 100);
     assert!(errors.contains("only the first 100 problems"));
 }

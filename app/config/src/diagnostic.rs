@@ -261,6 +261,9 @@ pub(crate) fn closest<'k>(word: &str, known: impl IntoIterator<Item = &'k str>) 
     let near = |k: &'k str| {
         let k_folded = fold(k);
         let allowed = (folded.chars().count().max(k_folded.chars().count()) / 3).max(1);
+        if folded.chars().count().abs_diff(k_folded.chars().count()) > allowed {
+            return None;
+        }
         let distance = strsim::damerau_levenshtein(&folded, &k_folded);
         (distance <= allowed).then_some((distance, k))
     };

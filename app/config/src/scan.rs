@@ -107,6 +107,9 @@ impl<'a> Scanner<'a> {
                 '}' => return Token::Close,
                 '(' => return Token::Paren,
                 _ => {
+                    if c == '#' {
+                        self.at = self.text.len() - self.rest().trim_start_matches('#').len();
+                    }
                     // The rest of a word: nothing in it opens anything.
                     let rest = self.rest();
                     self.at += rest.find(ends_word).unwrap_or(rest.len());

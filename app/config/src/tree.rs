@@ -17,8 +17,14 @@ use crate::{
 /// More syntax findings than this for one statement are noise.
 const MAX_SYNTAX_FINDINGS: usize = 2;
 
-/// Parsing stops after this many statements with syntax errors.
-const MAX_INVALID_STATEMENTS: usize = 32;
+/// No further statement is read after this many nodes.
+const MAX_NODES: usize = 20_000;
+
+/// No further statement is read after this many bytes of statements with syntax errors.
+const MAX_INVALID_BYTES: usize = 64 << 10;
+
+/// The limit on a run of `#`. The `kdl` crate rescans the run from each of them.
+const MAX_HASHES: usize = 255;
 
 /// The limit on entries of one node that `/-` comments out. The `kdl` crate backtracks over them.
 const MAX_COMMENTED_ENTRIES: usize = 64;
@@ -86,17 +92,20 @@ pub(crate) fn parse(text: &str, report: &mut Report<'_>) -> Vec<Node> {
         return Vec::new();
     }
     let mut nodes = Vec::new();
-    let mut failed = 0;
+    let (mut node_count, mut invalid_bytes) = (0, 0);
     for span in statements(text, report) {
-        if failed == MAX_INVALID_STATEMENTS {
-            let message = format!("{MAX_INVALID_STATEMENTS} statements are invalid; the rest of the file is not read");
+        if node_count >= MAX_NODES || invalid_bytes >= MAX_INVALID_BYTES {
+            let message = format!("reading stops after {MAX_NODES} nodes or {MAX_INVALID_BYTES} bytes of invalid KDL");
             report.error(span.start..span.start, message, None);
             break;
         }
-        match parse_block(text, &mut Scanner::new(text, span)) {
-            Ok(parsed) => nodes.extend(parsed),
+        match parse_block(text, &mut Scanner::new(text, span.clone())) {
+            Ok(parsed) => {
+                node_count += count_nodes(&parsed);
+                nodes.extend(parsed);
+            }
             Err(failures) => {
-                failed += 1;
+                invalid_bytes += span.len();
                 for failure in failures.into_iter().take(MAX_SYNTAX_FINDINGS) {
                     report.error(failure.at, failure.message, failure.help);
                 }
@@ -104,6 +113,10 @@ pub(crate) fn parse(text: &str, report: &mut Report<'_>) -> Vec<Node> {
         }
     }
     nodes
+}
+
+fn count_nodes(nodes: &[Node]) -> usize {
+    nodes.iter().map(|node| 1 + count_nodes(&node.children)).sum()
 }
 
 /// Parses nodes up to a closing brace or the end. [`statements`] has checked the balance and depth of the braces.
@@ -146,7 +159,14 @@ fn parse_node(text: &str, scanner: &mut Scanner<'_>) -> Result<(Node, Token), Ve
     let start = scanner.span().start;
     let mut token = next_token(scanner);
     let mut commented = 0;
-    while matches!(token.0, Token::Other | Token::Paren) {
+    let mut head = String::new();
+    while matches!(token, (Token::Other | Token::Paren, _) | (Token::Open, Some(_))) {
+        // In v1, entries may follow a block that is commented out. Spaces in its place keep their offsets.
+        if let (Token::Open, Some(at)) = token {
+            parse_block(text, scanner)?;
+            head.push_str(&text[start + head.len()..at]);
+            head.push_str(&" ".repeat(scanner.span().end - at));
+        }
         commented += usize::from(token.1.is_some());
         if commented > MAX_COMMENTED_ENTRIES {
             let message = format!("more than {MAX_COMMENTED_ENTRIES} “/-” in one node");
@@ -154,7 +174,8 @@ fn parse_node(text: &str, scanner: &mut Scanner<'_>) -> Result<(Node, Token), Ve
         }
         token = next_token(scanner);
     }
-    let mut node = parse_head(text, start..token.1.unwrap_or(scanner.span().start))?;
+    head.push_str(&text[start + head.len()..token.1.unwrap_or(scanner.span().start)]);
+    let mut node = parse_head(text, start, &head)?;
     let mut has_block = false;
     loop {
         match token {
@@ -178,8 +199,12 @@ fn parse_node(text: &str, scanner: &mut Scanner<'_>) -> Result<(Node, Token), Ve
 }
 
 /// Parses the name and entries of a node.
-fn parse_head(text: &str, span: Range<usize>) -> Result<Node, Vec<Failure>> {
-    let document = parse_chunk(&text[span.clone()]).map_err(|mut failures| {
+fn parse_head(text: &str, start: usize, head: &str) -> Result<Node, Vec<Failure>> {
+    let span = start..start + head.len();
+    if head.split(|c| c != '#').any(|run| run.len() > MAX_HASHES) {
+        return Err(syntax_error(span, &format!("more than {MAX_HASHES} “#” in a row")));
+    }
+    let document = parse_chunk(head).map_err(|mut failures| {
         let in_file = |at: usize| span.start + at.min(span.len());
         for failure in &mut failures {
             failure.at = in_file(failure.at.start)..in_file(failure.at.end);
@@ -209,7 +234,7 @@ struct Failure {
 
 fn parse_chunk(chunk: &str) -> Result<KdlDocument, Vec<Failure>> {
     let parse = || {
-        let v2 = match KdlDocument::parse_v2(chunk) {
+        let v2 = match parse_v2(chunk) {
             Ok(document) => return Ok(document),
             Err(error) => error,
         };
@@ -232,6 +257,31 @@ fn parse_chunk(chunk: &str) -> Result<KdlDocument, Vec<Failure>> {
         Some(Err(error)) => Err(error.diagnostics.into_iter().map(failure).collect()),
         None => Err(whole("this statement cannot be read as KDL")),
     }
+}
+
+/// Parses a node without children as KDL v2.
+///
+/// After an invalid string, the crate resumes inside it and reads its contents as blocks and comments of any depth.
+/// A copy without those characters is therefore validated first.
+fn parse_v2(head: &str) -> Result<KdlDocument, kdl::KdlError> {
+    let mut masked = head.to_owned();
+    for (at, _) in head.match_indices('{') {
+        let rest = head[at + 1..].trim_start_matches(|c: char| c.is_ascii_hexdigit());
+        if !(head[..at].ends_with("\\u") && rest.starts_with('}')) {
+            masked.replace_range(at..=at, "x");
+        }
+    }
+    let mut scanner = Scanner::new(head, 0..head.len());
+    while scanner.next() != Token::End {
+        let token = &masked[scanner.span()];
+        if token.contains('"') {
+            masked.replace_range(scanner.span(), &token.replace("/*", "x*").replace("/-", "x-"));
+        }
+    }
+    if masked != head {
+        KdlDocument::parse_v2(&masked)?;
+    }
+    KdlDocument::parse_v2(head)
 }
 
 /// Statements up to this many bytes are parsed where we are.
@@ -346,6 +396,20 @@ mod tests {
     fn nested_commented_nodes_are_parsed_once() {
         let text = format!("a {{{}{}}}", "b; /-c {".repeat(23), "};".repeat(23));
         assert_eq!(outline(&parse(&text, &mut Report::new("t", &text))), "a 0 [b 0 []]");
+    }
+
+    #[test]
+    fn the_contents_of_a_string_are_never_parsed_as_nodes() {
+        let blocks = "/-a{b;".repeat(40);
+        for (source, value) in [
+            (format!("\n{blocks}"), Some(format!("\n{blocks}"))),
+            (r"\s{/*\u{41}".to_owned(), Some(" {/*A".to_owned())),
+            (r"\u{".repeat(20_000), None),
+        ] {
+            let text = format!("a \"{source}\"");
+            let nodes = parse(&text, &mut Report::new("t", &text));
+            assert_eq!(nodes.first().map(|node| node.entries[0].value.word()), value);
+        }
     }
 
     proptest! {

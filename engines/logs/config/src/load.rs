@@ -121,7 +121,9 @@ pub fn load(paths: &[ConfigPath], options: &LoadOptions) -> Result<Loaded, LoadF
     for path in loader.expand(paths) {
         match path {
             ConfigPath::File(path, format) => {
-                let format = format.or_else(|| Format::of_path(&path)).unwrap_or(Format::Toml);
+                let format = format
+                    .or_else(|| path.extension()?.to_str()?.parse().ok())
+                    .unwrap_or(Format::Toml);
                 if let Some(file) = loader.read(&path, format) {
                     loader.parts.push(Part::File(file));
                 }

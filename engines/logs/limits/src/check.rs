@@ -99,7 +99,7 @@ impl Check {
     }
 }
 
-fn check_range(subject: &'static str, value: i64, max: isize) -> Result<(), LimitError> {
+pub(crate) fn check_range(subject: &'static str, value: i64, max: isize) -> Result<(), LimitError> {
     if !(0..=max as i64).contains(&value) {
         return Err(LimitError::Range(subject, 0, max));
     }

@@ -76,6 +76,7 @@ impl Function for GuardFunction {
             check,
             inner: Arc::new(inner),
             type_cache: Arc::default(),
+            constant_cache: Arc::default(),
         }))
     }
 }
@@ -85,10 +86,23 @@ struct Guard {
     check: Check,
     inner: Arc<Expr>,
     /// The last result of `type_info`. VRL computes the types of nested calls twice per level.
-    type_cache: Arc<Mutex<Option<(TypeState, TypeInfo)>>>,
+    type_cache: StateCache<TypeInfo>,
+    constant_cache: StateCache<Option<Value>>,
 }
 
+/// A result and the type state for which it was computed.
+type StateCache<T> = Arc<Mutex<Option<(TypeState, T)>>>;
+
 impl Guard {
+    fn cached<T: Clone>(&self, cache: &StateCache<T>, state: &TypeState, compute: impl FnOnce() -> T) -> T {
+        if self.check != Check::None {
+            return compute();
+        }
+        let mut cache = cache.lock();
+        cache.take_if(|(cached, _)| cached != state);
+        cache.get_or_insert_with(|| (state.clone(), compute())).1.clone()
+    }
+
     fn resolve_checked(&self, ctx: &mut Context<'_>) -> Resolved {
         let first = FIRST_OPERAND.replace(Value::Null);
         let value = self.inner.resolve(ctx)?;
@@ -113,20 +127,12 @@ impl Expression for Guard {
     }
 
     fn resolve_constant(&self, state: &TypeState) -> Option<Value> {
-        let value = self.inner.resolve_constant(state)?;
+        let value = self.cached(&self.constant_cache, state, || self.inner.resolve_constant(state))?;
         self.check.apply(&value, &Value::Null).is_ok().then_some(value)
     }
 
     fn type_info(&self, state: &TypeState) -> TypeInfo {
-        if self.check != Check::None {
-            return self.inner.type_info(state);
-        }
-        let mut cache = self.type_cache.lock();
-        cache.take_if(|(cached, _)| cached != state);
-        cache
-            .get_or_insert_with(|| (state.clone(), self.inner.type_info(state)))
-            .1
-            .clone()
+        self.cached(&self.type_cache, state, || self.inner.type_info(state))
     }
 }
 

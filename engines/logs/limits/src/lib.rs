@@ -28,7 +28,7 @@ const MAX_VALUE_BYTES: usize = 128 << 20;
 /// The limit on array indexes. Writing past the end of an array fills the gap with nulls.
 const MAX_INDEX: isize = 1_000_000;
 /// The lower limit on array indexes. Filling an array at its front takes quadratic time.
-const MIN_INDEX: isize = -10_000;
+const MIN_INDEX: isize = -1_000;
 
 /// A limit that an input exceeds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

@@ -11,7 +11,12 @@ use vrl::{
     prelude::Function,
 };
 
-use crate::{LimitError, check::Check, check_depth, check_path, guard, source::SourceError};
+use crate::{
+    LimitError,
+    check::{Check, check_range},
+    check_depth, check_path, guard,
+    source::SourceError,
+};
 
 /// The limit on the depth of the tree. Each operator of a chain and each `else if` is a level.
 const MAX_TREE_DEPTH: usize = 1024;
@@ -19,6 +24,10 @@ const MAX_TREE_DEPTH: usize = 1024;
 const MAX_CLOSURE_DEPTH: usize = 12;
 /// Nested calls get a guard that caches their type at every multiple of this depth.
 const TYPE_CACHE_INTERVAL: usize = 6;
+/// The same for chains of operators and branches, whose types VRL recomputes at every link.
+const CHAIN_CACHE_INTERVAL: usize = 24;
+/// The limit on a call of `match_datadog_query`, whose matcher recurses over the query.
+const MAX_DATADOG_QUERY_BYTES: isize = 64 << 10;
 /// The grok filters that build nested values.
 const GROK_FILTERS: [&str; 5] = ["json", "xml", "rubyhash", "keyvalue", "querystring"];
 
@@ -124,6 +133,9 @@ impl Rewriter<'_> {
                 if self.closure_depth > 0 && matches!(assignment.inner(), Assignment::Infallible { .. }) =>
             {
                 self.guard(node, Check::Value)
+            }
+            Expr::IfStatement(_) | Expr::Op(_) if (self.depth + 1).is_multiple_of(CHAIN_CACHE_INTERVAL) => {
+                self.guard(node, Check::None)
             }
             _ => node,
         }
@@ -245,6 +257,13 @@ impl Rewriter<'_> {
 
     fn call(&mut self, node: Node<FunctionCall>) -> FunctionCall {
         let (span, mut call) = node.take();
+        if call.ident.as_deref() == "match_datadog_query" {
+            let length = span.range().len() as i64;
+            self.require(
+                check_range("the length of the query", length, MAX_DATADOG_QUERY_BYTES),
+                span.start(),
+            );
+        }
         let keywords = self.keywords(&call);
         self.call_depth += 1;
         for (argument, keyword) in mem::take(&mut call.arguments).into_iter().zip(&keywords) {

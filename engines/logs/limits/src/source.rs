@@ -21,6 +21,12 @@ pub(crate) fn check(text: &[u8]) -> Result<(), SourceError> {
     if text.len() > MAX_SOURCE_BYTES {
         return Err(LimitError::Size("the program", MAX_SOURCE_BYTES).at(MAX_SOURCE_BYTES));
     }
+    // Grok patterns hold paths too: `%{matcher:path}`.
+    for start in memchr::memmem::find_iter(text, b"%{") {
+        let pattern = text[start + 2..].iter().take_while(|byte| !b"%}( \n".contains(byte));
+        let segments = pattern.filter(|byte| b".[".contains(byte)).count();
+        check_depth("the path", segments, MAX_DEPTH).map_err(|error| error.at(start))?;
+    }
     // For each open bracket, the number of path segments before it.
     let mut open = Vec::new();
     let (mut at, mut segments) = (0, 0);

@@ -155,6 +155,7 @@ fn deep_source_is_refused_with_its_position() {
         nested("if .a == 1 { 1 } else ", "{ 2 }", "", 10_000),
         nested("for_each([]) -> |_, _| { ", "1", " }", 40),
         format!("a = \"\"; \"{}\"", "{{a}}".repeat(10_000)),
+        format!(r#"parse_groks!(.m, ["%{{data:{}a}}"])"#, "a.".repeat(100_000)),
         ".a[99999999999] = 1".to_owned(),
         " ".repeat(2 << 20),
     ] {
@@ -164,9 +165,9 @@ fn deep_source_is_refused_with_its_position() {
 
 #[test]
 fn long_programs_below_the_limits_run() {
-    assert_eq!(eval(&nested(".m == 1 || ", ".m == 2", "", 300), 2), Ok(true.into()));
+    assert_eq!(eval(&nested(".m == 1 || ", ".m == 2", "", 1000), 2), Ok(true.into()));
     assert_eq!(
-        eval(&nested("if .m == 1 { 1 } else ", "{ 2 }", "", 200), 0),
+        eval(&nested("if .m == 1 { 1 } else ", "{ 2 }", "", 1000), 0),
         Ok(2.into())
     );
     assert_eq!(eval(&nested("!", "true", "", 1000), 0), Ok(true.into()));

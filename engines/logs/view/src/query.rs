@@ -17,8 +17,8 @@ use crate::view::View;
 /// The limit on the length of an SQL statement.
 const MAX_STATEMENT_BYTES: usize = 1 << 20;
 
-/// SQLite recurses over chains of subqueries without a limit, so it gets stack in proportion to the statement.
-const SQL_STACK_PER_BYTE: usize = 256;
+/// Stack for a statement at SQLite's own nesting limits.
+const SQL_STACK_BYTES: usize = 16 << 20;
 
 /// How many different groups are counted; the rest is counted together.
 pub const MAX_GROUPS: usize = 100_000;
@@ -221,8 +221,7 @@ impl View {
                     handle.interrupt();
                 }
             });
-        let stack = (8 << 20) + statement.len() * SQL_STACK_PER_BYTE;
-        let result = stacker::grow(stack, || run(&database, statement, limits.results));
+        let result = stacker::grow(SQL_STACK_BYTES, || run(&database, statement, limits.results));
         drop(done);
         if let Ok(guard) = guard {
             let _ = guard.join();

@@ -73,7 +73,7 @@ pub fn parse(text: &str, format: Format, file: FileId) -> Result<Node, Vec<Confi
         ))]);
     }
     match format {
-        Format::Toml => toml::parse(text, file),
+        Format::Toml => stacker::grow(toml::STACK_BYTES, || toml::parse(text, file)),
         Format::Yaml => yaml::parse(text, file).map_err(|e| vec![e]),
         Format::Json => json::parse(text, file).map_err(|e| vec![e]),
     }

@@ -9,6 +9,24 @@ use crate::{ConfigError, FileId, Key, Node, NodeValue, Span};
 /// Mistakes that one file reports at most; one slip makes many.
 const MAX_ERRORS: usize = 16;
 
+/// The `toml` crate's limit on inline nesting, and on the parts of a key.
+const MAX_PARSER_DEPTH: usize = 80;
+
+/// The two limits multiply, so dropping a refused document may recurse 6,400 levels.
+pub(super) const STACK_BYTES: usize = 16 << 20;
+
+/// Returns the first line that may hold a key with too many parts. The `toml` crate gives no position for it.
+fn find_long_key(text: &str, file: FileId) -> Option<Span> {
+    let mut start = 0;
+    for line in text.split_inclusive('\n') {
+        if line.matches('.').count() >= MAX_PARSER_DEPTH && !line.trim_start().starts_with('#') {
+            return Some(super::span(text, file, start, start + 1));
+        }
+        start += line.len();
+    }
+    None
+}
+
 pub(super) fn parse(text: &str, file: FileId) -> Result<Node, Vec<ConfigError>> {
     let (table, errors) = DeTable::parse_recoverable(text);
     if !errors.is_empty() {
@@ -17,6 +35,10 @@ pub(super) fn parse(text: &str, file: FileId) -> Result<Node, Vec<ConfigError>> 
             .take(MAX_ERRORS)
             .map(|e| {
                 let place = e.span().map(|s| super::span(text, file, s.start, s.end));
+                if e.message().contains("recursion") {
+                    let message = format!("keys or inline values nest more than {MAX_PARSER_DEPTH} deep");
+                    return ConfigError::new(message).at(place.or_else(|| find_long_key(text, file)));
+                }
                 ConfigError::new(e.message().trim().replace('\n', ", ")).at(place)
             })
             .collect());

@@ -118,7 +118,11 @@ impl<'a> Composer<'a> {
             Some(Ok((event, span))) => Ok((event, self.places.of(span))),
             Some(Err(e)) => {
                 let at = e.marker().index();
-                Err(ConfigError::new(e.info().to_owned()).at(Some(self.places.span(at, at.saturating_add(1)))))
+                let error = match e.info() {
+                    "recursion limit exceeded" => too_deep(),
+                    message => ConfigError::new(message),
+                };
+                Err(error.at(Some(self.places.span(at, at.saturating_add(1)))))
             }
             None => Err(ConfigError::new("the text ends too early")),
         }
