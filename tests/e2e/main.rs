@@ -29,6 +29,8 @@ mod kv_pane;
 mod lifecycle;
 mod limits;
 mod logout;
+#[cfg(feature = "logs")]
+mod listeners;
 mod logs;
 mod logs_cli;
 mod mirror;

@@ -89,6 +89,7 @@ pub(crate) struct PipelinePane {
     /// What the built-in pipeline keeps on disk.
     _data: Option<tempfile::TempDir>,
     name: String,
+    handover_scope: Option<String>,
     records: Receiver<Record>,
     messages: VecDeque<Record>,
     above: Above,
@@ -196,8 +197,10 @@ impl PipelinePane {
             stop_deadline: DEADLINE + Duration::from_secs(1),
             ..Policy::default()
         };
+        let scope = qd_os::handover::scope();
+        let run = move |config, cx| qd_os::handover::scoped(scope.clone(), qd_core::Engine::run(config, cx));
         let handle = supervisor
-            .start::<LogsEngine>(source, config, policy)
+            .start_with::<LogsEngine, _>(source, config, policy, run)
             .map_err(|e| Refused(e.to_string()))?;
         let guard = handle.on_change(wake);
         Ok(PipelinePane {
@@ -206,6 +209,7 @@ impl PipelinePane {
             _guard: guard,
             _data: data,
             name,
+            handover_scope: qd_os::handover::scope(),
             messages: VecDeque::new(),
             above: Above::Table,
             below: Below::Events,
@@ -424,6 +428,11 @@ impl Pane for PipelinePane {
         self.watched = None;
         self.handle.restart();
         Ok(())
+    }
+
+    fn upgrade_blocker(&self) -> Option<String> {
+        let blocker = self.view().upgrade_blocker(self.handover_scope.as_deref()?);
+        blocker.filter(|_| self.handle.state().is_running())
     }
 
     fn is_dead(&self) -> bool {

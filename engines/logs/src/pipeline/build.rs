@@ -68,13 +68,18 @@ fn built<T>(id: &Arc<str>, result: std::thread::Result<Result<T, BuildError>>) -
 }
 
 impl Core {
+    /// Builds a component in a handover scope of its own, under which its listeners survive an upgrade.
+    async fn scoped<F: Future>(&self, id: &str, build: F) -> F::Output {
+        qd_os::handover::scoped(self.scope.as_ref().map(|pane| format!("{pane}/{id}")), build).await
+    }
+
     pub(super) async fn make_source(&self, plan: &Plan, source: &SourcePlan) -> Result<MadeSource, Error> {
         let mut cx = context(self, plan, &source.common, "source", source.acknowledgements);
         cx.globals = with_proxy(&cx.globals, &source.proxy);
         let telemetry = cx.telemetry.clone();
         let tables = self.tables.lock().clone();
         let made = AssertUnwindSafe(tables.within_future(source.config.build(cx)));
-        let made = made.catch_unwind().await;
+        let made = self.scoped(&source.common.id, made.catch_unwind()).await;
         Ok(MadeSource {
             source: built(&source.common.id, made)?,
             ports: PortMeter::all(&source.common.id, source.config.outputs(), &telemetry),
@@ -102,7 +107,7 @@ impl Core {
         let telemetry = cx.telemetry.clone();
         let tables = self.tables.lock().clone();
         let made = AssertUnwindSafe(tables.within_future(sink.config.build(cx)));
-        let made = made.catch_unwind().await;
+        let made = self.scoped(&sink.common.id, made.catch_unwind()).await;
         let BuiltSink { sink, healthcheck } = built(&sink.common.id, made)?;
         Ok(MadeSink {
             sink,
@@ -256,6 +261,7 @@ pub(super) async fn load_tables(plan: &Arc<Plan>) -> Result<LoadedTables, Error>
 
 pub(super) async fn start(plan: Plan, options: Options) -> Result<Pipeline, Error> {
     let core = Arc::new(Core {
+        scope: qd_os::handover::scope(),
         graph: RwLock::default(),
         running: Mutex::default(),
         plan: Mutex::new(Arc::new(plan)),

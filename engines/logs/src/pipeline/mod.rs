@@ -124,6 +124,8 @@ pub(crate) struct Core {
     pub(crate) report: Mutex<StopReport>,
     pub(crate) next_run: AtomicU64,
     pub(crate) options: Options,
+    /// The handover scope of the pane that runs the pipeline, if any.
+    pub(crate) scope: Option<String>,
     pub(crate) taps: Mutex<Vec<Weak<Ring>>>,
     pub(crate) tap_count: AtomicUsize,
     pub(crate) snapshot: Published<Snapshot>,

@@ -101,10 +101,14 @@ async fn wait_for_leaders(cluster: &Cluster) {
     let _ = tokio::time::timeout(ELECTION_TIMEOUT, elected).await;
 }
 
-/// Fails if the data directory was removed: the nodes would acknowledge writes to files that no longer have a name.
+/// Fails if the data directory was removed or replaced: the nodes would acknowledge writes to unreachable files.
 fn check_directory(cluster: &Cluster) -> Result<(), HomeError> {
     let path = cluster.settings().root.join("cluster");
-    match path.metadata() {
+    match std::fs::read_to_string(&path) {
+        Ok(id) if id.trim().parse() != Ok(cluster.settings().cluster) => {
+            let source = std::io::Error::other("the cluster ID has changed");
+            Err(HomeError::File { path, source })
+        }
         Err(source) if source.kind() == std::io::ErrorKind::NotFound => Err(HomeError::File { path, source }),
         _ => Ok(()),
     }
@@ -209,7 +213,7 @@ impl KvEngine {
                 },
                 _ = pace.tick() => {
                     if let Err(error) = check_directory(&cluster) {
-                        let text = format!("the store's directory was removed, so the store restarts: {error}");
+                        let text = format!("the store's directory was removed or replaced, restarting: {error}");
                         cx.records().offer(event(&cx, Severity::Error, text).record(cx.source(), cx.now()));
                         break Err(error.into());
                     }
