@@ -157,6 +157,9 @@ fn the_store_recovers_when_its_directory_becomes_usable() {
     store_address(&house);
     house.ok(&["kv", "put", "--hex", "61", "1bff"]);
     assert_eq!(house.run(&["kv", "scan"]).stdout, b"a\t\x1b\xff\n");
+    house.ok(&["kv", "put", "c", "\x1b[2J\u{9b}"]);
+    house.term(&["kv", "get", "c"], 80, 5).wait_text(r"\x1b[2J\u009b");
+    house.term(&["kv", "export", "c"], 80, 5).wait_text(r"\u001b[2J\u009b");
     house.ok(&["kv", "snapshot", "save", "disk/backup"]);
     assert!(data.join("1/kv.db").exists());
     assert_private(&obstacle);

@@ -28,9 +28,9 @@ mod kv_cli;
 mod kv_pane;
 mod lifecycle;
 mod limits;
-mod logout;
 #[cfg(feature = "logs")]
 mod listeners;
+mod logout;
 mod logs;
 mod logs_cli;
 mod mirror;

@@ -22,6 +22,7 @@ use crate::{Refused, state::state_dir};
 const ANY_PORT: &str = "127.0.0.1:0";
 /// The longest pause between attempts to start the session's store.
 const MAX_RESTART_DELAY: Duration = Duration::from_secs(4);
+const MAX_PASSWORD_BYTES: usize = 1 << 20;
 
 /// A word of the layout; an empty one is none.
 pub(super) fn word<'s>(spec: &'s PaneSpec, key: &str) -> Option<&'s str> {
@@ -45,7 +46,7 @@ fn attachment(spec: &PaneSpec, endpoints: &str) -> Result<Config, Refused> {
                 (Some(var), None) => std::env::var(var)
                     .map_err(|_| Refused(format!("`{var}` is not set; the password of `{name}` should be in it")))?,
                 (None, Some(path)) => {
-                    let text = std::fs::read_to_string(&path);
+                    let text = qd_os::input::read_text(&path, MAX_PASSWORD_BYTES);
                     text.map_err(|e| Refused(format!("{}: {e}", path.display())))?
                 }
                 _ => {

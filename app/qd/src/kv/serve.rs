@@ -1,6 +1,7 @@
 //! `qd kv serve`.
 
 use std::{
+    io::Read,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -19,6 +20,7 @@ use crate::{Failure, complain, connect, print};
 
 /// How often a signal is looked for.
 const LOOK: Duration = Duration::from_millis(200);
+const MAX_SECRET_BYTES: u64 = 16 << 20;
 
 /// The way to nodes of other processes, if there may be some.
 fn others(a: &ServeArgs) -> Result<Option<Others>, Failure> {
@@ -26,7 +28,13 @@ fn others(a: &ServeArgs) -> Result<Option<Others>, Failure> {
         return Ok(None);
     };
     let said = |e: String| Failure::failed(format!("{}: {e}", file.display()));
-    let text = std::fs::read(file).map_err(|e| said(e.to_string()))?;
+    let mut text = Vec::new();
+    let read = std::fs::File::open(file).and_then(|f| f.take(MAX_SECRET_BYTES + 1).read_to_end(&mut text));
+    if read.map_err(|e| said(e.to_string()))? as u64 > MAX_SECRET_BYTES {
+        return Err(said(format!(
+            "the secret is too large: at most {MAX_SECRET_BYTES} bytes are allowed"
+        )));
+    }
     Ok(Some(Others::new(
         node,
         Secret::new(&text).map_err(said)?,

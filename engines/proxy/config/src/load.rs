@@ -213,12 +213,14 @@ pub fn parse(name: &str, text: &str, format: Format) -> Result<Loaded, Failed> {
         Ok(Loaded {
             config,
             files,
-            warnings: findings.warnings,
+            warnings: qd_tree::limit_errors(findings.warnings),
         })
     } else {
-        Err(failed(findings.errors, files))
+        Err(failed(qd_tree::limit_errors(findings.errors), files))
     }
 }
+
+const MAX_FILE_BYTES: usize = 16 << 20;
 
 /// Reads a configuration from a file: YAML, or TOML or JSON if its name ends so.
 ///
@@ -230,7 +232,7 @@ pub fn load(path: &Path) -> Result<Loaded, Failed> {
         errors: vec![ConfigError::new(message)],
         files: Files::default(),
     };
-    let bytes = std::fs::read(path).map_err(|e| failed(format!("cannot read {shown}: {e}")))?;
-    let text = String::from_utf8(bytes).map_err(|_| failed(format!("{shown} is no text in UTF-8")))?;
+    let text =
+        qd_os::input::read_text(path, MAX_FILE_BYTES).map_err(|e| failed(format!("cannot read {shown}: {e}")))?;
     parse(&shown, &text, Format::of_path(path).unwrap_or(Format::Yaml))
 }
