@@ -47,6 +47,7 @@ fn a_full_log_ends_neither_server_nor_holder() {
     start(&house);
     kill_server(&house, house.server_pid("work"));
     assert_same_shell(&house, "full");
+    assert!(house.act("messages").contains("No space left"));
     house.term(&["attach"], 120, 24).wait_text("not saving log");
 }
 
@@ -94,4 +95,22 @@ fn clients_connect_and_shells_survive_without_descriptors() {
     limit_descriptors(holder, getrlimit(Resource::Nofile).current);
     kill_server(&house, server);
     assert_same_shell(&house, "recovered");
+}
+
+#[test]
+fn the_default_layout_gives_a_shell_under_tight_limits() {
+    for limit in ["-n 24", "-n 28", "-n 40", "-f 0"] {
+        let house = House::new();
+        let script = format!("ulimit {limit}; exec \"$0\" --layout ops attach -b");
+        let mut shell = std::process::Command::new("sh");
+        let started = shell
+            .args(["-c", &script, crate::harness::qd()])
+            .env_clear()
+            .envs(house.vars())
+            .output()
+            .unwrap();
+        assert!(started.status.success(), "{limit}: {started:?}");
+        house.ok(&["action", "write-chars", "kept=same\n"]);
+        assert_same_shell(&house, "limited");
+    }
 }

@@ -49,5 +49,5 @@ mod sessions;
 mod ssh;
 mod survive;
 mod term;
-mod upgrade_vm;
+mod upgrade;
 mod vm;

@@ -42,7 +42,7 @@ def remote(command):
 
 def log_in():
     terminal = Session()
-    terminal.tmux("new", "-d", "-x", "200", "-y", "60", f"{SSH} -t qd")
+    terminal.tmux("new", "-d", "-x", "320", "-y", "60", f"{SSH} -t qd")
     terminal.wait("console.*traffic.*cluster")
     return terminal
 
@@ -88,8 +88,8 @@ remote("qd upgrade")
 count.check("also after an upgrade on the full disk", is_proxied_and_logged("/third") and sorted(panes()) == before)
 terminal.wait("not saving")
 remote("rm fill")
-count.check("storing resumes", until(lambda: "not saving" not in terminal.screen(), 60))
-count.check("the store recovers", until(lambda: remote("export QD_SESSION=main; qd kv put a b && qd kv get a") == "b\n", 60))
+count.check("storing resumes", until(lambda: "not saving" not in terminal.screen(), 40))
+count.check("the store recovers", until(lambda: remote("export QD_SESSION=main; qd kv put a b && qd kv get a") == "b\n", 40))
 readable = run("find /run/home -type f -perm /077").stdout
 count.check("all files are private", not readable, readable)
 remote("qd kill main")

@@ -253,11 +253,16 @@ impl Factories {
         if let Some(e) = self.engines.get() {
             return Ok(e);
         }
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(2)
-            .thread_name("qd-engines")
-            .enable_all()
-            .build()
+        let build = || {
+            tokio::runtime::Builder::new_multi_thread()
+                .worker_threads(2)
+                .thread_name("qd-engines")
+                .enable_all()
+                .build()
+        };
+        // tokio panics when the system refuses a thread or a descriptor.
+        let runtime = std::panic::catch_unwind(build)
+            .unwrap_or_else(|panic| Err(std::io::Error::other(panic_message(&*panic))))
             .map_err(|e| Refused(format!("the engines' runtime could not be started: {e}")))?;
         let supervisor = Supervisor::new(runtime.handle().clone(), Arc::clone(self.bus.clock()));
         let surroundings = self.surroundings.clone();

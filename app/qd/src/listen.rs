@@ -51,7 +51,10 @@ pub(crate) fn subscribe(cli: &Cli, a: &SubscribeArgs) -> Result<(), Failure> {
                 ServerMsg::Event(line) => {
                     let mut out = std::io::stdout().lock();
                     // A reader that went away ends this.
-                    if writeln!(out, "{line}").and_then(|()| out.flush()).is_err() {
+                    if writeln!(out, "{}", qd_os::text::escape_json_controls(&line))
+                        .and_then(|()| out.flush())
+                        .is_err()
+                    {
                         return Ok(());
                     }
                 }

@@ -333,6 +333,13 @@ impl Session {
             Action::ListTabs(f) => return Ok(self.list_tabs(*f)),
             Action::ListClients(f) => return Ok(self.list_clients(*f)),
             Action::ListCommands(f) => return Ok(list_commands(*f)),
+            Action::Messages if !self.clients.values().any(crate::client::Client::is_attached) => {
+                return Ok(self
+                    .messages
+                    .iter()
+                    .map(|message| format!("{}\n", message.text))
+                    .collect());
+            }
             Action::Palette
             | Action::CommandLine
             | Action::Help

@@ -298,7 +298,7 @@ impl Session {
             session.keeping = Some(Keeping::new(handed.link, handed.state));
             session.receive_descriptors();
             session.resume(handed.was, handed.held);
-            session.report_upgrade_losses();
+            session.finish_upgrade();
         }
         session.restore_socket();
         if !session.opened {

@@ -12,6 +12,9 @@ use crate::{
     session::Session,
 };
 
+/// The size limit of layouts, themes and saved views.
+pub(crate) const MAX_FILE_BYTES: usize = 1 << 20;
+
 /// When a file was last changed.
 pub(crate) fn stamp(path: &Path) -> Option<SystemTime> {
     std::fs::metadata(path).and_then(|m| m.modified()).ok()
@@ -43,7 +46,7 @@ pub fn find_theme(name: &str) -> Result<Theme, String> {
     if let Ok(paths) = qd_config::Paths::from_env(&|k| std::env::var(k).ok()) {
         let file = paths.theme_dir().join(format!("{name}.toml"));
         if !name.contains('/')
-            && let Ok(text) = std::fs::read_to_string(&file)
+            && let Ok(text) = qd_os::input::read_text(&file, MAX_FILE_BYTES)
         {
             return Theme::parse(&text, &file.to_string_lossy()).map_err(|e| e.to_string());
         }
@@ -76,7 +79,7 @@ pub(crate) fn find_layout(name: Option<&str>, dir: &Path) -> Result<(LayoutSpec,
         if i == 0 && !name.contains('/') {
             continue;
         }
-        let text = match std::fs::read_to_string(file) {
+        let text = match qd_os::input::read_text(file, MAX_FILE_BYTES) {
             Ok(t) => t,
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => continue,
             Err(e) => return Err(format!("the layout {} could not be read: {e}", file.display())),
@@ -97,7 +100,7 @@ pub(crate) fn find_layout(name: Option<&str>, dir: &Path) -> Result<(LayoutSpec,
 /// Adds the arrangements that stand in a file beside a layout, as zellij has it: `NAME.swap.kdl`.
 fn with_arrangements(found: &mut (LayoutSpec, Vec<String>), layout: &Path) -> Result<(), String> {
     let file = layout.with_extension("swap.kdl");
-    let text = match std::fs::read_to_string(&file) {
+    let text = match qd_os::input::read_text(&file, MAX_FILE_BYTES) {
         Ok(t) => t,
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(()),
         Err(e) => return Err(format!("the layouts in {} could not be read: {e}", file.display())),

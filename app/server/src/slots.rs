@@ -94,11 +94,16 @@ impl Session {
             self.restore_socket();
             self.options.sockets.link_engines();
         }
+        if self.slots.is_empty() && spec.kind == PaneSpec::TERMINAL {
+            // The first shell matters more than a fourth client.
+            self.listeners.reserve.release_all();
+        }
         let made = if waits {
             Ok(None)
         } else {
             self.start(id, &spec, &outlet).map(Some)
         };
+        self.listeners.reserve.refill();
         let (pane, runs): (Box<dyn Pane>, bool) = match made {
             Ok(Some(pane)) => (pane, true),
             Ok(None) => (
@@ -138,8 +143,8 @@ impl Session {
             let t = crate::env::spawn_spec(self, id, spec, size);
             let options = crate::settings::terminal_options(&self.config);
             let keeper = match &self.keeping {
-                Some(k) => Keeper::Holder(k.link.clone(), id.0),
-                None => Keeper::Own,
+                Some(k) if qd_terminal::can_be_held() => Keeper::Holder(k.link.clone(), id.0),
+                _ => Keeper::Own,
             };
             return match TerminalPane::spawn(t, options, keeper) {
                 Ok(p) => Ok(Box::new(p)),

@@ -297,7 +297,13 @@ impl SocketDir {
                     let _ = fs::remove_file(path);
                 }
             }
-            for (link, target) in links {
+            for (link, target) in links.into_iter().filter(|(link, target)| link != *target) {
+                // Clears a dangling link, or the socket of a process that was killed.
+                let is_dead =
+                    |e: io::Error| matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused);
+                if UnixStream::connect(&link).is_err_and(is_dead) && UnixStream::connect(target).is_ok() {
+                    let _ = fs::remove_file(&link);
+                }
                 let _exists =
                     qd_os::private::create_dir_all(&dir).and_then(|()| std::os::unix::fs::symlink(target, link));
             }

@@ -7,6 +7,7 @@
 //! If the new build exits before it serves, the holder starts this one again.
 
 use std::{
+    collections::BTreeMap,
     io,
     os::unix::{fs::PermissionsExt, net::UnixStream},
     path::{Path, PathBuf},
@@ -85,18 +86,26 @@ impl Session {
         }
         self.may_go_to(&exe)?;
         let obstacle = self.handover_obstacle(&exe);
-        let blockers: Vec<String> = self
-            .slots
-            .iter()
-            .filter_map(|(id, slot)| {
-                let has_state = ["vm", "proxy", "kv", "pipeline"].contains(&slot.pane.kind()) && !slot.pane.is_dead();
-                let reason = obstacle
-                    .clone()
-                    .filter(|_| has_state)
-                    .or_else(|| slot.pane.upgrade_blocker())?;
-                Some(format!("pane {} ({}): {reason}", id.0, self.model.pane(*id)?.label()))
-            })
-            .collect();
+        let mut by_reason: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for (id, slot) in &self.slots {
+            let has_state = ["vm", "proxy", "kv", "pipeline"].contains(&slot.pane.kind()) && !slot.pane.is_dead();
+            if let Some(reason) = obstacle
+                .clone()
+                .filter(|_| has_state)
+                .or_else(|| slot.pane.upgrade_blocker())
+            {
+                let label = self.model.pane(*id).map(|pane| pane.label()).unwrap_or_default();
+                by_reason
+                    .entry(reason)
+                    .or_default()
+                    .push(format!("pane {} ({label})", id.0));
+            }
+        }
+        let blockers = Vec::from_iter(
+            by_reason
+                .iter()
+                .map(|(reason, panes)| format!("{}: {reason}", panes.join(", "))),
+        );
         if !is_forced && !blockers.is_empty() {
             return Err(format!(
                 "upgrade refused: {}; --force upgrades anyway",
@@ -136,17 +145,17 @@ impl Session {
     fn handover_obstacle(&self, exe: &Path) -> Option<String> {
         if let Err(e) = self.connect_to_successor() {
             return Some(format!(
-                "it would restart, because the session's first socket is unreachable: {e}"
+                "would restart, because the session's first socket is unreachable: {e}"
             ));
         }
         let formats =
             crate::probe::output(Command::new(exe).arg("handover-formats"), PROBE_TIMEOUT).unwrap_or_default();
         let is_accepted = formats.split_whitespace().any(|format| format == HANDOVER_FORMAT);
-        (!is_accepted).then(|| format!("it would restart, because {} cannot take it over", exe.display()))
+        (!is_accepted).then(|| format!("would restart, because {} cannot take engines over", exe.display()))
     }
 
     fn connect_to_successor(&self) -> io::Result<UnixStream> {
-        let pin = self.listeners.inherited.pin.as_ref().ok_or(io::ErrorKind::NotFound)?;
+        let pin = self.listeners.inherited.pin.as_ref().ok_or(rustix::io::Errno::NOENT)?;
         UnixStream::connect(pin.proc_path())
     }
 
@@ -171,6 +180,11 @@ impl Session {
         self.listeners.reserve.release_all();
         let mut losses = Vec::new();
         for (id, slot) in self.slots.iter_mut().filter(|_| handover::in_progress()) {
+            if let Some(filter) = slot.pane.current_filter().filter(|filter| !filter.is_empty())
+                && let Err(e) = handover::save_state(&id.0.to_string(), "filter", filter.as_bytes())
+            {
+                losses.push(format!("pane {}: its filter was cleared: {e}", id.0));
+            }
             let lost = guarded(slot, |pane| pane.suspend(&id.0.to_string())).unwrap_or_default();
             losses.extend(lost.iter().map(|loss| format!("pane {}: {loss}", id.0)));
         }
@@ -254,8 +268,16 @@ impl Session {
         }
     }
 
-    /// Reports what the upgrade into this server has lost, once its panes are open.
-    pub(crate) fn report_upgrade_losses(&mut self) {
+    /// Restores filters and reports what the upgrade into this server has lost, once its panes are open.
+    pub(crate) fn finish_upgrade(&mut self) {
+        for (id, slot) in &mut self.slots {
+            if let Some(filter) = handover::take_state(&id.0.to_string(), "filter")
+                && let Some(Err(e)) = guarded(slot, |pane| pane.apply_filter(&String::from_utf8_lossy(&filter)))
+            {
+                self.messages
+                    .push(Level::Warn, &format!("cannot restore the filter of pane {}: {e}", id.0));
+            }
+        }
         let earlier = handover::take_state(SCOPE, "losses").unwrap_or_default();
         self.upgrade
             .losses

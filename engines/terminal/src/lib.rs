@@ -26,6 +26,7 @@ pub use pty::{
     ExitStatus, Focus, Look, More, SpawnSpec, Tap, Terminal, Turn, WRITE_QUEUE_MAX, kill_orphans, reap_orphans,
 };
 pub use scrollback::{ClosedBlock, block_number, split_blocks};
+pub use store::can_be_held;
 pub use vt::{
     CELLS_MAX, CHECKPOINT_FORM, Case, Checkpoint, Direction, LinesCopy, Match, MatchCount, Pos, Query, QueryKind,
     Restored, SYNC_TIMEOUT, ScrollbackLimits, Shape, Vt, Words,

@@ -163,6 +163,14 @@ pub(crate) struct Left {
     pub(crate) steps: Vec<Step>,
 }
 
+/// Returns whether the holder can keep a terminal. A store is a large sparse file, which `ulimit -f` may forbid.
+#[must_use]
+pub fn can_be_held() -> bool {
+    rustix::process::getrlimit(rustix::process::Resource::Fsize)
+        .current
+        .is_none_or(|limit| limit >= BLOCKS)
+}
+
 /// A new file for a store, which nobody can make shorter.
 ///
 /// # Errors

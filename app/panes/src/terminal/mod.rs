@@ -480,6 +480,11 @@ impl Pane for TerminalPane {
         Ok(())
     }
 
+    fn upgrade_blocker(&self) -> Option<String> {
+        (self.holder_key().is_none() && !self.is_dead())
+            .then(|| "its program would end with this server (see `ulimit -f`)".to_owned())
+    }
+
     fn is_dead(&self) -> bool {
         self.exit.is_some()
     }

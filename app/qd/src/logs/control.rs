@@ -189,7 +189,7 @@ fn follow(
 
 /// Writes a line; false when nobody reads any more.
 fn line(text: &str) -> bool {
-    writeln!(std::io::stdout(), "{text}").is_ok()
+    writeln!(std::io::stdout(), "{}", qd_os::text::escape_json_controls(text)).is_ok()
 }
 
 /// `qd logs tap`.

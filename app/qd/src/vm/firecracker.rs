@@ -202,7 +202,7 @@ fn serve(flags: &Flags) -> Result<(), Failure> {
         instance.set_mmds_limit(flags.mmds_size_limit.unwrap_or(flags.http_api_max_payload_size));
         if let Some(file) = &flags.metadata {
             let at = file.display();
-            let text = std::fs::read_to_string(file).map_err(|e| Failure::failed(format!("{at}: {e}")))?;
+            let text = qd_os::input::read_text(file, 64 << 20).map_err(|e| Failure::failed(format!("{at}: {e}")))?;
             let value = serde_json::from_str(&text).map_err(|e| Failure::failed(format!("{at}: {e}")))?;
             act(Action::PutMmds(value))?;
         }

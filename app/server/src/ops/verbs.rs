@@ -32,7 +32,7 @@ fn view_file(state: &Path, name: &str) -> Result<PathBuf, String> {
 /// A sentence, when there is none.
 pub fn saved_view(state: &Path, name: &str) -> Result<String, String> {
     let file = view_file(state, name)?;
-    let text = std::fs::read_to_string(&file)
+    let text = qd_os::input::read_text(&file, crate::settings::MAX_FILE_BYTES)
         .map_err(|e| format!("the view {name} cannot be read: {}: {e}", file.display()))?;
     Ok(text.trim().to_owned())
 }

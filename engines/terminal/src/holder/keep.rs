@@ -125,6 +125,12 @@ pub fn hold(keep: Keep, start: &mut dyn FnMut(Option<&Path>, OwnedFd) -> io::Res
     let mut reserve = Reserve::new(RESERVED_DESCRIPTORS);
     let mut again: Option<Instant> = None;
     loop {
+        // Until there is a terminal to protect, the first one may need the reserve.
+        if holder.held.is_empty() {
+            reserve.release_all();
+        } else {
+            reserve.refill();
+        }
         // Returning would hang up every terminal.
         if holder.wait(server.as_ref(), &children, again).is_err() {
             std::thread::sleep(ERROR_BACKOFF);
@@ -159,7 +165,6 @@ pub fn hold(keep: Keep, start: &mut dyn FnMut(Option<&Path>, OwnedFd) -> io::Res
                 Ok(s) => server = Some(s),
                 Err(_) => again = Some(Instant::now() + LONGEST_SERVED),
             }
-            reserve.refill();
         }
     }
     holder.end(&children);

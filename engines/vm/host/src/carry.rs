@@ -66,6 +66,8 @@ pub struct SuspendedVm {
     unnamed_files: Vec<String>,
     mmds: Value,
     parent_snapshot: Option<String>,
+    /// Why it could not be started.
+    refusal: Option<String>,
     /// Absent when no guest was running or paused.
     guest: Option<GuestState>,
 }
@@ -195,6 +197,10 @@ impl SuspendedVm {
             },
             api_sock: birth.and_then(|birth| birth.api_sock.clone()),
             stop_timeout: birth.map(|birth| birth.patience).unwrap_or_default(),
+            refusal: match instance.life() {
+                Life::Refused(reason) => Some(reason),
+                _ => None,
+            },
             parent_snapshot: instance.snapshot(),
             unnamed_files: saved_files,
             id,
@@ -251,8 +257,9 @@ impl SuspendedVm {
             instance.act(Action::PutMmds(self.mmds))?;
         }
         let Some(guest) = self.guest else {
-            if let Err(invalid) = instance.configure(self.config) {
-                instance.refuse(invalid.to_string());
+            let invalid = instance.configure(self.config).err().map(|e| e.to_string());
+            if let Some(reason) = self.refusal.or(invalid) {
+                instance.refuse(reason);
             }
             return Ok(());
         };

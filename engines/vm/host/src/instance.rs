@@ -29,6 +29,8 @@ use crate::resident::resident;
 use crate::settings::{OnReboot, Settings};
 use crate::view::{Call, Life, Part, View};
 
+/// The size limit of a configuration file or CPU template.
+const MAX_CONFIG_BYTES: usize = 16 << 20;
 /// Requests that are remembered.
 const CALLS: usize = 100;
 /// Typed bytes that wait for the guest besides those that its serial port holds.
@@ -226,10 +228,11 @@ impl Instance {
 
     /// As [`Instance::read_config`], with the CPU template's path relative to `cwd`.
     pub(crate) fn read_config_in(cwd: &Path, path: &str) -> Result<VmConfig, Fault> {
-        let text = std::fs::read_to_string(path).map_err(|e| unreadable(path, e))?;
+        let text = qd_os::input::read_text(path, MAX_CONFIG_BYTES).map_err(|e| unreadable(path, e))?;
         let mut config = VmConfig::read(&text).map_err(|e| unreadable(path, e))?;
         if let Some(CpuSource::Path(template)) = &config.cpu_config {
-            let text = std::fs::read_to_string(cwd.join(template)).map_err(|e| unreadable(template, e))?;
+            let text =
+                qd_os::input::read_text(cwd.join(template), MAX_CONFIG_BYTES).map_err(|e| unreadable(template, e))?;
             let read = serde_json::from_str(&text).map_err(|e| unreadable(template, e))?;
             config.cpu_config = Some(CpuSource::Inline(read));
         }

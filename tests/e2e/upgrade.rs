@@ -1,4 +1,4 @@
-//! An upgrade carries VMs across, or is refused.
+//! An upgrade carries VMs and filters across, or is refused.
 
 use std::os::unix::fs::PermissionsExt;
 
@@ -52,7 +52,7 @@ fn an_upgrade_that_would_lose_a_guest_is_refused_unless_forced() {
     let older = house.script("older", "exit 2");
     let refusal = house.fails(&["upgrade", "--exe", older.to_str().unwrap()], 1);
     assert!(
-        refusal.contains("pane 1") && refusal.contains("cannot take it over"),
+        refusal.contains("pane 1") && refusal.contains("cannot take engines over"),
         "{refusal}"
     );
 
@@ -72,6 +72,22 @@ fn an_upgrade_that_would_lose_a_guest_is_refused_unless_forced() {
             .contains("VM demo was shut down")
     );
     assert_ne!(house.server_pid("main"), server);
+}
+
+#[test]
+fn a_log_pane_keeps_its_filter() {
+    let house = House::new();
+    house.file("a.log", "{\"msg\":\"apple pie\"}\n{\"msg\":\"banana split\"}\n");
+    house.file("l.kdl", r#"layout { pane kind="logs" { path "a.log"; }; }"#);
+    let term = house.term(&["--layout", "./l.kdl"], 100, 24);
+    term.wait_text("apple");
+    term.send("/banana\r");
+    term.wait_gone("apple");
+    term.wait_mode("NAV");
+    house.ok(&["upgrade"]);
+    until("the filtered log", || {
+        Some(house.act("dump-screen")).filter(|text| text.contains("banana split") && !text.contains("apple"))
+    });
 }
 
 #[test]
