@@ -151,3 +151,24 @@ fn proxy_exports_are_redacted_and_a_curl_command_is_text_in_every_shell() {
         assert!(!house.path().join("marker").exists(), "{shell}");
     }
 }
+
+#[test]
+fn a_log_line_is_masked_when_cut_or_scrolled_and_in_the_exported_file() {
+    let house = House::new();
+    house.file(
+        "app.log",
+        &format!("opening postgres://app:{}@db\n", "plum4711".repeat(40)),
+    );
+    let layout = house.file("l.kdl", r#"layout { pane kind="logs" { path "app.log"; }; }"#);
+    let t = house.term(&["--layout", layout.to_str().unwrap()], 100, 30);
+    t.wait_text("app:plum4711");
+    house.act("export before.cast");
+    t.send("\x1b[C".repeat(5));
+    t.wait_gone("app:");
+    house.act("export pane.cast");
+    let cast = read(&house, "pane.cast");
+    assert!(cast.contains("opening") && !cast.contains("plum"), "{cast}");
+    t.send(format!("ajjj\r{}\r", house.path().join("out.log").display()));
+    t.wait_text("1 secret redacted");
+    assert_eq!(read(&house, "out.log"), "opening postgres://app:[redacted]@db\n");
+}

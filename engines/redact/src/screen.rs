@@ -1,6 +1,6 @@
 //! Masks the screen of an engine's pane, where text wraps inside boxes and columns rather than at the terminal's edge.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use unicode_width::UnicodeWidthChar as _;
 
@@ -16,7 +16,9 @@ use crate::{
 const MAX_PADDING: usize = 2;
 /// Bytes of a known secret that are recognised before an ellipsis, and that are recognised anywhere.
 const MIN_CUT_SECRET: usize = 3;
-const MIN_DISTINCT_SECRET: usize = 12;
+const MIN_DISTINCT_SECRET: usize = 8;
+/// Maximum number of fragments of known secrets that are looked for.
+const MAX_FRAGMENTS: usize = 32 << 10;
 
 /// The text of the boxes that start in one screen column.
 #[derive(Default)]
@@ -43,7 +45,7 @@ impl Column {
 impl Redactor {
     /// Masks a screen whose rows each start with a cursor movement. Returns the number of secrets.
     ///
-    /// `known` are texts that the pane knows to be secret. They are masked also where they are cut short.
+    /// `known` are texts that the pane knows to be secret. They are masked also where only a part is visible.
     pub fn mask_rows(&self, screen: &mut [u8], cols: u16, known: &[String]) -> u64 {
         let mut columns: BTreeMap<usize, Column> = BTreeMap::new();
         let (mut scanner, mut row, mut left, mut x) = (Scanner::default(), Vec::new(), 0, 0);
@@ -70,6 +72,12 @@ impl Redactor {
                 _ => {}
             }
         }
+        let fragments: HashSet<_> = known
+            .iter()
+            .flat_map(|secret| secret.trim().as_bytes().windows(MIN_DISTINCT_SECRET))
+            .filter(|bytes| bytes.is_ascii())
+            .take(MAX_FRAGMENTS)
+            .collect();
         let mut count = self.mask_lines(screen);
         for Column { view, .. } in columns.values() {
             let mut spans = self.find(&view.text);
@@ -77,6 +85,12 @@ impl Redactor {
                 known
                     .iter()
                     .flat_map(|secret| occurrences(Text(&view.text), secret.trim())),
+            );
+            let windows = view.text.windows(MIN_DISTINCT_SECRET).enumerate();
+            spans.extend(
+                windows
+                    .filter(|(_, bytes)| fragments.contains(bytes))
+                    .map(|(at, bytes)| at..at + bytes.len()),
             );
             count += view.mask_spans(crate::merge(spans), screen);
         }
@@ -98,7 +112,7 @@ fn occurrences(text: Text<'_>, secret: &str) -> impl Iterator<Item = Span> {
         let is_word = common == secret.len()
             && !text.before(start).is_ascii_alphanumeric()
             && !text.at(end).is_ascii_alphanumeric();
-        let is_cut = text.has(end, "…") || text.at(end) == b'\n' || common >= MIN_DISTINCT_SECRET;
+        let is_cut = text.has(end, "…") || text.at(end) == b'\n' || text.has(end, "›") || common >= MIN_DISTINCT_SECRET;
         (is_word || is_cut).then_some(start..end)
     })
 }

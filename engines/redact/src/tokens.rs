@@ -183,7 +183,10 @@ fn url_credentials(text: Text<'_>, start: usize) -> Option<Span> {
     }
     // The `@` may be yet to come, or cut off by the edge of a pane.
     let rest = text.get(&(password..end));
-    let is_cut = (end == text.0.len() || rest.ends_with("…".as_bytes()))
+    let is_cut = (end == text.0.len()
+        || ["…", "›"]
+            .iter()
+            .any(|mark| memchr::memmem::find(rest, mark.as_bytes()).is_some()))
         && text.at(digits).is_ascii_alphabetic()
         && !rest.contains(&b'/')
         && !text.has(password, "port")

@@ -32,6 +32,11 @@ pub(crate) fn is_harmless(name: &[u8], text: Text<'_>, at: usize) -> bool {
     }
 }
 
+/// Returns whether the border of a box or a scroll bar is at an offset.
+fn is_border(text: Text<'_>, at: usize) -> bool {
+    text.has(at, "│") || text.has(at, "┃")
+}
+
 fn starts_with_any(value: &[u8], prefixes: &[&str]) -> bool {
     prefixes.iter().any(|prefix| value.starts_with(prefix.as_bytes()))
 }
@@ -80,7 +85,7 @@ pub(crate) fn bare(text: Text<'_>, start: usize) -> Span {
                 false
             }
             b')' | b']' | b'}' => next <= b' ' || b",;)]}\"'".contains(&next),
-            0xe2 => text.has(at, "│"),
+            0xe2 => is_border(text, at),
             _ => false,
         };
         if ends {
@@ -131,7 +136,7 @@ pub(crate) fn header(text: Text<'_>, start: usize) -> Span {
             b'"' | b'\'' if text.at(at + 1).is_ascii_alphanumeric() => at += 1,
             b'\\' if b"rn\"".contains(&text.at(at + 1)) => break,
             b'"' | b'\'' | b'\r' | b'\n' | 0 => break,
-            0xe2 if text.has(at, "│") => break,
+            0xe2 if is_border(text, at) => break,
             _ => at += 1,
         }
     }

@@ -240,6 +240,7 @@ impl LogPane {
     }
 
     fn paint_lines(&mut self, frame: &mut Frame, area: Rect, look: &Look, focus: Focus, screen: &Screen) {
+        self.drawn_lines.update(screen);
         if area.h == 0 {
             return;
         }

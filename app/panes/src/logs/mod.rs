@@ -20,6 +20,7 @@ mod panel;
 mod pick;
 mod place;
 mod prompt;
+mod secrets;
 mod strip;
 mod text;
 mod ticks;
@@ -83,6 +84,7 @@ pub(crate) struct LogPane {
     feeds: open::Feeds,
     /// Puts new lines on the bus.
     publisher: link::Publisher,
+    drawn_lines: secrets::DrawnLines,
     /// What their records are taken over on.
     runtime: tokio::runtime::Handle,
     wake: Wake,
@@ -192,6 +194,7 @@ impl LogPane {
         let guard = view.published().on_change(Arc::clone(&wake));
         let state = crate::state::state_dir(spec, "logs");
         let mut pane = LogPane {
+            drawn_lines: secrets::DrawnLines::default(),
             publisher: link::Publisher::start(&view, outlet, runtime),
             view,
             feeds,
@@ -335,6 +338,10 @@ impl Pane for LogPane {
         self.tell_ends();
         self.retitle();
         self.paint(frame, area, look, focus)
+    }
+
+    fn secret_texts(&self) -> Vec<String> {
+        self.drawn_lines.secrets()
     }
 
     fn resize(&mut self, size: Size) {
