@@ -131,19 +131,21 @@ fn parse_block(text: &str, scanner: &mut Scanner<'_>) -> Result<Vec<Node>, Vec<F
             (Token::End | Token::Close, None) => return Ok(nodes),
             (Token::Newline | Token::Semicolon, None) => token = next_token(scanner),
             (Token::Other | Token::Paren, slashdash) => {
-                let (node, terminator) = parse_node(text, scanner)?;
+                let (node, next) = parse_node(text, scanner, slashdash.is_some())?;
                 if slashdash.is_none() {
                     nodes.push(node);
                 }
-                token = (terminator, None);
+                token = next;
             }
             _ => return Err(syntax_error(scanner.span(), "expected a node name")),
         }
     }
 }
 
-/// Returns the next token, and the offset of the `/-` that comments it out.
-fn next_token(scanner: &mut Scanner<'_>) -> (Token, Option<usize>) {
+/// A token, and the offset of the `/-` that comments it out.
+type MarkedToken = (Token, Option<usize>);
+
+fn next_token(scanner: &mut Scanner<'_>) -> MarkedToken {
     let mut slashdash = None;
     loop {
         match scanner.next() {
@@ -155,7 +157,7 @@ fn next_token(scanner: &mut Scanner<'_>) -> (Token, Option<usize>) {
 }
 
 /// Parses the node that starts at the scanner's last token. Also returns the token that ends it.
-fn parse_node(text: &str, scanner: &mut Scanner<'_>) -> Result<(Node, Token), Vec<Failure>> {
+fn parse_node(text: &str, scanner: &mut Scanner<'_>, is_commented: bool) -> Result<(Node, MarkedToken), Vec<Failure>> {
     let start = scanner.span().start;
     let mut token = next_token(scanner);
     let mut commented = 0;
@@ -176,7 +178,7 @@ fn parse_node(text: &str, scanner: &mut Scanner<'_>) -> Result<(Node, Token), Ve
     }
     head.push_str(&text[start + head.len()..token.1.unwrap_or(scanner.span().start)]);
     let mut node = parse_head(text, start, &head)?;
-    let mut has_block = false;
+    let (mut has_block, mut entry_end) = (false, 0);
     loop {
         match token {
             (Token::Open, Some(_)) => drop(parse_block(text, scanner)?),
@@ -185,7 +187,13 @@ fn parse_node(text: &str, scanner: &mut Scanner<'_>) -> Result<(Node, Token), Ve
                 node.children = parse_block(text, scanner)?;
                 node.span.end = scanner.span().end;
             }
-            (end @ (Token::End | Token::Close | Token::Newline | Token::Semicolon), None) => return Ok((node, end)),
+            (Token::End | Token::Close | Token::Newline | Token::Semicolon, None) => return Ok((node, token)),
+            // A node that is commented out needs no terminator after its block.
+            (Token::Other | Token::Paren, _) if is_commented => return Ok((node, token)),
+            // In v1, entries that are commented out may follow the block. One entry is a run of adjacent tokens.
+            (Token::Other | Token::Paren, slashdash) if slashdash.is_some() || scanner.span().start == entry_end => {
+                entry_end = scanner.span().end;
+            }
             (_, Some(at)) => return Err(syntax_error(at..at + 2, "unexpected “/-”")),
             _ => {
                 return Err(syntax_error(

@@ -23,8 +23,12 @@ pub fn read_text(path: impl AsRef<Path>, max_bytes: usize) -> io::Result<String>
         [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes),
         [0xfe, 0xff, rest @ ..] => decode_utf16(rest, u16::from_be_bytes),
         [0xef, 0xbb, 0xbf, rest @ ..] | rest => str::from_utf8(rest).map(str::to_owned).map_err(|error| {
-            let line = rest[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
-            io::Error::new(ErrorKind::InvalidData, format!("line {line} is not UTF-8"))
+            let offset = bytes.len() - rest.len() + error.valid_up_to();
+            let line = bytes[..offset].split(|byte| *byte == b'\n').count();
+            io::Error::new(
+                ErrorKind::InvalidData,
+                format!("the file is not UTF-8: byte {offset}, in line {line}"),
+            )
         }),
     }
 }
@@ -52,7 +56,10 @@ mod tests {
         for bytes in ["\u{feff}aé".as_bytes(), b"\xff\xfea\0\xe9\0", b"\xfe\xff\0a\0\xe9"] {
             assert_eq!(read(bytes).unwrap(), "aé");
         }
-        assert_eq!(read(b"a\n\xe9").unwrap_err(), "line 2 is not UTF-8");
+        assert_eq!(
+            read(b"a\n\xe9").unwrap_err(),
+            "the file is not UTF-8: byte 2, in line 2"
+        );
         assert_eq!(read_text("/dev/zero", 6).unwrap_err().kind(), ErrorKind::FileTooLarge);
     }
 }
