@@ -487,7 +487,7 @@ mod tests {
 
     #[test]
     fn the_pipeline_of_the_machine_is_one() {
-        let (origin, data) = origin_of(&PaneSpec::default()).unwrap();
+        let (origin, data) = origin_of(&PaneSpec::default());
         let Origin::Text { text, format, .. } = origin else {
             panic!()
         };
@@ -507,7 +507,7 @@ mod tests {
         };
         spec.args
             .insert("config".to_owned(), "a.yaml\n/srv/b.toml\n".to_owned());
-        let (origin, _) = origin_of(&spec).unwrap();
+        let (origin, _) = origin_of(&spec);
         assert_eq!(
             origin,
             Origin::Files(vec![
