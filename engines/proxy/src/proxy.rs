@@ -295,7 +295,6 @@ impl Proxy {
         }
         let admin = self.bind_admin(plan)?;
         let mut changes = Changes::default();
-        self.set_admin(plan, admin);
         if let Some(tracer) = &tellers.tracer {
             self.0.keeper.send(Errand::Export(Arc::clone(tracer)));
         }
@@ -377,6 +376,8 @@ impl Proxy {
         }
         shared.plans.fetch_add(1, Ordering::Relaxed);
         shared.ready.store(true, Ordering::Release);
+        // After `ready`: probes may already be waiting on an inherited socket.
+        self.set_admin(plan, admin);
         shared.changed.notify_one();
         Ok(changes)
     }
