@@ -48,7 +48,7 @@ fn a_full_log_ends_neither_server_nor_holder() {
     kill_server(&house, house.server_pid("work"));
     assert_same_shell(&house, "full");
     assert!(house.act("messages").contains("No space left"));
-    house.term(&["attach"], 120, 24).wait_text("not saving log");
+    house.term(&["attach"], 80, 24).wait_text("not saving");
 }
 
 #[test]

@@ -438,7 +438,7 @@ impl Session {
                 role: Role::TabBell,
             });
         }
-        out.extend(self.storage.item());
+        out.extend(self.storage.item(c.size.cols));
         out.extend(self.time_status(c.size.cols));
         out
     }

@@ -8,6 +8,8 @@ use crate::{log::SessionLog, messages::Level, session::Session};
 
 /// Time between attempts to store again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// On a narrower screen the status line would drop the item with its list.
+const MIN_COLUMNS_FOR_LIST: u16 = 120;
 
 /// The failures that the user has been notified of.
 #[derive(Default)]
@@ -18,9 +20,13 @@ pub(crate) struct StorageStatus {
 
 impl StorageStatus {
     /// Returns the status line's item while something cannot be stored.
-    pub(crate) fn item(&self) -> Option<StatusItem> {
+    pub(crate) fn item(&self, columns: u16) -> Option<StatusItem> {
         (!self.failing.is_empty()).then(|| StatusItem {
-            text: format!("not saving {}", self.failing.join(", ")),
+            text: if columns < MIN_COLUMNS_FOR_LIST {
+                "not saving".to_owned()
+            } else {
+                format!("not saving {}", self.failing.join(", "))
+            },
             role: Role::TabBell,
         })
     }
