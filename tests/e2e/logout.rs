@@ -111,7 +111,7 @@ fn control_sockets_of_engines_survive_a_logout() {
     until("the VM", || house.ok(&["vm", "ls"]).contains("guest").then_some(()));
     log_out(&house);
     for login in [&house, &other_login(&house)] {
-        assert!(login.ok(&["vm", "api", "get", "/"]).contains("guest"));
         assert!(login.ok(&["proxy", "har"]).contains("entries"));
+        assert!(login.ok(&["vm", "api", "get", "/"]).contains("guest"));
     }
 }

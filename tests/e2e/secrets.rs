@@ -76,7 +76,7 @@ fn recording_starts_once_it_can_and_notes_the_gap() {
     let house = House::new();
     let obstacle = house.file("state/quarterdeck/recordings", "");
     let t = house.term(&["--layout", "single"], 120, 24);
-    t.wait_text("nothing is recorded");
+    t.wait_text("not saving recording");
     std::fs::remove_file(obstacle).unwrap();
     assert!(
         wait_record(&house, "event:recording-gap")["message"]

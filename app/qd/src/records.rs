@@ -73,7 +73,13 @@ pub(crate) fn run(cli: &Cli, args: &RecordsArgs) -> Result<(), Failure> {
     if args.bundle.is_none() {
         reader.verify().map_err(failure)?;
     }
-    let result = read(&reader, args);
+    // The recording may predate a built-in rule or one of the user's.
+    let config = qd_config::load(cli.config.as_ref().unwrap_or(&connect::paths()?.config_file())).config;
+    let rules = match Redaction::with(config.redact.iter().map(String::as_str)) {
+        Err(e) if args.bundle.is_some() => return Err(Failure::failed(e)),
+        rules => rules.unwrap_or_default(),
+    };
+    let result = read(&reader, args, &rules);
     match (reader.damage(), result) {
         (Some(damage), Ok(())) => Err(Failure::failed(damage)),
         (damage, result) => {
@@ -89,9 +95,8 @@ fn failure(error: qd_recorder::RecorderError) -> Failure {
 }
 
 /// Prints or exports the readable part of a recording.
-fn read(reader: &Reader, args: &RecordsArgs) -> Result<(), Failure> {
-    // An earlier version may have recorded what is redacted today.
-    let (rules, mut redactor) = (Redaction::default(), RecordRedactor::default());
+fn read(reader: &Reader, args: &RecordsArgs, rules: &Redaction) -> Result<(), Failure> {
+    let mut redactor = RecordRedactor::default();
     let now = Now::local(RealClock::new().now().wall);
     if let Some(out) = &args.bundle {
         let (from, to) = (
@@ -99,7 +104,7 @@ fn read(reader: &Reader, args: &RecordsArgs) -> Result<(), Failure> {
             moment(&args.to, &now)?.end(now.at),
         );
         let extra = bundle::Extra::default();
-        let count = bundle::write_redacted(reader, from, to, &extra, &rules, out).map_err(failure)?;
+        let count = bundle::write_redacted(reader, from, to, &extra, rules, out).map_err(failure)?;
         crate::complain(&format!("{} is written, {}", out.display(), qd_redact::summary(count)));
         return Ok(());
     }
@@ -137,7 +142,7 @@ fn read(reader: &Reader, args: &RecordsArgs) -> Result<(), Failure> {
     let mut records: Vec<Record> = pages.into_iter().rev().flatten().collect();
     records.sort_by_key(Record::wall);
     for record in &mut records {
-        *record = redactor.redact(&rules, record);
+        *record = redactor.redact(rules, record);
     }
     records.drain(..records.len().saturating_sub(most));
     if !query.filter.sort().is_empty() {

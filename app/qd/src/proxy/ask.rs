@@ -21,7 +21,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const ANSWER: u64 = 64 << 20;
 
 fn folder() -> Result<PathBuf, Failure> {
-    Ok(connect::paths()?.runtime_dir.join("proxy"))
+    connect::engine_sockets("proxy")
 }
 
 /// The proxy of a name, or the only one.

@@ -170,7 +170,7 @@ async fn serve(
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    let dir = connect::paths()?.runtime_dir.join("proxy");
+    let dir = connect::engine_sockets("proxy")?;
     let runtime = tokio::runtime::Handle::current();
     let _control = Control::listen(&runtime, &dir, name, handle.clone(), None).map_err(|e| match e {
         ControlError::Taken(n) => {

@@ -520,7 +520,6 @@ impl Session {
         if before.is_none()
             && let Some(why) = trouble
         {
-            self.tell(Level::Warn, &format!("nothing is recorded: {why}"));
             self.ops.tapes.outage = Some((now, why));
         }
     }

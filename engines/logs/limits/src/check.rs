@@ -27,6 +27,12 @@ pub(crate) enum Check {
     None,
     /// The first of two operands. The guard of the second checks both.
     FirstOperand,
+    /// The second of three operands. The guard of the third gets the first two as an array.
+    SecondOperand,
+    /// The pattern of `replace`, after the text and the replacement.
+    ReplacePattern,
+    /// The separator of `join`, after the array.
+    JoinSeparator,
     /// The right operand of `*`, which repeats strings.
     Factor,
     /// The separator of `unflatten`, after the object.
@@ -61,6 +67,8 @@ impl Check {
             (Check::Value | Check::GrokResult, _) => check_value(value, 0, &mut 0),
             (Check::DottedKeys, _) => check_keys(value, ".", 0),
             (Check::Factor, _) => check_repeat(first, value).and(check_repeat(value, first)),
+            (Check::ReplacePattern, _) => check_size("the replaced text", inserted_bytes(first, value).unwrap_or(0)),
+            (Check::JoinSeparator, _) => check_repeat(value, &first.as_array().map_or(0, <[Value]>::len).into()),
             (Check::Path, Value::Array(path)) => {
                 check_segments(path.iter().map(|segment| segment.as_integer().unwrap_or(0) as isize))
             }
@@ -112,6 +120,23 @@ fn check_repeat(text: &Value, count: &Value) -> Result<(), LimitError> {
         "the repeated string",
         text.as_bytes().map_or(0, |text| text.len().saturating_mul(count)),
     )
+}
+
+/// Returns the bytes that `replace` would insert, or nothing if they cannot reach the limit.
+fn inserted_bytes(operands: &Value, pattern: &Value) -> Option<usize> {
+    let [text, with] = operands.as_array()? else {
+        return None;
+    };
+    let each = with.as_bytes()?.len();
+    if text.as_bytes()?.len().saturating_mul(each) < MAX_VALUE_BYTES {
+        return None;
+    }
+    let text = text.to_str_lossy()?;
+    let matches = match pattern {
+        Value::Regex(regex) => regex.find_iter(&text).count(),
+        _ => text.matches(&*pattern.to_str_lossy()?).count(),
+    };
+    Some(matches.saturating_mul(each))
 }
 
 fn check_value(value: &Value, depth: usize, bytes: &mut usize) -> Result<(), LimitError> {

@@ -109,6 +109,7 @@ impl Guard {
         self.check.apply(&value, &first).map_err(|error| error.to_string())?;
         match self.check {
             Check::FirstOperand | Check::Lz4 => FIRST_OPERAND.set(value.clone()),
+            Check::SecondOperand => FIRST_OPERAND.set(vec![first, value.clone()].into()),
             // `buf_size` is evaluated between the data and `prepended_size`.
             Check::BufferSize => FIRST_OPERAND.set(first),
             _ => {}

@@ -265,9 +265,16 @@ impl Rewriter<'_> {
             );
         }
         let keywords = self.keywords(&call);
+        // A literal replacement or separator grows the result by a constant factor only.
+        let inserts_data =
+            call.arguments.iter().zip(&keywords).any(|(argument, keyword)| {
+                matches!(*keyword, "with" | "separator") && !is_constant_text(&argument.expr)
+            });
         self.call_depth += 1;
         for (argument, keyword) in mem::take(&mut call.arguments).into_iter().zip(&keywords) {
-            let check = self.argument_check(&call.ident, keyword, &keywords);
+            let check = self
+                .argument_check(&call.ident, keyword, &keywords)
+                .or_else(|| insertion_check(&call.ident, keyword).filter(|_| inserts_data));
             call.arguments.push(argument.map(|FunctionArgument { ident, expr }| {
                 let mut expr = self.expr(expr);
                 if let Some(check) = check {
@@ -348,6 +355,22 @@ impl Rewriter<'_> {
             _ => return None,
         })
     }
+}
+
+/// Returns the check for a function that inserts one argument many times into another.
+fn insertion_check(function: &str, keyword: &str) -> Option<Check> {
+    Some(match (function, keyword) {
+        ("replace" | "join", "value") => Check::FirstOperand,
+        ("replace", "with") => Check::SecondOperand,
+        ("replace", "pattern") => Check::ReplacePattern,
+        ("join", "separator") => Check::JoinSeparator,
+        _ => return None,
+    })
+}
+
+fn is_constant_text(expr: &Expr) -> bool {
+    let Expr::Literal(literal) = expr else { return false };
+    !matches!(literal.inner(), Literal::String(template) if !template.0.is_empty() && template.as_literal_string().is_none())
 }
 
 /// Returns whether the syntax alone shows that an expression is a number.

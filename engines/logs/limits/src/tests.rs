@@ -47,6 +47,20 @@ fn nested(open: &str, inner: &str, close: &str, depth: usize) -> String {
 }
 
 #[test]
+fn inserting_an_event_into_itself_is_bounded() {
+    let large = "a".repeat(20_000);
+    for source in [
+        r#"replace!(.m, "a", .m)"#,
+        r#"x = string!(.m); replace(x, r'.', "{{ x }}")"#,
+        r#"join!(split!(.m, "a"), .m)"#,
+    ] {
+        assert_refused(source, large.as_str(), "the limit of");
+        assert_eq!(eval(source, "aa"), Ok("aaaa".into()));
+    }
+    assert_eq!(eval("length(replace!(.m, r'^a', .m))", large), Ok(39_999.into()));
+}
+
+#[test]
 fn deep_input_fails_and_ordinary_input_passes() {
     for (source, open, inner, close) in [
         ("parse_xml!(.m)", "<a>", "", "</a>"),
