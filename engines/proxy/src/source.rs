@@ -74,9 +74,11 @@ impl Source {
         }
     }
 
-    /// What it looks like from outside.
+    /// Returns the file's size and modification time, or `None` while it is missing or empty.
+    ///
+    /// A file is empty in the middle of a save, or after one on a full disk. Loading it would close every listener.
     pub fn stamp(&self) -> Stamp {
-        let meta = std::fs::metadata(self.path()?).ok()?;
+        let meta = std::fs::metadata(self.path()?).ok().filter(|meta| meta.len() > 0)?;
         Some((meta.len(), meta.modified().ok()?))
     }
 
@@ -114,5 +116,19 @@ impl Changes {
             true => "nothing has changed".to_owned(),
             false => parts.join("; "),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_truncated_file_is_not_a_new_version() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let source = Source::File(file.path().to_owned());
+        assert_eq!(source.stamp(), None);
+        std::fs::write(&file, "listeners: []").unwrap();
+        assert_eq!(source.stamp().map(|(size, _)| size), Some(13));
     }
 }

@@ -571,10 +571,20 @@ impl Pane for ProxyPane {
     }
 
     fn upgrade_blocker(&self) -> Option<String> {
+        if !self.handle.state().is_running() {
+            return None;
+        }
         // The next server reads the file again, and has no older configuration to fall back on.
-        let invalid = self.source.read().err().filter(|_| self.handle.state().is_running());
-        let invalid = invalid.map(|error| format!("its configuration no longer loads: {}", error.replace('\n', " ")));
-        invalid.or_else(|| self.session.upgrade_blocker())
+        match self.source.read() {
+            Err(error) => Some(format!(
+                "its configuration no longer loads: {}",
+                error.replace('\n', " ")
+            )),
+            Ok(read) if read.plan.listeners.is_empty() && !self.snapshot().listeners.is_empty() => {
+                Some("its configuration file no longer has a listener".to_owned())
+            }
+            Ok(_) => self.session.upgrade_blocker(),
+        }
     }
 
     fn is_dead(&self) -> bool {
