@@ -46,11 +46,18 @@ fn vim_edits_a_file() {
     t.leader("z");
     t.wait_text("zoomed");
     let columns = || std::fs::read_to_string(house.path().join("columns")).unwrap_or_default();
-    let knows = || {
+    let knows = |attempt| {
+        // A busy vim sometimes drops a SIGWINCH although its terminal has the new size. Only another resize helps then.
+        if attempt > 0 {
+            t.leader("z");
+            t.wait_gone("zoomed");
+            t.leader("z");
+            t.wait_text("zoomed");
+        }
         t.send("\x0f:call writefile([&columns], 'columns')\r");
         t.look_for(|_| columns() == "98\n")
     };
-    assert!((0..8).any(|_| knows()), "it knows {:?}\n{}", columns(), t.text());
+    assert!((0..8).any(knows), "it knows {:?}\n{}", columns(), t.text());
     t.send("\x0f:wq\r");
     is_back(&t);
     let text = std::fs::read_to_string(house.path().join("note.txt")).expect("it was written");

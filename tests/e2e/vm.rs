@@ -64,7 +64,12 @@ fn a_guest_is_spoken_with_crashes_and_lives_again() {
     t.wait_text("triple fault");
     t.wait_mode("NAV");
     t.send("r");
-    t.wait_text("restarted");
+    // The guest clears its serial FIFO while it boots.
+    t.wait("the new prompt", |s| {
+        s.contents()
+            .split_once("restarted")
+            .is_some_and(|(_, after)| after.contains("demo> "))
+    });
     t.wait_mode("RAW");
     t.send("echo again\r");
     t.wait_text("\u{2502}again");
