@@ -94,9 +94,8 @@ impl Shown {
             Place::There(host) => return reach(host, &self.name, self.make, lost),
         };
         let mut connected = dir.connect(&self.name);
-        // Under the first release's holder, a session whose socket file was removed is unreachable between two servers.
         let deadline = Instant::now() + SOON;
-        while lost > 0 && connected.is_err() && Instant::now() < deadline {
+        while lost > 0 && connected.is_err() && Instant::now() < deadline && dir.may_be_restarting() {
             std::thread::sleep(Duration::from_millis(50));
             connected = dir.connect(&self.name);
         }

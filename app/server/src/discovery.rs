@@ -79,6 +79,8 @@ pub(crate) struct Discovered {
     pub(crate) holders: Vec<(String, PathBuf)>,
     /// Engines' control sockets, by directory and name.
     pub(crate) engines: BTreeMap<(String, String), PathBuf>,
+    /// Whether a session's process pins no socket, as in the first release.
+    pub(crate) has_unpinned: bool,
     /// Servers of this user that cannot be inspected, as after `newgrp`.
     opaque_servers: Vec<Pid>,
 }
@@ -116,7 +118,10 @@ impl Discovered {
                 Some(socket) if is_holder => found.holders.push((socket.name, socket.proc_path)),
                 Some(socket) => found.sessions.push((socket.name, socket.proc_path)),
                 // The first release pins nothing.
-                None if is_server || is_holder => found.add_directory(&theirs.runtime_dir),
+                None if is_server || is_holder => {
+                    found.has_unpinned = true;
+                    found.add_directory(&theirs.runtime_dir);
+                }
                 None => {}
             }
             let engines = engines.into_iter().map(|s| ((s.directory, s.name), s.proc_path));

@@ -274,6 +274,15 @@ impl SocketDir {
         Discovered::scan(paths)
     }
 
+    /// Returns whether a missing session may only be between two servers. Under the first release's holder, one whose
+    /// socket file was removed is unreachable for that moment.
+    #[must_use]
+    pub fn may_be_restarting(&self) -> bool {
+        self.paths
+            .as_ref()
+            .is_some_and(|paths| Discovered::scan(paths).has_unpinned)
+    }
+
     /// Links the control sockets of running engines into this directory where their files are missing, and removes
     /// outdated links.
     pub fn link_engines(&self) {
