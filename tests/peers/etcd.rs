@@ -15,15 +15,7 @@ pub(crate) struct Etcd {
 
 /// Whether there is an etcd to test against.
 pub(crate) fn is_there() -> bool {
-    let there = Program::new("etcd")
-        .arg("--version")
-        .stdout(Stdio::null())
-        .status()
-        .is_ok();
-    if !there {
-        println!("skipped: there is no etcd; install Debian's etcd-server and etcd-client");
-    }
-    there
+    qd_test_support::installed("etcd")
 }
 
 /// Ports that were free a moment ago; held together, so that they differ.

@@ -210,7 +210,7 @@ mod tests {
                 .args(["--norc", "-c", &test])
                 .output()
             else {
-                println!("skipped: there is no bash");
+                qd_test_support::skip("bash is not installed");
                 return;
             };
             let said = String::from_utf8_lossy(&answer.stderr).into_owned();

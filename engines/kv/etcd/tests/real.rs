@@ -345,10 +345,10 @@ async fn with_tls_and_users() {
             Err(_) => false,
         }
     };
-    if !ctl(&["user", "add", "root:secret"]) {
-        println!("skipped: there is no etcdctl to make users with");
+    if !qd_test_support::installed("etcdctl") {
         return;
     }
+    assert!(ctl(&["user", "add", "root:secret"]));
     ctl(&["user", "grant-role", "root", "root"]);
     ctl(&["auth", "enable"]);
     let refused = open.put("a", "b", Expect::Absent).await;

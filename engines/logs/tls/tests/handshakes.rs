@@ -315,8 +315,7 @@ fn what_can_not_be_used_is_refused_by_its_option() {
 /// What OpenSSL itself writes.
 #[tokio::test]
 async fn keys_that_openssl_encrypts() {
-    if Command::new("openssl").arg("version").output().is_err() {
-        eprintln!("skipped: openssl is not installed");
+    if !qd_test_support::installed("openssl") {
         return;
     }
     let good = Authority::new("good");

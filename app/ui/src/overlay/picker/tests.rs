@@ -1,4 +1,4 @@
-//! Tests of what a picker does; how it looks is tested in `tests/screens.rs`.
+//! Tests of what a picker does; how it looks is tested in `tests/integration/screens.rs`.
 
 use super::*;
 

@@ -1,0 +1,4 @@
+//! The integration tests of `qd-frame`.
+
+mod economy;
+mod emulators;

@@ -1,0 +1,18 @@
+//! The integration tests of `qd-logs-net`.
+
+#![allow(
+    clippy::expect_used,
+    clippy::panic,
+    clippy::unwrap_used,
+    unreachable_pub,
+    reason = "test code"
+)]
+
+mod arc_scenarios;
+#[path = "../../../tls/tests/certs/mod.rs"]
+mod certs;
+mod common;
+mod docker;
+mod sinks;
+mod sources;
+mod tls;

@@ -1,0 +1,23 @@
+//! The integration tests of `qd-logs`.
+
+#![allow(
+    clippy::expect_used,
+    clippy::panic,
+    clippy::print_stdout,
+    clippy::unwrap_used,
+    unreachable_pub,
+    reason = "test code"
+)]
+
+#[cfg(feature = "components")]
+mod engine;
+#[cfg(feature = "components")]
+mod feedback;
+mod flow;
+#[cfg(feature = "components")]
+mod full_disk;
+mod kit;
+mod reload;
+#[cfg(feature = "components")]
+mod tables;
+mod units;

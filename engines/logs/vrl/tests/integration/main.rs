@@ -1,0 +1,7 @@
+//! The integration tests of `qd-logs-vrl`.
+
+#![allow(clippy::expect_used, clippy::panic, clippy::unwrap_used, reason = "test code")]
+
+mod conformance;
+mod differential;
+mod older;

@@ -1,0 +1,6 @@
+//! The integration tests of `qd-proxy-config`.
+
+#![allow(clippy::expect_used, clippy::panic, clippy::unwrap_used, reason = "test code")]
+
+mod files;
+mod router;
