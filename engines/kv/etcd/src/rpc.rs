@@ -119,9 +119,7 @@ impl Client {
         if let Some(token) = token {
             request.metadata_mut().insert("token", token);
         }
-        let path = PathAndQuery::from_static(path);
-        let answer = grpc.unary(request, path, ProstCodec::<A, B>::default()).await?;
-        Ok(answer.into_inner())
+        qd_kv_wire::unary::send(grpc, path, request).await
     }
 
     /// The token; asks for one when there is none or it is the one that was refused.

@@ -126,12 +126,7 @@ pub async fn call<C: Call>(channel: &Channel, request: C, timeout: Duration) -> 
     let work = async {
         let mut request = Request::new(request);
         request.set_timeout(timeout);
-        let path = PathAndQuery::from_static(C::PATH);
-        let reply = ready(channel)
-            .await?
-            .unary(request, path, ProstCodec::default())
-            .await?;
-        Ok(reply.into_inner())
+        crate::unary::send(ready(channel).await?, C::PATH, request).await
     };
     tokio::time::timeout(timeout, work)
         .await

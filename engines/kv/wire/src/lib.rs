@@ -11,6 +11,7 @@ pub mod dial;
 pub mod metrics;
 pub mod rest;
 pub mod tls;
+pub mod unary;
 
 pub mod fault;
 pub mod kv;

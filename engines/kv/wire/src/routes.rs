@@ -20,11 +20,11 @@ use tonic_prost::ProstCodec;
 
 use crate::Call;
 use crate::call::LARGEST;
+use crate::unary::{BoxFuture, Handler};
 
-type Soon<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 /// What a call that goes both ways says.
 pub type Messages<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
-type Method = Box<dyn Fn(Request<Body>) -> Soon<Response<Body>> + Send + Sync>;
+type Method = Box<dyn Fn(Request<Body>) -> BoxFuture<Response<Body>> + Send + Sync>;
 
 /// What answers which calls, and how often each was made. Clones are the same.
 #[derive(Clone, Default)]
@@ -91,30 +91,6 @@ impl std::fmt::Debug for Routes {
     }
 }
 
-/// A function as tonic wants it.
-#[derive(Clone)]
-struct Unary<F>(F);
-
-impl<C, F, W> Service<tonic::Request<C>> for Unary<F>
-where
-    C: Call,
-    F: Fn(C) -> W,
-    W: Future<Output = Result<C::Reply, Status>> + Send + 'static,
-{
-    type Response = tonic::Response<C::Reply>;
-    type Error = Status;
-    type Future = Soon<Result<Self::Response, Status>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Status>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, request: tonic::Request<C>) -> Self::Future {
-        let work = (self.0)(request.into_inner());
-        Box::pin(async move { work.await.map(tonic::Response::new) })
-    }
-}
-
 #[derive(Clone)]
 struct Both<F>(F);
 
@@ -151,6 +127,10 @@ impl Routes {
         self
     }
 
+    fn with_unary(self, path: &'static str, handler: Handler) -> Self {
+        self.with(path, Box::new(move |request| handler.serve(request)))
+    }
+
     /// With an answer to a call.
     #[must_use]
     pub fn on<C, F, W>(self, f: F) -> Self
@@ -159,11 +139,7 @@ impl Routes {
         F: Fn(C) -> W + Clone + Send + Sync + 'static,
         W: Future<Output = Result<C::Reply, Status>> + Send + 'static,
     {
-        let method: Method = Box::new(move |request| {
-            let service = Unary(f.clone());
-            Box::pin(async move { grpc::<C>().unary(service, request).await })
-        });
-        self.with(C::PATH, method)
+        self.with_unary(C::PATH, Handler::new(f))
     }
 
     /// With an answer to a call that goes both ways.
@@ -243,7 +219,7 @@ impl Routes {
 impl Service<Request<Body>> for Routes {
     type Response = Response<Body>;
     type Error = Infallible;
-    type Future = Soon<Result<Response<Body>, Infallible>>;
+    type Future = BoxFuture<Result<Response<Body>, Infallible>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         Poll::Ready(Ok(()))

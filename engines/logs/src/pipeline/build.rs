@@ -259,7 +259,12 @@ pub(super) async fn load_tables(plan: &Arc<Plan>) -> Result<LoadedTables, Error>
     }
 }
 
-pub(super) async fn start(plan: Plan, options: Options) -> Result<Pipeline, Error> {
+/// Boxed, so that the pipeline's tasks are compiled once, here, and not in each crate that awaits this.
+pub(super) fn start(plan: Plan, options: Options) -> qd_logs_model::BoxFuture<'static, Result<Pipeline, Error>> {
+    Box::pin(build_and_start(plan, options))
+}
+
+async fn build_and_start(plan: Plan, options: Options) -> Result<Pipeline, Error> {
     let core = Arc::new(Core {
         scope: qd_os::handover::scope(),
         graph: RwLock::default(),

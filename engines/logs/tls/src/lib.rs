@@ -23,6 +23,11 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
+/// Makes ring the process's default crypto provider. Libraries that create their own TLS clients panic without one.
+pub fn install_default_provider() {
+    let _already_installed = ring::default_provider().install_default();
+}
+
 /// What a client presents and checks. Without options it checks certificate and name against the system's authorities.
 /// `alpn` lists the protocols that are offered if the options do not.
 ///

@@ -57,12 +57,13 @@ impl Pipeline {
     /// What kept a new component from being made. The pipeline then goes on as it was, unless the error is
     /// [`Error::NotRestored`].
     pub async fn reload(&self, plan: Plan) -> Result<Changes, Error> {
-        let core = self.core.clone();
-        // In a task of its own: whoever loses interest in the answer must not leave it half done.
-        match self.core.runtime.spawn(reload(core, plan)).await {
-            Ok(result) => result,
-            Err(_) => Err(Error::Stopping),
-        }
+        self.spawn_reload(plan).await.unwrap_or(Err(Error::Stopping))
+    }
+
+    /// Reloads in a task of its own, so that a caller who stops waiting does not leave it half done. Not async, so that
+    /// the task is compiled in this crate.
+    fn spawn_reload(&self, plan: Plan) -> tokio::task::JoinHandle<Result<Changes, Error>> {
+        self.core.runtime.spawn(reload(self.core.clone(), plan))
     }
 }
 

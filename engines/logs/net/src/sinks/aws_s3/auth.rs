@@ -109,6 +109,7 @@ impl AwsAuth {
             })?;
             return Ok(Credentials::Fixed(Arc::new(found)));
         }
+        qd_logs_tls::install_default_provider();
         let store = AmazonS3Builder::from_env()
             .with_bucket_name(bucket)
             .with_region(region)
