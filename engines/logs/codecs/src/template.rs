@@ -469,7 +469,7 @@ fn metric_field<'a>(m: &'a Metric, name: &str) -> Option<Cow<'a, str>> {
 /// known. (Vector takes the offset once, when a sink starts.)
 pub fn timezone_offset(name: &str) -> Option<FixedOffset> {
     let now = Utc::now();
-    Some(match TimeZone::parse(name)? {
+    Some(match qd_logs_model::zone::parse(Some(name))? {
         TimeZone::Local => now.with_timezone(&chrono::Local).offset().fix(),
         TimeZone::Named(tz) => now.with_timezone(&tz).offset().fix(),
     })

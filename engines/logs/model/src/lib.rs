@@ -18,6 +18,7 @@ pub mod event;
 pub mod finalize;
 pub mod metric;
 pub mod telemetry;
+pub mod zone;
 
 pub use batch::{Batch, EventKind, Line, Lines, LogBatch, MAX_BATCH_BYTES, MAX_BATCH_EVENTS, Origin, Rows};
 pub use catalog::{Catalog, Entry};

@@ -133,9 +133,7 @@ mod tests {
 
     #[test]
     fn a_zone_with_summer_time_is_kept() {
-        let Ok(zone) = TimeZone::get("Europe/Berlin") else {
-            return;
-        };
+        let zone = TimeZone::get("Europe/Berlin").unwrap();
         let mut resolver = Resolver::new(zone, 0);
         let mut at = |text: &str| qd_core::Timestamp(resolver.resolve(&parse(text.as_bytes()).unwrap().0)).to_string();
         assert_eq!(at("2026-03-29 01:59:59"), "2026-03-29T00:59:59Z");

@@ -104,11 +104,10 @@ fn render(source: &str, diagnostics: DiagnosticList) -> String {
 /// # Errors
 /// A sentence for a name that is neither.
 pub fn timezone(name: Option<&str>) -> Result<TimeZone, String> {
-    match name {
-        None => Ok(TimeZone::default()),
-        Some(n) => TimeZone::parse(n)
-            .ok_or_else(|| format!("unknown time zone `{n}`; give a name of the tz database, or `local`")),
-    }
+    qd_logs_model::zone::parse(name).ok_or_else(|| {
+        let name = name.unwrap_or_default();
+        format!("unknown time zone `{name}`; give a name of the tz database, or `local`")
+    })
 }
 
 impl Program {

@@ -30,11 +30,10 @@ impl Program {
     /// # Errors
     /// The compiler's findings, or an unknown time zone.
     pub(super) fn compile(source: &str, timezone: Option<&str>) -> Result<Program, BuildError> {
-        let zone = match timezone {
-            None => TimeZone::Local,
-            Some(name) => TimeZone::parse(name)
-                .ok_or_else(|| BuildError::of("decoding.vrl.timezone", format!("unknown time zone `{name}`")))?,
-        };
+        let zone = qd_logs_model::zone::parse(timezone).ok_or_else(|| {
+            let name = timezone.unwrap_or_default();
+            BuildError::of("decoding.vrl.timezone", format!("unknown time zone `{name}`"))
+        })?;
         let compiled = qd_logs_limits::compile(source, vrl::stdlib::all(), &Default::default(), &Default::default)
             .map_err(|found| BuildError::of("decoding.vrl.source", found.to_string()))?;
         Ok(Program {
