@@ -114,7 +114,7 @@ struct frame { u64 ip, cs, flags, sp, ss; };
 static struct { u16 lo, sel; u8 ist, type; u16 mid; u32 hi, zero; } __attribute__((packed)) idt[48];
 static irq_fn handlers[16];
 
-static void irq_run(int n) {
+static __attribute__((no_caller_saved_registers)) void irq_run(int n) {
     irq_seen[n]++;
     if (handlers[n]) handlers[n](n);
     if (n >= 8) outb(0xa0, 0x20);

@@ -15,15 +15,13 @@ const FLAGS: &[&str] = &[
     "-Os",
     "-Wall",
     "-Wextra",
-    "-Werror",
+    "-Wno-unused-command-line-argument",
     "-ffreestanding",
     "-fno-stack-protector",
     "-fno-pic",
     "-fno-pie",
     "-fno-asynchronous-unwind-tables",
-    "-fcf-protection=none",
     "-fno-ident",
-    "-fno-tree-loop-distribute-patterns",
     "-mgeneral-regs-only",
     "-mno-red-zone",
     "-nostdlib",
@@ -34,6 +32,9 @@ const FLAGS: &[&str] = &[
     "-Wl,-z,max-page-size=4096",
     "-s",
 ];
+
+/// Passed where the compiler accepts them. clang lacks the second, and old compilers the first.
+const OPTIONAL_FLAGS: &[&str] = &["-fcf-protection=none", "-fno-tree-loop-distribute-patterns"];
 
 /// A guest's name, its source and what it is compiled with.
 const GUESTS: &[(&str, &str, &[&str])] = &[
@@ -52,17 +53,25 @@ fn main() {
     println!("cargo::rerun-if-env-changed=CC");
     println!("cargo::rustc-check-cfg=cfg(guests)");
     let cc = env::var("CC").unwrap_or_else(|_| "cc".to_owned());
-    if env::var("CARGO_CFG_TARGET_ARCH").as_deref() != Ok("x86_64") || !makes_x86_64(&cc, &out) {
+    if env::var("CARGO_CFG_TARGET_ARCH").as_deref() != Ok("x86_64") {
+        return;
+    }
+    if !compiles(&cc, &out, &[]) {
         println!("cargo::warning=no guests are built: `{cc}` makes no code for x86-64");
         return;
     }
+    let optional: Vec<_> = OPTIONAL_FLAGS
+        .iter()
+        .filter(|flag| compiles(&cc, &out, &[flag]))
+        .collect();
     for (name, source, more) in GUESTS {
         let file = [guests.join(source), assets.join(source)]
             .into_iter()
             .find(|p| p.exists());
         let script = assets.join("link.ld");
-        let done = Command::new(&cc)
+        let done = compiler(&cc)
             .args(FLAGS)
+            .args(&optional)
             .args(*more)
             .arg("-I")
             .arg(&assets)
@@ -72,7 +81,11 @@ fn main() {
             .arg(out.join(format!("{name}.elf")))
             .output();
         match done {
-            Ok(o) if o.status.success() => {}
+            Ok(o) if o.status.success() => {
+                for line in String::from_utf8_lossy(&o.stderr).lines() {
+                    println!("cargo::warning={line}");
+                }
+            }
             Ok(o) => {
                 for line in String::from_utf8_lossy(&o.stderr).lines() {
                     println!("cargo::error={line}");
@@ -88,14 +101,24 @@ fn main() {
     println!("cargo::rustc-cfg=guests");
 }
 
-fn makes_x86_64(cc: &str, out: &Path) -> bool {
+/// Returns a command for `cc`, which may have a wrapper and arguments, such as `ccache gcc`.
+fn compiler(cc: &str) -> Command {
+    let mut words = cc.split_whitespace();
+    let mut command = Command::new(words.next().unwrap_or("cc"));
+    command.args(words);
+    command
+}
+
+/// Returns true if `cc` compiles for x86-64 with these flags.
+fn compiles(cc: &str, out: &Path, flags: &[&str]) -> bool {
     let probe = out.join("probe.c");
     let written = std::fs::write(
         &probe,
         "int x86_64[sizeof(long) == 8 ? 1 : -1];\n#ifndef __x86_64__\n#error\n#endif\n",
     );
-    let run = Command::new(cc)
+    let run = compiler(cc)
         .args(["-m64", "-mgeneral-regs-only", "-c"])
+        .args(flags)
         .arg(&probe)
         .arg("-o")
         .arg(out.join("probe.o"))

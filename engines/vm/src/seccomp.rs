@@ -28,6 +28,8 @@ const COMMON: &[libc::c_long] = &[
     libc::SYS_getpid,
     libc::SYS_gettid,
     libc::SYS_tgkill,
+    // musl sends signals to threads with this.
+    libc::SYS_tkill,
     libc::SYS_rt_sigreturn,
     libc::SYS_rt_sigprocmask,
     libc::SYS_rt_sigaction,
@@ -43,6 +45,7 @@ const DEVICES: &[libc::c_long] = &[
     libc::SYS_readv,
     libc::SYS_preadv,
     libc::SYS_pwritev,
+    libc::SYS_pwritev2,
     libc::SYS_lseek,
     libc::SYS_fsync,
     libc::SYS_fdatasync,
