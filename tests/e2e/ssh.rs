@@ -63,3 +63,97 @@ fn the_agent_follows_a_connected_client() {
     second.hang_up();
     wait_agent("first");
 }
+
+/// Adds an `ssh` whose host has no qd. `filter` is a shell command that the data for that host passes through.
+fn without_remote_qd(house: House, filter: &str) -> House {
+    let programs = house.path().join("remote");
+    std::fs::create_dir(&programs).unwrap();
+    for program in [
+        "sh",
+        "bash",
+        "env",
+        "uname",
+        "mkdir",
+        "cat",
+        "chmod",
+        "mv",
+        "rm",
+        "sha256sum",
+    ] {
+        std::os::unix::fs::symlink(format!("/bin/{program}"), programs.join(program)).unwrap();
+    }
+    let run = format!("env PATH={} sh -c \"$command\"", programs.display());
+    let script = format!(
+        "for command; do :; done; echo Good morning\ncase $command in *qd-install*) {filter} {run} ;; *) exec {run} ;; esac"
+    );
+    let ssh = house.script("bin/ssh", &script);
+    let path = format!("{}:{}", ssh.parent().unwrap().display(), std::env::var("PATH").unwrap());
+    house.env("PATH", &path)
+}
+
+fn installed_files(house: &House) -> Vec<std::ffi::OsString> {
+    let entries = std::fs::read_dir(house.path().join("home/.local/bin"))
+        .into_iter()
+        .flatten();
+    entries.map(|entry| entry.unwrap().file_name()).collect()
+}
+
+#[test]
+fn a_host_without_qd_gets_a_copy_only_after_a_yes() {
+    let house = without_remote_qd(House::new(), "");
+    let error = house.fails(&["attach", "-b", "ssh://host/work"], 1);
+    assert!(error.contains("not installed on host: add --install"), "{error}");
+    let mut term = house.term(&["attach", "ssh://host/work"], 200, 24);
+    term.wait_text("[y/N]");
+    term.line("");
+    assert_eq!(term.wait_end(), 1);
+    assert_eq!(installed_files(&house), [""; 0]);
+
+    let term = house.term(&["attach", "ssh://host/work"], 200, 24);
+    term.wait_text("home/.local/bin/qd)? [y/N]");
+    term.line("y");
+    term.wait_prompt();
+    assert_eq!(installed_files(&house), ["qd"]);
+    let copy = std::fs::read(house.path().join("home/.local/bin/qd")).unwrap();
+    assert!(copy == std::fs::read(qd()).unwrap());
+    house.ok(&["attach", "-b", "ssh://host/second"]);
+    assert_eq!(house.ok(&["ls", "-q"]), "second\nwork\n");
+}
+
+#[test]
+fn a_copy_that_cannot_work_is_not_installed() {
+    let install = |house: &House, file: &str, cause: &str| {
+        let error = house.fails(&["attach", "-b", "--install-from", file, "ssh://host"], 1);
+        assert!(
+            error.contains("cannot install qd on host") && error.contains(cause),
+            "{error}"
+        );
+        assert_eq!(installed_files(house), [""; 0]);
+    };
+    // The link breaks after the first kilobyte.
+    install(
+        &without_remote_qd(House::new(), "dd bs=1 count=1000 status=none |"),
+        qd(),
+        "checksum",
+    );
+
+    let house = without_remote_qd(House::new(), "");
+    let mut header = std::fs::read("/bin/false").unwrap();
+    install(&house, "/bin/false", "does not run there");
+    header[18] = if cfg!(target_arch = "x86_64") { 183 } else { 62 };
+    std::fs::write(house.path().join("foreign"), header).unwrap();
+    install(&house, "foreign", &format!("the host is {}", std::env::consts::ARCH));
+    install(&house, "shell", "not a Linux executable");
+    install(&house, "missing", "cannot read missing");
+}
+
+#[test]
+fn an_existing_file_and_a_named_program_are_left_alone() {
+    let house = without_remote_qd(House::new(), "");
+    let error = house.fails(&["attach", "-b", "--remote-qd", "/no/qd", "ssh://host"], 1);
+    assert!(error.contains("/no/qd was not found on host"), "{error}");
+    let file = house.file("home/.local/bin/qd", "notes");
+    let error = house.fails(&["attach", "-b", "--install", "ssh://host"], 1);
+    assert!(error.contains("already exists"), "{error}");
+    assert_eq!(std::fs::read_to_string(file).unwrap(), "notes");
+}

@@ -14,7 +14,7 @@ use crate::{
     Failure,
     cli::{AttachArgs, Cli, KillArgs, LsArgs, RunArgs, ServerArgs},
     complain, need_terminal, print,
-    remote::Host,
+    remote::{Host, Installer},
     serve,
     show::{Place, Shown},
 };
@@ -92,8 +92,14 @@ pub(crate) fn open(cli: &Cli) -> Result<(), Failure> {
 
 /// `qd attach`.
 pub(crate) fn attach(cli: &Cli, a: &AttachArgs) -> Result<(), Failure> {
-    if let Some((host, session)) = a.name.as_ref().and_then(|n| Host::parse(n, &a.remote_qd, cli)) {
+    if let Some((mut host, session)) = a.name.as_ref().and_then(|n| Host::parse(n, &a.remote_qd, cli)) {
+        host.offer_install(Installer::from_args(a));
         return attach_there(cli, a, host, session, AttachMode::Interactive);
+    }
+    if a.install || a.install_from.is_some() {
+        return Err(Failure::usage(
+            "--install and --install-from need a session on another host: ssh://user@host",
+        ));
     }
     let dir = sockets()?;
     let name = match a.name.clone().or_else(|| cli.session.clone()) {
@@ -141,7 +147,7 @@ fn make_of(a: &AttachArgs) -> Make {
 fn attach_there(
     cli: &Cli,
     a: &AttachArgs,
-    host: Host,
+    mut host: Host,
     session: Option<String>,
     mode: AttachMode,
 ) -> Result<(), Failure> {
@@ -242,7 +248,6 @@ pub(crate) fn session_of(cli: &Cli, dir: &SocketDir) -> Result<String, Failure> 
 }
 
 /// Makes a session in the background unless it is there.
-#[cfg(feature = "logs")]
 pub(crate) fn ensure(cli: &Cli, name: &str) -> Result<(), Failure> {
     qd_server::check_name(name).map_err(|e| Failure::usage(e.to_string()))?;
     let dir = sockets()?;

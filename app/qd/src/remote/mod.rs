@@ -1,6 +1,8 @@
 //! Sessions on other hosts: the system's ssh runs `qd bridge` there, which joins its standard input and output to the
 //! session's socket. Keys, agents, jump hosts and passwords are ssh's business.
 
+mod install;
+
 use std::{
     io::{Read, Write},
     net::Shutdown,
@@ -17,6 +19,8 @@ use rustix::{
     net::{RecvFlags, recv},
 };
 
+pub(crate) use install::Installer;
+
 use crate::{
     Failure,
     cli::{BridgeArgs, Cli, ServerArgs},
@@ -25,6 +29,13 @@ use crate::{
 
 /// What the bridge ends with when there is no such session.
 const MISSING: u8 = 3;
+/// A shell's exit status for a command that is not found.
+const NOT_FOUND: i32 = 127;
+/// The default of `--remote-qd`.
+const DEFAULT_PROGRAM: &str = "qd";
+/// Runs the default program. The PATH of a remote command rarely includes the directory that [`Installer`] copies to.
+const FIND_PROGRAM: &str =
+    r#"command -v qd >/dev/null || PATH=$PATH:$HOME/.local/bin; command -v qd >/dev/null || exit 127; exec qd "$@""#;
 const SCHEME: &str = "ssh://";
 /// Carries `--config` to the other host. Unlike the flag, it is ignored where the file does not exist.
 pub(crate) const CONFIG_VARIABLE: &str = "QD_FORWARDED_CONFIG";
@@ -45,6 +56,10 @@ pub(crate) struct Host {
     address: String,
     /// The remote shell command, up to qd's subcommand.
     command: String,
+    /// `--remote-qd`.
+    program: String,
+    /// Used at most once, and only before the first successful connection.
+    installer: Option<Installer>,
     child: Option<Child>,
 }
 
@@ -56,9 +71,24 @@ impl Host {
         let host = Self {
             address: format!("{SCHEME}{host}"),
             command: remote_command(program, cli),
+            program: program.to_owned(),
+            installer: None,
             child: None,
         };
         Some((host, Some(session.to_owned()).filter(|s| !s.is_empty())))
+    }
+
+    /// Lets the first connection install qd if the host has none, unless `--remote-qd` names a program.
+    pub(crate) fn offer_install(&mut self, installer: Installer) {
+        self.installer = Some(installer).filter(|_| self.program == DEFAULT_PROGRAM);
+    }
+
+    /// Handles a program that was not found. Returns `Ok` when it has been installed.
+    fn install(&mut self) -> Result<(), String> {
+        let Some(installer) = self.installer.take() else {
+            return Err(format!("{} was not found on {}", self.program, self.name()));
+        };
+        installer.run(self.name(), self.ssh_to_host(&["-C"]))
     }
 
     /// What to call it.
@@ -86,6 +116,7 @@ impl Host {
         // The greeting comes when ssh is through with its questions.
         match skip_preamble(&ours, &mut std::io::stderr()) {
             Ok(true) => {
+                self.installer = None;
                 self.child = Some(child);
                 return Ok(ours);
             }
@@ -96,6 +127,11 @@ impl Host {
             Ok(false) | Err(_) => {}
         }
         let status = child.wait().ok().and_then(|s| s.code());
+        if status == Some(NOT_FOUND) {
+            self.install().map_err(Lost::Session)?;
+            // A host that had no qd has no session to attach to.
+            return self.connect(session, if make == Make::No { Make::New } else { make });
+        }
         // The other end has said why on standard error.
         let why = format!("{} on {} was not reached", session, self.name());
         Err(match status {
@@ -105,24 +141,30 @@ impl Host {
     }
 
     /// Starts a session there without attaching.
-    pub(crate) fn create_background(&self, session: &str, make: Make) -> Result<(), Failure> {
+    pub(crate) fn create_background(&mut self, session: &str, make: Make) -> Result<(), Failure> {
         let restore = if make == Make::Past { " --restore" } else { "" };
         let mut ssh = self.ssh(&format!("attach --create-background{restore}"), session);
         match ssh.stdin(Stdio::null()).status() {
             Ok(status) if status.success() => Ok(()),
+            Ok(status) if status.code() == Some(NOT_FOUND) => {
+                self.install().map_err(Failure::failed)?;
+                self.create_background(session, make)
+            }
             Ok(_) => Err(Failure::failed(format!("cannot start {session} on {}", self.name()))),
             Err(e) => Err(Failure::failed(format!("cannot start ssh: {e}"))),
         }
     }
 
-    fn ssh(&self, subcommand: &str, session: &str) -> Command {
+    fn ssh_to_host(&self, options: &[&str]) -> Command {
         let mut ssh = Command::new("ssh");
-        ssh.args(["-T", "-e", "none"]);
+        ssh.args(["-T", "-e", "none", "-o", "ConnectTimeout=15"]);
+        ssh.args(options).args(["--", &self.address]);
+        ssh
+    }
+
+    fn ssh(&self, subcommand: &str, session: &str) -> Command {
         // Detects a link that is cut silently.
-        for option in ["ServerAliveInterval=3", "ServerAliveCountMax=3", "ConnectTimeout=15"] {
-            ssh.args(["-o", option]);
-        }
-        ssh.args(["--", &self.address]);
+        let mut ssh = self.ssh_to_host(&["-o", "ServerAliveInterval=3", "-o", "ServerAliveCountMax=3"]);
         ssh.arg(format!("{} {subcommand} {}", self.command, shell_quote(session)));
         ssh
     }
@@ -147,7 +189,11 @@ fn remote_command(program: &str, cli: &Cli) -> String {
     if let Some(config) = cli.config.as_ref().and_then(|file| std::path::absolute(file).ok()) {
         command += &format!(" env {CONFIG_VARIABLE}={}", shell_quote(&config.to_string_lossy()));
     }
-    command += &format!(" {program}");
+    if program == DEFAULT_PROGRAM {
+        command += &format!(" sh -c {} qd", shell_quote(FIND_PROGRAM));
+    } else {
+        command += &format!(" {program}");
+    }
     if let Some(layout) = &cli.layout {
         command += &format!(" --layout {}", shell_quote(layout));
     }

@@ -1,0 +1,36 @@
+"""A command in a private tmux server, and the check that it shows the default layout."""
+
+import os
+import platform
+import subprocess
+from pathlib import Path
+
+from session import Session
+
+
+def start(directory: Path, command: str) -> Session:
+    """Runs a shell command in a 120x40 terminal. The caller ends it with `tmux("kill-server")`."""
+    terminal = Session()
+    terminal.socket = str(directory / f"tmux-{terminal.name}")
+    terminal.tmux("-f", os.devnull, "new", "-d", "-x", "120", "-y", "40", f"{command}; echo exit status $?; sleep 600")
+    return terminal
+
+
+def check_default_layout(terminal: Session) -> None:
+    """Uses each tab once: a shell command, a proxied request, an elected leader, and the guest's prompt where KVM works."""
+    terminal.wait("1 console.*2 traffic.*3 cluster")
+    terminal.type("echo $((6 * 7)) typed")
+    terminal.wait("42 typed")
+    terminal.keys("C-Space", "2")
+    terminal.wait(r"GET.*/metrics.*200|200.*GET.*/metrics")
+    terminal.keys("C-Space", "3")
+    terminal.wait("leader")
+    if platform.machine() == "x86_64":
+        terminal.keys("C-Space", "4")
+        terminal.wait("demo> " if os.access("/dev/kvm", os.W_OK) else "/dev/kvm")
+    terminal.keys("C-Space", "1")
+    terminal.wait("42 typed")
+
+
+def shell(command: str, **options) -> str:
+    return subprocess.run(command, shell=True, check=True, stdout=subprocess.PIPE, text=True, **options).stdout
