@@ -5,16 +5,31 @@ use std::{
     process::Command,
 };
 
-fn graph() -> BTreeMap<String, BTreeSet<String>> {
+fn cargo(args: &[&str]) -> String {
     let out = Command::new(env!("CARGO"))
-        .args(["metadata", "--format-version", "1", "--offline", "--locked"])
-        // A build downloads only this platform's crates.
-        .args(["--filter-platform", "host-tuple"])
+        .args(args)
+        .args(["--offline", "--locked"])
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."))
         .output()
         .expect("cargo runs");
     assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
-    let meta: serde_json::Value = serde_json::from_slice(&out.stdout).expect("JSON");
+    String::from_utf8(out.stdout).expect("text")
+}
+
+fn metadata() -> serde_json::Value {
+    // A build downloads only this platform's crates.
+    serde_json::from_str(&cargo(&[
+        "metadata",
+        "--format-version",
+        "1",
+        "--filter-platform",
+        "host-tuple",
+    ]))
+    .expect("JSON")
+}
+
+fn graph() -> BTreeMap<String, BTreeSet<String>> {
+    let meta = metadata();
     let name_of: BTreeMap<&str, &str> = meta["packages"]
         .as_array()
         .expect("packages")
@@ -267,4 +282,40 @@ fn every_crate_takes_the_workspace_lints() {
         }
     }
     assert!(seen >= 20);
+}
+
+#[test]
+fn a_feature_brings_only_its_own_engine() {
+    let engines = [
+        ("kv", "qd-kv-model"),
+        ("logs", "qd-logs-model"),
+        ("proxy", "qd-proxy"),
+        ("search", "qd-search-index"),
+        ("vm", "qd-vm-model"),
+    ];
+    for feature in engines.iter().map(|(feature, _)| *feature).chain([""]) {
+        let tree = cargo(&[
+            "tree",
+            "--edges=normal",
+            "--prefix=none",
+            "--no-default-features",
+            "--features",
+            feature,
+        ]);
+        for (engine, package) in engines {
+            let is_built = tree.lines().any(|line| line.split(' ').next() == Some(package));
+            assert_eq!(is_built, engine == feature, "{package} with the features `{feature}`");
+        }
+    }
+}
+
+#[test]
+fn a_crate_has_at_most_one_integration_test_binary() {
+    let meta = metadata();
+    let packages = meta["packages"].as_array().expect("packages");
+    for package in packages.iter().filter(|package| package["source"].is_null()) {
+        let targets = package["targets"].as_array().expect("targets");
+        let tests = targets.iter().filter(|target| target["kind"][0] == "test");
+        assert!(tests.count() <= 1, "{}", package["name"]);
+    }
 }

@@ -56,6 +56,10 @@ fn an_upgrade_that_would_lose_a_guest_is_refused_unless_forced() {
         "{refusal}"
     );
 
+    let smaller = house.script("smaller", "echo 1 no-kv no-vm");
+    let refusal = house.fails(&["upgrade", "--exe", smaller.to_str().unwrap()], 1);
+    assert!(refusal.contains("has no vm engine"), "{refusal}");
+
     let drive = house.file("drive", &"x".repeat(4096));
     let update = serde_json::json!({ "drive_id": "scratch", "path_on_host": drive });
     house.ok(&["vm", "api", "patch", "/drives/scratch", &update.to_string()]);

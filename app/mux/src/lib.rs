@@ -18,6 +18,7 @@ mod mode;
 mod model;
 mod parse;
 mod place;
+mod prune;
 mod registry;
 mod sessions;
 mod spec;

@@ -16,6 +16,51 @@ pub(crate) fn file_argument(path: &str) -> String {
     format!("{prefix}{path}")
 }
 
+/// Returns the command that opens a file at a line and column, in the syntax of the given editor.
+fn editor_command(editor: &str, path: &str, line: u64, column: u64) -> Vec<String> {
+    let mut argv: Vec<String> = editor.split_whitespace().map(str::to_owned).collect();
+    let name = argv
+        .first()
+        .and_then(|p| p.rsplit('/').next())
+        .unwrap_or_default()
+        .to_owned();
+    let path = &file_argument(path);
+    match name.as_str() {
+        "vi" | "vim" | "nvim" | "view" | "gvim" => {
+            argv.push(format!("+call cursor({line},{column})"));
+            argv.push(path.to_owned());
+        }
+        "hx" | "helix" | "subl" | "zed" => argv.push(format!("{path}:{line}:{column}")),
+        "code" | "codium" => {
+            argv.push("--goto".to_owned());
+            argv.push(format!("{path}:{line}:{column}"));
+        }
+        "nano" | "micro" => {
+            argv.push(format!("+{line},{column}"));
+            argv.push(path.to_owned());
+        }
+        "emacs" | "emacsclient" | "kak" => {
+            argv.push(format!("+{line}:{column}"));
+            argv.push(path.to_owned());
+        }
+        _ => {
+            argv.push(format!("+{line}"));
+            argv.push(path.to_owned());
+        }
+    }
+    argv
+}
+
+/// Returns the command that opens a file in the user's editor. Lines and columns start at 1.
+#[must_use]
+pub fn editor_at(path: &str, line: u64, column: u64) -> Vec<String> {
+    let editor = ["VISUAL", "EDITOR"]
+        .iter()
+        .find_map(|v| std::env::var(v).ok().filter(|e| !e.trim().is_empty()))
+        .unwrap_or_else(|| "vi".to_owned());
+    editor_command(&editor, path, line, column)
+}
+
 /// A text that is in an editor. The file goes with this.
 #[derive(Debug)]
 pub(crate) struct Editor {
@@ -50,7 +95,7 @@ impl Editor {
             "sh".to_owned(),
             dir.path().join("done").display().to_string(),
         ];
-        argv.extend(crate::search::editor_at(&file.display().to_string(), 1, 1));
+        argv.extend(editor_at(&file.display().to_string(), 1, 1));
         let spec = PaneSpec {
             on_exit: OnExit::Close,
             ..PaneSpec::command(argv)
@@ -99,5 +144,22 @@ mod tests {
         let (editor, _) = Editor::open("value", b"text".to_vec()).unwrap();
         let mode = |name| editor.dir.path().join(name).metadata().unwrap().mode() & 0o777;
         assert_eq!((mode("."), mode("value")), (0o700, 0o600));
+    }
+
+    #[test]
+    fn each_editor_is_told_the_place_in_its_own_way() {
+        let c = |e: &str| editor_command(e, "/a b", 7, 3).join("|");
+        assert_eq!(c("vim -p"), "vim|-p|+call cursor(7,3)|/a b");
+        assert_eq!(c("/usr/bin/hx"), "/usr/bin/hx|/a b:7:3");
+        assert_eq!(c("nano"), "nano|+7,3|/a b");
+        assert_eq!(c("emacsclient -t"), "emacsclient|-t|+7:3|/a b");
+        assert_eq!(c("code -w"), "code|-w|--goto|/a b:7:3");
+        assert_eq!(c("ed"), "ed|+7|/a b");
+    }
+
+    #[test]
+    fn a_file_name_is_never_an_option_or_a_command() {
+        assert_eq!(editor_command("ed", "+!date", 1, 1), ["ed", "+1", "./+!date"]);
+        assert_eq!(editor_command("hx", "-c.rs", 1, 1), ["hx", "./-c.rs:1:1"]);
     }
 }

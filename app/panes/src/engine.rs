@@ -17,11 +17,10 @@ use qd_core::{
 };
 use qd_frame::Frame;
 use qd_mux::{Action, PaneSpec};
-use qd_search_live::Source;
 use qd_tty::{Cell, InputEvent, Key, KeyKind, Rect, Size};
 use qd_ui::{Look, Role};
 
-use crate::{Cursor, Focus, Pane, PaneEvent, Refused, SearchPane};
+use crate::{Cursor, Focus, Pane, PaneEvent, Refused};
 
 /// Makes a pane of one kind.
 type Make = Box<dyn Fn(&Engines, Wake, &PaneSpec, Size, &Arc<Outlet>) -> Result<Box<dyn Pane>, Refused>>;
@@ -134,37 +133,50 @@ impl Factories {
                 ("a log pipeline: its components, its wiring, the events in it", make),
             );
         }
-        let make: Make = Box::new(|engines, wake, spec, _, outlet| {
-            let pane = crate::kv::KvPane::open(&engines.supervisor, engines.surroundings.state.as_deref(), wake, spec)?;
-            engines.announce(pane.handle(), outlet, Some(pane.inlet()));
-            Ok(Box::new(pane))
-        });
-        kinds.insert("kv", ("a replicated store: its nodes, regions, keys", make));
-        let make: Make = Box::new(|engines, wake, spec, _, outlet| {
-            let around = crate::proxy::Around {
-                runtime: engines.runtime.handle(),
-                supervisor: &engines.supervisor,
-                dir: engines.surroundings.sockets.as_ref().map(|d| d.join("proxy")),
-                console: engines.surroundings.console.clone(),
-            };
-            let pane = crate::proxy::ProxyPane::open(&around, wake, spec)?;
-            engines.announce(pane.handle(), outlet, Some(pane.inlet()));
-            Ok(Box::new(pane))
-        });
-        kinds.insert("proxy", ("a proxy: its flows, routes, endpoints, connections", make));
-        let make: Make = Box::new(|engines, wake, spec, size, outlet| {
-            let pane = crate::search::SearchPane::open(&engines.supervisor, wake, spec, size)?;
-            engines.announce(pane.handle(), outlet, None);
-            Ok(Box::new(pane))
-        });
-        kinds.insert("search", ("text in files, found as you type, and replaced", make));
-        let make: Make = Box::new(|engines, wake, spec, size, outlet| {
-            let dir = engines.surroundings.sockets.clone();
-            let pane = crate::vm::VmPane::open(&engines.supervisor, dir, wake, spec, size)?;
-            engines.announce(pane.handle(), outlet, None);
-            Ok(Box::new(pane))
-        });
-        kinds.insert("vm", ("a microVM: its console, its numbers, pause and restart", make));
+        #[cfg(feature = "kv")]
+        {
+            let make: Make = Box::new(|engines, wake, spec, _, outlet| {
+                let pane =
+                    crate::kv::KvPane::open(&engines.supervisor, engines.surroundings.state.as_deref(), wake, spec)?;
+                engines.announce(pane.handle(), outlet, Some(pane.inlet()));
+                Ok(Box::new(pane))
+            });
+            kinds.insert("kv", ("a replicated store: its nodes, regions, keys", make));
+        }
+        #[cfg(feature = "proxy")]
+        {
+            let make: Make = Box::new(|engines, wake, spec, _, outlet| {
+                let around = crate::proxy::Around {
+                    runtime: engines.runtime.handle(),
+                    supervisor: &engines.supervisor,
+                    dir: engines.surroundings.sockets.as_ref().map(|d| d.join("proxy")),
+                    console: engines.surroundings.console.clone(),
+                };
+                let pane = crate::proxy::ProxyPane::open(&around, wake, spec)?;
+                engines.announce(pane.handle(), outlet, Some(pane.inlet()));
+                Ok(Box::new(pane))
+            });
+            kinds.insert("proxy", ("a proxy: its flows, routes, endpoints, connections", make));
+        }
+        #[cfg(feature = "search")]
+        {
+            let make: Make = Box::new(|engines, wake, spec, size, outlet| {
+                let pane = crate::search::SearchPane::open(&engines.supervisor, wake, spec, size)?;
+                engines.announce(pane.handle(), outlet, None);
+                Ok(Box::new(pane))
+            });
+            kinds.insert("search", ("text in files, found as you type, and replaced", make));
+        }
+        #[cfg(all(feature = "vm", target_arch = "x86_64"))]
+        {
+            let make: Make = Box::new(|engines, wake, spec, size, outlet| {
+                let dir = engines.surroundings.sockets.clone();
+                let pane = crate::vm::VmPane::open(&engines.supervisor, dir, wake, spec, size)?;
+                engines.announce(pane.handle(), outlet, None);
+                Ok(Box::new(pane))
+            });
+            kinds.insert("vm", ("a microVM: its console, its numbers, pause and restart", make));
+        }
         if tests == TestKinds::Offered {
             let make: Make = Box::new(|engines, wake, spec, size, outlet| {
                 let source = SourceId::new(spec.name.as_deref().unwrap_or("test"));
@@ -229,6 +241,9 @@ impl Factories {
     /// # Errors
     /// When there is no such kind, or its engine cannot be started.
     pub fn make(&self, spec: &PaneSpec, size: Size, outlet: &Arc<Outlet>) -> Result<Box<dyn Pane>, Refused> {
+        if let Some(error) = crate::missing_engine_error(&spec.kind) {
+            return Err(Refused(error));
+        }
         let Some((_, make)) = self.kinds.get(spec.kind.as_str()) else {
             let known: Vec<String> = self.kinds().into_iter().map(|(k, _)| k).collect();
             return Err(Refused(format!(
@@ -244,9 +259,14 @@ impl Factories {
     ///
     /// # Errors
     /// When its engine cannot be started.
-    pub fn search_everything(&self, sources: Vec<Arc<dyn Source>>, root: PathBuf) -> Result<SearchPane, Refused> {
+    #[cfg(feature = "search")]
+    pub fn search_everything(
+        &self,
+        sources: Vec<Arc<dyn qd_search_live::Source>>,
+        root: PathBuf,
+    ) -> Result<crate::SearchPane, Refused> {
         let wake = Arc::clone(&self.wake);
-        SearchPane::everything(&self.engines()?.supervisor, wake, sources, root)
+        crate::SearchPane::everything(&self.engines()?.supervisor, wake, sources, root)
     }
 
     fn engines(&self) -> Result<&Engines, Refused> {
@@ -287,11 +307,9 @@ impl Factories {
             return done;
         };
         let mut handles = engines.supervisor.handles();
-        handles.retain(|handle| handle.kind() != qd_vm_host::VmEngine::KIND);
+        handles.retain(|handle| handle.kind() != "vm");
         // Proxies first: their requests may need the other engines, which also receive their records.
-        let (proxies, others): (Vec<_>, Vec<_>) = handles
-            .into_iter()
-            .partition(|h| h.kind() == qd_proxy::ProxyEngine::KIND);
+        let (proxies, others): (Vec<_>, Vec<_>) = handles.into_iter().partition(|h| h.kind() == "proxy");
         engines.runtime.spawn(async move {
             for group in [proxies, others] {
                 for stopped in Vec::from_iter(group.iter().map(|handle| handle.shutdown(deadline))) {

@@ -1,51 +1,112 @@
 //! One module a pane kind: what a pane shows and what it answers. A pane is a screen with no logic of its own: the work
 //! is done by an engine, and the place on the screen, the keymap and the modes belong to the multiplexer.
 
+#![cfg_attr(
+    not(all(
+        feature = "kv",
+        feature = "logs",
+        feature = "proxy",
+        feature = "search",
+        feature = "vm",
+        target_arch = "x86_64"
+    )),
+    allow(
+        dead_code,
+        unused_imports,
+        reason = "shared helpers are unused when the panes that call them are left out"
+    )
+)]
+
 mod access;
 mod copy;
 mod editor;
 mod engine;
+#[cfg(feature = "kv")]
 mod kv;
 #[cfg(feature = "logs")]
 mod logs;
 pub mod moment;
-#[cfg(feature = "logs")]
 mod paths;
+#[cfg(feature = "logs")]
 mod pipeline;
+#[cfg(feature = "proxy")]
 mod proxy;
 mod scratch;
 mod screen;
+#[cfg(feature = "search")]
 mod search;
 mod sheet;
 mod state;
 mod still;
 mod terminal;
 mod timeline;
-#[cfg(all(test, feature = "logs"))]
+#[cfg(test)]
 mod verbs;
+#[cfg(all(feature = "vm", target_arch = "x86_64"))]
 mod vm;
 
 use std::{
     os::fd::BorrowedFd,
     path::PathBuf,
-    sync::Arc,
     time::{Duration, Instant},
 };
 
 use qd_core::{Record, Timestamp};
 use qd_frame::Frame;
 use qd_mux::{Action, Mode, PaneId};
+#[cfg(feature = "search")]
 use qd_search_live::Source;
 use qd_tty::{CursorShape, InputEvent, Rect, Size};
 use qd_ui::Look;
 
 pub use copy::copied_words;
+pub use editor::editor_at;
 pub use engine::{Console, Factories, IdlePane, Page, Surroundings, TestKinds, panic_message, put_wrapped};
 pub use screen::Screen;
-pub use search::{SearchPane, editor_at};
+#[cfg(feature = "search")]
+pub use search::SearchPane;
 pub use still::Still;
 pub use terminal::{CopyOnSelect, Keeper, SearchDirection, TerminalOptions, TerminalPane, process_cwd};
 pub use timeline::{Recording, Request as TimelineRequest, Timeline};
+
+/// The engines that this build leaves out, by the names of their cargo features.
+#[must_use]
+pub fn missing_engines() -> Vec<&'static str> {
+    let engines = [
+        ("kv", cfg!(feature = "kv")),
+        ("logs", cfg!(feature = "logs")),
+        ("proxy", cfg!(feature = "proxy")),
+        ("search", cfg!(feature = "search")),
+        ("vm", cfg!(all(feature = "vm", target_arch = "x86_64"))),
+    ];
+    engines
+        .into_iter()
+        .filter(|(_, is_built)| !is_built)
+        .map(|(name, _)| name)
+        .collect()
+}
+
+/// Returns the engine that runs panes of `kind`. Most kinds are named after their engine.
+#[must_use]
+pub fn engine_of(kind: &str) -> &str {
+    if kind == "pipeline" { "logs" } else { kind }
+}
+
+/// Returns why a pane kind or command cannot be used, if this build leaves its engine out.
+#[must_use]
+pub fn missing_engine_error(kind: &str) -> Option<String> {
+    let engine = missing_engines()
+        .into_iter()
+        .find(|engine| *engine == engine_of(kind))?;
+    Some(if engine == "vm" && !cfg!(target_arch = "x86_64") {
+        format!(
+            "microVMs are unsupported on {}: they need x86-64",
+            std::env::consts::ARCH
+        )
+    } else {
+        format!("this build of qd has no {engine} engine: build it with `--features {engine}`")
+    })
+}
 
 /// What a pane asks of the session.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -173,7 +234,8 @@ pub trait Pane {
 
     /// What of it can be searched, as it is now. The ids of its haystacks begin with the pane's number and that of the part,
     /// four bytes each.
-    fn source(&mut self, _id: PaneId, _title: &str) -> Option<Arc<dyn Source>> {
+    #[cfg(feature = "search")]
+    fn source(&mut self, _id: PaneId, _title: &str) -> Option<std::sync::Arc<dyn Source>> {
         None
     }
 

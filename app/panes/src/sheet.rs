@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use qd_frame::{Frame, Style};
-use qd_proxy_content::escape;
+use qd_os::text::escape_line;
 use qd_tty::{Attrs, Cell, Rect};
 use qd_ui::{Look, Role, fit};
 use unicode_width::UnicodeWidthStr;
@@ -85,7 +85,7 @@ impl Fitted {
     fn put_one(&self, frame: &mut Frame, look: &Look, at: (u16, u16, u16), c: &Column, text: &str, style: Style) {
         let (x, y, w) = at;
         let room = w.saturating_sub(1);
-        let text = escape(text);
+        let text = escape_line(text);
         let text = fit(&text, usize::from(room), look.marks().ellipsis);
         let wide = u16::try_from(text.width()).unwrap_or(room).min(room);
         let from = if c.right { x + room - wide } else { x };

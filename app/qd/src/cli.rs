@@ -93,8 +93,10 @@ pub(crate) enum Command {
     /// `qd proxy --listen 127.0.0.1:8080 --to 127.0.0.1:3000` is a whole proxy. In a session's terminal it opens in a pane;
     /// elsewhere, and with --headless, it runs until SIGTERM or SIGINT, prints a line for each request when standard output
     /// is a terminal, and reads its configuration again on SIGHUP.
+    #[cfg(feature = "proxy")]
     Proxy(Box<crate::proxy::ProxyArgs>),
     /// Run a replicated store that TiKV's clients speak to, and use, operate and measure one.
+    #[cfg(feature = "kv")]
     #[command(subcommand)]
     Kv(crate::kv::KvCommand),
     /// Search files for a pattern; the flags are ripgrep's, `qd search --help` has them.
@@ -123,6 +125,7 @@ pub(crate) enum Command {
     ///
     /// `qd vm demo` boots a guest that needs no files. Under the name `firecracker` (a link to this program) it takes
     /// Firecracker's flags.
+    #[cfg(all(feature = "vm", target_arch = "x86_64"))]
     #[command(subcommand)]
     Vm(crate::vm::VmCommand),
     /// Check or print the configuration, completions and the man page.
@@ -158,9 +161,15 @@ pub(crate) struct AttachArgs {
     /// Make it as it was, though it was ended on purpose.
     #[arg(short, long)]
     pub(crate) restore: bool,
-    /// The program on the other host.
+    /// The program on the other host. The default is looked for on its PATH, then in ~/.local/bin.
     #[arg(long, value_name = "PROGRAM", default_value = "qd")]
     pub(crate) remote_qd: String,
+    /// If the other host has no qd, copy this binary to its ~/.local/bin without asking.
+    #[arg(long, conflicts_with = "remote_qd")]
+    pub(crate) install: bool,
+    /// Like --install, but copy FILE, such as a build for another architecture.
+    #[arg(long, value_name = "FILE", conflicts_with = "remote_qd")]
+    pub(crate) install_from: Option<PathBuf>,
 }
 
 /// `qd ls`.

@@ -95,6 +95,11 @@ fn logs() -> Finding {
     }
 }
 
+#[cfg(all(feature = "vm", target_arch = "x86_64"))]
+fn kvm() -> Finding {
+    qd_vm_host::vm::host().map_or_else(|e| Warning(e.to_string()), |_| Well("machines can run".to_owned()))
+}
+
 fn logout() -> Finding {
     match qd_server::logind::login_warning() {
         Some(warning) => Warning(warning.to_owned()),
@@ -158,10 +163,8 @@ pub(crate) fn run(cli: &Cli) -> Result<(), Failure> {
         ),
         ("files", files),
         ("logs", logs()),
-        (
-            "kvm",
-            qd_vm_host::vm::host().map_or_else(|e| Warning(e.to_string()), |_| Well("machines can run".to_owned())),
-        ),
+        #[cfg(all(feature = "vm", target_arch = "x86_64"))]
+        ("kvm", kvm()),
         ("logout", logout()),
     ];
     for (what, finding) in &findings {

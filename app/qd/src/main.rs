@@ -1,14 +1,31 @@
 //! Quarterdeck's binary: the command line and the wiring, nothing else.
 
+#![cfg_attr(
+    not(all(
+        feature = "kv",
+        feature = "logs",
+        feature = "proxy",
+        feature = "search",
+        feature = "vm",
+        target_arch = "x86_64"
+    )),
+    allow(
+        dead_code,
+        reason = "shared helpers are unused when the commands that call them are left out"
+    )
+)]
+
 mod cli;
 mod connect;
 mod doctor;
 mod filter;
+#[cfg(feature = "kv")]
 mod kv;
 mod listen;
 #[cfg(feature = "logs")]
 mod logs;
 mod manual;
+#[cfg(feature = "proxy")]
 mod proxy;
 mod records;
 mod remote;
@@ -17,7 +34,9 @@ mod search;
 mod serve;
 mod setup;
 mod show;
+mod table;
 mod upgrade;
+#[cfg(all(feature = "vm", target_arch = "x86_64"))]
 mod vm;
 
 use std::{
@@ -27,6 +46,11 @@ use std::{
 
 use clap::Parser;
 use cli::{Cli, Command};
+
+/// musl's allocator takes one global lock, which the engines' threads would contend for.
+#[cfg(target_env = "musl")]
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// What ends a command that failed: a sentence, and the exit status.
 #[derive(Debug)]
@@ -63,7 +87,6 @@ impl Failure {
     }
 
     /// What it says.
-    #[cfg(feature = "logs")]
     pub(crate) fn text(&self) -> &str {
         &self.text
     }
@@ -135,17 +158,46 @@ pub(crate) fn need_terminal() -> Result<(), Failure> {
     ))
 }
 
+/// Parses the command line, and exits on a usage error or after printing help. Returns an error for a command whose engine
+/// this build leaves out.
+fn parse() -> Result<Cli, String> {
+    let called = std::env::args_os()
+        .next()
+        .map(std::path::PathBuf::from)
+        .unwrap_or_default();
+    let engine = match called.file_stem().and_then(|name| name.to_str()) {
+        Some("rg") => "search",
+        Some("firecracker") => "vm",
+        _ => "",
+    };
+    if let Some(error) = qd_server::missing_engine_error(engine) {
+        return Err(error);
+    }
+    Cli::try_parse().map_err(|error| {
+        let command = error.get(clap::error::ContextKind::InvalidSubcommand);
+        let missing = command.and_then(|name| qd_server::missing_engine_error(&name.to_string()));
+        missing.unwrap_or_else(|| error.exit())
+    })
+}
+
 fn main() -> ExitCode {
     #[cfg(feature = "search")]
     if let Some(status) = search::run(std::env::args_os()) {
         return ExitCode::from(status);
     }
+    #[cfg(all(feature = "vm", target_arch = "x86_64"))]
     if let Some(status) = vm::firecracker(std::env::args_os()) {
         return ExitCode::from(status);
     }
     // A process that is started through /proc/self/exe would be named `exe`. Discovery also relies on this name.
     let _unchanged = rustix::thread::set_name(c"qd");
-    let mut cli = Cli::parse();
+    let mut cli = match parse() {
+        Ok(cli) => cli,
+        Err(error) => {
+            complain(&error);
+            return ExitCode::from(2);
+        }
+    };
     cli.config = cli.config.or_else(remote::forwarded_config);
     let named = cli.config.as_ref().filter(|c| !c.exists());
     if let Some(missing) = named {
@@ -172,17 +224,20 @@ fn main() -> ExitCode {
         Some(Command::Action { words }) => connect::action(&cli, words),
         #[cfg(feature = "logs")]
         Some(Command::Logs(c)) => logs::run(&cli, c),
+        #[cfg(feature = "kv")]
         Some(Command::Kv(c)) => kv::run(&cli, c),
+        #[cfg(feature = "proxy")]
         Some(Command::Proxy(a)) => proxy::run(&cli, *a),
         #[cfg(feature = "search")]
         Some(Command::Search { .. }) => Err(Failure::usage("`search` comes first: qd search PATTERN")),
         Some(Command::Replay { file, at }) => connect::replay(&cli, &file, at),
         Some(Command::Doctor) => doctor::run(&cli),
         Some(Command::Records(r)) => records::run(&cli, &r),
+        #[cfg(all(feature = "vm", target_arch = "x86_64"))]
         Some(Command::Vm(c)) => vm::run(&cli, c),
         Some(Command::Setup(s)) => setup::run(&cli, &s),
         Some(Command::HandoverFormats) => {
-            print(&format!("{}\n", qd_server::HANDOVER_FORMAT));
+            print(&format!("{}\n", qd_server::handover_formats()));
             Ok(())
         }
         Some(Command::Hold(s)) => serve::hold(&cli, &s),

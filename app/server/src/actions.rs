@@ -392,7 +392,12 @@ impl Session {
             Action::NewPanePicker => self.open_kind_picker(),
             Action::RenamePanePrompt => self.open_rename_pane(),
             Action::RenameTabPrompt => self.open_rename_tab(),
+            #[cfg(feature = "search")]
             Action::SearchEverything => self.open_search()?,
+            #[cfg(not(feature = "search"))]
+            Action::SearchEverything => {
+                return Err(qd_panes::missing_engine_error("search").unwrap_or_default());
+            }
             Action::LastPicker => match self.last_picker.clone() {
                 Some(last) => return self.open_view(&last),
                 None => return Err("no picker was opened yet".to_owned()),
@@ -551,6 +556,7 @@ impl Session {
             }
         }
         heard.into_iter().for_each(|id| self.after_pane(id));
+        #[cfg(feature = "search")]
         self.hear_search();
     }
 

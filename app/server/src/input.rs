@@ -268,6 +268,7 @@ impl Session {
     pub(crate) fn on_key(&mut self, client: u32, k: &KeyEvent) {
         qd_core::courtesy::key_pressed();
         // This overlay looks like a pane, so the leader leads out of it as out of one.
+        #[cfg(feature = "search")]
         if let [only] = self.overlays.as_slice()
             && (&*only.overlay as &dyn std::any::Any).is::<crate::searching::SearchOverlay>()
             && k.kind != KeyKind::Release

@@ -54,6 +54,7 @@ pub(crate) enum Purpose {
     /// This is pasted when it is confirmed.
     Paste(PaneId, Vec<u8>),
     /// Everything is searched.
+    #[cfg(feature = "search")]
     Everything,
     /// An action's missing argument is typed.
     Argument(&'static str),
@@ -103,6 +104,7 @@ impl Session {
             Outcome::Ignored => {}
             Outcome::Changed => {
                 self.preview_theme();
+                #[cfg(feature = "search")]
                 self.hear_search();
                 self.hear_timeline(client);
                 self.touch_chrome();

@@ -1,16 +1,16 @@
 //! The picker that searches everything the session has: the files of the focused pane's directory, what terminals have
-//! shown, logs that are open, the shells' history; and what follows from a find: a place in a pane, text for a shell.
+//! shown, open logs and the shells' history.
 
 use std::{any::Any, path::PathBuf, sync::Arc};
 
 use qd_frame::Frame;
-use qd_mux::{Action, PaneId, PaneSpec};
+use qd_mux::PaneId;
 use qd_panes::{Focus, Pane, PaneEvent, SearchPane};
 use qd_search_live::{Files, Kind, ShellHistory, Source, Texts};
 use qd_tty::{InputEvent, KeyEvent, MouseEvent, Rect, Size};
 use qd_ui::{Look, Outcome, Overlay, Role};
 
-use crate::{messages::Level, overlays::Purpose, session::Session, slots::guarded};
+use crate::{overlays::Purpose, session::Session, slots::guarded};
 
 /// The picker: the search pane's view in a box.
 pub(crate) struct SearchOverlay {
@@ -158,48 +158,5 @@ impl Session {
                 self.on_pane_event(focused, e);
             }
         }
-    }
-
-    /// Goes to a line of a pane.
-    pub(crate) fn go_to(&mut self, pane: PaneId, part: u32, line: u64) {
-        if let Err(why) = self.perform(None, &Action::FocusPane(pane).into()) {
-            self.say(Level::Warn, &why);
-            return;
-        }
-        let Some(s) = self.slots.get_mut(&pane) else { return };
-        let went = guarded(s, |p| p.go_to(Some(part), line));
-        s.generation += 1;
-        self.after_pane(pane);
-        self.follow_copy_mode(pane);
-        if let Some(Err(why)) = went {
-            self.toast(Level::Warn, &why.to_string());
-        }
-    }
-
-    /// Puts text before a shell: the one that had the focus last, else one of this tab, else any.
-    pub(crate) fn send_to_shell(&mut self, text: &str) {
-        let is_shell = |s: &crate::slots::Slot| {
-            s.spec.kind == PaneSpec::TERMINAL && s.spec.command.is_none() && !s.pane.is_dead() && s.crashed.is_none()
-        };
-        let shells: Vec<PaneId> = self
-            .slots
-            .iter()
-            .filter(|(_, s)| is_shell(s))
-            .map(|(id, _)| *id)
-            .collect();
-        let tab = self.model.active_tab().map(|t| t.id);
-        let last = self.last_shell.filter(|id| shells.contains(id));
-        let here = || shells.iter().copied().find(|id| self.model.pane_tab(*id) == tab);
-        let Some(shell) = last.or_else(here).or_else(|| shells.first().copied()) else {
-            self.toast(Level::Warn, "there is no shell to send it to");
-            return;
-        };
-        if let Err(why) = self.perform(None, &Action::FocusPane(shell).into()) {
-            self.say(Level::Warn, &why);
-            return;
-        }
-        qd_panes::moment::set(None);
-        let text: String = text.chars().filter(|c| !c.is_control()).collect();
-        self.paste_into(shell, text.into_bytes());
     }
 }

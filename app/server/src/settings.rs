@@ -71,7 +71,8 @@ pub(crate) fn theme_names() -> Vec<String> {
     names
 }
 
-/// The layout of this name: a file of that path, one in the person's directory, or a built-in one.
+/// The layout of this name: a file of that path, one in the person's directory, or a built-in one. A built-in
+/// layout has no panes of engines that this build leaves out.
 pub(crate) fn find_layout(name: Option<&str>, dir: &Path) -> Result<(LayoutSpec, Vec<String>), String> {
     let name = name.unwrap_or("default");
     let candidates = [Path::new(name).to_owned(), dir.join(format!("{name}.kdl"))];
@@ -89,7 +90,11 @@ pub(crate) fn find_layout(name: Option<&str>, dir: &Path) -> Result<(LayoutSpec,
         return Ok(found);
     }
     match qd_config::builtin_layout(name) {
-        Some(text) => parse_layout(text, name),
+        Some(text) => {
+            let (mut layout, findings) = parse_layout(text, name)?;
+            layout.remove_kinds(&|kind| qd_panes::missing_engine_error(kind).is_some());
+            Ok((layout, findings))
+        }
         None => Err(format!(
             "there is no layout \u{201c}{name}\u{201d} in {} and none built in",
             dir.display()

@@ -39,6 +39,15 @@ const CLAIM_TIMEOUT: Duration = Duration::from_secs(15);
 /// The handover scope of the session itself; those of panes are their IDs.
 const SCOPE: &str = "session";
 
+/// Returns the output of `qd handover-formats`: the format, then `no-ENGINE` for each engine that this build leaves out.
+#[must_use]
+pub fn handover_formats() -> String {
+    let missing = qd_panes::missing_engines()
+        .into_iter()
+        .map(|engine| format!(" no-{engine}"));
+    HANDOVER_FORMAT.to_owned() + &missing.collect::<String>()
+}
+
 /// The state of the upgrade into or out of this server.
 #[derive(Default)]
 pub(crate) struct UpgradeState {
@@ -150,6 +159,18 @@ impl Session {
         }
         let formats =
             crate::probe::output(Command::new(exe).arg("handover-formats"), PROBE_TIMEOUT).unwrap_or_default();
+        let is_used = |engine: &&str| {
+            self.slots
+                .values()
+                .any(|slot| qd_panes::engine_of(&slot.spec.kind) == *engine)
+        };
+        let mut missing = formats.split_whitespace().filter_map(|word| word.strip_prefix("no-"));
+        if let Some(engine) = missing.find(is_used) {
+            return Some(format!(
+                "would stop or restart, because {} has no {engine} engine",
+                exe.display()
+            ));
+        }
         let is_accepted = formats.split_whitespace().any(|format| format == HANDOVER_FORMAT);
         (!is_accepted).then(|| format!("would restart, because {} cannot take engines over", exe.display()))
     }

@@ -3,6 +3,7 @@
 //! Publishing never waits: every reader has a bounded queue that drops and counts.
 
 pub mod alert;
+#[cfg(all(feature = "kv", feature = "proxy"))]
 mod discovery;
 pub mod pipe;
 
@@ -13,11 +14,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::{Mutex, RwLock};
 use qd_core::filter::FieldType;
 use qd_core::{
-    Clock, Engine as _, EngineHandle, Filter, Handle, Hub, Mono, Now, Overflow, Record, RecordBuilder, Schema,
-    Severity, SourceId, Wake,
+    Clock, Filter, Handle, Hub, Mono, Now, Overflow, Record, RecordBuilder, Schema, Severity, SourceId, Wake,
 };
-use qd_kv_view::Cluster;
-use qd_proxy::ProxyEngine;
 use qd_recorder::Recorder;
 
 use crate::alert::Alert;
@@ -61,7 +59,11 @@ fn filter(settings: &Settings, name: &'static str, now: &Now) -> Result<Filter, 
 /// The typed fields of the records of all engines. It is open, since log lines bring fields of their own.
 #[must_use]
 pub fn schema() -> Schema {
-    let own = ProxyEngine::schema()
+    #[cfg(feature = "proxy")]
+    let base = <qd_proxy::ProxyEngine as qd_core::Engine>::schema();
+    #[cfg(not(feature = "proxy"))]
+    let base = Schema::records();
+    let own = base
         .with("event", FieldType::Keyword, "what kind of thing happened")
         .with("key", FieldType::Keyword, "the key that changed")
         .with("value", FieldType::Text, "its new value")
@@ -70,11 +72,15 @@ pub fn schema() -> Schema {
         .with("log.file", FieldType::Keyword, "the log that the line is in")
         .with("exit", FieldType::Number, "the exit status of a command")
         .with("alert", FieldType::Keyword, "the alert that fired or was resolved");
-    let add = |all: Schema, f: &qd_core::filter::Field| match all.get(&f.name) {
-        Some(_) => all,
-        None => all.with(f.name.clone(), f.kind, f.doc.clone()),
-    };
-    qd_kv_view::schema().fields().iter().fold(own, add).open()
+    #[cfg(feature = "kv")]
+    let own = qd_kv_view::schema()
+        .fields()
+        .iter()
+        .fold(own, |all, f| match all.get(&f.name) {
+            Some(_) => all,
+            None => all.with(f.name.clone(), f.kind, f.doc.clone()),
+        });
+    own.open()
 }
 
 /// What a pipe can end in.
@@ -83,9 +89,11 @@ pub enum Inlet {
     /// A log pipeline, which reads the channel `NAME.in`.
     Pipeline,
     /// A store; its keys can also be where a pipe begins.
-    Store(Arc<dyn Cluster>),
+    #[cfg(feature = "kv")]
+    Store(Arc<dyn qd_kv_view::Cluster>),
     /// A proxy, for its endpoints.
-    Proxy(EngineHandle<ProxyEngine>),
+    #[cfg(feature = "proxy")]
+    Proxy(qd_core::EngineHandle<qd_proxy::ProxyEngine>),
 }
 
 /// The bus of one session.

@@ -17,11 +17,12 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use qd_core::{Fields as _, Filter, Now, Overflow, Receiver, Record};
+#[cfg(feature = "kv")]
 use qd_kv_view::{Answer, Cluster, Command, Expect, Keyspace};
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 use tokio::task::AbortHandle;
 
-use crate::{Bus, Inlet, QUEUE, RuleError, Settings, discovery, filter, wrong};
+use crate::{Bus, Inlet, QUEUE, RuleError, Settings, filter, wrong};
 
 /// The pause before a delivery that failed is tried again, and how often it is tried.
 const RETRY: Duration = Duration::from_millis(500);
@@ -88,6 +89,12 @@ impl Plan {
         if let Some(name) = unused.iter().find(|name| settings.contains_key(**name)) {
             return Err(wrong(name, "it means nothing for a pipe of this kind"));
         }
+        if settings.contains_key("prefix") && !cfg!(all(feature = "kv", feature = "proxy")) {
+            return Err(wrong(
+                "prefix",
+                "endpoint discovery needs a build with the `kv` and `proxy` features",
+            ));
+        }
         let plan = Self {
             settings: settings.clone(),
             from: from.clone(),
@@ -140,8 +147,9 @@ impl Pipe {
     pub fn start(plan: Plan, bus: &Arc<Bus>, runtime: &tokio::runtime::Handle) -> Self {
         let counters = Arc::<Mutex<Counters>>::default();
         let (bus, counted) = (Arc::clone(bus), Arc::clone(&counters));
+        #[cfg(all(feature = "kv", feature = "proxy"))]
         if let (End::Pane(proxy), Some(prefix)) = (&plan.to, plan.settings.get("prefix")) {
-            let discovery = discovery::Discovery {
+            let discovery = crate::discovery::Discovery {
                 bus,
                 counters: counted,
                 store: plan.from.clone(),
@@ -220,6 +228,7 @@ fn fill(template: &str, record: &Record) -> Result<String, String> {
 }
 
 /// Asks a store, and gives whatever went wrong as a sentence.
+#[cfg(feature = "kv")]
 pub(crate) async fn ask(store: &dyn Cluster, command: Command) -> Result<Answer, String> {
     let pending = store.ask(command).map_err(|e| e.to_string())?;
     pending.await.map_err(|e| e.to_string())?.map_err(|e| e.to_string())
@@ -347,6 +356,7 @@ impl Carrier {
                 channel.offer(record.clone());
                 Ok(())
             }
+            #[cfg(feature = "kv")]
             Some(Inlet::Store(store)) => {
                 let put = Command::Put {
                     space: Keyspace::Versioned,
@@ -356,6 +366,7 @@ impl Carrier {
                 };
                 ask(&*store, put).await.map(drop)
             }
+            #[cfg(feature = "proxy")]
             Some(Inlet::Proxy(_)) => Err("a proxy takes endpoints: pipe a store to it, with a `prefix`".to_owned()),
             None => Err(format!("there is no pipeline or store called {pane}")),
         }

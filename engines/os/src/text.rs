@@ -40,6 +40,34 @@ pub fn escape_controls(text: &str) -> Cow<'_, str> {
     escaped.into()
 }
 
+/// Returns true for a character that controls a terminal, or hides or reorders text.
+fn is_hidden(c: char) -> bool {
+    c.is_control()
+        || matches!(c, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{feff}' | '\u{fff9}'..='\u{fffb}')
+}
+
+/// Escapes control characters and those that hide or reorder text (`\x1b`, `\u{202e}`). Tabs and line breaks are escaped
+/// too, so that the result is one line whose width is known.
+#[must_use]
+pub fn escape_line(text: &str) -> String {
+    let mut out = String::with_capacity(text.len());
+    for c in text.chars() {
+        match c {
+            '\t' => out.push_str("\\t"),
+            '\n' => out.push_str("\\n"),
+            '\r' => out.push_str("\\r"),
+            c if (c as u32) < 0x100 && is_hidden(c) => {
+                let _ = write!(out, "\\x{:02x}", c as u32);
+            }
+            c if is_hidden(c) => {
+                let _ = write!(out, "\\u{{{:x}}}", c as u32);
+            }
+            c => out.push(c),
+        }
+    }
+    out
+}
+
 /// Rewrites DEL and C1 controls, which JSON encoders leave raw, as `\u00NN`. The JSON value is unchanged.
 #[must_use]
 pub fn escape_json_controls(json: &str) -> Cow<'_, str> {

@@ -8,6 +8,8 @@
 //! What a guest sees of devices is `engines/vm/devices`, what it finds when it starts `engines/vm/boot`, what it may be told
 //! `engines/vm/model`; none of these knows KVM.
 
+#![cfg(target_arch = "x86_64")]
+
 mod assemble;
 mod change;
 mod console;

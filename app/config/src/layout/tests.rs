@@ -218,8 +218,7 @@ layout {
 /// zellij's own files, where they are at hand: `QD_ZELLIJ` names its directory `zellij-utils/assets`.
 #[test]
 fn what_zellij_ships_loads_unmodified() {
-    let Some(assets) = std::env::var_os("QD_ZELLIJ").map(std::path::PathBuf::from) else {
-        eprintln!("skipped: QD_ZELLIJ does not name zellij's assets");
+    let Some(assets) = qd_test_support::external_files("QD_ZELLIJ", "zellij's directory zellij-utils/assets") else {
         return;
     };
     let errors = |found: &[Diagnostic], text: &str| -> String {
@@ -533,5 +532,22 @@ fn template_expansion_is_bounded_across_tabs() {
     assert_eq!(
         errors[0].message,
         "the templates of this layout expand to more than 2097152 bytes"
+    );
+}
+
+#[test]
+fn the_default_layout_without_some_engines_has_no_trace_of_them() {
+    let without = |kinds: &[&str]| {
+        let mut layout = read(builtin_layout("default").unwrap());
+        layout.remove_kinds(&|kind| kinds.contains(&kind));
+        layout
+    };
+    assert_eq!(without(&[]), read(builtin_layout("default").unwrap()));
+    let no_vm = without(&["vm"]);
+    assert_eq!((no_vm.tabs.len(), no_vm.rules.len()), (3, 3));
+    let bare = without(&["kv", "logs", "pipeline", "proxy", "search", "vm"]);
+    assert_eq!(
+        bare,
+        read("layout { tab name=\"console\" focus=#true { pane focus=#true; }; }")
     );
 }

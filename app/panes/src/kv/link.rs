@@ -6,6 +6,7 @@ use parking_lot::Mutex;
 use qd_core::{Record, Value};
 use qd_kv_view::{Answer, Backend, Cluster, Command, Keyspace, List, Row};
 use qd_mux::PaneId;
+#[cfg(feature = "search")]
 use qd_search_live::{Kind, Source, Text, Texts};
 
 use super::{KvPane, View, detail::Detail, rows::What, value::key_text};
@@ -59,6 +60,7 @@ impl KvPane {
         qd_bus::Inlet::Store(Arc::clone(&self.cluster))
     }
 
+    #[cfg(feature = "search")]
     pub(super) fn haystack(&mut self, pane: PaneId, title: &str) -> Arc<dyn Source> {
         self.searched = Searched::default();
         let (cluster, keys) = (Arc::clone(&self.cluster), Arc::clone(&self.searched));

@@ -389,6 +389,7 @@ impl Pane for KvPane {
         self.current()?.at
     }
 
+    #[cfg(feature = "search")]
     fn source(&mut self, id: qd_mux::PaneId, title: &str) -> Option<Arc<dyn qd_search_live::Source>> {
         Some(self.haystack(id, title))
     }

@@ -7,6 +7,7 @@
 mod chrome;
 mod complete;
 mod draw;
+#[cfg(feature = "search")]
 mod haystack;
 mod jobs;
 pub(crate) mod keys;
@@ -33,6 +34,7 @@ use qd_core::{Severity, Timestamp, Wake, publish::WakeGuard};
 use qd_frame::Frame;
 use qd_logs_view::{FilterKind, Marks, Pattern, Pos, View};
 use qd_mux::{Action, Mode, PaneId, PaneSpec};
+#[cfg(feature = "search")]
 use qd_search_live::Source;
 use qd_tty::{InputEvent, KeyKind, MouseButton, MouseKind, Rect, Size};
 use qd_ui::Look;
@@ -416,6 +418,7 @@ impl Pane for LogPane {
         }
     }
 
+    #[cfg(feature = "search")]
     fn source(&mut self, id: PaneId, title: &str) -> Option<Arc<dyn Source>> {
         Some(Arc::new(haystack::OpenLogs::new(id, title, self.view.clone())))
     }

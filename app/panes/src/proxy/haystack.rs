@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use qd_mux::PaneId;
+#[cfg(feature = "search")]
 use qd_search_live::{Kind, Source, Text, Texts};
 
 use super::{
@@ -14,6 +15,7 @@ use crate::Refused;
 
 impl ProxyPane {
     /// The flows that are kept. Their lines are made on the threads that search.
+    #[cfg(feature = "search")]
     pub(super) fn haystacks(&self, pane: PaneId) -> Arc<dyn Source> {
         let flows: Vec<_> = self.book.look(|kept| kept.flows.iter().cloned().collect());
         let text = |seen: Arc<super::book::Seen>| {

@@ -41,6 +41,7 @@ use qd_proxy::{
     engine::{EngineConfig, Reply},
     source::{Source, WATCH},
 };
+#[cfg(feature = "search")]
 use qd_search_live::Source as Searched;
 use qd_tty::{InputEvent, KeyKind, MouseButton, MouseKind, Rect, Size};
 use qd_ui::Look;
@@ -509,6 +510,7 @@ impl Pane for ProxyPane {
         self.open_at(part, line)
     }
 
+    #[cfg(feature = "search")]
     fn source(&mut self, id: PaneId, _title: &str) -> Option<Arc<dyn Searched>> {
         Some(self.haystacks(id))
     }

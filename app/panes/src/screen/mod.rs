@@ -216,8 +216,7 @@ impl ScreenView {
                 self.events.push(if target.is_url() {
                     PaneEvent::OpenUrl(target.text)
                 } else {
-                    let argv =
-                        crate::search::editor_at(&target.text, target.line.unwrap_or(1), target.column.unwrap_or(1));
+                    let argv = crate::editor_at(&target.text, target.line.unwrap_or(1), target.column.unwrap_or(1));
                     let spec = PaneSpec::command(argv);
                     PaneEvent::Do(Box::new(Action::NewPane { spec, direction: None }))
                 });

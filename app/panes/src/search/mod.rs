@@ -13,8 +13,6 @@ mod preview;
 mod query;
 mod replace;
 
-pub use outside::editor_at;
-
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},

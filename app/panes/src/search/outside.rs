@@ -5,52 +5,7 @@ use qd_mux::{Action, PaneId, PaneSpec};
 use qd_search_live::{Kind, shell_quote};
 
 use super::{Find, Role, SearchPane};
-use crate::{PaneEvent, editor::file_argument};
-
-/// The editor's command for a file at a line and a column, as that editor takes them.
-pub(super) fn editor_command(editor: &str, path: &str, line: u64, column: u64) -> Vec<String> {
-    let mut argv: Vec<String> = editor.split_whitespace().map(str::to_owned).collect();
-    let name = argv
-        .first()
-        .and_then(|p| p.rsplit('/').next())
-        .unwrap_or_default()
-        .to_owned();
-    let path = &file_argument(path);
-    match name.as_str() {
-        "vi" | "vim" | "nvim" | "view" | "gvim" => {
-            argv.push(format!("+call cursor({line},{column})"));
-            argv.push(path.to_owned());
-        }
-        "hx" | "helix" | "subl" | "zed" => argv.push(format!("{path}:{line}:{column}")),
-        "code" | "codium" => {
-            argv.push("--goto".to_owned());
-            argv.push(format!("{path}:{line}:{column}"));
-        }
-        "nano" | "micro" => {
-            argv.push(format!("+{line},{column}"));
-            argv.push(path.to_owned());
-        }
-        "emacs" | "emacsclient" | "kak" => {
-            argv.push(format!("+{line}:{column}"));
-            argv.push(path.to_owned());
-        }
-        _ => {
-            argv.push(format!("+{line}"));
-            argv.push(path.to_owned());
-        }
-    }
-    argv
-}
-
-/// The person's editor with a file, at a line and a column, both from 1.
-#[must_use]
-pub fn editor_at(path: &str, line: u64, column: u64) -> Vec<String> {
-    let editor = ["VISUAL", "EDITOR"]
-        .iter()
-        .find_map(|v| std::env::var(v).ok().filter(|e| !e.trim().is_empty()))
-        .unwrap_or_else(|| "vi".to_owned());
-    editor_command(&editor, path, line, column)
-}
+use crate::{PaneEvent, editor_at};
 
 /// The pane that a find is in, and which of the things in it.
 fn pane_of(find: &Find) -> Option<(PaneId, u32)> {
@@ -203,27 +158,5 @@ impl SearchPane {
         if self.role == Role::Picker {
             self.leave = true;
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn each_editor_is_told_the_place_in_its_own_way() {
-        let c = |e: &str| editor_command(e, "/a b", 7, 3).join("|");
-        assert_eq!(c("vim -p"), "vim|-p|+call cursor(7,3)|/a b");
-        assert_eq!(c("/usr/bin/hx"), "/usr/bin/hx|/a b:7:3");
-        assert_eq!(c("nano"), "nano|+7,3|/a b");
-        assert_eq!(c("emacsclient -t"), "emacsclient|-t|+7:3|/a b");
-        assert_eq!(c("code -w"), "code|-w|--goto|/a b:7:3");
-        assert_eq!(c("ed"), "ed|+7|/a b");
-    }
-
-    #[test]
-    fn a_file_name_is_never_an_option_or_a_command() {
-        assert_eq!(editor_command("ed", "+!date", 1, 1), ["ed", "+1", "./+!date"]);
-        assert_eq!(editor_command("hx", "-c.rs", 1, 1), ["hx", "./-c.rs:1:1"]);
     }
 }

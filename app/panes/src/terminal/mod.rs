@@ -6,6 +6,7 @@ use std::{os::fd::BorrowedFd, path::PathBuf, sync::Arc, time::Instant};
 
 use qd_frame::Frame;
 use qd_mux::{Action, CopyKeys, PaneId};
+#[cfg(feature = "search")]
 use qd_search_live::{Kind, Source, Text, Texts};
 use qd_terminal::{
     Adopted, ExitStatus, Focus as TermFocus, Link, LinkError, Look as Remains, More, Progress, Rgb, Scheme, SpawnSpec,
@@ -446,6 +447,7 @@ impl Pane for TerminalPane {
         Ok(())
     }
 
+    #[cfg(feature = "search")]
     fn source(&mut self, id: PaneId, title: &str) -> Option<Arc<dyn Source>> {
         let copy = self.term.vt_mut().copy_lines(SEARCHED);
         let text = Text::later(crate::part_id(id, 0), title, move || copy.text());
@@ -529,6 +531,7 @@ impl Pane for TerminalPane {
 impl TerminalPane {
     /// The commands that were run in it, one a line, where its shell marks them; `title` is what a person is shown for them.
     #[must_use]
+    #[cfg(feature = "search")]
     pub fn commands(&self, id: PaneId, title: &str) -> Option<Text> {
         let mut text = String::new();
         for command in self.term.vt().commands() {

@@ -2,7 +2,7 @@
 
 use qd_core::{HumanDuration, Now, Record, Severity, Timestamp, Value};
 use qd_frame::Frame;
-use qd_proxy_content::escape;
+use qd_os::text::escape_line;
 use qd_tty::Rect;
 use qd_ui::{
     Look, Role,
@@ -58,7 +58,7 @@ fn message(record: &Record) -> &str {
 
 fn fields(record: &Record) -> String {
     let given = record.fields().iter().filter(|(_, value)| *value != Value::Null);
-    escape(
+    escape_line(
         &given
             .map(|(name, value)| format!("{name}={value}"))
             .collect::<Vec<_>>()
@@ -87,7 +87,7 @@ impl Timeline {
         let title = match (self.asked.at.filter(|_| self.asked.around), self.text.as_str()) {
             (Some(at), _) => format!("timeline \u{25b8} around {}", at.time_of_day(&now.zone)),
             (None, "") => "timeline".to_owned(),
-            (None, text) => format!("timeline  [{}]", escape(text)),
+            (None, text) => format!("timeline  [{}]", escape_line(text)),
         };
         frame.fill(outer, look.blank(Role::Background));
         let peak = self.paint_strip(frame, look, &now);
@@ -105,7 +105,7 @@ impl Timeline {
         let lower = Rect::new(self.strip.x, self.strip.bottom(), self.strip.w, height - STRIP - 2);
         let words = match (self.lower, self.selected(), &self.found.trouble) {
             (Lower::Help, ..) => HELP.to_owned(),
-            (_, _, Some(why)) => escape(why),
+            (_, _, Some(why)) => escape_line(why),
             (_, None, _) if self.found.number != self.asked.number || self.found.searching => {
                 "reading the recording".to_owned()
             }
@@ -115,8 +115,8 @@ impl Timeline {
                 "{} {} {}\n{}\n{}",
                 r.wall(),
                 r.severity(),
-                escape(r.source().as_str()),
-                escape(r.body()),
+                escape_line(r.source().as_str()),
+                escape_line(r.body()),
                 fields(r)
             ),
             _ => return self.paint_rows(lower, frame, look, &now),
@@ -208,11 +208,11 @@ impl Timeline {
                 ),
                 (format!("{:<5} ", record.severity()), role(record.severity())),
                 (
-                    format!("{:<width$.width$} ", escape(record.source().as_str())),
+                    format!("{:<width$.width$} ", escape_line(record.source().as_str())),
                     Role::TextInfo,
                 ),
                 (
-                    escape(&message(record).chars().take(area.w.into()).collect::<String>()),
+                    escape_line(&message(record).chars().take(area.w.into()).collect::<String>()),
                     Role::Text,
                 ),
             ];

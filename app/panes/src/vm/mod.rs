@@ -24,6 +24,7 @@ use qd_core::{
 };
 use qd_frame::Frame;
 use qd_mux::{Action, Mode, PaneId, PaneSpec};
+#[cfg(feature = "search")]
 use qd_search_live::{Kind, Source, Text, Texts};
 use qd_terminal::Scheme;
 use qd_tty::{InputEvent, KeyEvent, KeyKind, MouseButton, MouseKind, Rect, Size};
@@ -518,6 +519,7 @@ impl Pane for VmPane {
         Ok(())
     }
 
+    #[cfg(feature = "search")]
     fn source(&mut self, id: PaneId, title: &str) -> Option<Arc<dyn Source>> {
         let copy = self.desk()?.vt.copy_lines(SEARCHED);
         let text = Text::later(crate::part_id(id, 0), title, move || copy.text());

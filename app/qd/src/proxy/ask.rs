@@ -13,7 +13,7 @@ use qd_proxy_content::escape;
 use serde_json::Value;
 
 use super::args::{HarArgs, TapArgs, TopArgs, WhichArgs};
-use crate::{Failure, connect, print};
+use crate::{Failure, connect, print, table::table};
 
 /// How long an admin address may take to answer.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -118,33 +118,6 @@ fn snapshot(a: &WhichArgs) -> Result<Value, Failure> {
     }
     let mut answers = Answers::of(a.name.as_deref(), &Ask::Snapshots { every_ms: 3_600_000 })?;
     answers.next()?.ok_or_else(|| Failure::failed("the proxy has ended"))
-}
-
-/// Rows in columns under their names; the first at the left, the others at the right.
-pub(crate) fn table(head: &[&str], rows: &[Vec<String>]) -> String {
-    let mut all = vec![head.iter().map(|h| (*h).to_owned()).collect::<Vec<_>>()];
-    all.extend(rows.iter().map(|r| r.iter().map(|c| escape(c)).collect()));
-    let widths: Vec<usize> = (0..head.len())
-        .map(|i| {
-            all.iter()
-                .filter_map(|r| r.get(i))
-                .map(|c| c.chars().count())
-                .max()
-                .unwrap_or(0)
-        })
-        .collect();
-    let mut out = String::new();
-    for row in &all {
-        let cells: Vec<String> = row
-            .iter()
-            .zip(&widths)
-            .enumerate()
-            .map(|(i, (c, w))| if i == 0 { format!("{c:<w$}") } else { format!("{c:>w$}") })
-            .collect();
-        out.push_str(cells.join("  ").trim_end());
-        out.push('\n');
-    }
-    out
 }
 
 fn print_json(value: &Value) {

@@ -5,7 +5,6 @@ mod ask;
 mod run;
 
 pub(crate) use args::ProxyArgs;
-pub(crate) use ask::table;
 
 use args::Verb;
 

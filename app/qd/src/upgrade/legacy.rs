@@ -3,12 +3,11 @@
 use std::{
     io::{BufRead, BufReader, Write},
     os::unix::net::UnixStream,
-    path::PathBuf,
+    path::{Path, PathBuf},
     time::Duration,
 };
 
 use qd_proto::{ActionRequest, Purpose, ServerMsg};
-use qd_proxy::control::Ask;
 use qd_server::SocketDir;
 use serde_json::Value;
 
@@ -16,6 +15,8 @@ use crate::{Failure, connect};
 
 /// All that the first release's demo guest prints before it gets input.
 const DEMO_GREETING: &str = "Quarterdeck demo guest. Type help.\r\ndemo> ";
+/// The first release's request for a proxy's status, twice a second.
+const STATUS_REQUEST: &str = r#"{"ask":"snapshots","every_ms":500}"#;
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns a line for each guest that has state, and for each proxy that is serving clients.
@@ -37,10 +38,8 @@ pub(super) fn blockers(dir: &SocketDir, session: &str, server: u32) -> Result<Ve
         )
     };
     let mut blockers = Vec::new();
-    let runtime = crate::vm::runtime()?;
     for (name, path) in sockets_of(server, "vm")? {
-        let state = runtime.block_on(qd_vm_host::client::ask(&path, "GET", "/qd/state", None));
-        if state.as_ref().map_or(true, has_guest_state) {
+        if vm_state(&path).as_ref().is_none_or(has_guest_state) {
             blockers.push(format!(
                 "{}: the running build would power off VM {name}",
                 describe("vm", &name)
@@ -56,6 +55,17 @@ pub(super) fn blockers(dir: &SocketDir, session: &str, server: u32) -> Result<Ve
         }
     }
     Ok(blockers)
+}
+
+#[cfg(all(feature = "vm", target_arch = "x86_64"))]
+fn vm_state(socket: &Path) -> Option<Value> {
+    let request = qd_vm_host::client::ask(socket, "GET", "/qd/state", None);
+    crate::vm::runtime().ok()?.block_on(request).ok()
+}
+
+#[cfg(not(all(feature = "vm", target_arch = "x86_64")))]
+fn vm_state(_socket: &Path) -> Option<Value> {
+    None
 }
 
 fn has_guest_state(vm: &Value) -> bool {
@@ -93,18 +103,17 @@ fn sockets_of(server: u32, kind: &str) -> Result<Vec<(String, PathBuf)>, Failure
         let peer = rustix::net::sockopt::socket_peercred(UnixStream::connect(&path).ok()?).ok()?;
         (peer.pid.as_raw_nonzero().get().cast_unsigned() == server).then_some((name, path))
     };
-    Ok(qd_proxy::control::names(&dir).into_iter().filter_map(owned).collect())
+    let entries = std::fs::read_dir(&dir).into_iter().flatten().flatten();
+    let names = entries.filter_map(|entry| entry.file_name().to_str()?.strip_suffix(".sock").map(str::to_owned));
+    let mut sockets: Vec<_> = names.filter_map(owned).collect();
+    sockets.sort();
+    Ok(sockets)
 }
 
 fn proxy_status(path: PathBuf) -> Option<Value> {
     let mut stream = UnixStream::connect(path).ok()?;
     stream.set_read_timeout(Some(QUERY_TIMEOUT)).ok()?;
-    writeln!(
-        stream,
-        "{}",
-        serde_json::to_string(&Ask::Snapshots { every_ms: 500 }).ok()?
-    )
-    .ok()?;
+    writeln!(stream, "{STATUS_REQUEST}").ok()?;
     // The first status may predate a request that has just arrived.
     serde_json::from_str(&BufReader::new(stream).lines().nth(1)?.ok()?).ok()
 }

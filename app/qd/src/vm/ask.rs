@@ -11,7 +11,7 @@ use super::{
     runtime, sockets,
     terminal::{self, Leave},
 };
-use crate::{Failure, print_data, proxy::table};
+use crate::{Failure, print_data, table::table};
 
 /// The socket of a machine: of this name, or of the only one.
 fn which(name: Option<&str>) -> Result<(String, PathBuf), Failure> {

@@ -4,6 +4,8 @@
 
 mod board;
 mod export;
+#[cfg(feature = "search")]
+mod past;
 mod recording;
 mod replay;
 mod rules;
@@ -25,7 +27,8 @@ use qd_proto::{ActionReply, ServerMsg};
 use qd_ui::Prompt;
 
 use crate::{messages::Level, overlays::Purpose, session::Session};
-pub(crate) use export::past_sessions;
+#[cfg(feature = "search")]
+pub(crate) use past::past_sessions;
 pub use replay::Replay;
 pub(crate) use replay::disarm;
 pub use verbs::saved_view;

@@ -241,10 +241,12 @@ impl Session {
             let to = join_words(std::slice::from_ref(name));
             offers.extend(match (bus.inlet(from), bus.inlet(name)) {
                 (_, Some(Inlet::Pipeline)) => Some((format!("the pipeline {name}"), format!("add-pipe {to}{filter}"))),
+                #[cfg(feature = "kv")]
                 (_, Some(Inlet::Store(_))) => Some((
                     format!("keys of {name}"),
                     format!(":add-pipe {to}{filter} --key {{source}}/{{time}}"),
                 )),
+                #[cfg(all(feature = "kv", feature = "proxy"))]
                 (Some(Inlet::Store(_)), Some(Inlet::Proxy(_))) => Some((
                     format!("endpoints of {name}"),
                     format!(":add-pipe {to} --prefix services/"),

@@ -13,7 +13,11 @@ const STAY: Duration = Duration::from_secs(12);
 const HINTS: [&str; 5] = [
     "Welcome. {leader} opens the menu; {leader-picker} chooses another key for it.",
     "{leader} and a digit goes to a tab. In our panes / filters, a lists actions, ? all keys.",
-    "{search-everything} searches everything: files, scrollback, logs, requests, keys.",
+    if cfg!(feature = "search") {
+        "{search-everything} searches everything: files, scrollback, logs, requests, keys."
+    } else {
+        "{palette} opens the palette of all commands."
+    },
     "All panes are recorded on this machine. {timeline} opens the timeline to scrub back.",
     "{detach} detaches. Everything runs on, and qd comes back to it.",
 ];

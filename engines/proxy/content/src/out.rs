@@ -1,6 +1,6 @@
 //! Lines with a bound, without control characters.
 
-use std::fmt::Write as _;
+pub use qd_os::text::escape_line as escape;
 
 use crate::redact::Rules;
 
@@ -23,33 +23,6 @@ impl Default for Limits {
             line: 2_000,
         }
     }
-}
-
-/// Whether a character would do something to a terminal, or hide or reorder text.
-fn is_hidden(c: char) -> bool {
-    c.is_control()
-        || matches!(c, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{feff}' | '\u{fff9}'..='\u{fffb}')
-}
-
-/// A text with its control characters, and those that hide or reorder text, written as escapes: `\x1b`, `\u{202e}`. Tabs
-/// become `\t`, so that a line is as wide as it looks.
-pub fn escape(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for c in text.chars() {
-        match c {
-            '\t' => out.push_str("\\t"),
-            '\n' => out.push_str("\\n"),
-            '\r' => out.push_str("\\r"),
-            c if (c as u32) < 0x100 && is_hidden(c) => {
-                let _ = write!(out, "\\x{:02x}", c as u32);
-            }
-            c if is_hidden(c) => {
-                let _ = write!(out, "\\u{{{:x}}}", c as u32);
-            }
-            c => out.push(c),
-        }
-    }
-    out
 }
 
 /// The output is full.

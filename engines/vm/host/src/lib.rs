@@ -4,6 +4,8 @@
 //! ask of a [`qd_vm::Machine`], and says how that ended. [`api`] gives it a socket, [`VmEngine`] keeps several of them in a
 //! session, [`names`] says where they are found. What a request means, and when it may come, is `engines/vm/model`'s affair.
 
+#![cfg(target_arch = "x86_64")]
+
 pub mod api;
 pub mod carry;
 pub mod client;
