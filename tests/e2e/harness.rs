@@ -7,6 +7,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+pub(crate) use qd_test_support::installed;
+
 use crate::term::{Outer, Term};
 
 /// How long a condition may take before the test fails.
@@ -29,16 +31,6 @@ pub(crate) fn until<T>(what: &str, mut cond: impl FnMut() -> Option<T>) -> T {
         assert!(Instant::now() < end, "never came: {what}");
         std::thread::sleep(LOOK);
     }
-}
-
-/// Whether a program is installed; says so when it is not.
-pub(crate) fn installed(program: &str) -> bool {
-    let path = std::env::var("PATH").unwrap_or_default();
-    let there = path.split(':').any(|d| Path::new(d).join(program).exists());
-    if !there {
-        eprintln!("skipped: {program} is not installed");
-    }
-    there
 }
 
 /// A home of its own for one test: nothing of the machine's person leaks in, and its sessions end with it.

@@ -9,7 +9,7 @@ use crate::harness::{House, qd, until};
 use crate::peers::{Etcd, certificates, is_there};
 
 /// A `qd kv` that runs until it is dropped.
-struct Running(Child, Lines<BufReader<ChildStdout>>);
+pub(crate) struct Running(Child, Lines<BufReader<ChildStdout>>);
 
 impl Running {
     fn start(house: &House, words: &str, input: Stdio) -> Self {
@@ -36,7 +36,7 @@ impl Drop for Running {
 }
 
 /// A server, and its address.
-fn serve(house: &House, words: &str) -> (Running, String) {
+pub(crate) fn serve(house: &House, words: &str) -> (Running, String) {
     let mut server = Running::start(house, &format!("serve -q --listen 127.0.0.1:0 {words}"), Stdio::null());
     let address = server.line();
     (server, address)

@@ -122,8 +122,10 @@ fn a_client_that_cannot_be_identified_is_refused() {
 }
 
 #[test]
-#[ignore = "needs root, to connect as a second user"]
 fn other_users_need_an_explicit_allow() {
+    if !rustix::process::geteuid().is_root() {
+        return qd_test_support::skip("needs root, to connect as a second user");
+    }
     for (option, is_open) in [("}", false), ("allow \"everyone\"; }", true)] {
         let house = start(House::new(), &[CONSOLE, STORE].concat().replace('}', option));
         for address in [proxy_address(&house), store_address(&house)] {

@@ -13,7 +13,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::harness::{House, installed, qd, until};
 
 /// A `qd` that runs beside the test; it is killed when the test is over.
-struct Beside {
+pub(crate) struct Beside {
     child: Child,
     log: std::path::PathBuf,
 }
@@ -26,7 +26,7 @@ impl Drop for Beside {
 }
 
 impl Beside {
-    fn start(house: &House, name: &str, args: &[&str]) -> Beside {
+    pub(crate) fn start(house: &House, name: &str, args: &[&str]) -> Beside {
         let log = house.path().join(format!("{name}.log"));
         let said = fs::File::create(&log).expect("a file");
         let child = command(house, args)
@@ -74,7 +74,7 @@ fn command(house: &House, args: &[&str]) -> Command {
 }
 
 /// Runs it with this on its standard input.
-fn feed(house: &House, args: &[&str], input: &[u8]) -> Output {
+pub(crate) fn feed(house: &House, args: &[&str], input: &[u8]) -> Output {
     let mut child = command(house, args)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

@@ -14,6 +14,7 @@ mod actions;
 mod arrows;
 mod basics;
 mod cli;
+mod compat;
 mod config;
 mod console;
 mod copy;
@@ -28,7 +29,6 @@ mod kv_cli;
 mod kv_pane;
 mod lifecycle;
 mod limits;
-#[cfg(feature = "logs")]
 mod listeners;
 mod logout;
 mod logs;
@@ -38,6 +38,7 @@ mod panes;
 #[path = "../peers/etcd.rs"]
 mod peers;
 mod pipeline;
+mod portability;
 mod programs;
 mod protocol;
 mod proxy;

@@ -71,7 +71,7 @@ impl Origin {
         origin
     }
 
-    fn served(&self) -> u64 {
+    pub(crate) fn served(&self) -> u64 {
         self.served.load(Ordering::SeqCst)
     }
 }
@@ -523,13 +523,13 @@ fn one_slow_and_one_failing_endpoint_get_less() {
 }
 
 /// A proxy without a pane.
-struct Headless {
+pub(crate) struct Headless {
     child: Child,
     said: BufReader<std::process::ChildStderr>,
 }
 
 impl Headless {
-    fn start(house: &House, arguments: &[&str]) -> (Headless, SocketAddr) {
+    pub(crate) fn start(house: &House, arguments: &[&str]) -> (Headless, SocketAddr) {
         let mut child = Command::new(qd())
             .arg("proxy")
             .args(arguments)

@@ -26,7 +26,7 @@ pub(crate) fn demo(house: &House) -> Option<Term> {
         refused.is_some() || text.contains("demo> ")
     });
     if let Some(why) = refused {
-        println!("skipped: {why}");
+        qd_test_support::skip(why);
         return None;
     }
     Some(t)

@@ -1,0 +1,171 @@
+//! Opens the state that each release wrote: `state-VERSION.tar.gz`. Every archive has the same contents.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io::{BufRead, BufReader, Read, Write},
+    net::TcpListener,
+    process::Command,
+    sync::mpsc,
+};
+
+use serde_json::{Value, json};
+
+use super::DIR;
+use crate::{
+    harness::{House, PATIENCE, until},
+    kv_cli::serve,
+    logs_cli::Beside,
+};
+
+const RELEASES: [&str; 1] = ["0.1.0"];
+
+fn unpacked() -> impl Iterator<Item = House> {
+    RELEASES.into_iter().map(|version| {
+        let house = House::new();
+        let mut tar = Command::new("tar");
+        tar.args(["--no-same-owner", "-mxzf", &format!("{DIR}/state-{version}.tar.gz")]);
+        assert!(tar.current_dir(house.path()).status().unwrap().success());
+        house
+    })
+}
+
+fn hex(bytes: impl AsRef<[u8]>) -> String {
+    bytes.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn check_keys(house: &House, address: &str) {
+    let export = |flags: &[&str]| -> BTreeMap<String, String> {
+        let text = house.ok(&[&["kv", "export", "--hex", "--pd", address], flags].concat());
+        let field = |pair: &Value, name: &str| pair[name].as_str().unwrap().to_owned();
+        let pairs = text.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+        pairs.map(|pair| (field(&pair, "key"), field(&pair, "value"))).collect()
+    };
+    let mut expected: BTreeMap<_, _> = (1..=200)
+        .map(|n| (hex(format!("app/{n:03}")), hex(format!("value {n:03}"))))
+        .collect();
+    expected.extend([
+        (
+            hex("large"),
+            hex((1..=20_000).map(|n| format!("{n}\n")).collect::<String>()),
+        ),
+        (hex(b"\0\xff"), hex(b"\0\xff\x80")),
+        (hex("changed"), hex("new")),
+    ]);
+    assert!(export(&[]) == expected, "the keys differ");
+    assert_eq!(export(&["--raw"]), [(hex("plain"), hex("raw-value"))].into());
+}
+
+#[test]
+fn a_store() {
+    for house in unpacked() {
+        let (_server, address) = serve(&house, "--data kv");
+        check_keys(&house, &address);
+        let kv = |words: &[&str]| house.ok(&[&["kv"], words, &["--pd", &address]].concat());
+        assert_eq!(kv(&["regions"]).lines().count(), 1 + 3);
+        kv(&["put", "changed", "newer"]);
+        assert_eq!(kv(&["get", "changed"]), "newer\n");
+        kv(&["check"]);
+    }
+}
+
+#[test]
+fn a_backup() {
+    for house in unpacked() {
+        let (_server, address) = serve(&house, "--data empty");
+        house.ok(&["kv", "snapshot", "restore", "backup.jsonl", "--pd", &address]);
+        check_keys(&house, &address);
+    }
+}
+
+#[test]
+fn a_bundle_and_a_recording() {
+    for house in unpacked() {
+        assert!(
+            house
+                .ok(&["records", "-f", "incident.qdb", "--show", "layout.kdl"])
+                .contains("second")
+        );
+        // A recording has a tab for each pane.
+        for (file, tab, title) in [
+            ("incident.qdb", "1", "first"),
+            ("state/quarterdeck/recordings/stored.db", "3", "shell"),
+        ] {
+            let notes = house.ok(&["records", "-f", file, "-n", "0", "event:note"]);
+            assert!(
+                (1..=20).all(|n| notes.contains(&format!("stored note {n} "))),
+                "{file}: {notes}"
+            );
+            let term = house.term(&["replay", house.path().join(file).to_str().unwrap()], 120, 70);
+            term.wait_text(&format!("{tab} {title}"));
+            term.leader(tab);
+            term.wait_text("screen-42");
+        }
+    }
+}
+
+#[test]
+fn a_session() {
+    for house in unpacked() {
+        house.ok(&["attach", "-b", "--restore", "stored"]);
+        let panes = house.list("list-panes");
+        let names: Vec<_> = panes
+            .iter()
+            .map(|pane| json!([pane["tab_name"], pane["title"]]))
+            .collect();
+        assert_eq!(
+            json!(names),
+            json!([["first", "shell"], ["first", "job"], ["second", "other"]])
+        );
+        assert_eq!(
+            (&panes[1]["command"], &panes[1]["pid"]),
+            (&json!(["sleep", "600"]), &Value::Null)
+        );
+        let dump = format!("dump-screen --full --pane-id {}", panes[0]["id"]);
+        until("the saved text", || {
+            house.act(&dump).contains("screen-42").then_some(())
+        });
+    }
+}
+
+/// Accepts HTTP requests, and sends each line of their bodies.
+fn receive_lines(listener: &TcpListener, lines: &mpsc::Sender<String>) -> Option<()> {
+    loop {
+        let mut stream = BufReader::new(listener.accept().ok()?.0);
+        let head: Vec<_> = (&mut stream)
+            .lines()
+            .map_while(Result::ok)
+            .take_while(|line| !line.is_empty())
+            .collect();
+        let length = head
+            .iter()
+            .find_map(|line| line.to_lowercase().strip_prefix("content-length: ")?.parse().ok())?;
+        for line in (&mut stream).take(length).lines() {
+            lines.send(line.ok()?).ok()?;
+        }
+        stream
+            .get_mut()
+            .write_all(b"HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n")
+            .ok()?;
+    }
+}
+
+#[test]
+fn a_log_buffer() {
+    for house in unpacked() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let sink = json!({
+            "type": "http", "inputs": ["in"], "uri": format!("http://{}/", listener.local_addr().unwrap()),
+            "encoding": {"codec": "text"}, "healthcheck": {"enabled": false},
+            "buffer": {"type": "disk", "max_size": 300_000_000},
+        });
+        let source = json!({"type": "file", "include": [house.path().join("none.log")]});
+        let config =
+            json!({"data_dir": house.path().join("buffer"), "sources": {"in": source}, "sinks": {"out": sink}});
+        house.file("p.json", &config.to_string());
+        let (sender, lines) = mpsc::channel();
+        std::thread::spawn(move || receive_lines(&listener, &sender));
+        let _pipeline = Beside::start(&house, "pipeline", &["logs", "run", "-c", "p.json"]);
+        let received: BTreeSet<_> = (0..500).map(|_| lines.recv_timeout(PATIENCE).unwrap()).collect();
+        assert_eq!(received, (1..=500).map(|n| format!("undelivered {n:03}")).collect());
+    }
+}
