@@ -1,0 +1,60 @@
+# shellcheck shell=bash
+# Functions that install what the tests, the CI and the release script need. Sourced from the repository's root.
+
+# Holds everything that is not a Debian package.
+tools=$(realpath -m "${CARGO_TARGET_DIR:-target}/tools")
+PATH="$tools/venv/bin:$tools/bin:$PATH:/usr/sbin:/sbin"
+
+# Installs the Debian packages whose program or file is missing. Each argument is PACKAGE or PROGRAM_OR_FILE=PACKAGE.
+# Without root or apt-get it only prints the command. Servers are installed, but neither started nor enabled.
+apt_install() {
+  local entry missing=() policy=/usr/sbin/policy-rc.d has_policy=yes units_before
+  for entry; do
+    command -v "${entry%=*}" >/dev/null || [[ $entry == /* && -e ${entry%=*} ]] || missing+=("${entry#*=}")
+  done
+  [ ${#missing[@]} -gt 0 ] || return 0
+  if [ "$(id -u)" != 0 ] || ! command -v apt-get >/dev/null; then
+    echo "missing programs; on Debian: sudo apt-get install ${missing[*]}" >&2
+    return 0
+  fi
+  echo "installing ${missing[*]}" >&2
+  if [ ! -e $policy ]; then
+    has_policy=
+    printf '#!/bin/sh\nexit 101\n' >$policy
+    chmod 755 $policy
+  fi
+  units_before=$(enabled_units)
+  local install=(env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends)
+  apt-get update -qq >/dev/null 2>&1 || true
+  if ! "${install[@]}" "${missing[@]}" >/dev/null 2>&1; then
+    for entry in "${missing[@]}"; do
+      "${install[@]}" "$entry" >/dev/null 2>&1 || echo "cannot install $entry" >&2
+    done
+  fi
+  [ -n "$has_policy" ] || rm -f $policy
+  comm -13 <(echo "$units_before") <(enabled_units) | xargs -r rm -f
+}
+
+enabled_units() {
+  { find /etc/systemd/system -path '*.wants/*' -type l 2>/dev/null || true; } | sort
+}
+
+# Installs Python packages into a virtual environment in $tools.
+pip_install() {
+  [ -x "$tools/venv/bin/pip" ] || python3 -m venv "$tools/venv" || return
+  "$tools/venv/bin/pip" install --quiet --disable-pip-version-check "$@"
+}
+
+# Installs PROGRAM of a Rust PACKAGE at VERSION into $tools: conda-forge's build if micromamba is there, else from source.
+# Further arguments go to `cargo install`.
+rust_tool_install() {
+  local program=$1 package=$2 version=$3 prefix="$tools/$2-$3"
+  shift 3
+  if [ ! -x "$prefix/bin/$program" ]; then
+    if ! { command -v micromamba >/dev/null && micromamba create -q -y -p "$prefix" -c conda-forge "$package=$version"; }; then
+      cargo install --quiet --locked --root "$prefix" --version "~$version" "$package" "$@" || return
+    fi
+  fi
+  mkdir -p "$tools/bin"
+  ln -sf "$prefix/bin/$program" "$tools/bin/"
+}

@@ -1,0 +1,159 @@
+"""Runs the Rust tests and the tests against real programs, and accounts for every skip. `tests/run` starts it."""
+
+import argparse
+import contextlib
+import fnmatch
+import os
+import platform
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from suites import SUITES, Suite
+
+TARGET = Path(os.environ.get("CARGO_TARGET_DIR", "target")).resolve()
+# The reason of an ignored test that is only the entry point of another test's child process.
+HELPER = "helper process of other tests"
+SHORT_TIMEOUT = 15 * 60
+FULL_TIMEOUT = 3 * 60 * 60
+
+
+@dataclass
+class Results:
+    passed: int = 0
+    failed: list[str] = field(default_factory=list)
+    # Reasons by test. A test that ran in part is here, and not among the passed.
+    skipped: dict[str, set[str]] = field(default_factory=dict)
+
+    def skip(self, test: str, reason: str) -> None:
+        self.skipped.setdefault(test, set()).add(reason)
+
+
+def run_cargo(arguments: list[str], results: Results) -> None:
+    """Runs the Rust tests, which report their skips to the file that QD_SKIP_LOG names."""
+    command = ["cargo", "test", "--release", "--workspace", "--no-fail-fast", *arguments]
+    failures = len(results.failed)
+    with tempfile.NamedTemporaryFile("r") as log:
+        # Some tests run as another user.
+        os.chmod(log.name, 0o622)
+        with subprocess.Popen(command, stdout=subprocess.PIPE, env={**os.environ, "QD_SKIP_LOG": log.name}, text=True,
+                              errors="replace") as cargo:
+            for line in cargo.stdout or []:
+                print(line, end="", flush=True)
+                if match := re.match(r"test result: \w+\. (\d+) passed", line):
+                    results.passed += int(match[1])
+                elif match := re.match(r"test (.+) \.\.\. FAILED", line):
+                    results.failed.append(match[1])
+                elif (match := re.match(r"test (.+) \.\.\. ignored(?:, (.*))?", line)) and match[2] != HELPER:
+                    results.skip(match[1], match[2] or "ignored")
+        skips = [line.rstrip("\n").split("\t", 1) for line in log]
+    for test, reason in skips:
+        results.skip(test, reason)
+    results.passed -= len({test for test, _ in skips})
+    if cargo.returncode != 0 and len(results.failed) == failures:
+        results.failed.append("cargo test")
+
+
+def missing_requirement(suite: Suite) -> str | None:
+    if missing := [program for program in suite.programs if not shutil.which(program)]:
+        return f"{', '.join(missing)} is not installed"
+    if suite.needs_root and os.geteuid() != 0:
+        return "needs root"
+    if not suite.needs_guest:
+        return None
+    if platform.machine() != "x86_64" or not os.access("/dev/kvm", os.W_OK):
+        return "needs /dev/kvm on x86-64"
+    if "GUEST" not in os.environ:
+        guest = str(TARGET / "tools/guest")
+        if subprocess.run(["tests/guest/build", guest], check=False).returncode != 0:
+            return "tests/guest/build failed"
+        os.environ["GUEST"] = guest
+    return None
+
+
+def run_suite(suite: Suite, command: str, timeout: int, results: Results) -> None:
+    """Runs one script. It fails by its exit status, and skips by printing a line that starts with `skipped`."""
+    name = f"real::{suite.name}"
+    print(f"\n-- {name}", flush=True)
+    if reason := missing_requirement(suite):
+        results.skip(name, reason)
+        return
+    qd = TARGET / "release/qd"
+    start = time.monotonic()
+    with tempfile.TemporaryDirectory() as scratch, tempfile.TemporaryFile("w+", errors="replace") as log:
+        env = {**os.environ, "QD": str(qd), "PROXY": f"{qd} proxy --headless", "SCRATCH": scratch, "PYTHONUNBUFFERED": "1"}
+        script = subprocess.Popen(command, shell=True, env=env, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
+                                  start_new_session=True)
+        try:
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                script.wait(timeout)
+            status = script.poll()
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(script.pid, signal.SIGKILL)
+            script.wait()
+        log.seek(0)
+        output = log.read()
+    outcome = "timed out" if status is None else f"exit status {status}"
+    print(f"{output}-- {outcome} after {time.monotonic() - start:.0f} s", flush=True)
+    reasons = re.findall(r"^skipped:? (.*)", output, re.MULTILINE)
+    for reason in reasons:
+        results.skip(name, reason)
+    if status != 0:
+        results.failed.append(name)
+    elif not reasons:
+        results.passed += 1
+
+
+def report(results: Results, expected: list[str], is_strict: bool) -> int:
+    """Prints skips, failures and totals, and returns the exit status. `expected` has patterns for `test: reason`."""
+    print()
+    failed = list(results.failed)
+    for test, reasons in sorted(results.skipped.items()):
+        for line in (f"{test}: {reason}" for reason in sorted(reasons)):
+            print(f"skipped {line}")
+            if is_strict and not any(fnmatch.fnmatchcase(line, pattern) for pattern in expected):
+                failed.append(f"unexpected skip of {line}")
+    for failure in failed:
+        print(f"FAILED {failure}")
+    print(f"{results.passed} passed, {len(failed)} failed, {len(results.skipped)} skipped")
+    return 1 if failed else 0
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="tests/run", allow_abbrev=False, epilog="Other arguments go to `cargo test`.")
+    parser.add_argument("--full", action="store_true", help="run the long forms of the tests against real programs")
+    parser.add_argument("--real", nargs="+", metavar="NAME", choices=[suite.name for suite in SUITES], help="run only these")
+    parser.add_argument("--no-install", action="store_true", help="install nothing")
+    parser.add_argument("--install", action="store_true", help="install what is missing (the default)")
+    separator = sys.argv.index("--") if "--" in sys.argv else len(sys.argv)
+    options, cargo_arguments = parser.parse_known_args(sys.argv[1:separator])
+    cargo_arguments += sys.argv[separator:]
+    # A shell starts background jobs with SIGINT ignored, and the tests would inherit that.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+
+    results = Results()
+    if options.real:
+        subprocess.run(["cargo", "build", "--release"], check=True)
+    else:
+        run_cargo(cargo_arguments, results)
+    if not cargo_arguments and "cargo test" not in results.failed:
+        for suite in SUITES:
+            command = suite.command(options.full)
+            if options.real:
+                command = (command or suite.full) if suite.name in options.real else None
+            if command:
+                run_suite(suite, command, SHORT_TIMEOUT if command == suite.short else FULL_TIMEOUT, results)
+    lines = Path("tests/expected-skips").read_text().splitlines()
+    expected = [line for line in lines if line and not line.startswith("#")]
+    return report(results, expected, is_strict=os.environ.get("CI", "") not in ("", "0", "false"))
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,51 @@
+"""The tests against real programs, each with a short form for every run and a long one for `tests/run --full`."""
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True)
+class Suite:
+    """`short` and `full` are shell commands, run in the repository's root. Without `short`, only --full runs it."""
+
+    name: str
+    short: str | None
+    full: str | None = None
+    programs: tuple[str, ...] = ()
+    needs_root: bool = False
+    needs_guest: bool = False
+
+    def command(self, is_full: bool) -> str | None:
+        return (self.full or self.short) if is_full else self.short
+
+
+REAL = "python3 tests/real"
+
+SUITES = [
+    Suite("tikv-client", "tests/real/tikv.sh $QD"),
+    Suite("kv-kill", f"{REAL}/kv_kill.py 15", f"{REAL}/kv_kill.py 1000"),
+    Suite("kv-processes", None, f"{REAL}/kv_processes.py"),
+    Suite("kv-bad-input", None, f"{REAL}/kv_bad_input.py", ("curl", "faketime"), needs_root=True),
+    Suite("kv-namespaces", None, f"{REAL}/kv_namespaces.py", ("ip",), needs_root=True),
+    Suite("kv-pane", None, f"{REAL}/kv_pane.py", ("tmux", "openssl", "etcd", "etcdctl")),
+    Suite("server-kill", f"{REAL}/survive.py --qd $QD --cycles 10", f"{REAL}/survive.py --qd $QD"),
+    Suite("server-upgrade", f"{REAL}/survive.py --qd $QD --upgrade --cycles 5", f"{REAL}/survive.py --qd $QD --upgrade"),
+    Suite("incident", None, f"{REAL}/incident.py 100"),
+    Suite("ssh", f"{REAL}/ssh_install.py", programs=("sshd", "ssh", "tmux"), needs_root=True),
+    Suite("ssh-slow-link", None, f"{REAL}/ssh.py --qd $QD"),
+    Suite("logout", None, f"{REAL}/logout.py", ("sshd", "nginx", "tmux"), needs_root=True),
+    Suite("h2spec", f"{REAL}/proxy_process.py h2spec", programs=("h2spec",)),
+    Suite("proxy-curl", f"{REAL}/proxy_curl.py"),
+    Suite("proxy-load", f"{REAL}/proxy_load.py 2000", f"{REAL}/proxy_load.py"),
+    Suite("proxy-process", None, f"{REAL}/proxy_process.py memory reloads transparent bad_input"),
+    Suite("proxy-slow", None, f"{REAL}/proxy_slow.py"),
+    Suite("proxy-grpc", None, f"{REAL}/grpc_proxy.py"),
+    Suite("proxy-websocket", None, f"{REAL}/proxy_websocket.py"),
+    Suite("proxy-autobahn", None, f"{REAL}/proxy_autobahn.py"),
+    Suite("proxy-chromium", None, f"{REAL}/proxy_chromium.py"),
+    Suite("log-senders", "tests/real/senders.sh logger nginx", "tests/real/senders.sh"),
+    Suite("vm-linux", f"{REAL}/vm_boot.py", f"{REAL}/vm_linux.py", needs_root=True, needs_guest=True),
+    Suite("vm-faults", None, f"{REAL}/vm_faults.py", needs_root=True, needs_guest=True),
+    Suite("vm-upgrade", None, f"{REAL}/upgrade.py", needs_root=True, needs_guest=True),
+    Suite("release-archive", None, f'.ci/release "$SCRATCH" && {REAL}/archive.py "$SCRATCH"', ("tmux",), needs_root=True),
+    Suite("cargo-install", None, f"{REAL}/cargo_install.py", ("git", "tmux", "clang")),
+]

@@ -1,0 +1,32 @@
+"""Tests of how the runner counts passes, failures and skips."""
+
+import contextlib
+import io
+import unittest
+
+from runner import Results, report, run_suite
+from suites import Suite
+
+
+def outcome(command, expected=(), is_strict=True, timeout=60, **needs):
+    results, output = Results(), io.StringIO()
+    with contextlib.redirect_stdout(output):
+        run_suite(Suite("sample", command, **needs), command, timeout, results)
+        status = report(results, list(expected), is_strict)
+    return status, output.getvalue().splitlines()[-1]
+
+
+class Accounting(unittest.TestCase):
+    def test_exit_status_decides(self):
+        self.assertEqual(outcome("true"), (0, "1 passed, 0 failed, 0 skipped"))
+        self.assertEqual(outcome("false"), (1, "0 passed, 1 failed, 0 skipped"))
+        self.assertEqual(outcome("sleep 60", timeout=0), (1, "0 passed, 1 failed, 0 skipped"))
+
+    def test_a_skip_is_not_a_pass(self):
+        self.assertEqual(outcome("echo 'skipped: no disk'", is_strict=False), (0, "0 passed, 0 failed, 1 skipped"))
+
+    def test_only_expected_skips_pass_in_ci(self):
+        skip = "echo 'skipped: no disk'"
+        self.assertEqual(outcome(skip, ["real::sample: no *"])[0], 0)
+        self.assertEqual(outcome(skip, ["real::sample: no network"])[0], 1)
+        self.assertEqual(outcome("true", programs=("no-such-program",)), (1, "0 passed, 1 failed, 1 skipped"))
