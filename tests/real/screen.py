@@ -22,7 +22,7 @@ def check_default_layout(terminal: Session) -> None:
     terminal.type("echo $((6 * 7)) typed")
     terminal.wait("42 typed")
     terminal.keys("C-Space", "2")
-    terminal.wait(r"GET.*/metrics.*200|200.*GET.*/metrics")
+    terminal.wait(r"/metrics +200 +GET")
     terminal.keys("C-Space", "3")
     terminal.wait("leader")
     if platform.machine() == "x86_64":

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """`qd attach ssh://` through OpenSSH to an account without qd: the offer, the copy, and a reconnection after a cut.
 
-Needs root, sshd and tmux. The accounts, mounts, ports and processes exist only in namespaces of its own.
+Needs root, sshd, tmux and four shells. The accounts, mounts, ports and processes exist only in namespaces of its own.
 """
 
 import filecmp
@@ -20,7 +20,7 @@ shell("mount -t tmpfs -o mode=755 none /run && ip link set lo up")
 os.chdir(work)
 shutil.copy(QD, "qd")
 # One account for each kind of login shell, since that shell reads the remote command.
-shells = [path for name in ("sh", "fish", "zsh", "tcsh") if (path := shutil.which(name))]
+shells = [shutil.which(name) for name in ("sh", "fish", "zsh", "tcsh")]
 accounts = {f"qd{Path(path).name}": (4242 + n, path) for n, path in enumerate(shells)}
 entries = "".join(f"{name}:*:{uid}:{uid}::/run/home of {name}:{path}\n" for name, (uid, path) in accounts.items())
 Path("passwd").write_text(Path("/etc/passwd").read_text() + entries)
@@ -37,7 +37,7 @@ Path("bin/ssh").write_text(
     '-o UserKnownHostsFile=/run/known "$@"\n'
 )
 Path("bin/ssh").chmod(0o755)
-assert until(lambda: os.system("bin/ssh qdsh@127.0.0.1 true") == 0), "sshd does not accept connections"
+assert until(lambda: os.system("bin/ssh qdsh@127.0.0.1 true 2>/dev/null") == 0), "sshd does not accept connections"
 
 for name, (uid, _) in accounts.items():
     home = work / f"home of {name}"

@@ -30,7 +30,7 @@ SUITES = [
     Suite("server-kill", f"{REAL}/survive.py --qd $QD --cycles 10", f"{REAL}/survive.py --qd $QD"),
     Suite("server-upgrade", f"{REAL}/survive.py --qd $QD --upgrade --cycles 5", f"{REAL}/survive.py --qd $QD --upgrade"),
     Suite("incident", None, f"{REAL}/incident.py 100"),
-    Suite("ssh", f"{REAL}/ssh_install.py", programs=("sshd", "ssh", "tmux"), needs_root=True),
+    Suite("ssh", f"{REAL}/ssh_install.py", programs=("sshd", "ssh", "tmux", "fish", "zsh", "tcsh"), needs_root=True),
     Suite("ssh-slow-link", None, f"{REAL}/ssh.py --qd $QD"),
     Suite("logout", None, f"{REAL}/logout.py", ("sshd", "nginx", "tmux"), needs_root=True),
     Suite("h2spec", f"{REAL}/proxy_process.py h2spec", programs=("h2spec",)),

@@ -15,8 +15,8 @@ use vmm_sys_util::sock_ctrl_msg::ScmSocket;
 use crate::VmError;
 
 const UFFD_API: u64 = 0xaa;
-const UFFDIO_API: libc::Ioctl = 0xc018_aa3f;
-const UFFDIO_REGISTER: libc::Ioctl = 0xc020_aa00;
+const UFFDIO_API: libc::Ioctl = 0xc018_aa3f_u32 as libc::Ioctl;
+const UFFDIO_REGISTER: libc::Ioctl = 0xc020_aa00_u32 as libc::Ioctl;
 const USERFAULTFD_IOC_NEW: libc::Ioctl = 0xaa00;
 const MISSING: u64 = 1;
 /// The handler hears of pages that the balloon took away.

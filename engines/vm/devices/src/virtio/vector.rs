@@ -66,7 +66,8 @@ pub(crate) fn call(fd: RawFd, memory: &Memory, parts: &[Buffer], how: Call) -> i
                 Call::Send => {
                     let mut message: libc::msghdr = std::mem::zeroed();
                     message.msg_iov = vector.as_ptr().cast_mut();
-                    message.msg_iovlen = vector.len();
+                    // The field is a `c_int` in musl and a `usize` in glibc.
+                    message.msg_iovlen = vector.len() as _;
                     libc::sendmsg(fd, &raw const message, libc::MSG_NOSIGNAL)
                 }
                 Call::ReadAt(_) => libc::preadv(fd, vector.as_ptr(), count, offset),
