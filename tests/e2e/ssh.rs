@@ -139,7 +139,7 @@ fn a_copy_that_cannot_work_is_not_installed() {
 
     let house = without_remote_qd(House::new(), "");
     let mut header = std::fs::read("/bin/false").unwrap();
-    install(&house, "/bin/false", "does not run there");
+    install(&house, "/bin/true", "does not run there");
     header[18] = if cfg!(target_arch = "x86_64") { 183 } else { 62 };
     std::fs::write(house.path().join("foreign"), header).unwrap();
     install(&house, "foreign", &format!("the host is {}", std::env::consts::ARCH));

@@ -7,8 +7,9 @@ PATH="$tools/venv/bin:$tools/bin:$PATH:/usr/sbin:/sbin"
 
 # Installs the Debian packages whose program or file is missing. Each argument is PACKAGE or PROGRAM_OR_FILE=PACKAGE.
 # Without root or apt-get it only prints the command. Servers are installed, but neither started nor enabled.
-apt_install() {
-  local entry missing=() policy=/usr/sbin/policy-rc.d has_policy=yes units_before
+apt_install() (
+  local entry missing=() units_before
+  policy=/usr/sbin/policy-rc.d
   for entry; do
     command -v "${entry%=*}" >/dev/null || [[ $entry == /* && -e ${entry%=*} ]] || missing+=("${entry#*=}")
   done
@@ -19,7 +20,7 @@ apt_install() {
   fi
   echo "installing ${missing[*]}" >&2
   if [ ! -e $policy ]; then
-    has_policy=
+    trap 'rm -f $policy' EXIT
     printf '#!/bin/sh\nexit 101\n' >$policy
     chmod 755 $policy
   fi
@@ -31,9 +32,8 @@ apt_install() {
       "${install[@]}" "$entry" >/dev/null 2>&1 || echo "cannot install $entry" >&2
     done
   fi
-  [ -n "$has_policy" ] || rm -f $policy
   comm -13 <(echo "$units_before") <(enabled_units) | xargs -r rm -f
-}
+)
 
 enabled_units() {
   { find /etc/systemd/system -path '*.wants/*' -type l 2>/dev/null || true; } | sort

@@ -40,8 +40,6 @@ def run_cargo(arguments: list[str], results: Results) -> None:
     command = ["cargo", "test", "--release", "--workspace", "--no-fail-fast", *arguments]
     failures = len(results.failed)
     with tempfile.NamedTemporaryFile("r") as log:
-        # Some tests run as another user.
-        os.chmod(log.name, 0o622)
         with subprocess.Popen(command, stdout=subprocess.PIPE, env={**os.environ, "QD_SKIP_LOG": log.name}, text=True,
                               errors="replace") as cargo:
             for line in cargo.stdout or []:

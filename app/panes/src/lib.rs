@@ -40,7 +40,15 @@ mod state;
 mod still;
 mod terminal;
 mod timeline;
-#[cfg(test)]
+#[cfg(all(
+    test,
+    feature = "kv",
+    feature = "logs",
+    feature = "proxy",
+    feature = "search",
+    feature = "vm",
+    target_arch = "x86_64"
+))]
 mod verbs;
 #[cfg(all(feature = "vm", target_arch = "x86_64"))]
 mod vm;

@@ -26,7 +26,7 @@ const SCRIPT: &str = concat!(
     r#"umask 022; mkdir -p "$dir" && cat >"$new" && chmod 755 "$new" || exit 11; "#,
     r#"sum=$(sha256sum <"$new" || openssl dgst -sha256 -r <"$new") 2>/dev/null || exit 12; "#,
     r#"[ "${sum%% *}" = "$want" ] || exit 13; "#,
-    r#""$new" --version >/dev/null || exit 14; "#,
+    r#"case $("$new" --version) in "qd "*) ;; *) exit 14 ;; esac; "#,
     r#"mv -f "$new" "$dir/qd" || exit 11"#,
 );
 /// Bytes that the remote shell's start-up files may print before the report.
@@ -159,7 +159,7 @@ fn describe_exit(code: Option<i32>, path: &str) -> String {
         Some(11) => format!("cannot write {path}"),
         Some(12) => "the host has neither sha256sum nor openssl to verify the copy".to_owned(),
         Some(13) => "the checksum of the copy does not match, so it was removed".to_owned(),
-        Some(14) => "the binary does not run there, so it was removed. The home directory must allow programs, and a \
+        Some(14) => "the binary does not run there as qd, so it was removed. The home directory must allow programs, and a \
                      dynamically linked build needs its C library: pass a release archive's binary with --install-from FILE"
             .to_owned(),
         _ => "the connection was lost".to_owned(),
