@@ -20,6 +20,7 @@ from suites import SUITES, Suite
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", "target")).resolve()
 # The reason of an ignored test that is only the entry point of another test's child process.
 HELPER = "helper process of other tests"
+BUILD_GUEST = ["tests/guest/build", str(TARGET / "tools/guest")]
 SHORT_TIMEOUT = 15 * 60
 FULL_TIMEOUT = 3 * 60 * 60
 
@@ -58,6 +59,10 @@ def run_cargo(arguments: list[str], results: Results) -> None:
         results.failed.append("cargo test")
 
 
+def has_kvm() -> bool:
+    return platform.machine() == "x86_64" and os.access("/dev/kvm", os.W_OK)
+
+
 def missing_requirement(suite: Suite) -> str | None:
     if missing := [program for program in suite.programs if not shutil.which(program)]:
         return f"{', '.join(missing)} is not installed"
@@ -65,13 +70,12 @@ def missing_requirement(suite: Suite) -> str | None:
         return "needs root"
     if not suite.needs_guest:
         return None
-    if platform.machine() != "x86_64" or not os.access("/dev/kvm", os.W_OK):
+    if not has_kvm():
         return "needs /dev/kvm on x86-64"
     if "GUEST" not in os.environ:
-        guest = str(TARGET / "tools/guest")
-        if subprocess.run(["tests/guest/build", guest], check=False).returncode != 0:
+        if subprocess.run(BUILD_GUEST, check=False).returncode != 0:
             return "tests/guest/build failed"
-        os.environ["GUEST"] = guest
+        os.environ["GUEST"] = BUILD_GUEST[1]
     return None
 
 
@@ -139,8 +143,12 @@ def main() -> int:
     results = Results()
     if options.real:
         subprocess.run(["cargo", "build", "--release"], check=True)
-    else:
+    elif cargo_arguments or "GUEST" in os.environ or os.geteuid() != 0 or not has_kvm():
         run_cargo(cargo_arguments, results)
+    else:
+        # The guest's kernel compiles in the time that the tests leave idle. A failure is reported when a suite needs it.
+        with subprocess.Popen(["nice", "-n", "19", *BUILD_GUEST], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL):
+            run_cargo([], results)
     if not cargo_arguments and "cargo test" not in results.failed:
         for suite in SUITES:
             command = suite.command(options.full)

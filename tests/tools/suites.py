@@ -21,7 +21,7 @@ class Suite:
 REAL = "python3 tests/real"
 
 SUITES = [
-    Suite("tikv-client", "tests/real/tikv.sh $QD"),
+    Suite("tikv-client", "tests/real/tikv.sh $QD --short", "tests/real/tikv.sh $QD"),
     Suite("kv-kill", f"{REAL}/kv_kill.py 15", f"{REAL}/kv_kill.py 1000"),
     Suite("kv-processes", None, f"{REAL}/kv_processes.py"),
     Suite("kv-bad-input", None, f"{REAL}/kv_bad_input.py", ("curl", "faketime"), needs_root=True),

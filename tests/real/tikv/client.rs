@@ -1,4 +1,4 @@
-//! The unmodified `tikv-client` against `qd kv serve`: `qd-real-tikv PATH_OF_QD`.
+//! The unmodified `tikv-client` against `qd kv serve`: `qd-real-tikv PATH_OF_QD [--short]`.
 //!
 //! It starts a cluster of its own, does with TiKV's client what its users do, while leaders move and regions split, and reads
 //! back with `qd kv`, since that client says "committed" in cases in which it has written nothing.
@@ -421,7 +421,10 @@ async fn main() -> Result<(), Any> {
     run!("async commit and one phase", quick(&c));
     run!("10,000 keys over ten regions, in order", many(&c));
     run!("raw keys: batch, delete range, compare and swap", raw(&c));
-    run!("locks of killed clients", killed(&c));
+    // This one waits most of a minute for locks to expire.
+    if !args.iter().any(|arg| arg == "--short") {
+        run!("locks of killed clients", killed(&c));
+    }
     run!("money while leaders move and regions split", moving(Arc::clone(&c)));
     let now = TransactionClient::new(vec![c.pd.clone()]).await?.current_timestamp().await?;
     println!("     the cluster's time is {}", Timestamp::version(&now));

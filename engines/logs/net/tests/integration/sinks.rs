@@ -522,7 +522,7 @@ async fn prometheus_sees_what_came() {
     tx.send(batch).await.unwrap();
     until(|| told.lock().is_some()).await;
     assert_eq!(*told.lock(), Some(Delivery::Delivered));
-    let client = reqwest::Client::builder().no_proxy().build().unwrap();
+    let client = crate::common::client_builder().no_proxy().build().unwrap();
     let get = |path: &str, token: &str| client.get(format!("http://{at}{path}")).bearer_auth(token).send();
     assert_eq!(get("/metrics", "x").await.unwrap().status(), 401);
     assert_eq!(get("/", "t").await.unwrap().status(), 404);

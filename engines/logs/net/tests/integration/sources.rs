@@ -11,7 +11,7 @@ use qd_logs_model::{
 use serde_json::json;
 
 fn client() -> reqwest::Client {
-    reqwest::Client::builder().no_proxy().build().unwrap()
+    crate::common::client_builder().no_proxy().build().unwrap()
 }
 
 #[tokio::test]
@@ -385,7 +385,7 @@ async fn otlp_comes_by_http_and_grpc() {
     let mut framed = vec![0];
     framed.extend(u32::try_from(message.len()).unwrap().to_be_bytes());
     framed.extend(message);
-    let h2 = reqwest::Client::builder()
+    let h2 = crate::common::client_builder()
         .no_proxy()
         .http2_prior_knowledge()
         .build()

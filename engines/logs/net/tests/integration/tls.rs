@@ -143,7 +143,7 @@ async fn grpc_and_otlp_speak_it_with_an_encrypted_key() {
     let config =
         json!({"grpc": {"address": "127.0.0.1:0", "tls": tls}, "http": {"address": "127.0.0.1:0", "tls": tls}});
     let source = run_source("opentelemetry", config, false).await;
-    let client = reqwest::Client::builder()
+    let client = crate::common::client_builder()
         .no_proxy()
         .tls_certs_only([reqwest::Certificate::from_pem(good.pem.as_bytes()).unwrap()])
         .build()

@@ -327,3 +327,9 @@ pub fn field(value: &Value, name: &str) -> Option<Value> {
 pub fn once(flag: &AtomicBool) -> bool {
     !flag.swap(true, Ordering::SeqCst)
 }
+
+/// Returns a builder for a test's own HTTP client.
+pub fn client_builder() -> reqwest::ClientBuilder {
+    qd_logs_tls::install_default_provider();
+    reqwest::Client::builder()
+}
