@@ -118,7 +118,13 @@ pub(super) fn add_all(all: &mut Interface, house: &House) {
                 config[section]["probed"] = component;
                 load_pipeline(config)
             };
-            explore_table(all, &format!("pipeline {section}.{name}"), &Map::new(), &load, 0);
+            // The socket sink reads its encoding before it looks at other keys.
+            let encoding = with(&Map::new(), "encoding", json!({"codec": "text"}));
+            let path = format!("pipeline {section}.{name}");
+            let is_explored = [Map::new(), encoding]
+                .iter()
+                .any(|given| explore_table(all, &path, given, &load, 0));
+            assert!(is_explored, "{path} does not list its keys");
         }
     }
     // These tables reject an unknown key without listing the known ones, so the listed keys are tried one by one.
