@@ -4,6 +4,7 @@ pub mod access;
 pub mod descriptors;
 pub mod handover;
 pub mod input;
+pub mod lock;
 mod peer;
 pub mod private;
 pub mod socket;

@@ -1,6 +1,6 @@
 //! The directory of a node: its lock, and whose it is.
 
-use std::fs::{File, TryLockError};
+use std::fs::TryLockError;
 use std::path::{Path, PathBuf};
 
 use rusqlite::{Connection, OptionalExtension};
@@ -23,7 +23,7 @@ pub struct StoreDir {
     path: PathBuf,
     identity: Identity,
     // Its lock goes with it.
-    _lock: File,
+    _lock: qd_os::lock::LockGuard,
 }
 
 impl StoreDir {
@@ -48,7 +48,7 @@ impl StoreDir {
         Ok(Self {
             path: path.to_owned(),
             identity,
-            _lock: lock,
+            _lock: qd_os::lock::LockGuard(lock),
         })
     }
 

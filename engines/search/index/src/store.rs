@@ -396,11 +396,11 @@ fn make_dir(dir: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-fn lock(place: &Place) -> Result<File, Error> {
+fn lock(place: &Place) -> Result<qd_os::lock::LockGuard, Error> {
     let path = place.dir.join("lock");
     let file = qd_os::private::create(&path).map_err(at(&path, "cannot be made"))?;
     match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
-        Ok(()) => Ok(file),
+        Ok(()) => Ok(qd_os::lock::LockGuard(file)),
         Err(rustix::io::Errno::WOULDBLOCK) => Err(Error::Busy(place.root.clone())),
         Err(error) => Err(at(&path, "cannot be locked")(error)),
     }

@@ -118,6 +118,10 @@ fn more_files_than_descriptors() {
 
 #[test]
 fn permission_lost_and_given_back() {
+    // A file cannot be executed while a child of another test still has it open for writing.
+    if !qd_test_support::is_isolated() {
+        return;
+    }
     let Some(dir) = child() else {
         let dir = tempfile::tempdir().expect("a directory");
         let exe = dir.path().join("test");

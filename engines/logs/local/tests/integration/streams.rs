@@ -401,6 +401,10 @@ exec sleep 1000
 
 #[test]
 fn the_journal_goes_on_behind_its_cursor() {
+    // A file cannot be executed while a child of another test still has it open for writing.
+    if !qd_test_support::is_isolated() {
+        return;
+    }
     let d = dir();
     let path = fake_journal(d.path());
     let run = Running::start("journald", json!({"journalctl_path": path}), d.path());
@@ -440,6 +444,10 @@ fn the_journal_goes_on_behind_its_cursor() {
 
 #[test]
 fn the_journal_is_filtered() {
+    // A file cannot be executed while a child of another test still has it open for writing.
+    if !qd_test_support::is_isolated() {
+        return;
+    }
     let d = dir();
     let path = fake_journal(d.path());
     let config = json!({"journalctl_path": path, "include_units": ["u1"], "exclude_matches": {"MESSAGE": ["m3"]},

@@ -78,7 +78,7 @@ pub(super) struct Store {
     /// Whether `read.seq` is the number of the next event, or only not known yet.
     seq_known: bool,
     /// Held as long as the store lives.
-    _lock: File,
+    _lock: qd_os::lock::LockGuard,
 }
 
 /// What was found when a store was opened.
@@ -137,7 +137,7 @@ impl Store {
             place: Arc::new(place),
             dirty: false,
             seq_known: false,
-            _lock: lock,
+            _lock: qd_os::lock::LockGuard(lock),
         };
         let mut found = Found::default();
         let last = ids.last().copied();

@@ -75,11 +75,20 @@ impl House {
 
     /// Waits until this text was searched for, everywhere, and the page is there.
     fn done(&self, text: &str) -> Arc<View> {
-        self.until(&format!("{text} is done"), |v| {
-            let page = v.totals.lines == 0 || v.page.is_some();
-            v.state == State::Done && v.query.text == text && page
-        })
+        self.until(&format!("{text} is done"), |v| v.query.text == text && is_complete(v))
     }
+}
+
+/// Returns true once the search has ended and the page shows its results. The page is read later, and may lag behind.
+fn is_complete(v: &View) -> bool {
+    let is_current = v.page.as_ref().map_or(v.totals.lines == 0, |page| {
+        let lines = page
+            .rows
+            .iter()
+            .filter(|row| matches!(row, Row::Line { .. } | Row::Gone { .. }));
+        lines.count() as u64 >= v.totals.lines || page.rows.len() >= page.look.rows
+    });
+    v.state == State::Done && is_current
 }
 
 trait Sources {
@@ -164,9 +173,7 @@ fn what_is_found_is_listed_by_file_with_its_places() {
         ..q("foo")
     };
     house.ask(Command::Search(hidden)).unwrap();
-    let v = house.until("hidden files too", |v| {
-        v.query.hidden && v.state == State::Done && v.page.is_some()
-    });
+    let v = house.until("hidden files too", |v| v.query.hidden && is_complete(v));
     assert!(texts(&v).contains(&".hidden (1)".to_owned()), "{:?}", texts(&v));
     let typed = Query {
         types: "rust".into(),
@@ -174,9 +181,7 @@ fn what_is_found_is_listed_by_file_with_its_places() {
         ..q("foo")
     };
     house.ask(Command::Search(typed)).unwrap();
-    let v = house.until("rust", |v| {
-        v.query.types == "rust" && v.state == State::Done && v.page.is_some()
-    });
+    let v = house.until("rust", |v| v.query.types == "rust" && is_complete(v));
     let headings = texts(&v).iter().filter(|t| t.contains('(')).count();
     // The glob is of files, the pane stays.
     assert_eq!(headings, 2, "{:?}", texts(&v));

@@ -19,6 +19,7 @@ use std::{
 
 use parking_lot::Mutex;
 use qd_logs_model::{Delivery, Token};
+use qd_os::lock::LockGuard;
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 
@@ -135,7 +136,7 @@ pub(crate) struct Store {
     failure: Mutex<Option<io::Error>>,
     written: AtomicU64,
     /// `None` until a full disk has space for the lock file.
-    lock: Mutex<Option<File>>,
+    lock: Mutex<Option<LockGuard>>,
 }
 
 /// Why positions could not be used.
@@ -184,7 +185,7 @@ impl Store {
         })
     }
 
-    fn lock_directory(dir: &Path) -> Result<File, StoreError> {
+    fn lock_directory(dir: &Path) -> Result<LockGuard, StoreError> {
         qd_os::private::create_dir_all(dir).map_err(|error| StoreError::Dir {
             dir: dir.to_owned(),
             error,
@@ -215,7 +216,7 @@ impl Store {
         lock.set_len(0).map_err(failed)?;
         lock.write_all(std::process::id().to_string().as_bytes())
             .map_err(failed)?;
-        Ok(lock)
+        Ok(LockGuard(lock))
     }
 
     /// Reads what was saved. A file that can't be read is put aside, with a complaint, and the one before it is used.
