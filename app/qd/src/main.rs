@@ -25,6 +25,8 @@ mod listen;
 #[cfg(feature = "logs")]
 mod logs;
 mod manual;
+#[cfg(all(target_arch = "x86_64", any(target_env = "musl", test)))]
+mod memory;
 #[cfg(feature = "proxy")]
 mod proxy;
 mod records;
