@@ -8,6 +8,7 @@ mod dump;
 mod hooks;
 mod keybinds;
 mod layout;
+mod logs;
 mod options;
 mod paths;
 mod presets;
@@ -27,6 +28,7 @@ pub use hooks::{EVENTS, Hook};
 pub use layout::{
     LoadedLayout, builtin_layout, builtin_layouts, load_arrangements, load_layout, parse_layout, write_layout,
 };
+pub use logs::{LogConfig, LogFormat, LogSource};
 pub use options::{Config, Hints, Toggle, options};
 pub use paths::{Paths, PathsError, account_home};
 

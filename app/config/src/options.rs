@@ -9,6 +9,7 @@ use qd_tty::Chord;
 use crate::{
     diagnostic::{closest, list_of},
     hooks::{self, Hook},
+    logs::{self, LogConfig},
     tree::{Entry, Node, Value},
     write::quote,
 };
@@ -112,6 +113,8 @@ pub struct Config {
     pub recorder_hours: u32,
     /// Regular expressions for secrets that are covered in the recording, beside the built-in ones.
     pub redact: Vec<String>,
+    /// The user's log formats, and settings for particular logs.
+    pub logs: LogConfig,
 }
 
 impl Default for Config {
@@ -162,6 +165,7 @@ impl Default for Config {
             recorder_bytes: 512 << 20,
             recorder_hours: 24,
             redact: Vec::new(),
+            logs: LogConfig::default(),
         }
     }
 }
@@ -420,6 +424,12 @@ pub(crate) const DEFS: &[Def] = &[
             Ok(())
         },
         show: |c| c.redact.iter().map(|r| quote(r)).collect::<Vec<_>>().join(" "),
+    },
+    Def {
+        name: "logs",
+        doc: "Your own log formats, and the time zone, date order, encoding or format of particular logs.",
+        read: |c, n| logs::read(n, &mut c.logs),
+        show: |c| logs::show(&c.logs),
     },
     Def {
         name: "hooks",

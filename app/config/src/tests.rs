@@ -70,6 +70,7 @@ fn every_option_can_be_set() {
         open_command "firefox"; mirror_session #true; session_serialization #false; scrollback_lines_to_serialize 7
         monitor_silence 30; recorder #false; recorder_size "1GiB"; recorder_hours 2; redact "a+" "b"
         hooks { on "bell" notify=""; on "command-ended" longer=10 run="logger x"; }
+        logs { format "f" pattern=#"(?<body>\w)"# time_format="%T"; source "*.log" timezone="UTC"; }
         keybinds preset="tmux" copy="emacs" leader="F12"
     "##;
     let c = clean(text).config;
@@ -107,6 +108,17 @@ fn every_option_can_be_set() {
         recorder_bytes: 1 << 30,
         recorder_hours: 2,
         redact: vec!["a+".into(), "b".into()],
+        logs: LogConfig {
+            formats: vec![LogFormat {
+                name: "f".into(),
+                pattern: r"(?<body>\w)".into(),
+                time_format: Some("%T".into()),
+            }],
+            sources: vec![LogSource {
+                glob: "*.log".into(),
+                settings: vec![("timezone".into(), "UTC".into())],
+            }],
+        },
         hooks: vec![
             hook("bell", None, Some(""), 0),
             hook("command-ended", Some("logger x"), None, 10),
@@ -114,7 +126,10 @@ fn every_option_can_be_set() {
     };
     assert_eq!(c, expected);
     let again = clean(&dump(&c, &preset("tmux").unwrap())).config;
-    assert_eq!((again.hooks, again.copy_keys), (c.hooks, c.copy_keys));
+    assert_eq!(
+        (again.hooks, again.copy_keys, again.logs),
+        (c.hooks, c.copy_keys, c.logs)
+    );
 }
 
 fn hook(event: &str, run: Option<&str>, notify: Option<&str>, longer: u32) -> Hook {
@@ -132,6 +147,9 @@ fn a_hook_that_cannot_be_is_named() {
         ("hooks { on \"bel\" run=\"x\"; }", "did you mean “bell”"),
         ("hooks { on \"bell\"; }", "does nothing"),
         ("hooks { on \"bell\" ring=1; }", "no property “ring”"),
+        ("logs { format \"f\"; }", "needs a pattern"),
+        ("logs { source \"a\" time_zone=\"UTC\"; }", "did you mean “timezone”"),
+        ("logs { file \"a\"; }", "no “file”"),
         ("hooks { bell; }", "no “bell”"),
     ] {
         let said = parse(text, "config.kdl").render();

@@ -50,6 +50,8 @@ pub struct Surroundings {
     pub log: Option<PathBuf>,
     /// A directory for what this session's engines keep.
     pub state: Option<PathBuf>,
+    /// How logs are read.
+    pub logs: qd_config::LogConfig,
 }
 
 /// Which test-only kinds are offered.
@@ -111,7 +113,7 @@ impl Factories {
                     spec,
                     size,
                     outlet,
-                    engines.surroundings.log.as_deref(),
+                    &engines.surroundings,
                 )?;
                 Ok(Box::new(pane))
             });
@@ -207,6 +209,14 @@ impl Factories {
         self.surroundings.sockets = Some(dir.to_owned());
         if let Some(engines) = self.engines.get_mut() {
             engines.surroundings.sockets = Some(dir.to_owned());
+        }
+    }
+
+    /// Sets how logs are read by panes that are opened from now on.
+    pub fn set_log_config(&mut self, config: &qd_config::LogConfig) {
+        self.surroundings.logs.clone_from(config);
+        if let Some(engines) = self.engines.get_mut() {
+            engines.surroundings.logs.clone_from(config);
         }
     }
 

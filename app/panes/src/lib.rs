@@ -70,6 +70,8 @@ use qd_ui::Look;
 pub use copy::copied_words;
 pub use editor::editor_at;
 pub use engine::{Console, Factories, IdlePane, Page, Surroundings, TestKinds, panic_message, put_wrapped};
+#[cfg(feature = "logs")]
+pub use logs::log_options;
 pub use screen::Screen;
 #[cfg(feature = "search")]
 pub use search::SearchPane;

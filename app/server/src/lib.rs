@@ -46,6 +46,8 @@ pub use keep::Handed;
 pub use lists::age;
 pub use log::SessionLog;
 pub use ops::{Replay, saved_view};
+#[cfg(feature = "logs")]
+pub use qd_panes::log_options;
 pub use qd_panes::{missing_engine_error, missing_engines};
 pub use revive::Revive;
 pub use session::{Options, ServeError, TestPanes, Welcome, serve};

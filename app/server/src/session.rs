@@ -234,6 +234,7 @@ impl Session {
             console: Some(console),
             log: Some(crate::SessionLog::path(&options.state_dir, &options.name)),
             state: Some(options.state_dir.join("engines").join(&options.name)),
+            logs: loaded.config.logs.clone(),
         };
         let factories = Factories::new(reactor.waker(), kinds, surroundings);
         let env = crate::env::SessionEnv::new(&options, &loaded.config);

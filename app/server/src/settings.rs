@@ -179,6 +179,7 @@ impl Session {
         self.config = loaded.config;
         self.keymap = loaded.keymap;
         self.configure_recorder();
+        self.factories.set_log_config(&self.config.logs);
         self.hints = self.config.hints;
         self.env.set_updates(self.config.update_environment.clone());
         let light = self.clients.values().find_map(|c| c.caps.light);

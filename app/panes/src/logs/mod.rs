@@ -16,6 +16,7 @@ mod marks;
 mod menu;
 mod moment;
 mod open;
+mod options;
 mod outside;
 mod panel;
 mod pick;
@@ -32,7 +33,7 @@ use std::{path::PathBuf, sync::Arc, time::Instant};
 
 use qd_core::{Severity, Timestamp, Wake, publish::WakeGuard};
 use qd_frame::Frame;
-use qd_logs_view::{FilterKind, Marks, Pattern, Pos, View};
+use qd_logs_view::{FilterKind, Marks, Options, Pattern, Pos, View};
 use qd_mux::{Action, Mode, PaneId, PaneSpec};
 #[cfg(feature = "search")]
 use qd_search_live::Source;
@@ -41,6 +42,7 @@ use qd_ui::Look;
 
 use crate::{Cursor, Focus, Pane, PaneEvent, Refused, moment::now};
 use jobs::{Jump, Work};
+pub use options::log_options;
 use panel::Panel;
 use prompt::{History, Typing};
 use strip::Strip;
@@ -92,6 +94,9 @@ pub(crate) struct LogPane {
     wake: Wake,
     /// What it was asked to open, for starting again: paths, and what `://` is in.
     places: Vec<String>,
+    options: Options,
+    /// The omissions and warnings that were shown.
+    reported: Vec<String>,
     /// What relative paths are relative to.
     base: Option<PathBuf>,
     size: Size,
@@ -164,7 +169,7 @@ enum Tone {
 }
 
 impl LogPane {
-    /// Opens what `spec` names by its `path` argument; the machine's own logs when it names nothing, and `own_log` where
+    /// Opens what `spec` names by its `path` argument; the machine's own logs when it names nothing, and the session's log where
     /// none of those can be read.
     ///
     /// # Errors
@@ -175,25 +180,28 @@ impl LogPane {
         spec: &PaneSpec,
         size: Size,
         outlet: &Arc<qd_bus::Outlet>,
-        own_log: Option<&std::path::Path>,
+        surroundings: &crate::Surroundings,
     ) -> Result<LogPane, Refused> {
+        let options = log_options(&surroundings.logs, |key| spec.args.get(key).map(String::as_str)).map_err(Refused)?;
+        let own_log = surroundings.log.as_deref();
         let mut places = open::places_of(spec);
         let system = places.is_empty();
         if system {
             places.push(open::system_logs().to_owned());
         }
-        let mut opened = open::open_all(&places, runtime);
+        let mut opened = open::open_all(&places, &options, runtime);
         if let Some(own) = own_log.filter(|_| system && opened.is_err()) {
             places = vec![own.display().to_string()];
-            opened = open::open_all(&places, runtime);
+            opened = open::open_all(&places, &options, runtime);
         }
         if system && opened.is_err() {
             // The session has no log file while its state directory is not writable.
             places = vec!["pane://session".to_owned()];
-            opened = open::open_all(&places, runtime);
+            opened = open::open_all(&places, &options, runtime);
         }
         let (view, feeds) = opened.map_err(Refused)?;
         let guard = view.published().on_change(Arc::clone(&wake));
+        let skipped = view.snapshot().skipped.clone();
         let state = crate::state::state_dir(spec, "logs");
         let mut pane = LogPane {
             drawn_lines: secrets::DrawnLines::default(),
@@ -203,6 +211,9 @@ impl LogPane {
             runtime: runtime.clone(),
             wake,
             places,
+            options,
+            // Any /var/log has subdirectories and binary files. The list of sources shows them.
+            reported: if system { skipped } else { Vec::new() },
             ended: Vec::new(),
             base: spec.cwd.as_deref().map(PathBuf::from),
             size,
@@ -338,6 +349,7 @@ impl Pane for LogPane {
         self.follow_moment();
         self.poll();
         self.tell_ends();
+        self.report_problems();
         self.retitle();
         self.paint(frame, area, look, focus)
     }
@@ -458,6 +470,12 @@ impl Pane for LogPane {
                 n => format!("paused, {} new", grouped(n)),
             }
         };
+        let is_incomplete = s.sources.iter().any(|source| !source.omissions.is_empty());
+        let count = if is_incomplete {
+            format!("{count} (incomplete)")
+        } else {
+            count
+        };
         if s.indexed {
             format!("{count} {state}")
         } else {
@@ -469,14 +487,16 @@ impl Pane for LogPane {
         // What has come of work is said before the next drawing.
         self.poll();
         self.tell_ends();
+        self.report_problems();
         self.retitle();
         std::mem::take(&mut self.events)
     }
 
     fn restart(&mut self) -> Result<(), Refused> {
         let before = self.snapshot();
-        let (view, feeds) = open::open_all(&self.places, &self.runtime).map_err(Refused)?;
+        let (view, feeds) = open::open_all(&self.places, &self.options, &self.runtime).map_err(Refused)?;
         self.ended.clear();
+        self.reported.clear();
         let again = before.filters.iter().try_for_each(|f| {
             let found = qd_logs_condition::predicate(&f.text, &now())?;
             view.add_filter(f.kind, &f.text, found, f.enabled)

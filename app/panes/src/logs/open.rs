@@ -96,8 +96,8 @@ fn absolute(place: &str, base: Option<&str>) -> String {
 }
 
 /// Opens everything of a list.
-pub(super) fn open_all(places: &[String], runtime: &Handle) -> Result<(View, Feeds), String> {
-    let view = View::new(Options::default()).map_err(|e| e.to_string())?;
+pub(super) fn open_all(places: &[String], options: &Options, runtime: &Handle) -> Result<(View, Feeds), String> {
+    let view = View::new(options.clone()).map_err(|e| e.to_string())?;
     let mut feeds = Feeds::new(runtime.clone());
     for place in places {
         open_one(&view, place, &mut feeds)?;
@@ -131,6 +131,21 @@ pub(super) fn ending(source: &SourceState) -> Option<String> {
 }
 
 impl LogPane {
+    /// Shows what was left out or had to be guessed, once.
+    pub(super) fn report_problems(&mut self) {
+        let problems = self.snapshot().problems();
+        let new: Vec<&String> = problems
+            .iter()
+            .filter(|problem| !self.reported.contains(problem))
+            .collect();
+        match new[..] {
+            [] => return,
+            [only] => self.fail(only),
+            [first, ..] => self.fail(&format!("{} problems, the first: {first}", new.len())),
+        }
+        self.reported = problems;
+    }
+
     /// Says of programs that gave logs how they ended, once each.
     pub(super) fn tell_ends(&mut self) {
         let s = self.snapshot();
@@ -180,7 +195,11 @@ mod tests {
     #[test]
     fn the_input_of_the_session_is_not_read() {
         let runtime = tokio::runtime::Runtime::new().unwrap();
-        let refused = |place: &str| open_all(&[place.to_owned()], runtime.handle()).err().unwrap();
+        let refused = |place: &str| {
+            open_all(&[place.to_owned()], &Options::default(), runtime.handle())
+                .err()
+                .unwrap()
+        };
         assert!(refused("-").contains("qd logs view -"));
         assert!(refused("pane://").contains("pane://NAME"));
     }
@@ -188,7 +207,7 @@ mod tests {
     #[test]
     fn what_a_pane_says_is_shown() {
         let runtime = tokio::runtime::Runtime::new().unwrap();
-        let (view, _feeds) = open_all(&["pane://open-test".to_owned()], runtime.handle()).unwrap();
+        let (view, _feeds) = open_all(&["pane://open-test".to_owned()], &Options::default(), runtime.handle()).unwrap();
         let source = SourceId::new("open-test");
         let said = |text: &str| {
             Record::build(&source, Instant::default(), Severity::Warn)

@@ -146,7 +146,7 @@ impl Panel {
                     "{} rows \u{b7} \u{2190} \u{2192} columns \u{b7} y y copies \u{b7} Esc closes",
                     super::grouped(t.rows.len() as u64)
                 );
-                if let Some(n) = &t.note {
+                for n in t.note.iter().chain(&t.warning) {
                     text.push_str(&format!(" \u{b7} {}", plain(n)));
                 }
                 text

@@ -174,6 +174,37 @@ pub(crate) struct VrlArgs {
     pub(crate) timezone: Option<String>,
 }
 
+/// How logs are read, where that cannot be detected.
+#[derive(Debug, Clone, Args)]
+#[command(next_help_heading = "Reading")]
+pub(crate) struct ReadingArgs {
+    /// Zone of times that name none, such as Europe/Berlin or +02:00 (default: the local zone)
+    #[arg(long, value_name = "ZONE", allow_hyphen_values = true)]
+    timezone: Option<String>,
+    /// Order of dates such as 03/04/26: dmy, mdy or ymd (default: detected)
+    #[arg(long, value_name = "ORDER")]
+    date_order: Option<String>,
+    /// Encoding of the files, such as windows-1251 or shift_jis (default: UTF-8 or UTF-16)
+    #[arg(long, value_name = "NAME")]
+    encoding: Option<String>,
+    /// A format from the configuration, or `plain` to make each line an entry (default: detected)
+    #[arg(long, value_name = "NAME")]
+    format: Option<String>,
+}
+
+impl ReadingArgs {
+    /// Returns the value for one of the keys of a source's settings.
+    pub(crate) fn get(&self, key: &str) -> Option<&str> {
+        match key {
+            "timezone" => self.timezone.as_deref(),
+            "date_order" => self.date_order.as_deref(),
+            "encoding" => self.encoding.as_deref(),
+            "format" => self.format.as_deref(),
+            _ => None,
+        }
+    }
+}
+
 /// `qd logs view`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ViewArgs {
@@ -189,6 +220,8 @@ pub(crate) struct ViewArgs {
     /// Where the new pane goes.
     #[arg(short, long, value_name = "left|right|up|down")]
     pub(crate) direction: Option<String>,
+    #[command(flatten)]
+    pub(crate) reading: ReadingArgs,
 }
 
 /// How results are printed.
@@ -235,4 +268,6 @@ pub(crate) struct QueryArgs {
     /// How to print them.
     #[arg(short, long, value_enum, default_value_t = OutputFormat::Text)]
     pub(crate) output: OutputFormat,
+    #[command(flatten)]
+    pub(crate) reading: ReadingArgs,
 }

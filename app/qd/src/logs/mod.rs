@@ -22,6 +22,6 @@ pub(crate) fn run(cli: &Cli, command: LogsCommand) -> Result<(), Failure> {
         LogsCommand::Tap(a) => control::tap(&a),
         LogsCommand::Top(a) => control::top(&a),
         LogsCommand::View(a) => view::run(cli, &a),
-        LogsCommand::Query(a) => query::run(&a),
+        LogsCommand::Query(a) => query::run(cli, &a),
     }
 }

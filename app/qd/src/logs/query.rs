@@ -6,29 +6,76 @@ use std::{
 };
 
 use qd_core::{Now, Severity, Timestamp, parse_duration};
-use qd_logs_view::{Aggregate, ExportFormat, FilterKind, Options, SqlLimits, Table, View, plain};
+use qd_logs_view::{Aggregate, ExportFormat, FilterKind, SqlLimits, Table, View, plain};
 
 use super::args::{OutputFormat, QueryArgs};
-use crate::Failure;
+use crate::{Failure, cli::Cli};
+
+/// The exit status when a part of the input or of the result was left out.
+const INCOMPLETE: u8 = 3;
 
 fn now() -> Now {
     let at = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
     Now::local(Timestamp(i64::try_from(at.as_nanos()).unwrap_or(i64::MAX)))
 }
 
-/// `qd logs query`.
-pub(crate) fn run(a: &QueryArgs) -> Result<(), Failure> {
+/// Returns the `logs` option of the configuration, and reports the mistakes in it.
+fn log_config(cli: &Cli) -> qd_config::LogConfig {
+    let default = || crate::connect::paths().ok().map(|paths| paths.config_file());
+    let Some(loaded) = cli.config.clone().or_else(default).map(|path| qd_config::load(&path)) else {
+        return qd_config::LogConfig::default();
+    };
+    if loaded.source.contains("logs")
+        && loaded
+            .diagnostics
+            .iter()
+            .any(|found| found.severity == qd_config::Severity::Error)
+    {
+        crate::complain("the configuration has errors, so its log settings may not apply: run `qd setup --check`");
+    }
+    loaded.config.logs
+}
+
+/// Runs `qd logs query`.
+pub(crate) fn run(cli: &Cli, a: &QueryArgs) -> Result<(), Failure> {
+    let options = qd_server::log_options(&log_config(cli), |key| a.reading.get(key)).map_err(Failure::usage)?;
+    let view = View::for_queries(options).map_err(Failure::failed)?;
+    for path in &a.paths {
+        view.add_path(path.as_ref()).map_err(Failure::failed)?;
+    }
+    let table = query(&view, a)?;
+    let snapshot = view.snapshot();
+    let mut problems = snapshot.problems();
+    let has_bounds =
+        |text: &String| qd_core::filter::parse(text).is_ok_and(|query| query.since.is_some() || query.until.is_some());
+    if a.bucket.is_some() || a.filter.iter().chain(&a.filter_out).any(has_bounds) {
+        let without_times = snapshot
+            .sources
+            .iter()
+            .filter(|source| !source.has_times && source.len > 0);
+        problems.extend(without_times.map(|source| {
+            format!(
+                "{}: no timestamps were recognised, so times do not apply to it",
+                source.name
+            )
+        }));
+    }
+    let (note, warning) = table.map(|table| (table.note, table.warning)).unwrap_or_default();
+    problems
+        .iter()
+        .chain(&warning)
+        .chain(&note)
+        .for_each(|text| crate::complain(text));
+    if snapshot.is_incomplete() || note.is_some() {
+        return Err(Failure::ended(INCOMPLETE, String::new()));
+    }
+    Ok(())
+}
+
+/// Prints the result. Returns it too if it is a table.
+fn query(view: &View, a: &QueryArgs) -> Result<Option<Table>, Failure> {
     let fail = |e: qd_logs_view::Error| Failure::failed(e);
-    let files: Vec<&String> = a.paths.iter().filter(|p| *p != "-").collect();
-    let view = if files.is_empty() {
-        View::new(Options::default())
-    } else {
-        View::open(files, Options::default())
-    }
-    .map_err(fail)?;
-    if a.paths.iter().any(|p| p == "-") {
-        view.add_reader("-", Box::new(std::io::stdin())).map_err(fail)?;
-    }
+    let printed = |table: Table| print(&table, a).map(|()| Some(table));
     for (kind, texts) in [(FilterKind::In, &a.filter), (FilterKind::Out, &a.filter_out)] {
         for text in texts {
             let found = qd_logs_condition::predicate(text, &now()).map_err(Failure::usage)?;
@@ -38,10 +85,9 @@ pub(crate) fn run(a: &QueryArgs) -> Result<(), Failure> {
     if let Some(l) = &a.level {
         view.set_level(Some(l.parse::<Severity>().map_err(Failure::usage)?));
     }
-    settle(&view);
     let never = || false;
     if let Some(statement) = &a.sql {
-        return print(&view.sql(statement, SqlLimits::default(), &never).map_err(fail)?, a);
+        return printed(view.sql(statement, SqlLimits::default(), &never).map_err(fail)?);
     }
     if a.count || !a.by.is_empty() || a.bucket.is_some() {
         let bucket = match &a.bucket {
@@ -53,7 +99,7 @@ pub(crate) fn run(a: &QueryArgs) -> Result<(), Failure> {
             bucket,
             limit: a.limit,
         };
-        return print(&view.aggregate(&what, &never).map_err(fail)?, a);
+        return printed(view.aggregate(&what, &never).map_err(fail)?);
     }
     let format = match a.output {
         OutputFormat::Text => ExportFormat::Raw,
@@ -66,24 +112,9 @@ pub(crate) fn run(a: &QueryArgs) -> Result<(), Failure> {
         left: (a.limit > 0).then(|| a.limit + usize::from(a.output == OutputFormat::Csv)),
     };
     match view.export(Box::new(out), format).map_err(fail)?.wait() {
-        Ok(_) => Ok(()),
-        Err(e) if ended(&e) => Ok(()),
+        Ok(_) => Ok(None),
+        Err(e) if ended(&e) => Ok(None),
         Err(e) => Err(fail(e)),
-    }
-}
-
-/// Waits until everything that is there is indexed, and standard input has ended.
-fn settle(view: &View) {
-    let (tx, rx) = std::sync::mpsc::channel();
-    let tx = std::sync::Mutex::new(tx);
-    let _guard = view.published().on_change(std::sync::Arc::new(move || {
-        if let Ok(tx) = tx.lock() {
-            let _gone = tx.send(());
-        }
-    }));
-    while !view.snapshot().indexed {
-        // The timeout is only for a change between the look and the wait.
-        let _either = rx.recv_timeout(Duration::from_millis(100));
     }
 }
 
@@ -175,9 +206,6 @@ fn print(table: &Table, a: &QueryArgs) -> Result<(), Failure> {
         && error.kind() != std::io::ErrorKind::BrokenPipe
     {
         return Err(Failure::failed(format!("cannot write to standard output: {error}")));
-    }
-    if let Some(note) = &table.note {
-        crate::complain(note);
     }
     Ok(())
 }

@@ -20,6 +20,7 @@ const SPOOL_LIMIT: u64 = 4 << 30;
 
 /// `qd logs view`.
 pub(crate) fn run(cli: &Cli, a: &ViewArgs) -> Result<(), Failure> {
+    qd_server::log_options(&qd_config::LogConfig::default(), |key| a.reading.get(key)).map_err(Failure::usage)?;
     let mut paths = Vec::new();
     let mut copying = None;
     for p in &a.paths {
@@ -39,6 +40,9 @@ pub(crate) fn run(cli: &Cli, a: &ViewArgs) -> Result<(), Failure> {
     }
     words.extend(a.filter.as_ref().map(|f| format!("--arg=filter={f}")));
     words.extend(a.view.as_ref().map(|v| format!("--arg=view={v}")));
+    for key in qd_logs_view::SourceRule::KEYS {
+        words.extend(a.reading.get(key).map(|value| format!("--arg={key}={value}")));
+    }
     words.extend(a.direction.as_ref().map(|d| format!("--direction={d}")));
     if connect::inside().is_some() {
         connect::action(cli, words)?;

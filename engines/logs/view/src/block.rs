@@ -4,26 +4,20 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use memchr::memchr;
 use qd_core::Record;
 
-use crate::format::Reader;
-use crate::format::level::{Level, UNKNOWN};
-use crate::index::{BLOCK, carried, first_line};
-use crate::stamp::NONE;
+use crate::format::level::Level;
+use crate::format::{CONTINUES, MAX_ENTRY_BYTES, Profile, Reader};
+use crate::index::BLOCK;
+use crate::split::Split;
 use crate::store::Store;
-
-/// How much of a line is kept, in bytes; longer lines are cut there and marked.
-pub const MAX_LINE: usize = 1 << 20;
-/// The format number of a line that continues an entry.
-pub(crate) const CONTINUES: u8 = u8::MAX;
 
 /// One line of a block.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Line {
     pub start: u32,
     pub len: u32,
-    /// Its time or that of the entry it continues, or [`NONE`].
+    /// Its time or that of the entry it continues, or [`crate::stamp::NONE`].
     pub time: i64,
     pub level: Level,
     pub format: u8,
@@ -31,8 +25,10 @@ pub(crate) struct Line {
 }
 
 /// A block's text and lines.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub(crate) struct Lines {
+    /// The formats that the lines' numbers refer to.
+    pub profile: Arc<Profile>,
     pub data: Bytes,
     /// Where `data` begins in the source.
     pub offset: u64,
@@ -63,87 +59,51 @@ impl Lines {
         self.data.len() + self.list.len() * std::mem::size_of::<Line>() + self.records.len() * 64 + 256
     }
 
-    /// Reads a block of a file of `len` bytes. `carry` is what is in effect before it, when known.
-    pub(crate) fn read(
-        store: &Store,
-        reader: &mut Reader,
-        block: u64,
-        len: u64,
-        carry: Option<(i64, Level)>,
-    ) -> std::io::Result<Lines> {
+    /// Reads a block of a store of `len` bytes, continuing from the reader's state.
+    pub(crate) fn read(store: &Store, reader: &mut Reader, block: u64, len: u64) -> std::io::Result<Lines> {
         let start = block * BLOCK;
-        let end = len.min(start + BLOCK);
-        let mut lines = Lines {
-            upto: len,
-            offset: start,
-            carry: NONE,
-            ..Lines::default()
-        };
-        let Some(first) = first_line(store, start, end)? else {
-            lines.carry = carry.map_or(NONE, |(time, _)| time);
-            return Ok(lines);
-        };
-        lines.offset = first;
-        let mut data = vec![0; (end - first) as usize];
-        let got = store.read_at(&mut data, first)?;
-        data.truncate(got);
-        // The last line may reach beyond the block.
-        let mut cut_last = false;
-        if data.last() != Some(&b'\n') {
-            let mut more = vec![0; 16 << 10];
-            let last = memchr::memrchr(b'\n', &data).map_or(0, |n| n + 1);
-            loop {
-                let at = first + data.len() as u64;
-                let want = more.len().min(len.saturating_sub(at) as usize);
-                let got = store.read_at(&mut more[..want], at)?;
-                if got == 0 {
-                    break;
-                }
-                if let Some(newline) = memchr(b'\n', &more[..got]) {
-                    data.extend_from_slice(&more[..newline]);
-                    break;
-                }
-                data.extend_from_slice(&more[..got]);
-                if data.len() - last > MAX_LINE {
-                    data.truncate(last + MAX_LINE);
-                    cut_last = true;
-                    break;
-                }
-                more.resize(256 << 10, 0);
-            }
-        }
-        let (mut time, mut level) = match carry {
-            Some(carry) => carry,
-            None if start == 0 => (NONE, UNKNOWN),
-            None => carried(store, reader, first)?,
-        };
-        lines.carry = time;
-        let mut pos = 0;
-        while pos < data.len() {
-            let newline = memchr(b'\n', &data[pos..]).map(|n| pos + n);
-            let stop = newline.unwrap_or(data.len());
-            let head = reader.head(&data[pos..stop]);
-            let mut format = CONTINUES;
-            if let Some(head) = head {
-                format = head.format;
-                level = head.level;
-                if head.time != NONE {
-                    time = head.time;
-                }
-            }
-            let len = stop - pos - usize::from(stop > pos && data[stop - 1] == b'\r');
-            lines.list.push(Line {
-                start: pos as u32,
-                len: len as u32,
-                time,
-                level,
+        let split = Split::read(store, start..start + BLOCK, len)?;
+        let carry = reader.entry.time;
+        let first = split
+            .lines
+            .first()
+            .map_or((start - split.offset) as u32, |line| line.start);
+        let end = split.lines.last().map_or(first, |line| line.end);
+        let may_be_styled = crate::format::may_be_styled(&split.data);
+        let list = split.lines.iter().map(|line| {
+            let offset = split.offset + u64::from(line.start);
+            let format = reader.read(split.text(line), split.following(line), offset, may_be_styled);
+            Line {
+                start: line.start - first,
+                len: line.end - line.start,
+                time: reader.entry.time,
+                level: reader.entry.level,
                 format,
-                cut: cut_last && newline.is_none(),
-            });
-            pos = stop + 1;
-        }
-        lines.data = Bytes::from(data);
-        Ok(lines)
+                cut: line.is_cut,
+            }
+        });
+        let list: Vec<Line> = list.collect();
+        Ok(Lines {
+            profile: Arc::clone(&reader.profile),
+            offset: split.offset + u64::from(first),
+            data: if list.is_empty() {
+                Bytes::new()
+            } else {
+                Bytes::from(split.data).slice(first as usize..end as usize)
+            },
+            list,
+            upto: len,
+            carry,
+            records: Vec::new(),
+        })
+    }
+
+    /// Brings a new reader into its state at the start of a block, by reading the block before it.
+    pub(crate) fn look_back(store: &Store, reader: &mut Reader, block: u64, len: u64) -> std::io::Result<()> {
+        const { assert!(MAX_ENTRY_BYTES <= BLOCK) };
+        block
+            .checked_sub(1)
+            .map_or(Ok(()), |before| Lines::read(store, reader, before, len).map(drop))
     }
 
     /// The keys by which a merged view orders these lines: their times, never falling, within the block's bounds.
@@ -176,7 +136,7 @@ impl Cache {
         }
     }
 
-    /// A block of source and generation, unless it has grown since.
+    /// A block by source, revision and number, unless it has grown since.
     pub(crate) fn get(&mut self, key: (u32, u32, u64), len: u64) -> Option<Arc<Lines>> {
         self.tick += 1;
         let (lines, tick) = self.map.get_mut(&key)?;

@@ -14,6 +14,8 @@ use crate::store::Identity;
 
 /// How many files of a directory are opened, the newest first.
 const MAX_FILES: usize = 128;
+/// The same in a view for queries.
+const MAX_QUERY_FILES: usize = 900;
 /// How often files with nothing in them are looked at.
 const UNFILLED: Duration = Duration::from_secs(1);
 /// How many times as long as a listing took the next one waits: a directory of very many files, where names change all the
@@ -34,71 +36,88 @@ pub(crate) struct Directory {
     unfilled_due: Instant,
     /// Before this, nothing is listed.
     rested: Instant,
-    /// That there are more files than are opened was said.
-    told: bool,
 }
 
 /// What a directory holds.
+#[derive(Default)]
 struct Listing {
+    /// The log files, by name.
     files: Vec<PathBuf>,
     unfilled: Vec<PathBuf>,
-    more: bool,
+    /// What is not opened, with the reasons.
+    skipped: Vec<String>,
 }
 
-/// The log files of a directory: by name, or text by its first bytes; sorted by name, at most 128, those that changed last.
-pub(crate) fn log_files(path: &Path) -> Result<Vec<PathBuf>> {
-    list(path).map(|listing| listing.files)
-}
-
-fn list(path: &Path) -> Result<Listing> {
-    let wrong = |error| Error::Io {
+/// Lists the log files of a directory: at most `limit`, those that changed last. Hidden files are ignored.
+fn list(path: &Path, limit: usize) -> Result<Listing> {
+    let failed = |error| Error::Io {
         path: path.to_owned(),
         error,
     };
-    let mut found = Vec::new();
-    let mut unfilled = Vec::new();
-    for item in std::fs::read_dir(path).map_err(wrong)? {
-        let Ok(item) = item else { continue };
-        let Ok(meta) = std::fs::metadata(item.path()) else {
-            continue;
-        };
-        let name = item.file_name().to_string_lossy().into_owned();
-        if !meta.is_file() || name.starts_with('.') {
-            continue;
-        }
-        if meta.len() == 0 {
-            if unfilled.len() < MAX_FILES {
-                unfilled.push(item.path());
+    let (mut listing, mut found) = (Listing::default(), Vec::new());
+    for item in std::fs::read_dir(path).map_err(failed)? {
+        let item = item.map_err(failed)?;
+        let (path, name) = (item.path(), item.file_name().to_string_lossy().into_owned());
+        let reason = match std::fs::metadata(&path) {
+            _ if name.starts_with('.') => continue,
+            Err(error) => error.to_string(),
+            Ok(meta) if meta.is_dir() => "it is a directory".to_owned(),
+            Ok(meta) if !meta.is_file() => "it is not a regular file".to_owned(),
+            Ok(meta) if meta.len() == 0 => {
+                listing
+                    .unfilled
+                    .extend((listing.unfilled.len() < MAX_FILES).then_some(path));
+                continue;
             }
-            continue;
-        }
-        let named = name.ends_with(".log") || name.contains(".log.") || is_packed(&name);
-        // Most of /var/log is not for everybody; what is must open all the same.
-        if named && File::open(item.path()).is_ok() || is_text(&item.path()) {
-            found.push((meta.modified().ok(), item.path()));
-        }
+            Ok(meta) => match is_log(&path, &name) {
+                Ok(true) => {
+                    found.push((meta.modified().ok(), path));
+                    continue;
+                }
+                Ok(false) => "it is a binary file".to_owned(),
+                Err(error) => error.to_string(),
+            },
+        };
+        listing.skipped.push(format!("skipped {}: {reason}", path.display()));
+    }
+    listing.skipped.sort();
+    if found.len() > limit {
+        let (older, path) = (found.len() - limit, path.display());
+        listing.skipped.insert(
+            0,
+            format!("skipped {older} files in {path}: only the {limit} that changed last are read"),
+        );
     }
     found.sort_by_key(|item| std::cmp::Reverse(item.0));
-    let more = found.len() > MAX_FILES;
-    found.truncate(MAX_FILES);
-    let mut files: Vec<PathBuf> = found.into_iter().map(|(_, path)| path).collect();
-    files.sort();
-    Ok(Listing { files, unfilled, more })
+    listing.files = found.into_iter().take(limit).map(|(_, path)| path).collect();
+    listing.files.sort();
+    Ok(listing)
+}
+
+fn without_compression(name: &str) -> &str {
+    [".gz", ".zst", ".xz", ".bz2"]
+        .iter()
+        .find_map(|suffix| name.strip_suffix(suffix))
+        .unwrap_or(name)
 }
 
 fn is_packed(name: &str) -> bool {
-    name.ends_with(".gz") || name.ends_with(".zst")
+    without_compression(name) != name
 }
 
-fn is_text(path: &Path) -> bool {
+/// Whether a file is a log, by its name or its first bytes. Fails if it cannot be read.
+fn is_log(path: &Path, name: &str) -> std::io::Result<bool> {
     let mut head = [0; 512];
-    let got = File::open(path).and_then(|mut f| f.read(&mut head)).unwrap_or(0);
-    got > 0 && !head[..got].contains(&0)
+    let got = File::open(path)?.read(&mut head)?;
+    Ok(stem(name).ends_with(".log")
+        || name.contains(".log.")
+        || is_packed(name)
+        || crate::decode::is_text(&head[..got]))
 }
 
 /// A rotated file's name without what rotation put after it: `app.log` of `app.log.2.gz` and `app.log-20260501.zst`.
 fn stem(name: &str) -> &str {
-    let name = name.strip_suffix(".gz").or(name.strip_suffix(".zst")).unwrap_or(name);
+    let name = without_compression(name);
     let bare = name.trim_end_matches(|c: char| c.is_ascii_digit());
     if bare.len() == name.len() {
         return name;
@@ -107,8 +126,40 @@ fn stem(name: &str) -> &str {
 }
 
 impl Directory {
-    /// A directory whose log files have just been opened.
-    pub(crate) fn new(path: PathBuf, files: &[PathBuf]) -> Directory {
+    /// Adds the log files of a directory to a view, and returns their source numbers. It fails only if none can be opened.
+    pub(crate) fn open(path: &Path, view: &Arc<Shared>) -> Result<Vec<u32>> {
+        let mut listing = list(
+            path,
+            if view.is_for_queries {
+                MAX_QUERY_FILES
+            } else {
+                MAX_FILES
+            },
+        )?;
+        let (mut ids, mut first_error) = (Vec::new(), None);
+        for file in &listing.files {
+            match view.add_path(file, file.display().to_string()) {
+                Ok(id) => ids.push(id),
+                Err(error) => {
+                    listing.skipped.push(skipped(file, &error));
+                    first_error.get_or_insert(error);
+                }
+            }
+        }
+        if ids.is_empty() {
+            return Err(first_error.unwrap_or_else(|| Error::EmptyDirectory(path.to_owned())));
+        }
+        listing.skipped.into_iter().for_each(|text| view.report_skipped(text));
+        if !view.is_for_queries {
+            view.directories
+                .lock()
+                .push(Directory::new(path.to_owned(), &listing.files));
+        }
+        view.changed();
+        Ok(ids)
+    }
+
+    fn new(path: PathBuf, files: &[PathBuf]) -> Directory {
         let with_identity = |file: &PathBuf| Some((file.clone(), identity(&std::fs::metadata(file).ok()?)));
         Directory {
             path,
@@ -118,7 +169,6 @@ impl Directory {
             unfilled: Vec::new(),
             unfilled_due: Instant::now(),
             rested: Instant::now(),
-            told: false,
         }
     }
 
@@ -146,7 +196,9 @@ impl Directory {
         if self.changed == Some(changed) && !self.is_filled(now) {
             return;
         }
-        let Ok(listing) = list(&self.path) else { return };
+        let Ok(listing) = list(&self.path, MAX_FILES) else {
+            return;
+        };
         self.rested = Instant::now() + now.elapsed() * REST;
         self.unfilled = listing.unfilled;
         // A change within the grain of the clock would not be seen: what was changed just now is looked at again.
@@ -170,22 +222,17 @@ impl Directory {
             if packed && stems.contains(&stem_of(&path)) {
                 continue;
             }
-            if let Err(error) = view.add_path(&path, path.display().to_string())
-                && let Some(first) = sources.first()
-                && !std::mem::replace(&mut self.told, true)
-            {
-                first.note(format!("{} is not shown: {error}", path.display()));
+            if let Err(error) = view.add_path(&path, path.display().to_string()) {
+                view.report_skipped(skipped(&path, &error));
             }
         }
-        if listing.more
-            && let Some(first) = sources.first()
-            && !std::mem::replace(&mut self.told, true)
-        {
-            let path = self.path.display();
-            first.note(format!(
-                "of the files in {path}, the {MAX_FILES} that changed last are shown"
-            ));
-        }
+    }
+}
+
+fn skipped(path: &Path, error: &Error) -> String {
+    match error {
+        Error::Io { error, .. } => format!("skipped {}: {error}", path.display()),
+        other => format!("skipped {}: {other}", path.display()),
     }
 }
 

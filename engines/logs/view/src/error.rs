@@ -33,7 +33,7 @@ pub enum Error {
         reason: String,
     },
     /// A directory without log files.
-    #[error("{0} has no log files in it")]
+    #[error("{0} has no log files that can be read")]
     EmptyDirectory(PathBuf),
     /// More sources than one view takes.
     #[error("a view takes at most {0} sources")]
@@ -46,6 +46,9 @@ pub enum Error {
         /// What is wrong with it.
         reason: String,
     },
+    /// An invalid setting of a source.
+    #[error("{0}")]
+    Setting(String),
     /// A pattern that cannot be compiled.
     #[error("bad pattern: {0}")]
     Pattern(String),

@@ -12,7 +12,6 @@ use crate::format::FieldValue;
 use crate::row::{LineNumber, Pos, Row};
 use crate::screen::Anchor;
 use crate::view::View;
-use crate::walk::{Place, Walk};
 
 /// How to write lines out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -108,28 +107,23 @@ impl View {
 
     /// Writes every line that passes, in the view's order, on a thread of its own. The result is how many there were.
     pub fn export(&self, mut writer: Box<dyn Write + Send>, format: ExportFormat) -> Result<Job<u64>> {
-        self.job(move |shared, cancelled| {
-            let mut walk = Walk::new(shared, u32::MAX);
-            let places = walk.places(Place::Start)?;
-            walk.face_forward(&places)?;
-            let (mut count, mut numbers) = (0u64, None);
-            writer.write_all(header(format)).map_err(wrong)?;
-            let mut out = Vec::with_capacity(64 << 10);
-            while let Some(n) = walk.best(true) {
-                let source = walk.streams[n].source.name.clone();
-                if let Some(row) = crate::screen::row(&walk.streams[n], &mut numbers) {
-                    write_row(&mut out, &row, &source, format);
-                    count += 1;
-                }
-                walk.advance(n, true)?;
+        let view = self.clone();
+        self.job(move |_, cancelled| {
+            let names = view.source_names();
+            let mut out = header(format).to_vec();
+            let count = view.each(cancelled, &mut |row| {
+                write_row(
+                    &mut out,
+                    row,
+                    names.get(&row.pos.source).map_or("", String::as_str),
+                    format,
+                );
                 if out.len() > 60 << 10 {
                     writer.write_all(&out).map_err(wrong)?;
                     out.clear();
-                    if cancelled() {
-                        return Err(Error::Cancelled);
-                    }
                 }
-            }
+                Ok(true)
+            })?;
             writer.write_all(&out).and_then(|()| writer.flush()).map_err(wrong)?;
             Ok(count)
         })

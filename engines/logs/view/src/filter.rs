@@ -89,7 +89,12 @@ impl Predicate for Language {
     }
 
     fn rules_out(&self, text: &[u8]) -> bool {
-        self.quick.as_ref().is_some_and(|needle| !needle.is_match(text))
+        let Some(needle) = &self.quick else { return false };
+        // An escape or a colour may stand for, or between, the other characters.
+        let is_plain = || {
+            needle.as_str().bytes().all(|c| c.is_ascii_alphanumeric()) || memchr::memchr2(b'\\', 0x1b, text).is_none()
+        };
+        !needle.is_match(text) && is_plain()
     }
 }
 

@@ -12,11 +12,11 @@ use crate::error::{Error, Result};
 use crate::filter::{Ask, Lens};
 use crate::index::CHUNK_BLOCKS;
 use crate::mask::{Around, Mask};
-use crate::row::{Entry, Pos, Predicate, Row, SharedPredicate, Span};
+use crate::row::{Entry, Pos, Predicate, SharedPredicate, Span};
 use crate::screen::Anchor;
 use crate::shared::Shared;
 use crate::view::View;
-use crate::walk::{Budget, Place, Stream, Walk};
+use crate::walk::{Budget, Stream, Walk};
 
 /// How large a typed pattern may become when compiled.
 const PATTERN_LIMIT: usize = 4 << 20;
@@ -219,29 +219,6 @@ impl View {
             Target::Hit => self.shared().search_lens().ok_or(Error::NoSuch("search"))?,
         };
         self.job(move |view, cancelled| find(view, &lens, from, forward, cancelled))
-    }
-
-    /// Hands every passing row in the view's order to `each` until that says no; gives how many there were. It reads
-    /// everything and is not for screens.
-    pub fn each(&self, cancelled: &dyn Fn() -> bool, each: &mut dyn FnMut(&Row) -> Result<bool>) -> Result<u64> {
-        let mut walk = Walk::new(self.shared(), u32::MAX);
-        let places = walk.places(Place::Start)?;
-        walk.face_forward(&places)?;
-        let mut count = 0;
-        let mut numbers = None;
-        while let Some(n) = walk.best(true) {
-            if let Some(row) = crate::screen::row(&walk.streams[n], &mut numbers) {
-                count += 1;
-                if !each(&row)? {
-                    break;
-                }
-            }
-            walk.advance(n, true)?;
-            if count % 1024 == 0 && cancelled() {
-                return Err(Error::Cancelled);
-            }
-        }
-        Ok(count)
     }
 
     /// Waits until the snapshot is as wanted, at most so long; for commands and tests, never for a screen.

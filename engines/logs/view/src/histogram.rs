@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use qd_core::{Severity, Timestamp};
 
-use crate::block::CONTINUES;
 use crate::error::{Error, Result};
 use crate::find::Job;
+use crate::format::CONTINUES;
 use crate::format::level::LEVELS;
 use crate::index::CHUNK_BLOCKS;
 use crate::mask::Mask;

@@ -1,16 +1,15 @@
 //! The sparse index of a source: what each 64 KiB holds, never what each line holds.
 //!
 //! A *block* is the lines that begin within one 64 KiB stretch; a *chunk* is 64 blocks and the unit of work of an indexing
-//! thread. A block takes 88 bytes, so a file of 20-byte lines costs 0.03 bytes a line. Line n is found by adding up counts and
+//! thread. A block takes 96 bytes, so a file of 20-byte lines costs 0.03 bytes a line. Line n is found by adding up counts and
 //! reading one block. Which line stands where does not depend on the rest of the file, so chunks can be indexed in any
 //! order.
 
 use std::sync::Arc;
 
-use memchr::memchr;
-
-use crate::format::Reader;
-use crate::format::level::{LEVELS, Level, UNKNOWN};
+use crate::block::Lines;
+use crate::format::level::{LEVELS, Level};
+use crate::format::{CONTINUES, EntryState, Profile, Reader};
 use crate::stamp::NONE;
 use crate::store::Store;
 
@@ -22,10 +21,6 @@ pub(crate) const BLOCK: u64 = 1 << BLOCK_SHIFT;
 pub(crate) const CHUNK_BLOCKS: u64 = 64;
 /// The size of a chunk's stretch in bytes.
 pub(crate) const CHUNK: u64 = BLOCK * CHUNK_BLOCKS;
-/// How much of a line is looked at for its time and level.
-const HEAD: usize = 64 << 10;
-/// How far back the entry is looked for that a block's first lines continue.
-const LOOK_BACK: u64 = 64 << 10;
 
 /// What is known of the lines that begin in one block.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -33,15 +28,14 @@ pub(crate) struct Block {
     /// The lowest and highest time of its entries; [`NONE`] without any.
     pub min: i64,
     pub max: i64,
-    /// The time and level of the entry in effect when it begins.
-    pub carry: i64,
+    /// The entry in effect when it begins.
+    pub carry: EntryState,
     /// The least of the maxima from here to the end of the chunk: what orders blocks in a merged view.
     pub ceiling: i64,
     /// How many lines begin in it.
     pub lines: u32,
     /// How many entries of each level begin in it.
     pub counts: [u32; LEVELS],
-    pub carry_level: Level,
     /// Whether its times never go back.
     pub sorted: bool,
     /// Whether its first line continues an entry from before it.
@@ -53,11 +47,10 @@ impl Default for Block {
         Block {
             min: NONE,
             max: NONE,
-            carry: NONE,
+            carry: EntryState::default(),
             ceiling: i64::MAX,
             lines: 0,
             counts: [0; LEVELS],
-            carry_level: UNKNOWN,
             sorted: true,
             continues: false,
         }
@@ -76,7 +69,7 @@ impl Block {
             .filter(|l| self.counts[*l] > 0)
             .fold(0, |bits, l| bits | 1 << l);
         if self.continues {
-            own | 1 << self.carry_level
+            own | 1 << self.carry.level
         } else {
             own
         }
@@ -113,6 +106,30 @@ pub(crate) struct Chunk {
     pub ceiling: i64,
     /// The last time in it, or what was carried into it.
     pub last: i64,
+    /// The time after which its first incomplete timestamp was placed, or [`NONE`].
+    pub near: i64,
+    pub cuts: Cuts,
+}
+
+/// The lines that are longer than [`crate::MAX_LINE`].
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Cuts {
+    pub count: u64,
+    /// The number of lines before the first.
+    pub first: u64,
+}
+
+impl Cuts {
+    /// Counts those of a block that has `before` lines before it.
+    pub(crate) fn add(&mut self, lines: &Lines, before: u64) {
+        // Only the last line of a block can be longer than the block.
+        if lines.list.last().is_some_and(|line| line.cut) {
+            if self.count == 0 {
+                self.first = before + lines.list.len() as u64 - 1;
+            }
+            self.count += 1;
+        }
+    }
 }
 
 impl Chunk {
@@ -123,6 +140,8 @@ impl Chunk {
             ceiling: i64::MAX,
             blocks,
             last,
+            near: NONE,
+            cuts: Cuts::default(),
         };
         for block in chunk.blocks.iter_mut().rev() {
             if block.max != NONE {
@@ -139,6 +158,12 @@ impl Chunk {
 pub(crate) struct Index {
     /// Counts the times that the source began anew (truncated).
     pub generation: u32,
+    /// Counts the times that it was indexed anew, because it was truncated or its profile changed.
+    pub revision: u32,
+    /// How its lines are read; `None` for a live source.
+    pub profile: Option<Arc<Profile>>,
+    /// Whether more may come of a stream or a compressed file.
+    pub is_unpacking: bool,
     /// How many bytes it covers when complete; for live sources the number of lines.
     pub len: u64,
     pub chunks: Vec<Option<Arc<Chunk>>>,
@@ -163,6 +188,25 @@ pub(crate) struct Index {
 impl Index {
     pub(crate) fn complete(&self) -> bool {
         self.known == self.chunks.len() && self.open == 0
+    }
+
+    /// Returns the cut lines, once all chunks are known.
+    pub(crate) fn cuts(&self) -> Cuts {
+        let chunks = self
+            .chunks
+            .iter()
+            .flatten()
+            .zip(&self.before)
+            .filter(|(chunk, _)| chunk.cuts.count > 0);
+        let cuts = chunks.map(|(chunk, before)| Cuts {
+            first: before + chunk.cuts.first,
+            ..chunk.cuts
+        });
+        cuts.reduce(|all, next| Cuts {
+            count: all.count + next.count,
+            ..all
+        })
+        .unwrap_or_default()
     }
 
     /// How many chunks a length makes.
@@ -260,194 +304,36 @@ impl Index {
     }
 }
 
-/// A window that rolls over a store, so that a line's head is always in one piece.
-struct Rolling<'a> {
-    store: &'a Store,
-    buf: Vec<u8>,
-    /// Where in the store the window begins.
-    base: u64,
-    filled: usize,
-    end: u64,
-}
-
-impl<'a> Rolling<'a> {
-    fn new(store: &'a Store, base: u64, end: u64, buf: Vec<u8>) -> Rolling<'a> {
-        Rolling {
-            store,
-            buf,
-            base,
-            filled: 0,
-            end,
-        }
-    }
-
-    /// Drops what is before `pos` and reads on; gives how much came.
-    fn more(&mut self, pos: usize) -> std::io::Result<usize> {
-        self.buf.copy_within(pos..self.filled, 0);
-        self.base += pos as u64;
-        self.filled -= pos;
-        let room = (self.buf.len() - self.filled) as u64;
-        let left = self.end.saturating_sub(self.base + self.filled as u64);
-        let want = room.min(left) as usize;
-        let got = self.store.read_at(
-            &mut self.buf[self.filled..self.filled + want],
-            self.base + self.filled as u64,
-        )?;
-        self.filled += got;
-        Ok(got)
-    }
-}
-
-/// Where the byte order mark ends.
-pub(crate) fn bom(store: &Store) -> std::io::Result<u64> {
-    let mut head = [0; 3];
-    let got = store.read_at(&mut head, 0)?;
-    Ok(if got == 3 && head == [0xef, 0xbb, 0xbf] { 3 } else { 0 })
-}
-
-/// Where the line begins that holds, or follows, the stretch from `from` on: the first line beginning at or after it.
-/// `None` when no line begins before `end`.
-pub(crate) fn first_line(store: &Store, from: u64, end: u64) -> std::io::Result<Option<u64>> {
-    if from == 0 {
-        let start = bom(store)?;
-        return Ok((start < end).then_some(start));
-    }
-    let mut buf = [0; 8192];
-    let mut at = from - 1;
-    while at < end {
-        let want = buf.len().min((end - at) as usize);
-        let got = store.read_at(&mut buf[..want], at)?;
-        if got == 0 {
-            return Ok(None);
-        }
-        if let Some(found) = memchr(b'\n', &buf[..got]) {
-            let start = at + found as u64 + 1;
-            return Ok((start < end).then_some(start));
-        }
-        at += got as u64;
-    }
-    Ok(None)
-}
-
-/// The time and level in effect at `at`, looked for in what stands before it.
-pub(crate) fn carried(store: &Store, reader: &mut Reader, at: u64) -> std::io::Result<(i64, Level)> {
-    let mut found = (NONE, UNKNOWN);
-    // The nearest few lines usually have it.
-    for back in [4 << 10, LOOK_BACK] {
-        let from = at.saturating_sub(back);
-        let mut buf = vec![0; (at - from) as usize];
-        let got = store.read_at(&mut buf, from)?;
-        let mut pos = match first_line(store, from, at)? {
-            Some(start) => (start - from) as usize,
-            None => got,
-        };
-        while pos < got {
-            let end = memchr(b'\n', &buf[pos..got]).map_or(got, |n| pos + n);
-            if let Some(head) = reader.head(&buf[pos..end]) {
-                found = (if head.time == NONE { found.0 } else { head.time }, head.level);
-            }
-            pos = end + 1;
-        }
-        if found.0 != NONE || from == 0 {
-            break;
-        }
-    }
-    Ok(found)
-}
-
-/// Indexes one chunk of a store of `len` bytes. `buf` is scratch of at least twice [`HEAD`]; `cancel` is asked now and then.
+/// Indexes one chunk of a store of `len` bytes with a new reader. Returns `None` if `cancel` returned true.
 pub(crate) fn scan(
     store: &Store,
-    reader: &mut Reader,
+    mut reader: Reader,
     chunk: u64,
     len: u64,
-    buf: &mut Vec<u8>,
     cancel: &dyn Fn() -> bool,
 ) -> std::io::Result<Option<Chunk>> {
-    let start = chunk * CHUNK;
-    let end = len.min(start + CHUNK);
-    buf.resize(HEAD * 4, 0);
-    let count = (end - start).div_ceil(BLOCK) as usize;
-    let mut blocks = vec![Block::default(); count];
-    let (mut time, mut level) = if start == 0 {
-        (NONE, UNKNOWN)
-    } else {
-        carried(store, reader, start)?
-    };
-    let mut last = NONE;
-    let mut current = 0;
-    blocks[0].carry = time;
-    blocks[0].carry_level = level;
-    if let Some(first) = first_line(store, start, end)? {
-        let mut rolling = Rolling::new(store, first, len, std::mem::take(buf));
-        let mut pos = 0;
-        rolling.more(0)?;
-        loop {
-            let offset = rolling.base + pos as u64;
-            if offset >= end {
-                break;
-            }
-            let mut line_end = memchr(b'\n', &rolling.buf[pos..rolling.filled]).map(|n| pos + n);
-            if line_end.is_none() && rolling.filled - pos < HEAD {
-                let got = rolling.more(pos)?;
-                pos = 0;
-                if got > 0 {
-                    continue;
-                }
-                if rolling.filled == 0 {
-                    break;
-                }
-            }
-            let stop = line_end.unwrap_or(rolling.filled);
-            let n = ((offset - start) >> BLOCK_SHIFT) as usize;
-            while current < n {
-                current += 1;
-                blocks[current].carry = time;
-                blocks[current].carry_level = level;
-                last = NONE;
-                if current % 8 == 0 && cancel() {
-                    *buf = std::mem::take(&mut rolling.buf);
-                    return Ok(None);
-                }
-            }
-            let head = reader.head(&rolling.buf[pos..stop.min(pos + HEAD)]);
-            blocks[n].add(head.map(|head| (head.time, head.level)), &mut last);
-            if let Some(head) = head {
-                level = head.level;
-                if head.time != NONE {
-                    time = head.time;
-                }
-            }
-            // A line longer than the window: read on to its end.
-            while line_end.is_none() {
-                let filled = rolling.filled;
-                if rolling.more(filled)? == 0 {
-                    break;
-                }
-                line_end = memchr(b'\n', &rolling.buf[..rolling.filled]);
-                if cancel() {
-                    *buf = std::mem::take(&mut rolling.buf);
-                    return Ok(None);
-                }
-            }
-            match line_end {
-                Some(newline) => pos = newline + 1,
-                None => break,
-            }
-            if pos == rolling.filled {
-                rolling.more(pos)?;
-                pos = 0;
-                if rolling.filled == 0 {
-                    break;
-                }
-            }
+    let first = chunk * CHUNK_BLOCKS;
+    Lines::look_back(store, &mut reader, first, len)?;
+    let (mut blocks, mut cuts, mut before) = (Vec::with_capacity(CHUNK_BLOCKS as usize), Cuts::default(), 0);
+    for number in first..len.div_ceil(BLOCK).min(first + CHUNK_BLOCKS) {
+        if cancel() {
+            return Ok(None);
         }
-        *buf = std::mem::take(&mut rolling.buf);
+        let mut block = Block {
+            carry: reader.entry,
+            ..Block::default()
+        };
+        let lines = Lines::read(store, &mut reader, number, len)?;
+        let mut last = NONE;
+        for line in &lines.list {
+            block.add((line.format != CONTINUES).then_some((line.time, line.level)), &mut last);
+        }
+        cuts.add(&lines, before);
+        before += u64::from(block.lines);
+        blocks.push(block);
     }
-    while current + 1 < count {
-        current += 1;
-        blocks[current].carry = time;
-        blocks[current].carry_level = level;
-    }
-    Ok(Some(Chunk::seal(blocks, time)))
+    Ok(Some(Chunk {
+        cuts,
+        ..Chunk::seal(blocks, reader.entry.time)
+    }))
 }

@@ -2,7 +2,7 @@
 //!
 //! A [`View`] opens sources in place and answers what a pane asks: rows around a position, jumps, filters, search. It knows no
 //! screen. Indexing and filtering run on two threads of its own, from the tail of each file backwards, and what they find is
-//! published as a [`Snapshot`]; rows can be read at once, whatever is indexed. Memory depends on bytes, not on lines: 88 bytes
+//! published as a [`Snapshot`]; rows can be read at once, whatever is indexed. Memory depends on bytes, not on lines: 96 bytes
 //! for each 64 KiB of log, and a bounded cache.
 //!
 //! ```no_run
@@ -52,6 +52,7 @@
 //! [`relative`] for reading, [`View::export`], and headless [`View::aggregate`] and [`View::sql`].
 
 mod block;
+mod decode;
 mod directory;
 mod error;
 mod export;
@@ -69,19 +70,23 @@ mod program;
 mod query;
 mod resolve;
 mod row;
+mod sample;
 mod sanitize;
 mod screen;
+mod settings;
 mod shared;
 mod source;
+mod split;
 mod spool;
+mod sql;
 mod stamp;
 mod store;
+mod stream;
 mod tail;
 mod view;
 mod walk;
 mod work;
 
-pub use block::MAX_LINE;
 pub use error::{Error, Result};
 pub use export::{ExportFormat, field_json};
 pub use filter::{FilterKind, FilterState, MAX_FILTERS, PreviewState, Stance, from_filter, language, schema};
@@ -91,10 +96,14 @@ pub use histogram::{Histogram, MAX_BUCKETS};
 pub use marks::{MAX_MARKS, Mark, MarkKey, Marks};
 pub use pretty::{Column, MAX_PRETTY, columns, pretty, relative};
 pub use program::is_location;
-pub use query::{Aggregate, MAX_GROUPS, SqlLimits, Table};
+pub use query::{Aggregate, MAX_GROUPS, Table};
 pub use row::{Entry, LineNumber, Pos, Predicate, Row, Screen, SharedPredicate, Span};
 pub use sanitize::{Colour, Piece, Style, TAB, plain, sanitize};
 pub use screen::{Anchor, MAX_ROWS};
+pub use settings::SourceRule;
+pub use split::MAX_LINE;
+pub use sql::SqlLimits;
+pub use stamp::DateOrder;
 pub use store::Identity;
 pub use tail::Tail;
 pub use view::{Live, MAX_SOURCES, Options, SearchState, Snapshot, SourceState, View};

@@ -6,8 +6,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use qd_core::{Instant, Record, Value};
 
-use crate::block::{Line, Lines, MAX_LINE};
+use crate::block::{Line, Lines};
+use crate::format::{EntryState, Profile};
 use crate::index::{Block, CHUNK_BLOCKS, Chunk, Index};
+use crate::split::MAX_LINE;
 use crate::stamp::NONE;
 
 /// How many records make a block.
@@ -98,7 +100,7 @@ impl Ring {
         let seq = self.first + self.records.len() as u64;
         if seq.is_multiple_of(BLOCK_RECORDS) {
             self.blocks.push_back(Block {
-                carry: self.last,
+                carry: EntryState::closed(self.last),
                 ..Block::default()
             });
             self.last = NONE;
@@ -156,7 +158,10 @@ impl Ring {
             upto: total,
             offset: block * BLOCK_RECORDS,
             carry: NONE,
-            ..Lines::default()
+            profile: Profile::plain(),
+            data: Bytes::new(),
+            list: Vec::new(),
+            records: Vec::new(),
         };
         let Some(from) = (block * BLOCK_RECORDS).checked_sub(self.first) else {
             return lines;

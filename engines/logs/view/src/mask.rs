@@ -3,13 +3,14 @@
 use std::borrow::Cow;
 use std::cell::OnceCell;
 use std::collections::HashMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::RwLock;
 
-use crate::block::{CONTINUES, Lines};
-use crate::format::Format;
+use crate::block::Lines;
+use crate::format::CONTINUES;
 use crate::index::Chunk;
 use crate::row::{Entry, SharedPredicate};
 use crate::source::Source;
@@ -175,29 +176,33 @@ impl Masks {
     }
 }
 
-/// Makes an entry of lines `range` of a block. `before` is the text of an entry that the first line continues.
-pub(crate) fn entry<'a>(
-    source: &'a Source,
-    formats: &'a [Format],
-    lines: &'a Lines,
-    range: std::ops::Range<usize>,
-) -> Entry<'a> {
-    let first = &lines.list[range.start];
-    let head = String::from_utf8_lossy(lines.bytes(first));
-    let whole = (range.len() > 1).then(|| {
-        let last = &lines.list[range.end - 1];
-        let text = &lines.data[first.start as usize..(last.start + last.len) as usize];
-        String::from_utf8_lossy(text)
-    });
+/// Returns the lines in `range` as one text, decoding each by itself.
+fn text(lines: &Lines, range: Range<usize>) -> Cow<'_, str> {
+    match &lines.list[range] {
+        [line] => crate::decode::text(lines.bytes(line)),
+        list => list
+            .iter()
+            .map(|line| crate::decode::text(lines.bytes(line)))
+            .collect::<Vec<_>>()
+            .join("\n")
+            .into(),
+    }
+}
+
+/// Returns the entry that starts with line `n` of a block and has this text.
+#[inline]
+fn entry<'a>(source: &'a Source, lines: &'a Lines, n: usize, head: &'a str, whole: &'a str) -> Entry<'a> {
+    let first = &lines.list[n];
     Entry {
         source: &source.name,
         time: source.moment(first.time),
         level: first.level,
-        format: formats.get(usize::from(first.format)),
-        record: lines.records.get(range.start),
+        format: lines.profile.formats.get(usize::from(first.format)),
+        record: lines.records.get(n),
         head,
         whole,
         parsed: OnceCell::new(),
+        message: OnceCell::new(),
     }
 }
 
@@ -213,56 +218,64 @@ pub(crate) struct Around<'a> {
     pub after: Option<&'a Lines>,
 }
 
-/// Which lines of a block match. An entry that lies in two blocks is judged by its parts in both; of one that lies in more,
-/// each part is judged with that before it.
+/// Returns which lines of a block match. An entry that is in two blocks is judged whole in both.
 pub(crate) fn evaluate(source: &Source, predicate: &SharedPredicate, lines: &Lines, around: Around<'_>) -> Mask {
     let count = lines.list.len();
-    let leading = leading(lines);
-    let over = around.after.map_or(0, self::leading);
-    let apart = leading + over == 0 || predicate.by_line();
-    if count == 0 || (apart && lines.records.is_empty() && predicate.rules_out(&lines.data)) {
+    let by_line = predicate.by_line();
+    let leading = if by_line { 0 } else { leading(lines) };
+    let over = around.after.filter(|_| !by_line).map_or(0, self::leading);
+    let valid = std::str::from_utf8(&lines.data).ok();
+    if count == 0
+        || (leading + over == 0 && valid.is_some() && lines.records.is_empty() && predicate.rules_out(&lines.data))
+    {
         return Mask::None;
     }
-    let formats = source.formats();
-    let mut bits = vec![0u64; count.div_ceil(64)];
-    let mut set = |range: std::ops::Range<usize>| range.for_each(|n| bits[n / 64] |= 1 << (n % 64));
-    if predicate.by_line() {
-        for n in 0..count {
-            if predicate.matches(&entry(source, &formats, lines, n..n + 1)) {
-                set(n..n + 1);
-            }
+    // Judges the entry with these lines of a block, and the further lines in `rest`.
+    let matches = |lines: &Lines, range: Range<usize>, rest: Option<Cow<'_, str>>| {
+        let mut whole = text(lines, range.clone());
+        if let Some(rest) = rest {
+            whole = format!("{whole}\n{rest}").into();
         }
-        return Mask::from_bits(bits, count);
-    }
-    let mut n = 0;
+        let head = whole
+            .split('\n')
+            .next()
+            .filter(|_| lines.records.is_empty())
+            .unwrap_or(&whole);
+        predicate.matches(&entry(source, lines, range.start, head, &whole))
+    };
+    let mut bits = vec![0u64; count.div_ceil(64)];
+    let mut set = |range: Range<usize>| range.for_each(|n| bits[n / 64] |= 1 << (n % 64));
     if leading > 0 {
-        let matched = match around.before.filter(|b| !b.list.is_empty()) {
-            Some(before) => {
-                let range = before.entry(before.list.len() - 1);
-                let mut found = entry(source, &formats, before, range);
-                let here = entry(source, &formats, lines, 0..leading);
-                let joined = format!("{}\n{}", found.text(), here.text());
-                found.whole = Some(Cow::Owned(joined));
-                predicate.matches(&found)
-            }
-            None => predicate.matches(&entry(source, &formats, lines, 0..leading)),
+        let matched = match around.before.filter(|before| !before.list.is_empty()) {
+            Some(before) => matches(
+                before,
+                before.entry(before.list.len() - 1),
+                Some(text(lines, 0..leading)),
+            ),
+            None => matches(lines, 0..leading, None),
         };
         if matched {
             set(0..leading);
         }
-        n = leading;
     }
+    let mut n = leading;
     while n < count {
-        let mut end = n + 1;
-        while end < count && lines.list[end].format == CONTINUES {
-            end += 1;
-        }
-        let mut found = entry(source, &formats, lines, n..end);
-        if let Some(after) = around.after.filter(|_| end == count && over > 0) {
-            let rest = entry(source, &formats, after, 0..over);
-            found.whole = Some(Cow::Owned(format!("{}\n{}", found.text(), rest.text())));
-        }
-        if predicate.matches(&found) {
+        let end = n
+            + 1
+            + lines.list[n + 1..]
+                .iter()
+                .take_while(|line| !by_line && line.format == CONTINUES)
+                .count();
+        let rest = around
+            .after
+            .filter(|_| end == count && over > 0)
+            .map(|after| text(after, 0..over));
+        let (start, len) = (lines.list[n].start as usize, lines.list[n].len as usize);
+        let matched = match valid.and_then(|valid| valid.get(start..start + len)) {
+            Some(line) if end == n + 1 && rest.is_none() => predicate.matches(&entry(source, lines, n, line, line)),
+            _ => matches(lines, n..end, rest),
+        };
+        if matched {
             set(n..end);
         }
         n = end;

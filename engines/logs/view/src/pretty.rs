@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use qd_core::{HumanDuration, Timestamp};
 
-use crate::format::{FieldValue, text};
+use crate::format::{FieldValue, logfmt, text};
 use crate::row::Row;
 use crate::source::clip;
 
@@ -18,10 +18,10 @@ const COLUMNS: usize = 256;
 pub fn pretty(line: &str) -> Vec<String> {
     let mut out = Vec::new();
     let start = line.find(['{', '[', '<']);
-    let (_, words) = text::pairs(line, 0, &mut |_, _, _| true);
-    let (pairs, _) = text::pairs(line, 0, &mut |_, _, _| true);
+    let (_, words) = logfmt::pairs(line, 0, &mut |_, _, _| true);
+    let (pairs, _) = logfmt::pairs(line, 0, &mut |_, _, _| true);
     if pairs > 2 && pairs > words && !line.trim_start().starts_with(['{', '[', '<']) {
-        text::pairs(line, 0, &mut |key, value, _| {
+        logfmt::pairs(line, 0, &mut |key, value, _| {
             let mut parts = text::unescape(value)
                 .lines()
                 .map(str::to_owned)

@@ -8,8 +8,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use qd_core::{Fields, Record, Severity, Timestamp, ValueRef};
 
+use crate::block::Lines;
 use crate::format::level::{Level, UNKNOWN, severity};
-use crate::format::{Field, FieldValue, Format, Parsed};
+use crate::format::text::without_colours;
+use crate::format::{CONTINUES, Field, FieldValue, Format, Lookup, Parsed};
+use crate::source::Source;
 
 /// Where a line is: it stays valid while indexing goes on, filters change and files grow. It ends with the generation of
 /// its source (a truncated file); asking for a position that is gone gives the nearest one that is there.
@@ -59,14 +62,31 @@ pub struct Row {
 }
 
 impl Row {
+    /// Returns the row of the line at `pos` in its block.
+    pub(crate) fn new(source: &Source, lines: &Lines, pos: Pos, number: LineNumber) -> Option<Row> {
+        let line = lines.list.get(pos.line as usize)?;
+        Some(Row {
+            pos,
+            number,
+            offset: lines.offset + u64::from(line.start),
+            time: source.moment(line.time),
+            level: severity(line.level),
+            continues: line.format == CONTINUES,
+            cut: line.cut,
+            bytes: lines.data.slice(line.start as usize..(line.start + line.len) as usize),
+            format: lines.profile.formats.get(usize::from(line.format)).cloned(),
+            record: lines.records.get(pos.line as usize).cloned(),
+        })
+    }
+
     /// The raw bytes, without the end of line. They may hold escape sequences: show them through [`crate::sanitize()`].
     pub fn bytes(&self) -> &Bytes {
         &self.bytes
     }
 
-    /// The line as text, with replacement characters for what is no UTF-8.
+    /// Returns the line as text. One that is not UTF-8 is read as Windows-1252, or with replacement characters if it is binary.
     pub fn text(&self) -> Cow<'_, str> {
-        String::from_utf8_lossy(&self.bytes)
+        crate::decode::text(&self.bytes)
     }
 
     /// The name of the format that read it; none for a line that continues an entry.
@@ -127,10 +147,12 @@ pub struct Entry<'a> {
     pub(crate) format: Option<&'a Format>,
     pub(crate) record: Option<&'a Record>,
     /// The first line.
-    pub(crate) head: Cow<'a, str>,
-    /// All lines, when there are more than one.
-    pub(crate) whole: Option<Cow<'a, str>>,
+    pub(crate) head: &'a str,
+    /// All lines. It starts with the first.
+    pub(crate) whole: &'a str,
     pub(crate) parsed: OnceCell<Parsed<'a>>,
+    /// The message and the lines that continue it.
+    pub(crate) message: OnceCell<String>,
 }
 
 impl<'a> Entry<'a> {
@@ -151,18 +173,17 @@ impl<'a> Entry<'a> {
 
     /// All its lines.
     pub fn text(&self) -> &str {
-        self.whole.as_deref().unwrap_or(&self.head)
+        self.whole
     }
 
     /// Its first line.
     pub fn line(&self) -> &str {
-        &self.head
+        self.head
     }
 
     /// Its fields; parsed when first asked for.
     pub fn parsed(&self) -> &Parsed<'_> {
-        self.parsed
-            .get_or_init(|| own(parse(&self.head, self.format, self.record)))
+        self.parsed.get_or_init(|| parse(self.head, self.format, self.record))
     }
 
     /// The message of it.
@@ -173,28 +194,44 @@ impl<'a> Entry<'a> {
             None => self.head.get(parsed.body.clone()).unwrap_or(""),
         }
     }
-}
 
-/// The same with owned texts, so that they can live next to what they were cut from.
-fn own<'b>(parsed: Parsed<'_>) -> Parsed<'b> {
-    let field = |field: Field<'_>| Field {
-        name: Cow::Owned(field.name.into_owned()),
-        value: match field.value {
-            FieldValue::Null => FieldValue::Null,
-            FieldValue::Bool(value) => FieldValue::Bool(value),
-            FieldValue::Int(value) => FieldValue::Int(value),
-            FieldValue::Uint(value) => FieldValue::Uint(value),
-            FieldValue::Float(value) => FieldValue::Float(value),
-            FieldValue::Str(value) => FieldValue::Str(Cow::Owned(value.into_owned())),
-            FieldValue::Duration(value) => FieldValue::Duration(value),
-            FieldValue::Other(value) => FieldValue::Other(value),
-        },
-        span: field.span,
-    };
-    Parsed {
-        fields: parsed.fields.into_iter().map(field).collect(),
-        body: parsed.body,
-        unescaped: parsed.unescaped,
+    fn message(&self) -> &str {
+        match &self.whole[self.head.len()..] {
+            "" => self.body(),
+            rest => self.message.get_or_init(|| [self.body(), rest].concat()),
+        }
+    }
+
+    /// Returns a field of the log's own.
+    #[inline]
+    fn own_field(&self, name: &str) -> Option<ValueRef<'_>> {
+        let format = self
+            .format
+            .filter(|_| self.record.is_none() && self.parsed.get().is_none());
+        match format.map_or(Lookup::NeedsParse, |format| format.field(self.head, name)) {
+            Lookup::Absent => None,
+            Lookup::Found(FieldValue::Null) => Some(ValueRef::Null),
+            Lookup::Found(FieldValue::Int(value)) => Some(ValueRef::Int(value)),
+            Lookup::Found(FieldValue::Float(value)) => Some(ValueRef::Float(value)),
+            Lookup::Found(FieldValue::Str(Cow::Borrowed(text))) => Some(ValueRef::Str(text)),
+            Lookup::Found(_) | Lookup::NeedsParse => self.parsed().get(name).map(FieldValue::as_ref),
+        }
+    }
+
+    /// Searches the text as a person reads it: without colours, and with the escapes of JSON and logfmt resolved.
+    fn search_decoded(&self, found: &mut dyn FnMut(&str) -> bool) -> bool {
+        if memchr::memchr2(0x1b, b'\\', self.whole.as_bytes()).is_none() {
+            return false;
+        }
+        let uncoloured = |text: &str, found: &mut dyn FnMut(&str) -> bool| match without_colours(text.as_bytes()) {
+            Cow::Owned(text) => found(&String::from_utf8_lossy(&text)),
+            Cow::Borrowed(_) => false,
+        };
+        uncoloured(self.whole, found)
+            || self.parsed().fields.iter().any(|field| match &field.value {
+                FieldValue::Str(Cow::Owned(text)) => found(text) || uncoloured(text, found),
+                _ => false,
+            })
     }
 }
 
@@ -206,11 +243,11 @@ impl Fields for Entry<'_> {
             "line" => return Some(ValueRef::Str(self.text())),
             _ => {}
         }
-        if let Some(value) = self.parsed().get(name) {
-            return Some(value.as_ref());
+        if let Some(value) = self.own_field(name) {
+            return Some(value);
         }
         match name {
-            "body" | "message" => Some(ValueRef::Str(self.body())),
+            "body" | "message" => Some(ValueRef::Str(self.message())),
             "source" => Some(ValueRef::Str(self.source)),
             "format" => Some(ValueRef::Str(self.format.map_or("plain", Format::name))),
             _ => None,
@@ -218,7 +255,7 @@ impl Fields for Entry<'_> {
     }
 
     fn search(&self, found: &mut dyn FnMut(&str) -> bool) -> bool {
-        found(self.text()) || self.record.is_some_and(|record| record.search(found))
+        found(self.text()) || self.search_decoded(found) || self.record.is_some_and(|record| record.search(found))
     }
 
     fn time(&self) -> Option<Timestamp> {

@@ -6,10 +6,8 @@ use std::time::Duration;
 
 use qd_core::{Severity, Timestamp};
 
-use crate::block::CONTINUES;
 use crate::error::Result;
 use crate::filter::{Active, Ask, FilterKind, Lens, MAX_FILTERS, Preview, Set, Stance};
-use crate::format::level::severity;
 use crate::index::CHUNK_BLOCKS;
 use crate::row::{LineNumber, Pos, Row, Screen, SharedPredicate};
 use crate::stamp::NONE;
@@ -49,7 +47,6 @@ impl Anchor {
 
 pub(crate) fn row(stream: &Stream, numbers: &mut Option<(u32, u64, LineNumber)>) -> Option<Row> {
     let (block, n, lines) = stream.here()?;
-    let line = lines.list.get(n)?;
     let pos = stream.pos()?;
     // What stands before a block is worked out once for all rows of it.
     let first = match numbers {
@@ -66,23 +63,12 @@ pub(crate) fn row(stream: &Stream, numbers: &mut Option<(u32, u64, LineNumber)>)
             first
         }
     };
-    let formats = stream.source.formats();
-    Some(Row {
-        pos,
-        number: match first {
-            LineNumber::At(first) => LineNumber::At(first + n as u64),
-            LineNumber::FromEnd(last) => LineNumber::FromEnd(last - n as u64),
-            LineNumber::Unknown => LineNumber::Unknown,
-        },
-        offset: lines.offset + u64::from(line.start),
-        time: stream.source.moment(line.time),
-        level: severity(line.level),
-        continues: line.format == CONTINUES,
-        cut: line.cut,
-        bytes: lines.data.slice(line.start as usize..(line.start + line.len) as usize),
-        format: formats.get(usize::from(line.format)).cloned(),
-        record: lines.records.get(n).cloned(),
-    })
+    let number = match first {
+        LineNumber::At(first) => LineNumber::At(first + n as u64),
+        LineNumber::FromEnd(last) => LineNumber::FromEnd(last - n as u64),
+        LineNumber::Unknown => LineNumber::Unknown,
+    };
+    Row::new(&stream.source, lines, pos, number)
 }
 
 fn too_many() -> crate::Error {

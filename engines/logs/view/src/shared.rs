@@ -1,6 +1,7 @@
 //! What the threads of a view share: sources, caches, filters, and what there is to do.
 
 use std::collections::{HashMap, HashSet};
+use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -17,11 +18,16 @@ use crate::filter::{Lens, Preview, PreviewState, Set};
 use crate::index::{CHUNK_BLOCKS, Index};
 use crate::mask::{Around, Mask};
 use crate::program::Running;
+use crate::settings::Reading;
 use crate::source::Source;
-use crate::store::Store;
+use crate::store::{Store, Unpacking};
 use crate::view::{MAX_SOURCES, Options, SearchState, Snapshot, SourceState};
 use crate::walk::Budget;
 
+/// The number of sources of a view for queries. Each has an open file.
+const MAX_QUERY_SOURCES: usize = 1000;
+/// The number of skipped files that are listed.
+const MAX_SKIPPED: usize = 1000;
 /// How many rotated predecessors of one path are kept open.
 const ROTATIONS: usize = 4;
 
@@ -37,6 +43,12 @@ const AT_ONCE: Duration = Duration::from_millis(2);
 /// What the threads of a view share.
 pub(crate) struct Shared {
     pub options: Options,
+    /// Whether it is for queries. It then takes more files, and does not look for new ones.
+    pub(crate) is_for_queries: bool,
+    /// Whether indexing waits until a query needs it.
+    pub(crate) is_deferred: AtomicBool,
+    /// The files that were not opened, with the reasons.
+    skipped: Mutex<Vec<String>>,
     pub(crate) sources: ArcSwap<Vec<Arc<Source>>>,
     pub(crate) next_source: AtomicU32,
     cache: Mutex<Cache>,
@@ -76,8 +88,11 @@ impl std::fmt::Debug for Shared {
 
 impl Shared {
     /// A view without sources.
-    pub(crate) fn new(options: Options) -> Shared {
+    pub(crate) fn new(options: Options, is_for_queries: bool) -> Shared {
         Shared {
+            is_for_queries,
+            is_deferred: AtomicBool::new(is_for_queries),
+            skipped: Mutex::default(),
             cache: Mutex::new(Cache::new(options.cache)),
             options,
             sources: ArcSwap::default(),
@@ -195,7 +210,7 @@ impl Shared {
 
     /// A block's lines, from the cache or read now.
     pub(crate) fn lines(&self, source: &Source, index: &Index, block: u64) -> Result<Arc<Lines>> {
-        let key = (source.id, index.generation, block);
+        let key = (source.id, index.revision, block);
         if let Some(found) = self.cache.lock().get(key, index.len) {
             return Ok(found);
         }
@@ -410,33 +425,57 @@ impl Shared {
         })
     }
 
-    pub(crate) fn add_path(self: &Arc<Self>, path: &Path, name: String) -> Result<u32> {
-        let options = &self.options;
-        let store = Store::open(path, &options.spill_dir, options.spill_limit, self.grown())?;
-        self.add_store(store, name)
+    /// Adds the file at `path`, or a stream of that name.
+    pub(crate) fn add_input(
+        self: &Arc<Self>,
+        path: &Path,
+        stream: Option<Box<dyn Read + Send>>,
+        name: String,
+    ) -> Result<u32> {
+        let reading = Reading::new(&self.options, path)?;
+        let unpacking = Unpacking {
+            directory: &self.options.spill_dir,
+            limit: self.options.spill_limit,
+            encoding: reading.encoding,
+            grown: self.grown(),
+        };
+        let store = match stream {
+            Some(stream) => Store::spool(path, stream, unpacking),
+            None => Store::open(path, unpacking),
+        }?;
+        let id = self.next_source.fetch_add(1, Ordering::Relaxed);
+        self.add(Source::file(id, name, store, reading))
     }
 
-    pub(crate) fn add_store(self: &Arc<Self>, store: Arc<Store>, name: String) -> Result<u32> {
-        let id = self.next_source.fetch_add(1, Ordering::Relaxed);
-        self.add(Source::file(
-            id,
-            name,
-            store,
-            self.options.formats.clone(),
-            self.options.zone.clone(),
-        ))
+    pub(crate) fn add_path(self: &Arc<Self>, path: &Path, name: String) -> Result<u32> {
+        self.add_input(path, None, name)
+    }
+
+    /// Records that something in a directory was not opened.
+    pub(crate) fn report_skipped(&self, text: String) {
+        let mut skipped = self.skipped.lock();
+        if skipped.len() < MAX_SKIPPED && !skipped.contains(&text) {
+            skipped.push(text);
+            self.dirty.store(true, Ordering::Relaxed);
+        }
     }
 
     pub(crate) fn add(&self, source: Source) -> Result<u32> {
         let _edit = self.edit.lock();
         let mut list = Vec::clone(&self.sources.load());
-        if list.len() >= MAX_SOURCES {
-            return Err(Error::TooManySources(MAX_SOURCES));
+        let limit = if self.is_for_queries {
+            MAX_QUERY_SOURCES
+        } else {
+            MAX_SOURCES
+        };
+        if list.len() >= limit {
+            return Err(Error::TooManySources(limit));
         }
         let id = source.id;
         list.push(Arc::new(source));
         self.sources.store(Arc::new(list));
         self.poke();
+        self.notice();
         self.changed();
         Ok(id)
     }
@@ -513,6 +552,7 @@ impl Shared {
         let set = self.set();
         let mut snapshot = Snapshot {
             indexed: true,
+            skipped: self.skipped.lock().clone(),
             ..Snapshot::default()
         };
         let (mut known, mut all) = (0, 0);
@@ -524,7 +564,7 @@ impl Shared {
             let index = source.index();
             let program = programs.iter().find(|(id, _)| *id == source.id).map(|(_, p)| p);
             // What a program gives may go on for ever: what is there of it is all there is.
-            let complete = index.complete() && (program.is_some() || source.settled(index.len));
+            let complete = index.complete() && (program.is_some() || !index.is_unpacking);
             snapshot.lines += index.lines;
             snapshot.indexed &= complete;
             known += index.known;
@@ -550,12 +590,17 @@ impl Shared {
                 let mut chunks = index.chunks.iter().enumerate();
                 previewed &= chunks.all(|(n, of)| of.as_ref().is_some_and(|of| known((n, of))));
             }
-            let mut notes = source.notes.lock().clone();
+            let profile = index.profile.clone().unwrap_or_else(crate::format::Profile::plain);
+            let omissions = source.omissions(&index);
+            let mut notes = [&profile.warnings[..], &source.notes.lock(), &omissions].concat();
             notes.extend(program.map(|p| p.complaints()).unwrap_or_default());
             snapshot.sources.push(SourceState {
                 id: source.id,
                 name: source.name.clone(),
-                formats: source.formats().iter().map(|f| f.name().to_owned()).collect(),
+                formats: profile.names.clone(),
+                has_times: index.profile.is_none() || profile.missing.is_some(),
+                warnings: profile.warnings.clone(),
+                omissions,
                 lines: index.lines,
                 span: span.and_then(|(low, high)| Some((source.moment(low)?, source.moment(high)?))),
                 len: index.len,

@@ -5,24 +5,24 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use arc_swap::ArcSwap;
-use jiff::tz::TimeZone;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 use qd_core::{Record, Timestamp};
 
 use crate::block::Lines;
 use crate::error::Result;
-use crate::format::level::Level;
-use crate::format::{Format, Reader, detect};
-use crate::index::{BLOCK, CHUNK, CHUNK_BLOCKS, Index, first_line, scan};
+use crate::format::{Profile, Reader};
+use crate::index::{BLOCK, CHUNK, CHUNK_BLOCKS, Chunk, Cuts, Index, scan};
 use crate::live::Ring;
 use crate::resolve::Resolver;
-use crate::stamp::{Missing, NONE};
+use crate::settings::Reading;
+use crate::split::{MAX_LINE, Split};
+use crate::stamp::{Missing, NONE, SECOND};
 use crate::store::{Identity, Store};
 
-/// How much of a file's beginning is looked at for its format, in bytes.
-const SAMPLE: usize = 64 << 10;
-/// How many lines of it.
-const SAMPLE_LINES: usize = 400;
+/// Up to this length in bytes, a source is sampled again whenever it grows; after that, whenever it has doubled.
+const SMALL_BYTES: u64 = 4096;
+/// The number of bytes at the start of a chunk that are searched for its first time.
+const FIRST_TIME_BYTES: u64 = 16 << 10;
 /// How many notes a source keeps.
 const NOTES: usize = 16;
 
@@ -39,12 +39,25 @@ struct Work {
     todo: Vec<Todo>,
     /// When an index was published last.
     published: Option<std::time::Instant>,
-    /// Bytes from which the formats were told.
+    /// The length at which the source was last sampled.
     sampled: u64,
     /// Near which time each chunk begins, for times that leave something out.
     nears: Option<Arc<Vec<i64>>>,
     /// The last bytes before the known end, to notice that they were rewritten.
     tail: Vec<u8>,
+}
+
+/// A chunk that a thread is to index, and the state of its source then.
+pub(crate) struct Claim {
+    chunk: usize,
+    len: u64,
+    revision: u32,
+    profile: Arc<Profile>,
+}
+
+/// Whether timestamps leave out the year or the date.
+fn is_incomplete(profile: &Profile) -> bool {
+    profile.missing > Some(Missing::Nothing)
 }
 
 #[derive(Debug)]
@@ -63,10 +76,13 @@ pub(crate) struct Source {
     pub clock: AtomicI64,
     index: ArcSwap<Index>,
     work: Mutex<Work>,
-    formats: RwLock<(Arc<[Format]>, bool)>,
-    user: Vec<Format>,
-    zone: TimeZone,
+    /// Absent for a live source.
+    reading: Option<Reading>,
     pub notes: Mutex<Vec<String>>,
+    /// The first error that made a part of it unreadable.
+    read_error: Mutex<Option<String>>,
+    /// The cut lines that a query found without the index.
+    pub streamed_cuts: Mutex<Cuts>,
     /// Its path leads elsewhere now; what it held is still readable.
     pub rotated: AtomicBool,
     /// A live source has records that its index does not know yet.
@@ -74,23 +90,17 @@ pub(crate) struct Source {
 }
 
 impl Source {
-    pub(crate) fn file(id: u32, name: String, store: Arc<Store>, user: Vec<Format>, zone: TimeZone) -> Source {
-        let source = Source::new(id, name, Kind::File(ArcSwap::new(store)), user, zone);
+    pub(crate) fn file(id: u32, name: String, store: Arc<Store>, reading: Reading) -> Source {
+        let source = Source::new(id, name, Kind::File(ArcSwap::new(store)), Some(reading));
         source.grow();
         source
     }
 
     pub(crate) fn live(id: u32, name: String, capacity: usize) -> Source {
-        Source::new(
-            id,
-            name,
-            Kind::Live(Mutex::new(Ring::new(capacity))),
-            Vec::new(),
-            TimeZone::UTC,
-        )
+        Source::new(id, name, Kind::Live(Mutex::new(Ring::new(capacity))), None)
     }
 
-    fn new(id: u32, name: String, kind: Kind, user: Vec<Format>, zone: TimeZone) -> Source {
+    fn new(id: u32, name: String, kind: Kind, reading: Option<Reading>) -> Source {
         Source {
             id,
             name,
@@ -98,9 +108,9 @@ impl Source {
             clock: AtomicI64::new(0),
             index: ArcSwap::default(),
             work: Mutex::default(),
-            formats: RwLock::new((Arc::from([Format::plain()]), false)),
-            user,
-            zone,
+            reading,
+            read_error: Mutex::default(),
+            streamed_cuts: Mutex::default(),
             notes: Mutex::default(),
             rotated: AtomicBool::new(false),
             fresh: AtomicBool::new(false),
@@ -109,10 +119,6 @@ impl Source {
 
     pub(crate) fn index(&self) -> arc_swap::Guard<Arc<Index>> {
         self.index.load()
-    }
-
-    pub(crate) fn formats(&self) -> Arc<[Format]> {
-        Arc::clone(&self.formats.read().0)
     }
 
     pub(crate) fn path(&self) -> Option<PathBuf> {
@@ -129,15 +135,33 @@ impl Source {
         }
     }
 
-    /// Whether an index of this length covers all that unpacking will ever give.
-    pub(crate) fn settled(&self, len: u64) -> bool {
-        match &self.kind {
-            Kind::File(store) => {
-                let store = store.load();
-                store.settled() && store.len() == len
-            }
-            Kind::Live(_) => true,
-        }
+    /// Records that a part of it could not be read.
+    pub(crate) fn fail(&self, text: String) {
+        self.read_error.lock().get_or_insert(text);
+    }
+
+    /// Returns what of it is left out.
+    pub(crate) fn omissions(&self, index: &Index) -> Vec<String> {
+        let Kind::File(store) = &self.kind else {
+            return Vec::new();
+        };
+        let unpacking = store.load().spill.as_ref().and_then(|spill| spill.note.lock().clone());
+        let Cuts { count, first } = Some(index.cuts())
+            .filter(|cuts| cuts.count > 0)
+            .unwrap_or(*self.streamed_cuts.lock());
+        let (first, limit) = (first + 1, qd_core::Bytes(MAX_LINE as u64));
+        let cuts = match count {
+            0 => None,
+            1 => Some(format!("line {first} is longer than {limit} and was cut")),
+            _ => Some(format!(
+                "line {first} and {} more are longer than {limit} and were cut",
+                count - 1
+            )),
+        };
+        [unpacking, self.read_error.lock().clone(), cuts]
+            .into_iter()
+            .flatten()
+            .collect()
     }
 
     pub(crate) fn note(&self, text: String) {
@@ -156,42 +180,35 @@ impl Source {
         }
     }
 
-    /// Learns the formats from the beginning of the file.
-    fn sample(&self, store: &Store, len: u64) {
-        let mut head = vec![0; SAMPLE.min(len as usize)];
-        let got = store.read_at(&mut head, 0).unwrap_or(0);
-        head.truncate(got);
-        let whole = if got as u64 == len {
-            got
-        } else {
-            memchr::memrchr(b'\n', &head).unwrap_or(got)
-        };
-        let text = String::from_utf8_lossy(&head[..whole]);
-        let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
-        // Detection looks at lines as readers do: without colours in front.
-        let clean = text.contains('\u{1b}').then(|| crate::sanitize::plain_lines(text));
-        let text = clean.as_deref().unwrap_or(text);
-        let lines: Vec<&str> = text
-            .lines()
-            .take(SAMPLE_LINES)
-            .map(|line| clip(line, 16 << 10))
-            .collect();
-        let found = detect(&lines, &self.user);
-        let reader = Reader::new(Arc::clone(&found), Resolver::new(TimeZone::UTC, NONE));
-        let vague = lines
-            .iter()
-            .filter_map(|line| reader.quick(line.as_bytes()))
-            .any(|(_, quick)| quick.stamp.is_some_and(|stamp| stamp.missing != Missing::Nothing));
-        *self.formats.write() = (found, vague);
+    /// Returns a reader that places an incomplete timestamp after `near`, or else before the last change.
+    fn reader(&self, store: &Store, profile: &Arc<Profile>, near: i64) -> Reader {
+        let zone = self
+            .reading
+            .as_ref()
+            .map_or(jiff::tz::TimeZone::UTC, |reading| reading.zone.clone());
+        let mut resolver = Resolver::new(zone, profile.date_order, store.modified());
+        resolver.resume(near);
+        Reader::new(Arc::clone(profile), resolver)
     }
 
-    /// Whether times in it leave out the year or the date.
-    fn vague(&self) -> bool {
-        self.formats.read().1
+    /// Returns the store and a reader for reading from the start, if that needs no index.
+    pub(crate) fn sequential(&self, index: &Index) -> Option<(Arc<Store>, Reader)> {
+        let Kind::File(store) = &self.kind else { return None };
+        let profile = index.profile.as_ref().filter(|profile| !is_incomplete(profile))?;
+        Some((store.load_full(), self.reader(&store.load(), profile, NONE)))
     }
 
-    fn reader(&self, near: i64) -> Reader {
-        Reader::new(self.formats(), Resolver::new(self.zone.clone(), near))
+    /// Samples the source again. If its lines are now read in another way, all of it is indexed anew.
+    fn resample(&self, store: &Store, work: &mut Work, len: u64) {
+        let Some(reading) = &self.reading else { return };
+        let profile = crate::sample::profile(store, len, reading);
+        if work.index.profile.as_ref().is_some_and(|old| !old.reads_like(&profile)) {
+            work.index.revision += 1;
+            work.todo.clear();
+            work.index.chunks.clear();
+        }
+        work.index.profile = Some(Arc::new(profile));
+        work.sampled = len;
     }
 
     /// Notices that the source has grown (or has been cut): what is new becomes work. Gives whether anything changed.
@@ -210,6 +227,8 @@ impl Source {
     }
 
     fn grow_file(&self, store: &Store) -> bool {
+        // The length is final if it is read after this.
+        let is_unpacking = !store.settled();
         let look = store.look();
         let mut work = self.work.lock();
         let old = work.index.len;
@@ -228,27 +247,30 @@ impl Source {
                 "it was truncated from {old} to {} bytes and is read anew",
                 look.len
             ));
-            let generation = work.index.generation + 1;
+            let (generation, revision) = (work.index.generation + 1, work.index.revision + 1);
             *work = Work {
                 index: Index {
                     generation,
+                    revision,
                     ..Index::default()
                 },
                 ..Work::default()
             };
-        } else if look.len == old && work.published.is_some() {
+        } else if look.len == old && work.published.is_some() && work.index.is_unpacking == is_unpacking {
             return changed;
         }
         let old = work.index.len;
         store.set_len(look.len);
-        if work.sampled < 4096 {
-            self.sample(store, look.len);
-            work.sampled = look.len;
+        let has_ended = std::mem::replace(&mut work.index.is_unpacking, is_unpacking) && !is_unpacking;
+        if work.sampled < SMALL_BYTES || look.len >= 2 * work.sampled || has_ended {
+            self.resample(store, &mut work, look.len);
         }
         let count = Index::chunk_count(look.len);
-        if old > 0 && !old.is_multiple_of(CHUNK) {
-            let last = Index::chunk_count(old) - 1;
-            work.todo[last] = Todo::Open;
+        // The last line may have been incomplete.
+        if look.len > old
+            && let Some(last) = work.todo.last_mut()
+        {
+            *last = Todo::Open;
         }
         work.todo.resize(count, Todo::Open);
         work.index.chunks.resize(count, None);
@@ -279,11 +301,16 @@ impl Source {
     }
 
     /// Takes the next chunk to index, from the tail on; `None` when there is nothing to do.
-    pub(crate) fn claim(&self) -> Option<(usize, u64, u32)> {
+    pub(crate) fn claim(&self) -> Option<Claim> {
         let mut work = self.work.lock();
         let chunk = work.todo.iter().rposition(|t| *t == Todo::Open)?;
         work.todo[chunk] = Todo::Claimed;
-        Some((chunk, work.index.len, work.index.generation))
+        Some(Claim {
+            chunk,
+            len: work.index.len,
+            revision: work.index.revision,
+            profile: work.index.profile.clone().unwrap_or_else(Profile::plain),
+        })
     }
 
     /// How much of it is still to be indexed, in chunks.
@@ -292,13 +319,15 @@ impl Source {
     }
 
     /// Indexes a claimed chunk. Gives whether a new index was published.
-    pub(crate) fn run(&self, claim: (usize, u64, u32), buf: &mut Vec<u8>, cancel: &dyn Fn() -> bool) -> bool {
-        let (chunk, len, generation) = claim;
+    pub(crate) fn run(&self, claim: &Claim, cancel: &dyn Fn() -> bool) -> bool {
+        let Claim {
+            chunk, len, revision, ..
+        } = *claim;
         let Kind::File(store) = &self.kind else { return false };
         let store = store.load_full();
-        let result = self.scan_near(&store, chunk, len, buf, cancel);
+        let result = self.scan(&store, claim, cancel);
         let mut work = self.work.lock();
-        if work.index.generation != generation {
+        if work.index.revision != revision {
             return false;
         }
         let done = match result {
@@ -308,75 +337,71 @@ impl Source {
                 return false;
             }
             Err(error) => {
-                self.note(format!(
-                    "bytes {} to {} cannot be read: {error}",
+                self.fail(format!(
+                    "cannot read bytes {} to {}: {error}",
                     chunk as u64 * CHUNK,
                     (chunk as u64 + 1) * CHUNK
                 ));
-                crate::index::Chunk::default()
+                Chunk::seal(Vec::new(), NONE)
             }
         };
         work.index.chunks[chunk] = Some(Arc::new(done));
         // It grew meanwhile, and this was the last chunk then.
-        let short = len < work.index.len && len < (chunk as u64 + 1) * CHUNK;
+        let short = len < work.index.len && len <= (chunk as u64 + 1) * CHUNK;
         work.todo[chunk] = if short { Todo::Open } else { Todo::Done };
         let last = chunk + 1 == work.todo.len();
         self.publish(&mut work, last)
     }
 
-    fn scan_near(
-        &self,
-        store: &Store,
-        chunk: usize,
-        len: u64,
-        buf: &mut Vec<u8>,
-        cancel: &dyn Fn() -> bool,
-    ) -> std::io::Result<Option<crate::index::Chunk>> {
-        if !self.vague() {
-            return scan(store, &mut self.reader(NONE), chunk as u64, len, buf, cancel);
-        }
-        let nears = self.nears(store, len);
-        let mut near = nears.get(chunk).copied().unwrap_or(NONE);
-        let limit = nears
+    fn scan(&self, store: &Store, claim: &Claim, cancel: &dyn Fn() -> bool) -> std::io::Result<Option<Chunk>> {
+        let Claim {
+            chunk, len, profile, ..
+        } = claim;
+        let run = |near| {
+            let found = scan(store, self.reader(store, profile, near), *chunk as u64, *len, cancel);
+            found.map(|found| found.map(|chunk| Chunk { near, ..chunk }))
+        };
+        let Some(missing) = profile.missing.filter(|_| is_incomplete(profile)) else {
+            return run(NONE);
+        };
+        let nears = self.nears(store, profile, *len);
+        let near = nears.get(*chunk).copied().unwrap_or(NONE);
+        let Some(found) = run(near)? else { return Ok(None) };
+        // If the chunk now ends after what follows it, it spans more than one year or day, and started that much earlier.
+        let next = nears
             .get(chunk + 1)
             .copied()
-            .filter(|n| *n != NONE)
-            .unwrap_or(store.mtime.saturating_add(86_400_000_000_000));
-        const YEAR: i64 = 365 * 86_400 * 1_000_000_000;
-        for _ in 0..30 {
-            let done = scan(store, &mut self.reader(near), chunk as u64, len, buf, cancel)?;
-            match &done {
-                // It rolled over more often than the distance to what follows allows: it began earlier.
-                Some(found) if found.last != NONE && found.last > limit.saturating_add(YEAR / 6) => {
-                    near = near.saturating_sub(YEAR)
-                }
-                _ => return Ok(done),
-            }
+            .filter(|next| *next != NONE)
+            .unwrap_or(store.modified());
+        let excess = found.last.saturating_sub(next) / SECOND - missing.tolerance();
+        if excess <= 0 || near == NONE {
+            return Ok(Some(found));
         }
-        scan(store, &mut self.reader(near), chunk as u64, len, buf, cancel)
+        let periods = (excess - 1) / missing.period() + 1;
+        run(near.saturating_sub((periods * missing.period()).saturating_mul(SECOND)))
     }
 
-    /// The time near which each chunk begins, told backwards from the file's last change.
-    fn nears(&self, store: &Store, len: u64) -> Arc<Vec<i64>> {
-        if let Some(nears) = &self.work.lock().nears {
+    /// Returns the first time of each chunk, worked out backwards from the last change.
+    fn nears(&self, store: &Store, profile: &Arc<Profile>, len: u64) -> Arc<Vec<i64>> {
+        let count = Index::chunk_count(len);
+        if let Some(nears) = self.work.lock().nears.as_ref().filter(|nears| nears.len() >= count) {
             return Arc::clone(nears);
         }
-        let count = Index::chunk_count(len);
         let mut nears = vec![NONE; count];
-        let mut reader = self.reader(NONE);
-        let mut limit = store.mtime;
-        let mut buf = vec![0; 16 << 10];
-        for chunk in (0..count).rev() {
-            let Ok(Some(start)) = first_line(store, chunk as u64 * CHUNK, len) else {
+        let mut limit = store.modified();
+        for (chunk, near) in nears.iter_mut().enumerate().rev() {
+            let start = chunk as u64 * CHUNK;
+            let Ok(split) = Split::read(store, start..start + FIRST_TIME_BYTES, len) else {
                 continue;
             };
-            let got = store.read_at(&mut buf, start).unwrap_or(0);
-            let found = buf[..got]
-                .split(|c| *c == b'\n')
-                .find_map(|line| reader.quick(line)?.1.stamp);
-            if let Some(stamp) = found {
-                limit = reader.resolver.before(&stamp, limit);
-                nears[chunk] = limit;
+            let mut reader = self.reader(store, profile, NONE);
+            reader.resolver.set_latest(limit);
+            let mut times = split.lines.iter().map(|line| {
+                reader.read(split.text(line), split.following(line), u64::from(line.start), true);
+                reader.entry.time
+            });
+            if let Some(time) = times.find(|time| *time != NONE) {
+                (*near, limit) = (time, time);
             }
         }
         let nears = Arc::new(nears);
@@ -390,14 +415,26 @@ impl Source {
             Kind::Live(ring) => return Ok(ring.lock().lines(block)),
             Kind::File(store) => store.load_full(),
         };
-        let known: Option<(i64, Level)> = index.block(block).map(|b| (b.carry, b.carry_level));
-        let mut near = known.map_or(NONE, |(time, _)| time);
-        if near == NONE && self.vague() {
-            let nears = self.nears(&store, index.len);
-            near = nears.get((block / CHUNK_BLOCKS) as usize).copied().unwrap_or(NONE);
-        }
-        let mut reader = self.reader(near);
-        Lines::read(&store, &mut reader, block, index.len, known).map_err(|error| crate::Error::Io {
+        let profile = index.profile.clone().unwrap_or_else(Profile::plain);
+        let chunk = (block / CHUNK_BLOCKS) as usize;
+        let near = match index.chunks.get(chunk) {
+            Some(Some(chunk)) => chunk.near,
+            _ if is_incomplete(&profile) => self
+                .nears(&store, &profile, index.len)
+                .get(chunk)
+                .copied()
+                .unwrap_or(NONE),
+            _ => NONE,
+        };
+        let mut reader = self.reader(&store, &profile, near);
+        let mut read = || {
+            match index.block(block) {
+                Some(known) => reader.resume(known.carry),
+                None => Lines::look_back(&store, &mut reader, block, index.len)?,
+            }
+            Lines::read(&store, &mut reader, block, index.len)
+        };
+        read().map_err(|error| crate::Error::Io {
             path: store.path.clone(),
             error,
         })

@@ -1,20 +1,25 @@
 //! The bytes of a source: a file read in place by position, or an unlinked temporary file that something is unpacked into.
 //!
-//! A store is never mapped and never read whole. Compressed, UTF-16 and piped input is unpacked by a thread of its own into a
+//! A store is never mapped and never read whole. Compressed, converted and piped input is unpacked by a thread of its own into a
 //! file without a name, up to a limit; what is there so far can be read at once. Damage at the end of a compressed file
 //! ends the unpacking with a note and keeps what came before.
 
 use std::fs::File;
-use std::io::{self, BufReader, Read};
+use std::io::{self, Read};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
+use encoding_rs::Encoding;
 use parking_lot::Mutex;
 
+use crate::decode;
 use crate::error::{Error, Result};
 use crate::spool::Spool;
+
+/// The time of change of a stream, which is always the present.
+const STREAM: i64 = i64::MIN;
 
 /// Which file this is, whatever it is called.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
@@ -46,8 +51,8 @@ pub(crate) struct Store {
     pub path: PathBuf,
     backing: Backing,
     pub identity: Identity,
-    /// Nanoseconds since 1970 of the last change when it was opened.
-    pub mtime: i64,
+    /// When the file was last changed, in nanoseconds since 1970; [`STREAM`] for a stream.
+    modified: AtomicI64,
     len: AtomicU64,
     pub spill: Option<Spill>,
 }
@@ -57,28 +62,6 @@ impl Drop for Store {
         if let Some(spill) = &self.spill {
             spill.stop.store(true, Ordering::Relaxed);
         }
-    }
-}
-
-/// What a file's first bytes say about how to read it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Packing {
-    Plain,
-    Gzip,
-    Zstd,
-    Utf16 { big: bool },
-}
-
-fn packing(head: &[u8]) -> Packing {
-    match head {
-        [0x1f, 0x8b, ..] => Packing::Gzip,
-        [0x28, 0xb5, 0x2f, 0xfd, ..] => Packing::Zstd,
-        [0xff, 0xfe, ..] => Packing::Utf16 { big: false },
-        [0xfe, 0xff, ..] => Packing::Utf16 { big: true },
-        // Without a byte order mark: Latin text with a zero in every other place.
-        [a, 0, b, 0, c, 0, ..] if *a != 0 && *b != 0 && *c != 0 => Packing::Utf16 { big: false },
-        [0, a, 0, b, 0, c, ..] if *a != 0 && *b != 0 && *c != 0 => Packing::Utf16 { big: true },
-        _ => Packing::Plain,
     }
 }
 
@@ -92,81 +75,81 @@ fn io_error(path: &Path) -> impl Fn(io::Error) -> Error + '_ {
 /// Called after more bytes are there, or the last of them.
 pub(crate) type Grown = Arc<dyn Fn() + Send + Sync>;
 
+/// How input that cannot be read in place is unpacked.
+pub(crate) struct Unpacking<'a> {
+    pub directory: &'a Path,
+    /// The limit in bytes.
+    pub limit: u64,
+    pub encoding: Option<&'static Encoding>,
+    pub grown: Grown,
+}
+
+fn modified(meta: &std::fs::Metadata) -> i64 {
+    meta.mtime()
+        .saturating_mul(1_000_000_000)
+        .saturating_add(meta.mtime_nsec())
+}
+
 impl Store {
-    /// Opens a file; compressed and UTF-16 ones are unpacked into `spill_dir`, at most `limit` bytes.
-    pub(crate) fn open(path: &Path, spill_dir: &Path, limit: u64, grown: Grown) -> Result<Arc<Store>> {
+    /// Opens a file, in place if it is uncompressed text with line feeds.
+    pub(crate) fn open(path: &Path, unpacking: Unpacking<'_>) -> Result<Arc<Store>> {
         let file = File::open(path).map_err(io_error(path))?;
         let meta = file.metadata().map_err(io_error(path))?;
         if !meta.is_file() {
             // A pipe or a device: it can only be read once.
-            return Store::spool(path, Box::new(file), spill_dir, limit, grown);
+            return Store::spool(path, Box::new(file), unpacking);
         }
-        let mut head = [0; 6];
+        let mut head = vec![0; decode::HEAD_BYTES];
         let got = file.read_at(&mut head, 0).map_err(io_error(path))?;
         let identity = Identity {
             device: meta.dev(),
             inode: meta.ino(),
         };
-        let mtime = meta
-            .mtime()
-            .saturating_mul(1_000_000_000)
-            .saturating_add(meta.mtime_nsec());
-        let reader: Box<dyn Read + Send> = match packing(&head[..got]) {
-            Packing::Plain => {
-                return Ok(Arc::new(Store {
-                    path: path.to_owned(),
-                    len: AtomicU64::new(meta.len()),
-                    backing: Backing::File(file),
-                    identity,
-                    mtime,
-                    spill: None,
-                }));
-            }
-            Packing::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(BufReader::with_capacity(
-                1 << 16,
-                file,
-            ))),
-            Packing::Zstd => Box::new(zstd::stream::read::Decoder::new(file).map_err(io_error(path))?),
-            Packing::Utf16 { big } => Box::new(Utf16::new(file, big)),
-        };
-        Store::unpack(path, reader, identity, mtime, spill_dir, limit, grown)
+        // Files in /proc and /sys have contents, but no length.
+        let has_no_length = got > 0 && file.metadata().is_ok_and(|meta| meta.len() == 0);
+        if decode::is_needed(&head[..got], unpacking.encoding).map_err(io_error(path))? || has_no_length {
+            return Store::unpack(path, Box::new(file), identity, modified(&meta), unpacking);
+        }
+        Ok(Arc::new(Store {
+            path: path.to_owned(),
+            len: AtomicU64::new(meta.len()),
+            backing: Backing::File(file),
+            identity,
+            modified: AtomicI64::new(modified(&meta)),
+            spill: None,
+        }))
     }
 
     /// Spools a stream that can only be read once.
-    pub(crate) fn spool(
-        path: &Path,
-        reader: Box<dyn Read + Send>,
-        spill_dir: &Path,
-        limit: u64,
-        grown: Grown,
-    ) -> Result<Arc<Store>> {
-        let now = std::time::SystemTime::now()
-            .duration_since(std::time::UNIX_EPOCH)
-            .map_or(0, |d| d.as_nanos() as i64);
-        Store::unpack(path, reader, Identity::default(), now, spill_dir, limit, grown)
+    pub(crate) fn spool(path: &Path, reader: Box<dyn Read + Send>, unpacking: Unpacking<'_>) -> Result<Arc<Store>> {
+        Store::unpack(path, reader, Identity::default(), STREAM, unpacking)
     }
 
     fn unpack(
         path: &Path,
         reader: Box<dyn Read + Send>,
         identity: Identity,
-        mtime: i64,
-        spill_dir: &Path,
-        limit: u64,
-        grown: Grown,
+        modified: i64,
+        unpacking: Unpacking<'_>,
     ) -> Result<Arc<Store>> {
-        let writer = Arc::new(Spool::new(spill_dir));
+        let Unpacking {
+            directory,
+            limit,
+            encoding,
+            grown,
+        } = unpacking;
+        let writer = Arc::new(Spool::new(directory));
         let store = Arc::new(Store {
             path: path.to_owned(),
             backing: Backing::Spool(Arc::clone(&writer)),
             identity,
-            mtime,
+            modified: AtomicI64::new(modified),
             len: AtomicU64::new(0),
             spill: Some(Spill::default()),
         });
         let weak = Arc::downgrade(&store);
         let run = move || {
-            let note = pour(reader, &writer, limit, &|added| {
+            let note = pour(reader, encoding, &writer, limit, &|added| {
                 let Some(store) = weak.upgrade() else { return false };
                 store.len.fetch_add(added, Ordering::Release);
                 grown();
@@ -184,6 +167,14 @@ impl Store {
         let builder = std::thread::Builder::new().name("logs-unpack".to_owned());
         builder.spawn(run).map_err(io_error(path))?;
         Ok(store)
+    }
+
+    /// Returns when it was last changed, in nanoseconds since 1970.
+    pub(crate) fn modified(&self) -> i64 {
+        match self.modified.load(Ordering::Relaxed) {
+            STREAM => jiff::Timestamp::now().as_nanosecond() as i64,
+            at => at,
+        }
     }
 
     /// How many bytes there are, as last noticed.
@@ -225,7 +216,10 @@ impl Store {
                 moved: false,
             };
         };
-        let len = file.metadata().map_or(0, |meta| meta.len());
+        let meta = file
+            .metadata()
+            .inspect(|meta| self.modified.store(modified(meta), Ordering::Relaxed));
+        let len = meta.map_or(0, |meta| meta.len());
         let moved = match std::fs::metadata(&self.path) {
             Ok(meta) => meta.ino() != self.identity.inode || meta.dev() != self.identity.device,
             Err(_) => false,
@@ -249,7 +243,17 @@ pub(crate) struct Look {
 }
 
 /// Copies at most `limit` bytes; the note says what ended it early.
-fn pour(mut reader: Box<dyn Read + Send>, writer: &Spool, limit: u64, more: &dyn Fn(u64) -> bool) -> Option<String> {
+fn pour(
+    input: Box<dyn Read + Send>,
+    encoding: Option<&'static Encoding>,
+    writer: &Spool,
+    limit: u64,
+    more: &dyn Fn(u64) -> bool,
+) -> Option<String> {
+    let mut reader = match decode::open(input, encoding) {
+        Ok(reader) => reader,
+        Err(error) => return Some(format!("cannot read it: {error}")),
+    };
     let mut buf = vec![0; 256 << 10];
     let mut total = 0u64;
     loop {
@@ -257,84 +261,23 @@ fn pour(mut reader: Box<dyn Read + Send>, writer: &Spool, limit: u64, more: &dyn
             Ok(0) => return None,
             Ok(got) => got,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-            Err(error) => return Some(format!("it ends in damage: {error}; what came before is shown")),
+            Err(error) => {
+                return Some(format!(
+                    "it is truncated or damaged ({error}); only the first {total} bytes were read"
+                ));
+            }
         };
         let room = usize::try_from(limit - total).unwrap_or(usize::MAX);
         let take = got.min(room);
         if let Err(error) = writer.append(&buf[..take]) {
-            return Some(format!("it cannot be unpacked further: {error}"));
+            return Some(format!("cannot unpack more than {total} bytes: {error}"));
         }
         total += take as u64;
         if !more(take as u64) {
             return None;
         }
         if take < got {
-            return Some(format!("it unpacks to more than {limit} bytes; only these are shown"));
+            return Some(format!("it unpacks to more than {limit} bytes; only these were read"));
         }
-    }
-}
-
-/// UTF-16 to UTF-8, with replacement characters for what is no character.
-struct Utf16<R> {
-    inner: BufReader<R>,
-    big: bool,
-    first: bool,
-    pending: Option<u16>,
-    out: Vec<u8>,
-    at: usize,
-}
-
-impl<R: Read> Utf16<R> {
-    fn new(inner: R, big: bool) -> Utf16<R> {
-        Utf16 {
-            inner: BufReader::with_capacity(1 << 16, inner),
-            big,
-            first: true,
-            pending: None,
-            out: Vec::new(),
-            at: 0,
-        }
-    }
-
-    fn refill(&mut self) -> io::Result<()> {
-        self.out.clear();
-        self.at = 0;
-        let mut raw = Vec::with_capacity(1 << 15);
-        (&mut self.inner).take(1 << 15).read_to_end(&mut raw)?;
-        let mut units: Vec<u16> = self.pending.take().into_iter().collect();
-        let unit = |pair: &[u8]| {
-            let pair = [pair.first().copied().unwrap_or(0), pair.get(1).copied().unwrap_or(0)];
-            if self.big {
-                u16::from_be_bytes(pair)
-            } else {
-                u16::from_le_bytes(pair)
-            }
-        };
-        units.extend(raw.chunks(2).map(unit));
-        if self.first && units.first() == Some(&0xfeff) {
-            units.remove(0);
-        }
-        self.first = false;
-        // The first half of a pair waits for the second.
-        if raw.len() == 1 << 15 && units.last().is_some_and(|u| (0xd800..0xdc00).contains(u)) {
-            self.pending = units.pop();
-        }
-        let text: String = char::decode_utf16(units)
-            .map(|c| c.unwrap_or(char::REPLACEMENT_CHARACTER))
-            .collect();
-        self.out = text.into_bytes();
-        Ok(())
-    }
-}
-
-impl<R: Read> Read for Utf16<R> {
-    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        if self.at == self.out.len() {
-            self.refill()?;
-        }
-        let n = buf.len().min(self.out.len() - self.at);
-        buf[..n].copy_from_slice(&self.out[self.at..self.at + n]);
-        self.at += n;
-        Ok(n)
     }
 }

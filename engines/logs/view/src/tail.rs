@@ -4,9 +4,7 @@ use std::collections::HashMap;
 
 use qd_core::Timestamp;
 
-use crate::block::CONTINUES;
 use crate::error::Result;
-use crate::format::level::severity;
 use crate::index::BLOCK;
 use crate::row::{LineNumber, Pos, Row};
 use crate::source::{Kind, Source};
@@ -72,7 +70,6 @@ impl Tail {
             *passed += u64::from(!has_past) * (to - *done) / (index.len / index.lines.max(1)).max(1);
             *done = to;
         }
-        let formats = source.formats();
         for block in *done / BLOCK..index.blocks {
             let lines = self.view.shared().lines(source, &index, block)?;
             for (n, line) in lines.list.iter().enumerate() {
@@ -90,26 +87,18 @@ impl Tail {
                     continue;
                 }
                 most -= 1;
-                let row = Row {
-                    pos: Pos {
-                        source: source.id,
-                        generation: index.generation,
-                        block,
-                        line: n as u32,
-                    },
-                    number: index
-                        .lines_before(block)
-                        .map_or(LineNumber::Unknown, |before| LineNumber::At(before + n as u64 + 1)),
-                    offset,
-                    time,
-                    level: severity(line.level),
-                    continues: line.format == CONTINUES,
-                    cut: line.cut,
-                    bytes: lines.data.slice(line.start as usize..(line.start + line.len) as usize),
-                    format: formats.get(usize::from(line.format)).cloned(),
-                    record: None,
+                let pos = Pos {
+                    source: source.id,
+                    generation: index.generation,
+                    block,
+                    line: n as u32,
                 };
-                each(&source.name, row);
+                let number = index
+                    .lines_before(block)
+                    .map_or(LineNumber::Unknown, |before| LineNumber::At(before + n as u64 + 1));
+                if let Some(row) = Row::new(source, &lines, pos, number) {
+                    each(&source.name, row);
+                }
             }
         }
         Ok(false)

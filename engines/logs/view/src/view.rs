@@ -13,9 +13,9 @@ use crate::directory::Directory;
 use crate::error::{Error, Result};
 use crate::filter::{FilterState, PreviewState};
 use crate::format::Format;
+use crate::settings::SourceRule;
 use crate::shared::Shared;
 use crate::source::Source;
-use crate::store::Store;
 
 /// How many sources one view takes.
 pub const MAX_SOURCES: usize = 256;
@@ -27,6 +27,8 @@ pub struct Options {
     pub zone: TimeZone,
     /// The user's formats; they are tried before the known ones.
     pub formats: Vec<Format>,
+    /// Settings for some or all sources. Of those that apply to a source, later ones win.
+    pub rules: Vec<SourceRule>,
     /// Where compressed, UTF-16 and piped input is unpacked, in files without a name.
     pub spill_dir: PathBuf,
     /// How many bytes one such input may take there.
@@ -44,6 +46,7 @@ impl Default for Options {
         Options {
             zone: TimeZone::system(),
             formats: Vec::new(),
+            rules: Vec::new(),
             spill_dir: std::env::temp_dir(),
             spill_limit: 4 << 30,
             cache: 16 << 20,
@@ -79,6 +82,12 @@ pub struct SourceState {
     pub ended: Option<String>,
     /// What happened to it: truncation, damage, limits, what its program complained about.
     pub notes: Vec<String>,
+    /// Those of the notes that say which part of it was not read.
+    pub omissions: Vec<String>,
+    /// Those of the notes that say what had to be guessed, such as the order of day and month.
+    pub warnings: Vec<String>,
+    /// Whether timestamps were found in a sample of it.
+    pub has_times: bool,
 }
 
 /// A running or finished search.
@@ -97,6 +106,8 @@ pub struct SearchState {
 pub struct Snapshot {
     /// The sources in the order they were opened.
     pub sources: Vec<SourceState>,
+    /// The entries of directories that were not opened, each with its reason.
+    pub skipped: Vec<String>,
     /// Lines that are indexed in all sources.
     pub lines: u64,
     /// Lines that pass the filters, as far as these were evaluated.
@@ -115,6 +126,26 @@ pub struct Snapshot {
     pub level: Option<Severity>,
     /// The search, if there is one.
     pub search: Option<SearchState>,
+}
+
+impl Snapshot {
+    /// Whether any input was left out.
+    pub fn is_incomplete(&self) -> bool {
+        !self.skipped.is_empty() || self.sources.iter().any(|source| !source.omissions.is_empty())
+    }
+
+    /// Returns all omissions and warnings, each with the name of its source.
+    pub fn problems(&self) -> Vec<String> {
+        let of_source = |source: &SourceState| {
+            let texts = source.omissions.iter().chain(&source.warnings);
+            texts.map(|text| format!("{}: {text}", source.name)).collect::<Vec<_>>()
+        };
+        self.sources
+            .iter()
+            .flat_map(of_source)
+            .chain(self.skipped.iter().cloned())
+            .collect()
+    }
 }
 
 /// Some logs, opened together and shown as one. Clones share it; its threads end with the last of them.
@@ -138,7 +169,17 @@ impl Drop for Handle {
 impl View {
     /// A view without sources; starts its three threads.
     pub fn new(options: Options) -> Result<View> {
-        let shared = Arc::new(Shared::new(options));
+        View::start_threads(Shared::new(options, false))
+    }
+
+    /// Creates a view for [`View::each`], [`View::export`], [`View::aggregate`] and [`View::sql`]. These wait for all input,
+    /// and read it in one pass where they can. Nothing is indexed until one of them needs the index.
+    pub fn for_queries(options: Options) -> Result<View> {
+        View::start_threads(Shared::new(options, true))
+    }
+
+    fn start_threads(shared: Shared) -> Result<View> {
+        let shared = Arc::new(shared);
         crate::work::start(&shared).map_err(|error| Error::Io {
             path: PathBuf::from("a thread"),
             error,
@@ -168,19 +209,7 @@ impl View {
         if !path.is_dir() {
             return Ok(vec![self.shared().add_path(path, path.display().to_string())?]);
         }
-        let files = crate::directory::log_files(path)?;
-        if files.is_empty() {
-            return Err(Error::EmptyDirectory(path.to_owned()));
-        }
-        let ids: Result<Vec<u32>> = files
-            .iter()
-            .map(|file| self.shared().add_path(file, file.display().to_string()))
-            .collect();
-        self.shared()
-            .directories
-            .lock()
-            .push(Directory::new(path.to_owned(), &files));
-        ids
+        Directory::open(path, self.shared())
     }
 
     /// Adds what a text names: `docker://name`, `journal://unit` (`journal://` is all of it), `ssh://host/path` (each by the
@@ -212,10 +241,7 @@ impl View {
 
     /// Adds a stream that can be read once; what it gives is spooled to a file without a name, up to the spill limit.
     pub fn add_reader(&self, name: &str, reader: Box<dyn Read + Send>) -> Result<u32> {
-        let options = &self.shared().options;
-        let grown = self.shared().grown();
-        let store = Store::spool(Path::new(name), reader, &options.spill_dir, options.spill_limit, grown)?;
-        self.shared().add_store(store, name.to_owned())
+        self.shared().add_input(Path::new(name), Some(reader), name.to_owned())
     }
 
     /// Adds a source that is fed with records; it keeps at least the newest `capacity`, as long as they weigh no more than 64 MiB,

@@ -10,14 +10,14 @@ use crate::filter::{Lens, Set};
 use crate::index::{CHUNK_BLOCKS, Chunk, Index};
 use crate::mask::{Around, ChunkMask, Mask};
 use crate::shared::Shared;
-use crate::source::{Kind, Source};
+use crate::source::{Claim, Source};
 
 /// How many threads index and filter.
 const THREADS: usize = 2;
 
 /// What a worker found to do.
 enum Job {
-    Index(Arc<Source>, (usize, u64, u32)),
+    Index(Arc<Source>, Claim),
     Filter(Arc<Source>, usize, Arc<Chunk>, Arc<Index>),
 }
 
@@ -37,12 +37,11 @@ pub(crate) fn start(view: &Arc<Shared>) -> std::io::Result<()> {
 }
 
 fn worker(view: &Shared) {
-    let mut buf = Vec::new();
     while !view.stopped() {
         let seen = view.work_version();
         match next(view) {
             Some(Job::Index(source, claim)) => {
-                if source.run(claim, &mut buf, &|| view.stopped()) {
+                if source.run(&claim, &|| view.stopped()) {
                     view.changed();
                 }
                 if source.open_chunks() == 0 {
@@ -59,7 +58,6 @@ fn worker(view: &Shared) {
             }
             None => {
                 view.publish();
-                buf = Vec::new();
                 view.wait_for_work(seen);
             }
         }
@@ -67,6 +65,9 @@ fn worker(view: &Shared) {
 }
 
 fn next(view: &Shared) -> Option<Job> {
+    if view.is_deferred.load(Ordering::Acquire) {
+        return None;
+    }
     let sources = view.sources();
     // The tails of all sources before the middles of any.
     for source in sources.iter().filter(|s| s.index().known == 0) {
@@ -158,7 +159,7 @@ fn filter_chunk(view: &Shared, source: &Source, chunk: usize, of: &Arc<Chunk>, i
         }
         Ok(None) => return false,
         Err(error) => {
-            source.note(error.to_string());
+            source.fail(error.to_string());
             let none = || vec![Mask::None; of.blocks.len()];
             for lens in &open {
                 lens.masks.put(source.id, chunk, Arc::new(ChunkMask::new(of, none())));
@@ -254,30 +255,19 @@ fn fitting(mask: Mask, lines: &Lines, known: u32) -> Mask {
 
 /// Watches for growth and publishes what is new of live sources.
 fn follow(view: &Arc<Shared>) {
-    let mut settled = 0;
     while !view.stopped() {
         let mut changed = false;
-        let before = settled;
-        settled = view.sources().iter().filter(|s| s.settled(s.index().len)).count();
-        changed |= settled != before;
         for source in view.sources().iter() {
-            let before = source.index().generation;
+            let before = source.index().revision;
             let was_rotated = source.rotated.load(Ordering::Relaxed);
             if source.grow() {
                 changed = true;
-                if source.index().generation != before {
+                if source.index().revision != before {
                     view.forget(source.id);
                 }
                 if !was_rotated && source.rotated.load(Ordering::Relaxed) {
                     view.follow_rotation(source);
                 }
-            }
-            if let Kind::File(store) = &source.kind
-                && let Some(spill) = &store.load().spill
-                && let Some(note) = spill.note.lock().take()
-            {
-                source.note(note);
-                changed = true;
             }
         }
         view.look_at_directories();

@@ -1,292 +1,351 @@
-//! Recognising formats from a sample of lines.
+//! Learns from a sample of a source which formats it has.
+//!
+//! The result decides which formats are tried first, and how much doubt their lines are allowed. Most other formats are still
+//! tried for a line that those do not take, so a log may change its format anywhere.
 
-use std::sync::Arc;
+use std::borrow::Cow;
+use std::cmp::Reverse;
+use std::sync::{Arc, LazyLock};
 
 use super::builtin::BUILTIN;
-use super::level;
-use super::{Family, Format, Keys, json, w3c};
+use super::header::{self, LevelRule};
+use super::level::UNKNOWN;
+use super::reader::normalise;
+use super::timed::{self, Layout};
+use super::trace::is_trace;
+use super::{Family, Format, dates, record, w3c};
+use crate::settings::Reading;
+use crate::stamp::{DateOrder, Missing};
 
-/// How many formats one source may mix.
-const MIXED: usize = 8;
+/// The percentage of entries that makes a format a main one.
+const MAIN_PERCENT: usize = 30;
+/// The number of lines that are matched against the patterns of well-known formats.
+const MAX_PATTERN_LINES: usize = 64;
 
-/// The keys that hold the time, the level and the message of JSON lines; the more particular first.
-const TIME: [&str; 22] = [
-    "@timestamp",
-    "timestamp",
-    "__REALTIME_TIMESTAMP",
-    "time",
-    "ts",
-    "t.$date",
-    "datetime",
-    "date",
-    "t",
-    "eventTime",
-    "asctime",
-    "created_at",
-    "started_at",
-    "EdgeStartTimestamp",
-    "event_time",
-    "Timestamp",
-    "Time",
-    "when",
-    "time_local",
-    "resourceLogs",
-    "timeUnixNano",
-    "_time",
-];
-const LEVEL: [&str; 13] = [
-    "level",
-    "severity",
-    "lvl",
-    "log.level",
-    "loglevel",
-    "levelname",
-    "PRIORITY",
-    "severity_text",
-    "Level",
-    "level_name",
-    "severityText",
-    "s",
-    "stream",
-];
-const BODY: [&str; 11] = [
-    "message",
-    "msg",
-    "MESSAGE",
-    "log",
-    "fields.message",
-    "body",
-    "text",
-    "event",
-    "short_message",
-    "Message",
-    "attributes.message",
-];
+/// A line of a sample.
+pub(crate) struct SampleLine<'a> {
+    pub text: &'a [u8],
+    /// The start of the next lines.
+    pub following: &'a [u8],
+}
 
-/// The formats of a source by its first lines, the most frequent first; at least [`Format::plain`].
-pub(crate) fn detect(lines: &[&str], user: &[Format]) -> Arc<[Format]> {
-    let mut open: Vec<&str> = lines.iter().copied().filter(|line| !line.trim().is_empty()).collect();
-    let mut found: Vec<Format> = Vec::new();
-    let total = open.len();
-    while found.len() < MIXED && !open.is_empty() {
-        let Some(format) = best(&open, user, &found) else { break };
-        open.retain(|line| !fits(&format, line));
-        found.push(format);
-        // Few leftovers are continuation lines and noise, unless they look like entries of another format.
-        if open.len() * 50 < total {
+/// How the lines of a source are read.
+#[derive(Debug, Clone)]
+pub(crate) struct Profile {
+    /// The formats in the order in which they are tried. The last is the plain one.
+    pub formats: Vec<Format>,
+    /// The number of formats that are tried before a line may continue an entry.
+    pub(super) tried: usize,
+    /// The names of the formats in the sample, the most frequent first.
+    pub names: Vec<String>,
+    /// Whether entries in known formats outnumber other lines.
+    pub(super) is_structured: bool,
+    /// Whether lines that start with `#` are not entries.
+    pub(super) has_comments: bool,
+    pub date_order: DateOrder,
+    /// What the timestamps leave out; `None` if there are none.
+    pub missing: Option<Missing>,
+    /// What may be misread, and how to correct that.
+    pub warnings: Vec<String>,
+}
+
+impl Profile {
+    /// Returns the profile in which every line is a plain entry.
+    pub(crate) fn plain() -> Arc<Profile> {
+        static PLAIN: LazyLock<Arc<Profile>> = LazyLock::new(|| Arc::new(Profile::only(Vec::new())));
+        Arc::clone(&PLAIN)
+    }
+
+    fn only(mut formats: Vec<Format>) -> Profile {
+        let tried = formats.len();
+        formats.push(Format::plain());
+        Profile {
+            names: vec![formats[0].name().to_owned()],
+            has_comments: matches!(formats[0].0.family, Family::W3c(_)),
+            formats,
+            tried,
+            is_structured: true,
+            date_order: DateOrder::default(),
+            missing: None,
+            warnings: Vec::new(),
+        }
+    }
+
+    /// Whether both give the same result for every line.
+    pub(crate) fn reads_like(&self, other: &Profile) -> bool {
+        let describe = |profile: &Profile| {
+            let formats: Vec<_> = profile.formats.iter().map(|format| &format.0).collect();
+            format!(
+                "{formats:?} {:?}",
+                (profile.is_structured, profile.date_order, profile.missing)
+            )
+        };
+        describe(self) == describe(other)
+    }
+}
+
+/// The formats that are recognised by a line alone, the more particular first.
+fn particular_formats() -> [(&'static str, Family); 12] {
+    [
+        ("docker", Family::Docker),
+        ("json", Family::Json(record::Keys::default())),
+        ("cef", Family::Cef),
+        ("klog", Family::Klog),
+        ("cri", Family::Cri),
+        ("compose", Family::Compose),
+        ("redis", Family::Redis),
+        ("java_util_logging", Family::JavaUtilLogging),
+        ("syslog", Family::Syslog),
+        ("access", Family::Access),
+        ("haproxy", Family::Haproxy),
+        ("logfmt", Family::Logfmt),
+    ]
+}
+
+/// Returns the format of a source whose other lines are all headers or parts of entries.
+fn exclusive_format(lines: &[SampleLine<'_>], warnings: &mut Vec<String>) -> Option<Format> {
+    let comments = || {
+        lines
+            .iter()
+            .filter(|line| line.text.starts_with(b"#"))
+            .filter_map(|line| std::str::from_utf8(line.text).ok())
+    };
+    let w3c = w3c::Header::find(comments()).map(|header| ("w3c", Family::W3c(header)));
+    let others = [
+        ("journal_export", Family::JournalExport),
+        ("mysql_slow", Family::MysqlSlow),
+    ];
+    let mut formats = w3c
+        .into_iter()
+        .chain(others)
+        .map(|(name, family)| Format::new(name, family, true));
+    let head = || lines.iter().filter(|line| !line.text.is_empty()).take(10);
+    let found = formats.find(|format| head().any(|line| format.quick(line.text, line.following).is_some()))?;
+    let mut headers = comments().filter(|line| line.starts_with("#Fields:"));
+    if headers.next().is_some_and(|first| headers.any(|other| other != first)) {
+        warnings
+            .push("it has different #Fields headers, and all lines are read by one of them: split the file".to_owned());
+    }
+    Some(found)
+}
+
+/// Returns the format of timestamped lines, named after the well-known pattern that most of them match.
+fn timed_format(lines: &[&[u8]], words: usize, is_main: bool) -> Format {
+    let mut layout = Layout {
+        words,
+        ..Layout::LEADING
+    };
+    let after: Vec<&[u8]> = lines
+        .iter()
+        .filter_map(|line| Some(&line[layout.find(line)?.end..]))
+        .collect();
+    layout.level = header::learn(&after);
+    if layout.level == LevelRule::Strict && words > 0 {
+        let has_level = |line: &&&[u8]| layout.quick(line, true).is_some_and(|quick| quick.level != UNKNOWN);
+        if lines.iter().filter(has_level).count() * 2 > lines.len() {
+            layout.level = LevelRule::Lenient;
+        }
+    }
+    let mut open: Vec<Cow<'_, str>> = lines
+        .iter()
+        .step_by(lines.len() / MAX_PATTERN_LINES + 1)
+        .map(|line| crate::decode::text(line))
+        .collect();
+    let (total, mut name, mut best) = (open.len(), "generic", 0);
+    for builtin in &BUILTIN {
+        if open.is_empty() {
             break;
         }
-    }
-    if found.is_empty() {
-        found.push(Format::plain());
-    }
-    found.into()
-}
-
-/// Whether a line is an entry of this format, by the whole pattern where there is one.
-fn fits(format: &Format, line: &str) -> bool {
-    match format.family() {
-        Family::Time {
-            pattern: Some(pattern), ..
-        } => pattern.is_match(line) && format.quick(line.as_bytes()).is_some(),
-        Family::Syslog => is_syslog(line),
-        Family::Logfmt => is_logfmt(line),
-        _ => format.quick(line.as_bytes()).is_some(),
-    }
-}
-
-fn is_logfmt(line: &str) -> bool {
-    let first = line.split(' ').next().unwrap_or("");
-    let pairs = line.split(' ').filter(|word| word.contains('=')).count();
-    first.contains('=') && pairs >= 2 && super::text::logfmt(line).is_some()
-}
-
-/// Whether a line is syslog: a priority, or a time without a year and a host, or an ISO time, a host and a tag.
-fn is_syslog(line: &str) -> bool {
-    if super::text::syslog(line.as_bytes()).is_none() {
-        return false;
-    }
-    if line.starts_with('<') {
-        return true;
-    }
-    let Some((found, end)) = crate::stamp::parse(line.as_bytes()) else {
-        return false;
-    };
-    let Some(rest) = line.get(end..).and_then(|rest| rest.strip_prefix(' ')) else {
-        return false;
-    };
-    if found.missing == crate::stamp::Missing::Date
-        || line.starts_with(|c: char| c.is_ascii_digit()) && line.as_bytes().get(10) != Some(&b'T')
-    {
-        return false;
-    }
-    let mut words = rest.split(' ');
-    let (Some(host), Some(tag)) = (words.next(), words.next()) else {
-        return false;
-    };
-    if host.is_empty() || level::word(host.trim_matches(['[', ']']).as_bytes()).is_some() {
-        return false;
-    }
-    if found.missing == crate::stamp::Missing::Year {
-        return host.ends_with(':') || !host.starts_with(['[', '(']) && !tag.is_empty();
-    }
-    let name = tag.strip_suffix(':').unwrap_or(tag);
-    let plain = |text: &str| {
-        text.bytes()
-            .all(|c| c.is_ascii_alphanumeric() || matches!(c, b'-' | b'_' | b'.' | b'/'))
-    };
-    match name.split_once('[') {
-        Some((name, pid)) => plain(host) && plain(name) && pid.ends_with(']'),
-        None => plain(host) && plain(name) && tag.ends_with(':') && level::word(name.as_bytes()).is_none(),
-    }
-}
-
-/// The keys of JSON lines, and what kind of JSON it is.
-fn json_keys(lines: &[&str]) -> Option<(&'static str, Keys)> {
-    let mut seen: Vec<String> = Vec::new();
-    let mut objects = 0;
-    for line in lines.iter().take(64) {
-        let mut fields = Vec::new();
-        if !json::flatten(line, &mut fields) {
-            continue;
+        let Some(pattern) = builtin.regex() else { continue };
+        let before = open.len();
+        open.retain(|line| !pattern.is_match(line));
+        let count = before - open.len();
+        if count * 20 >= total {
+            layout.patterns.push(pattern.clone());
         }
-        objects += 1;
-        for field in fields {
-            if seen.len() < 2048 && !seen.iter().any(|name| *name == field.name) {
-                seen.push(field.name.into_owned());
-            }
+        if count > best && count * 100 >= total * MAIN_PERCENT {
+            (name, best) = (builtin.name, count);
         }
     }
-    if objects == 0 {
-        return None;
-    }
-    let has = |name: &str| seen.iter().any(|known| known == name);
-    let pick = |names: &[&str]| {
-        let exact = names.iter().find(|name| has(name)).map(|name| (*name).to_owned());
-        // Under one object, as `@fields.lvl` or `fields.message`.
-        exact.or_else(|| {
-            let under = |name: &&&str| {
-                seen.iter().find(|known| {
-                    known
-                        .strip_suffix(**name)
-                        .is_some_and(|head| head.ends_with('.') && head.matches('.').count() == 1)
-                })
-            };
-            names
-                .iter()
-                .filter(|name| name.len() > 1)
-                .find_map(|name| under(&name))
-                .cloned()
-        })
-    };
-    let keys = Keys {
-        time: pick(&TIME).unwrap_or_default(),
-        level: pick(&LEVEL).unwrap_or_default(),
-        body: pick(&BODY).unwrap_or_default(),
-    };
-    let all = |names: &[&str]| names.iter().all(|name| has(name));
-    let name = if all(&["log", "stream", "time"]) {
-        "docker"
-    } else if has("__REALTIME_TIMESTAMP") || has("__CURSOR") {
-        "journald"
-    } else if all(&["v", "pid", "hostname", "name", "level"]) {
-        "bunyan"
-    } else if all(&["ecs.version"]) {
-        "ecs"
-    } else if all(&["pid", "hostname", "level", "time"]) {
-        "pino"
-    } else if all(&["t.$date", "s", "c"]) {
-        "mongodb"
-    } else {
-        "json"
-    };
-    Some((name, keys))
+    Format::new(name, Family::Timed(layout), is_main)
 }
 
-/// The candidates that are told without patterns, the more particular first.
-fn direct(lines: &[&str], user: &[Format]) -> Vec<Format> {
-    let mut list: Vec<Format> = user.to_vec();
-    if let Some((name, keys)) = json_keys(lines) {
-        list.push(Format::new(name, Family::Json(keys)));
-    }
-    for (name, family) in [
-        ("journal_export", Family::JournalExport),
-        ("cef", Family::Cef),
-        ("access", Family::Access),
-        ("klog", Family::Klog),
-    ] {
-        list.push(Format::new(name, family));
-    }
-    list
+/// The lines of a sample that no format has taken yet, and the formats that have taken the others.
+struct Detection<'a> {
+    open: Vec<&'a SampleLine<'a>>,
+    /// The number of lines that could start an entry.
+    total: usize,
+    found: Vec<(Format, usize)>,
 }
 
-/// The other candidates, the more particular first. Their patterns are compiled when first needed, which takes some tens of
-/// milliseconds.
-fn patterns() -> Vec<Format> {
-    let mut list = Vec::new();
-    for builtin in &BUILTIN {
-        if let Some(pattern) = builtin.regex() {
-            let pattern = Some(pattern.clone());
-            let words = builtin.words;
-            list.push(Format::new(builtin.name, Family::Time { words, pattern }));
+impl<'a> Detection<'a> {
+    fn is_main(&self, count: usize) -> bool {
+        count * 100 >= self.total * MAIN_PERCENT
+    }
+
+    /// Removes the lines that a format takes, and returns their number.
+    fn take(&mut self, format: &Format) -> usize {
+        let before = self.open.len();
+        let is_indented = |line: &SampleLine<'_>| line.text.first().is_none_or(u8::is_ascii_whitespace);
+        self.open
+            .retain(|line| is_indented(line) && !format.0.is_main || format.quick(line.text, line.following).is_none());
+        before - self.open.len()
+    }
+
+    /// Records a format if it takes any lines.
+    fn add(&mut self, format: Format) -> bool {
+        let count = self.take(&format);
+        self.found.extend((count > 0).then_some((format, count)));
+        count > 0
+    }
+
+    fn taken_by(&self, format: &Format) -> Vec<&'a [u8]> {
+        let taken = self
+            .open
+            .iter()
+            .filter(|line| format.quick(line.text, line.following).is_some());
+        taken.map(|line| line.text).collect()
+    }
+
+    fn add_timed(&mut self) {
+        let leading = self.taken_by(&Format::new("", Family::Timed(Layout::LEADING), true));
+        if !leading.is_empty() {
+            self.add(timed_format(&leading, 0, self.is_main(leading.len())));
+        }
+        let is_all_indented = self.found.is_empty() && self.open.iter().all(|line| is_trace(line.text));
+        let candidates = self.open.iter().filter(|line| is_all_indented || !is_trace(line.text));
+        let (lines, mut positions): (Vec<&[u8]>, Vec<usize>) = candidates
+            .filter_map(|line| Some((line.text, timed::search(line.text)?.words)))
+            .unzip();
+        positions.sort_unstable();
+        let usual = positions.chunk_by(|a, b| a == b).max_by_key(|run| run.len());
+        if let Some(usual) = usual.filter(|usual| usual[0] > 0 && self.is_main(usual.len())) {
+            self.add(timed_format(&lines, usual[0], true));
         }
     }
-    list.push(Format::new("syslog", Family::Syslog));
-    list.push(Format::new("logfmt", Family::Logfmt));
-    for words in 0..=3 {
-        list.push(Format::new("generic", Family::Time { words, pattern: None }));
-    }
-    list
 }
 
-fn best(lines: &[&str], user: &[Format], taken: &[Format]) -> Option<Format> {
-    let count = |format: &Format| lines.iter().filter(|line| fits(format, line)).count();
-    if taken.is_empty()
-        && let Some(header) = w3c::Header::find(lines.iter().copied())
-    {
-        let format = Format::new("w3c", Family::W3c(header));
-        if count(&format) > 0 {
-            return Some(format);
+fn detect_formats(lines: &[SampleLine<'_>], user: &[Format]) -> Profile {
+    // Text before the first entry is a preamble, and says nothing about the rest.
+    let is_plain = |line: &&SampleLine<'_>| !line.text.starts_with(b"{") && timed::search(line.text).is_none();
+    let preamble = Some(lines.iter().take_while(is_plain).count())
+        .filter(|count| (lines.len() - count) * 100 >= lines.len() * MAIN_PERCENT);
+    let counted = &lines[preamble.unwrap_or(0)..];
+    let mut detection = Detection {
+        open: counted
+            .iter()
+            .filter(|line| !line.text.trim_ascii().is_empty())
+            .collect(),
+        total: counted.iter().filter(|line| !is_trace(line.text)).count(),
+        found: Vec::new(),
+    };
+    let mut others = Vec::new();
+    for format in user {
+        let is_in_sample = lines
+            .iter()
+            .any(|line| format.quick(line.text, line.following).is_some());
+        if !(is_in_sample && detection.add(format.clone())) {
+            others.push(format.clone());
         }
     }
-    // Whatever else is in such a file is its headers.
-    if taken.iter().any(|format| format.name() == "w3c") {
-        return None;
+    for (mut name, mut family) in particular_formats() {
+        let taken = detection.taken_by(&Format::new(name, family.clone(), true));
+        if let Family::Json(keys) = &mut family {
+            (name, *keys) = record::learn(&taken);
+        }
+        let is_main = !taken.is_empty() && detection.is_main(taken.len());
+        // These two are too easily found in other text.
+        let is_skipped =
+            matches!(family, Family::Compose) && !is_main || matches!(family, Family::Cef) && taken.is_empty();
+        let format = Format::new(name, family, is_main);
+        if !is_skipped && !detection.add(format.clone()) {
+            others.push(format);
+        }
     }
-    let scored = |list: Vec<Format>| {
-        list.into_iter()
-            .map(|format| (count(&format), format))
-            .filter(|(score, _)| *score > 0)
-    };
-    let mut known: Vec<(usize, Format)> = scored(direct(lines, user)).collect();
-    if let Some((_, format)) = known.iter().find(|(score, _)| score * 20 >= lines.len() * 19) {
-        return Some(format.clone());
+    detection.add_timed();
+    let is_leading =
+        |(format, _): &(Format, usize)| matches!(&format.0.family, Family::Timed(layout) if layout.words == 0);
+    if !detection.found.iter().any(is_leading) {
+        others.push(Format::new("generic", Family::Timed(Layout::LEADING), false));
     }
-    known.extend(scored(patterns()));
-    // Lines that a particular format takes as well are no merit of the general ones.
-    let particular = |line: &str| known.iter().any(|(_, f)| f.name() != "generic" && fits(f, line));
-    let rest: Vec<&str> = lines.iter().copied().filter(|line| !particular(line)).collect();
-    let general = |f: &Format| rest.iter().filter(|line| fits(f, line)).count();
-    let scores: Vec<usize> = known
+    let mut last = vec![Format::new("level_first", Family::LevelFirst, false), Format::plain()];
+    // Such lines are a format only where they are the majority. Elsewhere `Error: text` is a part of a stack trace.
+    let with_level = Some(detection.take(&last[0])).filter(|count| count * 2 > detection.total);
+    others.extend(with_level.map(|_| last[0].clone()));
+    let mut formats: Vec<Format> = detection
+        .found
         .iter()
-        .map(|(n, f)| if f.name() == "generic" { general(f) } else { *n })
+        .map(|(format, _)| format.clone())
+        .chain(others)
         .collect();
-    let mut known: Vec<(usize, Format)> = known.into_iter().zip(scores).map(|((_, f), n)| (n, f)).collect();
-    known.retain(|(score, _)| *score > 0);
-    let most = known.iter().map(|(score, _)| *score).max()?;
-    // A second format must be more than an accident inside the first one's messages.
-    if !taken.is_empty() && (most < 2 || most * 100 < lines.len() || indented(lines)) {
-        return None;
+    formats.truncate(usize::from(super::CONTINUES) - last.len());
+    let tried = formats.len();
+    formats.append(&mut last);
+
+    let mut counts: Vec<(&str, usize)> = detection
+        .found
+        .iter()
+        .map(|(format, count)| (format.name(), *count))
+        .collect();
+    counts.extend(with_level.map(|count| ("level_first", count)));
+    let unknown = detection.open.iter().filter(|line| !is_trace(line.text)).count();
+    let known: usize = counts.iter().map(|(_, count)| count).sum();
+    let is_structured = known > 0 && known >= unknown;
+    counts.extend((!is_structured).then_some(("plain", unknown)));
+    counts.sort_by_key(|(_, count)| Reverse(*count));
+    let mut names: Vec<String> = counts.into_iter().map(|(name, _)| name.to_owned()).collect();
+    names.dedup();
+    Profile {
+        formats,
+        tried,
+        names,
+        is_structured,
+        ..Profile::only(Vec::new())
     }
-    // The first by particularity that explains nearly as much as the best one does.
-    known
-        .into_iter()
-        .find(|(score, _)| score * 10 >= most * 6)
-        .map(|(_, format)| format)
 }
 
-/// Whether most lines begin with a blank, as stack traces and wrapped text do.
-fn indented(lines: &[&str]) -> bool {
-    let count = lines.iter().filter(|line| line.starts_with([' ', '\t'])).count();
-    count * 2 > lines.len()
+/// Whether the lines start with a JSON array, or with an object that is spread over lines.
+fn is_json_document(lines: &[SampleLine<'_>]) -> bool {
+    let mut texts = lines.iter().map(|line| line.text.trim_ascii());
+    matches!(
+        (texts.next(), texts.next()),
+        (Some([b'[', b'{', ..]), _) | (Some(b"[" | b"{"), Some([b'{' | b'"', ..]))
+    )
+}
+
+/// Returns the profile of a source. `modified` is when it was last changed, in nanoseconds since 1970.
+pub(crate) fn detect(sample: &[SampleLine<'_>], reading: &Reading, modified: i64) -> Profile {
+    let texts: Vec<Cow<'_, [u8]>> = sample.iter().map(|line| normalise(line.text, true)).collect();
+    let lines: Vec<SampleLine<'_>> = sample
+        .iter()
+        .zip(&texts)
+        .map(|(line, text)| SampleLine { text, ..*line })
+        .collect();
+    let mut warnings = Vec::new();
+    let mut profile = match &reading.format {
+        Some(format) if matches!(format.0.family, Family::Plain) => Profile::only(Vec::new()),
+        Some(format) => {
+            if !lines.is_empty()
+                && lines
+                    .iter()
+                    .all(|line| format.quick(line.text, line.following).is_none())
+            {
+                warnings.push(format!("the format `{}` does not match its lines", format.name()));
+            }
+            Profile::only(vec![format.clone()])
+        }
+        None => match exclusive_format(&lines, &mut warnings) {
+            Some(format) => Profile::only(vec![format]),
+            None => detect_formats(&lines, &reading.formats),
+        },
+    };
+    warnings.extend(crate::decode::legacy_warning(lines.iter().map(|line| line.text)));
+    if is_json_document(&lines) && reading.format.is_none() && profile.names[0] != "json" {
+        warnings.push(
+            "it is JSON, but not one record a line, so its fields are not read: pipe it through jq -c".to_owned(),
+        );
+    }
+    profile.warnings = warnings;
+    dates::settle(&mut profile, &lines, reading, modified);
+    profile
 }

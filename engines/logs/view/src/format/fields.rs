@@ -5,6 +5,10 @@ use std::ops::Range;
 use std::time::Duration;
 
 use qd_core::{Value, ValueRef};
+use regex::Regex;
+
+/// The number of fields that are read of one line.
+pub(super) const MAX_FIELDS: usize = 4096;
 
 /// The value of a field, borrowed from its line where that is possible.
 #[derive(Debug, Clone, PartialEq)]
@@ -52,6 +56,26 @@ pub struct Field<'a> {
     pub value: FieldValue<'a>,
     /// Where it stands in the line's text (bytes), if it stands there.
     pub span: Option<Range<usize>>,
+}
+
+impl Field<'_> {
+    /// Returns a copy that does not refer to the line.
+    pub(super) fn detach<'b>(self) -> Field<'b> {
+        Field {
+            name: Cow::Owned(self.name.into_owned()),
+            value: match self.value {
+                FieldValue::Null => FieldValue::Null,
+                FieldValue::Bool(value) => FieldValue::Bool(value),
+                FieldValue::Int(value) => FieldValue::Int(value),
+                FieldValue::Uint(value) => FieldValue::Uint(value),
+                FieldValue::Float(value) => FieldValue::Float(value),
+                FieldValue::Str(value) => FieldValue::Str(Cow::Owned(value.into_owned())),
+                FieldValue::Duration(value) => FieldValue::Duration(value),
+                FieldValue::Other(value) => FieldValue::Other(value),
+            },
+            span: None,
+        }
+    }
 }
 
 /// What the full parse of a line gives.
@@ -110,4 +134,28 @@ pub(crate) fn typed_with_units(text: &str) -> FieldValue<'_> {
         }
         other => other,
     }
+}
+
+/// Returns the named groups of a pattern as fields, apart from `time`, `level` and `body`.
+pub(super) fn captures<'a>(line: &'a str, regex: &Regex) -> Option<Parsed<'a>> {
+    let found = regex.captures(line)?;
+    let mut fields = Vec::with_capacity(8);
+    let mut body = 0..line.len();
+    for name in regex.capture_names().flatten() {
+        let Some(group) = found.name(name) else { continue };
+        match name {
+            "body" => body = group.range(),
+            "time" | "level" => {}
+            _ => fields.push(Field {
+                name: Cow::Owned(name.to_owned()),
+                value: typed(line.get(group.range())?),
+                span: Some(group.range()),
+            }),
+        }
+    }
+    Some(Parsed {
+        fields,
+        body,
+        unescaped: None,
+    })
 }

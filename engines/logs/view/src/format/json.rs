@@ -4,12 +4,10 @@ use std::borrow::Cow;
 
 use memchr::memchr2;
 
-use super::fields::{Field, FieldValue};
+use super::fields::{Field, FieldValue, MAX_FIELDS};
 
 /// How deep objects are followed; deeper ones are kept as text.
 const DEPTH: usize = 16;
-/// How many fields a line may have; the rest is left out.
-const FIELDS: usize = 512;
 
 fn blanks(b: &[u8], mut i: usize) -> usize {
     while let Some(b' ' | b'\t' | b'\r' | b'\n') = b.get(i) {
@@ -69,7 +67,7 @@ fn skip(b: &[u8], i: usize) -> Option<usize> {
 
 /// Calls `each` with the key (raw, without quotes) and the raw value of each member until it says stop. `None` when the
 /// text is no object; what was seen before the damage was handed out.
-fn members<'a>(b: &'a [u8], at: usize, each: &mut dyn FnMut(&'a [u8], &'a [u8]) -> bool) -> Option<()> {
+pub(super) fn members<'a>(b: &'a [u8], at: usize, each: &mut dyn FnMut(&'a [u8], &'a [u8]) -> bool) -> Option<()> {
     let mut i = blanks(b, at);
     if b.get(i) != Some(&b'{') {
         return None;
@@ -140,7 +138,8 @@ pub(crate) fn text(raw: &str) -> Cow<'_, str> {
     }
 }
 
-fn value(raw: &str) -> FieldValue<'_> {
+/// Returns the value of a raw member. Arrays and objects are text.
+pub(super) fn value(raw: &str) -> FieldValue<'_> {
     match raw.as_bytes().first() {
         Some(b'"') => FieldValue::Str(text(raw)),
         Some(b't') => FieldValue::Bool(true),
@@ -162,8 +161,7 @@ fn value(raw: &str) -> FieldValue<'_> {
 
 /// Every leaf of the object on a line under its dotted name, arrays as text; `false` when the line is no whole object.
 pub(crate) fn flatten<'a>(line: &'a str, fields: &mut Vec<Field<'a>>) -> bool {
-    let whole = line.trim_start().starts_with('{') && line.trim_end().ends_with('}');
-    whole && walk(line, line, "", 0, fields)
+    walk(line, line, "", 0, fields) && line.trim_end().ends_with('}')
 }
 
 fn walk<'a>(line: &'a str, part: &'a str, prefix: &str, depth: usize, fields: &mut Vec<Field<'a>>) -> bool {
@@ -188,7 +186,7 @@ fn walk<'a>(line: &'a str, part: &'a str, prefix: &str, depth: usize, fields: &m
         };
         if raw.starts_with('{') && depth < DEPTH && raw.len() > 2 {
             nested_fine = walk(line, raw, &name, depth + 1, fields);
-        } else if fields.len() < FIELDS {
+        } else if fields.len() < MAX_FIELDS {
             let quoted = usize::from(raw.starts_with('"'));
             fields.push(Field {
                 name,
@@ -196,7 +194,7 @@ fn walk<'a>(line: &'a str, part: &'a str, prefix: &str, depth: usize, fields: &m
                 span: Some(base + start + quoted..base + start + raw.len() - quoted),
             });
         }
-        nested_fine && fields.len() < FIELDS
+        nested_fine && fields.len() < MAX_FIELDS
     });
     done.is_some() && nested_fine
 }

@@ -1,4 +1,4 @@
-//! Words and numbers that say how grave a line is.
+//! The words and numbers that name levels.
 
 use qd_core::Severity;
 
@@ -21,31 +21,79 @@ pub(crate) fn severity(level: Level) -> Option<Severity> {
     Severity::ALL.get(usize::from(level)).copied()
 }
 
-/// The level that a whole word names, in any case.
+/// Returns the level that a whole word names, in any case.
+#[inline]
 pub(crate) fn word(word: &[u8]) -> Option<Level> {
-    let is = |name: &[u8]| word.eq_ignore_ascii_case(name);
-    let any = |names: &[&[u8]], level| names.iter().any(|name| is(name)).then_some(level);
-    match word.first()? | 0x20 {
-        _ if word.len() > 13 => None,
-        b'i' => any(&[b"info", b"information", b"inf", b"informational"], INFO),
-        b'd' => any(
-            &[b"debug", b"dbg", b"debug1", b"debug2", b"debug3", b"debug4", b"debug5"],
-            DEBUG,
-        ),
-        b'w' => any(&[b"warn", b"warning", b"wrn"], WARN),
-        b'e' => any(&[b"error", b"err", b"eror"], ERROR).or_else(|| any(&[b"emerg", b"emergency"], FATAL)),
-        b'n' => any(&[b"notice", b"note"], INFO),
-        b't' => any(&[b"trace", b"trc"], TRACE),
-        b'v' => any(&[b"verbose"], TRACE),
-        b'f' => any(&[b"fatal", b"ftl"], FATAL)
-            .or_else(|| any(&[b"fine", b"finer"], DEBUG))
-            .or_else(|| any(&[b"finest"], TRACE)),
-        b'c' => any(&[b"critical", b"crit"], FATAL),
-        b'a' => any(&[b"alert"], FATAL),
-        b'p' => any(&[b"panic"], FATAL),
-        b's' => any(&[b"severe"], ERROR).or_else(|| any(&[b"statement"], INFO)),
-        b'l' => any(&[b"log"], INFO),
-        _ => None,
+    // Most words are rejected by their first two letters.
+    let [first, second, _, ..] = *word else { return None };
+    let is_possible = matches!(
+        &[first | 0x20, second | 0x20],
+        b"al"
+            | b"co"
+            | b"cr"
+            | b"db"
+            | b"de"
+            | b"dp"
+            | b"em"
+            | b"er"
+            | b"fa"
+            | b"fi"
+            | b"ft"
+            | b"in"
+            | b"lo"
+            | b"no"
+            | b"pa"
+            | b"pn"
+            | b"se"
+            | b"si"
+            | b"st"
+            | b"su"
+            | b"sy"
+            | b"tr"
+            | b"ve"
+            | b"vr"
+            | b"wa"
+            | b"wr"
+    );
+    if !is_possible {
+        return None;
+    }
+    let mut lower = [0; 13];
+    let lower = lower.get_mut(..word.len())?;
+    lower
+        .iter_mut()
+        .zip(word)
+        .for_each(|(to, from)| *to = from.to_ascii_lowercase());
+    Some(match &*lower {
+        b"trace" | b"trce" | b"trac" | b"trc" | b"verbose" | b"vrb" | b"finest" | b"silly" => TRACE,
+        b"debug" | b"dbug" | b"debu" | b"dbg" | b"fine" | b"finer" => DEBUG,
+        [b'd', b'e', b'b', b'u', b'g', b'1'..=b'5'] => DEBUG,
+        b"info" | b"inf" | b"information" | b"informational" | b"notice" | b"note" => INFO,
+        b"log" | b"statement" | b"config" | b"success" | b"system" => INFO,
+        b"warn" | b"warning" | b"wrn" => WARN,
+        b"error" | b"erro" | b"eror" | b"err" | b"severe" | b"fail" => ERROR,
+        b"fatal" | b"fata" | b"ftl" | b"critical" | b"crit" | b"alert" | b"emerg" | b"emergency" => FATAL,
+        b"panic" | b"dpanic" | b"pani" | b"pnc" => FATAL,
+        _ => return None,
+    })
+}
+
+/// Returns the level in a field that is known to hold one: a word, a letter or a number.
+pub(crate) fn value(text: &[u8], numbers: fn(i64) -> Level) -> Level {
+    let text = text.trim_ascii();
+    match text {
+        [b'0'..=b'9', ..] => std::str::from_utf8(text)
+            .ok()
+            .and_then(|text| text.parse().ok())
+            .map_or(UNKNOWN, numbers),
+        // MongoDB numbers its debug levels.
+        [first] | [first, b'1'..=b'5'] => letter(first.to_ascii_uppercase()).unwrap_or(UNKNOWN),
+        // Go's slog writes `INFO+2` between its levels.
+        _ => text
+            .split(|c| matches!(c, b'+' | b'-'))
+            .next()
+            .and_then(word)
+            .unwrap_or(UNKNOWN),
     }
 }
 
@@ -74,7 +122,7 @@ pub(crate) fn syslog(severity: i64) -> Level {
     }
 }
 
-/// A number in a field of the level: tens as Bunyan counts (10 is trace, 60 is fatal), or 0 to 4 from debug to fatal.
+/// Returns the level of a number: 0 to 4 from debug to fatal, tens as in Bunyan and pino, or hundreds as in Monolog.
 pub(crate) fn number(value: i64) -> Level {
     match value {
         0..=4 => value as Level + DEBUG,
@@ -84,8 +132,26 @@ pub(crate) fn number(value: i64) -> Level {
         30..=39 => INFO,
         40..=49 => WARN,
         50..=59 => ERROR,
-        60..=69 => FATAL,
+        60..=69 | 500..=600 => FATAL,
+        100..=199 => DEBUG,
+        200..=299 => INFO,
+        300..=399 => WARN,
+        400..=499 => ERROR,
         _ => UNKNOWN,
+    }
+}
+
+/// Returns the level of a number of Python's `logging`.
+pub(crate) fn python(value: i64) -> Level {
+    (value / 10).clamp(0, 5) as Level
+}
+
+/// Returns the level of an OpenTelemetry severity number.
+pub(crate) fn open_telemetry(value: i64) -> Level {
+    if (1..=24).contains(&value) {
+        ((value - 1) / 4) as Level
+    } else {
+        UNKNOWN
     }
 }
 
@@ -97,28 +163,6 @@ pub(crate) fn status(hundreds: u8) -> Level {
         b'1'..=b'3' => INFO,
         _ => UNKNOWN,
     }
-}
-
-/// The first level word among the first few words of some bytes; words are cut at anything but letters and digits.
-pub(crate) fn near(bytes: &[u8], words: usize) -> Level {
-    let mut seen = 0;
-    let mut i = 0;
-    let end = bytes.len().min(160);
-    while i < end && seen < words {
-        if !bytes[i].is_ascii_alphanumeric() {
-            i += 1;
-            continue;
-        }
-        let start = i;
-        while i < end && bytes[i].is_ascii_alphanumeric() {
-            i += 1;
-        }
-        if let Some(level) = word(&bytes[start..i]) {
-            return level;
-        }
-        seen += 1;
-    }
-    UNKNOWN
 }
 
 #[cfg(test)]
@@ -134,7 +178,5 @@ mod tests {
             assert_eq!(word(text.as_bytes()).and_then(severity), Some(expected), "{text}");
         }
         assert_eq!(word(b"information desk"), None);
-        assert_eq!(near(b"[main] WARN  x", 3), WARN);
-        assert_eq!(near(b"a b c error", 3), UNKNOWN);
     }
 }

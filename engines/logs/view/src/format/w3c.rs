@@ -3,10 +3,10 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
+use super::Quick;
 use super::fields::{Field, FieldValue, Parsed, typed};
 use super::level::{self, UNKNOWN};
-use super::text::Quick;
-use crate::stamp::{self, Missing, Stamp};
+use crate::stamp::{self, Missing, Stamp, Zone};
 
 /// The columns of a file, and the day of its header for columns that hold only a time of day.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -76,14 +76,13 @@ impl Header {
             (Some(date), Some(time)) if date.secs % stamp::DAY == 0 => Some(Stamp {
                 secs: date.secs + time.secs,
                 nanos: time.nanos,
-                zone: Some(time.zone.unwrap_or(0)),
-                missing: Missing::Nothing,
+                zone: time.zone,
+                ..date
             }),
             (Some(date), _) => Some(date),
             (None, Some(time)) => Some(match self.day {
                 Some(day) if time.missing == Missing::Date => Stamp {
                     secs: day * stamp::DAY + time.secs,
-                    zone: Some(0),
                     missing: Missing::Nothing,
                     ..time
                 },
@@ -93,10 +92,14 @@ impl Header {
         };
         // The draft has all times in GMT.
         let stamp = stamp.map(|stamp| Stamp {
-            zone: Some(stamp.zone.unwrap_or(0)),
+            zone: if stamp.zone == Zone::Unstated {
+                Zone::Offset(0)
+            } else {
+                stamp.zone
+            },
             ..stamp
         });
-        Some(Quick { stamp, level })
+        Some(Quick::new(stamp, level))
     }
 
     pub(crate) fn fields<'a>(&self, line: &'a str) -> Option<Parsed<'a>> {

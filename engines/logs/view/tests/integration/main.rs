@@ -2,5 +2,12 @@
 
 #![allow(clippy::expect_used, clippy::panic, clippy::unwrap_used, reason = "test code")]
 
+mod common;
+mod input;
+mod levels;
+mod loghub;
+mod oracle;
+mod sql;
+mod times;
 mod tools;
 mod view;

@@ -1,0 +1,195 @@
+//! Turns stored bytes into lines of text: decompression, encodings and line ends.
+
+use std::borrow::Cow;
+use std::io::{self, BufReader, Read};
+
+use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
+use memchr::memchr;
+
+/// The number of bytes by which input is recognised.
+pub(crate) const HEAD_BYTES: usize = 64 << 10;
+/// The length of the longest signature at the start of a file.
+const SIGNATURE_BYTES: usize = 10;
+/// The memory that an xz stream may ask for, in KiB. `xz -9` needs 65 MiB.
+const MAX_XZ_MEMORY_KIB: u32 = 1 << 20;
+/// The number of layers of compression that are removed. logrotate sometimes compresses a file twice.
+const MAX_LAYERS: usize = 4;
+
+type Input = Box<dyn Read + Send>;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Compression {
+    Bzip2,
+    Gzip,
+    Xz,
+    Zstd,
+}
+
+fn compression(head: &[u8]) -> Option<Compression> {
+    match head {
+        [0x1f, 0x8b, ..] => Some(Compression::Gzip),
+        // pzstd starts with a skippable frame.
+        [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => Some(Compression::Zstd),
+        [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => Some(Compression::Xz),
+        [b'B', b'Z', b'h', b'1'..=b'9', 0x31, 0x41, 0x59, 0x26, ..] | [b'B', b'Z', b'h', _, 0x17, 0x72, ..] => {
+            Some(Compression::Bzip2)
+        }
+        _ => None,
+    }
+}
+
+/// Fails for input that is recognisably not a text log.
+fn check_supported(head: &[u8]) -> io::Result<()> {
+    let (kind, remedy) = match head {
+        [b'P', b'K', 3, 4, ..] => ("a zip archive", "unpack it first"),
+        [b'7', b'z', 0xbc, 0xaf, ..] => ("a 7z archive", "unpack it first"),
+        [0x04, 0x22, 0x4d, 0x18, ..] => ("lz4", "pipe it through lz4cat"),
+        [0x1f, 0x9d, ..] => ("compress (.Z)", "pipe it through zcat"),
+        [0x5d, 0, 0, ..] | [b'L', b'Z', b'I', b'P', 1, ..] => ("lzma or lzip", "pipe it through xzcat"),
+        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => ("UTF-32", "pipe it through iconv -f UTF-32 -t UTF-8"),
+        _ if head.starts_with(b"LPKSHHRH") => ("a journal file", "pipe it from journalctl -o json --file"),
+        _ if head.starts_with(b"ElfFile\0") => ("a Windows event log", "export it as text"),
+        _ if matches!(head.get(257..263), Some(b"ustar\0" | b"ustar ")) && head[99] == 0 => {
+            ("a tar archive", "unpack it first")
+        }
+        _ => return Ok(()),
+    };
+    Err(io::Error::new(
+        io::ErrorKind::InvalidData,
+        format!("unsupported format, {kind}: {remedy}"),
+    ))
+}
+
+/// Returns the encoding of input that must be converted before it can be split into lines.
+fn encoding(head: &[u8], chosen: Option<&'static Encoding>) -> Option<&'static Encoding> {
+    let found = Encoding::for_bom(head)
+        .map(|(encoding, _)| encoding)
+        .or(chosen)
+        .or(match *head {
+            // Without a byte order mark: Latin text has a zero in every other place.
+            [1..=255, 0, 1..=255, 0, 1..=255, 0, ..] => Some(UTF_16LE),
+            [0, 1..=255, 0, 1..=255, 0, 1..=255, ..] => Some(UTF_16BE),
+            _ => None,
+        });
+    found.filter(|encoding| *encoding != UTF_8)
+}
+
+/// Whether lines end with a carriage return alone.
+fn has_bare_returns(head: &[u8]) -> bool {
+    let text = head.trim_ascii_end();
+    memchr(b'\n', text).is_none() && memchr(b'\r', text).is_some()
+}
+
+/// Whether a file that starts with `head` must be read through [`open`].
+pub(crate) fn is_needed(head: &[u8], chosen: Option<&'static Encoding>) -> io::Result<bool> {
+    check_supported(head)?;
+    Ok(compression(head).is_some() || encoding(head, chosen).is_some() || has_bare_returns(head))
+}
+
+/// Whether a file that starts with `head` may be a log, whatever its name.
+pub(crate) fn is_text(head: &[u8]) -> bool {
+    let start = head.iter().position(|c| *c != 0).unwrap_or(head.len());
+    compression(head).is_some() || encoding(head, None).is_some() || start < head.len() && !head[start..].contains(&0)
+}
+
+/// Returns the first bytes of a stream, and the whole stream. It waits only for as much as a signature or one line needs.
+fn peek(mut input: Input) -> io::Result<(Vec<u8>, Input)> {
+    let (mut head, mut length) = (vec![0; HEAD_BYTES], 0);
+    while length < SIGNATURE_BYTES && !head[..length].contains(&b'\n') {
+        match input.read(&mut head[length..]) {
+            Ok(0) => break,
+            Ok(count) => length += count,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    head.truncate(length);
+    Ok((head.clone(), Box::new(io::Cursor::new(head).chain(input))))
+}
+
+/// Returns a reader of the text in `input`, with a line feed after each line.
+pub(crate) fn open(input: Input, chosen: Option<&'static Encoding>) -> io::Result<Input> {
+    let (mut head, mut input) = peek(input)?;
+    for _ in 0..MAX_LAYERS {
+        let Some(kind) = compression(&head) else { break };
+        let packed = BufReader::with_capacity(HEAD_BYTES, input);
+        (head, input) = peek(match kind {
+            Compression::Bzip2 => Box::new(bzip2::bufread::MultiBzDecoder::new(packed)),
+            Compression::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(packed)),
+            Compression::Xz => Box::new(lzma_rust2::XzReader::new_mem_limit(packed, true, MAX_XZ_MEMORY_KIB)),
+            Compression::Zstd => Box::new(zstd::stream::read::Decoder::with_buffer(packed)?),
+        })?;
+    }
+    if compression(&head).is_some() {
+        return Err(io::Error::other(format!(
+            "it is compressed more than {MAX_LAYERS} times"
+        )));
+    }
+    check_supported(&head)?;
+    if let Some(encoding) = encoding(&head, chosen) {
+        let mut builder = encoding_rs_io::DecodeReaderBytesBuilder::new();
+        (head, input) = peek(Box::new(builder.encoding(Some(encoding)).strip_bom(true).build(input)))?;
+    }
+    Ok(if has_bare_returns(&head) {
+        Box::new(BareReturns {
+            input,
+            after_return: false,
+        })
+    } else {
+        input
+    })
+}
+
+/// A reader that turns CR and CR LF into LF.
+struct BareReturns {
+    input: Input,
+    after_return: bool,
+}
+
+impl Read for BareReturns {
+    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        loop {
+            let (count, mut kept) = (self.input.read(buf)?, 0);
+            for i in 0..count {
+                let byte = buf[i];
+                if !(std::mem::replace(&mut self.after_return, byte == b'\r') && byte == b'\n') {
+                    buf[kept] = if byte == b'\r' { b'\n' } else { byte };
+                    kept += 1;
+                }
+            }
+            if kept > 0 || count == 0 {
+                return Ok(kept);
+            }
+        }
+    }
+}
+
+/// Whether bytes that are not UTF-8 look like text in an older encoding, and not like damage or binary data.
+fn is_legacy_text(bytes: &[u8]) -> bool {
+    let has_utf8 = bytes.utf8_chunks().any(|chunk| !chunk.valid().is_ascii());
+    let has_controls = bytes
+        .iter()
+        .any(|c| c.is_ascii_control() && !matches!(c, b'\t' | b'\r' | b'\n' | 0x1b));
+    !has_utf8 && !has_controls
+}
+
+/// Returns a line as text. One that is not UTF-8 is read as Windows-1252, which includes Latin-1, if it looks like text, and
+/// else with replacement characters.
+#[inline]
+pub(crate) fn text(bytes: &[u8]) -> Cow<'_, str> {
+    match std::str::from_utf8(bytes) {
+        Ok(text) => Cow::Borrowed(text),
+        Err(_) if is_legacy_text(bytes) => WINDOWS_1252.decode_without_bom_handling(bytes).0,
+        Err(_) => String::from_utf8_lossy(bytes),
+    }
+}
+
+/// Returns a warning if lines are text in an encoding that has to be guessed.
+pub(crate) fn legacy_warning<'a>(mut lines: impl Iterator<Item = &'a [u8]>) -> Option<String> {
+    // A line that was cut may end within a character.
+    let is_invalid = |line: &[u8]| std::str::from_utf8(line).is_err_and(|error| error.error_len().is_some());
+    let warning = "it is not valid UTF-8, and such lines are read as Windows-1252: set the encoding (--encoding) if that is wrong";
+    lines
+        .any(|line| is_invalid(line) && !line.contains(&0))
+        .then(|| warning.to_owned())
+}

@@ -1,0 +1,295 @@
+//! JSON records: which keys hold the time, the level and the message.
+
+use super::Quick;
+use super::fields::{FieldValue, Parsed};
+use super::json;
+use super::level::{self, Level, UNKNOWN};
+use crate::stamp::{self, Stamp};
+
+/// Keys of the time. In each of these lists, the earlier key wins.
+const TIME: [&str; 31] = [
+    "@timestamp",
+    "timestamp",
+    "__REALTIME_TIMESTAMP",
+    "time",
+    "ts",
+    "t.$date",
+    "datetime",
+    "date",
+    "t",
+    "@t",
+    "eventTime",
+    "asctime",
+    "created_at",
+    "started_at",
+    "EdgeStartTimestamp",
+    "event_time",
+    "Timestamp",
+    "Time",
+    "when",
+    "time_local",
+    "time_iso8601",
+    "timeUnixNano",
+    "_time",
+    "timeMillis",
+    "instant.epochSecond",
+    "record.time.repr",
+    "datetime.date",
+    "StartUTC",
+    "start_time",
+    "log_time",
+    "created",
+];
+const LEVEL: [&str; 23] = [
+    "level_name",
+    "levelname",
+    "level",
+    "severity",
+    "lvl",
+    "log.level",
+    "loglevel",
+    "logLevel",
+    "LogLevel",
+    "log_level",
+    "PRIORITY",
+    "severity_text",
+    "severityText",
+    "SeverityText",
+    "Level",
+    "Severity",
+    "@level",
+    "@l",
+    "record.level.name",
+    "error_severity",
+    "levelno",
+    "severityNumber",
+    "s",
+];
+const BODY: [&str; 16] = [
+    "message",
+    "msg",
+    "MESSAGE",
+    "log",
+    "fields.message",
+    "body",
+    "text",
+    "event",
+    "short_message",
+    "Message",
+    "attributes.message",
+    "@message",
+    "@m",
+    "@mt",
+    "RenderedMessage",
+    "MessageTemplate",
+];
+
+/// The usual keys of a source's records, as dotted names. A key is empty if the sample had none.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(crate) struct Keys {
+    time: String,
+    level: String,
+    body: String,
+}
+
+/// Returns the name of the kind of JSON log that has these lines, and its keys.
+pub(super) fn learn(lines: &[&[u8]]) -> (&'static str, Keys) {
+    let mut seen: Vec<String> = Vec::new();
+    for line in lines.iter().step_by(lines.len() / 64 + 1) {
+        let (text, mut fields) = (crate::decode::text(line), Vec::new());
+        json::flatten(&text, &mut fields);
+        for field in fields {
+            if seen.len() < 2048 && !seen.iter().any(|name| *name == field.name) {
+                seen.push(field.name.into_owned());
+            }
+        }
+    }
+    let has = |name: &str| seen.iter().any(|known| known == name);
+    let pick = |names: &[&str]| {
+        // Under one object, as in `@fields.lvl`.
+        let is_under =
+            |known: &str, name: &str| name.len() > 1 && known.split_once('.').is_some_and(|(_, rest)| rest == name);
+        let exact = names.iter().find_map(|name| seen.iter().find(|known| known == name));
+        let nested = || {
+            names
+                .iter()
+                .find_map(|name| seen.iter().find(|known| is_under(known, name)))
+        };
+        exact.or_else(nested).cloned().unwrap_or_default()
+    };
+    let kinds: [(&str, &[&str]); 6] = [
+        ("journald", &["__REALTIME_TIMESTAMP"]),
+        ("gelf", &["version", "short_message"]),
+        ("bunyan", &["v", "pid", "hostname", "name", "level"]),
+        ("ecs", &["ecs.version"]),
+        ("pino", &["pid", "hostname", "level", "time"]),
+        ("mongodb", &["t.$date", "s", "c"]),
+    ];
+    let kind = kinds.iter().find(|(_, names)| names.iter().all(|name| has(name)));
+    let keys = Keys {
+        time: pick(&TIME),
+        level: pick(&LEVEL),
+        body: pick(&BODY),
+    };
+    (kind.map_or("json", |(name, _)| name), keys)
+}
+
+fn unquoted(raw: &[u8]) -> &[u8] {
+    raw.strip_prefix(b"\"")
+        .and_then(|raw| raw.strip_suffix(b"\""))
+        .unwrap_or(raw)
+}
+
+fn read_time(line: &[u8], key: &str, raw: &[u8]) -> Option<Stamp> {
+    let text = unquoted(raw);
+    let (mut stamp, _) = if text.contains(&b'\\') {
+        stamp::parse(json::text(&crate::decode::text(raw)).as_bytes())?
+    } else {
+        stamp::parse(text)?
+    };
+    // Some records spread the time over two keys.
+    let other = |name: &[u8]| json::find(line, [name, b""])[0].map(unquoted);
+    match key {
+        "instant.epochSecond" => {
+            stamp.nanos = other(b"instant.nanoOfSecond")
+                .and_then(|n| std::str::from_utf8(n).ok()?.parse().ok())
+                .unwrap_or(0);
+        }
+        "time" if stamp.missing == stamp::Missing::Date => {
+            stamp = other(b"date")
+                .and_then(|date| stamp::parse(&[date, b" ", text].concat()))
+                .map_or(stamp, |(stamp, _)| stamp);
+        }
+        _ => {}
+    }
+    Some(stamp)
+}
+
+fn read_level(line: &[u8], key: &str, raw: &[u8]) -> Level {
+    let text = unquoted(raw);
+    let is_gelf = || matches!(text, [b'0'..=b'7']) && json::find(line, [b"short_message", b""])[0].is_some();
+    let numbers = match key {
+        // One letter is MongoDB's level, and anybody else's key.
+        "s" if !line.starts_with(b"{\"t\":") => return UNKNOWN,
+        "levelno" => level::python,
+        "severityNumber" => level::open_telemetry,
+        _ if key.ends_with("PRIORITY") || is_gelf() => level::syslog,
+        "severity" if text.len() == 1 => level::syslog,
+        _ => level::number,
+    };
+    level::value(text, numbers)
+}
+
+/// A usable value of one of the known keys, with the key's rank.
+type Ranked<T> = Option<(usize, T)>;
+
+/// Returns, for each first byte, the lengths that the top-level keys of `names` have, as bits.
+const fn key_lengths(names: &[&str]) -> [u32; 256] {
+    let (mut table, mut n) = ([0; 256], 0);
+    while n < names.len() {
+        let (name, mut length) = (names[n].as_bytes(), 1);
+        while length <= name.len() {
+            if length == name.len() || name[length] == b'.' {
+                table[name[0] as usize] |= 1 << length;
+            }
+            length += 1;
+        }
+        n += 1;
+    }
+    table
+}
+
+/// Whether a key may be one of the known ones, or an object with one of them.
+#[inline]
+fn may_be_in(lengths: &[u32; 256], key: &[u8]) -> bool {
+    key.len() < 32
+        && key
+            .first()
+            .is_some_and(|first| lengths[usize::from(*first)] >> key.len() & 1 == 1)
+}
+
+/// Replaces `best` if this member holds one of `names` that ranks higher.
+fn offer<T>(
+    best: &mut Ranked<T>,
+    names: &[&str],
+    (key, value): (&[u8], &[u8]),
+    read: impl Fn(&str, &[u8]) -> Option<T>,
+) {
+    let higher = &names[..best.as_ref().map_or(names.len(), |(rank, _)| *rank)];
+    let is_object = value.starts_with(b"{");
+    let read_name = |(rank, name): (usize, &&str)| {
+        let b = name.as_bytes();
+        if !is_object {
+            return (b.len() == key.len() && b[0] == key[0] && b == key).then(|| Some((rank, read(name, value)?)))?;
+        }
+        let inner = json::find(value, [b.strip_prefix(key)?.strip_prefix(b".")?, b""])[0]?;
+        Some((rank, read(name, inner)?))
+    };
+    if let Some(found) = higher.iter().enumerate().find_map(read_name) {
+        *best = Some(found);
+    }
+}
+
+/// Reads the time and the level, by the usual keys or else by any known ones. Only a source's main format takes records
+/// that have neither.
+pub(super) fn quick(line: &[u8], keys: &Keys, is_main: bool) -> Option<Quick> {
+    let line = Some(line.trim_ascii_start()).filter(|line| line.starts_with(b"{"))?;
+    let known_level = |key: &str, raw: &[u8]| Some(read_level(line, key, raw)).filter(|level| *level != UNKNOWN);
+    let [raw_time, raw_level] = json::find(line, [keys.time.as_bytes(), keys.level.as_bytes()]);
+    let mut time: Ranked<Stamp> = raw_time.and_then(|raw| Some((0, read_time(line, &keys.time, raw)?)));
+    let mut level: Ranked<Level> = raw_level.and_then(|raw| Some((0, known_level(&keys.level, raw)?)));
+    if time.is_none() || level.is_none() {
+        json::members(line, 0, &mut |key, value| {
+            if may_be_in(&const { key_lengths(&TIME) }, key) {
+                offer(&mut time, &TIME, (key, value), |key, raw| read_time(line, key, raw));
+            }
+            if may_be_in(&const { key_lengths(&LEVEL) }, key) {
+                offer(&mut level, &LEVEL, (key, value), known_level);
+            }
+            true
+        });
+    }
+    let is_object = || line.trim_ascii_end().ends_with(b"}") || line.trim_ascii_end().ends_with(b"},");
+    // Serilog's compact format leaves out the level Information.
+    let default = if line.starts_with(b"{\"@t\":") {
+        level::INFO
+    } else {
+        UNKNOWN
+    };
+    (time.is_some() || level.is_some() || is_main && is_object())
+        .then(|| Quick::new(time.map(|(_, stamp)| stamp), level.map_or(default, |(_, level)| level)))
+}
+
+/// Returns the raw value of the usual time key.
+pub(super) fn time_text<'a>(line: &'a [u8], keys: &Keys) -> Option<&'a [u8]> {
+    json::find(line.trim_ascii_start(), [keys.time.as_bytes(), b""])[0]
+        .filter(|raw| *raw != b"null")
+        .map(unquoted)
+}
+
+/// Returns the fields. Of a damaged record, these are the fields before the damage.
+pub(super) fn fields<'a>(line: &'a str, keys: &Keys) -> Parsed<'a> {
+    let mut fields = Vec::with_capacity(24);
+    json::flatten(line, &mut fields);
+    let body = [keys.body.as_str()]
+        .into_iter()
+        .filter(|name| !name.is_empty())
+        .chain(BODY)
+        .find_map(|name| {
+            let field = fields.iter().find(|field| field.name == name)?;
+            let (FieldValue::Str(text), Some(span)) = (&field.value, &field.span) else {
+                return None;
+            };
+            let is_escaped = line.get(span.clone()) != Some(text.as_ref());
+            Some((
+                span.clone(),
+                is_escaped.then(|| text.trim_end_matches(['\n', '\r']).to_owned()),
+            ))
+        });
+    let (body, unescaped) = body.unwrap_or((0..line.len(), None));
+    Parsed {
+        fields,
+        body,
+        unescaped,
+    }
+}

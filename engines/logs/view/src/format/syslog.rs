@@ -1,0 +1,196 @@
+//! Syslog in its dialects: RFC 3164 and 5424, with or without a priority, and with ISO times.
+
+use std::borrow::Cow;
+use std::ops::Range;
+
+use memchr::{memchr, memchr2};
+
+use super::fields::{Field, FieldValue, Parsed};
+use super::header::{self, LevelRule};
+use super::level::{self, UNKNOWN};
+use super::text::{as_text, closing, part, unescape, word_end};
+use super::{Quick, message};
+use crate::stamp::{self, Missing, Stamp};
+
+/// `<PRI>` at the beginning: the priority and where it ends.
+fn pri(b: &[u8]) -> Option<(i64, usize)> {
+    if b.first() != Some(&b'<') {
+        return None;
+    }
+    let end = memchr(b'>', &b[..b.len().min(5)])?;
+    let value: i64 = std::str::from_utf8(&b[1..end]).ok()?.parse().ok()?;
+    (value <= 191).then_some((value, end + 1))
+}
+
+/// Returns where the timestamp starts, and whether the line is in the format of RFC 5424.
+fn timestamp_start(b: &[u8]) -> (usize, bool) {
+    match pri(b) {
+        Some((_, end)) if b[end..].starts_with(b"1 ") => (end + 2, true),
+        Some((_, end)) => (end, false),
+        None => (0, false),
+    }
+}
+
+pub(super) fn timestamp(b: &[u8]) -> Option<Stamp> {
+    stamp::parse(&b[timestamp_start(b).0..]).map(|(stamp, _)| stamp)
+}
+
+/// The parts of an RFC 3164 line after its timestamp.
+#[derive(Default)]
+struct Parts {
+    host: Option<Range<usize>>,
+    /// The level of a `facility.level` word, which busybox writes after the host.
+    level: Option<level::Level>,
+    program: Option<Range<usize>>,
+    pid: Option<Range<usize>>,
+    body: usize,
+}
+
+impl Parts {
+    fn new(b: &[u8], mut i: usize) -> Parts {
+        let mut parts = Parts::default();
+        i += b[i..].iter().take_while(|c| **c == b' ').count();
+        // The host is missing in what is sent to /dev/log.
+        let end = word_end(b, i);
+        if !b[i..end].ends_with(b":") {
+            parts.host = Some(i..end);
+            i = b.len().min(end + 1);
+        }
+        let mut end = word_end(b, i);
+        if b[i..end].last().is_some_and(u8::is_ascii_lowercase) && b[i..end].contains(&b'.') {
+            parts.level = Some(header::level(&b[i..end], LevelRule::Strict)).filter(|level| *level != UNKNOWN);
+            if parts.level.is_some() {
+                i = b.len().min(end + 1);
+                end = word_end(b, i);
+            }
+        }
+        parts.body = i;
+        let Some(name_end) = memchr2(b':', b'[', &b[i..end])
+            .map(|n| i + n)
+            .filter(|name_end| *name_end > i)
+        else {
+            return parts;
+        };
+        let mut after = name_end;
+        if b[name_end] == b'[' {
+            let Some(close) = memchr(b']', &b[name_end..end]).map(|n| name_end + n) else {
+                return parts;
+            };
+            (parts.pid, after) = (Some(name_end + 1..close), close + 1);
+        }
+        after += usize::from(b.get(after) == Some(&b':'));
+        parts.body = after + usize::from(b.get(after) == Some(&b' '));
+        parts.program = Some(i..name_end);
+        parts
+    }
+}
+
+/// Reads the time and the level. The level is the priority's; without one, it is the level that the message states.
+pub(super) fn quick(b: &[u8]) -> Option<Quick> {
+    if let Some((priority, _)) = pri(b) {
+        let stamp = timestamp(b);
+        return (stamp.is_some() || timestamp_start(b).1).then(|| Quick::new(stamp, level::syslog(priority & 7)));
+    }
+    let is_iso = b.get(10) == Some(&b'T') && b[0].is_ascii_digit();
+    if !is_iso && !b.first()?.is_ascii_alphabetic() {
+        return None;
+    }
+    let (stamp, end) = stamp::parse(b)?;
+    if !matches!(b.get(end..)?, [b' ', first, ..] if first.is_ascii_alphanumeric()) {
+        return None;
+    }
+    let parts = Parts::new(b, end);
+    let is_name = |span: &Range<usize>| {
+        let is_plain = |c: &u8| c.is_ascii_alphanumeric() || matches!(c, b'-' | b'_' | b'.' | b'/' | b'(' | b')');
+        b[span.clone()].iter().all(is_plain) && level::word(&b[span.clone()]).is_none()
+    };
+    let is_syslog = match (&parts.host, &parts.program) {
+        (Some(host), Some(program)) if is_iso => is_name(host) && is_name(program),
+        _ if is_iso || stamp.missing != Missing::Year => false,
+        (Some(name), _) | (None, Some(name)) => level::word(&b[name.clone()]).is_none(),
+        (None, None) => false,
+    };
+    // A logger's `thread ERROR: text` has the shape of a host and a program.
+    let stated = || parts.program.clone().and_then(|program| level::word(&b[program]));
+    let level = || {
+        parts
+            .level
+            .or_else(stated)
+            .unwrap_or_else(|| message::level(&b[parts.body..], LevelRule::Strict))
+    };
+    is_syslog.then(|| Quick::new(Some(stamp), level()))
+}
+
+pub(super) fn fields(line: &str) -> Option<Parsed<'_>> {
+    let b = line.as_bytes();
+    let mut fields = Vec::with_capacity(8);
+    if let Some((value, end)) = pri(b) {
+        let number = |name, value| Field {
+            name: Cow::Borrowed(name),
+            value: FieldValue::Int(value),
+            span: Some(1..end - 1),
+        };
+        fields.extend([number("facility", value >> 3), number("priority", value & 7)]);
+    }
+    let (mut i, is_rfc_5424) = timestamp_start(b);
+    if is_rfc_5424 {
+        i = word_end(b, i) + 1;
+        for name in ["host", "program", "pid", "msgid"] {
+            let end = word_end(b, i);
+            fields.extend(if name == "pid" {
+                part(line, name, i..end)
+            } else {
+                as_text(line, name, i..end)
+            });
+            i = end + 1;
+        }
+        i = 1 + if b.get(i) == Some(&b'-') {
+            i + 1
+        } else {
+            structured(line, i, &mut fields)
+        };
+    } else {
+        let parts = Parts::new(b, i + stamp::parse(&b[i..])?.1);
+        fields.extend(parts.host.and_then(|span| as_text(line, "host", span)));
+        fields.extend(parts.program.and_then(|span| as_text(line, "program", span)));
+        fields.extend(parts.pid.and_then(|span| part(line, "pid", span)));
+        i = parts.body;
+    }
+    let parsed = Parsed {
+        fields,
+        body: line.floor_char_boundary(i)..b.len(),
+        unescaped: None,
+    };
+    Some(message::with_fields(parsed, line))
+}
+
+/// The structured data of RFC 5424 from `i`: `[id key="value" …]…`; gives where it ends.
+fn structured<'a>(line: &'a str, mut i: usize, fields: &mut Vec<Field<'a>>) -> usize {
+    let b = line.as_bytes();
+    while b.get(i) == Some(&b'[') {
+        let stop = memchr2(b' ', b']', &b[i..]).map_or(b.len(), |n| i + n);
+        let id = line.get(i + 1..stop).unwrap_or("");
+        i = stop;
+        while b.get(i) == Some(&b' ') {
+            let Some(equals) = memchr(b'=', &b[i..]).map(|n| i + n) else {
+                return b.len();
+            };
+            let Some(end) = closing(b, equals + 2) else {
+                return b.len();
+            };
+            if let (Some(key), Some(value)) = (line.get(i + 1..equals), line.get(equals + 2..end)) {
+                fields.push(Field {
+                    name: Cow::Owned(format!("{id}.{key}")),
+                    value: FieldValue::Str(unescape(value)),
+                    span: Some(equals + 2..end),
+                });
+            }
+            i = end + 1;
+        }
+        if b.get(i) != Some(&b']') {
+            return b.len();
+        }
+        i += 1;
+    }
+    i
+}

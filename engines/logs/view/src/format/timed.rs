@@ -1,0 +1,153 @@
+//! Text lines with a timestamp at or near their start, and lines that start with a level.
+
+use regex::Regex;
+
+use super::fields::{Parsed, captures};
+use super::header::{self, LevelRule};
+use super::level::UNKNOWN;
+use super::{Quick, message};
+use crate::stamp::{self, Missing, Stamp};
+
+/// The number of words that may precede a timestamp.
+const MAX_WORDS: usize = 20;
+/// The same after a level, on a line in none of its source's formats.
+const MAX_WORDS_AFTER_LEVEL: usize = 2;
+
+/// The layout of a source's timestamped lines.
+#[derive(Debug, Clone)]
+pub(crate) struct Layout {
+    /// The usual number of words before the timestamp.
+    pub words: usize,
+    pub level: LevelRule,
+    /// Patterns that name the fields. The first that matches is used.
+    pub patterns: Vec<Regex>,
+}
+
+/// A timestamp in a line.
+pub(super) struct Found {
+    pub stamp: Stamp,
+    pub words: usize,
+    pub start: usize,
+    pub end: usize,
+}
+
+/// Returns where each word starts, after opening brackets and quotes. Indentation counts as a word.
+fn word_starts(line: &[u8]) -> impl Iterator<Item = usize> {
+    let is_separator = |c: &u8| matches!(c, b' ' | b'\t' | b':' | b'|' | b',' | b';' | b']' | b'=');
+    let skip_openers = |i: usize| {
+        i + line[i..]
+            .iter()
+            .take_while(|c| matches!(c, b'[' | b'"' | b'(' | b'<'))
+            .count()
+    };
+    let mut previous: Option<usize> = None;
+    std::iter::from_fn(move || {
+        let start = match previous {
+            None => 0,
+            Some(start) => {
+                let end = start + line[start..].iter().take(128).position(is_separator)?;
+                end + line[end..].iter().take_while(|c| is_separator(c)).count()
+            }
+        };
+        previous = Some(skip_openers(start));
+        previous
+    })
+}
+
+fn at_word(line: &[u8], words: usize, start: usize) -> Option<Found> {
+    let (stamp, length) = stamp::parse(&line[start..])?;
+    // A clock after a number with punctuation belongs to a date in an unknown spelling.
+    if stamp.missing == Missing::Date
+        && line[..start]
+            .windows(3)
+            .any(|w| matches!(w, [b'0'..=b'9', b'/' | b'-' | b'.' | b' ', b'0'..=b'9']))
+    {
+        return None;
+    }
+    let end = start + length;
+    Some(Found {
+        stamp,
+        words,
+        start,
+        end,
+    })
+}
+
+/// Returns the first timestamp in a line.
+pub(super) fn search(line: &[u8]) -> Option<Found> {
+    word_starts(line)
+        .enumerate()
+        .take(MAX_WORDS)
+        .find_map(|(words, start)| at_word(line, words, start))
+}
+
+impl Layout {
+    /// A timestamp at the start, and an unknown layout after it.
+    pub(super) const LEADING: Layout = Layout {
+        words: 0,
+        level: LevelRule::Lenient,
+        patterns: Vec::new(),
+    };
+
+    #[inline]
+    pub(super) fn find(&self, line: &[u8]) -> Option<Found> {
+        let usual = word_starts(line)
+            .nth(self.words)
+            .and_then(|start| at_word(line, self.words, start));
+        // Names before the timestamp may have spaces in them.
+        let is_searched = usual.is_none() && self.words > 0 && !line.first()?.is_ascii_whitespace();
+        if is_searched {
+            search(line).filter(|found| !found.stamp.is_weak)
+        } else {
+            usual
+        }
+    }
+
+    /// Reads the time and the level. A weak timestamp needs a level, unless this is the source's main format.
+    pub(super) fn quick(&self, line: &[u8], is_main: bool) -> Option<Quick> {
+        let found = self.find(line)?;
+        let rest = &line[found.end..];
+        let mut level = UNKNOWN;
+        if found.start > 1 {
+            // The first field of a bracket that the timestamp is in, as in `[E 260304 15:00:00 web:1]`.
+            let in_bracket = matches!(line, [b'[', _, b' ', ..]);
+            level = header::level(if in_bracket { line } else { &line[..found.start] }, LevelRule::Lenient);
+        }
+        if level == UNKNOWN {
+            level = header::level(rest, self.level);
+        }
+        if level == UNKNOWN {
+            level = message::level(rest, LevelRule::Strict);
+        }
+        (is_main || !found.stamp.is_weak || level != UNKNOWN).then(|| Quick::new(Some(found.stamp), level))
+    }
+
+    pub(super) fn fields<'a>(&self, line: &'a str) -> Option<Parsed<'a>> {
+        if let Some(parsed) = self.patterns.iter().find_map(|pattern| captures(line, pattern)) {
+            return Some(parsed);
+        }
+        let rest = line.get(self.find(line.as_bytes())?.end..)?;
+        let body = rest.trim_start_matches([' ', ']', ')', '"', ':', '\t', '-', '|', '>']);
+        let parsed = Parsed {
+            body: line.len() - body.len()..line.len(),
+            ..Parsed::default()
+        };
+        Some(message::with_fields(parsed, line))
+    }
+}
+
+/// Reads a line whose first fields have a level, such as `ERROR:root:text` or `[main] WARN text`. A timestamp may follow.
+pub(super) fn level_first(line: &[u8], rule: LevelRule) -> Option<Quick> {
+    let level = Some(header::level(line, rule)).filter(|level| *level != UNKNOWN)?;
+    let mut starts = word_starts(line).enumerate().take(MAX_WORDS_AFTER_LEVEL + 1);
+    let found = starts.find_map(|(words, start)| at_word(line, words, start).filter(|found| !found.stamp.is_weak));
+    // After an ordinary word, it is a part of the message.
+    let is_field = |found: &Found| {
+        found.words < 2
+            || !line[..found.start]
+                .trim_ascii_end()
+                .last()
+                .is_some_and(u8::is_ascii_lowercase)
+    };
+    Some(Quick::new(found.filter(is_field).map(|found| found.stamp), level))
+}

@@ -1,0 +1,34 @@
+//! Samples a source, to detect its formats.
+
+use crate::format::{Profile, SampleLine, detect};
+use crate::settings::Reading;
+use crate::split::Split;
+use crate::store::Store;
+
+/// The number of bytes that are sampled at the start.
+const HEAD_BYTES: u64 = 64 << 10;
+/// The number of further places, evenly spread up to the end.
+const PLACES: u64 = 8;
+/// The number of bytes that are sampled at each.
+const PLACE_BYTES: u64 = 8 << 10;
+
+/// Returns the profile of a store of `len` bytes. Parts that cannot be read are left out here, and reported by the index.
+pub(crate) fn profile(store: &Store, len: u64, reading: &Reading) -> Profile {
+    let mut splits = Vec::new();
+    let mut sampled = 0;
+    for place in 0..=PLACES {
+        let end = HEAD_BYTES + len.saturating_sub(HEAD_BYTES) * place / PLACES;
+        let start = if place == 0 { 0 } else { sampled.max(end - PLACE_BYTES) };
+        if start < end {
+            splits.extend(Split::read(store, start..end, len));
+        }
+        sampled = end;
+    }
+    let lines = splits.iter().flat_map(|split| {
+        split.lines.iter().map(|line| SampleLine {
+            text: split.text(line),
+            following: split.following(line),
+        })
+    });
+    detect(&lines.collect::<Vec<_>>(), reading, store.modified())
+}

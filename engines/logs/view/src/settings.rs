@@ -1,0 +1,116 @@
+//! Settings for sources whose format, zone, date order or encoding cannot be detected.
+
+use std::path::Path;
+
+use encoding_rs::Encoding;
+use jiff::tz::TimeZone;
+
+use crate::error::{Error, Result};
+use crate::format::Format;
+use crate::stamp::DateOrder;
+use crate::view::Options;
+
+/// Settings for the sources whose names match a pattern.
+#[derive(Debug, Clone, Default)]
+pub struct SourceRule {
+    /// Matches every source if absent.
+    pattern: Option<glob::Pattern>,
+    zone: Option<TimeZone>,
+    date_order: Option<DateOrder>,
+    encoding: Option<&'static Encoding>,
+    format: Option<String>,
+}
+
+impl SourceRule {
+    /// The keys that [`SourceRule::set`] accepts.
+    pub const KEYS: [&str; 4] = ["timezone", "date_order", "encoding", "format"];
+
+    /// Creates a rule for the sources that a glob matches. One without a slash is matched against the file's name, and any
+    /// other against the absolute path or the location.
+    pub fn matching(glob: &str) -> Result<SourceRule> {
+        let pattern = glob::Pattern::new(glob)
+            .map_err(|error| Error::Setting(format!("invalid pattern `{glob}`: {}", error.msg)))?;
+        Ok(SourceRule {
+            pattern: Some(pattern),
+            ..SourceRule::default()
+        })
+    }
+
+    /// Sets one of [`SourceRule::KEYS`].
+    pub fn set(&mut self, key: &str, value: &str) -> Result<()> {
+        let invalid =
+            |what: &str, expected: &str| Error::Setting(format!("invalid {what} `{value}`: expected {expected}"));
+        match key {
+            "timezone" if value == "local" => self.zone = Some(TimeZone::system()),
+            "timezone" => {
+                let zone = jiff::fmt::temporal::DateTimeParser::new().parse_time_zone(value);
+                self.zone =
+                    Some(zone.map_err(|_| {
+                        invalid("time zone", "a name such as Europe/Berlin, or an offset such as +02:00")
+                    })?);
+            }
+            "date_order" => self.date_order = Some(value.parse()?),
+            "encoding" => {
+                let encoding = Encoding::for_label_no_replacement(value.as_bytes());
+                self.encoding =
+                    Some(encoding.ok_or_else(|| invalid("encoding", "a name such as windows-1251 or shift_jis"))?);
+            }
+            "format" => self.format = Some(value.to_owned()),
+            _ => {
+                return Err(Error::Setting(format!(
+                    "unknown setting `{key}`: expected one of {}",
+                    SourceRule::KEYS.join(", ")
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    fn applies_to(&self, name: &Path) -> bool {
+        let Some(pattern) = &self.pattern else { return true };
+        if !pattern.as_str().contains('/') {
+            return name
+                .file_name()
+                .is_some_and(|name| pattern.matches_path(Path::new(name)));
+        }
+        pattern.matches_path(name) || std::path::absolute(name).is_ok_and(|path| pattern.matches_path(&path))
+    }
+}
+
+/// How one source is read, after all rules were applied.
+#[derive(Debug, Clone)]
+pub(crate) struct Reading {
+    /// The zone of times that name none.
+    pub zone: TimeZone,
+    pub has_explicit_zone: bool,
+    pub date_order: Option<DateOrder>,
+    pub encoding: Option<&'static Encoding>,
+    /// The only format, if one was chosen.
+    pub format: Option<Format>,
+    /// The user's formats.
+    pub formats: Vec<Format>,
+}
+
+impl Reading {
+    pub(crate) fn new(options: &Options, name: &Path) -> Result<Reading> {
+        let rules = || options.rules.iter().rev().filter(|rule| rule.applies_to(name));
+        let format = rules().find_map(|rule| rule.format.as_deref()).map(|name| {
+            let mut formats = options.formats.iter().cloned().chain([Format::plain()]);
+            let found = formats.find(|format| format.name() == name);
+            found.ok_or_else(|| {
+                Error::Setting(format!(
+                    "unknown format `{name}`: expected plain, or a format from the configuration"
+                ))
+            })
+        });
+        let zone = rules().find_map(|rule| rule.zone.clone());
+        Ok(Reading {
+            has_explicit_zone: zone.is_some(),
+            zone: zone.unwrap_or_else(|| options.zone.clone()),
+            date_order: rules().find_map(|rule| rule.date_order),
+            encoding: rules().find_map(|rule| rule.encoding),
+            format: format.transpose()?,
+            formats: options.formats.clone(),
+        })
+    }
+}
