@@ -16,6 +16,8 @@ struct Entry {
     is_error: bool,
 }
 
+type Oracle<'a> = &'a dyn Fn(&Entry) -> bool;
+
 /// Returns entry `n` of a section of this kind. Kind 0 is plain text.
 fn entry(kind: u8, n: u64, random: u64) -> Entry {
     let word = |shift: u32| WORDS[(random >> shift) as usize % WORDS.len()];
@@ -88,7 +90,7 @@ fn check(entries: &[Entry], line_end: &str, hole: usize, word: &str) {
         .collect();
     let log = Log::new("\0".repeat(hole) + &text);
     let has_word = |entry: &Entry| entry.lines.iter().any(|line| line.contains(word));
-    let cases: [(String, String, &dyn Fn(&Entry) -> bool); 3] = [
+    let cases: [(String, String, Oracle<'_>); 3] = [
         (word.to_owned(), format!("body like '%{word}%'"), &has_word),
         (format!("-{word}"), format!("body not like '%{word}%'"), &|entry| {
             !has_word(entry)
