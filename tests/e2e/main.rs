@@ -33,6 +33,7 @@ mod listeners;
 mod logout;
 mod logs;
 mod logs_cli;
+mod logs_delivery;
 mod logs_reading;
 mod mirror;
 mod panes;

@@ -17,6 +17,7 @@ mod meter;
 mod metric_json;
 mod pipeline;
 mod plan;
+mod replay;
 mod sink;
 mod snapshot;
 mod tables;
@@ -31,6 +32,7 @@ pub use plan::{Common, Inputs, OutputId, Plan, SinkPlan, SourcePlan, TransformPl
 #[cfg(feature = "components")]
 pub use qd_logs_local::pane;
 pub use qd_logs_model::EventKind;
+pub use replay::{ReplayError, Replayed, replay};
 pub use snapshot::{BufferFill, ComponentSnapshot, EdgeSnapshot, Kind, Snapshot, State};
 pub use tables::{LoadedTables, TablePlan};
 pub use tap::{TapRequest, Tapped};

@@ -11,6 +11,8 @@ pub(crate) enum LogsCommand {
     Run(RunArgs),
     /// Check configuration files without running them.
     Validate(ValidateArgs),
+    /// Send the events that receivers rejected (dead letters) again
+    Replay(ReplayArgs),
     /// Run the unit tests in configuration files.
     Test(ConfigArgs),
     /// Try VRL: a line of it at a time, or a program on events.
@@ -131,9 +133,19 @@ pub(crate) struct ValidateArgs {
     /// Fail on warnings too.
     #[arg(short, long)]
     pub(crate) deny_warnings: bool,
-    /// Do not build the components: compile no program, look for no file, bind nothing.
+    /// Do not build sources and sinks, which opens files and binds ports. VRL programs are still compiled
     #[arg(long)]
     pub(crate) no_environment: bool,
+}
+
+/// `qd logs replay`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct ReplayArgs {
+    #[command(flatten)]
+    pub(crate) config: ConfigArgs,
+    /// Replay only these sinks (default: all)
+    #[arg(long, value_name = "ID", value_delimiter = ',')]
+    pub(crate) sink: Vec<String>,
 }
 
 /// In which language a graph is printed.

@@ -5,6 +5,7 @@ mod control;
 mod output;
 mod pipeline;
 mod query;
+mod replay;
 mod view;
 
 pub(crate) use args::LogsCommand;
@@ -16,6 +17,7 @@ pub(crate) fn run(cli: &Cli, command: LogsCommand) -> Result<(), Failure> {
     match command {
         LogsCommand::Run(a) => pipeline::run(&a),
         LogsCommand::Validate(a) => pipeline::validate(&a),
+        LogsCommand::Replay(a) => replay::run(&a),
         LogsCommand::Graph(a) => pipeline::graph(&a),
         LogsCommand::Test(a) => pipeline::test(&a),
         LogsCommand::Vrl(a) => pipeline::vrl(&a),

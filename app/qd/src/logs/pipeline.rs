@@ -68,7 +68,7 @@ fn rendered(files: &Files, errors: &[ConfigError]) -> String {
 }
 
 /// Reads and wires; what is wrong comes back as text with places.
-fn plan(a: &ConfigArgs) -> Result<(Plan, Files, Vec<ConfigError>), Failure> {
+pub(super) fn plan(a: &ConfigArgs) -> Result<(Plan, Files, Vec<ConfigError>), Failure> {
     let catalog = facade::full_catalog();
     let loaded = load(&a.paths(), &a.options())
         .map_err(|e| Failure::failed(rendered(&e.files, &facade::refusals(&e, &catalog))))?;
@@ -78,7 +78,7 @@ fn plan(a: &ConfigArgs) -> Result<(Plan, Files, Vec<ConfigError>), Failure> {
     Ok((plan, loaded.files, warnings))
 }
 
-fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
+pub(super) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .thread_name("qd-logs")
@@ -93,11 +93,9 @@ pub(crate) fn validate(a: &ValidateArgs) -> Result<(), Failure> {
     for w in &warnings {
         complain(&format!("warning: {}", files.render(w)));
     }
-    if !a.no_environment {
-        let errors = runtime()?.block_on(build_all(&plan, &files));
-        if !errors.is_empty() {
-            return Err(Failure::failed(errors.join("\n")));
-        }
+    let errors = runtime()?.block_on(build_all(&plan, &files, !a.no_environment));
+    if !errors.is_empty() {
+        return Err(Failure::failed(errors.join("\n")));
     }
     if a.deny_warnings && !warnings.is_empty() {
         return Err(Failure::failed(format!(
@@ -110,7 +108,9 @@ pub(crate) fn validate(a: &ValidateArgs) -> Result<(), Failure> {
 }
 
 /// Makes every component and lets it go again: programs are compiled, sockets bound, files opened. What fails, in sentences.
-async fn build_all(plan: &Plan, files: &Files) -> Vec<String> {
+///
+/// Without the environment only transforms are built, and one that needs a missing file gets a warning.
+async fn build_all(plan: &Plan, files: &Files, has_environment: bool) -> Vec<String> {
     let telemetry = qd_logs_model::Telemetry::new();
     let log = qd_logs_model::InternalLog::new();
     let context = |common: &qd_logs::Common, kind: &str| qd_logs_model::Context {
@@ -121,25 +121,36 @@ async fn build_all(plan: &Plan, files: &Files) -> Vec<String> {
         aborted: Arc::default(),
         acknowledgements: false,
     };
-    let tables = match plan.load_tables() {
-        Ok(tables) => tables,
-        Err(e) => return vec![e.to_string()],
+    let (tables, has_tables) = match plan.load_tables() {
+        Ok(tables) => (tables, true),
+        Err(e) if has_environment => return vec![e.to_string()],
+        Err(_) => (qd_logs::LoadedTables::default(), false),
+    };
+    let needs_environment = |e: &qd_logs_model::BuildError| {
+        e.message.starts_with("can't read the VRL program") || !has_tables && e.message.contains("enrichment_table")
     };
     let mut errors = Vec::new();
     let mut note = |common: &qd_logs::Common, e: &qd_logs_model::BuildError| {
         errors.push(files.render(&plan.place(&common.id, e)));
     };
-    for s in plan.sources.values() {
+    for s in plan.sources.values().filter(|_| has_environment) {
         if let Err(e) = tables.within_future(s.config.build(context(&s.common, "source"))).await {
             note(&s.common, &e);
         }
     }
     for t in plan.transforms.values() {
-        if let Err(e) = tables.within(|| t.config.build(context(&t.common, "transform"))) {
-            note(&t.common, &e);
+        match tables.within(|| t.config.build(context(&t.common, "transform"))) {
+            Err(e) if !has_environment && needs_environment(&e) => {
+                complain(&format!(
+                    "warning: transform `{}` was not compiled: a file that it needs cannot be read",
+                    t.common.id
+                ));
+            }
+            Err(e) => note(&t.common, &e),
+            Ok(_) => {}
         }
     }
-    for s in plan.sinks.values() {
+    for s in plan.sinks.values().filter(|_| has_environment) {
         if let Err(e) = tables.within_future(s.config.build(context(&s.common, "sink"))).await {
             note(&s.common, &e);
         }
@@ -248,7 +259,7 @@ pub(crate) fn vrl(a: &VrlArgs) -> Result<(), Failure> {
 }
 
 /// A line of what the pipeline says, on standard error.
-fn say(e: &qd_logs_model::InternalEvent) {
+pub(super) fn say(e: &qd_logs_model::InternalEvent) {
     let fields: String = e.fields.iter().map(|(k, v)| format!(" {k}={v}")).collect();
     let component = if e.component.is_empty() {
         String::new()

@@ -440,6 +440,14 @@ impl<'a> Loader<'a> {
     fn finish(mut self) -> Result<Loaded, LoadFailed> {
         let mut errors = std::mem::take(&mut self.errors);
         let mut trees = self.parse(&mut errors);
+        // Before secrets are put in, whose values may look like variables.
+        let mut unexpanded = Vec::new();
+        if matches!(self.options.interpolation, Interpolation::Off) {
+            trees
+                .iter()
+                .flatten()
+                .for_each(|tree| interpolate::warn_unexpanded(tree, &mut unexpanded));
+        }
         let mut wanted: IndexMap<String, secrets::Wanted> = IndexMap::new();
         for source in &self.sources {
             for (range, name) in interpolate::secret_names(&source.mapped.text) {
@@ -467,7 +475,8 @@ impl<'a> Loader<'a> {
                 Err(found) => errors.extend(found),
             }
         }
-        let (config, found, warnings) = self.draft(&trees).finish(self.options.allow_empty);
+        let (config, found, mut warnings) = self.draft(&trees).finish(self.options.allow_empty);
+        warnings.extend(unexpanded);
         errors.extend(found);
         if errors.is_empty() {
             Ok(Loaded {

@@ -14,7 +14,7 @@ use std::{
 use tokio::sync::watch;
 use vrl::path::OwnedValuePath;
 
-use crate::{Batch, EventKind, InternalLog, Telemetry};
+use crate::{Batch, DeadLetter, EventKind, Finalizers, InternalLog, Telemetry};
 
 /// A boxed future.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -417,6 +417,15 @@ pub trait Sink: Send {
     /// Runs until the input ends, then sends what it has and returns. Dropped in the middle when the deadline of the
     /// shutdown passes.
     fn run(self: Box<Self>, input: SinkInput) -> BoxFuture<'static, Result<(), ComponentError>>;
+
+    /// Sends dead letters again, and reports the outcome to `finalizers`. Those that are rejected again are stored again.
+    fn replay(
+        self: Box<Self>,
+        _letters: Vec<DeadLetter>,
+        _finalizers: Finalizers,
+    ) -> BoxFuture<'static, Result<(), ComponentError>> {
+        Box::pin(async { Err(ComponentError::new("this type of sink cannot replay dead letters")) })
+    }
 }
 
 /// Sets the flag of [`Context::aborted`].

@@ -1,41 +1,74 @@
-//! Dead letters: events that a receiver refuses for good, kept for a person to look at.
+//! Dead letters: events that a receiver rejected, stored so that they can be inspected and replayed.
 //!
-//! A sink that is told that an event will never be taken appends it to `dead_letters/ID.jsonl` in the pipeline's
-//! `data_dir`: one JSON object a line with the time, the sink's words and the event as it was sent (in hexadecimal digits,
-//! if that is no text). The file is bounded; when it is full it replaces the one before it (`ID.1.jsonl`). What is kept is counted
-//! (`component_dead_letter_events_total`), what could not be kept is said in the log.
+//! A sink appends them to `dead_letters/ID.jsonl` in `data_dir`, one JSON object a line. A full file becomes `ID.1.jsonl`.
+//! When that is full too, nothing more is stored and the sink waits. A replay renames the files to `ID.replay-N.jsonl` and
+//! deletes them when it has finished, so one that is interrupted loses nothing.
 
 use std::{
-    fs,
-    io::{self, Write},
-    path::PathBuf,
+    fs::{self, File},
+    io::{self, BufRead, BufReader, Write},
+    path::{Path, PathBuf},
     sync::Arc,
 };
 
-use parking_lot::Mutex;
 use qd_core::Severity;
-use serde::Serialize;
+use qd_os::lock::LockGuard;
+use serde::{Deserialize, Serialize};
 
 use crate::{Context, Counter, InternalLog};
 
-/// Bytes of a file, at the most (unless one letter is longer); there are two files to a sink.
+/// The size of a file in bytes, unless one request's letters are larger. A sink has two files.
 pub const MAX_BYTES: u64 = 32 * 1024 * 1024;
 /// The folder in `data_dir`.
 pub const FOLDER: &str = "dead_letters";
 
-#[derive(Serialize)]
-struct Letter<'a> {
-    time: String,
-    component: &'a str,
-    reason: &'a str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    event: Option<&'a str>,
-    /// What is no text, in hexadecimal digits.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    bytes: Option<String>,
+/// A rejected event.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct DeadLetter {
+    /// Why it was rejected.
+    pub reason: String,
+    /// The event as it was sent, or as JSON if it is not encoded.
+    pub event: Vec<u8>,
+    /// Whether it failed before it was encoded.
+    pub is_unencoded: bool,
+    /// What the sink needs besides the event to send it again, such as a table or labels.
+    pub destination: Option<serde_json::Value>,
 }
 
-#[derive(Debug)]
+/// A line of a file.
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    time: String,
+    component: String,
+    reason: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    event: Option<String>,
+    /// An event that is not UTF-8, in hexadecimal digits.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    bytes: Option<String>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    unencoded: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    destination: Option<serde_json::Value>,
+}
+
+impl Stored {
+    fn into_letter(self) -> Option<DeadLetter> {
+        let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
+        let event = match self.event {
+            Some(text) => text.into_bytes(),
+            None => self.bytes?.as_bytes().chunks(2).map(byte).collect::<Option<_>>()?,
+        };
+        Some(DeadLetter {
+            reason: self.reason,
+            event,
+            is_unencoded: self.unencoded,
+            destination: self.destination,
+        })
+    }
+}
+
+#[derive(Debug, Clone)]
 struct Shared {
     dir: PathBuf,
     id: Arc<str>,
@@ -43,13 +76,30 @@ struct Shared {
     max: u64,
     kept: Counter,
     log: InternalLog,
-    /// Held while a file is written.
-    writing: Mutex<()>,
 }
 
 /// Where a sink puts what is refused. Clones write to the same file; nothing is opened before the first letter.
 #[derive(Debug, Clone)]
 pub struct DeadLetters(Arc<Shared>);
+
+/// The letters that a replay has taken. Their files stay until [`ClaimedLetters::remove`] is called.
+#[derive(Debug)]
+pub struct ClaimedLetters {
+    /// The letters, oldest first.
+    pub letters: Vec<DeadLetter>,
+    paths: Vec<PathBuf>,
+    _only_replay: Option<LockGuard>,
+}
+
+impl ClaimedLetters {
+    /// Deletes the files.
+    ///
+    /// # Errors
+    /// If one cannot be deleted.
+    pub fn remove(self) -> io::Result<()> {
+        self.paths.iter().try_for_each(fs::remove_file)
+    }
+}
 
 impl DeadLetters {
     /// The dead letters of a component.
@@ -75,65 +125,163 @@ impl DeadLetters {
             max,
             kept: cx.telemetry.counter("component_dead_letter_events_total"),
             log: cx.log.clone(),
-            writing: Mutex::new(()),
         }))
     }
 
-    /// Keeps events with the reason of their refusal. Blocks while the file is written; a failure is said in the log.
+    /// Returns the same store without its limit, for a replay, which only puts back what it took.
+    #[must_use]
+    pub fn unbounded(&self) -> DeadLetters {
+        DeadLetters(Arc::new(Shared {
+            max: u64::MAX,
+            ..Shared::clone(&self.0)
+        }))
+    }
+
+    /// Returns the directory of the files.
+    pub fn directory(&self) -> &Path {
+        &self.0.dir
+    }
+
+    fn path(&self, suffix: &str) -> PathBuf {
+        self.0.dir.join(format!("{}.{suffix}", self.0.name))
+    }
+
+    /// Excludes other threads and processes that write or claim.
+    fn lock(&self) -> io::Result<LockGuard> {
+        let directory = File::open(&self.0.dir)?;
+        directory.lock()?;
+        Ok(LockGuard(directory))
+    }
+
+    /// Stores events with the reason of their rejection. Blocks while the file is written, and logs a failure.
     pub fn keep<'a>(&self, reason: &str, events: impl IntoIterator<Item = &'a [u8]>) {
-        let s = &*self.0;
-        let time = chrono::Utc::now().to_rfc3339_opts(chrono::SecondsFormat::Millis, true);
-        let (mut text, mut count) = (Vec::new(), 0);
-        for event in events {
-            let text_of_it = std::str::from_utf8(event).ok();
-            let letter = Letter {
-                time: time.clone(),
-                component: &s.id,
-                reason,
-                event: text_of_it,
-                bytes: text_of_it
-                    .is_none()
-                    .then(|| event.iter().map(|b| format!("{b:02x}")).collect()),
-            };
-            if serde_json::to_writer(&mut text, &letter).is_ok() {
-                text.push(b'\n');
-                count += 1;
-            }
-        }
-        if count == 0 {
-            return;
-        }
-        match self.append(&text) {
-            Ok(path) => {
-                s.kept.add(count);
-                let message = format!("{count} refused events are kept in {}", path.display());
-                s.log.say(Severity::Info, message, Vec::new());
-            }
-            Err(e) => {
-                let message = format!("{count} refused events could not be kept in {}: {e}", s.dir.display());
-                s.log.say(Severity::Error, message, Vec::new());
-            }
+        let letter = |event: &[u8]| DeadLetter {
+            reason: reason.to_owned(),
+            event: event.to_vec(),
+            ..DeadLetter::default()
+        };
+        let letters: Vec<DeadLetter> = events.into_iter().map(letter).collect();
+        if let Err(error) = self.store(&letters) {
+            let message = format!(
+                "cannot store {} rejected events in {}: {error}",
+                letters.len(),
+                self.0.dir.display()
+            );
+            self.0.log.say(Severity::Error, message, Vec::new());
         }
     }
 
-    fn append(&self, text: &[u8]) -> io::Result<PathBuf> {
-        let s = &*self.0;
-        let _one_at_a_time = s.writing.lock();
-        qd_os::private::create_dir_all(&s.dir)?;
-        let path = s.dir.join(format!("{}.jsonl", s.name));
+    /// Stores all of these letters durably, or none. Blocks while the file is written.
+    ///
+    /// # Errors
+    /// [`io::ErrorKind::StorageFull`] if the files or the disk are full, or another I/O error.
+    pub fn store(&self, letters: &[DeadLetter]) -> io::Result<()> {
+        if letters.is_empty() {
+            return Ok(());
+        }
+        let time = chrono::Utc::now().to_rfc3339_opts(chrono::SecondsFormat::Millis, true);
+        let mut text = Vec::new();
+        for letter in letters {
+            let event = String::from_utf8(letter.event.clone()).ok();
+            let stored = Stored {
+                time: time.clone(),
+                component: self.0.id.to_string(),
+                reason: letter.reason.clone(),
+                bytes: event
+                    .is_none()
+                    .then(|| letter.event.iter().map(|b| format!("{b:02x}")).collect()),
+                event,
+                unencoded: letter.is_unencoded,
+                destination: letter.destination.clone(),
+            };
+            serde_json::to_writer(&mut text, &stored)?;
+            text.push(b'\n');
+        }
+        self.append(&text)?;
+        self.0.kept.add(letters.len() as u64);
+        Ok(())
+    }
+
+    fn append(&self, text: &[u8]) -> io::Result<()> {
+        qd_os::private::create_dir_all(&self.0.dir)?;
+        let directory = self.lock()?;
+        let (path, previous) = (self.path("jsonl"), self.path("1.jsonl"));
+        let mut len = fs::metadata(&path).map_or(0, |meta| meta.len());
+        if len > 0 && len + text.len() as u64 > self.0.max {
+            if previous.exists() {
+                return Err(io::Error::new(io::ErrorKind::StorageFull, "the dead letters are full"));
+            }
+            fs::rename(&path, previous)?;
+            len = 0;
+        }
         let mut file = qd_os::private::options().create(true).append(true).open(&path)?;
-        let len = file.metadata()?.len();
-        if len > 0 && len + text.len() as u64 > s.max {
-            fs::rename(&path, s.dir.join(format!("{}.1.jsonl", s.name)))?;
-            file = qd_os::private::options().create(true).append(true).open(&path)?;
+        if let Err(error) = file.write_all(text).and_then(|()| file.sync_data()) {
+            let _no_partial_line = file.set_len(len);
+            return Err(error);
         }
-        let len = file.metadata()?.len();
-        if let Err(e) = file.write_all(text) {
-            // No half lines.
-            let _as_it_is = file.set_len(len);
-            return Err(e);
+        if len == 0 { directory.0.sync_all() } else { Ok(()) }
+    }
+
+    /// Takes all letters for a replay, including those of a replay that was interrupted. A running sink starts new files.
+    ///
+    /// # Errors
+    /// If another replay is running, or a file cannot be read or has an invalid line. The letters then stay on disk.
+    pub fn claim(&self) -> io::Result<ClaimedLetters> {
+        let mut claimed = ClaimedLetters {
+            letters: Vec::new(),
+            paths: Vec::new(),
+            _only_replay: None,
+        };
+        if !self.0.dir.try_exists()? {
+            return Ok(claimed);
         }
-        Ok(path)
+        let lock = qd_os::private::options()
+            .create(true)
+            .append(true)
+            .open(self.path("replay.lock"))?;
+        lock.try_lock()
+            .map_err(|_| io::Error::other("another replay is running"))?;
+        claimed._only_replay = Some(LockGuard(lock));
+        let mut numbers = Vec::new();
+        let prefix = format!("{}.replay-", self.0.name);
+        for entry in fs::read_dir(&self.0.dir)? {
+            let name = entry?.file_name();
+            let number = name
+                .to_str()
+                .and_then(|name| name.strip_prefix(&prefix)?.strip_suffix(".jsonl"));
+            numbers.extend(number.and_then(|number| number.parse::<u64>().ok()));
+        }
+        numbers.sort_unstable();
+        let numbered = |number: u64| self.path(&format!("replay-{number}.jsonl"));
+        let directory = self.lock()?;
+        for path in [self.path("1.jsonl"), self.path("jsonl")]
+            .into_iter()
+            .filter(|path| path.exists())
+        {
+            let number = numbers.last().map_or(1, |last| last + 1);
+            fs::rename(path, numbered(number))?;
+            numbers.push(number);
+        }
+        drop(directory);
+        for path in numbers.into_iter().map(numbered) {
+            for (index, line) in BufReader::new(File::open(&path)?).split(b'\n').enumerate() {
+                let line = line?;
+                if line.trim_ascii().is_empty() {
+                    continue;
+                }
+                let letter = serde_json::from_slice(&line).ok().and_then(Stored::into_letter);
+                let invalid = || {
+                    io::Error::other(format!(
+                        "{}:{}: invalid dead letter: correct or delete the line",
+                        path.display(),
+                        index + 1
+                    ))
+                };
+                claimed.letters.push(letter.ok_or_else(invalid)?);
+            }
+            claimed.paths.push(path);
+        }
+        Ok(claimed)
     }
 }
 
@@ -161,29 +309,52 @@ mod tests {
         }
     }
 
+    fn letter(n: usize) -> DeadLetter {
+        DeadLetter {
+            reason: "400 Bad Request".to_owned(),
+            event: [format!("line {n} \"\u{1b}[31m\n").as_bytes(), &b"\xff"[..n % 2]].concat(),
+            is_unencoded: n == 0,
+            destination: (n == 1).then(|| "table".into()),
+        }
+    }
+
     #[test]
-    fn letters_are_lines_and_the_files_are_bounded() {
+    fn full_files_lose_nothing_and_a_replay_makes_room() {
         let dir = tempfile::tempdir().unwrap();
         let cx = cx(dir.path());
         let dead = DeadLetters::bounded(&cx, 400);
-        for i in 0..20 {
-            let event = format!("line {i} \"\u{1b}[31m\n");
-            dead.keep("400 Bad Request", [event.as_bytes(), b"\xff"]);
-        }
-        let folder = dir.path().join(FOLDER);
-        let text = |name: &str| fs::read_to_string(folder.join(name)).unwrap();
-        let (old, new) = (text("a%2F%2E%2E%2Fb.1.jsonl"), text("a%2F%2E%2E%2Fb.jsonl"));
-        assert!(old.len() <= 400 && new.len() <= 400, "{} {}", old.len(), new.len());
-        let last: serde_json::Value = serde_json::from_str(new.lines().rev().nth(1).unwrap()).unwrap();
-        assert_eq!(last["event"], "line 19 \"\u{1b}[31m\n");
-        assert_eq!(last["reason"], "400 Bad Request");
-        assert_eq!(last["component"], "a/../b");
-        let binary: serde_json::Value = serde_json::from_str(new.lines().last().unwrap()).unwrap();
+        let stored: Vec<DeadLetter> = (0..20)
+            .map(letter)
+            .take_while(|letter| dead.store(std::slice::from_ref(letter)).is_ok())
+            .collect();
+        assert_eq!(dead.store(&[letter(0)]).unwrap_err().kind(), io::ErrorKind::StorageFull);
         assert_eq!(
-            (&binary["bytes"], &binary["event"]),
-            (&"ff".into(), &serde_json::Value::Null)
+            cx.telemetry.counter("component_dead_letter_events_total").get(),
+            stored.len() as u64
         );
-        assert_eq!(cx.telemetry.counter("component_dead_letter_events_total").get(), 40);
-        assert_eq!(fs::read_dir(folder).unwrap().count(), 2);
+        for name in ["a%2F%2E%2E%2Fb.1.jsonl", "a%2F%2E%2E%2Fb.jsonl"] {
+            assert!((200..=400).contains(&fs::metadata(dir.path().join(FOLDER).join(name)).unwrap().len()));
+        }
+        let interrupted = dead.claim().unwrap();
+        assert_eq!(interrupted.letters, stored);
+        assert!(dead.claim().unwrap_err().to_string().contains("another replay"));
+        dead.store(&[letter(7)]).unwrap();
+        drop(interrupted);
+        let again = dead.claim().unwrap();
+        assert_eq!(again.letters, [stored, vec![letter(7)]].concat());
+        again.remove().unwrap();
+        assert_eq!(dead.claim().unwrap().letters, []);
+    }
+
+    #[test]
+    fn a_letter_of_the_first_format_is_read_and_damage_is_named() {
+        let dir = tempfile::tempdir().unwrap();
+        let dead = DeadLetters::of(&cx(dir.path()));
+        let line = r#"{"time":"2026-01-01T00:00:00.000Z","component":"a","reason":"400","bytes":"ff00"}"#;
+        fs::create_dir(dead.directory()).unwrap();
+        fs::write(dead.path("jsonl"), format!("{line}\n")).unwrap();
+        assert_eq!(dead.claim().unwrap().letters[0].event, [0xff, 0]);
+        fs::write(dead.path("jsonl"), format!("{line}\n{{\"ti")).unwrap();
+        assert!(dead.claim().unwrap_err().to_string().contains("replay-2.jsonl:2"));
     }
 }

@@ -12,7 +12,7 @@ use std::sync::{
 
 use smallvec::SmallVec;
 
-/// What became of events, from good to bad.
+/// What became of events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Delivery {
     /// A sink's receiver or a disk buffer has them, or they were dropped on purpose.
@@ -26,7 +26,8 @@ pub enum Delivery {
 type Callback = Box<dyn FnOnce(Delivery) + Send + Sync>;
 
 struct Inner {
-    worst: AtomicU8,
+    /// One bit for each [`Delivery`] that was reported.
+    reported: AtomicU8,
     aborted: Option<Arc<AtomicBool>>,
     done: Option<Callback>,
 }
@@ -34,10 +35,14 @@ struct Inner {
 impl Drop for Inner {
     fn drop(&mut self) {
         let lost = std::thread::panicking() || self.aborted.as_ref().is_some_and(|a| a.load(Ordering::Acquire));
-        let status = match (*self.worst.get_mut(), lost) {
-            (0, false) => Delivery::Delivered,
-            (2, _) => Delivery::Rejected,
-            _ => Delivery::Errored,
+        let has = |delivery: Delivery| self.reported.load(Ordering::Acquire) & (1 << delivery as u8) != 0;
+        // One rejected event must not acknowledge the others, which still have to be read again.
+        let status = if lost || has(Delivery::Errored) {
+            Delivery::Errored
+        } else if has(Delivery::Rejected) {
+            Delivery::Rejected
+        } else {
+            Delivery::Delivered
         };
         if let Some(done) = self.done.take() {
             done(status);
@@ -54,7 +59,7 @@ impl Token {
     /// and must not block.
     pub fn new(done: impl FnOnce(Delivery) + Send + Sync + 'static) -> Token {
         Token(Arc::new(Inner {
-            worst: AtomicU8::new(0),
+            reported: AtomicU8::new(0),
             aborted: None,
             done: Some(Box::new(done)),
         }))
@@ -63,7 +68,7 @@ impl Token {
     /// As [`Token::new`], but events still on their way when `aborted` is true are reported as [`Delivery::Errored`].
     pub fn abort_flag(aborted: Arc<AtomicBool>, done: impl FnOnce(Delivery) + Send + Sync + 'static) -> Token {
         Token(Arc::new(Inner {
-            worst: AtomicU8::new(0),
+            reported: AtomicU8::new(0),
             aborted: Some(aborted),
             done: Some(Box::new(done)),
         }))
@@ -105,10 +110,11 @@ impl Finalizers {
         }
     }
 
-    /// Reports what became of the events; the worst report counts. To be called before the last clone is dropped.
+    /// Reports what became of the events; `Errored` wins over `Rejected`, and both over `Delivered`.
+    /// To be called before the last clone is dropped.
     pub fn report(&self, delivery: Delivery) {
         for t in &self.0 {
-            t.0.worst.fetch_max(delivery as u8, Ordering::AcqRel);
+            t.0.reported.fetch_or(1 << delivery as u8, Ordering::AcqRel);
         }
     }
 
@@ -141,6 +147,15 @@ mod tests {
         drop(g);
         assert!(rx.try_recv().is_err());
         f.report(Delivery::Delivered);
+        drop(f);
+        assert_eq!(rx.try_recv(), Ok(Delivery::Errored));
+    }
+
+    #[test]
+    fn a_rejection_does_not_hide_events_that_were_not_delivered() {
+        let (f, rx) = token();
+        f.report(Delivery::Errored);
+        f.report(Delivery::Rejected);
         drop(f);
         assert_eq!(rx.try_recv(), Ok(Delivery::Errored));
     }

@@ -27,7 +27,7 @@ pub use component::{
     OutputPort, ProxySettings, Resource, Shutdown, Sink, SinkConfig, SinkInput, Source, SourceConfig, SourceOut,
     Transform, TransformConfig, TransformOut,
 };
-pub use dead::DeadLetters;
+pub use dead::{ClaimedLetters, DeadLetter, DeadLetters};
 pub use docs::{Declined, Docs, DocsBuilder, FieldKind, FieldSpan, Row};
 pub use event::{LogEvent, Metadata, Value};
 pub use finalize::{Delivery, Finalizers, Token};

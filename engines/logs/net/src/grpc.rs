@@ -101,9 +101,12 @@ pub(crate) fn verdict(answer: Result<Answer, String>) -> Verdict {
     let why = format!("gRPC status {code}: {}", find(&MESSAGE).unwrap_or_default());
     match code {
         0 => Verdict::Delivered,
-        // Invalid argument, not found, already exists, permission denied, failed precondition, out of range,
-        // unimplemented, data loss (a `vector` source's word for refused events), unauthenticated: none of them passes.
-        3 | 5 | 6 | 7 | 9 | 11 | 12 | 15 | 16 => Verdict::Refused(why),
+        // Invalid argument and out of range.
+        3 | 11 => Verdict::Invalid(why),
+        // Not found, failed precondition and unimplemented.
+        5 | 9 | 12 => Verdict::BadDestination(why),
+        // Already exists, and data loss, which a `vector` source returns for rejected events.
+        6 | 15 => Verdict::Refused(why),
         _ => Verdict::Retry {
             why,
             after: None,

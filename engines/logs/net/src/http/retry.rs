@@ -15,7 +15,7 @@ use crate::request::Verdict;
 pub(crate) enum RetryStrategy {
     /// Nothing is sent again.
     None,
-    /// 408, 429 and 5xx but 501.
+    /// Authentication failures, overload, server errors, and a destination that does not exist.
     #[default]
     Default,
     /// Whatever is no success.
@@ -58,8 +58,7 @@ impl RetryStrategy {
         match self {
             RetryStrategy::None => false,
             RetryStrategy::Default => {
-                matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::REQUEST_TIMEOUT)
-                    || (status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED)
+                matches!(status.as_u16(), 401..=403 | 407 | 408 | 421 | 423 | 425 | 429 | 500 | 502..)
             }
             RetryStrategy::All => true,
             RetryStrategy::Custom(codes) => codes.contains(&status.as_u16()),
@@ -82,6 +81,10 @@ impl RetryStrategy {
                 after: retry_after(&answer.headers, Utc::now()),
                 overloaded: true,
             },
+            false if matches!(status.as_u16(), 400 | 409 | 422) && *self != RetryStrategy::None => {
+                Verdict::Invalid(why)
+            }
+            false if *self == RetryStrategy::Default => Verdict::BadDestination(why),
             false => Verdict::Refused(why),
         }
     }

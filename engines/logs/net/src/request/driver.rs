@@ -1,35 +1,27 @@
-//! Sending what a sink takes: events are gathered, requests made of them and sent until the receiver has them, refuses
-//! them or the retries run out. Requests overtake each other.
+//! Runs a sink that sends requests: gathers its events into requests, and starts their delivery within the limits on rate
+//! and concurrency. Requests overtake each other.
 
-use std::{
-    hash::Hash,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{hash::Hash, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use parking_lot::Mutex;
-use qd_core::Severity;
 use qd_logs_config::common::{
     AdaptiveConcurrency, BatchSettings, Concurrency, JitterMode, RequestConfig, RequestDefaults,
 };
 use qd_logs_model::{
-    Batch, BoxFuture, ComponentError, Context, Counter, DeadLetters, Delivery, Finalizers, InternalLog, SinkInput,
-    Telemetry, telemetry::Intent,
+    Batch, BoxFuture, ComponentError, Context, DeadLetter, DeadLetters, Finalizers, LogBatch, LogEvent, SinkInput,
+    Value,
 };
+use serde_json::Value as Json;
 use tokio::task::JoinSet;
+use vrl::path::OwnedValuePath;
 
 use super::{
-    backoff::Backoff,
-    batcher::{Batcher, Part},
-    concurrency::{Limiter, Outcome, Permit},
+    batcher::Batcher,
+    concurrency::Limiter,
+    delivery::{Outstanding, Sender},
     rate::RateLimit,
+    report::Report,
 };
-
-/// Bytes of events from which on a request is made on a thread of its own.
-const INLINE_BYTES: usize = 32 * 1024;
-/// How often the same complaint is made.
-const COMPLAIN_EVERY: Duration = Duration::from_secs(10);
 
 /// What a receiver said to a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,6 +48,10 @@ pub(crate) enum Verdict {
     },
     /// It took the request for too large: a part of it may pass.
     TooLarge(String),
+    /// It rejected the content, perhaps because of a single event.
+    Invalid(String),
+    /// The destination does not exist or does not take such requests, whatever events they have.
+    BadDestination(String),
     /// It will never take them.
     Refused(String),
 }
@@ -86,8 +82,16 @@ pub(crate) trait Service: Send + Sync + 'static {
     /// Why these events can never be sent.
     fn prepare(&self, key: &Self::Key, entries: &[Self::Entry]) -> Result<Self::Request, String>;
 
-    /// The event as it is sent, to be kept for a person when the receiver refuses it.
-    fn letter(&self, entry: &Self::Entry) -> Bytes;
+    /// Returns the event as it is sent, and what else [`Service::restore`] needs, for a dead letter.
+    fn save(&self, key: &Self::Key, entry: &Self::Entry) -> (Bytes, Option<Json>);
+
+    /// Reverses [`Service::save`]. Returns `None` if the letter does not fit this configuration.
+    fn restore(&self, event: Bytes, destination: Option<Json>) -> Option<(Self::Key, Self::Entry)>;
+
+    /// Whether events choose their destination. If so, a bad one must not hold up the others.
+    fn has_many_destinations(&self) -> bool {
+        false
+    }
 
     /// The bytes of the request's body as it goes over the wire.
     fn body_len(&self, request: &Self::Request) -> usize;
@@ -130,152 +134,113 @@ impl<D: RequestDefaults> From<&RequestConfig<D>> for RequestSettings {
     }
 }
 
-/// A kind of complaint, when it was made last, and how many were not made since.
-type Complaint = (&'static str, Instant, u64);
-
-/// A sink's counters and its voice. A complaint of one kind is made at most every ten seconds.
-#[derive(Clone)]
-pub(crate) struct Report {
-    events: Counter,
-    event_bytes: Counter,
-    bytes: Counter,
-    pub(crate) telemetry: Telemetry,
-    log: InternalLog,
-    said: Arc<Mutex<Vec<Complaint>>>,
-    /// Where refused events go.
-    pub(crate) dead: DeadLetters,
-}
-
-impl Report {
-    pub(crate) fn new(cx: &Context) -> Report {
-        Report {
-            events: cx.telemetry.counter("component_sent_events_total"),
-            event_bytes: cx.telemetry.counter("component_sent_event_bytes_total"),
-            bytes: cx.telemetry.counter("component_sent_bytes_total"),
-            telemetry: cx.telemetry.clone(),
-            log: cx.log.clone(),
-            said: Arc::default(),
-            dead: DeadLetters::of(cx),
-        }
-    }
-
-    /// Counts events that arrived, with their size before compression and the bytes sent for them.
-    pub(crate) fn sent(&self, events: usize, event_bytes: usize, bytes: usize) {
-        self.events.add(events as u64);
-        self.event_bytes.add(event_bytes as u64);
-        self.bytes.add(bytes as u64);
-    }
-
-    /// Complains, unless the same kind of complaint was made just now.
-    pub(crate) fn complain(&self, kind: &'static str, severity: Severity, message: impl FnOnce() -> String) {
-        let now = Instant::now();
-        let missed = {
-            let mut said = self.said.lock();
-            match said.iter_mut().find(|s| s.0 == kind) {
-                Some(s) if now.duration_since(s.1) < COMPLAIN_EVERY => {
-                    s.2 += 1;
-                    return;
-                }
-                Some(s) => {
-                    s.1 = now;
-                    std::mem::take(&mut s.2)
-                }
-                None => {
-                    said.push((kind, now, 0));
-                    0
-                }
-            }
-        };
-        let mut text = message();
-        if missed > 0 {
-            text.push_str(&format!(" ({missed} more of these were not logged)"));
-        }
-        self.log.say(severity, text, Vec::new());
-    }
-
-    /// Counts events that are lost, and says why.
-    pub(crate) fn dropped(&self, events: usize, kind: &'static str, why: impl FnOnce() -> String) {
-        if events == 0 {
-            return;
-        }
-        self.telemetry.error(kind, "sending");
-        self.telemetry.discarded(events as u64, Intent::Unintended);
-        self.complain(kind, Severity::Error, why);
-    }
-
-    /// Events of a batch that can't be sent: whoever waits for the batch hears it.
-    pub(crate) fn refuse(
-        &self,
-        finalizers: &Finalizers,
-        events: usize,
-        kind: &'static str,
-        why: impl FnOnce() -> String,
-    ) {
-        if events > 0 {
-            finalizers.report(Delivery::Rejected);
-            self.dropped(events, kind, why);
-        }
-    }
-}
-
 /// Runs a sink that sends requests.
 pub(crate) struct Driver<S: Service> {
-    shared: Arc<Shared<S>>,
+    sender: Sender<S>,
     limiter: Limiter,
-    batch: BatchSettings,
-}
-
-struct Shared<S> {
-    service: S,
-    settings: RequestSettings,
-    report: Report,
-}
-
-impl<S: Service> Shared<S> {
-    /// Keeps events that the receiver refuses for a person to look at.
-    async fn bury(&self, why: &str, entries: impl Iterator<Item = &S::Entry> + Send) {
-        let letters: Vec<Bytes> = entries.map(|e| self.service.letter(e)).collect();
-        let (dead, why) = (self.report.dead.clone(), why.to_owned());
-        let keep = move || dead.keep(&why, letters.iter().map(|l| &**l));
-        // A failure is said in the log; a panic has nothing left to say it to.
-        let _kept = tokio::task::spawn_blocking(keep).await;
-    }
+    batcher: Batcher<S::Key, S::Entry>,
+    timestamp_key: Option<OwnedValuePath>,
 }
 
 impl<S: Service> Driver<S> {
     pub(crate) fn new(service: S, settings: RequestSettings, batch: BatchSettings, cx: &Context) -> Driver<S> {
         Driver {
             limiter: Limiter::new(settings.concurrency, settings.adaptive, &cx.telemetry),
-            shared: Arc::new(Shared {
+            sender: Sender {
                 service,
                 settings,
                 report: Report::new(cx),
-            }),
-            batch,
+                dead: DeadLetters::of(cx),
+            },
+            batcher: Batcher::new(batch),
+            timestamp_key: cx.globals.log_schema.timestamp_key.clone(),
         }
     }
 
-    /// Sends what comes in, until there is no more and all is answered. Dropping the future gives up on what is on its
-    /// way, and whoever waits for that hears it.
-    pub(crate) async fn run(self, mut input: SinkInput, mut intake: impl Intake<S>) -> Result<(), ComponentError> {
-        let mut batcher = Batcher::new(self.batch);
-        let mut rate = RateLimit::new(self.shared.settings.rate_limit);
+    /// Returns the event of a letter that was never encoded.
+    fn event(&self, letter: &DeadLetter) -> Option<LogEvent> {
+        let mut value = Value::from(serde_json::from_slice::<Json>(&letter.event).ok()?);
+        if let Some(time) = self.timestamp_key.as_ref().and_then(|key| value.get_mut(key))
+            && let Ok(parsed) = chrono::DateTime::parse_from_rfc3339(&time.to_string_lossy())
+        {
+            *time = Value::Timestamp(parsed.to_utc());
+        }
+        Some(LogEvent::new(value))
+    }
+
+    /// Sends dead letters again. Those that do not fit the configuration are stored as they were.
+    pub(crate) async fn replay(
+        mut self,
+        letters: Vec<DeadLetter>,
+        finalizers: Finalizers,
+        mut intake: impl Intake<S>,
+    ) -> Result<(), ComponentError> {
+        self.sender.dead = self.sender.dead.unbounded();
+        let (mut events, mut unfit) = (Vec::new(), Vec::new());
+        self.batcher.begin(finalizers.clone());
+        for letter in letters {
+            let restore = || {
+                self.sender
+                    .service
+                    .restore(letter.event.clone().into(), letter.destination.clone())
+            };
+            if !letter.is_unencoded
+                && let Some((key, entry)) = restore()
+            {
+                self.batcher.add(&key, entry, letter.event.len());
+            } else if letter.is_unencoded
+                && let Some(event) = self.event(&letter)
+            {
+                events.push(event);
+            } else {
+                unfit.push(letter);
+            }
+        }
+        intake.take(
+            Batch::Logs(LogBatch::events(events)),
+            &mut self.batcher,
+            &self.sender.report,
+        );
+        self.batcher.end();
+        unfit.extend(self.sender.report.take_rejected());
+        self.sender.store(unfit, Outstanding::new(finalizers)).await;
+        self.run(None, intake).await
+    }
+
+    /// Sends the input until it ends and all requests have finished. If the future is dropped, what is on its way is reported
+    /// as not delivered.
+    pub(crate) async fn run(
+        self,
+        mut input: Option<SinkInput>,
+        mut intake: impl Intake<S>,
+    ) -> Result<(), ComponentError> {
+        let Driver {
+            sender,
+            limiter,
+            mut batcher,
+            ..
+        } = self;
+        let sender = Arc::new(sender);
+        let mut rate = RateLimit::new(sender.settings.rate_limit);
         let mut tasks = JoinSet::new();
-        let mut ended = false;
+        let mut has_ended = input.is_none();
         loop {
+            if has_ended {
+                batcher.flush();
+            }
             batcher.expire(tokio::time::Instant::now());
-            while let Some(part) = batcher.pop() {
-                let part = Guarded::new(part);
+            while let Some(mut part) = batcher.pop() {
+                let outstanding = Outstanding::new(part.finalizers.take());
                 rate.wait().await;
-                let permit = self.limiter.acquire().await;
-                tasks.spawn(deliver(self.shared.clone(), part, permit));
+                let permit = limiter.acquire().await;
+                tasks.spawn(sender.clone().deliver(part, outstanding, permit));
                 while let Some(done) = tasks.try_join_next() {
                     intact(done)?;
                 }
             }
-            if ended {
+            let Some(open) = input.as_mut().filter(|_| !has_ended) else {
                 break;
-            }
+            };
             let deadline = batcher.deadline();
             let expired = async {
                 match deadline {
@@ -283,21 +248,23 @@ impl<S: Service> Driver<S> {
                     None => std::future::pending().await,
                 }
             };
-            tokio::select! {
-                batch = input.recv() => match batch {
-                    Some(batch) => {
-                        batcher.begin(batch.finalizers().clone());
-                        intake.take(batch, &mut batcher, &self.shared.report);
-                        batcher.end();
-                    }
-                    None => {
-                        batcher.flush();
-                        ended = true;
-                    }
-                },
-                () = expired => {}
-                Some(done) = tasks.join_next() => intact(done)?,
-            }
+            let received = tokio::select! {
+                batch = open.recv() => batch,
+                () = expired => continue,
+                Some(done) = tasks.join_next() => {
+                    intact(done)?;
+                    continue;
+                }
+            };
+            let Some(batch) = received else {
+                has_ended = true;
+                continue;
+            };
+            let outstanding = Outstanding::new(batch.finalizers().clone());
+            batcher.begin(batch.finalizers().clone());
+            intake.take(batch, &mut batcher, &sender.report);
+            batcher.end();
+            sender.store(sender.report.take_rejected(), outstanding).await;
         }
         while let Some(done) = tasks.join_next().await {
             intact(done)?;
@@ -308,188 +275,4 @@ impl<S: Service> Driver<S> {
 
 fn intact(done: Result<(), tokio::task::JoinError>) -> Result<(), ComponentError> {
     done.map_err(|e| ComponentError::new(format!("a request's task ended badly: {e}")))
-}
-
-/// Events that are errored if nobody says what became of them.
-struct Guarded<K, E> {
-    part: Option<Part<K, E>>,
-    finalizers: Finalizers,
-    verdict: Option<Delivery>,
-}
-
-impl<K, E> Guarded<K, E> {
-    fn new(mut part: Part<K, E>) -> Guarded<K, E> {
-        Guarded {
-            finalizers: part.finalizers.take(),
-            part: Some(part),
-            verdict: None,
-        }
-    }
-}
-
-impl<K, E> Drop for Guarded<K, E> {
-    fn drop(&mut self) {
-        self.finalizers.report(self.verdict.unwrap_or(Delivery::Errored));
-    }
-}
-
-/// What became of a part of a request.
-enum Ended {
-    /// All that could be done was done.
-    As(Delivery),
-    /// It must be sent in halves.
-    TooLarge(String),
-}
-
-async fn deliver<S: Service>(shared: Arc<Shared<S>>, mut part: Guarded<S::Key, S::Entry>, permit: Permit) {
-    let Some(Part {
-        key, entries, bytes, ..
-    }) = part.part.take()
-    else {
-        return;
-    };
-    let mut permit = Some(permit);
-    let mut worst = Delivery::Delivered;
-    let mut parts = vec![(entries, bytes)];
-    while let Some((entries, bytes)) = parts.pop() {
-        let count = entries.len();
-        let (ended, mut entries) = send_all(&shared, &key, entries, bytes, &mut permit).await;
-        match ended {
-            Ended::As(delivery) => worst = worst.max(delivery),
-            Ended::TooLarge(_) if entries.len() > 1 => {
-                let second = entries.split_off(entries.len() / 2);
-                let share = bytes * entries.len() / count.max(1);
-                parts.push((second, bytes - share));
-                parts.push((entries, share));
-            }
-            Ended::TooLarge(why) => {
-                worst = Delivery::Rejected;
-                shared.bury(&why, entries.iter()).await;
-                let why = || format!("an event of {bytes} bytes is too large for the receiver and is dropped: {why}");
-                shared.report.dropped(entries.len(), "request_failed", why);
-            }
-        }
-    }
-    if let Some(permit) = permit {
-        permit.end(Outcome::Other);
-    }
-    part.verdict = Some(worst);
-}
-
-/// Makes the request of events where it does not hold up others.
-async fn prepare<S: Service>(
-    shared: &Arc<Shared<S>>,
-    key: &S::Key,
-    entries: Vec<S::Entry>,
-    bytes: usize,
-) -> (Result<S::Request, String>, Vec<S::Entry>) {
-    if bytes < INLINE_BYTES {
-        return (shared.service.prepare(key, &entries), entries);
-    }
-    let (shared, key) = (shared.clone(), key.clone());
-    let work = move || (shared.service.prepare(&key, &entries), entries);
-    match tokio::task::spawn_blocking(work).await {
-        Ok(done) => done,
-        Err(e) => (
-            Err(format!("the thread that makes requests ended badly: {e}")),
-            Vec::new(),
-        ),
-    }
-}
-
-/// Sends events until there is a verdict over them, all of them under the permit.
-async fn send_all<S: Service>(
-    shared: &Arc<Shared<S>>,
-    key: &S::Key,
-    entries: Vec<S::Entry>,
-    mut bytes: usize,
-    permit: &mut Option<Permit>,
-) -> (Ended, Vec<S::Entry>) {
-    let settings = &shared.settings;
-    let report = &shared.report;
-    let mut backoff = Backoff::new(settings.initial_backoff, settings.max_backoff, settings.jitter);
-    let mut attempts_left = settings.retry_attempts;
-    let mut worst = Delivery::Delivered;
-    let all = entries.len();
-    let (mut request, mut entries) = prepare(shared, key, entries, bytes).await;
-    loop {
-        let ready = match &request {
-            Ok(ready) => ready,
-            Err(why) => {
-                shared.bury(why, entries.iter()).await;
-                report.dropped(all.max(entries.len()), "request_build_failed", || {
-                    format!("{all} events can't be made a request and are dropped: {why}")
-                });
-                return (Ended::As(Delivery::Rejected), entries);
-            }
-        };
-        let verdict = match tokio::time::timeout(settings.timeout, shared.service.send(ready)).await {
-            Ok(verdict) => verdict,
-            Err(_) => Verdict::Retry {
-                why: format!("no answer within {} s", settings.timeout.as_secs()),
-                after: None,
-                overloaded: true,
-            },
-        };
-        let sent = shared.service.body_len(ready);
-        let (why, after, overloaded) = match verdict {
-            Verdict::Delivered => {
-                report.sent(entries.len(), bytes, sent);
-                if let Some(permit) = permit.take() {
-                    permit.end(Outcome::Taken);
-                }
-                return (Ended::As(worst), entries);
-            }
-            Verdict::Refused(why) => {
-                let n = entries.len();
-                shared.bury(&why, entries.iter()).await;
-                let why = || format!("the receiver refuses {n} events, they are dropped: {why}");
-                report.dropped(n, "request_failed", why);
-                return (Ended::As(Delivery::Rejected), entries);
-            }
-            Verdict::TooLarge(why) => return (Ended::TooLarge(why), entries),
-            Verdict::Retry { why, after, overloaded } => (why, after, overloaded),
-            Verdict::Partial { again, refused, why } => {
-                let count = entries.len();
-                let taken = count.saturating_sub(again.len() + refused.len());
-                let share = |n: usize| bytes * n / count.max(1);
-                report.sent(taken, share(taken), sent);
-                if !refused.is_empty() {
-                    worst = Delivery::Rejected;
-                    let n = refused.len();
-                    shared.bury(&why, refused.iter().filter_map(|i| entries.get(*i))).await;
-                    let why = || format!("the receiver refuses {n} of {count} events, they are dropped: {why}");
-                    report.dropped(n, "request_failed", why);
-                }
-                if again.is_empty() {
-                    if let Some(permit) = permit.take() {
-                        permit.end(Outcome::Taken);
-                    }
-                    return (Ended::As(worst), entries);
-                }
-                bytes = share(again.len());
-                let mut i = 0..;
-                entries.retain(|_| i.next().is_some_and(|i| again.binary_search(&i).is_ok()));
-                (request, entries) = prepare(shared, key, entries, bytes).await;
-                (why, None, true)
-            }
-        };
-        report.telemetry.error("request_failed", "sending");
-        if attempts_left == 0 {
-            if let (true, Some(permit)) = (overloaded, permit.take()) {
-                permit.end(Outcome::PushedBack);
-            }
-            let n = entries.len();
-            report.dropped(n, "retries_exhausted", || {
-                format!("{n} events are dropped, all retries failed: {why}")
-            });
-            return (Ended::As(worst.max(Delivery::Errored)), entries);
-        }
-        attempts_left -= 1;
-        report.complain("retry", Severity::Warn, || {
-            format!("a request failed and is sent again: {why}")
-        });
-        let delay = backoff.next(rand::random::<f64>);
-        tokio::time::sleep(backoff.at_least(delay, after)).await;
-    }
 }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use qd_logs_codecs::{Encoder, EventRef, RenderError};
 use qd_logs_model::Batch;
 
-use super::driver::Report;
+use super::Report;
 
 /// Where event `i` of a batch lies in the block of all its encoded events.
 pub(crate) struct EncodedEvents {
@@ -18,16 +18,8 @@ impl EncodedEvents {
         let mut out = Vec::with_capacity(batch.size());
         let mut ends = Vec::with_capacity(batch.len());
         let encoded = encoder.serialize_batch(batch, &mut out, |i, end| ends.push((i, end)));
-        if let Some((_, first)) = encoded.failed.first() {
-            let n = encoded.failed.len();
-            if let Batch::Logs(logs) = batch {
-                let event = |(i, _): &(usize, _)| serde_json::to_vec(&logs.value(*i)).unwrap_or_default();
-                let events: Vec<Vec<u8>> = encoded.failed.iter().map(event).collect();
-                report.dead.keep(&first.to_string(), events.iter().map(|e| &**e));
-            }
-            report.refuse(batch.finalizers(), n, "encoder_failed", || {
-                format!("{n} events could not be encoded and are dropped: {first}")
-            });
+        for (i, error) in &encoded.failed {
+            report.reject_in(batch, *i, "encoder_failed", format!("cannot encode it: {error}"));
         }
         EncodedEvents {
             block: Bytes::from(out),
@@ -57,9 +49,12 @@ pub(crate) fn rendered<T>(
     match render(event) {
         Ok(key) => Some(key),
         Err(error) => {
-            report.refuse(batch.finalizers(), 1, "template_failed", || {
-                format!("an event is dropped, a template can't be rendered: {error}")
-            });
+            report.reject_in(
+                batch,
+                i,
+                "template_failed",
+                format!("cannot render a template: {error}"),
+            );
             None
         }
     }

@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     http::{Answer, Auth, Client, Protocol, endpoint, standard},
-    request::{Batcher, Driver, Intake, Service, Verdict, driver::Report, encoded},
+    request::{Batcher, Driver, Intake, Report, Service, Verdict, encoded},
 };
 
 /// How rows are written.
@@ -199,7 +199,9 @@ impl ClickhouseConfig {
         };
         let mut health = base.clone();
         health.set_query(Some("query=SELECT%201"));
+        let is_constant = database.is_static() && self.table.is_static();
         let service = ClickhouseService {
+            constant: is_constant.then(|| Arc::new((database.source().to_owned(), self.table.source().to_owned()))),
             client: client.clone(),
             base,
             query: self.query(),
@@ -268,6 +270,8 @@ impl Intake<ClickhouseService> for ClickhouseIntake {
 }
 
 struct ClickhouseService {
+    /// The table of all rows, if its name is not a template.
+    constant: Option<TableKey>,
     client: Client,
     base: Url,
     query: String,
@@ -310,8 +314,17 @@ impl Service for ClickhouseService {
         })
     }
 
-    fn letter(&self, entry: &Bytes) -> Bytes {
-        entry.clone()
+    fn save(&self, key: &TableKey, entry: &Bytes) -> (Bytes, Option<serde_json::Value>) {
+        (entry.clone(), Some(serde_json::json!(**key)))
+    }
+
+    fn restore(&self, event: Bytes, destination: Option<serde_json::Value>) -> Option<(TableKey, Bytes)> {
+        let stored = || serde_json::from_value(destination?).ok().map(Arc::new);
+        Some((self.constant.clone().or_else(stored)?, event))
+    }
+
+    fn has_many_destinations(&self) -> bool {
+        self.constant.is_none()
     }
 
     fn body_len(&self, request: &Prepared) -> usize {
@@ -323,11 +336,32 @@ impl Service for ClickhouseService {
     }
 }
 
-/// Old servers answer 500 to data that will never fit: codes 53 (type mismatch) and 117 (incorrect data).
+/// The codes of ClickHouse's `ErrorCodes.cpp` that a row's content causes. Many of them come with the status 500.
+const DATA_ERRORS: [u32; 34] = [
+    6, 25, 26, 27, 33, 36, 38, 41, 53, 69, 70, 72, 117, 128, 130, 131, 153, 190, 321, 349, 376, 395, 407, 441, 467,
+    469, 563, 632, 636, 645, 675, 676, 691, 692,
+];
+
+fn exception_code(answer: &Answer) -> Option<u32> {
+    let in_header = answer
+        .headers
+        .get("x-clickhouse-exception-code")
+        .map(HeaderValue::as_bytes);
+    let digits = in_header
+        .or_else(|| answer.body.strip_prefix(b"Code: "))?
+        .split(|c| !c.is_ascii_digit())
+        .next()?;
+    std::str::from_utf8(digits).ok()?.parse().ok()
+}
+
 fn verdict(answer: Result<Answer, String>) -> Verdict {
-    match &answer {
-        Ok(a) if a.status.as_u16() == 500 && (a.body.starts_with(b"Code: 117") || a.body.starts_with(b"Code: 53")) => {
-            Verdict::Refused(a.summary())
+    let Ok(found) = &answer else { return standard(answer) };
+    match exception_code(found) {
+        Some(code) if DATA_ERRORS.contains(&code) => Verdict::Invalid(found.summary()),
+        // An unknown table or database.
+        Some(60 | 81) => Verdict::BadDestination(found.summary()),
+        Some(252) if memchr::memmem::find(&found.body, b"for single INSERT").is_some() => {
+            Verdict::TooLarge(found.summary())
         }
         _ => standard(answer),
     }

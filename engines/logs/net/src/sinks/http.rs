@@ -13,11 +13,12 @@ use qd_logs_config::common::{BatchConfig, RealtimeBySize, RequestConfig, TlsConf
 use qd_logs_model::{Batch, BoxFuture, BuildError, BuiltSink, Context, InputKinds, SinkConfig};
 use reqwest::{Request, Url};
 use serde::Deserialize;
+use serde_json::{Value as Json, json};
 
 use super::{Requests, confined, warn_ignored};
 use crate::{
     http::{Auth, Client, Protocol, RetryStrategy, endpoint},
-    request::{Batcher, Driver, Intake, Service, Verdict, driver::Report, encoded},
+    request::{Batcher, Driver, Intake, Report, Service, Verdict, encoded},
 };
 
 /// The method of a request.
@@ -152,7 +153,14 @@ impl HttpConfig {
         let encoder = || self.encoding.build(self.framing.as_ref(), SinkType::Message, schema);
         let client = Client::new(self.tls.as_ref(), Protocol::Any, cx)?;
         let authorization = self.auth.as_ref().and_then(|a| a.header().ok());
+        let constant = (uri.is_static() && templates.is_empty()).then(|| {
+            Arc::new(HttpKey {
+                uri: uri.source().to_owned(),
+                headers: Vec::new(),
+            })
+        });
         let service = HttpService {
+            constant: constant.clone(),
             client: client.clone(),
             method: self.method.into(),
             fixed,
@@ -167,13 +175,7 @@ impl HttpConfig {
         };
         let intake = HttpIntake {
             encoder: encoder()?,
-            constant: match uri.is_static() && templates.is_empty() {
-                true => Some(Arc::new(HttpKey {
-                    uri: uri.source().to_owned(),
-                    headers: Vec::new(),
-                })),
-                false => None,
-            },
+            constant,
             headers: templates,
             uri,
         };
@@ -253,6 +255,8 @@ impl Intake<HttpService> for HttpIntake {
 }
 
 struct HttpService {
+    /// The key of all requests, if nothing in it is a template.
+    constant: Option<Arc<HttpKey>>,
     client: Client,
     method: Method,
     fixed: Vec<(HeaderName, HeaderValue)>,
@@ -323,8 +327,30 @@ impl Service for HttpService {
         })
     }
 
-    fn letter(&self, entry: &Bytes) -> Bytes {
-        entry.clone()
+    fn save(&self, key: &Arc<HttpKey>, entry: &Bytes) -> (Bytes, Option<Json>) {
+        let headers: Vec<_> = key.headers.iter().map(|(name, value)| (name.as_str(), value)).collect();
+        (
+            entry.clone(),
+            self.constant.is_none().then(|| json!([key.uri, headers])),
+        )
+    }
+
+    fn restore(&self, event: Bytes, destination: Option<Json>) -> Option<(Arc<HttpKey>, Bytes)> {
+        let stored = || {
+            let (uri, headers): (String, Vec<(String, String)>) = serde_json::from_value(destination?).ok()?;
+            let headers = headers
+                .into_iter()
+                .map(|(name, value)| Some((name.parse().ok()?, value)));
+            Some(Arc::new(HttpKey {
+                uri,
+                headers: headers.collect::<Option<_>>()?,
+            }))
+        };
+        Some((self.constant.clone().or_else(stored)?, event))
+    }
+
+    fn has_many_destinations(&self) -> bool {
+        self.constant.is_none()
     }
 
     fn body_len(&self, request: &Prepared) -> usize {

@@ -11,7 +11,9 @@ mod vector;
 use qd_core::Severity;
 use qd_logs_codecs::{EncodingConfig, Template};
 use qd_logs_config::{ConfigError, Node};
-use qd_logs_model::{BoxFuture, BuildError, ComponentError, Context, Entry, Sink, SinkConfig, SinkInput};
+use qd_logs_model::{
+    BoxFuture, BuildError, ComponentError, Context, DeadLetter, Entry, Finalizers, Sink, SinkConfig, SinkInput,
+};
 
 pub(crate) use vector::Version;
 
@@ -73,7 +75,15 @@ struct Requests<S: Service, I> {
 
 impl<S: Service, I: Intake<S> + 'static> Sink for Requests<S, I> {
     fn run(self: Box<Self>, input: SinkInput) -> BoxFuture<'static, Result<(), ComponentError>> {
-        Box::pin(self.driver.run(input, self.intake))
+        Box::pin(self.driver.run(Some(input), self.intake))
+    }
+
+    fn replay(
+        self: Box<Self>,
+        letters: Vec<DeadLetter>,
+        finalizers: Finalizers,
+    ) -> BoxFuture<'static, Result<(), ComponentError>> {
+        Box::pin(self.driver.replay(letters, finalizers, self.intake))
     }
 }
 

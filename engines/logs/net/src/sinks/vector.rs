@@ -17,7 +17,7 @@ use super::Requests;
 use crate::{
     grpc,
     http::{Client, Protocol, endpoint, joined},
-    request::{Batcher, Driver, Intake, Service, Verdict, driver::Report},
+    request::{Batcher, Driver, Intake, Report, Service, Verdict},
     wire::event,
 };
 
@@ -115,7 +115,9 @@ impl VectorConfig {
                     Verdict::Delivered if status.is_none_or(|s| s.status == 0) => {}
                     Verdict::Delivered => return Err("the receiver says it is not serving".to_owned()),
                     Verdict::Refused(why) | Verdict::TooLarge(why) | Verdict::Retry { why, .. } => return Err(why),
-                    Verdict::Partial { why, .. } => return Err(why),
+                    Verdict::Partial { why, .. } | Verdict::Invalid(why) | Verdict::BadDestination(why) => {
+                        return Err(why);
+                    }
                 }
             }
             Ok(())
@@ -197,8 +199,12 @@ impl Service for VectorService {
         grpc::framed(&entries.concat(), self.compression)
     }
 
-    fn letter(&self, entry: &Bytes) -> Bytes {
-        entry.clone()
+    fn save(&self, (): &(), entry: &Bytes) -> (Bytes, Option<serde_json::Value>) {
+        (entry.clone(), None)
+    }
+
+    fn restore(&self, event: Bytes, _destination: Option<serde_json::Value>) -> Option<((), Bytes)> {
+        Some(((), event))
     }
 
     fn body_len(&self, request: &Bytes) -> usize {

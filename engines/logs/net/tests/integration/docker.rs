@@ -135,3 +135,63 @@ async fn lines_of_wanted_containers_come_whole_and_once() {
     ));
     assert!(!asked.lock().iter().any(|p| p.contains("c2")));
 }
+
+#[tokio::test]
+async fn a_container_that_restarts_is_read_on_from_its_last_line() {
+    let folder = tempfile::tempdir().unwrap();
+    let socket = folder.path().join("docker.sock");
+    let listener = tokio::net::UnixListener::bind(&socket).unwrap();
+    let lines = [
+        frame(1, "2001-01-01T00:00:00Z history\n"),
+        frame(1, &format!("{} first run\n", at(1))),
+        frame(1, &format!("{} without a line end", at(2))),
+        frame(1, &format!("{} second run\n", at(3))),
+    ];
+    // The container starts again at once, while the reader of its first run has not finished.
+    let restarted = Arc::new(tokio::sync::Notify::new());
+    let runs = Arc::new(Mutex::new(0));
+    let respond = move |request: http::Request<hyper::body::Incoming>| {
+        let text = |value: serde_json::Value| format!("{value}\n").into_bytes();
+        let answer = match request.uri().path().rsplit('/').next().unwrap() {
+            "events" => {
+                let restarted = restarted.clone();
+                let event = text(json!({"Type": "container", "Action": "start", "Actor": {"ID": "c1"}}));
+                let event = async move {
+                    restarted.notified().await;
+                    Ok(Frame::data(Bytes::from(event)))
+                };
+                StreamBody::new(stream::once(event).chain(stream::pending())).boxed_unsync()
+            }
+            "logs" => {
+                restarted.notify_one();
+                *runs.lock() += 1;
+                body(lines[..if *runs.lock() == 1 { 3 } else { 4 }].to_vec(), false)
+            }
+            _ if request.uri().path().ends_with("containers/json") => body(vec![text(json!([{"Id": "c1"}]))], false),
+            _ => body(vec![text(json!({"Id": "c1", "State": {"Running": false}}))], false),
+        };
+        async { Ok::<_, Infallible>(http::Response::new(answer)) }
+    };
+    tokio::spawn(async move {
+        loop {
+            let stream = TokioIo::new(listener.accept().await.unwrap().0);
+            tokio::spawn(
+                hyper::server::conn::http1::Builder::new().serve_connection(stream, service_fn(respond.clone())),
+            );
+        }
+    });
+    let source = run_source("docker_logs", json!({"docker_host": socket}), false).await;
+    let out = source.out.clone();
+    until(|| out.values().len() >= 3).await;
+    let messages: Vec<_> = source
+        .stop()
+        .await
+        .values()
+        .iter()
+        .map(|v| field(v, "message").unwrap())
+        .collect();
+    assert_eq!(
+        messages,
+        ["first run", "without a line end", "second run"].map(Value::from)
+    );
+}

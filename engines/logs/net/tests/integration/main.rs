@@ -12,6 +12,7 @@ mod arc_scenarios;
 #[path = "../../../tls/tests/certs/mod.rs"]
 mod certs;
 mod common;
+mod delivery;
 mod docker;
 mod sinks;
 mod sources;

@@ -1,6 +1,10 @@
 //! The `auth` table of sinks to AWS.
 
-use std::{fmt, path::PathBuf, sync::Arc};
+use std::{
+    fmt,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use object_store::aws::{AmazonS3Builder, AwsCredential, AwsCredentialProvider};
 use qd_logs_config::Node;
@@ -37,6 +41,11 @@ impl fmt::Debug for AwsAuth {
 #[derive(Clone)]
 pub(super) enum Credentials {
     Fixed(Arc<AwsCredential>),
+    /// A file that is read for each request, since short-lived keys in it are renewed.
+    File {
+        path: PathBuf,
+        profile: String,
+    },
     Provided(AwsCredentialProvider),
 }
 
@@ -48,6 +57,11 @@ impl Credentials {
     pub(super) async fn get(&self) -> Result<Arc<AwsCredential>, String> {
         match self {
             Credentials::Fixed(c) => Ok(c.clone()),
+            Credentials::File { path, profile } => {
+                let (path, profile) = (path.clone(), profile.clone());
+                let read = tokio::task::spawn_blocking(move || read_profile(&path, &profile)).await;
+                read.map_err(|e| e.to_string())?.map(Arc::new).map_err(|e| e.message)
+            }
             Credentials::Provided(p) => p
                 .get_credential()
                 .await
@@ -93,21 +107,22 @@ impl AwsAuth {
                 "`access_key_id` and `secret_access_key` must be set together",
             ));
         }
-        if let Some(path) = &self.credentials_file {
-            let profile = self.profile.as_deref().unwrap_or("default");
-            let text = std::fs::read_to_string(path).map_err(|e| {
-                BuildError::of(
-                    "auth.credentials_file",
-                    format!("`{}` can't be read: {e}", path.display()),
-                )
-            })?;
-            let found = profile_of(&text, profile).ok_or_else(|| {
-                BuildError::of(
-                    "auth.profile",
-                    format!("`{}` has no keys for the profile `{profile}`", path.display()),
-                )
-            })?;
-            return Ok(Credentials::Fixed(Arc::new(found)));
+        let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
+        let profile = self
+            .profile
+            .clone()
+            .or_else(|| variable("AWS_PROFILE"))
+            .unwrap_or_else(|| "default".to_owned());
+        if let Some(path) = self.credentials_file.clone() {
+            return read_profile(&path, &profile).map(|_| Credentials::File { path, profile });
+        }
+        // As in AWS's tools, the shared file comes after keys in the environment, unless a profile is chosen.
+        let shared = variable("AWS_SHARED_CREDENTIALS_FILE").or_else(|| Some(variable("HOME")? + "/.aws/credentials"));
+        if let Some(path) = shared.map(PathBuf::from)
+            && (self.profile.is_some() || variable("AWS_ACCESS_KEY_ID").is_none())
+            && read_profile(&path, &profile).is_ok()
+        {
+            return Ok(Credentials::File { path, profile });
         }
         qd_logs_tls::install_default_provider();
         let store = AmazonS3Builder::from_env()
@@ -117,6 +132,18 @@ impl AwsAuth {
             .map_err(|e| BuildError::of("auth", format!("the environment's credentials can't be used: {e}")))?;
         Ok(Credentials::Provided(store.credentials().clone()))
     }
+}
+
+fn read_profile(path: &Path, profile: &str) -> Result<AwsCredential, BuildError> {
+    let name = path.display();
+    let text = std::fs::read_to_string(path)
+        .map_err(|e| BuildError::of("auth.credentials_file", format!("cannot read `{name}`: {e}")))?;
+    profile_of(&text, profile).ok_or_else(|| {
+        BuildError::of(
+            "auth.profile",
+            format!("`{name}` has no keys for the profile `{profile}`"),
+        )
+    })
 }
 
 /// The keys of a profile in a file as the AWS tools write it.

@@ -7,8 +7,10 @@ mod auth;
 mod options;
 
 use ::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
+use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use chrono::{FixedOffset, Utc, format::StrftimeItems};
+use md5::{Digest, Md5};
 use object_store::{
     aws::{AwsAuthorizer, AwsCredential},
     client::{HttpRequest, HttpRequestBody},
@@ -29,7 +31,7 @@ use uuid::Uuid;
 use super::{Requests, confined, http::compressed, percent, warn_ignored};
 use crate::{
     http::{Answer, Client, Protocol, RetryStrategy, endpoint},
-    request::{Batcher, Driver, Intake, Service, Verdict, driver::Report, encoded},
+    request::{Batcher, Driver, Intake, Report, Service, Verdict, encoded},
 };
 
 use auth::{AwsAuth, Credentials};
@@ -181,7 +183,8 @@ impl S3Config {
         if self.batch_encoding.is_some() {
             return Err(BuildError::of("batch_encoding", "`batch_encoding` is not supported"));
         }
-        let region = self.auth.region().or(self.region.as_deref());
+        // `auth.region` is the region of STS, and only a fallback for the bucket's.
+        let region = self.region.as_deref().or(self.auth.region());
         let region = match (region, &self.endpoint) {
             (Some(r), _) => r.to_owned(),
             (None, Some(_)) => std::env::var("AWS_REGION").unwrap_or_else(|_| "us-east-1".to_owned()),
@@ -236,6 +239,7 @@ impl S3Config {
             compression: self.compression,
             joiner: encoder()?,
             retry: self.retry_strategy.clone(),
+            has_many_kms_keys: intake.kms_key.as_ref().is_some_and(Template::has_fields),
         };
         let probe = service.head_bucket();
         Ok(BuiltSink {
@@ -303,6 +307,7 @@ struct S3Service {
     compression: Compression,
     joiner: Encoder,
     retry: RetryStrategy,
+    has_many_kms_keys: bool,
 }
 
 /// An object to be stored.
@@ -354,25 +359,17 @@ impl S3Service {
             Err(why) => return self.retry.no_answer(why),
         };
         let says = |word: &[u8]| memchr::memmem::find(&answer.body, word).is_some();
-        let transient = answer.headers.contains_key("x-amz-retry-after")
-            || (answer.status.is_client_error()
-                && (says(b"RequestTimeout") || says(b"RequestExpired") || says(b"ThrottlingException")));
         if answer.status == StatusCode::BAD_REQUEST && says(b"EntityTooLarge") {
             return Verdict::TooLarge(answer.summary());
         }
-        let verdict = match &self.retry {
-            RetryStrategy::Custom(codes) if !codes.contains(&answer.status.as_u16()) => {
-                RetryStrategy::Default.verdict(&answer)
-            }
-            retry => retry.verdict(&answer),
-        };
-        match verdict {
-            Verdict::Refused(why) if transient && self.retry != RetryStrategy::None => Verdict::Retry {
-                why,
-                after: None,
-                overloaded: true,
-            },
-            verdict => verdict,
+        // Events choose the object's key and the KMS key. No other error depends on them: S3 also answers 400 to an expired
+        // token, a wrong region and a timeout.
+        if says(b"KeyTooLong") || says(b"InvalidObjectName") || self.has_many_kms_keys && says(b"KMS.") {
+            return Verdict::Refused(answer.summary());
+        }
+        match self.retry {
+            RetryStrategy::None => self.retry.verdict(&answer),
+            _ => RetryStrategy::All.verdict(&answer),
         }
     }
 }
@@ -422,15 +419,19 @@ impl Service for S3Service {
             self.bucket.path(),
             percent(name.trim_start_matches('/'), true)
         ));
-        Ok(Object {
-            url,
-            headers,
-            body: compressed(self.compression, plain)?,
-        })
+        let body = compressed(self.compression, plain)?;
+        // A bucket with Object Lock requires a checksum.
+        let checksum = HeaderValue::try_from(BASE64_STANDARD.encode(Md5::digest(&body))).map_err(|e| e.to_string())?;
+        headers.insert("content-md5", checksum);
+        Ok(Object { url, headers, body })
     }
 
-    fn letter(&self, entry: &Bytes) -> Bytes {
-        entry.clone()
+    fn save(&self, key: &S3Key, entry: &Bytes) -> (Bytes, Option<serde_json::Value>) {
+        (entry.clone(), Some(serde_json::json!(**key)))
+    }
+
+    fn restore(&self, event: Bytes, destination: Option<serde_json::Value>) -> Option<(S3Key, Bytes)> {
+        Some((Arc::new(serde_json::from_value(destination?).ok()?), event))
     }
 
     fn body_len(&self, request: &Object) -> usize {

@@ -13,7 +13,7 @@ use std::borrow::Cow;
 use vrl::path::{OwnedValuePath, parse_value_path};
 
 use super::VersionType;
-use crate::request::driver::Report;
+use crate::request::Report;
 
 /// The longest part of a data stream's name that an event may give, in bytes.
 const MAX_NAME_PART: usize = 255;
@@ -92,13 +92,13 @@ impl Documents {
     ///
     /// # Errors
     /// Why the event can't be sent: a sentence.
-    pub(super) fn encode(&self, mut value: Value, report: &Report) -> Result<Bytes, String> {
-        let index = self.index(&value, report)?;
-        let action = self.action(&value)?;
-        let version = self.version(&value, report);
+    pub(super) fn encode(&self, value: &mut Value, report: &Report) -> Result<Bytes, String> {
+        let index = self.index(value, report)?;
+        let action = self.action(value)?;
+        let version = self.version(value, report);
         if let Mode::DataStream { parts, sync_fields, .. } = &self.mode {
             if *sync_fields {
-                sync(&mut value, parts);
+                sync(value, parts);
             }
             if let Some(path) = &self.schema.timestamp_key {
                 let ours = OwnedValuePath::single_field("@timestamp");
@@ -114,7 +114,7 @@ impl Documents {
             .as_ref()
             .and_then(|key| value.remove(key, false))
             .and_then(|id| id.to_str_lossy().map(Cow::into_owned));
-        self.transformer.apply(&mut value);
+        self.transformer.apply(value);
         let mut about = serde_json::Map::new();
         about.insert("_index".to_owned(), index.into());
         if let Some(t) = &self.doc_type {
@@ -129,7 +129,7 @@ impl Documents {
         }
         let mut out = json!({ action: about }).to_string().into_bytes();
         out.push(b'\n');
-        serde_json::to_writer(&mut out, &value).map_err(|e| e.to_string())?;
+        serde_json::to_writer(&mut out, value).map_err(|e| e.to_string())?;
         out.push(b'\n');
         Ok(out.into())
     }

@@ -34,7 +34,7 @@ use super::{
 };
 use crate::{
     http::{Auth, Client, Protocol, endpoint, joined},
-    request::{Batcher, Driver, Intake, Service, Verdict, driver::Report},
+    request::{Batcher, Driver, Intake, Report, Service, Verdict},
 };
 
 use document::{Documents, Mode};
@@ -151,8 +151,8 @@ pub(super) struct ElasticsearchConfig {
     api_version: ApiVersion,
     #[serde(default)]
     suppress_type_name: bool,
-    #[serde(default)]
-    request_retry_partial: bool,
+    /// Whether documents that failed for a temporary reason are sent again, as by default, or become dead letters.
+    request_retry_partial: Option<bool>,
     id_key: Option<String>,
     pipeline: Option<String>,
     #[serde(default)]
@@ -388,7 +388,7 @@ impl ElasticsearchConfig {
             servers: bulk,
             headers: headers.clone(),
             compression: self.compression,
-            retry_partial: self.request_retry_partial,
+            retry_partial: self.request_retry_partial.unwrap_or(true),
         };
         let healthcheck = async move {
             let mut last = Err("there is no server".to_owned());
@@ -418,6 +418,7 @@ async fn ask_version(client: &Client, url: &Url, headers: &HeaderMap) -> Result<
     #[derive(Deserialize)]
     struct Version {
         number: String,
+        distribution: Option<String>,
     }
     #[derive(Deserialize)]
     struct Root {
@@ -429,6 +430,10 @@ async fn ask_version(client: &Client, url: &Url, headers: &HeaderMap) -> Result<
         .await
         .map_err(|_| "no answer within 10 s".to_owned())??;
     let root: Root = serde_json::from_slice(&answer.body).map_err(|_| answer.summary())?;
+    // OpenSearch counts its versions from 1, and has the interface of Elasticsearch 7.
+    if root.version.distribution.as_deref() == Some("opensearch") {
+        return Ok(7);
+    }
     let major = root.version.number.split('.').next().unwrap_or_default();
     major
         .parse()
@@ -451,16 +456,13 @@ impl SinkConfig for ElasticsearchConfig {
 
 impl Intake<ElasticsearchService> for Documents {
     fn take(&mut self, batch: Batch, batcher: &mut Batcher<(), Bytes>, report: &Report) {
-        let finalizers = batch.finalizers().clone();
-        for value in self.values(batch) {
-            match self.encode(value, report) {
+        for mut value in self.values(batch) {
+            match self.encode(&mut value, report) {
                 Ok(bytes) => {
                     let len = bytes.len();
                     batcher.add(&(), bytes, len);
                 }
-                Err(why) => report.refuse(&finalizers, 1, "template_failed", || {
-                    format!("an event is dropped: {why}")
-                }),
+                Err(why) => report.reject(Some(&value), "template_failed", why),
             }
         }
     }
@@ -497,8 +499,12 @@ impl Service for ElasticsearchService {
         }))
     }
 
-    fn letter(&self, entry: &Bytes) -> Bytes {
-        entry.clone()
+    fn save(&self, (): &(), entry: &Bytes) -> (Bytes, Option<serde_json::Value>) {
+        (entry.clone(), None)
+    }
+
+    fn restore(&self, event: Bytes, _destination: Option<serde_json::Value>) -> Option<((), Bytes)> {
+        Some(((), event))
     }
 
     fn body_len(&self, request: &Arc<Prepared>) -> usize {

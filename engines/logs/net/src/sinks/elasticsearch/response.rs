@@ -1,6 +1,5 @@
 //! What the answer to a bulk request means for each document.
 
-use ::http::StatusCode;
 use serde::Deserialize;
 
 use crate::{
@@ -30,10 +29,9 @@ struct Failure {
     reason: Option<String>,
 }
 
-/// The verdict; with `retry_partial` documents that failed for a moment are sent again, else all that failed are refused.
+/// The verdict; with `retry_partial` documents that failed for overload or permissions are sent again, else all that failed are refused.
 pub(super) fn verdict(answer: Result<Answer, String>, retry_partial: bool) -> Verdict {
     let answer = match answer {
-        Ok(a) if a.status == StatusCode::REQUEST_TIMEOUT => return Verdict::Refused(a.summary()),
         Ok(a) if a.status.is_success() => a,
         other => return standard(other),
     };
@@ -46,7 +44,8 @@ pub(super) fn verdict(answer: Result<Answer, String>, retry_partial: bool) -> Ve
     }
     let bulk: Bulk = match serde_json::from_slice(&answer.body) {
         Ok(bulk) => bulk,
-        Err(e) => return Verdict::Refused(format!("the answer can't be read: {e}")),
+        // The response to a smaller request is not cut off.
+        Err(e) => return Verdict::TooLarge(format!("cannot read the response: {e}")),
     };
     let (mut again, mut refused) = (Vec::new(), Vec::new());
     let mut why = None;
@@ -62,7 +61,7 @@ pub(super) fn verdict(answer: Result<Answer, String>, retry_partial: bool) -> Ve
                 format!("{status} {}: {reason}", e.kind)
             });
         }
-        match retry_partial && (status == 429 || status >= 500) {
+        match retry_partial && matches!(status, 401 | 403 | 408 | 429 | 500..) {
             true => again.push(i),
             false => refused.push(i),
         }
@@ -80,7 +79,7 @@ mod tests {
 
     fn answer(body: &str) -> Result<Answer, String> {
         Ok(Answer {
-            status: StatusCode::OK,
+            status: ::http::StatusCode::OK,
             headers: Default::default(),
             body: body.to_owned().into(),
             trailers: Default::default(),

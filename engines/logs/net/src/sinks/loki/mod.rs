@@ -14,7 +14,7 @@ use qd_core::Severity;
 use qd_logs_codecs::{Compression, Encoder, EncodingConfig, EventRef, RenderError, SinkType, Template};
 use qd_logs_config::common::{BatchConfig, BatchDefaults, Concurrency, RequestConfig, TlsConfig};
 use qd_logs_model::{
-    Batch, BoxFuture, BuildError, BuiltSink, Context, Delivery, EventKind, InputKinds, LogSchema, SinkConfig, Value,
+    Batch, BoxFuture, BuildError, BuiltSink, Context, EventKind, InputKinds, LogSchema, SinkConfig, Value,
     telemetry::Intent,
 };
 use reqwest::{Request, Url};
@@ -27,7 +27,7 @@ use super::{
 };
 use crate::{
     http::{Auth, Client, Protocol, endpoint, joined, standard},
-    request::{Batcher, Driver, Intake, RequestSettings, Service, Verdict, driver::Report},
+    request::{Batcher, Driver, Intake, Report, RequestSettings, Service, Verdict},
 };
 
 use labels::Pairs;
@@ -215,36 +215,34 @@ struct LokiIntake {
 impl Intake<LokiService> for LokiIntake {
     fn take(&mut self, batch: Batch, batcher: &mut Batcher<Tenant, Entry>, report: &Report) {
         let Batch::Logs(mut logs) = batch else { return };
-        let finalizers = logs.finalizers.clone();
-        for event in std::mem::take(logs.to_events()) {
-            match self.entry(event.value, report) {
+        for mut event in std::mem::take(logs.to_events()) {
+            match self.entry(&mut event.value, report) {
                 Ok(Some((tenant, entry))) => {
                     let size = entry.size();
                     batcher.add(&tenant, entry, size);
                 }
                 Ok(None) => {}
-                Err(Lost(delivery, why)) => {
-                    finalizers.report(delivery);
-                    report.dropped(1, "encoder_failed", || format!("an event is dropped: {why}"));
-                }
+                Err(why) => report.reject(
+                    Some(&event.value).filter(|value| !value.is_null()),
+                    "encoder_failed",
+                    why,
+                ),
             }
         }
     }
 }
 
-/// An event that can't be sent.
-struct Lost(Delivery, String);
-
 impl LokiIntake {
-    fn entry(&mut self, mut value: Value, report: &Report) -> Result<Option<(Tenant, Entry)>, Lost> {
-        let lost = |e: RenderError| Lost(Delivery::Rejected, e.to_string());
+    /// Returns the entry of an event, which is null afterwards if it reached the encoder.
+    fn entry(&mut self, value: &mut Value, report: &Report) -> Result<Option<(Tenant, Entry)>, String> {
+        let lost = |e: RenderError| e.to_string();
         let skipped = |e: &RenderError| {
             report.telemetry.error("template_failed", "processing");
             report.complain("template", Severity::Warn, || {
                 format!("a template can't be rendered: {e}")
             });
         };
-        let event = EventRef::Value(&value);
+        let event = EventRef::Value(value);
         let tenant: Tenant = match self.tenant.as_ref().map(|t| t.render(event)) {
             None => None,
             Some(Ok(tenant)) => Some(tenant.into()),
@@ -258,7 +256,7 @@ impl LokiIntake {
         for path in &self.label_fields {
             value.remove(&path.path, false);
         }
-        let metadata = self.metadata.render(EventRef::Value(&value), skipped).map_err(lost)?;
+        let metadata = self.metadata.render(EventRef::Value(value), skipped).map_err(lost)?;
         for path in &self.metadata_fields {
             value.remove(&path.path, false);
         }
@@ -266,7 +264,7 @@ impl LokiIntake {
         let mut time = match timestamp_path.and_then(|p| value.get(p)) {
             Some(Value::Timestamp(t)) => t
                 .timestamp_nanos_opt()
-                .ok_or_else(|| Lost(Delivery::Errored, format!("its time {t} is out of range")))?,
+                .ok_or_else(|| format!("its time {t} is out of range"))?,
             _ => chrono::Utc::now().timestamp_nanos_opt().unwrap_or(i64::MAX),
         };
         if let (true, Some(path)) = (self.remove_timestamp, timestamp_path) {
@@ -274,8 +272,8 @@ impl LokiIntake {
         }
         let mut line = Vec::new();
         self.encoder
-            .serialize_value(value, EventKind::Log, &mut line)
-            .map_err(|e| Lost(Delivery::Rejected, e.to_string()))?;
+            .serialize_value(std::mem::replace(value, Value::Null), EventKind::Log, &mut line)
+            .map_err(|e| e.to_string())?;
         if labels.is_empty() {
             report.telemetry.error("condition_failed", "processing");
             labels.push(("agent".to_owned(), "vector".to_owned()));
@@ -346,8 +344,22 @@ impl Service for LokiService {
         })
     }
 
-    fn letter(&self, entry: &Entry) -> Bytes {
-        entry.line.clone()
+    fn save(&self, tenant: &Tenant, entry: &Entry) -> (Bytes, Option<serde_json::Value>) {
+        let destination = serde_json::json!([tenant.as_deref(), entry.labels, entry.time, entry.metadata]);
+        (entry.line.clone(), Some(destination))
+    }
+
+    fn restore(&self, line: Bytes, destination: Option<serde_json::Value>) -> Option<(Tenant, Entry)> {
+        let (tenant, labels, time, metadata): (Option<String>, _, _, _) = serde_json::from_value(destination?).ok()?;
+        Some((
+            tenant.map(Arc::from),
+            Entry {
+                labels,
+                time,
+                line,
+                metadata,
+            },
+        ))
     }
 
     fn body_len(&self, request: &Prepared) -> usize {

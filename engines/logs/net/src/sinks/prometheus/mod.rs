@@ -19,7 +19,7 @@ use tokio::{sync::watch, time::Instant};
 
 use crate::{
     http::Auth,
-    request::driver::Report,
+    request::Report,
     server::{Body, Server, text},
 };
 use store::Store;

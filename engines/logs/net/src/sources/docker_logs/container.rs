@@ -42,30 +42,34 @@ pub(super) struct Follower {
     shared: Arc<Shared>,
     id: String,
     /// The time of the last line that was read, or from which on lines are wanted.
-    since: Option<DateTime<Utc>>,
+    since: DateTime<Utc>,
     /// What was that when the stream began: lines up to it are not wanted. (Lines of one nanosecond may be many.)
-    resumed: Option<DateTime<Utc>>,
+    resumed: DateTime<Utc>,
     /// Parts of lines by stream: standard output and error.
     parts: [BytesMut; 2],
+    /// The time of the last part.
+    last_part: DateTime<Utc>,
 }
 
 impl Follower {
-    pub(super) fn new(shared: Arc<Shared>, id: String, since: Option<DateTime<Utc>>) -> Follower {
+    pub(super) fn new(shared: Arc<Shared>, id: String, since: DateTime<Utc>) -> Follower {
         Follower {
             shared,
             id,
             since,
             resumed: since,
             parts: Default::default(),
+            last_part: since,
         }
     }
 
-    pub(super) async fn run(mut self) {
+    /// Returns the time of the last line that was read.
+    pub(super) async fn run(mut self) -> DateTime<Utc> {
         loop {
             let about = match self.shared.docker.inspect_container(&self.id, None).await {
                 Ok(found) => found,
                 // It is gone.
-                Err(bollard::errors::Error::DockerResponseServerError { status_code: 404, .. }) => return,
+                Err(bollard::errors::Error::DockerResponseServerError { status_code: 404, .. }) => return self.since,
                 Err(e) => {
                     self.complain(&format!("container {} can't be looked at: {e}", self.id));
                     tokio::time::sleep(self.shared.backoff).await;
@@ -97,9 +101,12 @@ impl Follower {
                 base.insert(path, Value::from("docker_logs"));
             }
             match self.stream(&base).await {
-                Ok(End::Pipeline) => return,
+                Ok(End::Pipeline) => return self.since,
                 // A daemon that restarts ends the stream as well.
-                Ok(End::Stream) if !self.runs().await => return,
+                Ok(End::Stream) if !self.runs().await => {
+                    self.send_unfinished_lines(&base).await;
+                    return self.since;
+                }
                 Ok(End::Stream) => tokio::time::sleep(self.shared.backoff).await,
                 Err(why) => {
                     self.complain(&format!("the logs of container {} broke off: {why}", self.id));
@@ -107,6 +114,17 @@ impl Follower {
                 }
             }
         }
+    }
+
+    /// Sends what a container that has stopped wrote without a line end.
+    async fn send_unfinished_lines(&mut self, base: &Value) {
+        let parts = ["stdout", "stderr"].into_iter().zip(std::mem::take(&mut self.parts));
+        let parts = parts.filter(|(_, text)| !text.is_empty());
+        let events: Vec<_> = parts
+            .map(|(stream, text)| self.event(base, stream, text.freeze(), Some(self.last_part)))
+            .collect();
+        self.since = self.since.max(self.last_part);
+        let _pipeline_may_have_ended = self.shared.entrance.push(batches(events, EventKind::Log, 0)).await;
     }
 
     /// Whether the container runs, as far as the daemon can be asked.
@@ -125,9 +143,7 @@ impl Follower {
 
     /// Reads to the end of the stream.
     async fn stream(&mut self, base: &Value) -> Result<End, String> {
-        let since = self
-            .since
-            .map_or(0, |t| i32::try_from(t.timestamp()).unwrap_or(i32::MAX));
+        let since = i32::try_from(self.since.timestamp()).unwrap_or(i32::MAX);
         let docker = self.shared.docker.clone();
         let options = LogsOptions {
             follow: true,
@@ -179,7 +195,7 @@ impl Follower {
         };
         self.shared.entrance.received(message.len());
         let (time, mut text) = timestamped(message);
-        if time.is_some_and(|time| self.resumed.is_some_and(|since| time <= since)) {
+        if time.is_some_and(|time| time <= self.resumed) {
             return None;
         }
         let whole = text.last() == Some(&b'\n');
@@ -189,6 +205,7 @@ impl Follower {
                 text.truncate(text.len() - 1);
             }
         }
+        self.last_part = time.unwrap_or(self.last_part);
         let slot = usize::from(stream == "stderr");
         let mut partial = !whole;
         if self.shared.merges
@@ -203,18 +220,23 @@ impl Follower {
         }
         if whole {
             // A part has the time of its own; only a whole line moves on.
-            self.since = time.or(self.since);
+            self.since = self.since.max(time.unwrap_or(self.since));
         }
+        let mut event = self.event(base, stream, text, time);
+        if let (true, Some(marker)) = (partial, &self.shared.marker) {
+            event.value.insert(marker, Value::Boolean(true));
+        }
+        Some(event)
+    }
+
+    fn event(&self, base: &Value, stream: &'static str, text: Bytes, time: Option<DateTime<Utc>>) -> LogEvent {
         let mut value = base.clone();
         value.insert(&self.shared.schema.message_key, Value::Bytes(text));
         value.insert(&OwnedValuePath::single_field("stream"), Value::from(stream));
         if let Some(path) = &self.shared.schema.timestamp_key {
             value.insert(path, Value::Timestamp(time.unwrap_or_else(Utc::now)));
         }
-        if let (true, Some(marker)) = (partial, &self.shared.marker) {
-            value.insert(marker, Value::Boolean(true));
-        }
-        Some(LogEvent::new(value))
+        LogEvent::new(value)
     }
 }
 

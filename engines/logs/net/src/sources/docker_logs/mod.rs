@@ -1,21 +1,17 @@
 //! The `docker_logs` source: what containers write, by Docker's API over its unix socket.
 //!
-//! Containers that run at the start are read from then on, those that start later from their beginning. TLS to remote
+//! Lines from before the source started are not read, and a container that restarts is read on from its last line. TLS to remote
 //! daemons and `multiline` are not supported.
 
 mod container;
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use bollard::{
     API_DEFAULT_VERSION, Docker,
     query_parameters::{EventsOptions, ListContainersOptions},
 };
-use chrono::Utc;
+use chrono::{DateTime, Utc};
 use futures::StreamExt;
 use qd_core::Severity;
 use qd_logs_config::Node;
@@ -23,7 +19,7 @@ use qd_logs_model::{
     BoxFuture, BuildError, ComponentError, Context, EventKind, OutputPort, Shutdown, Source, SourceConfig, SourceOut,
 };
 use serde::Deserialize;
-use tokio::task::{AbortHandle, JoinSet};
+use tokio::task::JoinSet;
 use vrl::path::OwnedValuePath;
 
 use super::{Entrance, OptionalPath, legacy_namespace};
@@ -180,66 +176,78 @@ impl Source for DockerLogs {
 impl DockerLogs {
     /// Watches which containers there are, for ever. Dropping it ends all that it started.
     async fn follow(&self, shared: Arc<Shared>) {
-        let mut followed: BTreeMap<String, AbortHandle> = BTreeMap::new();
-        let mut tasks = JoinSet::new();
-        let mut since = Utc::now();
+        let mut containers = Containers {
+            shared: shared.clone(),
+            started: Utc::now(),
+            states: HashMap::new(),
+            tasks: JoinSet::new(),
+        };
+        let mut since = containers.started;
         loop {
             // The daemon repeats events from `since` on, so that no container starts unseen between list and events.
             let mut filters = self.config.filters();
             filters.insert("type".to_owned(), vec!["container".to_owned()]);
-            filters.insert("event".to_owned(), vec!["start".to_owned(), "unpause".to_owned()]);
+            filters.insert(
+                "event".to_owned(),
+                ["start", "unpause", "destroy"].map(str::to_owned).to_vec(),
+            );
             let mut events = Box::pin(self.docker.events(Some(EventsOptions {
                 since: Some(since.timestamp().to_string()),
                 filters: Some(filters),
                 ..EventsOptions::default()
             })));
-            let listed = self
-                .docker
-                .list_containers(Some(ListContainersOptions {
-                    filters: Some(self.config.filters()),
-                    ..ListContainersOptions::default()
-                }))
-                .await;
-            match listed {
-                Ok(containers) => {
-                    for c in containers {
-                        let (Some(id), names) = (c.id, c.names.unwrap_or_default()) else {
-                            continue;
-                        };
-                        if self.config.wants(&id, &names) && self.image_is_wanted(c.image.as_deref()) {
-                            start(&mut tasks, &mut followed, &shared, id, Some(since));
+            let options = ListContainersOptions {
+                filters: Some(self.config.filters()),
+                ..ListContainersOptions::default()
+            };
+            match self.docker.list_containers(Some(options)).await {
+                Ok(listed) => {
+                    for c in listed {
+                        let names = c.names.unwrap_or_default();
+                        if let Some(id) = c.id.filter(|id| self.config.wants(id, &names))
+                            && self.image_is_wanted(c.image.as_deref())
+                        {
+                            containers.start(id);
                         }
                     }
                 }
                 Err(e) => self.complain(&format!("the containers can't be listed: {e}")),
             }
-            while let Some(event) = events.next().await {
-                match event {
-                    Ok(event) => {
-                        since = Utc::now();
-                        let actor = event.actor.unwrap_or_default();
-                        let attributes = actor.attributes.unwrap_or_default();
-                        let names: Vec<String> = attributes.get("name").cloned().into_iter().collect();
-                        let image = attributes.get("image").map(String::as_str);
-                        let Some(id) = actor.id else { continue };
-                        if self.config.wants(&id, &names) && self.image_is_wanted(image) {
-                            start(&mut tasks, &mut followed, &shared, id, None);
-                        }
+            loop {
+                let event = tokio::select! {
+                    event = events.next() => event,
+                    Some(Ok((id, position))) = containers.tasks.join_next() => {
+                        containers.finish(id, position);
+                        continue;
                     }
-                    Err(e) => {
-                        self.complain(&format!("the daemon's events broke off: {e}"));
-                        break;
-                    }
+                };
+                let event = match event {
+                    Some(Ok(event)) => event,
+                    Some(Err(e)) => break self.complain(&format!("the daemon's events broke off: {e}")),
+                    None => break,
+                };
+                since = event
+                    .time
+                    .and_then(|time| DateTime::from_timestamp(time, 0))
+                    .unwrap_or(since);
+                let actor = event.actor.unwrap_or_default();
+                let attributes = actor.attributes.unwrap_or_default();
+                let names: Vec<String> = attributes.get("name").cloned().into_iter().collect();
+                let Some(id) = actor.id else { continue };
+                if event.action.as_deref() == Some("destroy") {
+                    containers.states.remove(&id);
+                } else if self.config.wants(&id, &names)
+                    && self.image_is_wanted(attributes.get("image").map(String::as_str))
+                {
+                    containers.start(id);
                 }
-                while tasks.try_join_next().is_some() {}
-                followed.retain(|_, task| !task.is_finished());
             }
             tokio::time::sleep(shared.backoff).await;
         }
     }
 
     fn image_is_wanted(&self, image: Option<&str>) -> bool {
-        let matches = |wanted: &String| image.is_some_and(|i| i == wanted || i.split(':').next() == Some(wanted));
+        let matches = |wanted: &String| image.is_some_and(|image| is_same_image(image, wanted));
         self.config
             .include_images
             .as_ref()
@@ -252,16 +260,68 @@ impl DockerLogs {
     }
 }
 
-fn start(
-    tasks: &mut JoinSet<()>,
-    followed: &mut BTreeMap<String, AbortHandle>,
-    shared: &Arc<Shared>,
-    id: String,
-    since: Option<chrono::DateTime<Utc>>,
-) {
-    if followed.get(&id).is_some_and(|t| !t.is_finished()) {
-        return;
+/// Whether `wanted` is this image, with or without its digest and its tag. A colon before a slash is a registry's port.
+fn is_same_image(image: &str, wanted: &str) -> bool {
+    let tagged = image.split('@').next().unwrap_or(image);
+    let (name, tag) = tagged
+        .rsplit_once(':')
+        .filter(|(_, tag)| !tag.contains('/'))
+        .unwrap_or((tagged, "latest"));
+    [image, name, &format!("{name}:{tag}")].contains(&wanted)
+}
+
+enum State {
+    /// It is being read. If it started again meanwhile, its reader may have missed that.
+    Followed { has_restarted: bool },
+    /// It was read up to the line with this time.
+    Stopped(DateTime<Utc>),
+}
+
+/// The containers that are or were read.
+struct Containers {
+    shared: Arc<Shared>,
+    started: DateTime<Utc>,
+    states: HashMap<String, State>,
+    tasks: JoinSet<(String, DateTime<Utc>)>,
+}
+
+impl Containers {
+    fn start(&mut self, id: String) {
+        let since = match self.states.get_mut(&id) {
+            Some(State::Followed { has_restarted }) => return *has_restarted = true,
+            Some(State::Stopped(position)) => *position,
+            None => self.started,
+        };
+        self.states.insert(id.clone(), State::Followed { has_restarted: false });
+        let follower = Follower::new(self.shared.clone(), id.clone(), since);
+        self.tasks.spawn(async move { (id, follower.run().await) });
     }
-    let follower = Follower::new(shared.clone(), id.clone(), since);
-    followed.insert(id, tasks.spawn(follower.run()));
+
+    fn finish(&mut self, id: String, position: DateTime<Utc>) {
+        let previous = self
+            .states
+            .get_mut(&id)
+            .map(|state| std::mem::replace(state, State::Stopped(position)));
+        if let Some(State::Followed { has_restarted: true }) = previous {
+            self.start(id);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_image_is_named_with_or_without_its_tag() {
+        for (image, wanted, is_same) in [
+            ("registry.test:5000/shop:1", "registry.test:5000/shop", true),
+            ("registry.test:5000/shop", "registry.test:5000/shop:latest", true),
+            ("shop:1@sha256:ab", "shop:1", true),
+            ("registry.test:5000/shop", "registry.test", false),
+            ("shop:1", "shop:2", false),
+        ] {
+            assert_eq!(is_same_image(image, wanted), is_same, "{image} {wanted}");
+        }
+    }
 }

@@ -1,0 +1,112 @@
+//! The counters and the rate-limited log of a sink.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use parking_lot::Mutex;
+use qd_core::Severity;
+use qd_logs_model::{Batch, Context, Counter, DeadLetter, InternalLog, Telemetry, Value, telemetry::Intent};
+
+/// How often the same complaint is made.
+const COMPLAIN_EVERY: Duration = Duration::from_secs(10);
+
+/// A kind of complaint, when it was made last, and how many were not made since.
+type Complaint = (&'static str, Instant, u64);
+
+/// A sink's counters and its voice. A complaint of one kind is made at most every ten seconds.
+#[derive(Clone)]
+pub(crate) struct Report {
+    events: Counter,
+    event_bytes: Counter,
+    bytes: Counter,
+    pub(crate) telemetry: Telemetry,
+    log: InternalLog,
+    said: Arc<Mutex<Vec<Complaint>>>,
+    /// Events of the current batch that failed before they were encoded.
+    unencoded: Arc<Mutex<Vec<DeadLetter>>>,
+}
+
+impl Report {
+    pub(crate) fn new(cx: &Context) -> Report {
+        Report {
+            events: cx.telemetry.counter("component_sent_events_total"),
+            event_bytes: cx.telemetry.counter("component_sent_event_bytes_total"),
+            bytes: cx.telemetry.counter("component_sent_bytes_total"),
+            telemetry: cx.telemetry.clone(),
+            log: cx.log.clone(),
+            said: Arc::default(),
+            unencoded: Arc::default(),
+        }
+    }
+
+    /// Counts events that arrived, with their size before compression and the bytes sent for them.
+    pub(crate) fn sent(&self, events: usize, event_bytes: usize, bytes: usize) {
+        self.events.add(events as u64);
+        self.event_bytes.add(event_bytes as u64);
+        self.bytes.add(bytes as u64);
+    }
+
+    /// Complains, unless the same kind of complaint was made just now.
+    pub(crate) fn complain(&self, kind: &'static str, severity: Severity, message: impl FnOnce() -> String) {
+        let now = Instant::now();
+        let missed = {
+            let mut said = self.said.lock();
+            match said.iter_mut().find(|s| s.0 == kind) {
+                Some(s) if now.duration_since(s.1) < COMPLAIN_EVERY => {
+                    s.2 += 1;
+                    return;
+                }
+                Some(s) => {
+                    s.1 = now;
+                    std::mem::take(&mut s.2)
+                }
+                None => {
+                    said.push((kind, now, 0));
+                    0
+                }
+            }
+        };
+        let mut text = message();
+        if missed > 0 {
+            text.push_str(&format!(" ({missed} more of these were not logged)"));
+        }
+        self.log.say(severity, text, Vec::new());
+    }
+
+    /// Counts events that are lost, and says why.
+    pub(crate) fn dropped(&self, events: usize, kind: &'static str, why: impl FnOnce() -> String) {
+        if events == 0 {
+            return;
+        }
+        self.telemetry.error(kind, "sending");
+        self.telemetry.discarded(events as u64, Intent::Unintended);
+        self.complain(kind, Severity::Error, why);
+    }
+
+    /// Rejects an event that cannot be encoded. The driver stores it as a dead letter before it takes the next batch.
+    pub(crate) fn reject(&self, event: Option<&Value>, kind: &'static str, reason: String) {
+        self.dropped(1, kind, || format!("an event cannot be sent: {reason}"));
+        self.unencoded.lock().push(DeadLetter {
+            reason,
+            event: event
+                .and_then(|event| serde_json::to_vec(event).ok())
+                .unwrap_or_default(),
+            is_unencoded: true,
+            destination: None,
+        });
+    }
+
+    /// As [`Report::reject`], for event `i` of a batch. A metric is counted, but not stored.
+    pub(crate) fn reject_in(&self, batch: &Batch, i: usize, kind: &'static str, reason: String) {
+        match batch {
+            Batch::Logs(logs) => self.reject(Some(&logs.value(i)), kind, reason),
+            Batch::Metrics(_) => self.reject(None, kind, reason),
+        }
+    }
+
+    pub(super) fn take_rejected(&self) -> Vec<DeadLetter> {
+        std::mem::take(&mut self.unencoded.lock())
+    }
+}

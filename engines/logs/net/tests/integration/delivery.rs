@@ -1,0 +1,267 @@
+//! What sinks do when a receiver rejects requests: waiting, isolating events, dead letters and their replay.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, AtomicUsize, Ordering},
+};
+
+use parking_lot::Mutex;
+use qd_logs_model::{Context, DeadLetters, Delivery, Finalizers, SinkInput};
+use serde_json::{Value, json};
+
+use crate::common::*;
+
+const KINDS: [&str; 5] = ["http", "loki", "elasticsearch", "clickhouse", "aws_s3"];
+
+/// Returns a configuration that sends uncompressed JSON, and retries within 1 s.
+fn config(kind: &str, at: std::net::SocketAddr) -> Value {
+    let (url, encoding) = (format!("http://{at}"), json!({"codec": "json"}));
+    let mut config = match kind {
+        "http" => json!({"uri": url, "encoding": encoding}),
+        "loki" => json!({"endpoint": url, "labels": {"app": "a{{ app }}"}, "encoding": encoding}),
+        "elasticsearch" => json!({"endpoints": [url], "api_version": "v8"}),
+        "clickhouse" => json!({"endpoint": url, "table": "t"}),
+        _ => json!({"endpoint": url, "bucket": "b", "region": "eu-west-1", "encoding": encoding,
+            "auth": {"access_key_id": "a", "secret_access_key": "b"}}),
+    };
+    config["compression"] = json!("none");
+    config["request"] = json!({"retry_max_duration_secs": 1});
+    config
+}
+
+fn numbers(request: &Got) -> Vec<i64> {
+    let text = String::from_utf8_lossy(&request.body);
+    let number = |rest: &str| {
+        rest.split(|c: char| !c.is_ascii_digit())
+            .next()
+            .unwrap()
+            .parse()
+            .unwrap()
+    };
+    text.split("event ").skip(1).map(number).collect()
+}
+
+/// A receiver that stores the events of each request for which `reject` returns nothing.
+async fn receiver(
+    reject: impl Fn(&Got) -> Option<(u16, &'static str)> + Send + Sync + 'static,
+) -> (std::net::SocketAddr, Arc<Mutex<Vec<i64>>>) {
+    let stored = Arc::new(Mutex::new(Vec::new()));
+    let kept = stored.clone();
+    let at = serve(move |request| {
+        let reply = reject(&request).map(|(status, text)| (status, vec![], text.to_owned()));
+        if reply.is_none() {
+            kept.lock().extend(numbers(&request));
+        }
+        Box::pin(async move { reply.unwrap_or_else(ok) })
+    });
+    (at.await, stored)
+}
+
+fn context_in(directory: &std::path::Path) -> Context {
+    let mut cx = context();
+    Arc::make_mut(&mut cx.globals).data_dir = directory.to_owned();
+    cx
+}
+
+async fn replay(kind: &str, config: Value, directory: &std::path::Path) {
+    let cx = context_in(directory);
+    let mut claimed = DeadLetters::of(&cx).claim().unwrap();
+    let built = sink_config(kind, config).build(cx).await.unwrap();
+    built
+        .sink
+        .replay(std::mem::take(&mut claimed.letters), Finalizers::none())
+        .await
+        .unwrap();
+    claimed.remove().unwrap();
+}
+
+#[tokio::test]
+async fn bad_credentials_and_a_bad_address_lose_nothing() {
+    let cases = KINDS
+        .iter()
+        .flat_map(|kind| [301, 401, 403, 404, 408].map(|status| (*kind, status)));
+    let check = |(kind, status)| async move {
+        let is_first = AtomicBool::new(false);
+        let (at, stored) = receiver(move |_| once(&is_first).then_some((status, "no"))).await;
+        let ended = run_sink(kind, config(kind, at), many(10)).await;
+        assert_eq!(
+            (ended.deliveries, stored.lock().len()),
+            (vec![Delivery::Delivered], 10),
+            "{kind} {status}"
+        );
+    };
+    futures::future::join_all(cases.map(check)).await;
+}
+
+#[tokio::test]
+async fn invalid_events_are_isolated_and_can_be_replayed() {
+    let is_invalid = |n: &i64| *n < 40 || n % 97 == 0;
+    for kind in &KINDS[..4] {
+        let is_repaired = Arc::new(AtomicBool::new(false));
+        let repaired = is_repaired.clone();
+        let rejection = if *kind == "clickhouse" {
+            (500, "Code: 691. DB::Exception")
+        } else {
+            (400, "invalid")
+        };
+        let reject = move |request: &Got| {
+            (!repaired.load(Ordering::SeqCst) && numbers(request).iter().any(is_invalid)).then_some(rejection)
+        };
+        let (at, stored) = receiver(reject).await;
+        let ended = run_sink(kind, config(kind, at), many(300)).await;
+        assert_eq!(
+            sorted(stored.lock().clone()),
+            (0..300).filter(|n| !is_invalid(n)).collect::<Vec<_>>(),
+            "{kind}"
+        );
+        replay(kind, config(kind, at), ended.dir.path()).await;
+        assert_eq!(ended.letters().len(), 43, "{kind}");
+        is_repaired.store(true, Ordering::SeqCst);
+        replay(kind, config(kind, at), ended.dir.path()).await;
+        assert_eq!(
+            (sorted(stored.lock().clone()), ended.letters()),
+            ((0..300).collect(), vec![]),
+            "{kind}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_receiver_that_rejects_everything_gets_few_requests() {
+    let requests = Arc::new(AtomicUsize::new(0));
+    let counted = requests.clone();
+    let (at, _) = receiver(move |_| Some((400, "no")).inspect(|_| _ = counted.fetch_add(1, Ordering::SeqCst))).await;
+    let ended = run_sink("http", config("http", at), vec![numbered(0, 5000)]).await;
+    assert_eq!(ended.letters().len(), 5000);
+    assert!(requests.load(Ordering::SeqCst) < 150);
+}
+
+#[tokio::test]
+async fn events_without_a_destination_are_replayed_to_the_right_one() {
+    let exists = Arc::new(AtomicBool::new(false));
+    let created = exists.clone();
+    let reject = move |request: &Got| {
+        assert!(
+            numbers(request)
+                .iter()
+                .all(|n| (n % 2 == 1) == (request.path == "/odd"))
+        );
+        (request.path == "/odd" && !created.load(Ordering::SeqCst)).then_some((404, "no"))
+    };
+    let (at, stored) = receiver(reject).await;
+    let with_field =
+        |name: &str| json!({"uri": format!("http://{at}/{{{{ {name} }}}}"), "encoding": {"codec": "json"}});
+    let ended = run_sink("http", with_field("misspelled"), many(10)).await;
+    assert_eq!(
+        (&ended.deliveries[..], ended.letters().len()),
+        (&[Delivery::Rejected][..], 10)
+    );
+    replay("http", with_field("app"), ended.dir.path()).await;
+    assert_eq!(sorted(stored.lock().clone()), [0, 2, 4, 6, 8]);
+    exists.store(true, Ordering::SeqCst);
+    replay("http", with_field("app"), ended.dir.path()).await;
+    assert_eq!(sorted(stored.lock().clone()), (0..10).collect::<Vec<_>>());
+}
+
+#[tokio::test]
+async fn full_dead_letters_block_until_there_is_room() {
+    let directory = tempfile::tempdir().unwrap();
+    let cx = context_in(directory.path());
+    let (telemetry, dead) = (cx.telemetry.component("it", "sink", "http"), DeadLetters::of(&cx));
+    std::fs::create_dir(dead.directory()).unwrap();
+    for name in ["it.jsonl", "it.1.jsonl"] {
+        std::fs::File::create(dead.directory().join(name))
+            .unwrap()
+            .set_len(32 << 20)
+            .unwrap();
+    }
+    let (at, _) = receiver(|_| Some((400, "no"))).await;
+    let cx = Context {
+        telemetry: telemetry.clone(),
+        ..cx
+    };
+    let built = sink_config("http", config("http", at)).build(cx).await.unwrap();
+    let (input, batches) = tokio::sync::mpsc::channel(1);
+    input.send(numbered(0, 1)).await.unwrap();
+    drop(input);
+    let running = tokio::spawn(built.sink.run(SinkInput::new(Box::new(Channel(batches)))));
+    until(|| {
+        telemetry
+            .troubles()
+            .values()
+            .any(|text| text.contains("qd logs replay"))
+    })
+    .await;
+    assert!(!running.is_finished());
+    std::fs::remove_file(dead.directory().join("it.1.jsonl")).unwrap();
+    running.await.unwrap().unwrap();
+    assert_eq!(
+        (
+            telemetry.troubles().len(),
+            std::fs::read_to_string(dead.directory().join("it.jsonl"))
+                .unwrap()
+                .lines()
+                .count()
+        ),
+        (0, 1)
+    );
+}
+
+#[tokio::test]
+async fn opensearch_gets_no_type_and_busy_documents_again() {
+    let (is_first, requests) = (AtomicBool::new(false), Arc::new(Mutex::new(Vec::new())));
+    let seen = requests.clone();
+    let at = serve(move |request| {
+        let text = if request.method == "GET" {
+            json!({"version": {"distribution": "opensearch", "number": "2.19.0"}})
+        } else {
+            seen.lock().push((
+                numbers(&request),
+                String::from_utf8_lossy(&request.body).contains("\"_type\""),
+            ));
+            json!({"errors": once(&is_first), "items": [{"index": {"status": 201}}, {"index": {"status": 429}}]})
+        };
+        Box::pin(async move { (200, vec![], text.to_string()) })
+    });
+    let ended = run_sink(
+        "elasticsearch",
+        json!({"endpoints": [format!("http://{}", at.await)]}),
+        many(2),
+    )
+    .await;
+    assert!(ended.all_delivered());
+    assert_eq!(*requests.lock(), [(vec![0, 1], false), (vec![1], false)]);
+}
+
+#[tokio::test]
+async fn s3_signs_for_the_bucket_with_renewed_keys_and_a_checksum() {
+    use base64::Engine;
+    use md5::Digest;
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let path = file.path().to_owned();
+    let write_keys = move |id: &str| {
+        std::fs::write(
+            &path,
+            format!("[default]\naws_access_key_id={id}\naws_secret_access_key=s\n"),
+        )
+        .unwrap()
+    };
+    write_keys("OLD");
+    let reject = move |request: &Got| {
+        assert_eq!(
+            request.headers["content-md5"],
+            base64::prelude::BASE64_STANDARD.encode(md5::Md5::digest(&request.body))
+        );
+        let signature = request.headers["authorization"].to_str().unwrap();
+        assert!(signature.contains("/eu-west-1/s3/"), "{signature}");
+        write_keys("NEW");
+        signature
+            .contains("=OLD/")
+            .then_some((400, "<Error><Code>ExpiredToken</Code></Error>"))
+    };
+    let (at, stored) = receiver(reject).await;
+    let mut config = config("aws_s3", at);
+    config["auth"] = json!({"credentials_file": file.path(), "region": "us-east-1"});
+    assert!(run_sink("aws_s3", config, many(3)).await.all_delivered());
+    assert_eq!(*stored.lock(), [0, 1, 2]);
+}

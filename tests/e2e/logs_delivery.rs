@@ -1,0 +1,94 @@
+//! `qd logs replay`, and the mistakes that `qd logs validate` finds before anything is sent.
+
+use std::io::{BufRead, BufReader, Read, Write};
+
+use crate::harness::House;
+
+fn config(source: &str, uri: &str) -> String {
+    let config = serde_json::json!({
+        "data_dir": "data",
+        "sources": {"in": {"type": "stdin"}},
+        "transforms": {"map": {"type": "remap", "inputs": ["in"], "source": source}},
+        "sinks": {"out": {"type": "http", "inputs": ["map"], "uri": uri, "encoding": {"codec": "text"}}},
+    });
+    config.to_string()
+}
+
+#[test]
+fn validate_compiles_vrl_and_names_unexpanded_variables() {
+    let house = House::new();
+    let validate = ["logs", "validate", "--no-environment", "v.json"];
+    house.file("v.json", &config(".a = no_such_function()", "http://127.0.0.1:1/"));
+    assert!(house.fails(&validate, 1).contains("no_such_function"));
+    house.file("v.json", &config(".a = \"$1 $name\"", "http://127.0.0.1:1/"));
+    house.ok(&[&validate[..], &["--deny-warnings"]].concat());
+    house.file("v.json", &config(".", "http://127.0.0.1:1/${TOKEN}"));
+    assert!(
+        house
+            .fails(&[&validate[..], &["--deny-warnings"]].concat(), 1)
+            .contains("`TOKEN` is not expanded")
+    );
+}
+
+#[test]
+fn replay_sends_dead_letters_and_keeps_those_that_are_rejected_again() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let house = House::new();
+    house.file(
+        "v.json",
+        &config(".", &format!("http://{}/", listener.local_addr().unwrap())),
+    );
+    std::thread::spawn(move || {
+        for stream in listener.incoming() {
+            let mut stream = BufReader::new(stream.unwrap());
+            let headers: Vec<String> = (&mut stream)
+                .lines()
+                .map(Result::unwrap)
+                .take_while(|line| !line.is_empty())
+                .collect();
+            let length = headers
+                .iter()
+                .find_map(|line| line.strip_prefix("content-length: "))
+                .unwrap();
+            let mut body = String::new();
+            (&mut stream)
+                .take(length.parse().unwrap())
+                .read_to_string(&mut body)
+                .unwrap();
+            let status = if body.contains("bad") { 400 } else { 200 };
+            write!(
+                stream.get_mut(),
+                "HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: 0\r\n\r\n"
+            )
+            .unwrap();
+        }
+    });
+    let letter = |event| format!("{{\"time\":\"\",\"component\":\"out\",\"reason\":\"401\",\"event\":\"{event}\"}}\n");
+    let path = house.file(
+        "data/dead_letters/out.jsonl",
+        &["one", "bad", "two"].map(letter).concat(),
+    );
+    let first = house.run(&["logs", "replay", "v.json"]);
+    assert_eq!(
+        (first.status.code(), &first.stdout[..]),
+        (Some(1), &b"out: 2 delivered, 1 rejected\n"[..])
+    );
+    std::fs::write(
+        &path,
+        std::fs::read_to_string(&path).unwrap().replace("\"bad\"", "\"good\""),
+    )
+    .unwrap();
+    assert_eq!(
+        house.ok(&["logs", "replay", "v.json"]),
+        "out: 1 delivered, 0 rejected\n"
+    );
+    assert_eq!(
+        house.ok(&["logs", "replay", "v.json", "--sink", "out"]),
+        "out: 0 delivered, 0 rejected\n"
+    );
+    assert!(
+        house
+            .fails(&["logs", "replay", "v.json", "--sink", "in"], 2)
+            .contains("not found")
+    );
+}
