@@ -337,9 +337,9 @@ impl Service for ClickhouseService {
 }
 
 /// The codes of ClickHouse's `ErrorCodes.cpp` that a row's content causes. Many of them come with the status 500.
-const DATA_ERRORS: [u32; 34] = [
+const DATA_ERRORS: [u32; 32] = [
     6, 25, 26, 27, 33, 36, 38, 41, 53, 69, 70, 72, 117, 128, 130, 131, 153, 190, 321, 349, 376, 395, 407, 441, 467,
-    469, 563, 632, 636, 645, 675, 676, 691, 692,
+    469, 563, 632, 645, 675, 676, 691,
 ];
 
 fn exception_code(answer: &Answer) -> Option<u32> {
