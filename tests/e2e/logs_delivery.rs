@@ -2,7 +2,7 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 
-use crate::harness::House;
+use crate::harness::{House, until};
 
 fn config(source: &str, uri: &str) -> String {
     let config = serde_json::json!({
@@ -28,6 +28,59 @@ fn validate_compiles_vrl_and_names_unexpanded_variables() {
             .fails(&[&validate[..], &["--deny-warnings"]].concat(), 1)
             .contains("`TOKEN` is not expanded")
     );
+}
+
+#[test]
+fn validate_names_keys_that_have_no_effect() {
+    let house = House::new();
+    let keys = r#""batch":{"max_event":5},"healthcheck":{"uri":"http://127.0.0.1:2/"},"uri""#;
+    house.file("v.json", &config(".", "http://127.0.0.1:1/").replace("\"uri\"", keys));
+    let said = house.fails(
+        &["logs", "validate", "--no-environment", "--deny-warnings", "v.json"],
+        1,
+    );
+    for expected in [
+        "`batch.max_event` has no effect",
+        "max_events",
+        "`healthcheck.uri` is not supported",
+    ] {
+        assert!(said.contains(expected), "{said}");
+    }
+}
+
+#[test]
+fn a_pipeline_pane_resolves_relative_paths_in_its_directory() {
+    let house = House::new();
+    let config = serde_json::json!({
+        "data_dir": "data",
+        "sources": {
+            "file": {"type": "file", "include": ["./*.log"], "exclude": ["skip.log"]},
+            "exec": {"type": "exec", "mode": "scheduled", "command": ["cat", "note"]},
+        },
+        "transforms": {"map": {"type": "remap", "inputs": ["file", "exec"], "file": "map.vrl"}},
+        "sinks": {"out": {"type": "file", "inputs": ["map"], "path": "out/all", "encoding": {"codec": "text"}}},
+    });
+    let directory = house.path().join("[1] 5%d");
+    std::fs::create_dir_all(directory.join("data")).unwrap();
+    for (name, text) in [
+        ("v.json", config.to_string().as_str()),
+        ("map.vrl", ".message = upcase!(.message)"),
+        ("in.log", "from file\n"),
+        ("skip.log", "skipped\n"),
+        ("note", "from exec\n"),
+    ] {
+        std::fs::write(directory.join(name), text).unwrap();
+    }
+    let layout = format!("layout {{ tab {{ pane kind=\"pipeline\" cwd={directory:?} {{ config \"v.json\"; }} }} }}");
+    house.file("config/quarterdeck/layouts/p.kdl", &layout);
+    let _terminal = house.term(&["--layout", "p"], 100, 30);
+    let mut lines: Vec<String> = until("both events are written", || {
+        let text = std::fs::read_to_string(directory.join("out/all")).ok()?;
+        (text.lines().count() >= 2).then(|| text.lines().map(str::to_owned).collect())
+    });
+    lines.sort();
+    assert_eq!(lines, ["FROM EXEC", "FROM FILE"]);
+    assert!(directory.join("data/file").is_dir());
 }
 
 #[test]

@@ -86,7 +86,7 @@ impl Origin {
         out
     }
 
-    fn plan(&self, options: &LoadOptions) -> Result<Read, Error> {
+    fn plan(&self, options: &LoadOptions, directory: Option<&Path>) -> Result<Read, Error> {
         let loaded = match self {
             Origin::Files(paths) => load(paths, options),
             Origin::Text { name, text, format } => load_text(name, text, *format, options),
@@ -96,7 +96,10 @@ impl Origin {
             Error::Config(vec![ConfigError::new(places.join("\n"))])
         };
         let catalog = full_catalog();
-        let loaded = loaded.map_err(|e| refused(&e.files, &refusals(&e, &catalog)))?;
+        let mut loaded = loaded.map_err(|e| refused(&e.files, &refusals(&e, &catalog)))?;
+        if let Some(directory) = directory {
+            loaded.config.resolve_paths(directory);
+        }
         let plan = Plan::new(&loaded.config, &catalog).map_err(|e| refused(&loaded.files, &e))?;
         let odd = loaded.warnings.iter().chain(&plan.warnings);
         Ok(Read {
@@ -208,10 +211,15 @@ struct Reloading {
 }
 
 impl Reloading {
-    fn begin(config: &EngineConfig, pipeline: &Pipeline, asked: Option<ReplyTo<Reply>>) -> Reloading {
+    fn begin(
+        config: &EngineConfig,
+        directory: Option<PathBuf>,
+        pipeline: &Pipeline,
+        asked: Option<ReplyTo<Reply>>,
+    ) -> Reloading {
         let (config, pipeline) = (config.clone(), pipeline.clone());
         let task = tokio::spawn(async move {
-            match plan(config).await {
+            match plan(config, directory).await {
                 Ok(read) => {
                     let plan = read.plan.clone();
                     let result = pipeline.reload(read.plan).await;
@@ -225,8 +233,8 @@ impl Reloading {
 }
 
 /// Reading compiles programs, which takes its time.
-async fn plan(config: EngineConfig) -> Result<Read, Error> {
-    let work = move || config.origin.plan(&config.load);
+async fn plan(config: EngineConfig, directory: Option<PathBuf>) -> Result<Read, Error> {
+    let work = move || config.origin.plan(&config.load, directory.as_deref());
     match tokio::task::spawn_blocking(work).await {
         Ok(result) => result,
         Err(e) => Err(Error::Config(vec![ConfigError::new(format!(
@@ -287,13 +295,23 @@ impl Engine for LogsEngine {
             .open()
     }
 
-    async fn run(config: EngineConfig, mut cx: Context<Self>) -> Result<(), Error> {
+    async fn run(config: EngineConfig, cx: Context<Self>) -> Result<(), Error> {
+        LogsEngine::run_in(None, config, cx).await
+    }
+}
+
+impl LogsEngine {
+    /// Runs a pipeline whose relative paths start in `directory`, or else in the process's working directory.
+    ///
+    /// # Errors
+    /// If the configuration is invalid or the pipeline fails.
+    pub async fn run_in(directory: Option<PathBuf>, config: EngineConfig, mut cx: Context<Self>) -> Result<(), Error> {
         let mut stamps = config.origin.stamps();
         let Read {
             plan,
             odd: warnings,
             files,
-        } = plan(config.clone()).await?;
+        } = plan(config.clone(), directory.clone()).await?;
         let options = Options {
             shutdown_deadline: config.deadline,
             snapshot_every: PACE,
@@ -380,7 +398,7 @@ impl Engine for LogsEngine {
                     let now = config.origin.stamps();
                     if now != stamps {
                         stamps = now;
-                        reloading = Some(Reloading::begin(&config, &pipeline, None));
+                        reloading = Some(Reloading::begin(&config, directory.clone(), &pipeline, None));
                         view.reloading = true;
                         cx.publish(view.clone());
                     }
@@ -396,7 +414,7 @@ impl Engine for LogsEngine {
                             reply.send(Reply::Reloaded(Err("a reload goes on already".to_owned())));
                         } else {
                             stamps = config.origin.stamps();
-                            reloading = Some(Reloading::begin(&config, &pipeline, Some(reply)));
+                            reloading = Some(Reloading::begin(&config, directory.clone(), &pipeline, Some(reply)));
                             view.reloading = true;
                             cx.publish(view.clone());
                         }

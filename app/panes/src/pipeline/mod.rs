@@ -198,7 +198,9 @@ impl PipelinePane {
             ..Policy::default()
         };
         let scope = qd_os::handover::scope();
-        let run = move |config, cx| qd_os::handover::scoped(scope.clone(), qd_core::Engine::run(config, cx));
+        let directory = spec.cwd.as_deref().map(PathBuf::from);
+        let run =
+            move |config, cx| qd_os::handover::scoped(scope.clone(), LogsEngine::run_in(directory.clone(), config, cx));
         let handle = supervisor
             .start_with::<LogsEngine, _>(source, config, policy, run)
             .map_err(|e| Refused(e.to_string()))?;

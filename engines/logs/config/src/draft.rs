@@ -556,6 +556,7 @@ fn component(
             ),
         }
     }
+    crate::ignored::warn(role, &kind, &node, warnings);
     let graph = option::<GraphOptions>(&mut node, "graph", &mut errors).unwrap_or_default();
     let mut proxy = ProxyConfig::default();
     if matches!(role, Role::Source | Role::Sink) {
@@ -573,10 +574,17 @@ fn component(
             warnings.push(ConfigError::new("`healthcheck_uri` is deprecated; use `healthcheck.uri`").at(old));
             healthcheck.uri.get_or_insert(uri);
         }
+        let mut acknowledgements = option(&mut node, "acknowledgements", &mut errors);
+        // The `opentelemetry` sink has this key under `protocol`.
+        if let NodeValue::Table(entries) = &mut node.value
+            && let Some((_, protocol)) = entries.iter_mut().find(|(key, _)| key.name == "protocol")
+        {
+            acknowledgements = option(protocol, "acknowledgements", &mut errors).or(acknowledgements);
+        }
         SinkOptions {
             buffer,
             healthcheck,
-            acknowledgements: option(&mut node, "acknowledgements", &mut errors).unwrap_or_default(),
+            acknowledgements: acknowledgements.unwrap_or_default(),
         }
     });
     if errors.is_empty() {

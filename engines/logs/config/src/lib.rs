@@ -10,8 +10,10 @@
 
 pub mod common;
 mod draft;
+mod ignored;
 mod interpolate;
 mod load;
+mod paths;
 mod resolve;
 mod schema;
 mod secrets;

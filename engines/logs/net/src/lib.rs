@@ -7,6 +7,7 @@
 
 mod grpc;
 mod http;
+mod prometheus;
 pub mod request;
 mod server;
 mod sinks;

@@ -10,6 +10,7 @@ pub mod demo;
 pub mod exec;
 pub mod fd;
 pub mod file;
+pub mod host_metrics;
 pub mod internal;
 pub mod journald;
 pub mod keys;
@@ -31,6 +32,7 @@ pub fn entries() -> Vec<Entry<dyn SourceConfig>> {
         syslog::entry(),
         journald::entry(),
         demo::entry(),
+        host_metrics::entry(),
         internal::logs(),
         internal::metrics(),
         pane::entry(),

@@ -5,12 +5,13 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use http_body_util::BodyExt;
+use indexmap::IndexMap;
 use qd_logs_config::common::TlsConfig;
 use qd_logs_model::{BuildError, Context, Counter, Histogram, Telemetry};
 use reqwest::{NoProxy, Proxy, Request};
 
 /// Bytes of an answer's body that are kept; the rest is read and let go.
-const MAX_ANSWER: usize = 16 * 1024 * 1024;
+pub(crate) const MAX_ANSWER: usize = 16 * 1024 * 1024;
 /// Bytes of an answer's body that messages quote.
 const QUOTED: usize = 200;
 /// How long a connection may take to be made.
@@ -29,6 +30,8 @@ pub(crate) enum Protocol {
 #[derive(Debug, Clone)]
 pub(crate) struct Client {
     inner: reqwest::Client,
+    /// Added to requests that do not have them.
+    headers: HeaderMap,
     telemetry: Telemetry,
     sent: Counter,
     rtt: Histogram,
@@ -102,17 +105,27 @@ impl Client {
             .map_err(|e| BuildError::of("tls", format!("the HTTP client can't be made: {}", causes(&e))))?;
         Ok(Client {
             inner,
+            headers: HeaderMap::new(),
             sent: cx.telemetry.counter("http_client_requests_sent_total"),
             rtt: cx.telemetry.histogram("http_client_rtt_seconds"),
             telemetry: cx.telemetry.clone(),
         })
     }
 
+    /// Returns a client that adds the headers of `request.headers` to its requests.
+    pub(crate) fn with_headers(mut self, headers: &IndexMap<String, String>) -> Result<Client, BuildError> {
+        self.headers = super::static_headers(headers, None)?;
+        Ok(self)
+    }
+
     /// Sends a request and reads the answer.
     ///
     /// # Errors
     /// What kept it from being sent or answered: a sentence.
-    pub(crate) async fn send(&self, request: Request) -> Result<Answer, String> {
+    pub(crate) async fn send(&self, mut request: Request) -> Result<Answer, String> {
+        for (name, value) in &self.headers {
+            request.headers_mut().entry(name).or_insert_with(|| value.clone());
+        }
         self.sent.add(1);
         let start = Instant::now();
         let answer = self.exchange(request).await;

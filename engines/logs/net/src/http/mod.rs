@@ -5,9 +5,11 @@ mod client;
 mod retry;
 
 pub(crate) use auth::Auth;
-pub(crate) use client::{Answer, Client, Protocol};
+pub(crate) use client::{Answer, Client, MAX_ANSWER, Protocol};
 pub(crate) use retry::{RetryStrategy, standard};
 
+use http::{HeaderMap, HeaderName, HeaderValue, header::AUTHORIZATION};
+use indexmap::IndexMap;
 use qd_logs_model::BuildError;
 use reqwest::Url;
 
@@ -39,4 +41,24 @@ pub(crate) fn joined(url: &Url, path: &str) -> Url {
     let base = url.path().trim_end_matches('/').to_owned();
     url.set_path(&format!("{base}/{}", path.trim_start_matches('/')));
     url
+}
+
+/// Returns the headers of `request.headers`, and that of `auth`.
+pub(crate) fn static_headers(given: &IndexMap<String, String>, auth: Option<&Auth>) -> Result<HeaderMap, BuildError> {
+    let mut headers = HeaderMap::new();
+    for (name, value) in given {
+        let header = HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value).ok());
+        let (name, value) =
+            header.ok_or_else(|| BuildError::of("request.headers", format!("the header `{name}` is invalid")))?;
+        headers.insert(name, value);
+    }
+    if let Some(value) = auth.and_then(|auth| auth.header().ok())
+        && headers.insert(AUTHORIZATION, value).is_some()
+    {
+        return Err(BuildError::of(
+            "request.headers",
+            "the header `Authorization` cannot be set beside `auth`",
+        ));
+    }
+    Ok(headers)
 }

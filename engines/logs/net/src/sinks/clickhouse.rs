@@ -189,7 +189,7 @@ impl ClickhouseConfig {
         };
         let schema = &cx.globals.log_schema;
         let framing = FramingEncoderConfig::NewlineDelimited;
-        let client = Client::new(self.tls.as_ref(), Protocol::Any, cx)?;
+        let client = Client::new(self.tls.as_ref(), Protocol::Any, cx)?.with_headers(&self.request.headers)?;
         let authorization = self.auth.as_ref().and_then(|a| a.header().ok());
         let intake = ClickhouseIntake {
             encoder: encoding.build(Some(&framing), SinkType::Message, schema)?,

@@ -5,7 +5,9 @@ mod clickhouse;
 mod elasticsearch;
 mod http;
 mod loki;
+mod opentelemetry;
 mod prometheus;
+mod protobuf;
 mod vector;
 
 use qd_core::Severity;
@@ -53,6 +55,16 @@ pub(crate) fn entries() -> Vec<Entry<dyn SinkConfig>> {
             name: "loki",
             about: "Sends events to Grafana Loki",
             parse: read::<loki::LokiConfig>,
+        },
+        Entry {
+            name: "opentelemetry",
+            about: "Sends logs, metrics or traces by OTLP over HTTP",
+            parse: opentelemetry::parse,
+        },
+        Entry {
+            name: "prometheus_remote_write",
+            about: "Sends metrics by Prometheus' remote write",
+            parse: read::<prometheus::RemoteWriteConfig>,
         },
         Entry {
             name: "prometheus_exporter",

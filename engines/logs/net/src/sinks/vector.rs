@@ -98,7 +98,7 @@ impl VectorConfig {
             };
             servers.push(endpoint(&text, "address", None)?);
         }
-        let client = Client::new(self.tls.as_ref(), Protocol::Http2, cx)?;
+        let client = Client::new(self.tls.as_ref(), Protocol::Http2, cx)?.with_headers(&self.request.headers)?;
         let service = VectorService {
             client: client.clone(),
             calls: servers.iter().map(|u| joined(u, "/vector.Vector/PushEvents")).collect(),

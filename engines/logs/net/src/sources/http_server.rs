@@ -69,7 +69,7 @@ impl HttpMethod {
 
 /// The `auth` table of a server: a name and a password.
 #[derive(Debug, Clone)]
-struct ServerAuth(Auth);
+pub(super) struct ServerAuth(pub(super) Auth);
 
 impl<'de> Deserialize<'de> for ServerAuth {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {

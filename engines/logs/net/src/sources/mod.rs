@@ -2,7 +2,9 @@
 
 mod docker_logs;
 mod http_server;
-mod opentelemetry;
+pub(crate) mod opentelemetry;
+mod prometheus_remote_write;
+mod prometheus_scrape;
 mod vector;
 
 use std::sync::{Arc, atomic::AtomicBool};
@@ -48,6 +50,16 @@ pub(crate) fn entries() -> Vec<Entry<dyn SourceConfig>> {
             name: "opentelemetry",
             about: "Takes logs, metrics and traces by OTLP",
             parse: read::<opentelemetry::OtlpConfig>,
+        },
+        Entry {
+            name: "prometheus_remote_write",
+            about: "Receives metrics by Prometheus' remote write",
+            parse: read::<prometheus_remote_write::RemoteWriteConfig>,
+        },
+        Entry {
+            name: "prometheus_scrape",
+            about: "Fetches metrics from Prometheus exporters",
+            parse: read::<prometheus_scrape::ScrapeConfig>,
         },
         Entry {
             name: "vector",

@@ -14,6 +14,7 @@ mod certs;
 mod common;
 mod delivery;
 mod docker;
+mod metrics;
 mod sinks;
 mod sources;
 mod tls;

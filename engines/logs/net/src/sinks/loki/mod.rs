@@ -151,7 +151,7 @@ impl LokiConfig {
             order: self.out_of_order_action,
             latest: HashMap::new(),
         };
-        let client = Client::new(self.tls.as_ref(), Protocol::Any, cx)?;
+        let client = Client::new(self.tls.as_ref(), Protocol::Any, cx)?.with_headers(&self.request.headers)?;
         let authorization = self.auth.as_ref().and_then(|a| a.header().ok());
         let health = joined(&base, "/ready");
         let service = LokiService {

@@ -1,5 +1,6 @@
 //! The `prometheus_exporter` sink: metrics shown at `/metrics` when Prometheus asks.
 
+mod remote_write;
 mod render;
 mod store;
 
@@ -22,7 +23,9 @@ use crate::{
     request::Report,
     server::{Body, Server, text},
 };
+pub(super) use remote_write::RemoteWriteConfig;
 use store::Store;
+pub(super) use store::histogram;
 
 /// The configuration, with Vector's keys.
 #[derive(Debug, Clone, Deserialize)]
@@ -50,12 +53,22 @@ fn address() -> SocketAddr {
     SocketAddr::from(([0, 0, 0, 0], 9598))
 }
 
-fn buckets() -> Vec<f64> {
+pub(super) fn buckets() -> Vec<f64> {
     vec![0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0]
 }
 
 fn quantiles() -> Vec<f64> {
     vec![0.5, 0.75, 0.9, 0.95, 0.99]
+}
+
+/// Checks the quantiles, and returns the buckets in order.
+fn checked_buckets(buckets: &[f64], quantiles: &[f64]) -> Result<Vec<f64>, BuildError> {
+    if quantiles.iter().any(|q| !(0.0..=1.0).contains(q)) {
+        return Err(BuildError::of("quantiles", "quantiles lie between 0 and 1"));
+    }
+    let mut buckets = buckets.to_vec();
+    buckets.sort_by(f64::total_cmp);
+    Ok(buckets)
 }
 
 fn flush_period_secs() -> u64 {
@@ -73,12 +86,10 @@ impl SinkConfig for ExporterConfig {
 
     fn build(&self, cx: Context) -> BoxFuture<'_, Result<BuiltSink, BuildError>> {
         Box::pin(async move {
-            if self.quantiles.iter().any(|q| !(0.0..=1.0).contains(q)) {
-                return Err(BuildError::of("quantiles", "quantiles lie between 0 and 1"));
-            }
-            let mut buckets = self.buckets.clone();
-            buckets.sort_by(f64::total_cmp);
-            let store = Store::new(buckets, self.distributions_as_summaries);
+            let store = Store::new(
+                checked_buckets(&self.buckets, &self.quantiles)?,
+                self.distributions_as_summaries,
+            );
             let sink = Exporter {
                 server: Server::bind(self.address, self.tls.as_ref(), &cx).await?,
                 config: self.clone(),

@@ -1,4 +1,4 @@
-//! The page: Prometheus' text format 0.0.4.
+//! Turns series into Prometheus' samples, and into its text format 0.0.4.
 
 use std::fmt::Write;
 
@@ -6,18 +6,27 @@ use indexmap::IndexMap;
 use qd_logs_model::MetricValue;
 
 use super::store::{Current, Series, State, Store, quantiles};
+use crate::prometheus::proto::MetricType;
 
 /// All series, those of one name together.
 pub(super) fn page(store: &Store, default_namespace: Option<&str>, wanted: &[f64]) -> String {
     let mut families: IndexMap<(String, &'static str), String> = IndexMap::new();
     for (series, current) in store.iter() {
-        let name = match series.namespace.as_deref().or(default_namespace) {
-            Some(namespace) => format!("{namespace}_{}", series.name),
-            None => series.name.clone(),
+        let name = name(series, default_namespace);
+        let kind = match metric_type(&current.state) {
+            MetricType::Counter => "counter",
+            MetricType::Histogram => "histogram",
+            MetricType::Summary => "summary",
+            MetricType::Gauge | MetricType::Unknown => "gauge",
         };
-        let rows = families.entry((name.clone(), kind(&current.state))).or_default();
-        // Writing to a string never fails.
-        let _written = write_rows(rows, &name, series, current, wanted);
+        let out = families.entry((name.clone(), kind)).or_default();
+        rows(current, wanted, |suffix, extra, value| {
+            out.extend([name.as_str(), suffix]);
+            write_labels(out, labels(series, extra));
+            out.extend([" ", &number(value)]);
+            out.extend(current.timestamp.map(|time| format!(" {}", time.timestamp_millis())));
+            out.push('\n');
+        });
     }
     let mut page = String::new();
     for ((name, kind), rows) in families {
@@ -26,60 +35,85 @@ pub(super) fn page(store: &Store, default_namespace: Option<&str>, wanted: &[f64
     page
 }
 
-fn kind(state: &State) -> &'static str {
+pub(super) fn name(series: &Series, default_namespace: Option<&str>) -> String {
+    match series.namespace.as_deref().or(default_namespace) {
+        Some(namespace) => format!("{namespace}_{}", series.name),
+        None => series.name.clone(),
+    }
+}
+
+pub(super) fn metric_type(state: &State) -> MetricType {
     match state {
-        State::Sketch(_) => "summary",
+        State::Sketch(_) => MetricType::Summary,
         State::Plain(value) => match value {
-            MetricValue::Counter { .. } => "counter",
-            MetricValue::Gauge { .. } | MetricValue::Set { .. } => "gauge",
-            MetricValue::AggregatedHistogram { .. } | MetricValue::Distribution { .. } => "histogram",
-            MetricValue::AggregatedSummary { .. } => "summary",
+            MetricValue::Counter { .. } => MetricType::Counter,
+            MetricValue::Gauge { .. } | MetricValue::Set { .. } => MetricType::Gauge,
+            MetricValue::AggregatedHistogram { .. } | MetricValue::Distribution { .. } => MetricType::Histogram,
+            MetricValue::AggregatedSummary { .. } => MetricType::Summary,
         },
     }
 }
 
-fn write_rows(out: &mut String, name: &str, series: &Series, current: &Current, wanted: &[f64]) -> std::fmt::Result {
-    let mut row = |suffix: &str, extra: Option<(&str, f64)>, value: f64| -> std::fmt::Result {
-        out.push_str(name);
-        out.push_str(suffix);
-        labels(out, series, extra)?;
-        write!(out, " {}", number(value))?;
-        if let Some(t) = current.timestamp {
-            write!(out, " {}", t.timestamp_millis())?;
-        }
-        out.push('\n');
-        Ok(())
-    };
-    match &current.state {
+/// The label `le` or `quantile` of a sample.
+type Extra = Option<(&'static str, f64)>;
+
+/// Calls `row` with the name's suffix, the extra label and the value of each sample.
+pub(super) fn rows(current: &Current, wanted: &[f64], mut row: impl FnMut(&str, Extra, f64)) {
+    let (sum, count) = match &current.state {
         State::Sketch(sketch) => {
             for q in quantiles(sketch, wanted) {
-                row("", Some(("quantile", q.quantile)), q.value)?;
+                row("", Some(("quantile", q.quantile)), q.value);
             }
-            row("_sum", None, sketch.sum)?;
-            row("_count", None, sketch.count as f64)
+            (sketch.sum, sketch.count)
         }
         State::Plain(value) => match value {
-            MetricValue::Counter { value } | MetricValue::Gauge { value } => row("", None, *value),
-            MetricValue::Set { values } => row("", None, values.len() as f64),
+            MetricValue::Counter { value } | MetricValue::Gauge { value } => return row("", None, *value),
+            MetricValue::Set { values } => return row("", None, values.len() as f64),
             MetricValue::AggregatedHistogram { buckets, count, sum } => {
                 let mut below = 0;
                 for b in buckets.iter().filter(|b| b.upper_limit.is_finite()) {
                     below += b.count;
-                    row("_bucket", Some(("le", b.upper_limit)), below as f64)?;
+                    row("_bucket", Some(("le", b.upper_limit)), below as f64);
                 }
-                row("_bucket", Some(("le", f64::INFINITY)), *count as f64)?;
-                row("_sum", None, *sum)?;
-                row("_count", None, *count as f64)
+                row("_bucket", Some(("le", f64::INFINITY)), *count as f64);
+                (*sum, *count)
             }
             MetricValue::AggregatedSummary { quantiles, count, sum } => {
                 for q in quantiles {
-                    row("", Some(("quantile", q.quantile)), q.value)?;
+                    row("", Some(("quantile", q.quantile)), q.value);
                 }
-                row("_sum", None, *sum)?;
-                row("_count", None, *count as f64)
+                (*sum, *count)
             }
-            MetricValue::Distribution { .. } => Ok(()),
+            MetricValue::Distribution { .. } => return,
         },
+    };
+    row("_sum", None, sum);
+    row("_count", None, count as f64);
+}
+
+/// Returns a sample's labels. Of a tag with several values, the last one counts.
+pub(super) fn labels(series: &Series, extra: Extra) -> impl Iterator<Item = (&str, String)> {
+    let tags = series.tags.iter();
+    tags.filter_map(|(name, values)| Some((name.as_str(), values.iter().rev().flatten().next()?.clone())))
+        .chain(extra.map(|(name, value)| (name, number(value))))
+}
+
+fn write_labels<'a>(out: &mut String, labels: impl Iterator<Item = (&'a str, String)>) {
+    let mut separator = "{";
+    for (name, value) in labels {
+        out.extend([std::mem::replace(&mut separator, ","), name, "=\""]);
+        for c in value.chars() {
+            match c {
+                '\\' => out.push_str("\\\\"),
+                '"' => out.push_str("\\\""),
+                '\n' => out.push_str("\\n"),
+                c => out.push(c),
+            }
+        }
+        out.push('"');
+    }
+    if separator == "," {
+        out.push('}');
     }
 }
 
@@ -90,37 +124,6 @@ fn number(value: f64) -> String {
         f64::NEG_INFINITY => "-Inf".to_owned(),
         v => v.to_string(),
     }
-}
-
-fn labels(out: &mut String, series: &Series, extra: Option<(&str, f64)>) -> std::fmt::Result {
-    let mut first = true;
-    let mut label = |name: &str, value: &str| -> std::fmt::Result {
-        out.push(if std::mem::replace(&mut first, false) { '{' } else { ',' });
-        write!(out, "{name}=\"")?;
-        for c in value.chars() {
-            match c {
-                '\\' => out.push_str("\\\\"),
-                '"' => out.push_str("\\\""),
-                '\n' => out.push_str("\\n"),
-                c => out.push(c),
-            }
-        }
-        out.push('"');
-        Ok(())
-    };
-    for (name, values) in &series.tags {
-        // Prometheus has one value a label: the last.
-        if let Some(value) = values.iter().rev().flatten().next() {
-            label(name, value)?;
-        }
-    }
-    if let Some((name, value)) = extra {
-        label(name, &number(value))?;
-    }
-    if !first {
-        out.push('}');
-    }
-    Ok(())
 }
 
 #[cfg(test)]

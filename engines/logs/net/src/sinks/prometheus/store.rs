@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use chrono::{DateTime, Utc};
-use indexmap::IndexMap;
+use indexmap::{IndexMap, map::Entry};
 use qd_logs_model::{Bucket, Metric, MetricKind, MetricValue, Quantile, Sample, TagValue};
 use tokio::time::Instant;
 
@@ -38,7 +38,7 @@ pub(super) enum State {
 }
 
 /// A series' value, with the time it is of and when it came.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Current {
     pub(super) state: State,
     pub(super) timestamp: Option<DateTime<Utc>>,
@@ -133,12 +133,27 @@ impl Store {
 
     /// Adds a metric; false if there are too many series for it.
     pub(super) fn add(&mut self, metric: Metric, now: Instant) -> bool {
+        let kind = metric.kind;
+        let (series, current) = self.convert(metric, now);
+        self.update(series, current, kind).is_some()
+    }
+
+    /// Returns the absolute value of a metric, or `None` if there are too many series. Only increments are stored.
+    pub(super) fn absolute(&mut self, metric: Metric, now: Instant) -> Option<(Series, Current)> {
+        let kind = metric.kind;
+        let (series, mut current) = self.convert(metric, now);
+        if kind == MetricKind::Incremental {
+            current = self.update(series.clone(), current, kind)?.clone();
+        }
+        Some((series, current))
+    }
+
+    fn convert(&self, metric: Metric, now: Instant) -> (Series, Current) {
         let Metric {
             name,
             namespace,
             tags,
             timestamp,
-            kind,
             value,
             ..
         } = metric;
@@ -149,7 +164,7 @@ impl Store {
                     samples.iter().for_each(|s| sketch.add(s));
                     State::Sketch(sketch)
                 }
-                false => State::Plain(self.histogram(&samples)),
+                false => State::Plain(histogram(&self.buckets, &samples)),
             },
             value => State::Plain(value),
         };
@@ -159,46 +174,50 @@ impl Store {
             tags: tags.into_iter().map(|(name, value)| (name, values(value))).collect(),
             shape: shape(&state),
         };
-        if let Some(current) = self.series.get_mut(&series) {
-            current.state = match kind {
-                MetricKind::Absolute => state,
-                MetricKind::Incremental => sum(&current.state, state),
-            };
-            current.timestamp = timestamp;
-            current.seen = now;
-            return true;
-        }
-        if self.series.len() >= MAX_SERIES {
-            return false;
-        }
-        let current = Current {
-            state,
-            timestamp,
-            seen: now,
-        };
-        self.series.insert(series, current);
-        true
+        (
+            series,
+            Current {
+                state,
+                timestamp,
+                seen: now,
+            },
+        )
     }
 
-    fn histogram(&self, samples: &[Sample]) -> MetricValue {
-        let mut buckets: Vec<Bucket> = self
-            .buckets
-            .iter()
-            .map(|l| Bucket {
-                upper_limit: *l,
-                count: 0,
-            })
-            .collect();
-        let (mut count, mut sum) = (0, 0.0);
-        for s in samples {
-            if let Some(bucket) = buckets.iter_mut().find(|b| s.value <= b.upper_limit) {
-                bucket.count += u64::from(s.rate);
+    fn update(&mut self, series: Series, mut new: Current, kind: MetricKind) -> Option<&Current> {
+        let is_full = self.series.len() >= MAX_SERIES;
+        match self.series.entry(series) {
+            Entry::Occupied(entry) => {
+                let current = entry.into_mut();
+                if kind == MetricKind::Incremental {
+                    new.state = sum(&current.state, new.state);
+                }
+                *current = new;
+                Some(current)
             }
-            count += u64::from(s.rate);
-            sum += s.value * f64::from(s.rate);
+            Entry::Vacant(entry) => (!is_full).then(|| &*entry.insert(new)),
         }
-        MetricValue::AggregatedHistogram { buckets, count, sum }
     }
+}
+
+/// Counts samples in buckets with these limits, which must rise.
+pub(crate) fn histogram(limits: &[f64], samples: &[Sample]) -> MetricValue {
+    let mut buckets: Vec<Bucket> = limits
+        .iter()
+        .map(|l| Bucket {
+            upper_limit: *l,
+            count: 0,
+        })
+        .collect();
+    let (mut count, mut sum) = (0, 0.0);
+    for s in samples {
+        if let Some(bucket) = buckets.iter_mut().find(|b| s.value <= b.upper_limit) {
+            bucket.count += u64::from(s.rate);
+        }
+        count += u64::from(s.rate);
+        sum += s.value * f64::from(s.rate);
+    }
+    MetricValue::AggregatedHistogram { buckets, count, sum }
 }
 
 fn values(tag: TagValue) -> Vec<Option<String>> {

@@ -3,7 +3,7 @@
 //!
 //! Vector answers JSON with an error; here it is taken.
 
-mod json;
+pub(crate) mod json;
 mod logs;
 mod metrics;
 mod traces;

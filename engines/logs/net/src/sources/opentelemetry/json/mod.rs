@@ -32,7 +32,7 @@ type Read<T> = Result<T, Bad>;
 ///
 /// # Errors
 /// Text that is no JSON, and values that the place cannot have; the sentence names the place.
-pub(super) fn logs(body: &[u8]) -> Result<ExportLogsServiceRequest, String> {
+pub(crate) fn logs(body: &[u8]) -> Result<ExportLogsServiceRequest, String> {
     read::message(body, |f| {
         Ok(ExportLogsServiceRequest {
             resource_logs: f.list("resourceLogs", resource_logs)?,
@@ -44,7 +44,7 @@ pub(super) fn logs(body: &[u8]) -> Result<ExportLogsServiceRequest, String> {
 ///
 /// # Errors
 /// As [`logs`].
-pub(super) fn metrics(body: &[u8]) -> Result<ExportMetricsServiceRequest, String> {
+pub(crate) fn metrics(body: &[u8]) -> Result<ExportMetricsServiceRequest, String> {
     read::message(body, |f| {
         Ok(ExportMetricsServiceRequest {
             resource_metrics: f.list("resourceMetrics", resource_metrics)?,
@@ -56,7 +56,7 @@ pub(super) fn metrics(body: &[u8]) -> Result<ExportMetricsServiceRequest, String
 ///
 /// # Errors
 /// As [`logs`].
-pub(super) fn traces(body: &[u8]) -> Result<ExportTraceServiceRequest, String> {
+pub(crate) fn traces(body: &[u8]) -> Result<ExportTraceServiceRequest, String> {
     read::message(body, |f| {
         Ok(ExportTraceServiceRequest {
             resource_spans: f.list("resourceSpans", resource_spans)?,

@@ -1,0 +1,63 @@
+//! The collector `process`.
+
+use std::{collections::HashMap, path::Path};
+
+use super::{
+    config::Filter,
+    readings::{Outcome, Readings, column, page_bytes, read_text, seconds},
+};
+
+/// The previous scrape, against which CPU usage is measured.
+#[derive(Default)]
+pub(super) struct CpuUsage {
+    uptime: f64,
+    /// Seconds of CPU by process id and start time.
+    spent: HashMap<(String, u64), f64>,
+}
+
+pub(super) fn read(procfs: &Path, names: &Filter, previous: &mut CpuUsage, out: &mut Readings) -> Outcome {
+    let uptime = column(&read_text(&procfs.join("uptime"))?, 0).unwrap_or_default();
+    let entries = std::fs::read_dir(procfs).map_err(|error| format!("cannot read {}: {error}", procfs.display()))?;
+    let pids = entries
+        .flatten()
+        .filter_map(|entry| entry.file_name().into_string().ok());
+    let mut spent = HashMap::new();
+    for pid in pids.filter(|name| name.parse::<u32>().is_ok()) {
+        // The process may have ended meanwhile.
+        let Ok(stat) = read_text(&procfs.join(&pid).join("stat")) else {
+            continue;
+        };
+        let parts = stat.split_once('(').and_then(|(_, rest)| rest.rsplit_once(')'));
+        let Some((name, rest)) = parts.filter(|(name, _)| names.selects(name)) else {
+            continue;
+        };
+        // Numbered as in proc_pid_stat(5).
+        let field = |number: usize| column(rest, number - 3);
+        let (Some(user), Some(system), Some(start)) = (field(14), field(15), field(22)) else {
+            continue;
+        };
+        let (cpu, age, key) = (
+            seconds(user + system),
+            (uptime - seconds(start)).max(0.0),
+            (pid.clone(), start as u64),
+        );
+        let (used, elapsed) = previous
+            .spent
+            .get(&key)
+            .map_or((cpu, age), |before| (cpu - before, uptime - previous.uptime));
+        spent.insert(key, cpu);
+        let command = read_text(&procfs.join(&pid).join("cmdline")).unwrap_or_default();
+        let command = command.trim_end_matches('\0').replace('\0', " ");
+        let tags = [("pid", pid.as_str()), ("name", name), ("command", &command)];
+        out.gauge(
+            "process_cpu_usage",
+            Some(if elapsed > 0.0 { 100.0 * used / elapsed } else { 0.0 }),
+            &tags,
+        );
+        out.gauge("process_memory_usage", field(24).map(page_bytes), &tags);
+        out.gauge("process_memory_virtual_usage", field(23), &tags);
+        out.counter("process_runtime", Some(age.floor()), &tags);
+    }
+    *previous = CpuUsage { uptime, spent };
+    Ok(())
+}

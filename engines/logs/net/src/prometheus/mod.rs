@@ -1,0 +1,5 @@
+//! Prometheus' formats, which sources and sinks share.
+
+pub(crate) mod group;
+pub(crate) mod proto;
+pub(crate) mod text;

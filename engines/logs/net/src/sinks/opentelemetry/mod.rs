@@ -1,0 +1,211 @@
+//! The `opentelemetry` sink: OTLP over HTTP. With another codec than `otlp` it is the `http` sink, as in Vector.
+
+mod events;
+mod metrics;
+
+use bytes::Bytes;
+use chrono::Utc;
+use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceResponse;
+use prost::Message;
+use qd_logs_codecs::Compression;
+use qd_logs_config::{
+    ConfigError, Node,
+    common::{BatchConfig, RealtimeByEvents, RequestConfig, TlsConfig},
+    decode,
+};
+use qd_logs_model::{Batch, BoxFuture, BuildError, BuiltSink, Context, InputKinds, LogSchema, SinkConfig};
+use serde::Deserialize;
+
+use super::{Requests, http::HttpConfig, protobuf::ProtobufService};
+use crate::{
+    http::{Answer, Auth, Client, Protocol, RetryStrategy, endpoint, static_headers},
+    request::{Batcher, Driver, Intake, Report},
+};
+
+/// Reads the configuration.
+pub(super) fn parse(node: &Node) -> Result<Box<dyn SinkConfig>, ConfigError> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Outer {
+        protocol: Node,
+    }
+    let mut protocol = decode::<Outer>(node)?.protocol;
+    match protocol.take("type") {
+        Some((_, kind)) if kind.as_str() == Some("http") => {}
+        other => {
+            let span = other.map_or(protocol.span, |(_, kind)| kind.span);
+            return Err(ConfigError::new("`type` must be `http`").at(span).within("protocol"));
+        }
+    }
+    let codec = protocol
+        .get("encoding")
+        .and_then(|encoding| encoding.get("codec")?.as_str());
+    let inner = if codec == Some("otlp") {
+        super::read::<OtlpConfig>(&protocol)
+    } else {
+        super::read::<HttpConfig>(&protocol)
+    };
+    Ok(Box::new(ProtocolConfig(
+        inner.map_err(|error| error.within("protocol"))?,
+    )))
+}
+
+/// The configuration under the key `protocol`.
+#[derive(Debug)]
+struct ProtocolConfig(Box<dyn SinkConfig>);
+
+impl SinkConfig for ProtocolConfig {
+    fn input(&self) -> InputKinds {
+        self.0.input()
+    }
+
+    fn build(&self, cx: Context) -> BoxFuture<'_, Result<BuiltSink, BuildError>> {
+        Box::pin(async move {
+            self.0.build(cx).await.map_err(|mut error| {
+                error.path.insert(0, "protocol".to_owned());
+                error
+            })
+        })
+    }
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Post {
+    Post,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct OtlpEncoding {
+    #[serde(rename = "codec")]
+    _codec: String,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct OtlpConfig {
+    uri: String,
+    #[serde(rename = "method")]
+    _method: Option<Post>,
+    #[serde(rename = "encoding")]
+    _encoding: OtlpEncoding,
+    auth: Option<Auth>,
+    #[serde(default)]
+    compression: Compression,
+    #[serde(default)]
+    batch: BatchConfig<RealtimeByEvents>,
+    #[serde(default)]
+    request: RequestConfig,
+    tls: Option<TlsConfig>,
+    #[serde(default)]
+    retry_strategy: RetryStrategy,
+}
+
+/// The kind of a request. The three messages have the same outline, so a receiver could misread one as another.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Signal {
+    Logs,
+    Metrics,
+    Traces,
+}
+
+impl Signal {
+    const ALL: [Signal; 3] = [Signal::Logs, Signal::Metrics, Signal::Traces];
+
+    fn path(self) -> &'static str {
+        match self {
+            Signal::Logs => "/v1/logs",
+            Signal::Metrics => "/v1/metrics",
+            Signal::Traces => "/v1/traces",
+        }
+    }
+}
+
+impl SinkConfig for OtlpConfig {
+    fn input(&self) -> InputKinds {
+        InputKinds::ALL
+    }
+
+    fn build(&self, cx: Context) -> BoxFuture<'_, Result<BuiltSink, BuildError>> {
+        Box::pin(async move {
+            if self.uri.contains("{{") {
+                return Err(BuildError::of(
+                    "uri",
+                    "`uri` cannot be a template with the codec `otlp`",
+                ));
+            }
+            let url = endpoint(&self.uri, "uri", self.auth.as_ref())?;
+            let encoder = OtlpEncoder {
+                signal: Signal::ALL
+                    .into_iter()
+                    .find(|signal| url.path().ends_with(signal.path())),
+                schema: cx.globals.log_schema.clone(),
+                started: Utc::now(),
+            };
+            let report = Report::new(&cx);
+            let service = ProtobufService {
+                client: Client::new(self.tls.as_ref(), Protocol::Any, &cx)?,
+                url,
+                headers: static_headers(&self.request.headers, self.auth.as_ref())?,
+                compression: self.compression,
+                retry: self.retry_strategy.clone(),
+                on_success: Some(Box::new(move |answer| count_rejected(answer, &report))),
+            };
+            Ok(BuiltSink {
+                healthcheck: service.healthcheck(None),
+                sink: Box::new(Requests {
+                    driver: Driver::new(service, (&self.request).into(), self.batch.settings(), &cx),
+                    intake: encoder,
+                }),
+            })
+        })
+    }
+}
+
+/// A partial success does not say which records were rejected, and OTLP forbids sending the request again.
+fn count_rejected(answer: &Answer, report: &Report) {
+    // The responses of all signals have the same fields.
+    let response = ExportLogsServiceResponse::decode(answer.body.clone());
+    if let Some(partial) = response.ok().and_then(|response| response.partial_success) {
+        let count = usize::try_from(partial.rejected_log_records).unwrap_or_default();
+        report.dropped(count, "request_failed", || {
+            format!(
+                "the receiver dropped {count} records: {}",
+                partial.error_message.escape_debug()
+            )
+        });
+    }
+}
+
+struct OtlpEncoder {
+    /// The signal that the address is for. If its path does not tell, that of the first event.
+    signal: Option<Signal>,
+    schema: LogSchema,
+    started: chrono::DateTime<Utc>,
+}
+
+impl Intake<ProtobufService> for OtlpEncoder {
+    fn take(&mut self, batch: Batch, batcher: &mut Batcher<Option<String>, Bytes>, report: &Report) {
+        for i in 0..batch.len() {
+            let encoded = match &batch {
+                Batch::Logs(logs) => events::encode(logs.value(i), logs.kind, &self.schema),
+                Batch::Metrics(batch) => metrics::encode(&batch.metrics[i], self.started).map(|m| (Signal::Metrics, m)),
+            };
+            let checked = encoded.and_then(|(signal, message)| {
+                if *self.signal.get_or_insert(signal) == signal {
+                    Ok(message)
+                } else {
+                    Err(format!("it needs a sink whose `uri` ends in {}", signal.path()))
+                }
+            });
+            match checked {
+                Ok(message) => {
+                    let len = message.len();
+                    batcher.add(&None, message.into(), len);
+                }
+                Err(reason) => report.reject_in(&batch, i, "encoder_failed", reason),
+            }
+        }
+    }
+}

@@ -1,0 +1,203 @@
+//! The `prometheus_remote_write` source: receives what Prometheus and its relatives write.
+
+use std::{net::SocketAddr, sync::Arc};
+
+use ::http::{Method, Request, Response, StatusCode, header};
+use chrono::Utc;
+use hyper::body::Incoming;
+use prost::Message;
+use qd_core::Severity;
+use qd_logs_config::common::{Acknowledgements, TlsConfig};
+use qd_logs_model::{
+    BoxFuture, BuildError, ComponentError, Context, Delivery, EventKind, OutputPort, Resource, Shutdown, Source,
+    SourceConfig, SourceOut, telemetry::Intent,
+};
+use serde::Deserialize;
+
+use super::{Entrance, http_server::ServerAuth, vector::metric_batches};
+use crate::{
+    prometheus::{
+        group::{Row, Samples},
+        proto::{NAME_LABEL, WriteRequest},
+    },
+    request::Report,
+    server::{
+        Body, Server,
+        body::{self, Unreadable},
+        text,
+    },
+};
+
+/// What to do when a request declares two types for one family.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum ConflictStrategy {
+    Ignore,
+    #[default]
+    Reject,
+}
+
+/// The configuration, with Vector's keys.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct RemoteWriteConfig {
+    address: SocketAddr,
+    path: Option<String>,
+    tls: Option<TlsConfig>,
+    auth: Option<ServerAuth>,
+    #[serde(default)]
+    metadata_conflict_strategy: ConflictStrategy,
+    #[serde(default)]
+    acknowledgements: Acknowledgements,
+    #[serde(default)]
+    skip_nan_values: bool,
+}
+
+impl SourceConfig for RemoteWriteConfig {
+    fn outputs(&self) -> Vec<OutputPort> {
+        vec![OutputPort::default_of(EventKind::Metric)]
+    }
+
+    fn resources(&self) -> Vec<Resource> {
+        vec![Resource::Tcp(self.address.to_string())]
+    }
+
+    fn build(&self, cx: Context) -> BoxFuture<'_, Result<Box<dyn Source>, BuildError>> {
+        Box::pin(async move {
+            Ok(Box::new(RemoteWrite {
+                server: Server::bind(self.address, self.tls.as_ref(), &cx).await?,
+                config: self.clone(),
+                cx,
+            }) as Box<dyn Source>)
+        })
+    }
+}
+
+struct RemoteWrite {
+    server: Server,
+    config: RemoteWriteConfig,
+    cx: Context,
+}
+
+impl Source for RemoteWrite {
+    fn run(self: Box<Self>, out: SourceOut, shutdown: Shutdown) -> BoxFuture<'static, Result<(), ComponentError>> {
+        Box::pin(async move {
+            let receiver = Arc::new(Receiver {
+                entrance: Entrance::new(out, &self.cx, self.config.acknowledgements.is_enabled()),
+                report: Report::new(&self.cx),
+                config: self.config,
+            });
+            let handler = move |request: Request<Incoming>, _peer| -> BoxFuture<'static, Response<Body>> {
+                let receiver = receiver.clone();
+                Box::pin(async move {
+                    let Err(Unreadable(status, reason)) = receiver.receive(request).await else {
+                        return text(StatusCode::OK, "");
+                    };
+                    let report = &receiver.report;
+                    report.telemetry.error("request_failed", "receiving");
+                    report.complain("request", Severity::Warn, || format!("a request is refused: {reason}"));
+                    text(status, reason)
+                })
+            };
+            self.server.serve(Arc::new(handler), shutdown).await;
+            Ok(())
+        })
+    }
+}
+
+struct Receiver {
+    config: RemoteWriteConfig,
+    entrance: Entrance,
+    report: Report,
+}
+
+impl Receiver {
+    async fn receive(&self, request: Request<Incoming>) -> Result<(), Unreadable> {
+        let refuse = |status, reason: &str| Err(Unreadable(status, reason.to_owned()));
+        let (parts, incoming) = request.into_parts();
+        let path = self.config.path.as_deref().unwrap_or("/");
+        if parts.uri.path().trim_end_matches('/') != path.trim_end_matches('/') {
+            return refuse(StatusCode::NOT_FOUND, &format!("the path must be {path}"));
+        }
+        if parts.method != Method::POST {
+            return refuse(StatusCode::METHOD_NOT_ALLOWED, "the method must be POST");
+        }
+        if self
+            .config
+            .auth
+            .as_ref()
+            .is_some_and(|auth| !auth.0.admits(&parts.headers))
+        {
+            return refuse(StatusCode::UNAUTHORIZED, "invalid user name or password");
+        }
+        // Version 2 has other field numbers, and would be read as an empty request.
+        let content_type = parts
+            .headers
+            .get(header::CONTENT_TYPE)
+            .and_then(|value| value.to_str().ok());
+        if content_type.is_some_and(|value| value.contains("proto=") && !value.contains("prometheus.WriteRequest")) {
+            return refuse(StatusCode::UNSUPPORTED_MEDIA_TYPE, "only remote write 1.0 is supported");
+        }
+        let bytes = body::read(incoming).await?;
+        self.entrance.received(bytes.len());
+        let bytes = if parts.headers.contains_key(header::CONTENT_ENCODING) {
+            body::decoded(&parts.headers, bytes)?
+        } else {
+            body::decompress("snappy", bytes.clone()).unwrap_or(bytes)
+        };
+        let request = WriteRequest::decode(bytes).map_err(|error| error.to_string());
+        let samples = request.and_then(|request| self.samples(request));
+        let samples = samples.map_err(|reason| Unreadable(StatusCode::BAD_REQUEST, reason))?;
+        match self
+            .entrance
+            .push(metric_batches(samples.into_metrics(Utc::now()), 0))
+            .await
+        {
+            Ok(Delivery::Delivered) => Ok(()),
+            Ok(Delivery::Rejected) => refuse(StatusCode::BAD_REQUEST, "a sink rejected the samples"),
+            Ok(Delivery::Errored) | Err(_) => refuse(StatusCode::SERVICE_UNAVAILABLE, "the samples were not delivered"),
+        }
+    }
+
+    fn samples(&self, request: WriteRequest) -> Result<Samples, String> {
+        let mut samples = Samples::default();
+        for metadata in request.metadata {
+            let declared = metadata.metric_type();
+            let first = *samples.types.entry(metadata.family.clone()).or_insert(declared);
+            if first != declared && self.config.metadata_conflict_strategy == ConflictStrategy::Reject {
+                return Err(format!("`{}` has two types", metadata.family.escape_debug()));
+            }
+        }
+        for series in request.timeseries {
+            let mut labels: Vec<_> = series
+                .labels
+                .into_iter()
+                .map(|label| (label.name, label.value))
+                .collect();
+            let index = labels.iter().position(|(name, _)| name == NAME_LABEL);
+            let name = labels.remove(index.ok_or("a series has no name")?).1;
+            if !series.histograms.is_empty() {
+                self.report
+                    .telemetry
+                    .discarded(series.histograms.len() as u64, Intent::Unintended);
+                self.report.complain("native", Severity::Error, || {
+                    format!(
+                        "native histograms are not supported: `{}` is dropped",
+                        name.escape_debug()
+                    )
+                });
+            }
+            let wanted = series
+                .samples
+                .iter()
+                .filter(|sample| !(self.config.skip_nan_values && sample.value.is_nan()));
+            samples.rows.extend(wanted.map(|sample| Row {
+                name: name.clone(),
+                labels: labels.clone(),
+                value: sample.value,
+                timestamp: Some(sample.timestamp),
+            }));
+        }
+        Ok(samples)
+    }
+}
