@@ -43,6 +43,7 @@ SUITES = [
     Suite("proxy-autobahn", None, f"{REAL}/proxy_autobahn.py"),
     Suite("proxy-chromium", None, f"{REAL}/proxy_chromium.py"),
     Suite("log-senders", "tests/real/senders.sh logger nginx", "tests/real/senders.sh"),
+    Suite("prometheus", f"{REAL}/prometheus.py", programs=("prometheus",)),
     Suite("vm-linux", f"{REAL}/vm_boot.py", f"{REAL}/vm_linux.py", needs_root=True, needs_guest=True),
     Suite("vm-faults", None, f"{REAL}/vm_faults.py", needs_root=True, needs_guest=True),
     Suite("vm-upgrade", None, f"{REAL}/upgrade.py", needs_root=True, needs_guest=True),
