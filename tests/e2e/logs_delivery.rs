@@ -60,7 +60,7 @@ fn a_pipeline_pane_resolves_relative_paths_in_its_directory() {
         "transforms": {"map": {"type": "remap", "inputs": ["file", "exec"], "file": "map.vrl"}},
         "sinks": {"out": {"type": "file", "inputs": ["map"], "path": "out/all", "encoding": {"codec": "text"}}},
     });
-    let directory = house.path().join("[1] 5%d");
+    let directory = house.path().join("[1] web");
     std::fs::create_dir_all(directory.join("data")).unwrap();
     for (name, text) in [
         ("v.json", config.to_string().as_str()),

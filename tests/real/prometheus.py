@@ -32,7 +32,7 @@ def query(expression):
 
 
 def expect(expression, value):
-    until(f"{expression} is {value}", lambda: query(expression) == [value], 60)
+    assert until(lambda: query(expression) == [value], 60), f"{expression} is {query(expression)}, not {value}"
     print(f"ok   {expression} = {value}")
 
 

@@ -98,7 +98,10 @@ impl Origin {
         let catalog = full_catalog();
         let mut loaded = loaded.map_err(|e| refused(&e.files, &refusals(&e, &catalog)))?;
         if let Some(directory) = directory {
-            loaded.config.resolve_paths(directory);
+            loaded
+                .config
+                .resolve_paths(directory)
+                .map_err(|e| refused(&loaded.files, &[e]))?;
         }
         let plan = Plan::new(&loaded.config, &catalog).map_err(|e| refused(&loaded.files, &e))?;
         let odd = loaded.warnings.iter().chain(&plan.warnings);

@@ -2,14 +2,14 @@
 
 use std::path::Path;
 
-use crate::{Config, Key, Node, NodeValue, Role};
+use crate::{Config, ConfigError, Key, Node, NodeValue, Role};
 
 /// How a path is read, which decides how the directory is quoted in it.
 #[derive(Clone, Copy)]
 enum Syntax {
     Plain,
     Glob,
-    Strftime,
+    Template,
 }
 
 /// Keys that hold a path wherever they are.
@@ -42,7 +42,7 @@ const FREE_TABLES: &[&str] = &[
 fn syntax(role: Role, kind: &str, key: &str) -> Option<Syntax> {
     match (role, kind, key) {
         (Role::Source, "file", "include" | "exclude") => Some(Syntax::Glob),
-        (Role::Sink, "file", "path") => Some(Syntax::Strftime),
+        (Role::Sink, "file", "path") => Some(Syntax::Template),
         (Role::Transform, "remap", "file" | "files")
         | (_, "socket" | "syslog" | "sqlite", "path")
         | (Role::EnrichmentTable, _, "path") => Some(Syntax::Plain),
@@ -52,7 +52,10 @@ fn syntax(role: Role, kind: &str, key: &str) -> Option<Syntax> {
 
 impl Config {
     /// Makes relative paths start in `directory`, and runs the commands of `exec` sources there.
-    pub fn resolve_paths(&mut self, directory: &Path) {
+    ///
+    /// # Errors
+    /// If the directory's name would be read as a part of a template.
+    pub fn resolve_paths(&mut self, directory: &Path) -> Result<(), ConfigError> {
         self.globals.data_dir = directory.join(&self.globals.data_dir);
         let directory = directory.to_string_lossy();
         let directory = directory.trim_end_matches('/');
@@ -64,7 +67,7 @@ impl Config {
         ];
         for component in tables.into_iter().flat_map(|table| table.values_mut()) {
             let (role, kind) = (component.role, component.kind.as_str());
-            visit(&mut component.node, directory, &|key| syntax(role, kind, key));
+            visit(&mut component.node, directory, &|key| syntax(role, kind, key))?;
             if (role, kind) == (Role::Source, "exec")
                 && component.node.get("working_directory").is_none()
                 && let NodeValue::Table(entries) = &mut component.node.value
@@ -76,36 +79,42 @@ impl Config {
                 entries.push((key, Node::new(NodeValue::String(format!("{directory}/")))));
             }
         }
+        Ok(())
     }
 }
 
-fn visit(node: &mut Node, directory: &str, syntax_of: &dyn Fn(&str) -> Option<Syntax>) {
+fn visit(node: &mut Node, directory: &str, syntax_of: &dyn Fn(&str) -> Option<Syntax>) -> Result<(), ConfigError> {
     let NodeValue::Table(entries) = &mut node.value else {
-        return;
+        return Ok(());
     };
-    for (key, value) in entries {
-        match syntax_of(&key.name) {
+    entries
+        .iter_mut()
+        .try_for_each(|(key, value)| match syntax_of(&key.name) {
             Some(syntax) => resolve(value, directory, syntax),
-            None if FREE_TABLES.contains(&key.name.as_str()) => {}
+            None if FREE_TABLES.contains(&key.name.as_str()) => Ok(()),
             None => visit(value, directory, syntax_of),
-        }
-    }
+        })
 }
 
-fn resolve(node: &mut Node, directory: &str, syntax: Syntax) {
+fn resolve(node: &mut Node, directory: &str, syntax: Syntax) -> Result<(), ConfigError> {
     match &mut node.value {
-        NodeValue::Array(items) => items.iter_mut().for_each(|item| resolve(item, directory, syntax)),
+        NodeValue::Array(items) => items.iter_mut().try_for_each(|item| resolve(item, directory, syntax)),
         // A certificate may be given in place of its path, and a field may supply the whole path.
         NodeValue::String(path)
             if !path.starts_with('/') && !path.starts_with("{{") && !path.contains("-----BEGIN") =>
         {
             let prefix = match syntax {
-                Syntax::Plain => directory.to_owned(),
+                Syntax::Template if directory.contains('%') || directory.contains("{{") => {
+                    let message =
+                        format!("this path cannot be relative, because `{directory}` would be read as a template");
+                    return Err(ConfigError::new(message).at(node.span));
+                }
+                Syntax::Plain | Syntax::Template => directory.to_owned(),
                 Syntax::Glob => glob::Pattern::escape(directory),
-                Syntax::Strftime => directory.replace('%', "%%"),
             };
             *path = format!("{prefix}/{}", path.trim_start_matches("./"));
+            Ok(())
         }
-        _ => {}
+        _ => Ok(()),
     }
 }

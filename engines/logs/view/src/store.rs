@@ -252,6 +252,9 @@ fn pour(
 ) -> Option<String> {
     let mut reader = match decode::open(input, encoding) {
         Ok(reader) => reader,
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
+            return Some("it is truncated, and nothing of it can be read".to_owned());
+        }
         Err(error) => return Some(format!("cannot read it: {error}")),
     };
     let mut buf = vec![0; 256 << 10];

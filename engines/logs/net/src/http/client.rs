@@ -123,7 +123,10 @@ impl Client {
     /// # Errors
     /// What kept it from being sent or answered: a sentence.
     pub(crate) async fn send(&self, mut request: Request) -> Result<Answer, String> {
-        for (name, value) in &self.headers {
+        // Only reqwest's builder turns the credentials of an address into a header.
+        let mut address = self.inner.get(request.url().clone()).build().map_err(|e| causes(&e))?;
+        std::mem::swap(request.url_mut(), address.url_mut());
+        for (name, value) in self.headers.iter().chain(address.headers()) {
             request.headers_mut().entry(name).or_insert_with(|| value.clone());
         }
         self.sent.add(1);

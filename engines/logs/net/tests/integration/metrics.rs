@@ -269,15 +269,16 @@ async fn records_that_an_otlp_receiver_drops_are_counted() {
 }
 
 #[tokio::test]
-async fn configured_headers_are_sent_by_every_sink() {
+async fn configured_headers_and_the_credentials_of_an_address_are_sent_by_every_sink() {
     let seen = Arc::new(Mutex::new(Vec::new()));
     let kept = seen.clone();
     let at = serve(move |got| {
-        kept.lock().push(got.headers.get("x-team").cloned());
+        kept.lock()
+            .push(["x-team", "authorization"].map(|name| got.headers.get(name).cloned()));
         Box::pin(async { (200, vec![("grpc-status", "0".to_owned())], String::new()) })
     })
     .await;
-    let (url, request) = (format!("http://{at}"), json!({"headers": {"X-Team": "ops"}}));
+    let (url, request) = (format!("http://u:p%40@{at}"), json!({"headers": {"X-Team": "ops"}}));
     let encoding = json!({"codec": "json"});
     for (kind, config) in [
         (
@@ -298,7 +299,7 @@ async fn configured_headers_are_sent_by_every_sink() {
         run_sink(kind, config, many(1)).await;
         assert_eq!(
             std::mem::take(&mut *seen.lock()),
-            [Some(http::HeaderValue::from_static("ops"))],
+            [["ops", "Basic dTpwQA=="].map(|value| Some(http::HeaderValue::from_static(value)))],
             "{kind}"
         );
     }

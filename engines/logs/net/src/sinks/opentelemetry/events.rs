@@ -90,7 +90,9 @@ impl Fields {
     }
 
     fn text(&mut self, name: &str) -> String {
-        self.take(name, |value| Some(value.as_str()?.into_owned()))
+        self.take(name, |value| {
+            Some(String::from_utf8_lossy(value.as_bytes()?).into_owned())
+        })
     }
 
     fn number<T: Default + TryFrom<i64>>(&mut self, name: &str) -> T {
@@ -137,7 +139,13 @@ impl Fields {
 }
 
 fn time(value: &Value) -> Option<u64> {
-    let parsed = || Some(DateTime::parse_from_rfc3339(&value.as_str()?).ok()?.to_utc());
+    let parsed = || {
+        Some(
+            DateTime::parse_from_rfc3339(std::str::from_utf8(value.as_bytes()?).ok()?)
+                .ok()?
+                .to_utc(),
+        )
+    };
     value.as_timestamp().copied().or_else(parsed).map(nanoseconds)
 }
 
