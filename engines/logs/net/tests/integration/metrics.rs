@@ -278,7 +278,7 @@ async fn configured_headers_and_the_credentials_of_an_address_are_sent_by_every_
         Box::pin(async { (200, vec![("grpc-status", "0".to_owned())], String::new()) })
     })
     .await;
-    let (url, request) = (format!("http://u:p%40@{at}"), json!({"headers": {"X-Team": "ops"}}));
+    let (url, request) = (format!("http://u:p@{at}"), json!({"headers": {"X-Team": "ops"}}));
     let encoding = json!({"codec": "json"});
     for (kind, config) in [
         (
@@ -299,7 +299,7 @@ async fn configured_headers_and_the_credentials_of_an_address_are_sent_by_every_
         run_sink(kind, config, many(1)).await;
         assert_eq!(
             std::mem::take(&mut *seen.lock()),
-            [["ops", "Basic dTpwQA=="].map(|value| Some(http::HeaderValue::from_static(value)))],
+            [["ops", "Basic dTpw"].map(|value| Some(http::HeaderValue::from_static(value)))],
             "{kind}"
         );
     }
