@@ -8,6 +8,11 @@ use qd_logs_model::{Bucket, Metric, MetricKind, MetricValue, Quantile, TagValue}
 
 use super::proto::MetricType;
 
+/// The memory that one page or request may take. A request names labels once for all their samples, so its size is no bound.
+const MAX_BYTES: usize = 256 << 20;
+const ROW_OVERHEAD: usize = 768;
+const LABEL_OVERHEAD: usize = 64;
+
 /// One value of one series.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Row {
@@ -21,7 +26,9 @@ pub(crate) struct Row {
 /// The samples of a page or a request, and the declared types of their families.
 #[derive(Debug, Default)]
 pub(crate) struct Samples {
-    pub(crate) rows: Vec<Row>,
+    pub(super) rows: Vec<Row>,
+    /// An estimate of the memory that the rows will take as metrics.
+    bytes: usize,
     pub(crate) types: HashMap<String, MetricType>,
 }
 
@@ -43,6 +50,23 @@ struct GroupKey {
 }
 
 impl Samples {
+    /// Adds a row, unless that would exceed the limit on memory.
+    pub(crate) fn push(&mut self, row: Row) -> Result<(), String> {
+        let labels = row
+            .labels
+            .iter()
+            .map(|(name, value)| LABEL_OVERHEAD + name.len() + value.len());
+        self.bytes += ROW_OVERHEAD + row.name.len() + labels.sum::<usize>();
+        if self.bytes > MAX_BYTES {
+            return Err(format!(
+                "the samples would take more than {} MiB of memory",
+                MAX_BYTES >> 20
+            ));
+        }
+        self.rows.push(row);
+        Ok(())
+    }
+
     /// Returns the metrics. The rows of an incomplete histogram or summary, and rows without a type, become gauges.
     pub(crate) fn into_metrics(mut self, now: DateTime<Utc>) -> Vec<Metric> {
         let metric = |name, labels: Vec<(String, String)>, timestamp: Option<i64>, value| Metric {

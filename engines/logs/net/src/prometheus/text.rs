@@ -25,7 +25,7 @@ pub(crate) fn parse(page: &str) -> Result<Samples, String> {
             }
         } else if !line.is_empty() {
             let row = row(line, time_scale).map_err(|problem| format!("line {}: {problem}", index + 1))?;
-            samples.rows.push(row);
+            samples.push(row)?;
         }
     }
     Ok(samples)
@@ -133,6 +133,12 @@ mod tests {
         assert_eq!(one("{\"my metric\",\"a.b\"=\"c\"} 1").name, "my metric");
         assert_eq!(one("a 1 # {id=\"x\"} 2 3").timestamp, None);
         assert_eq!(one("a 1 1700000000.5\n# EOF\n").timestamp, Some(1_700_000_000_500));
+    }
+
+    #[test]
+    fn the_number_of_samples_is_bounded() {
+        assert_eq!(parse(&"a 1\n".repeat(300_000)).unwrap().rows.len(), 300_000);
+        assert!(parse(&"a 1\n".repeat(400_000)).unwrap_err().contains("256 MiB"));
     }
 
     #[test]

@@ -28,6 +28,9 @@ use crate::{
     },
 };
 
+/// The size of a decompressed request.
+const MAX_MESSAGE_BYTES: usize = 8 << 20;
+
 /// What to do when a request declares two types for one family.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -145,6 +148,12 @@ impl Receiver {
         } else {
             body::decompress("snappy", bytes.clone()).unwrap_or(bytes)
         };
+        if bytes.len() > MAX_MESSAGE_BYTES {
+            return refuse(
+                StatusCode::PAYLOAD_TOO_LARGE,
+                &format!("the request exceeds {MAX_MESSAGE_BYTES} bytes"),
+            );
+        }
         let request = WriteRequest::decode(bytes).map_err(|error| error.to_string());
         let samples = request.and_then(|request| self.samples(request));
         let samples = samples.map_err(|reason| Unreadable(StatusCode::BAD_REQUEST, reason))?;
@@ -191,12 +200,14 @@ impl Receiver {
                 .samples
                 .iter()
                 .filter(|sample| !(self.config.skip_nan_values && sample.value.is_nan()));
-            samples.rows.extend(wanted.map(|sample| Row {
-                name: name.clone(),
-                labels: labels.clone(),
-                value: sample.value,
-                timestamp: Some(sample.timestamp),
-            }));
+            for sample in wanted {
+                samples.push(Row {
+                    name: name.clone(),
+                    labels: labels.clone(),
+                    value: sample.value,
+                    timestamp: Some(sample.timestamp),
+                })?;
+            }
         }
         Ok(samples)
     }

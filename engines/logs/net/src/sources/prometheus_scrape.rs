@@ -131,11 +131,12 @@ impl Scraper {
         if !answer.status.is_success() {
             return Err(answer.status.to_string());
         }
-        if answer.body.len() >= MAX_ANSWER {
+        entrance.received(answer.body.len());
+        let transferred = answer.body.len();
+        let page = body::decoded(&answer.headers, answer.body).map_err(|error| error.1)?;
+        if transferred.max(page.len()) >= MAX_ANSWER {
             return Err(format!("the page exceeds the limit of {MAX_ANSWER} bytes"));
         }
-        entrance.received(answer.body.len());
-        let page = body::decoded(&answer.headers, answer.body).map_err(|error| error.1)?;
         let mut metrics = text::parse(&String::from_utf8_lossy(&page))?.into_metrics(Utc::now());
         for metric in &mut metrics {
             for (tag, value) in &target.tags {

@@ -176,6 +176,28 @@ async fn remote_write_carries_every_type_and_totals_of_increments() {
     assert!(totals[0].timestamp < totals[1].timestamp);
 }
 
+#[tokio::test]
+async fn a_remote_write_that_would_fill_memory_is_refused() {
+    let field = |tag: u32, content: &[u8]| {
+        let mut out = Vec::new();
+        prost::encoding::bytes::encode(tag, &content.to_vec(), &mut out);
+        out
+    };
+    let label = field(1, &[field(1, b"__name__"), field(2, &[b'a'; 100_000])].concat());
+    let repeated = field(1, &[label, field(2, b"").repeat(10_000)].concat());
+    let source = run_source("prometheus_remote_write", json!({"address": "127.0.0.1:0"}), false).await;
+    let client = client_builder().build().unwrap();
+    for (body, status, reason) in [(repeated, 400, "256 MiB"), (vec![0; (8 << 20) + 1], 413, "exceeds")] {
+        let request = client
+            .post(format!("http://{}/", source.addresses[0]))
+            .header("content-encoding", "identity");
+        let response = request.body(body).send().await.unwrap();
+        assert_eq!(response.status(), status);
+        assert!(response.text().await.unwrap().contains(reason));
+    }
+    assert_eq!(source.stop().await.metrics(), []);
+}
+
 fn otlp(uri: String) -> serde_json::Value {
     json!({"protocol": {"type": "http", "uri": uri, "encoding": {"codec": "otlp"}, "compression": "gzip"}})
 }

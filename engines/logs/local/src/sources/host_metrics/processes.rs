@@ -7,6 +7,9 @@ use super::{
     readings::{Outcome, Readings, column, page_bytes, read_text, seconds},
 };
 
+/// A command line can have megabytes, and is copied into each of a process's metrics.
+const MAX_COMMAND_BYTES: usize = 4096;
+
 /// The previous scrape, against which CPU usage is measured.
 #[derive(Default)]
 pub(super) struct CpuUsage {
@@ -47,7 +50,9 @@ pub(super) fn read(procfs: &Path, names: &Filter, previous: &mut CpuUsage, out: 
             .map_or((cpu, age), |before| (cpu - before, uptime - previous.uptime));
         spent.insert(key, cpu);
         let command = read_text(&procfs.join(&pid).join("cmdline")).unwrap_or_default();
-        let command = command.trim_end_matches('\0').replace('\0', " ");
+        let command = command[..command.floor_char_boundary(MAX_COMMAND_BYTES)]
+            .trim_end_matches('\0')
+            .replace('\0', " ");
         let tags = [("pid", pid.as_str()), ("name", name), ("command", &command)];
         out.gauge(
             "process_cpu_usage",

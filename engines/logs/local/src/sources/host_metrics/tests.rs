@@ -132,3 +132,14 @@ fn the_first_version_of_cgroups_is_read() {
     );
     assert_eq!(readings.metrics.len(), 2);
 }
+
+#[test]
+fn a_long_command_line_is_cut_between_characters() {
+    let root = tempfile::tempdir().unwrap();
+    let mut host = host(root.path(), json!({"collectors": ["process"]}));
+    std::fs::write(root.path().join("proc/7/cmdline"), "€".repeat(5000)).unwrap();
+    assert_eq!(
+        values(&host.read(), "process_runtime", ("command", &"€".repeat(1365))),
+        [100.0]
+    );
+}

@@ -220,6 +220,7 @@ impl Intake<ProtobufService> for Converter {
                 add(&tenant, self.encode(&series, &current, timestamp));
             }
         }
+        self.stores.retain(|_, store| store.len() > 0);
         for ((tenant, series), current) in &totals {
             add(tenant, self.encode(series, current, self.last_time));
         }

@@ -12,7 +12,7 @@ use crate::prometheus::proto::MetricType;
 pub(super) fn page(store: &Store, default_namespace: Option<&str>, wanted: &[f64]) -> String {
     let mut families: IndexMap<(String, &'static str), String> = IndexMap::new();
     for (series, current) in store.iter() {
-        let name = name(series, default_namespace);
+        let name = without_syntax(&name(series, default_namespace));
         let kind = match metric_type(&current.state) {
             MetricType::Counter => "counter",
             MetricType::Histogram => "histogram",
@@ -33,6 +33,14 @@ pub(super) fn page(store: &Store, default_namespace: Option<&str>, wanted: &[f64
         let _written = write!(page, "# HELP {name} {name}\n# TYPE {name} {kind}\n{rows}");
     }
     page
+}
+
+/// Replaces the characters with which a name could end its place on the page and add series of its own.
+fn without_syntax(name: &str) -> String {
+    name.replace(
+        |c: char| c.is_whitespace() || c.is_control() || "{}\",=#".contains(c),
+        "_",
+    )
 }
 
 pub(super) fn name(series: &Series, default_namespace: Option<&str>) -> String {
@@ -101,7 +109,7 @@ pub(super) fn labels(series: &Series, extra: Extra) -> impl Iterator<Item = (&st
 fn write_labels<'a>(out: &mut String, labels: impl Iterator<Item = (&'a str, String)>) {
     let mut separator = "{";
     for (name, value) in labels {
-        out.extend([std::mem::replace(&mut separator, ","), name, "=\""]);
+        out.extend([std::mem::replace(&mut separator, ","), &without_syntax(name), "=\""]);
         for c in value.chars() {
             match c {
                 '\\' => out.push_str("\\\\"),
@@ -166,6 +174,16 @@ mod tests {
              gauge\nns_level{label} 2.5\n"
         );
         assert_eq!(page, wanted);
+    }
+
+    #[test]
+    fn names_cannot_add_series() {
+        let mut store = Store::new(Vec::new(), false);
+        let mut forged = metric("a 1\nup", MetricKind::Absolute, MetricValue::Gauge { value: 0.0 });
+        forged.tags = BTreeMap::from([("b} 1\n".to_owned(), TagValue::One("c".to_owned()))]);
+        store.add(forged, Instant::now());
+        let page = page(&store, None, &[]);
+        assert_eq!(page.lines().skip(2).collect::<Vec<_>>(), ["a_1_up{b__1_=\"c\"} 0"]);
     }
 
     fn samples() -> MetricValue {
