@@ -53,7 +53,8 @@ terminal_of_user.wait("I am ops")
 print("users resolve")
 
 Path("root/tmp/index.html").write_text("served by name")
-terminal.type("clear; httpd -p 127.0.0.1:8081 -h /tmp; qd proxy --headless --listen 127.0.0.1:8080 --to origin.test:8081 >/dev/null &")
+# No `clear` here: at row 1, column 5, busybox takes the cursor report for a Ctrl-arrow key and drops the next ten bytes.
+terminal.type("httpd -p 127.0.0.1:8081 -h /tmp; qd proxy --headless --listen 127.0.0.1:8080 --to origin.test:8081 >/dev/null &")
 terminal.type("until wget -qO- http://127.0.0.1:8080/; do sleep 1; done")
 terminal.wait("served by name")
 print("host names resolve")
