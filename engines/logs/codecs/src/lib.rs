@@ -12,6 +12,7 @@ pub mod decode;
 pub mod encode;
 pub mod framing;
 pub mod members;
+pub mod multiline;
 pub mod native;
 pub mod template;
 

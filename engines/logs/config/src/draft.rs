@@ -202,6 +202,12 @@ impl Draft {
     /// Reads everything but the components' own keys.
     pub(crate) fn finish(mut self, allow_empty: bool) -> (Config, Vec<ConfigError>, Vec<ConfigError>) {
         let mut errors = std::mem::take(&mut self.errors);
+        crate::ignored::warn_globals(&self.globals, &mut self.warnings);
+        // Older releases of Vector have these two parts of its API.
+        for (_, api) in self.globals.iter_mut().filter(|(key, _)| key.name == "api") {
+            api.take("graphql");
+            api.take("playground");
+        }
         let globals = self.read_globals(&mut errors);
         let secret = match self.backends() {
             Ok(backends) => backends.into_iter().map(|(name, (_, b))| (name, b)).collect(),

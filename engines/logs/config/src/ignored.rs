@@ -1,6 +1,6 @@
 //! Warnings for keys that are accepted, because Vector accepts them, and have no effect.
 
-use crate::{ConfigError, Node, Role, nearest};
+use crate::{ConfigError, Key, Node, NodeValue, Role, nearest};
 
 /// Keys that are not implemented: the role, the type or `*`, and the path.
 const UNIMPLEMENTED: &[(Role, &str, &str)] = &[
@@ -8,14 +8,40 @@ const UNIMPLEMENTED: &[(Role, &str, &str)] = &[
     (Role::Source, "http_server", "keepalive"),
     (Role::Source, "opentelemetry", "grpc.keepalive"),
     (Role::Source, "opentelemetry", "http.keepalive"),
+    (Role::Source, "socket", "shutdown_timeout_secs"),
+    (Role::Source, "statsd", "shutdown_timeout_secs"),
+    (Role::Source, "statsd", "tls.client_metadata_key"),
+    (Role::Source, "syslog", "tls.client_metadata_key"),
     (Role::Source, "vector", "keepalive"),
-    (Role::Sink, "*", "healthcheck.uri"),
+    (Role::Transform, "*", "measure_cpu_usage"),
     (Role::Sink, "aws_s3", "auth.imds"),
     (Role::Sink, "aws_s3", "auth.load_timeout_secs"),
     (Role::Sink, "aws_s3", "request.headers"),
     (Role::Sink, "elasticsearch", "distribution"),
     (Role::Sink, "elasticsearch", "metrics.timezone"),
+    (Role::Sink, "postgres", "request.headers"),
     (Role::Sink, "vector", "keepalive"),
+];
+
+/// Global options that are not implemented.
+const UNIMPLEMENTED_GLOBALS: &[&str] = &[
+    "api.enabled",
+    "buffer_utilization_ewma_half_life_seconds",
+    "expire_metrics",
+    "expire_metrics_per_metric_set",
+    "expire_metrics_secs",
+    "latency_ewma_alpha",
+    "metrics_storage_refresh_period",
+    "schema.enabled",
+    "schema.log_namespace",
+    "schema.validation",
+    "telemetry",
+];
+
+/// Sink keys that only some types implement.
+const PARTLY_IMPLEMENTED: &[(&str, &[&str])] = &[
+    ("batch.aggregate", &["prometheus_remote_write"]),
+    ("healthcheck.uri", &["axiom", "datadog_logs", "http", "loki"]),
 ];
 
 /// The tables of a sink in which an unknown key is no error, with their keys.
@@ -40,15 +66,38 @@ const LENIENT_TABLES: &[(&str, &[&str])] = &[
     ),
 ];
 
+/// Adds a warning if `value` is given and is not `false`, which asks for nothing.
+fn warn_given(path: &str, value: Option<&Node>, warnings: &mut Vec<ConfigError>) {
+    if let Some(value) = value.filter(|value| !matches!(value.value, NodeValue::Bool(false))) {
+        warnings.push(ConfigError::new(format!("`{path}` is not supported and has no effect")).at(value.span));
+    }
+}
+
+/// Adds a warning for each such global option.
+pub(crate) fn warn_globals(globals: &[(Key, Node)], warnings: &mut Vec<ConfigError>) {
+    for path in UNIMPLEMENTED_GLOBALS {
+        let mut names = path.split('.');
+        let top = names
+            .next()
+            .and_then(|name| globals.iter().find(|(key, _)| key.name == name));
+        warn_given(
+            path,
+            top.and_then(|(_, node)| names.try_fold(node, Node::get)),
+            warnings,
+        );
+    }
+}
+
 /// Adds a warning for each such key of a component.
 pub(crate) fn warn(role: Role, kind: &str, node: &Node, warnings: &mut Vec<ConfigError>) {
-    for (_, _, path) in UNIMPLEMENTED
+    let never = UNIMPLEMENTED
         .iter()
-        .filter(|entry| entry.0 == role && [kind, "*"].contains(&entry.1))
-    {
-        if let Some(value) = path.split('.').try_fold(node, Node::get) {
-            warnings.push(ConfigError::new(format!("`{path}` is not supported and has no effect")).at(value.span));
-        }
+        .filter(|entry| entry.0 == role && [kind, "*"].contains(&entry.1));
+    let elsewhere = PARTLY_IMPLEMENTED
+        .iter()
+        .filter(|(_, kinds)| role == Role::Sink && !kinds.contains(&kind));
+    for path in never.map(|entry| entry.2).chain(elsewhere.map(|entry| entry.0)) {
+        warn_given(path, path.split('.').try_fold(node, Node::get), warnings);
     }
     if role != Role::Sink {
         return;

@@ -243,6 +243,9 @@ impl Shutdown {
 pub trait Outlet: Send + Sync {
     /// Takes a batch out of port `port` (an index into the source's `outputs()`); resolves when there is room again.
     fn send<'a>(&'a self, port: usize, batch: Batch) -> BoxFuture<'a, Result<(), Closed>>;
+
+    /// Ends the source's output while the source still runs.
+    fn finish(&self) {}
 }
 
 /// A source's way into the pipeline. It counts what it sends; clones share everything.
@@ -280,6 +283,11 @@ impl SourceOut {
     /// [`Closed`] when the pipeline stops: the source ends.
     pub fn send_blocking(&self, batch: Batch) -> Result<(), Closed> {
         futures::executor::block_on(self.send(batch))
+    }
+
+    /// Ends the output, so that sinks flush while the source waits for its last acknowledgements. No clone may send afterwards.
+    pub fn finish(self) {
+        self.0.finish();
     }
 }
 
@@ -407,6 +415,9 @@ pub trait SinkConfig: Debug + Send + Sync {
     fn resources(&self) -> Vec<Resource> {
         Vec::new()
     }
+
+    /// Sets the address of the health check. Most types of sink have their own and ignore it.
+    fn set_healthcheck_uri(&mut self, _uri: &str) {}
 
     /// Makes the sink.
     fn build(&self, cx: Context) -> BoxFuture<'_, Result<BuiltSink, BuildError>>;

@@ -14,8 +14,9 @@ use std::{
 use qd_core::Severity;
 use qd_os::lock::LockGuard;
 use serde::{Deserialize, Serialize};
+use vrl::path::OwnedValuePath;
 
-use crate::{Context, Counter, InternalLog};
+use crate::{Context, Counter, InternalLog, LogEvent, Value};
 
 /// The size of a file in bytes, unless one request's letters are larger. A sink has two files.
 pub const MAX_BYTES: u64 = 32 * 1024 * 1024;
@@ -33,6 +34,32 @@ pub struct DeadLetter {
     pub is_unencoded: bool,
     /// What the sink needs besides the event to send it again, such as a table or labels.
     pub destination: Option<serde_json::Value>,
+}
+
+impl DeadLetter {
+    /// Creates the letter of an event that was not encoded. Without an event it is empty, and is not worth storing.
+    pub fn unencoded(event: Option<&Value>, reason: String) -> DeadLetter {
+        DeadLetter {
+            reason,
+            event: event
+                .and_then(|event| serde_json::to_vec(event).ok())
+                .unwrap_or_default(),
+            is_unencoded: true,
+            destination: None,
+        }
+    }
+
+    /// Reverses [`DeadLetter::unencoded`]. Of the event's timestamps, only that at `timestamp_key` becomes one again.
+    pub fn to_event(&self, timestamp_key: Option<&OwnedValuePath>) -> Option<LogEvent> {
+        let json = serde_json::from_slice::<serde_json::Value>(&self.event).ok();
+        let mut value = Value::from(json.filter(|_| self.is_unencoded)?);
+        if let Some(time) = timestamp_key.and_then(|key| value.get_mut(key))
+            && let Ok(parsed) = chrono::DateTime::parse_from_rfc3339(&time.to_string_lossy())
+        {
+            *time = Value::Timestamp(parsed.to_utc());
+        }
+        Some(LogEvent::new(value))
+    }
 }
 
 /// A line of a file.

@@ -7,6 +7,7 @@
 
 mod grpc;
 mod http;
+mod kafka;
 mod prometheus;
 pub mod request;
 mod server;

@@ -64,6 +64,10 @@ impl Outlet for SourceOutlet {
             sent.as_mut().poll(cx)
         }))
     }
+
+    fn finish(&self) {
+        self.core.source_ended(self.run);
+    }
 }
 
 impl Core {

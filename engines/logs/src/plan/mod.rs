@@ -207,11 +207,14 @@ impl Plan {
             }
         }
         for spec in config.sinks.values() {
-            let Some(parsed) = parse(&catalog.sinks, spec, &mut errors) else {
+            let Some(mut parsed) = parse(&catalog.sinks, spec, &mut errors) else {
                 continue;
             };
             let common = common(spec);
             let options = spec.sink.clone().unwrap_or_default();
+            if let (Some(uri), Some(config)) = (&options.healthcheck.uri, Arc::get_mut(&mut parsed)) {
+                config.set_healthcheck_uri(uri);
+            }
             plan.sinks.insert(
                 common.id.clone(),
                 SinkPlan {

@@ -5,6 +5,7 @@
 //! handshake even where `server_name` says which name the certificate must have.
 
 mod identity;
+mod pem;
 mod verify;
 
 use std::{path::Path, sync::Arc};
@@ -18,6 +19,8 @@ use tokio_rustls::rustls::{
     pki_types::{CertificateDer, ServerName, pem::PemObject},
     server::WebPkiClientVerifier,
 };
+
+pub use pem::ClientPem;
 
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())

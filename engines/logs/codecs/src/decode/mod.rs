@@ -9,6 +9,7 @@ mod influxdb;
 mod json;
 mod native_json;
 mod protobuf;
+mod statsd;
 mod syslog;
 mod vrl;
 
@@ -23,6 +24,7 @@ use qd_logs_model::{
 };
 
 pub use config::{DecodingConfig, GelfValidation, ProtobufOptions};
+pub use statsd::StatsdOptions;
 
 use crate::{Framer, FramingConfig, FramingError};
 
@@ -133,10 +135,19 @@ enum Codec {
     Gelf { lossy: bool, validation: GelfValidation },
     Influxdb { lossy: bool },
     Protobuf(protobuf::Protobuf),
+    Statsd(StatsdOptions),
     Vrl(vrl::Program),
 }
 
 impl Deserializer {
+    /// Returns a deserializer of StatsD lines.
+    pub fn statsd(options: StatsdOptions) -> Deserializer {
+        Deserializer {
+            codec: Codec::Statsd(options),
+            schema: LogSchema::default(),
+        }
+    }
+
     /// Makes one frame's events and adds them to `out`. A frame may hold none (empty JSON) or many (a JSON array).
     ///
     /// # Errors
@@ -155,6 +166,7 @@ impl Deserializer {
             Codec::Gelf { lossy, validation } => ("GELF", gelf::parse(&frame, *lossy, *validation, &self.schema, out)),
             Codec::Influxdb { lossy } => ("InfluxDB line protocol", influxdb::parse(&frame, *lossy, out)),
             Codec::Protobuf(p) => ("protobuf", p.parse(&frame, out)),
+            Codec::Statsd(options) => ("StatsD", statsd::parse(&frame, *options, out)),
             Codec::Vrl(p) => ("the VRL program reads it", p.run(frame, &self.schema, out)),
         };
         result.map_err(|message| DecodeError::Parsing { codec, message })

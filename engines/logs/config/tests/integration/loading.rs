@@ -454,3 +454,29 @@ fn secrets_come_from_files_directories_and_programs() {
         format!("secret: {{e: {{type: exec, command: [sh, '{base}/ask.sh'], timeout: 0}}}}\ntimezone: SECRET[e.k]\n");
     assert!(refused(&slow).to_string().contains("took longer than 0 s"));
 }
+
+#[test]
+fn an_option_without_effect_gets_a_warning_unless_it_is_off() {
+    let warnings = |globals: &str, sink: &str| {
+        let yaml = format!("{globals}\nsources: {{in: {{type: stdin}}}}\nsinks: {{out: {{inputs: [in], {sink}}}}}");
+        let all = text(&yaml).unwrap().warnings;
+        all.iter()
+            .map(|warning| warning.message.split('`').nth(1).unwrap().to_owned())
+            .collect::<Vec<_>>()
+    };
+    let probed = |kind| format!("type: {kind}, healthcheck: {{uri: 'http://a'}}");
+    assert!(
+        warnings(
+            "api: {enabled: false, playground: true, graphql: true}",
+            &probed("http")
+        )
+        .is_empty()
+    );
+    assert_eq!(
+        warnings(
+            "api: {enabled: true}\nschema: {log_namespace: true}",
+            &probed("clickhouse")
+        ),
+        ["api.enabled", "schema.log_namespace", "healthcheck.uri"]
+    );
+}

@@ -7,7 +7,8 @@ use std::io::{self, Write};
 
 use qd_logs_codecs::{Encoder, EncodingConfig, FramingEncoderConfig, SinkType};
 use qd_logs_model::{
-    Batch, BoxFuture, BuildError, BuiltSink, ComponentError, Context, Delivery, InputKinds, Sink, SinkConfig, SinkInput,
+    Batch, BoxFuture, BuildError, BuiltSink, ComponentError, Context, DeadLetter, Delivery, Finalizers, InputKinds,
+    Sink, SinkConfig, SinkInput,
 };
 use serde::Deserialize;
 use tokio::sync::mpsc;
@@ -62,6 +63,17 @@ struct Console {
 }
 
 impl Sink for Console {
+    fn replay(
+        mut self: Box<Self>,
+        letters: Vec<DeadLetter>,
+        finalizers: Finalizers,
+    ) -> BoxFuture<'static, Result<(), ComponentError>> {
+        Box::pin(async move {
+            let input = self.report.rejected.replay(&letters, finalizers)?;
+            self.run(input).await
+        })
+    }
+
     fn run(self: Box<Self>, mut input: SinkInput) -> BoxFuture<'static, Result<(), ComponentError>> {
         Box::pin(async move {
             // One batch at a time: what is not written yet stays in the sink's buffer.
@@ -104,6 +116,7 @@ fn write(
             return Err(e);
         }
         report.sent(encoded.events, buffer.len());
+        report.store_blocking();
     }
     Ok(())
 }

@@ -4,6 +4,7 @@ mod blackhole;
 mod console;
 mod file;
 mod pane;
+mod rejected;
 mod report;
 mod socket;
 mod sqlite;

@@ -6,6 +6,10 @@ use qd_core::Severity;
 use qd_logs_codecs::Encoded;
 use qd_logs_model::{Batch, Context, Counter, Delivery, InternalLog, Telemetry, telemetry::Intent};
 
+use super::rejected::Rejected;
+
+/// How often full dead letters are tried again.
+const FULL_INTERVAL: Duration = Duration::from_millis(500);
 /// How often the same complaint is made.
 const EVERY: Duration = Duration::from_secs(10);
 
@@ -14,6 +18,7 @@ pub(super) struct Reporter {
     events: Counter,
     bytes: Counter,
     pub(super) telemetry: Telemetry,
+    pub(super) rejected: Rejected,
     log: InternalLog,
     said: Vec<(&'static str, Instant, u64)>,
 }
@@ -24,6 +29,7 @@ impl Reporter {
             events: cx.telemetry.counter("component_sent_events_total"),
             bytes: cx.telemetry.counter("component_sent_bytes_total"),
             telemetry: cx.telemetry.clone(),
+            rejected: Rejected::new(cx),
             log: cx.log.clone(),
             said: Vec::new(),
         }
@@ -64,21 +70,51 @@ impl Reporter {
         self.log.say(severity, text, Vec::new());
     }
 
-    /// Counts and tells what became of events that could not be encoded; their batch is reported as rejected.
+    /// Rejects the events that could not be encoded.
     pub(super) fn encoded(&mut self, batch: &Batch, encoded: &Encoded) {
-        let Some((_, first)) = encoded.failed.first() else {
-            return;
-        };
-        batch.finalizers().report(Delivery::Rejected);
-        self.telemetry.error("encoder_failed", "sending");
-        self.telemetry
-            .discarded(encoded.failed.len() as u64, Intent::Unintended);
-        self.complain("encode", Severity::Error, || {
-            format!(
-                "{} events could not be encoded and are dropped: {first}",
-                encoded.failed.len()
-            )
+        for (i, error) in &encoded.failed {
+            self.reject(batch, *i, "encoder_failed", format!("cannot encode it: {error}"));
+        }
+    }
+
+    /// Rejects event `i` of a batch. [`Reporter::store`] must follow before the next batch is taken.
+    pub(super) fn reject(&mut self, batch: &Batch, i: usize, kind: &'static str, reason: String) {
+        self.telemetry.error(kind, "sending");
+        self.telemetry.discarded(1, Intent::Unintended);
+        self.complain(kind, Severity::Error, || {
+            format!("an event cannot be written: {reason}")
         });
+        self.rejected.add(batch, i, reason);
+    }
+
+    /// Stores rejected events as dead letters, and waits while there is no room for them.
+    pub(super) async fn store(&mut self) {
+        while !self.rejected.is_empty() {
+            let (stored, directory) = (self.rejected.store(), self.rejected.directory().to_string());
+            let Err(error) = stored else {
+                self.telemetry.trouble(None);
+                return self.complain("dead_letters", Severity::Info, || {
+                    format!("rejected events are stored in {directory}")
+                });
+            };
+            let message = format!("cannot store rejected events in {directory}: {error}");
+            if self.rejected.is_empty() {
+                return self.complain("dead_letters_failed", Severity::Error, || {
+                    format!("{message}; they are not acknowledged")
+                });
+            }
+            let message = format!("blocked: {message}; run `qd logs replay`, or delete the files");
+            self.complain("dead_letters_full", Severity::Error, || message.clone());
+            self.telemetry.trouble(Some(message));
+            tokio::time::sleep(FULL_INTERVAL).await;
+        }
+    }
+
+    /// As [`Reporter::store`], on a blocking thread of the runtime.
+    pub(super) fn store_blocking(&mut self) {
+        if !self.rejected.is_empty() {
+            tokio::runtime::Handle::current().block_on(self.store());
+        }
     }
 
     /// Counts and tells events that are given up; whoever waits for them hears it.

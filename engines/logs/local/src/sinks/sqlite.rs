@@ -24,8 +24,8 @@ use futures::FutureExt;
 use qd_core::Severity;
 use qd_logs_codecs::EventRef;
 use qd_logs_model::{
-    Batch, BoxFuture, BuildError, BuiltSink, ComponentError, Context, Delivery, InputKinds, LogSchema, Sink,
-    SinkConfig, SinkInput, Value, telemetry::Intent,
+    Batch, BoxFuture, BuildError, BuiltSink, ComponentError, Context, DeadLetter, Delivery, Finalizers, InputKinds,
+    LogSchema, Sink, SinkConfig, SinkInput, Value, telemetry::Intent,
 };
 use rusqlite::{Connection, ErrorCode, params_from_iter, types::Value as Sql};
 use serde::{Deserialize, Deserializer};
@@ -179,6 +179,17 @@ struct Sqlite {
 }
 
 impl Sink for Sqlite {
+    fn replay(
+        mut self: Box<Self>,
+        letters: Vec<DeadLetter>,
+        finalizers: Finalizers,
+    ) -> BoxFuture<'static, Result<(), ComponentError>> {
+        Box::pin(async move {
+            let input = self.report.rejected.replay(&letters, finalizers)?;
+            self.run(input).await
+        })
+    }
+
     fn run(mut self: Box<Self>, mut input: SinkInput) -> BoxFuture<'static, Result<(), ComponentError>> {
         Box::pin(async move {
             let stop = CancellationToken::new();
@@ -215,7 +226,13 @@ impl Sqlite {
         let mut wait = RETRY.0;
         loop {
             let error = match self.transaction(batches) {
-                Ok(bytes) => return self.report.sent(events, bytes),
+                Ok(Written { bytes, refused }) => {
+                    self.report.sent(events - refused.len(), bytes);
+                    for (batch, i, error) in refused {
+                        self.report.reject(batch, i, "row_refused", error.to_string());
+                    }
+                    return self.report.store_blocking();
+                }
                 Err(e) => e,
             };
             let transient = matches!(
@@ -254,8 +271,8 @@ impl Sqlite {
         }
     }
 
-    fn transaction(&mut self, batches: &[Batch]) -> rusqlite::Result<usize> {
-        let mut bytes = 0;
+    fn transaction<'a>(&mut self, batches: &'a [Batch]) -> rusqlite::Result<Written<'a>> {
+        let (mut bytes, mut refused) = (0, Vec::new());
         let transaction = self.connection.transaction()?;
         {
             let mut insert = transaction.prepare(&self.insert)?;
@@ -275,14 +292,35 @@ impl Sqlite {
                             .map(|(_, path)| event.field(path).map_or(Sql::Null, sql))
                             .collect(),
                     };
-                    bytes += row.iter().map(size).sum::<usize>();
-                    insert.execute(params_from_iter(row))?;
+                    let row_bytes = row.iter().map(size).sum::<usize>();
+                    match insert.execute(params_from_iter(row)) {
+                        Ok(_) => bytes += row_bytes,
+                        // A constraint with ON CONFLICT ROLLBACK ends the transaction, and takes the earlier rows with it.
+                        Err(error) if is_row_error(&error) && !transaction.is_autocommit() => {
+                            refused.push((batch, i, error))
+                        }
+                        Err(error) => return Err(error),
+                    }
                 }
             }
         }
         transaction.commit()?;
-        Ok(bytes)
+        Ok(Written { bytes, refused })
     }
+}
+
+/// The result of a transaction.
+struct Written<'a> {
+    bytes: usize,
+    /// The events that the table does not accept, by batch and index.
+    refused: Vec<(&'a Batch, usize, rusqlite::Error)>,
+}
+
+fn is_row_error(error: &rusqlite::Error) -> bool {
+    matches!(
+        error.sqlite_error_code(),
+        Some(ErrorCode::ConstraintViolation | ErrorCode::TypeMismatch | ErrorCode::TooBig)
+    )
 }
 
 fn sql(value: Value) -> Sql {

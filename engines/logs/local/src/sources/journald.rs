@@ -331,7 +331,8 @@ impl Journal {
     fn command(&self, cursor: Option<&str>) -> Command {
         let c = &self.config;
         let mut command = Command::new(&self.program);
-        command.args(["--follow", "--all", "--show-cursor", "--output=json"]);
+        // Without `--no-tail`, journalctl prints ten entries after a cursor, and the rest only when the journal changes.
+        command.args(["--follow", "--all", "--show-cursor", "--output=json", "--no-tail"]);
         if let Some(dir) = &c.journal_directory {
             command.arg(format!("--directory={}", dir.display()));
         }

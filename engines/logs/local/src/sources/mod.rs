@@ -18,6 +18,7 @@ pub mod listen;
 pub mod pane;
 mod serve;
 pub mod socket;
+mod statsd;
 mod stream;
 pub mod syslog;
 
@@ -29,6 +30,7 @@ pub fn entries() -> Vec<Entry<dyn SourceConfig>> {
         fd::descriptor(),
         exec::entry(),
         socket::entry(),
+        statsd::entry(),
         syslog::entry(),
         journald::entry(),
         demo::entry(),

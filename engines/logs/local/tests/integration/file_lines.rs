@@ -393,7 +393,7 @@ fn wrong_configurations_are_refused() {
         (
             json!({"include": ["/x"], "multiline": {"start_pattern": "(", "condition_pattern": "x",
                 "mode": "halt_with", "timeout_ms": 1}}),
-            "no regular expression",
+            "invalid regular expression",
         ),
     ] {
         let e = Running::try_start("file", config.clone(), p.1.path())

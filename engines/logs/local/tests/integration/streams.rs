@@ -436,8 +436,8 @@ fn the_journal_goes_on_behind_its_cursor() {
     assert_eq!(
         asked.lines().collect::<Vec<_>>(),
         [
-            "--follow --all --show-cursor --output=json --boot --since=2000-01-01",
-            "--follow --all --show-cursor --output=json --boot --after-cursor=c6 --merge"
+            "--follow --all --show-cursor --output=json --no-tail --boot --since=2000-01-01",
+            "--follow --all --show-cursor --output=json --no-tail --boot --after-cursor=c6 --merge"
         ]
     );
 }
@@ -567,4 +567,26 @@ fn a_pane_is_a_source() {
     assert_eq!(field(&e[0], "level").as_deref(), Some("error"));
     assert_eq!(field(&e[0], "pane").as_deref(), Some("vm-1"));
     assert_eq!(at(&e[0], "http.status"), Some(&Value::Integer(500)));
+}
+
+#[test]
+fn statsd_lines_become_metrics_beside_an_invalid_one() {
+    let address = free();
+    let (run, _d) = start("statsd", json!({"mode": "udp", "address": address, "sanitize": false}));
+    let client = UdpSocket::bind("127.0.0.1:0").expect("a socket");
+    client
+        .send_to(b"web hits:2|c|@0.5\nnonsense\nload:0.7|g", address)
+        .expect("a peer");
+    run.wait_until("two metrics", || run.metrics().len() == 2);
+    let metrics: Vec<_> = run
+        .metrics()
+        .into_iter()
+        .map(|metric| (metric.name, metric.value))
+        .collect();
+    let expected = [
+        ("web hits", MetricValue::Counter { value: 4.0 }),
+        ("load", MetricValue::Gauge { value: 0.7 }),
+    ];
+    assert_eq!(metrics, expected.map(|(name, value)| (name.to_owned(), value)));
+    run.wait_counter("component_errors_total", 1);
 }

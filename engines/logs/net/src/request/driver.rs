@@ -8,8 +8,7 @@ use qd_logs_config::common::{
     AdaptiveConcurrency, BatchSettings, Concurrency, JitterMode, RequestConfig, RequestDefaults,
 };
 use qd_logs_model::{
-    Batch, BoxFuture, ComponentError, Context, DeadLetter, DeadLetters, Finalizers, LogBatch, LogEvent, SinkInput,
-    Value,
+    Batch, BoxFuture, ComponentError, Context, DeadLetter, DeadLetters, Finalizers, LogBatch, SinkInput,
 };
 use serde_json::Value as Json;
 use tokio::task::JoinSet;
@@ -157,17 +156,6 @@ impl<S: Service> Driver<S> {
         }
     }
 
-    /// Returns the event of a letter that was never encoded.
-    fn event(&self, letter: &DeadLetter) -> Option<LogEvent> {
-        let mut value = Value::from(serde_json::from_slice::<Json>(&letter.event).ok()?);
-        if let Some(time) = self.timestamp_key.as_ref().and_then(|key| value.get_mut(key))
-            && let Ok(parsed) = chrono::DateTime::parse_from_rfc3339(&time.to_string_lossy())
-        {
-            *time = Value::Timestamp(parsed.to_utc());
-        }
-        Some(LogEvent::new(value))
-    }
-
     /// Sends dead letters again. Those that do not fit the configuration are stored as they were.
     pub(crate) async fn replay(
         mut self,
@@ -188,9 +176,7 @@ impl<S: Service> Driver<S> {
                 && let Some((key, entry)) = restore()
             {
                 self.batcher.add(&key, entry, letter.event.len());
-            } else if letter.is_unencoded
-                && let Some(event) = self.event(&letter)
-            {
+            } else if let Some(event) = letter.to_event(self.timestamp_key.as_ref()) {
                 events.push(event);
             } else {
                 unfit.push(letter);

@@ -88,14 +88,7 @@ impl Report {
     /// Rejects an event that cannot be encoded. The driver stores it as a dead letter before it takes the next batch.
     pub(crate) fn reject(&self, event: Option<&Value>, kind: &'static str, reason: String) {
         self.dropped(1, kind, || format!("an event cannot be sent: {reason}"));
-        self.unencoded.lock().push(DeadLetter {
-            reason,
-            event: event
-                .and_then(|event| serde_json::to_vec(event).ok())
-                .unwrap_or_default(),
-            is_unencoded: true,
-            destination: None,
-        });
+        self.unencoded.lock().push(DeadLetter::unencoded(event, reason));
     }
 
     /// As [`Report::reject`], for event `i` of a batch. A metric is counted, but not stored.

@@ -163,12 +163,6 @@ impl ClickhouseConfig {
                 query.push_str(&format!("&{name}={v}"));
             }
         }
-        // Identifiers as parameters need no quoting here (ClickHouse 21.12 and later).
-        let insert = format!(
-            "INSERT INTO {{database:Identifier}}.{{table:Identifier}} FORMAT {}",
-            self.format.name()
-        );
-        query.push_str(&format!("&query={}", percent(&insert, false)));
         query
     }
 
@@ -201,6 +195,7 @@ impl ClickhouseConfig {
         health.set_query(Some("query=SELECT%201"));
         let is_constant = database.is_static() && self.table.is_static();
         let service = ClickhouseService {
+            format: self.format,
             constant: is_constant.then(|| Arc::new((database.source().to_owned(), self.table.source().to_owned()))),
             client: client.clone(),
             base,
@@ -275,9 +270,15 @@ struct ClickhouseService {
     client: Client,
     base: Url,
     query: String,
+    format: Format,
     authorization: Option<HeaderValue>,
     compression: Compression,
     joiner: Encoder,
+}
+
+/// Returns a name as an identifier of ClickHouse's SQL.
+fn quoted(name: &str) -> String {
+    format!("`{}`", name.replace('\\', "\\\\").replace('`', "\\`"))
 }
 
 impl Service for ClickhouseService {
@@ -300,12 +301,13 @@ impl Service for ClickhouseService {
         }
         let mut url = self.base.clone();
         let (database, table) = &**key;
-        url.set_query(Some(&format!(
-            "{}&param_database={}&param_table={}",
-            self.query,
-            percent(database, false),
-            percent(table, false)
-        )));
+        let insert = format!(
+            "INSERT INTO {}.{} FORMAT {}",
+            quoted(database),
+            quoted(table),
+            self.format.name()
+        );
+        url.set_query(Some(&format!("{}&query={}", self.query, percent(&insert, false))));
         Ok(Prepared {
             url,
             method: Method::POST,

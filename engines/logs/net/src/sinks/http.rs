@@ -10,7 +10,7 @@ use qd_logs_codecs::{
     encode::SerializerConfig,
 };
 use qd_logs_config::common::{BatchConfig, RealtimeBySize, RequestConfig, TlsConfig};
-use qd_logs_model::{Batch, BoxFuture, BuildError, BuiltSink, Context, InputKinds, SinkConfig};
+use qd_logs_model::{Batch, BoxFuture, BuildError, BuiltSink, Context, InputKinds, SinkConfig, Value};
 use reqwest::{Request, Url};
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
@@ -62,7 +62,7 @@ pub(super) struct HttpConfig {
     auth: Option<Auth>,
     #[serde(default)]
     compression: Compression,
-    encoding: EncodingConfig,
+    pub(super) encoding: EncodingConfig,
     framing: Option<FramingEncoderConfig>,
     /// What stands before the list of events, only for JSON with commas.
     #[serde(default)]
@@ -71,7 +71,7 @@ pub(super) struct HttpConfig {
     #[serde(default)]
     payload_suffix: String,
     #[serde(default)]
-    batch: BatchConfig<RealtimeBySize>,
+    pub(super) batch: BatchConfig<RealtimeBySize>,
     #[serde(default)]
     request: RequestConfig,
     tls: Option<TlsConfig>,
@@ -83,6 +83,11 @@ pub(super) struct HttpConfig {
     /// Lets events choose any host and path.
     #[serde(default)]
     dangerously_allow_unconfined_template_resolution: bool,
+    #[serde(skip)]
+    healthcheck_uri: Option<String>,
+    /// Changes each log event before it is encoded.
+    #[serde(skip)]
+    pub(super) adapt: Option<fn(&mut Value)>,
 }
 
 impl HttpConfig {
@@ -159,6 +164,7 @@ impl HttpConfig {
                 headers: Vec::new(),
             })
         });
+        let headers = fixed.clone();
         let service = HttpService {
             constant: constant.clone(),
             client: client.clone(),
@@ -175,26 +181,32 @@ impl HttpConfig {
         };
         let intake = HttpIntake {
             encoder: encoder()?,
+            adapt: self.adapt,
             constant,
             headers: templates,
             uri,
         };
-        let probe = match intake.uri.is_static() {
-            true => Some(endpoint(intake.uri.source(), "uri", None)?),
-            false => None,
+        let probe = match &self.healthcheck_uri {
+            Some(uri) => Some((endpoint(uri, "healthcheck", None)?, true)),
+            None if intake.uri.is_static() => Some((endpoint(intake.uri.source(), "uri", None)?, false)),
+            None => None,
         };
         let healthcheck = async move {
-            // Without a constant address there is nobody to ask.
-            let Some(url) = probe else { return Ok(()) };
+            let Some((url, is_dedicated)) = probe else {
+                return Ok(());
+            };
             let mut request = Request::new(Method::HEAD, url);
+            request.headers_mut().extend(headers);
             if let Some(value) = authorization {
                 request.headers_mut().insert(header::AUTHORIZATION, value);
             }
-            let answer = client.send(request).await?;
-            match answer.status.as_u16() {
-                200 => Ok(()),
-                _ => Err(format!("the receiver answers {}", answer.status)),
+            let status = client.send(request).await?.status;
+            // An address that takes events usually refuses HEAD, with 400, 403, 404, 405 or 501.
+            let is_down = matches!(status.as_u16(), 401 | 500 | 502..);
+            if status.is_success() || !(is_dedicated || is_down) {
+                return Ok(());
             }
+            Err(format!("the receiver answers {status}"))
         };
         Ok(BuiltSink {
             sink: Box::new(Requests {
@@ -208,7 +220,14 @@ impl HttpConfig {
 
 impl SinkConfig for HttpConfig {
     fn input(&self) -> InputKinds {
-        self.encoding.input()
+        match self.adapt {
+            Some(_) => InputKinds::LOGS,
+            None => self.encoding.input(),
+        }
+    }
+
+    fn set_healthcheck_uri(&mut self, uri: &str) {
+        self.healthcheck_uri = Some(uri.to_owned());
     }
 
     fn build(&self, cx: Context) -> BoxFuture<'_, Result<BuiltSink, BuildError>> {
@@ -225,13 +244,17 @@ struct HttpKey {
 
 struct HttpIntake {
     encoder: Encoder,
+    adapt: Option<fn(&mut Value)>,
     uri: Template,
     headers: Vec<(HeaderName, Template)>,
     constant: Option<Arc<HttpKey>>,
 }
 
 impl Intake<HttpService> for HttpIntake {
-    fn take(&mut self, batch: Batch, batcher: &mut Batcher<Arc<HttpKey>, Bytes>, report: &Report) {
+    fn take(&mut self, mut batch: Batch, batcher: &mut Batcher<Arc<HttpKey>, Bytes>, report: &Report) {
+        if let (Some(adapt), Batch::Logs(logs)) = (self.adapt, &mut batch) {
+            logs.to_events().iter_mut().for_each(|event| adapt(&mut event.value));
+        }
         let events = encoded::EncodedEvents::of(&mut self.encoder, &batch, report);
         for (i, bytes) in events.iter() {
             let len = bytes.len();

@@ -3,9 +3,12 @@
 mod aws_s3;
 mod clickhouse;
 mod elasticsearch;
+mod hosted;
 mod http;
+mod kafka;
 mod loki;
 mod opentelemetry;
+mod postgres;
 mod prometheus;
 mod protobuf;
 mod vector;
@@ -37,9 +40,19 @@ pub(crate) fn entries() -> Vec<Entry<dyn SinkConfig>> {
             parse: read::<aws_s3::S3Config>,
         },
         Entry {
+            name: "axiom",
+            about: "Sends events to an Axiom dataset",
+            parse: hosted::axiom::parse,
+        },
+        Entry {
             name: "clickhouse",
             about: "Inserts events into tables of ClickHouse",
             parse: read::<clickhouse::ClickhouseConfig>,
+        },
+        Entry {
+            name: "datadog_logs",
+            about: "Sends logs to Datadog",
+            parse: hosted::datadog::parse,
         },
         Entry {
             name: "elasticsearch",
@@ -52,6 +65,11 @@ pub(crate) fn entries() -> Vec<Entry<dyn SinkConfig>> {
             parse: read::<http::HttpConfig>,
         },
         Entry {
+            name: "kafka",
+            about: "Writes events to Kafka topics",
+            parse: read::<kafka::KafkaConfig>,
+        },
+        Entry {
             name: "loki",
             about: "Sends events to Grafana Loki",
             parse: read::<loki::LokiConfig>,
@@ -60,6 +78,11 @@ pub(crate) fn entries() -> Vec<Entry<dyn SinkConfig>> {
             name: "opentelemetry",
             about: "Sends logs, metrics or traces by OTLP over HTTP",
             parse: opentelemetry::parse,
+        },
+        Entry {
+            name: "postgres",
+            about: "Inserts events into a PostgreSQL table",
+            parse: read::<postgres::PostgresConfig>,
         },
         Entry {
             name: "prometheus_remote_write",

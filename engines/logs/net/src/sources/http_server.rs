@@ -130,11 +130,47 @@ pub(super) struct HttpServerConfig {
     framing: Option<FramingConfig>,
     #[serde(default)]
     decoding: DecodingConfig,
+    /// The older way to give `framing` and `decoding`.
+    encoding: Option<OlderEncoding>,
     #[serde(default)]
     acknowledgements: Acknowledgements,
     log_namespace: Option<bool>,
     #[serde(default, rename = "keepalive")]
     _keepalive: Option<HttpKeepalive>,
+}
+
+#[derive(Debug, Clone, Copy, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum OlderEncoding {
+    Text,
+    Json,
+    Ndjson,
+    Binary,
+}
+
+impl HttpServerConfig {
+    fn codec(&self) -> Result<(FramingConfig, DecodingConfig), BuildError> {
+        let Some(encoding) = self.encoding else {
+            let framing = self
+                .framing
+                .clone()
+                .unwrap_or_else(|| self.decoding.default_stream_framing());
+            return Ok((framing, self.decoding.clone()));
+        };
+        if self.framing.is_some() || !matches!(self.decoding, DecodingConfig::Bytes) {
+            return Err(BuildError::of(
+                "encoding",
+                "`encoding` cannot be set beside `framing` or `decoding`",
+            ));
+        }
+        let json = DecodingConfig::Json { lossy: true };
+        Ok(match encoding {
+            OlderEncoding::Text => (FramingConfig::lines(None), DecodingConfig::Bytes),
+            OlderEncoding::Json => (FramingConfig::Bytes, json),
+            OlderEncoding::Ndjson => (FramingConfig::lines(None), json),
+            OlderEncoding::Binary => (FramingConfig::Bytes, DecodingConfig::Bytes),
+        })
+    }
 }
 
 /// How old connections may become; they may become as old as they like.
@@ -188,12 +224,10 @@ impl SourceConfig for HttpServerConfig {
                 offset: None,
                 fields: Vec::new(),
             };
+            let (framing, decoding) = self.codec()?;
             let taker = Taker {
-                deserializer: self.decoding.build(schema)?,
-                framing: self
-                    .framing
-                    .clone()
-                    .unwrap_or_else(|| self.decoding.default_stream_framing()),
+                deserializer: decoding.build(schema)?,
+                framing,
                 config: self.clone(),
                 origin: Arc::new(origin),
                 response,

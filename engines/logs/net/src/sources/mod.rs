@@ -2,6 +2,7 @@
 
 mod docker_logs;
 mod http_server;
+mod kafka;
 pub(crate) mod opentelemetry;
 mod prometheus_remote_write;
 mod prometheus_scrape;
@@ -45,6 +46,11 @@ pub(crate) fn entries() -> Vec<Entry<dyn SourceConfig>> {
             name: "http",
             about: "The older name of http_server",
             parse: read::<http_server::HttpServerConfig>,
+        },
+        Entry {
+            name: "kafka",
+            about: "Reads Kafka topics in a consumer group",
+            parse: read::<kafka::KafkaConfig>,
         },
         Entry {
             name: "opentelemetry",

@@ -14,6 +14,8 @@ mod certs;
 mod common;
 mod delivery;
 mod docker;
+mod every_key;
+mod kafka;
 mod metrics;
 mod sinks;
 mod sources;

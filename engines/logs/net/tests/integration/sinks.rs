@@ -392,12 +392,8 @@ async fn clickhouse_gets_rows() {
         let (seen, fail) = (seen.clone(), once(&failed));
         Box::pin(async move {
             let q = &request.query;
-            assert!(
-                q.contains("query=INSERT%20INTO%20%7Bdatabase%3AIdentifier%7D.%7Btable%3AIdentifier%7D"),
-                "{q}"
-            );
+            assert!(q.contains("query=INSERT%20INTO%20%60db%60.%60t_"), "{q}");
             assert!(q.contains("input_format_skip_unknown_fields=1"), "{q}");
-            assert!(q.contains("param_database=db") && q.contains("param_table=t_"), "{q}");
             if fail {
                 return (500, vec![], "Code: 252. Too many parts".to_owned());
             }
@@ -530,4 +526,74 @@ async fn prometheus_sees_what_came() {
     assert_eq!(page, "# HELP ns_hits ns_hits\n# TYPE ns_hits counter\nns_hits 4 1000\n");
     drop(tx);
     running.await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn the_health_check_of_http_accepts_a_receiver_that_only_takes_posts() {
+    let at = serve(|got| Box::pin(async move { (got.path[1..].parse().unwrap(), vec![], String::new()) })).await;
+    for (status, probed, is_healthy) in [
+        (405, None, true),
+        (401, None, false),
+        (503, None, false),
+        (503, Some(204), true),
+        (200, Some(404), false),
+    ] {
+        let mut config = sink_config(
+            "http",
+            json!({"uri": format!("http://{at}/{status}"), "encoding": {"codec": "json"}}),
+        );
+        if let Some(status) = probed {
+            config.set_healthcheck_uri(&format!("http://{at}/{status}"));
+        }
+        let result = config.build(context()).await.unwrap().healthcheck.await;
+        assert_eq!(result.is_ok(), is_healthy, "{status} {probed:?}");
+    }
+}
+
+#[tokio::test]
+async fn axiom_gets_compressed_json_lines_at_its_dataset() {
+    let seen = Arc::new(Mutex::new(Vec::new()));
+    let recorded = seen.clone();
+    let at = serve(move |got| {
+        recorded.lock().push(got);
+        Box::pin(async { ok() })
+    })
+    .await;
+    let config = json!({"url": format!("http://{at}/"), "token": "t", "dataset": "web logs", "org_id": "o"});
+    assert!(run_sink("axiom", config, many(2)).await.all_delivered());
+    let got = seen.lock().remove(0);
+    let headers = ["authorization", "x-axiom-org-id", "content-type", "content-encoding"]
+        .map(|name| got.headers[name].to_str().unwrap());
+    assert_eq!(headers, ["Bearer t", "o", "application/x-ndjson", "zstd"]);
+    assert_eq!(
+        (got.path.as_str(), String::from_utf8_lossy(&got.body).lines().count()),
+        ("/v1/datasets/web%20logs/ingest", 2)
+    );
+}
+
+#[tokio::test]
+async fn datadog_gets_at_most_a_thousand_events_a_request_and_tags_as_text() {
+    let seen = Arc::new(Mutex::new(Vec::new()));
+    let recorded = seen.clone();
+    let at = serve(move |got| {
+        assert_eq!(
+            (got.path.as_str(), got.headers["dd-api-key"].as_bytes()),
+            ("/api/v2/logs", &b"k"[..])
+        );
+        recorded
+            .lock()
+            .push(serde_json::from_slice::<Vec<Value>>(&got.body).unwrap());
+        Box::pin(async { (202, vec![], String::new()) })
+    })
+    .await;
+    let event = qd_logs_model::LogEvent::new(json!({"message": "m", "ddtags": ["env:prod", "team:a"]}).into());
+    let batch = qd_logs_model::Batch::Logs(qd_logs_model::LogBatch::events(vec![event; 1001]));
+    let config = json!({"endpoint": format!("http://{at}"), "default_api_key": "k", "batch": {"max_events": 5000}});
+    assert!(run_sink("datadog_logs", config, vec![batch]).await.all_delivered());
+    let requests = seen.lock();
+    assert_eq!(
+        sorted(requests.iter().map(|events| events.len() as i64).collect()),
+        [1, 1000]
+    );
+    assert_eq!(requests[0][0]["ddtags"], "env:prod,team:a");
 }

@@ -428,3 +428,26 @@ async fn otlp_comes_by_http_and_grpc() {
     let ports: Vec<_> = out.batches.lock().iter().map(|(p, _)| *p).collect();
     assert_eq!(ports, [0, 0, 1]);
 }
+
+#[tokio::test]
+async fn the_older_encoding_key_of_http_server_chooses_the_codec() {
+    let running = run_source(
+        "http_server",
+        json!({"address": "127.0.0.1:0", "encoding": "json"}),
+        true,
+    )
+    .await;
+    let client = client_builder().no_proxy().build().unwrap();
+    let request = client
+        .post(format!("http://{}/", running.addresses[0]))
+        .body("[{\"n\": 1},\n{\"n\": 2}]");
+    assert_eq!(request.send().await.unwrap().status(), 200);
+    let numbers: Vec<_> = running
+        .stop()
+        .await
+        .values()
+        .iter()
+        .map(|event| field(event, "n"))
+        .collect();
+    assert_eq!(numbers, [Some(1.into()), Some(2.into())]);
+}

@@ -2,8 +2,6 @@
 //!
 //! The level is the one that the program's own line states, whichever stream it was written to.
 
-use std::borrow::Cow;
-
 use super::fields::Parsed;
 use super::header::LevelRule;
 use super::level::UNKNOWN;
@@ -26,8 +24,20 @@ fn wrapped(stamp: Option<Stamp>, line: &[u8]) -> Quick {
     }
 }
 
+/// Reads a line as dockerd writes it, if the message has no escape but its line feed.
+fn usual_docker(line: &[u8]) -> Option<Quick> {
+    let rest = line.strip_prefix(br#"{"log":""#)?;
+    let (message, rest) = rest.split_at(memchr::memchr2(b'\\', b'"', rest)?);
+    let rest = rest.strip_prefix(br#"\n","stream":"std"#)?;
+    let time = rest.get(3..)?.strip_prefix(br#"","time":""#)?;
+    Some(wrapped(Some(stamp::parse(time)?.0), message))
+}
+
 pub(super) fn docker(line: &[u8]) -> Option<Quick> {
     line.first().filter(|first| **first == b'{')?;
+    if let Some(quick) = usual_docker(line) {
+        return Some(quick);
+    }
     let (mut log, mut stream, mut time) = (None, None, None);
     json::members(line, 0, &mut |key, value| {
         match key {
@@ -40,16 +50,8 @@ pub(super) fn docker(line: &[u8]) -> Option<Quick> {
     })?;
     let (log, stamp) = (log.filter(|_| stream.is_some())?, stamp::parse(time?.get(1..)?)?.0);
     let text = crate::decode::text(log);
-    // Most lines have no escape but the last, and need no copy.
-    let text = match text
-        .strip_prefix('"')?
-        .strip_suffix("\\n\"")
-        .filter(|text| !text.contains('\\'))
-    {
-        Some(plain) => Cow::Borrowed(plain),
-        None => json::text(&text),
-    };
-    Some(wrapped(Some(stamp), text.as_bytes()))
+    text.starts_with('"')
+        .then(|| wrapped(Some(stamp), json::text(&text).as_bytes()))
 }
 
 /// Returns the time, and where the stream, the tag and the message start.

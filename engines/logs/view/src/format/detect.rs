@@ -85,7 +85,7 @@ impl Profile {
 }
 
 /// The formats that are recognised by a line alone, the more particular first.
-fn particular_formats() -> [(&'static str, Family); 12] {
+pub(super) fn particular_formats() -> [(&'static str, Family); 12] {
     [
         ("docker", Family::Docker),
         ("json", Family::Json(record::Keys::default())),

@@ -258,6 +258,9 @@ fn php(text: &[u8]) -> Option<Level> {
 
 /// Returns the level among the first fields of `text`, or [`UNKNOWN`].
 pub(super) fn level(text: &[u8], rule: LevelRule) -> Level {
+    if rule == LevelRule::Strict && super::prose::first_word(text).is_some_and(|word| level_word(word).is_none()) {
+        return UNKNOWN;
+    }
     let mut found: Option<Candidate> = None;
     let max_words = match rule {
         LevelRule::Strict => 0,

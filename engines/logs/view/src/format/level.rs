@@ -90,7 +90,7 @@ pub(crate) fn value(text: &[u8], numbers: fn(i64) -> Level) -> Level {
         [first] | [first, b'1'..=b'5'] => letter(first.to_ascii_uppercase()).unwrap_or(UNKNOWN),
         // Go's slog writes `INFO+2` between its levels.
         _ => text
-            .split(|c| matches!(c, b'+' | b'-'))
+            .split(|c| matches!(c, b'+' | b'-' | b'.'))
             .next()
             .and_then(word)
             .unwrap_or(UNKNOWN),

@@ -17,6 +17,7 @@ mod klog;
 pub(crate) mod level;
 pub(crate) mod logfmt;
 mod message;
+mod prose;
 mod reader;
 mod record;
 mod special;

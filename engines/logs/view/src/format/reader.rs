@@ -87,7 +87,14 @@ impl Profile {
     pub(super) fn find(&self, line: &[u8], following: &[u8]) -> Option<(u8, Quick)> {
         let is_indented = line.first().is_none_or(u8::is_ascii_whitespace);
         let formats = self.formats[..self.tried].iter().enumerate();
-        let mut formats = formats.filter(|(_, format)| format.0.is_main || !is_indented);
+        let is_prose = super::prose::is_prose(line);
+        let mut formats = formats.filter(|(_, format)| {
+            if is_prose {
+                format.0.family.may_take_prose()
+            } else {
+                format.0.is_main || !is_indented
+            }
+        });
         formats.find_map(|(number, format)| Some((number as u8, format.quick(line, following)?)))
     }
 }

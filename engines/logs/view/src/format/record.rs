@@ -208,6 +208,20 @@ fn may_be_in(lengths: &[u32; 256], key: &[u8]) -> bool {
             .is_some_and(|first| lengths[usize::from(*first)] >> key.len() & 1 == 1)
 }
 
+/// Returns false if no key of [`LEVEL`] can be in the line. This is several times as fast as reading its members.
+fn may_have_level_key(line: &[u8]) -> bool {
+    let is_in_key = |i: usize| {
+        matches!(
+            (line[i], &line[..i], &line[i + 1..]),
+            (b'v', [.., b'l' | b'L' | b's' | b'S', b'e'], [b'e', b'l' | b'r', ..])
+                | (b'v', [.., b'l'], [b'l', ..])
+                | (b'@', _, [b'l', ..])
+                | (b'Y', _, [b'"', ..])
+        )
+    };
+    line.starts_with(b"{\"t\":") || memchr::memchr3_iter(b'v', b'@', b'Y', line).any(is_in_key)
+}
+
 /// Replaces `best` if this member holds one of `names` that ranks higher.
 fn offer<T>(
     best: &mut Ranked<T>,
@@ -238,7 +252,7 @@ pub(super) fn quick(line: &[u8], keys: &Keys, is_main: bool) -> Option<Quick> {
     let [raw_time, raw_level] = json::find(line, [keys.time.as_bytes(), keys.level.as_bytes()]);
     let mut time: Ranked<Stamp> = raw_time.and_then(|raw| Some((0, read_time(line, &keys.time, raw)?)));
     let mut level: Ranked<Level> = raw_level.and_then(|raw| Some((0, known_level(&keys.level, raw)?)));
-    if time.is_none() || level.is_none() {
+    if time.is_none() || level.is_none() && may_have_level_key(line) {
         json::members(line, 0, &mut |key, value| {
             if may_be_in(&const { key_lengths(&TIME) }, key) {
                 offer(&mut time, &TIME, (key, value), |key, raw| read_time(line, key, raw));
@@ -291,5 +305,19 @@ pub(super) fn fields<'a>(line: &'a str, keys: &Keys) -> Parsed<'a> {
         fields,
         body,
         unescaped,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn no_level_key_is_skipped() {
+        for key in super::LEVEL {
+            let start = if key == "s" { r#"{"t":1,"# } else { "{" };
+            assert!(
+                super::may_have_level_key(format!(r#"{start}"{key}":1}}"#).as_bytes()),
+                "{key}"
+            );
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! The two timestamps of fixed width that most lines have. The general parser gives the same results, more slowly.
+//! The timestamps of fixed layout that most lines have. The general parser gives the same results, more slowly.
 
 use super::date::english_month;
 use super::{DAY, Missing, NO_YEAR, Stamp, Zone, valid_days};
@@ -51,9 +51,32 @@ fn syslog(b: &[u8]) -> Option<(Stamp, usize)> {
     Some((stamp, 15))
 }
 
+/// Parses `2026-03-04T15:00:00Z`, with up to nine decimals, before a quote or at the end.
+#[inline]
+fn utc_value(b: &[u8]) -> Option<(Stamp, usize)> {
+    let (head, rest) = b.split_first_chunk::<19>()?;
+    if [head[4], head[7], head[10]] != *b"--T" {
+        return None;
+    }
+    let (mut nanos, mut length) = (0, 0);
+    if let [b'.', decimals @ ..] = rest {
+        for digit in decimals.iter().take(9).take_while(|c| c.is_ascii_digit()) {
+            (nanos, length) = (nanos * 10 + u32::from(digit - b'0'), length + 1);
+        }
+        nanos *= 10_u32.pow(9 - length as u32);
+        length += usize::from(length > 0);
+    }
+    if !matches!(rest[length..], [b'Z'] | [b'Z', b'"', ..]) {
+        return None;
+    }
+    let year = two(head[0], head[1]).filter(|century| (19..22).contains(century))? * 100 + two(head[2], head[3])?;
+    let day = valid_days(year, two(head[5], head[6])?, two(head[8], head[9])?)?;
+    Some((Stamp::utc(day * DAY + clock(&head[11..])?, nanos), 20 + length))
+}
+
 #[inline]
 pub(super) fn parse(b: &[u8]) -> Option<(Stamp, usize)> {
-    access_log(b).or_else(|| syslog(b))
+    utc_value(b).or_else(|| access_log(b)).or_else(|| syslog(b))
 }
 
 #[cfg(test)]
@@ -63,7 +86,7 @@ mod tests {
     proptest! {
         #[test]
         fn the_general_parser_agrees(
-            text in r"[0-3][0-9]/(Feb|mar)/[12][019]2[46]:[0-2][0-9]:[0-6]0:[0-6]0 [-+][01][09][06]0\]|(Feb|Mar) [ 0-3][0-9] [0-2][0-9]:00:[0-6]0 [apzU2][m.a] "
+            text in r"[0-3][0-9]/(Feb|mar)/[12][019]2[46]:[0-2][0-9]:[0-6]0:[0-6]0 [-+][01][09][06]0\]|(Feb|Mar) [ 0-3][0-9] [0-2][0-9]:00:[0-6]0 [apzU2][m.a] |[12][019]2[46]-[01][023]-[0-3][019]T[0-2][04]:00:[056]0(\.[019]{0,10})?Z\x22?"
         ) {
             if let Some(found) = super::parse(text.as_bytes()) {
                 prop_assert_eq!(Some(found), super::super::date_first(text.as_bytes()));

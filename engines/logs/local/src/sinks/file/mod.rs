@@ -20,7 +20,8 @@ use qd_logs_codecs::{
     EncodingConfig, FramingEncoderConfig, PathConfinement, SinkType, StreamCompression, Template, timezone_offset,
 };
 use qd_logs_model::{
-    BoxFuture, BuildError, BuiltSink, ComponentError, Context, InputKinds, Sink, SinkConfig, SinkInput,
+    BoxFuture, BuildError, BuiltSink, ComponentError, Context, DeadLetter, Finalizers, InputKinds, Sink, SinkConfig,
+    SinkInput,
 };
 use serde::Deserialize;
 use tokio_util::sync::CancellationToken;
@@ -139,6 +140,17 @@ struct FileSink {
 }
 
 impl Sink for FileSink {
+    fn replay(
+        mut self: Box<Self>,
+        letters: Vec<DeadLetter>,
+        finalizers: Finalizers,
+    ) -> BoxFuture<'static, Result<(), ComponentError>> {
+        Box::pin(async move {
+            let input = self.report.rejected.replay(&letters, finalizers)?;
+            self.run(input).await
+        })
+    }
+
     fn run(self: Box<Self>, input: SinkInput) -> BoxFuture<'static, Result<(), ComponentError>> {
         Box::pin(async move {
             let stop = CancellationToken::new();

@@ -95,7 +95,10 @@ impl Writer {
                 }
             };
             match next {
-                Next::Batch(batch) => self.batch(&batch),
+                Next::Batch(batch) => {
+                    self.batch(&batch);
+                    self.report.store_blocking();
+                }
                 Next::Pause => {}
                 Next::End => break,
             }
@@ -176,9 +179,7 @@ impl Writer {
             path.clear();
             if let Err(e) = self.settings.path.render_into(event, &mut path) {
                 self.report
-                    .drop_events(batch, 1, Delivery::Errored, "template_failed", || {
-                        format!("an event has no path: {e}")
-                    });
+                    .reject(batch, i, "template_failed", format!("cannot render its path: {e}"));
                 continue;
             }
             let same = |g: &(String, Vec<usize>)| g.0 == path;
@@ -221,6 +222,14 @@ impl Writer {
                 Ok(file) => {
                     self.files.insert(rendered.to_owned(), file);
                     self.open_files.set(self.files.len() as f64);
+                }
+                // Events choose the file, so a bad one must not hold up the others.
+                Err(e) if some.is_some() && !self.stop.is_cancelled() => {
+                    for i in some.unwrap_or_default() {
+                        let reason = format!("cannot open `{}`: {e}", rendered.escape_debug());
+                        self.report.reject(batch, *i, "failed_opening_file", reason);
+                    }
+                    return;
                 }
                 Err(e) => {
                     self.report
@@ -277,12 +286,12 @@ impl Writer {
         let mut wait = RETRY.0;
         loop {
             match self.try_open(rendered, empty) {
-                Err(e) if is_full(&e) => {
-                    if !self.full(rendered, &e, &mut wait) {
+                Err(e) if too_many(&e) && !self.files.is_empty() => self.close_oldest(),
+                Err(e) if is_full(&e) || !self.settings.path.has_fields() => {
+                    if !self.wait_to_retry(rendered, &e, &mut wait) {
                         return Err(e);
                     }
                 }
-                Err(e) if too_many(&e) && !self.files.is_empty() => self.close_oldest(),
                 other => {
                     if wait > RETRY.0 {
                         self.report.telemetry.trouble(None);
@@ -324,19 +333,20 @@ impl Writer {
         }
     }
 
-    /// Waits before a full disk is tried again, and says so; false when it is time to give up.
-    fn full(&mut self, rendered: &str, error: &io::Error, wait: &mut Duration) -> bool {
-        self.report.telemetry.error("disk_full", "sending");
-        self.report.complain("disk_full", Severity::Error, || {
-            format!(
-                "`{}` can't be written: {error}; waiting for room, nothing is dropped",
-                rendered.escape_debug()
-            )
-        });
-        self.report.telemetry.trouble(Some(format!(
-            "`{}` can't be written: {error}; waiting for room, nothing is dropped",
+    /// Reports that the sink is blocked, and waits. Returns false if the sink is stopped meanwhile.
+    fn wait_to_retry(&mut self, rendered: &str, error: &io::Error, wait: &mut Duration) -> bool {
+        let (kind, action) = if is_full(error) {
+            ("disk_full", "waiting for room")
+        } else {
+            ("failed_opening_file", "retrying")
+        };
+        let message = format!(
+            "`{}` can't be written: {error}; {action}, nothing is dropped",
             rendered.escape_debug()
-        )));
+        );
+        self.report.telemetry.error(kind, "sending");
+        self.report.complain(kind, Severity::Error, || message.clone());
+        self.report.telemetry.trouble(Some(message));
         let stop = &self.stop;
         let sleep = *wait;
         *wait = (sleep * 2).min(RETRY.1);
@@ -377,7 +387,7 @@ impl Writer {
                 }
                 Err(e) => e,
             };
-            if is_full(&error) && self.full(rendered, &error, &mut wait) {
+            if is_full(&error) && self.wait_to_retry(rendered, &error, &mut wait) {
                 waited = true;
                 continue;
             }

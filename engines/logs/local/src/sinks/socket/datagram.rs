@@ -80,10 +80,10 @@ impl Socket {
 pub(super) struct Sender {
     connector: Connector,
     encoder: Encoder,
-    report: Reporter,
+    pub(super) report: Reporter,
     socket: Option<Socket>,
     buffer: Vec<u8>,
-    ends: Vec<usize>,
+    ends: Vec<(usize, usize)>,
 }
 
 impl Sender {
@@ -105,17 +105,18 @@ impl Sender {
         let ends = &mut self.ends;
         let encoded = self
             .encoder
-            .encode_batch(batch, &mut self.buffer, |_, at| ends.push(at));
+            .encode_batch(batch, &mut self.buffer, |i, at| ends.push((i, at)));
         self.report.encoded(batch, &encoded);
         let buffer = std::mem::take(&mut self.buffer);
         let ends = std::mem::take(&mut self.ends);
         let mut start = 0;
-        for end in &ends {
+        for (i, end) in &ends {
             let event = buffer.get(start..*end).unwrap_or_default();
             start = *end;
             match self.event(event).await {
                 Ok(()) => self.report.sent(1, event.len()),
-                Err(why) => {
+                Err(SendError::Invalid(reason)) => self.report.reject(batch, *i, "datagram_failed", reason),
+                Err(SendError::Network(why)) => {
                     let peer = self.connector.to_string();
                     self.report
                         .drop_events(batch, 1, Delivery::Errored, "datagram_failed", || {
@@ -128,10 +129,10 @@ impl Sender {
         self.ends = ends;
     }
 
-    async fn event(&mut self, event: &[u8]) -> Result<(), String> {
+    async fn event(&mut self, event: &[u8]) -> Result<(), SendError> {
         let chunks = match (self.encoder.gelf_chunk_size(), &self.connector) {
             (Some(max), Connector::Udp { .. }) if event.len() > max => {
-                gelf_chunks(event, max, rand::random()).map_err(|e| e.to_string())?
+                gelf_chunks(event, max, rand::random()).map_err(|e| SendError::Invalid(e.to_string()))?
             }
             _ => return self.datagram(event).await,
         };
@@ -143,7 +144,7 @@ impl Sender {
 
     /// Sends one datagram. A peer that is not there is waited for where that can be told for sure (unix sockets); UDP's
     /// second-hand answers get one more try.
-    async fn datagram(&mut self, datagram: &[u8]) -> Result<(), String> {
+    async fn datagram(&mut self, datagram: &[u8]) -> Result<(), SendError> {
         let mut wait = BACKOFF.0;
         let mut tries = 0;
         loop {
@@ -161,12 +162,15 @@ impl Sender {
             };
             tries += 1;
             if error.raw_os_error() == Some(rustix::io::Errno::MSGSIZE.raw_os_error()) {
-                return Err("it is too long for a datagram".to_owned());
+                return Err(SendError::Invalid(format!(
+                    "{} bytes are too long for a datagram",
+                    datagram.len()
+                )));
             }
             let udp = matches!(self.connector, Connector::Udp { .. });
             if udp && connected {
                 if tries >= 2 {
-                    return Err(error.to_string());
+                    return Err(SendError::Network(error));
                 }
                 continue;
             }
@@ -180,4 +184,10 @@ impl Sender {
             wait = (wait * 2).min(BACKOFF.1);
         }
     }
+}
+
+enum SendError {
+    /// The event can never be sent.
+    Invalid(String),
+    Network(std::io::Error),
 }

@@ -16,7 +16,8 @@ use qd_core::Severity;
 use qd_logs_codecs::{EncodingConfig, FramingEncoderConfig, SinkType};
 use qd_logs_config::{ConfigError, Node, carry, common::TlsConfig};
 use qd_logs_model::{
-    BoxFuture, BuildError, BuiltSink, ComponentError, Context, InputKinds, Sink, SinkConfig, SinkInput,
+    BoxFuture, BuildError, BuiltSink, ComponentError, Context, DeadLetter, Finalizers, InputKinds, Sink, SinkConfig,
+    SinkInput,
 };
 use serde::{Deserialize, Deserializer};
 
@@ -206,10 +207,22 @@ fn datagram_sink(connector: datagram::Connector, encoder: qd_logs_codecs::Encode
 struct Streams(stream::Sender);
 
 impl Sink for Streams {
+    fn replay(
+        mut self: Box<Self>,
+        letters: Vec<DeadLetter>,
+        finalizers: Finalizers,
+    ) -> BoxFuture<'static, Result<(), ComponentError>> {
+        Box::pin(async move {
+            let input = self.0.report.rejected.replay(&letters, finalizers)?;
+            self.run(input).await
+        })
+    }
+
     fn run(mut self: Box<Self>, mut input: SinkInput) -> BoxFuture<'static, Result<(), ComponentError>> {
         Box::pin(async move {
             while let Some(batch) = input.recv().await {
                 self.0.send(&batch).await;
+                self.0.report.store().await;
             }
             self.0.end().await;
             Ok(())
@@ -220,10 +233,22 @@ impl Sink for Streams {
 struct Datagrams(datagram::Sender);
 
 impl Sink for Datagrams {
+    fn replay(
+        mut self: Box<Self>,
+        letters: Vec<DeadLetter>,
+        finalizers: Finalizers,
+    ) -> BoxFuture<'static, Result<(), ComponentError>> {
+        Box::pin(async move {
+            let input = self.0.report.rejected.replay(&letters, finalizers)?;
+            self.run(input).await
+        })
+    }
+
     fn run(mut self: Box<Self>, mut input: SinkInput) -> BoxFuture<'static, Result<(), ComponentError>> {
         Box::pin(async move {
             while let Some(batch) = input.recv().await {
                 self.0.send(&batch).await;
+                self.0.report.store().await;
             }
             Ok(())
         })

@@ -110,7 +110,7 @@ impl Connector {
 pub(super) struct Sender {
     connector: Connector,
     encoder: Encoder,
-    report: Reporter,
+    pub(super) report: Reporter,
     connection: Option<Box<dyn Connection>>,
     buffer: Vec<u8>,
     /// Where frames end in the buffer.

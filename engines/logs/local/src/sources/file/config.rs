@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+pub use qd_logs_codecs::multiline::{Mode, MultilineConfig};
 use qd_logs_config::common::Acknowledgements;
 use serde::Deserialize;
 
@@ -152,34 +153,6 @@ impl Default for Fingerprint {
             lines: 1,
         }
     }
-}
-
-/// How lines are joined.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct MultilineConfig {
-    /// What a line that begins a group looks like.
-    pub start_pattern: String,
-    /// What is asked of the lines after it.
-    pub condition_pattern: String,
-    /// What the answer means.
-    pub mode: Mode,
-    /// A group is sent when so many milliseconds have passed without another line.
-    pub timeout_ms: u64,
-}
-
-/// What it means that a line matches `condition_pattern`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Mode {
-    /// It belongs to the group.
-    ContinueThrough,
-    /// It and the next line belong to the group.
-    ContinuePast,
-    /// It begins what comes after the group.
-    HaltBefore,
-    /// It is the last of the group.
-    HaltWith,
 }
 
 /// The character set of files.

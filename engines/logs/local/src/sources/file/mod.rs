@@ -41,7 +41,6 @@ use self::{
     config::{FileConfig, Fingerprint, ReadFrom},
     finder::Finder,
     metrics::Metrics,
-    multiline::Rules,
     server::{Plan, Server},
     split::Delimiter,
     tail::Reading,
@@ -111,7 +110,7 @@ impl FileConfig {
                 delimiter,
                 max_line: self.max_line_bytes,
                 charset,
-                rules: Rules::new(self)?,
+                rules: multiline::rules(self)?,
                 pool: pool::Pool::default(),
             },
             origin: Origin {

@@ -69,8 +69,8 @@ async fn paths_are_made_of_fields_and_stay_below_their_folder() {
     .await;
     assert_eq!(sink.deliver(batch((0..10).map(n))).await, Delivery::Delivered);
     let escape = json!({"message": "m", "app": "../../escaped"});
-    assert_eq!(sink.deliver(batch([escape])).await, Delivery::Errored);
-    assert_eq!(sink.deliver(batch([json!({"message": "m"})])).await, Delivery::Errored);
+    assert_eq!(sink.deliver(batch([escape])).await, Delivery::Rejected);
+    assert_eq!(sink.deliver(batch([json!({"message": "m"})])).await, Delivery::Rejected);
     assert_eq!(
         sink.deliver(batch([json!({"message": "m", "app": "."})])).await,
         Delivery::Delivered
@@ -113,8 +113,10 @@ async fn compressed_files_are_read_whole_after_restarts() {
         // A file of another format is not spoilt.
         fs::write(&path, "plain").unwrap();
         let sink = start("file", config(&path, json!({"compression": compression}))).await;
-        assert_eq!(sink.deliver(batch([n(0)])).await, Delivery::Errored);
-        sink.end().await;
+        let cell = sink.send(batch([n(0)])).await;
+        until(|| !sink.cx.telemetry.troubles().is_empty()).await;
+        sink.kill();
+        until(|| *cell.lock() == Some(Delivery::Errored)).await;
         assert_eq!(fs::read_to_string(&path).unwrap(), "plain");
     }
 }
@@ -145,7 +147,7 @@ async fn files_that_cannot_be_opened_lose_only_their_events() {
     fs::create_dir_all(dir.path().join("l/even.log")).unwrap();
     let path = dir.path().join("l/{{ app }}.log");
     let sink = start("file", config(path, json!({}))).await;
-    assert_eq!(sink.deliver(batch((0..4).map(n))).await, Delivery::Errored);
+    assert_eq!(sink.deliver(batch((0..4).map(n))).await, Delivery::Rejected);
     let cx = sink.end().await;
     assert_eq!(
         fs::read_to_string(dir.path().join("l/odd.log")).unwrap(),
@@ -226,7 +228,7 @@ async fn links_are_followed_only_where_nobody_else_chooses_the_path() {
     assert_eq!(fs::read_to_string(&real).unwrap(), "line 0\n");
     let sink = start("file", config(dir.path().join("{{ app }}.log"), json!({}))).await;
     let through = json!({"message": "m", "app": "link"});
-    assert_eq!(sink.deliver(batch([through])).await, Delivery::Errored);
+    assert_eq!(sink.deliver(batch([through])).await, Delivery::Rejected);
     sink.end().await;
     assert_eq!(fs::read_to_string(&real).unwrap(), "line 0\n");
 }

@@ -3,6 +3,7 @@
 mod file;
 mod kill;
 mod others;
+mod rejected;
 mod socket;
 
 use std::{
@@ -27,7 +28,7 @@ pub(crate) fn context() -> Context {
             hostname: "host".into(),
             proxy: Arc::new(ProxySettings::default()),
         }),
-        telemetry: Telemetry::new(),
+        telemetry: Telemetry::new().component("out", "sink", "test"),
         log: InternalLog::new(),
         aborted: Arc::new(AtomicBool::new(false)),
         acknowledgements: true,
@@ -46,6 +47,7 @@ pub(crate) struct Running {
     pub(crate) cx: Context,
     input: mpsc::Sender<Batch>,
     task: JoinHandle<Result<(), ComponentError>>,
+    _data_dir: tempfile::TempDir,
 }
 
 /// Makes a sink from its configuration.
@@ -61,11 +63,17 @@ pub(crate) async fn build(
 }
 
 pub(crate) async fn start(ty: &str, json: serde_json::Value) -> Running {
-    let cx = context();
+    let (mut cx, data_dir) = (context(), tempfile::tempdir().unwrap());
+    Arc::make_mut(&mut cx.globals).data_dir = data_dir.path().to_owned();
     let sink = build(&cx, ty, json).await.unwrap().sink;
     let (input, feed) = mpsc::channel(4);
     let task = tokio::spawn(sink.run(SinkInput::new(Box::new(Feed(feed)))));
-    Running { cx, input, task }
+    Running {
+        cx,
+        input,
+        task,
+        _data_dir: data_dir,
+    }
 }
 
 impl Running {

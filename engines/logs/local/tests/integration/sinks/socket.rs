@@ -125,7 +125,7 @@ async fn udp_sends_each_event_by_itself() {
         assert_eq!(&buffer[..len], format!("line {i}").as_bytes());
     }
     let long = json!({"message": "x".repeat(70_000)});
-    assert_eq!(sink.deliver(batch([long, n(2)])).await, Delivery::Errored);
+    assert_eq!(sink.deliver(batch([long, n(2)])).await, Delivery::Rejected);
     let len = limit(server.recv(&mut buffer)).await.unwrap();
     assert_eq!(&buffer[..len], b"line 2");
     let cx = sink.end().await;

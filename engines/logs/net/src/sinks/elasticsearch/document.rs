@@ -10,7 +10,7 @@ use qd_logs_codecs::{
 use qd_logs_model::{Batch, LogSchema, Metric, Value};
 use serde_json::json;
 use std::borrow::Cow;
-use vrl::path::{OwnedValuePath, parse_value_path};
+use vrl::path::OwnedValuePath;
 
 use super::VersionType;
 use crate::request::Report;
@@ -79,11 +79,11 @@ impl Documents {
         if let Some(path) = &self.schema.timestamp_key {
             value.insert(path, Value::Timestamp(time));
         }
-        if let (Some(tag), Some(host)) = (&self.host_tag, &self.schema.host_key)
-            && let Ok(path) = parse_value_path(tag)
-            && let Some(v) = value.remove(&path, true)
-        {
-            value.insert(host, v);
+        if let (Some(tag), Some(host)) = (&self.host_tag, &self.schema.host_key) {
+            let path = vrl::owned_value_path!("tags", tag.strip_prefix("tags.").unwrap_or(tag));
+            if let Some(name) = value.remove(&path, true) {
+                value.insert(host, name);
+            }
         }
         value
     }

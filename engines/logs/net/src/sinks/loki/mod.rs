@@ -89,6 +89,8 @@ pub(super) struct LokiConfig {
     tls: Option<TlsConfig>,
     #[serde(default)]
     dangerously_allow_unconfined_template_resolution: bool,
+    #[serde(skip)]
+    healthcheck_uri: Option<String>,
 }
 
 fn push_path() -> String {
@@ -109,7 +111,9 @@ impl LokiConfig {
         let mut pairs = Vec::new();
         for (name, value) in map {
             let name = Template::parse(name).map_err(|e| BuildError::of(key, e.to_string()))?;
-            pairs.push((confined(&name, cx, free, key)?, confined(value, cx, free, key)?));
+            // A value is data. Only a name, like a tenant, decides where data goes.
+            let value = value.clone().with_schema(&cx.globals.log_schema);
+            pairs.push((confined(&name, cx, free, key)?, value));
         }
         Ok(Pairs(pairs))
     }
@@ -153,7 +157,14 @@ impl LokiConfig {
         };
         let client = Client::new(self.tls.as_ref(), Protocol::Any, cx)?.with_headers(&self.request.headers)?;
         let authorization = self.auth.as_ref().and_then(|a| a.header().ok());
-        let health = joined(&base, "/ready");
+        let given = self
+            .healthcheck_uri
+            .as_deref()
+            .map(|uri| endpoint(uri, "healthcheck", None));
+        let (is_given, health) = (
+            given.is_some(),
+            given.transpose()?.unwrap_or_else(|| joined(&base, "/ready")),
+        );
         let service = LokiService {
             client: client.clone(),
             url: joined(&base, &self.path),
@@ -172,7 +183,8 @@ impl LokiConfig {
             }
             // Hosted Lokis have no `/ready`.
             match client.send(request).await?.status.as_u16() {
-                200 | 404 => Ok(()),
+                200..300 => Ok(()),
+                404 if !is_given => Ok(()),
                 status => Err(format!("Loki answers {status}")),
             }
         };
@@ -189,6 +201,10 @@ impl LokiConfig {
 impl SinkConfig for LokiConfig {
     fn input(&self) -> InputKinds {
         InputKinds::LOGS
+    }
+
+    fn set_healthcheck_uri(&mut self, uri: &str) {
+        self.healthcheck_uri = Some(uri.to_owned());
     }
 
     fn build(&self, cx: Context) -> BoxFuture<'_, Result<BuiltSink, BuildError>> {

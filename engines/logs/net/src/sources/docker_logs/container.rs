@@ -1,16 +1,23 @@
 //! One container's logs.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use bollard::{Docker, container::LogOutput, query_parameters::LogsOptions};
 use bytes::{Bytes, BytesMut};
 use chrono::{DateTime, Utc};
 use futures::{FutureExt, StreamExt};
 use qd_core::Severity;
+use qd_logs_codecs::multiline::Rules;
 use qd_logs_model::{Context, EventKind, LogEvent, LogSchema, MAX_BATCH_EVENTS, Value};
 use vrl::path::OwnedValuePath;
 
-use super::super::{Entrance, vector::batches};
+use super::{
+    super::{Entrance, vector::batches},
+    joiner::Joiner,
+};
 
 /// Bytes of a merged line, at the most; what comes after begins a new one.
 const MAX_LINE: usize = 16 * 1024 * 1024;
@@ -25,6 +32,7 @@ pub(super) struct Shared {
     /// Marks parts of lines that are not merged.
     pub(super) marker: Option<OwnedValuePath>,
     pub(super) merges: bool,
+    pub(super) multiline: Option<Rules>,
     pub(super) backoff: Duration,
     pub(super) cx: Context,
 }
@@ -49,11 +57,13 @@ pub(super) struct Follower {
     parts: [BytesMut; 2],
     /// The time of the last part.
     last_part: DateTime<Utc>,
+    joiner: Joiner,
 }
 
 impl Follower {
     pub(super) fn new(shared: Arc<Shared>, id: String, since: DateTime<Utc>) -> Follower {
         Follower {
+            joiner: Joiner::new(shared.multiline.clone(), shared.schema.message_key.clone()),
             shared,
             id,
             since,
@@ -100,7 +110,13 @@ impl Follower {
             if let Some(path) = &self.shared.schema.source_type_key {
                 base.insert(path, Value::from("docker_logs"));
             }
-            match self.stream(&base).await {
+            let end = self.stream(&base).await;
+            let _pipeline_may_have_ended = self
+                .shared
+                .entrance
+                .push(batches(self.joiner.take(None), EventKind::Log, 0))
+                .await;
+            match end {
                 Ok(End::Pipeline) => return self.since,
                 // A daemon that restarts ends the stream as well.
                 Ok(End::Stream) if !self.runs().await => {
@@ -153,23 +169,38 @@ impl Follower {
             since,
             ..LogsOptions::default()
         };
-        let mut stream = Box::pin(docker.logs(&self.id, Some(options)));
+        let mut stream = Box::pin(docker.logs(&self.id, Some(options)).fuse());
         // Parts that were read before the stream broke off come again.
         self.parts = Default::default();
         self.resumed = self.since;
-        while let Some(first) = stream.next().await {
+        loop {
+            let deadline = self.joiner.deadline();
+            let expired = tokio::time::sleep_until(deadline.unwrap_or_else(Instant::now).into());
+            let mut next = tokio::select! {
+                biased;
+                output = stream.next() => match output {
+                    Some(output) => Some(output),
+                    None => return Ok(End::Stream),
+                },
+                () = expired, if deadline.is_some() => None,
+            };
             let mut events = Vec::new();
-            let mut next = Some(first);
             let mut broken = None;
             while let Some(output) = next.take() {
                 match output {
-                    Ok(output) => events.extend(self.line(output, base)),
+                    Ok(output) => {
+                        let is_stderr = matches!(output, LogOutput::StdErr { .. });
+                        if let Some(event) = self.line(output, base) {
+                            self.joiner.add(event, is_stderr, &mut events);
+                        }
+                    }
                     Err(e) => broken = Some(e.to_string()),
                 }
                 if broken.is_none() && events.len() < MAX_BATCH_EVENTS {
                     next = stream.next().now_or_never().flatten();
                 }
             }
+            events.extend(self.joiner.take(Some(Instant::now())));
             if self
                 .shared
                 .entrance
@@ -183,7 +214,6 @@ impl Follower {
                 return Err(why);
             }
         }
-        Ok(End::Stream)
     }
 
     /// The event of a line, unless it has only begun or was read before.

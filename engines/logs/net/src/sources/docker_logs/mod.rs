@@ -1,9 +1,9 @@
-//! The `docker_logs` source: what containers write, by Docker's API over its unix socket.
+//! The `docker_logs` source: what containers write, by Docker's API.
 //!
-//! Lines from before the source started are not read, and a container that restarts is read on from its last line. TLS to remote
-//! daemons and `multiline` are not supported.
+//! Lines from before the source started are not read, and a container that restarts is read on from its last line. TLS is not supported.
 
 mod container;
+mod joiner;
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -14,6 +14,7 @@ use bollard::{
 use chrono::{DateTime, Utc};
 use futures::StreamExt;
 use qd_core::Severity;
+use qd_logs_codecs::multiline::{MultilineConfig, Rules};
 use qd_logs_config::Node;
 use qd_logs_model::{
     BoxFuture, BuildError, ComponentError, Context, EventKind, OutputPort, Shutdown, Source, SourceConfig, SourceOut,
@@ -44,8 +45,7 @@ pub(super) struct DockerConfig {
     auto_partial_merge: bool,
     #[serde(default = "two")]
     retry_backoff_secs: u64,
-    /// Joining lines, which is not supported here.
-    multiline: Option<Node>,
+    multiline: Option<MultilineConfig>,
     /// Keys for a remote daemon, which are not supported.
     tls: Option<Node>,
     log_namespace: Option<bool>,
@@ -71,8 +71,11 @@ impl DockerConfig {
             Some(host) => match (host.strip_prefix("unix://"), host.starts_with('/')) {
                 (Some(path), _) => Docker::connect_with_unix(path, TIMEOUT_SECS, API_DEFAULT_VERSION),
                 (None, true) => Docker::connect_with_unix(host, TIMEOUT_SECS, API_DEFAULT_VERSION),
+                (None, false) if host.starts_with("http://") || host.starts_with("tcp://") => {
+                    Docker::connect_with_http(host, TIMEOUT_SECS, API_DEFAULT_VERSION)
+                }
                 (None, false) => {
-                    let why = format!("`{host}` is not supported, only unix sockets are");
+                    let why = format!("`{host}` is not supported: expected a unix socket, tcp:// or http://");
                     return Err(BuildError::of("docker_host", why));
                 }
             },
@@ -110,13 +113,8 @@ impl SourceConfig for DockerConfig {
     fn build(&self, cx: Context) -> BoxFuture<'_, Result<Box<dyn Source>, BuildError>> {
         Box::pin(async move {
             legacy_namespace(self.log_namespace)?;
-            for (key, given) in [("multiline", self.multiline.is_some()), ("tls", self.tls.is_some())] {
-                if given {
-                    return Err(BuildError::of(
-                        key,
-                        format!("`{key}` is not supported by `docker_logs`"),
-                    ));
-                }
+            if self.tls.is_some() {
+                return Err(BuildError::of("tls", "`tls` is not supported by `docker_logs`"));
             }
             if let (Some(include), Some(exclude)) = (&self.include_containers, &self.exclude_containers)
                 && let Some(both) = include.iter().find(|c| exclude.contains(c))
@@ -127,6 +125,7 @@ impl SourceConfig for DockerConfig {
                 ));
             }
             Ok(Box::new(DockerLogs {
+                multiline: self.multiline.as_ref().map(Rules::new).transpose()?,
                 docker: self.connect()?,
                 config: self.clone(),
                 cx,
@@ -137,6 +136,7 @@ impl SourceConfig for DockerConfig {
 
 struct DockerLogs {
     docker: Docker,
+    multiline: Option<Rules>,
     config: DockerConfig,
     cx: Context,
 }
@@ -160,6 +160,7 @@ impl Source for DockerLogs {
                     .partial_event_marker_field
                     .as_deref()
                     .map(OwnedValuePath::single_field),
+                multiline: self.multiline.clone(),
                 merges: self.config.auto_partial_merge,
                 backoff: Duration::from_secs(self.config.retry_backoff_secs.max(1)),
                 cx: self.cx.clone(),

@@ -90,8 +90,8 @@ fn plain(headers: &http::HeaderMap, body: Bytes) -> Bytes {
         }
         Some("zstd") => out = zstd::decode_all(&*body).unwrap(),
         Some("snappy") => out = snap::raw::Decoder::new().decompress_vec(&body).unwrap(),
+        None | Some("identity") => return body,
         Some(other) => panic!("{other}"),
-        None => return body,
     }
     out.into()
 }

@@ -8,10 +8,7 @@ use encoding_rs::Encoding;
 use qd_logs_model::{Line, MAX_BATCH_BYTES, MAX_BATCH_EVENTS};
 
 use super::{
-    super::{
-        mark::{Mark, last},
-        multiline,
-    },
+    super::mark::{Mark, last},
     MARKS, Piece, Reading, Tail,
 };
 
@@ -94,9 +91,9 @@ impl Tail {
             let text = decoded.as_deref().map_or(raw, str::as_bytes);
             match &cx.rules {
                 Some(rules) => {
-                    let before = || tail_at(data, at, line.offset);
-                    multiline::feed(rules, &mut group, text, line.offset, before, now, |t, o| {
-                        made.push(t, o)
+                    let describe = || (line.offset, tail_at(data, at, line.offset));
+                    rules.feed(&mut group, text, describe, now, |text, first| {
+                        made.push(text, first.map_or(line.offset, |(offset, _)| offset));
                     });
                 }
                 None => made.push(text, line.offset),
@@ -104,7 +101,7 @@ impl Tail {
         }
         self.group = group;
         let (end, tail) = match &self.group {
-            Some(g) => (g.start, g.before),
+            Some(g) => g.first,
             None => (self.begin, tail_at(data, at, self.begin)),
         };
         Some(self.made(made, data, at, end, tail))
@@ -148,7 +145,7 @@ impl Tail {
             return Vec::new();
         };
         let mut made = Made::default();
-        made.push(&group.text, group.start);
+        made.push(&group.text, group.first.0);
         let tail = Mark::of(&self.before);
         self.made(made, &[], self.begin, self.begin, tail)
     }
