@@ -33,7 +33,7 @@ fn validate_compiles_vrl_and_names_unexpanded_variables() {
 #[test]
 fn validate_names_keys_that_have_no_effect() {
     let house = House::new();
-    let keys = r#""batch":{"max_event":5},"healthcheck":{"uri":"http://127.0.0.1:2/"},"uri""#;
+    let keys = r#""batch":{"max_event":5,"aggregate":true},"uri""#;
     house.file("v.json", &config(".", "http://127.0.0.1:1/").replace("\"uri\"", keys));
     let said = house.fails(
         &["logs", "validate", "--no-environment", "--deny-warnings", "v.json"],
@@ -42,7 +42,7 @@ fn validate_names_keys_that_have_no_effect() {
     for expected in [
         "`batch.max_event` has no effect",
         "max_events",
-        "`healthcheck.uri` is not supported",
+        "`batch.aggregate` is not supported",
     ] {
         assert!(said.contains(expected), "{said}");
     }

@@ -100,7 +100,8 @@ def postgres(bench):
     initdb = [programs / "initdb", "-D", "db", "-U", "ops", "--pwfile=password", "-A", "scram-sha-256", "--no-sync"]
     subprocess.run([*UNPRIVILEGED, *initdb], stdout=subprocess.DEVNULL, check=True)
     subprocess.run("umask 77; openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=db -addext subjectAltName=IP:127.0.0.1 "
-                   "-addext basicConstraints=CA:FALSE -keyout db/server.key -out db/server.crt", shell=True, capture_output=True, check=True)
+                   "-addext basicConstraints=CA:FALSE -keyout db/server.key -out db/server.crt",
+                   shell=True, capture_output=True, check=True)
     url = f"postgres://ops:right@127.0.0.1:{port}/postgres?sslmode=verify-full&sslrootcert={bench.path}/db/server.crt"
 
     def sql(statement):

@@ -425,3 +425,16 @@ fn aliases_of_a_long_text_are_bounded() {
         "anchors and aliases expand to more than 67108864 bytes"
     );
 }
+
+#[test]
+fn a_closing_bracket_may_stand_below_its_key() {
+    let text = "top:\n  list: [\n    \"é\", # note\n    b\n  ]\n  table: {\n    c: 1\n  }\n  last: value\n";
+    assert_eq!(
+        yaml(text),
+        json!({"top": {"list": ["é", "b"], "table": {"c": 1}, "last": "value"}})
+    );
+    let node = read(text, Format::Yaml).unwrap();
+    assert_eq!(at(text, node.get("top").unwrap().get("last").unwrap().span), "value");
+    let stray = "top:\n  list: [a]\n  ]\n";
+    assert_eq!(at(stray, refused(stray, Format::Yaml).span), "]");
+}

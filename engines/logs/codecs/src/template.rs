@@ -416,9 +416,22 @@ fn reference(s: &str) -> Option<(usize, &str, usize)> {
 }
 
 fn literal(s: &str) -> Result<Part, TemplateError> {
-    let items = StrftimeItems::new(s)
-        .parse_to_owned()
-        .map_err(|_| TemplateError::Strftime(s.to_owned()))?;
+    let Ok(items) = StrftimeItems::new(s).parse_to_owned() else {
+        // In an address, `%20` is an escaped byte and no specifier.
+        let is_escape = |rest: &str| {
+            rest.as_bytes()
+                .first_chunk::<2>()
+                .is_some_and(|pair| pair.iter().all(u8::is_ascii_hexdigit))
+        };
+        if s.split('%').skip(1).all(is_escape) {
+            return Ok(Part::Literal(s.to_owned()));
+        }
+        let without_credentials = s
+            .rsplit_once('@')
+            .filter(|_| s.contains("://"))
+            .map_or(s, |(_, rest)| rest);
+        return Err(TemplateError::Strftime(without_credentials.to_owned()));
+    };
     let dynamic = |i: &Item<'_>| matches!(i, Item::Numeric(..) | Item::Fixed(_));
     if !items.iter().any(dynamic) {
         return Ok(Part::Literal(s.to_owned()));

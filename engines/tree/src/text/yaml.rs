@@ -4,7 +4,10 @@
 //! in base 2, 8, 10 and 16, numbers with a fraction or an exponent, and everything else is text, `yes`, `on` and `012`
 //! included.
 
-use std::collections::{HashMap, HashSet};
+use std::{
+    borrow::Cow,
+    collections::{HashMap, HashSet},
+};
 
 use saphyr_parser::{Event, Parser, ScalarStyle, StrInput, Tag};
 
@@ -13,24 +16,50 @@ use crate::{ConfigError, FileId, Key, Node, NodeValue, Span};
 
 /// The limit on text that anchors and aliases copy.
 const MAX_COPIED_BYTES: usize = 64 << 20;
+/// The spaces that are put before a closing bracket.
+const PADDING: usize = 256;
+/// How many bytes may be parsed to find such brackets. Each takes a pass over the text before it.
+const MAX_PADDING_WORK: usize = 16 << 20;
 
 pub(super) fn parse(text: &str, file: FileId) -> Result<Node, ConfigError> {
     let body = text.strip_prefix('\u{feff}').unwrap_or(text);
-    let places = Places::new(text, text.len() - body.len(), file);
+    let mut places = Places::new(text, text.len() - body.len(), file);
     if is_empty(body) {
         return Ok(Node {
             value: NodeValue::Table(Vec::new()),
             span: Some(places.span(0, 0)),
         });
     }
+    let body = indent_closing_brackets(body, &mut places.paddings);
     let mut composer = Composer {
-        parser: Parser::new_from_str(body),
+        parser: Parser::new_from_str(&body),
         places,
         anchors: HashMap::new(),
         nodes: 0,
         copied_bytes: 0,
     };
     composer.document()
+}
+
+/// Indents each `]` or `}` that stands below its key, as in JSON. YAML forbids that, but libyaml and go-yaml accept it.
+/// Adds the character index of each insertion to `paddings`.
+fn indent_closing_brackets<'a>(body: &'a str, paddings: &mut Vec<usize>) -> Cow<'a, str> {
+    let (mut body, mut work) = (Cow::Borrowed(body), 0);
+    let has_candidate = body.lines().any(|line| line.trim_start().starts_with([']', '}']));
+    while has_candidate && work < MAX_PADDING_WORK {
+        let error = Parser::new_from_str(&body).take(4 * MAX_NODES).find_map(Result::err);
+        let index = error
+            .filter(|error| error.info() == "invalid indentation")
+            .map(|error| error.marker().index());
+        let Some((index, (byte, ']' | '}'))) = index.and_then(|index| Some((index, body.char_indices().nth(index)?)))
+        else {
+            break;
+        };
+        body.to_mut().insert_str(byte, &" ".repeat(PADDING));
+        paddings.push(index);
+        work += byte;
+    }
+    body
 }
 
 /// Whether the text has blanks, comments, directives and document markers only.
@@ -53,6 +82,8 @@ struct Places<'a> {
     base: usize,
     /// The byte of every character; empty where all characters are one byte.
     bytes: Vec<u32>,
+    /// Where the parser's text has [`PADDING`] spaces that `text` lacks, in ascending order.
+    paddings: Vec<usize>,
 }
 
 impl<'a> Places<'a> {
@@ -70,10 +101,13 @@ impl<'a> Places<'a> {
             file,
             base,
             bytes,
+            paddings: Vec::new(),
         }
     }
 
     fn byte(&self, index: usize) -> usize {
+        let before = self.paddings.iter().take_while(|start| **start < index);
+        let index = index - before.map(|start| PADDING.min(index - start)).sum::<usize>();
         let offset = match self.bytes.get(index) {
             Some(at) => *at as usize,
             None if self.bytes.is_empty() => index,

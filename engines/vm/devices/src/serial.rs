@@ -247,8 +247,8 @@ impl Serial {
 
     fn control_fifo(&mut self, value: u8) {
         let on = value & FCR_ON != 0;
-        // Turning it on or off empties it.
-        if value & FCR_CLEAR_RECEIVER != 0 && on || on != self.state.fifo_on {
+        // A real UART also empties it when it is turned on. That would lose the first byte typed while a guest boots.
+        if on && value & FCR_CLEAR_RECEIVER != 0 || !on && self.state.fifo_on {
             self.received.clear();
         }
         self.state.fifo_on = on;
@@ -359,11 +359,9 @@ mod tests {
         assert_eq!((s.read(2), s.read(0)), (0x04, b'x'));
         assert_eq!(n.load(Ordering::Relaxed), 2, "one for each that comes in");
         s.write(2, 1);
-        assert_eq!(
-            s.read(0),
-            b'z',
-            "turning the FIFO on empties the receiver and fills it again"
-        );
+        assert_eq!(s.read(0), b'y', "turning the FIFO on keeps the waiting byte");
+        s.write(2, 3);
+        assert_eq!(s.read(5) & 1, 0, "the guest can clear it");
     }
 
     #[test]

@@ -230,3 +230,14 @@ proptest! {
         prop_assert_eq!(a, b);
     }
 }
+
+#[test]
+fn an_address_may_have_escapes_and_its_password_is_not_shown() {
+    let address = "http://u:p%40ss@db/?query=INSERT%20INTO%20t%2C%C3%A9";
+    let template = Template::parse(address).unwrap();
+    assert!(template.is_static() && template.source() == address);
+    assert_eq!(
+        Template::parse("http://u:secret@db/%Q").unwrap_err(),
+        TemplateError::Strftime("db/%Q".into())
+    );
+}

@@ -39,12 +39,13 @@ fn examples(url: &str) -> Value {
             "changes": [batch, request, retry, {"!token": "u"}, {"!dataset": "e"}, {"!org_id": "o"},
                 {"!url": format!("{url}/x")}, {"!compression": "none"}],
             "refused": [tls, {"!region": "edge.test"}],
+            "other": ["dangerously_allow_unconfined_template_resolution"],
         },
         "datadog_logs": {
             "base": {"endpoint": url, "default_api_key": "k"},
             "changes": [batch, request, {"!endpoint": format!("{url}/x")}, {"!default_api_key": "l"}, {"!compression": "gzip"},
                 {"!encoding": {"except_fields": ["n"]}}],
-            "refused": [tls],
+            "refused": [tls, {"!conforms_as_agent": true}],
             "other": ["api_key", "site"],
         },
         "loki": {

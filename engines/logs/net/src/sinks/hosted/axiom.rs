@@ -14,6 +14,8 @@ struct AxiomConfig {
     org_id: Option<String>,
     url: Option<String>,
     region: Option<String>,
+    #[serde(default)]
+    dangerously_allow_unconfined_template_resolution: bool,
     #[serde(rename = "compression")]
     _compression: Option<IgnoredAny>,
     #[serde(rename = "batch")]
@@ -47,6 +49,7 @@ pub(crate) fn parse(node: &Node) -> Result<Box<dyn SinkConfig>, ConfigError> {
     let http = json!({
         "uri": config.uri().map_err(|error| error.at(node.span))?,
         "auth": {"strategy": "bearer", "token": config.token},
+        "dangerously_allow_unconfined_template_resolution": config.dangerously_allow_unconfined_template_resolution,
         "encoding": {"codec": "json"},
         "framing": {"method": "newline_delimited"},
         "headers": config.org_id.map(|id| json!({"X-Axiom-Org-Id": id})),

@@ -22,6 +22,8 @@ struct DatadogConfig {
     site: Option<String>,
     endpoint: Option<String>,
     encoding: Option<Node>,
+    #[serde(default)]
+    conforms_as_agent: bool,
     #[serde(rename = "compression")]
     _compression: Option<IgnoredAny>,
     #[serde(rename = "batch")]
@@ -49,6 +51,10 @@ fn join_tags(event: &mut Value) {
 /// Reads the configuration.
 pub(crate) fn parse(node: &Node) -> Result<Box<dyn SinkConfig>, ConfigError> {
     let config: DatadogConfig = decode(node)?;
+    if config.conforms_as_agent {
+        let span = node.get("conforms_as_agent").and_then(|value| value.span);
+        return Err(ConfigError::new("`conforms_as_agent` is not supported").at(span));
+    }
     let key = config.default_api_key.or_else(|| std::env::var("DD_API_KEY").ok());
     let key =
         key.ok_or_else(|| ConfigError::new("missing key `default_api_key`, and DD_API_KEY is not set").at(node.span))?;
