@@ -13,7 +13,8 @@ from pathlib import Path
 
 from screen import check_default_layout, shell, start
 
-MAX_BYTES = 55_000_000
+# The budget of 55 MB, and 3 MB for the clients of Kafka and PostgreSQL.
+MAX_BYTES = 58_000_000
 
 if os.getpid() != 1:
     with tempfile.TemporaryDirectory() as directory:
