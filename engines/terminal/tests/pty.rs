@@ -170,15 +170,17 @@ fn a_large_paste_arrives_whole() {
 #[test]
 fn a_flood_is_read_in_turns() {
     let mut t = sh("seq 1 200000");
-    let mut pending = 0;
+    // Only a budget of one byte is sure to run out: the reader may keep up with the child.
+    let timeout = rustix::time::Timespec { tv_sec: 30, tv_nsec: 0 };
+    poll(&mut [PollFd::new(&t.fd().unwrap(), PollFlags::IN)], Some(&timeout)).unwrap();
+    let first = t.read_turn(1).unwrap();
+    assert_eq!((first.bytes, first.more), (1, More::Pending));
     until(&mut t, |t| {
         let turn = t.read_turn(8192).unwrap();
         assert!(turn.bytes <= 8192);
-        pending += usize::from(turn.more == More::Pending);
         turn.more == More::Eof
     });
     assert!(screen(&t).trim_end().ends_with("200000"));
-    assert!(pending > 0);
     assert_eq!(t.vt().screen_top_line(), 200_001 - 24);
 }
 
