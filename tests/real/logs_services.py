@@ -122,6 +122,10 @@ def postgres(bench):
     expect("all rows but the invalid one arrive once", lambda: sql('SELECT count(*), sum(n) FROM "my logs"'),
            f"{COUNT - 1}|{sum(range(COUNT)) - 77}")
     expect("that one is a dead letter", lambda: dead_letters("logs"), [1])
+    sql("CREATE FUNCTION refuse() RETURNS trigger AS $$BEGIN RAISE 'refused'; END$$ LANGUAGE plpgsql")
+    sql('CREATE TRIGGER refuse BEFORE INSERT ON "my logs" FOR EACH ROW WHEN (NEW.n IS NULL) EXECUTE FUNCTION refuse()')
+    write_lines("in.log", ['{"text": "oops"}'])
+    expect("so is a row that a trigger refuses", lambda: dead_letters("logs"), [1, 1])
     stop(server, signal.SIGINT)
     write_lines("in.log", [json.dumps({"n": -1, "text": "'); DROP TABLE é; --"})])
     start_server()

@@ -19,7 +19,7 @@ pub struct MultilineConfig {
     pub condition_pattern: String,
     /// What the answer means.
     pub mode: Mode,
-    /// A group is sent when so many milliseconds have passed without another line.
+    /// Milliseconds without another line after which a group is sent.
     pub timeout_ms: u64,
 }
 

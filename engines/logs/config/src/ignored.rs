@@ -23,7 +23,7 @@ const UNIMPLEMENTED: &[(Role, &str, &str)] = &[
     (Role::Sink, "vector", "keepalive"),
 ];
 
-/// Global options that are not implemented.
+/// Global options that are accepted with a warning, and have no effect.
 const UNIMPLEMENTED_GLOBALS: &[&str] = &[
     "api.enabled",
     "buffer_utilization_ewma_half_life_seconds",

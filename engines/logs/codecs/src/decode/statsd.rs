@@ -107,6 +107,10 @@ pub(super) fn parse(frame: &[u8], options: StatsdOptions, out: &mut Parsed) -> R
             ));
         }
     };
+    // One such value would spoil a total for good.
+    if weight > f64::from(u32::MAX) || matches!(value, MetricValue::Counter { value } if !value.is_finite()) {
+        return Err("the value or the sample rate is out of range".to_owned());
+    }
     let name = if options.sanitize {
         sanitized(name)
     } else {
@@ -182,7 +186,18 @@ mod tests {
             let metric = read(line).unwrap();
             assert_eq!((metric.kind, metric.value), (kind, value), "{line}");
         }
-        for line in ["a", "a:1", "a:x|c", "a:nan|g", "a:1|z", "a:1|c|@-1", "$:1|c"] {
+        for line in [
+            "a",
+            "a:1",
+            "a:x|c",
+            "a:nan|g",
+            "a:1|z",
+            "a:1|c|@-1",
+            "$:1|c",
+            "a:0|c|@1e-320",
+            "a:1e308|c|@0.1",
+            "a:1|d|@1e-30",
+        ] {
             assert!(read(line).is_err(), "{line}");
         }
     }

@@ -187,9 +187,9 @@ impl Service for PostgresService {
             let Err(error) = self.pool.execute(&self.insert, rows).await else {
                 return Verdict::Delivered;
             };
-            // By class: invalid data, a violated constraint, an exceeded limit.
+            // By class: invalid data, a violated constraint, a trigger's exception, an exceeded limit.
             match error.code().and_then(|code| code.code().get(..2)) {
-                Some("22" | "23") => Verdict::Invalid(describe(&error)),
+                Some("22" | "23" | "P0") => Verdict::Invalid(describe(&error)),
                 Some("54") => Verdict::TooLarge(describe(&error)),
                 _ => Verdict::unreachable(describe(&error)),
             }
