@@ -5,6 +5,8 @@ pub mod descriptors;
 pub mod handover;
 pub mod input;
 pub mod lock;
+pub mod memory;
+pub mod path;
 mod peer;
 pub mod private;
 pub mod socket;

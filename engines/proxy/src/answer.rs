@@ -55,7 +55,7 @@ impl Source for Text {
     }
 }
 
-async fn send(down: &mut Down<'_>, head: &mut ResponseHead, body: Bytes, kind: Kind) -> After {
+pub(crate) async fn send(down: &mut Down<'_>, head: &mut ResponseHead, body: Bytes, kind: Kind) -> After {
     // A body that was not read stands before the next request.
     let unread = match down {
         Down::H1(side) => !side.decoder.is_over(),
@@ -138,22 +138,21 @@ fn percent(text: &str) -> String {
     out
 }
 
-/// Answers with a text.
-pub(crate) async fn text(down: &mut Down<'_>, status: u16, body: &str, kind: Kind) -> After {
+/// Returns the head and body of a plain text response.
+pub(crate) fn text(status: u16, body: &str) -> (ResponseHead, Bytes) {
     let mut head = ResponseHead::new(status);
     if !body.is_empty() {
         head.fields.push(b"content-type", b"text/plain; charset=utf-8");
     }
-    send(down, &mut head, Bytes::copy_from_slice(body.as_bytes()), kind).await
+    (head, Bytes::copy_from_slice(body.as_bytes()))
 }
 
-/// Tells the client to go elsewhere.
-pub(crate) async fn redirect(down: &mut Down<'_>, status: u16, location: &str, kind: Kind) -> After {
+pub(crate) fn redirect(status: u16, location: &str) -> ResponseHead {
     let mut head = ResponseHead::new(status);
     if is_value(location) {
         head.fields.push(b"location", location.as_bytes());
     }
-    send(down, &mut head, Bytes::new(), kind).await
+    head
 }
 
 /// Where a redirect leads.
@@ -168,13 +167,15 @@ pub(crate) fn location(action: &Action, prefix: usize, head: &RequestHead, tls: 
     else {
         return (500, String::new());
     };
-    let scheme = scheme.as_deref().unwrap_or(if tls { "https" } else { "http" });
+    let own_scheme = if tls { "https" } else { "http" };
+    let scheme = scheme.as_deref().unwrap_or(own_scheme);
     let own = head.fields.first(Known::Host).unwrap_or_default();
     let own = String::from_utf8_lossy(match (host, port) {
-        (None, None) => own,
+        (None, None) if scheme == own_scheme => own,
         _ => router::bare_host(own),
     });
     let host = host.as_deref().unwrap_or(&own);
+    let port = port.filter(|port| !matches!((scheme, port), ("http", 80) | ("https", 443)));
     let port = port.map(|p| format!(":{p}")).unwrap_or_default();
     let target = match path {
         Some(edit) => router::edit_path(edit, prefix, head),

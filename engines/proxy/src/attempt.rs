@@ -3,7 +3,7 @@
 use std::{future::poll_fn, sync::Arc, time::Duration};
 
 use qd_proxy_policy::{GrpcCode, class, retry::Ended};
-use qd_proxy_wire::{Fields, Framing, Known, Scan, Version, rules};
+use qd_proxy_wire::{Fields, Framing, Known, RequestHead, Scan, Version, rules};
 use tokio::time::Instant;
 
 use crate::{
@@ -49,14 +49,15 @@ pub(crate) struct Once<'a> {
 }
 
 impl Once<'_> {
-    fn want(&self, version: Version) -> Want {
-        match (self.cluster.plan.protocol, version) {
+    fn want(&self, head: &RequestHead) -> Want {
+        match (self.cluster.plan.protocol, head.version) {
             (UpstreamProtocol::Http2, _) => Want::Http2,
             _ if self.asked.upgrade.is_some() => Want::Http1,
             (UpstreamProtocol::Http1, _) => Want::Http1,
-            (UpstreamProtocol::Same, Version::Http2) if self.cluster.tls.is_some() => Want::Either,
+            (_, Version::Http2) if self.cluster.tls.is_some() => Want::Either,
+            (UpstreamProtocol::Auto, Version::Http2) if crate::router::is_grpc(head) => Want::Http2,
             (UpstreamProtocol::Same, Version::Http2) => Want::Http2,
-            (UpstreamProtocol::Same, _) => Want::Http1,
+            (UpstreamProtocol::Same | UpstreamProtocol::Auto, _) => Want::Http1,
         }
     }
 
@@ -80,7 +81,7 @@ impl Once<'_> {
             (Some(a), Some(b)) => Some(a.min(b)),
             (a, b) => a.or(b),
         };
-        let mut link = acquire(self.cx, self.cluster, self.endpoint, self.want(version), first).await?;
+        let mut link = acquire(self.cx, self.cluster, self.endpoint, self.want(head), first).await?;
         if let Some(capture) = &mut sum.capture {
             let opened = match &mut link {
                 Ok(conn) => conn.opened.take(),
@@ -220,6 +221,9 @@ impl Once<'_> {
         if !self.way.route.response_headers.is_empty() {
             self.way.route.response_headers.apply(&mut answer.fields);
         }
+        if let Some(cors) = &self.way.cors {
+            crate::cors::add_headers(cors, head, &mut answer.fields);
+        }
         let (mut framing, mut kept) = (framing, None);
         if self.cx.shared.holds.any() && self.cx.again.is_none() && !switches {
             let route = &self.way.route.name;
@@ -249,6 +253,9 @@ impl Once<'_> {
         sum.started = true;
         if let Some(capture) = &mut sum.capture {
             capture.answered(answer);
+            if switches {
+                capture.flow.open_tunnel();
+            }
         }
         down.send_head(answer, out)?;
         let in_headers = grpc_status(answer.fields.first(Known::GrpcStatus));

@@ -146,8 +146,8 @@ pub(crate) async fn ask(
     let want = match cluster.plan.protocol {
         UpstreamProtocol::Http1 => Want::Http1,
         UpstreamProtocol::Http2 => Want::Http2,
-        UpstreamProtocol::Same if crate::router::is_grpc(head) => Want::Http2,
-        UpstreamProtocol::Same => Want::Http1,
+        UpstreamProtocol::Same | UpstreamProtocol::Auto if crate::router::is_grpc(head) => Want::Http2,
+        UpstreamProtocol::Same | UpstreamProtocol::Auto => Want::Http1,
     };
     let link = reach(cluster, endpoint, worker, want, pool).await?;
     let own = match (&link, pool) {

@@ -18,7 +18,8 @@ use h2::client::SendRequest;
 use parking_lot::Mutex;
 use qd_core::{Clock, Mono};
 use qd_proxy_policy::{
-    Balancer, Breaker, Candidate, Dice, Dispatch, Load, Permit, Queue, QueueConfig, Room, breaker::Verdict,
+    Balancer, Breaker, Candidate, Dice, Dispatch, Load, Permit, Queue, QueueConfig, Room,
+    breaker::{BreakerState, Verdict},
 };
 use qd_proxy_telemetry::{
     Connections, Direction, PeerSide, TlsState,
@@ -532,13 +533,35 @@ impl Cluster {
                     found.or_else(|| self.balancer.pick(&self.members, key, now, dice))
                 }
             };
-            let member = self.members.get(fresh?)?;
+            let Some(member) = fresh.and_then(|index| self.members.get(index)) else {
+                break;
+            };
             // Another worker may have taken the probe meanwhile.
             if let Some(permit) = member.endpoint.breaker.lock().admit(now) {
                 return Some(self.send(member, Some(permit), now, clock));
             }
         }
-        None
+        // The endpoint that `must_keep` spared may have been drained or removed since.
+        let ejected: Vec<&Member> = self.usable().filter(|_| !self.plan.breaker.may_eject_last()).collect();
+        let member = ejected.get(dice.below(ejected.len().max(1)))?;
+        Some(self.send(member, None, now, clock))
+    }
+
+    /// Returns the members that only a breaker can keep from getting requests.
+    fn usable(&self) -> impl Iterator<Item = &Member> {
+        self.members
+            .iter()
+            .filter(|m| m.weight > 0 && m.endpoint.is_open() && m.endpoint.is_healthy())
+    }
+
+    /// Returns whether this is the last endpoint in service and the breaker may not eject it.
+    pub(crate) fn must_keep(&self, endpoint: &Endpoint) -> bool {
+        let is_closed = |endpoint: &Endpoint| endpoint.breaker.lock().state() == BreakerState::Closed;
+        !self.plan.breaker.may_eject_last()
+            && is_closed(endpoint)
+            && !self
+                .usable()
+                .any(|other| other.endpoint.id != endpoint.id && is_closed(&other.endpoint))
     }
 
     fn send(&self, member: &Member, permit: Option<Permit>, now: Mono, clock: &Arc<dyn Clock>) -> Sent {

@@ -1,14 +1,18 @@
 //! Redacts flows before they leave the proxy as HAR, curl commands or raw bytes.
 
-use qd_proxy_content::{Body, Rules, redact_body};
+use qd_proxy_content::{Body, Limits, Rules, Stopped, decode, redact_body, show_websocket};
 use qd_proxy_telemetry::{
     Flow, Message,
+    flow::Spoken,
     har::{Entry, Har},
 };
 use qd_redact::{Redactor, count_markers};
 use serde::{Deserialize, Serialize};
 
 use crate::flow::{covered_target, covered_value};
+
+/// The maximum size of an exported body after decoding.
+const MAX_DECODED: usize = 16 << 20;
 
 /// A value and the number of secrets removed from it. In HAR, the number is the custom field `_redacted`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -31,6 +35,14 @@ pub fn redact_flow(flow: &Flow) -> Redacted<Flow> {
         flow.host = format!("{}@{host}", qd_redact::MARKER);
     }
     flow.notes.comment = rules.cover(&flow.notes.comment).into_owned();
+    if flow.spoken == Spoken::WebSocket {
+        // Masked and compressed frames would hide their secrets from the rules.
+        for message in [&mut flow.request, &mut flow.response] {
+            if let Some(view) = show_websocket(&message.body, &rules, Limits::default()) {
+                replace_body(message, [view.lines, view.notes].concat().join("\n").into_bytes());
+            }
+        }
+    }
     flow.changed();
     let count = redact_message(&mut flow.request, &rules)
         + redact_message(&mut flow.response, &rules)
@@ -55,19 +67,7 @@ fn redact_message(message: &mut Message, rules: &Rules) -> u64 {
     };
     let redacted = redact_body(&body, rules);
     if let Some(bytes) = redacted.bytes {
-        // A body that was cut when it was captured must still look cut.
-        message.size = message.size.saturating_sub(message.body.len() as u64) + bytes.len() as u64;
-        message.body = bytes;
-        message
-            .headers
-            .retain(|(name, _)| !name.eq_ignore_ascii_case("content-encoding"));
-        for (_, value) in message
-            .headers
-            .iter_mut()
-            .filter(|(name, _)| name.eq_ignore_ascii_case("content-length"))
-        {
-            *value = message.size.to_string().into_bytes();
-        }
+        replace_body(message, bytes);
     }
     let mut count = redacted.count;
     for (name, value) in message.headers.iter_mut().chain(&mut message.trailers) {
@@ -77,14 +77,63 @@ fn redact_message(message: &mut Message, rules: &Rules) -> u64 {
     count
 }
 
-/// Returns a flow as a redacted HAR entry.
+/// Replaces a body by one without content encoding.
+fn replace_body(message: &mut Message, body: Vec<u8>) {
+    // A body that was cut when it was captured must still look cut.
+    message.size = message.size.saturating_sub(message.body.len() as u64) + body.len() as u64;
+    message.body = body;
+    message
+        .headers
+        .retain(|(name, _)| !name.eq_ignore_ascii_case("content-encoding"));
+    for (_, value) in message
+        .headers
+        .iter_mut()
+        .filter(|(name, _)| name.eq_ignore_ascii_case("content-length"))
+    {
+        *value = message.size.to_string().into_bytes();
+    }
+}
+
+/// Removes the content encoding of a body. Returns why the result is not the whole body, if it is not.
+pub fn decode_body(message: &mut Message) -> Option<String> {
+    let (kept, size) = (message.body.len(), message.size);
+    let mut problem = (size > kept as u64).then(|| format!("truncated: {kept} of {size} bytes were captured"));
+    let encodings = message
+        .headers
+        .iter()
+        .filter(|(name, _)| name.eq_ignore_ascii_case("content-encoding"));
+    let encodings: Vec<_> = encodings.map(|(_, value)| String::from_utf8_lossy(value)).collect();
+    if kept == 0 || encodings.is_empty() {
+        return problem;
+    }
+    let decoded = decode(&message.body, &encodings.join(","), MAX_DECODED);
+    match decoded.stopped {
+        Some(Stopped::Unknown(name)) => return Some(format!("not decoded: unsupported encoding `{name}`")),
+        Some(Stopped::Broken(why)) if decoded.bytes.is_empty() => {
+            return problem.or(Some(format!("not decoded: {why}")));
+        }
+        Some(Stopped::Broken(why)) => problem = problem.or(Some(format!("truncated: {why}"))),
+        Some(Stopped::Limit) => problem = Some(format!("truncated to {MAX_DECODED} decoded bytes")),
+        None => {}
+    }
+    replace_body(message, decoded.bytes);
+    problem
+}
+
+/// Returns a flow as a redacted HAR entry. Its bodies are decoded, and its comment says which are incomplete.
 #[must_use]
 pub fn har_entry(flow: &Flow) -> Redacted<Entry> {
-    let Redacted { value, count } = redact_flow(flow);
-    Redacted {
-        value: Har::of([&value]).log.entries.pop().unwrap_or_default(),
-        count,
+    let mut decoded = flow.clone();
+    for (name, message) in [("request", &mut decoded.request), ("response", &mut decoded.response)] {
+        let (comment, label) = (&mut decoded.notes.comment, format!("[{name} body "));
+        if let Some(problem) = decode_body(message).filter(|_| !comment.contains(&label)) {
+            *comment = format!("{comment} {label}{problem}]").trim_start().to_owned();
+        }
     }
+    let Redacted { value, count } = redact_flow(&decoded);
+    let mut entry = Har::of([&value]).log.entries.pop().unwrap_or_default();
+    entry.response.body_size = i64::try_from(flow.response.size).unwrap_or(i64::MAX);
+    Redacted { value: entry, count }
 }
 
 /// Returns the text of a HAR file, free of control characters other than newlines.
@@ -105,4 +154,52 @@ pub fn har_file(entries: impl IntoIterator<Item = Redacted<Entry>>) -> serde_jso
         value: qd_os::text::escape_json_controls(&json).into_owned(),
         count: log.count,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn har_bodies_are_decoded_and_truncation_is_stated() {
+        // A stored deflate block.
+        let body = b"\x01\x05\x00\xfa\xffhello".to_vec();
+        let headers = vec![("Content-Encoding".to_owned(), b"deflate".to_vec())];
+        let mut flow = Flow {
+            response: Message {
+                headers,
+                size: 10,
+                body,
+                ..Message::default()
+            },
+            ..Flow::default()
+        };
+        let entry = har_entry(&flow).value;
+        assert_eq!(
+            (entry.response.content.text.as_deref(), entry.response.content.size),
+            (Some("hello"), 5)
+        );
+        assert_eq!((entry.response.body_size, entry.comment.as_str()), (10, ""));
+        flow.response.size = 99;
+        assert_eq!(
+            har_entry(&flow).value.comment,
+            "[response body truncated: 10 of 99 bytes were captured]"
+        );
+    }
+
+    #[test]
+    fn a_secret_in_a_masked_frame_is_redacted() {
+        let payload = br#"{"token":"plum"}"#.map(|byte| byte ^ 1);
+        let body = [&b"\x81\x90\x01\x01\x01\x01"[..], &payload].concat();
+        let flow = Flow {
+            spoken: Spoken::WebSocket,
+            request: Message {
+                body,
+                ..Message::default()
+            },
+            ..Flow::default()
+        };
+        let text = String::from_utf8(redact_flow(&flow).value.request.body).unwrap();
+        assert!(text.contains("token") && !text.contains("plum"), "{text}");
+    }
 }

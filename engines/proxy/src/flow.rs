@@ -173,6 +173,8 @@ pub struct Flow {
     taps: Arc<Taps>,
     answer: OnceLock<(u16, Vec<u8>)>,
     pub(crate) end: OnceLock<Ended>,
+    /// The bytes from the client and from the server so far, while an upgraded connection is open.
+    pub(crate) tunnel: OnceLock<Box<parking_lot::Mutex<[Body; 2]>>>,
     /// Bytes of bodies that are counted with those of all flows.
     weight: AtomicUsize,
     stage: AtomicU8,
@@ -238,6 +240,7 @@ impl Flow {
             taps,
             answer: OnceLock::new(),
             end: OnceLock::new(),
+            tunnel: OnceLock::new(),
             weight: AtomicUsize::new(0),
             at: OnceLock::new(),
             stage: AtomicU8::new(0),
@@ -246,6 +249,11 @@ impl Flow {
             shown_answer: OnceLock::new(),
             shown_trailers: [const { OnceLock::new() }; 2],
         }
+    }
+
+    /// Makes the bytes that pass from now on readable before the flow ends.
+    pub(crate) fn open_tunnel(&self) {
+        self.tunnel.get_or_init(Box::default);
     }
 
     pub(crate) fn set_stage(&self, stage: Stage) {

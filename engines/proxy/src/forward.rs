@@ -369,19 +369,19 @@ async fn route(
         }
     };
     let client = client.address;
-    match &way.route.action {
-        Action::Forward(_) => {}
+    let local = match &way.route.action {
+        _ if way.cors.is_some() && crate::cors::is_preflight(head) => Some(answer::text(204, "")),
+        Action::Forward(_) | Action::Cors(..) => None,
         Action::Redirect { .. } => {
             let (status, location) = answer::location(&way.route.action, prefix, head, cx.tls);
-            sum.status = status;
-            let kind = answer::Kind::of(head, asked.keep);
-            return Ok(answer::redirect(down, status, &location, kind).await);
+            Some((answer::redirect(status, &location), bytes::Bytes::new()))
         }
-        Action::Respond { status, body } => {
-            sum.status = *status;
-            let kind = answer::Kind::of(head, asked.keep);
-            return Ok(answer::text(down, *status, body, kind).await);
-        }
+        Action::Respond { status, body } => Some(answer::text(*status, body)),
+    };
+    if let Some((response, body)) = local {
+        let mut response = way.local_response(response, head);
+        sum.status = response.status;
+        return Ok(answer::send(down, &mut response, body, answer::Kind::of(head, asked.keep)).await);
     }
     if let Some(edit) = &way.route.path {
         let target = router::edit_path(edit, prefix, head);

@@ -286,8 +286,10 @@ impl<'c> Maker<'c> {
             access: self.access(rule.access),
             ..Route::to("")
         };
+        let mut cors = None;
         for filter in rule.filters {
             match &filter.value {
+                Filter::Cors(policy) => cors = Some(Arc::from(policy.clone())),
                 Filter::RequestHeader(edit) => add_edit(&mut route.request_headers, edit),
                 Filter::ResponseHeader(edit) => add_edit(&mut route.response_headers, edit),
                 Filter::Rewrite(r) => {
@@ -328,6 +330,9 @@ impl<'c> Maker<'c> {
                 }
             }
         }
+        if let Some(cors) = cors {
+            route.action = Action::Cors(cors, Box::new(route.action));
+        }
         Some(route)
     }
 
@@ -339,7 +344,7 @@ impl<'c> Maker<'c> {
             .map(|e| (address(&e.address.value), e.weight))
             .collect();
         made.protocol = match c.protocol {
-            config::Speaks::Auto => UpstreamProtocol::Same,
+            config::Speaks::Auto => UpstreamProtocol::Auto,
             config::Speaks::Http1 => UpstreamProtocol::Http1,
             config::Speaks::Http2 => UpstreamProtocol::Http2,
         };

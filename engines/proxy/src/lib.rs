@@ -19,6 +19,7 @@ mod cluster;
 mod connect;
 mod conns;
 pub mod control;
+mod cors;
 pub mod engine;
 mod exchange;
 pub mod export;

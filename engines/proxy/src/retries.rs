@@ -35,6 +35,7 @@ const LOOK: Duration = Duration::from_millis(10);
 /// A request at an endpoint. What became of it is told to the endpoint's breaker; nothing told is nothing known.
 pub(crate) struct Going<'a> {
     pub(crate) sent: Sent,
+    cluster: &'a Cluster,
     shared: &'a Shared,
     worker: usize,
 }
@@ -44,6 +45,9 @@ impl Going<'_> {
     pub(crate) fn verdict(&mut self, verdict: Verdict) {
         let now = self.shared.clock.mono();
         let sent = &mut self.sent;
+        if verdict == Verdict::Failure && self.cluster.must_keep(&sent.endpoint) {
+            return sent.abandon(now);
+        }
         self.shared.roll(self.worker, |dice| sent.verdict(verdict, now, dice));
     }
 
@@ -78,13 +82,14 @@ impl Drop for Waiting<'_> {
 /// Waits for an endpoint that is ready.
 pub(crate) async fn choose<'a>(
     cx: &'a ConnCx,
-    cluster: &Cluster,
+    cluster: &'a Cluster,
     tried: &[u64],
     key: Option<u32>,
 ) -> Result<Going<'a>, Fault> {
     let shared = &*cx.shared;
     let going = |sent| Going {
         sent,
+        cluster,
         shared,
         worker: cx.worker,
     };

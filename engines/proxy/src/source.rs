@@ -74,12 +74,16 @@ impl Source {
         }
     }
 
-    /// Returns the file's size and modification time, or `None` while it is missing or empty.
-    ///
-    /// A file is empty in the middle of a save, or after one on a full disk. Loading it would close every listener.
+    /// Returns the total size and the latest modification time of the file and its manifests, or `None` while the file
+    /// is missing.
     pub fn stamp(&self) -> Stamp {
-        let meta = std::fs::metadata(self.path()?).ok().filter(|meta| meta.len() > 0)?;
-        Some((meta.len(), meta.modified().ok()?))
+        let stamp = |path: &Path| {
+            let metadata = std::fs::metadata(path).ok()?;
+            Some((metadata.len(), metadata.modified().ok()?))
+        };
+        let manifests = qd_proxy_config::manifest_files(self.path()?);
+        let stamps = manifests.iter().filter_map(|path| stamp(path));
+        Some(stamps.fold(stamp(self.path()?)?, |all, one| (all.0 + one.0, all.1.max(one.1))))
     }
 
     /// Reads it again and lets the engine take it over.
@@ -124,11 +128,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_truncated_file_is_not_a_new_version() {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        let source = Source::File(file.path().to_owned());
-        assert_eq!(source.stamp(), None);
-        std::fs::write(&file, "listeners: []").unwrap();
-        assert_eq!(source.stamp().map(|(size, _)| size), Some(13));
+    fn an_empty_file_is_an_error_and_a_changed_manifest_is_noticed() {
+        let dir = tempfile::tempdir().unwrap();
+        let (file, manifest) = (dir.path().join("p.yaml"), dir.path().join("route.yaml"));
+        let source = Source::File(file.clone());
+        for text in ["", "\n", "# generated\n", "{}", "---\n", "listeners: []"] {
+            std::fs::write(&file, text).unwrap();
+            assert!(
+                source.read().unwrap_err().contains("is empty or has no listener"),
+                "{text}"
+            );
+        }
+        std::fs::write(&file, "manifests: route.yaml").unwrap();
+        let before = source.stamp();
+        std::fs::write(manifest, "kind: Gateway").unwrap();
+        assert_ne!(source.stamp(), before);
     }
 }

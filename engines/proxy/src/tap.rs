@@ -314,6 +314,8 @@ pub(crate) struct Taking<'c> {
     flow: &'c Flow,
     /// Whether the time of its end is wanted; looking at the clock is not free.
     timed: bool,
+    /// The index of this direction in [`Flow::tunnel`].
+    direction: usize,
 }
 
 impl Watch for Taking<'_> {
@@ -323,10 +325,22 @@ impl Watch for Taking<'_> {
             to.first = Some(Instant::now());
         }
         to.body.length += data.len() as u64;
-        let room = to.most.saturating_sub(to.body.data.len());
+        // What follows a chunk that was dropped must not be joined to what came before it.
+        let has_gap = to.body.length > (to.body.data.len() + data.len()) as u64;
+        let room = if has_gap {
+            0
+        } else {
+            to.most.saturating_sub(to.body.data.len())
+        };
         let part = data.get(..room.min(data.len())).unwrap_or_default();
         if !part.is_empty() && self.flow.grow(part.len(), ALL_BODIES) {
             to.body.data.extend_from_slice(part);
+        }
+        if let Some(tunnel) = self.flow.tunnel.get() {
+            let copy = &mut tunnel.lock()[self.direction];
+            copy.data
+                .extend_from_slice(to.body.data.get(copy.data.len()..).unwrap_or_default());
+            copy.length = to.body.length;
         }
     }
 
@@ -363,11 +377,13 @@ impl Capture {
                 to: request,
                 flow,
                 timed: true,
+                direction: 0,
             },
             Taking {
                 to: response,
                 flow,
                 timed: false,
+                direction: 1,
             },
         )
     }
@@ -418,6 +434,9 @@ impl Capture {
             response_body: std::mem::take(&mut self.response.body),
             ..ended
         });
+        if let Some(tunnel) = self.flow.tunnel.get() {
+            *tunnel.lock() = Default::default();
+        }
         self.taps.ended(self.worker, self.place);
         self.taps.offer(&self.flow);
     }

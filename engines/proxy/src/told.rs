@@ -87,6 +87,7 @@ impl Flow {
 
     /// The flow as far as it is, with owned texts, that filters and exports take. What is secret in heads is covered.
     pub fn told(&self) -> Told {
+        let tunnel = self.tunnel.get().map(|tunnel| tunnel.lock());
         let (request, end) = (self.request(), self.end());
         let grpc = self.grpc_status().map(qd_proxy_policy::GrpcCode);
         let fault = end.and_then(|e| e.fault.as_ref());
@@ -101,6 +102,7 @@ impl Flow {
             spoken: match (self.status(), self.version) {
                 (_, "TCP") => Spoken::Tcp,
                 (Some(101), _) => Spoken::WebSocket,
+                _ if tunnel.is_some() && request.fields.get(b"sec-websocket-version").is_some() => Spoken::WebSocket,
                 (_, "HTTP/2.0") => Spoken::Http2,
                 _ => Spoken::Http1,
             },
@@ -111,13 +113,15 @@ impl Flow {
             request: message(
                 Some(&request.fields),
                 self.request_trailers(),
-                end.map(|e| &e.request_body),
+                end.map(|e| &e.request_body)
+                    .or(tunnel.as_ref().map(|bodies| &bodies[0])),
             ),
             status: self.status(),
             response: message(
                 self.response().map(|r| &r.fields),
                 self.response_trailers(),
-                end.map(|e| &e.response_body),
+                end.map(|e| &e.response_body)
+                    .or(tunnel.as_ref().map(|bodies| &bodies[1])),
             ),
             duration: end.map(|e| e.timings.end),
             route: name(end.and_then(|e| e.route.as_ref())),

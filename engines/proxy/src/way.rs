@@ -7,6 +7,7 @@ use std::{collections::HashMap, net::IpAddr, sync::Arc};
 use parking_lot::Mutex;
 use qd_core::Clock;
 use qd_proxy_policy::{AccessPolicy, Budget, Dice, Limiter, Peer, Verdict};
+use qd_proxy_wire::{RequestHead, ResponseHead};
 
 use crate::{
     cluster::Cluster,
@@ -81,7 +82,9 @@ impl Copies {
 /// A route with its clusters.
 #[derive(Debug)]
 pub(crate) struct Way {
+    /// The route, without the wrapper [`Action::Cors`].
     pub(crate) route: Route,
+    pub(crate) cors: Option<Arc<qd_proxy_config::Cors>>,
     /// Empty if the route answers by itself.
     lanes: Vec<Lane>,
     pub(crate) copies: Vec<Arc<Copies>>,
@@ -105,6 +108,7 @@ impl Way {
                 response_headers: HeaderEdit::default(),
             }],
             copies: Vec::new(),
+            cors: None,
             budget: Arc::new(Mutex::new(Budget::new(route.retry.budget, clock.now().mono))),
             limiter: None,
             stats: Arc::clone(stats),
@@ -120,6 +124,10 @@ impl Way {
         before: Option<&Way>,
         clock: &Arc<dyn Clock>,
     ) -> Result<Way, String> {
+        let (mut route, mut cors) = (route.clone(), None);
+        while let Action::Cors(policy, inner) = route.action {
+            (cors, route.action) = (Some(policy), *inner);
+        }
         let find = |name: &String| clusters.get(name).cloned().ok_or_else(|| name.clone());
         let backends = match &route.action {
             Action::Forward(list) => list.as_slice(),
@@ -160,7 +168,8 @@ impl Way {
                     clock.now().mono,
                 )),
             },
-            route: route.clone(),
+            route,
+            cors,
         })
     }
 
@@ -170,6 +179,15 @@ impl Way {
             [only] => (only.weight > 0).then_some(only),
             lanes => by_weight(lanes.iter().map(|l| (l, l.weight)), number()),
         }
+    }
+
+    /// Returns the head of a response that the route creates itself, with its filters applied.
+    pub(crate) fn local_response(&self, mut response: ResponseHead, request: &RequestHead) -> ResponseHead {
+        self.route.response_headers.apply(&mut response.fields);
+        if let Some(cors) = &self.cors {
+            crate::cors::add_headers(cors, request, &mut response.fields);
+        }
+        response
     }
 
     /// Takes a request out of the limits.

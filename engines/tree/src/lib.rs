@@ -20,7 +20,7 @@ pub use error::{ConfigError, MAX_ERRORS, limit_errors};
 pub use files::{Diagnostic, Files, Position};
 pub use node::{FileId, Key, Node, NodeValue, Span};
 pub use spanned::Spanned;
-pub use text::{Format, MAX_DEPTH, MAX_FILE_BYTES, MAX_NODES, parse};
+pub use text::{Format, MAX_DEPTH, MAX_FILE_BYTES, MAX_NODES, parse, parse_documents};
 
 /// Reads a node as a `T`.
 ///

@@ -6,7 +6,7 @@ use qd_core::When;
 use qd_proxy::{
     ConnView, Drain, EndpointView,
     engine::{Command, Reply},
-    export::{har_entry, har_file, redact_flow},
+    export::{decode_body, har_entry, har_file, redact_flow},
     telemetry::har::Har,
 };
 
@@ -178,23 +178,38 @@ impl ProxyPane {
         if matches!(what, 'b' | 'u') {
             flow.request = Default::default();
         }
+        let mut warning = None;
+        if what == 'b' {
+            warning = decode_body(&mut flow.response).map(|problem| format!("the body is {problem}"));
+        } else if what == 'r'
+            && [&flow.request, &flow.response]
+                .iter()
+                .any(|m| m.size > m.body.len() as u64)
+        {
+            warning = Some("a body is truncated to the part that was captured".to_owned());
+        } else if what == 'c'
+            && let Err(why) = export::check_reproducible(&mut flow, seen.on_its_way().is_some())
+        {
+            return self.tell(format!("cannot copy as curl: {why}"), true);
+        }
         let redacted = redact_flow(&flow);
         let (flow, mut count) = (&redacted.value, redacted.count);
         let text = match what {
-            'c' => export::curl(flow, self.listener_address(seen).as_deref()).into_bytes(),
+            'c' => export::curl(flow, seen.more().version, self.listener_address(seen).as_deref()).into_bytes(),
             'h' => har_file([har_entry(seen.told())])
                 .map(|file| file.value.into_bytes())
                 .unwrap_or_default(),
             'r' => export::raw(flow, seen.more().version),
             'b' => {
-                let body = export::body(&flow.response);
-                count = qd_redact::count_markers(&body);
-                body
+                count = qd_redact::count_markers(&flow.response.body);
+                flow.response.body.clone()
             }
             'u' => flow.url().as_bytes().to_vec(),
             _ => return self.tell("c curl, h HAR, r raw, b body, u URL", true),
         };
-        if count > 0 {
+        if let Some(warning) = warning {
+            self.tell(warning, true);
+        } else if count > 0 {
             self.tell(qd_redact::summary(count), false);
         }
         self.events.push(PaneEvent::Copied(export::clipboard_text(&text)));
@@ -211,11 +226,7 @@ impl ProxyPane {
         if text.is_empty() {
             return Err("a name is missing".to_owned());
         }
-        let home = || std::env::var("HOME").unwrap_or_default();
-        Ok(match text.strip_prefix("~/") {
-            Some(rest) => PathBuf::from(home()).join(rest),
-            None => PathBuf::from(text),
-        })
+        Ok(qd_os::path::expand(text))
     }
 
     /// Writes what is shown to a file.

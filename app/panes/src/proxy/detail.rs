@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use qd_core::Bytes;
 use qd_proxy::{Stage, Timings, telemetry::Message};
-use qd_proxy_content::{Body, Kind, Limits, Rules, escape, show};
+use qd_proxy_content::{Body, Kind, Limits, Rules, escape, show, show_websocket};
 use qd_ui::Role;
 
 use super::{
@@ -103,12 +103,21 @@ fn body(m: &Message, kind: Option<Kind>) -> qd_proxy_content::View {
     show(&body, kind, &Rules::default(), LIMITS)
 }
 
-fn body_lines(m: &Message, kind: Option<Kind>) -> Vec<Line> {
+fn body_lines(m: &Message, kind: Option<Kind>, is_websocket: bool) -> Vec<Line> {
     if m.size == 0 && m.body.is_empty() {
         return vec![vec![("no body".to_owned(), Role::TextDim)]];
     }
-    let view = body(m, kind);
-    let mut words = format!("{} as {}", Bytes(m.size), view.kind.name());
+    let messages = (is_websocket && kind.is_none())
+        .then(|| show_websocket(&m.body, &Rules::default(), LIMITS))
+        .flatten();
+    let (name, view) = match messages {
+        Some(view) => ("WebSocket messages", view),
+        None => {
+            let view = body(m, kind);
+            (view.kind.name(), view)
+        }
+    };
+    let mut words = format!("{} as {name}", Bytes(m.size));
     if m.size > m.body.len() as u64 {
         words.push_str(&format!(", the first {} of them were kept", Bytes(m.body.len() as u64)));
     }
@@ -130,12 +139,13 @@ fn trailers(m: &Message) -> Vec<Line> {
 fn message(m: &Message, kind: Option<Kind>, seen: &Seen) -> Vec<Line> {
     let mut out = headers(&m.headers);
     out.push(Vec::new());
-    match seen.on_its_way() {
+    let is_websocket = seen.told().spoken == qd_proxy::telemetry::flow::Spoken::WebSocket;
+    match seen.on_its_way().filter(|_| !is_websocket) {
         Some(_) => out.push(vec![(
             "it goes on; its body is here when it has ended".to_owned(),
             Role::TextDim,
         )]),
-        None => out.extend(body_lines(m, kind)),
+        None => out.extend(body_lines(m, kind, is_websocket)),
     }
     out.extend(trailers(m));
     out

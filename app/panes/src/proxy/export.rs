@@ -1,24 +1,13 @@
 //! A flow for other programs: a curl command, its bytes, a copy without secrets.
 
 use qd_os::text::{escape_controls, shell_quote};
-use qd_proxy::telemetry::{Flow as Told, Message};
-use qd_proxy_content::decode;
+use qd_proxy::telemetry::{Flow as Told, Message, flow::Spoken};
 
-/// Bytes of a decoded body that are copied.
-const DECODED: usize = 4 << 20;
 /// Maximum size of a body passed as an argument. Linux allows 128 KiB.
 const MAX_ARGUMENT: usize = 100_000;
 
-/// Fields that curl writes by itself, or that belong to one connection.
-const OWN: [&str; 7] = [
-    "host",
-    "content-length",
-    "transfer-encoding",
-    "connection",
-    "keep-alive",
-    "te",
-    "upgrade",
-];
+/// Some versions of curl add `Expect` to a request with a longer body.
+const EXPECT_THRESHOLD: usize = 1024;
 
 /// Returns a `printf` command that writes exactly these bytes, using only printable ASCII itself.
 fn printf(bytes: &[u8]) -> String {
@@ -33,18 +22,57 @@ fn printf(bytes: &[u8]) -> String {
     format!("printf '{}'", bytes.iter().map(escape).collect::<String>())
 }
 
+/// Returns why the request cannot be sent again as it was. Removes what followed an upgrade, which is not its body.
+pub(super) fn check_reproducible(flow: &mut Told, is_running: bool) -> Result<(), String> {
+    let request = &mut flow.request;
+    if flow.spoken == Spoken::WebSocket {
+        (request.body, request.size) = (Vec::new(), 0);
+        return Ok(());
+    }
+    let declared = request
+        .header("content-length")
+        .and_then(|value| std::str::from_utf8(value).ok()?.parse().ok());
+    let (kept, size) = (
+        request.body.len() as u64,
+        declared.unwrap_or(request.size).max(request.size),
+    );
+    if is_running && (size > 0 || request.header("transfer-encoding").is_some()) {
+        Err("the body is available when the request has ended".to_owned())
+    } else if size > kept {
+        Err(format!("only {kept} of the body's {size} bytes were captured"))
+    } else if flow.path.contains(char::REPLACEMENT_CHARACTER) {
+        Err("the URL is not UTF-8".to_owned())
+    } else {
+        Ok(())
+    }
+}
+
+/// Returns a header as the shell word that follows `-H`.
+fn header_word(name: &str, value: &[u8]) -> String {
+    // curl omits a header written as `name:`.
+    let line = if value.is_empty() {
+        format!("{name};").into_bytes()
+    } else {
+        [name.as_bytes(), b": ", value].concat()
+    };
+    let line: Vec<u8> = line
+        .into_iter()
+        .map(|b| if b.is_ascii_control() && b != b'\t' { b' ' } else { b })
+        .collect();
+    match std::str::from_utf8(&line) {
+        Ok(text) if !text.contains(char::is_control) => shell_quote(text).into_owned(),
+        _ => format!("\"$({})\"", printf(&line)),
+    }
+}
+
 /// Returns a command that sends the same request to the listener, or to the flow's host if that is unknown.
 ///
 /// It is one line without control characters, which sh, bash, zsh and fish read alike. No data makes curl read a file.
-pub(super) fn curl(told: &Told, listener: Option<&str>) -> String {
-    let mut line = "curl".to_owned();
-    let mut add = |words: &[&str]| {
-        for word in words {
-            line.push(' ');
-            line.push_str(&shell_quote(&word.replace(char::is_control, " ")));
-        }
-    };
-    let body = &told.request.body;
+pub(super) fn curl(told: &Told, version: &str, listener: Option<&str>) -> String {
+    let quote = |word: &str| shell_quote(&word.replace(char::is_control, " ")).into_owned();
+    let mut words = vec!["curl".to_owned()];
+    let mut add = |more: &[&str]| words.extend(more.iter().map(|word| quote(word)));
+    let (request, body) = (&told.request, &told.request.body);
     match told.method.as_str() {
         "HEAD" if body.is_empty() => add(&["-I"]),
         "GET" if body.is_empty() => {}
@@ -56,43 +84,35 @@ pub(super) fn curl(told: &Told, listener: Option<&str>) -> String {
     } else {
         "http"
     };
-    let host = match listener {
-        Some(address) if let Some(path) = address.strip_prefix("unix:") => {
-            add(&["--unix-socket", path]);
-            told.host.clone()
-        }
-        Some(address) => {
-            add(&["-H", &format!("Host: {}", told.host)]);
-            address.replace("0.0.0.0:", "127.0.0.1:")
-        }
-        None => told.host.clone(),
-    };
-    for (name, value) in &told.request.headers {
-        // `-H @name` reads a file.
-        if OWN.iter().any(|o| name.eq_ignore_ascii_case(o)) || name.starts_with([':', '@']) {
-            continue;
-        }
-        // curl omits a header written as `name:`.
-        let header = if value.is_empty() {
-            format!("{name};")
-        } else {
-            format!("{name}: {}", String::from_utf8_lossy(value))
-        };
-        add(&["-H", &header]);
+    match (version, scheme) {
+        ("HTTP/1.0", _) => add(&["--http1.0"]),
+        ("HTTP/1.1", "https") => add(&["--http1.1"]),
+        ("HTTP/2.0", "http") if listener.is_some() => add(&["--http2-prior-knowledge"]),
+        _ => {}
     }
-    let mut pipe = String::new();
-    match std::str::from_utf8(body) {
-        Ok("") => {}
-        Ok(text) if !text.contains(char::is_control) && !text.starts_with('@') && text.len() <= MAX_ARGUMENT => {
-            add(&["--data-binary", text])
+    let mut host = told.host.clone();
+    match listener
+        .map(|address| address.replace("0.0.0.0:", "127.0.0.1:"))
+        .as_deref()
+    {
+        Some(address) if let Some(path) = address.strip_prefix("unix:") => add(&["--unix-socket", path]),
+        Some(address) if address == host => {}
+        // The certificate is checked against the name in the URL.
+        Some(address) if scheme == "https" => add(&["--connect-to", &format!("::{address}")]),
+        Some(address) => {
+            add(&["-H", &format!("Host: {host}")]);
+            host = address.to_owned();
         }
-        _ => {
-            pipe = printf(body) + " | ";
-            add(&["--data-binary", "@-"]);
-        }
+        None => {}
+    }
+    let mut defaults = vec!["User-Agent", "Accept"];
+    defaults.extend((!body.is_empty()).then_some("Content-Type"));
+    defaults.extend((body.len() > EXPECT_THRESHOLD).then_some("Expect"));
+    for name in defaults.into_iter().filter(|name| request.header(name).is_none()) {
+        add(&["-H", &format!("{name}:")]);
     }
     let mut url = format!("{scheme}://{host}");
-    if told.path.starts_with('/') {
+    if told.path.starts_with('/') && told.path.bytes().all(|b| b.is_ascii_graphic() && b != b'#') {
         url.push_str(&told.path);
     } else {
         add(&["--request-target", &told.path]);
@@ -103,8 +123,29 @@ pub(super) fn curl(told: &Told, listener: Option<&str>) -> String {
     if url.contains("/.") {
         add(&["--path-as-is"]);
     }
-    add(&[&url]);
-    pipe + &line
+    let mut pipe = String::new();
+    match std::str::from_utf8(body) {
+        Ok("") => {}
+        Ok(text) if !text.contains(char::is_control) && !text.starts_with('@') && text.len() <= MAX_ARGUMENT => {
+            add(&["--data-binary", text]);
+        }
+        _ => {
+            pipe = printf(body) + " | ";
+            add(&["--data-binary", "@-"]);
+        }
+    }
+    for (index, (name, value)) in request.headers.iter().enumerate() {
+        // curl computes the length and sends it last. Leaving it out there lets the user edit the body.
+        let is_computed = name.eq_ignore_ascii_case("content-length")
+            && !body.is_empty()
+            && (index + 1 == request.headers.len() || *value != body.len().to_string().into_bytes());
+        // `-H @name` reads a file.
+        if !is_computed && !name.eq_ignore_ascii_case("host") && !name.starts_with([':', '@']) {
+            words.extend(["-H".to_owned(), header_word(name, value)]);
+        }
+    }
+    words.push(quote(&url));
+    pipe + &words.join(" ")
 }
 
 /// Escapes the control characters that would act on a terminal when pasted. Line endings and tabs stay.
@@ -143,15 +184,6 @@ pub(super) fn raw(told: &Told, version: &str) -> Vec<u8> {
     out
 }
 
-/// A body without its encodings.
-pub(super) fn body(m: &Message) -> Vec<u8> {
-    let encoding = m
-        .header("content-encoding")
-        .map(String::from_utf8_lossy)
-        .unwrap_or_default();
-    decode(&m.body, &encoding, DECODED).bytes
-}
-
 /// The flow with the values of secret fields covered.
 pub(super) fn covered(told: &Told) -> Told {
     qd_proxy::export::redact_flow(told).value
@@ -181,22 +213,73 @@ mod tests {
     }
 
     #[test]
-    fn a_curl_line_says_the_same() {
-        let line = curl(&told(), Some("127.0.0.1:8080"));
-        assert!(line.starts_with("curl -X POST -H 'Host: shop.test' "), "{line}");
-        assert!(
-            line.contains("-H 'Content-Type: text/plain'") && !line.contains("Content-Length"),
-            "{line}"
+    fn curl_sends_the_same_bytes() {
+        use std::io::{Read, Write};
+        if !qd_test_support::installed("curl") {
+            return;
+        }
+        let requests: [&[u8]; 5] = [
+            b"GET /a/../b?c[0]=%zz HTTP/1.1\r\nHost: shop.test\r\n\r\n",
+            b"POST /a#b HTTP/1.1\r\nHost: h\r\nX-Empty:\r\nX-Odd: a\tb\xe9\r\nContent-Length: 3\r\n\r\n\0\xff\n",
+            b"PUT / HTTP/1.1\r\nHost: h\r\ncontent-length: 4\r\nConnection: close\r\nuser-agent: app\r\n\r\nit's",
+            b"POST / HTTP/1.0\r\nHost: h\r\nContent-Length: 0\r\n\r\n",
+            b"GET /\xc3\xa9 HTTP/1.1\r\nHost: h\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n",
+        ];
+        for request in requests {
+            let end = request.windows(4).position(|w| w == b"\r\n\r\n").unwrap();
+            let mut lines = request[..end].split(|b| *b == b'\n').map(<[u8]>::trim_ascii);
+            let first: Vec<_> = std::str::from_utf8(lines.next().unwrap()).unwrap().split(' ').collect();
+            let mut flow = Told {
+                method: first[0].into(),
+                path: first[1].into(),
+                ..told()
+            };
+            let field = |line: &[u8]| {
+                let (name, value) = line.split_at(line.iter().position(|b| *b == b':').unwrap());
+                (
+                    String::from_utf8_lossy(name).into_owned(),
+                    value[1..].trim_ascii().to_vec(),
+                )
+            };
+            flow.request.headers = lines.map(field).collect();
+            flow.request.body = request[end + 4..].to_vec();
+            flow.host = String::from_utf8_lossy(flow.request.header("host").unwrap()).into();
+            let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+            let line = curl(&flow, first[2], Some(&server.local_addr().unwrap().to_string()));
+            let receiver = std::thread::spawn(move || {
+                let mut stream = server.accept().unwrap().0;
+                let mut received = vec![0; request.len()];
+                stream
+                    .set_read_timeout(Some(std::time::Duration::from_secs(20)))
+                    .unwrap();
+                stream.read_exact(&mut received).unwrap();
+                stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").unwrap();
+                received
+            });
+            let output = std::process::Command::new("sh")
+                .args(["-c", &line])
+                .env("no_proxy", "*")
+                .output()
+                .unwrap();
+            assert!(output.status.success(), "{line}: {output:?}");
+            assert_eq!(
+                receiver.join().unwrap().escape_ascii().to_string(),
+                request.escape_ascii().to_string(),
+                "{line}"
+            );
+        }
+        assert!(curl(&told(), "HTTP/1.1", Some("unix:/a b")).contains("--unix-socket '/a b'"));
+    }
+
+    #[test]
+    fn a_truncated_body_is_not_copied() {
+        let mut flow = told();
+        assert_eq!(check_reproducible(&mut flow, false), Ok(()));
+        flow.request.size = 9;
+        assert_eq!(
+            check_reproducible(&mut flow, false).unwrap_err(),
+            "only 4 of the body's 9 bytes were captured"
         );
-        assert!(line.contains("--data-binary"), "{line}");
-        let mut bytes = told();
-        bytes.request.body = vec![0, 255];
-        let line = curl(&bytes, None);
-        assert!(
-            line.starts_with("printf '\\000\\377' | curl") && line.contains("http://shop.test/a"),
-            "{line}"
-        );
-        assert!(curl(&told(), Some("unix:/a b")).contains("--unix-socket '/a b'"));
     }
 
     #[test]
@@ -206,10 +289,10 @@ mod tests {
         flow.request.headers = vec![("@file".into(), Vec::new()), ("a".into(), b"\x1b[201~".into())];
         flow.request.body = b"@file\\'%\n".into();
         assert_eq!(
-            curl(&flow, None),
+            curl(&flow, "HTTP/1.1", None),
             concat!(
-                r"printf '@file\134\047\045\012' | curl -X POST -H 'a:  [201~' --data-binary @- ",
-                "--globoff --path-as-is 'http://shop.test/a/../[1-9]'"
+                r"printf '@file\134\047\045\012' | curl -X POST -H User-Agent: -H Accept: -H Content-Type: ",
+                "--globoff --path-as-is --data-binary @- -H 'a:  [201~' 'http://shop.test/a/../[1-9]'"
             )
         );
         assert_eq!(clipboard_text(b"a\r\n\x1b[201~"), "a\r\n\\x1b[201~");

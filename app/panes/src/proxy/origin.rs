@@ -52,7 +52,7 @@ pub(super) fn source_of(spec: &PaneSpec, console: Option<&str>) -> Result<(Sourc
             ));
         }
         let base = spec.cwd.as_deref().map(PathBuf::from).unwrap_or_default();
-        let path = base.join(file);
+        let path = base.join(qd_os::path::expand(file));
         return Ok((Source::File(path.clone()), path.display().to_string()));
     }
     let many = |text: &str| -> Vec<String> {

@@ -48,7 +48,7 @@ fn one() -> u32 {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Speaks {
-    /// As the client does where both can: HTTP/2 where TLS agrees on it or the request is gRPC, else HTTP/1.
+    /// HTTP/2 for gRPC, and for an HTTP/2 client if TLS negotiates it. Otherwise HTTP/1.1.
     #[default]
     Auto,
     /// HTTP/1.1.
@@ -341,7 +341,8 @@ fn breaker<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BreakerConfig, 
             max: table.backoff.max,
             jitter: table.backoff.jitter,
         },
-    })
+    }
+    .explicit())
 }
 
 fn queue<'de, D: Deserializer<'de>>(deserializer: D) -> Result<QueueConfig, D::Error> {

@@ -3,6 +3,7 @@
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 
+use crate::cors::Cors;
 use crate::names::{HeaderName, Hostname};
 use crate::path::match_form;
 use crate::route::BackendRef;
@@ -278,6 +279,8 @@ pub enum Filter {
     Mirror(Mirror),
     /// Answers.
     Direct(Direct),
+    /// Allows cross-origin requests.
+    Cors(Box<Cors>),
 }
 
 impl Filter {
@@ -290,6 +293,7 @@ impl Filter {
             Filter::Rewrite(_) => "URLRewrite",
             Filter::Mirror(_) => "RequestMirror",
             Filter::Direct(_) => "DirectResponse",
+            Filter::Cors(_) => "CORS",
         }
     }
 
@@ -319,6 +323,8 @@ impl<'de> Deserialize<'de> for Filter {
             UrlRewrite,
             RequestMirror,
             DirectResponse,
+            #[serde(rename = "CORS")]
+            Cors,
         }
         #[derive(Deserialize)]
         #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -337,6 +343,8 @@ impl<'de> Deserialize<'de> for Filter {
             request_mirror: Option<Mirror>,
             #[serde(default)]
             direct_response: Option<Direct>,
+            #[serde(default)]
+            cors: Option<Box<Cors>>,
         }
         let t = Table::deserialize(deserializer)?;
         let given = [
@@ -346,6 +354,7 @@ impl<'de> Deserialize<'de> for Filter {
             t.url_rewrite.is_some(),
             t.request_mirror.is_some(),
             t.direct_response.is_some(),
+            t.cors.is_some(),
         ];
         let (filter, key) = match t.kind {
             Kind::RequestHeaderModifier => (
@@ -360,6 +369,7 @@ impl<'de> Deserialize<'de> for Filter {
             Kind::UrlRewrite => (t.url_rewrite.map(Filter::Rewrite), "urlRewrite"),
             Kind::RequestMirror => (t.request_mirror.map(Filter::Mirror), "requestMirror"),
             Kind::DirectResponse => (t.direct_response.map(Filter::Direct), "directResponse"),
+            Kind::Cors => (t.cors.map(Filter::Cors), "cors"),
         };
         match filter {
             Some(filter) if given.iter().filter(|g| **g).count() == 1 => Ok(filter),

@@ -10,7 +10,9 @@
 mod address;
 mod check;
 mod cluster;
+mod cors;
 mod filter;
+mod gateway;
 mod listener;
 mod load;
 mod matches;
@@ -27,12 +29,13 @@ pub use cluster::{
     Balance, Check, CheckKind, Cluster, ClusterTimeouts, ClusterTls, Endpoint, HashOn, Pool, SendPreamble, Speaks,
     Verify,
 };
+pub use cors::Cors;
 pub use filter::{Direct, Filter, HeaderEdit, HeaderValue, Mirror, PathEdit, Redirect, Rewrite};
 pub use listener::{
     Admin, CertificateFiles, ClientAuth, Intercept, Listener, ListenerLimits, ListenerTimeouts, ListenerTls, Mode,
     Protocol, TlsMode,
 };
-pub use load::{AccessFormat, AccessLog, Config, Failed, Loaded, Shutdown, Tracing, load, parse};
+pub use load::{AccessFormat, AccessLog, Config, Failed, Loaded, Shutdown, Tracing, load, manifest_files, parse};
 pub use matches::{GrpcMatch, HttpMatch, Match, Matcher, PathMatch};
 pub use names::{BadName, HeaderName, Hostname};
 pub use path::match_form;

@@ -5,11 +5,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use qd_proxy_policy::shed::MAX_IN_FLIGHT;
-use qd_tree::{ConfigError, Files, Format, Spanned, decode_all};
+use qd_tree::{ConfigError, Files, Format, Node, NodeValue, Spanned, decode_all};
 use serde::Deserialize;
 
 use crate::check::check;
 use crate::cluster::Cluster;
+use crate::gateway;
 use crate::listener::{Admin, Listener};
 use crate::policy::Access;
 use crate::route::Route;
@@ -190,33 +191,140 @@ impl std::error::Error for Failed {}
 /// Everything that was found wrong: what the format refuses, unknown keys with the closest right one, values that are
 /// none, names that are not there, and contradictions.
 pub fn parse(name: &str, text: &str, format: Format) -> Result<Loaded, Failed> {
+    parse_in(Path::new(""), name, text, format)
+}
+
+/// Parses a configuration whose relative paths start at `dir`.
+fn parse_in(dir: &Path, name: &str, text: &str, format: Format) -> Result<Loaded, Failed> {
     let mut files = Files::default();
-    let failed = |errors, files| Failed { errors, files };
-    let Some(file) = files.add(name, text) else {
-        return Err(failed(vec![ConfigError::new("there are too many files")], files));
+    let mut decode = || {
+        let (mut root, mut manifests) = read_documents(&mut files, name, text, format)?;
+        for path in take_manifest_paths(&mut root, dir).map_err(|error| vec![error])? {
+            let text = read_file(&path.value).map_err(|error| vec![error.at(path.span)])?;
+            let format = Format::of_path(&path.value).unwrap_or(Format::Yaml);
+            let (rest, more) = read_documents(&mut files, &path.display().to_string(), &text, format)?;
+            if rest.entries().is_none_or(|entries| !entries.is_empty()) {
+                let error = ConfigError::new("invalid manifest: expected `apiVersion` and `kind`");
+                return Err(vec![error.at(rest.span)]);
+            }
+            manifests.extend(more);
+        }
+        let mut warnings = gateway::translate(&mut root, manifests)?;
+        let config: Config = decode_all(&root)?;
+        let findings = check(&config);
+        if !findings.errors.is_empty() {
+            return Err(findings.errors);
+        }
+        warnings.extend(findings.warnings);
+        Ok((config, warnings))
     };
-    let node = match qd_tree::parse(text, format, file) {
-        Ok(node) => node,
-        Err(errors) => return Err(failed(errors, files)),
-    };
-    // An empty file is an empty table.
-    let node = match node.value {
-        qd_tree::NodeValue::Null => qd_tree::Node::table(),
-        _ => node,
-    };
-    let config: Config = match decode_all(&node) {
-        Ok(config) => config,
-        Err(errors) => return Err(failed(errors, files)),
-    };
-    let findings = check(&config);
-    if findings.errors.is_empty() {
-        Ok(Loaded {
+    match decode() {
+        Ok((config, warnings)) => Ok(Loaded {
             config,
             files,
-            warnings: qd_tree::limit_errors(findings.warnings),
-        })
-    } else {
-        Err(failed(qd_tree::limit_errors(findings.errors), files))
+            warnings: qd_tree::limit_errors(warnings),
+        }),
+        Err(errors) => Err(Failed {
+            errors: qd_tree::limit_errors(errors),
+            files,
+        }),
+    }
+}
+
+/// Returns the proxy's own document, which is empty if the file has none, and the Kubernetes manifests.
+fn read_documents(
+    files: &mut Files,
+    name: &str,
+    text: &str,
+    format: Format,
+) -> Result<(Node, Vec<Node>), Vec<ConfigError>> {
+    let file = files
+        .add(name, text)
+        .ok_or_else(|| vec![ConfigError::new("there are too many files")])?;
+    let documents = qd_tree::parse_documents(text, format, file)?
+        .into_iter()
+        .filter(|node| node.value != NodeValue::Null);
+    let (manifests, own): (Vec<_>, Vec<_>) =
+        documents.partition(|node| node.get("apiVersion").and(node.get("kind")).is_some());
+    let mut own = own.into_iter();
+    let root = own.next().unwrap_or_else(Node::table);
+    match own.next() {
+        Some(second) => Err(vec![
+            ConfigError::new("a file has one document besides its manifests; this is a second").at(second.span),
+        ]),
+        None => Ok((root, manifests)),
+    }
+}
+
+/// Removes the key `manifests` and returns the files that it names. A directory stands for its YAML and JSON files.
+fn take_manifest_paths(root: &mut Node, dir: &Path) -> Result<Vec<Spanned<PathBuf>>, ConfigError> {
+    let Some((_, list)) = root.take("manifests") else {
+        return Ok(Vec::new());
+    };
+    let names: Vec<Spanned<String>> = match list.value {
+        NodeValue::Array(_) => qd_tree::decode(&list)?,
+        _ => vec![qd_tree::decode(&list)?],
+    };
+    let mut paths = Vec::new();
+    for name in names {
+        let path = dir.join(qd_os::path::expand(&name));
+        let is_manifest = |path: &PathBuf| matches!(Format::of_path(path), Some(Format::Yaml | Format::Json));
+        let mut found: Vec<PathBuf> = match std::fs::read_dir(&path) {
+            Ok(entries) => entries
+                .flatten()
+                .map(|entry| entry.path())
+                .filter(is_manifest)
+                .collect(),
+            Err(_) => vec![path],
+        };
+        found.sort();
+        paths.extend(found.into_iter().map(|value| Spanned { value, span: name.span }));
+    }
+    Ok(paths)
+}
+
+fn read_file(path: &Path) -> Result<String, ConfigError> {
+    qd_os::input::read_text(path, MAX_FILE_BYTES)
+        .map_err(|e| ConfigError::new(format!("cannot read {}: {e}", path.display())))
+}
+
+/// Returns the files that a configuration includes with `manifests`, or none if it is invalid.
+pub fn manifest_files(path: &Path) -> Vec<PathBuf> {
+    let list = || {
+        let text = read_file(path).ok().filter(|text| text.contains("manifests"))?;
+        let format = Format::of_path(path).unwrap_or(Format::Yaml);
+        let (mut root, _) = read_documents(&mut Files::default(), "", &text, format).ok()?;
+        take_manifest_paths(&mut root, path.parent()?).ok()
+    };
+    list().into_iter().flatten().map(|path| path.value).collect()
+}
+
+/// Expands the paths of certificates and logs. A relative one is beside the configuration if the file exists there and
+/// not in the working directory.
+fn resolve_paths(config: &mut Config, dir: &Path) {
+    let mut paths: Vec<&mut PathBuf> = config.access_log.iter_mut().map(|log| &mut log.path).collect();
+    for listener in &mut config.listeners {
+        if let Some(Spanned { value: tls, .. }) = &mut listener.tls {
+            paths.extend(
+                tls.certificates
+                    .iter_mut()
+                    .flat_map(|files| [&mut files.certificate, &mut files.key]),
+            );
+            paths.extend(&mut tls.client_ca);
+        }
+        if let Some(intercept) = &mut listener.intercept {
+            paths.extend([&mut intercept.ca.certificate, &mut intercept.ca.key]);
+            paths.extend(&mut intercept.upstream_ca);
+        }
+    }
+    for Spanned { value: tls, .. } in config.clusters.iter_mut().filter_map(|cluster| cluster.tls.as_mut()) {
+        paths.extend([&mut tls.ca, &mut tls.certificate, &mut tls.key].into_iter().flatten());
+    }
+    for path in paths {
+        *path = qd_os::path::expand(&path.to_string_lossy());
+        if !path.exists() && dir.join(&path).exists() {
+            *path = dir.join(&path);
+        }
     }
 }
 
@@ -225,14 +333,20 @@ const MAX_FILE_BYTES: usize = 16 << 20;
 /// Reads a configuration from a file: YAML, or TOML or JSON if its name ends so.
 ///
 /// # Errors
-/// What the system says of the file, and everything as [`parse`].
+/// The file cannot be read or has no listener, or any error of [`parse`].
 pub fn load(path: &Path) -> Result<Loaded, Failed> {
-    let shown = path.display().to_string();
-    let failed = |message: String| Failed {
-        errors: vec![ConfigError::new(message)],
+    let failed = |error| Failed {
+        errors: vec![error],
         files: Files::default(),
     };
-    let text =
-        qd_os::input::read_text(path, MAX_FILE_BYTES).map_err(|e| failed(format!("cannot read {shown}: {e}")))?;
-    parse(&shown, &text, Format::of_path(path).unwrap_or(Format::Yaml))
+    let (name, dir) = (path.display().to_string(), path.parent().unwrap_or(Path::new("")));
+    let format = Format::of_path(path).unwrap_or(Format::Yaml);
+    let mut loaded = parse_in(dir, &name, &read_file(path).map_err(failed)?, format)?;
+    if loaded.config.listeners.is_empty() && loaded.config.admin.is_none() {
+        return Err(failed(ConfigError::new(format!(
+            "{name} is empty or has no listener; add `listeners: [{{ name: web, address: \"127.0.0.1:8080\" }}]`"
+        ))));
+    }
+    resolve_paths(&mut loaded.config, dir);
+    Ok(loaded)
 }

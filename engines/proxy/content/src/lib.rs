@@ -15,9 +15,11 @@ mod proto;
 mod redact;
 mod text;
 mod view;
+mod websocket;
 
 pub use decode::{Decoded, MAX_ENCODINGS, Stopped, decode};
 pub use export::{RedactedBody, redact_body};
 pub use out::{Limits, escape};
 pub use redact::{COVER, Rules};
 pub use view::{Body, Kind, View, show};
+pub use websocket::show_websocket;

@@ -87,6 +87,27 @@ impl Default for BreakerConfig {
     }
 }
 
+impl BreakerConfig {
+    /// Returns whether the breaker may eject a cluster's last endpoint. The default one, which nobody asked for, may not.
+    pub fn may_eject_last(&self) -> bool {
+        *self != BreakerConfig::default()
+    }
+
+    /// Returns the same limits as a user's choice, for which [`BreakerConfig::may_eject_last`] holds.
+    #[must_use]
+    pub fn explicit(self) -> BreakerConfig {
+        if self.may_eject_last() {
+            return self;
+        }
+        // No success rate is below zero, so this opens no breaker.
+        let rate = Some(RateConfig {
+            threshold: 0.0,
+            ..RateConfig::default()
+        });
+        BreakerConfig { rate, ..self }
+    }
+}
+
 /// How a request ended, for a breaker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {

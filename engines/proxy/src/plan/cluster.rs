@@ -52,6 +52,8 @@ pub enum UpstreamProtocol {
     Http2,
     /// What the request came by; with TLS, what the upstream chooses.
     Same,
+    /// HTTP/2 for gRPC, and for an HTTP/2 client if TLS negotiates it. Otherwise HTTP/1.1.
+    Auto,
 }
 
 /// Active checks of endpoints.

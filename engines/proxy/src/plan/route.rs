@@ -92,6 +92,8 @@ pub enum Action {
         /// The body, as plain text.
         body: Arc<str>,
     },
+    /// The proxy responds to preflight requests. The inner action handles all others, and its responses get CORS headers.
+    Cors(Arc<qd_proxy_config::Cors>, Box<Action>),
 }
 
 /// When another attempt is made.

@@ -348,6 +348,10 @@ fn flow(id: u64, entry: &Entry) -> Flow {
         .as_deref()
         .map(|t| decoded(t, content.encoding.as_deref()))
         .unwrap_or_default();
+    // Browsers store the decoded body beside the header that names its encoding.
+    let is_decoded = content.encoding.is_none() || content.size != entry.response.body_size;
+    let mut response_headers: Vec<(String, Vec<u8>)> = lines(&entry.response.headers);
+    response_headers.retain(|(name, _)| !(is_decoded && name.eq_ignore_ascii_case("content-encoding")));
     let now = qd_core::Now::utc(Timestamp(0));
     let started = qd_core::When::parse(&entry.started_date_time, &now).map(|when| when.start(Timestamp(0)));
     let status = (entry.response.status > 0).then_some(entry.response.status);
@@ -377,7 +381,7 @@ fn flow(id: u64, entry: &Entry) -> Flow {
         },
         status,
         response: Message {
-            headers: lines(&entry.response.headers),
+            headers: response_headers,
             size: size(content.size, response.len()),
             body: response,
             trailers: Vec::new(),

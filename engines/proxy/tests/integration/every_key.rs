@@ -57,6 +57,8 @@ const WHOLE: &str = r#"{
                 "set": [{ "name": "a", "value": "1" }], "add": [{ "name": "b", "value": "2" }], "remove": ["c"] } },
             { "type": "ResponseHeaderModifier", "responseHeaderModifier": {
                 "set": [{ "name": "d", "value": "1" }], "add": [{ "name": "e", "value": "2" }], "remove": ["f"] } },
+            { "type": "CORS", "cors": { "allowOrigins": ["https://a.example"], "allowCredentials": true, "maxAge": 9,
+                "allowMethods": ["PUT"], "allowHeaders": ["x-a"], "exposeHeaders": ["x-b"] } },
             { "type": "RequestMirror", "requestMirror": { "percent": 10.5, "backendRef": { "name": "db",
                 "filters": [{ "type": "RequestHeaderModifier", "requestHeaderModifier": { "remove": ["x"] } }] } } }
           ],

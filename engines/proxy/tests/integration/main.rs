@@ -13,6 +13,7 @@ mod both;
 mod engine;
 mod every_key;
 mod framing;
+mod gateway;
 mod h2_client;
 mod h2_server;
 mod harness;

@@ -26,7 +26,7 @@ pub(crate) fn from_file(text: &str, origins: &[&Origin]) -> Front {
 const IN: &str = "listeners: [{name: in, address: '127.0.0.1:0'}]\n";
 
 /// Asks once on a connection of its own.
-fn once(front: &Front, request: &str) -> (String, String) {
+pub(crate) fn once(front: &Front, request: &str) -> (String, String) {
     let mut client = front.connect();
     client.send(request);
     client.message()
@@ -41,7 +41,7 @@ fn get(front: &Front, path: &str, more: &str) -> (u16, Option<String>) {
 }
 
 /// Answers everything with a name, and counts.
-fn play(origin: Origin, name: &'static str, count: &Arc<AtomicUsize>) {
+pub(crate) fn play(origin: Origin, name: &'static str, count: &Arc<AtomicUsize>) {
     let count = Arc::clone(count);
     std::thread::spawn(move || {
         while let Some(mut wire) = origin.try_accept(PATIENCE) {

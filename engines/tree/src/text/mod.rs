@@ -79,6 +79,19 @@ pub fn parse(text: &str, format: Format, file: FileId) -> Result<Node, Vec<Confi
     }
 }
 
+/// Like [`parse`], but a YAML text may have several documents, as Kubernetes manifests do.
+///
+/// # Errors
+/// The same as [`parse`].
+pub fn parse_documents(text: &str, format: Format, file: FileId) -> Result<Vec<Node>, Vec<ConfigError>> {
+    match format {
+        Format::Yaml if text.len() <= MAX_FILE_BYTES => {
+            yaml::parse_documents(text, file, usize::MAX).map_err(|e| vec![e])
+        }
+        _ => parse(text, format, file).map(|node| vec![node]),
+    }
+}
+
 /// A span of a text, clipped to it.
 fn span(text: &str, file: FileId, start: usize, end: usize) -> Span {
     let mut start = start.min(text.len());

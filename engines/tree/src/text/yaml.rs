@@ -22,13 +22,18 @@ const PADDING: usize = 256;
 const MAX_PADDING_WORK: usize = 16 << 20;
 
 pub(super) fn parse(text: &str, file: FileId) -> Result<Node, ConfigError> {
+    let document = parse_documents(text, file, 1)?.pop();
+    document.ok_or_else(|| ConfigError::new("the text has no document"))
+}
+
+pub(super) fn parse_documents(text: &str, file: FileId, max_documents: usize) -> Result<Vec<Node>, ConfigError> {
     let body = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut places = Places::new(text, text.len() - body.len(), file);
     if is_empty(body) {
-        return Ok(Node {
+        return Ok(vec![Node {
             value: NodeValue::Table(Vec::new()),
             span: Some(places.span(0, 0)),
-        });
+        }]);
     }
     let body = indent_closing_brackets(body, &mut places.paddings);
     let mut composer = Composer {
@@ -38,7 +43,7 @@ pub(super) fn parse(text: &str, file: FileId) -> Result<Node, ConfigError> {
         nodes: 0,
         copied_bytes: 0,
     };
-    composer.document()
+    composer.documents(max_documents)
 }
 
 /// Indents each `]` or `}` that stands below its key, as in JSON. YAML forbids that, but libyaml and go-yaml accept it.
@@ -162,21 +167,19 @@ impl<'a> Composer<'a> {
         }
     }
 
-    fn document(&mut self) -> Result<Node, ConfigError> {
-        let mut found: Option<Node> = None;
+    fn documents(&mut self, max_documents: usize) -> Result<Vec<Node>, ConfigError> {
+        let mut found = Vec::new();
         loop {
             match self.next()? {
-                (Event::StreamEnd, span) => {
-                    return found.ok_or_else(|| ConfigError::new("the text has no document").at(Some(span)));
-                }
-                (Event::DocumentStart(_), span) if found.is_some() => {
+                (Event::StreamEnd, _) => return Ok(found),
+                (Event::DocumentStart(_), span) if found.len() >= max_documents => {
                     return Err(
                         ConfigError::new("a configuration file has one YAML document; a second begins here")
                             .at(Some(span)),
                     );
                 }
                 (Event::StreamStart | Event::DocumentStart(_) | Event::DocumentEnd | Event::Nothing, _) => {}
-                (event, span) => found = Some(self.node(event, span, 0)?),
+                (event, span) => found.push(self.node(event, span, 0)?),
             }
         }
     }

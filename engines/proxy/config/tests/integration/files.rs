@@ -405,7 +405,11 @@ fn one_line_says_what_is_wrong_with_it() {
 fn files_are_read_by_their_names() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("p.toml");
-    std::fs::write(&path, "[[clusters]]\nname = 'a'\nendpoints = ['1.2.3.4:80']\n").unwrap();
+    std::fs::write(
+        &path,
+        "[[listeners]]\nname = 'in'\naddress = '127.0.0.1:80'\n[[clusters]]\nname = 'a'\nendpoints = ['1.2.3.4:80']\n",
+    )
+    .unwrap();
     assert_eq!(qd_proxy_config::load(&path).unwrap().config.clusters.len(), 1);
     let said = qd_proxy_config::load(&dir.path().join("none.yaml"))
         .unwrap_err()
