@@ -226,3 +226,85 @@ fn a_pane_attaches_by_pd() {
     drop(server);
     t.wait_text("0/3 up");
 }
+
+fn lines_of_pairs(count: usize, value_bytes: usize) -> String {
+    (0..count)
+        .map(|n| format!("{{\"key\":\"k{n:05}\",\"value\":\"{}\"}}\n", "v".repeat(value_bytes)))
+        .collect()
+}
+
+fn directory_bytes(path: &std::path::Path) -> u64 {
+    let size = |entry: std::fs::DirEntry| match entry.metadata() {
+        Ok(metadata) if metadata.is_dir() => directory_bytes(&entry.path()),
+        metadata => metadata.map_or(0, |metadata| metadata.len()),
+    };
+    std::fs::read_dir(path).unwrap().flatten().map(size).sum()
+}
+
+#[test]
+fn deleted_data_gives_back_its_disk_space_and_its_regions() {
+    for (count, value_bytes) in [(1000, 8000), (16_000, 400)] {
+        let house = House::new();
+        let (server, address) = serve(&house, "--data d");
+        let kv = Kv(&house, format!("--pd {address}"));
+        kv.at_last("split k00500");
+        kv.at_last("split unused");
+        kv.with_input("import", &lines_of_pairs(count, value_bytes)).line();
+        kv.ok("put a kept");
+        kv.ok("compact");
+        let peak = directory_bytes(&house.path().join("d"));
+        let deletions: String = (0..count).map(|n| format!("delete k{n:05}\n")).collect();
+        kv.with_input("txn --json", &deletions).line();
+        until("the space is given back", || {
+            kv.at_last("compact");
+            (directory_bytes(&house.path().join("d")) < peak / 10).then_some(())
+        });
+        until("the emptied region is merged", || {
+            (kv.json("status")["regions"].as_array()?.len() == 2).then_some(())
+        });
+        drop(server);
+        let (_server, address) = serve(&house, "--data d");
+        let kv = Kv(&house, format!("--pd {address}"));
+        kv.at_last("check");
+        assert_eq!(kv.ok("scan"), "a\tkept");
+    }
+}
+
+#[test]
+fn a_scan_says_when_its_limit_cuts_it() {
+    let house = House::new();
+    let (_server, address) = serve(&house, "--nodes 1 --data d");
+    let kv = Kv(&house, format!("--pd {address}"));
+    kv.with_input("import", &lines_of_pairs(3, 1)).line();
+    for (words, is_cut) in [
+        ("scan --limit 2", true),
+        ("scan --limit 3", false),
+        ("scan --limit 1 --filter value:v", true),
+    ] {
+        assert_eq!(
+            String::from_utf8_lossy(&house.run(&kv.args(words)).stderr).contains("more keys"),
+            is_cut,
+            "{words}"
+        );
+    }
+}
+
+#[test]
+fn an_etcd_watch_outlasts_a_restart_and_large_values_are_exported() {
+    if !is_there() {
+        return;
+    }
+    let house = House::new();
+    let mut etcd = Etcd::start(1, None);
+    let kv = Kv(&house, format!("--etcd {}", etcd.url(0)));
+    kv.at_last("put w 1");
+    let mut watch = kv.with_input("watch w --since 0", "");
+    assert_eq!(watch.line(), "put\tw\t1");
+    etcd.kill(0);
+    etcd.run(0);
+    kv.at_last("put w 2");
+    assert_eq!(watch.line(), "put\tw\t2");
+    let pairs = lines_of_pairs(70, 1_000_000);
+    kv.with_input("import", &pairs).line();
+    assert!(kv.ok("export k") == pairs.trim_end());
+}

@@ -84,6 +84,11 @@ impl Keeper {
         self.fresh.flush(&mut self.kv.lock())?;
         Ok(self.durable.all())
     }
+
+    /// Returns the space of deleted data to the file system.
+    pub(crate) fn reclaim(&self) -> Result<(), DiskError> {
+        Ok(self.kv.lock().reclaim()?)
+    }
 }
 
 /// What was found on disk, as [`qd_kv_node::Node::new`] wants it.
@@ -272,6 +277,11 @@ impl LogDisk {
     /// When it cannot be written; the node stops then.
     pub fn compact(&mut self) -> Result<(), DiskError> {
         Ok(self.log.compact()?)
+    }
+
+    /// Returns the space of purged entries to the file system.
+    pub(crate) fn reclaim(&mut self) -> Result<(), DiskError> {
+        Ok(self.log.reclaim()?)
     }
 }
 

@@ -14,6 +14,7 @@ mod home;
 mod member;
 mod placement;
 mod reach;
+mod reclaim;
 mod resolve;
 mod service;
 mod tend;

@@ -67,6 +67,10 @@ pub(crate) enum Input {
     Leads(RegionId, Reply<u64>),
     Look(oneshot::Sender<Vec<RegionView>>),
     Tail(RegionId, usize, oneshot::Sender<Vec<LogEntry>>),
+    /// Starts returning unused space to the file system.
+    Reclaim(Reclaim),
+    /// The data files are reclaimed, and durable up to these indexes.
+    Reclaimed(Vec<(RegionId, u64)>, Reclaim),
     // From the thread that applies; not counted, since there are never more than there are tasks.
     Applied(Vec<Applied>),
     Built(Box<RegionState>, Vec<u8>),
@@ -80,6 +84,14 @@ pub(crate) enum Task {
     Destroy(Vec<RegionState>),
     Install(Vec<Install>, SyncSender<()>),
     Build(Vec<RegionId>),
+    Reclaim(Reclaim),
+}
+
+/// A request to return unused space, which passes through both threads.
+pub(crate) struct Reclaim {
+    /// Also empties the logs, which holds up writes for a moment.
+    pub(crate) includes_logs: bool,
+    pub(crate) done: oneshot::Sender<()>,
 }
 
 /// What is known of a member from outside.
@@ -364,6 +376,12 @@ impl MemberHandle {
     }
 
     /// Stands for election at once. A region that has a leader is not disturbed, because of the pre-vote.
+    pub(crate) async fn reclaim(&self, includes_logs: bool) {
+        let (done, wait) = oneshot::channel();
+        let _ = self.input.send(Input::Reclaim(Reclaim { includes_logs, done }));
+        let _ = wait.await;
+    }
+
     pub(crate) fn campaign(&self, region: RegionId) {
         let _ = self.input.send(Input::Campaign(region));
     }

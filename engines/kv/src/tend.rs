@@ -15,6 +15,8 @@ use crate::{Cluster, Fail, MemberState, Place, Service};
 const ROUND: Duration = Duration::from_millis(500);
 /// How often old versions are collected.
 const COLLECT: Duration = Duration::from_secs(60);
+/// The logs are emptied after an interval in which fewer bytes were appended to them.
+const QUIET_BYTES: u64 = 1 << 20;
 /// A member that failed is started again after so long, and longer each time.
 const FIRST_WAIT: Duration = Duration::from_secs(1);
 const LONGEST_WAIT: Duration = Duration::from_secs(30);
@@ -59,12 +61,28 @@ impl Cluster {
             }
         };
         let collect = async {
+            let log_bytes = || {
+                self.members()
+                    .iter()
+                    .map(|member| member.work_done().bytes)
+                    .sum::<u64>()
+            };
             loop {
+                let before = log_bytes();
                 sleep(COLLECT).await;
+                let is_quiet = log_bytes().abs_diff(before) < QUIET_BYTES;
                 let _ = timeout(10 * COLLECT, self.collect()).await;
+                self.reclaim_space(is_quiet).await;
             }
         };
-        tokio::join!(restart, schedule, collect);
+        let merge = async {
+            let mut activity = HashMap::new();
+            loop {
+                sleep(ROUND).await;
+                let _ = timeout(10 * COLLECT, self.merge_empty(&mut activity)).await;
+            }
+        };
+        tokio::join!(restart, schedule, collect, merge);
     }
 
     async fn bring_back(&self, failed: &mut BTreeMap<NodeId, (Instant, Duration)>) {

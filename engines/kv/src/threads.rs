@@ -11,7 +11,7 @@ use qd_kv_model::{Admin, Payload, Snapshot};
 use qd_kv_node::{ApplyTask, Node, Outcome, Refusal, Standings};
 
 use crate::feed::Feed;
-use crate::member::{Input, Reply, Shared, Task, Transport};
+use crate::member::{Input, Reclaim, Reply, Shared, Task, Transport};
 use crate::{DataDisk, DiskError, LogDisk};
 
 /// Syncs whose time is remembered.
@@ -25,6 +25,8 @@ const KEEP_AFTER: Duration = Duration::from_secs(10);
 const MOST_BYTES: usize = 4 * KEEP_BYTES;
 /// How soon it is tried again when the database is still taking the last batch.
 const KEEP_RETRY: Duration = Duration::from_millis(10);
+/// A smaller log keeps its last entries when space is reclaimed, for followers that are a little behind.
+const IDLE_LOG_BYTES: usize = 32 << 10;
 /// Events that are kept until somebody asks.
 const MOST_EVENTS: usize = 1024;
 
@@ -215,6 +217,17 @@ impl<T: Transport> Decider<T> {
             }
             Input::Built(state, data) => self.node.snapshot_built(&state, &data),
             Input::Durable(all) => self.node.checkpointed(&all),
+            Input::Reclaim(request) => self.task(Task::Reclaim(request))?,
+            Input::Reclaimed(durable, request) => {
+                if request.includes_logs {
+                    self.node.release_logs(&durable, IDLE_LOG_BYTES);
+                    self.work()?;
+                    self.log.reclaim().map_err(|e| e.to_string())?;
+                } else {
+                    self.node.checkpointed(&durable);
+                }
+                let _ = request.done.send(());
+            }
             Input::Failed(why) => return Err(why),
             Input::Stop => return Ok(false),
         }
@@ -364,13 +377,13 @@ impl Applier {
                 self.due.get_or_insert_with(|| Instant::now() + KEEP_AFTER);
             }
             if waiting >= KEEP_BYTES || self.due.is_some_and(|d| d <= Instant::now()) {
-                self.due = (!self.keep(waiting >= MOST_BYTES)).then(|| Instant::now() + KEEP_RETRY);
+                self.due = (!self.keep(waiting >= MOST_BYTES, None)).then(|| Instant::now() + KEEP_RETRY);
             }
         }
     }
 
     /// Has what is applied brought into the database by a thread of its own. False if that is still at it.
-    fn keep(&mut self, wait: bool) -> bool {
+    fn keep(&mut self, wait: bool, reclaim: Option<Reclaim>) -> bool {
         if self.keeping.as_ref().is_some_and(|t| !wait && !t.is_finished()) {
             return false;
         }
@@ -379,10 +392,11 @@ impl Applier {
         }
         let (keeper, out) = (self.data.keeper(), self.out.clone());
         let work = move || {
-            let _ = out.send(match keeper.checkpoint() {
-                Ok(durable) => Input::Durable(durable),
-                Err(e) => Input::Failed(e.to_string()),
+            let done = keeper.checkpoint().and_then(|durable| match reclaim {
+                Some(request) => keeper.reclaim().map(|()| Input::Reclaimed(durable, request)),
+                None => Ok(Input::Durable(durable)),
             });
+            let _ = out.send(done.unwrap_or_else(|e| Input::Failed(e.to_string())));
         };
         match std::thread::Builder::new().name("kv-keep".to_owned()).spawn(work) {
             Ok(t) => self.keeping = Some(t),
@@ -411,6 +425,9 @@ impl Applier {
     fn other(&mut self, t: Task) -> Result<(), DiskError> {
         match t {
             Task::Apply(all) => self.apply(&all)?,
+            Task::Reclaim(request) => {
+                self.keep(true, Some(request));
+            }
             Task::Destroy(all) => self.data.destroy(&all)?,
             Task::Install(all, done) => {
                 self.data.install(&all)?;

@@ -335,10 +335,7 @@ impl KvPane {
         if text.is_empty() {
             return Err("a name is missing".to_owned());
         }
-        let path = match text.strip_prefix("~/") {
-            Some(rest) => PathBuf::from(std::env::var("HOME").unwrap_or_default()).join(rest),
-            None => PathBuf::from(text),
-        };
+        let path = qd_os::path::expand(text);
         std::path::absolute(&path).map_err(|e| format!("{}: {e}", path.display()))
     }
 

@@ -33,6 +33,8 @@ pub(super) struct Sift {
     pub(super) seen: u64,
     /// Where it goes on; nothing when it is over.
     pub(super) next: Option<Vec<u8>>,
+    /// Whether it stopped at a limit, before the last key.
+    pub(super) is_truncated: bool,
 }
 
 /// A number that changes with every write: the revision, or how far the logs of all regions are. A timestamp would change with
@@ -140,6 +142,7 @@ impl KvPane {
             filter: filter.clone(),
             found: Vec::new(),
             seen: 0,
+            is_truncated: false,
             next: Some(Vec::new()),
         });
         self.ask_sift();
@@ -175,7 +178,8 @@ impl KvPane {
                 let filter = &sift.filter;
                 sift.found
                     .extend(keys.filter(|e| filter.matches(&rows::entry(e, String::new()))));
-                sift.next = page.next.filter(|_| sift.seen < LOOKED && sift.found.len() < KEPT);
+                sift.is_truncated = page.next.is_some() && (sift.seen >= LOOKED || sift.found.len() >= KEPT);
+                sift.next = page.next.filter(|_| !sift.is_truncated);
                 self.ask_sift();
             }
             Err(why) => {

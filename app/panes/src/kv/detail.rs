@@ -207,7 +207,7 @@ impl KvPane {
         if new.is_empty() {
             return;
         }
-        live.came += new.len() as u64;
+        live.came += new.iter().filter(|change| change.notice_text().is_none()).count() as u64;
         live.changes.extend(new);
         let over = live.changes.len().saturating_sub(CHANGES);
         live.changes.drain(..over);
@@ -294,14 +294,27 @@ impl KvPane {
             true => "all keys".to_owned(),
             false => value::key_text(&live.prefix),
         };
-        let came = match live.came {
+        let skipped = live.watching.changes.counters().dropped;
+        let came = match live.came + skipped {
             1 => "1 change".to_owned(),
             n => format!("{} changes", count(n)),
         };
         let mut out = vec![dim(format!("{below}: {came} since the watch began \u{b7} f ends it"))];
+        if skipped > 0 {
+            out.push(vec![(
+                format!("{} came too fast to be shown", count(skipped)),
+                Role::TextWarn,
+            )]);
+        }
         let zone = now().zone;
         out.extend(live.changes.iter().rev().map(|c| {
             let time = c.when.time_of_day(&zone);
+            if let Some(text) = c.notice_text() {
+                return vec![
+                    (format!("{}  ", time.get(..8).unwrap_or(&time)), Role::TextDim),
+                    (escape(text), Role::TextWarn),
+                ];
+            }
             let (mark, text, role) = match &c.now {
                 Some(e) => ("put", value::glance(&e.value), Role::DiffAdded),
                 None => ("delete", String::new(), Role::DiffRemoved),

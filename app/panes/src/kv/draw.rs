@@ -426,6 +426,18 @@ impl KvPane {
             let why = node.state.detail().unwrap_or_default();
             return (format!("{}: {why}", node.name), Role::TextError);
         }
+        if let Some(sift) = self.sift.as_ref().filter(|s| self.view == View::Keys && s.is_truncated) {
+            return (
+                format!("search stopped after {} keys; more may match", count(sift.seen)),
+                Role::TextWarn,
+            );
+        }
+        if self.view == View::Holds && p.leases.len() >= qd_kv_view::MAX_LEASES {
+            return (
+                format!("only the first {} leases are listed", qd_kv_view::MAX_LEASES),
+                Role::TextWarn,
+            );
+        }
         let mut parts = Vec::new();
         if let Some(keys) = p
             .regions

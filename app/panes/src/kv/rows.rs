@@ -408,7 +408,7 @@ pub(super) fn item(depth: usize, item: Item<'_>, parent: usize) -> Row {
 }
 
 pub(super) fn lease(lease: &Lease) -> Row {
-    let keys: Vec<String> = lease.keys.iter().map(|k| value::key_text(k)).collect();
+    let keys: Vec<String> = lease.keys.iter().take(100).map(|k| value::key_text(k)).collect();
     Row::new(View::Holds, format!("l{}", lease.id), What::Lease(lease.id))
         .word(format!("{:x}  {}", lease.id, keys.join(" ")))
         .word("lease")

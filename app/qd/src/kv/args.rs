@@ -9,7 +9,7 @@ use clap::{Args, Subcommand, ValueEnum};
 pub(crate) enum KvCommand {
     /// Run a cluster: three nodes in this process, each with a directory of its own.
     ///
-    /// It speaks TiKV's and PD's gRPC on one address, so TiKV's own clients work with it: `TransactionClient::new(vec!["127.0.0.1:2379"])`.
+    /// It speaks TiKV's and PD's gRPC on one address, so the Rust and Python `tikv-client` work with it: `TransactionClient::new(vec!["127.0.0.1:2379"])`.
     /// It runs until SIGTERM or SIGINT; killed at any moment it has everything that was acknowledged.
     Serve(ServeArgs),
     /// Print the value of a key.

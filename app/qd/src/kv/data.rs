@@ -131,8 +131,9 @@ pub(super) fn scan(a: &ScanArgs) -> Result<(), Failure> {
         ),
     };
     let filter = a.only.compile(&Schema::empty())?;
-    let pairs = a.store.with(a.kind.space(), async |s| {
-        let (mut read, mut page) = (a.read.clone(), a.limit);
+    let mut pairs = a.store.with(a.kind.space(), async |s| {
+        // One more shows whether the limit cuts the result.
+        let (mut read, mut page) = (a.read.clone(), a.limit.saturating_add(1));
         if !filter.is_empty() {
             page = FILTERED_PAGE;
             // All pages are of one moment.
@@ -141,16 +142,17 @@ pub(super) fn scan(a: &ScanArgs) -> Result<(), Failure> {
             }
         }
         let (mut from, mut found) = (start.clone(), Vec::new());
-        while found.len() < a.limit {
+        while found.len() <= a.limit {
             let pairs = s.scan(&from, &end, page, &read).await?;
             let next = pairs.get(page - 1).map(|(key, _)| [key.as_slice(), &[0]].concat());
             found.extend(pairs.into_iter().filter(|(k, v)| a.kind.matches(&filter, k, Some(v))));
             let Some(next) = next else { break };
             from = next;
         }
-        found.truncate(a.limit);
         Ok(found)
     })?;
+    let is_truncated = pairs.len() > a.limit;
+    pairs.truncate(a.limit);
     for (k, v) in pairs {
         match (a.store.at.json, a.keys_only) {
             (true, true) => line(&json!({"key": a.kind.text(&k)})),
@@ -164,6 +166,12 @@ pub(super) fn scan(a: &ScanArgs) -> Result<(), Failure> {
                 print(b"\n");
             }
         }
+    }
+    if is_truncated {
+        crate::complain(&format!(
+            "more keys follow the first {}; raise --limit, or use `qd kv export`",
+            a.limit
+        ));
     }
     Ok(())
 }

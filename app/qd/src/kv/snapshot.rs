@@ -10,8 +10,6 @@ use super::args::{ExportArgs, ImportArgs, ReadArgs, SnapshotCommand, Where};
 use super::output::{self, print};
 use crate::Failure;
 
-/// Pairs that are read at once.
-const PAGE: usize = 500;
 /// Pairs and bytes that are written at once; a transaction of etcd takes 128 steps and 1.5 MiB.
 const BATCH: usize = 128;
 const BATCH_BYTES: usize = 1 << 20;
@@ -58,9 +56,12 @@ pub(super) fn export(a: &ExportArgs) -> Result<(), Failure> {
             ..ReadArgs::default()
         };
         let (end, mut next) = (prefix_end(&prefix), Some(prefix));
+        let mut size = qd_kv_wire::PageSize::default();
         while let Some(from) = next {
-            let page = store.scan(&from, &end, PAGE, &how).await?;
-            next = page.get(PAGE - 1).map(|(key, _)| after(key));
+            let limit = size.limit(usize::MAX);
+            let page = store.scan(&from, &end, limit, &how).await?;
+            size.observe(page.iter().map(|(_, value)| value.len()));
+            next = page.get(limit - 1).map(|(key, _)| after(key));
             for (key, value) in page {
                 if !a.kind.hex && (str::from_utf8(&key).is_err() || str::from_utf8(&value).is_err()) {
                     return Err(Failure::failed(format!(

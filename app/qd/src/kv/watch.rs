@@ -50,8 +50,9 @@ pub(super) fn run(a: &WatchArgs) -> Result<(), Failure> {
     let filter = a.only.compile(&Schema::empty())?;
     super::runtime(1)?.block_on(async {
         if let Some(etcd) = a.store.etcd(a.kind.space())? {
+            let changed = |key: &[u8], value: Option<&[u8]>, at| changed(a, &filter, key, value, at);
             return Err(etcd
-                .watch(&prefix, a.since, |key, value, at| changed(a, &filter, key, value, at))
+                .watch_with_notices(&prefix, a.since, changed, crate::complain)
                 .await
                 .into());
         }

@@ -47,6 +47,13 @@ pub enum ClientError {
     Conflict,
 }
 
+impl ClientError {
+    /// Returns whether a response exceeded gRPC's message limit.
+    pub(crate) fn is_too_large(&self) -> bool {
+        matches!(self, Self::Refused(why) if why.contains("message length too large"))
+    }
+}
+
 impl From<tonic::Status> for ClientError {
     fn from(s: tonic::Status) -> Self {
         Self::Refused(s.message().to_owned())

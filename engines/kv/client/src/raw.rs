@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use qd_kv_model::Space;
-use qd_kv_wire::{Regional, call, kv};
+use qd_kv_wire::{PageSize, Regional, call, kv};
 
 use crate::places::{Patience, passes, routed};
 use crate::{Client, ClientError, RegionAt};
 
-/// Pairs that are asked for at once.
+/// Pairs that are written at once.
 const STEP: usize = 1024;
 /// Bytes that are written at once.
 const STEP_BYTES: usize = 1 << 20;
@@ -130,8 +130,9 @@ impl Client {
         limit: usize,
     ) -> Result<Vec<(Vec<u8>, Vec<u8>)>, ClientError> {
         let (mut from, mut out) = (start.to_vec(), Vec::new());
+        let mut page = PageSize::default();
         while out.len() < limit {
-            let step = (limit - out.len()).min(STEP);
+            let step = page.limit(limit - out.len());
             let make = |context| kv::RawScanRequest {
                 context,
                 start_key: from.clone(),
@@ -139,7 +140,11 @@ impl Client {
                 end_key: end.to_vec(),
                 ..kv::RawScanRequest::default()
             };
-            let (r, place) = self.read(Space::Raw, &from, make).await?;
+            let (r, place) = match self.read(Space::Raw, &from, make).await {
+                Err(e) if e.is_too_large() && page.shrink() => continue,
+                response => response?,
+            };
+            page.observe(r.kvs.iter().map(|pair| pair.value.len()));
             let full = r.kvs.len() == step;
             out.extend(r.kvs.into_iter().map(|p| (p.key, p.value)));
             if full {

@@ -257,8 +257,9 @@ impl Txn {
     pub async fn scan(&self, start: &[u8], end: &[u8], limit: usize) -> Result<Vec<(Vec<u8>, Vec<u8>)>, ClientError> {
         let (mut from, mut out) = (start.to_vec(), Vec::new());
         let mut patience = Patience::new();
+        let mut page = qd_kv_wire::PageSize::default();
         while out.len() < limit {
-            let step = (limit - out.len()).min(1024);
+            let step = page.limit(limit - out.len());
             let make = |context| kv::ScanRequest {
                 context,
                 start_key: from.clone(),
@@ -267,7 +268,11 @@ impl Txn {
                 end_key: end.to_vec(),
                 ..kv::ScanRequest::default()
             };
-            let (r, place) = self.client.read(Space::Txn, &from, make).await?;
+            let (r, place) = match self.client.read(Space::Txn, &from, make).await {
+                Err(e) if e.is_too_large() && page.shrink() => continue,
+                response => response?,
+            };
+            page.observe(r.pairs.iter().map(|pair| pair.value.len()));
             if let Some(e) = r.error {
                 return Err(against(e));
             }

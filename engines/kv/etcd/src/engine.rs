@@ -277,7 +277,12 @@ impl Engine for EtcdEngine {
             }
             reach.ways.store(Arc::new(probes.ways(&known, &next)));
             if !is_same(&next, &last) {
-                cx.set_health(health(&next));
+                cx.set_health(
+                    probes
+                        .login
+                        .rejection()
+                        .map_or_else(|| health(&next), |why| Health::failing(why.to_owned())),
+                );
                 cx.snapshot().publish(next.clone());
             }
             last = Arc::new(next);

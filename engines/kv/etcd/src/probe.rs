@@ -4,8 +4,9 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures::{StreamExt, stream};
 use qd_core::{Clock, Timestamp};
-use qd_kv_view::Lease;
+use qd_kv_view::{Lease, MAX_LEASES};
 use tokio::{sync::mpsc, time::Instant};
 
 use crate::{
@@ -16,7 +17,7 @@ use crate::{
         TimeToLiveResponse,
     },
     reach::Reach,
-    rpc::{Client, Fault},
+    rpc::{Client, Fault, SHORT},
 };
 
 /// How often a member is asked how it is.
@@ -27,10 +28,8 @@ const PATIENCE: Duration = Duration::from_millis(800);
 const SLOW: Duration = Duration::from_secs(2);
 /// Every so many questions its other numbers are read.
 const MEASURE: u64 = 12;
-/// Leases of which is asked how long they live and which keys they have.
-const LEASES: usize = 64;
-/// Keys of a lease that are shown.
-const LEASE_KEYS: usize = 100;
+/// The number of leases whose details are requested at a time.
+const LEASE_REQUESTS: usize = 16;
 
 /// What a task found out.
 pub(crate) enum Told {
@@ -99,7 +98,7 @@ pub(crate) async fn member(
 /// Asks the cluster until nobody wants to know any more; at once when something was changed by hand.
 pub(crate) async fn cluster(reach: Arc<Reach>, out: mpsc::Sender<Told>, wake: Arc<tokio::sync::Notify>) {
     // Counting goes through the whole index: a large one is counted less often.
-    let mut count_at = Instant::now();
+    let (mut count_at, mut leases_at) = (Instant::now(), Instant::now());
     loop {
         let mut all = Vec::new();
         if let Ok(m) = reach
@@ -114,8 +113,10 @@ pub(crate) async fn cluster(reach: Arc<Reach>, out: mpsc::Sender<Told>, wake: Ar
         if let Ok(a) = alarms {
             all.push(Told::Alarms(a));
         }
-        if let Some(l) = leases(&reach).await {
-            all.push(Told::Leases(l));
+        if Instant::now() >= leases_at {
+            let begun = Instant::now();
+            all.extend(leases(&reach).await.map(Told::Leases));
+            leases_at = Instant::now() + begun.elapsed() * 20;
         }
         if Instant::now() >= count_at {
             let begun = Instant::now();
@@ -126,12 +127,12 @@ pub(crate) async fn cluster(reach: Arc<Reach>, out: mpsc::Sender<Told>, wake: Ar
                 ..RangeRequest::default()
             };
             if let Ok(r) = reach
-                .read::<_, RangeResponse>("/etcdserverpb.KV/Range", ask, PATIENCE)
+                .read::<_, RangeResponse>("/etcdserverpb.KV/Range", ask, SHORT)
                 .await
             {
                 all.push(Told::Count(u64::try_from(r.count).unwrap_or(0)));
             }
-            count_at = Instant::now() + begun.elapsed() * 200;
+            count_at = Instant::now() + (begun.elapsed() * 200).min(Duration::from_secs(60));
         }
         for told in all {
             if out.send(told).await.is_err() {
@@ -140,7 +141,7 @@ pub(crate) async fn cluster(reach: Arc<Reach>, out: mpsc::Sender<Told>, wake: Ar
         }
         tokio::select! {
             () = tokio::time::sleep(SLOW) => {}
-            () = wake.notified() => {}
+            () = wake.notified() => (count_at, leases_at) = (Instant::now(), Instant::now()),
         }
     }
 }
@@ -151,24 +152,30 @@ async fn leases(reach: &Reach) -> Option<Vec<Lease>> {
         .await
         .ok()?;
     let mut all = Vec::new();
-    for lease in found.leases.into_iter().take(LEASES) {
-        let ask = TimeToLiveRequest {
-            id: lease.id,
-            keys: true,
-        };
-        let answer = reach.read("/etcdserverpb.Lease/LeaseTimeToLive", ask, PATIENCE).await;
+    let mut ids: Vec<i64> = found.leases.iter().map(|lease| lease.id).collect();
+    ids.sort_unstable();
+    let details = |id| {
+        reach.read(
+            "/etcdserverpb.Lease/LeaseTimeToLive",
+            TimeToLiveRequest { id, keys: true },
+            SHORT,
+        )
+    };
+    let mut answers = stream::iter(ids).map(details).buffered(LEASE_REQUESTS);
+    while all.len() < MAX_LEASES
+        && let Some(answer) = answers.next().await
+    {
         let Ok(TimeToLiveResponse {
             id,
             left,
             granted,
-            mut keys,
+            keys,
         }) = answer
         else {
-            continue;
+            return None;
         };
         // One that has run out meanwhile is none.
         let Ok(left) = u64::try_from(left) else { continue };
-        keys.truncate(LEASE_KEYS);
         all.push(Lease {
             id: id.cast_unsigned(),
             granted: Duration::from_secs(u64::try_from(granted).unwrap_or(0)),

@@ -78,14 +78,20 @@ fn is_stale(status: &Status) -> bool {
 pub(crate) struct Login {
     user: Option<User>,
     token: Mutex<Option<AsciiMetadataValue>>,
+    /// Set once the cluster has rejected the password, which is then not sent again.
+    rejection: std::sync::OnceLock<String>,
 }
 
 impl Login {
     pub(crate) fn new(user: Option<User>) -> Self {
         Self {
             user,
-            token: Mutex::default(),
+            ..Self::default()
         }
+    }
+
+    pub(crate) fn rejection(&self) -> Option<&str> {
+        self.rejection.get().map(String::as_str)
     }
 }
 
@@ -126,6 +132,9 @@ impl Client {
     async fn token(&self, refused: Option<&AsciiMetadataValue>) -> Result<Option<AsciiMetadataValue>, Status> {
         let Some(user) = &self.login.user else { return Ok(None) };
         let mut token = self.login.token.lock().await;
+        if let Some(why) = self.login.rejection() {
+            return Err(Status::invalid_argument(why));
+        }
         if token.is_none() || token.as_ref() == refused {
             let ask = AuthenticateRequest {
                 name: user.name.clone(),
@@ -137,6 +146,15 @@ impl Client {
                 Ok(a) => a.token.parse().ok(),
                 // The cluster asks nobody who he is.
                 Err(s) if s.code() == Code::FailedPrecondition => return Ok(None),
+                Err(s) if s.message().contains("authentication failed") => {
+                    let why = || {
+                        format!(
+                            "authentication failed: invalid name or password of user `{}`",
+                            user.name
+                        )
+                    };
+                    return Err(Status::invalid_argument(self.login.rejection.get_or_init(why)));
+                }
                 Err(s) => return Err(s),
             };
         }
@@ -176,12 +194,20 @@ impl Client {
         B: Message + Default + 'static,
     {
         let work = async {
-            let token = self.token(None).await?;
+            // etcd reports an expired token inside the stream, in some versions as "permission denied". So get a new one.
+            let old = self.login.token.lock().await.clone();
+            let token = self.token(old.as_ref()).await?;
             let mut grpc = self.grpc();
             grpc.ready().await.map_err(|e| Status::from_error(Box::new(e)))?;
             let mut request = Request::new(messages);
             if let Some(token) = token {
                 request.metadata_mut().insert("token", token);
+            }
+            if path == crate::watch::WATCH {
+                // A member that is cut off from its leader then ends the watch instead of falling silent.
+                request
+                    .metadata_mut()
+                    .insert("hasleader", AsciiMetadataValue::from_static("true"));
             }
             let path = PathAndQuery::from_static(path);
             let answer = grpc.streaming(request, path, ProstCodec::<A, B>::default()).await?;

@@ -1,8 +1,9 @@
 //! A plain client of etcd's keys, for commands that end when they are done.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
-use qd_kv_view::{AskError, Entry, Expect, after, prefix_end};
+use qd_kv_view::{AskError, Entry, Expect, after};
+use qd_kv_wire::PageSize;
 
 use crate::{
     Config, SetupError,
@@ -13,12 +14,9 @@ use crate::{
         TxnResponse, signed, unsigned,
     },
     reach::{Reach, Way, refused, unsure},
-    rpc::{Client, Login, SHORT, next},
-    watch,
+    rpc::{Client, Fault, Login, SHORT},
+    watch::{Update, Watcher},
 };
-
-/// Keys that are read at once.
-const PAGE: usize = 500;
 
 /// One step of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -91,19 +89,26 @@ impl Session {
     /// At most `limit` keys of a range, all as of one revision; 0 is the newest. An empty `end` is the end of everything.
     pub async fn scan(&self, start: &[u8], end: &[u8], limit: usize, revision: u64) -> Result<Vec<Entry>, AskError> {
         let (mut all, mut revision) = (Vec::<Entry>::new(), signed(revision));
+        let mut page = PageSize::default();
         while all.len() < limit {
+            let step = page.limit(limit - all.len());
             let ask = RangeRequest {
                 key: all.last().map_or_else(|| first(start), |e| after(&e.key)),
                 range_end: range_end(end.to_vec()),
-                limit: (limit - all.len()).min(PAGE) as i64,
+                limit: step as i64,
                 revision,
                 ..RangeRequest::default()
             };
-            let found: RangeResponse = self.0.read(RANGE, ask, SHORT).await.map_err(|f| refused(&f))?;
+            let found: RangeResponse = match self.0.read(RANGE, ask, SHORT).await {
+                // A timeout may also be due to the size.
+                Err(Fault::TooLarge | Fault::Lost(_)) if page.shrink() => continue,
+                response => response.map_err(|f| refused(&f))?,
+            };
+            page.observe(found.kvs.iter().map(|kv| kv.value.len()));
             if revision == 0 {
                 revision = found.header.unwrap_or_default().revision;
             }
-            let last = found.kvs.len() < PAGE;
+            let last = found.kvs.len() < step;
             all.extend(found.kvs.into_iter().map(entry));
             if last {
                 break;
@@ -162,41 +167,48 @@ impl Session {
         Ok((values.collect(), unsigned(done.header.unwrap_or_default().revision)))
     }
 
-    /// Calls `changed` with key, value and revision of every change below a prefix after `since`, or from now on. It goes on at
-    /// another member when its own is gone, and ends only with an error.
+    /// Calls `changed` with the key, value and revision of every change below a prefix after `since`, or from now on.
+    /// Reconnects after an outage. Ends if the cluster refuses the watch, or has compacted changes that were not read yet.
     pub async fn watch(
         &self,
         prefix: &[u8],
         since: Option<u64>,
-        mut changed: impl FnMut(&[u8], Option<&[u8]>, u64),
+        changed: impl FnMut(&[u8], Option<&[u8]>, u64),
     ) -> AskError {
-        let mut from = since.map_or(0, |revision| signed(revision).saturating_add(1));
+        self.watch_with_notices(prefix, since, changed, |_| {}).await
+    }
+
+    /// Like [`Session::watch`], and calls `notify` when the connection is lost or back.
+    pub async fn watch_with_notices(
+        &self,
+        prefix: &[u8],
+        since: Option<u64>,
+        mut changed: impl FnMut(&[u8], Option<&[u8]>, u64),
+        mut notify: impl FnMut(&str),
+    ) -> AskError {
+        let from = since.map_or(0, |revision| signed(revision).saturating_add(1));
+        let mut watcher = match Watcher::start(Arc::clone(&self.0), prefix.to_vec(), from).await {
+            Ok(watcher) => watcher,
+            Err(fault) => return refused(&fault),
+        };
         loop {
-            let mut stream = match watch::open(&self.0, first(prefix), range_end(prefix_end(prefix)), from).await {
-                Ok(stream) => stream,
+            match watcher.next().await {
+                Ok(Update::Changes(events)) => {
+                    for event in events {
+                        let kv = event.kv.unwrap_or_default();
+                        changed(
+                            &kv.key,
+                            (event.kind == 0).then_some(&kv.value),
+                            unsigned(kv.mod_revision),
+                        );
+                    }
+                }
+                Ok(Update::Compacted(revision)) => {
+                    return AskError::Refused(format!("revisions before {revision} are compacted away"));
+                }
+                Ok(Update::Notice(text)) => notify(&text),
                 Err(fault) => return refused(&fault),
-            };
-            while let Ok(Some(r)) = next(&mut stream).await {
-                if r.compact_revision > 0 {
-                    return AskError::Refused(format!("revisions before {} are compacted away", r.compact_revision));
-                }
-                if r.canceled {
-                    return AskError::Refused(r.cancel_reason);
-                }
-                if from == 0 {
-                    from = r.header.unwrap_or_default().revision + 1;
-                }
-                for event in r.events {
-                    let kv = event.kv.unwrap_or_default();
-                    from = kv.mod_revision + 1;
-                    changed(
-                        &kv.key,
-                        (event.kind == 0).then_some(&kv.value),
-                        unsigned(kv.mod_revision),
-                    );
-                }
             }
-            tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }
 }

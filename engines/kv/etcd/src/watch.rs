@@ -8,16 +8,17 @@ use qd_kv_view::{Answer, Change, Reply, Watching, prefix_end};
 use tonic::Streaming;
 
 use crate::{
-    keys::entry,
-    proto::{WatchAsk, WatchCreate, WatchRequest, WatchResponse, unsigned},
+    keys::{entry, range_end},
+    proto::{Event, WatchAsk, WatchCreate, WatchRequest, WatchResponse, unsigned},
     reach::{Reach, refused},
     rpc::{Fault, next},
 };
 
+pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
 /// Changes that wait for the pane.
 const QUEUE: usize = 4096;
 /// How long until it is tried again when no member answers.
-const AGAIN: Duration = Duration::from_millis(500);
+const AGAIN: Duration = Duration::from_millis(250);
 
 /// Opens a watch of a key, or of a range, from a revision on; 0 is from now on.
 pub(crate) async fn open(
@@ -38,7 +39,7 @@ pub(crate) async fn open(
         };
         // The watch ends with the stream of questions, so that one stays open.
         let messages = stream::iter([ask]).chain(stream::pending());
-        match way.client.stream("/etcdserverpb.Watch/Watch", messages).await {
+        match way.client.stream(WATCH, messages).await {
             Err(f @ (Fault::Unreached(_) | Fault::Lost(_))) => last = f,
             answer => return answer,
         }
@@ -46,69 +47,137 @@ pub(crate) async fn open(
     Err(last)
 }
 
+/// What a [`Watcher`] reports.
+pub(crate) enum Update {
+    Changes(Vec<Event>),
+    /// Changes before this revision were compacted before they could be read. The watch continues from it.
+    Compacted(i64),
+    /// The connection was lost or is back. No change is lost by that.
+    Notice(String),
+}
+
+/// A watch of a prefix that reconnects and continues where it was.
+pub(crate) struct Watcher {
+    reach: Arc<Reach>,
+    prefix: Vec<u8>,
+    /// The first revision that was not reported yet; 0 until the watch is created.
+    next_revision: i64,
+    stream: Option<Streaming<WatchResponse>>,
+    is_interrupted: bool,
+}
+
+impl Watcher {
+    /// Creates the watch, from a revision or with 0 from now. An unreachable cluster is an error only here.
+    pub(crate) async fn start(reach: Arc<Reach>, prefix: Vec<u8>, next_revision: i64) -> Result<Watcher, Fault> {
+        let mut watcher = Watcher {
+            reach,
+            prefix,
+            next_revision,
+            stream: None,
+            is_interrupted: false,
+        };
+        watcher.connect().await?;
+        Ok(watcher)
+    }
+
+    async fn connect(&mut self) -> Result<(), Fault> {
+        let (key, end) = (
+            self.prefix.as_slice().max(&[0]).to_vec(),
+            range_end(prefix_end(&self.prefix)),
+        );
+        let mut stream = open(&self.reach, key, end, self.next_revision).await?;
+        let created = next(&mut stream)
+            .await?
+            .ok_or_else(|| Fault::Lost("the stream ended".to_owned()))?;
+        if created.canceled {
+            return Err(Fault::Refused(created.cancel_reason));
+        }
+        if self.next_revision == 0 {
+            self.next_revision = created.header.unwrap_or_default().revision + 1;
+        }
+        self.stream = Some(stream);
+        Ok(())
+    }
+
+    /// Waits for the next update. Fails only if the cluster refuses the watch.
+    pub(crate) async fn next(&mut self) -> Result<Update, Fault> {
+        loop {
+            let Some(stream) = &mut self.stream else {
+                tokio::time::sleep(AGAIN).await;
+                match self.connect().await {
+                    Ok(()) if std::mem::take(&mut self.is_interrupted) => {
+                        return Ok(Update::Notice(format!(
+                            "reconnected; continuing from revision {}",
+                            self.next_revision
+                        )));
+                    }
+                    Err(Fault::Unreached(why) | Fault::Lost(why)) if !self.is_interrupted => {
+                        self.is_interrupted = true;
+                        return Ok(Update::Notice(format!("connection lost, retrying: {why}")));
+                    }
+                    Ok(()) | Err(Fault::Unreached(_) | Fault::Lost(_)) => continue,
+                    Err(fault) => return Err(fault),
+                }
+            };
+            match next(stream).await {
+                Ok(Some(response)) if response.compact_revision > 0 => {
+                    (self.stream, self.next_revision) = (None, response.compact_revision);
+                    return Ok(Update::Compacted(response.compact_revision));
+                }
+                Ok(Some(response)) if !response.canceled => {
+                    // A response without events reports progress: nothing changed up to its revision.
+                    let last = response
+                        .events
+                        .last()
+                        .and_then(|event| event.kv.as_ref())
+                        .map(|kv| kv.mod_revision);
+                    let revision = last.unwrap_or(response.header.unwrap_or_default().revision);
+                    self.next_revision = self.next_revision.max(revision + 1);
+                    return Ok(Update::Changes(response.events));
+                }
+                Err(Fault::TooLarge) => return Err(Fault::TooLarge),
+                _ => self.stream = None,
+            }
+        }
+    }
+}
+
 /// Watches a prefix until the reader is gone.
 pub(crate) async fn start(reach: Arc<Reach>, prefix: Vec<u8>, clock: Arc<dyn Clock>) -> Reply {
-    let end = match prefix_end(&prefix) {
-        end if end.is_empty() => vec![0],
-        end => end,
-    };
-    let key = match prefix.is_empty() {
-        true => vec![0],
-        false => prefix,
-    };
-    let mut stream = open(&reach, key.clone(), end.clone(), 0)
-        .await
-        .map_err(|f| refused(&f))?;
-    // The first message says that the watch is there, or why it cannot be; every change from then on is told.
-    let first = next(&mut stream).await.map_err(|f| refused(&f))?.unwrap_or_default();
-    if first.canceled {
-        return Err(refused(&Fault::Refused(first.cancel_reason)));
-    }
-    let mut from = first.header.unwrap_or_default().revision + 1;
+    let mut watcher = Watcher::start(reach, prefix, 0).await.map_err(|f| refused(&f))?;
     let (sender, changes) = queue::channel(QUEUE, Overflow::DropOldest);
     tokio::spawn(async move {
-        while sender.is_open() {
-            let response = tokio::select! {
-                response = next(&mut stream) => response,
-                // So that a watch on which nothing happens ends with its reader.
-                () = tokio::time::sleep(Duration::from_secs(2)) => continue,
-            };
-            match response {
-                Ok(Some(r)) if !r.canceled => {
-                    if r.events.is_empty() {
-                        // A message about progress: there was nothing up to here.
-                        from = from.max(r.header.unwrap_or_default().revision + 1);
-                    }
-                    for event in r.events {
-                        let kv = event.kv.unwrap_or_default();
-                        from = from.max(kv.mod_revision + 1);
-                        let change = Change {
-                            when: clock.now().wall,
-                            modified: unsigned(kv.mod_revision),
-                            key: kv.key.clone(),
-                            now: (event.kind == 0).then(|| entry(kv)),
-                        };
-                        let _ = sender.offer(change);
-                    }
-                }
-                other => {
-                    if let Ok(Some(r)) = other
-                        && r.compact_revision > 0
-                    {
-                        from = r.compact_revision;
-                    }
-                    loop {
-                        match open(&reach, key.clone(), end.clone(), from).await {
-                            Ok(again) => {
-                                stream = again;
-                                break;
-                            }
-                            Err(_) if sender.is_open() => tokio::time::sleep(AGAIN).await,
-                            Err(_) => return,
+        let notify = |text: String| drop(sender.offer(Change::notice(clock.now().wall, &text)));
+        let forward = async {
+            loop {
+                match watcher.next().await {
+                    Ok(Update::Changes(events)) => {
+                        for event in events {
+                            let kv = event.kv.unwrap_or_default();
+                            let _ = sender.offer(Change {
+                                when: clock.now().wall,
+                                modified: unsigned(kv.mod_revision),
+                                key: kv.key.clone(),
+                                now: (event.kind == 0).then(|| entry(kv)),
+                            });
                         }
                     }
+                    Ok(Update::Compacted(revision)) => {
+                        notify(format!("gap: changes before revision {revision} were compacted"))
+                    }
+                    Ok(Update::Notice(text)) => notify(text),
+                    Err(fault) => return notify(format!("the watch has ended: {}", fault.words())),
                 }
             }
+        };
+        let reader_left = async {
+            while sender.is_open() {
+                tokio::time::sleep(Duration::from_secs(2)).await;
+            }
+        };
+        tokio::select! {
+            () = forward => {}
+            () = reader_left => {}
         }
     });
     Ok(Answer::Watching(Watching { changes }))

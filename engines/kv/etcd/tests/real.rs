@@ -353,6 +353,30 @@ async fn with_tls_and_users() {
     ctl(&["auth", "enable"]);
     let refused = open.put("a", "b", Expect::Absent).await;
     assert!(matches!(&refused, Err(AskError::Refused(_))), "{refused:?}");
+    let user = Some(User {
+        name: "root".to_owned(),
+        password: "wrong".to_owned(),
+    });
+    let wrong = Attached::to(
+        &etcd,
+        Config {
+            tls: tls.clone(),
+            user,
+            ..Config::default()
+        },
+    );
+    let is_rejected = |p: &Picture| {
+        p.nodes.iter().any(|n| {
+            n.state
+                .detail()
+                .is_some_and(|why| why.contains("authentication failed"))
+        })
+    };
+    wrong.until(&etcd, "a wrong password is reported", is_rejected).await;
+    // The password is not tried again, even when it would be accepted by now.
+    ctl(&["--user", "root:secret", "auth", "disable"]);
+    assert!(wrong.put("a", "b", Expect::Absent).await.is_err());
+    ctl(&["auth", "enable"]);
     let user = Attached::to(
         &etcd,
         Config {

@@ -160,6 +160,25 @@ impl Node {
         }
     }
 
+    /// Like [`Node::checkpointed`], but keeps no applied entries of a log that holds more than `max_bytes`.
+    pub fn release_logs(&mut self, durable: &[(RegionId, u64)], max_bytes: usize) {
+        let config = crate::Config {
+            keep_entries: 0,
+            ..self.config.clone()
+        };
+        for (region, index) in durable {
+            if let Some(peer) = self
+                .peers
+                .get_mut(region)
+                .filter(|peer| peer.raw.store().bytes > max_bytes)
+            {
+                let write = peer.purge(*index, self.now, &config);
+                self.out.writes.extend(write);
+            }
+        }
+        self.checkpointed(durable);
+    }
+
     /// The data is durable up to these indexes: what the log has of that may go, and what is left of removed peers.
     pub fn checkpointed(&mut self, durable: &[(RegionId, u64)]) {
         for (region, index) in durable {

@@ -34,12 +34,33 @@ pub(crate) fn stored_region(r: &Region) -> meta::Region {
     }
 }
 
-/// A region as a client is told it that has keys of one kind.
+/// Set in the peer IDs of a region with both kinds of keys when it is shown with its raw range. Clients send the peer back
+/// with each request, which tells the server which of the two ranges they know.
+pub(crate) const RAW_VIEW: u64 = 1 << 62;
+
+/// Returns a peer of a region as clients of one kind of keys see it.
+pub(crate) fn peer_in(p: &Peer, r: &Region, space: Space) -> meta::Peer {
+    let is_marked = space == Space::Raw && Space::Raw.range(r).is_some() && txn_range_if_different(r).is_some();
+    meta::Peer {
+        id: if is_marked { p.id | RAW_VIEW } else { p.id },
+        ..peer(p)
+    }
+}
+
+/// Returns the range that transactional clients see, unless raw clients see the same.
+pub(crate) fn txn_range_if_different(r: &Region) -> Option<(Vec<u8>, Vec<u8>)> {
+    Space::Txn
+        .range(r)
+        .filter(|range| Some(range) != Space::Raw.range(r).as_ref())
+}
+
+/// Returns a region as clients of one kind of keys see it.
 pub(crate) fn region(r: &Region, space: Space) -> meta::Region {
-    let (start_key, end_key) = space.range(r).unwrap_or_default();
+    let (start_key, end_key) = space.range(r).or_else(|| Space::Txn.range(r)).unwrap_or_default();
     meta::Region {
         start_key,
         end_key,
+        peers: r.peers.iter().map(|p| peer_in(p, r, space)).collect(),
         ..stored_region(r)
     }
 }
@@ -217,5 +238,5 @@ troubled! {
     GcResponse one, DeleteRangeResponse text, UnsafeDestroyRangeResponse text, RawGetResponse text,
     RawBatchGetResponse none, RawGetKeyTtlResponse text, RawPutResponse text, RawBatchPutResponse text,
     RawDeleteResponse text, RawBatchDeleteResponse text, RawScanResponse none, RawBatchScanResponse none,
-    RawDeleteRangeResponse text, RawCasResponse text, SplitRegionResponse none,
+    RawDeleteRangeResponse text, RawCasResponse text, RawChecksumResponse text, SplitRegionResponse none,
 }

@@ -388,6 +388,7 @@ impl Front {
             return Err(refused(format!("timestamp {} lies in the future", before.0)));
         }
         let gone = self.cluster().compact(before).await.map_err(failed)?;
+        self.cluster().reclaim().await;
         let mut said = format!("{gone} old versions are gone");
         for (node, channel) in self.others(scope).map(|o| o.channels_up()).unwrap_or_default() {
             let order = json!(Order::Compact { before: Some(before.0) }).to_string();

@@ -7,7 +7,7 @@ use qd_kv_model::{NodeId, Space, Ts, hex};
 use qd_kv_wire::{Messages, Routes, meta, pd};
 use tonic::{Status, Streaming};
 
-use crate::convert::{peer, region, stored_region};
+use crate::convert::{peer, peer_in, region, stored_region};
 use crate::{Front, Order, Scope};
 
 type Answer<T> = Result<T, Status>;
@@ -16,6 +16,14 @@ type Answer<T> = Result<T, Status>;
 const ELECTION: Duration = Duration::from_secs(8);
 /// How large a cluster is told to be, in replicas.
 const REPLICAS: u32 = 3;
+
+/// Returns the kind of client that probably looks up a key, and the stored key. See `tikv::redirect` for a wrong guess.
+fn locate(key: Vec<u8>) -> (Space, Vec<u8>) {
+    match Space::of_route(&key) {
+        Space::Txn => (Space::Txn, key),
+        Space::Raw => (Space::Raw, Space::Raw.stored(&key)),
+    }
+}
 
 impl Front {
     fn header(&self) -> Option<pd::ResponseHeader> {
@@ -158,7 +166,7 @@ impl Front {
                     _ => self.header(),
                 },
                 region: Some(region(&r.region, space)),
-                leader: r.leader.map(|p| peer(&p)),
+                leader: r.leader.map(|p| peer_in(&p, &r.region, space)),
             },
             None => pd::GetRegionResponse {
                 header: self.missing("no region is known that has the key"),
@@ -170,12 +178,46 @@ impl Front {
 
     async fn region(self, r: pd::GetRegionRequest) -> Answer<pd::GetRegionResponse> {
         self.admit(r.header)?;
-        let space = Space::of_route(&r.region_key);
-        let stored = match space {
-            Space::Txn => r.region_key,
-            Space::Raw => space.stored(&r.region_key),
-        };
+        let (space, stored) = locate(r.region_key);
         Ok(self.found(self.cluster().route(&stored), space))
+    }
+
+    async fn previous_region(self, r: pd::GetPrevRegionRequest) -> Answer<pd::GetRegionResponse> {
+        self.admit(r.header)?;
+        let (space, stored) = locate(r.region_key);
+        let routes = self.cluster().routes();
+        let start = routes
+            .iter()
+            .find(|x| x.region.contains(&stored))
+            .map(|x| x.region.start.clone());
+        let is_previous = |x: &Route| Some(&x.region.end) == start.as_ref().filter(|start| !start.is_empty());
+        Ok(
+            match routes
+                .into_iter()
+                .find(is_previous)
+                .filter(|x| space.range(&x.region).is_some())
+            {
+                None => pd::GetRegionResponse {
+                    header: self.header(),
+                    region: None,
+                    leader: None,
+                },
+                previous => self.found(previous, space),
+            },
+        )
+    }
+
+    async fn gc_state(self, r: pd::GetGcStateRequest) -> Answer<pd::GetGcStateResponse> {
+        self.admit(r.header)?;
+        let ts = self.patiently(|| self.cluster().placement().safe_point()).await?;
+        let gc_state = Some(pd::GcState {
+            txn_safe_point: ts.0,
+            gc_safe_point: ts.0,
+        });
+        Ok(pd::GetGcStateResponse {
+            header: self.header(),
+            gc_state,
+        })
     }
 
     async fn region_by_id(self, r: pd::GetRegionByIdRequest) -> Answer<pd::GetRegionResponse> {
@@ -185,22 +227,31 @@ impl Front {
         Ok(self.found(route, if raw { Space::Raw } else { Space::Txn }))
     }
 
-    /// The regions as they are, with keys as they are stored: it is for those who look at the cluster.
+    /// Lists regions with their stored keys. A scan from an encoded key is by a transactional client, and gets its view.
     async fn scan_regions(self, r: pd::ScanRegionsRequest) -> Answer<pd::ScanRegionsResponse> {
         self.admit(r.header)?;
         let limit = usize::try_from(r.limit).ok().filter(|n| *n > 0).unwrap_or(usize::MAX);
         let range = qd_kv_model::Range::new(&r.start_key, &r.end_key);
         let all = self.cluster().routes().into_iter();
-        let all: Vec<Route> = all.filter(|x| x.region.overlaps(range)).take(limit).collect();
+        let is_txn = Space::of_route(&r.start_key) == Space::Txn;
+        let all = all.filter(|x| x.region.overlaps(range) && (!is_txn || Space::Txn.range(&x.region).is_some()));
+        let all: Vec<Route> = all.take(limit).collect();
+        let shown = |x: &Route| {
+            if is_txn {
+                region(&x.region, Space::Txn)
+            } else {
+                stored_region(&x.region)
+            }
+        };
         let leader = |r: &Route| r.leader.map(|p| peer(&p)).unwrap_or_default();
         Ok(pd::ScanRegionsResponse {
             header: self.header(),
-            region_metas: all.iter().map(|r| stored_region(&r.region)).collect(),
+            region_metas: all.iter().map(shown).collect(),
             leaders: all.iter().map(leader).collect(),
             regions: all
                 .iter()
                 .map(|r| pd::RegionInfo {
-                    region: Some(stored_region(&r.region)),
+                    region: Some(shown(r)),
                     leader: r.leader.map(|p| peer(&p)),
                 })
                 .collect(),
@@ -359,7 +410,7 @@ impl Front {
             }};
         }
         let routes = on!(routes members region region_by_id scan_regions store stores raise_safe_point safe_point alloc_id
-            config split_regions keyspace more_timestamps);
+            previous_region gc_state config split_regions keyspace more_timestamps);
         let front = self.clone();
         routes.on_stream(move |r| front.clone().tso(r))
     }

@@ -1,6 +1,7 @@
 //! TiKV's calls.
 
 mod raw;
+mod redirect;
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -12,11 +13,11 @@ use qd_kv_txn::{
     Assertion, CheckStatus, Found, Mutation, Op, Pessimism, PessimisticLock, Prewrite, Reply, Secondaries,
     Status as Fate, Step, TxnError,
 };
-use qd_kv_wire::{Routes, fault, kv};
+use qd_kv_wire::{Routes, batch, fault, health, kv};
 use tonic::Status;
 
 use crate::Front;
-use crate::convert::{Trouble, Troubled, key_error, lock_info, of_lock, region};
+use crate::convert::{RAW_VIEW, Trouble, Troubled, key_error, lock_info, of_lock, region};
 
 /// How long a pessimistic lock is waited for: the client gives up after two seconds.
 const WAIT: Duration = Duration::from_secs(1);
@@ -33,6 +34,13 @@ type Answer<T> = Result<T, Status>;
 fn known(context: &Asked) -> Vec<Ts> {
     let all = context.iter().flat_map(|c| &c.resolved_locks);
     all.copied().map(Ts).collect()
+}
+
+fn has_raw_view(context: &Asked) -> bool {
+    context
+        .as_ref()
+        .and_then(|context| context.peer)
+        .is_some_and(|peer| peer.id & RAW_VIEW != 0)
 }
 
 /// Range and direction: going backward, a request names the upper end first.
@@ -164,6 +172,10 @@ impl Front {
         };
         match work(service, place).await {
             Ok(t) => Ok(answer(t)),
+            // A peer without the mark would change the client's view, so it has to look the leader up.
+            Err(Fail::Refused(Refusal::NotLeader { region, .. })) if has_raw_view(context) => {
+                self.trouble(Fail::Refused(Refusal::NoRegion(region)), space)
+            }
             Err(fail) => self.trouble(fail, space),
         }
     }
@@ -507,8 +519,27 @@ impl Front {
                 $routes
             }};
         }
-        on!(routes get batch_get scan prewrite commit rollback pessimistic_lock pessimistic_rollback heartbeat
-            check_status check_secondaries scan_lock resolve gc delete_range destroy_range raw_get raw_ttl raw_batch_get
-            raw_put raw_batch_put raw_delete raw_batch_delete raw_scan raw_batch_scan raw_delete_range raw_cas split)
+        macro_rules! on_raw {
+            ($routes:ident $($method:ident)*) => {{
+                $(let front = self.clone();
+                let $routes = $routes.on(move |r| front.clone().serve_raw(r, Front::$method));)*
+                $routes
+            }};
+        }
+        let routes = on!(routes get batch_get scan prewrite commit rollback pessimistic_lock pessimistic_rollback heartbeat
+            check_status check_secondaries scan_lock resolve gc delete_range destroy_range split);
+        let routes = on_raw!(routes raw_get raw_ttl raw_batch_get raw_put raw_batch_put raw_delete raw_batch_delete raw_scan
+            raw_batch_scan raw_delete_range raw_cas raw_checksum);
+        let front = self.clone();
+        routes
+            .on(async |_: health::CheckRequest| {
+                Ok(health::CheckResponse {
+                    status: health::SERVING,
+                })
+            })
+            .on_stream_with_routes(move |routes, batches| {
+                let front = front.clone();
+                batch::serve(routes, batches, async move { front.0.http.stopped().await })
+            })
     }
 }

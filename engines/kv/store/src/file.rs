@@ -6,6 +6,8 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
+use rustix::fs::FallocateFlags;
+
 use crate::StoreError;
 
 /// Stands between the store and the files it writes itself, as a VFS does for SQLite's. It is how disk faults are injected.
@@ -84,6 +86,24 @@ impl StoreFile {
             })
             .and_then(|()| self.file.write_all_at(bytes, offset))
             .map_err(StoreError::io("write", &self.path))
+    }
+
+    /// Cuts the file off at `len`, unless it is shorter.
+    pub(crate) fn truncate(&self, len: u64) -> Result<(), StoreError> {
+        if self.len()? <= len {
+            return Ok(());
+        }
+        self.file.set_len(len).map_err(StoreError::io("truncate", &self.path))
+    }
+
+    /// Frees the blocks of a range, if the file system can. The range may read as zeros afterwards.
+    pub(crate) fn punch_hole(&self, offset: u64, len: u64) {
+        let _ = rustix::fs::fallocate(
+            &self.file,
+            FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE,
+            offset,
+            len,
+        );
     }
 
     pub(crate) fn sync(&self) -> Result<(), StoreError> {

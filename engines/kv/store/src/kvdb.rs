@@ -143,6 +143,19 @@ impl KvDb {
         Ok(done)
     }
 
+    /// Returns the space of data that was deleted before the last checkpoint to the file system.
+    ///
+    /// # Errors
+    /// As [`KvDb::checkpoint`].
+    pub fn reclaim(&mut self) -> Result<(), StoreError> {
+        self.checkpoint()?;
+        let done = self
+            .values
+            .reclaim()
+            .and_then(|()| pragma::reclaim(&self.db, &self.path));
+        done.inspect_err(|_| self.failed = true)
+    }
+
     /// Checks the file's structure and every row's checksum, which takes as long as reading it does.
     ///
     /// # Errors

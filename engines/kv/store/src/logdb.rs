@@ -409,6 +409,20 @@ impl LogDb {
         Ok(())
     }
 
+    /// Returns the space of purged entries to the file system.
+    ///
+    /// # Errors
+    /// As [`LogDb::compact`].
+    pub fn reclaim(&mut self) -> Result<(), StoreError> {
+        // Even a small segment may hold the purge of entries that are in the database.
+        let stored = self.segments.iter().map(Segment::len).sum::<u64>()
+            + std::fs::metadata(&self.path).map_or(0, |file| file.len());
+        while stored > pragma::MIN_RECLAIMED && !self.segments.is_empty() {
+            self.checkpoint()?;
+        }
+        self.guarded(|this| pragma::reclaim(&this.db, &this.path))
+    }
+
     /// Folds the oldest segment into the database, due or not.
     ///
     /// # Errors

@@ -11,6 +11,11 @@ use crate::file::StoreFile;
 /// The first version without the bug of WAL resets.
 const OLDEST: i32 = 3_051_003;
 
+/// Fewer bytes than this are not worth rewriting a file for.
+pub(crate) const MIN_RECLAIMED: u64 = 128 << 10;
+/// `VACUUM` copies the live pages in memory. A larger database keeps its free pages for new rows.
+const MAX_VACUUMED: u64 = 256 << 20;
+
 /// When a commit has reached the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sync {
@@ -104,6 +109,24 @@ pub(crate) fn checkpoint(db: &Connection, path: &Path) -> Result<Checkpoint, Sto
             what: "it has lost its WAL".to_owned(),
         }),
     }
+}
+
+/// Shrinks a database that is mostly free pages, and its WAL. Skips what a reader or a lack of disk space prevents.
+pub(crate) fn reclaim(db: &Connection, path: &Path) -> Result<(), StoreError> {
+    let err = || StoreError::sql("shrink", path);
+    let sizes = "SELECT page_count * page_size, freelist_count * page_size FROM pragma_page_count, pragma_freelist_count, pragma_page_size";
+    let (total, free): (i64, i64) = db.query_row(sizes, [], |r| r.try_into()).map_err(err())?;
+    let (live, free) = ((total - free).unsigned_abs(), free.unsigned_abs());
+    let available = rustix::fs::statvfs(path).map_or(0, |fs| fs.f_bavail.saturating_mul(fs.f_frsize));
+    if free > live.max(MIN_RECLAIMED) && live <= MAX_VACUUMED && available > 2 * live + (64 << 20) {
+        db.execute_batch("VACUUM").map_err(err())?;
+        checkpoint(db, path)?;
+    }
+    if std::fs::metadata(path.with_extension("db-wal")).is_ok_and(|wal| wal.len() > MIN_RECLAIMED) {
+        let truncate = "PRAGMA busy_timeout=100; PRAGMA wal_checkpoint(TRUNCATE); PRAGMA busy_timeout=10000";
+        db.execute_batch(truncate).map_err(err())?;
+    }
+    Ok(())
 }
 
 /// Lets the connection fold its WAL into the database when it is closed. Only for one none of whose writes has failed.

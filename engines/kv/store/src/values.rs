@@ -17,6 +17,9 @@ const LEN_BITS: u32 = 24;
 /// Neighbouring values are written together up to so many bytes.
 const BUFFER: usize = 64 << 10;
 
+/// Smaller holes keep their blocks.
+const MIN_PUNCHED: u64 = 16 << 10;
+
 /// Where a value is, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Extent {
@@ -135,6 +138,8 @@ pub(crate) struct Values {
     dropped: Vec<Extent>,
     /// What commits have dropped. A reader may still see it, and a loss of power may bring it back.
     retired: Vec<Extent>,
+    /// Whether there may be holes that still occupy blocks.
+    has_new_holes: bool,
 }
 
 /// Where values are read from.
@@ -167,6 +172,7 @@ impl Values {
             added: Vec::new(),
             dropped: Vec::new(),
             retired: Vec::new(),
+            has_new_holes: true,
         }
     }
 
@@ -218,7 +224,27 @@ impl Values {
 
     /// Every commit is durable and no reader is older than the last: what they dropped can be written over.
     pub(crate) fn checkpointed(&mut self) {
-        self.retired.drain(..).for_each(|extent| self.space.release(extent));
+        self.has_new_holes |= !self.retired.is_empty();
+        std::mem::take(&mut self.retired)
+            .into_iter()
+            .for_each(|extent| self.space.release(extent));
+    }
+
+    /// Returns free space to the file system. It could be overwritten already, so no reader and no recovery needs it.
+    pub(crate) fn reclaim(&mut self) -> Result<(), StoreError> {
+        if !std::mem::take(&mut self.has_new_holes) {
+            return Ok(());
+        }
+        let last = self.space.holes.last_key_value();
+        if let Some((&offset, _)) = last.filter(|(offset, len)| *offset + *len == self.space.end) {
+            self.space.take_hole(offset);
+            self.space.end = offset;
+        }
+        self.file.truncate(self.space.end)?;
+        for (len, offset) in self.space.by_len.range((MIN_PUNCHED, 0)..) {
+            self.file.punch_hole(*offset, *len);
+        }
+        Ok(())
     }
 }
 

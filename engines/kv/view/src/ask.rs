@@ -296,6 +296,27 @@ pub struct Change {
     pub modified: u64,
 }
 
+impl Change {
+    /// Returns a message about the watch itself, such as a gap, that takes its place among the changes.
+    pub fn notice(when: Timestamp, text: &str) -> Change {
+        let now = Some(Entry {
+            value: text.into(),
+            ..Entry::default()
+        });
+        Change {
+            when,
+            now,
+            key: Vec::new(),
+            modified: u64::MAX,
+        }
+    }
+
+    /// Returns the text if this is a [notice](Change::notice) and no change.
+    pub fn notice_text(&self) -> Option<&str> {
+        std::str::from_utf8(&self.now.as_ref().filter(|_| self.modified == u64::MAX)?.value).ok()
+    }
+}
+
 /// An entry of a Raft log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogLine {

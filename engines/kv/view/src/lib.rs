@@ -42,3 +42,6 @@ pub use picture::{
 };
 pub use qd_kv_model::{Epoch, NodeId, PeerId, RegionId, Role};
 pub use sense::{Danger, Stake};
+
+/// The maximum number of leases that a [`Picture`] lists.
+pub const MAX_LEASES: usize = 1000;

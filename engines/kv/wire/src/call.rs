@@ -8,7 +8,7 @@ use tonic::transport::Channel;
 use tonic::{IntoStreamingRequest, Request, Status, Streaming};
 use tonic_prost::ProstCodec;
 
-use crate::{fault, kv, pd, peers};
+use crate::{batch, fault, health, kv, pd, peers};
 
 /// The largest message that is sent or taken, in bytes.
 pub(crate) const LARGEST: usize = 64 << 20;
@@ -58,6 +58,8 @@ calls! { "tikvpb.Tikv":
     "RawBatchScan" kv::RawBatchScanRequest => RawBatchScanResponse,
     "RawDeleteRange" kv::RawDeleteRangeRequest => RawDeleteRangeResponse,
     "RawCompareAndSwap" kv::RawCasRequest => RawCasResponse,
+    "RawChecksum" kv::RawChecksumRequest => RawChecksumResponse,
+    "BatchCommands" batch::BatchCommandsRequest => BatchCommandsResponse,
     "SplitRegion" kv::SplitRegionRequest => SplitRegionResponse,
 }
 
@@ -65,6 +67,8 @@ calls! { "pdpb.PD":
     "GetMembers" pd::GetMembersRequest => GetMembersResponse,
     "Tso" pd::TsoRequest => TsoResponse,
     "GetRegion" pd::GetRegionRequest => GetRegionResponse,
+    "GetPrevRegion" pd::GetPrevRegionRequest => GetRegionResponse,
+    "GetGCState" pd::GetGcStateRequest => GetGcStateResponse,
     "GetRegionByID" pd::GetRegionByIdRequest => GetRegionResponse,
     "ScanRegions" pd::ScanRegionsRequest => ScanRegionsResponse,
     "GetStore" pd::GetStoreRequest => GetStoreResponse,
@@ -79,6 +83,10 @@ calls! { "pdpb.PD":
 calls! { "quarterdeck.Peers":
     "Talk" peers::Frame => Frame,
     "GetTimestamps" pd::GetTimestampsRequest => GetTimestampsResponse,
+}
+
+calls! { "grpc.health.v1.Health":
+    "Check" health::CheckRequest => CheckResponse,
 }
 
 calls! { "keyspacepb.Keyspace":
@@ -107,7 +115,7 @@ regional! {
     CheckSecondaryLocksResponse ScanLockResponse ResolveLockResponse GcResponse DeleteRangeResponse
     UnsafeDestroyRangeResponse RawGetResponse RawBatchGetResponse RawGetKeyTtlResponse RawPutResponse
     RawBatchPutResponse RawDeleteResponse RawBatchDeleteResponse RawScanResponse RawBatchScanResponse
-    RawDeleteRangeResponse RawCasResponse SplitRegionResponse
+    RawDeleteRangeResponse RawCasResponse RawChecksumResponse SplitRegionResponse
 }
 
 async fn ready(channel: &Channel) -> Result<Grpc<Channel>, Status> {

@@ -1247,3 +1247,34 @@ pub struct SplitRegionResponse {
     #[prost(message, repeated, tag = "4")]
     pub regions: Vec<Region>,
 }
+
+/// Asks for a checksum of raw keys and their values.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct RawChecksumRequest {
+    /// The region.
+    #[prost(message, optional, tag = "1")]
+    pub context: Option<Context>,
+    /// The ranges.
+    #[prost(message, repeated, tag = "3")]
+    pub ranges: Vec<KeyRange>,
+}
+
+/// The response to [`RawChecksumRequest`].
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct RawChecksumResponse {
+    /// Set if the request was not for this store or region.
+    #[prost(message, optional, tag = "1")]
+    pub region_error: Option<crate::fault::Error>,
+    /// Any other error.
+    #[prost(string, tag = "2")]
+    pub error: String,
+    /// The XOR of the CRC-64 of each key followed by its value.
+    #[prost(uint64, tag = "3")]
+    pub checksum: u64,
+    /// The number of pairs.
+    #[prost(uint64, tag = "4")]
+    pub total_kvs: u64,
+    /// The size of the keys and values.
+    #[prost(uint64, tag = "5")]
+    pub total_bytes: u64,
+}

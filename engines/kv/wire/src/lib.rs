@@ -13,12 +13,16 @@ pub mod rest;
 pub mod tls;
 pub mod unary;
 
+pub mod batch;
 pub mod fault;
+pub mod health;
 pub mod kv;
 pub mod meta;
+mod paging;
 pub mod pd;
 pub mod peers;
 mod routes;
 
 pub use call::{Call, Regional, call, stream};
+pub use paging::PageSize;
 pub use routes::{Calls, Messages, Routes, SlowCall};

@@ -388,3 +388,44 @@ pub struct LoadKeyspaceResponse {
     #[prost(message, optional, tag = "2")]
     pub keyspace: Option<KeyspaceMeta>,
 }
+
+/// Asks for the region before the one that contains a key.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct GetPrevRegionRequest {
+    /// The cluster.
+    #[prost(message, optional, tag = "1")]
+    pub header: Option<RequestHeader>,
+    /// The key.
+    #[prost(bytes = "vec", tag = "2")]
+    pub region_key: Vec<u8>,
+}
+
+/// Asks for the safe points.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct GetGcStateRequest {
+    /// The cluster.
+    #[prost(message, optional, tag = "1")]
+    pub header: Option<RequestHeader>,
+}
+
+/// The safe points of garbage collection.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct GcState {
+    /// No transaction may read before this timestamp.
+    #[prost(uint64, tag = "3")]
+    pub txn_safe_point: u64,
+    /// Older versions may have been collected.
+    #[prost(uint64, tag = "4")]
+    pub gc_safe_point: u64,
+}
+
+/// The response to [`GetGcStateRequest`].
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct GetGcStateResponse {
+    /// The cluster, and an error if there is one.
+    #[prost(message, optional, tag = "1")]
+    pub header: Option<ResponseHeader>,
+    /// The safe points.
+    #[prost(message, optional, tag = "2")]
+    pub gc_state: Option<GcState>,
+}

@@ -24,7 +24,12 @@ use crate::unary::{BoxFuture, Handler};
 
 /// What a call that goes both ways says.
 pub type Messages<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
-type Method = Box<dyn Fn(Request<Body>) -> BoxFuture<Response<Body>> + Send + Sync>;
+type StreamHandler = Box<dyn Fn(&Routes, Request<Body>) -> BoxFuture<Response<Body>> + Send + Sync>;
+
+enum Method {
+    Unary(Handler),
+    Stream(StreamHandler),
+}
 
 /// What answers which calls, and how often each was made. Clones are the same.
 #[derive(Clone, Default)]
@@ -44,6 +49,21 @@ impl Times {
             slow: Mutex::default(),
             recent: std::array::from_fn(|_| AtomicU32::new(0)),
         }
+    }
+
+    fn record(&self, path: &'static str, took: Duration) {
+        let n = self.count.fetch_add(1, Ordering::Relaxed);
+        if took >= SLOW {
+            let mut slow = self.slow.lock();
+            slow.truncate(MOST_SLOW - 1);
+            slow.push_front(SlowCall {
+                path,
+                at: SystemTime::now(),
+                took,
+            });
+        }
+        let took = u32::try_from(took.as_micros()).unwrap_or(u32::MAX);
+        self.recent[n as usize % RECENT].store(took, Ordering::Relaxed);
     }
 }
 
@@ -91,14 +111,9 @@ impl std::fmt::Debug for Routes {
     }
 }
 
-#[derive(Clone)]
-struct Both<F>(F);
+struct Both<C: Call>(Box<dyn Fn(Streaming<C>) -> Messages<C::Reply> + Send>);
 
-impl<C, F> Service<tonic::Request<Streaming<C>>> for Both<F>
-where
-    C: Call,
-    F: Fn(Streaming<C>) -> Messages<C::Reply>,
-{
+impl<C: Call> Service<tonic::Request<Streaming<C>>> for Both<C> {
     type Response = tonic::Response<Messages<C::Reply>>;
     type Error = Status;
     type Future = std::future::Ready<Result<Self::Response, Status>>;
@@ -127,10 +142,6 @@ impl Routes {
         self
     }
 
-    fn with_unary(self, path: &'static str, handler: Handler) -> Self {
-        self.with(path, Box::new(move |request| handler.serve(request)))
-    }
-
     /// With an answer to a call.
     #[must_use]
     pub fn on<C, F, W>(self, f: F) -> Self
@@ -139,7 +150,7 @@ impl Routes {
         F: Fn(C) -> W + Clone + Send + Sync + 'static,
         W: Future<Output = Result<C::Reply, Status>> + Send + 'static,
     {
-        self.with_unary(C::PATH, Handler::new(f))
+        self.with(C::PATH, Method::Unary(Handler::new(f)))
     }
 
     /// With an answer to a call that goes both ways.
@@ -149,11 +160,33 @@ impl Routes {
         C: Call,
         F: Fn(Streaming<C>) -> Messages<C::Reply> + Clone + Send + Sync + 'static,
     {
-        let method: Method = Box::new(move |request| {
-            let service = Both(f.clone());
+        self.on_stream_with_routes(move |_, requests| f(requests))
+    }
+
+    /// Like [`Routes::on_stream`], for a handler that calls other methods.
+    #[must_use]
+    pub fn on_stream_with_routes<C, F>(self, f: F) -> Self
+    where
+        C: Call,
+        F: Fn(Routes, Streaming<C>) -> Messages<C::Reply> + Clone + Send + Sync + 'static,
+    {
+        let handler: StreamHandler = Box::new(move |routes, request| {
+            let (f, routes) = (f.clone(), routes.clone());
+            let service = Both(Box::new(move |requests| f(routes.clone(), requests)));
             Box::pin(async move { grpc::<C>().streaming(service, request).await })
         });
-        self.with(C::PATH, method)
+        self.with(C::PATH, Method::Stream(handler))
+    }
+
+    /// Calls a unary method with an encoded request. Returns `None` if there is no such method or it fails.
+    pub(crate) async fn call_encoded(&self, path: &'static str, request: bytes::Bytes) -> Option<Vec<u8>> {
+        let (Method::Unary(handler), times) = self.0.get(path)? else {
+            return None;
+        };
+        let begun = Instant::now();
+        let response = handler.clone().call(tonic::Request::new(request)).await;
+        times.record(path, begun.elapsed());
+        response.ok().map(tonic::Response::into_inner)
     }
 
     /// Answers a request. Calls that nobody answers are refused as unimplemented.
@@ -161,20 +194,11 @@ impl Routes {
         match self.0.get_key_value(request.uri().path()) {
             Some((path, (method, times))) => {
                 let begun = Instant::now();
-                let reply = method(request).await;
-                let n = times.count.fetch_add(1, Ordering::Relaxed);
-                let took = begun.elapsed();
-                if took >= SLOW {
-                    let mut slow = times.slow.lock();
-                    slow.truncate(MOST_SLOW - 1);
-                    slow.push_front(SlowCall {
-                        path,
-                        at: SystemTime::now(),
-                        took,
-                    });
-                }
-                let took = u32::try_from(took.as_micros()).unwrap_or(u32::MAX);
-                times.recent[n as usize % RECENT].store(took, Ordering::Relaxed);
+                let reply = match method {
+                    Method::Unary(handler) => handler.serve(request).await,
+                    Method::Stream(handler) => handler(self, request).await,
+                };
+                times.record(path, begun.elapsed());
                 reply
             }
             None => Status::unimplemented(format!("{} is not answered here", request.uri().path())).into_http(),

@@ -211,8 +211,8 @@ impl Asked {
             .cluster
             .watch(of, &prefix, &qd_kv_view::prefix_end(&prefix), Ts::ZERO);
         let clock = Arc::clone(&self.clock);
-        let change = move |c: Changed| Change {
-            when: clock.now().wall,
+        let change = |when, c: Changed| Change {
+            when,
             now: c.value.map(|v| entry(c.key.clone(), v, c.at, usize::MAX)),
             key: c.key,
             modified: c.at.0,
@@ -221,7 +221,10 @@ impl Asked {
             while say.is_open() {
                 match watch.next().await {
                     Ok(Told::Change(c)) => {
-                        let _ = say.offer(change(c));
+                        let _ = say.offer(change(clock.now().wall, c));
+                    }
+                    Ok(Told::Missed) => {
+                        let _ = say.offer(Change::notice(clock.now().wall, "changes were missed"));
                     }
                     Ok(_) => {}
                     Err(_) => tokio::time::sleep(std::time::Duration::from_millis(100)).await,

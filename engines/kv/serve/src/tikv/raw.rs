@@ -1,13 +1,16 @@
 //! TiKV's calls for raw keys.
 
 use qd_kv::{Fail, Service};
-use qd_kv_model::{RawValue, Space, decode_bytes};
+use qd_kv_model::{Direction, RawValue, Space};
 use qd_kv_node::Refusal;
-use qd_kv_wire::kv;
+use qd_kv_wire::{PageSize, kv};
 use tonic::Status;
 
-use super::{Answer, Asked, bounds};
+use super::{Answer, bounds};
 use crate::Front;
+
+/// The checksum that TiKV calls `Crc64_Xor`.
+static CRC64: crc::Crc<u64> = crc::Crc::<u64>::new(&crc::CRC_64_XZ);
 
 fn now() -> u64 {
     std::time::SystemTime::now()
@@ -43,23 +46,8 @@ fn only(all: Vec<(Vec<u8>, RawValue)>, keys: bool) -> Vec<kv::KvPair> {
 }
 
 impl Front {
-    /// Where a raw key is, if the client was sent astray: one that looks like an encoded key was looked up as one.
-    fn astray(&self, context: Asked, keys: &[&[u8]]) -> Asked {
-        let key = keys.iter().find(|k| decode_bytes(k).is_ok());
-        match key.and_then(|k| self.cluster().route(&Space::Raw.stored(k))) {
-            Some(route) => Some(kv::Context {
-                region_id: route.region.id,
-                region_epoch: None,
-                peer: route.leader.map(|p| crate::convert::peer(&p)),
-                ..context.unwrap_or_default()
-            }),
-            None => context,
-        }
-    }
-
     pub(super) async fn raw_get(self, r: kv::RawGetRequest) -> Answer<kv::RawGetResponse> {
         raw_cf(&r.cf)?;
-        let context = self.astray(r.context, &[&r.key]);
         let work = |s: Service, at| async move { s.raw_get(at, vec![r.key]).await };
         let answer = |mut all: Vec<(Vec<u8>, RawValue)>| {
             let value = all.pop().map(|(_, v)| v.value);
@@ -69,12 +57,11 @@ impl Front {
                 ..kv::RawGetResponse::default()
             }
         };
-        self.read(&context, None, work, answer).await
+        self.read(&r.context, None, work, answer).await
     }
 
     pub(super) async fn raw_ttl(self, r: kv::RawGetKeyTtlRequest) -> Answer<kv::RawGetKeyTtlResponse> {
         raw_cf(&r.cf)?;
-        let context = self.astray(r.context, &[&r.key]);
         let work = |s: Service, at| async move { s.raw_get(at, vec![r.key]).await };
         let answer = |mut all: Vec<(Vec<u8>, RawValue)>| {
             let expires = all.pop().map(|(_, v)| v.expires);
@@ -87,7 +74,7 @@ impl Front {
                 ..kv::RawGetKeyTtlResponse::default()
             }
         };
-        self.read(&context, None, work, answer).await
+        self.read(&r.context, None, work, answer).await
     }
 
     pub(super) async fn raw_batch_get(self, r: kv::RawBatchGetRequest) -> Answer<kv::RawBatchGetResponse> {
@@ -102,10 +89,9 @@ impl Front {
 
     pub(super) async fn raw_put(self, r: kv::RawPutRequest) -> Answer<kv::RawPutResponse> {
         raw_cf(&r.cf)?;
-        let context = self.astray(r.context, &[&r.key]);
         let pair = (r.key, r.value, r.ttl);
         let work = |s: Service, at| async move { s.raw_put(at, vec![pair], r.for_cas).await };
-        self.work(&context, Space::Raw, work, |()| kv::RawPutResponse::default())
+        self.work(&r.context, Space::Raw, work, |()| kv::RawPutResponse::default())
             .await
     }
 
@@ -124,9 +110,8 @@ impl Front {
 
     pub(super) async fn raw_delete(self, r: kv::RawDeleteRequest) -> Answer<kv::RawDeleteResponse> {
         raw_cf(&r.cf)?;
-        let context = self.astray(r.context, &[&r.key]);
         let work = |s: Service, at| async move { s.raw_delete(at, vec![r.key], r.for_cas).await };
-        self.work(&context, Space::Raw, work, |()| kv::RawDeleteResponse::default())
+        self.work(&r.context, Space::Raw, work, |()| kv::RawDeleteResponse::default())
             .await
     }
 
@@ -167,6 +152,30 @@ impl Front {
         self.read(&r.context, None, work, answer).await
     }
 
+    pub(super) async fn raw_checksum(self, r: kv::RawChecksumRequest) -> Answer<kv::RawChecksumResponse> {
+        let work = |s: Service, at| async move {
+            let (mut sum, mut page) = (kv::RawChecksumResponse::default(), PageSize::default());
+            for kv::KeyRange { mut start_key, end_key } in r.ranges {
+                loop {
+                    let pairs = s
+                        .raw_scan(at, &start_key, &end_key, page.limit(usize::MAX), Direction::Forward)
+                        .await?;
+                    let Some((last, _)) = pairs.last() else { break };
+                    start_key = qd_kv_view::after(last);
+                    page.observe(pairs.iter().map(|(_, v)| v.value.len()));
+                    for (key, v) in pairs {
+                        let pair = [key, v.value].concat();
+                        sum.checksum ^= CRC64.checksum(&pair);
+                        sum.total_kvs += 1;
+                        sum.total_bytes += pair.len() as u64;
+                    }
+                }
+            }
+            Ok(sum)
+        };
+        self.read(&r.context, None, work, |sum| sum).await
+    }
+
     pub(super) async fn raw_delete_range(self, r: kv::RawDeleteRangeRequest) -> Answer<kv::RawDeleteRangeResponse> {
         raw_cf(&r.cf)?;
         let work = |s: Service, at| async move { s.raw_delete_range(at, &r.start_key, &r.end_key).await };
@@ -176,7 +185,6 @@ impl Front {
 
     pub(super) async fn raw_cas(self, r: kv::RawCasRequest) -> Answer<kv::RawCasResponse> {
         raw_cf(&r.cf)?;
-        let context = self.astray(r.context, &[&r.key]);
         let expected = (!r.previous_not_exist).then_some(r.previous_value);
         let value = Some((r.value, r.ttl));
         let work = |s: Service, at| async move {
@@ -198,6 +206,6 @@ impl Front {
                 ..kv::RawCasResponse::default()
             },
         };
-        self.work(&context, Space::Raw, work, answer).await
+        self.work(&r.context, Space::Raw, work, answer).await
     }
 }
