@@ -97,7 +97,12 @@ fn logs() -> Finding {
 
 #[cfg(all(feature = "vm", target_arch = "x86_64"))]
 fn kvm() -> Finding {
-    qd_vm_host::vm::host().map_or_else(|e| Warning(e.to_string()), |_| Well("machines can run".to_owned()))
+    match qd_vm_host::vm::host().map(|host| host.emulates_guest_kernel()) {
+        Ok(Ok(false)) => Well("machines can run".to_owned()),
+        Ok(Ok(true)) => Warning(qd_vm_host::linux::EMULATED_KERNEL.to_owned()),
+        Ok(Err(e)) => Warning(e.to_string()),
+        Err(e) => Warning(e.to_string()),
+    }
 }
 
 fn logout() -> Finding {

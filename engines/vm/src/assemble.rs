@@ -79,7 +79,7 @@ pub(crate) fn memory(machine: &MachineConfig) -> Result<Memory, VmError> {
 }
 
 /// Connects guest memory to a machine.
-fn connect(vm: &VmFd, memory: &Memory, dirty: bool) -> Result<(), VmError> {
+pub(crate) fn connect(vm: &VmFd, memory: &Memory, dirty: bool) -> Result<(), VmError> {
     for (slot, region) in memory.iter().enumerate() {
         let failed = |why: String| VmError::Memory {
             mib: region.len() >> 20,

@@ -34,7 +34,7 @@ pub use machine::{Counts, DriveCounts, Exits, Machine, Options, Seccomp, State, 
 pub use metrics::since;
 pub use probe::{Host, Missing, host};
 pub use setup::{Kind, limiter};
-pub use snapshot::{MachineImage, copy_sparse};
+pub use snapshot::{MachineImage, copy_sparse, snapshot_version};
 pub use vcpu::End;
 
 pub use qd_vm_boot as boot;

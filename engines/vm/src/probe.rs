@@ -1,7 +1,12 @@
 //! What the host can do: whether there is a KVM that can be used, and the sentence with the fix where there is none.
 
-use kvm_ioctls::{Cap, Kvm};
+use kvm_bindings::{KVM_GUESTDBG_ENABLE, KVM_GUESTDBG_SINGLESTEP, kvm_guest_debug, kvm_regs};
+use kvm_ioctls::{Cap, Kvm, VcpuExit};
 use thiserror::Error;
+use vm_memory::{Bytes, GuestAddress};
+
+use crate::VmError;
+use crate::error::kvm;
 
 /// Why no machine can run here.
 #[derive(Debug, Error)]
@@ -66,5 +71,43 @@ pub fn host() -> Result<Host, Missing> {
     match NEEDED.iter().find(|(cap, _)| !kvm.check_extension(*cap)) {
         Some((_, name)) => Err(Missing::Capability(name)),
         None => Ok(Host { kvm }),
+    }
+}
+
+impl Host {
+    /// Returns whether KVM runs a guest's kernel in its instruction emulator, as some nested virtualisation does.
+    /// A stock Linux kernel crashes there, because the emulator lacks `popcnt`, `int3` and others.
+    ///
+    /// # Errors
+    /// The test guest cannot be run.
+    pub fn emulates_guest_kernel(&self) -> Result<bool, VmError> {
+        /// `popcnt ax, ax` and `hlt`.
+        const CODE: [u8; 5] = [0xf3, 0x0f, 0xb8, 0xc0, 0xf4];
+        // Declared first, so that it outlives the VM.
+        let memory = qd_vm_devices::allocate(1 << 20).map_err(VmError::Config)?;
+        memory
+            .write_slice(&CODE, GuestAddress(0))
+            .map_err(|e| VmError::Config(e.to_string()))?;
+        let vm = self.kvm.create_vm().map_err(kvm("create a VM"))?;
+        crate::assemble::connect(&vm, &memory, false)?;
+        let mut vcpu = vm.create_vcpu(0).map_err(kvm("create a vCPU"))?;
+        let mut special = vcpu.get_sregs().map_err(kvm("read registers"))?;
+        (special.cs.base, special.cs.selector) = (0, 0);
+        vcpu.set_sregs(&special).map_err(kvm("set registers"))?;
+        vcpu.set_regs(&kvm_regs {
+            rflags: 2,
+            ..kvm_regs::default()
+        })
+        .map_err(kvm("set registers"))?;
+        // The interrupt table is zeros, so an exception restarts the code. Single steps bound that.
+        let step = kvm_guest_debug {
+            control: KVM_GUESTDBG_ENABLE | KVM_GUESTDBG_SINGLESTEP,
+            ..Default::default()
+        };
+        vcpu.set_guest_debug(&step).map_err(kvm("step a vCPU"))?;
+        Ok(matches!(
+            vcpu.run().map_err(kvm("run a vCPU"))?,
+            VcpuExit::InternalError
+        ))
     }
 }

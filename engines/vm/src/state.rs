@@ -196,6 +196,18 @@ impl Chips {
         })
     }
 
+    /// Sets the guest's clock to its saved value plus the time that has passed since.
+    pub(crate) fn advance_clock(&self, vm: &VmFd) -> Result<(), VmError> {
+        let flags = kvm_bindings::KVM_CLOCK_REALTIME;
+        if self.clock.flags & flags == 0 {
+            let why =
+                "`clock_realtime` is unsupported for this snapshot: its host's KVM did not report the wall-clock time";
+            return Err(VmError::Config(why.to_owned()));
+        }
+        vm.set_clock(&kvm_clock_data { flags, ..self.clock })
+            .map_err(kvm("advance the clock"))
+    }
+
     /// Puts it into a machine whose vCPUs are there.
     pub(crate) fn restore(&self, vm: &VmFd) -> Result<(), VmError> {
         vm.set_pit2(&self.pit).map_err(kvm("set the timer"))?;

@@ -15,6 +15,8 @@ pub(crate) enum VmCommand {
     Run(Box<RunArgs>),
     /// Boot the built-in guest, a small shell that needs no files.
     Demo(PlaceArgs),
+    /// Boot a Linux shell from this machine's kernel and a static busybox
+    Linux(LinuxArgs),
     /// Run a microVM as a process of its own that sees nothing but its files: its own root directory, namespaces and control
     /// group, and a user that may do nothing.
     Jail(Box<JailArgs>),
@@ -60,6 +62,22 @@ pub(crate) struct PlaceArgs {
     /// Where the pane goes.
     #[arg(short, long, value_name = "left|right|up|down")]
     pub(crate) direction: Option<String>,
+}
+
+/// `qd vm linux`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct LinuxArgs {
+    /// Kernel to boot, an ELF vmlinux or a bzImage (default: the newest in /boot)
+    #[arg(short, long, value_name = "FILE")]
+    pub(crate) kernel: Option<PathBuf>,
+    /// Statically linked busybox (default: the first on PATH)
+    #[arg(long, value_name = "FILE")]
+    pub(crate) busybox: Option<PathBuf>,
+    /// Guest memory, such as 512M or 1G
+    #[arg(short, long, value_name = "SIZE", default_value = "256M")]
+    pub(crate) memory: String,
+    #[command(flatten)]
+    pub(crate) place: PlaceArgs,
 }
 
 /// `qd vm run`.

@@ -79,7 +79,7 @@ struct Flags {
     /// Log the time from the start to what the guest says it is.
     #[arg(long)]
     boot_timer: bool,
-    /// Use PCI instead of MMIO.
+    /// Accepted with a warning: devices use MMIO.
     #[arg(long)]
     enable_pci: bool,
     /// When the process was started, in microseconds; ignored.
@@ -94,6 +94,12 @@ struct Flags {
     /// Print the version.
     #[arg(long)]
     version: bool,
+    /// Print the format version of the snapshots that are written.
+    #[arg(long)]
+    snapshot_version: bool,
+    /// Print the format version of a snapshot's state file.
+    #[arg(long, value_name = "FILE")]
+    describe_snapshot: Option<String>,
 }
 
 /// Does what Firecracker would and returns its exit status, when this program was called by that name.
@@ -115,7 +121,15 @@ pub(crate) fn run(arguments: impl IntoIterator<Item = OsString>) -> Option<u8> {
         print(&format!("Firecracker v{API_VERSION}\n"));
         return Some(0);
     }
-    match serve(&flags) {
+    let result = if flags.snapshot_version || flags.describe_snapshot.is_some() {
+        let version = qd_vm_host::vm::snapshot_version(flags.describe_snapshot.as_deref());
+        version
+            .map(|version| print(&format!("{version}\n")))
+            .map_err(Failure::failed)
+    } else {
+        serve(&flags)
+    };
+    match result {
         Ok(()) => Some(0),
         Err(f) => {
             if !f.text.is_empty() {
@@ -144,16 +158,15 @@ fn level(word: &str) -> Result<Level, Failure> {
 
 fn serve(flags: &Flags) -> Result<(), Failure> {
     names::check(&flags.id).map_err(Failure::usage)?;
-    for (asked, what) in [
-        (flags.enable_pci, "PCI (--enable-pci)"),
-        (
-            flags.seccomp_filter.is_some(),
-            "other seccomp filters (--seccomp-filter)",
-        ),
-    ] {
-        if asked {
-            return Err(Failure::usage(format!("{what} cannot be used with this engine")));
-        }
+    if flags.seccomp_filter.is_some() {
+        return Err(Failure::usage(
+            "other seccomp filters (--seccomp-filter) cannot be used with this engine",
+        ));
+    }
+    if flags.enable_pci {
+        complain(
+            "warning: --enable-pci: PCI is unsupported, so devices use MMIO; the guest kernel needs CONFIG_VIRTIO_MMIO",
+        );
     }
     let runtime = runtime()?;
     runtime.block_on(async {
@@ -196,8 +209,9 @@ fn serve(flags: &Flags) -> Result<(), Failure> {
             }
         };
         if let Some(file) = &flags.config_file {
-            let config = Instance::read_config(&file.display().to_string()).map_err(Failure::failed)?;
-            instance.configure(config).map_err(Failure::failed)?;
+            instance
+                .configure_from(run::read_config(file)?)
+                .map_err(Failure::failed)?;
         }
         instance.set_mmds_limit(flags.mmds_size_limit.unwrap_or(flags.http_api_max_payload_size));
         if let Some(file) = &flags.metadata {

@@ -43,7 +43,7 @@ fn jail(a: &JailArgs) -> Jail {
 pub(super) fn run(a: &JailArgs) -> Result<(), Failure> {
     names::check(&a.id).map_err(Failure::usage)?;
     // What is wrong is wrong in a jail too.
-    Instance::read_config(&a.config_file.display().to_string()).map_err(Failure::failed)?;
+    run::read_config(&a.config_file)?;
     let jail = jail(a);
     let mut command = Command::new("/proc/self/exe");
     command.args(["vm", "jailed", "--id", &a.id]);
@@ -97,7 +97,8 @@ pub(super) fn run(a: &JailArgs) -> Result<(), Failure> {
 
 /// `qd vm jailed`.
 pub(super) fn inside(a: &JailArgs) -> Result<(), Failure> {
-    let mut config = Instance::read_config(&a.config_file.display().to_string()).map_err(Failure::failed)?;
+    let mut file = Instance::read_config_file(&a.config_file.display().to_string()).map_err(Failure::failed)?;
+    let config = &mut file.config;
     // The jail has the files at their own paths and another working directory.
     let boot = config.boot_source.iter_mut();
     let boot = boot.flat_map(|b| std::iter::once(&mut b.kernel_image_path).chain(&mut b.initrd_path));
@@ -105,14 +106,14 @@ pub(super) fn inside(a: &JailArgs) -> Result<(), Failure> {
         let full = std::path::absolute(&*path).map_err(|e| Failure::failed(format!("{path}: {e}")))?;
         *path = full.display().to_string();
     }
-    jail(a).enter(&config).map_err(Failure::failed)?;
+    jail(a).enter(config).map_err(Failure::failed)?;
     let runtime = runtime()?;
     runtime.block_on(async {
         let instance = Instance::new(Settings::new(&a.id, Arc::new(|| ())));
         let path = Path::new(SOCKET);
         let _api = Api::listen(path, &instance, Paths::Ours, api::PAYLOAD)
             .map_err(|e| Failure::failed(format!("{SOCKET} in the jail: {e}")))?;
-        instance.configure(config).map_err(Failure::failed)?;
+        instance.configure_from(file).map_err(Failure::failed)?;
         run::act(&instance, Action::Start).await?;
         run::serve(
             &instance,

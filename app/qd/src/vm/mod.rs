@@ -20,6 +20,7 @@ pub(crate) fn run(cli: &Cli, c: VmCommand) -> Result<(), Failure> {
     match c {
         VmCommand::Run(a) => run::run(cli, &a),
         VmCommand::Demo(p) => run::demo(cli, &p),
+        VmCommand::Linux(a) => run::linux(cli, a),
         VmCommand::Jail(a) => jail::run(&a),
         VmCommand::Jailed(a) => jail::inside(&a),
         VmCommand::Ls { json, only } => ask::list(json, &only),

@@ -9,14 +9,15 @@ use std::time::Duration;
 use qd_vm_host::{
     Demo, Instance, Life, OnReboot, Settings,
     api::{self, Api, Paths},
-    model::{Action, VmConfig},
+    linux,
+    model::{Action, extras::ConfigFile},
     names, shelf,
     vm::End,
 };
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 use super::{
-    args::{PlaceArgs, RestoreArgs, RunArgs},
+    args::{LinuxArgs, PlaceArgs, RestoreArgs, RunArgs},
     runtime, sockets,
     terminal::{self, Leave},
 };
@@ -54,8 +55,8 @@ pub(super) fn run(cli: &Cli, a: &RunArgs) -> Result<(), Failure> {
     let short = a.short();
     // What is wrong is wrong wherever it would run.
     let config = match (&a.config_file, &short) {
-        (Some(file), _) => Some(Instance::read_config(&file.display().to_string()).map_err(Failure::failed)?),
-        (None, Some(short)) => Some(short.config().map_err(Failure::usage)?),
+        (Some(file), _) => Some(read_config(file)?),
+        (None, Some(short)) => Some(short.config().map_err(Failure::usage)?.into()),
         (None, None) if a.api_sock.is_some() => None,
         (None, None) => {
             return Err(Failure::usage(
@@ -96,13 +97,55 @@ pub(super) fn run(cli: &Cli, a: &RunArgs) -> Result<(), Failure> {
     pane(cli, &a.place, &settings)
 }
 
+/// `qd vm linux`.
+pub(super) fn linux(cli: &Cli, a: LinuxArgs) -> Result<(), Failure> {
+    let host = qd_vm_host::vm::host().map_err(Failure::failed)?;
+    let kernel = linux::find_kernel(a.kernel.as_deref()).map_err(Failure::failed)?;
+    let archive = linux::busybox_initrd(a.busybox.as_deref()).map_err(Failure::failed)?;
+    // A file, so that a pane can boot again after this process has ended.
+    let dir = connect::paths()?.state_dir;
+    let initrd = dir.join("busybox.cpio");
+    qd_os::private::create_dir_all(&dir)
+        .and_then(|()| qd_os::private::write(&initrd, archive))
+        .map_err(|e| Failure::failed(format!("cannot write {}: {e}", initrd.display())))?;
+    let mut append = "quiet".to_owned();
+    if host.emulates_guest_kernel().is_ok_and(|is_emulated| is_emulated) {
+        complain(&format!("warning: {}", linux::EMULATED_KERNEL));
+        append = format!("{append} {}", linux::EMULATED_BOOT_ARGS);
+    }
+    let arguments = RunArgs {
+        config_file: None,
+        kernel: Some(kernel),
+        initrd: Some(initrd),
+        drive: Vec::new(),
+        net: Vec::new(),
+        cpus: None,
+        memory: Some(a.memory),
+        append: Some(append),
+        id: Some("linux".to_owned()),
+        api_sock: None,
+        on_reboot: OnReboot::Stop,
+        place: a.place,
+    };
+    run(cli, &arguments)
+}
+
+/// Reads a configuration file and warns of the keys that it ignores.
+pub(super) fn read_config(path: &Path) -> Result<ConfigFile, Failure> {
+    let file = Instance::read_config_file(&path.display().to_string()).map_err(Failure::failed)?;
+    for key in &file.ignored_keys {
+        complain(&format!("warning: {}: unknown key `{key}` is ignored", path.display()));
+    }
+    Ok(file)
+}
+
 /// `qd vm demo`.
 pub(super) fn demo(cli: &Cli, place: &PlaceArgs) -> Result<(), Failure> {
     if in_pane(place) {
         return pane(cli, place, &[]);
     }
     let demo = Demo::new().map_err(Failure::failed)?;
-    headless("demo", OnReboot::Stop, None, |vm| boot(vm, demo.config()))
+    headless("demo", OnReboot::Stop, None, |vm| boot(vm, demo.config().into()))
 }
 
 /// `qd vm restore`.
@@ -125,9 +168,9 @@ pub(super) fn restore(cli: &Cli, a: &RestoreArgs) -> Result<(), Failure> {
     })
 }
 
-fn boot(instance: &Instance, config: VmConfig) -> Result<(), Failure> {
+fn boot(instance: &Instance, file: ConfigFile) -> Result<(), Failure> {
     instance
-        .configure(config)
+        .configure_from(file)
         .and_then(|()| instance.act(Action::Start))
         .map(drop)
         .map_err(Failure::failed)
@@ -175,10 +218,17 @@ pub(super) async fn act(instance: &Arc<Instance>, action: Action) -> Result<(), 
     }
 }
 
-/// Keeps an instance on this terminal until its guest ends; a signal asks it to. With an empty hint no key is ours.
+/// Keeps an instance on this terminal until its guest ends; a signal asks it to.
+///
+/// An empty hint selects Firecracker's behaviour: every key goes to the guest, and a signal ends the process at once.
 pub(super) async fn serve(instance: &Arc<Instance>, hint: &str) -> Result<(), Failure> {
     let stop = Arc::new(AtomicBool::new(false));
-    for s in [SIGINT, SIGTERM] {
+    let is_firecracker = hint.is_empty();
+    // Firecracker has no handler. Ours is needed only to restore a terminal's settings.
+    for s in [SIGINT, SIGTERM]
+        .into_iter()
+        .filter(|_| !is_firecracker || std::io::stdin().is_terminal())
+    {
         signal_hook::flag::register(s, Arc::clone(&stop)).map_err(|e| Failure::failed(format!("signals: {e}")))?;
     }
     let attends = tokio::spawn(Arc::clone(instance).attend(|_| ()));
@@ -201,7 +251,7 @@ pub(super) async fn serve(instance: &Arc<Instance>, hint: &str) -> Result<(), Fa
             tokio::time::sleep(LOOK).await;
         }
         // A machine that was never started has no console whose end could be awaited.
-        if instance.life().is_alive() {
+        if instance.life().is_alive() && !is_firecracker {
             end();
             std::future::pending::<()>().await;
         }

@@ -100,7 +100,8 @@ pub(super) async fn join(stream: impl AsyncRead + AsyncWrite + Unpin, hint: &str
                 let mut out = std::io::stdout().lock();
                 out.write_all(piece).and_then(|()| out.flush())
             });
-            if written.is_err() {
+            // Firecracker keeps the guest running when its output is closed.
+            if written.is_err() && !matches!(leave, Leave::Passes) {
                 return;
             }
         }

@@ -37,12 +37,12 @@ pub enum Source {
 }
 
 impl Source {
-    fn read(&self, cwd: &Path) -> Result<VmConfig, Fault> {
+    fn read(&self, cwd: &Path) -> Result<qd_vm::model::extras::ConfigFile, Fault> {
         match self {
-            Source::Demo(demo) => Ok(demo.config()),
+            Source::Demo(demo) => Ok(demo.config().into()),
             Source::File(path) => Instance::read_config_in(cwd, path),
-            Source::Config(config) => Ok(VmConfig::clone(config)),
-            Source::Snapshot(..) | Source::Api => Ok(VmConfig::default()),
+            Source::Config(config) => Ok(VmConfig::clone(config).into()),
+            Source::Snapshot(..) | Source::Api => Ok(VmConfig::default().into()),
         }
     }
 }
@@ -377,7 +377,7 @@ impl House {
                     instance.forget();
                     source
                         .read(&self.settings.cwd)
-                        .and_then(|config| instance.configure(config))
+                        .and_then(|file| instance.configure_from(file))
                 }
             };
             let started = match configured {

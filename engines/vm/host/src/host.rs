@@ -24,6 +24,8 @@ pub(crate) struct Real {
     pub(crate) stage: Arc<Stage>,
     pub(crate) logger: Logger,
     pub(crate) metrics: Metrics,
+    /// The options of the current request.
+    pub(crate) extras: qd_vm::model::extras::Extras,
     /// What guests are told by MMDS; it outlives them.
     pub(crate) mmds: Arc<Mmds>,
     /// Bytes of the console that are kept.
@@ -114,9 +116,10 @@ impl Real {
     }
 
     fn restore(&mut self, load: &Load) -> Result<Outcome, Fault> {
+        let restore = self.extras.restore;
         let made = match self.incoming.take() {
             Some(vm) => self.enter(vm.uptime, |options| Machine::from_image(&vm.image, vm.config, options)),
-            None => self.enter(Duration::ZERO, |options| Machine::restore(load, options)),
+            None => self.enter(Duration::ZERO, |options| Machine::restore_with(load, restore, options)),
         };
         let live = made.map_err(|e| Fault::SnapshotLoad(e.to_string()))?;
         self.log(Level::Info, "vmm", "The microVM is restored.");
@@ -144,7 +147,10 @@ impl Host for Real {
     fn work(&mut self, work: Work) -> Result<Outcome, Fault> {
         match work {
             Work::Logger(settings) => self.logger.update(settings).map_err(Fault::Logger)?,
-            Work::Metrics(m) => self.metrics.open(&m.metrics_path).map_err(Fault::Metrics)?,
+            Work::Metrics(m) => {
+                self.metrics.open(&m.metrics_path).map_err(Fault::Metrics)?;
+                self.metrics.set_labels(&self.extras.labels, &self.id);
+            }
             Work::Serial(serial) => {
                 // The machine opens the file when it starts; a wrong path is refused now.
                 serial

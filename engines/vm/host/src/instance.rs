@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use qd_core::Wake;
 use qd_vm::model::config::Level;
 use qd_vm::model::controller::{Controller, Outcome};
+use qd_vm::model::extras::{ConfigFile, Extras};
 use qd_vm::model::file::CpuSource;
 use qd_vm::model::{Action, Fault, Method, VmConfig};
 use qd_vm::{Console, End, Machine, State};
@@ -198,6 +199,7 @@ impl Instance {
                 stage: Arc::clone(&stage),
                 logger: Logger::default(),
                 metrics: Metrics::default(),
+                extras: Extras::default(),
                 mmds: qd_vm::Options::default().mmds,
                 console: settings.console,
                 seccomp: settings.seccomp,
@@ -223,20 +225,29 @@ impl Instance {
     /// # Errors
     /// A file that cannot be read, or is no configuration, with its place.
     pub fn read_config(path: &str) -> Result<VmConfig, Fault> {
+        Instance::read_config_file(path).map(|file| file.config)
+    }
+
+    /// Like [`Instance::read_config`], with the options and unknown keys that [`VmConfig`] has no place for.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn read_config_file(path: &str) -> Result<ConfigFile, Fault> {
         Instance::read_config_in(Path::new(""), path)
     }
 
     /// As [`Instance::read_config`], with the CPU template's path relative to `cwd`.
-    pub(crate) fn read_config_in(cwd: &Path, path: &str) -> Result<VmConfig, Fault> {
+    pub(crate) fn read_config_in(cwd: &Path, path: &str) -> Result<ConfigFile, Fault> {
         let text = qd_os::input::read_text(path, MAX_CONFIG_BYTES).map_err(|e| unreadable(path, e))?;
-        let mut config = VmConfig::read(&text).map_err(|e| unreadable(path, e))?;
+        let mut file = ConfigFile::read(&text).map_err(|e| unreadable(path, e))?;
+        let config = &mut file.config;
         if let Some(CpuSource::Path(template)) = &config.cpu_config {
             let text =
                 qd_os::input::read_text(cwd.join(template), MAX_CONFIG_BYTES).map_err(|e| unreadable(template, e))?;
             let read = serde_json::from_str(&text).map_err(|e| unreadable(template, e))?;
             config.cpu_config = Some(CpuSource::Inline(read));
         }
-        Ok(config)
+        Ok(file)
     }
 
     /// Its name.
@@ -271,9 +282,18 @@ impl Instance {
     /// # Errors
     /// What in it cannot be.
     pub fn configure(&self, config: VmConfig) -> Result<(), Fault> {
+        self.configure_from(config.into())
+    }
+
+    /// Like [`Instance::configure`], for a file.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn configure_from(&self, file: ConfigFile) -> Result<(), Fault> {
         let mut desk = self.desk.lock();
         let desk = &mut *desk;
-        let done = desk.controller.load(config, &mut desk.real);
+        desk.real.extras.labels = file.labels;
+        let done = desk.controller.load(file.config, &mut desk.real);
         *self.shown.lock() = desk.controller.config().clone();
         done
     }
@@ -283,9 +303,14 @@ impl Instance {
     /// # Errors
     /// Why not.
     pub fn act(&self, action: Action) -> Result<Outcome, Fault> {
+        self.act_with(action, Extras::default())
+    }
+
+    fn act_with(&self, action: Action, extras: Extras) -> Result<Outcome, Fault> {
         self.settle();
         let mut desk = self.desk.lock();
         let desk = &mut *desk;
+        desk.real.extras = extras;
         match action {
             Action::Start | Action::SnapshotLoad(_) => self.stopping.store(false, Ordering::SeqCst),
             Action::CtrlAltDel => self.stopping.store(true, Ordering::SeqCst),
@@ -303,13 +328,14 @@ impl Instance {
     pub fn request(&self, method: &str, path: &str, body: Option<&[u8]>) -> Answer {
         let (at, since) = (SystemTime::now(), Instant::now());
         let parsed = match Method::of(method) {
-            Some(m) => Action::parse(m, path, body),
+            Some(m) => Extras::split(path, body.unwrap_or_default())
+                .and_then(|(extras, rest)| Ok((Action::parse(m, path, rest.as_deref().or(body))?, extras))),
             None => Err(Fault::Path {
                 method: other_method(method),
                 path: path.chars().take(256).collect(),
             }),
         };
-        let done = parsed.and_then(|action| self.act(action));
+        let done = parsed.and_then(|(action, extras)| self.act_with(action, extras));
         let (answer, fault) = match done {
             Ok(Outcome::Answer(value)) => {
                 let body = Some(value.to_string());

@@ -15,6 +15,7 @@ mod host;
 mod instance;
 pub mod jail;
 mod lines;
+pub mod linux;
 mod logger;
 mod metrics;
 pub mod names;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Write;
 
+use qd_vm::model::extras::MetricsLabels;
 use serde_json::{Value, json};
 
 use crate::logger;
@@ -17,6 +18,8 @@ pub(crate) struct Metrics {
     /// The machine's numbers of the last line.
     last: Value,
     lost: u64,
+    /// Fields that every line gets.
+    labels: Vec<(&'static str, Value)>,
 }
 
 /// How Firecracker calls a path in its counts.
@@ -52,6 +55,14 @@ impl Metrics {
         Ok(())
     }
 
+    pub(crate) fn set_labels(&mut self, labels: &MetricsLabels, id: &str) {
+        let id = labels.emit_id.then(|| ("id", json!(id)));
+        self.labels = id
+            .into_iter()
+            .chain(labels.properties.as_ref().map(|all| ("properties", json!(all))))
+            .collect();
+    }
+
     /// Whether there is a file.
     pub(crate) const fn is_on(&self) -> bool {
         self.file.is_some()
@@ -85,6 +96,9 @@ impl Metrics {
         line["utc_timestamp_ms"] = (logger::timestamp().0 / 1_000_000).into();
         for ((group, name), n) in std::mem::take(&mut self.calls) {
             line[group][name] = n.into();
+        }
+        for (name, value) in &self.labels {
+            line[name] = value.clone();
         }
         line["logger"] = json!({ "missed_metrics_count": self.lost });
         let Some(file) = &mut self.file else { return };

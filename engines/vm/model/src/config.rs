@@ -40,6 +40,11 @@ pub fn check_id(id: &str) -> Result<(), Fault> {
     }
 }
 
+/// Checks an ID in a configuration file. Firecracker takes any text there, but a drive's ID becomes part of file names.
+pub(crate) fn check_file_id(id: &str) -> Result<(), Fault> {
+    check_id(&id.replace(|c: char| c != '/' && !c.is_control(), "_"))
+}
+
 /// `BootSource`: what the machine starts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

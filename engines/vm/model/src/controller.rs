@@ -360,7 +360,7 @@ impl Controller {
     }
 
     fn drive(&mut self, d: Drive, host: &mut dyn Host) -> Result<(), Fault> {
-        crate::config::check_id(&d.drive_id)?;
+        crate::config::check_file_id(&d.drive_id)?;
         d.check()?;
         if let Some(path) = &d.path_on_host {
             let access = if d.read_only() { Access::Read } else { Access::Write };
@@ -389,7 +389,7 @@ impl Controller {
     }
 
     fn network(&mut self, n: NetworkInterface) -> Result<(), Fault> {
-        crate::config::check_id(&n.iface_id)?;
+        crate::config::check_file_id(&n.iface_id)?;
         let all = &mut self.config.network_interfaces;
         let others = || all.iter().filter(|o| o.iface_id != n.iface_id);
         if let Some(mac) = n.guest_mac

@@ -643,7 +643,7 @@ fn a_file_is_the_same_as_its_requests() {
     let mut api = Api::new();
     let pmem = VmConfig::read(r#"{"pmem": [{}]}"#).unwrap();
     assert!(api.0.load(pmem, &mut api.1).unwrap_err().to_string().contains("pmem"));
-    let none =
-        VmConfig::read(r#"{"drives": [{"drive_id": "-", "path_on_host": "/disk", "is_root_device": false}]}"#).unwrap();
+    let none = VmConfig::read(r#"{"drives": [{"drive_id": "a/b", "path_on_host": "/disk", "is_root_device": false}]}"#)
+        .unwrap();
     assert_eq!(api.0.load(none, &mut api.1), Err(Fault::BadId));
 }

@@ -13,7 +13,7 @@ use crate::VmError;
 
 const MAGIC: &[u8; 8] = b"QDVMSNAP";
 /// The version of what is in the file.
-const VERSION: u32 = 1;
+pub(super) const VERSION: u32 = 1;
 const HEAD: usize = 20;
 /// No machine's state is larger.
 const MOST: u64 = 64 << 20;
@@ -35,6 +35,18 @@ pub(super) fn bytes<T: Serialize>(state: &T) -> Result<Vec<u8>, VmError> {
     out.extend(body);
     out.extend(crc32c::crc32c(&out).to_le_bytes());
     Ok(out)
+}
+
+/// Returns the version in a file's header.
+pub(super) fn version(path: &str) -> Result<u32, VmError> {
+    let mut head = [0; 12];
+    File::open(path)
+        .and_then(|mut file| file.read_exact(&mut head))
+        .map_err(|e| damaged(path, &e.to_string()))?;
+    let version = head.strip_prefix(MAGIC).and_then(|rest| rest.try_into().ok());
+    version
+        .map(u32::from_le_bytes)
+        .ok_or_else(|| damaged(path, "not a Quarterdeck snapshot"))
 }
 
 /// Reads a file and checks it.

@@ -15,6 +15,8 @@ use std::time::Instant;
 use qd_vm_devices::virtio::mmio;
 use qd_vm_devices::{Interrupt, i8042, serial};
 use qd_vm_model::VmConfig;
+use qd_vm_model::config::HugePages;
+use qd_vm_model::extras::RestoreOptions;
 use qd_vm_model::snapshot::{BackendType, Create, Load, SnapshotType};
 use serde::{Deserialize, Serialize};
 use vm_memory::{GuestMemoryBackend, GuestMemoryRegion};
@@ -155,18 +157,41 @@ impl Machine {
     /// The files are no snapshot of this version or damaged, a device's file, tap or socket cannot be had, or the host's
     /// processor cannot go on where the other one was.
     pub fn restore(load: &Load, options: Options) -> Result<Machine, VmError> {
+        Machine::restore_with(load, RestoreOptions::default(), options)
+    }
+
+    /// Like [`Machine::restore`], with a choice of clock and pages.
+    ///
+    /// # Errors
+    /// The same, and an option that the snapshot or its memory backend cannot have.
+    pub fn restore_with(load: &Load, restore: RestoreOptions, options: Options) -> Result<Machine, VmError> {
         let start = Instant::now();
         let saved: Saved = file::read(&load.snapshot_path)?;
-        let config = configured(&saved, load)?;
+        let mut config = configured(&saved, load)?;
+        let machine = config.machine_config.get_or_insert_default();
+        machine.huge_pages = restore.huge_pages.unwrap_or(machine.huge_pages);
+        machine.check().map_err(|e| VmError::Config(e.to_string()))?;
+        let pages = machine.huge_pages;
         let backend = load.memory().map_err(|e| VmError::Config(e.to_string()))?;
         let host = probe::host()?;
         let devices = setup::devices(&config, &options.mmds, setup::Startup::Restore)?;
         let (memory, handler) = match backend.backend_type {
+            BackendType::File if restore.huge_pages == Some(HugePages::TwoMiB) => {
+                return Err(VmError::Config(
+                    "`huge_pages: 2M` needs the Uffd memory backend".to_owned(),
+                ));
+            }
             BackendType::File => (memory::open(&backend.backend_path, saved.memory)?, None),
-            BackendType::Uffd => uffd::open(&backend.backend_path, saved.memory).map(|(m, h)| (m, Some(h)))?,
+            BackendType::Uffd => uffd::open(&backend.backend_path, saved.memory, pages).map(|(m, h)| (m, Some(h)))?,
         };
+        if pages == HugePages::Transparent {
+            advise_huge_pages(&memory);
+        }
         let parts = Parts::new(&host, &config, devices, memory, &options)?;
         let cpus = saved.apply(&parts, &load.snapshot_path)?;
+        if restore.clock_realtime {
+            saved.chips.advance_clock(&parts.vm)?;
+        }
         parts.generate();
         parts.generation.raise();
         let machine = parts.start(cpus, config, options, start)?;
@@ -174,6 +199,23 @@ impl Machine {
         Latencies::note(&machine.latencies.load, start);
         Ok(machine)
     }
+}
+
+/// Asks for transparent huge pages, which a host may have turned off.
+#[allow(unsafe_code)]
+fn advise_huge_pages(memory: &qd_vm_devices::Memory) {
+    for region in memory.iter() {
+        // SAFETY: the range is a mapping that `memory` owns, and this advice does not change its contents.
+        unsafe { libc::madvise(region.as_ptr().cast(), region.size(), libc::MADV_HUGEPAGE) };
+    }
+}
+
+/// Returns the format version of a state file, as Firecracker prints one. Without a file, returns the one that is written.
+///
+/// # Errors
+/// The file cannot be read or is not a state file.
+pub fn snapshot_version(path: Option<&str>) -> Result<String, VmError> {
+    Ok(format!("v{}.0.0", path.map_or(Ok(file::VERSION), file::version)?))
 }
 
 /// The configuration of the machine that goes on: the saved one with what is said to be different.

@@ -8,7 +8,8 @@ use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 
-use qd_vm_devices::{Memory, PAGE, allocate};
+use qd_vm_devices::{Backing, Memory, PAGE, allocate_on};
+use qd_vm_model::config::HugePages;
 use vm_memory::{GuestMemoryBackend, GuestMemoryRegion, MemoryRegionAddress};
 use vmm_sys_util::sock_ctrl_msg::ScmSocket;
 
@@ -59,13 +60,18 @@ pub(crate) struct Handler {
 }
 
 /// Empty memory whose pages come from the process that listens at `path`.
-pub(super) fn open(path: &str, bytes: u64) -> Result<(Memory, Handler), VmError> {
+pub(super) fn open(path: &str, bytes: u64, pages: HugePages) -> Result<(Memory, Handler), VmError> {
     let no = |why: String| VmError::Snapshot {
         what: "page fault handler's socket",
         path: path.to_owned(),
         why,
     };
-    let memory = allocate(bytes).map_err(no)?;
+    let (backing, page_size) = if pages == HugePages::TwoMiB {
+        (Backing::Huge, 2 << 20)
+    } else {
+        (Backing::Pages, PAGE)
+    };
+    let memory = allocate_on(bytes, backing).map_err(no)?;
     let fd = make().map_err(|e| {
         no(format!(
             "userfaultfd cannot be had: {e}; `sudo setfacl -m u:$USER:rw /dev/userfaultfd` allows it"
@@ -84,9 +90,9 @@ pub(super) fn open(path: &str, bytes: u64) -> Result<(Memory, Handler), VmError>
             "base_host_virt_addr": at,
             "size": region.len(),
             "offset": offset,
-            "page_size": PAGE,
+            "page_size": page_size,
             // The older name, which has always been in bytes.
-            "page_size_kib": PAGE,
+            "page_size_kib": page_size,
         }));
         offset += region.len();
     }
