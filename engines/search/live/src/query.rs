@@ -136,6 +136,12 @@ impl Query {
             && (self.hidden, &self.globs, &self.types) == (other.hidden, &other.globs, &other.types)
     }
 
+    /// Returns whether the text asks for a carriage return. Otherwise one before a line feed belongs to the line end.
+    pub(crate) fn names_carriage_return(&self) -> bool {
+        let escapes = [r"\r", r"\x0d", r"\x0D"];
+        self.text.contains('\r') || self.regex && escapes.iter().any(|escape| self.text.contains(escape))
+    }
+
     /// Makes a matcher of it.
     ///
     /// # Errors
@@ -167,6 +173,7 @@ impl Query {
             .unicode(true)
             .fixed_strings(!self.regex)
             .word(self.word)
+            .crlf(!self.names_carriage_return())
             .line_terminator(Some(b'\n'));
         match self.case {
             Case::Smart => b.case_smart(true),

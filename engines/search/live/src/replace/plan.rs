@@ -1,8 +1,8 @@
 //! What would be replaced, worked out on the files as they are.
 
-use std::{io::Read, ops::Range, path::PathBuf, sync::Arc};
+use std::{collections::HashSet, io::Read, path::PathBuf, sync::Arc};
 
-use grep_matcher::{Captures, Match, Matcher};
+use grep_matcher::{Captures, Matcher};
 
 use super::{ReplaceError, Stamp};
 use crate::{files::open_regular, haystack::Source, query::Compiled, results::Results};
@@ -13,6 +13,7 @@ const HUNKS: usize = 200_000;
 const BYTES: usize = 128 << 20;
 /// The largest file that is changed.
 const FILE: u64 = 256 << 20;
+const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
 /// Haystacks that are read from the list at once.
 const CHUNK: usize = 1024;
 
@@ -71,6 +72,8 @@ impl Plan {
             skipped: Vec::new(),
         };
         let (mut hunks, mut bytes, mut any, mut from) = (0, 0, false, 0);
+        // Links may lead to one file twice.
+        let mut planned = HashSet::new();
         loop {
             let groups = results.groups(from, CHUNK);
             if groups.is_empty() {
@@ -84,6 +87,7 @@ impl Plan {
                 };
                 any = true;
                 match of_file(path.clone(), title, compiled, template) {
+                    Ok(file) if !planned.insert(file.path.canonicalize().unwrap_or_else(|_| file.path.clone())) => {}
                     Ok(file) => {
                         hunks += file.hunks.len();
                         bytes += file.hunks.iter().map(|h| h.old.len() + h.new.len()).sum::<usize>();
@@ -133,78 +137,86 @@ fn of_file(path: PathBuf, title: String, compiled: &Compiled, template: &str) ->
     if memchr::memchr(0, &text).is_some() {
         return Err(Why::Skip("it is binary".to_owned()));
     }
+    let hunks = hunks(&text, compiled, template)?;
+    let is_utf8 = |bytes: &[u8]| std::str::from_utf8(bytes).is_ok();
+    match is_utf8(&text) {
+        true if !hunks.iter().all(|hunk| is_utf8(&hunk.new)) => {
+            return Err(Why::Skip("the result would not be valid UTF-8".to_owned()));
+        }
+        false if !template.is_ascii() && !hunks.is_empty() => {
+            return Err(Why::Skip(
+                "it is not UTF-8, and the replacement is not ASCII".to_owned(),
+            ));
+        }
+        _ => {}
+    }
+    // Renaming a new file over a symbolic link would replace the link.
+    let path = if path.is_symlink() {
+        path.canonicalize().map_err(skip)?
+    } else {
+        path
+    };
     Ok(FilePlan {
-        hunks: hunks(&text, compiled, template)?,
+        hunks,
         stamp: Stamp::of(&meta),
         path,
         title,
     })
 }
 
-/// The lines of a text that change, with what becomes of them.
+/// Returns the lines that change. A byte order mark and the line ends are outside of every match.
 fn hunks(text: &[u8], compiled: &Compiled, template: &str) -> Result<Vec<Hunk>, Why> {
     let matcher = &compiled.matcher;
     let stop = |e: grep_matcher::NoError| Why::Stop(ReplaceError::Matcher(e.to_string()));
     let mut captures = matcher.new_captures().map_err(stop)?;
-    let mut found: Vec<(Match, Vec<u8>)> = Vec::new();
-    let mut empty = false;
-    matcher
-        .captures_iter(text, &mut captures, |c| {
-            let Some(m) = c.get(0) else { return true };
-            if m.is_empty() {
-                empty = true;
-                return false;
-            }
-            let mut new = Vec::new();
+    let keeps_carriage_return = !compiled.query.names_carriage_return();
+    let body = text.strip_prefix(UTF8_BOM).unwrap_or(text);
+    let (mut hunks, mut bytes, mut next_line_at) = (Vec::new(), 0, text.len() - body.len());
+    for (line, whole) in (1..).zip(body.split_inclusive(|byte| *byte == b'\n')) {
+        let at = next_line_at;
+        next_line_at += whole.len();
+        let old = whole.strip_suffix(b"\n").unwrap_or(whole);
+        let content = old.strip_suffix(b"\r").filter(|_| keeps_carriage_return).unwrap_or(old);
+        let (mut new, mut copied, mut is_empty) = (Vec::new(), 0, false);
+        let replace = |groups: &grep_regex::RegexCaptures| {
+            let Some(found) = groups.get(0) else { return true };
+            is_empty = found.is_empty();
+            new.extend_from_slice(&content[copied..found.start()]);
+            copied = found.end();
             if compiled.query.regex {
-                c.interpolate(|name| matcher.capture_index(name), text, template.as_bytes(), &mut new);
+                groups.interpolate(
+                    |name| matcher.capture_index(name),
+                    content,
+                    template.as_bytes(),
+                    &mut new,
+                );
             } else {
                 new.extend_from_slice(template.as_bytes());
             }
-            found.push((m, new));
-            found.len() <= 4 * HUNKS
-        })
-        .map_err(stop)?;
-    if empty {
-        return Err(Why::Stop(ReplaceError::Empty));
-    }
-    let mut out: Vec<Hunk> = Vec::new();
-    let (mut line, mut counted) = (1u64, 0usize);
-    let mut found = found.into_iter().peekable();
-    while let Some((m, _)) = found.peek() {
-        let range = line_around(text, m.start());
-        line += memchr::memchr_iter(b'\n', text.get(counted..range.start).unwrap_or_default()).count() as u64;
-        counted = range.start;
-        let mut new = Vec::with_capacity(range.len());
-        let mut at = range.start;
-        while let Some((m, by)) = found.next_if(|(m, _)| m.start() < range.end.max(range.start + 1)) {
-            new.extend_from_slice(text.get(at..m.start()).unwrap_or_default());
-            new.extend_from_slice(&by);
-            at = m.end();
+            !is_empty && new.len() <= BYTES
+        };
+        matcher.captures_iter(content, &mut captures, replace).map_err(stop)?;
+        if is_empty {
+            return Err(Why::Stop(ReplaceError::Empty));
         }
-        new.extend_from_slice(text.get(at..range.end).unwrap_or_default());
-        let old = text.get(range.clone()).unwrap_or_default();
-        if old != new {
-            out.push(Hunk {
+        if copied == 0 {
+            continue;
+        }
+        new.extend_from_slice(&old[copied..]);
+        if new != old {
+            bytes += old.len() + new.len();
+            hunks.push(Hunk {
                 line,
-                at: range.start,
+                at,
                 old: old.to_vec(),
                 new,
             });
         }
-        if at > range.end {
-            // A match across lines, which the matcher does not make: nothing of it is touched.
-            break;
+        if bytes > BYTES {
+            return Err(Why::Stop(ReplaceError::TooLong(BYTES >> 20)));
         }
     }
-    Ok(out)
-}
-
-/// The line that a byte is in, without its end.
-fn line_around(text: &[u8], at: usize) -> Range<usize> {
-    let from = memchr::memrchr(b'\n', text.get(..at).unwrap_or_default()).map_or(0, |i| i + 1);
-    let to = memchr::memchr(b'\n', text.get(at..).unwrap_or_default()).map_or(text.len(), |i| at + i);
-    from..to
+    Ok(hunks)
 }
 
 impl FilePlan {

@@ -180,3 +180,58 @@ fn killed_in_the_middle_every_file_is_whole_and_all_is_taken_back() {
     // Nothing is left beside the files either.
     assert_eq!(fs::read_dir(&tree).unwrap().count(), MANY);
 }
+
+#[test]
+fn a_symbolic_link_stays_and_its_target_changes() {
+    let (dir, state) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (real, link) = (dir.path().join("real"), dir.path().join("link"));
+    fs::write(&real, "old\n").unwrap();
+    std::os::unix::fs::symlink("real", &link).unwrap();
+    let work = Work::new(state.path());
+    assert_eq!(
+        work.apply(&plan(&link, "old", false, "new"), &BTreeSet::new())
+            .unwrap()
+            .refused,
+        []
+    );
+    assert!(link.is_symlink() && fs::read(&real).unwrap() == b"new\n");
+    work.undo().unwrap();
+    assert!(link.is_symlink() && fs::read(&real).unwrap() == b"old\n");
+}
+
+proptest::proptest! {
+    #![proptest_config(proptest::test_runner::Config::with_cases(96))]
+    #[test]
+    fn a_file_becomes_its_preview_and_keeps_line_ends_and_encoding(
+        lines in proptest::collection::vec(("(k=)?[ab é]{0,5}", "\r?\n"), 1..8),
+        encoding in 0..3,
+        pattern in proptest::sample::select(vec!["k=.*", "^k", "b$", r"\s+$", "a[^k]+", "(a)(b)"]),
+        template in proptest::sample::select(vec!["", "x", "é", "[$0]"]),
+    ) {
+        let (is_latin1, bom) = (encoding == 1, if encoding == 2 { "\u{feff}" } else { "" });
+        let text: String = lines.iter().map(|(line, end)| format!("{line}{end}")).collect();
+        let before: Vec<u8> = if is_latin1 { text.chars().map(|c| c as u8).collect() } else { format!("{bom}{text}").into() };
+        let (dir, state) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let path = dir.path().join("file");
+        fs::write(&path, [&before[..], b"k=ab \nk=b\n"].concat()).unwrap();
+        let plan = plan(dir.path(), pattern, true, template);
+        Work::new(state.path()).apply(&plan, &BTreeSet::new()).unwrap();
+
+        let split = |bytes: &[u8]| -> Vec<Vec<u8>> {
+            bytes.strip_prefix(bom.as_bytes()).unwrap().split(|b| *b == b'\n').take(lines.len()).map(Vec::from).collect()
+        };
+        let (old, new) = (split(&before), split(&fs::read(&path).unwrap()));
+        let hunks = plan.files.first().map_or(&[][..], |file| &file.hunks);
+        let regex = regex::Regex::new(pattern).unwrap();
+        for (index, (line, end)) in lines.iter().enumerate() {
+            let previewed = hunks.iter().find(|hunk| hunk.line == index as u64 + 1).map_or(&old[index], |hunk| &hunk.new);
+            assert_eq!(&new[index], previewed);
+            assert_eq!(new[index].ends_with(b"\r"), end == "\r\n");
+            if std::str::from_utf8(&before).is_ok() {
+                assert_eq!(String::from_utf8_lossy(&new[index]).trim_end_matches('\r'), regex.replace_all(line, template));
+            } else {
+                assert!(!new[index].contains(&0xc3), "UTF-8 in a Latin-1 file");
+            }
+        }
+    }
+}
