@@ -32,6 +32,9 @@ pub enum Mouse {
 pub fn enter(mouse: Mouse, out: &mut Vec<u8>) {
     out.extend_from_slice(b"\x1b[22;0t");
     put(out, EnterAlternateScreen);
+    // modifyOtherKeys, level 1: only keys that have no encoding of their own change, such as Shift-Enter. A terminal
+    // that mistakes this for a style is reset by the next command.
+    out.extend_from_slice(b"\x1b[>4;1m");
     put(out, ResetColor);
     put(out, Clear(ClearType::All));
     put(out, cursor::MoveTo(0, 0));
@@ -52,7 +55,7 @@ pub const POP_KEYBOARD: &[u8] = b"\x1b[<u";
 /// The bytes that give the terminal back, whatever it was in the middle of: an open string and a synchronized update
 /// are ended first. [`POP_KEYBOARD`] goes before them where the protocol had been asked for.
 pub fn leave(out: &mut Vec<u8>) {
-    out.extend_from_slice(b"\x1b\\\x1b[?2026l\x1b[m\x1b[r\x1b[?2031l\x1b[?1006l\x1b[?1002l");
+    out.extend_from_slice(b"\x1b\\\x1b[?2026l\x1b[>4m\x1b[m\x1b[r\x1b[?2031l\x1b[?1006l\x1b[?1002l");
     put(out, DisableFocusChange);
     put(out, DisableBracketedPaste);
     put(out, EnableLineWrap);

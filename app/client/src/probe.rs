@@ -42,6 +42,7 @@ pub fn from_env(lookup: &dyn Fn(&str) -> Option<String>) -> Capabilities {
     let nested = var("TMUX").is_some() || var("STY").is_some() || starts(&["tmux", "screen"]);
     let named = !nested
         && (rich(&program)
+            || var("LC_TERMINAL").is_some_and(|name| rich(&name))
             || vte >= 5102
             || starts(&[
                 "xterm-kitty",
@@ -69,7 +70,8 @@ pub fn from_env(lookup: &dyn Fn(&str) -> Option<String>) -> Capabilities {
         depth,
         sync: false,
         styled_underline: named,
-        hyperlinks: named || (!nested && (windows || vte >= 5000)),
+        // Terminals of these families ignore a link that they cannot show. Over SSH, `TERM` is all that is known.
+        hyperlinks: named || (starts(&["xterm", "tmux"]) && !(1..5000).contains(&vte)) || (!nested && windows),
         erase_chars: !dumb && !screen,
         bce: !nested && starts(&["xterm", "alacritty", "foot", "rxvt", "linux"]) && !term.starts_with("xterm-kitty"),
         scroll_regions: !dumb && !console,
@@ -96,6 +98,9 @@ pub fn may_ask(lookup: &dyn Fn(&str) -> Option<String>) -> bool {
     lookup("TERM").is_some_and(|t| !matches!(t.as_str(), "" | "dumb" | "linux" | "cons25" | "vt52"))
 }
 
+/// Asks whether an RGB colour reads back, since SSH does not forward `COLORTERM`. It goes before [`queries`].
+pub(crate) const TRUE_COLOR_QUERY: &[u8] = b"\x1b[48;2;1;2;3m\x1bP$qm\x1b\\\x1b[m";
+
 /// The questions: XTVERSION, synchronized updates, the keyboard protocol, the background, and DA1 at the end, which
 /// every terminal answers, so that its answer closes the list. Reports of a changed colour scheme are asked for too.
 #[must_use]
@@ -118,9 +123,6 @@ pub fn apply(caps: &mut Capabilities, reply: &Reply) -> bool {
         Reply::Version(v) if rich(v) => {
             caps.paint.styled_underline = true;
             caps.paint.hyperlinks = true;
-            if caps.paint.depth == ColorDepth::Indexed256 {
-                caps.paint.depth = ColorDepth::True;
-            }
         }
         Reply::Background { r, g, b } => {
             let luminance = 299 * u32::from(*r) + 587 * u32::from(*g) + 114 * u32::from(*b);
@@ -129,7 +131,18 @@ pub fn apply(caps: &mut Capabilities, reply: &Reply) -> bool {
         Reply::ColorScheme(s) => caps.light = Some(*s == Scheme::Light),
         _ => {}
     }
+    if caps.paint.depth == ColorDepth::Indexed256 && shows_true_color(reply) {
+        caps.paint.depth = ColorDepth::True;
+    }
     *caps != before
+}
+
+fn shows_true_color(reply: &Reply) -> bool {
+    match reply {
+        Reply::Version(name) => rich(name) || ["VTE(", "xterm.js"].iter().any(|known| name.starts_with(known)),
+        Reply::Other(text) => text.starts_with(b"P1$r") && (text.ends_with(b":1:2:3m") || text.ends_with(b";2;1;2;3m")),
+        _ => false,
+    }
 }
 
 #[cfg(test)]
@@ -171,11 +184,28 @@ mod tests {
             ("VTE_VERSION", "7200"),
             ("TERM_PROGRAM", "tmux"),
         ]);
-        assert!(!t.paint.hyperlinks && !t.paint.bce && t.paint.depth == ColorDepth::Indexed256);
+        assert!(t.paint.hyperlinks && !t.paint.bce && t.paint.depth == ColorDepth::Indexed256);
         assert!(env(&[("TERM", "xterm"), ("LANG", "de_DE.ISO-8859-1")]).ascii);
         assert!(env(&[("TERM", "xterm"), ("LANG", "en_US.UTF-8"), ("LC_ALL", "C")]).ascii);
         assert!(!env(&[("TERM", "xterm"), ("LC_ALL", "C.utf8")]).ascii);
         assert_eq!(env(&[("TERM", "xterm"), ("COLORFGBG", "0;15")]).light, Some(true));
+    }
+
+    #[test]
+    fn links_and_true_color_work_when_only_term_is_known() {
+        for (reply, depth) in [
+            (&b"P1$r0;48:2::1:2:3m"[..], ColorDepth::True),
+            (b"P1$r0;48;2;1;2;3m", ColorDepth::True),
+            (b"P>|VTE(7600)", ColorDepth::True),
+            (b"P1$r0;48:5:16m", ColorDepth::Indexed256),
+            (b"P0$r", ColorDepth::Indexed256),
+        ] {
+            let mut caps = env(&[("TERM", "xterm-256color")]);
+            assert!(caps.paint.hyperlinks);
+            apply(&mut caps, &crate::keys::string(reply));
+            assert_eq!(caps.paint.depth, depth);
+        }
+        assert!(!env(&[("TERM", "linux")]).paint.hyperlinks);
     }
 
     #[test]

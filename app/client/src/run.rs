@@ -233,6 +233,9 @@ pub fn run_on(
     let mut first = Vec::new();
     modes::enter(options.mouse, &mut first);
     if options.probe == Probe::Ask {
+        if caps.paint.depth == qd_frame::ColorDepth::Indexed256 {
+            first.extend_from_slice(probe::TRUE_COLOR_QUERY);
+        }
         first.extend_from_slice(probe::queries());
     }
     if tty::write_all(output.as_fd(), &first).is_err() {

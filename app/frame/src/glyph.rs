@@ -2,6 +2,7 @@
 //! about that. It owns the rule that no control character leaves a cell.
 
 use qd_tty::{Attrs, Cell};
+use unicode_segmentation::UnicodeSegmentation;
 use unicode_width::UnicodeWidthChar;
 
 /// How a symbol has to be written.
@@ -61,6 +62,50 @@ fn columns(c: char) -> usize {
 /// Whether terminals may give the cluster another width than `width`.
 pub(crate) fn disputed(cluster: &str, width: u16) -> bool {
     cluster.chars().any(joins) || cluster.chars().map(columns).sum::<usize>() != usize::from(width)
+}
+
+/// Whether a cell may continue the grapheme cluster of the cell before it.
+#[inline]
+fn may_continue(cell: &Cell) -> bool {
+    cell.sym.as_char().is_none_or(|c| c >= '\u{900}' && !agreed(c))
+}
+
+/// Whether a row has a grapheme cluster of several cells.
+pub(crate) fn has_long_cluster(row: &[Cell]) -> bool {
+    let mut text = String::new();
+    (1..row.len()).any(|x| {
+        may_continue(&row[x]) && {
+            let before = x - 1 - usize::from(x > 1 && row[x - 1].attrs.contains(Attrs::WIDE_TAIL));
+            long_cluster(&row[before..], &mut text).is_some()
+        }
+    })
+}
+
+/// If `cells` begin with a grapheme cluster of several cells (a flag, a joined emoji), returns its columns and leaves
+/// its text in `text`. Programs count each part's width, but a terminal joins the parts only if they arrive together.
+pub(crate) fn long_cluster(cells: &[Cell], text: &mut String) -> Option<usize> {
+    let width = |cell: &Cell| 1 + usize::from(cell.attrs.contains(Attrs::WIDE));
+    let look = |cell: &Cell| (cell.fg, cell.bg, cell.ul, cell.attrs & Attrs::STYLE, cell.link);
+    let head = cells.first()?;
+    let mut end = width(head);
+    if !cells.get(end).is_some_and(may_continue) || !matches!(resolve(head, text), Glyph::Unsure { .. }) {
+        return None;
+    }
+    while let Some(next) = cells
+        .get(end)
+        .filter(|next| may_continue(next) && look(next) == look(head))
+    {
+        let length = text.len();
+        next.sym.push_to(text);
+        let added = &text[length..];
+        let is_visible = added.starts_with(|c| columns(c) > 0) && !added.contains(char::is_control);
+        if !is_visible || text.graphemes(true).nth(1).is_some() {
+            text.truncate(length);
+            break;
+        }
+        end += width(next);
+    }
+    (end > width(head) && end <= cells.len() && text.chars().map(columns).sum::<usize>() == end).then_some(end)
 }
 
 /// Resolves a cell's symbol; text is left in `text`.

@@ -7,6 +7,7 @@ use qd_tty::{Attrs, Cell, Color, CursorShape, LinkId, Size, same_cells};
 use crate::{
     caps::Caps,
     frame::{Frame, normalise},
+    glyph::has_long_cluster,
     pen::bare,
     scroll::{self, Print},
     writer::{Place, Writer},
@@ -282,6 +283,9 @@ fn follows(before: &Cell, c: &Cell, next: &Cell) -> bool {
 
 /// Draws the difference of a row; says whether there was one. `old` is `None` where the terminal's row is not known.
 fn paint_row(w: &mut Writer, y: u16, old: Option<&[Cell]>, new: &[Cell]) -> bool {
+    // Overwriting a part of a joined cluster erases all of it on some terminals, so such a row is drawn in full.
+    let has_clusters = has_long_cluster(new);
+    let old = old.filter(|old| !(has_clusters || has_long_cluster(old)) || *old == new);
     let same = |x: usize| old.is_some_and(|o| o.get(x) == new.get(x));
     let Some(first) = (0..new.len()).find(|x| !same(*x)) else {
         return false;
@@ -311,6 +315,10 @@ fn paint_row(w: &mut Writer, y: u16, old: Option<&[Cell]>, new: &[Cell]) -> bool
             w.erase_with(w.background(cell));
             w.csi(n as u16, b'X');
             x += n;
+            continue;
+        }
+        if has_clusters && let Some(columns) = w.draw_long_cluster(x as u16, y, new) {
+            x += columns;
             continue;
         }
         let reach = usize::from(w.draw(x as u16, y, cell, new));

@@ -343,6 +343,27 @@ impl Writer {
         cells.len()
     }
 
+    /// If a grapheme cluster of several cells begins at the cursor, in column `x`, draws it and returns its columns.
+    pub(crate) fn draw_long_cluster(&mut self, x: u16, y: u16, row: &[Cell]) -> Option<usize> {
+        let cells = row.get(usize::from(x)..)?;
+        let columns = glyph::long_cluster(cells, &mut self.scratch)?;
+        let head = cells.first()?;
+        self.set_link(self.wanted_link(head));
+        let pen = self.wanted(head);
+        self.set_pen(pen);
+        // A terminal that joins the parts needs fewer columns, and must not keep old text in the others.
+        self.spaces(columns as u16);
+        self.advance(x, y, columns as u16);
+        self.move_to(x, y, row);
+        self.buf.extend_from_slice(self.scratch.as_bytes());
+        self.place = if columns == cells.len() {
+            Place::Unknown
+        } else {
+            Place::Row(y)
+        };
+        Some(columns)
+    }
+
     /// Draws the cell at `x`, `y`, where the cursor already is. Returns the column up to which the terminal's content
     /// may have been touched.
     pub(crate) fn draw(&mut self, x: u16, y: u16, cell: &Cell, row: &[Cell]) -> u16 {

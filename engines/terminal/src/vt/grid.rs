@@ -212,6 +212,18 @@ impl Core {
         grid.update_history(cap);
     }
 
+    /// The most rows above the screen, up to `limit`, that begin with the start of a line. The grid and the cold store
+    /// reflow separately, so a line that is split between them would stay split.
+    fn rows_of_whole_lines(&self, limit: usize) -> usize {
+        let (top, limit) = (self.screen_top(), limit.min(self.hot()));
+        let starts_line = |rows: &usize| {
+            (top - *rows as u64)
+                .checked_sub(1)
+                .is_none_or(|above| !self.wrapped(above))
+        };
+        (0..=limit).rev().find(starts_line).unwrap_or(limit)
+    }
+
     /// Changes the size of both screens. Text on the main one is wrapped anew, nothing of it is lost.
     pub(super) fn set_dims(&mut self, dims: Dims) {
         let old = self.dims;
@@ -233,7 +245,7 @@ impl Core {
         }
         self.with_main(|c| {
             // What may stay is decided by the sizes alone, not by when the grid was drained last.
-            c.drain(old.keep());
+            c.drain(c.rows_of_whole_lines(old.keep()));
             if dims.rows != old.rows {
                 make_room(c.term.grid_mut(), 2 * dims.rows.abs_diff(old.rows), worst);
             }

@@ -702,3 +702,22 @@ fn one_cell_is_a_screen() {
     assert_eq!(replies(&mut v), "\x1b[8;1;1t");
     assert!(v.cursor().is_some_and(|(x, y, _)| (x, y) == (0, 0)));
 }
+
+#[test]
+fn lines_are_whole_again_after_any_sequence_of_widths() {
+    let lines: Vec<String> = (0..300)
+        .map(|n| format!("L{n} {} end", "ab\u{4e16}".repeat(n % 21)))
+        .collect();
+    for widths in [&[51, 100, 31, 12, 100][..], &[7, 13, 100], &[99, 20, 45, 9, 64, 100]] {
+        let mut vt = fed(100, 24, lines.join("\r\n"));
+        for width in widths {
+            vt.resize(Size::new(*width, 24));
+        }
+        let rows = (0..vt.view_top_line() + 24).filter_map(|line| vt.line_text(line));
+        let rows: Vec<String> = rows
+            .map(|row| row.trim_end().to_owned())
+            .filter(|row| !row.is_empty())
+            .collect();
+        assert_eq!(rows, lines, "{widths:?}");
+    }
+}
