@@ -197,7 +197,16 @@ fn zellij(node: &Node) -> Result<Translated, Wrong> {
     }
     match name {
         "SwitchToMode" => Ok(switch_to_mode(&first)),
-        "Resize" => words("resize", &mut first.split_whitespace().map(str::to_owned)),
+        "Resize" => {
+            let given = lower().collect::<Vec<_>>().join(" ");
+            let is_change = |word: &&str| matches!(*word, "increase" | "decrease" | "+" | "-");
+            let change = given.split_whitespace().find(is_change).unwrap_or("increase");
+            let direction = given.split_whitespace().filter(|word| !is_change(word));
+            words(
+                "resize",
+                &mut std::iter::once(change).chain(direction).map(str::to_owned),
+            )
+        }
         "NewPane" if first == "stacked" => words("new-pane", &mut ["--stacked".to_owned()].into_iter()),
         "NewPane" => {
             let mut out = vec!["new-pane".to_owned()];

@@ -16,9 +16,11 @@ pub fn dump(config: &Config, keymap: &Keymap) -> String {
     for def in DEFS {
         out.push_str(&format!("// {}\n{} {}\n", def.doc, def.name, (def.show)(config)));
     }
+    out.push_str(&crate::themes::show(&config.themes));
+    let sticky = if keymap.is_sticky() { " sticky=#true" } else { "" };
     let leader = keymap.leader().map_or_else(|| "none".to_owned(), |c| c.to_string());
     out.push_str(&format!(
-        "\n// All keys in force; \"clear-defaults\" keeps the preset's out.\nkeybinds preset={} copy={} leader={} clear-defaults=#true {{\n",
+        "\n// All keys in force; \"clear-defaults\" keeps the preset's out.\nkeybinds preset={} copy={} leader={} clear-defaults=#true{sticky} {{\n",
         quote(&config.preset),
         quote(if config.copy_keys == CopyKeys::Emacs { "emacs" } else { "vi" }),
         quote(&leader),

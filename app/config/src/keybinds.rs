@@ -13,6 +13,18 @@ use crate::{
     tree::{Entry, Node, Value},
 };
 
+/// zellij's modes for text prompts. Ours have fixed readline keys.
+const PROMPT_MODES: &[&str] = &["entersearch", "renametab", "renamepane", "prompt"];
+
+/// Whose rules a `keybinds` block follows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Dialect {
+    /// Later bindings replace earlier ones.
+    Own,
+    /// Shared blocks apply first, then modes, and `unbind` last. `base` is the mode that prompts return to.
+    Zellij { copy: CopyKeys, base: Mode },
+}
+
 /// The modes a `shared` block stands for: all that have a keymap.
 fn shared_modes() -> impl Iterator<Item = Mode> {
     Mode::ALL.into_iter().filter(|m| *m != Mode::Input)
@@ -47,20 +59,28 @@ pub(crate) fn copy_keys(node: &Node, report: &mut Report<'_>) -> Option<CopyKeys
 }
 
 /// Lays the bindings of a `keybinds` node over `keymap`.
-pub(crate) fn read(node: &Node, keymap: &mut Keymap, report: &mut Report<'_>) {
+pub(crate) fn read(node: &Node, dialect: Dialect, keymap: &mut Keymap, report: &mut Report<'_>) {
     if let Some(extra) = node.args().next() {
         report.error(extra.span.clone(), "“keybinds” takes no values of its own", None);
     }
-    let mut reader = Reader { keymap, report };
-    for (key, entry) in node.props() {
+    let mut reader = Reader {
+        dialect,
+        keymap,
+        report,
+    };
+    // Clearing comes first: it would undo the other properties.
+    let mut properties: Vec<_> = node.props().collect();
+    properties.sort_by_key(|(key, _)| !key.starts_with("clear"));
+    for (key, entry) in properties {
         reader.property(key, entry);
     }
-    for block in &node.children {
+    for block in reader.in_order(node) {
         reader.block(block);
     }
 }
 
 struct Reader<'a, 'r> {
+    dialect: Dialect,
     keymap: &'a mut Keymap,
     report: &'a mut Report<'r>,
 }
@@ -70,20 +90,50 @@ impl Reader<'_, '_> {
         match key {
             "preset" | "copy" => {}
             "leader" => self.leader(entry),
-            "clear-defaults" | "clear_defaults" => match switch(entry) {
-                Some(Toggle::On) => *self.keymap = Keymap::new(self.keymap.leader()),
-                Some(Toggle::Off) => {}
-                None => {
-                    let help = Some("write #true or #false".to_owned());
-                    self.report
-                        .error(entry.span.clone(), "“clear-defaults” is a switch", help);
-                }
-            },
+            "clear-defaults" | "clear_defaults" | "sticky" if !self.is_on(key, entry) => {}
+            "sticky" => self.keymap.make_sticky(Mode::Raw),
+            "clear-defaults" | "clear_defaults" => {
+                *self.keymap = match self.dialect {
+                    Dialect::Own => Keymap::new(self.keymap.leader()),
+                    Dialect::Zellij { copy, base } => crate::zellij::cleared_keymap(copy, base),
+                };
+            }
             _ => {
-                let help = did_you_mean(key, ["preset", "copy", "leader", "clear-defaults"]);
+                let help = did_you_mean(key, ["preset", "copy", "leader", "clear-defaults", "sticky"]);
                 self.report
                     .error(entry.span.clone(), format!("“keybinds” has no property “{key}”"), help);
             }
+        }
+    }
+
+    fn is_on(&mut self, key: &str, entry: &Entry) -> bool {
+        let value = switch(entry);
+        if value.is_none() {
+            let help = Some("write #true or #false".to_owned());
+            self.report
+                .error(entry.span.clone(), format!("“{key}” is a switch"), help);
+        }
+        value.is_some_and(Toggle::is_on)
+    }
+
+    /// The children of `node` in the order in which they apply.
+    fn in_order<'n>(&self, node: &'n Node) -> Vec<&'n Node> {
+        let mut children: Vec<&Node> = node.children.iter().collect();
+        if self.dialect != Dialect::Own {
+            children.sort_by_key(|child| (child.name == "unbind", !child.name.starts_with("shared")));
+        }
+        children
+    }
+
+    /// Our modes for a mode name. zellij's normal mode also covers engine panes.
+    fn modes(&self, name: &str) -> Option<Vec<Mode>> {
+        let name = name.to_ascii_lowercase();
+        match (name.as_str(), self.dialect) {
+            (name, _) if PROMPT_MODES.contains(&name) => Some(Vec::new()),
+            ("normal", Dialect::Zellij { .. }) => Some(vec![Mode::Raw, Mode::Nav]),
+            // Scrolling and searching are one mode here, which has the keys of `scroll`.
+            ("search", Dialect::Zellij { .. }) => Some(Vec::new()),
+            (name, _) => mode(name).map(|mode| vec![mode]),
         }
     }
 
@@ -92,6 +142,10 @@ impl Reader<'_, '_> {
             self.keymap.set_leader(None);
         } else if let Some(chord) = self.chord(entry) {
             self.keymap.set_leader(Some(chord));
+            // In a sticky keymap, a default binding would win over the leader.
+            if self.keymap.is_sticky() {
+                shared_modes().for_each(|mode| drop(self.keymap.unbind(mode, &chord)));
+            }
         }
     }
 
@@ -127,15 +181,26 @@ impl Reader<'_, '_> {
                 let named = self.named_modes(block);
                 self.bindings(block, &named);
             }
-            // zellij's prompts have modes of their own; ours have fixed readline keys.
-            "entersearch" | "renametab" | "renamepane" | "prompt" => {}
-            name => match mode(name) {
-                Some(mode) => {
-                    if let Some(extra) = block.entries.first() {
-                        let message = format!("“{name}” takes no values of its own");
-                        self.report.error(extra.span.clone(), message, None);
+            "search" if self.dialect != Dialect::Own => {
+                let is_search = |action: &Node| action.name.starts_with("Search");
+                let searches = block.children.iter().filter(|bind| bind.children.iter().any(is_search));
+                searches.for_each(|bind| self.bind(bind, &[Mode::Copy]));
+            }
+            name => match self.modes(name) {
+                Some(modes) if modes.is_empty() => {}
+                Some(modes) => {
+                    for entry in &block.entries {
+                        match entry.key.as_deref() {
+                            Some(key @ "clear-defaults") if !self.is_on(key, entry) => {}
+                            Some("clear-defaults") => modes.iter().for_each(|mode| self.keymap.clear(*mode)),
+                            _ => self.report.error(
+                                entry.span.clone(),
+                                format!("“{name}” takes no values of its own"),
+                                None,
+                            ),
+                        }
                     }
-                    self.bindings(block, &[mode]);
+                    self.bindings(block, &modes);
                 }
                 None => {
                     let others = ["shared", "shared_except", "shared_among", "unbind"];
@@ -156,9 +221,8 @@ impl Reader<'_, '_> {
         let mut modes = Vec::new();
         for entry in block.args() {
             let word = entry.value.word();
-            match mode(&word) {
-                Some(mode) => modes.push(mode),
-                None if matches!(word.as_str(), "entersearch" | "renametab" | "renamepane" | "prompt") => {}
+            match self.modes(&word) {
+                Some(named) => modes.extend(named),
                 None => {
                     let help = did_you_mean(&word, Mode::ALL.iter().map(|m| m.name()));
                     self.report
@@ -170,7 +234,7 @@ impl Reader<'_, '_> {
     }
 
     fn bindings(&mut self, block: &Node, modes: &[Mode]) {
-        for node in &block.children {
+        for node in self.in_order(block) {
             match node.name.as_str() {
                 "bind" => self.bind(node, modes),
                 "unbind" => self.unbind(node, modes),
@@ -213,12 +277,17 @@ impl Reader<'_, '_> {
                 Some("bind \"key\" { action; }".to_owned()),
             );
         }
-        if node.children.is_empty() {
+        if node.children.is_empty() && self.dialect == Dialect::Own {
             let help = Some("name an action in a block, or use “unbind”".to_owned());
             self.report.error(node.span.clone(), "this binding does nothing", help);
             return;
         }
-        let Some(actions) = self.actions(node) else { return };
+        let Some(mut actions) = self.actions(node) else { return };
+        if let (Dialect::Zellij { base, .. }, Some(Action::RenamePanePrompt | Action::RenameTabPrompt)) =
+            (self.dialect, actions.last())
+        {
+            actions.push(Action::SwitchMode(base));
+        }
         let label = label.unwrap_or_else(|| default_label(&actions));
         for mode in modes {
             for chord in &chords {
@@ -242,6 +311,14 @@ impl Reader<'_, '_> {
                     None => whole = false,
                 },
                 Ok(Translated::Nothing) => {}
+                // A plugin call is usually an addition to a binding, such as one that unlocks the keys.
+                Ok(Translated::Missing(what))
+                    if self.dialect != Dialect::Own && child.name.contains("Plugin") && node.children.len() > 1 =>
+                {
+                    let help = Some("the key runs its other actions".to_owned());
+                    self.report
+                        .warning(child.span.clone(), format!("{what} does not exist here yet"), help);
+                }
                 Ok(Translated::Missing(what)) => {
                     whole = false;
                     let message = format!("{what} does not exist here yet");

@@ -13,8 +13,10 @@ mod options;
 mod paths;
 mod presets;
 mod scan;
+mod themes;
 mod tree;
 mod write;
+mod zellij;
 
 pub mod fuzz;
 
@@ -31,6 +33,8 @@ pub use layout::{
 pub use logs::{LogConfig, LogFormat, LogSource};
 pub use options::{Config, Hints, Toggle, options};
 pub use paths::{Paths, PathsError, account_home};
+pub use themes::{KdlTheme, load_themes, similar_builtin_theme};
+pub use write::option_line;
 
 use diagnostic::{Report, did_you_mean};
 
@@ -48,6 +52,25 @@ pub struct Loaded {
 }
 
 impl Loaded {
+    /// Whether a finding is an error.
+    #[must_use]
+    pub fn has_errors(&self) -> bool {
+        self.diagnostics.iter().any(|d| d.severity == Severity::Error)
+    }
+
+    /// Applies the options in `text` over those of the file.
+    ///
+    /// # Errors
+    /// The findings in `text`, including options that have no effect. The valid options still apply.
+    pub fn override_options(&mut self, text: &str) -> Result<(), Vec<Diagnostic>> {
+        let mut report = Report::new("options", text);
+        for node in tree::parse(text, &mut report) {
+            option(&node, &mut self.config, &mut report);
+        }
+        let findings = report.finish();
+        if findings.is_empty() { Ok(()) } else { Err(findings) }
+    }
+
     /// All findings as [`Diagnostic::render`] shows them, with empty lines between; empty when there are none.
     #[must_use]
     pub fn render(&self) -> String {
@@ -115,11 +138,10 @@ pub fn parse(text: &str, file: &str) -> Loaded {
             config.copy_keys = keys;
         }
     }
-    let mut keymap = presets::keymap(&config.preset, config.copy_keys);
     let mut seen: Vec<&str> = Vec::new();
-    for node in &nodes {
-        if node.name == "keybinds" {
-            keybinds::read(node, &mut keymap, &mut report);
+    for node in nodes.iter().filter(|n| n.name != "keybinds") {
+        if node.name == "themes" {
+            config.themes.extend(themes::read(node, &mut report));
             continue;
         }
         if seen.contains(&node.name.as_str()) {
@@ -131,6 +153,20 @@ pub fn parse(text: &str, file: &str) -> Loaded {
         }
         seen.push(&node.name);
         option(node, &mut config, &mut report);
+    }
+    let copy = config.copy_keys;
+    let (dialect, mut keymap) = if zellij::is_zellij_config(&nodes) {
+        "zellij".clone_into(&mut config.preset);
+        let base = config.default_mode;
+        (keybinds::Dialect::Zellij { copy, base }, zellij::default_keymap(copy))
+    } else {
+        (keybinds::Dialect::Own, presets::keymap(&config.preset, copy))
+    };
+    for node in nodes.iter().filter(|n| n.name == "keybinds") {
+        keybinds::read(node, dialect, &mut keymap, &mut report);
+    }
+    if dialect != keybinds::Dialect::Own {
+        zellij::put_shared_keys_last(&mut keymap);
     }
     config.leader = keymap.leader();
     Loaded {
@@ -152,7 +188,10 @@ fn option(node: &tree::Node, config: &mut Config, report: &mut Report<'_>) {
         let message = format!("the option “{}” of zellij has no effect here", node.name);
         report.warning(node.name_span.clone(), message, None);
     } else {
-        let help = did_you_mean(&node.name, options::DEFS.iter().map(|d| d.name).chain(["keybinds"]));
+        let help = did_you_mean(
+            &node.name,
+            options::DEFS.iter().map(|d| d.name).chain(["keybinds", "themes"]),
+        );
         report.error(
             node.name_span.clone(),
             format!("there is no option “{}”", node.name),

@@ -115,6 +115,12 @@ pub struct Config {
     pub redact: Vec<String>,
     /// The user's log formats, and settings for particular logs.
     pub logs: LogConfig,
+    /// The themes that the file defines, in zellij's format.
+    pub themes: Vec<crate::KdlTheme>,
+    /// The directory of the user's themes; `None` = `themes` in the configuration directory.
+    pub theme_dir: Option<String>,
+    /// The directory of the user's layouts; `None` = `layouts` in the configuration directory.
+    pub layout_dir: Option<String>,
 }
 
 impl Default for Config {
@@ -166,6 +172,9 @@ impl Default for Config {
             recorder_hours: 24,
             redact: Vec::new(),
             logs: LogConfig::default(),
+            themes: Vec::new(),
+            theme_dir: None,
+            layout_dir: None,
         }
     }
 }
@@ -249,6 +258,18 @@ pub(crate) const DEFS: &[Def] = &[
         doc: "Layout of a new session: a name or a path; unset means the built-in \"default\".",
         read: |c, n| optional(n).map(|v| c.default_layout = v),
         show: |c| shown_optional(c.default_layout.as_deref()),
+    },
+    Def {
+        name: "layout_dir",
+        doc: "Directory of your layouts; unset means layouts/ in the configuration directory.",
+        read: |c, n| optional(n).map(|v| c.layout_dir = v),
+        show: |c| shown_optional(c.layout_dir.as_deref()),
+    },
+    Def {
+        name: "theme_dir",
+        doc: "Directory of your themes; unset means themes/ in the configuration directory.",
+        read: |c, n| optional(n).map(|v| c.theme_dir = v),
+        show: |c| shown_optional(c.theme_dir.as_deref()),
     },
     Def {
         name: "default_mode",
@@ -444,8 +465,6 @@ const HINTS: &[(&str, Hints)] = &[("full", Hints::Full), ("short", Hints::Short)
 /// Options of zellij that mean nothing here or not yet: accepted with a warning, so that its files load.
 const ELSEWHERE: &[&str] = &[
     "simplified_ui",
-    "layout_dir",
-    "theme_dir",
     "auto_layout",
     "serialize_pane_viewport",
     "serialization_interval",
@@ -477,7 +496,6 @@ const ELSEWHERE: &[&str] = &[
     "osc8_hyperlinks",
     "env_variables",
     "ui",
-    "themes",
     "plugins",
     "load_plugins",
 ];

@@ -62,6 +62,7 @@ fn every_option_can_be_set() {
     let text = r##"
         theme "nord"; theme_light "latte"; theme_dark "mocha"
         default_shell "/bin/fish"; default_cwd "/srv"; default_layout "shell"; default_mode "lock"
+        layout_dir "~/layouts"; theme_dir "~/themes"
         scroll_buffer_size 5; scroll_buffer_bytes "2 MiB"
         mouse_mode #false; pane_frames false; hints "short"; ascii on; copy_command "wl-copy"; copy_on_select off
         osc52_read #true; escape_time 0; paste_guard #false; frame_rate 10
@@ -81,6 +82,9 @@ fn every_option_can_be_set() {
         preset: "tmux".into(),
         leader: Some(chord("F12")),
         default_mode: Mode::Lock,
+        layout_dir: Some("~/layouts".to_owned()),
+        theme_dir: Some("~/themes".to_owned()),
+        themes: Vec::new(),
         shell: Some("/bin/fish".into()),
         default_cwd: Some("/srv".into()),
         default_layout: Some("shell".into()),
@@ -301,7 +305,7 @@ keybinds clear-defaults=true {
     assert_eq!(pane.actions, [new, Action::SwitchMode(Mode::Raw)]);
     assert_eq!(
         k.get(Mode::Window, &chord("c")).unwrap().actions,
-        [Action::RenamePanePrompt]
+        [Action::RenamePanePrompt, Action::SwitchMode(Mode::Raw)]
     );
     assert_eq!(
         k.get(Mode::Raw, &chord("Ctrl-p")).unwrap().actions,
@@ -317,7 +321,7 @@ keybinds clear-defaults=true {
     );
     assert!(k.get(Mode::Raw, &chord("Alt-h")).is_some() && k.get(Mode::Resize, &chord("Alt-h")).is_some());
     assert!(k.get(Mode::Lock, &chord("Alt-h")).is_none() && k.get(Mode::Tab, &chord("Alt-h")).is_none());
-    assert!(k.get(Mode::Leader, &chord("p")).is_none(), "the preset was cleared");
+    assert!(k.get(Mode::Tab, &chord("n")).is_none(), "the preset was cleared");
 }
 
 #[test]

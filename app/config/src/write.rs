@@ -33,6 +33,14 @@ pub(crate) fn name(word: &str) -> String {
     if plain { word.to_owned() } else { quote(word) }
 }
 
+/// Formats an option that was given on the command line as a line of configuration.
+#[must_use]
+pub fn option_line(option: &str, value: &str) -> String {
+    let is_number = !value.is_empty() && value.bytes().all(|byte| byte.is_ascii_digit());
+    let value = if is_number { value.to_owned() } else { quote(value) };
+    format!("{} {value}\n", name(&option.replace('-', "_")))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

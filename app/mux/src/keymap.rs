@@ -21,6 +21,7 @@ pub struct Binding {
 pub struct Keymap {
     leader: Option<Chord>,
     modes: [Vec<(Chord, Binding)>; Mode::ALL.len()],
+    is_sticky: bool,
 }
 
 impl Keymap {
@@ -29,7 +30,27 @@ impl Keymap {
     pub fn new(leader: Option<Chord>) -> Self {
         Self {
             leader,
-            modes: Default::default(),
+            ..Self::default()
+        }
+    }
+
+    /// Whether modes work as in zellij: each lasts until a binding leaves it, and a binding wins over the leader.
+    #[must_use]
+    pub const fn is_sticky(&self) -> bool {
+        self.is_sticky
+    }
+
+    /// Makes all modes sticky. The existing bindings of menus still leave them, by an added switch to `base`.
+    pub fn make_sticky(&mut self, base: Mode) {
+        if std::mem::replace(&mut self.is_sticky, true) {
+            return;
+        }
+        for mode in Mode::ALL.into_iter().filter(|mode| mode.is_menu()) {
+            for (_, binding) in self.list_mut(mode) {
+                if !binding.actions.iter().any(|a| matches!(a, Action::SwitchMode(_))) {
+                    binding.actions.push(Action::SwitchMode(base));
+                }
+            }
         }
     }
 

@@ -55,6 +55,8 @@ pub struct Model {
     mode: Mode,
     /// The lock mode holds a leader back.
     leader_held: bool,
+    #[serde(skip)]
+    navigates_like_zellij: bool,
     frames: Frames,
     tabs: Vec<Tab>,
     /// The tabs that were active, oldest first, the active one last. Empty only when there is no tab.
@@ -96,6 +98,7 @@ impl Model {
             size,
             mode: Mode::Raw,
             leader_held: false,
+            navigates_like_zellij: false,
             frames: Frames::On,
             tabs: Vec::new(),
             recent_tabs: Vec::new(),
@@ -147,6 +150,12 @@ impl Model {
     pub fn set_mode(&mut self, mode: Mode) {
         self.leader_held = false;
         self.mode = mode;
+    }
+
+    /// Chooses zellij's rules for moving the focus: among panes that never had it the newest wins, and moving to another
+    /// tab enters it at the near edge.
+    pub const fn set_zellij_navigation(&mut self, is_on: bool) {
+        self.navigates_like_zellij = is_on;
     }
 
     /// Whether panes have frames.
@@ -459,7 +468,10 @@ impl Model {
             made.push(id);
             Layout::new(id)
         });
-        let focused = focused.or_else(|| made.first().copied()).unwrap_or(PaneId(0));
+        // A plugin's placeholder takes no input.
+        let takes_input = |id: &&PaneId| self.panes.get(id).is_some_and(|pane| pane.spec.kind != "plugin");
+        let first = made.iter().find(takes_input).or(made.first()).copied();
+        let focused = focused.or(first).unwrap_or(PaneId(0));
         let tab = self.make_tab(spec.name.as_deref(), focused, layout);
         let mut shown = None;
         for float in &spec.floats {

@@ -54,6 +54,13 @@ impl<'a> Given<'a> {
                 Some((n, v)) => (n, Some(v)),
                 None => (word.as_str(), None),
             };
+            // zellij's `new-tab -c DIR`. Without a value, `-c` is `--close-on-exit`.
+            let has_value = rest.first().is_some_and(|next| !next.starts_with('-'));
+            let name = if command.name == "new-tab" && name == "-c" && has_value {
+                "--cwd"
+            } else {
+                name
+            };
             let found = command.args.iter().find(|a| is_flag(a) && is_called(a, name));
             let Some(arg) = found else {
                 // A number below zero is a value, not a flag.
@@ -164,7 +171,7 @@ impl<'a> Given<'a> {
     }
 
     /// The argument at a place, by its type.
-    fn optional<T: FromStr>(&self, at: usize, name: &str) -> Result<Option<T>, ActionError> {
+    pub(crate) fn optional<T: FromStr>(&self, at: usize, name: &str) -> Result<Option<T>, ActionError> {
         self.positional.get(at).map(|w| self.value(name, w)).transpose()
     }
 
@@ -339,8 +346,8 @@ pub(crate) mod read {
 
     pub(crate) fn resize(g: &mut Given<'_>) -> Read {
         let change = match g.positional.first().copied().unwrap_or_default() {
-            "increase" => Change::Increase,
-            "decrease" => Change::Decrease,
+            "increase" | "+" => Change::Increase,
+            "decrease" | "-" => Change::Decrease,
             other => return Err(g.bad("change", other, "it is increase or decrease")),
         };
         Ok(Action::Resize {

@@ -192,6 +192,29 @@ impl std::fmt::Debug for Command {
 }
 
 impl Command {
+    /// The text of `qd action NAME --help`.
+    #[must_use]
+    pub fn help(&self) -> String {
+        let label = |arg: &Arg| match (arg.form, arg.short) {
+            (ArgForm::Positional | ArgForm::Repeated | ArgForm::Trailing, _) => arg.name.to_uppercase(),
+            (_, Some(short)) => format!("-{short}, --{}", arg.name),
+            (_, None) => format!("--{}", arg.name),
+        };
+        let width = self.args.iter().map(|arg| label(arg).len()).max().unwrap_or(0);
+        let mut text = format!("{}\n\nUsage: qd action {}\n", self.doc, self.usage());
+        if !self.args.is_empty() {
+            text.push('\n');
+        }
+        for arg in self.args {
+            let values = match arg.kind {
+                ArgKind::OneOf(words) => format!(" One of {}.", words.join(", ")),
+                _ => String::new(),
+            };
+            text.push_str(&format!("  {:width$}  {}{values}\n", label(arg), arg.doc));
+        }
+        text
+    }
+
     /// How it is written: `resize <CHANGE> [DIRECTION]`.
     #[must_use]
     pub fn usage(&self) -> String {

@@ -13,6 +13,12 @@ pub enum SessionOp {
     RenamePrompt,
     /// Go to the session of this name; make it when it is not there.
     Switch(String),
+    /// Paste a paste buffer; 0 is the newest.
+    PasteBuffer(usize),
+    /// Choose a paste buffer to paste.
+    BufferPicker,
+    /// List the paste buffers.
+    ListBuffers,
 }
 
 impl SessionOp {
@@ -23,13 +29,17 @@ impl SessionOp {
             Self::Rename(_) => "rename-session",
             Self::RenamePrompt => "rename-session-prompt",
             Self::Switch(_) => "switch-session",
+            Self::PasteBuffer(_) => "paste-buffer",
+            Self::BufferPicker => "buffer-picker",
+            Self::ListBuffers => "list-buffers",
         }
     }
 
     pub(crate) fn spell(&self, out: &mut Spelling) {
         match self {
             Self::Rename(name) | Self::Switch(name) => out.text(name),
-            Self::RenamePrompt => {}
+            Self::RenamePrompt | Self::PasteBuffer(0) | Self::BufferPicker | Self::ListBuffers => {}
+            Self::PasteBuffer(index) => out.word(index),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The command line's grammar. Its doc comments are the help, the man page and the completions.
 
-use std::path::PathBuf;
+use std::{ffi::OsString, path::PathBuf};
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
@@ -18,7 +18,7 @@ pub(crate) struct Cli {
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     /// The layout a new session opens: a file, one of your layouts, or a built-in one.
-    #[arg(short, long, global = true, value_name = "LAYOUT")]
+    #[arg(short, long, global = true, value_name = "LAYOUT", alias = "new-session-with-layout")]
     pub(crate) layout: Option<String>,
     /// Draw with ASCII only.
     #[arg(long, global = true)]
@@ -26,8 +26,61 @@ pub(crate) struct Cli {
     /// Attach although this terminal is inside a session already.
     #[arg(long, global = true)]
     pub(crate) nested: bool,
+    /// The options of `qd options`, as configuration text.
+    #[arg(skip)]
+    pub(crate) options: Option<String>,
     #[command(subcommand)]
     pub(crate) command: Option<Command>,
+}
+
+/// Rewrites zellij's `ls -s` and `run -s`, whose `-s` takes no value. With a value, `-s` is `--session` here too.
+pub(crate) fn expand_short_flags(mut args: Vec<OsString>) -> Vec<OsString> {
+    let mut at = 1;
+    while let Some(flag) = args
+        .get(at)
+        .and_then(|arg| arg.to_str())
+        .filter(|arg| arg.starts_with('-'))
+    {
+        at += 1 + usize::from(["-s", "--session", "-l", "--layout", "--config"].contains(&flag));
+    }
+    let long = match args.get(at).and_then(|arg| arg.to_str()) {
+        Some("ls" | "list-sessions") => "--short",
+        Some("run" | "r") => "--start-suspended",
+        _ => return args,
+    };
+    let is_list = long == "--short";
+    let is_flag = |arg: &OsString| arg.as_encoded_bytes().starts_with(b"-");
+    let takes_value = [
+        "-d",
+        "-n",
+        "-x",
+        "-y",
+        "-s",
+        "--direction",
+        "--name",
+        "--cwd",
+        "--width",
+        "--height",
+        "--pinned",
+    ];
+    at += 1;
+    while let Some(flag) = args
+        .get(at)
+        .and_then(|arg| arg.to_str())
+        .filter(|arg| arg.starts_with('-') && *arg != "--")
+    {
+        let has_value = args.get(at + 1).is_some_and(|next| !is_flag(next));
+        let is_group = is_list && flag.contains('s') && flag[1..].chars().all(|c| "nrs".contains(c));
+        if has_value {
+            at += usize::from(takes_value.contains(&flag));
+        } else if is_group {
+            args[at] = flag.replace('s', "q").into();
+        } else if flag == "-s" {
+            args[at] = long.into();
+        }
+        at += 1;
+    }
+    args
 }
 
 /// What to do.
@@ -50,8 +103,41 @@ pub(crate) enum Command {
     #[command(visible_alias = "list-sessions")]
     Ls(LsArgs),
     /// End sessions and everything that runs in them.
-    #[command(visible_alias = "kill-session")]
+    #[command(visible_alias = "kill-session", alias = "k")]
     Kill(KillArgs),
+    /// End all sessions, after asking.
+    #[command(alias = "ka")]
+    KillAllSessions {
+        /// Do not ask.
+        #[arg(short, long)]
+        yes: bool,
+    },
+    /// Delete the saved state of a session, so that it cannot be restored. Its recording stays.
+    #[command(alias = "d")]
+    DeleteSession {
+        /// The session.
+        name: String,
+        /// End the session first if it is running.
+        #[arg(short, long)]
+        force: bool,
+    },
+    /// Delete the saved state of all sessions that are not running, after asking.
+    #[command(alias = "da")]
+    DeleteAllSessions {
+        /// Do not ask.
+        #[arg(short, long)]
+        yes: bool,
+        /// End and delete running sessions too.
+        #[arg(short, long)]
+        force: bool,
+    },
+    /// Start a session with options that override the configuration; `qd options --help` lists them.
+    #[command(disable_help_flag = true)]
+    Options {
+        /// Options and their values, such as --theme nord.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "OPTION")]
+        words: Vec<String>,
+    },
     /// Move running sessions to this build, keeping their shells, VMs, ports and requests.
     ///
     /// If a pane would lose something, the upgrade is refused and names the pane.
@@ -61,8 +147,10 @@ pub(crate) enum Command {
     /// Tell those who listen (`qd subscribe`, hooks) something: a text, or each line of standard input.
     Pipe(PipeArgs),
     /// Run a command in a new pane.
+    #[command(alias = "r")]
     Run(RunArgs),
     /// Open a file in your editor, in a new pane; the same as `qd action edit`.
+    #[command(alias = "e")]
     Edit {
         /// The file, and flags such as --line-number N, --floating, --in-place or --direction SIDE.
         #[arg(
@@ -73,7 +161,8 @@ pub(crate) enum Command {
         )]
         words: Vec<String>,
     },
-    /// Do anything a key can do: `qd action list-commands` names all actions.
+    /// Do anything a key can do: `qd action list-commands` names all actions, and `qd action NAME --help` describes one.
+    #[command(alias = "ac")]
     Action {
         /// The action and its arguments.
         #[arg(
@@ -175,12 +264,18 @@ pub(crate) struct AttachArgs {
 /// `qd ls`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct LsArgs {
-    /// Only the names.
+    /// Only the names; also -s.
     #[arg(short = 'q', long)]
     pub(crate) short: bool,
     /// As JSON.
     #[arg(long, conflicts_with = "short")]
     pub(crate) json: bool,
+    /// In reverse order.
+    #[arg(short, long)]
+    pub(crate) reverse: bool,
+    /// Without colours, as the list always is.
+    #[arg(short, long, hide = true)]
+    pub(crate) no_formatting: bool,
 }
 
 /// `qd kill`.
@@ -259,7 +354,7 @@ pub(crate) struct RunArgs {
     /// Close the pane when the command ends.
     #[arg(short, long)]
     pub(crate) close_on_exit: bool,
-    /// Run the command only when Enter is pressed in its pane.
+    /// Run the command only when Enter is pressed in its pane; also -s.
     #[arg(long)]
     pub(crate) start_suspended: bool,
     /// Let the pane float over the others.
@@ -283,11 +378,17 @@ pub(crate) struct RunArgs {
     /// A floating pane's height.
     #[arg(long, value_name = "CELLS|PERCENT%")]
     pub(crate) height: Option<String>,
+    /// Keep a floating pane on top when the others are hidden.
+    #[arg(long, value_name = "true|false")]
+    pub(crate) pinned: Option<String>,
+    /// Draw no frame around the pane.
+    #[arg(long, value_name = "true|false")]
+    pub(crate) borderless: Option<String>,
     /// Wait until the command ends, and end with its status.
     #[arg(short, long)]
     pub(crate) wait: bool,
     /// The command and its arguments.
-    #[arg(trailing_var_arg = true, allow_hyphen_values = true, required = true)]
+    #[arg(trailing_var_arg = true, required = true)]
     pub(crate) command: Vec<String>,
 }
 
@@ -349,4 +450,27 @@ pub(crate) struct ServerArgs {
     /// At this time.
     #[arg(long)]
     pub(crate) at: Option<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_short_s_without_a_value_is_zellijs() {
+        for (given, expected) in [
+            ("qd ls -s", "qd ls -q"),
+            ("qd ls -ns", "qd ls -nq"),
+            (
+                "qd -s work run -n top -s -f -- top -s",
+                "qd -s work run -n top --start-suspended -f -- top -s",
+            ),
+            ("qd run -s work -- top", "qd run -s work -- top"),
+            ("qd run ls -s", "qd run ls -s"),
+            ("qd -s ls -s", "qd -s ls -s"),
+        ] {
+            let args = expand_short_flags(given.split(' ').map(OsString::from).collect());
+            assert_eq!(args.join(" ".as_ref() as &std::ffi::OsStr), expected);
+        }
+    }
 }

@@ -29,6 +29,26 @@ pub(crate) fn paths() -> Result<Paths, Failure> {
     Ok(Paths::resolve(&|k| std::env::var(k).ok()))
 }
 
+/// Loads the configuration, with the options of `qd options`.
+pub(crate) fn load_config(cli: &Cli) -> Result<qd_config::Loaded, Failure> {
+    let mut loaded = qd_config::load(cli.config.as_ref().unwrap_or(&paths()?.config_file()));
+    if let Some(text) = &cli.options {
+        loaded
+            .override_options(text)
+            .map_err(|_| Failure::usage("an option is given twice or is invalid"))?;
+    }
+    Ok(loaded)
+}
+
+/// Fails if `--layout` names a layout that cannot be opened.
+fn check_layout(cli: &Cli) -> Result<(), Failure> {
+    let Some(layout) = &cli.layout else { return Ok(()) };
+    let dir = qd_server::layout_dir(&load_config(cli)?.config, &paths()?.layout_dir());
+    qd_server::check_layout(Some(layout), &dir)
+        .map(drop)
+        .map_err(Failure::usage)
+}
+
 pub(crate) fn sockets() -> Result<SocketDir, Failure> {
     Ok(SocketDir::for_user(&paths()?))
 }
@@ -81,6 +101,12 @@ fn not_within(cli: &Cli, name: &str) -> Result<(), Failure> {
 
 /// Plain `qd`: attach, or make the session first.
 pub(crate) fn open(cli: &Cli) -> Result<(), Failure> {
+    // As in zellij, a layout that is opened inside a session adds its tabs to it.
+    if let Some(layout) = &cli.layout
+        && inside().is_some_and(|current| !cli.nested && cli.session.as_ref().is_none_or(|name| *name == current))
+    {
+        return action(cli, vec!["new-tab".to_owned(), format!("--layout={layout}")]);
+    }
     let name = cli.session.clone().unwrap_or_else(|| DEFAULT_SESSION.to_owned());
     let args = AttachArgs {
         name: Some(name),
@@ -283,6 +309,10 @@ pub(crate) fn watch(cli: &Cli, name: Option<&str>, remote_qd: &str) -> Result<()
 
 /// Starts a server for a name. The socket listens before the server runs, so whoever connects next is served.
 pub(crate) fn launch(cli: &Cli, dir: &SocketDir, name: &str, args: &ServerArgs) -> Result<(), Failure> {
+    // A client that attaches sees the error in the session.
+    if args.detached.is_some() {
+        check_layout(cli)?;
+    }
     crate::ensure_descriptors();
     let scope = qd_server::logind::scope_command();
     let claim = dir.claim(name).map_err(|e| Failure::of(&e))?;
@@ -303,7 +333,9 @@ pub(crate) fn launch(cli: &Cli, dir: &SocketDir, name: &str, args: &ServerArgs) 
     };
     command
         .args(serve::server_args(&cli, args, "hold"))
-        .env_remove(crate::remote::CONFIG_VARIABLE);
+        .env_remove(crate::remote::CONFIG_VARIABLE)
+        .env_remove(qd_server::OPTIONS_VARIABLE)
+        .envs(cli.options.as_ref().map(|text| (qd_server::OPTIONS_VARIABLE, text)));
     let Some((listener, lock)) = claim.into_parts() else {
         return Err(Failure::failed(
             "the session's socket could not be handed to its server",
@@ -334,7 +366,10 @@ fn infos(dir: &SocketDir) -> Result<Vec<SessionInfo>, Failure> {
 /// `qd ls`.
 pub(crate) fn list(l: &LsArgs) -> Result<(), Failure> {
     let dir = sockets()?;
-    let list = infos(&dir)?;
+    let mut list = infos(&dir)?;
+    if l.reverse {
+        list.reverse();
+    }
     if l.json {
         let rows: Vec<_> = list
             .iter()
@@ -408,6 +443,8 @@ pub(crate) fn run(cli: &Cli, r: RunArgs) -> Result<(), Failure> {
         ("y", r.y),
         ("width", r.width),
         ("height", r.height),
+        ("pinned", r.pinned),
+        ("borderless", r.borderless),
     ];
     words.extend(
         values
@@ -431,6 +468,14 @@ pub(crate) fn run(cli: &Cli, r: RunArgs) -> Result<(), Failure> {
 
 /// `qd action`.
 pub(crate) fn action(cli: &Cli, words: Vec<String>) -> Result<(), Failure> {
+    let mut flags = words.iter().skip(1).take_while(|word| *word != "--");
+    if let Some(command) = words.first().and_then(|name| qd_mux::command(name))
+        && flags.any(|word| word == "--help" || word == "-h")
+        && qd_mux::Invocation::parse(&words).is_err()
+    {
+        print(&command.help());
+        return Ok(());
+    }
     // A wrong action is wrong whether or not there is a session to try it on.
     qd_mux::Invocation::parse(&words).map_err(|e| Failure::usage(e.to_string()))?;
     let dir = sockets()?;

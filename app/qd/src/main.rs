@@ -34,6 +34,7 @@ mod remote;
 #[cfg(feature = "search")]
 mod search;
 mod serve;
+mod sessions;
 mod setup;
 mod show;
 mod table;
@@ -175,7 +176,7 @@ fn parse() -> Result<Cli, String> {
     if let Some(error) = qd_server::missing_engine_error(engine) {
         return Err(error);
     }
-    Cli::try_parse().map_err(|error| {
+    Cli::try_parse_from(cli::expand_short_flags(std::env::args_os().collect())).map_err(|error| {
         let command = error.get(clap::error::ContextKind::InvalidSubcommand);
         let missing = command.and_then(|name| qd_server::missing_engine_error(&name.to_string()));
         missing.unwrap_or_else(|| error.exit())
@@ -216,6 +217,10 @@ fn main() -> ExitCode {
         Some(Command::Watch { name, remote_qd }) => connect::watch(&cli, name.as_deref(), &remote_qd),
         Some(Command::Ls(l)) => connect::list(&l),
         Some(Command::Kill(k)) => connect::kill(&k),
+        Some(Command::KillAllSessions { yes }) => sessions::kill_all(yes),
+        Some(Command::DeleteSession { name, force }) => sessions::delete(&name, force),
+        Some(Command::DeleteAllSessions { yes, force }) => sessions::delete_all(yes, force),
+        Some(Command::Options { words }) => sessions::start_with_options(&cli, &words),
         Some(Command::Upgrade(u)) => upgrade::run(&u),
         Some(Command::Run(r)) => connect::run(&cli, r),
         Some(Command::Edit { words }) => connect::action(&cli, [vec!["edit".to_owned()], words].concat()),

@@ -61,6 +61,23 @@ pub(crate) fn hold(cli: &Cli, a: &ServerArgs) -> Result<(), Failure> {
     }
 }
 
+/// The value of `--layout` for a process in another directory.
+pub(crate) fn layout_for_server(cli: &Cli) -> Option<OsString> {
+    let layout = cli.layout.as_ref()?;
+    let path = qd_os::path::expand(layout);
+    let path = if Path::new(layout).exists() {
+        layout.into()
+    } else {
+        path
+    };
+    let is_file = layout.contains('/') || layout.ends_with(".kdl") && path.is_file();
+    Some(if is_file {
+        std::path::absolute(&path).unwrap_or(path).into()
+    } else {
+        layout.into()
+    })
+}
+
 /// The arguments of a process of the session, from those of this one.
 pub(crate) fn server_args(cli: &Cli, a: &ServerArgs, command: &str) -> Vec<OsString> {
     let mut args: Vec<OsString> = vec![command.into()];
@@ -71,13 +88,8 @@ pub(crate) fn server_args(cli: &Cli, a: &ServerArgs, command: &str) -> Vec<OsStr
     if let Some(c) = &cli.config {
         args.extend(["--config".into(), absolute(c).into()]);
     }
-    if let Some(l) = &cli.layout {
-        let full = if l.contains('/') {
-            absolute(Path::new(l)).into()
-        } else {
-            OsString::from(l)
-        };
-        args.extend(["--layout".into(), full]);
+    if let Some(layout) = layout_for_server(cli) {
+        args.extend(["--layout".into(), layout]);
     }
     for (on, flag) in [(a.restore, "--restore"), (a.welcome, "--welcome")] {
         args.extend(on.then(|| OsString::from(flag)));

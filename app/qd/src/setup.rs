@@ -52,30 +52,72 @@ pub(crate) fn run(cli: &Cli, s: &SetupArgs) -> Result<(), Failure> {
             .map_err(|e| Failure::failed(format!("the man page could not be written: {e}")))?;
         print(&String::from_utf8_lossy(&out));
     } else {
-        return check(&paths, &file);
+        return check(cli, &paths, &file);
     }
     Ok(())
 }
 
-fn check(paths: &qd_config::Paths, file: &std::path::Path) -> Result<(), Failure> {
+fn check(cli: &Cli, paths: &qd_config::Paths, file: &std::path::Path) -> Result<(), Failure> {
     let loaded = qd_config::load(file);
+    let config = &loaded.config;
+    let layouts = qd_server::layout_dir(config, &paths.layout_dir());
     let there = if file.exists() { "" } else { " (not there: defaults)" };
     print(&format!("version    {}\n", env!("CARGO_PKG_VERSION")));
     print(&format!("config     {}{there}\n", file.display()));
-    print(&format!("layouts    {}\n", paths.layout_dir().display()));
-    print(&format!("themes     {}\n", paths.theme_dir().display()));
+    print(&format!("layouts    {}\n", layouts.display()));
+    print(&format!("themes     {}\n", qd_server::theme_dir(config).display()));
     print(&format!("state      {}\n", paths.state_dir.display()));
     print(&format!("sockets    {}\n", crate::connect::sockets()?.path().display()));
     print(&format!("theme      {}\n", loaded.config.theme));
     print(&format!("keys       {}\n", loaded.config.preset));
-    let theme = qd_server::find_theme(&loaded.config.theme).err();
-    let text = loaded.render();
-    if text.is_empty() && theme.is_none() {
-        print("the configuration is well\n");
-        return Ok(());
+    let mut findings = vec![loaded.render()];
+    let mut has_errors = loaded.has_errors();
+    for name in [
+        Some(&config.theme),
+        config.theme_light.as_ref(),
+        config.theme_dark.as_ref(),
+    ]
+    .into_iter()
+    .flatten()
+    {
+        match qd_server::configured_theme(config, name) {
+            Ok(theme) if qd_config::similar_builtin_theme(name) == Some(theme.name()) => {
+                findings.push(format!(
+                    "warning: zellij's theme \u{201c}{name}\u{201d} is not built in; \u{201c}{}\u{201d} is used",
+                    theme.name()
+                ));
+            }
+            Ok(_) => {}
+            // zellij also falls back to its default theme.
+            Err(text) if loaded.keymap.is_sticky() && text.starts_with("there is no theme") => {
+                findings.push(format!("warning: {text}"))
+            }
+            Err(text) => {
+                has_errors = true;
+                findings.push(text);
+            }
+        }
     }
-    complain(&[text, theme.unwrap_or_default()].join("\n"));
-    Err(Failure::failed(
-        "the configuration has errors; what is wrong keeps its default",
-    ))
+    match qd_server::check_layout(cli.layout.as_deref().or(config.default_layout.as_deref()), &layouts) {
+        Ok(warnings) => findings.extend(warnings),
+        Err(text) => {
+            has_errors = true;
+            findings.push(text);
+        }
+    }
+    findings.retain(|text| !text.is_empty());
+    if !findings.is_empty() {
+        complain(&findings.join("\n"));
+    }
+    if has_errors {
+        return Err(Failure::failed(
+            "the configuration has errors; what is wrong keeps its default",
+        ));
+    }
+    print(if findings.is_empty() {
+        "the configuration is well\n"
+    } else {
+        "the configuration is valid, with warnings\n"
+    });
+    Ok(())
 }

@@ -55,10 +55,11 @@ impl Shown {
     pub(crate) fn run(mut self, cli: &Cli) -> Result<(), Failure> {
         // How often a server went away soon after it was there.
         let mut lost = 0_u32;
+        let mut is_first = true;
         loop {
             let since = Instant::now();
             let stream = self.connect(cli, lost)?;
-            let (hello, options) = self.offer(cli)?;
+            let (hello, options) = self.offer(cli, std::mem::take(&mut is_first))?;
             let exit = match qd_client::run(stream, hello, options) {
                 // The next server ended too, before it greeted.
                 Err(ClientError::Server(ProtoError::Io(_))) if lost > 0 => Exit::ServerGone,
@@ -114,12 +115,8 @@ impl Shown {
     }
 
     /// What this terminal is, for the server, and how it is used.
-    fn offer(&self, cli: &Cli) -> Result<(Attach, Options), Failure> {
-        let config_path = match &cli.config {
-            Some(c) => c.clone(),
-            None => paths()?.config_file(),
-        };
-        let config = qd_config::load(&config_path).config;
+    fn offer(&self, cli: &Cli, is_first: bool) -> Result<(Attach, Options), Failure> {
+        let config = crate::connect::load_config(cli)?.config;
         let lookup = |k: &str| std::env::var(k).ok();
         let mut caps = qd_client::probe::from_env(&lookup);
         caps.ascii |= cli.ascii || config.ascii.is_on();
@@ -138,6 +135,8 @@ impl Shown {
         };
         // What belongs to a connection is brought by the end that is on the session's machine.
         let names = if remote { Vec::new() } else { config.update_environment };
+        let layout = crate::serve::layout_for_server(cli).filter(|_| !remote && is_first);
+        let layout = layout.map(|layout| (qd_server::LAYOUT_VARIABLE.to_owned(), layout.into_string().ok()));
         let hello = Attach {
             size: qd_client::terminal_size(rustix::stdio::stdout()),
             caps,
@@ -146,6 +145,7 @@ impl Shown {
                 .into_iter()
                 .map(|k| (std::env::var(&k).ok(), k))
                 .map(|(v, k)| (k, v))
+                .chain(layout)
                 .collect(),
             tty: rustix::termios::ttyname(rustix::stdio::stdout(), Vec::new())
                 .ok()

@@ -34,10 +34,10 @@ impl Session {
         ctx
     }
 
-    /// Runs actions a person asked for; what is refused is told, and ends the row.
+    /// Runs actions a person asked for; what is refused is told, and ends the row unless the keymap is zellij's.
     pub(crate) fn run_actions(&mut self, client: u32, actions: &[Action]) {
         for a in actions {
-            if !self.run_invocation(client, &a.clone().into()) {
+            if !self.run_invocation(client, &a.clone().into()) && !self.keymap.is_sticky() {
                 return;
             }
         }
@@ -147,7 +147,7 @@ impl Session {
             output: String::new(),
             error: e,
         };
-        let needs_cwd = |cwd: &Option<String>| cwd.as_ref().is_none_or(|c| !c.starts_with(['/', '~']));
+        let needs_cwd = |cwd: &Option<String>| cwd.as_ref().is_none_or(|c| !c.starts_with(['/', '~', '$']));
         let fix = |cwd: &mut Option<String>| {
             if needs_cwd(cwd)
                 && let Some(base) = &r.cwd
@@ -161,7 +161,8 @@ impl Session {
         // A layout that is named as a file lies where the command line is.
         let near = |from: &mut LayoutSource| {
             if let (LayoutSource::Named(name), Some(base)) = (from, &r.cwd)
-                && (name.contains('/') || name.ends_with(".kdl"))
+                && !name.starts_with(['~', '$'])
+                && (name.contains('/') || name.ends_with(".kdl") && std::path::Path::new(base).join(&*name).exists())
             {
                 *name = std::path::Path::new(base).join(&*name).to_string_lossy().into_owned();
             }
@@ -201,6 +202,10 @@ impl Session {
                 };
                 (reply, done.created_pane)
             }
+            // `resize + left` is zellij's spelling, and there a border that cannot move is no error.
+            Err(e) if e.contains("no border") && r.words.iter().any(|word| word == "+" || word == "-") => {
+                (fail(0, String::new()), None)
+            }
             Err(e) => (fail(1, e), None),
         }
     }
@@ -211,6 +216,7 @@ impl Session {
         self.as_opening(&mut i.action, i.target);
         self.check_read_only(&i.action)?;
         self.inherit_cwd(&mut i.action);
+        self.model.set_zellij_navigation(self.keymap.is_sticky());
         let effects = self.model.apply(&i).map_err(|e| e.to_string())?;
         let mut done = Done::default();
         let mut rest = Vec::new();
@@ -256,7 +262,7 @@ impl Session {
         }
     }
 
-    fn pane_of(&self, target: Option<PaneId>) -> Result<PaneId, String> {
+    pub(crate) fn pane_of(&self, target: Option<PaneId>) -> Result<PaneId, String> {
         match target {
             Some(id) if self.slots.contains_key(&id) => Ok(id),
             Some(id) => Err(format!("there is no pane {id}")),
@@ -310,7 +316,7 @@ impl Session {
                         .for_each(|id| self.detach_client(id, "detached from the command line"));
                 }
             },
-            Action::Session(op) => self.session_op(client, op)?,
+            Action::Session(op) => return self.session_op(client, op, target),
             Action::Quit => self.fate = Fate::Ending("the session was ended".to_owned()),
             Action::ReloadConfig => self.reload(),
             Action::SetTheme(name) => {
@@ -495,7 +501,7 @@ impl Session {
             PaneEvent::Clipboard(data) => self.copy_out(&String::from_utf8_lossy(&data)),
             PaneEvent::ClipboardQuery => {
                 if self.config.osc52_read.is_on() {
-                    let text = self.clipboard.clone();
+                    let text = self.buffers.newest().to_owned();
                     if let Some(t) = self.slots.get_mut(&id).and_then(|s| s.pane.screen()) {
                         t.answer_clipboard(text.as_bytes());
                     }
@@ -503,7 +509,7 @@ impl Session {
             }
             PaneEvent::Copied(text) => self.copied(&text),
             PaneEvent::CopiedMore(text) => {
-                let text = format!("{}{text}", self.clipboard);
+                let text = format!("{}{text}", self.buffers.newest());
                 self.copied(&text);
             }
             PaneEvent::OpenUrl(url) => self.open_url(&url),
@@ -598,7 +604,7 @@ impl Session {
         use base64::Engine as _;
         // Pasted into a shell, this sequence would end the bracketed paste and run the rest.
         let text = &text.replace("\x1b[201~", "\\x1b[201~");
-        text.clone_into(&mut self.clipboard);
+        self.buffers.push(text);
         let code = base64::engine::general_purpose::STANDARD.encode(text.as_bytes());
         for c in self.clients.values_mut().filter(|c| c.is_interactive()) {
             c.push_extra(format!("\x1b]52;c;{code}\x07").as_bytes());

@@ -121,14 +121,12 @@ impl Session {
                 .or_else(|| self.config.default_layout.clone())
         };
         let found = match from {
-            LayoutSource::Usual => crate::settings::find_layout(usual().as_deref(), &self.options.layout_dir),
-            LayoutSource::Named(name) => crate::settings::find_layout(Some(name), &self.options.layout_dir),
+            LayoutSource::Usual => crate::settings::find_layout(usual().as_deref(), &self.layout_dir()),
+            LayoutSource::Named(name) => crate::settings::find_layout(Some(name), &self.layout_dir()),
             LayoutSource::Text(text) => crate::settings::parse_layout(text, "layout"),
         };
         let (layout, warnings) = found?;
-        for w in warnings {
-            self.say(crate::messages::Level::Warn, w.trim_end());
-        }
+        self.report_warnings("the layout", warnings);
         Ok(layout)
     }
 

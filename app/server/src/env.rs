@@ -18,6 +18,7 @@ use crate::{
 
 /// Variables of an outer multiplexer or terminal that would mislead the programs inside.
 const REMOVED: &[&str] = &[
+    crate::settings::OPTIONS_VARIABLE,
     "TMUX",
     "TMUX_PANE",
     "STY",
@@ -93,13 +94,52 @@ impl SessionEnv {
     }
 }
 
+/// The settings of engine panes that are paths, one on each line.
+const PATH_SETTINGS: &[&str] = &[
+    "api-sock", "ca", "cert", "config", "data", "drive", "initrd", "kernel", "key", "snapshot", "state",
+];
+
+/// Expands `~` and variables in a path, unless a file has this very name.
+fn expand(path: &str) -> String {
+    if !path.contains(['~', '$']) || Path::new(path).is_absolute() && Path::new(path).exists() {
+        return path.to_owned();
+    }
+    qd_os::path::expand_with(path, |name| std::env::var(name).ok())
+}
+
+/// Returns `spec` with its paths expanded, and its directory resolved against the session's.
+pub(crate) fn with_expanded_paths(session: &Session, spec: &PaneSpec) -> PaneSpec {
+    let mut spec = spec.clone();
+    let default = session
+        .config
+        .default_cwd
+        .as_ref()
+        .filter(|_| spec.kind == PaneSpec::TERMINAL);
+    let base = session.options.cwd.clone();
+    let cwd = match spec.cwd.as_ref().or(default) {
+        Some(cwd) => Some(base.unwrap_or_default().join(expand(cwd))),
+        None => base,
+    };
+    spec.cwd = cwd.and_then(|cwd| cwd.into_os_string().into_string().ok());
+    if let Some(program) = spec.command.as_mut().and_then(|command| command.first_mut()) {
+        *program = expand(program);
+    }
+    for (name, value) in &mut spec.args {
+        if name == PaneSpec::EDIT || name.starts_with("path") || PATH_SETTINGS.contains(&name.as_str()) {
+            *value = value.split('\n').map(expand).collect::<Vec<_>>().join("\n");
+        }
+    }
+    spec
+}
+
 /// The shell to start: the configured one, `$SHELL`, or `/bin/sh`; one that is not there is passed over.
 pub(crate) fn shell_of(config: &Config) -> String {
     let env = std::env::var("SHELL").ok();
     let there = |s: &String| !s.is_empty() && (!s.starts_with('/') || Path::new(s).exists());
     config
         .shell
-        .clone()
+        .as_deref()
+        .map(expand)
         .filter(there)
         .or(env.filter(there))
         .unwrap_or_else(|| "/bin/sh".to_owned())
@@ -108,6 +148,7 @@ pub(crate) fn shell_of(config: &Config) -> String {
 /// What to start for a pane.
 pub(crate) fn spawn_spec(session: &Session, id: PaneId, spec: &PaneSpec, size: Size) -> SpawnSpec {
     let config = &session.config;
+    let spec = with_expanded_paths(session, spec);
     let edited = spec.args.get(PaneSpec::EDIT).map(|file| {
         let line = spec.args.get(PaneSpec::LINE).and_then(|l| l.parse().ok());
         qd_panes::editor_at(file, line.unwrap_or(1), 1)
@@ -124,21 +165,9 @@ pub(crate) fn spawn_spec(session: &Session, id: PaneId, spec: &PaneSpec, size: S
     }
     env.push(("QD_SESSION".to_owned(), session.env.session.clone()));
     env.push(("QD_PANE_ID".to_owned(), id.0.to_string()));
-    let home = || std::env::var_os("HOME").map(PathBuf::from);
-    let cwd = spec.cwd.as_ref().map(|c| match (c.strip_prefix("~/"), home()) {
-        (Some(rest), Some(h)) => h.join(rest),
-        _ if c == "~" => home().unwrap_or_else(|| PathBuf::from("/")),
-        _ => PathBuf::from(c),
-    });
-    let base = session.options.cwd.clone();
-    let cwd = match (cwd, base) {
-        (Some(c), Some(b)) if c.is_relative() => Some(b.join(c)),
-        (Some(c), _) => Some(c),
-        (None, b) => config.default_cwd.as_ref().map(PathBuf::from).or(b),
-    };
     SpawnSpec {
         command,
-        cwd,
+        cwd: spec.cwd.map(PathBuf::from).or_else(|| session.options.cwd.clone()),
         env,
         env_remove,
         size,

@@ -15,6 +15,9 @@ use crate::{
     session::{Fate, Session},
 };
 
+/// The name under which a client passes its `--layout` among its environment variables.
+pub const LAYOUT_VARIABLE: &str = "QD_LAYOUT";
+
 impl Session {
     /// Takes every whole message a client has sent.
     pub(crate) fn read_messages(&mut self, id: u32) {
@@ -75,7 +78,7 @@ impl Session {
                 let light = caps.light != c.caps.light && caps.light.is_some();
                 c.set_caps(caps, &self.theme);
                 if light {
-                    if let Some(t) = crate::settings::theme_of(&self.config, caps.light, &mut self.messages) {
+                    if let Some(t) = crate::themes::theme_of(&self.config, caps.light, &mut self.messages) {
                         self.theme = t;
                     }
                     for c in self.clients.values_mut() {
@@ -219,6 +222,19 @@ impl Session {
             self.seat_new(id);
             self.follow_agent();
         }
+        let layout = a
+            .env
+            .iter()
+            .find(|(name, _)| name == LAYOUT_VARIABLE)
+            .and_then(|(_, value)| value.as_ref());
+        if let Some(layout) = layout.filter(|layout| self.options.layout.as_ref() != Some(layout)) {
+            self.sit(id);
+            let layout = qd_os::text::shell_quote(layout);
+            let text = format!(
+                "--layout was not used: the session is running. To add its tabs: qd action new-tab --layout {layout}"
+            );
+            self.say(Level::Warn, &text);
+        }
         self.emit("client-attached", |s| s.client_json(id));
         self.fit_to_clients();
         self.open_layout();
@@ -291,7 +307,13 @@ impl Session {
             if before == Mode::Copy && self.copy_key(k) {
                 return;
             }
-            let outcome = self.model.key(&k.chord(), &self.keymap);
+            // Ctrl-Shift with a letter is its own key where it is bound, and otherwise the same as without Shift.
+            let mut shifted = k.chord();
+            shifted.mods |= k.mods & Mods::SHIFT;
+            let is_bound = self.keymap.get(before, &shifted).is_some() || self.keymap.leader() == Some(shifted);
+            let outcome = self
+                .model
+                .key(&if is_bound { shifted } else { k.chord() }, &self.keymap);
             self.key_outcome(client, k, outcome);
             if self.model.mode() != before {
                 let mode = self.model.mode();
@@ -369,7 +391,7 @@ impl Session {
         }
     }
 
-    fn on_paste(&mut self, client: u32, data: Vec<u8>) {
+    pub(crate) fn on_paste(&mut self, client: u32, data: Vec<u8>) {
         if let Some(top) = self.overlays.last_mut() {
             let outcome = top.overlay.paste(&String::from_utf8_lossy(&data));
             self.overlay_outcome(client, outcome);

@@ -44,6 +44,8 @@ struct Saved {
     env: Vec<(String, Option<String>)>,
     #[serde(default)]
     names: BTreeMap<u32, String>,
+    #[serde(default)]
+    views: BTreeMap<String, qd_mux::View>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -166,6 +168,7 @@ impl Session {
             command_history: self.command_history.clone(),
             env: self.env.brought(),
             names: self.ops.names.clone(),
+            views: self.client_views(),
         };
         let Some(keeping) = &mut self.keeping else { return };
         keeping.chrome = chrome;
@@ -216,6 +219,7 @@ impl Session {
                 self.command_history = saved.command_history;
                 self.env.bring(saved.env);
                 self.ops.names = saved.names;
+                self.previous_views = saved.views;
                 self.sync_rules();
                 saved.slots
             }
@@ -236,8 +240,7 @@ impl Session {
         }
         // What was started in the last moment belongs to no pane.
         held.into_values().for_each(|a| link.refuse(a));
-        let home = self.model.home();
-        self.model.set_mode(home);
+        self.model.set_mode(self.base_mode());
         self.relayout();
         self.reap_all();
         let how = match was.before {

@@ -150,8 +150,16 @@ impl Session {
     }
 
     /// An action on sessions.
-    pub(crate) fn session_op(&mut self, client: Option<u32>, op: &SessionOp) -> Result<(), String> {
-        match op {
+    pub(crate) fn session_op(
+        &mut self,
+        client: Option<u32>,
+        op: &SessionOp,
+        target: Option<qd_mux::PaneId>,
+    ) -> Result<String, String> {
+        let done = match op {
+            SessionOp::ListBuffers => return Ok(self.buffers.list()),
+            SessionOp::BufferPicker => self.open_buffer_picker(),
+            SessionOp::PasteBuffer(index) => self.paste_buffer(client, self.pane_of(target)?, *index),
             SessionOp::Rename(name) => self.rename_session(name),
             SessionOp::RenamePrompt => {
                 let purpose = Purpose::RenameSession(self.name.clone());
@@ -167,7 +175,8 @@ impl Session {
                 self.switch_client(client, name, Make::New);
                 Ok(())
             }
-        }
+        };
+        done.map(|()| String::new())
     }
 
     /// Gives this session another name. The old one leads here until somebody else takes it.

@@ -410,7 +410,7 @@ impl Session {
     }
 
     pub(crate) fn open_theme_picker(&mut self) {
-        let items = crate::settings::theme_names()
+        let items = crate::themes::theme_names(&self.config)
             .into_iter()
             .map(|n| PickItem {
                 detail: if n == self.theme.name() {

@@ -3,7 +3,9 @@
 //! takes the seat while it is served or drawn. At rest the one that typed last has it, so `qd action` and those who only
 //! watch see what that one sees. A tab is as large as the smallest client that looks at it.
 
-use qd_mux::{Action, PaneId, TabId, View};
+use std::collections::BTreeMap;
+
+use qd_mux::{Action, Mode, PaneId, TabId, View};
 use qd_tty::Size;
 use qd_ui::Toasts;
 
@@ -19,11 +21,14 @@ pub(crate) struct Seat {
 }
 
 impl Session {
-    /// Gives a client its place: the seat when nobody has it, else a view that begins where the others look.
+    /// Gives a client its place: the seat when nobody has it, else a view that begins where the others look. A client
+    /// of the previous server gets its own view back.
     pub(crate) fn seat_new(&mut self, id: u32) {
+        let tty = self.clients.get(&id).and_then(|client| client.tty.as_ref());
+        let previous = tty.and_then(|tty| self.previous_views.remove(tty));
         if self.seated.is_some() && !self.config.mirror.is_on() {
             let seat = Seat {
-                view: self.model.view().with_mode(self.model.home()),
+                view: previous.unwrap_or_else(|| self.model.view().with_mode(self.base_mode())),
                 overlays: Vec::new(),
                 toasts: Toasts::new(),
                 mouse: MouseState::default(),
@@ -34,8 +39,38 @@ impl Session {
             }
         } else if self.seated.is_none() {
             self.seated = Some(id);
+            if let Some(view) = previous {
+                self.model.look(&view);
+            }
         }
         self.driver = Some(id);
+    }
+
+    /// The mode that a client starts in.
+    pub(crate) fn base_mode(&self) -> Mode {
+        match self.config.default_mode {
+            Mode::Lock => Mode::Lock,
+            _ => self.model.home(),
+        }
+    }
+
+    /// The view of each client by its terminal, for the next server. Menus and the copy mode do not carry over.
+    pub(crate) fn client_views(&self) -> BTreeMap<String, View> {
+        let clients = self.clients.values().filter(|client| client.is_interactive());
+        let views = clients.filter_map(|client| {
+            let view = client
+                .seat
+                .as_ref()
+                .map_or_else(|| self.model.view(), |seat| seat.view.clone());
+            let pane = self.looks_at(client).1.and_then(|pane| self.model.pane(pane));
+            let mode = if self.base_mode() == Mode::Lock {
+                Mode::Lock
+            } else {
+                pane.map_or(Mode::Raw, |pane| pane.home)
+            };
+            Some((client.tty.clone()?, view.with_mode(mode)))
+        });
+        self.previous_views.clone().into_iter().chain(views).collect()
     }
 
     /// Puts a client in the seat. One that only watches sees what the one sees who typed last.

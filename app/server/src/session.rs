@@ -145,8 +145,9 @@ pub(crate) struct Session {
     pub(crate) next_config_check: Instant,
     pub(crate) hints: qd_config::Hints,
     pub(crate) env: crate::env::SessionEnv,
-    /// What was copied last, for programs that may read it.
-    pub(crate) clipboard: String,
+    pub(crate) buffers: crate::buffers::PasteBuffers,
+    /// The views of the previous server's clients that have not reconnected yet, by their terminals.
+    pub(crate) previous_views: BTreeMap<String, qd_mux::View>,
     /// Until when floods wait for the echo of a key, and the panes that do.
     pub(crate) hold: Option<Instant>,
     pub(crate) held: Vec<PaneId>,
@@ -214,10 +215,10 @@ impl Session {
         reactor.add(&claim.listener, Token::Listener, Interest::Read)?;
         let signals = Signals::new()?;
         reactor.add(&signals.read, Token::Signal, Interest::Read)?;
-        let loaded = qd_config::load(&options.config_path);
+        let loaded = crate::settings::load_config(&options.config_path);
         let now = Instant::now();
         let mut messages = Messages::new();
-        let theme = crate::settings::theme_of(&loaded.config, None, &mut messages).ok_or(ServeError::Theme)?;
+        let theme = crate::themes::theme_of(&loaded.config, None, &mut messages).ok_or(ServeError::Theme)?;
         let mut model = Model::new(&options.name, options.detached.unwrap_or(Size::new(80, 24)));
         model.set_mode(loaded.config.default_mode);
         if !loaded.config.pane_frames.is_on() {
@@ -266,7 +267,8 @@ impl Session {
             last_picker: None,
             command_history: Vec::new(),
             env,
-            clipboard: String::new(),
+            buffers: crate::buffers::PasteBuffers::default(),
+            previous_views: BTreeMap::new(),
             hold: None,
             held: Vec::new(),
             typed: None,
@@ -507,11 +509,9 @@ impl Session {
             .layout
             .clone()
             .or_else(|| self.config.default_layout.clone());
-        let spec = match crate::settings::find_layout(name.as_deref(), &self.options.layout_dir) {
+        let spec = match crate::settings::find_layout(name.as_deref(), &self.layout_dir()) {
             Ok((spec, warnings)) => {
-                for w in warnings {
-                    self.say(Level::Warn, w.trim_end());
-                }
+                self.report_warnings("the layout", warnings);
                 spec
             }
             Err(text) => {

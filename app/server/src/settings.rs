@@ -1,85 +1,68 @@
-//! What the configuration means for a running session: themes, layouts, and rereading the file when it changes.
+//! What the configuration means for a running session: layouts, and rereading the file when it changes.
 
-use std::{path::Path, time::SystemTime};
+use std::{
+    path::{Path, PathBuf},
+    time::SystemTime,
+};
 
 use qd_config::{Config, Loaded, Severity};
 use qd_mux::{Frames, LayoutSpec};
 use qd_panes::{CopyOnSelect, TerminalOptions};
-use qd_ui::Theme;
 
 use crate::{
-    messages::{Level, Messages},
+    messages::Level,
     session::Session,
+    themes::{configured_theme, theme_of},
 };
 
 /// The size limit of layouts, themes and saved views.
 pub(crate) const MAX_FILE_BYTES: usize = 1 << 20;
+
+/// The environment variable that passes the options of `qd options` to a new session, as configuration text.
+pub const OPTIONS_VARIABLE: &str = "QD_OPTIONS";
+
+/// Loads the configuration of this session: the file, and the options that it was started with.
+pub(crate) fn load_config(path: &Path) -> Loaded {
+    let mut loaded = qd_config::load(path);
+    if let Ok(text) = std::env::var(OPTIONS_VARIABLE)
+        && loaded.override_options(&text).is_err()
+    {
+        tracing::warn!("{OPTIONS_VARIABLE} has invalid options");
+    }
+    loaded
+}
+
+/// Returns the directory of the user's layouts.
+#[must_use]
+pub fn layout_dir(config: &Config, default: &Path) -> PathBuf {
+    config
+        .layout_dir
+        .as_deref()
+        .map_or_else(|| default.to_owned(), qd_os::path::expand)
+}
+
+/// Checks that a layout can be opened, and returns its warnings.
+///
+/// # Errors
+/// When the layout does not exist or is invalid.
+pub fn check_layout(name: Option<&str>, dir: &Path) -> Result<Vec<String>, String> {
+    find_layout(name, dir).map(|(_, warnings)| warnings)
+}
 
 /// When a file was last changed.
 pub(crate) fn stamp(path: &Path) -> Option<SystemTime> {
     std::fs::metadata(path).and_then(|m| m.modified()).ok()
 }
 
-/// The theme to draw with: the light or dark one where the terminal told which it is, and the file of a person before
-/// the built-in one of that name.
-pub(crate) fn theme_of(config: &Config, light: Option<bool>, messages: &mut Messages) -> Option<Theme> {
-    let name = match light {
-        Some(true) => config.theme_light.as_ref(),
-        Some(false) => config.theme_dark.as_ref(),
-        None => None,
-    }
-    .unwrap_or(&config.theme);
-    match find_theme(name) {
-        Ok(t) => Some(t),
-        Err(text) => {
-            messages.push(Level::Error, &text);
-            Theme::builtin("ansi16")
-        }
-    }
-}
-
-/// A theme by name: the person's file of that name, or a built-in one.
-///
-/// # Errors
-/// A sentence, when there is none, or its file is wrong.
-pub fn find_theme(name: &str) -> Result<Theme, String> {
-    if let Ok(paths) = qd_config::Paths::from_env(&|k| std::env::var(k).ok()) {
-        let file = paths.theme_dir().join(format!("{name}.toml"));
-        if !name.contains('/')
-            && let Ok(text) = qd_os::input::read_text(&file, MAX_FILE_BYTES)
-        {
-            return Theme::parse(&text, &file.to_string_lossy()).map_err(|e| e.to_string());
-        }
-    }
-    Theme::builtin(name).ok_or_else(|| {
-        format!(
-            "there is no theme \u{201c}{name}\u{201d}; there are {}",
-            Theme::builtin_names().join(", ")
-        )
-    })
-}
-
-/// The names of all themes: the person's and the built-in ones.
-pub(crate) fn theme_names() -> Vec<String> {
-    let mut names: Vec<String> = Theme::builtin_names().iter().map(|n| (*n).to_owned()).collect();
-    if let Ok(paths) = qd_config::Paths::from_env(&|k| std::env::var(k).ok()) {
-        let files = std::fs::read_dir(paths.theme_dir()).into_iter().flatten().flatten();
-        let own = files.filter_map(|f| f.file_name().to_str()?.strip_suffix(".toml").map(str::to_owned));
-        names.extend(own.filter(|n| Theme::builtin(n).is_none()));
-    }
-    names.sort();
-    names
-}
-
 /// The layout of this name: a file of that path, one in the person's directory, or a built-in one. A built-in
 /// layout has no panes of engines that this build leaves out.
 pub(crate) fn find_layout(name: Option<&str>, dir: &Path) -> Result<(LayoutSpec, Vec<String>), String> {
     let name = name.unwrap_or("default");
-    let candidates = [Path::new(name).to_owned(), dir.join(format!("{name}.kdl"))];
-    for (i, file) in candidates.iter().enumerate() {
-        if i == 0 && !name.contains('/') {
-            continue;
-        }
+    let is_path = name.contains('/') || name.ends_with(".kdl");
+    let paths = [name.into(), qd_os::path::expand(name), dir.join(name)]
+        .into_iter()
+        .filter(|_| is_path);
+    for file in &paths.chain([dir.join(format!("{name}.kdl"))]).collect::<Vec<_>>() {
         let text = match qd_os::input::read_text(file, MAX_FILE_BYTES) {
             Ok(t) => t,
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => continue,
@@ -95,6 +78,7 @@ pub(crate) fn find_layout(name: Option<&str>, dir: &Path) -> Result<(LayoutSpec,
             layout.remove_kinds(&|kind| qd_panes::missing_engine_error(kind).is_some());
             Ok((layout, findings))
         }
+        None if name.contains('/') => Err(format!("there is no layout file {name}")),
         None => Err(format!(
             "there is no layout \u{201c}{name}\u{201d} in {} and none built in",
             dir.display()
@@ -147,14 +131,35 @@ pub(crate) fn terminal_options(config: &Config) -> TerminalOptions {
 impl Session {
     /// Says what is wrong with a configuration.
     pub(crate) fn report_diagnostics(&mut self, loaded: &Loaded) {
-        for d in &loaded.diagnostics {
-            let level = if d.severity == Severity::Error {
-                Level::Error
-            } else {
-                Level::Warn
-            };
-            self.say(level, d.render(&loaded.source).trim_end());
+        let (errors, warnings): (Vec<_>, Vec<_>) =
+            loaded.diagnostics.iter().partition(|d| d.severity == Severity::Error);
+        self.report_warnings(
+            "the configuration",
+            warnings.iter().map(|d| d.render(&loaded.source)).collect(),
+        );
+        for error in errors {
+            self.say(Level::Error, error.render(&loaded.source).trim_end());
         }
+    }
+
+    /// Shows a single warning in full. Several are kept in the message list and shown as their count.
+    pub(crate) fn report_warnings(&mut self, source: &str, warnings: Vec<String>) {
+        if let [only] = &warnings[..] {
+            self.say(Level::Warn, only.trim_end());
+        } else if !warnings.is_empty() {
+            warnings
+                .iter()
+                .for_each(|text| self.messages.push(Level::Warn, text.trim_end()));
+            self.toast(
+                Level::Warn,
+                &format!("{source} has {} warnings; see :messages", warnings.len()),
+            );
+        }
+    }
+
+    /// The directory of the user's layouts.
+    pub(crate) fn layout_dir(&self) -> PathBuf {
+        layout_dir(&self.config, &self.options.layout_dir)
     }
 
     /// Rereads the configuration when the file has changed.
@@ -168,14 +173,14 @@ impl Session {
 
     /// Rereads the configuration. What is wrong in it is said, and keeps its default.
     pub(crate) fn reload(&mut self) {
-        let loaded = qd_config::load(&self.options.config_path);
+        let loaded = load_config(&self.options.config_path);
         let frames = if loaded.config.pane_frames.is_on() {
             Frames::On
         } else {
             Frames::Off
         };
         self.report_diagnostics(&loaded);
-        let well = loaded.diagnostics.is_empty();
+        let well = !loaded.has_errors();
         self.config = loaded.config;
         self.keymap = loaded.keymap;
         self.configure_recorder();
@@ -252,7 +257,7 @@ impl Session {
 
     /// Draws with another theme from now on.
     pub(crate) fn set_theme(&mut self, name: &str) -> Result<(), String> {
-        self.theme = find_theme(name)?;
+        self.theme = configured_theme(&self.config, name)?;
         for c in self.clients.values_mut() {
             c.set_theme(&self.theme);
         }

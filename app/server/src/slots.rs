@@ -156,10 +156,7 @@ impl Session {
                 "the layout asks for the zellij plugin {location} here: Quarterdeck runs no plugins"
             ));
         }
-        let mut spec = spec.clone();
-        if spec.cwd.is_none() {
-            spec.cwd = self.options.cwd.as_ref().and_then(|c| c.to_str()).map(str::to_owned);
-        }
+        let spec = crate::env::with_expanded_paths(self, spec);
         let open = || qd_os::handover::with_scope(&id.0.to_string(), || self.factories.make(&spec, size, outlet));
         // Libraries may panic when the system refuses a thread or a descriptor.
         match std::panic::catch_unwind(std::panic::AssertUnwindSafe(open)) {

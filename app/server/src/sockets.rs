@@ -31,7 +31,7 @@ pub const MAX_NAME: usize = 48;
 pub enum SocketError {
     /// The name cannot be a file's.
     #[error(
-        "\u{201c}{0}\u{201d} cannot name a session: use letters, digits, -, _ and ., at most {MAX_NAME}, not beginning with a dot"
+        "\u{201c}{0}\u{201d} cannot name a session: use letters, digits, -, _ and ., at most {MAX_NAME} bytes, not beginning with a dot"
     )]
     Name(String),
     /// The directory is somebody else's, or open to others.
@@ -81,12 +81,17 @@ pub fn check_name(name: &str) -> Result<(), SocketError> {
         && !name.starts_with(['.', '-'])
         && name
             .chars()
-            .all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.'));
+            .all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.') || is_visible_non_ascii(c));
     if ok {
         Ok(())
     } else {
         Err(SocketError::Name(name.to_owned()))
     }
+}
+
+fn is_visible_non_ascii(c: char) -> bool {
+    let is_format = matches!(c, '\u{ad}' | '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{feff}');
+    !(c.is_ascii() || c.is_control() || c.is_whitespace() || is_format)
 }
 
 /// The directory of the sockets.
@@ -495,10 +500,10 @@ mod tests {
 
     #[test]
     fn names_are_checked() {
-        for good in ["a", "main", "web-1", "x_y.z", &"n".repeat(48)] {
+        for good in ["a", "main", "web-1", "x_y.z", "café", "作業", &"n".repeat(48)] {
             assert!(check_name(good).is_ok(), "{good}");
         }
-        for bad in ["", ".x", "-x", "a/b", "a b", "é", &"n".repeat(49)] {
+        for bad in ["", ".x", "-x", "a/b", "a b", "a\u{202e}", "a\u{9b}", &"n".repeat(49)] {
             assert!(check_name(bad).is_err(), "{bad}");
         }
     }

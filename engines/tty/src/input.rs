@@ -293,7 +293,12 @@ impl FromStr for Chord {
                 if c.is_control() {
                     return Err(bad());
                 }
-                return Ok(Self::new(Key::Char(c), mods));
+                let mut chord = Self::new(Key::Char(c), mods);
+                // A binding of Ctrl-Shift-c must not take Ctrl-c.
+                if c.is_ascii_alphabetic() && mods.contains(Mods::CTRL | Mods::SHIFT) {
+                    chord.mods |= Mods::SHIFT;
+                }
+                return Ok(chord);
             }
             let cut = rest.char_indices().skip(1).find(|(_, c)| matches!(c, '-' | '+' | ' '));
             if let Some((i, _)) = cut {

@@ -54,12 +54,15 @@ pub fn load_arrangements(text: &str, file: &str) -> LoadedLayout {
     }
 }
 
-/// The text of a layout that is built in: `ops` (which `default` is), `single` or `shell`.
+/// The text of a layout that is built in: `ops` (which `default` is), `single` (also called `compact`) or `shell`.
 #[must_use]
 pub fn builtin_layout(name: &str) -> Option<&'static str> {
     match name {
         "default" | "ops" => Some(include_str!("../../../../assets/layouts/ops.kdl")),
-        "single" => Some(include_str!("../../../../assets/layouts/single.kdl")),
+        // zellij's layouts that differ only in their bars.
+        "single" | "compact" | "classic" | "disable-status-bar" => {
+            Some(include_str!("../../../../assets/layouts/single.kdl"))
+        }
         "shell" => Some(include_str!("../../../../assets/layouts/shell.kdl")),
         _ => None,
     }
@@ -68,7 +71,7 @@ pub fn builtin_layout(name: &str) -> Option<&'static str> {
 /// The names of the built-in layouts.
 #[must_use]
 pub const fn builtin_layouts() -> &'static [&'static str] {
-    &["default", "ops", "single", "shell"]
+    &["default", "ops", "single", "shell", "compact"]
 }
 
 #[cfg(test)]

@@ -15,6 +15,8 @@ use crate::{
 
 /// Bars of zellij's that are built in here.
 const BARS: &[&str] = &["tab-bar", "status-bar", "compact-bar"];
+/// A plugin pane of at most this size is a bar.
+const MAX_BAR_ROWS: u16 = 2;
 
 /// What a `children` that nothing was put into stands for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -263,6 +265,16 @@ impl PaneReader<'_, '_> {
         let name = location.strip_prefix("zellij:").unwrap_or(&location).to_owned();
         if BARS.contains(&name.as_str()) {
             self.bars += 1;
+            return None;
+        }
+        if matches!(size, Some(Dim::Cells(..=MAX_BAR_ROWS))) {
+            self.bars += 1;
+            let help = Some("the built-in bars take its place".to_owned());
+            self.report.warning(
+                node.span.clone(),
+                format!("the plugin “{name}” does not exist here"),
+                help,
+            );
             return None;
         }
         let help = Some("an empty pane takes its place".to_owned());

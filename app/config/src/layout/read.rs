@@ -313,7 +313,19 @@ pub(super) fn setting<'n>(node: &'n Node, name: &str) -> Option<&'n Entry> {
 
 fn tab(node: &Node, cwd: Option<&str>, report: &mut Report<'_>) -> TabSpec {
     const OF_TABS: &[&str] = &["name", "focus", "cwd", "split_direction", "hide_floating_panes"];
-    check_settings(node, OF_TABS, "tab", report);
+    let mut checked = node.clone();
+    if let Some(at) = checked
+        .entries
+        .iter()
+        .position(|entry| entry.key.as_deref() == Some("borderless"))
+    {
+        report.warning(
+            checked.entries.remove(at).span,
+            "“borderless” has no effect on a tab",
+            None,
+        );
+    }
+    check_settings(&checked, OF_TABS, "tab", report);
     let mut reader = PaneReader::new(report, Leftover::Dropped);
     let cwd = joined(cwd, setting(node, "cwd").map(|e| e.value.word()));
     let axis = reader.axis(node);
@@ -342,7 +354,7 @@ fn shell(cwd: Option<String>) -> Part {
 /// `inner` seen from `outer`: a relative directory continues the one around it.
 pub(super) fn joined(outer: Option<&str>, inner: Option<String>) -> Option<String> {
     match (outer, inner) {
-        (Some(outer), Some(inner)) if !inner.starts_with('/') && !inner.starts_with('~') => {
+        (Some(outer), Some(inner)) if !inner.starts_with(['/', '~', '$']) => {
             Some(format!("{}/{inner}", outer.trim_end_matches('/')))
         }
         (outer, inner) => inner.or_else(|| outer.map(str::to_owned)),

@@ -32,6 +32,7 @@ pub(super) const TABLE: Table = Table {
             row("Space", "floating", &[&["toggle-floating-panes"]]),
             row("L", "lock", &[&["switch-mode", "lock"]]),
             row("m", "messages", &[&["messages"]]),
+            row("]", "paste", &[&["paste-buffer"]]),
             row("e", "timeline", &[&["timeline"]]),
             row("A", "alert", &[&["go-to-alert"]]),
             row("N", "note", &[&["note-prompt"]]),

@@ -10,7 +10,7 @@ fn from_file(name: &str) -> Keymap {
     let mut keymap = Keymap::new(None);
     for node in &nodes {
         assert_eq!(node.name, "keybinds", "{name} holds keys only");
-        crate::keybinds::read(node, &mut keymap, &mut report);
+        crate::keybinds::read(node, crate::keybinds::Dialect::Own, &mut keymap, &mut report);
     }
     let found = report.finish();
     assert!(

@@ -14,6 +14,8 @@ pub(super) const TABLE: Table = Table {
             row("n", "next tab", &[&["go-to-next-tab"]]),
             row("p", "previous tab", &[&["go-to-previous-tab"]]),
             row("[", "copy", &[&["switch-mode", "copy"]]),
+            row("]", "paste", &[&["paste-buffer"]]),
+            row("=", "buffers", &[&["buffer-picker"]]),
             row("d", "detach", &[&["detach"]]),
             row("z", "zoom", &[&["toggle-fullscreen"]]),
             row("x", "close pane", &[&["close-pane"]]),

@@ -59,6 +59,7 @@ pub(super) const TABLE: Table = Table {
             row("'", "last picker", &[&["last-picker"]]),
             row("L", "lock", &[&["switch-mode", "lock"]]),
             row("m", "messages", &[&["messages"]]),
+            row("]", "paste", &[&["paste-buffer"]]),
             row("T", "themes", &[&["theme-picker"]]),
             row("D", "close pane", &[&["close-pane"]]),
             row("1", "tab 1", &[&["go-to-tab", "1"]]),

@@ -258,7 +258,15 @@ impl Model {
         if tab.is_floating(pane) {
             return self.float_beside(tab, pane, side);
         }
-        tab.layout.neighbour(pane, side, self.area_of(tab), &tab.recent)
+        let mut order = if self.navigates_like_zellij {
+            tab.panes()
+        } else {
+            Vec::new()
+        };
+        order.retain(|pane| !tab.recent.contains(pane));
+        order.sort_unstable();
+        order.extend(&tab.recent);
+        tab.layout.neighbour(pane, side, self.area_of(tab), &order)
     }
 
     fn move_focus(&mut self, target: Target, side: Direction) -> Outcome {
@@ -280,6 +288,24 @@ impl Model {
         };
         let next = self.tab_beside(self.need_active()?, step).ok_or(refusal)?;
         self.activate(self.tabs[next].id);
+        let tab = &self.tabs[next];
+        if self.navigates_like_zellij && !tab.fullscreen && !tab.is_floating(tab.focused) {
+            let nearest = tab
+                .layout
+                .solve(self.area_of(tab))
+                .into_iter()
+                .max_by_key(|(pane, place)| {
+                    let nearness = if side == Direction::Left {
+                        place.x
+                    } else {
+                        u16::MAX - place.x
+                    };
+                    (nearness, tab.recent.iter().position(|recent| recent == pane), *pane)
+                });
+            if let Some((pane, _)) = nearest {
+                self.tabs[next].focus(pane);
+            }
+        }
         Ok(())
     }
 

@@ -19,10 +19,20 @@ impl Model {
     /// - A sticky mode runs bindings until `Esc`, `Enter` or a binding leaves it, and swallows what is not bound.
     /// - The lock holds the leader back once; twice it opens, anything else sends both on.
     ///
+    /// With a [sticky](Keymap::is_sticky) keymap, bindings come first and menus are sticky too.
+    ///
     /// The mode may have changed afterwards; there is no effect for it, compare [`Model::mode`].
     pub fn key(&mut self, chord: &Chord, keymap: &Keymap) -> KeyOutcome {
         let is_leader = keymap.leader() == Some(*chord);
         let bound = || keymap.get(self.mode, chord).map(|b| b.actions.clone());
+        if keymap.is_sticky() && !self.leader_held {
+            if let Some(actions) = bound() {
+                return KeyOutcome::Run(actions);
+            }
+            if self.mode.is_menu() && !is_leader && !is(chord, Key::Esc) {
+                return KeyOutcome::Swallow;
+            }
+        }
         match self.mode {
             Mode::Lock => self.locked_key(chord, keymap, is_leader),
             Mode::Raw | Mode::Nav | Mode::Input => match bound() {

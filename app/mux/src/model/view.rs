@@ -1,6 +1,8 @@
 //! What one person looks at: the active tab, the focus in each tab, the mode of the keys. The model has one view at a time;
 //! a session with several clients puts each one's in while that client is served. Nothing else of the model is anybody's own.
 
+use serde::{Deserialize, Serialize};
+
 use super::Model;
 use crate::{
     ids::{PaneId, TabId},
@@ -8,7 +10,7 @@ use crate::{
 };
 
 /// One person's view of the session.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct View {
     mode: Mode,
     leader_held: bool,

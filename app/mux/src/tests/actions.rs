@@ -94,6 +94,7 @@ pub(super) fn any_of(name: &'static str) -> BoxedStrategy<Action> {
         "paste" => text().prop_map(Action::Paste).boxed(),
         "rename-session" => text().prop_map(|s| SessionOp::Rename(s).into()).boxed(),
         "switch-session" => text().prop_map(|s| SessionOp::Switch(s).into()).boxed(),
+        "paste-buffer" => (0..3usize).prop_map(|n| SessionOp::PasteBuffer(n).into()).boxed(),
         "set-theme" => text().prop_map(Action::SetTheme).boxed(),
         "search" => some_text().prop_map(Action::SearchScrollback).boxed(),
         "move-focus" => direction().prop_map(Action::MoveFocus).boxed(),
@@ -188,7 +189,7 @@ proptest! {
 
 /// How many actions there are, counted where a new one cannot be forgotten: the match is exhaustive.
 fn number(action: &Action) -> (u32, u32) {
-    const LAST: u32 = 76;
+    const LAST: u32 = 79;
     let n = match action {
         Action::NewPane { .. } => 0,
         Action::ClosePane => 1,
@@ -266,6 +267,9 @@ fn number(action: &Action) -> (u32, u32) {
         Action::Session(SessionOp::RenamePrompt) => 73,
         Action::PaneMenu => 74,
         Action::Console(_) => 75,
+        Action::Session(SessionOp::PasteBuffer(_)) => 76,
+        Action::Session(SessionOp::BufferPicker) => 77,
+        Action::Session(SessionOp::ListBuffers) => 78,
         Action::RenameTabPrompt => LAST,
     };
     (n, LAST)

@@ -369,3 +369,16 @@ fn what_is_enabled_is_not_refused_for_the_reason_that_was_judged() {
         }
     }
 }
+
+#[test]
+fn zellijs_navigation_enters_a_tab_at_its_near_edge() {
+    let mut m = session(80, 24);
+    m.set_zellij_navigation(true);
+    for line in ["new-pane -d right", "new-tab", "move-focus-or-tab right"] {
+        run(&mut m, line);
+    }
+    assert_eq!(focused(&m), 1);
+    run(&mut m, "go-to-tab 2");
+    run(&mut m, "move-focus-or-tab left");
+    assert_eq!(focused(&m), 2);
+}

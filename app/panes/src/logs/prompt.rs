@@ -221,14 +221,10 @@ impl LogPane {
 
     /// A path as it is typed: from the home directory, from the pane's own, or absolute.
     pub(super) fn path_of(&self, text: &str) -> PathBuf {
-        if let Some(rest) = text.strip_prefix("~/")
-            && let Some(home) = std::env::var_os("HOME")
-        {
-            return PathBuf::from(home).join(rest);
-        }
+        let path = qd_os::path::expand(text);
         match &self.base {
-            Some(base) => base.join(text),
-            None => PathBuf::from(text),
+            Some(base) => base.join(path),
+            None => path,
         }
     }
 

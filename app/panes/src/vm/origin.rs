@@ -29,15 +29,7 @@ pub(super) fn list(text: &str) -> Vec<String> {
 
 /// Paths that are relative are so to the pane's directory.
 pub(super) fn rooted(mut short: Short, base: &Path) -> Short {
-    let full = |path: &str| -> String {
-        let home = std::env::var_os("HOME").map(PathBuf::from).unwrap_or_default();
-        match path.strip_prefix("~/") {
-            Some(rest) => home.join(rest),
-            None => base.join(path),
-        }
-        .display()
-        .to_string()
-    };
+    let full = |path: &str| base.join(qd_os::path::expand(path)).display().to_string();
     if !short.kernel.is_empty() {
         short.kernel = full(&short.kernel);
     }
