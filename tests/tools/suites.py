@@ -22,6 +22,7 @@ REAL = "python3 tests/real"
 
 SUITES = [
     Suite("tikv-client", "tests/real/tikv.sh $QD --short", "tests/real/tikv.sh $QD"),
+    Suite("tikv-python", f"{REAL}/tikv_python.py"),
     Suite("kv-kill", f"{REAL}/kv_kill.py 15", f"{REAL}/kv_kill.py 1000"),
     Suite("kv-processes", None, f"{REAL}/kv_processes.py"),
     Suite("kv-bad-input", None, f"{REAL}/kv_bad_input.py", ("curl", "faketime"), needs_root=True),
@@ -52,8 +53,10 @@ SUITES = [
     Suite("opensearch", None, f"{REAL}/logs_services.py opensearch", ("opensearch",)),
     Suite("s3", None, f"{REAL}/logs_services.py s3", ("weed", "curl")),
     Suite("vm-linux", f"{REAL}/vm_boot.py", f"{REAL}/vm_linux.py", needs_root=True, needs_guest=True),
+    Suite("vm-firecracker", f"{REAL}/vm_firecracker.py", needs_root=True, needs_guest=True),
     Suite("vm-faults", None, f"{REAL}/vm_faults.py", needs_root=True, needs_guest=True),
     Suite("vm-upgrade", None, f"{REAL}/upgrade.py", needs_root=True, needs_guest=True),
+    Suite("guides", f"{REAL}/guides.py", programs=("tmux", "make", "busybox", "htop", "pgrep"), needs_root=True, needs_guest=True),
     Suite("release-archive", None, f'.ci/release "$SCRATCH" && {REAL}/archive.py "$SCRATCH"', ("tmux",), needs_root=True),
     Suite("cargo-install", None, f"{REAL}/cargo_install.py", ("git", "tmux", "clang")),
 ]
