@@ -44,11 +44,16 @@ pub(crate) fn is_zellij_config(nodes: &[Node]) -> bool {
         names.any(|name| modes.contains(&name.to_ascii_lowercase().as_str()))
     };
     let bindings = || blocks().flat_map(|block| &block.children);
-    let mut actions = bindings().flat_map(|binding| &binding.children);
+    let actions = || bindings().flat_map(|binding| &binding.children);
+    let has_zellij_action = actions().any(|action| action.name.starts_with(|c: char| c.is_ascii_uppercase()));
+    // zellij would refuse a file that has only our actions.
+    if !has_zellij_action && actions().next().is_some() {
+        return false;
+    }
     let mut keys = blocks().chain(bindings()).flat_map(Node::args);
     names_mode(ZELLIJ_MODES)
         || !names_mode(OWN_MODES)
-            && (actions.any(|action| action.name.starts_with(|c: char| c.is_ascii_uppercase()))
+            && (has_zellij_action
                 || keys.any(|key| key.value.word().contains(' '))
                 || nodes.iter().any(|node| options::is_elsewhere(&node.name)))
 }
@@ -170,7 +175,11 @@ mod tests {
             ("keybinds leader=\"Ctrl-a\"", false),
             ("keybinds { raw { bind \"Alt-n\" { NewPane; }; }; }", false),
             ("keybinds preset=\"tmux\" { tmux { bind \"v\" { NewPane; }; }; }", false),
-            ("keybinds { normal { bind \"Alt-n\" { new-pane; }; }; }", true),
+            ("keybinds { normal { bind \"Alt n\" { new-pane; }; }; }", false),
+            (
+                "keybinds { normal { bind \"F1\" { palette; }; bind \"F2\" { NewTab; }; }; }",
+                true,
+            ),
             ("keybinds { unbind \"Ctrl g\"; }", true),
             ("keybinds { tab { bind \"c\" { NewTab; }; }; }", true),
             ("simplified_ui true", true),
