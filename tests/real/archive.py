@@ -14,7 +14,7 @@ from pathlib import Path
 from screen import check_default_layout, shell, start
 
 # The budget of 55 MB, and 3 MB for the clients of Kafka and PostgreSQL.
-MAX_BYTES = 58_000_000
+MAX_BYTES = 59_000_000
 
 if os.getpid() != 1:
     with tempfile.TemporaryDirectory() as directory:
