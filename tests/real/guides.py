@@ -30,7 +30,8 @@ if not os.environ.get("GUIDE"):
     sys.exit(any([subprocess.run(unshare, env={**os.environ, "GUIDE": name}, check=False).returncode for name in sys.argv[1:] or GUIDES]))
 shell(f"""set -e; mount -t tmpfs -o mode=755 none /run; mkdir -m 700 /run/remote; mkdir /run/bin; cp '{session.QD}' /run/bin/qd
     cp '{vmlib.GUEST}/vmlinux' /run/vmlinuz; mount -t tmpfs none /tmp; mount -t tmpfs none /boot; mv /run/vmlinuz /boot
-    ip link set lo up; ip addr add 10.77.0.1/32 dev lo; ip addr add 10.77.0.2/32 dev lo""")
+    mount -t tmpfs none /var/log; echo 'Oct 10 13:55:36 host cron[1]: started' >/var/log/syslog
+    mount -t tmpfs none /srv; ip link set lo up; ip addr add 10.77.0.1/32 dev lo; ip addr add 10.77.0.2/32 dev lo""")
 session.QD = vmlib.QD = "/run/bin/qd"
 for name, script in {
     "sudo": 'exec "$@"',
@@ -84,7 +85,7 @@ PREPARE = {
     "qd logs view access.log": f"mkdir -p /tmp/web/data; echo '{ACCESS_LINE}' | tee access.log app.log >/tmp/web/access.log",
     "qd logs view --view": "mkdir -p xdg/quarterdeck/logs; "
     """echo '{"views": [{"name": "errors", "level": "error"}]}' >xdg/quarterdeck/logs/log-views.json""",
-    "qd logs view /var/log/nginx": "mount -t tmpfs none /var/log; mkdir /var/log/nginx; cp access.log /var/log/nginx",
+    "qd logs view /var/log/nginx": "mkdir /var/log/nginx; cp access.log /var/log/nginx",
     "qd logs tap": f"(while echo '{ACCESS_LINE}'; do sleep .2; done >>/tmp/web/access.log &)",
     "qd action new-tab --kind pipeline": "kill $(pgrep -f '^qd logs run') && while pgrep -f '^qd logs run'; do sleep .1; done",
     "qd proxy --listen": "until curl -so /dev/null 127.0.0.1:3000; do sleep .1; done",
