@@ -94,6 +94,13 @@ fn options_override_the_configuration_of_a_new_session() {
             .contains("no effect")
     );
     assert!(house.fails(&["options", "--theme", "none"], 2).contains("no theme"));
+    for option in ["--theme-dark", "--default-layout", "--default-shell"] {
+        assert!(
+            house
+                .fails(&["options", option, "/none"], 2)
+                .contains(&format!("{option}: "))
+        );
+    }
     let term = house.term(&["options", "--default-mode", "locked", "--default-cwd=/usr"], 80, 24);
     term.wait_mode("LOCK");
     term.line("echo $PWD-$QD_OPTIONS-");

@@ -100,9 +100,25 @@ fn options_help() -> String {
     text
 }
 
+/// Checks that the theme, layout or shell that an option names exists. The session would fall back to a default.
+fn check_exists(config: &qd_config::Config, option: &str, value: &str) -> Result<(), String> {
+    match option {
+        "theme" | "theme-light" | "theme-dark" => qd_server::configured_theme(config, value).map(drop),
+        "default-layout" => {
+            let default = connect::paths().map_err(|failure| failure.text)?.layout_dir();
+            qd_server::check_layout(Some(value), &qd_server::layout_dir(config, &default)).map(drop)
+        }
+        "default-shell" if value.contains('/') && !qd_os::path::expand(value).exists() => {
+            Err(format!("{value} does not exist"))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// `qd options`.
 pub(crate) fn start_with_options(cli: &Cli, words: &[String]) -> Result<(), Failure> {
     let (mut cli, mut text) = (cli.clone(), String::new());
+    let mut given = Vec::new();
     let mut words = words.iter().map(String::as_str);
     while let Some(word) = words.next() {
         if matches!(word, "-h" | "--help") {
@@ -127,6 +143,7 @@ pub(crate) fn start_with_options(cli: &Cli, words: &[String]) -> Result<(), Fail
             return Err(Failure::usage(format!("--{name}: {}", messages.join("; "))));
         }
         text.push_str(&line);
+        given.push((name, value));
     }
     let name = cli.session.as_deref().unwrap_or(connect::DEFAULT_SESSION);
     if running()?.iter().any(|session| session == name) {
@@ -136,13 +153,8 @@ pub(crate) fn start_with_options(cli: &Cli, words: &[String]) -> Result<(), Fail
     }
     cli.options = Some(text);
     let config = connect::load_config(&cli)?.config;
-    if cli
-        .options
-        .iter()
-        .flat_map(|text| text.lines())
-        .any(|line| line.starts_with("theme "))
-    {
-        qd_server::configured_theme(&config, &config.theme).map_err(Failure::usage)?;
+    for (name, value) in given {
+        check_exists(&config, name, value).map_err(|error| Failure::usage(format!("--{name}: {error}")))?;
     }
     connect::open(&cli)
 }

@@ -277,6 +277,10 @@ fn take_manifest_paths(root: &mut Node, dir: &Path) -> Result<Vec<Spanned<PathBu
                 .collect(),
             Err(_) => vec![path],
         };
+        // On a reload, an emptied directory would otherwise remove all of its routes.
+        if found.is_empty() {
+            return Err(ConfigError::new(format!("the directory `{name}` has no YAML or JSON file")).at(name.span));
+        }
         found.sort();
         paths.extend(found.into_iter().map(|value| Spanned { value, span: name.span }));
     }

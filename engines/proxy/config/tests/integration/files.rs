@@ -416,3 +416,20 @@ fn files_are_read_by_their_names() {
         .to_string();
     assert!(said.contains("cannot read") && said.contains("none.yaml"), "{said}");
 }
+
+#[test]
+fn a_directory_without_manifests_is_an_error() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("p.yaml");
+    std::fs::create_dir(dir.path().join("k8s")).unwrap();
+    std::fs::write(
+        &path,
+        "listeners: [{name: a, address: '127.0.0.1:80'}]\nmanifests: [k8s]\n",
+    )
+    .unwrap();
+    let error = qd_proxy_config::load(&path).unwrap_err().to_string();
+    assert!(
+        error.contains("`k8s` has no YAML or JSON file") && error.contains("p.yaml:2:"),
+        "{error}"
+    );
+}
