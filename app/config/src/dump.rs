@@ -20,7 +20,7 @@ pub fn dump(config: &Config, keymap: &Keymap) -> String {
     let sticky = if keymap.is_sticky() { " sticky=#true" } else { "" };
     let leader = keymap.leader().map_or_else(|| "none".to_owned(), |c| c.to_string());
     out.push_str(&format!(
-        "\n// All keys in force; \"clear-defaults\" keeps the preset's out.\nkeybinds preset={} copy={} leader={} clear-defaults=#true{sticky} {{\n",
+        "\n// All effective key bindings; \"clear-defaults\" removes the preset's.\nkeybinds preset={} copy={} leader={} clear-defaults=#true{sticky} {{\n",
         quote(&config.preset),
         quote(if config.copy_keys == CopyKeys::Emacs { "emacs" } else { "vi" }),
         quote(&leader),

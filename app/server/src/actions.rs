@@ -34,7 +34,7 @@ impl Session {
         ctx
     }
 
-    /// Runs actions a person asked for; what is refused is told, and ends the row unless the keymap is zellij's.
+    /// Runs a user's actions in order. A failure is shown, and skips the rest unless the keymap is sticky.
     pub(crate) fn run_actions(&mut self, client: u32, actions: &[Action]) {
         for a in actions {
             if !self.run_invocation(client, &a.clone().into()) && !self.keymap.is_sticky() {

@@ -2,7 +2,7 @@
 
 /// The size that responses should have.
 const TARGET_BYTES: usize = 4 << 20;
-/// So many values of etcd's maximum size fit one message.
+/// Keys in the first page: few enough that values of etcd's maximum size fit one message.
 const FIRST_PAGE: usize = 32;
 const MAX_PAGE: usize = 1024;
 
