@@ -1,29 +1,30 @@
-//! The command line's grammar. Its doc comments are the help, the man page and the completions.
+//! Command-line arguments. The doc comments become the help, the man page and the shell completions.
 
-use std::{ffi::OsString, path::PathBuf};
+use std::{ffi::OsString, path::PathBuf, time::Duration};
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
+use qd_core::{UnitError, parse_duration};
 
 /// An operations console for the terminal: shells and engines in a session that outlives the connection.
 ///
-/// Without a command, qd attaches to the session `main` (or the one named with --session) and makes it when it is not
-/// there. Everything you type goes to the focused pane; Ctrl-Space opens the menu.
+/// Without a command, qd attaches to the session `main` (or the one named with --session), creating it if needed.
+/// Everything you type goes to the focused pane; Ctrl-Space opens the menu.
 #[derive(Debug, Clone, Parser)]
 #[command(name = "qd", version, max_term_width = 100)]
 pub(crate) struct Cli {
-    /// The session; inside one, that session.
+    /// Session name (default: the current session)
     #[arg(short, long, global = true, value_name = "NAME")]
     pub(crate) session: Option<String>,
-    /// The configuration file, instead of $XDG_CONFIG_HOME/quarterdeck/config.kdl.
+    /// Configuration file (default: $XDG_CONFIG_HOME/quarterdeck/config.kdl)
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// The layout a new session opens: a file, one of your layouts, or a built-in one.
+    /// Layout for a new session: a file, or the name of a saved or built-in layout
     #[arg(short, long, global = true, value_name = "LAYOUT", alias = "new-session-with-layout")]
     pub(crate) layout: Option<String>,
-    /// Draw with ASCII only.
+    /// Draw with ASCII characters only
     #[arg(long, global = true)]
     pub(crate) ascii: bool,
-    /// Attach although this terminal is inside a session already.
+    /// Allow attaching from inside another session
     #[arg(long, global = true)]
     pub(crate) nested: bool,
     /// The options of `qd options`, as configuration text.
@@ -31,6 +32,16 @@ pub(crate) struct Cli {
     pub(crate) options: Option<String>,
     #[command(subcommand)]
     pub(crate) command: Option<Command>,
+}
+
+/// Parses the value of a flag whose unit defaults to seconds.
+pub(crate) fn parse_seconds(text: &str) -> Result<Duration, UnitError> {
+    text.parse().map(Duration::from_secs).or_else(|_| parse_duration(text))
+}
+
+/// Parses the value of a flag whose unit defaults to milliseconds, and returns milliseconds.
+pub(crate) fn parse_millis(text: &str) -> Result<u64, UnitError> {
+    text.parse().or_else(|_| Ok(parse_duration(text)?.as_millis() as u64))
 }
 
 /// Rewrites zellij's `ls -s` and `run -s`, whose `-s` takes no value. With a value, `-s` is `--session` here too.
@@ -83,51 +94,50 @@ pub(crate) fn expand_short_flags(mut args: Vec<OsString>) -> Vec<OsString> {
     args
 }
 
-/// What to do.
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum Command {
     /// Attach to a session.
     #[command(visible_alias = "a")]
     Attach(AttachArgs),
-    /// Look at a session without touching it; q leaves.
+    /// Attach to a session read-only; press q to detach
     Watch {
-        /// The session.
+        /// Session name, or ssh://user@host/session (default: the only running session)
         name: Option<String>,
-        /// The qd program on the other host, for a session named ssh://user@host/session.
+        /// qd executable on the remote host of an ssh:// session
         #[arg(long, value_name = "PROGRAM", default_value = "qd")]
         remote_qd: String,
     },
-    /// Choose a session from a list: those that run, and those that were.
+    /// Choose a running or saved session from a list
     Welcome,
-    /// List the sessions.
+    /// List running sessions
     #[command(visible_alias = "list-sessions")]
     Ls(LsArgs),
-    /// End sessions and everything that runs in them.
+    /// Stop sessions and all programs in them
     #[command(visible_alias = "kill-session", alias = "k")]
     Kill(KillArgs),
-    /// End all sessions, after asking.
+    /// Stop all sessions, after confirmation
     #[command(alias = "ka")]
     KillAllSessions {
-        /// Do not ask.
+        /// Skip the confirmation
         #[arg(short, long)]
         yes: bool,
     },
     /// Delete the saved state of a session, so that it cannot be restored. Its recording stays.
     #[command(alias = "d")]
     DeleteSession {
-        /// The session.
+        /// Session name
         name: String,
-        /// End the session first if it is running.
+        /// Stop the session first if it is running
         #[arg(short, long)]
         force: bool,
     },
-    /// Delete the saved state of all sessions that are not running, after asking.
+    /// Delete the saved state of all stopped sessions, after confirmation
     #[command(alias = "da")]
     DeleteAllSessions {
-        /// Do not ask.
+        /// Skip the confirmation
         #[arg(short, long)]
         yes: bool,
-        /// End and delete running sessions too.
+        /// Also stop and delete running sessions
         #[arg(short, long)]
         force: bool,
     },
@@ -138,13 +148,13 @@ pub(crate) enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "OPTION")]
         words: Vec<String>,
     },
-    /// Move running sessions to this build, keeping their shells, VMs, ports and requests.
+    /// Upgrade running sessions to this build, keeping their shells, VMs, ports and requests.
     ///
-    /// If a pane would lose something, the upgrade is refused and names the pane.
+    /// If a pane would lose state, the upgrade is refused and the error names the pane.
     Upgrade(UpgradeArgs),
-    /// Hear what happens in a session, as lines of JSON.
+    /// Stream session events as JSON lines
     Subscribe(SubscribeArgs),
-    /// Tell those who listen (`qd subscribe`, hooks) something: a text, or each line of standard input.
+    /// Send a message, or each line of standard input, to `qd subscribe` clients and hooks
     Pipe(PipeArgs),
     /// Run a command in a new pane.
     #[command(alias = "r")]
@@ -161,7 +171,8 @@ pub(crate) enum Command {
         )]
         words: Vec<String>,
     },
-    /// Do anything a key can do: `qd action list-commands` names all actions, and `qd action NAME --help` describes one.
+    /// Run an action, as a key binding would; `qd action list-commands` lists them and `qd action NAME --help`
+    /// describes one
     #[command(alias = "ac")]
     Action {
         /// The action and its arguments.
@@ -173,24 +184,24 @@ pub(crate) enum Command {
         )]
         words: Vec<String>,
     },
-    /// Run, check and query logs: Vector's pipelines, and files of any size.
+    /// Run Vector-compatible log pipelines, and view or query log files
     #[cfg(feature = "logs")]
     #[command(subcommand)]
     Logs(crate::logs::LogsCommand),
-    /// Run a proxy in front of a service, and look into one that runs.
+    /// Run a proxy in front of a service, or inspect a running one.
     ///
-    /// `qd proxy --listen 127.0.0.1:8080 --to 127.0.0.1:3000` is a whole proxy. In a session's terminal it opens in a pane;
-    /// elsewhere, and with --headless, it runs until SIGTERM or SIGINT, prints a line for each request when standard output
-    /// is a terminal, and reads its configuration again on SIGHUP.
+    /// Example: `qd proxy --listen 127.0.0.1:8080 --to 127.0.0.1:3000`. Inside a session it opens in a pane. Elsewhere,
+    /// or with --headless, it runs until SIGTERM or SIGINT, logs each request if standard output is a terminal, and
+    /// reloads its configuration on SIGHUP.
     #[cfg(feature = "proxy")]
     Proxy(Box<crate::proxy::ProxyArgs>),
-    /// Run a replicated store that TiKV's clients speak to, and use, operate and measure one.
+    /// Run, query, administer and benchmark a TiKV-compatible replicated key-value store
     #[cfg(feature = "kv")]
     #[command(subcommand)]
     Kv(crate::kv::KvCommand),
-    /// Search files for a pattern; the flags are ripgrep's, `qd search --help` has them.
+    /// Search files for a pattern, with ripgrep's flags (see `qd search --help`).
     ///
-    /// Under the name `rg` (a link to this program) it takes ripgrep's place.
+    /// When run through a link named `rg`, qd is a drop-in replacement for ripgrep.
     #[cfg(feature = "search")]
     #[command(disable_help_flag = true)]
     Search {
@@ -200,60 +211,59 @@ pub(crate) enum Command {
     },
     /// Open an incident bundle, or the recording of a session, as a read-only session.
     Replay {
-        /// The bundle, or a session's name.
+        /// Bundle file or session name
         file: String,
-        /// The moment to begin at, such as 12:03:41, or 5m before its end.
+        /// Time to start at, such as 12:03:41, or 5m for five minutes before the end
         #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
         at: Option<String>,
     },
-    /// Check this machine and this terminal, and say how to put right what is wrong.
+    /// Check this host and terminal, and suggest fixes
     Doctor,
-    /// What the panes of a session said in the last 24 hours, also before it was restarted.
+    /// Print a session's recorded events of the last 24 hours, including those from before a restart
     Records(crate::records::RecordsArgs),
-    /// Run microVMs from Firecracker's configuration, and speak with those that run.
+    /// Run and manage microVMs, using Firecracker's configuration format.
     ///
-    /// `qd vm demo` boots a guest that needs no files. Under the name `firecracker` (a link to this program) it takes
+    /// `qd vm demo` boots a guest that needs no files. When run through a link named `firecracker`, qd accepts
     /// Firecracker's flags.
     #[cfg(all(feature = "vm", target_arch = "x86_64"))]
     #[command(subcommand)]
     Vm(crate::vm::VmCommand),
     /// Check or print the configuration, completions and the man page.
     Setup(SetupArgs),
-    /// Join standard input and output to a session.
+    /// Connect standard input and output to a session's socket
     #[command(hide = true)]
     Bridge(BridgeArgs),
-    /// Keep what must outlive a session's server.
+    /// Hold a session's terminals and socket across server restarts
     #[command(hide = true)]
     Hold(ServerArgs),
-    /// Print the formats in which this build takes engines over from another.
+    /// Print the engine handover formats that this build accepts
     #[command(hide = true)]
     HandoverFormats,
-    /// Serve a session.
+    /// Run a session's server
     #[command(hide = true)]
     Server(ServerArgs),
 }
 
-/// `qd attach`.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct AttachArgs {
-    /// The session; the only one there is, when not given. One on another host is ssh://user@host/session.
+    /// Session name, or ssh://user@host/session (default: the only running session)
     pub(crate) name: Option<String>,
-    /// Make the session when it is not there.
+    /// Create the session if it does not exist
     #[arg(short, long)]
     pub(crate) create: bool,
-    /// Make the session when it is not there, and do not attach.
+    /// Create the session without attaching; fails if it is already running
     #[arg(short = 'b', long)]
     pub(crate) create_background: bool,
     /// Detach all other clients.
     #[arg(short = 'x', long)]
     pub(crate) exclusive: bool,
-    /// Make it as it was, though it was ended on purpose.
+    /// Restore the session from its saved state, even if it was stopped deliberately
     #[arg(short, long)]
     pub(crate) restore: bool,
-    /// The program on the other host. The default is looked for on its PATH, then in ~/.local/bin.
+    /// qd executable on the remote host; the default is searched for in PATH, then in ~/.local/bin
     #[arg(long, value_name = "PROGRAM", default_value = "qd")]
     pub(crate) remote_qd: String,
-    /// If the other host has no qd, copy this binary to its ~/.local/bin without asking.
+    /// If the remote host has no qd, copy this binary to its ~/.local/bin without confirmation
     #[arg(long, conflicts_with = "remote_qd")]
     pub(crate) install: bool,
     /// Like --install, but copy FILE, such as a build for another architecture.
@@ -261,77 +271,72 @@ pub(crate) struct AttachArgs {
     pub(crate) install_from: Option<PathBuf>,
 }
 
-/// `qd ls`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct LsArgs {
-    /// Only the names; also -s.
+    /// Print only the session names (also -s)
     #[arg(short = 'q', long)]
     pub(crate) short: bool,
-    /// As JSON.
+    /// Print JSON
     #[arg(long, conflicts_with = "short")]
     pub(crate) json: bool,
-    /// In reverse order.
+    /// Reverse the order
     #[arg(short, long)]
     pub(crate) reverse: bool,
-    /// Without colours, as the list always is.
+    /// Accepted for compatibility with zellij; the list is never coloured
     #[arg(short, long, hide = true)]
     pub(crate) no_formatting: bool,
 }
 
-/// `qd kill`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct KillArgs {
-    /// The sessions.
+    /// Names of the sessions to stop
     #[arg(required_unless_present = "all")]
     pub(crate) names: Vec<String>,
-    /// All sessions.
+    /// Stop all sessions
     #[arg(long, conflicts_with = "names")]
     pub(crate) all: bool,
 }
 
-/// `qd subscribe`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct SubscribeArgs {
-    /// Only this event; may be given several times.
+    /// Print only this event type; repeatable (default: all)
     #[arg(short, long = "event", value_name = "EVENT")]
     pub(crate) events: Vec<String>,
-    /// Also the screen of this pane whenever it changes; may be given several times.
+    /// Also print this pane's screen whenever it changes; repeatable
     #[arg(long, value_name = "ID")]
     pub(crate) pane_id: Vec<u32>,
-    /// List the events with what each tells.
+    /// List the event types and their fields
     #[arg(long)]
     pub(crate) list: bool,
 }
 
-/// `qd pipe`.
+/// Send a message to `qd subscribe` clients and hooks
 #[derive(Debug, Clone, Parser)]
 pub(crate) struct PipeArgs {
-    /// What the messages are called.
+    /// Message name that subscribers see
     #[arg(short, long, default_value = "pipe")]
     pub(crate) name: String,
-    /// The text; the lines of standard input, when not given.
+    /// Message text (default: each line of standard input)
     pub(crate) payload: Option<String>,
 }
 
-/// `qd bridge`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct BridgeArgs {
-    /// The session.
+    /// Session name
     pub(crate) name: String,
-    /// Make it when it is not there.
+    /// Create the session if it does not exist
     #[arg(long)]
     pub(crate) create: bool,
-    /// Make it as it was.
+    /// Restore the session from its saved state
     #[arg(long)]
     pub(crate) restore: bool,
 }
 
-/// `qd upgrade`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct UpgradeArgs {
-    /// The sessions; all of them, when none is given.
+    /// Sessions to upgrade (default: all)
     pub(crate) names: Vec<String>,
-    /// Another program than this one.
+    /// qd executable to upgrade to (default: this one)
     #[arg(long, value_name = "PROGRAM")]
     pub(crate) exe: Option<PathBuf>,
     /// Upgrade even if a pane would lose connections or a VM; requests get 2 seconds to finish instead of 28.
@@ -339,43 +344,42 @@ pub(crate) struct UpgradeArgs {
     pub(crate) force: bool,
 }
 
-/// `qd run`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RunArgs {
-    /// Where the new pane goes.
+    /// Side of the focused pane on which to open the new one
     #[arg(short, long, value_name = "left|right|up|down")]
     pub(crate) direction: Option<String>,
-    /// The pane's name.
+    /// Pane name
     #[arg(short, long)]
     pub(crate) name: Option<String>,
-    /// The command's working directory.
+    /// Working directory of the command
     #[arg(long, value_name = "DIR")]
     pub(crate) cwd: Option<String>,
-    /// Close the pane when the command ends.
+    /// Close the pane when the command exits
     #[arg(short, long)]
     pub(crate) close_on_exit: bool,
-    /// Run the command only when Enter is pressed in its pane; also -s.
+    /// Wait for Enter in the pane before running the command (also -s)
     #[arg(long)]
     pub(crate) start_suspended: bool,
-    /// Let the pane float over the others.
+    /// Open a floating pane
     #[arg(short, long)]
     pub(crate) floating: bool,
-    /// Put the pane in the place of the focused one until it closes.
+    /// Replace the focused pane until the new one closes
     #[arg(short, long, conflicts_with = "floating")]
     pub(crate) in_place: bool,
-    /// Put the pane on the focused one's stack.
+    /// Stack the new pane with the focused one
     #[arg(long, conflicts_with_all = ["floating", "in_place"])]
     pub(crate) stacked: bool,
-    /// A floating pane's first column, in cells or percent.
+    /// Left edge of a floating pane, in cells or percent
     #[arg(short, long, value_name = "CELLS|PERCENT%")]
     pub(crate) x: Option<String>,
-    /// A floating pane's first row.
+    /// Top edge of a floating pane, in cells or percent
     #[arg(short, long, value_name = "CELLS|PERCENT%")]
     pub(crate) y: Option<String>,
-    /// A floating pane's width.
+    /// Width of a floating pane, in cells or percent
     #[arg(long, value_name = "CELLS|PERCENT%")]
     pub(crate) width: Option<String>,
-    /// A floating pane's height.
+    /// Height of a floating pane, in cells or percent
     #[arg(long, value_name = "CELLS|PERCENT%")]
     pub(crate) height: Option<String>,
     /// Keep a floating pane on top when the others are hidden.
@@ -384,7 +388,7 @@ pub(crate) struct RunArgs {
     /// Draw no frame around the pane.
     #[arg(long, value_name = "true|false")]
     pub(crate) borderless: Option<String>,
-    /// Wait until the command ends, and end with its status.
+    /// Wait for the command to finish, and exit with its status
     #[arg(short, long)]
     pub(crate) wait: bool,
     /// The command and its arguments.
@@ -405,17 +409,16 @@ pub(crate) enum Shell {
     Elvish,
 }
 
-/// `qd setup`.
 #[derive(Debug, Clone, Args)]
 #[group(required = true, multiple = false)]
 pub(crate) struct SetupArgs {
-    /// Check the configuration, and say what is found where.
+    /// Validate the configuration and print the paths in use
     #[arg(long)]
     pub(crate) check: bool,
     /// Print the commented default configuration.
     #[arg(long)]
     pub(crate) dump_config: bool,
-    /// Print the configuration that is in force, keys and all.
+    /// Print the effective configuration, including key bindings
     #[arg(long)]
     pub(crate) dump_effective: bool,
     /// Print a built-in layout.
@@ -427,7 +430,7 @@ pub(crate) struct SetupArgs {
     /// Print the man page.
     #[arg(long)]
     pub(crate) generate_man: bool,
-    /// Print what lets a shell mark its prompts and outputs: to jump between them, and to copy the last output.
+    /// Print a shell script that marks prompts and output, for jumping between prompts and copying the last output
     #[arg(long, value_name = "SHELL")]
     pub(crate) shell_integration: Option<Shell>,
 }
@@ -435,19 +438,19 @@ pub(crate) struct SetupArgs {
 /// `qd hold` and `qd server`.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct ServerArgs {
-    /// Open the layout at once, at this size.
+    /// Open the layout immediately at this size, without waiting for a client
     #[arg(long, value_name = "COLSxROWS")]
     pub(crate) detached: Option<String>,
-    /// Open the session of this name that was ended.
+    /// Restore the session from its saved state
     #[arg(long)]
     pub(crate) restore: bool,
-    /// Open the list of sessions only.
+    /// Show only the session list
     #[arg(long)]
     pub(crate) welcome: bool,
-    /// Show this recording.
+    /// Recording to replay
     #[arg(long)]
     pub(crate) replay: Option<PathBuf>,
-    /// At this time.
+    /// Time at which the replay starts
     #[arg(long)]
     pub(crate) at: Option<String>,
 }
@@ -455,6 +458,13 @@ pub(crate) struct ServerArgs {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_bare_number_keeps_the_unit_of_its_flag() {
+        assert_eq!(["500", "500ms", "0.5s"].map(parse_millis), [Ok(500), Ok(500), Ok(500)]);
+        assert_eq!(parse_seconds("90"), parse_duration("1m30s"));
+        assert!(parse_seconds("1.5").is_err());
+    }
 
     #[test]
     fn a_short_s_without_a_value_is_zellijs() {

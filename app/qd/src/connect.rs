@@ -1,4 +1,4 @@
-//! The commands that talk to sessions: find one, make one, attach, ask.
+//! Commands that find, create, attach to and control sessions.
 
 use std::{
     os::{fd::OwnedFd, unix::process::CommandExt},
@@ -12,19 +12,19 @@ use qd_server::{SessionLog, SocketDir, SocketError};
 
 use crate::{
     Failure,
+    attach::{Attachment, SessionLocation},
     cli::{AttachArgs, Cli, KillArgs, LsArgs, RunArgs, ServerArgs},
-    complain, need_terminal, print,
+    output, print, print_stderr,
     remote::{Host, Installer},
-    serve,
-    show::{Place, Shown},
+    require_terminal, serve,
 };
 
 /// The session that plain `qd` opens.
 pub(crate) const DEFAULT_SESSION: &str = "main";
-/// How long `qd kill` waits for a session to be gone.
-const SHUTDOWN: Duration = Duration::from_secs(30);
+/// How long `qd kill` waits for a session to exit.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The directories of this person.
+/// Returns the user's configuration, state and runtime directories.
 pub(crate) fn paths() -> Result<Paths, Failure> {
     Ok(Paths::resolve(&|k| std::env::var(k).ok()))
 }
@@ -53,57 +53,50 @@ pub(crate) fn sockets() -> Result<SocketDir, Failure> {
     Ok(SocketDir::for_user(&paths()?))
 }
 
-/// Returns the directory with the control sockets of one kind of engine, including those started in other logins.
-pub(crate) fn engine_sockets(kind: &str) -> Result<std::path::PathBuf, Failure> {
-    let dir = sockets()?;
-    dir.link_engines();
-    Ok(dir.path().join(kind))
-}
-
-/// The session this process runs in.
-pub(crate) fn inside() -> Option<String> {
+/// Returns the name of the session that this process runs in.
+pub(crate) fn current_session() -> Option<String> {
     std::env::var("QD_SESSION").ok().filter(|s| !s.is_empty())
 }
 
-/// The only session, or a sentence on why there is no such thing.
+/// Returns the only running session. Fails if there are none or several.
 fn only_session(dir: &SocketDir) -> Result<String, Failure> {
-    let mut names = dir.names().map_err(|e| Failure::of(&e))?;
+    let mut names = dir.names().map_err(|e| Failure::from_error(&e))?;
     match names.len() {
-        0 => Err(Failure::failed("there is no session: qd makes one")),
+        0 => Err(Failure::failed("no session is running; run qd to start one")),
         1 => Ok(names.remove(0)),
         _ => Err(Failure::usage(format!(
-            "there are several sessions, name one: {}",
+            "several sessions are running; specify one: {}",
             names.join(", ")
         ))),
     }
 }
 
-fn not_nested(cli: &Cli, name: &str) -> Result<(), Failure> {
-    match inside() {
+fn check_not_nested(cli: &Cli, name: &str) -> Result<(), Failure> {
+    match current_session() {
         Some(s) if !cli.nested => Err(Failure::usage(format!(
-            "this terminal is inside the session {s}; --nested attaches to {name} all the same, and qd action \
-             switch-session goes there"
+            "this terminal is inside the session {s}; use qd action switch-session, or --nested to attach to {name} anyway"
         ))),
         _ => Ok(()),
     }
 }
 
-/// As [`not_nested`], for a session of this machine: one that showed itself would redraw and shrink without end.
-fn not_within(cli: &Cli, name: &str) -> Result<(), Failure> {
-    not_nested(cli, name)?;
-    if inside().is_some_and(|s| s == name) {
+/// Like [`check_not_nested`], for a local session. A session attached to itself would redraw and shrink forever.
+fn check_not_recursive(cli: &Cli, name: &str) -> Result<(), Failure> {
+    check_not_nested(cli, name)?;
+    if current_session().is_some_and(|s| s == name) {
         return Err(Failure::usage(format!(
-            "the session {name} cannot be shown inside itself"
+            "cannot attach to the session {name} from inside itself"
         )));
     }
     Ok(())
 }
 
-/// Plain `qd`: attach, or make the session first.
+/// Runs plain `qd`: attaches to the session, creating it if needed.
 pub(crate) fn open(cli: &Cli) -> Result<(), Failure> {
     // As in zellij, a layout that is opened inside a session adds its tabs to it.
     if let Some(layout) = &cli.layout
-        && inside().is_some_and(|current| !cli.nested && cli.session.as_ref().is_none_or(|name| *name == current))
+        && current_session()
+            .is_some_and(|current| !cli.nested && cli.session.as_ref().is_none_or(|name| *name == current))
     {
         return action(cli, vec!["new-tab".to_owned(), format!("--layout={layout}")]);
     }
@@ -120,7 +113,7 @@ pub(crate) fn open(cli: &Cli) -> Result<(), Failure> {
 pub(crate) fn attach(cli: &Cli, a: &AttachArgs) -> Result<(), Failure> {
     if let Some((mut host, session)) = a.name.as_ref().and_then(|n| Host::parse(n, &a.remote_qd, cli)) {
         host.offer_install(Installer::from_args(a));
-        return attach_there(cli, a, host, session, AttachMode::Interactive);
+        return attach_remote(cli, a, host, session, AttachMode::Interactive);
     }
     if a.install || a.install_from.is_some() {
         return Err(Failure::usage(
@@ -143,25 +136,27 @@ pub(crate) fn attach(cli: &Cli, a: &AttachArgs) -> Result<(), Failure> {
                     ..in_background()
                 };
                 launch(cli, &dir, &name, &args)?;
-                dir.ask(&name, Purpose::Info).map(|_| ()).map_err(|e| Failure::of(&e))
+                dir.ask(&name, Purpose::Info)
+                    .map(|_| ())
+                    .map_err(|e| Failure::from_error(&e))
             }
-            Err(e) => Err(Failure::of(&e)),
+            Err(e) => Err(Failure::from_error(&e)),
         };
     }
-    need_terminal()?;
-    not_within(cli, &name)?;
-    let shown = Shown {
-        place: Place::Here(dir),
+    require_terminal()?;
+    check_not_recursive(cli, &name)?;
+    let attachment = Attachment {
+        place: SessionLocation::Local(dir),
         name,
-        make: make_of(a),
+        make: create_mode(a),
         mode: AttachMode::Interactive,
         exclusive: a.exclusive,
         successor: None,
     };
-    shown.run(cli)
+    attachment.run(cli)
 }
 
-fn make_of(a: &AttachArgs) -> Make {
+fn create_mode(a: &AttachArgs) -> Make {
     match (a.create, a.restore) {
         (_, true) => Make::Past,
         (true, _) => Make::New,
@@ -169,8 +164,8 @@ fn make_of(a: &AttachArgs) -> Make {
     }
 }
 
-/// A session on another host.
-fn attach_there(
+/// Attaches to a session on another host.
+fn attach_remote(
     cli: &Cli,
     a: &AttachArgs,
     mut host: Host,
@@ -180,7 +175,7 @@ fn attach_there(
     let make = if session.is_none() && mode == AttachMode::Interactive && !a.restore {
         Make::New
     } else {
-        make_of(a)
+        create_mode(a)
     };
     let name = session
         .or_else(|| cli.session.clone())
@@ -189,22 +184,22 @@ fn attach_there(
     if a.create_background {
         return host.create_background(&name, make);
     }
-    need_terminal()?;
-    not_nested(cli, &name)?;
-    let shown = Shown {
-        place: Place::There(host),
+    require_terminal()?;
+    check_not_nested(cli, &name)?;
+    let attachment = Attachment {
+        place: SessionLocation::Remote(host),
         name,
         make,
         mode,
         exclusive: a.exclusive,
         successor: None,
     };
-    shown.run(cli)
+    attachment.run(cli)
 }
 
-/// `qd welcome`: a session of its own that shows the list and ends with the choice.
+/// Runs `qd welcome`: a temporary session that shows the session list until the user chooses one.
 pub(crate) fn welcome(cli: &Cli) -> Result<(), Failure> {
-    passing(
+    attach_temporary(
         cli,
         "welcome",
         &ServerArgs {
@@ -220,10 +215,10 @@ pub(crate) fn replay(cli: &Cli, file: &str, at: Option<String>) -> Result<(), Fa
         .into_iter()
         .find(|path| path.is_file());
     let path =
-        found.ok_or_else(|| Failure::failed(format!("{file} is neither a file nor a session that has a recording")))?;
-    // What is wrong with it is said here, where there is a terminal.
+        found.ok_or_else(|| Failure::failed(format!("cannot replay {file}: file or recorded session not found")))?;
+    // Open it here first: the server has no terminal to report errors on.
     let replay = qd_server::Replay::open(&path, at.as_deref()).map_err(Failure::failed)?;
-    let shown = passing(
+    let attachment = attach_temporary(
         cli,
         "replay",
         &ServerArgs {
@@ -232,32 +227,34 @@ pub(crate) fn replay(cli: &Cli, file: &str, at: Option<String>) -> Result<(), Fa
             ..ServerArgs::default()
         },
     );
-    let Some(damage) = replay.damage() else { return shown };
-    if let Err(failure) = shown {
-        crate::complain(&failure.text);
+    let Some(damage) = replay.damage() else {
+        return attachment;
+    };
+    if let Err(failure) = attachment {
+        crate::print_stderr(&failure.text);
     }
     Err(Failure::failed(damage))
 }
 
-/// A session that ends when this client leaves it.
-fn passing(cli: &Cli, what: &str, args: &ServerArgs) -> Result<(), Failure> {
-    need_terminal()?;
+/// Starts and attaches to a session that exits when this client detaches.
+fn attach_temporary(cli: &Cli, what: &str, args: &ServerArgs) -> Result<(), Failure> {
+    require_terminal()?;
     let dir = sockets()?;
     let name = format!("{what}-{}", std::process::id());
-    not_nested(cli, &name)?;
+    check_not_nested(cli, &name)?;
     launch(cli, &dir, &name, args)?;
-    let shown = Shown {
-        place: Place::Here(dir),
+    let attachment = Attachment {
+        place: SessionLocation::Local(dir),
         name,
         make: Make::No,
         mode: AttachMode::Interactive,
         exclusive: false,
         successor: None,
     };
-    shown.run(cli)
+    attachment.run(cli)
 }
 
-/// How a session is started that nobody looks at yet.
+/// Returns the server arguments for a session without a client.
 fn in_background() -> ServerArgs {
     ServerArgs {
         detached: Some("80x24".to_owned()),
@@ -265,49 +262,49 @@ fn in_background() -> ServerArgs {
     }
 }
 
-/// The session that is meant: the one that is named, the one this runs in, or the only one.
+/// Returns the target session: the named one, else the current one, else the only one.
 pub(crate) fn session_of(cli: &Cli, dir: &SocketDir) -> Result<String, Failure> {
-    match cli.session.clone().or_else(inside) {
+    match cli.session.clone().or_else(current_session) {
         Some(n) => Ok(n),
         None => only_session(dir),
     }
 }
 
-/// Makes a session in the background unless it is there.
+/// Creates a session in the background unless it is running.
 pub(crate) fn ensure(cli: &Cli, name: &str) -> Result<(), Failure> {
     qd_server::check_name(name).map_err(|e| Failure::usage(e.to_string()))?;
     let dir = sockets()?;
     match dir.connect(name) {
         Ok(_) => Ok(()),
         Err(SocketError::Missing(_)) => launch(cli, &dir, name, &in_background()),
-        Err(e) => Err(Failure::of(&e)),
+        Err(e) => Err(Failure::from_error(&e)),
     }
 }
 
 /// `qd watch`.
 pub(crate) fn watch(cli: &Cli, name: Option<&str>, remote_qd: &str) -> Result<(), Failure> {
     if let Some((host, session)) = name.and_then(|n| Host::parse(n, remote_qd, cli)) {
-        return attach_there(cli, &AttachArgs::default(), host, session, AttachMode::ReadOnly);
+        return attach_remote(cli, &AttachArgs::default(), host, session, AttachMode::ReadOnly);
     }
-    need_terminal()?;
+    require_terminal()?;
     let dir = sockets()?;
     let name = match name.map(str::to_owned).or_else(|| cli.session.clone()) {
         Some(n) => n,
         None => only_session(&dir)?,
     };
-    not_within(cli, &name)?;
-    let shown = Shown {
-        place: Place::Here(dir),
+    check_not_recursive(cli, &name)?;
+    let attachment = Attachment {
+        place: SessionLocation::Local(dir),
         name,
         make: Make::No,
         mode: AttachMode::ReadOnly,
         exclusive: false,
         successor: None,
     };
-    shown.run(cli)
+    attachment.run(cli)
 }
 
-/// Starts a server for a name. The socket listens before the server runs, so whoever connects next is served.
+/// Starts a session's server. The socket is bound first, so clients can connect immediately.
 pub(crate) fn launch(cli: &Cli, dir: &SocketDir, name: &str, args: &ServerArgs) -> Result<(), Failure> {
     // A client that attaches sees the error in the session.
     if args.detached.is_some() {
@@ -315,10 +312,10 @@ pub(crate) fn launch(cli: &Cli, dir: &SocketDir, name: &str, args: &ServerArgs) 
     }
     crate::ensure_descriptors();
     let scope = qd_server::logind::scope_command();
-    let claim = dir.claim(name).map_err(|e| Failure::of(&e))?;
+    let claim = dir.claim(name).map_err(|e| Failure::from_error(&e))?;
     // The server reports a log that cannot be opened, and retries.
     let log = SessionLog::open(&paths()?.state_dir, name).map_or_else(|_| Stdio::null(), Stdio::from);
-    let exe = std::env::current_exe().map_err(|e| Failure::failed(format!("qd could not find its own binary: {e}")))?;
+    let exe = std::env::current_exe().map_err(|e| Failure::failed(format!("cannot find the qd executable: {e}")))?;
     let mut command = if let Some(mut scope) = scope {
         scope.arg(exe);
         scope
@@ -337,9 +334,7 @@ pub(crate) fn launch(cli: &Cli, dir: &SocketDir, name: &str, args: &ServerArgs) 
         .env_remove(qd_server::OPTIONS_VARIABLE)
         .envs(cli.options.as_ref().map(|text| (qd_server::OPTIONS_VARIABLE, text)));
     let Some((listener, lock)) = claim.into_parts() else {
-        return Err(Failure::failed(
-            "the session's socket could not be handed to its server",
-        ));
+        return Err(Failure::failed("cannot pass the session's socket to its server"));
     };
     command
         .stdin(Stdio::from(OwnedFd::from(listener)))
@@ -347,17 +342,17 @@ pub(crate) fn launch(cli: &Cli, dir: &SocketDir, name: &str, args: &ServerArgs) 
         .stderr(log);
     command
         .spawn()
-        .map_err(|e| Failure::failed(format!("the session's server could not be started: {e}")))?;
+        .map_err(|e| Failure::failed(format!("cannot start the session's server: {e}")))?;
     Ok(())
 }
 
 fn infos(dir: &SocketDir) -> Result<Vec<SessionInfo>, Failure> {
     let mut out = Vec::new();
-    for name in dir.names().map_err(|e| Failure::of(&e))? {
+    for name in dir.names().map_err(|e| Failure::from_error(&e))? {
         match dir.ask(&name, Purpose::Info) {
             Ok(ServerMsg::Info(i)) => out.push(i),
-            Ok(_) => complain(&format!("the session {name} gave a strange answer")),
-            Err(e) => complain(&format!("{name}: {e}")),
+            Ok(_) => print_stderr(&format!("unexpected response from session {name}")),
+            Err(e) => print_stderr(&format!("{name}: {e}")),
         }
     }
     Ok(out)
@@ -380,11 +375,11 @@ pub(crate) fn list(l: &LsArgs) -> Result<(), Failure> {
                 })
             })
             .collect();
-        print(&format!("{}\n", serde_json::Value::Array(rows)));
+        output::print_json(&serde_json::Value::Array(rows));
         return Ok(());
     }
     if list.is_empty() && !l.short {
-        complain("there is no session: qd makes one");
+        print_stderr("no session is running; run qd to start one");
     }
     let now = std::time::SystemTime::now()
         .duration_since(std::time::UNIX_EPOCH)
@@ -396,7 +391,7 @@ pub(crate) fn list(l: &LsArgs) -> Result<(), Failure> {
         }
         let s = |n: u32| if n == 1 { "" } else { "s" };
         print(&format!(
-            "{}: {} tab{}, {} pane{}, made {} ago{}\n",
+            "{}: {} tab{}, {} pane{}, created {} ago{}\n",
             i.name,
             i.tabs,
             s(i.tabs),
@@ -417,14 +412,14 @@ pub(crate) fn list(l: &LsArgs) -> Result<(), Failure> {
 pub(crate) fn kill(k: &KillArgs) -> Result<(), Failure> {
     let dir = sockets()?;
     let names = if k.all {
-        dir.names().map_err(|e| Failure::of(&e))?
+        dir.names().map_err(|e| Failure::from_error(&e))?
     } else {
         k.names.clone()
     };
     for name in names {
-        dir.ask(&name, Purpose::Kill).map_err(|e| Failure::of(&e))?;
-        // The server answers first and shuts down afterwards; the next command of a script may want the name.
-        let deadline = Instant::now() + SHUTDOWN;
+        dir.ask(&name, Purpose::Kill).map_err(|e| Failure::from_error(&e))?;
+        // The server responds before it shuts down, and a script's next command may reuse the name.
+        let deadline = Instant::now() + SHUTDOWN_TIMEOUT;
         while (dir.socket(&name).exists() || dir.connect(&name).is_ok()) && Instant::now() < deadline {
             std::thread::sleep(Duration::from_millis(10));
         }
@@ -459,8 +454,8 @@ pub(crate) fn run(cli: &Cli, r: RunArgs) -> Result<(), Failure> {
         ("stacked", r.stacked),
         ("block-until-exit", r.wait),
     ];
-    let said = switches.into_iter().filter(|(_, on)| *on);
-    words.extend(said.map(|(flag, _)| format!("--{flag}")));
+    let enabled = switches.into_iter().filter(|(_, on)| *on);
+    words.extend(enabled.map(|(flag, _)| format!("--{flag}")));
     words.push("--".to_owned());
     words.extend(r.command);
     action(cli, words)
@@ -476,32 +471,32 @@ pub(crate) fn action(cli: &Cli, words: Vec<String>) -> Result<(), Failure> {
         print(&command.help());
         return Ok(());
     }
-    // A wrong action is wrong whether or not there is a session to try it on.
+    // Report an invalid action even if no session is running.
     qd_mux::Invocation::parse(&words).map_err(|e| Failure::usage(e.to_string()))?;
     let dir = sockets()?;
     let name = session_of(cli, &dir)?;
-    // A screen has only the escape sequences that --ansi asks for.
-    let print = if words.first().is_some_and(|word| word == "dump-screen") {
-        print
-    } else {
-        crate::print_data
-    };
+    // A screen dump contains escape sequences only if --ansi requested them.
+    let is_screen_dump = words.first().is_some_and(|word| word == "dump-screen");
+    let print: fn(&str) = if is_screen_dump { print } else { output::print_data };
     let request = ActionRequest {
         words,
         cwd: std::env::current_dir().ok().map(|p| p.to_string_lossy().into_owned()),
         from_pane: std::env::var("QD_PANE_ID").ok().and_then(|s| s.parse().ok()),
     };
-    match dir.ask(&name, Purpose::Action(request)).map_err(|e| Failure::of(&e))? {
+    match dir
+        .ask(&name, Purpose::Action(request))
+        .map_err(|e| Failure::from_error(&e))?
+    {
         ServerMsg::Action(reply) => {
             print(&reply.output);
             match reply.status {
                 0 => Ok(()),
-                status => Err(Failure::ended(status, reply.error)),
+                status => Err(Failure::new(status, reply.error)),
             }
         }
         ServerMsg::Refused { reason } => Err(Failure::failed(reason)),
         other => Err(Failure::failed(format!(
-            "the session {name} gave a strange answer: {other:?}"
+            "unexpected response from session {name}: {other:?}"
         ))),
     }
 }

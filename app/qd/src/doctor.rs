@@ -1,5 +1,5 @@
-//! `qd doctor`: what a session needs of this machine and this terminal, a line each, with the fix where something is wrong. A
-//! warning is about something that only one part needs; a failure makes the exit status 1.
+//! `qd doctor`: checks the host and terminal, and prints a fix for each problem. A warning affects only one feature; a
+//! failure sets exit status 1.
 
 use std::path::Path;
 
@@ -8,40 +8,40 @@ use rustix::fs::Access;
 
 use crate::{Failure, cli::Cli, connect, print};
 
-/// What 200 panes need.
-const DESCRIPTORS: u64 = 1024;
+/// Open files needed for 200 panes.
+const MIN_OPEN_FILES: u64 = 1024;
 
-enum Finding {
-    Well(String),
+enum CheckResult {
+    Passed(String),
     Warning(String),
     Failed(String),
 }
-use Finding::{Failed, Warning, Well};
+use CheckResult::{Failed, Passed, Warning};
 
 fn var(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-fn terminal() -> Finding {
+fn terminal() -> CheckResult {
     let size = rustix::termios::tcgetwinsize(std::io::stdin()).map(|s| (s.ws_col, s.ws_row));
     match (var("TERM").filter(|term| term != "dumb"), size) {
-        (None, _) => Failed("TERM names no terminal that can draw: export TERM=xterm-256color".to_owned()),
-        (_, Err(_)) => Warning("standard input is no terminal; over ssh, ask for one with ssh -t".to_owned()),
-        (Some(term), Ok((cols @ 80.., rows @ 24..))) => Well(format!("{term}, {cols}x{rows}")),
-        (Some(term), _) if var("QD_PANE_ID").is_some() => Well(format!("{term}, in a pane")),
+        (None, _) => Failed("TERM is unset or dumb: export TERM=xterm-256color".to_owned()),
+        (_, Err(_)) => Warning("standard input is not a terminal; over ssh, use ssh -t".to_owned()),
+        (Some(term), Ok((cols @ 80.., rows @ 24..))) => Passed(format!("{term}, {cols}x{rows}")),
+        (Some(term), _) if var("QD_PANE_ID").is_some() => Passed(format!("{term}, in a pane")),
         (_, Ok((cols, rows))) => Warning(format!(
-            "{cols}x{rows} is less than 80x24: enlarge the window, or qd --layout single"
+            "{cols}x{rows} is smaller than 80x24: enlarge the window, or qd --layout single"
         )),
     }
 }
 
-fn locale() -> Finding {
+fn locale() -> CheckResult {
     let name = ["LC_ALL", "LC_CTYPE", "LANG"]
         .into_iter()
         .find(|name| var(name).is_some())
         .unwrap_or("LANG");
     match var(name) {
-        Some(value) if value.to_lowercase().replace('-', "").contains("utf8") => Well(value),
+        Some(value) if value.to_lowercase().replace('-', "").contains("utf8") => Passed(value),
         value => Warning(format!(
             "{} is not UTF-8: export {name}=C.UTF-8, or qd --ascii",
             value.as_deref().unwrap_or("C")
@@ -49,34 +49,34 @@ fn locale() -> Finding {
     }
 }
 
-/// The directory itself, or the one that it would be made in.
+/// Returns the directory or its nearest existing ancestor.
 fn nearest(dir: &Path) -> &Path {
     dir.ancestors().find(|above| above.exists()).unwrap_or(dir)
 }
 
-fn state(dir: &Path) -> Finding {
-    // With the dot, a file in a directory's place is an error too.
+fn state(dir: &Path) -> CheckResult {
+    // Appending `.` makes a regular file fail too.
     match rustix::fs::access(nearest(dir).join("."), Access::WRITE_OK | Access::EXEC_OK) {
-        Ok(()) => Well(dir.display().to_string()),
+        Ok(()) => Passed(dir.display().to_string()),
         Err(e) => Failed(format!(
-            "{}: {e}: make it a directory of yours, or set XDG_STATE_HOME",
+            "{}: {e}: make it a writable directory, or set XDG_STATE_HOME",
             nearest(dir).display()
         )),
     }
 }
 
-fn disk(dir: &Path, wanted: u64) -> Finding {
+fn disk(dir: &Path, wanted: u64) -> CheckResult {
     match rustix::fs::statvfs(nearest(dir)).map(|fs| Bytes(fs.f_bavail.saturating_mul(fs.f_frsize))) {
-        Ok(free) if free.0 > wanted => Well(format!("{free} free; a session records up to {}", Bytes(wanted))),
+        Ok(free) if free.0 > wanted => Passed(format!("{free} free; a session records up to {}", Bytes(wanted))),
         Ok(free) => Warning(format!(
-            "{free} free, and a session records up to {}: make room, or lower recorder_size",
+            "{free} free, and a session records up to {}: free some disk space, or lower recorder_size",
             Bytes(wanted)
         )),
         Err(e) => Failed(format!("{}: {e}: set XDG_STATE_HOME", dir.display())),
     }
 }
 
-fn logs() -> Finding {
+fn logs() -> CheckResult {
     let entries = std::fs::read_dir("/var/log").into_iter().flatten().flatten();
     let files: Vec<_> = entries
         .map(|e| e.path())
@@ -87,28 +87,28 @@ fn logs() -> Finding {
         .filter(|file| rustix::fs::access(*file, Access::READ_OK).is_err())
         .count()
     {
-        0 => Well(format!("{} files of /var/log can be read", files.len())),
+        0 => Passed(format!("{} files in /var/log are readable", files.len())),
         closed => Warning(format!(
-            "{closed} of {} files of /var/log cannot be read: sudo usermod -aG adm,systemd-journal $USER, and log in again",
+            "{closed} of {} files in /var/log are not readable: sudo usermod -aG adm,systemd-journal $USER, and log in again",
             files.len()
         )),
     }
 }
 
 #[cfg(all(feature = "vm", target_arch = "x86_64"))]
-fn kvm() -> Finding {
+fn kvm() -> CheckResult {
     match qd_vm_host::vm::host().map(|host| host.emulates_guest_kernel()) {
-        Ok(Ok(false)) => Well("machines can run".to_owned()),
+        Ok(Ok(false)) => Passed("VMs can run".to_owned()),
         Ok(Ok(true)) => Warning(qd_vm_host::linux::EMULATED_KERNEL.to_owned()),
         Ok(Err(e)) => Warning(e.to_string()),
         Err(e) => Warning(e.to_string()),
     }
 }
 
-fn logout() -> Finding {
+fn logout() -> CheckResult {
     match qd_server::logind::login_warning() {
         Some(warning) => Warning(warning.to_owned()),
-        None => Well("sessions outlive a logout".to_owned()),
+        None => Passed("sessions outlive a logout".to_owned()),
     }
 }
 
@@ -121,19 +121,18 @@ pub(crate) fn run(cli: &Cli) -> Result<(), Failure> {
         qd_recorder::Redaction::with(loaded.config.redact.iter().map(String::as_str)),
     ) {
         (_, Err(e)) => Failed(format!("{}: {e}", file.display())),
-        (0, _) if file.exists() => Well(file.display().to_string()),
-        (0, _) => Well("the defaults".to_owned()),
-        (n, _) => Warning(format!(
-            "{} has {n} findings: qd setup --check shows them",
-            file.display()
-        )),
+        (0, _) if file.exists() => Passed(file.display().to_string()),
+        (0, _) => Passed("built-in defaults".to_owned()),
+        (n, _) => Warning(format!("{} has {n} problems: run qd setup --check", file.display())),
     };
     let pty = rustix::pty::openpt(rustix::pty::OpenptFlags::RDWR | rustix::pty::OpenptFlags::NOCTTY);
     let files = match rustix::process::getrlimit(rustix::process::Resource::Nofile).current {
-        Some(few @ ..DESCRIPTORS) => Warning(format!("only {few} files may be open: ulimit -n {DESCRIPTORS}")),
-        limit => Well(format!(
-            "{} may be open",
-            limit.map_or("any number".to_owned(), |n| n.to_string())
+        Some(few @ ..MIN_OPEN_FILES) => {
+            Warning(format!("the open file limit is only {few}: ulimit -n {MIN_OPEN_FILES}"))
+        }
+        limit => Passed(format!(
+            "open file limit: {}",
+            limit.map_or("unlimited".to_owned(), |n| n.to_string())
         )),
     };
     let findings = [
@@ -143,8 +142,8 @@ pub(crate) fn run(cli: &Cli) -> Result<(), Failure> {
         (
             "sockets",
             qd_server::SocketDir::open(connect::sockets()?.path()).map_or_else(
-                |e| Failed(format!("{e}; XDG_RUNTIME_DIR says where they are")),
-                |dir| Well(dir.path().display().to_string()),
+                |e| Failed(format!("{e}; set XDG_RUNTIME_DIR to use another directory")),
+                |dir| Passed(dir.path().display().to_string()),
             ),
         ),
         ("state", state(&paths.state_dir)),
@@ -163,7 +162,7 @@ pub(crate) fn run(cli: &Cli) -> Result<(), Failure> {
             "pty",
             pty.map_or_else(
                 |e| Failed(format!("/dev/ptmx: {e}: mount devpts on /dev/pts")),
-                |_| Well("shells can be started".to_owned()),
+                |_| Passed("shells can be started".to_owned()),
             ),
         ),
         ("files", files),
@@ -174,16 +173,16 @@ pub(crate) fn run(cli: &Cli) -> Result<(), Failure> {
     ];
     for (what, finding) in &findings {
         let (word, text) = match finding {
-            Well(text) => ("ok", text),
+            Passed(text) => ("ok", text),
             Warning(text) => ("warn", text),
             Failed(text) => ("FAIL", text),
         };
         print(&format!("{word:<5} {what:<9} {text}\n"));
     }
-    match findings.iter().any(|(_, finding)| matches!(finding, Failed(_))) {
-        true => Err(Failure::failed(
-            "a session will not work as it should until what failed is put right",
-        )),
-        false => Ok(()),
+    if findings.iter().any(|(_, finding)| matches!(finding, Failed(_))) {
+        return Err(Failure::failed(
+            "some checks failed; sessions will not work correctly until they are fixed",
+        ));
     }
+    Ok(())
 }

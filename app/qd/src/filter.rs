@@ -1,23 +1,22 @@
-//! `--filter` and `--view` of the commands that list something.
+//! The `--filter` and `--view` flags of commands that list rows.
 
 use clap::Args;
 use qd_core::{Clock as _, Fields, Filter, Now, RealClock, Schema, ValueRef};
 
 use crate::{Failure, connect};
 
-/// Which rows a command prints.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct FilterArgs {
-    /// Only what matches, in the filter language: words, field:value, field:>=500, -term, a OR b.
+    /// Print only matching rows; repeatable. Syntax: words, field:value, field:>=500, -term, a OR b
     #[arg(long, value_name = "FILTER", allow_hyphen_values = true)]
     pub(crate) filter: Vec<String>,
-    /// The same, by the name that a filter was saved under (:save-view in a session).
+    /// Apply a filter that was saved with :save-view in a session
     #[arg(long, value_name = "NAME")]
     pub(crate) view: Option<String>,
 }
 
 impl FilterArgs {
-    /// What all of them match, over these fields.
+    /// Compiles the conjunction of all filters and the view.
     pub(crate) fn compile(&self, schema: &Schema) -> Result<Filter, Failure> {
         let mut all = self.filter.clone();
         if let Some(name) = &self.view {
@@ -33,15 +32,15 @@ impl FilterArgs {
         let text = all.iter().map(part).collect::<Vec<_>>().join(" ");
         Filter::new(&text, schema, &Now::local(RealClock::new().now().wall)).map_err(|wrong| {
             let shown: Vec<String> = wrong.iter().map(|d| d.render(&text)).collect();
-            Failure::usage(format!("the filter cannot be read:\n{}", shown.join("\n")))
+            Failure::usage(format!("invalid filter:\n{}", shown.join("\n")))
         })
     }
 }
 
-/// A row as `--json` prints it; its fields have those names, with dots between nested ones.
-pub(crate) struct Object<'a>(pub(crate) &'a serde_json::Value);
+/// A JSON row as filter input. Nested fields have dotted names.
+pub(crate) struct JsonFields<'a>(pub(crate) &'a serde_json::Value);
 
-impl Fields for Object<'_> {
+impl Fields for JsonFields<'_> {
     fn field(&self, name: &str) -> Option<ValueRef<'_>> {
         let value = name.split('.').try_fold(self.0, |value, part| value.get(part))?;
         let number = value

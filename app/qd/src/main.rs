@@ -1,4 +1,4 @@
-//! Quarterdeck's binary: the command line and the wiring, nothing else.
+//! The `qd` binary: parses the command line and dispatches to the engines and the session server.
 
 #![cfg_attr(
     not(all(
@@ -15,18 +15,22 @@
     )
 )]
 
+mod attach;
 mod cli;
 mod connect;
+mod control;
 mod doctor;
+mod events;
 mod filter;
 #[cfg(feature = "kv")]
 mod kv;
-mod listen;
 #[cfg(feature = "logs")]
 mod logs;
 mod manual;
 #[cfg(all(target_arch = "x86_64", any(target_env = "musl", test)))]
 mod memory;
+mod output;
+mod pane;
 #[cfg(feature = "proxy")]
 mod proxy;
 mod records;
@@ -36,26 +40,22 @@ mod search;
 mod serve;
 mod sessions;
 mod setup;
-mod show;
-mod table;
 mod upgrade;
 #[cfg(all(feature = "vm", target_arch = "x86_64"))]
 mod vm;
 
-use std::{
-    io::{IsTerminal, Write},
-    process::ExitCode,
-};
+use std::{io::IsTerminal, process::ExitCode};
 
 use clap::Parser;
 use cli::{Cli, Command};
+use output::{print, print_stderr};
 
 /// musl's allocator takes one global lock, which the engines' threads would contend for.
 #[cfg(target_env = "musl")]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// What ends a command that failed: a sentence, and the exit status.
+/// A command's error message and exit status.
 #[derive(Debug)]
 pub(crate) struct Failure {
     status: u8,
@@ -63,39 +63,24 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
-    /// The request itself was wrong.
-    pub(crate) fn usage(text: impl ToString) -> Self {
-        Self {
-            status: 2,
-            text: text.to_string(),
-        }
-    }
-
-    /// It could not be done.
-    pub(crate) fn failed(text: impl ToString) -> Self {
-        Self {
-            status: 1,
-            text: text.to_string(),
-        }
-    }
-
-    /// With the chain of its causes, and this exit status.
-    pub(crate) fn with_status(status: u8, e: &dyn std::error::Error) -> Self {
-        Self { status, ..Self::of(e) }
-    }
-
-    /// With the status that something else gave; without a text nothing is said.
-    pub(crate) const fn ended(status: u8, text: String) -> Self {
+    /// Creates a failure with any exit status. An empty message is not printed.
+    pub(crate) fn new(status: u8, text: impl ToString) -> Self {
+        let text = text.to_string();
         Self { status, text }
     }
 
-    /// What it says.
-    pub(crate) fn text(&self) -> &str {
-        &self.text
+    /// Creates a usage error (exit status 2).
+    pub(crate) fn usage(text: impl ToString) -> Self {
+        Self::new(2, text)
     }
 
-    /// With the chain of its causes.
-    pub(crate) fn of(e: &dyn std::error::Error) -> Self {
+    /// Creates a runtime error (exit status 1).
+    pub(crate) fn failed(text: impl ToString) -> Self {
+        Self::new(1, text)
+    }
+
+    /// Creates a runtime error whose message includes the chain of causes.
+    pub(crate) fn from_error(e: &dyn std::error::Error) -> Self {
         let mut text = e.to_string();
         let mut source = e.source();
         while let Some(s) = source {
@@ -110,27 +95,14 @@ impl Failure {
     }
 }
 
-/// Writes to standard output; a reader that went away is no error.
-pub(crate) fn print(text: &str) {
-    let _ = std::io::stdout().write_all(text.as_bytes());
-}
-
-/// As [`print`], for text or JSON that contains untrusted data: on a terminal, control characters are escaped.
-pub(crate) fn print_data(text: &str) {
-    if std::io::stdout().is_terminal() {
-        print(&qd_os::text::escape_controls(text));
-    } else {
-        print(text);
-    }
-}
-
-/// Writes a sentence to standard error.
-pub(crate) fn complain(text: &str) {
-    let _ = writeln!(
-        std::io::stderr(),
-        "qd: {}",
-        qd_os::text::escape_controls(text.trim_end())
-    );
+/// Starts a Tokio runtime whose threads are called `name`.
+pub(crate) fn runtime(name: &str, workers: usize) -> Result<tokio::runtime::Runtime, Failure> {
+    tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(workers)
+        .thread_name(name)
+        .enable_all()
+        .build()
+        .map_err(|e| Failure::failed(format!("cannot start the async runtime: {e}")))
 }
 
 /// Raises the soft limit on open files to the hard one: the usual 1,024 is too few for many connections, files or VMs.
@@ -151,13 +123,13 @@ pub(crate) fn ensure_descriptors() {
     let _unchanged = setrlimit(Resource::Nofile, limit);
 }
 
-/// Whether a person sits before the screen.
-pub(crate) fn need_terminal() -> Result<(), Failure> {
+/// Fails unless standard input and output are terminals.
+pub(crate) fn require_terminal() -> Result<(), Failure> {
     if std::io::stdin().is_terminal() && std::io::stdout().is_terminal() {
         return Ok(());
     }
     Err(Failure::usage(
-        "this needs a terminal on standard input and output; from a script use qd action, qd ls or qd attach --create-background",
+        "this command needs a terminal on standard input and output; from a script use qd action, qd ls or qd attach --create-background",
     ))
 }
 
@@ -197,22 +169,22 @@ fn main() -> ExitCode {
     let mut cli = match parse() {
         Ok(cli) => cli,
         Err(error) => {
-            complain(&error);
+            print_stderr(&error);
             return ExitCode::from(2);
         }
     };
     cli.config = cli.config.or_else(remote::forwarded_config);
     let named = cli.config.as_ref().filter(|c| !c.exists());
     if let Some(missing) = named {
-        complain(&format!("there is no configuration file {}", missing.display()));
+        print_stderr(&format!("configuration file {} not found", missing.display()));
         return ExitCode::from(2);
     }
     let result = match cli.command.clone() {
         None => connect::open(&cli),
         Some(Command::Attach(a)) => connect::attach(&cli, &a),
         Some(Command::Welcome) => connect::welcome(&cli),
-        Some(Command::Subscribe(s)) => listen::subscribe(&cli, &s),
-        Some(Command::Pipe(p)) => listen::pipe(&cli, p),
+        Some(Command::Subscribe(s)) => events::subscribe(&cli, &s),
+        Some(Command::Pipe(p)) => events::pipe(&cli, p),
         Some(Command::Bridge(b)) => remote::bridge(&cli, &b),
         Some(Command::Watch { name, remote_qd }) => connect::watch(&cli, name.as_deref(), &remote_qd),
         Some(Command::Ls(l)) => connect::list(&l),
@@ -226,7 +198,7 @@ fn main() -> ExitCode {
         Some(Command::Edit { words }) => connect::action(&cli, [vec!["edit".to_owned()], words].concat()),
         // zellij has `pipe` as an action too; it reads standard input, so it cannot run in the server.
         Some(Command::Action { words }) if words.first().is_some_and(|w| w == "pipe") => {
-            listen::pipe(&cli, cli::PipeArgs::parse_from(words))
+            events::pipe(&cli, cli::PipeArgs::parse_from(words))
         }
         Some(Command::Action { words }) => connect::action(&cli, words),
         #[cfg(feature = "logs")]
@@ -236,7 +208,7 @@ fn main() -> ExitCode {
         #[cfg(feature = "proxy")]
         Some(Command::Proxy(a)) => proxy::run(&cli, *a),
         #[cfg(feature = "search")]
-        Some(Command::Search { .. }) => Err(Failure::usage("`search` comes first: qd search PATTERN")),
+        Some(Command::Search { .. }) => Err(Failure::usage("`search` must be the first argument: qd search PATTERN")),
         Some(Command::Replay { file, at }) => connect::replay(&cli, &file, at),
         Some(Command::Doctor) => doctor::run(&cli),
         Some(Command::Records(r)) => records::run(&cli, &r),
@@ -254,7 +226,7 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(f) => {
             if !f.text.is_empty() {
-                complain(&f.text);
+                print_stderr(&f.text);
             }
             ExitCode::from(f.status)
         }

@@ -1,5 +1,4 @@
-//! The manual page: every command from the command line's grammar, every action and verb from the registry, every option from
-//! the configuration's table. Nothing is written twice, so it cannot fall behind.
+//! The man page, generated from the clap definitions, the action registry and the table of configuration options.
 
 use std::io::{self, Write};
 
@@ -15,11 +14,11 @@ const FILES: [(&str, &str); 3] = [
     ("$XDG_CONFIG_HOME/quarterdeck/", "config.kdl, layouts/ and themes/."),
     (
         "$XDG_STATE_HOME/quarterdeck/",
-        "Recordings, saved views, sessions that were, and the data of engines.",
+        "Recordings, saved views, saved sessions and engine data.",
     ),
     (
         "$XDG_RUNTIME_DIR/quarterdeck/",
-        "The sockets of sessions, proxies and machines. Without it, /tmp/quarterdeck-UID.",
+        "Sockets of sessions, proxies and VMs. If the variable is unset, /tmp/quarterdeck-UID.",
     ),
 ];
 
@@ -71,7 +70,7 @@ pub(crate) fn write(out: &mut dyn Write) -> io::Result<()> {
     }
     let mut page = Roff::new();
     commands(page.control("SH", ["COMMANDS"]), &Cli::command(), "qd");
-    page.control("SH", ["KEYS OF PANES"]);
+    page.control("SH", ["PANE KEYS"]);
     qd_mux::VERBS
         .iter()
         .for_each(|verb| entry(&mut page, verb.key, verb.name));

@@ -1,4 +1,4 @@
-//! `qd records`: what the engines of a session said, from its recording on disk. The session need not run any more.
+//! `qd records`: queries a session's recording on disk. The session does not have to be running.
 
 use std::{fmt::Write as _, path::PathBuf};
 
@@ -6,32 +6,31 @@ use clap::Args;
 use qd_core::{Now, Record, Timestamp, When, clock::Clock, clock::RealClock};
 use qd_recorder::{Query, Reader, RecordRedactor, Redaction, bundle};
 
-use crate::{Failure, cli::Cli, connect, print};
+use crate::{Failure, cli::Cli, connect, output, print};
 
-/// `qd records`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RecordsArgs {
-    /// Only those that match: `level:>=error`, `status:503 path:/api/*`, `since:15m`, any words.
+    /// Print only matching records, such as `level:>=error`, `status:503 path:/api/*`, `since:15m` or plain words
     #[arg(value_name = "FILTER")]
     words: Vec<String>,
     #[command(flatten)]
     only: crate::filter::FilterArgs,
-    /// Print a file that a bundle carries (config.kdl, layout.kdl), or with `about` its versions and times.
+    /// Print a file stored in a bundle (config.kdl, layout.kdl), or `about` for its versions and time range
     #[arg(long, value_name = "NAME")]
     show: Option<String>,
-    /// As many at the most, the newest; 0 for all.
+    /// Print only the newest COUNT records (0 prints all)
     #[arg(short = 'n', long, default_value_t = 1000, value_name = "COUNT")]
     limit: usize,
-    /// One JSON object a line.
+    /// Print one JSON object per line
     #[arg(short, long)]
     json: bool,
-    /// Read this recording or bundle.
+    /// Recording or bundle to read (default: the session's recording)
     #[arg(short, long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Write what is between --from and --to into one file that can be read elsewhere with --file.
+    /// Export the range from --from to --to as a bundle, which --file can read on any host
     #[arg(long, value_name = "FILE")]
     bundle: Option<PathBuf>,
-    /// Where a bundle begins: 15m (ago), 12:30, 2026-11-23T12:30.
+    /// Start of the bundle, such as 15m (ago), 12:30 or 2026-11-23T12:30
     #[arg(
         long,
         value_name = "TIME",
@@ -40,7 +39,7 @@ pub(crate) struct RecordsArgs {
         allow_hyphen_values = true
     )]
     from: String,
-    /// Where a bundle ends.
+    /// End of the bundle, such as 5m (ago), 12:45 or 2026-11-23T12:45
     #[arg(
         long,
         value_name = "TIME",
@@ -51,21 +50,21 @@ pub(crate) struct RecordsArgs {
     to: String,
 }
 
-fn moment(text: &str, now: &Now) -> Result<When, Failure> {
-    When::parse(text, now).map_err(|e| Failure::usage(format!("`{text}`: {}", e.message)))
+fn parse_time(text: &str, now: &Now) -> Result<When, Failure> {
+    When::parse(text, now).map_err(|e| Failure::usage(format!("invalid time `{text}`: {}", e.message)))
 }
 
 pub(crate) fn run(cli: &Cli, args: &RecordsArgs) -> Result<(), Failure> {
     let path = match &args.file {
         Some(file) => file.clone(),
         None => {
-            let name = cli.session.clone().or_else(connect::inside);
+            let name = cli.session.clone().or_else(connect::current_session);
             qd_recorder::place(&connect::paths()?.state_dir, name.as_deref().unwrap_or("main"))
         }
     };
     if !path.exists() {
         return Err(Failure::failed(format!(
-            "there is no recording {}: a session makes one unless its recorder is off",
+            "recording {} not found; a session writes one unless its recorder is off",
             path.display()
         )));
     }
@@ -83,7 +82,7 @@ pub(crate) fn run(cli: &Cli, args: &RecordsArgs) -> Result<(), Failure> {
     match (reader.damage(), result) {
         (Some(damage), Ok(())) => Err(Failure::failed(damage)),
         (damage, result) => {
-            damage.inspect(|damage| crate::complain(damage));
+            damage.inspect(|damage| crate::print_stderr(damage));
             result
         }
     }
@@ -100,12 +99,12 @@ fn read(reader: &Reader, args: &RecordsArgs, rules: &Redaction) -> Result<(), Fa
     let now = Now::local(RealClock::new().now().wall);
     if let Some(out) = &args.bundle {
         let (from, to) = (
-            moment(&args.from, &now)?.start(now.at),
-            moment(&args.to, &now)?.end(now.at),
+            parse_time(&args.from, &now)?.start(now.at),
+            parse_time(&args.to, &now)?.end(now.at),
         );
         let extra = bundle::Extra::default();
         let count = bundle::write_redacted(reader, from, to, &extra, rules, out).map_err(failure)?;
-        crate::complain(&format!("{} is written, {}", out.display(), qd_redact::summary(count)));
+        crate::print_stderr(&format!("wrote {}, {}", out.display(), qd_redact::summary(count)));
         return Ok(());
     }
     if let Some(name) = &args.show {
@@ -116,15 +115,15 @@ fn read(reader: &Reader, args: &RecordsArgs, rules: &Redaction) -> Result<(), Fa
         .extend((!args.words.is_empty()).then(|| args.words.join(" ")));
     let schema = qd_bus::schema();
     let filter = only.compile(&schema)?;
-    let most = filter
+    let limit = filter
         .limit()
         .and_then(|l| usize::try_from(l).ok())
         .unwrap_or(args.limit);
-    let most = if most == 0 { usize::MAX } else { most };
+    let limit = if limit == 0 { usize::MAX } else { limit };
     let mut query = Query {
         filter,
         schema,
-        limit: most,
+        limit,
         ..Query::default()
     };
     let mut pages = Vec::new();
@@ -133,9 +132,9 @@ fn read(reader: &Reader, args: &RecordsArgs, rules: &Redaction) -> Result<(), Fa
         let page = reader.records(&query).map_err(failure)?;
         count += page.records.len();
         pages.push(page.records);
-        query.limit = most.saturating_sub(count);
+        query.limit = limit.saturating_sub(count);
         query.before = page.next;
-        if page.next.is_none() || count >= most {
+        if page.next.is_none() || count >= limit {
             break;
         }
     }
@@ -144,18 +143,14 @@ fn read(reader: &Reader, args: &RecordsArgs, rules: &Redaction) -> Result<(), Fa
     for record in &mut records {
         *record = redactor.redact(rules, record);
     }
-    records.drain(..records.len().saturating_sub(most));
+    records.drain(..records.len().saturating_sub(limit));
     if !query.filter.sort().is_empty() {
         records.sort_by(|a, b| query.filter.compare(a, b));
     }
     let mut out = String::new();
     for record in &records {
         if args.json {
-            let _ = writeln!(
-                out,
-                "{}",
-                qd_os::text::escape_json_controls(&qd_recorder::export::json(record).to_string())
-            );
+            out.push_str(&output::json_line(&qd_recorder::export::json(record)));
         } else {
             line(record, &mut out);
         }
@@ -168,8 +163,8 @@ fn read(reader: &Reader, args: &RecordsArgs, rules: &Redaction) -> Result<(), Fa
     Ok(())
 }
 
-/// Puts text with its control characters written out, so that none reaches the terminal.
-fn put(out: &mut String, text: &str) {
+/// Appends text with its control characters escaped.
+fn push_escaped(out: &mut String, text: &str) {
     for c in text.chars() {
         if c.is_control() {
             let _ = write!(out, "{}", c.escape_default());
@@ -182,14 +177,14 @@ fn put(out: &mut String, text: &str) {
 fn line(record: &Record, out: &mut String) {
     let at: Timestamp = record.wall();
     let _ = write!(out, "{at} {:<5} ", record.severity().name());
-    put(out, record.source().as_str());
+    push_escaped(out, record.source().as_str());
     out.push(' ');
-    put(out, record.body());
+    push_escaped(out, record.body());
     for (name, value) in record.fields() {
         out.push(' ');
-        put(out, name);
+        push_escaped(out, name);
         out.push('=');
-        put(out, &value.as_ref().text());
+        push_escaped(out, &value.as_ref().text());
     }
     out.push('\n');
 }
@@ -207,11 +202,11 @@ fn show(reader: &Reader, name: &str) -> Result<(), Failure> {
             .iter()
             .map(|(name, value)| format!("{name:<8} {value}"))
             .collect(),
-        None => return Err(Failure::failed(format!("it carries no {name}"))),
+        None => return Err(Failure::failed(format!("file {name} not found in the recording"))),
     };
     let mut out = String::new();
     for line in lines {
-        put(&mut out, &line);
+        push_escaped(&mut out, &line);
         out.push('\n');
     }
     print(&out);

@@ -1,53 +1,51 @@
-//! `qd search`, and what this program is under the name `rg`: ripgrep's command line.
+//! `qd search`, and ripgrep's command line when the program is run as `rg`.
 //!
-//! Its arguments are its own: they are not read by the grammar of the other commands, which would take `-s` for itself.
+//! These arguments bypass clap, which would take `-s` for `--session`.
 
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
 
-/// The word that asks for a search.
-const WORD: &str = "search";
+const SUBCOMMAND: &str = "search";
 
-/// The name under which every argument is for the search.
-const PEER: &str = "rg";
+/// The program name that selects ripgrep mode.
+const RIPGREP_NAME: &str = "rg";
 
-/// Does the search and returns its exit status, when that is what the arguments ask for. The first of them is the name this
-/// program was called by.
+/// Runs a search and returns its exit status, or `None` if the arguments (program name first) are for another command.
 pub(crate) fn run(arguments: impl IntoIterator<Item = OsString>) -> Option<u8> {
-    let (name, arguments) = asked(arguments)?;
-    Some(if name == PEER {
+    let (name, arguments) = search_args(arguments)?;
+    Some(if name == RIPGREP_NAME {
         qd_search::rg(arguments, name)
     } else {
         qd_search::search(arguments, name)
     })
 }
 
-/// What messages begin with, and the arguments of the search.
-fn asked(arguments: impl IntoIterator<Item = OsString>) -> Option<(&'static str, Vec<OsString>)> {
+/// Returns the prefix for error messages, and the search arguments.
+fn search_args(arguments: impl IntoIterator<Item = OsString>) -> Option<(&'static str, Vec<OsString>)> {
     let mut arguments = arguments.into_iter();
     let called = arguments.next()?;
-    if Path::new(&called).file_stem() == Some(OsStr::new(PEER)) {
-        return Some((PEER, arguments.collect()));
+    if Path::new(&called).file_stem() == Some(OsStr::new(RIPGREP_NAME)) {
+        return Some((RIPGREP_NAME, arguments.collect()));
     }
     let first = arguments.next()?;
-    (first == WORD).then(|| ("qd search", arguments.collect()))
+    (first == SUBCOMMAND).then(|| ("qd search", arguments.collect()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn ask(line: &str) -> Option<(&'static str, Vec<OsString>)> {
-        asked(line.split(' ').map(OsString::from))
+    fn parse(line: &str) -> Option<(&'static str, Vec<OsString>)> {
+        search_args(line.split(' ').map(OsString::from))
     }
 
     #[test]
-    fn the_word_or_the_name_asks_for_a_search() {
+    fn the_subcommand_or_program_name_selects_a_search() {
         let arguments = |list: &[&str]| list.iter().map(OsString::from).collect::<Vec<_>>();
-        assert_eq!(ask("qd search -s x"), Some(("qd search", arguments(&["-s", "x"]))));
-        assert_eq!(ask("/usr/bin/rg search"), Some(("rg", arguments(&["search"]))));
-        assert_eq!(ask("rg"), Some(("rg", Vec::new())));
-        assert_eq!(ask("qd run search"), None);
-        assert_eq!(ask("qd"), None);
+        assert_eq!(parse("qd search -s x"), Some(("qd search", arguments(&["-s", "x"]))));
+        assert_eq!(parse("/usr/bin/rg search"), Some(("rg", arguments(&["search"]))));
+        assert_eq!(parse("rg"), Some(("rg", Vec::new())));
+        assert_eq!(parse("qd run search"), None);
+        assert_eq!(parse("qd"), None);
     }
 }

@@ -1,5 +1,5 @@
-//! Becoming the processes of a session, away from the terminal: the holder, with the socket and the lock that the client
-//! handed over, and the server that it starts.
+//! A session's two background processes: the holder, which receives the socket and lock from the client, and the server
+//! that the holder starts.
 
 use std::{
     ffi::OsString,
@@ -24,21 +24,21 @@ use crate::{
     connect,
 };
 
-/// `qd hold`: standard input is the listening socket, standard output the lock, standard error the log. It starts the
-/// server, and keeps what must outlive it.
+/// Runs `qd hold`, which starts the server and holds what must outlive it. Standard input is the listening socket,
+/// standard output the lock and standard error the log.
 pub(crate) fn hold(cli: &Cli, a: &ServerArgs) -> Result<(), Failure> {
-    let not_by_hand = || Failure::usage("qd hold is started by qd itself");
+    let not_by_hand = || Failure::usage("qd hold is an internal command started by qd itself");
     if cli.session.is_none() {
         return Err(not_by_hand());
     }
-    let listener = handed_over("socket", rustix::stdio::stdin())?;
-    let lock = handed_over("lock", rustix::stdio::stdout())?;
+    let listener = inherit_fd("socket", rustix::stdio::stdin())?;
+    let lock = inherit_fd("lock", rustix::stdio::stdout())?;
     let listener = UnixListener::from(listener);
     let address = listener.local_addr().map_err(|_| not_by_hand())?;
     // Keeps the socket reachable for the next server and its clients after the file is removed.
     let _pin = address.as_pathname().map(SocketPin::open);
-    let cwd = leave()?;
-    // This build, also when another one has taken its place on the disk since.
+    let cwd = daemonize()?;
+    // This build, even if the file on disk has been replaced.
     let own = PathBuf::from("/proc/self/exe");
     let mut start = |exe: Option<&Path>, link: OwnedFd| {
         let mut command = Command::new(exe.unwrap_or(&own));
@@ -55,9 +55,9 @@ pub(crate) fn hold(cli: &Cli, a: &ServerArgs) -> Result<(), Failure> {
     };
     match qd_terminal::hold(keep, &mut start) {
         Ok(qd_terminal::Kept::Ended) => Ok(()),
-        // It has said why.
-        Ok(qd_terminal::Kept::Never(_)) => Err(Failure::failed("the session's server did not begin")),
-        Err(e) => Err(Failure::failed(format!("the session's terminals cannot be kept: {e}"))),
+        // The server has already logged the cause.
+        Ok(qd_terminal::Kept::Never(_)) => Err(Failure::failed("the session's server did not start")),
+        Err(e) => Err(Failure::failed(format!("cannot hold the session's terminals: {e}"))),
     }
 }
 
@@ -78,7 +78,7 @@ pub(crate) fn layout_for_server(cli: &Cli) -> Option<OsString> {
     })
 }
 
-/// The arguments of a process of the session, from those of this one.
+/// Returns the arguments for a holder or server process.
 pub(crate) fn server_args(cli: &Cli, a: &ServerArgs, command: &str) -> Vec<OsString> {
     let mut args: Vec<OsString> = vec![command.into()];
     if let Some(name) = &cli.session {
@@ -104,28 +104,28 @@ pub(crate) fn server_args(cli: &Cli, a: &ServerArgs, command: &str) -> Vec<OsStr
     args
 }
 
-fn handed_over(what: &str, fd: impl AsFd) -> Result<OwnedFd, Failure> {
-    rustix::io::fcntl_dupfd_cloexec(fd, 3).map_err(|e| Failure::failed(format!("the {what} was not handed over: {e}")))
+fn inherit_fd(what: &str, fd: impl AsFd) -> Result<OwnedFd, Failure> {
+    rustix::io::fcntl_dupfd_cloexec(fd, 3).map_err(|e| Failure::failed(format!("cannot inherit the {what}: {e}")))
 }
 
-/// Leaves the terminal and the directory; gives the directory.
-fn leave() -> Result<Option<PathBuf>, Failure> {
+/// Detaches from the terminal and the working directory, and returns that directory.
+fn daemonize() -> Result<Option<PathBuf>, Failure> {
     let err = |what: &str, e: rustix::io::Errno| Failure::failed(format!("{what}: {e}"));
     let null = File::options()
         .read(true)
         .write(true)
         .open("/dev/null")
-        .map_err(|e| Failure::failed(format!("/dev/null could not be opened: {e}")))?;
-    rustix::stdio::dup2_stdin(&null).map_err(|e| err("standard input could not be closed", e))?;
-    rustix::stdio::dup2_stdout(&null).map_err(|e| err("standard output could not be closed", e))?;
+        .map_err(|e| Failure::failed(format!("cannot open /dev/null: {e}")))?;
+    rustix::stdio::dup2_stdin(&null).map_err(|e| err("cannot close standard input", e))?;
+    rustix::stdio::dup2_stdout(&null).map_err(|e| err("cannot close standard output", e))?;
     // A hangup or a file size limit must not end the session. Unlike an ignored signal, a handler is not inherited by shells.
     for signal in [SIGHUP, SIGXFSZ] {
-        signal_hook::flag::register(signal, std::sync::Arc::default()).map_err(|e| Failure::of(&e))?;
+        signal_hook::flag::register(signal, std::sync::Arc::default()).map_err(|e| Failure::from_error(&e))?;
     }
-    // Already a leader of a session of its own: started by hand or by a service manager.
+    // Fails if the process already leads a session, as under a service manager.
     let _ = rustix::process::setsid();
     let cwd = std::env::current_dir().ok();
-    // A session must not keep a file system busy that the person wants to unmount.
+    // Do not keep a file system busy that the user may want to unmount.
     let _ = std::env::set_current_dir("/");
     Ok(cwd)
 }
@@ -135,15 +135,15 @@ pub(crate) fn run(cli: &Cli, a: &ServerArgs) -> Result<(), Failure> {
     let name = cli
         .session
         .clone()
-        .ok_or_else(|| Failure::usage("qd server is started by qd itself"))?;
+        .ok_or_else(|| Failure::usage("qd server is an internal command started by qd itself"))?;
     let paths = connect::paths()?;
     crate::raise_descriptor_limit();
-    let link = handed_over("connection to the holder", rustix::stdio::stdin())?;
+    let link = inherit_fd("connection to the holder", rustix::stdio::stdin())?;
     let (link, greeting) = Link::greet(link).map_err(|e| match e {
-        LinkError::Io(_) => Failure::usage("qd server is started by qd itself"),
-        other => Failure::of(&other),
+        LinkError::Io(_) => Failure::usage("qd server is an internal command started by qd itself"),
+        other => Failure::from_error(&other),
     })?;
-    let cwd = leave()?;
+    let cwd = daemonize()?;
     SessionLog::install(&paths.state_dir, &name);
     tracing_subscriber::fmt()
         .with_writer(|| SessionLog)
@@ -156,11 +156,11 @@ pub(crate) fn run(cli: &Cli, a: &ServerArgs) -> Result<(), Failure> {
         Some(s) => Some(
             s.split_once('x')
                 .and_then(|(c, r)| Some(Size::new(c.parse().ok()?, r.parse().ok()?)))
-                .ok_or_else(|| Failure::usage(format!("{s} is no size: write it like 80x24")))?,
+                .ok_or_else(|| Failure::usage(format!("invalid size {s}: expected COLSxROWS, such as 80x24")))?,
         ),
     };
     let listener = UnixListener::from(greeting.listener);
-    let address = listener.local_addr().map_err(|e| Failure::of(&e))?;
+    let address = listener.local_addr().map_err(|e| Failure::from_error(&e))?;
     let dir = address.as_pathname().and_then(Path::parent);
     let sockets = SocketDir::at(dir.unwrap_or(&paths.runtime_dir), &paths);
     let claim = sockets.inherit(&name, listener, File::from(greeting.lock));
@@ -194,5 +194,5 @@ pub(crate) fn run(cli: &Cli, a: &ServerArgs) -> Result<(), Failure> {
         revive: if a.restore { Revive::Always } else { Revive::Lost },
         welcome: if a.welcome { Welcome::Yes } else { Welcome::No },
     };
-    qd_server::serve(options, claim, Some(handed)).map_err(|e| Failure::of(&e))
+    qd_server::serve(options, claim, Some(handed)).map_err(|e| Failure::from_error(&e))
 }

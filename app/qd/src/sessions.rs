@@ -23,7 +23,7 @@ fn confirm(question: &str, yes: bool) -> Result<(), Failure> {
     let mut answer = String::new();
     std::io::Write::flush(&mut std::io::stdout())
         .and_then(|()| std::io::stdin().read_line(&mut answer))
-        .map_err(|e| Failure::of(&e))?;
+        .map_err(|e| Failure::from_error(&e))?;
     match answer.trim().to_ascii_lowercase().as_str() {
         "y" | "yes" => Ok(()),
         _ => Err(Failure::failed("cancelled")),
@@ -31,7 +31,7 @@ fn confirm(question: &str, yes: bool) -> Result<(), Failure> {
 }
 
 fn running() -> Result<Vec<String>, Failure> {
-    connect::sockets()?.names().map_err(|e| Failure::of(&e))
+    connect::sockets()?.names().map_err(|e| Failure::from_error(&e))
 }
 
 fn kill(names: Vec<String>) -> Result<(), Failure> {
@@ -44,7 +44,7 @@ pub(crate) fn kill_all(yes: bool) -> Result<(), Failure> {
     if names.is_empty() {
         return Err(Failure::failed("no session is running"));
     }
-    confirm(&format!("End {} and all programs in them?", names.join(", ")), yes)?;
+    confirm(&format!("Stop {} and all programs in them?", names.join(", ")), yes)?;
     kill(names)
 }
 
@@ -55,12 +55,12 @@ pub(crate) fn delete(name: &str, force: bool) -> Result<(), Failure> {
     if running()?.iter().any(|session| session == name) {
         if !force {
             return Err(Failure::failed(format!(
-                "the session {name} is running; --force ends it first"
+                "the session {name} is running; use --force to stop it first"
             )));
         }
         kill(vec![name.to_owned()])?;
     } else if archive.newest(name).is_none() {
-        return Err(Failure::failed(format!("there is no saved session {name}")));
+        return Err(Failure::failed(format!("saved session {name} not found")));
     }
     archive.forget(name);
     match archive.newest(name) {

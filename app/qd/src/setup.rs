@@ -1,11 +1,11 @@
-//! `qd setup`: what is configured, and what other programs want to know of the command line.
+//! `qd setup`: checks or prints the configuration, and generates completions and the man page.
 
 use clap::CommandFactory;
 
 use crate::{
     Failure,
     cli::{Cli, SetupArgs, Shell},
-    complain, connect, print,
+    connect, print, print_stderr,
 };
 
 /// `qd setup`.
@@ -20,7 +20,7 @@ pub(crate) fn run(cli: &Cli, s: &SetupArgs) -> Result<(), Failure> {
     } else if let Some(name) = &s.dump_layout {
         let text = qd_config::builtin_layout(name).ok_or_else(|| {
             Failure::usage(format!(
-                "there is no built-in layout {name}; there are {}",
+                "built-in layout {name} not found; available: {}",
                 qd_config::builtin_layouts().join(", ")
             ))
         })?;
@@ -42,14 +42,13 @@ pub(crate) fn run(cli: &Cli, s: &SetupArgs) -> Result<(), Failure> {
             Shell::Fish => include_str!("../../../assets/shell/marks.fish"),
             Shell::Elvish => {
                 return Err(Failure::usage(
-                    "there is nothing for Elvish; there is for bash, zsh and fish",
+                    "shell integration is unsupported for Elvish; it is available for bash, zsh and fish",
                 ));
             }
         });
     } else if s.generate_man {
         let mut out = Vec::new();
-        crate::manual::write(&mut out)
-            .map_err(|e| Failure::failed(format!("the man page could not be written: {e}")))?;
+        crate::manual::write(&mut out).map_err(|e| Failure::failed(format!("cannot write the man page: {e}")))?;
         print(&String::from_utf8_lossy(&out));
     } else {
         return check(cli, &paths, &file);
@@ -61,7 +60,11 @@ fn check(cli: &Cli, paths: &qd_config::Paths, file: &std::path::Path) -> Result<
     let loaded = qd_config::load(file);
     let config = &loaded.config;
     let layouts = qd_server::layout_dir(config, &paths.layout_dir());
-    let there = if file.exists() { "" } else { " (not there: defaults)" };
+    let there = if file.exists() {
+        ""
+    } else {
+        " (not found; using defaults)"
+    };
     print(&format!("version    {}\n", env!("CARGO_PKG_VERSION")));
     print(&format!("config     {}{there}\n", file.display()));
     print(&format!("layouts    {}\n", layouts.display()));
@@ -107,15 +110,15 @@ fn check(cli: &Cli, paths: &qd_config::Paths, file: &std::path::Path) -> Result<
     }
     findings.retain(|text| !text.is_empty());
     if !findings.is_empty() {
-        complain(&findings.join("\n"));
+        print_stderr(&findings.join("\n"));
     }
     if has_errors {
         return Err(Failure::failed(
-            "the configuration has errors; what is wrong keeps its default",
+            "the configuration has errors; invalid settings keep their defaults",
         ));
     }
     print(if findings.is_empty() {
-        "the configuration is well\n"
+        "the configuration is valid\n"
     } else {
         "the configuration is valid, with warnings\n"
     });

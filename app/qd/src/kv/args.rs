@@ -1,83 +1,82 @@
-//! The grammar of `qd kv`.
+//! Arguments of `qd kv`.
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 
-/// `qd kv`.
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum KvCommand {
-    /// Run a cluster: three nodes in this process, each with a directory of its own.
+    /// Run a cluster in this process, with one directory per node.
     ///
-    /// It speaks TiKV's and PD's gRPC on one address, so the Rust and Python `tikv-client` work with it: `TransactionClient::new(vec!["127.0.0.1:2379"])`.
-    /// It runs until SIGTERM or SIGINT; killed at any moment it has everything that was acknowledged.
+    /// It serves the TiKV and PD gRPC APIs on one address, so the Rust and Python `tikv-client` work with it:
+    /// `TransactionClient::new(vec!["127.0.0.1:2379"])`. It runs until SIGTERM or SIGINT. Acknowledged writes survive a
+    /// crash.
     Serve(ServeArgs),
     /// Print the value of a key.
     Get(GetArgs),
-    /// Write a key; when this returns, it is on the disks of a majority.
+    /// Write a key, and return once a majority of replicas has it on disk
     Put(PutArgs),
-    /// Take a key away.
+    /// Delete a key
     #[command(visible_alias = "del")]
     Delete(KeyArgs),
     /// Print a range of keys with their values.
     Scan(ScanArgs),
-    /// Write a key if it has the expected value.
+    /// Write a key only if it has the expected value (compare-and-swap)
     Cas(CasArgs),
-    /// Do several things at once, or none: `qd kv txn 'get a' 'put a 2' 'delete b'`.
+    /// Run several operations atomically: `qd kv txn 'get a' 'put a 2' 'delete b'`
     Txn(TxnArgs),
-    /// Print what changes, as it does.
+    /// Stream changes to keys
     Watch(WatchArgs),
-    /// Write everything a cluster has to a file, as of one moment, or put it into a cluster.
+    /// Save a point-in-time backup of a cluster, or restore one
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
-    /// Print keys with their values as lines of JSON, for `import`.
+    /// Print keys and values as JSON lines, for `import`
     Export(ExportArgs),
-    /// Write keys from lines of JSON on standard input: `{"key": "a", "value": "1"}`.
+    /// Write keys from JSON lines on standard input: `{"key": "a", "value": "1"}`
     Import(ImportArgs),
-    /// List the versions of a key, the newest first.
+    /// List the versions of a key, newest first
     Mvcc(MvccArgs),
-    /// Collect old versions now.
+    /// Garbage-collect old versions now
     Compact(CompactArgs),
-    /// Show nodes and regions, as each node says it is.
-    Status(Where),
+    /// Show the status of nodes and regions, as each node reports it
+    Status(ClusterArgs),
     /// List the nodes.
     #[command(visible_alias = "stores")]
-    Members(Where),
+    Members(ClusterArgs),
     /// List the regions with their leaders.
-    Regions(Where),
-    /// Have another node lead a region.
+    Regions(ClusterArgs),
+    /// Transfer a region's leadership to another node
     TransferLeader(RegionArgs),
-    /// Give a node a replica of a region that does not vote.
+    /// Add a non-voting replica of a region to a node
     AddLearner(RegionArgs),
-    /// Give a node a replica of a region that votes, once it has caught up.
+    /// Add a replica of a region to a node; it votes once it has caught up
     AddPeer(RegionArgs),
     /// Move a replica of a region from one node to another, by joint consensus.
     MovePeer(MoveArgs),
-    /// Give up a node that is down: rebuild its replicas on other nodes, or remove them where there are none.
+    /// Remove a failed node: rebuild its replicas on other nodes, or drop them if no node is available
     RemoveNode(RemoveNodeArgs),
-    /// Make a stopped node a cluster of its own, after the majority was lost for good.
+    /// Turn a stopped node into a single-node cluster after permanent loss of quorum.
     ///
     /// Writes that only the other nodes had are lost, and those nodes must never be started with their old directories.
     UnsafeRecover(RecoverArgs),
-    /// Let a node's replica of a region vote.
+    /// Promote a learner replica to a voter
     Promote(RegionArgs),
-    /// Take a node's replica of a region away.
+    /// Remove a region's replica from a node
     RemovePeer(RegionArgs),
-    /// Split a region before a key.
+    /// Split regions at the given keys
     Split(SplitArgs),
-    /// Merge a region with the one behind it.
+    /// Merge a region with the next one
     Merge(MergeArgs),
-    /// Compare what the replicas of regions have.
+    /// Check that the replicas of each region are consistent
     Check(CheckArgs),
-    /// Stop, start, pause or cut off a node of the cluster, to see what the others do.
+    /// Inject a fault: kill, start, pause or isolate a node
     Node(NodeArgs),
-    /// Measure a cluster with durable writes.
+    /// Benchmark a cluster with durable writes
     Bench(BenchArgs),
 }
 
-/// Which cluster, and how it is printed.
 #[derive(Debug, Clone, Args)]
-pub(crate) struct Where {
+pub(crate) struct ClusterArgs {
     /// PD addresses as host:port, separated by commas (default: the session's store, else 127.0.0.1:2379)
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
     pub(crate) pd: Vec<String>,
@@ -88,137 +87,131 @@ pub(crate) struct Where {
     pub(crate) tls: TlsArgs,
 }
 
-/// Certificates, as PEM files. Any of them turns TLS on.
+/// TLS options. Any of them enables TLS.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct TlsArgs {
-    /// The authority that the other side's certificate must be of; a server then lets in only clients that have one.
+    /// CA certificate (PEM) for verifying the peer; a server then requires client certificates
     #[arg(long, value_name = "FILE", visible_alias = "cacert")]
     pub(crate) tls_ca: Option<PathBuf>,
-    /// This side's certificate; read again when the file changes.
+    /// Certificate (PEM) to present; reloaded when the file changes
     #[arg(long, value_name = "FILE", visible_alias = "cert", requires = "tls_key")]
     pub(crate) tls_cert: Option<PathBuf>,
-    /// The key of that certificate.
+    /// Private key (PEM) for --tls-cert
     #[arg(long, value_name = "FILE", visible_alias = "key", requires = "tls_cert")]
     pub(crate) tls_key: Option<PathBuf>,
 }
 
-/// A cluster that may be an etcd.
+/// Connection options for commands that also support etcd.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct StoreArgs {
-    /// Use an etcd instead: its endpoints, with commas between.
+    /// Connect to etcd instead, at these endpoints, separated by commas
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
     pub(crate) etcd: Vec<String>,
-    /// The user of that etcd; without a password here, it is taken from ETCDCTL_PASSWORD.
+    /// etcd user; the password defaults to $ETCDCTL_PASSWORD
     #[arg(long, value_name = "NAME[:PASSWORD]", requires = "etcd")]
     pub(crate) user: Option<String>,
     #[command(flatten)]
-    pub(crate) at: Where,
+    pub(crate) at: ClusterArgs,
 }
 
-/// As of when, and where, keys are read.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct ReadArgs {
-    /// Read as of a timestamp, or of a revision of etcd.
+    /// Read at this timestamp or etcd revision (default: the latest)
     #[arg(long, value_name = "TIMESTAMP", conflicts_with_all = ["raw", "stale"])]
     pub(crate) as_of: Option<u64>,
     /// Read from a follower, which catches up with its leader first.
     #[arg(long, conflicts_with_all = ["etcd", "stale"])]
     pub(crate) follower: bool,
-    /// Read as of so long ago, from a follower, which need not ask its leader.
+    /// Read data this old, such as 5s, from a follower without contacting the leader
     #[arg(long, value_name = "DURATION", conflicts_with_all = ["etcd", "raw"])]
     pub(crate) stale: Option<String>,
 }
 
-/// `qd kv serve`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ServeArgs {
-    /// How many nodes.
+    /// Number of nodes, 1-9
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=9))]
     pub(crate) nodes: u64,
-    /// Where they keep everything; below the state directory when not given.
+    /// Data directory (default: $XDG_STATE_HOME/quarterdeck/kv)
     #[arg(long, value_name = "DIR")]
     pub(crate) data: Option<PathBuf>,
-    /// Where clients come; port 0 lets the system choose.
+    /// Address to listen on for clients (port 0 picks a free port)
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:2379")]
     pub(crate) listen: String,
-    /// The address clients are told, if it is another one.
+    /// Address advertised to clients (default: the listen address)
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) public: Option<String>,
-    /// Run only this node, as one of a cluster of several processes.
+    /// Run only the node with this ID, as part of a multi-process cluster
     #[arg(long, value_name = "ID", requires = "secret", conflicts_with = "nodes", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) node: Option<u64>,
-    /// Where other nodes of the cluster are; not for the first one.
+    /// Addresses of existing nodes to join, separated by commas; omit for the first node
     #[arg(long, value_name = "ADDRESS", requires = "node", value_delimiter = ',')]
     pub(crate) join: Vec<String>,
-    /// A file with the secret by which the nodes know each other: the same text for all, 16 bytes or more.
+    /// File with the shared secret that authenticates nodes to each other, at least 16 bytes
     #[arg(long, value_name = "FILE", requires = "node")]
     pub(crate) secret: Option<PathBuf>,
-    /// A region that is larger is split.
+    /// Size above which a region is split, at least 64KiB
     #[arg(long, value_name = "SIZE", default_value = "64MiB")]
     pub(crate) region_size: String,
-    /// How long old versions of keys are kept; 0s for ever.
+    /// Retention of old key versions (0s keeps them forever)
     #[arg(long, value_name = "DURATION", default_value = "10m")]
     pub(crate) keep_versions: String,
-    /// How long a node may be down before its replicas are rebuilt on other nodes.
+    /// Downtime after which a node's replicas are rebuilt on other nodes
     #[arg(long, value_name = "DURATION", default_value = "30m")]
     pub(crate) max_down_time: String,
     #[command(flatten)]
     pub(crate) tls: TlsArgs,
-    /// Print no line but the address.
+    /// Print only the listen address
     #[arg(short, long)]
     pub(crate) quiet: bool,
 }
 
-/// Which keys.
 #[derive(Debug, Clone, Args)]
-pub(crate) struct Kind {
-    /// Raw keys: without transactions and versions, and none of their clients sees them.
+pub(crate) struct KeyspaceArgs {
+    /// Use the raw keyspace, which has no transactions or versions and is separate from transactional keys
     #[arg(long)]
     pub(crate) raw: bool,
-    /// Keys and values are given and printed in hexadecimal digits.
+    /// Read and print keys and values in hexadecimal
     #[arg(long)]
     pub(crate) hex: bool,
 }
 
-/// A key.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct KeyArgs {
-    /// The key.
+    /// Key name
     pub(crate) key: String,
     #[command(flatten)]
-    pub(crate) kind: Kind,
+    pub(crate) kind: KeyspaceArgs,
     #[command(flatten)]
     pub(crate) store: StoreArgs,
 }
 
-/// `qd kv put`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct PutArgs {
-    /// The key.
+    /// Key to write
     pub(crate) key: String,
-    /// The value; standard input when not given.
+    /// Value to write (default: standard input)
     pub(crate) value: Option<String>,
-    /// How long a raw key has to live.
+    /// Time to live of a raw key, such as 30s or 1h (default: no expiry)
     #[arg(long, value_name = "DURATION", requires = "raw")]
     pub(crate) ttl: Option<String>,
     #[command(flatten)]
-    pub(crate) kind: Kind,
+    pub(crate) kind: KeyspaceArgs,
     #[command(flatten)]
     pub(crate) store: StoreArgs,
 }
 
-/// `qd kv scan`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ScanArgs {
-    /// The first key.
+    /// Start key, inclusive
     #[arg(default_value = "")]
     pub(crate) start: String,
-    /// The key behind the last.
+    /// End key, exclusive (default: the end of the keyspace)
     pub(crate) end: Option<String>,
-    /// Only keys that begin so.
+    /// Scan only keys with this prefix
     #[arg(long, conflicts_with_all = ["start", "end"])]
     pub(crate) prefix: Option<String>,
-    /// At most so many.
+    /// Maximum number of keys to print
     #[arg(long, value_name = "N", default_value_t = 1000)]
     pub(crate) limit: usize,
     /// Print only the keys.
@@ -229,164 +222,152 @@ pub(crate) struct ScanArgs {
     #[command(flatten)]
     pub(crate) read: ReadArgs,
     #[command(flatten)]
-    pub(crate) kind: Kind,
+    pub(crate) kind: KeyspaceArgs,
     #[command(flatten)]
     pub(crate) store: StoreArgs,
 }
 
-/// `qd kv watch`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct WatchArgs {
-    /// Only keys that begin so.
+    /// Watch only keys with this prefix
     #[arg(default_value = "")]
     pub(crate) prefix: String,
-    /// Everything that was committed after this timestamp, too.
+    /// Also print changes committed after this timestamp or etcd revision (default: only new changes)
     #[arg(long, value_name = "TIMESTAMP", conflicts_with = "raw")]
     pub(crate) since: Option<u64>,
     #[command(flatten)]
     pub(crate) only: crate::filter::FilterArgs,
     #[command(flatten)]
-    pub(crate) kind: Kind,
+    pub(crate) kind: KeyspaceArgs,
     #[command(flatten)]
     pub(crate) store: StoreArgs,
 }
 
-/// `qd kv snapshot`.
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum SnapshotCommand {
-    /// Write all keys with their values to a file, while the cluster works: those of transactions as of one moment.
+    /// Save all keys and values to a file while the cluster runs; transactional keys are read at one timestamp
     Save(SnapshotArgs),
-    /// Put the keys of such a file into a cluster. Nothing is written before the whole file was found to be right.
+    /// Restore the keys of a snapshot file into a cluster; the whole file is verified first
     Restore(SnapshotArgs),
 }
 
-/// A file and a cluster.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct SnapshotArgs {
-    /// The file.
+    /// Snapshot file
     pub(crate) file: PathBuf,
     #[command(flatten)]
-    pub(crate) at: Where,
+    pub(crate) at: ClusterArgs,
 }
 
-/// `qd kv cas`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct CasArgs {
-    /// The key.
+    /// Key to write
     pub(crate) key: String,
-    /// The new value.
+    /// New value
     pub(crate) value: String,
-    /// The value it must have; none when not given.
+    /// Value that the key must have (default: the key must not exist)
     #[arg(long, value_name = "VALUE")]
     pub(crate) expect: Option<String>,
     #[command(flatten)]
-    pub(crate) kind: Kind,
+    pub(crate) kind: KeyspaceArgs,
     #[command(flatten)]
     pub(crate) store: StoreArgs,
 }
 
-/// `qd kv txn`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct TxnArgs {
-    /// `get KEY`, `put KEY VALUE` or `delete KEY`, each a word of the shell; lines of standard input when none is given.
+    /// `get KEY`, `put KEY VALUE` or `delete KEY`, each as one argument (default: lines of standard input)
     #[arg(value_name = "STEP")]
     pub(crate) steps: Vec<String>,
     #[command(flatten)]
     pub(crate) store: StoreArgs,
 }
 
-/// A region and a node.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RegionArgs {
-    /// The region's number.
+    /// Region ID
     pub(crate) region: u64,
-    /// The node's number.
+    /// Node ID
     pub(crate) node: u64,
     #[command(flatten)]
-    pub(crate) at: Where,
+    pub(crate) at: ClusterArgs,
 }
 
-/// `qd kv split`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct SplitArgs {
-    /// The keys before which is split.
+    /// Keys to split at; each becomes the start of a region
     #[arg(required = true)]
     pub(crate) keys: Vec<String>,
     #[command(flatten)]
-    pub(crate) kind: Kind,
+    pub(crate) kind: KeyspaceArgs,
     #[command(flatten)]
-    pub(crate) at: Where,
+    pub(crate) at: ClusterArgs,
 }
 
-/// `qd kv check`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct CheckArgs {
-    /// The regions; all when none is given.
+    /// Region IDs (default: all)
     pub(crate) regions: Vec<u64>,
     #[command(flatten)]
-    pub(crate) at: Where,
+    pub(crate) at: ClusterArgs,
 }
 
-/// What is done to a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum NodeAct {
-    /// Stop it in the middle of what it does.
+pub(crate) enum NodeAction {
+    /// Suspend the node
     Pause,
-    /// Let it go on.
+    /// Resume a paused node
     Resume,
-    /// End it.
+    /// Kill the node
     Kill,
-    /// Start it again.
+    /// Start a killed node
     Start,
-    /// Cut it off from the others.
+    /// Partition the node from the others
     Isolate,
-    /// Join it again.
+    /// Reconnect an isolated node
     Heal,
 }
 
-/// `qd kv node`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct NodeArgs {
-    /// What is done to it.
-    pub(crate) act: NodeAct,
-    /// The node's number.
+    /// Action to apply to the node
+    pub(crate) act: NodeAction,
+    /// Node ID
     pub(crate) node: u64,
     #[command(flatten)]
-    pub(crate) at: Where,
+    pub(crate) at: ClusterArgs,
 }
 
-/// `qd kv bench`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct BenchArgs {
-    /// How many clients write at once; several with commas between are measured one after the other.
+    /// Number of concurrent clients; a comma-separated list runs one benchmark for each
     #[arg(long, value_name = "N", default_value = "32", value_delimiter = ',')]
     pub(crate) clients: Vec<usize>,
-    /// How long each is measured.
+    /// Duration of each run
     #[arg(long, value_name = "DURATION", default_value = "10s")]
     pub(crate) time: String,
-    /// How large values are.
+    /// Value size
     #[arg(long, value_name = "SIZE", default_value = "1KiB")]
     pub(crate) value: String,
-    /// How many of a hundred operations read.
+    /// Percentage of operations that are reads
     #[arg(long, value_name = "PERCENT", default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=100))]
     pub(crate) reads: u8,
-    /// Make each operation a transaction; raw keys are used otherwise.
+    /// Run each operation as a transaction (default: raw keys)
     #[arg(long, conflicts_with = "etcd")]
     pub(crate) txn: bool,
-    /// Keys are chosen among so many.
+    /// Number of distinct keys
     #[arg(long, value_name = "N", default_value_t = 100_000)]
     pub(crate) keys: u64,
-    /// Connections the clients share.
+    /// Number of connections that the clients share
     #[arg(long, value_name = "N", default_value_t = 4)]
     pub(crate) connections: usize,
-    /// The servers' processes, for the processor time and the bytes written of an operation; several with commas between.
+    /// Server process IDs, separated by commas, for measuring CPU time and bytes written per operation
     #[arg(long, value_name = "PID", value_delimiter = ',')]
     pub(crate) pid: Vec<u32>,
     #[command(flatten)]
     pub(crate) store: StoreArgs,
 }
 
-/// `qd kv get`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct GetArgs {
     #[command(flatten)]
@@ -395,86 +376,78 @@ pub(crate) struct GetArgs {
     pub(crate) read: ReadArgs,
 }
 
-/// `qd kv export`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ExportArgs {
-    /// Only keys that begin so.
+    /// Export only keys with this prefix
     #[arg(default_value = "")]
     pub(crate) prefix: String,
     #[command(flatten)]
-    pub(crate) kind: Kind,
+    pub(crate) kind: KeyspaceArgs,
     #[command(flatten)]
     pub(crate) store: StoreArgs,
 }
 
-/// `qd kv import`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ImportArgs {
     #[command(flatten)]
-    pub(crate) kind: Kind,
+    pub(crate) kind: KeyspaceArgs,
     #[command(flatten)]
     pub(crate) store: StoreArgs,
 }
 
-/// `qd kv mvcc`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct MvccArgs {
-    /// The key.
+    /// Key whose versions to list
     pub(crate) key: String,
-    /// The key is given, and values are printed, in hexadecimal digits.
+    /// Read the key and print values in hexadecimal
     #[arg(long)]
     pub(crate) hex: bool,
     #[command(flatten)]
-    pub(crate) at: Where,
+    pub(crate) at: ClusterArgs,
 }
 
-/// `qd kv compact`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct CompactArgs {
-    /// The oldest timestamp that stays readable; now when not given.
+    /// Oldest timestamp that stays readable (default: now)
     pub(crate) before: Option<u64>,
     #[command(flatten)]
-    pub(crate) at: Where,
+    pub(crate) at: ClusterArgs,
 }
 
-/// `qd kv merge`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct MergeArgs {
-    /// The region's number, which the merged region keeps.
+    /// Region ID, which the merged region keeps
     pub(crate) region: u64,
     #[command(flatten)]
-    pub(crate) at: Where,
+    pub(crate) at: ClusterArgs,
 }
 
-/// `qd kv move-peer`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct MoveArgs {
-    /// The region's number.
+    /// Region ID
     pub(crate) region: u64,
-    /// The node that has the replica.
+    /// ID of the source node
     pub(crate) from: u64,
-    /// The node that gets it.
+    /// ID of the destination node
     pub(crate) to: u64,
     #[command(flatten)]
-    pub(crate) at: Where,
+    pub(crate) at: ClusterArgs,
 }
 
-/// `qd kv remove-node`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RemoveNodeArgs {
-    /// The node's number.
+    /// Node ID
     pub(crate) node: u64,
     #[command(flatten)]
-    pub(crate) at: Where,
+    pub(crate) at: ClusterArgs,
 }
 
-/// `qd kv unsafe-recover`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RecoverArgs {
-    /// The directory that was given to `qd kv serve`.
+    /// Data directory that `qd kv serve` used
     #[arg(long, value_name = "DIR")]
     pub(crate) data: PathBuf,
-    /// The node that is left.
+    /// ID of the surviving node
     #[arg(long, value_name = "ID")]
     pub(crate) node: u64,
 }

@@ -1,4 +1,4 @@
-//! `qd kv bench`: clients that each do one thing after the other, and what it cost the servers.
+//! `qd kv bench`: a closed-loop load generator that also measures the servers' CPU time and disk writes.
 
 use std::{
     sync::{
@@ -13,26 +13,25 @@ use qd_kv_model::Space;
 use serde_json::json;
 
 use super::args::{BenchArgs, ReadArgs};
-use super::output::print;
 use super::store::Store;
-use crate::Failure;
+use crate::{Failure, output};
 
-/// Microseconds of a tick in `/proc/PID/stat`: a hundredth of a second, whatever the kernel's own clock does.
-const TICK: u64 = 10_000;
+/// Microseconds per tick in `/proc/PID/stat`, which is independent of the kernel's timer frequency.
+const MICROS_PER_TICK: u64 = 10_000;
 
-/// What processes have used: processor time in microseconds, and bytes given to the disk.
-fn used(pids: &[u32]) -> Result<(u64, u64), Failure> {
+/// Returns the processes' total CPU time in microseconds, and their bytes written to disk.
+fn resource_usage(pids: &[u32]) -> Result<(u64, u64), Failure> {
     let mut sum = (0, 0);
     for pid in pids {
         let read = |what: &str| {
             std::fs::read_to_string(format!("/proc/{pid}/{what}"))
-                .map_err(|e| Failure::failed(format!("process {pid}: {what}: {e}")))
+                .map_err(|e| Failure::failed(format!("cannot read /proc/{pid}/{what}: {e}")))
         };
         let stat = read("stat")?;
         // The name, in parentheses, may have spaces.
         let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or("").split_whitespace().collect();
         let time = |i: usize| fields.get(i).and_then(|f| f.parse::<u64>().ok()).unwrap_or(0);
-        sum.0 += (time(11) + time(12)) * TICK;
+        sum.0 += (time(11) + time(12)) * MICROS_PER_TICK;
         let io = read("io")?;
         let written = io.lines().find_map(|l| l.strip_prefix("write_bytes: "));
         sum.1 += written.and_then(|n| n.parse::<u64>().ok()).unwrap_or(0);
@@ -60,21 +59,30 @@ pub(super) fn run(a: &BenchArgs) -> Result<(), Failure> {
         }
         Ok::<_, Failure>(all)
     })?;
+    // Rows are printed as they are measured, so the widths are fixed.
+    let print_row = |cells: &[String]| output::print(&output::table_row(cells, &[8, 9, 8, 8, 8, 8, 11, 11], &(0..8)));
     if !a.store.at.json {
-        print(&format!(
-            "{:>8} {:>10} {:>9} {:>9} {:>9} {:>9} {:>12} {:>12}\n",
-            "CLIENTS", "OPS/S", "P50 MS", "P99 MS", "P99.9 MS", "ERRORS", "CPU µs/OP", "WRITTEN/OP"
-        ));
+        let header = [
+            "CLIENTS",
+            "OPS/S",
+            "P50 MS",
+            "P99 MS",
+            "P99.9 MS",
+            "ERRORS",
+            "CPU µs/OP",
+            "WRITTEN/OP",
+        ];
+        print_row(&header.map(str::to_owned));
     }
     for clients in &a.clients {
-        let before = used(&a.pid)?;
+        let before = resource_usage(&a.pid)?;
         let (mut times, errors, took) = runtime.block_on(measure(a, &targets, *clients, time, size.0 as usize));
-        let after = used(&a.pid)?;
+        let after = resource_usage(&a.pid)?;
         times.sort_unstable();
         if times.is_empty() {
             return Err(Failure::failed(format!(
-                "nothing was done: {}",
-                errors.first().map_or("no reason was heard", String::as_str)
+                "no operation succeeded: {}",
+                errors.first().map_or("no error was reported", String::as_str)
             )));
         }
         let at = |share: f64| f64::from(times[((times.len() - 1) as f64 * share) as usize]) / 1000.0;
@@ -85,26 +93,17 @@ pub(super) fn run(a: &BenchArgs) -> Result<(), Failure> {
         });
         let rate = ops / took.as_secs_f64();
         if a.store.at.json {
-            print(&format!(
-                "{}\n",
-                json!({
-                    "clients": clients, "ops_per_second": rate, "p50_ms": at(0.5), "p99_ms": at(0.99), "p999_ms": at(0.999),
-                    "errors": errors.len(), "cpu_us_per_op": cost.map(|c| c.0), "written_per_op": cost.map(|c| c.1),
-                })
-            ));
+            output::print_json(&json!({
+                "clients": clients, "ops_per_second": rate, "p50_ms": at(0.5), "p99_ms": at(0.99), "p999_ms": at(0.999),
+                "errors": errors.len(), "cpu_us_per_op": cost.map(|c| c.0), "written_per_op": cost.map(|c| c.1),
+            }));
         } else {
             let cost = cost.map_or((String::new(), String::new()), |(cpu, bytes)| {
                 (format!("{cpu:.0}"), format!("{:.1} KiB", bytes / 1024.0))
             });
-            print(&format!(
-                "{clients:>8} {rate:>10.0} {:>9.2} {:>9.2} {:>9.2} {:>9} {:>12} {:>12}\n",
-                at(0.5),
-                at(0.99),
-                at(0.999),
-                errors.len(),
-                cost.0,
-                cost.1
-            ));
+            let [p50, p99, p999] = [0.5, 0.99, 0.999].map(|share| format!("{:.2}", at(share)));
+            let (rate, errors) = (format!("{rate:.0}"), errors.len().to_string());
+            print_row(&[clients.to_string(), rate, p50, p99, p999, errors, cost.0, cost.1]);
         }
     }
     Ok(())
@@ -127,7 +126,7 @@ async fn measure(
         all.spawn(async move {
             let (mut times, mut errors) = (Vec::new(), Vec::new());
             while Instant::now() < end {
-                // Spread over the keys, and the same for every server.
+                // A multiplicative hash spreads operations over the keys, identically for every server.
                 let n = turn.fetch_add(1, Ordering::Relaxed).wrapping_mul(0x9e37_79b9_7f4a_7c15);
                 let key = format!("bench/{:012}", (n >> 20) % keys).into_bytes();
                 let at = Instant::now();

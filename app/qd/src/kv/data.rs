@@ -8,24 +8,26 @@ use qd_kv_model::{Space, hex, unhex};
 use qd_kv_view::prefix_end;
 use serde_json::{Value, json};
 
-use super::args::{CasArgs, GetArgs, KeyArgs, Kind, PutArgs, ScanArgs, TxnArgs};
-use super::output::print;
-use crate::Failure;
+use super::args::{CasArgs, GetArgs, KeyArgs, KeyspaceArgs, PutArgs, ScanArgs, TxnArgs};
+use crate::{
+    Failure,
+    output::{print_data, print_json},
+};
 
-/// Keys asked for at once while a filter picks among them.
+/// Keys per request while a filter is applied.
 const FILTERED_PAGE: usize = 1000;
 
-impl Kind {
-    /// The fields are `key` and `value`, as they are printed.
+impl KeyspaceArgs {
+    /// Applies a filter to the fields `key` and `value`, in their printed form.
     pub(super) fn matches(&self, filter: &Filter, key: &[u8], value: Option<&[u8]>) -> bool {
-        filter.is_empty() || filter.matches(&crate::filter::Object(&self.json(key, value)))
+        filter.is_empty() || filter.matches(&crate::filter::JsonFields(&self.json(key, value)))
     }
 
     pub(super) const fn space(&self) -> Space {
         if self.raw { Space::Raw } else { Space::Txn }
     }
 
-    /// Bytes for a column of a line.
+    /// Formats bytes as a table cell, replacing control characters.
     pub(super) fn cell(&self, bytes: &[u8]) -> String {
         self.text(bytes).replace(char::is_control, "\u{fffd}")
     }
@@ -38,11 +40,11 @@ impl Kind {
         }
     }
 
-    fn print(&self, bytes: &[u8]) {
+    fn print_bytes(&self, bytes: &[u8]) {
         if self.hex {
-            print(&hex(bytes));
+            print_data(&hex(bytes));
         } else {
-            print(bytes);
+            print_data(bytes);
         }
     }
 
@@ -59,27 +61,23 @@ impl Kind {
     }
 }
 
-fn line(value: &Value) {
-    print(&format!("{value}\n"));
-}
-
 /// `qd kv get`.
 pub(super) fn get(GetArgs { of: a, read }: &GetArgs) -> Result<(), Failure> {
     let key = a.kind.read(&a.key)?;
     let value = a.store.with(a.kind.space(), async |s| s.get(&key, read).await)?;
     if a.store.at.json {
-        line(&a.kind.json(&key, value.as_deref()));
+        print_json(&a.kind.json(&key, value.as_deref()));
     } else if let Some(v) = &value {
         if a.kind.hex {
-            print(&(hex(v) + "\n"));
+            print_data(&(hex(v) + "\n"));
         } else {
-            print(v);
-            print(b"\n");
+            print_data(v);
+            print_data(b"\n");
         }
     }
     match value {
         Some(_) => Ok(()),
-        None => Err(Failure::failed(format!("there is no key {:?}", a.key))),
+        None => Err(Failure::failed(format!("key {:?} not found", a.key))),
     }
 }
 
@@ -92,7 +90,7 @@ pub(super) fn put(a: &PutArgs) -> Result<(), Failure> {
             let mut all = Vec::new();
             std::io::stdin()
                 .read_to_end(&mut all)
-                .map_err(|e| Failure::failed(format!("standard input: {e}")))?;
+                .map_err(|e| Failure::failed(format!("cannot read standard input: {e}")))?;
             all
         }
     };
@@ -102,7 +100,7 @@ pub(super) fn put(a: &PutArgs) -> Result<(), Failure> {
     };
     let ts = a.store.with(a.kind.space(), async |s| s.put(key, value, ttl).await)?;
     if a.store.at.json {
-        line(&json!({"written": true, "commit_ts": ts}));
+        print_json(&json!({"written": true, "commit_ts": ts}));
     }
     Ok(())
 }
@@ -112,7 +110,7 @@ pub(super) fn delete(a: &KeyArgs) -> Result<(), Failure> {
     let key = a.kind.read(&a.key)?;
     a.store.with(a.kind.space(), async |s| s.delete(key).await)?;
     if a.store.at.json {
-        line(&json!({"deleted": true}));
+        print_json(&json!({"deleted": true}));
     }
     Ok(())
 }
@@ -132,11 +130,11 @@ pub(super) fn scan(a: &ScanArgs) -> Result<(), Failure> {
     };
     let filter = a.only.compile(&Schema::empty())?;
     let mut pairs = a.store.with(a.kind.space(), async |s| {
-        // One more shows whether the limit cuts the result.
+        // Fetch one extra key to detect truncation.
         let (mut read, mut page) = (a.read.clone(), a.limit.saturating_add(1));
         if !filter.is_empty() {
             page = FILTERED_PAGE;
-            // All pages are of one moment.
+            // Read all pages at one timestamp.
             if read.as_of.is_none() && read.stale.is_none() {
                 read.as_of = s.now().await?;
             }
@@ -155,20 +153,20 @@ pub(super) fn scan(a: &ScanArgs) -> Result<(), Failure> {
     pairs.truncate(a.limit);
     for (k, v) in pairs {
         match (a.store.at.json, a.keys_only) {
-            (true, true) => line(&json!({"key": a.kind.text(&k)})),
-            (true, false) => line(&a.kind.json(&k, Some(&v))),
+            (true, true) => print_json(&json!({"key": a.kind.text(&k)})),
+            (true, false) => print_json(&a.kind.json(&k, Some(&v))),
             (false, only) => {
-                a.kind.print(&k);
+                a.kind.print_bytes(&k);
                 if !only {
-                    print(b"\t");
-                    a.kind.print(&v);
+                    print_data(b"\t");
+                    a.kind.print_bytes(&v);
                 }
-                print(b"\n");
+                print_data(b"\n");
             }
         }
     }
     if is_truncated {
-        crate::complain(&format!(
+        crate::print_stderr(&format!(
             "more keys follow the first {}; raise --limit, or use `qd kv export`",
             a.limit
         ));
@@ -184,14 +182,14 @@ pub(super) fn cas(a: &CasArgs) -> Result<(), Failure> {
         s.swap(&key, expected.as_deref(), &value).await
     })?;
     if a.store.at.json {
-        line(&json!({"swapped": done, "before": before.as_ref().map(|b| a.kind.text(b))}));
+        print_json(&json!({"swapped": done, "before": before.as_ref().map(|b| a.kind.text(b))}));
     }
     if done {
         return Ok(());
     }
     Err(Failure::failed(match before {
         Some(b) => format!("not swapped: the value is {:?}", a.kind.text(&b)),
-        None => "not swapped: there is no such key".to_owned(),
+        None => "not swapped: key not found".to_owned(),
     }))
 }
 
@@ -203,7 +201,7 @@ fn step(text: &str) -> Result<Step, Failure> {
         (Some("delete" | "del"), Some(k), None) => Step::Delete(k.into()),
         _ => {
             return Err(Failure::usage(format!(
-                "{text:?}: a step is get KEY, put KEY VALUE or delete KEY"
+                "invalid step {text:?}: expected get KEY, put KEY VALUE or delete KEY"
             )));
         }
     })
@@ -213,8 +211,8 @@ fn step(text: &str) -> Result<Step, Failure> {
 pub(super) fn txn(a: &TxnArgs) -> Result<(), Failure> {
     let mut lines = a.steps.clone();
     if lines.is_empty() {
-        let text =
-            std::io::read_to_string(std::io::stdin()).map_err(|e| Failure::failed(format!("standard input: {e}")))?;
+        let text = std::io::read_to_string(std::io::stdin())
+            .map_err(|e| Failure::failed(format!("cannot read standard input: {e}")))?;
         lines.extend(text.lines().filter(|l| !l.trim().is_empty()).map(str::to_owned));
     }
     let steps = lines.iter().map(|l| step(l)).collect::<Result<Vec<_>, _>>()?;
@@ -223,19 +221,19 @@ pub(super) fn txn(a: &TxnArgs) -> Result<(), Failure> {
         .iter()
         .filter_map(|s| if let Step::Get(key) = s { Some(key) } else { None });
     let found: Vec<_> = keys.zip(values).collect();
-    let kind = Kind { raw: false, hex: false };
+    let kind = KeyspaceArgs { raw: false, hex: false };
     if a.store.at.json {
         let found: Vec<Value> = found.iter().map(|(k, v)| kind.json(k, v.as_deref())).collect();
-        line(&json!({"read": found, "commit_ts": ts}));
+        print_json(&json!({"read": found, "commit_ts": ts}));
         return Ok(());
     }
     for (k, v) in found {
-        print(k);
+        print_data(k);
         if let Some(v) = v {
-            print(b"\t");
-            print(&v);
+            print_data(b"\t");
+            print_data(&v);
         }
-        print(b"\n");
+        print_data(b"\n");
     }
     Ok(())
 }

@@ -2,12 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use qd_proto::{ActionRequest, Purpose, ServerMsg};
-use qd_server::{SocketDir, SocketError};
+use qd_server::SocketError;
 use serde_json::Value;
 
-use super::args::{KvCommand, SnapshotCommand, Where};
-use crate::{Failure, cli::Cli, connect};
+use super::args::{ClusterArgs, KvCommand, SnapshotCommand};
+use crate::{Failure, cli::Cli, connect, control};
 
 const DEFAULT_ADDRESS: &str = "127.0.0.1:2379";
 /// How long a command waits for a store that is starting, and how often it polls.
@@ -21,7 +20,7 @@ pub(super) fn fill_address(cli: &Cli, command: &mut KvCommand) -> Result<(), Fai
     };
     // A session's store has no TLS, so certificates mean another cluster.
     let uses_tls = at.tls.tls_ca.is_some() || at.tls.tls_cert.is_some();
-    let found = match cli.session.clone().or_else(connect::inside) {
+    let found = match cli.session.clone().or_else(connect::current_session) {
         Some(session) if !uses_tls => session_store(&session, cli.session.is_some())?,
         _ => None,
     };
@@ -30,7 +29,7 @@ pub(super) fn fill_address(cli: &Cli, command: &mut KvCommand) -> Result<(), Fai
 }
 
 /// Returns the connection options of a command that needs a PD address.
-fn target(command: &mut KvCommand) -> Option<&mut Where> {
+fn target(command: &mut KvCommand) -> Option<&mut ClusterArgs> {
     use KvCommand as C;
     let store = match command {
         C::Serve(_) | C::UnsafeRecover(_) => return None,
@@ -67,11 +66,11 @@ fn session_store(session: &str, must_exist: bool) -> Result<Option<String>, Fail
     match sockets.connect(session) {
         Ok(_) => {}
         Err(SocketError::Missing(_)) if !must_exist => return Ok(None),
-        Err(error) => return Err(Failure::of(&error)),
+        Err(error) => return Err(Failure::from_error(&error)),
     }
     let mut first_failure = None;
     loop {
-        match list_panes(&sockets, session).and_then(|panes| choose(&panes)) {
+        match control::list_panes(&sockets, session).and_then(|panes| choose(&panes)) {
             Ok(address) => return Ok(address),
             Err(cause) if first_failure.get_or_insert_with(Instant::now).elapsed() >= START_TIMEOUT => {
                 return Err(Failure::failed(format!(
@@ -80,22 +79,6 @@ fn session_store(session: &str, must_exist: bool) -> Result<Option<String>, Fail
             }
             Err(_) => std::thread::sleep(POLL_INTERVAL),
         }
-    }
-}
-
-fn list_panes(sockets: &SocketDir, session: &str) -> Result<Vec<Value>, String> {
-    let request = ActionRequest {
-        words: vec!["list-panes".to_owned(), "--json".to_owned()],
-        cwd: None,
-        from_pane: None,
-    };
-    match sockets
-        .ask(session, Purpose::Action(request))
-        .map_err(|e| e.to_string())?
-    {
-        ServerMsg::Action(reply) => serde_json::from_str(&reply.output).map_err(|e| format!("invalid pane list: {e}")),
-        ServerMsg::Refused { reason } => Err(reason),
-        other => Err(format!("unexpected response {other:?}")),
     }
 }
 

@@ -16,28 +16,28 @@ use qd_kv_wire::tls::{Acceptor, Tls};
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 use super::args::{RecoverArgs, ServeArgs};
-use crate::{Failure, complain, connect, print};
+use crate::{Failure, connect, print, print_stderr};
 
-/// How often a signal is looked for.
-const LOOK: Duration = Duration::from_millis(200);
+/// How often to check for signals and node failures.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const MAX_SECRET_BYTES: u64 = 16 << 20;
 
-/// The way to nodes of other processes, if there may be some.
+/// Returns the transport to nodes in other processes, if `--node` is set.
 fn others(a: &ServeArgs) -> Result<Option<Others>, Failure> {
     let (Some(node), Some(file)) = (a.node, &a.secret) else {
         return Ok(None);
     };
-    let said = |e: String| Failure::failed(format!("{}: {e}", file.display()));
+    let file_error = |e: String| Failure::failed(format!("{}: {e}", file.display()));
     let mut text = Vec::new();
     let read = std::fs::File::open(file).and_then(|f| f.take(MAX_SECRET_BYTES + 1).read_to_end(&mut text));
-    if read.map_err(|e| said(e.to_string()))? as u64 > MAX_SECRET_BYTES {
-        return Err(said(format!(
+    if read.map_err(|e| file_error(e.to_string()))? as u64 > MAX_SECRET_BYTES {
+        return Err(file_error(format!(
             "the secret is too large: at most {MAX_SECRET_BYTES} bytes are allowed"
         )));
     }
     Ok(Some(Others::new(
         node,
-        Secret::new(&text).map_err(said)?,
+        Secret::new(&text).map_err(file_error)?,
         a.tls.dialer()?,
     )))
 }
@@ -50,26 +50,23 @@ pub(super) fn run(a: &ServeArgs) -> Result<(), Failure> {
     };
     let region: Bytes = a.region_size.parse().map_err(Failure::usage)?;
     if region.0 < 1 << 16 {
-        return Err(Failure::usage("a region must have 64 KiB or more"));
+        return Err(Failure::usage("invalid --region-size: the minimum is 64 KiB"));
     }
-    let keep_versions = match a.keep_versions.as_str() {
-        "0" => Duration::ZERO,
-        text => parse_duration(text).map_err(Failure::usage)?,
-    };
-    // The other half of the processors is for the threads that write the log and apply it.
+    let keep_versions = parse_duration(&a.keep_versions).map_err(Failure::usage)?;
+    // Leave half the CPUs to the threads that write and apply the log.
     let runtime = super::runtime(std::thread::available_parallelism().map_or(1, |n| (n.get() / 2).clamp(1, 8)))?;
     let files = a.tls.files();
     let tls = (files != Tls::default()).then(|| Acceptor::new(&files)).transpose()?;
     let others = others(a)?;
     let settings = match (a.node, &others) {
         (Some(node), Some(others)) => {
-            // The number of a cluster that is joined is learnt once; the directory has it from then on.
+            // The cluster ID is fetched on the first join, then stored in the directory.
             let known = root.join("cluster").exists();
             let found = match runtime.block_on(others.find(&a.join)) {
                 Err(why) if !known && !a.join.is_empty() => return Err(Failure::failed(why)),
                 found => found.ok(),
             };
-            let cluster = cluster_number(&root, found).map_err(|e| Failure::of(&e))?;
+            let cluster = cluster_number(&root, found).map_err(|e| Failure::from_error(&e))?;
             if let Some(other) = found.filter(|n| *n != cluster) {
                 return Err(Failure::failed(format!(
                     "{} belongs to cluster {cluster}, and --join leads to cluster {other}; join with an empty directory",
@@ -84,7 +81,7 @@ pub(super) fn run(a: &ServeArgs) -> Result<(), Failure> {
             }
         }
         _ => {
-            let cluster = cluster_number(&root, None).map_err(|e| Failure::of(&e))?;
+            let cluster = cluster_number(&root, None).map_err(|e| Failure::from_error(&e))?;
             Settings::local(root.clone(), cluster, a.nodes)
         }
     };
@@ -96,9 +93,10 @@ pub(super) fn run(a: &ServeArgs) -> Result<(), Failure> {
     };
     let ended = Arc::new(AtomicBool::new(false));
     for s in [SIGINT, SIGTERM] {
-        signal_hook::flag::register(s, Arc::clone(&ended)).map_err(|e| Failure::failed(format!("signals: {e}")))?;
+        signal_hook::flag::register(s, Arc::clone(&ended))
+            .map_err(|e| Failure::failed(format!("cannot install signal handlers: {e}")))?;
     }
-    let cluster = Cluster::start(settings).map_err(|e| Failure::of(&e))?;
+    let cluster = Cluster::start(settings).map_err(|e| Failure::from_error(&e))?;
     let listen = Listen {
         address: a.listen.clone(),
         public: a.public.clone(),
@@ -108,7 +106,7 @@ pub(super) fn run(a: &ServeArgs) -> Result<(), Failure> {
     };
     let server = runtime
         .block_on(Server::start(cluster.clone(), listen))
-        .map_err(|e| Failure::of(&e))?;
+        .map_err(|e| Failure::from_error(&e))?;
     if a.quiet {
         print(&format!("{}\n", server.address()));
     } else {
@@ -125,26 +123,26 @@ pub(super) fn run(a: &ServeArgs) -> Result<(), Failure> {
         for node in &cluster.settings().members {
             match cluster.state(*node) {
                 MemberState::Failed(why) if failures.get(node) != Some(&why) => {
-                    complain(&format!("node {node} does not serve: {why}"));
+                    print_stderr(&format!("node {node} failed: {why}"));
                     failures.insert(*node, why);
                 }
-                MemberState::Up if failures.remove(node).is_some() => complain(&format!("node {node} serves again")),
+                MemberState::Up if failures.remove(node).is_some() => print_stderr(&format!("node {node} recovered")),
                 _ => {}
             }
         }
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
     }
     if a.node.is_some() {
-        runtime.block_on(hand_over(&cluster));
+        runtime.block_on(transfer_leaderships(&cluster));
     }
     drop(server);
-    // Answers that are on their way get a moment.
+    // Let in-flight responses finish.
     runtime.shutdown_timeout(Duration::from_secs(2));
-    cluster.shut_down().map_err(|e| Failure::of(&e))
+    cluster.shut_down().map_err(|e| Failure::from_error(&e))
 }
 
-/// Gives away what this process leads, so that the others need not wait for an election.
-async fn hand_over(cluster: &Cluster) {
+/// Transfers this process's leaderships, so that the other nodes need not wait for an election.
+async fn transfer_leaderships(cluster: &Cluster) {
     let mut all = tokio::task::JoinSet::new();
     for route in cluster.routes() {
         let cluster = cluster.clone();
@@ -157,10 +155,13 @@ async fn hand_over(cluster: &Cluster) {
 pub(super) fn unsafe_recover(a: &RecoverArgs) -> Result<(), Failure> {
     let (node, dir) = (a.node, a.data.join(a.node.to_string()));
     if !dir.is_dir() {
-        return Err(Failure::failed(format!("{} has no node {node}", a.data.display())));
+        return Err(Failure::failed(format!(
+            "data directory {} has no node {node}",
+            a.data.display()
+        )));
     }
-    let cluster = cluster_number(&a.data, None).map_err(|e| Failure::of(&e))?;
-    let regions = Disk::unsafe_recover(&dir, Identity { cluster, node }).map_err(|e| Failure::of(&e))?;
+    let cluster = cluster_number(&a.data, None).map_err(|e| Failure::from_error(&e))?;
+    let regions = Disk::unsafe_recover(&dir, Identity { cluster, node }).map_err(|e| Failure::from_error(&e))?;
     print(&format!(
         "node {node} is the only voter of {} regions; delete the directories of all other nodes before any is started\n",
         regions.len()

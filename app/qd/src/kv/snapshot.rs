@@ -1,4 +1,4 @@
-//! Keys in bulk: `qd kv snapshot`, `export` and `import`.
+//! Bulk commands: `qd kv snapshot`, `export` and `import`.
 
 use std::collections::BTreeMap;
 
@@ -6,21 +6,13 @@ use qd_kv_client::backup;
 use qd_kv_view::{after, prefix_end};
 use serde_json::{Value, json};
 
-use super::args::{ExportArgs, ImportArgs, ReadArgs, SnapshotCommand, Where};
-use super::output::{self, print};
-use crate::Failure;
+use super::admin::print_result;
+use super::args::{ExportArgs, ImportArgs, ReadArgs, SnapshotCommand};
+use crate::{Failure, output};
 
-/// Pairs and bytes that are written at once; a transaction of etcd takes 128 steps and 1.5 MiB.
-const BATCH: usize = 128;
+/// Maximum pairs and bytes per write. An etcd transaction is limited to 128 operations and 1.5 MiB.
+const BATCH_PAIRS: usize = 128;
 const BATCH_BYTES: usize = 1 << 20;
-
-fn report(at: &Where, json: &Value, words: &str) {
-    print(&if at.json {
-        format!("{json}\n")
-    } else {
-        format!("{words}\n")
-    });
-}
 
 /// `qd kv snapshot …`.
 pub(super) fn run(command: &SnapshotCommand) -> Result<(), Failure> {
@@ -30,17 +22,17 @@ pub(super) fn run(command: &SnapshotCommand) -> Result<(), Failure> {
                 let (pairs, ts) = backup::save(&a.at.connect().await?, &a.file)
                     .await
                     .map_err(Failure::failed)?;
-                report(
+                print_result(
                     &a.at,
                     &json!({"pairs": pairs, "at": ts.0}),
-                    &format!("{pairs} keys as of {} in {}", ts.0, a.file.display()),
+                    &format!("saved {pairs} keys as of {} to {}", ts.0, a.file.display()),
                 );
             }
             SnapshotCommand::Restore(a) => {
                 let pairs = backup::restore(&a.at.connect().await?, &a.file)
                     .await
                     .map_err(Failure::failed)?;
-                report(&a.at, &json!({"pairs": pairs}), &format!("{pairs} keys are restored"));
+                print_result(&a.at, &json!({"pairs": pairs}), &format!("{pairs} keys restored"));
             }
         }
         Ok(())
@@ -69,8 +61,8 @@ pub(super) fn export(a: &ExportArgs) -> Result<(), Failure> {
                         key.escape_ascii()
                     )));
                 }
-                output::write(format!("{}\n", a.kind.json(&key, Some(&value))).as_bytes())
-                    .map_err(|e| Failure::failed(format!("standard output: {e}")))?;
+                output::write_data(format!("{}\n", a.kind.json(&key, Some(&value))).as_bytes())
+                    .map_err(|e| Failure::failed(format!("cannot write to standard output: {e}")))?;
             }
         }
         Ok(())
@@ -80,10 +72,10 @@ pub(super) fn export(a: &ExportArgs) -> Result<(), Failure> {
 /// `qd kv import`.
 pub(super) fn import(a: &ImportArgs) -> Result<(), Failure> {
     let pair = |line: std::io::Result<String>| -> Result<_, String> {
-        let line: Value = serde_json::from_str(&line.map_err(|e| e.to_string())?).map_err(|_| "it is not JSON")?;
+        let line: Value = serde_json::from_str(&line.map_err(|e| e.to_string())?).map_err(|_| "invalid JSON")?;
         let field = |name: &str| {
             a.kind
-                .read(line[name].as_str().ok_or(format!("it has no string {name:?}"))?)
+                .read(line[name].as_str().ok_or(format!("missing string field {name:?}"))?)
                 .map_err(|e| e.text)
         };
         Ok((field("key")?, field("value")?))
@@ -94,7 +86,7 @@ pub(super) fn import(a: &ImportArgs) -> Result<(), Failure> {
             let (key, value) = pair(line)
                 .map_err(|why| Failure::failed(format!("line {number}: {why}; {written} keys were imported")))?;
             let size = key.len() + value.len();
-            if batch.len() == BATCH || bytes + size > BATCH_BYTES {
+            if batch.len() == BATCH_PAIRS || bytes + size > BATCH_BYTES {
                 (written, bytes) = (written + batch.len(), 0);
                 store.put_all(std::mem::take(&mut batch).into_iter().collect()).await?;
             }
@@ -103,10 +95,10 @@ pub(super) fn import(a: &ImportArgs) -> Result<(), Failure> {
         }
         written += batch.len();
         store.put_all(batch.into_iter().collect()).await?;
-        report(
+        print_result(
             &a.store.at,
             &json!({"pairs": written}),
-            &format!("{written} keys are imported"),
+            &format!("{written} keys imported"),
         );
         Ok(())
     })

@@ -1,4 +1,4 @@
-//! The keys of a cluster, be it one that speaks TiKV's protocol or an etcd.
+//! One key-value interface over TiKV-compatible clusters and etcd.
 
 use qd_core::parse_duration;
 use qd_kv_client::{Client, ClientError, ReadFrom, Txn};
@@ -8,12 +8,12 @@ use qd_kv_view::AskError;
 use qd_kv_wire::dial::{Dialer, SetupError};
 use qd_kv_wire::tls::Tls;
 
-use super::args::{ReadArgs, StoreArgs, TlsArgs, Where};
+use super::args::{ClusterArgs, ReadArgs, StoreArgs, TlsArgs};
 use crate::Failure;
 
 impl From<ClientError> for Failure {
     fn from(e: ClientError) -> Self {
-        Self::of(&e)
+        Self::from_error(&e)
     }
 }
 
@@ -43,20 +43,20 @@ impl TlsArgs {
     }
 }
 
-impl Where {
+impl ClusterArgs {
     pub(super) async fn connect(&self) -> Result<Client, Failure> {
         Ok(Client::connect(&self.pd, self.tls.dialer()?).await?)
     }
 }
 
 impl StoreArgs {
-    /// The etcd, if one is named.
+    /// Returns an etcd session if `--etcd` is set.
     pub(super) fn etcd(&self, space: Space) -> Result<Option<Session>, Failure> {
         if self.etcd.is_empty() {
             return Ok(None);
         }
         if space == Space::Raw {
-            return Err(Failure::usage("etcd has no raw keys; leave --raw out"));
+            return Err(Failure::usage("etcd has no raw keys; remove --raw"));
         }
         Ok(Some(Session::new(Config {
             endpoints: self.etcd.clone(),
@@ -74,7 +74,7 @@ impl StoreArgs {
         })
     }
 
-    /// Does a command's work, on a runtime of its own.
+    /// Connects and runs `work` on a new runtime.
     pub(super) fn with<T>(
         &self,
         space: Space,
@@ -156,7 +156,7 @@ impl Store {
         })
     }
 
-    /// The newest timestamp or revision; raw keys have none.
+    /// Returns the latest timestamp or revision. Raw keys have none.
     pub(super) async fn now(&self) -> Result<Option<u64>, Failure> {
         Ok(match self {
             Self::Txn(c) => Some(c.timestamp().await?.0),
@@ -165,7 +165,7 @@ impl Store {
         })
     }
 
-    /// Answers the timestamp or revision. Only raw keys have a `ttl`, in seconds.
+    /// Writes a key and returns the commit timestamp or revision. `ttl` is in seconds and applies only to raw keys.
     pub(super) async fn put(&self, key: Vec<u8>, value: Vec<u8>, ttl: u64) -> Result<Option<u64>, Failure> {
         Ok(match self {
             Self::Txn(c) => Some(c.put(&key, Some(&value)).await?.0),
@@ -192,7 +192,7 @@ impl Store {
         }
     }
 
-    /// Whether it is written, and what was there.
+    /// Compares and swaps. Returns whether the value was written, and the previous value.
     pub(super) async fn swap(
         &self,
         key: &[u8],
@@ -209,7 +209,7 @@ impl Store {
         })
     }
 
-    /// The value for each step that reads, and the timestamp or revision.
+    /// Runs a transaction. Returns the value of each `get`, and the commit timestamp or revision.
     pub(super) async fn txn(&self, steps: &[Step]) -> Result<(Vec<Option<Vec<u8>>>, u64), Failure> {
         let mut txn = match self {
             Self::Txn(c) => c.begin().await?,

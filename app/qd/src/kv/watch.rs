@@ -6,27 +6,29 @@ use qd_kv_view::prefix_end;
 use qd_kv_wire::rest;
 use serde_json::{Value, json};
 
+use super::admin::try_endpoints;
 use super::args::WatchArgs;
-use super::operate::at_any;
-use super::output::print;
-use crate::Failure;
+use crate::{
+    Failure,
+    output::{print_data, print_json},
+};
 
 fn changed(a: &WatchArgs, filter: &Filter, key: &[u8], value: Option<&[u8]>, at: u64) {
     if !a.kind.matches(filter, key, value) {
         return;
     }
-    print(&match value {
+    match value {
         _ if a.store.at.json => {
             let mut line = a.kind.json(key, value);
             line["at"] = json!(at);
-            format!("{line}\n")
+            print_json(&line);
         }
-        Some(value) => format!("put\t{}\t{}\n", a.kind.cell(key), a.kind.cell(value)),
-        None => format!("delete\t{}\n", a.kind.cell(key)),
-    });
+        Some(value) => print_data(&format!("put\t{}\t{}\n", a.kind.cell(key), a.kind.cell(value))),
+        None => print_data(&format!("delete\t{}\n", a.kind.cell(key))),
+    }
 }
 
-fn heard(a: &WatchArgs, filter: &Filter, line: &[u8]) -> Result<(), Failure> {
+fn handle_event(a: &WatchArgs, filter: &Filter, line: &[u8]) -> Result<(), Failure> {
     let line: Value = serde_json::from_slice(line).map_err(Failure::failed)?;
     let bytes = |name: &str| unhex(line[name].as_str()?).ok();
     match (line["error"].as_str(), bytes("key")) {
@@ -38,8 +40,8 @@ fn heard(a: &WatchArgs, filter: &Filter, line: &[u8]) -> Result<(), Failure> {
             bytes("value").as_deref(),
             line["at"].as_u64().unwrap_or(0),
         ),
-        _ if a.store.at.json => print(&format!("{line}\n")),
-        _ if line["missed"] == true => print("missed\n"),
+        _ if a.store.at.json => print_json(&line),
+        _ if line["missed"] == true => print_data("missed\n"),
         _ => {}
     }
     Ok(())
@@ -52,7 +54,7 @@ pub(super) fn run(a: &WatchArgs) -> Result<(), Failure> {
         if let Some(etcd) = a.store.etcd(a.kind.space())? {
             let changed = |key: &[u8], value: Option<&[u8]>, at| changed(a, &filter, key, value, at);
             return Err(etcd
-                .watch_with_notices(&prefix, a.since, changed, crate::complain)
+                .watch_with_notices(&prefix, a.since, changed, crate::print_stderr)
                 .await
                 .into());
         }
@@ -64,16 +66,16 @@ pub(super) fn run(a: &WatchArgs) -> Result<(), Failure> {
             hex(&prefix_end(&prefix)),
             a.since.map_or(0, |ts| ts.max(1))
         );
-        let mut body = at_any(&a.store.at, async |channel| rest::open(channel, &path, None).await).await?;
+        let mut body = try_endpoints(&a.store.at, async |channel| rest::open(channel, &path, None).await).await?;
         let mut line = Vec::new();
         while let Ok(Some(chunk)) = body.next().await {
             for part in chunk.split_inclusive(|b| *b == b'\n') {
                 line.extend_from_slice(part);
                 if part.ends_with(b"\n") {
-                    heard(a, &filter, &std::mem::take(&mut line))?;
+                    handle_event(a, &filter, &std::mem::take(&mut line))?;
                 }
             }
         }
-        Err(Failure::failed("the cluster hung up"))
+        Err(Failure::failed("the cluster closed the connection"))
     })
 }

@@ -1,136 +1,132 @@
-//! The grammar of `qd logs`.
+//! Arguments of `qd logs`.
 
-use std::path::PathBuf;
+use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand, ValueEnum};
 
-/// What to do with logs.
+use crate::cli::{parse_millis, parse_seconds};
+
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum LogsCommand {
     /// Run a pipeline from Vector's configuration files.
     Run(RunArgs),
-    /// Check configuration files without running them.
+    /// Validate configuration files without running them
     Validate(ValidateArgs),
-    /// Send the events that receivers rejected (dead letters) again
+    /// Resend the events that receivers rejected (dead letters)
     Replay(ReplayArgs),
     /// Run the unit tests in configuration files.
     Test(ConfigArgs),
-    /// Try VRL: a line of it at a time, or a program on events.
+    /// Evaluate VRL interactively, or run a VRL program on events
     Vrl(VrlArgs),
-    /// See events as they pass through a running pipeline.
+    /// Stream events from a running pipeline
     Tap(TapArgs),
-    /// See the components of a running pipeline, and what they do.
+    /// Show live metrics for the components of a running pipeline
     Top(TopArgs),
     /// Print the topology of a pipeline.
     Graph(GraphArgs),
     /// Open log files in a pane of the session; `-` reads standard input.
     View(ViewArgs),
-    /// Filter, count and query log files without a screen.
+    /// Filter, count and query log files, and print the result
     Query(QueryArgs),
 }
 
-/// Which configuration.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ConfigArgs {
-    /// Configuration files or patterns of files; the format is told by the extension.
+    /// Configuration files or glob patterns; the extension selects the format (default: /etc/vector/vector.yaml)
     #[arg(short, long, value_name = "FILE", value_delimiter = ',')]
     pub(crate) config: Vec<PathBuf>,
-    /// The same.
+    /// Configuration files, as with --config
     #[arg(value_name = "FILE")]
     pub(crate) files: Vec<PathBuf>,
-    /// A TOML file whatever its name.
+    /// Configuration file to read as TOML, regardless of its extension
     #[arg(long, value_name = "FILE", value_delimiter = ',')]
     pub(crate) config_toml: Vec<PathBuf>,
-    /// A YAML file whatever its name.
+    /// Configuration file to read as YAML, regardless of its extension
     #[arg(long, value_name = "FILE", value_delimiter = ',')]
     pub(crate) config_yaml: Vec<PathBuf>,
-    /// A JSON file whatever its name.
+    /// Configuration file to read as JSON, regardless of its extension
     #[arg(long, value_name = "FILE", value_delimiter = ',')]
     pub(crate) config_json: Vec<PathBuf>,
-    /// A directory of configuration files, one component a file in its sub-directories.
+    /// Directory of configuration files; its subdirectories hold one component per file
     #[arg(short = 'C', long, value_name = "DIR", value_delimiter = ',')]
     pub(crate) config_dir: Vec<PathBuf>,
-    /// Put environment variables into the configuration: whoever sets one can change the pipeline.
+    /// Expand environment variables in the configuration; anyone who can set one can then change the pipeline
     #[arg(long)]
     pub(crate) dangerously_allow_env_var_interpolation: bool,
 }
 
-/// `qd logs run`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RunArgs {
     #[command(flatten)]
     pub(crate) config: ConfigArgs,
-    /// Load the configuration again when a file of it changes.
+    /// Reload the configuration when one of its files changes
     #[arg(short, long)]
     pub(crate) watch_config: bool,
     /// Refuse to start when a health check fails.
     #[arg(long)]
     pub(crate) require_healthy: bool,
-    /// Seconds that the sinks get to finish after a signal.
-    #[arg(long, value_name = "SECONDS", default_value_t = 60)]
-    pub(crate) graceful_shutdown_limit_secs: u64,
-    /// The name by which `tap` and `top` find it; the process id when not given.
+    /// Time allowed for sinks to flush after SIGTERM or SIGINT, in seconds or with a unit
+    #[arg(long, value_name = "SECONDS", default_value = "60", value_parser = parse_seconds)]
+    pub(crate) graceful_shutdown_limit_secs: Duration,
+    /// Pipeline name for `tap` and `top` (default: the process ID)
     #[arg(long)]
     pub(crate) name: Option<String>,
-    /// Say less; twice says only errors.
+    /// Log only warnings and errors; repeat to log only errors
     #[arg(short, long, action = clap::ArgAction::Count)]
     pub(crate) quiet: u8,
-    /// Say more.
+    /// Log debug messages; repeat to log trace messages
     #[arg(short, long, action = clap::ArgAction::Count)]
     pub(crate) verbose: u8,
 }
 
-/// `qd logs tap`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct TapArgs {
-    /// Components or outputs (`id`, `id.port`) whose events are shown; `*` and `?` are wildcards.
+    /// Components or outputs (`id`, `id.port`) to tap; `*` and `?` are wildcards (default: all)
     pub(crate) patterns: Vec<String>,
-    /// The same.
+    /// Components whose output to tap
     #[arg(long, value_name = "PATTERN", value_delimiter = ',')]
     pub(crate) outputs_of: Vec<String>,
-    /// Components whose input is shown.
+    /// Components whose input to tap
     #[arg(long, value_name = "PATTERN", value_delimiter = ',')]
     pub(crate) inputs_of: Vec<String>,
-    /// Which pipeline; the only one that runs when not given.
+    /// Pipeline name (default: the only running pipeline)
     #[arg(long)]
     pub(crate) name: Option<String>,
-    /// Events in an interval, at the most.
+    /// Maximum number of events per interval
     #[arg(short, long, default_value_t = 100)]
     pub(crate) limit: usize,
-    /// The interval in milliseconds.
-    #[arg(short, long, value_name = "MS", default_value_t = 500)]
+    /// Sampling interval, in milliseconds or with a unit
+    #[arg(short, long, value_name = "MS", default_value_t = 500, value_parser = parse_millis)]
     pub(crate) interval: u64,
-    /// Show where each event came from, too.
+    /// Include the output that each event came from
     #[arg(short, long)]
     pub(crate) meta: bool,
-    /// Do not say how many events are not shown.
+    /// Do not report the number of skipped events
     #[arg(short, long)]
     pub(crate) quiet: bool,
 }
 
-/// `qd logs top`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct TopArgs {
-    /// Which pipeline; the only one that runs when not given.
+    /// Pipeline name (default: the only running pipeline)
     #[arg(long)]
     pub(crate) name: Option<String>,
-    /// How often, in milliseconds.
-    #[arg(short, long, value_name = "MS", default_value_t = 1000)]
+    /// Refresh interval, in milliseconds or with a unit
+    #[arg(short, long, value_name = "MS", default_value_t = 1000, value_parser = parse_millis)]
     pub(crate) interval: u64,
-    /// One JSON object a snapshot.
+    /// Print one JSON object per refresh
     #[arg(long)]
     pub(crate) json: bool,
-    /// Only once.
+    /// Print one snapshot and exit
     #[arg(long)]
     pub(crate) once: bool,
 }
 
-/// `qd logs validate`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ValidateArgs {
     #[command(flatten)]
     pub(crate) config: ConfigArgs,
-    /// Fail on warnings too.
+    /// Treat warnings as errors
     #[arg(short, long)]
     pub(crate) deny_warnings: bool,
     /// Do not build sources and sinks, which opens files and binds ports. VRL programs are still compiled
@@ -138,7 +134,6 @@ pub(crate) struct ValidateArgs {
     pub(crate) no_environment: bool,
 }
 
-/// `qd logs replay`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ReplayArgs {
     #[command(flatten)]
@@ -148,7 +143,6 @@ pub(crate) struct ReplayArgs {
     pub(crate) sink: Vec<String>,
 }
 
-/// In which language a graph is printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum GraphFormat {
     /// Graphviz.
@@ -157,40 +151,38 @@ pub(crate) enum GraphFormat {
     Mermaid,
 }
 
-/// `qd logs graph`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct GraphArgs {
     #[command(flatten)]
     pub(crate) config: ConfigArgs,
-    /// The language.
+    /// Output format
     #[arg(short, long, value_enum, default_value_t = GraphFormat::Dot)]
     pub(crate) format: GraphFormat,
 }
 
-/// `qd logs vrl`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct VrlArgs {
-    /// The program; without one, lines are read.
+    /// VRL program (default: evaluate each line of standard input)
     pub(crate) program: Option<String>,
-    /// The program from a file.
+    /// Read the program from a file
     #[arg(short, long, value_name = "FILE", conflicts_with = "program")]
     pub(crate) file: Option<PathBuf>,
-    /// Events, one JSON object a line.
+    /// File of input events, one JSON object per line (default: one empty event)
     #[arg(short, long, value_name = "FILE")]
     pub(crate) input: Option<PathBuf>,
-    /// Print the event afterwards instead of the program's result.
+    /// Print the modified event instead of the program's result
     #[arg(short = 'o', long)]
     pub(crate) print_object: bool,
-    /// The zone of times without one.
+    /// Time zone for timestamps that have none, such as Europe/Berlin
     #[arg(long, value_name = "ZONE")]
     pub(crate) timezone: Option<String>,
 }
 
-/// How logs are read, where that cannot be detected.
+/// Overrides for log format detection.
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Reading")]
 pub(crate) struct ReadingArgs {
-    /// Zone of times that name none, such as Europe/Berlin or +02:00 (default: the local zone)
+    /// Time zone for timestamps that have none, such as Europe/Berlin or +02:00 (default: the local zone)
     #[arg(long, value_name = "ZONE", allow_hyphen_values = true)]
     timezone: Option<String>,
     /// Order of dates such as 03/04/26: dmy, mdy or ymd (default: detected)
@@ -217,67 +209,63 @@ impl ReadingArgs {
     }
 }
 
-/// `qd logs view`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ViewArgs {
-    /// Files, directories, `-`, `docker://name`, `journal://unit` (all of it without one), `ssh://host/path`; the machine's
-    /// logs when not given.
+    /// Files, directories, `-`, `docker://name`, `journal://[unit]` or `ssh://host/path` (default: this host's logs)
     pub(crate) paths: Vec<String>,
-    /// Show only what this filter matches.
+    /// Show only entries that match this filter
     #[arg(short, long, value_name = "FILTER")]
     pub(crate) filter: Option<String>,
-    /// Look at it as this saved view does.
+    /// Apply a saved view
     #[arg(long, value_name = "NAME")]
     pub(crate) view: Option<String>,
-    /// Where the new pane goes.
+    /// Side of the focused pane on which to open the new one
     #[arg(short, long, value_name = "left|right|up|down")]
     pub(crate) direction: Option<String>,
     #[command(flatten)]
     pub(crate) reading: ReadingArgs,
 }
 
-/// How results are printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum OutputFormat {
-    /// The lines as they are (of counts and SQL: columns).
+    /// Original lines, or aligned columns for counts and SQL
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line
     Json,
     /// Comma-separated values with a header.
     Csv,
 }
 
-/// `qd logs query`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct QueryArgs {
-    /// Files, directories, `-`.
+    /// Files or directories to read; `-` reads standard input
     #[arg(required = true)]
     pub(crate) paths: Vec<String>,
-    /// Only what this matches, in the filter language, or in VRL after `vrl:`; may be given several times.
+    /// Keep only entries that match this filter, or a VRL condition after `vrl:`; repeatable
     #[arg(short, long, value_name = "FILTER")]
     pub(crate) filter: Vec<String>,
-    /// Nothing that this matches.
+    /// Exclude entries that match this filter; repeatable
     #[arg(short = 'F', long, value_name = "FILTER")]
     pub(crate) filter_out: Vec<String>,
-    /// Only this level and above.
+    /// Minimum log level, such as warn (default: all levels)
     #[arg(short, long, value_name = "LEVEL")]
     pub(crate) level: Option<String>,
-    /// Count by these fields; `level`, `source` and `format` are such too.
+    /// Count entries grouped by these fields, which may include `level`, `source` and `format`
     #[arg(short, long, value_name = "FIELD", value_delimiter = ',')]
     pub(crate) by: Vec<String>,
-    /// Count by stretches of time of this length, like 1m.
+    /// Count entries in time buckets of this length, such as 1m
     #[arg(long, value_name = "DURATION")]
     pub(crate) bucket: Option<String>,
-    /// Count everything that passes.
+    /// Print the number of matching entries
     #[arg(long)]
     pub(crate) count: bool,
-    /// A statement over the table `log` (line, time, level, source, body, fields, and each field as a column).
+    /// SQL query on the table `log` (columns: line, time, level, source, body, fields, and one per field)
     #[arg(long, value_name = "STATEMENT", conflicts_with_all = ["by", "bucket", "count"])]
     pub(crate) sql: Option<String>,
-    /// At most so many results; 0 is all.
+    /// Maximum number of results (0 prints all)
     #[arg(short = 'n', long, value_name = "N", default_value_t = 0)]
     pub(crate) limit: usize,
-    /// How to print them.
+    /// Output format
     #[arg(short, long, value_enum, default_value_t = OutputFormat::Text)]
     pub(crate) output: OutputFormat,
     #[command(flatten)]

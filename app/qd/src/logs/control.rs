@@ -1,16 +1,10 @@
-//! Looking into a pipeline that another process runs: `qd logs top` and `qd logs tap`.
+//! The control socket of `qd logs run`, and its clients `qd logs top` and `qd logs tap`.
 //!
-//! `qd logs run` listens on a socket `logs/NAME.sock` below the runtime directory (which only this person can enter). Who
-//! connects writes one line of JSON that says what to see, and gets a line of JSON for each snapshot or event until either
-//! side closes. A reader that is slow holds nothing up: snapshots are taken when the last one is written, and the tap is a
-//! bounded ring that counts what it could not keep.
+//! A client sends one JSON request line and receives a JSON line per snapshot or event until either side closes. A slow
+//! client cannot block the pipeline: a snapshot is taken only after the previous one is written, and the tap is a
+//! bounded ring buffer that counts dropped events.
 
-use std::{
-    io::{BufRead, BufReader, IsTerminal, Write},
-    os::unix::net::UnixStream,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{io::IsTerminal, os::unix::net::UnixStream, time::Duration};
 
 use qd_logs::{Pipeline, TapRequest};
 use qd_logs_view::plain;
@@ -21,42 +15,41 @@ use tokio::{
 };
 
 use super::args::{TapArgs, TopArgs};
-use crate::{Failure, connect, print};
+use crate::{Failure, control::ControlSockets, output, print};
 
-/// Bytes of a request, at the most.
-const MAX_REQUEST: u64 = 64 * 1024;
-/// How long a request may take to come.
-const PATIENCE: Duration = Duration::from_secs(5);
+const MAX_REQUEST_BYTES: u64 = 64 * 1024;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after a failed `accept`, as when no descriptors are left.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-fn folder() -> Result<PathBuf, Failure> {
-    connect::engine_sockets("logs")
-}
+const PIPELINES: ControlSockets = ControlSockets {
+    kind: "logs",
+    noun: "pipeline",
+    start_command: "qd logs run",
+    check_name: |name| qd_server::check_name(name).map_err(Failure::usage),
+};
 
-/// The socket of a running pipeline; it is removed when this is dropped.
-pub(super) struct Control {
+/// The listening socket of a pipeline. Dropping it removes the file.
+pub(super) struct ControlListener {
     _file: qd_os::socket::SocketGuard,
     listener: Option<UnixListener>,
 }
 
-impl Control {
-    /// Listens under a name; must be called within the runtime.
-    pub(super) fn listen(name: &str) -> Result<Control, Failure> {
-        qd_server::check_name(name).map_err(|e| Failure::usage(e.to_string()))?;
-        let dir = folder()?;
-        let path = dir.join(format!("{name}.sock"));
-        let fail = |e: std::io::Error| Failure::failed(format!("{}: {e}", path.display()));
+impl ControlListener {
+    /// Binds the socket for `name`. Must be called inside the runtime.
+    pub(super) fn listen(name: &str) -> Result<ControlListener, Failure> {
+        let (_, path) = PIPELINES.find(Some(name))?;
+        let fail = |e: std::io::Error| Failure::failed(format!("cannot bind {}: {e}", path.display()));
         if UnixStream::connect(&path).is_ok() {
             return Err(Failure::usage(format!(
-                "a pipeline named {name} runs already; --name gives this one another"
+                "a pipeline named {name} is already running; choose another name with --name"
             )));
         }
-        // Whoever left it behind is gone.
+        // Remove a stale socket.
         let _not_there = std::fs::remove_file(&path);
         let (listener, file) = qd_os::socket::bind(&path).map_err(fail)?;
         let listener = UnixListener::from_std(listener).map_err(fail)?;
-        Ok(Control {
+        Ok(ControlListener {
             _file: file,
             listener: Some(listener),
         })
@@ -73,21 +66,24 @@ impl Control {
                     continue;
                 };
                 let pipeline = pipeline.clone();
-                // Whoever breaks off, breaks off.
-                tokio::spawn(async move { drop(answer(stream, &pipeline).await) });
+                // A client that disconnects is not an error.
+                tokio::spawn(async move { drop(serve_client(stream, &pipeline).await) });
             }
         });
     }
 }
 
-async fn answer(stream: Stream, pipeline: &Pipeline) -> std::io::Result<()> {
+async fn serve_client(stream: Stream, pipeline: &Pipeline) -> std::io::Result<()> {
     let (read, mut write) = stream.into_split();
     let mut line = String::new();
-    let mut read = tokio::io::BufReader::new(read.take(MAX_REQUEST));
-    if tokio::time::timeout(PATIENCE, read.read_line(&mut line)).await.is_err() {
+    let mut read = tokio::io::BufReader::new(read.take(MAX_REQUEST_BYTES));
+    if tokio::time::timeout(REQUEST_TIMEOUT, read.read_line(&mut line))
+        .await
+        .is_err()
+    {
         return Ok(());
     }
-    let ask: Value = match serde_json::from_str(&line) {
+    let request: Value = match serde_json::from_str(&line) {
         Ok(v) => v,
         Err(e) => {
             return write
@@ -95,8 +91,8 @@ async fn answer(stream: Stream, pipeline: &Pipeline) -> std::io::Result<()> {
                 .await;
         }
     };
-    let every = Duration::from_millis(ask["every_ms"].as_u64().unwrap_or(1000).clamp(50, 3_600_000));
-    match ask["ask"].as_str() {
+    let every = Duration::from_millis(request["every_ms"].as_u64().unwrap_or(1000).clamp(50, 3_600_000));
+    match request["ask"].as_str() {
         Some("snapshots") => loop {
             let text = serde_json::to_string(&*pipeline.snapshot()).unwrap_or_default();
             write.write_all(format!("{text}\n").as_bytes()).await?;
@@ -104,13 +100,13 @@ async fn answer(stream: Stream, pipeline: &Pipeline) -> std::io::Result<()> {
         },
         Some("tap") => {
             let words = |key: &str| -> Vec<String> {
-                let list = ask[key].as_array().map(Vec::as_slice).unwrap_or_default();
+                let list = request[key].as_array().map(Vec::as_slice).unwrap_or_default();
                 list.iter().filter_map(|v| v.as_str().map(str::to_owned)).collect()
             };
             let tap = pipeline.tap(TapRequest {
                 outputs_of: words("outputs_of"),
                 inputs_of: words("inputs_of"),
-                limit: usize::try_from(ask["limit"].as_u64().unwrap_or(100)).unwrap_or(100),
+                limit: usize::try_from(request["limit"].as_u64().unwrap_or(100)).unwrap_or(100),
                 interval: every,
             });
             let mut missed = 0;
@@ -130,68 +126,6 @@ async fn answer(stream: Stream, pipeline: &Pipeline) -> std::io::Result<()> {
     }
 }
 
-/// The pipeline of a name, or the only one.
-fn find(name: Option<&str>) -> Result<UnixStream, Failure> {
-    let dir = folder()?;
-    let open = |path: &Path| {
-        UnixStream::connect(path)
-            .map_err(|e| Failure::failed(format!("no pipeline answers at {}: {e}", path.display())))
-    };
-    if let Some(name) = name {
-        qd_server::check_name(name).map_err(|e| Failure::usage(e.to_string()))?;
-        return open(&dir.join(format!("{name}.sock")));
-    }
-    let mut alive: Vec<(String, UnixStream)> = std::fs::read_dir(&dir)
-        .into_iter()
-        .flatten()
-        .flatten()
-        .filter_map(|e| {
-            let name = e.file_name().to_str()?.strip_suffix(".sock")?.to_owned();
-            Some((name, UnixStream::connect(e.path()).ok()?))
-        })
-        .collect();
-    match alive.len() {
-        0 => Err(Failure::failed("no pipeline runs; qd logs run starts one")),
-        1 => Ok(alive.remove(0).1),
-        _ => {
-            let names: Vec<String> = alive.into_iter().map(|(n, _)| n).collect();
-            Err(Failure::usage(format!(
-                "several pipelines run, name one with --name: {}",
-                names.join(", ")
-            )))
-        }
-    }
-}
-
-/// Sends a request and gives each line of the answer, until it ends or `see` has had enough.
-fn follow(
-    name: Option<&str>,
-    ask: &Value,
-    mut see: impl FnMut(&Value) -> Result<bool, Failure>,
-) -> Result<(), Failure> {
-    let mut stream = find(name)?;
-    stream
-        .write_all(format!("{ask}\n").as_bytes())
-        .map_err(|e| Failure::failed(format!("the pipeline does not listen: {e}")))?;
-    for line in BufReader::new(stream).lines() {
-        let Ok(line) = line else { return Ok(()) };
-        let v: Value =
-            serde_json::from_str(&line).map_err(|e| Failure::failed(format!("the pipeline's answer: {e}")))?;
-        if let Some(e) = v["error"].as_str() {
-            return Err(Failure::failed(e));
-        }
-        if !see(&v)? {
-            return Ok(());
-        }
-    }
-    Ok(())
-}
-
-/// Writes a line; false when nobody reads any more.
-fn line(text: &str) -> bool {
-    writeln!(std::io::stdout(), "{}", qd_os::text::escape_json_controls(text)).is_ok()
-}
-
 /// `qd logs tap`.
 pub(super) fn tap(a: &TapArgs) -> Result<(), Failure> {
     let mut outputs: Vec<&String> = a.patterns.iter().chain(&a.outputs_of).collect();
@@ -199,44 +133,47 @@ pub(super) fn tap(a: &TapArgs) -> Result<(), Failure> {
     if outputs.is_empty() && a.inputs_of.is_empty() {
         outputs.push(&all);
     }
-    let ask = json!({
+    let request = json!({
         "ask": "tap", "outputs_of": outputs, "inputs_of": a.inputs_of, "limit": a.limit, "every_ms": a.interval,
     });
-    follow(a.name.as_deref(), &ask, |v| {
+    let mut responses = PIPELINES.request(a.name.as_deref(), &request, 1)?;
+    while let Some(v) = responses.next()? {
         if let Some(n) = v["missed"].as_u64().filter(|n| *n > 0 && !a.quiet) {
-            crate::complain(&format!("{n} events passed that are not shown"));
+            crate::print_stderr(&format!("{n} events were skipped"));
         }
-        let event = &v["event"];
-        Ok(line(&if a.meta { v.to_string() } else { event.to_string() }))
-    })
+        if output::write_json(if a.meta { &v } else { &v["event"] }).is_err() {
+            break;
+        }
+    }
+    Ok(())
 }
 
 /// `qd logs top`.
 pub(super) fn top(a: &TopArgs) -> Result<(), Failure> {
-    let screen = std::io::stdout().is_terminal() && !a.json && !a.once;
-    follow(
-        a.name.as_deref(),
-        &json!({"ask": "snapshots", "every_ms": a.interval}),
-        |v| {
-            if a.json {
-                return Ok(line(&v.to_string()) && !a.once);
-            }
-            if screen {
-                // Home, and clear what is below.
-                print("\x1b[H\x1b[J");
-            }
-            print(&table(v));
-            Ok(screen)
-        },
-    )
+    let is_live = std::io::stdout().is_terminal() && !a.once;
+    let request = json!({"ask": "snapshots", "every_ms": a.interval});
+    let mut responses = PIPELINES.request(a.name.as_deref(), &request, 1)?;
+    while let Some(snapshot) = responses.next()? {
+        let is_done = if a.json {
+            output::write_json(&snapshot).is_err() || a.once
+        } else {
+            let clear_screen = if is_live { "\x1b[H\x1b[J" } else { "" };
+            print(&format!("{clear_screen}{}", table(&snapshot)));
+            !is_live
+        };
+        if is_done {
+            break;
+        }
+    }
+    Ok(())
 }
 
-/// A snapshot as a table.
+/// Formats a snapshot as a table, followed by the components' errors.
 fn table(v: &Value) -> String {
     let head = [
         "id", "kind", "type", "in", "in/s", "out", "out/s", "errors", "dropped", "buffer", "busy", "state",
     ];
-    let mut rows: Vec<Vec<String>> = vec![head.iter().map(|s| (*s).to_owned()).collect()];
+    let mut rows = Vec::new();
     for c in v["components"].as_array().map(Vec::as_slice).unwrap_or_default() {
         let text = |k: &str| plain(c[k].as_str().unwrap_or_default());
         let count = |k: &str| c[k].as_u64().unwrap_or(0).to_string();
@@ -260,37 +197,11 @@ fn table(v: &Value) -> String {
             text("state"),
         ]);
     }
-    let width = |i: usize| {
-        rows.iter()
-            .filter_map(|r| r.get(i))
-            .map(|s| qd_ui::width(s))
-            .max()
-            .unwrap_or(0)
-    };
-    let widths: Vec<usize> = (0..head.len()).map(width).collect();
-    let mut out = String::new();
-    for r in &rows {
-        let cells: Vec<String> = r
-            .iter()
-            .zip(&widths)
-            .enumerate()
-            .map(|(i, (s, w))| {
-                let pad = " ".repeat(w.saturating_sub(qd_ui::width(s)));
-                // Numbers stand right.
-                if (3..11).contains(&i) {
-                    format!("{pad}{s}")
-                } else {
-                    format!("{s}{pad}")
-                }
-            })
-            .collect();
-        out.push_str(cells.join("  ").trim_end());
-        out.push('\n');
-    }
+    let mut out = output::table(&head, &rows, 3..11);
     for c in v["components"].as_array().map(Vec::as_slice).unwrap_or_default() {
-        if let Some(trouble) = c["trouble"].as_str() {
+        if let Some(error) = c["trouble"].as_str() {
             let id = c["id"].as_str().unwrap_or_default();
-            out.push_str(&format!("{}: {}\n", plain(id), plain(trouble)));
+            out.push_str(&format!("{}: {}\n", plain(id), plain(error)));
         }
     }
     out

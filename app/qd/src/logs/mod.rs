@@ -1,8 +1,8 @@
-//! `qd logs`: the log engine from the command line, without a session but for `view`.
+//! `qd logs`: the log engine's commands. Only `view` needs a session.
 
 mod args;
 mod control;
-mod output;
+mod export;
 mod pipeline;
 mod query;
 mod replay;

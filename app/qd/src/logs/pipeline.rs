@@ -1,4 +1,4 @@
-//! `qd logs run`, `validate` and `graph`: Vector's pipeline from the command line.
+//! `qd logs run`, `validate`, `graph`, `test` and `vrl`.
 
 use std::{
     path::{Path, PathBuf},
@@ -12,11 +12,10 @@ use qd_logs_config::{ConfigError, ConfigPath, Files, Format, Interpolation, Load
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use super::args::{ConfigArgs, GraphArgs, GraphFormat, RunArgs, ValidateArgs, VrlArgs};
-use super::output::print;
-use crate::{Failure, complain};
+use crate::{Failure, output::print_data, print_stderr};
 
-/// How often `--watch-config` looks at the files.
-const WATCH: Duration = Duration::from_secs(1);
+/// How often `--watch-config` polls the files.
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 impl ConfigArgs {
     fn paths(&self) -> Vec<ConfigPath> {
@@ -46,7 +45,7 @@ impl ConfigArgs {
         }
     }
 
-    /// The files and directories themselves, to be watched.
+    /// Returns the files and directories to watch.
     fn watched(&self) -> Vec<PathBuf> {
         self.paths()
             .into_iter()
@@ -57,7 +56,7 @@ impl ConfigArgs {
     }
 }
 
-/// Whether the environment says what `--dangerously-allow-env-var-interpolation` says, in Vector's variable.
+/// Returns true if Vector's variable for `--dangerously-allow-env-var-interpolation` is set.
 fn allowed_by_environment() -> bool {
     std::env::var("VECTOR_DANGEROUSLY_ALLOW_ENV_VAR_INTERPOLATION").is_ok_and(|v| matches!(v.as_str(), "true" | "1"))
 }
@@ -67,7 +66,7 @@ fn rendered(files: &Files, errors: &[ConfigError]) -> String {
     all.join("\n")
 }
 
-/// Reads and wires; what is wrong comes back as text with places.
+/// Loads the configuration and plans the topology. Errors are rendered with their source locations.
 pub(super) fn plan(a: &ConfigArgs) -> Result<(Plan, Files, Vec<ConfigError>), Failure> {
     let catalog = facade::full_catalog();
     let loaded = load(&a.paths(), &a.options())
@@ -79,19 +78,14 @@ pub(super) fn plan(a: &ConfigArgs) -> Result<(Plan, Files, Vec<ConfigError>), Fa
 }
 
 pub(super) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
-    tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .thread_name("qd-logs")
-        .enable_all()
-        .build()
-        .map_err(|e| Failure::failed(format!("the runtime could not be started: {e}")))
+    crate::runtime("qd-logs", 2)
 }
 
 /// `qd logs validate`.
 pub(crate) fn validate(a: &ValidateArgs) -> Result<(), Failure> {
     let (plan, files, warnings) = plan(&a.config)?;
     for w in &warnings {
-        complain(&format!("warning: {}", files.render(w)));
+        print_stderr(&format!("warning: {}", files.render(w)));
     }
     let errors = runtime()?.block_on(build_all(&plan, &files, !a.no_environment));
     if !errors.is_empty() {
@@ -99,15 +93,15 @@ pub(crate) fn validate(a: &ValidateArgs) -> Result<(), Failure> {
     }
     if a.deny_warnings && !warnings.is_empty() {
         return Err(Failure::failed(format!(
-            "{} warnings, and they are denied",
+            "{} warnings treated as errors (--deny-warnings)",
             warnings.len()
         )));
     }
-    print("Validated\n");
+    print_data("Validated\n");
     Ok(())
 }
 
-/// Makes every component and lets it go again: programs are compiled, sockets bound, files opened. What fails, in sentences.
+/// Builds and drops every component, which compiles programs, binds sockets and opens files. Returns the errors.
 ///
 /// Without the environment only transforms are built, and one that needs a missing file gets a warning.
 async fn build_all(plan: &Plan, files: &Files, has_environment: bool) -> Vec<String> {
@@ -127,7 +121,7 @@ async fn build_all(plan: &Plan, files: &Files, has_environment: bool) -> Vec<Str
         Err(_) => (qd_logs::LoadedTables::default(), false),
     };
     let needs_environment = |e: &qd_logs_model::BuildError| {
-        e.message.starts_with("can't read the VRL program") || !has_tables && e.message.contains("enrichment_table")
+        e.message.starts_with("cannot read VRL program") || !has_tables && e.message.contains("enrichment_table")
     };
     let mut errors = Vec::new();
     let mut note = |common: &qd_logs::Common, e: &qd_logs_model::BuildError| {
@@ -141,7 +135,7 @@ async fn build_all(plan: &Plan, files: &Files, has_environment: bool) -> Vec<Str
     for t in plan.transforms.values() {
         match tables.within(|| t.config.build(context(&t.common, "transform"))) {
             Err(e) if !has_environment && needs_environment(&e) => {
-                complain(&format!(
+                print_stderr(&format!(
                     "warning: transform `{}` was not compiled: a file that it needs cannot be read",
                     t.common.id
                 ));
@@ -165,7 +159,7 @@ pub(crate) fn graph(a: &GraphArgs) -> Result<(), Failure> {
         GraphFormat::Dot => facade::Drawing::Dot,
         GraphFormat::Mermaid => facade::Drawing::Mermaid,
     };
-    print(&facade::graph(&plan, language));
+    print_data(&facade::graph(&plan, language));
     Ok(())
 }
 
@@ -174,23 +168,23 @@ pub(crate) fn test(a: &ConfigArgs) -> Result<(), Failure> {
     let results = facade::test(&a.paths(), &a.options(), &facade::full_catalog())
         .map_err(|r| Failure::failed(r.errors.join("\n")))?;
     if results.is_empty() {
-        print("there are no tests\n");
+        print_data("no tests found\n");
         return Ok(());
     }
-    print("Running tests\n");
+    print_data("Running tests\n");
     for r in &results {
-        print(&format!(
+        print_data(&format!(
             "test {} ... {}\n",
             r.name,
             if r.passed() { "passed" } else { "failed" }
         ));
     }
     for r in results.iter().filter(|r| !r.inspections.is_empty()) {
-        print(&format!("\ninspections of {}:\n{}\n", r.name, r.inspections.join("\n")));
+        print_data(&format!("\ninspections of {}:\n{}\n", r.name, r.inspections.join("\n")));
     }
     let failed: Vec<_> = results.iter().filter(|r| !r.passed()).collect();
     for r in &failed {
-        print(&format!("\nfailures of {}:\n{}\n", r.name, r.errors.join("\n")));
+        print_data(&format!("\nfailures of {}:\n{}\n", r.name, r.errors.join("\n")));
     }
     if failed.is_empty() {
         return Ok(());
@@ -208,12 +202,13 @@ pub(crate) fn vrl(a: &VrlArgs) -> Result<(), Failure> {
     if let Some(file) = &a.file {
         program = Some(
             qd_os::input::read_text(file, qd_logs_config::MAX_FILE_BYTES)
-                .map_err(|e| Failure::failed(format!("{}: {e}", file.display())))?,
+                .map_err(|e| Failure::failed(format!("cannot read {}: {e}", file.display())))?,
         );
     }
     let mut objects = Vec::new();
     if let Some(input) = &a.input {
-        let text = std::fs::read_to_string(input).map_err(|e| Failure::failed(format!("{}: {e}", input.display())))?;
+        let text = std::fs::read_to_string(input)
+            .map_err(|e| Failure::failed(format!("cannot read {}: {e}", input.display())))?;
         for (i, line) in text.lines().enumerate().filter(|(_, l)| !l.trim().is_empty()) {
             let json: serde_json::Value = serde_json::from_str(line)
                 .map_err(|e| Failure::failed(format!("{}:{}: {e}", input.display(), i + 1)))?;
@@ -233,7 +228,7 @@ pub(crate) fn vrl(a: &VrlArgs) -> Result<(), Failure> {
             } else {
                 result
             };
-            print(&format!("{}\n", shown.trim_end()));
+            print_data(&format!("{}\n", shown.trim_end()));
         }
         return Ok(());
     }
@@ -242,7 +237,7 @@ pub(crate) fn vrl(a: &VrlArgs) -> Result<(), Failure> {
     let interactive = std::io::IsTerminal::is_terminal(&std::io::stdin());
     loop {
         if interactive {
-            print("$ ");
+            print_data("$ ");
         }
         line.clear();
         match std::io::stdin().read_line(&mut line) {
@@ -250,16 +245,18 @@ pub(crate) fn vrl(a: &VrlArgs) -> Result<(), Failure> {
             Ok(_) => match line.trim() {
                 "" => {}
                 "exit" | "quit" => return Ok(()),
-                "help" => print("a VRL expression a line; `.` is the event and stays; exit leaves\n"),
-                text => print(&format!("{}\n", repl.eval(text).trim_end())),
+                "help" => print_data(
+                    "Enter one VRL expression per line. `.` is the event, which persists between lines. Type exit to quit.\n",
+                ),
+                text => print_data(&format!("{}\n", repl.eval(text).trim_end())),
             },
-            Err(e) => return Err(Failure::failed(format!("standard input: {e}"))),
+            Err(e) => return Err(Failure::failed(format!("cannot read standard input: {e}"))),
         }
     }
 }
 
-/// A line of what the pipeline says, on standard error.
-pub(super) fn say(e: &qd_logs_model::InternalEvent) {
+/// Prints a message of the pipeline's internal log to standard error.
+pub(super) fn print_log_event(e: &qd_logs_model::InternalEvent) {
     let fields: String = e.fields.iter().map(|(k, v)| format!(" {k}={v}")).collect();
     let component = if e.component.is_empty() {
         String::new()
@@ -273,10 +270,10 @@ pub(super) fn say(e: &qd_logs_model::InternalEvent) {
         e.message
     );
     use std::io::Write;
-    let _nobody_reads = writeln!(std::io::stderr(), "{}", qd_logs_view::plain(&text));
+    let _closed = writeln!(std::io::stderr(), "{}", qd_logs_view::plain(&text));
 }
 
-/// When the newest of these files changed; directories count with their entries.
+/// Returns the latest modification time of these paths, including directory entries.
 fn newest(paths: &[PathBuf]) -> Option<SystemTime> {
     fn of(path: &Path, depth: u8) -> Option<SystemTime> {
         let meta = std::fs::metadata(path).ok()?;
@@ -294,11 +291,9 @@ fn newest(paths: &[PathBuf]) -> Option<SystemTime> {
     paths.iter().filter_map(|p| of(p, 3)).max()
 }
 
-/// What the outside asks of a running pipeline.
-enum Ask {
-    /// End.
+/// A command from a signal or the file watcher.
+enum PipelineCommand {
     Stop,
-    /// Read the configuration again.
     Reload,
 }
 
@@ -308,9 +303,9 @@ pub(crate) fn run(a: &RunArgs) -> Result<(), Failure> {
     let (mut plan, files, warnings) = plan(&a.config)?;
     plan.require_healthy |= a.require_healthy;
     for w in &warnings {
-        complain(&format!("warning: {}", files.render(w)));
+        print_stderr(&format!("warning: {}", files.render(w)));
     }
-    let least = match i16::from(a.quiet) - i16::from(a.verbose) {
+    let min_severity = match i16::from(a.quiet) - i16::from(a.verbose) {
         2.. => Severity::Error,
         1 => Severity::Warn,
         0 => Severity::Info,
@@ -318,18 +313,22 @@ pub(crate) fn run(a: &RunArgs) -> Result<(), Failure> {
         _ => Severity::Trace,
     };
     let options = Options {
-        shutdown_deadline: Duration::from_secs(a.graceful_shutdown_limit_secs),
+        shutdown_deadline: a.graceful_shutdown_limit_secs,
         ..Options::default()
     };
     let log = options.log.clone();
-    let mut heard = log.listen();
-    let (ask, mut asked) = tokio::sync::mpsc::channel(4);
+    let mut messages = log.listen();
+    let (commands, mut received) = tokio::sync::mpsc::channel(4);
     let mut signals = signal_hook::iterator::Signals::new([SIGINT, SIGTERM, SIGHUP])
-        .map_err(|e| Failure::failed(format!("signals: {e}")))?;
-    let by_signal = ask.clone();
+        .map_err(|e| Failure::failed(format!("cannot install signal handlers: {e}")))?;
+    let by_signal = commands.clone();
     std::thread::spawn(move || {
         for s in signals.forever() {
-            let what = if s == SIGHUP { Ask::Reload } else { Ask::Stop };
+            let what = if s == SIGHUP {
+                PipelineCommand::Reload
+            } else {
+                PipelineCommand::Stop
+            };
             if by_signal.blocking_send(what).is_err() {
                 return;
             }
@@ -340,11 +339,11 @@ pub(crate) fn run(a: &RunArgs) -> Result<(), Failure> {
         std::thread::spawn(move || {
             let mut seen = newest(&paths);
             loop {
-                std::thread::sleep(WATCH);
+                std::thread::sleep(WATCH_INTERVAL);
                 let now = newest(&paths);
                 if now != seen {
                     seen = now;
-                    if ask.blocking_send(Ask::Reload).is_err() {
+                    if commands.blocking_send(PipelineCommand::Reload).is_err() {
                         return;
                     }
                 }
@@ -355,17 +354,17 @@ pub(crate) fn run(a: &RunArgs) -> Result<(), Failure> {
     runtime()?.block_on(async move {
         let printer = tokio::spawn(async move {
             loop {
-                match heard.recv().await {
-                    Ok(e) if e.severity >= least => say(&e),
+                match messages.recv().await {
+                    Ok(e) if e.severity >= min_severity => print_log_event(&e),
                     Ok(_) => {}
                     Err(tokio::sync::broadcast::error::RecvError::Lagged(n)) => {
-                        complain(&format!("{n} messages were missed"))
+                        print_stderr(&format!("{n} log messages were dropped"))
                     }
                     Err(tokio::sync::broadcast::error::RecvError::Closed) => return,
                 }
             }
         });
-        let mut control = super::control::Control::listen(&name)?;
+        let mut control = super::control::ControlListener::listen(&name)?;
         let pipeline = match Pipeline::start(plan.clone(), options).await {
             Ok(p) => p,
             Err(e) => return Err(explain(&plan, &files, &e)),
@@ -374,13 +373,13 @@ pub(crate) fn run(a: &RunArgs) -> Result<(), Failure> {
         let ended = loop {
             tokio::select! {
                 ended = pipeline.wait() => break ended.map_err(|e| explain(&plan, &files, &e)),
-                what = asked.recv() => match what {
-                    Some(Ask::Reload) => reload(&pipeline, &a.config).await,
-                    Some(Ask::Stop) | None => break Ok(pipeline.stop().await),
+                what = received.recv() => match what {
+                    Some(PipelineCommand::Reload) => reload(&pipeline, &a.config).await,
+                    Some(PipelineCommand::Stop) | None => break Ok(pipeline.stop().await),
                 },
             }
         };
-        // What was said last is printed before the end.
+        // Let the last log messages print before exiting.
         tokio::task::yield_now().await;
         drop(pipeline);
         drop(log);
@@ -410,7 +409,7 @@ async fn reload(pipeline: &Pipeline, a: &ConfigArgs) {
             Ok(changes) => log.say(
                 Severity::Info,
                 format!(
-                    "the configuration was loaded again: {} added, {} removed, {} changed, {} kept",
+                    "configuration reloaded: {} added, {} removed, {} changed, {} unchanged",
                     changes.added.len(),
                     changes.removed.len(),
                     changes.changed.len(),
@@ -421,8 +420,8 @@ async fn reload(pipeline: &Pipeline, a: &ConfigArgs) {
             Err(e) => log.say(
                 Severity::Error,
                 format!(
-                    "the new configuration does not work, the old one goes on: {}",
-                    explain(&plan, &files, &e).text()
+                    "cannot apply the new configuration; the current one stays active: {}",
+                    explain(&plan, &files, &e).text
                 ),
                 Vec::new(),
             ),
@@ -430,14 +429,14 @@ async fn reload(pipeline: &Pipeline, a: &ConfigArgs) {
         Ok(Err(f)) => log.say(
             Severity::Error,
             format!(
-                "the new configuration cannot be read, the old one goes on: {}",
-                f.text()
+                "cannot load the new configuration; the current one stays active: {}",
+                f.text
             ),
             Vec::new(),
         ),
         Err(e) => log.say(
             Severity::Error,
-            format!("the configuration could not be read: {e}"),
+            format!("cannot read the configuration: {e}"),
             Vec::new(),
         ),
     }

@@ -1,4 +1,4 @@
-//! `qd logs query`: the view engine without a screen.
+//! `qd logs query`: runs the log view engine without a pane.
 
 use std::{
     io::Write,
@@ -9,17 +9,17 @@ use qd_core::{Now, Severity, Timestamp, parse_duration};
 use qd_logs_view::{Aggregate, ExportFormat, FilterKind, SqlLimits, Table, View, plain};
 
 use super::args::{OutputFormat, QueryArgs};
-use crate::{Failure, cli::Cli};
+use crate::{Failure, cli::Cli, output};
 
 /// The exit status when a part of the input or of the result was left out.
-const INCOMPLETE: u8 = 3;
+const EXIT_INCOMPLETE: u8 = 3;
 
 fn now() -> Now {
     let at = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
     Now::local(Timestamp(i64::try_from(at.as_nanos()).unwrap_or(i64::MAX)))
 }
 
-/// Returns the `logs` option of the configuration, and reports the mistakes in it.
+/// Returns the `logs` option of the configuration, and warns if it may be invalid.
 fn log_config(cli: &Cli) -> qd_config::LogConfig {
     let default = || crate::connect::paths().ok().map(|paths| paths.config_file());
     let Some(loaded) = cli.config.clone().or_else(default).map(|path| qd_config::load(&path)) else {
@@ -31,7 +31,7 @@ fn log_config(cli: &Cli) -> qd_config::LogConfig {
             .iter()
             .any(|found| found.severity == qd_config::Severity::Error)
     {
-        crate::complain("the configuration has errors, so its log settings may not apply: run `qd setup --check`");
+        crate::print_stderr("the configuration has errors, so its log settings may not apply: run `qd setup --check`");
     }
     loaded.config.logs
 }
@@ -55,7 +55,7 @@ pub(crate) fn run(cli: &Cli, a: &QueryArgs) -> Result<(), Failure> {
             .filter(|source| !source.has_times && source.len > 0);
         problems.extend(without_times.map(|source| {
             format!(
-                "{}: no timestamps were recognised, so times do not apply to it",
+                "{}: no timestamps were recognised, so time filters and buckets do not apply to it",
                 source.name
             )
         }));
@@ -65,9 +65,9 @@ pub(crate) fn run(cli: &Cli, a: &QueryArgs) -> Result<(), Failure> {
         .iter()
         .chain(&warning)
         .chain(&note)
-        .for_each(|text| crate::complain(text));
+        .for_each(|text| crate::print_stderr(text));
     if snapshot.is_incomplete() || note.is_some() {
-        return Err(Failure::ended(INCOMPLETE, String::new()));
+        return Err(Failure::new(EXIT_INCOMPLETE, ""));
     }
     Ok(())
 }
@@ -106,30 +106,30 @@ fn query(view: &View, a: &QueryArgs) -> Result<Option<Table>, Failure> {
         OutputFormat::Json => ExportFormat::JsonLines,
         OutputFormat::Csv => ExportFormat::Csv,
     };
-    let out = Lines {
-        out: super::output::stdout(a.output),
-        // The header of CSV is no line of the log.
+    let out = LineLimitWriter {
+        out: super::export::stdout(a.output),
+        // The CSV header does not count towards the limit.
         left: (a.limit > 0).then(|| a.limit + usize::from(a.output == OutputFormat::Csv)),
     };
     match view.export(Box::new(out), format).map_err(fail)?.wait() {
         Ok(_) => Ok(None),
-        Err(e) if ended(&e) => Ok(None),
+        Err(e) if is_broken_pipe(&e) => Ok(None),
         Err(e) => Err(fail(e)),
     }
 }
 
-/// Whether a write ended because nobody reads on, or enough was written.
-fn ended(e: &qd_logs_view::Error) -> bool {
+/// Returns true if the reader closed the pipe or the line limit was reached.
+fn is_broken_pipe(e: &qd_logs_view::Error) -> bool {
     matches!(e, qd_logs_view::Error::Write { error, .. } if error.kind() == std::io::ErrorKind::BrokenPipe)
 }
 
-/// Standard output, up to a number of lines.
-struct Lines {
+/// A writer that fails with `BrokenPipe` after a number of lines.
+struct LineLimitWriter {
     out: Box<dyn Write + Send>,
     left: Option<usize>,
 }
 
-impl Write for Lines {
+impl Write for LineLimitWriter {
     fn write(&mut self, buf: &[u8]) -> std::io::Result<usize> {
         let Some(left) = &mut self.left else {
             return self.out.write(buf);
@@ -158,12 +158,11 @@ fn print(table: &Table, a: &QueryArgs) -> Result<(), Failure> {
     let mut out = String::new();
     let limit = if a.limit == 0 { usize::MAX } else { a.limit };
     match a.output {
-        OutputFormat::Json => {
-            for row in table.json().iter().take(limit) {
-                out.push_str(&row.to_string());
-                out.push('\n');
-            }
-        }
+        OutputFormat::Json => table
+            .json()
+            .iter()
+            .take(limit)
+            .for_each(|row| out += &format!("{row}\n")),
         OutputFormat::Csv => {
             let quote = |cell: &str| qd_os::text::csv_field(cell).into_owned();
             let mut line = |cells: Vec<String>| {
@@ -182,27 +181,10 @@ fn print(table: &Table, a: &QueryArgs) -> Result<(), Failure> {
                 .take(limit)
                 .map(|r| r.iter().map(|v| plain(&v.to_string())).collect())
                 .collect();
-            let widths: Vec<usize> = table
-                .columns
-                .iter()
-                .enumerate()
-                .map(|(i, c)| {
-                    let cells = rows.iter().filter_map(|r| r.get(i)).map(|s| qd_ui::width(s));
-                    cells.max().unwrap_or(0).max(qd_ui::width(c)).min(80)
-                })
-                .collect();
-            for cells in std::iter::once(&table.columns).chain(&rows) {
-                let padded: Vec<String> = cells
-                    .iter()
-                    .zip(&widths)
-                    .map(|(c, w)| format!("{c}{}", " ".repeat(w.saturating_sub(qd_ui::width(c)))))
-                    .collect();
-                out.push_str(padded.join("  ").trim_end());
-                out.push('\n');
-            }
+            out = output::table(&table.columns, &rows, 0..0);
         }
     }
-    if let Err(error) = super::output::stdout(a.output).write_all(out.as_bytes())
+    if let Err(error) = super::export::stdout(a.output).write_all(out.as_bytes())
         && error.kind() != std::io::ErrorKind::BrokenPipe
     {
         return Err(Failure::failed(format!("cannot write to standard output: {error}")));

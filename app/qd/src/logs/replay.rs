@@ -3,14 +3,14 @@
 use qd_core::Severity;
 use qd_logs::Replayed;
 
-use super::{args::ReplayArgs, output::print, pipeline};
-use crate::{Failure, complain};
+use super::{args::ReplayArgs, pipeline};
+use crate::{Failure, output::print_data, print_stderr};
 
 pub(crate) fn run(args: &ReplayArgs) -> Result<(), Failure> {
     let (plan, files, warnings) = pipeline::plan(&args.config)?;
     warnings
         .iter()
-        .for_each(|warning| complain(&format!("warning: {}", files.render(warning))));
+        .for_each(|warning| print_stderr(&format!("warning: {}", files.render(warning))));
     if let Some(unknown) = args.sink.iter().find(|id| !plan.sinks.contains_key(id.as_str())) {
         return Err(Failure::usage(format!(
             "sink `{unknown}` not found in the configuration"
@@ -20,7 +20,7 @@ pub(crate) fn run(args: &ReplayArgs) -> Result<(), Failure> {
     let mut messages = log.listen();
     let print_warning = |event: qd_logs_model::InternalEvent| {
         if event.severity >= Severity::Warn {
-            pipeline::say(&event);
+            pipeline::print_log_event(&event);
         }
     };
     let mut remaining = 0;
@@ -45,7 +45,7 @@ pub(crate) fn run(args: &ReplayArgs) -> Result<(), Failure> {
         }
         let Replayed { delivered, rejected } =
             result.map_err(|error| Failure::failed(files.redact(&error.to_string())))?;
-        print(&format!("{id}: {delivered} delivered, {rejected} rejected\n"));
+        print_data(&format!("{id}: {delivered} delivered, {rejected} rejected\n"));
         remaining += rejected;
     }
     if remaining > 0 {

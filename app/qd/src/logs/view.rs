@@ -1,4 +1,4 @@
-//! `qd logs view`: opens a log pane in the session, and the session when there is none.
+//! `qd logs view`: opens a log pane, creating the session if needed.
 
 use std::{
     fs::{File, OpenOptions},
@@ -9,13 +9,9 @@ use std::{
 };
 
 use super::args::ViewArgs;
-use crate::{
-    Failure,
-    cli::{AttachArgs, Cli},
-    connect,
-};
+use crate::{Failure, cli::Cli, connect, pane};
 
-/// Bytes that standard input may bring into the spool.
+/// Maximum number of bytes spooled from standard input.
 const SPOOL_LIMIT: u64 = 4 << 30;
 
 /// `qd logs view`.
@@ -34,69 +30,49 @@ pub(crate) fn run(cli: &Cli, a: &ViewArgs) -> Result<(), Failure> {
             absolute(p)?
         });
     }
-    let mut words = vec!["new-pane".to_owned(), "--kind=logs".to_owned()];
-    if !paths.is_empty() {
-        words.push(format!("--arg=path={}", paths.join("\n")));
-    }
-    words.extend(a.filter.as_ref().map(|f| format!("--arg=filter={f}")));
-    words.extend(a.view.as_ref().map(|v| format!("--arg=view={v}")));
+    let mut settings = vec![
+        ("path", pane::list_setting(&paths, "\n")),
+        ("filter", a.filter.clone()),
+        ("view", a.view.clone()),
+    ];
     for key in qd_logs_view::SourceRule::KEYS {
-        words.extend(a.reading.get(key).map(|value| format!("--arg={key}={value}")));
+        settings.push((key, a.reading.get(key).map(str::to_owned)));
     }
-    words.extend(a.direction.as_ref().map(|d| format!("--direction={d}")));
-    if connect::inside().is_some() {
-        connect::action(cli, words)?;
-        // Standard input is read by this process as long as something comes.
-        if let Some(copying) = copying {
-            let _panicked = copying.join();
-        }
-        return Ok(());
+    pane::open(cli, "logs", &settings, None, a.direction.as_deref())?;
+    // Inside a session `open` returns immediately, but this process must keep copying standard input.
+    if let Some(copying) = copying.filter(|_| connect::current_session().is_some()) {
+        let _panicked = copying.join();
     }
-    let name = cli
-        .session
-        .clone()
-        .unwrap_or_else(|| connect::DEFAULT_SESSION.to_owned());
-    connect::ensure(cli, &name)?;
-    let there = Cli {
-        session: Some(name.clone()),
-        ..cli.clone()
-    };
-    connect::action(&there, words)?;
-    let attach = AttachArgs {
-        name: Some(name),
-        ..AttachArgs::default()
-    };
-    connect::attach(&there, &attach)
+    Ok(())
 }
 
-/// A path that means the same in the session.
+/// Returns an absolute path, because the session has its own working directory.
 fn absolute(path: &str) -> Result<String, Failure> {
     let full = std::path::absolute(path).map_err(|e| Failure::failed(format!("{path}: {e}")))?;
     if !full.exists() {
-        return Err(Failure::failed(format!("there is no {}", full.display())));
+        return Err(Failure::failed(format!("cannot open {}: not found", full.display())));
     }
     if full.to_string_lossy().contains('\n') {
         return Err(Failure::usage(format!(
-            "{:?} has an end of line in its name, which a log pane takes for two paths",
+            "invalid path {:?}: a log pane treats a newline as a path separator",
             full.display().to_string()
         )));
     }
     Ok(full.to_string_lossy().into_owned())
 }
 
-/// Copies standard input into a file that only this person can read, in a thread, as long as something comes.
+/// Starts a thread that copies standard input to a private file.
 fn spool() -> Result<(PathBuf, JoinHandle<()>), Failure> {
     if std::io::stdin().is_terminal() {
-        return Err(Failure::usage(
-            "standard input is the terminal: there is nothing to view",
-        ));
+        return Err(Failure::usage("cannot view standard input: it is a terminal"));
     }
     let path = connect::sockets()?
         .path()
         .join(format!("stdin-{}.log", std::process::id()));
     let file = create(&path)?;
-    let input = rustix::io::dup(std::io::stdin()).map_err(|e| Failure::failed(format!("standard input: {e}")))?;
-    // What follows talks to the person by the terminal itself.
+    let input =
+        rustix::io::dup(std::io::stdin()).map_err(|e| Failure::failed(format!("cannot read standard input: {e}")))?;
+    // The client that attaches next needs the terminal as its standard input.
     if let Ok(tty) = OpenOptions::new().read(true).write(true).open("/dev/tty") {
         rustix::stdio::dup2_stdin(&tty).map_err(|e| Failure::failed(format!("/dev/tty: {e}")))?;
     }
@@ -104,7 +80,7 @@ fn spool() -> Result<(PathBuf, JoinHandle<()>), Failure> {
     let copying = std::thread::Builder::new()
         .name("stdin".to_owned())
         .spawn(copy)
-        .map_err(|e| Failure::failed(format!("a thread could not be started: {e}")))?;
+        .map_err(|e| Failure::failed(format!("cannot start a thread: {e}")))?;
     Ok((path, copying))
 }
 
@@ -114,10 +90,10 @@ fn create(path: &Path) -> Result<File, Failure> {
         .write(true)
         .mode(0o600)
         .open(path)
-        .map_err(|e| Failure::failed(format!("{}: {e}", path.display())))
+        .map_err(|e| Failure::failed(format!("cannot create {}: {e}", path.display())))
 }
 
-/// Copies until the end or the limit; a write that fails ends it.
+/// Copies until end of input, the size limit or an error.
 fn pump(from: &mut File, mut to: File) {
     let mut left = SPOOL_LIMIT;
     let mut buf = vec![0; 128 * 1024];

@@ -1,154 +1,150 @@
-//! The grammar of `qd proxy`.
+//! Arguments of `qd proxy`.
 
-use std::path::PathBuf;
+use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand, ValueEnum};
 
-/// `qd proxy`.
+use crate::cli::{parse_millis, parse_seconds};
+
 #[derive(Debug, Clone, Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct ProxyArgs {
-    /// Where to listen: 127.0.0.1:8080, [::1]:8080, unix:/run/x.sock; port 0 lets the system choose. May be given again.
+    /// Address to listen on, such as 127.0.0.1:8080, [::1]:8080 or unix:/run/x.sock (port 0 picks a free port);
+    /// repeatable
     #[arg(long, value_name = "ADDRESS", conflicts_with = "config")]
     pub(crate) listen: Vec<String>,
-    /// Where requests go; several endpoints with commas between. http://, https://, h2c:// and tcp:// say what is spoken.
+    /// Upstream endpoints, separated by commas; a prefix of http://, https://, h2c:// or tcp:// selects the protocol
     #[arg(long, value_name = "ADDRESS", conflicts_with = "config")]
     pub(crate) to: Vec<String>,
-    /// A configuration file in the shape of the Gateway API: listeners, clusters, routes. It is read again when it changes
-    /// or on SIGHUP; what cannot be leaves the old one in force.
+    /// Configuration file with listeners, clusters and routes, modelled on the Gateway API. It is reloaded when it
+    /// changes or on SIGHUP. If the new file is invalid, the current configuration stays active
     #[arg(short, long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// What kind of proxy it is.
+    /// Proxy mode
     #[arg(long, value_enum, default_value_t = ModeArg::Reverse, conflicts_with = "config")]
     pub(crate) mode: ModeArg,
-    /// How requests are spread: p2c, roundRobin, leastRequest or weighted.
-    #[arg(long, value_name = "WAY", conflicts_with = "config")]
+    /// Load balancing algorithm: p2c, roundRobin, leastRequest or weighted (default: p2c)
+    #[arg(long, value_name = "ALGORITHM", conflicts_with = "config")]
     pub(crate) balance: Option<String>,
-    /// Where the proxy itself is asked (/live, /ready, /metrics, /snapshot, …): 127.0.0.1:4191.
+    /// Address of the admin endpoint (/live, /ready, /metrics, /snapshot), such as 127.0.0.1:4191 (default: none)
     #[arg(long, value_name = "ADDRESS", conflicts_with = "config")]
     pub(crate) admin: Option<String>,
-    /// Threads that do the work; as many as there are processors when not given.
+    /// Number of worker threads (default: the number of CPUs)
     #[arg(long, value_name = "N")]
     pub(crate) workers: Option<usize>,
-    /// The name by which stat, tap and the others find it; the process id when not given.
+    /// Proxy name for stat, tap and the other subcommands (default: the process ID)
     #[arg(long)]
     pub(crate) name: Option<String>,
-    /// Seconds that requests get to end after SIGTERM or SIGINT; 30 when the configuration does not say.
-    #[arg(long, value_name = "SECONDS")]
-    pub(crate) deadline: Option<u64>,
-    /// Print no line for each request.
+    /// Time allowed for requests to finish after SIGTERM or SIGINT, in seconds or with a unit (default: as configured,
+    /// else 30)
+    #[arg(long, value_name = "SECONDS", value_parser = parse_seconds)]
+    pub(crate) deadline: Option<Duration>,
+    /// Do not print a line for each request
     #[arg(short, long)]
     pub(crate) quiet: bool,
-    /// Run here and not in a pane, though this terminal is inside a session.
+    /// Run in the foreground instead of a pane, even inside a session
     #[arg(long)]
     pub(crate) headless: bool,
-    /// Where the pane goes.
+    /// Side of the focused pane on which to open the new one
     #[arg(short, long, value_name = "left|right|up|down")]
     pub(crate) direction: Option<String>,
     #[command(subcommand)]
-    pub(crate) verb: Option<Verb>,
+    pub(crate) verb: Option<ProxyCommand>,
 }
 
-/// Looking into a proxy.
 #[derive(Debug, Clone, Subcommand)]
-pub(crate) enum Verb {
-    /// Check a configuration file without running it.
+pub(crate) enum ProxyCommand {
+    /// Validate a configuration file without running it
     Check(CheckArgs),
-    /// What a running proxy has done, in numbers.
-    Stat(WhichArgs),
-    /// See requests of a running proxy as they end.
+    /// Print the request totals of a running proxy
+    Stat(TargetArgs),
+    /// Stream the requests of a running proxy as they complete
     Tap(TapArgs),
-    /// See the endpoints of a running proxy, and what they do.
+    /// Show live metrics for the endpoints of a running proxy
     Top(TopArgs),
-    /// The routes of a running proxy.
-    Routes(WhichArgs),
-    /// The endpoints of a running proxy.
-    Endpoints(WhichArgs),
-    /// Flows of a running proxy as a HAR file: those that its pane keeps, or those that come.
+    /// List the routes of a running proxy, with success rate and latency
+    Routes(TargetArgs),
+    /// List the endpoints of a running proxy; their latency is a moving average (EWMA)
+    Endpoints(TargetArgs),
+    /// Export flows as a HAR file: those stored by the proxy's pane, or new ones with --count or --for
     Har(HarArgs),
 }
 
-/// A kind of proxy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum ModeArg {
-    /// In front of endpoints.
+    /// Send requests to the configured endpoints
     Reverse,
-    /// Where its clients ask to: CONNECT, and targets with a host.
+    /// Send requests to the host that the client names, by CONNECT or an absolute URL
     Forward,
-    /// Bytes, whatever they are.
+    /// Relay TCP bytes without parsing them
     Opaque,
 }
 
-/// `qd proxy check`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct CheckArgs {
     /// The configuration file.
     #[arg(value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
     pub(crate) file: PathBuf,
-    /// Warnings are errors.
+    /// Treat warnings as errors
     #[arg(long)]
     pub(crate) deny_warnings: bool,
 }
 
-/// Which proxy.
 #[derive(Debug, Clone, Args)]
-pub(crate) struct WhichArgs {
-    /// The proxy's name, as --name or its pane has it; the only one that runs when not given.
+pub(crate) struct TargetArgs {
+    /// Proxy name, from --name or its pane (default: the only running proxy)
     #[arg(long)]
     pub(crate) name: Option<String>,
-    /// The admin address of a proxy, which may be another user's or machine's: 127.0.0.1:4191.
+    /// Admin address of the proxy, such as 127.0.0.1:4191; it may belong to another user or host
     #[arg(long, value_name = "ADDRESS", conflicts_with = "name")]
     pub(crate) admin: Option<String>,
-    /// As JSON.
+    /// Print JSON
     #[arg(long)]
     pub(crate) json: bool,
 }
 
-/// `qd proxy tap`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct TapArgs {
     #[command(flatten)]
-    pub(crate) which: WhichArgs,
-    /// Only requests that match: status:>=500 path:/api/*, or mitmproxy's ~c 500.
+    pub(crate) which: TargetArgs,
+    /// Print only matching requests, such as status:>=500 path:/api/*, or mitmproxy's ~c 500
     #[arg(short, long, default_value = "")]
     pub(crate) filter: String,
-    /// End after so many.
+    /// Exit after N requests (default: no limit)
     #[arg(short = 'n', long, value_name = "N")]
     pub(crate) count: Option<u64>,
 }
 
-/// `qd proxy top`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct TopArgs {
     #[command(flatten)]
-    pub(crate) which: WhichArgs,
-    /// Milliseconds between two pictures.
-    #[arg(short, long, value_name = "MS", default_value_t = 1000)]
+    pub(crate) which: TargetArgs,
+    /// Refresh interval, in milliseconds or with a unit
+    #[arg(short, long, value_name = "MS", default_value_t = 1000, value_parser = parse_millis)]
     pub(crate) interval: u64,
-    /// End after so many pictures.
+    /// Exit after N refreshes (default: no limit)
     #[arg(short = 'n', long, value_name = "N")]
     pub(crate) count: Option<u64>,
 }
 
-/// `qd proxy har`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct HarArgs {
-    /// The proxy's name, as --name or its pane has it; the only one that runs when not given.
+    /// Proxy name, from --name or its pane (default: the only running proxy)
     #[arg(long)]
     pub(crate) name: Option<String>,
-    /// Only requests that match.
+    /// Export only requests that match this filter
     #[arg(short, long, default_value = "")]
     pub(crate) filter: String,
-    /// Take requests that come, until there are so many in all.
+    /// Capture new requests until there are N in total
     #[arg(short = 'n', long, value_name = "N")]
     pub(crate) count: Option<usize>,
-    /// Take requests that come for so many seconds.
-    #[arg(long = "for", value_name = "SECONDS")]
-    pub(crate) seconds: Option<u64>,
-    /// The file; standard output when not given.
+    /// Capture new requests for this long, in seconds or with a unit
+    #[arg(long = "for", value_name = "SECONDS", value_parser = parse_seconds)]
+    pub(crate) duration: Option<Duration>,
+    /// Output file (default: standard output)
     #[arg(short, long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
     pub(crate) output: Option<PathBuf>,
-    /// Accepted like that of the others: a HAR file is JSON.
+    /// Accepted for consistency; a HAR file is always JSON
     #[arg(long, hide = true)]
     pub(crate) json: bool,
 }

@@ -1,12 +1,12 @@
-//! `qd proxy`: a proxy from the command line, in a pane of the session or without a screen, and looking into one that runs.
+//! `qd proxy`: runs a proxy in a pane or headless, and inspects running ones.
 
 mod args;
-mod ask;
+mod inspect;
 mod run;
 
 pub(crate) use args::ProxyArgs;
 
-use args::Verb;
+use args::ProxyCommand;
 
 use crate::{Failure, cli::Cli};
 
@@ -14,12 +14,12 @@ use crate::{Failure, cli::Cli};
 pub(crate) fn run(cli: &Cli, a: ProxyArgs) -> Result<(), Failure> {
     match &a.verb {
         None => run::run(cli, &a),
-        Some(Verb::Check(c)) => run::check(c),
-        Some(Verb::Stat(w)) => ask::stat(w),
-        Some(Verb::Top(t)) => ask::top(t),
-        Some(Verb::Routes(w)) => ask::routes(w),
-        Some(Verb::Endpoints(w)) => ask::endpoints(w),
-        Some(Verb::Tap(t)) => ask::tap(t),
-        Some(Verb::Har(h)) => ask::har(h),
+        Some(ProxyCommand::Check(c)) => run::check(c),
+        Some(ProxyCommand::Stat(w)) => inspect::stat(w),
+        Some(ProxyCommand::Top(t)) => inspect::top(t),
+        Some(ProxyCommand::Routes(w)) => inspect::routes(w),
+        Some(ProxyCommand::Endpoints(w)) => inspect::endpoints(w),
+        Some(ProxyCommand::Tap(t)) => inspect::tap(t),
+        Some(ProxyCommand::Har(h)) => inspect::har(h),
     }
 }

@@ -1,7 +1,7 @@
-//! Running a proxy: in a pane when this is a session's terminal, else here until a signal comes.
+//! Runs a proxy: in a pane inside a session, otherwise in the foreground until a signal arrives.
 
 use std::{
-    io::{IsTerminal, Write},
+    io::IsTerminal,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -24,15 +24,14 @@ use qd_proxy_content::escape;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use super::args::{CheckArgs, ModeArg, ProxyArgs};
-use crate::{Failure, cli::Cli, complain, connect, print};
+use crate::{Failure, cli::Cli, control, pane, print, print_stderr};
 
-/// Flows that may wait to be printed.
-const QUEUE: usize = 8192;
-/// How often a signal is looked for.
-const LOOK: Duration = Duration::from_millis(100);
+/// Maximum number of flows waiting to be printed.
+const TAP_QUEUE_LEN: usize = 8192;
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl ProxyArgs {
-    /// What it shall do.
+    /// Returns the configuration source that the flags describe.
     fn source(&self) -> Result<Source, Failure> {
         if let Some(file) = &self.config {
             let full = std::path::absolute(file).map_err(|e| Failure::failed(format!("{}: {e}", file.display())))?;
@@ -60,11 +59,11 @@ impl ProxyArgs {
 pub(super) fn check(a: &CheckArgs) -> Result<(), Failure> {
     let read = Source::File(a.file.clone()).read().map_err(Failure::failed)?;
     for w in &read.warnings {
-        complain(&format!("warning: {w}"));
+        print_stderr(&format!("warning: {w}"));
     }
     if a.deny_warnings && !read.warnings.is_empty() {
         return Err(Failure::failed(format!(
-            "{} warnings, and they are denied",
+            "{} warnings treated as errors (--deny-warnings)",
             read.warnings.len()
         )));
     }
@@ -81,23 +80,20 @@ pub(super) fn check(a: &CheckArgs) -> Result<(), Failure> {
 /// `qd proxy`.
 pub(super) fn run(cli: &Cli, a: &ProxyArgs) -> Result<(), Failure> {
     let source = a.source()?;
-    // What is wrong is wrong wherever it would run.
+    // Validate before opening a pane, so that errors are printed here.
     let read = source.read().map_err(|e| match source {
         Source::Short(_) => Failure::usage(e),
         Source::File(_) => Failure::failed(e),
     })?;
-    read.warnings.iter().for_each(|w| complain(&format!("warning: {w}")));
-    if connect::inside().is_some() && std::io::stdout().is_terminal() && !a.headless {
-        return pane(cli, a, &source);
+    read.warnings
+        .iter()
+        .for_each(|w| print_stderr(&format!("warning: {w}")));
+    if pane::should_open(a.headless) {
+        return open_pane(cli, a, &source);
     }
     crate::raise_descriptor_limit();
-    let deadline = a.deadline.map(Duration::from_secs).unwrap_or(read.deadline);
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(1)
-        .thread_name("qd-proxy")
-        .enable_all()
-        .build()
-        .map_err(|e| Failure::failed(format!("the runtime could not be started: {e}")))?;
+    let deadline = a.deadline.unwrap_or(read.deadline);
+    let runtime = crate::runtime("qd-proxy", 1)?;
     let config = EngineConfig {
         plan: read.plan,
         options: a.workers.map_or_else(Options::default, |workers| Options { workers }),
@@ -112,46 +108,40 @@ pub(super) fn run(cli: &Cli, a: &ProxyArgs) -> Result<(), Failure> {
     };
     let handle = supervisor
         .start::<ProxyEngine>(SourceId::new(name.as_str()), config, policy)
-        .map_err(|e| Failure::of(&e))?;
+        .map_err(|e| Failure::from_error(&e))?;
     let signal = Arc::new(AtomicUsize::new(0));
     for s in [SIGHUP, SIGINT, SIGTERM] {
         let number = usize::try_from(s).unwrap_or(0);
         signal_hook::flag::register_usize(s, Arc::clone(&signal), number)
-            .map_err(|e| Failure::failed(format!("signals: {e}")))?;
+            .map_err(|e| Failure::failed(format!("cannot install signal handlers: {e}")))?;
     }
     let result = runtime.block_on(serve(a, &source, &handle, &name, &signal));
     supervisor.shutdown_blocking(deadline + Duration::from_secs(3));
     result
 }
 
-/// Opens a proxy pane in the session.
-fn pane(cli: &Cli, a: &ProxyArgs, source: &Source) -> Result<(), Failure> {
-    let mut words = vec!["new-pane".to_owned(), "--kind=proxy".to_owned()];
-    match source {
-        Source::File(path) => words.push(format!("--arg=config={}", path.display())),
+fn open_pane(cli: &Cli, a: &ProxyArgs, source: &Source) -> Result<(), Failure> {
+    let settings = match source {
+        Source::File(path) => vec![("config", Some(path.display().to_string()))],
         Source::Short(short) => {
-            words.push(format!("--arg=listen={}", short.listen.join(",")));
-            if !short.to.is_empty() {
-                words.push(format!("--arg=to={}", short.to.join(",")));
-            }
             let mode = match a.mode {
                 ModeArg::Reverse => "reverse",
                 ModeArg::Forward => "forward",
                 ModeArg::Opaque => "opaque",
             };
-            words.push(format!("--arg=mode={mode}"));
-            words.extend(short.admin.as_ref().map(|a| format!("--arg=admin={a}")));
-            words.extend(short.balance.as_ref().map(|b| format!("--arg=balance={b}")));
+            vec![
+                ("listen", Some(short.listen.join(","))),
+                ("to", pane::list_setting(&short.to, ",")),
+                ("mode", Some(mode.to_owned())),
+                ("admin", short.admin.clone()),
+                ("balance", short.balance.clone()),
+            ]
         }
-    }
-    words.extend(a.name.as_ref().map(|n| format!("--name={n}")));
-    words.extend(a.direction.as_ref().map(|d| format!("--direction={d}")));
-    let session = cli.session.clone().or_else(connect::inside);
-    let there = Cli { session, ..cli.clone() };
-    connect::action(&there, words)
+    };
+    pane::open(cli, "proxy", &settings, a.name.as_deref(), a.direction.as_deref())
 }
 
-/// Serves until a signal ends it, or it fails.
+/// Serves until SIGINT or SIGTERM, or until the engine fails.
 async fn serve(
     a: &ProxyArgs,
     source: &Source,
@@ -170,59 +160,65 @@ async fn serve(
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    let dir = connect::engine_sockets("proxy")?;
+    let dir = control::socket_dir("proxy")?;
     let runtime = tokio::runtime::Handle::current();
     let _control = Control::listen(&runtime, &dir, name, handle.clone(), None).map_err(|e| match e {
-        ControlError::Taken(n) => {
-            Failure::usage(format!("a proxy named {n} runs already; --name gives this one another"))
-        }
+        ControlError::Taken(n) => Failure::usage(format!(
+            "a proxy named {n} is already running; choose another name with --name"
+        )),
         ControlError::Name(_) => Failure::usage(e),
-        e => Failure::of(&e),
+        e => Failure::from_error(&e),
     })?;
     for l in &handle.snapshot().listeners {
-        complain(&format!("listening on {}", l.address));
+        print_stderr(&format!("listening on {}", l.address));
     }
     if std::io::stdout().is_terminal() && !a.quiet {
-        let Ok(Reply::Tap(mut tap)) = handle.ask(Command::Tap(TapRequest { queue: QUEUE, body: 0 })).await else {
-            return Err(Failure::failed("the proxy gave a strange answer"));
+        let Ok(Reply::Tap(mut tap)) = handle
+            .ask(Command::Tap(TapRequest {
+                queue: TAP_QUEUE_LEN,
+                body: 0,
+            }))
+            .await
+        else {
+            return Err(Failure::failed("unexpected response from the proxy"));
         };
         tokio::spawn(async move {
             let mut lost = 0;
             while let Some(flow) = tap.next().await {
                 let dropped = tap.dropped();
                 if dropped > lost {
-                    say(&format!(
-                        "{} requests are not shown: they came too fast\n",
+                    print(&format!(
+                        "{} requests were skipped: the output could not keep up\n",
                         dropped - lost
                     ));
                     lost = dropped;
                 }
-                say(&line(&flow.told()));
+                print(&line(&flow.told()));
             }
         });
     }
     let mut tls_problems: Vec<String> = Vec::new();
     let mut stamp = source.stamp();
-    let mut looked = tokio::time::Instant::now();
+    let mut last_check = tokio::time::Instant::now();
     loop {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         if let Some(f) = handle.state().failure() {
             return Err(Failure::failed(&f.message));
         }
         let got = i32::try_from(signal.swap(0, Ordering::AcqRel)).unwrap_or(0);
         if matches!(got, SIGINT | SIGTERM) {
-            complain("no more connections are taken; those that are open end");
+            print_stderr("shutting down: draining open connections");
             return Ok(());
         }
         let mut again = got == SIGHUP;
-        if looked.elapsed() >= WATCH {
-            looked = tokio::time::Instant::now();
+        if last_check.elapsed() >= WATCH {
+            last_check = tokio::time::Instant::now();
             let reported = std::mem::take(&mut tls_problems);
             for listener in &handle.snapshot().listeners {
                 if let Some(why) = &listener.tls_problem {
                     let text = format!("listener `{}` keeps its old certificate: {why}", listener.name);
                     if !reported.contains(&text) {
-                        complain(&text);
+                        print_stderr(&text);
                     }
                     tls_problems.push(text);
                 }
@@ -232,24 +228,17 @@ async fn serve(
             stamp = new.or(stamp);
         }
         if again && source.path().is_none() {
-            complain("there is no configuration file to read again");
+            print_stderr("cannot reload: the proxy has no configuration file");
         } else if again {
             match source.reload(handle).await {
-                Ok(changes) => complain(&format!("reloaded: {}", changes.words())),
-                Err(e) => complain(&format!("the old configuration runs on:\n{e}")),
+                Ok(changes) => print_stderr(&format!("reloaded: {}", changes.words())),
+                Err(e) => print_stderr(&format!("reload failed; the current configuration stays active:\n{e}")),
             }
         }
     }
 }
 
-/// Writes to a terminal that may be slow, which is this task's affair alone.
-fn say(text: &str) {
-    let mut out = std::io::stdout().lock();
-    // A terminal that is gone ends the process by its signal.
-    let _gone = out.write_all(text.as_bytes());
-}
-
-/// A request in one line, for people.
+/// Formats a request as one log line.
 pub(super) fn line(flow: &qd_proxy::telemetry::Flow) -> String {
     let zone = qd_core::Now::local(Timestamp(0)).zone;
     let status = flow.status.map_or_else(|| "-".to_owned(), |s| s.to_string());

@@ -1,6 +1,6 @@
 //! Copies a qd binary into the user's home on a host that has none.
 //!
-//! One ssh connection does everything, so a password is asked for once. The host reports its platform, then reads a
+//! A single ssh connection is used, so a password is asked for once. The host reports its platform, then reads a
 //! checksum and the binary. The copy gets its name only when the checksum matches and it runs there.
 
 use std::{
@@ -39,7 +39,7 @@ pub(crate) struct Installer {
     is_confirmed: bool,
 }
 
-/// What the host reported.
+/// The platform and install path that the host reported.
 struct Target {
     system: String,
     architecture: String,
@@ -73,7 +73,7 @@ impl Installer {
         match (sent.map_err(failed)?, status.code()) {
             (None, _) => Err(format!("qd is not installed on {host}; nothing was copied")),
             (Some(path), Some(0)) => {
-                crate::complain(&format!("installed {host}:{path} (SHA-256 verified)"));
+                crate::print_stderr(&format!("installed {host}:{path} (SHA-256 verified)"));
                 Ok(())
             }
             (Some(path), code) => Err(failed(describe_exit(code, &path))),
@@ -97,7 +97,7 @@ impl Installer {
         if !self.is_confirmed && !confirm(&format!("qd is not installed on {host}. Copy this binary ({what})?")) {
             return Ok(None);
         }
-        crate::complain(&format!("copying {what}"));
+        crate::print_stderr(&format!("copying {what}"));
         let checksum: String = Sha256::digest(binary)
             .iter()
             .map(|byte| format!("{byte:02x}"))

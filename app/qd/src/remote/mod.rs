@@ -1,5 +1,5 @@
-//! Sessions on other hosts: the system's ssh runs `qd bridge` there, which joins its standard input and output to the
-//! session's socket. Keys, agents, jump hosts and passwords are ssh's business.
+//! Remote sessions. The system's ssh runs `qd bridge` on the host, which connects its standard input and output to the
+//! session's socket. Keys, agents, jump hosts and passwords are left to ssh.
 
 mod install;
 
@@ -27,8 +27,8 @@ use crate::{
     connect,
 };
 
-/// What the bridge ends with when there is no such session.
-const MISSING: u8 = 3;
+/// The bridge's exit status when the session does not exist.
+const EXIT_NO_SESSION: u8 = 3;
 /// A shell's exit status for a command that is not found.
 const NOT_FOUND: i32 = 127;
 /// The default of `--remote-qd`.
@@ -42,15 +42,15 @@ pub(crate) const CONFIG_VARIABLE: &str = "QD_FORWARDED_CONFIG";
 /// Bytes that a remote shell may print before qd starts.
 const MAX_PREAMBLE: usize = 1 << 20;
 
-/// Why a session on another host was not reached.
-pub(crate) enum Lost {
-    /// The host was not; it may be another time.
+/// An error connecting to a remote session.
+pub(crate) enum ConnectError {
+    /// The host is unreachable. A retry may succeed.
     Link(String),
-    /// The host was, the session not.
+    /// The host is reachable, but the session is not.
     Session(String),
 }
 
-/// A host with qd on it.
+/// A remote host, reached over ssh.
 pub(crate) struct Host {
     /// `ssh://user@host:port`, as ssh takes it.
     address: String,
@@ -64,7 +64,7 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    /// The host and the session of `ssh://user@host:port/session`; `None` when it is a session's name.
+    /// Splits `ssh://user@host:port/session` into host and session. Returns `None` for a plain session name.
     pub(crate) fn parse(text: &str, program: &str, cli: &Cli) -> Option<(Self, Option<String>)> {
         let rest = text.strip_prefix(SCHEME)?;
         let (host, session) = rest.split_once('/').unwrap_or((rest, ""));
@@ -91,15 +91,15 @@ impl Host {
         installer.run(self.name(), self.ssh_to_host(&["-C"]))
     }
 
-    /// What to call it.
+    /// Returns the address without its scheme.
     pub(crate) fn name(&self) -> &str {
         self.address.strip_prefix(SCHEME).unwrap_or(&self.address)
     }
 
-    /// Joins this end of a stream to a session there. ssh may ask for a password meanwhile.
-    pub(crate) fn connect(&mut self, session: &str, make: Make) -> Result<UnixStream, Lost> {
+    /// Connects to a session on the host. ssh may prompt for a password.
+    pub(crate) fn connect(&mut self, session: &str, make: Make) -> Result<UnixStream, ConnectError> {
         self.end();
-        let failed = |e: std::io::Error| Lost::Link(format!("ssh could not be started: {e}"));
+        let failed = |e: std::io::Error| ConnectError::Link(format!("cannot start ssh: {e}"));
         let (ours, theirs) = UnixStream::pair().map_err(failed)?;
         let theirs_too = theirs.try_clone().map_err(failed)?;
         let how = match make {
@@ -113,7 +113,7 @@ impl Host {
             .stdout(Stdio::from(OwnedFd::from(theirs_too)))
             .spawn()
             .map_err(failed)?;
-        // The greeting comes when ssh is through with its questions.
+        // The greeting arrives after ssh has finished prompting.
         match skip_preamble(&ours, &mut std::io::stderr()) {
             Ok(true) => {
                 self.installer = None;
@@ -122,25 +122,25 @@ impl Host {
             }
             Err(e) if e.kind() == std::io::ErrorKind::InvalidData => {
                 self.child = Some(child);
-                return Err(Lost::Session(format!("cannot attach to {}: {e}", self.name())));
+                return Err(ConnectError::Session(format!("cannot attach to {}: {e}", self.name())));
             }
             Ok(false) | Err(_) => {}
         }
         let status = child.wait().ok().and_then(|s| s.code());
         if status == Some(NOT_FOUND) {
-            self.install().map_err(Lost::Session)?;
+            self.install().map_err(ConnectError::Session)?;
             // A host that had no qd has no session to attach to.
             return self.connect(session, if make == Make::No { Make::New } else { make });
         }
-        // The other end has said why on standard error.
-        let why = format!("{} on {} was not reached", session, self.name());
+        // ssh or the remote qd has already printed the cause.
+        let why = format!("cannot connect to session {} on {}", session, self.name());
         Err(match status {
-            Some(255) | None => Lost::Link(why),
-            _ => Lost::Session(why),
+            Some(255) | None => ConnectError::Link(why),
+            _ => ConnectError::Session(why),
         })
     }
 
-    /// Starts a session there without attaching.
+    /// Starts a session on the host without attaching.
     pub(crate) fn create_background(&mut self, session: &str, make: Make) -> Result<(), Failure> {
         let restore = if make == Make::Past { " --restore" } else { "" };
         let mut ssh = self.ssh(&format!("attach --create-background{restore}"), session);
@@ -210,7 +210,7 @@ pub(crate) fn forwarded_config() -> Option<PathBuf> {
 /// Copies what the remote shell's start-up files print to `shown`, and leaves the server's greeting unread.
 /// Returns false when the stream ends first.
 fn skip_preamble(mut stream: &UnixStream, shown: &mut impl Write) -> std::io::Result<bool> {
-    // The high byte of the protocol number is zero, which tells a greeting from text that contains its magic.
+    // The high byte of the protocol number is zero, which distinguishes a greeting from text with the magic bytes.
     let may_be_greeting = |bytes: &[u8]| Hello::parse(bytes).is_ok() && bytes.get(5).is_none_or(|byte| *byte == 0);
     let (mut buffer, mut skipped, mut is_closed) = ([0; 4096], 0, false);
     while skipped < MAX_PREAMBLE {
@@ -240,7 +240,7 @@ fn skip_preamble(mut stream: &UnixStream, shown: &mut impl Write) -> std::io::Re
     Err(std::io::Error::new(std::io::ErrorKind::InvalidData, text))
 }
 
-/// `qd bridge`: joins standard input and output to a session's socket.
+/// Runs `qd bridge`, which connects standard input and output to a session's socket.
 pub(crate) fn bridge(cli: &Cli, a: &BridgeArgs) -> Result<(), Failure> {
     let dir = connect::sockets()?;
     let stream = match dir.connect(&a.name) {
@@ -251,15 +251,15 @@ pub(crate) fn bridge(cli: &Cli, a: &BridgeArgs) -> Result<(), Failure> {
                 ..ServerArgs::default()
             };
             connect::launch(cli, &dir, &a.name, &args)?;
-            dir.connect(&a.name).map_err(|e| Failure::of(&e))?
+            dir.connect(&a.name).map_err(|e| Failure::from_error(&e))?
         }
-        Err(e) => return Err(Failure::with_status(MISSING, &e)),
+        Err(e) => return Err(Failure::new(EXIT_NO_SESSION, Failure::from_error(&e).text)),
     };
-    bring_environment(cli, &dir, &a.name);
-    let failed = |e: std::io::Error| Failure::failed(format!("the session's socket: {e}"));
+    send_environment(cli, &dir, &a.name);
+    let failed = |e: std::io::Error| Failure::failed(format!("session socket error: {e}"));
     let mut from_there = stream.try_clone().map_err(failed)?;
     let mut to_there = stream.try_clone().map_err(failed)?;
-    // Ends with the process, when the session's end of the socket is closed.
+    // The process exits without joining this thread once the session closes the socket.
     std::thread::spawn(move || {
         let _ = copy(&mut std::io::stdin().lock(), &mut to_there);
         let _ = to_there.shutdown(Shutdown::Both);
@@ -267,7 +267,7 @@ pub(crate) fn bridge(cli: &Cli, a: &BridgeArgs) -> Result<(), Failure> {
     copy(&mut from_there, &mut std::io::stdout().lock()).map_err(failed)
 }
 
-/// Hands bytes on as they come.
+/// Copies bytes, flushing after each read.
 fn copy(from: &mut impl Read, to: &mut impl Write) -> std::io::Result<()> {
     let mut buf = vec![0; 64 * 1024];
     loop {
@@ -283,8 +283,8 @@ fn copy(from: &mut impl Read, to: &mut impl Write) -> std::io::Result<()> {
     }
 }
 
-/// Agents and displays that ssh forwards are known at this end.
-fn bring_environment(cli: &Cli, dir: &SocketDir, name: &str) {
+/// Sends the session this connection's variables, such as the agent and display that ssh forwards.
+fn send_environment(cli: &Cli, dir: &SocketDir, name: &str) {
     let Ok(paths) = connect::paths() else { return };
     let config = qd_config::load(cli.config.as_deref().unwrap_or(&paths.config_file())).config;
     let names = config.update_environment.into_iter();

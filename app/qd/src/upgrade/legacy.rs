@@ -7,11 +7,10 @@ use std::{
     time::Duration,
 };
 
-use qd_proto::{ActionRequest, Purpose, ServerMsg};
 use qd_server::SocketDir;
 use serde_json::Value;
 
-use crate::{Failure, connect};
+use crate::{Failure, control};
 
 /// All that the first release's demo guest prints before it gets input.
 const DEMO_GREETING: &str = "Quarterdeck demo guest. Type help.\r\ndemo> ";
@@ -21,7 +20,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns a line for each guest that has state, and for each proxy that is serving clients.
 pub(super) fn blockers(dir: &SocketDir, session: &str, server: u32) -> Result<Vec<String>, Failure> {
-    let panes = list_panes(dir, session).unwrap_or_default();
+    let panes = control::list_panes(dir, session).unwrap_or_default();
     let describe = |kind: &str, name: &str| {
         let mut found: Vec<&Value> = panes.iter().filter(|pane| pane["kind"] == kind).collect();
         let is_named = |pane: &&Value| {
@@ -49,7 +48,7 @@ pub(super) fn blockers(dir: &SocketDir, session: &str, server: u32) -> Result<Ve
     for (name, path) in sockets_of(server, "proxy")? {
         if proxy_status(path).as_ref().is_some_and(is_serving) {
             blockers.push(format!(
-                "{}: the running build would cut the requests of proxy {name}",
+                "{}: the running build would abort the requests of proxy {name}",
                 describe("proxy", &name)
             ));
         }
@@ -83,30 +82,14 @@ fn is_serving(proxy: &Value) -> bool {
         && (proxy["connection_count"] != 0 || endpoints.iter().any(|e| e["recent"]["rps"].as_f64() >= Some(1.0)))
 }
 
-fn list_panes(dir: &SocketDir, session: &str) -> Option<Vec<Value>> {
-    let request = ActionRequest {
-        words: vec!["list-panes".to_owned(), "--json".to_owned()],
-        cwd: None,
-        from_pane: None,
-    };
-    match dir.ask(session, Purpose::Action(request)).ok()? {
-        ServerMsg::Action(reply) => serde_json::from_str(&reply.output).ok(),
-        _ => None,
-    }
-}
-
 /// Returns the names and paths of a server's control sockets of one kind.
 fn sockets_of(server: u32, kind: &str) -> Result<Vec<(String, PathBuf)>, Failure> {
-    let dir = connect::engine_sockets(kind)?;
-    let owned = |name: String| {
-        let path = dir.join(format!("{name}.sock"));
-        let peer = rustix::net::sockopt::socket_peercred(UnixStream::connect(&path).ok()?).ok()?;
-        (peer.pid.as_raw_nonzero().get().cast_unsigned() == server).then_some((name, path))
+    let is_owned = |path: &Path| {
+        let peer = UnixStream::connect(path).and_then(|stream| Ok(rustix::net::sockopt::socket_peercred(stream)?));
+        peer.is_ok_and(|peer| peer.pid.as_raw_nonzero().get().cast_unsigned() == server)
     };
-    let entries = std::fs::read_dir(&dir).into_iter().flatten().flatten();
-    let names = entries.filter_map(|entry| entry.file_name().to_str()?.strip_suffix(".sock").map(str::to_owned));
-    let mut sockets: Vec<_> = names.filter_map(owned).collect();
-    sockets.sort();
+    let mut sockets = control::list_sockets(kind)?;
+    sockets.retain(|(_, path)| is_owned(path));
     Ok(sockets)
 }
 

@@ -1,4 +1,4 @@
-//! `qd upgrade`: this build takes over sessions that another one serves, whatever protocol that speaks.
+//! `qd upgrade`: moves running sessions to a new build, whichever protocol version they use.
 
 mod legacy;
 
@@ -11,25 +11,25 @@ use std::{
 use qd_proto::{Control, Hello};
 use qd_server::SocketDir;
 
-use crate::{Failure, cli::UpgradeArgs, complain, connect, print};
+use crate::{Failure, cli::UpgradeArgs, connect, print, print_stderr};
 
 /// How long draining, copying VMs and starting the next server may take.
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Who serves a session.
-struct Who {
+/// The process that serves a session.
+struct ServerInfo {
     pid: u32,
     build: String,
-    /// The last build that was to take over did not begin.
+    /// Whether the last upgrade failed to start its server.
     refused: bool,
 }
 
-/// Asks a server in the form that every build speaks.
-fn ask(dir: &SocketDir, name: &str, asked: &Control) -> Result<String, Failure> {
-    let mut stream = dir.connect(name).map_err(|e| Failure::of(&e))?;
-    let failed = |e: std::io::Error| Failure::failed(format!("{name}: its server did not answer: {e}"));
+/// Sends a request in the control protocol, which is the same in every version.
+fn request(dir: &SocketDir, name: &str, message: &Control) -> Result<String, Failure> {
+    let mut stream = dir.connect(name).map_err(|e| Failure::from_error(&e))?;
+    let failed = |e: std::io::Error| Failure::failed(format!("{name}: no response from the server: {e}"));
     stream.set_read_timeout(Some(UPGRADE_TIMEOUT)).map_err(failed)?;
-    stream.write_all(asked.to_line().as_bytes()).map_err(failed)?;
+    stream.write_all(message.to_line().as_bytes()).map_err(failed)?;
     skip_greeting(&mut stream).map_err(failed)?;
     let mut line = String::new();
     BufReader::new(stream)
@@ -40,7 +40,7 @@ fn ask(dir: &SocketDir, name: &str, asked: &Control) -> Result<String, Failure> 
         ("ok", rest) => Ok(rest.to_owned()),
         ("no", why) => Err(Failure::failed(format!("{name}: {why}"))),
         _ => Err(Failure::failed(format!(
-            "{name}: its build is from before upgrades: end the session with it and start anew"
+            "{name}: its build does not support upgrades; stop the session with that build and start it again"
         ))),
     }
 }
@@ -60,12 +60,12 @@ fn skip_greeting(stream: &mut UnixStream) -> std::io::Result<()> {
     }
 }
 
-fn who(dir: &SocketDir, name: &str) -> Result<Who, Failure> {
-    let line = ask(dir, name, &Control::Who)?;
+fn server_info(dir: &SocketDir, name: &str) -> Result<ServerInfo, Failure> {
+    let line = request(dir, name, &Control::Who)?;
     let words: Vec<&str> = line.split(' ').collect();
     let pid = words.first().and_then(|p| p.parse().ok());
-    Ok(Who {
-        pid: pid.ok_or_else(|| Failure::failed(format!("{name}: a strange answer: {line}")))?,
+    Ok(ServerInfo {
+        pid: pid.ok_or_else(|| Failure::failed(format!("{name}: unexpected response: {line}")))?,
         build: (*words.get(2).unwrap_or(&"?")).to_owned(),
         refused: words.get(3) == Some(&"refused"),
     })
@@ -75,34 +75,34 @@ fn who(dir: &SocketDir, name: &str) -> Result<Who, Failure> {
 pub(crate) fn run(a: &UpgradeArgs) -> Result<(), Failure> {
     let dir = connect::sockets()?;
     let names = if a.names.is_empty() {
-        dir.names().map_err(|e| Failure::of(&e))?
+        dir.names().map_err(|e| Failure::from_error(&e))?
     } else {
         a.names.clone()
     };
     if names.is_empty() {
-        return Err(Failure::failed("there is no session to take over"));
+        return Err(Failure::failed("no session is running, so there is nothing to upgrade"));
     }
-    // What another program reads is not known here.
+    // The checkpoint format of another executable is unknown.
     let (exe, form) = match &a.exe {
         Some(exe) => (std::path::absolute(exe), None),
         None => (std::env::current_exe(), Some(qd_terminal::CHECKPOINT_FORM)),
     };
-    let exe = exe.map_err(|e| Failure::failed(format!("the program to go on with could not be found: {e}")))?;
+    let exe = exe.map_err(|e| Failure::failed(format!("cannot find the executable to upgrade to: {e}")))?;
     let exe = exe.to_string_lossy().into_owned();
     let mut result = Ok(());
     for name in names {
         // One session that refuses does not hold back the others.
         if let Err(failure) = upgrade(&dir, &name, &exe, form, a) {
-            complain(&failure.text);
-            result = Err(Failure::ended(failure.status, String::new()));
+            print_stderr(&failure.text);
+            result = Err(Failure::new(failure.status, ""));
         }
     }
     result
 }
 
 fn upgrade(dir: &SocketDir, name: &str, exe: &str, form: Option<u8>, args: &UpgradeArgs) -> Result<(), Failure> {
-    let before = who(dir, name)?;
-    let is_legacy = ask(dir, name, &Control::losses()).is_err();
+    let before = server_info(dir, name)?;
+    let is_legacy = request(dir, name, &Control::losses()).is_err();
     if is_legacy && !args.force {
         let blockers = legacy::blockers(dir, name, before.pid)?.join("; ");
         if !blockers.is_empty() {
@@ -115,7 +115,7 @@ fn upgrade(dir: &SocketDir, name: &str, exe: &str, form: Option<u8>, args: &Upgr
         form,
         exe: exe.to_owned(),
     };
-    ask(
+    request(
         dir,
         name,
         &if args.force && !is_legacy {
@@ -126,11 +126,11 @@ fn upgrade(dir: &SocketDir, name: &str, exe: &str, form: Option<u8>, args: &Upgr
     )?;
     let end = Instant::now() + UPGRADE_TIMEOUT;
     let now = loop {
-        match who(dir, name) {
+        match server_info(dir, name) {
             Ok(now) if now.pid != before.pid => break now,
             _ if Instant::now() > end => {
                 return Err(Failure::failed(format!(
-                    "{name}: no server answers since the upgrade; its log says more"
+                    "{name}: timed out waiting for the upgraded server; see the session log"
                 )));
             }
             _ => std::thread::sleep(Duration::from_millis(5)),
@@ -138,15 +138,15 @@ fn upgrade(dir: &SocketDir, name: &str, exe: &str, form: Option<u8>, args: &Upgr
     };
     if now.refused {
         return Err(Failure::failed(format!(
-            "{name}: {exe} did not begin to serve, the build before goes on; its log says more"
+            "{name}: {exe} failed to start, so the previous build is still serving; see the session log"
         )));
     }
     print(&format!(
         "{name}: served by qd {} (before: {})\n",
         now.build, before.build
     ));
-    match ask(dir, name, &Control::losses()) {
-        Ok(losses) if !losses.is_empty() => Err(Failure::ended(u8::from(!args.force), format!("{name}: {losses}"))),
+    match request(dir, name, &Control::losses()) {
+        Ok(losses) if !losses.is_empty() => Err(Failure::new(u8::from(!args.force), format!("{name}: {losses}"))),
         _ => Ok(()),
     }
 }

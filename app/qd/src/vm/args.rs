@@ -1,70 +1,66 @@
-//! The grammar of `qd vm`.
+//! Arguments of `qd vm`.
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use qd_vm_host::{OnReboot, Short};
 
-/// `qd vm`.
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum VmCommand {
-    /// Run a microVM from Firecracker's JSON or from a kernel and drives.
+    /// Run a microVM from a Firecracker JSON configuration, or from a kernel and drives.
     ///
-    /// In a session's terminal it opens in a pane; elsewhere, and with --headless, its serial console is this terminal until
-    /// the guest ends, and Ctrl-] asks it to.
+    /// Inside a session it opens in a pane. Elsewhere, or with --headless, this terminal is its serial console until
+    /// the guest exits. Ctrl-] shuts the guest down.
     Run(Box<RunArgs>),
     /// Boot the built-in guest, a small shell that needs no files.
-    Demo(PlaceArgs),
-    /// Boot a Linux shell from this machine's kernel and a static busybox
+    Demo(PlacementArgs),
+    /// Boot a Linux shell from the host's kernel and a static busybox
     Linux(LinuxArgs),
-    /// Run a microVM as a process of its own that sees nothing but its files: its own root directory, namespaces and control
-    /// group, and a user that may do nothing.
+    /// Run a microVM in a sandboxed process with its own root directory, namespaces, cgroup and unprivileged user
     Jail(Box<JailArgs>),
-    /// The first process of a jail.
+    /// Run as the first process inside a jail
     #[command(hide = true)]
     Jailed(Box<JailArgs>),
-    /// List the machines that run.
+    /// List running VMs
     Ls {
         #[command(flatten)]
         only: crate::filter::FilterArgs,
-        /// As JSON, with all their numbers.
+        /// Print JSON, including all metrics
         #[arg(long)]
         json: bool,
     },
-    /// Join a machine's serial console; Ctrl-] leaves it.
-    Console(WhichArgs),
-    /// Pause a machine.
-    Pause(WhichArgs),
-    /// Resume a paused machine.
-    Resume(WhichArgs),
-    /// Ask a machine's guest to end, and end it when it does not within 10 seconds.
-    Stop(WhichArgs),
-    /// End a machine at once.
-    Kill(WhichArgs),
-    /// Kill a machine and boot it again.
-    Restart(WhichArgs),
-    /// Save a machine's state, memory and writable drives into a new directory; it is paused meanwhile.
+    /// Attach to a VM's serial console; Ctrl-] detaches
+    Console(TargetArgs),
+    /// Pause a VM
+    Pause(TargetArgs),
+    /// Resume a paused VM
+    Resume(TargetArgs),
+    /// Shut down a VM's guest, and kill the VM if that takes over 10 seconds
+    Stop(TargetArgs),
+    /// Kill a VM immediately
+    Kill(TargetArgs),
+    /// Kill a VM and boot it again
+    Restart(TargetArgs),
+    /// Save a VM's state, memory and writable drives to a new directory, pausing the VM meanwhile
     Snapshot(SnapshotArgs),
-    /// Run a snapshot on temporary copies of its drives: in a session in a pane, elsewhere on this terminal.
+    /// Run a snapshot on temporary copies of its drives, in a pane or, outside a session, on this terminal
     Restore(RestoreArgs),
-    /// A machine's metrics, as JSON.
-    Metrics(WhichArgs),
-    /// Send a request to a machine's API: `qd vm api GET /vm/config`. Without one, print where its socket is.
+    /// Print a VM's metrics as JSON
+    Metrics(TargetArgs),
+    /// Send a request to a VM's API, such as `qd vm api GET /vm/config`; without arguments, print the socket path
     Api(ApiArgs),
 }
 
-/// Where a machine is seen.
 #[derive(Debug, Clone, Default, Args)]
-pub(crate) struct PlaceArgs {
-    /// Run here and not in a pane, though this terminal is inside a session.
+pub(crate) struct PlacementArgs {
+    /// Run on this terminal instead of in a pane, even inside a session
     #[arg(long, visible_alias = "console")]
     pub(crate) headless: bool,
-    /// Where the pane goes.
+    /// Side of the focused pane on which to open the new one
     #[arg(short, long, value_name = "left|right|up|down")]
     pub(crate) direction: Option<String>,
 }
 
-/// `qd vm linux`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct LinuxArgs {
     /// Kernel to boot, an ELF vmlinux or a bzImage (default: the newest in /boot)
@@ -73,55 +69,54 @@ pub(crate) struct LinuxArgs {
     /// Statically linked busybox (default: the first on PATH)
     #[arg(long, value_name = "FILE")]
     pub(crate) busybox: Option<PathBuf>,
-    /// Guest memory, such as 512M or 1G
+    /// Guest memory, such as 512M or 1G; a bare number is MiB
     #[arg(short, long, value_name = "SIZE", default_value = "256M")]
     pub(crate) memory: String,
     #[command(flatten)]
-    pub(crate) place: PlaceArgs,
+    pub(crate) place: PlacementArgs,
 }
 
-/// `qd vm run`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RunArgs {
-    /// The machine's configuration as Firecracker has it.
+    /// VM configuration in Firecracker's JSON format
     #[arg(short, long, value_name = "FILE", conflicts_with_all = ["kernel", "initrd", "drive", "net", "cpus", "memory", "append"])]
     pub(crate) config_file: Option<PathBuf>,
-    /// The kernel: an ELF vmlinux or a bzImage.
+    /// Kernel to boot, an ELF vmlinux or a bzImage
     #[arg(short, long, value_name = "FILE")]
     pub(crate) kernel: Option<PathBuf>,
-    /// The initial file system.
+    /// Initial RAM disk
     #[arg(long, value_name = "FILE", requires = "kernel")]
     pub(crate) initrd: Option<PathBuf>,
-    /// A drive's file, with :ro behind it if it may only be read. May be given again; without an initrd the first is the root.
+    /// Drive image, read-only with :ro; repeatable. Without an initrd, the first is the root device
     #[arg(long, value_name = "FILE[:ro]", requires = "kernel")]
     pub(crate) drive: Vec<String>,
-    /// A tap of the host for a network device. May be given again.
+    /// Host tap device for a network interface; repeatable
     #[arg(long, value_name = "TAP", requires = "kernel")]
     pub(crate) net: Vec<String>,
-    /// vCPUs.
+    /// Number of vCPUs (default: 1)
     #[arg(long, value_name = "N", requires = "kernel")]
     pub(crate) cpus: Option<String>,
-    /// Memory: 512M, 1G.
+    /// Guest memory, such as 512M or 1G; a bare number is MiB (default: 128M)
     #[arg(short, long, value_name = "SIZE", requires = "kernel")]
     pub(crate) memory: Option<String>,
-    /// More words for the kernel's command line.
+    /// Extra kernel command-line arguments
     #[arg(long, value_name = "WORDS", requires = "kernel", allow_hyphen_values = true)]
     pub(crate) append: Option<String>,
-    /// The machine's name.
+    /// VM name (default: vm)
     #[arg(long)]
     pub(crate) id: Option<String>,
-    /// A socket for Firecracker's API. Without a configuration or a kernel the machine waits for what is said there.
+    /// Socket for the Firecracker API. Without --config-file or --kernel, the VM waits to be configured through it
     #[arg(long, value_name = "PATH")]
     pub(crate) api_sock: Option<PathBuf>,
-    /// What a reboot of the guest does: stop the machine, as Firecracker does, or restart it.
+    /// Action when the guest reboots: stop the VM, as Firecracker does, or restart it
     #[arg(long, value_name = "stop|restart", default_value = "stop")]
     pub(crate) on_reboot: OnReboot,
     #[command(flatten)]
-    pub(crate) place: PlaceArgs,
+    pub(crate) place: PlacementArgs,
 }
 
 impl RunArgs {
-    /// The machine in a few words, if it was given so.
+    /// Returns the configuration from the flags, if `--kernel` is set.
     pub(super) fn short(&self) -> Option<Short> {
         let path = |p: &PathBuf| p.display().to_string();
         Some(Short {
@@ -136,83 +131,78 @@ impl RunArgs {
     }
 }
 
-/// `qd vm jail`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct JailArgs {
-    /// The machine's configuration as Firecracker has it.
+    /// VM configuration in Firecracker's JSON format
     #[arg(short, long, value_name = "FILE")]
     pub(crate) config_file: PathBuf,
-    /// The machine's name.
+    /// VM name
     #[arg(long, default_value = "vm")]
     pub(crate) id: String,
-    /// The user it runs as, by number.
+    /// Numeric user ID to run as
     #[arg(long)]
     pub(crate) uid: u32,
-    /// Its group, by number.
+    /// Numeric group ID to run as
     #[arg(long)]
     pub(crate) gid: u32,
-    /// The directory that jails are in.
+    /// Parent directory of the jails
     #[arg(long, value_name = "DIR", default_value = "/srv/qd-jail")]
     pub(crate) chroot_base_dir: PathBuf,
-    /// A network namespace for it: /run/netns/NAME.
+    /// Network namespace to join, such as /run/netns/NAME
     #[arg(long, value_name = "PATH")]
     pub(crate) netns: Option<PathBuf>,
-    /// A limit of its control group (version 2): memory.max=1G, pids.max=64. May be given again.
+    /// cgroup v2 limit, such as memory.max=1G or pids.max=64; repeatable
     #[arg(long, value_name = "FILE=VALUE", value_parser = limit)]
     pub(crate) cgroup: Vec<(String, String)>,
 }
 
-/// A control group's file and what is written there.
+/// Parses a cgroup limit into its file name and value.
 fn limit(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((file, value)) if !file.is_empty() && !file.contains('/') => Ok((file.to_owned(), value.to_owned())),
-        _ => Err("a limit is the name of a file and a value: memory.max=1G".to_owned()),
+        _ => Err("expected FILE=VALUE, such as memory.max=1G".to_owned()),
     }
 }
 
-/// Which machine.
 #[derive(Debug, Clone, Args)]
-pub(crate) struct WhichArgs {
-    /// The machine; the only one that runs when not given.
+pub(crate) struct TargetArgs {
+    /// VM name (default: the only running VM)
     pub(crate) name: Option<String>,
 }
 
-/// `qd vm snapshot`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct SnapshotArgs {
-    /// The directory, which must not be there yet.
+    /// Directory to create for the snapshot; it must not exist
     pub(crate) dir: PathBuf,
-    /// The machine; the only one that runs when not given.
+    /// VM name (default: the only running VM)
     #[arg(long)]
     pub(crate) name: Option<String>,
 }
 
-/// `qd vm restore`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RestoreArgs {
-    /// The snapshot's directory.
+    /// Snapshot directory
     pub(crate) dir: PathBuf,
-    /// Another tap for the first network interface. May be given again for the next.
+    /// Replacement tap device; repeat for each network interface, in order (default: those in the snapshot)
     #[arg(long, value_name = "TAP")]
     pub(crate) net: Vec<String>,
-    /// The machine's name.
+    /// VM name
     #[arg(long, default_value = "vm")]
     pub(crate) id: String,
     #[command(flatten)]
-    pub(crate) place: PlaceArgs,
+    pub(crate) place: PlacementArgs,
 }
 
-/// `qd vm api`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ApiArgs {
-    /// The machine; the only one that runs when not given.
+    /// VM name (default: the only running VM)
     #[arg(long)]
     pub(crate) name: Option<String>,
-    /// GET, PUT or PATCH.
+    /// HTTP method: GET, PUT or PATCH
     #[arg(requires = "path")]
     pub(crate) method: Option<String>,
-    /// The path, such as /machine-config.
+    /// Request path, such as /machine-config
     pub(crate) path: Option<String>,
-    /// The body, in JSON.
+    /// JSON request body
     pub(crate) body: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! What this program is under the name `firecracker`: its flags, its defaults, its exit statuses.
+//! Firecracker's flags, defaults and exit statuses, used when the program is run as `firecracker`.
 
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
@@ -20,11 +20,11 @@ use super::{
     run::{self},
     runtime,
 };
-use crate::{Failure, complain, print};
+use crate::{Failure, print, print_stderr};
 
-/// The name under which every argument is Firecracker's.
-const PEER: &str = "firecracker";
-/// Its exit status for arguments that cannot be read.
+/// The program name that selects Firecracker mode.
+const FIRECRACKER_NAME: &str = "firecracker";
+/// Firecracker's exit status for invalid arguments.
 const BAD_ARGUMENTS: u8 = 153;
 
 /// Firecracker's flags.
@@ -49,46 +49,46 @@ struct Flags {
     /// File or named pipe for the log.
     #[arg(long, value_name = "PATH")]
     log_path: Option<String>,
-    /// How much is logged: Off, Error, Warn, Info, Debug, Trace.
+    /// Log level: Off, Error, Warn, Info, Debug or Trace
     #[arg(long)]
     level: Option<String>,
-    /// Log only what this module says.
+    /// Log only messages from this module
     #[arg(long)]
     module: Option<String>,
-    /// Put the level in each line of the log.
+    /// Include the level in each log line
     #[arg(long)]
     show_level: bool,
-    /// Put the origin in each line of the log.
+    /// Include the origin in each log line
     #[arg(long)]
     show_log_origin: bool,
     /// File or named pipe for metrics.
     #[arg(long, value_name = "PATH")]
     metrics_path: Option<String>,
-    /// Most bytes of a request to the API.
+    /// Maximum size of an API request, in bytes
     #[arg(long, value_name = "BYTES", default_value_t = qd_vm_host::api::PAYLOAD)]
     http_api_max_payload_size: usize,
-    /// Most bytes that MMDS holds.
+    /// Maximum size of the MMDS data store, in bytes (default: --http-api-max-payload-size)
     #[arg(long, value_name = "BYTES")]
     mmds_size_limit: Option<usize>,
     /// Run without seccomp filters.
     #[arg(long, conflicts_with = "seccomp_filter")]
     no_seccomp: bool,
-    /// File with other seccomp filters.
+    /// Custom seccomp filters (unsupported)
     #[arg(long, value_name = "FILE")]
     seccomp_filter: Option<PathBuf>,
-    /// Log the time from the start to what the guest says it is.
+    /// Log the time from start until the guest signals that it has booted
     #[arg(long)]
     boot_timer: bool,
     /// Accepted with a warning: devices use MMIO.
     #[arg(long)]
     enable_pci: bool,
-    /// When the process was started, in microseconds; ignored.
+    /// Process start time (wall clock), in microseconds; ignored
     #[arg(long, value_name = "US")]
     start_time_us: Option<u64>,
-    /// The same in processor time; ignored.
+    /// Process start time (CPU), in microseconds; ignored
     #[arg(long, value_name = "US")]
     start_time_cpu_us: Option<u64>,
-    /// The processor time of the parent; ignored.
+    /// CPU time of the parent process, in microseconds; ignored
     #[arg(long, value_name = "US")]
     parent_cpu_time_us: Option<u64>,
     /// Print the version.
@@ -102,17 +102,16 @@ struct Flags {
     describe_snapshot: Option<String>,
 }
 
-/// Does what Firecracker would and returns its exit status, when this program was called by that name.
+/// Runs in Firecracker mode and returns the exit status, or `None` if the program has another name.
 pub(crate) fn run(arguments: impl IntoIterator<Item = OsString>) -> Option<u8> {
     let mut arguments = arguments.into_iter().peekable();
-    if Path::new(arguments.peek()?).file_stem() != Some(OsStr::new(PEER)) {
+    if Path::new(arguments.peek()?).file_stem() != Some(OsStr::new(FIRECRACKER_NAME)) {
         return None;
     }
     let flags = match Flags::try_parse_from(arguments) {
         Ok(flags) => flags,
         Err(e) => {
             let help = !e.use_stderr();
-            // Whoever reads the help may have gone.
             let _gone = e.print();
             return Some(if help { 0 } else { BAD_ARGUMENTS });
         }
@@ -133,7 +132,7 @@ pub(crate) fn run(arguments: impl IntoIterator<Item = OsString>) -> Option<u8> {
         Ok(()) => Some(0),
         Err(f) => {
             if !f.text.is_empty() {
-                complain(&f.text);
+                print_stderr(&f.text);
             }
             Some(1)
         }
@@ -151,20 +150,22 @@ fn level(word: &str) -> Result<Level, Failure> {
         ("trace", Level::Trace),
     ];
     let found = levels.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(word));
-    found
-        .map(|(_, level)| level)
-        .ok_or_else(|| Failure::usage(format!("`{word}` is no level: Off, Error, Warn, Info, Debug or Trace")))
+    found.map(|(_, level)| level).ok_or_else(|| {
+        Failure::usage(format!(
+            "invalid log level `{word}`: expected Off, Error, Warn, Info, Debug or Trace"
+        ))
+    })
 }
 
 fn serve(flags: &Flags) -> Result<(), Failure> {
     names::check(&flags.id).map_err(Failure::usage)?;
     if flags.seccomp_filter.is_some() {
         return Err(Failure::usage(
-            "other seccomp filters (--seccomp-filter) cannot be used with this engine",
+            "custom seccomp filters (--seccomp-filter) are unsupported",
         ));
     }
     if flags.enable_pci {
-        complain(
+        print_stderr(
             "warning: --enable-pci: PCI is unsupported, so devices use MMIO; the guest kernel needs CONFIG_VIRTIO_MMIO",
         );
     }
@@ -205,7 +206,7 @@ fn serve(flags: &Flags) -> Result<(), Failure> {
                     flags.http_api_max_payload_size,
                 );
                 let at = flags.api_sock.display();
-                Some(api.map_err(|e| Failure::failed(format!("the API's socket {at} cannot be opened: {e}")))?)
+                Some(api.map_err(|e| Failure::failed(format!("cannot bind the API socket {at}: {e}")))?)
             }
         };
         if let Some(file) = &flags.config_file {

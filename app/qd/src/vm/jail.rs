@@ -1,4 +1,4 @@
-//! `qd vm jail`: a machine as a process of its own with as little around it as can be.
+//! `qd vm jail`: runs a VM in a sandboxed process.
 
 use std::path::Path;
 use std::process::Command;
@@ -23,10 +23,10 @@ use super::{
 };
 use crate::Failure;
 
-/// The machine's socket within its root.
+/// The API socket's path inside the jail.
 const SOCKET: &str = "/run/api.sock";
-/// How often an end or a signal is looked for.
-const LOOK: Duration = Duration::from_millis(20);
+/// How often to check for a signal or the child's exit.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 fn jail(a: &JailArgs) -> Jail {
     Jail {
@@ -42,7 +42,7 @@ fn jail(a: &JailArgs) -> Jail {
 /// `qd vm jail`.
 pub(super) fn run(a: &JailArgs) -> Result<(), Failure> {
     names::check(&a.id).map_err(Failure::usage)?;
-    // What is wrong is wrong in a jail too.
+    // Validate before creating the jail.
     run::read_config(&a.config_file)?;
     let jail = jail(a);
     let mut command = Command::new("/proc/self/exe");
@@ -59,9 +59,9 @@ pub(super) fn run(a: &JailArgs) -> Result<(), Failure> {
     let signal = Arc::new(AtomicUsize::new(0));
     for s in [SIGINT, SIGTERM] {
         signal_hook::flag::register_usize(s, Arc::clone(&signal), usize::try_from(s).unwrap_or(0))
-            .map_err(|e| Failure::failed(format!("signals: {e}")))?;
+            .map_err(|e| Failure::failed(format!("cannot install signal handlers: {e}")))?;
     }
-    // `qd vm ls` and the others find it by a link to its socket.
+    // The link lets `qd vm ls` and the other commands find the VM.
     let dir = sockets()?;
     let link = names::socket(&dir, &a.id);
     let socket = jail.root().join(SOCKET.trim_start_matches('/'));
@@ -78,10 +78,10 @@ pub(super) fn run(a: &JailArgs) -> Result<(), Failure> {
             if signal.swap(0, Ordering::AcqRel) != 0
                 && let Some(pid) = i32::try_from(child.id()).ok().and_then(Pid::from_raw)
             {
-                // One that has ended hears nothing.
+                // The child may already have exited.
                 let _gone = kill_process(pid, Signal::TERM);
             }
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
     });
     if linked {
@@ -89,14 +89,14 @@ pub(super) fn run(a: &JailArgs) -> Result<(), Failure> {
     }
     match done {
         Ok(true) => Ok(()),
-        // It has said why.
-        Ok(false) => Err(Failure::ended(1, String::new())),
+        // The child has already printed the cause.
+        Ok(false) => Err(Failure::new(1, "")),
         Err(e) => Err(Failure::failed(e)),
     }
 }
 
 /// `qd vm jailed`.
-pub(super) fn inside(a: &JailArgs) -> Result<(), Failure> {
+pub(super) fn run_jailed(a: &JailArgs) -> Result<(), Failure> {
     let mut file = Instance::read_config_file(&a.config_file.display().to_string()).map_err(Failure::failed)?;
     let config = &mut file.config;
     // The jail has the files at their own paths and another working directory.
@@ -112,12 +112,12 @@ pub(super) fn inside(a: &JailArgs) -> Result<(), Failure> {
         let instance = Instance::new(Settings::new(&a.id, Arc::new(|| ())));
         let path = Path::new(SOCKET);
         let _api = Api::listen(path, &instance, Paths::Ours, api::PAYLOAD)
-            .map_err(|e| Failure::failed(format!("{SOCKET} in the jail: {e}")))?;
+            .map_err(|e| Failure::failed(format!("cannot bind {SOCKET} in the jail: {e}")))?;
         instance.configure_from(file).map_err(Failure::failed)?;
         run::act(&instance, Action::Start).await?;
         run::serve(
             &instance,
-            &format!("{}: Ctrl-] asks the guest to end, twice ends it at once", a.id),
+            &format!("{}: press Ctrl-] to shut down the guest, twice to kill it", a.id),
         )
         .await
     })

@@ -1,10 +1,9 @@
-//! `qd vm`, and what this program is under the name `firecracker`: microVMs from the command line, in a pane of the session
-//! or on this terminal, and speaking with those that run.
+//! `qd vm` and Firecracker mode: runs microVMs in a pane or on this terminal, and controls running ones.
 
 mod args;
-mod ask;
 mod firecracker;
 mod jail;
+mod manage;
 mod run;
 mod terminal;
 
@@ -13,7 +12,7 @@ pub(crate) use firecracker::run as firecracker;
 
 use std::path::PathBuf;
 
-use crate::{Failure, cli::Cli, connect};
+use crate::{Failure, cli::Cli, control};
 
 /// `qd vm …`.
 pub(crate) fn run(cli: &Cli, c: VmCommand) -> Result<(), Failure> {
@@ -22,32 +21,25 @@ pub(crate) fn run(cli: &Cli, c: VmCommand) -> Result<(), Failure> {
         VmCommand::Demo(p) => run::demo(cli, &p),
         VmCommand::Linux(a) => run::linux(cli, a),
         VmCommand::Jail(a) => jail::run(&a),
-        VmCommand::Jailed(a) => jail::inside(&a),
-        VmCommand::Ls { json, only } => ask::list(json, &only),
-        VmCommand::Console(w) => ask::console(&w),
-        VmCommand::Pause(w) => ask::state(&w, "Paused"),
-        VmCommand::Resume(w) => ask::state(&w, "Resumed"),
-        VmCommand::Stop(w) => ask::order(&w, "stop"),
-        VmCommand::Kill(w) => ask::order(&w, "kill"),
-        VmCommand::Restart(w) => ask::order(&w, "restart"),
-        VmCommand::Snapshot(a) => ask::snapshot(&a),
+        VmCommand::Jailed(a) => jail::run_jailed(&a),
+        VmCommand::Ls { json, only } => manage::list(json, &only),
+        VmCommand::Console(w) => manage::console(&w),
+        VmCommand::Pause(w) => manage::state(&w, "Paused"),
+        VmCommand::Resume(w) => manage::state(&w, "Resumed"),
+        VmCommand::Stop(w) => manage::send_command(&w, "stop"),
+        VmCommand::Kill(w) => manage::send_command(&w, "kill"),
+        VmCommand::Restart(w) => manage::send_command(&w, "restart"),
+        VmCommand::Snapshot(a) => manage::snapshot(&a),
         VmCommand::Restore(a) => run::restore(cli, &a),
-        VmCommand::Metrics(w) => ask::metrics(&w),
-        VmCommand::Api(a) => ask::api(&a),
+        VmCommand::Metrics(w) => manage::metrics(&w),
+        VmCommand::Api(a) => manage::api(&a),
     }
 }
 
-/// The directory of the machines' sockets.
 fn sockets() -> Result<PathBuf, Failure> {
-    connect::engine_sockets("vm")
+    control::socket_dir("vm")
 }
 
-/// A runtime for what speaks with sockets.
 pub(crate) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
-    tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(1)
-        .thread_name("qd-vm")
-        .enable_all()
-        .build()
-        .map_err(|e| Failure::failed(format!("the runtime could not be started: {e}")))
+    crate::runtime("qd-vm", 1)
 }

@@ -1,4 +1,4 @@
-//! Running a machine: in a pane when this is a session's terminal, else on this terminal until the guest ends.
+//! Runs a VM: in a pane inside a session, otherwise on this terminal until the guest exits.
 
 use std::io::IsTerminal;
 use std::path::Path;
@@ -17,35 +17,21 @@ use qd_vm_host::{
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 use super::{
-    args::{LinuxArgs, PlaceArgs, RestoreArgs, RunArgs},
+    args::{LinuxArgs, PlacementArgs, RestoreArgs, RunArgs},
     runtime, sockets,
-    terminal::{self, Leave},
+    terminal::{self, EscapeAction},
 };
-use crate::{Failure, cli::Cli, complain, connect};
+use crate::{Failure, cli::Cli, connect, pane, print_stderr};
 
-/// How long a guest may take to end when this process is told to.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// How often a signal is looked for.
-const LOOK: Duration = Duration::from_millis(50);
+/// How long a guest may take to shut down before it is killed.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Whether this belongs into a pane.
-fn in_pane(place: &PlaceArgs) -> bool {
-    connect::inside().is_some() && std::io::stdout().is_terminal() && !place.headless
+fn open_pane(cli: &Cli, place: &PlacementArgs, settings: &[(&str, Option<String>)]) -> Result<(), Failure> {
+    pane::open(cli, "vm", settings, None, place.direction.as_deref())
 }
 
-/// Opens a pane with these settings.
-fn pane(cli: &Cli, place: &PlaceArgs, settings: &[(&str, Option<String>)]) -> Result<(), Failure> {
-    let mut words = vec!["new-pane".to_owned(), "--kind=vm".to_owned()];
-    for (key, value) in settings {
-        words.extend(value.as_ref().map(|v| format!("--arg={key}={v}")));
-    }
-    words.extend(place.direction.as_ref().map(|d| format!("--direction={d}")));
-    let session = cli.session.clone().or_else(connect::inside);
-    let there = Cli { session, ..cli.clone() };
-    connect::action(&there, words)
-}
-
-pub(super) fn full(path: &Path) -> Result<String, Failure> {
+pub(super) fn absolute_path(path: &Path) -> Result<String, Failure> {
     let full = std::path::absolute(path).map_err(|e| Failure::failed(format!("{}: {e}", path.display())))?;
     Ok(full.display().to_string())
 }
@@ -53,37 +39,37 @@ pub(super) fn full(path: &Path) -> Result<String, Failure> {
 /// `qd vm run`.
 pub(super) fn run(cli: &Cli, a: &RunArgs) -> Result<(), Failure> {
     let short = a.short();
-    // What is wrong is wrong wherever it would run.
+    // Validate before opening a pane, so that errors are printed here.
     let config = match (&a.config_file, &short) {
         (Some(file), _) => Some(read_config(file)?),
         (None, Some(short)) => Some(short.config().map_err(Failure::usage)?.into()),
         (None, None) if a.api_sock.is_some() => None,
         (None, None) => {
             return Err(Failure::usage(
-                "say what to run: --config-file vm.json, or --kernel vmlinux; qd vm demo needs neither",
+                "specify --config-file vm.json or --kernel vmlinux, or try qd vm demo",
             ));
         }
     };
     if let Some(id) = &a.id {
         names::check(id).map_err(Failure::usage)?;
     }
-    if !in_pane(&a.place) {
+    if !pane::should_open(a.place.headless) {
         let id = a.id.as_deref().unwrap_or("vm");
         return headless(id, a.on_reboot, a.api_sock.as_deref(), |vm| {
             config.map_or(Ok(()), |c| boot(vm, c))
         });
     }
     let paths = |all: &[String]| -> Result<Option<String>, Failure> {
-        let all: Result<Vec<String>, Failure> = all.iter().map(|p| full(Path::new(p))).collect();
-        Ok(Some(all?.join(",")).filter(|t| !t.is_empty()))
+        let all: Result<Vec<String>, Failure> = all.iter().map(|p| absolute_path(Path::new(p))).collect();
+        Ok(pane::list_setting(&all?, ","))
     };
-    let path = |p: Option<&std::path::PathBuf>| p.map(|p| full(p)).transpose();
+    let path = |p: Option<&std::path::PathBuf>| p.map(|p| absolute_path(p)).transpose();
     let settings = [
         ("config", path(a.config_file.as_ref())?),
         ("kernel", path(a.kernel.as_ref())?),
         ("initrd", path(a.initrd.as_ref())?),
         ("drive", paths(&a.drive)?),
-        ("net", Some(a.net.join(",")).filter(|t| !t.is_empty())),
+        ("net", pane::list_setting(&a.net, ",")),
         ("cpus", a.cpus.clone()),
         ("memory", a.memory.clone()),
         ("append", a.append.clone()),
@@ -94,7 +80,7 @@ pub(super) fn run(cli: &Cli, a: &RunArgs) -> Result<(), Failure> {
         ("id", a.id.clone()),
         ("api-sock", path(a.api_sock.as_ref())?),
     ];
-    pane(cli, &a.place, &settings)
+    open_pane(cli, &a.place, &settings)
 }
 
 /// `qd vm linux`.
@@ -110,7 +96,7 @@ pub(super) fn linux(cli: &Cli, a: LinuxArgs) -> Result<(), Failure> {
         .map_err(|e| Failure::failed(format!("cannot write {}: {e}", initrd.display())))?;
     let mut append = "quiet".to_owned();
     if host.emulates_guest_kernel().is_ok_and(|is_emulated| is_emulated) {
-        complain(&format!("warning: {}", linux::EMULATED_KERNEL));
+        print_stderr(&format!("warning: {}", linux::EMULATED_KERNEL));
         append = format!("{append} {}", linux::EMULATED_BOOT_ARGS);
     }
     let arguments = RunArgs {
@@ -134,15 +120,15 @@ pub(super) fn linux(cli: &Cli, a: LinuxArgs) -> Result<(), Failure> {
 pub(super) fn read_config(path: &Path) -> Result<ConfigFile, Failure> {
     let file = Instance::read_config_file(&path.display().to_string()).map_err(Failure::failed)?;
     for key in &file.ignored_keys {
-        complain(&format!("warning: {}: unknown key `{key}` is ignored", path.display()));
+        print_stderr(&format!("warning: {}: unknown key `{key}` is ignored", path.display()));
     }
     Ok(file)
 }
 
 /// `qd vm demo`.
-pub(super) fn demo(cli: &Cli, place: &PlaceArgs) -> Result<(), Failure> {
-    if in_pane(place) {
-        return pane(cli, place, &[]);
+pub(super) fn demo(cli: &Cli, place: &PlacementArgs) -> Result<(), Failure> {
+    if pane::should_open(place.headless) {
+        return open_pane(cli, place, &[]);
     }
     let demo = Demo::new().map_err(Failure::failed)?;
     headless("demo", OnReboot::Stop, None, |vm| boot(vm, demo.config().into()))
@@ -151,17 +137,11 @@ pub(super) fn demo(cli: &Cli, place: &PlaceArgs) -> Result<(), Failure> {
 /// `qd vm restore`.
 pub(super) fn restore(cli: &Cli, a: &RestoreArgs) -> Result<(), Failure> {
     names::check(&a.id).map_err(Failure::usage)?;
-    let dir = full(&a.dir)?;
-    if in_pane(&a.place) {
-        return pane(
-            cli,
-            &a.place,
-            &[
-                ("snapshot", Some(dir)),
-                ("id", Some(a.id.clone())),
-                ("net", Some(a.net.join(",")).filter(|t| !t.is_empty())),
-            ],
-        );
+    let dir = absolute_path(&a.dir)?;
+    if pane::should_open(a.place.headless) {
+        let net = pane::list_setting(&a.net, ",");
+        let settings = [("snapshot", Some(dir)), ("id", Some(a.id.clone())), ("net", net)];
+        return open_pane(cli, &a.place, &settings);
     }
     headless(&a.id, OnReboot::Stop, None, |vm| {
         shelf::restore(Path::new(&dir), &a.net, vm).map_err(Failure::failed)
@@ -176,7 +156,7 @@ fn boot(instance: &Instance, file: ConfigFile) -> Result<(), Failure> {
         .map_err(Failure::failed)
 }
 
-/// Runs a machine on this terminal; `begin` boots or restores it.
+/// Runs a VM on this terminal. `begin` boots or restores it.
 fn headless(
     id: &str,
     on_reboot: OnReboot,
@@ -196,19 +176,19 @@ fn headless(
         let _api = api_sock
             .map(|p| {
                 Api::listen(p, &instance, Paths::Firecracker, api::PAYLOAD)
-                    .map_err(|e| Failure::failed(format!("the API's socket {}: {e}", p.display())))
+                    .map_err(|e| Failure::failed(format!("cannot bind the API socket {}: {e}", p.display())))
             })
             .transpose()?;
         begin(&instance)?;
         serve(
             &instance,
-            &format!("{id}: Ctrl-] asks the guest to end, twice ends it at once"),
+            &format!("{id}: press Ctrl-] to shut down the guest, twice to kill it"),
         )
         .await
     })
 }
 
-/// Does what may take a while: a start, for one.
+/// Runs a slow action, such as a start, on a blocking thread.
 pub(super) async fn act(instance: &Arc<Instance>, action: Action) -> Result<(), Failure> {
     let me = Arc::clone(instance);
     let done = tokio::task::spawn_blocking(move || me.act(action)).await;
@@ -218,7 +198,7 @@ pub(super) async fn act(instance: &Arc<Instance>, action: Action) -> Result<(), 
     }
 }
 
-/// Keeps an instance on this terminal until its guest ends; a signal asks it to.
+/// Connects an instance to this terminal until its guest exits. A signal shuts the guest down.
 ///
 /// An empty hint selects Firecracker's behaviour: every key goes to the guest, and a signal ends the process at once.
 pub(super) async fn serve(instance: &Arc<Instance>, hint: &str) -> Result<(), Failure> {
@@ -229,28 +209,29 @@ pub(super) async fn serve(instance: &Arc<Instance>, hint: &str) -> Result<(), Fa
         .into_iter()
         .filter(|_| !is_firecracker || std::io::stdin().is_terminal())
     {
-        signal_hook::flag::register(s, Arc::clone(&stop)).map_err(|e| Failure::failed(format!("signals: {e}")))?;
+        signal_hook::flag::register(s, Arc::clone(&stop))
+            .map_err(|e| Failure::failed(format!("cannot install signal handlers: {e}")))?;
     }
-    let attends = tokio::spawn(Arc::clone(instance).attend(|_| ()));
-    let asked = Arc::new(AtomicBool::new(false));
+    let monitor = tokio::spawn(Arc::clone(instance).attend(|_| ()));
+    let is_stopping = Arc::new(AtomicBool::new(false));
     let end = {
-        let (instance, asked, stop) = (Arc::clone(instance), Arc::clone(&asked), Arc::clone(&stop));
+        let (instance, is_stopping, stop) = (Arc::clone(instance), Arc::clone(&is_stopping), Arc::clone(&stop));
         let handle = tokio::runtime::Handle::current();
         Arc::new(move || {
             stop.fetch_or(!instance.life().is_alive(), Ordering::SeqCst);
-            let again = asked.swap(true, Ordering::SeqCst);
+            let again = is_stopping.swap(true, Ordering::SeqCst);
             let instance = Arc::clone(&instance);
             handle.spawn_blocking(move || match again {
                 true => instance.kill(),
-                false => instance.stop(PATIENCE),
+                false => instance.stop(SHUTDOWN_TIMEOUT),
             });
         })
     };
     let signals = async {
         while !stop.load(Ordering::SeqCst) {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        // A machine that was never started has no console whose end could be awaited.
+        // A VM that never started has no console to wait for.
         if instance.life().is_alive() && !is_firecracker {
             end();
             std::future::pending::<()>().await;
@@ -258,18 +239,18 @@ pub(super) async fn serve(instance: &Arc<Instance>, hint: &str) -> Result<(), Fa
     };
     let (ours, theirs) = tokio::io::duplex(64 << 10);
     let console = tokio::spawn(api::join(theirs, Arc::clone(instance)));
-    let leave = match hint {
-        "" => Leave::Passes,
-        _ => Leave::Does(Arc::clone(&end) as _),
+    let on_escape = match hint {
+        "" => EscapeAction::Forward,
+        _ => EscapeAction::Call(Arc::clone(&end) as _),
     };
     tokio::select! {
-        done = terminal::join(ours, hint, leave) => done?,
+        done = terminal::join(ours, hint, on_escape) => done?,
         () = signals => {}
     }
     console.abort();
-    attends.abort();
+    monitor.abort();
     let me = Arc::clone(instance);
-    // Whatever ended the console, nothing of the machine is left.
+    // Stop the VM however the console was closed.
     let life = tokio::task::spawn_blocking(move || {
         me.kill();
         me.life()
@@ -278,8 +259,8 @@ pub(super) async fn serve(instance: &Arc<Instance>, hint: &str) -> Result<(), Fa
         Life::New | Life::Ended(End::Reset | End::PowerOff | End::Stopped) => Ok(()),
         life => {
             let why = life.reason().unwrap_or_else(|| life.word().to_owned());
-            complain(&format!("the machine {}: {why}", life.word()));
-            Err(Failure::ended(1, String::new()))
+            print_stderr(&format!("the VM {}: {why}", life.word()));
+            Err(Failure::new(1, ""))
         }
     }
 }

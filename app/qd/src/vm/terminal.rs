@@ -1,4 +1,4 @@
-//! This terminal as a machine's serial console: keys go there as they are, and what the guest says comes here as it is.
+//! Connects this terminal to a VM's serial console, passing bytes unchanged in both directions.
 
 use std::io::{IsTerminal, Read, Write};
 use std::sync::Arc;
@@ -7,101 +7,101 @@ use rustix::termios::{OptionalActions, Termios, tcgetattr, tcsetattr};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 
-use crate::{Failure, complain};
+use crate::{Failure, print_stderr};
 
-/// The key that is ours: Ctrl-].
-const LEAVE: u8 = 0x1d;
-/// Bytes that are taken at once.
-const PIECE: usize = 64 << 10;
+/// Ctrl-].
+const ESCAPE_KEY: u8 = 0x1d;
+const READ_BUFFER_BYTES: usize = 64 << 10;
 
-/// Terminal settings, put back when this is dropped.
-struct Raw(Option<Termios>);
+/// A guard that restores the terminal's settings.
+struct RawModeGuard(Option<Termios>);
 
-impl Raw {
-    /// Lets every key pass as it is, if standard input is a terminal.
-    fn enter() -> Raw {
+impl RawModeGuard {
+    /// Enables raw mode if standard input is a terminal.
+    fn enter() -> RawModeGuard {
         let stdin = std::io::stdin();
         if !stdin.is_terminal() {
-            return Raw(None);
+            return RawModeGuard(None);
         }
         let Ok(before) = tcgetattr(&stdin) else {
-            return Raw(None);
+            return RawModeGuard(None);
         };
         let mut raw = before.clone();
         raw.make_raw();
         match tcsetattr(&stdin, OptionalActions::Now, &raw) {
-            Ok(()) => Raw(Some(before)),
-            Err(_) => Raw(None),
+            Ok(()) => RawModeGuard(Some(before)),
+            Err(_) => RawModeGuard(None),
         }
     }
 }
 
-impl Drop for Raw {
+impl Drop for RawModeGuard {
     fn drop(&mut self) {
         if let Some(before) = &self.0 {
-            // A terminal that is gone needs no settings.
+            // The terminal may have been closed.
             let _gone = tcsetattr(std::io::stdin(), OptionalActions::Now, before);
         }
     }
 }
 
-/// What Ctrl-] does.
-pub(super) enum Leave {
-    /// It leaves the console.
-    Leaves,
-    /// It does this.
-    Does(Arc<dyn Fn() + Send + Sync>),
-    /// It is the guest's like every other key.
-    Passes,
+/// The effect of Ctrl-].
+pub(super) enum EscapeAction {
+    Detach,
+    Call(Arc<dyn Fn() + Send + Sync>),
+    /// Sends it to the guest like any other key.
+    Forward,
 }
 
-/// Joins this terminal to a console until the console ends, or Ctrl-] leaves it. An input that has an end leaves the console
-/// as it is.
-pub(super) async fn join(stream: impl AsyncRead + AsyncWrite + Unpin, hint: &str, leave: Leave) -> Result<(), Failure> {
-    let raw = Raw::enter();
-    let ours = raw.0.is_some() && !matches!(leave, Leave::Passes);
+/// Relays bytes until the console closes or the user detaches. End of input does not close the console.
+pub(super) async fn join(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    hint: &str,
+    on_escape: EscapeAction,
+) -> Result<(), Failure> {
+    let raw = RawModeGuard::enter();
+    let ours = raw.0.is_some() && !matches!(on_escape, EscapeAction::Forward);
     if ours {
-        complain(&format!("{hint}\r"));
+        print_stderr(&format!("{hint}\r"));
     }
     let (send, mut keys) = mpsc::channel::<Vec<u8>>(16);
-    // A thread of its own: a read of a terminal cannot be broken off, and the process ends without it.
+    // A terminal read cannot be cancelled, so it runs on a thread that is never joined.
     let reading = std::thread::Builder::new().name("qd-keys".to_owned()).spawn(move || {
         let mut bytes = vec![0; 4096];
         while let Ok(n @ 1..) = std::io::stdin().read(&mut bytes) {
-            let piece = bytes.get(..n).unwrap_or_default().to_vec();
-            if send.blocking_send(piece).is_err() {
+            let chunk = bytes.get(..n).unwrap_or_default().to_vec();
+            if send.blocking_send(chunk).is_err() {
                 return;
             }
         }
     });
-    reading.map_err(|e| Failure::failed(format!("a thread for the keys could not be started: {e}")))?;
+    reading.map_err(|e| Failure::failed(format!("cannot start the input thread: {e}")))?;
     let (mut read, mut write) = tokio::io::split(stream);
     let typing = async {
         while let Some(bytes) = keys.recv().await {
-            let cut = bytes.iter().position(|b| ours && *b == LEAVE);
-            let piece = bytes.get(..cut.unwrap_or(bytes.len())).unwrap_or_default();
-            if write.write_all(piece).await.is_err() {
+            let cut = bytes.iter().position(|b| ours && *b == ESCAPE_KEY);
+            let chunk = bytes.get(..cut.unwrap_or(bytes.len())).unwrap_or_default();
+            if write.write_all(chunk).await.is_err() {
                 return;
             }
-            match (cut, &leave) {
-                (Some(_), Leave::Does(act)) => act(),
+            match (cut, &on_escape) {
+                (Some(_), EscapeAction::Call(act)) => act(),
                 (Some(_), _) => return,
                 (None, _) => {}
             }
         }
-        // The input has ended, the console goes on.
+        // Keep showing output after the end of input.
         std::future::pending::<()>().await;
     };
     let showing = async {
-        let mut bytes = vec![0; PIECE];
+        let mut bytes = vec![0; READ_BUFFER_BYTES];
         while let Ok(n @ 1..) = read.read(&mut bytes).await {
-            let piece = bytes.get(..n).unwrap_or_default();
+            let chunk = bytes.get(..n).unwrap_or_default();
             let written = tokio::task::block_in_place(|| {
                 let mut out = std::io::stdout().lock();
-                out.write_all(piece).and_then(|()| out.flush())
+                out.write_all(chunk).and_then(|()| out.flush())
             });
             // Firecracker keeps the guest running when its output is closed.
-            if written.is_err() && !matches!(leave, Leave::Passes) {
+            if written.is_err() && !matches!(on_escape, EscapeAction::Forward) {
                 return;
             }
         }

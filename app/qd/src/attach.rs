@@ -1,5 +1,5 @@
-//! Showing a session on this terminal, until it is left: here or on another host, through servers that end and links that
-//! break, and on to other sessions and other builds.
+//! The attach loop for local and remote sessions. It survives server restarts, upgrades and lost connections, and
+//! follows session switches.
 
 use std::{
     os::unix::{net::UnixStream, process::CommandExt},
@@ -16,58 +16,53 @@ use crate::{
     cli::{Cli, ServerArgs},
     connect::{launch, paths},
     print,
-    remote::{Host, Lost},
+    remote::{ConnectError, Host},
 };
 
-/// A server that goes away sooner than this after a client came is counted…
-const SOON: Duration = Duration::from_secs(2);
-/// …and after so many in a row the client gives up.
-const LOST: u32 = 100;
-/// The longest rest between two tries to reach another host.
-const REST: Duration = Duration::from_secs(5);
+/// A server that exits within this time of an attach counts as a failed reconnect.
+const MIN_UPTIME: Duration = Duration::from_secs(2);
+/// Consecutive failed reconnects after which the client gives up.
+const MAX_RECONNECTS: u32 = 100;
+/// Longest delay between attempts to reach a remote host.
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
 
-/// Where the session is.
-pub(crate) enum Place {
-    /// On this machine.
-    Here(SocketDir),
-    /// Behind the system's ssh.
-    There(Host),
+pub(crate) enum SessionLocation {
+    Local(SocketDir),
+    /// Reached through the system's ssh.
+    Remote(Host),
 }
 
-/// What is to be shown.
-pub(crate) struct Shown {
-    /// Where.
-    pub(crate) place: Place,
-    /// The session.
+/// A client's attachment to a session.
+pub(crate) struct Attachment {
+    pub(crate) place: SessionLocation,
     pub(crate) name: String,
-    /// What to do when it is not there.
+    /// Whether to create or restore a session that is not running.
     pub(crate) make: Make,
-    /// What the client may do.
     pub(crate) mode: AttachMode,
-    /// Detach all others.
+    /// Whether to detach all other clients.
     pub(crate) exclusive: bool,
-    /// The program of the server that has taken over since, for when that does not understand this one.
+    /// The upgraded server's executable, which replaces this process if their protocols differ.
     pub(crate) successor: Option<String>,
 }
 
-impl Shown {
-    /// Shows it until it is left; follows when it is switched to another.
+impl Attachment {
+    /// Runs the client until it detaches, following session switches.
     pub(crate) fn run(mut self, cli: &Cli) -> Result<(), Failure> {
-        // How often a server went away soon after it was there.
+        // Consecutive failed reconnects.
         let mut lost = 0_u32;
         let mut is_first = true;
         loop {
             let since = Instant::now();
             let stream = self.connect(cli, lost)?;
-            let (hello, options) = self.offer(cli, std::mem::take(&mut is_first))?;
+            let (hello, options) = self.attach_request(cli, std::mem::take(&mut is_first))?;
             let exit = match qd_client::run(stream, hello, options) {
-                // The next server ended too, before it greeted.
+                // The replacement server also exited, before its greeting.
                 Err(ClientError::Server(ProtoError::Io(_))) if lost > 0 => Exit::ServerGone,
                 Err(ClientError::Server(ProtoError::Version { .. })) if self.successor.is_some() => {
                     let exe = self.successor.clone().unwrap_or_default();
-                    return Err(self.go_on_as(cli, &exe));
+                    return Err(self.exec_upgraded(cli, &exe));
                 }
-                other => other.map_err(|e| Failure::of(&e))?,
+                other => other.map_err(|e| Failure::from_error(&e))?,
             };
             match exit {
                 Exit::Detached(reason) | Exit::Ended(reason) => {
@@ -76,12 +71,14 @@ impl Shown {
                 }
                 Exit::SwitchTo(other, make) => (self.name, self.make, lost) = (other, make, 0),
                 Exit::Hangup => return Ok(()),
-                // Its holder starts another one, to which the socket is open already.
-                Exit::Upgraded(exe) if matches!(self.place, Place::Here(_)) => (self.successor, lost) = (Some(exe), 1),
+                // The holder starts the new server on the same socket.
+                Exit::Upgraded(exe) if matches!(self.place, SessionLocation::Local(_)) => {
+                    (self.successor, lost) = (Some(exe), 1)
+                }
                 Exit::ServerGone | Exit::Upgraded(_) => {
-                    lost = if since.elapsed() < SOON { lost + 1 } else { 1 };
-                    if lost > LOST {
-                        return Err(gone(&self.name));
+                    lost = if since.elapsed() < MIN_UPTIME { lost + 1 } else { 1 };
+                    if lost > MAX_RECONNECTS {
+                        return Err(server_exited(&self.name));
                     }
                 }
                 Exit::Failed(why) => return Err(Failure::failed(why)),
@@ -91,37 +88,37 @@ impl Shown {
 
     fn connect(&mut self, cli: &Cli, lost: u32) -> Result<UnixStream, Failure> {
         let dir = match &mut self.place {
-            Place::Here(dir) => dir,
-            Place::There(host) => return reach(host, &self.name, self.make, lost),
+            SessionLocation::Local(dir) => dir,
+            SessionLocation::Remote(host) => return connect_remote(host, &self.name, self.make, lost),
         };
         let mut connected = dir.connect(&self.name);
-        let deadline = Instant::now() + SOON;
+        let deadline = Instant::now() + MIN_UPTIME;
         while lost > 0 && connected.is_err() && Instant::now() < deadline && dir.may_be_restarting() {
             std::thread::sleep(Duration::from_millis(50));
             connected = dir.connect(&self.name);
         }
         match connected {
-            Err(SocketError::Missing(_)) if lost > 0 => Err(gone(&self.name)),
+            Err(SocketError::Missing(_)) if lost > 0 => Err(server_exited(&self.name)),
             Err(SocketError::Missing(_)) if self.make != Make::No || was_lost(&self.name) => {
                 let args = ServerArgs {
                     restore: self.make == Make::Past,
                     ..ServerArgs::default()
                 };
                 launch(cli, dir, &self.name, &args)?;
-                dir.connect(&self.name).map_err(|e| Failure::of(&e))
+                dir.connect(&self.name).map_err(|e| Failure::from_error(&e))
             }
-            other => other.map_err(|e| Failure::of(&e)),
+            other => other.map_err(|e| Failure::from_error(&e)),
         }
     }
 
-    /// What this terminal is, for the server, and how it is used.
-    fn offer(&self, cli: &Cli, is_first: bool) -> Result<(Attach, Options), Failure> {
+    /// Returns the attach request that describes this terminal, and the client's options.
+    fn attach_request(&self, cli: &Cli, is_first: bool) -> Result<(Attach, Options), Failure> {
         let config = crate::connect::load_config(cli)?.config;
         let lookup = |k: &str| std::env::var(k).ok();
         let mut caps = qd_client::probe::from_env(&lookup);
         caps.ascii |= cli.ascii || config.ascii.is_on();
-        let remote = matches!(self.place, Place::There(_));
-        let by_itself = remote || lookup("QD_NO_DIRECT_TTY").is_some_and(|v| !v.is_empty());
+        let remote = matches!(self.place, SessionLocation::Remote(_));
+        let client_writes = remote || lookup("QD_NO_DIRECT_TTY").is_some_and(|v| !v.is_empty());
         let options = Options {
             escape: Duration::from_millis(config.escape_time_ms.into()),
             mouse: if config.mouse.is_on() { Mouse::On } else { Mouse::Off },
@@ -130,10 +127,10 @@ impl Shown {
             } else {
                 Probe::Trust
             },
-            // A path there may be another terminal's.
-            writer: if by_itself { Writer::Client } else { Writer::Server },
+            // On a remote host, this terminal's path may name another terminal.
+            writer: if client_writes { Writer::Client } else { Writer::Server },
         };
-        // What belongs to a connection is brought by the end that is on the session's machine.
+        // For a remote session, `qd bridge` sends the connection's variables.
         let names = if remote { Vec::new() } else { config.update_environment };
         let layout = crate::serve::layout_for_server(cli).filter(|_| !remote && is_first);
         let layout = layout.map(|layout| (qd_server::LAYOUT_VARIABLE.to_owned(), layout.into_string().ok()));
@@ -156,8 +153,8 @@ impl Shown {
         Ok((hello, options))
     }
 
-    /// Becomes the program that serves the session now; gives back why not.
-    fn go_on_as(&self, cli: &Cli, exe: &str) -> Failure {
+    /// Replaces this process with the upgraded executable. Returns only on failure.
+    fn exec_upgraded(&self, cli: &Cli, exe: &str) -> Failure {
         let mut command = Command::new(exe);
         if let Some(c) = &cli.config {
             command.arg("--config").arg(c);
@@ -170,42 +167,42 @@ impl Shown {
         } else {
             "attach"
         };
-        // What a test calls this build is not the other one's.
+        // The test override applies only to this build.
         let e = command.env_remove("QD_TEST_PROTOCOL").args([word, &self.name]).exec();
         Failure::failed(format!(
-            "{exe} serves the session now and could not be started here: {e}"
+            "the session was upgraded to {exe}, which cannot be started: {e}"
         ))
     }
 }
 
-/// Reaches a session on another host, and goes on trying when it was shown before.
-fn reach(host: &mut Host, name: &str, make: Make, lost: u32) -> Result<UnixStream, Failure> {
+/// Connects to a remote session. After a lost connection, retries with backoff.
+fn connect_remote(host: &mut Host, name: &str, make: Make, lost: u32) -> Result<UnixStream, Failure> {
     let mut rest = Duration::from_millis(200);
     if lost > 0 {
         print(&format!(
-            "[{name}: the connection to {} broke; trying again, Ctrl-c gives up]\n",
+            "[{name}: connection to {} lost; reconnecting, press Ctrl-c to cancel]\n",
             host.name()
         ));
     }
     loop {
-        // What was there once is not made anew.
+        // Never create the session on a reconnect.
         match host.connect(name, if lost > 0 { Make::No } else { make }) {
             Ok(stream) => return Ok(stream),
-            Err(Lost::Link(_)) if lost > 0 => {
+            Err(ConnectError::Link(_)) if lost > 0 => {
                 std::thread::sleep(rest);
-                rest = (rest * 2).min(REST);
+                rest = (rest * 2).min(MAX_BACKOFF);
             }
-            Err(Lost::Link(why) | Lost::Session(why)) => return Err(Failure::failed(why)),
+            Err(ConnectError::Link(why) | ConnectError::Session(why)) => return Err(Failure::failed(why)),
         }
     }
 }
 
-/// Whether a session was there and ended against its will: then it comes back with who attaches.
+/// Returns true if the session exited unexpectedly, in which case attaching restores it.
 fn was_lost(name: &str) -> bool {
     let past = paths().ok().and_then(|p| Archive::new(&p.state_dir).newest(name));
     past.is_some_and(|p| !p.ended)
 }
 
-fn gone(name: &str) -> Failure {
-    Failure::failed(format!("the server of the session {name} went away"))
+fn server_exited(name: &str) -> Failure {
+    Failure::failed(format!("the server of session {name} exited unexpectedly"))
 }

@@ -1,4 +1,4 @@
-//! Commands that look at a cluster and give it orders.
+//! Commands that inspect and administer a cluster.
 
 use std::time::Duration;
 
@@ -9,18 +9,23 @@ use qd_kv_wire::rest::{RestError, fetch};
 use serde_json::{Value, json};
 use tonic::transport::Channel;
 
-use super::args::{CheckArgs, Kind, MvccArgs, NodeAct, NodeArgs, SplitArgs, Where};
-use super::output::print;
-use crate::Failure;
+use super::args::{CheckArgs, ClusterArgs, KeyspaceArgs, MvccArgs, NodeAction, NodeArgs, SplitArgs};
+use crate::{
+    Failure,
+    output::{print_data, print_json, print_table},
+};
 
-/// How long an order may take: that for a node moves all its regions.
-const PATIENCE: Duration = Duration::from_secs(3600);
+/// Timeout for an admin command. It is long because removing a node moves all its regions.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(3600);
 
-/// Asks the first endpoint that can be reached.
-pub(super) async fn at_any<T>(at: &Where, ask: impl AsyncFn(&Channel) -> Result<T, RestError>) -> Result<T, Failure> {
+/// Sends a request to the first reachable endpoint.
+pub(super) async fn try_endpoints<T>(
+    at: &ClusterArgs,
+    send: impl AsyncFn(&Channel) -> Result<T, RestError>,
+) -> Result<T, Failure> {
     let (dialer, mut last) = (at.tls.dialer()?, String::new());
     for endpoint in &at.pd {
-        match ask(&dialer.channel_to(endpoint)?).await {
+        match send(&dialer.channel_to(endpoint)?).await {
             Err(RestError::Unavailable(why)) => last = why,
             done => return done.map_err(Failure::failed),
         }
@@ -31,44 +36,49 @@ pub(super) async fn at_any<T>(at: &Where, ask: impl AsyncFn(&Channel) -> Result<
     Err(Failure::failed(last))
 }
 
-fn ask(at: &Where, path: &str, order: Option<&Order>) -> Result<String, Failure> {
+fn request(at: &ClusterArgs, path: &str, order: Option<&Order>) -> Result<String, Failure> {
     let body = order.map(|o| json!(o).to_string());
-    super::runtime(1)?.block_on(at_any(at, async |channel| {
-        fetch(channel, path, body.clone(), PATIENCE).await
+    super::runtime(1)?.block_on(try_endpoints(at, async |channel| {
+        fetch(channel, path, body.clone(), COMMAND_TIMEOUT).await
     }))
 }
 
-fn with<T>(at: &Where, work: impl AsyncFnOnce(Client) -> Result<T, ClientError>) -> Result<T, Failure> {
+fn with<T>(at: &ClusterArgs, work: impl AsyncFnOnce(Client) -> Result<T, ClientError>) -> Result<T, Failure> {
     super::runtime(1)?.block_on(async { Ok(work(at.connect().await?).await?) })
 }
 
-fn look(at: &Where) -> Result<Status, Failure> {
-    serde_json::from_str(&ask(at, "/status", None)?)
-        .map_err(|e| Failure::failed(format!("the status cannot be read: {e}")))
+fn fetch_status(at: &ClusterArgs) -> Result<Status, Failure> {
+    serde_json::from_str(&request(at, "/status", None)?)
+        .map_err(|e| Failure::failed(format!("invalid status response: {e}")))
 }
 
-/// Gives an order and prints what came of it.
-pub(super) fn order(at: &Where, order: &Order) -> Result<(), Failure> {
-    let said = ask(at, "/order", Some(order))?;
-    print(&if at.json {
-        format!("{}\n", json!({"done": said}))
+/// Prints the result of a command as JSON or as a message.
+pub(super) fn print_result(at: &ClusterArgs, json: &Value, message: &str) {
+    if at.json {
+        print_json(json);
     } else {
-        said + "\n"
-    });
+        print_data(&format!("{message}\n"));
+    }
+}
+
+/// Runs an admin command and prints its result.
+pub(super) fn run_command(at: &ClusterArgs, order: &Order) -> Result<(), Failure> {
+    let message = request(at, "/order", Some(order))?;
+    print_result(at, &json!({"done": message}), &message);
     Ok(())
 }
 
 /// `qd kv mvcc`.
 pub(super) fn mvcc(a: &MvccArgs) -> Result<(), Failure> {
-    let kind = Kind { raw: false, hex: a.hex };
+    let kind = KeyspaceArgs { raw: false, hex: a.hex };
     let key = kind.read(&a.key)?;
-    let mut rows = vec![row(["COMMIT TS", "START TS", "KIND", "VALUE"])];
-    for line in ask(&a.at, "/order", Some(&Order::Mvcc { key: hex(&key) }))?.lines() {
+    let mut rows = Vec::new();
+    for line in request(&a.at, "/order", Some(&Order::Mvcc { key: hex(&key) }))?.lines() {
         let mut v: Value = serde_json::from_str(line).map_err(Failure::failed)?;
         let value = v["value"].as_str().and_then(|digits| unhex(digits).ok());
         if a.at.json {
             v["value"] = kind.json(&key, value.as_deref())["value"].take();
-            print(&format!("{v}\n"));
+            print_json(&v);
         }
         rows.push(vec![
             v["commit_ts"].to_string(),
@@ -78,12 +88,12 @@ pub(super) fn mvcc(a: &MvccArgs) -> Result<(), Failure> {
         ]);
     }
     if !a.at.json {
-        table(&rows);
+        print_table(&["COMMIT TS", "START TS", "KIND", "VALUE"], &rows);
     }
     Ok(())
 }
 
-/// A stored key for people: as its client says it, with what it is.
+/// Formats a hex-encoded storage key as its client wrote it, with `raw:` before a raw key.
 fn key(digits: &str) -> String {
     let Ok(stored) = unhex(digits) else {
         return digits.to_owned();
@@ -106,36 +116,21 @@ fn key(digits: &str) -> String {
     }
 }
 
-/// Columns as wide as they need to be.
-fn table(rows: &[Vec<String>]) {
-    let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
-    let width = |c: usize| rows.iter().filter_map(|r| r.get(c)).map(|t| t.chars().count()).max();
-    let widths: Vec<usize> = (0..columns).map(|c| width(c).unwrap_or(0)).collect();
-    for r in rows {
-        let cells = r.iter().zip(&widths).map(|(t, w)| format!("{t:<w$}"));
-        print(&format!("{}\n", cells.collect::<Vec<_>>().join("  ").trim_end()));
-    }
-}
-
-fn row<const N: usize>(cells: [&str; N]) -> Vec<String> {
-    cells.map(str::to_owned).to_vec()
-}
-
 /// `qd kv status`.
-pub(super) fn status(at: &Where) -> Result<(), Failure> {
-    let s = look(at)?;
+pub(super) fn status(at: &ClusterArgs) -> Result<(), Failure> {
+    let s = fetch_status(at)?;
     if at.json {
-        print(&format!("{}\n", serde_json::to_string(&s).map_err(Failure::failed)?));
+        print_json(&serde_json::to_string(&s).map_err(Failure::failed)?);
         return Ok(());
     }
     let by = s
         .timestamps_by
-        .map_or_else(|| "nobody now".to_owned(), |n| format!("node {n}"));
-    print(&format!(
-        "cluster {} at {}; timestamps by {by}\n\n",
+        .map_or_else(|| "none".to_owned(), |n| format!("node {n}"));
+    print_data(&format!(
+        "cluster {} at {}; timestamp oracle: {by}\n\n",
         s.cluster, s.address
     ));
-    let mut rows = vec![row(["NODE", "STATE", "REGIONS", "LEADS", "SYNCS", "ENTRIES", "A SYNC"])];
+    let mut rows = Vec::new();
     for n in &s.nodes {
         rows.push(vec![
             n.node.to_string(),
@@ -149,20 +144,31 @@ pub(super) fn status(at: &Where) -> Result<(), Failure> {
             format!("{:.1} ms", n.sync_micros as f64 / 1000.0),
         ]);
     }
-    table(&rows);
-    print("\n");
-    let mut rows = vec![row(["REGION", "FROM", "TO", "LEADER", "PEERS (node: applied/log)"])];
+    print_table(
+        &[
+            "NODE",
+            "STATE",
+            "REGIONS",
+            "LEADERS",
+            "SYNCS",
+            "ENTRIES",
+            "SYNC LATENCY",
+        ],
+        &rows,
+    );
+    print_data("\n");
+    let mut rows = Vec::new();
     for r in &s.regions {
         let peers = r.peers.iter().map(|p| {
-            let says = p
+            let progress = p
                 .says
-                .map_or_else(|| "silent".to_owned(), |s| format!("{}/{}", s.applied, s.last));
+                .map_or_else(|| "no response".to_owned(), |s| format!("{}/{}", s.applied, s.last));
             let role = if p.role == "voter" {
                 String::new()
             } else {
                 format!(" {}", p.role)
             };
-            format!("{}: {says}{role}", p.node)
+            format!("{}: {progress}{role}", p.node)
         });
         rows.push(vec![
             r.region.to_string(),
@@ -172,9 +178,12 @@ pub(super) fn status(at: &Where) -> Result<(), Failure> {
             peers.collect::<Vec<_>>().join(", "),
         ]);
     }
-    table(&rows);
+    print_table(
+        &["REGION", "START KEY", "END KEY", "LEADER", "PEERS (node: applied/log)"],
+        &rows,
+    );
     if !s.slow.is_empty() {
-        print("\n");
+        print_data("\n");
         let newest = s.slow.iter().rev().take(5).map(|r| {
             vec![
                 r.method.clone(),
@@ -182,30 +191,21 @@ pub(super) fn status(at: &Where) -> Result<(), Failure> {
                 format!("{} s", r.age_seconds),
             ]
         });
-        table(
-            &[row(["SLOW REQUEST", "TOOK", "AGO"])]
-                .into_iter()
-                .chain(newest)
-                .collect::<Vec<_>>(),
-        );
+        print_table(&["SLOW REQUEST", "DURATION", "AGE"], &newest.collect::<Vec<_>>());
     }
     Ok(())
 }
 
 /// `qd kv members`.
-pub(super) fn members(at: &Where) -> Result<(), Failure> {
+pub(super) fn members(at: &ClusterArgs) -> Result<(), Failure> {
     let all = with(at, async |c| c.stores().await)?;
     if at.json {
         for s in &all {
-            let up = s.is_up();
-            print(&format!(
-                "{}\n",
-                json!({"node": s.id, "address": s.address, "up": up, "version": s.version})
-            ));
+            print_json(&json!({"node": s.id, "address": s.address, "up": s.is_up(), "version": s.version}));
         }
         return Ok(());
     }
-    let mut rows = vec![row(["NODE", "ADDRESS", "STATE", "VERSION"])];
+    let mut rows = Vec::new();
     for s in all {
         let state = [if s.is_up() { "up" } else { "down" }, "offline", "gone"]
             .get(s.state as usize)
@@ -213,24 +213,21 @@ pub(super) fn members(at: &Where) -> Result<(), Failure> {
             .unwrap_or("?");
         rows.push(vec![s.id.to_string(), s.address, state.to_owned(), s.version]);
     }
-    table(&rows);
+    print_table(&["NODE", "ADDRESS", "STATE", "VERSION"], &rows);
     Ok(())
 }
 
 /// `qd kv regions`.
-pub(super) fn regions(at: &Where) -> Result<(), Failure> {
+pub(super) fn regions(at: &ClusterArgs) -> Result<(), Failure> {
     let all = with(at, async |c| c.regions().await)?;
-    let mut rows = vec![row(["REGION", "FROM", "TO", "LEADER", "PEERS"])];
+    let mut rows = Vec::new();
     for r in all {
         let Some(region) = r.region else { continue };
         let leader = r.leader.map(|l| l.store_id);
         let nodes: Vec<u64> = region.peers.iter().map(|p| p.store_id).collect();
         let (start, end) = (hex(&region.start_key), hex(&region.end_key));
         if at.json {
-            print(&format!(
-                "{}\n",
-                json!({"region": region.id, "start": start, "end": end, "leader": leader, "nodes": nodes})
-            ));
+            print_json(&json!({"region": region.id, "start": start, "end": end, "leader": leader, "nodes": nodes}));
             continue;
         }
         rows.push(vec![
@@ -242,7 +239,7 @@ pub(super) fn regions(at: &Where) -> Result<(), Failure> {
         ]);
     }
     if !at.json {
-        table(&rows);
+        print_table(&["REGION", "START KEY", "END KEY", "LEADER", "PEERS"], &rows);
     }
     Ok(())
 }
@@ -254,7 +251,7 @@ pub(super) fn split(a: &SplitArgs) -> Result<(), Failure> {
             key: hex(&a.kind.read(k)?),
             raw: a.kind.raw,
         };
-        order(&a.at, &o)?;
+        run_command(&a.at, &o)?;
     }
     Ok(())
 }
@@ -263,10 +260,10 @@ pub(super) fn split(a: &SplitArgs) -> Result<(), Failure> {
 pub(super) fn check(a: &CheckArgs) -> Result<(), Failure> {
     let mut regions = a.regions.clone();
     if regions.is_empty() {
-        regions.extend(look(&a.at)?.regions.iter().map(|r| r.region));
+        regions.extend(fetch_status(&a.at)?.regions.iter().map(|r| r.region));
     }
     for region in regions {
-        order(&a.at, &Order::Check { region })?;
+        run_command(&a.at, &Order::Check { region })?;
     }
     Ok(())
 }
@@ -275,12 +272,12 @@ pub(super) fn check(a: &CheckArgs) -> Result<(), Failure> {
 pub(super) fn node(a: &NodeArgs) -> Result<(), Failure> {
     let node = a.node;
     let o = match a.act {
-        NodeAct::Pause => Order::Pause { node },
-        NodeAct::Resume => Order::Resume { node },
-        NodeAct::Kill => Order::Kill { node },
-        NodeAct::Start => Order::Start { node },
-        NodeAct::Isolate => Order::Isolate { node },
-        NodeAct::Heal => Order::Heal { node },
+        NodeAction::Pause => Order::Pause { node },
+        NodeAction::Resume => Order::Resume { node },
+        NodeAction::Kill => Order::Kill { node },
+        NodeAction::Start => Order::Start { node },
+        NodeAction::Isolate => Order::Isolate { node },
+        NodeAction::Heal => Order::Heal { node },
     };
-    order(&a.at, &o)
+    run_command(&a.at, &o)
 }

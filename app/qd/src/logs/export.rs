@@ -1,19 +1,10 @@
-//! Standard output for log data: escaped on a terminal, byte for byte to pipes and files.
+//! Streams log entries to standard output: escaped on a terminal, byte for byte to pipes and files.
 
 use std::io::{self, IsTerminal, Write};
 
-use qd_os::text::{escape_controls, escape_json_controls};
+use qd_os::text::escape_json_controls;
 
 use super::args::OutputFormat;
-
-/// Prints text that may contain log data.
-pub(super) fn print(text: &str) {
-    if io::stdout().is_terminal() {
-        crate::print(&escape_controls(text));
-    } else {
-        crate::print(text);
-    }
-}
 
 /// Returns standard output for newline-terminated lines in `format`.
 pub(super) fn stdout(format: OutputFormat) -> Box<dyn Write + Send> {

@@ -1,0 +1,130 @@
+//! Finds and connects to the control sockets of running engines: `KIND/NAME.sock` in the private runtime directory.
+
+use std::{
+    io::{BufRead, BufReader, ErrorKind, Write},
+    os::unix::net::UnixStream,
+    path::PathBuf,
+    time::Instant,
+};
+
+use qd_proto::{ActionRequest, Purpose, ServerMsg};
+use qd_server::SocketDir;
+use serde_json::Value;
+
+use crate::{Failure, connect};
+
+/// Returns the socket directory of one kind of engine, which includes those started in other logins.
+pub(crate) fn socket_dir(kind: &str) -> Result<PathBuf, Failure> {
+    let dir = connect::sockets()?;
+    dir.link_engines();
+    Ok(dir.path().join(kind))
+}
+
+/// Returns the names and sockets of the running engines of one kind, sorted by name.
+pub(crate) fn list_sockets(kind: &str) -> Result<Vec<(String, PathBuf)>, Failure> {
+    // A killed process leaves its socket behind.
+    let is_stale = |e: std::io::Error| matches!(e.kind(), ErrorKind::ConnectionRefused | ErrorKind::NotFound);
+    let entries = std::fs::read_dir(socket_dir(kind)?).into_iter().flatten().flatten();
+    let mut sockets: Vec<_> = entries
+        .filter_map(|entry| {
+            Some((
+                entry.file_name().to_str()?.strip_suffix(".sock")?.to_owned(),
+                entry.path(),
+            ))
+        })
+        .filter(|(_, path)| !UnixStream::connect(path).is_err_and(is_stale))
+        .collect();
+    sockets.sort();
+    Ok(sockets)
+}
+
+/// Returns a session's panes, as `list-panes --json` prints them.
+pub(crate) fn list_panes(dir: &SocketDir, session: &str) -> Result<Vec<Value>, String> {
+    let request = ActionRequest {
+        words: vec!["list-panes".to_owned(), "--json".to_owned()],
+        cwd: None,
+        from_pane: None,
+    };
+    match dir.ask(session, Purpose::Action(request)).map_err(|e| e.to_string())? {
+        ServerMsg::Action(reply) => serde_json::from_str(&reply.output).map_err(|e| format!("invalid pane list: {e}")),
+        ServerMsg::Refused { reason } => Err(reason),
+        other => Err(format!("unexpected response {other:?}")),
+    }
+}
+
+/// The control sockets of one kind of engine.
+pub(crate) struct ControlSockets {
+    /// The directory name.
+    pub(crate) kind: &'static str,
+    /// The word for one instance in messages.
+    pub(crate) noun: &'static str,
+    /// A command that starts an instance.
+    pub(crate) start_command: &'static str,
+    /// Validates a name. It must reject path separators.
+    pub(crate) check_name: fn(&str) -> Result<(), Failure>,
+}
+
+impl ControlSockets {
+    /// Returns the name and socket of the named instance, or of the only running one.
+    pub(crate) fn find(&self, name: Option<&str>) -> Result<(String, PathBuf), Failure> {
+        if let Some(name) = name {
+            (self.check_name)(name)?;
+            return Ok((name.to_owned(), socket_dir(self.kind)?.join(format!("{name}.sock"))));
+        }
+        let (noun, start) = (self.noun, self.start_command);
+        match list_sockets(self.kind)?.as_slice() {
+            [] => Err(Failure::failed(format!("no {noun} is running; start one with {start}"))),
+            [only] => Ok(only.clone()),
+            all => {
+                let names = Vec::from_iter(all.iter().map(|(name, _)| name.as_str())).join(", ");
+                Err(Failure::usage(format!(
+                    "more than one {noun} is running; specify one by name: {names}"
+                )))
+            }
+        }
+    }
+
+    /// Sends one JSON line to an instance. If it responds with an error, the command exits with `error_status`.
+    pub(crate) fn request(&self, name: Option<&str>, request: &Value, error_status: u8) -> Result<Responses, Failure> {
+        let (name, path) = self.find(name)?;
+        let failed = |e| Failure::failed(format!("cannot connect to {} {name}: {e}", self.noun));
+        let mut stream = UnixStream::connect(path).map_err(failed)?;
+        stream.write_all(format!("{request}\n").as_bytes()).map_err(failed)?;
+        Ok(Responses {
+            reader: BufReader::new(stream),
+            error_status,
+            deadline: None,
+        })
+    }
+}
+
+/// A stream of JSON lines from a control socket.
+pub(crate) struct Responses {
+    reader: BufReader<UnixStream>,
+    error_status: u8,
+    /// The time at which the stream is treated as closed.
+    pub(crate) deadline: Option<Instant>,
+}
+
+impl Responses {
+    /// Returns the next response, or `None` once the stream is closed.
+    pub(crate) fn next(&mut self) -> Result<Option<Value>, Failure> {
+        if let Some(deadline) = self.deadline {
+            let left = deadline.saturating_duration_since(Instant::now());
+            if left.is_zero() || self.reader.get_ref().set_read_timeout(Some(left)).is_err() {
+                return Ok(None);
+            }
+        }
+        let mut line = String::new();
+        let Ok(1..) = self.reader.read_line(&mut line) else {
+            return Ok(None);
+        };
+        let value: Value =
+            serde_json::from_str(&line).map_err(|e| Failure::failed(format!("invalid response: {e}")))?;
+        match value["error"].as_str() {
+            // A proxied request can have an `error` field too, but it also has a method.
+            Some(error) if value["method"].is_null() => Err(Failure::new(self.error_status, error)),
+            _ => Ok(Some(value)),
+        }
+    }
+}

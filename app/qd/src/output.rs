@@ -1,0 +1,117 @@
+//! Text, table and JSON output for all commands. The `print` functions ignore a closed output; `write` ones report it.
+
+use std::{
+    fmt::Display,
+    io::{self, IsTerminal, Write},
+    ops::Range,
+    sync::LazyLock,
+};
+
+use qd_os::text::{escape_controls, escape_json_controls, escape_line};
+use serde_json::Value;
+
+/// A wider cell overflows its column instead of widening it.
+const MAX_COLUMN_WIDTH: usize = 80;
+
+static IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| io::stdout().is_terminal());
+
+/// Prints trusted text unchanged.
+pub(crate) fn print(text: &str) {
+    let _ = io::stdout().write_all(text.as_bytes());
+}
+
+/// Prints an error or notice to standard error.
+pub(crate) fn print_stderr(text: &str) {
+    let _ = writeln!(io::stderr(), "qd: {}", escape_controls(text.trim_end()));
+}
+
+/// Writes untrusted data. A pipe receives the exact bytes. For a terminal, control characters are escaped in a way that
+/// keeps JSON valid.
+pub(crate) fn write_data(bytes: &[u8]) -> io::Result<()> {
+    if *IS_TERMINAL {
+        let text = String::from_utf8_lossy(bytes);
+        io::stdout().write_all(escape_controls(&escape_json_controls(&text)).as_bytes())
+    } else {
+        io::stdout().write_all(bytes)
+    }
+}
+
+pub(crate) fn print_data<T: AsRef<[u8]> + ?Sized>(data: &T) {
+    let _ = write_data(data.as_ref());
+}
+
+/// Returns JSON with a final newline, and with every control character in its strings escaped.
+pub(crate) fn json_line(json: &impl Display) -> String {
+    escape_json_controls(&format!("{json}\n")).into_owned()
+}
+
+pub(crate) fn write_json(json: &impl Display) -> io::Result<()> {
+    io::stdout().write_all(json_line(json).as_bytes())
+}
+
+pub(crate) fn print_json(json: &impl Display) {
+    let _ = write_json(json);
+}
+
+/// Formats a JSON value as an escaped table cell. Null becomes `-`.
+pub(crate) fn cell(value: &Value) -> String {
+    match value {
+        Value::String(text) => escape_line(text),
+        Value::Null => "-".to_owned(),
+        other => escape_line(&other.to_string()),
+    }
+}
+
+/// Formats one line of a table. The columns in `right` are right-aligned.
+pub(crate) fn table_row(cells: &[impl AsRef<str>], widths: &[usize], right: &Range<usize>) -> String {
+    let mut line = String::new();
+    for (column, (cell, width)) in cells.iter().map(|cell| cell.as_ref()).zip(widths).enumerate() {
+        let padding = " ".repeat(width.saturating_sub(qd_ui::width(cell)));
+        let padded: [&str; 2] = if right.contains(&column) {
+            [&padding, cell]
+        } else {
+            [cell, &padding]
+        };
+        line.extend(padded.into_iter().chain(["  "]));
+    }
+    format!("{}\n", line.trim_end())
+}
+
+/// Formats rows under a header, without escaping them. The columns in `right` are right-aligned.
+pub(crate) fn table(header: &[impl AsRef<str>], rows: &[Vec<String>], right: Range<usize>) -> String {
+    let width = |(column, title): (usize, &str)| {
+        let cells = rows
+            .iter()
+            .filter_map(|row| row.get(column))
+            .map(|cell| qd_ui::width(cell));
+        cells.fold(qd_ui::width(title), usize::max).min(MAX_COLUMN_WIDTH)
+    };
+    let widths: Vec<usize> = header
+        .iter()
+        .map(|title| title.as_ref())
+        .enumerate()
+        .map(width)
+        .collect();
+    let mut text = table_row(header, &widths, &right);
+    text.extend(rows.iter().map(|row| table_row(row, &widths, &right)));
+    text
+}
+
+/// Prints a left-aligned table.
+pub(crate) fn print_table(header: &[&str], rows: &[Vec<String>]) {
+    print_data(&table(header, rows, 0..0));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn columns_are_aligned_by_display_width() {
+        let rows = [["日本", "7", "up"], ["a", "100", ""]].map(|row| row.map(str::to_owned).to_vec());
+        assert_eq!(
+            table(&["ID", "N", "STATE"], &rows, 1..2),
+            "ID      N  STATE\n日本    7  up\na     100\n"
+        );
+    }
+}

@@ -1,0 +1,147 @@
+//! Commands that inspect and control VMs run by other processes.
+
+use std::time::Duration;
+
+use qd_vm_host::{client, names};
+use serde_json::{Value, json};
+
+use super::{
+    args::{ApiArgs, SnapshotArgs, TargetArgs},
+    runtime, sockets,
+    terminal::{self, EscapeAction},
+};
+use crate::{
+    Failure,
+    control::ControlSockets,
+    output::{cell, print_data, print_json, table},
+};
+
+const VMS: ControlSockets = ControlSockets {
+    kind: "vm",
+    noun: "VM",
+    start_command: "qd vm demo",
+    check_name: |name| names::check(name).map_err(Failure::usage),
+};
+
+fn request(name: Option<&str>, method: &str, target: &str, body: Option<&Value>) -> Result<(String, Value), Failure> {
+    let (name, path) = VMS.find(name)?;
+    let response = runtime()?
+        .block_on(client::ask(&path, method, target, body))
+        .map_err(|e| match e {
+            client::ClientError::Gone { .. } => {
+                Failure::failed(format!("VM {name} not found; qd vm ls lists the running ones"))
+            }
+            e => Failure::failed(e),
+        })?;
+    Ok((name, response))
+}
+
+/// `qd vm ls`.
+pub(super) fn list(as_json: bool, only: &crate::filter::FilterArgs) -> Result<(), Failure> {
+    let filter = only.compile(&qd_core::Schema::empty())?;
+    let dir = sockets()?;
+    let runtime = runtime()?;
+    let all: Vec<Value> = names::alive(&dir)
+        .iter()
+        // Skip a VM that has exited since it was listed.
+        .filter_map(|n| {
+            let path = names::socket(&dir, n);
+            runtime.block_on(client::ask(&path, "GET", "/qd/state", None)).ok()
+        })
+        .filter(|machine| filter.matches(&crate::filter::JsonFields(machine)))
+        .collect();
+    if as_json {
+        print_json(&Value::Array(all));
+        return Ok(());
+    }
+    let rows: Vec<Vec<String>> = all
+        .iter()
+        .map(|v| {
+            let up = v["uptime_ms"].as_f64().map(|ms| Duration::from_secs_f64(ms / 1e3));
+            let up = up.map(|d| qd_core::HumanDuration(Duration::from_secs(d.as_secs())).to_string());
+            vec![
+                cell(&v["id"]),
+                cell(&v["vcpus"]),
+                format!("{} MiB", cell(&v["mem_size_mib"])),
+                up.unwrap_or_default(),
+                cell(&v["pid"]),
+                cell(&v["state"]),
+            ]
+        })
+        .collect();
+    let table = table(&["NAME", "VCPUS", "MEMORY", "UPTIME", "PID", "STATE"], &rows, 1..6);
+    // A reason follows its row, so that it does not widen a column.
+    let reasons = all.iter().map(|v| v["reason"].as_str().map(|why| format!(": {why}")));
+    for (line, reason) in table.lines().zip([None].into_iter().chain(reasons)) {
+        print_data(&format!("{line}{}\n", reason.unwrap_or_default()));
+    }
+    Ok(())
+}
+
+/// `qd vm pause` and `resume`.
+pub(super) fn state(w: &TargetArgs, state: &str) -> Result<(), Failure> {
+    request(w.name.as_deref(), "PATCH", "/vm", Some(&json!({ "state": state }))).map(drop)
+}
+
+/// `qd vm stop`, `kill` and `restart`.
+pub(super) fn send_command(w: &TargetArgs, what: &str) -> Result<(), Failure> {
+    request(w.name.as_deref(), "PUT", &format!("/qd/{what}"), None).map(drop)
+}
+
+/// `qd vm snapshot`.
+pub(super) fn snapshot(a: &SnapshotArgs) -> Result<(), Failure> {
+    let (name, socket) = VMS.find(a.name.as_deref())?;
+    if socket.is_symlink() {
+        return Err(Failure::failed(format!(
+            "{name} is jailed and cannot write outside its root: use qd vm api PUT /snapshot/create with paths in the jail"
+        )));
+    }
+    let dir = super::run::absolute_path(&a.dir)?;
+    request(Some(&name), "PUT", "/qd/snapshot", Some(&json!(dir))).map(drop)
+}
+
+/// `qd vm metrics`.
+pub(super) fn metrics(w: &TargetArgs) -> Result<(), Failure> {
+    let (_, v) = request(w.name.as_deref(), "GET", "/qd/state", None)?;
+    print_json(&format_args!("{v:#}"));
+    Ok(())
+}
+
+/// `qd vm api`.
+pub(super) fn api(a: &ApiArgs) -> Result<(), Failure> {
+    let (Some(method), Some(path)) = (&a.method, &a.path) else {
+        let (_, socket) = VMS.find(a.name.as_deref())?;
+        print_data(&format!("{}\n", socket.display()));
+        return Ok(());
+    };
+    let body = a
+        .body
+        .as_ref()
+        .map(|b| serde_json::from_str::<Value>(b).map_err(|e| Failure::usage(format!("invalid JSON body: {e}"))))
+        .transpose()?;
+    if !path.starts_with('/') {
+        return Err(Failure::usage(format!(
+            "invalid path `{path}`: it must start with a slash"
+        )));
+    }
+    let (_, response) = request(a.name.as_deref(), &method.to_uppercase(), path, body.as_ref())?;
+    if !response.is_null() {
+        print_json(&format_args!("{response:#}"));
+    }
+    Ok(())
+}
+
+/// `qd vm console`.
+pub(super) fn console(w: &TargetArgs) -> Result<(), Failure> {
+    let (name, path) = VMS.find(w.name.as_deref())?;
+    let runtime = runtime()?;
+    runtime.block_on(async {
+        let stream = client::console(&path).await.map_err(Failure::failed)?;
+        terminal::join(
+            stream,
+            &format!("{name}: press Ctrl-] to detach from the console"),
+            EscapeAction::Detach,
+        )
+        .await
+    })
+}
