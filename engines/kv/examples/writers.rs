@@ -1,7 +1,7 @@
-//! Three nodes in this process, and writers that say what was acknowledged: to be killed, and started again.
+//! Runs three nodes and writers that print each acknowledged write, for kill-and-restart tests.
 //!
-//! `writers DIR WRITERS VALUE_BYTES`. It first says what it finds (`have WRITER N`), then `ready`, then `ack WRITER N` for
-//! each write, until it is killed or its input ends.
+//! Usage: `writers DIR WRITERS VALUE_BYTES`. Prints the existing data (`have WRITER N`), then `ready`, then `ack WRITER
+//! N` for each write, until it is killed or its input ends.
 
 use std::io::{Read, Write};
 use std::time::Duration;
@@ -19,7 +19,7 @@ fn key(writer: u64) -> Vec<u8> {
     format!("writer-{writer}").into_bytes()
 }
 
-/// Does it on whoever leads, until somebody does.
+/// Retries `f` on each member until it succeeds on the leader.
 fn on_leader<T>(all: &[MemberHandle], mut f: impl FnMut(&MemberHandle) -> Option<T>) -> T {
     loop {
         for m in all {

@@ -1,4 +1,4 @@
-//! Changes of a region's range, leader and replicas. Each is made in the process that leads the region.
+//! Changes to a region's range, leader and replicas. Each runs in the process that leads the region.
 
 use std::time::Duration;
 
@@ -7,13 +7,13 @@ use qd_kv_node::{Outcome, PeerView, Refusal};
 
 use crate::{Cluster, Fail, Service};
 
-/// How long one step of a change may take, and how often it is looked whether it is done.
+/// The timeout of one step of a change, and its poll interval.
 const STEP: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(10);
-/// A learner that is so many entries behind, or fewer, may vote.
+/// A learner can be promoted once it lags by at most this many entries.
 const CLOSE: u64 = 1024;
 
-/// Polls until there is an answer.
+/// Polls until there is a result or the step times out.
 async fn until<T, W: Future<Output = Result<Option<T>, Fail>>>(
     region: RegionId,
     poll: impl Fn() -> W,
@@ -31,12 +31,12 @@ async fn until<T, W: Future<Output = Result<Option<T>, Fail>>>(
         .map_err(|_| Refusal::Timeout(region))?
 }
 
-/// Why an entry did not do what was proposed.
+/// Converts an unexpected outcome to an error.
 fn failed(outcome: Outcome) -> Fail {
     match outcome {
         Outcome::StaleEpoch(now) => Refusal::StaleEpoch(now).into(),
         Outcome::Refused(why) => Fail::Bad(why),
-        other => Fail::Bad(format!("the change came to {other:?}")),
+        other => Fail::Bad(format!("unexpected outcome of the change: {other:?}")),
     }
 }
 
@@ -46,13 +46,12 @@ impl Cluster {
         self.leader(region).ok_or_else(|| none.into())
     }
 
-    /// Splits the region that has a stored key before that key. Answers the regions that came of it; none if a region begins
-    /// there already.
+    /// Splits a region at a stored key. Returns the resulting regions, or none if a region already starts there.
     ///
     /// # Errors
-    /// When nobody here leads the region, or it has just changed.
+    /// Fails if the leader is not in this process or the region has just changed.
     pub async fn split(&self, key: Vec<u8>) -> Result<Vec<Region>, Fail> {
-        let no_region = || Fail::Bad("no region is known that has the key".to_owned());
+        let no_region = || Fail::Bad("no region found for the key".to_owned());
         let route = self.route(&key).ok_or_else(no_region)?;
         if route.region.start == key {
             return Ok(Vec::new());
@@ -71,10 +70,10 @@ impl Cluster {
         }
     }
 
-    /// Hands the leadership of a region to its peer on a node.
+    /// Transfers a region's leadership to its peer on a node.
     ///
     /// # Errors
-    /// When nobody here leads the region, or the node has no voter of it.
+    /// Fails if the leader is not in this process or the node has no voter.
     pub async fn transfer_leader(&self, region: RegionId, node: NodeId) -> Result<(), Fail> {
         let service = self.lead(region)?;
         let standing = service.member().standing(region).ok_or(Refusal::NoRegion(region))?;
@@ -85,10 +84,10 @@ impl Cluster {
         Ok(service.member().transfer_leader(region, to.id).await?)
     }
 
-    /// Gives a node a peer of a region, as a learner that does not vote.
+    /// Adds a non-voting replica on a node.
     ///
     /// # Errors
-    /// When nobody here leads the region, or the node has a peer of it already.
+    /// Fails if the leader is not in this process or the node already has a replica.
     pub async fn add_learner(&self, region: RegionId, node: NodeId) -> Result<Region, Fail> {
         if !self.nodes().contains(&node) {
             return Err(Fail::Bad(format!("node {node} is not up")));
@@ -97,28 +96,28 @@ impl Cluster {
         self.change(region, vec![PeerChange::Learner { id, node }]).await
     }
 
-    /// Makes a learner a voter.
+    /// Promotes a learner to voter.
     ///
     /// # Errors
-    /// When nobody here leads the region, or the node has no learner of it.
+    /// Fails if the leader is not in this process or the node has no learner.
     pub async fn promote(&self, region: RegionId, node: NodeId) -> Result<Region, Fail> {
         let id = self.peer_on(region, node)?;
         self.change(region, vec![PeerChange::Voter { id, node }]).await
     }
 
-    /// Takes a region's peer away from a node. A leader has to hand over first.
+    /// Removes a region's replica from a node. A leader must transfer leadership first.
     ///
     /// # Errors
-    /// When nobody here leads the region, or the node has no peer of it.
+    /// Fails if the leader is not in this process or the node has no replica.
     pub async fn remove_peer(&self, region: RegionId, node: NodeId) -> Result<Region, Fail> {
         let id = self.peer_on(region, node)?;
         self.change(region, vec![PeerChange::Remove { id }]).await
     }
 
-    /// Merges a region into its left neighbour, and waits for the end of it. The region serves nobody meanwhile.
+    /// Merges a region into its left neighbour and waits for completion. The region is unavailable meanwhile.
     ///
     /// # Errors
-    /// When nobody here leads the region, the two are not on the same nodes, or one of those is down.
+    /// Fails if the leader is not in this process, the regions are on different nodes, or one of the nodes is down.
     pub async fn merge(&self, source: RegionId) -> Result<(), Fail> {
         let service = self.lead(source)?;
         let (member, up) = (service.member(), self.nodes());
@@ -137,7 +136,7 @@ impl Cluster {
             match member.standings().at(&frozen.start) {
                 Some(s) if s.region.id != source => Ok(Some(())),
                 Some(s) if s.region.epoch != frozen.epoch => Err(Fail::Bad(format!(
-                    "the merge of region {source} was rolled back: a replica was late, or the neighbour changed"
+                    "the merge of region {source} was rolled back: a replica timed out, or the neighbour changed"
                 ))),
                 _ => Ok(None),
             }
@@ -145,7 +144,7 @@ impl Cluster {
         .await
     }
 
-    /// Gives a node a learner, unless it has a peer, and waits until that has caught up.
+    /// Adds a learner on a node unless it has a replica, and waits for it to catch up.
     async fn catch_up(&self, region: RegionId, node: NodeId) -> Result<PeerId, Fail> {
         if self.peer_on(region, node).is_err() {
             self.add_learner(region, node).await?;
@@ -162,17 +161,17 @@ impl Cluster {
         .await
     }
 
-    /// Gives a node a voter of a region, by way of a learner that catches up first.
+    /// Adds a voter on a node, first as a learner until it has caught up.
     ///
     /// # Errors
-    /// When nobody here leads the region, or the node is down or votes already. Repeating it goes on where it stopped.
+    /// Fails if the leader is not in this process, or the node is down or already a voter. A retry resumes the change.
     pub async fn add_peer(&self, region: RegionId, node: NodeId) -> Result<Region, Fail> {
         self.catch_up(region, node).await?;
         self.promote(region, node).await
     }
 
-    /// Moves a voter that does not lead to another node. The two change roles in one step, by joint consensus, so the region
-    /// tolerates as many failures throughout.
+    /// Moves a non-leader voter to another node. Joint consensus swaps the roles in one step, so fault tolerance never
+    /// drops.
     ///
     /// # Errors
     /// As [`Cluster::add_peer`], and when `from` has no voter.
@@ -198,10 +197,10 @@ impl Cluster {
         self.remove_peer(region, from).await
     }
 
-    /// Hands a region that is led here to another voter that is up, and waits until it is rid of it.
+    /// Transfers leadership to any other live voter and waits for the transfer.
     ///
     /// # Errors
-    /// When nobody here leads the region, or nobody takes it.
+    /// Fails if the leader is not in this process or no voter takes over.
     pub async fn step_down(&self, region: RegionId) -> Result<(), Fail> {
         let service = self.lead(region)?;
         let (member, up) = (service.member(), self.nodes());

@@ -1,8 +1,8 @@
-//! The members of a process, and what is known of the cluster from all of them.
+//! The members in this process, and their combined view of the cluster.
 //!
-//! Each member has a directory, threads and a service of its own; they speak by calls when they are in one process. A member
-//! can be stopped, started, paused and cut off from others while the rest goes on: a member that is started finds its state
-//! on its disk, as after a crash.
+//! Each member has its own directory, threads and service. Members of one process exchange messages by direct calls. A
+//! member can be stopped, started, paused or isolated while the others run. It restarts from its disk, as after a
+//! crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
@@ -21,13 +21,13 @@ use crate::placement::Book;
 use crate::service::READERS;
 use crate::{Disk, DiskError, Member, MemberHandle, Placement, ROOT, Service, Transport};
 
-/// A node of another process is down when it has not reported for this long; it does so every second.
+/// A remote node counts as down after this long without a report. Nodes report every second.
 const SILENCE: Duration = Duration::from_secs(3);
 
-/// A transaction that waits: who, for whom, at which key.
+/// A lock wait: the waiting transaction, the lock's holder, and the key.
 pub type Wait = (Ts, Ts, Vec<u8>);
 
-/// What a node of another process said last.
+/// The latest report from a remote node.
 #[derive(Debug)]
 struct Report {
     standings: Arc<Standings>,
@@ -35,80 +35,80 @@ struct Report {
     at: Instant,
 }
 
-/// Why a member cannot be started.
+/// An error in starting or controlling a member.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// A disk.
+    /// Its databases cannot be opened.
     #[error("node {node}: {source}")]
     Disk {
-        /// Which.
+        /// The node.
         node: NodeId,
-        /// Why.
+        /// The cause.
         source: DiskError,
     },
-    /// What is on it.
+    /// Its stored state is inconsistent.
     #[error("node {node}: {source}")]
     Node {
-        /// Which.
+        /// The node.
         node: NodeId,
-        /// Why.
+        /// The cause.
         source: NodeError,
     },
-    /// A thread.
+    /// A thread cannot be started.
     #[error("node {node}: cannot start a thread: {source}")]
     Thread {
-        /// Which.
+        /// The node.
         node: NodeId,
-        /// Why.
+        /// The cause.
         source: std::io::Error,
     },
-    /// It is not of this process.
-    #[error("there is no node {0} here")]
+    /// The node is not in this process.
+    #[error("node {0} not found in this process")]
     Unknown(NodeId),
 }
 
-/// What may take a while.
+/// A boxed future for the result of a remote call.
 pub type Soon<T> = Pin<Box<dyn Future<Output = Result<T, Refusal>> + Send>>;
 
-/// The way to nodes of other processes.
+/// The transport to nodes in other processes.
 pub trait Abroad: Send + Sync + 'static {
-    /// Sends a message, or loses it. Must not wait.
+    /// Sends a message, or drops it. Must not block.
     fn send(&self, env: Envelope);
 
-    /// As [`Placement::timestamps`], from the process that answers for the cluster.
+    /// Calls [`Placement::timestamps`] in the process that leads the root region.
     fn timestamps(&self, count: u64) -> Soon<Ts>;
 
-    /// As [`Placement::numbers`], from the process that answers for the cluster.
+    /// Calls [`Placement::alloc_ids`] in the process that leads the root region.
     fn numbers(&self, count: u64) -> Soon<u64>;
 
-    /// As [`Placement::raise_safe_point`], from the process that answers for the cluster.
+    /// Calls [`Placement::raise_safe_point`] in the process that leads the root region.
     fn raise_safe_point(&self, to: Ts) -> Soon<Ts>;
-    /// The start of the oldest transaction up to `limit` that has a lock in a region, from the process that leads it.
+    /// Returns the start timestamp of a region's oldest lock up to `limit`, from the region's leader.
     fn oldest_lock(&self, route: &Route, limit: Ts) -> Soon<Option<Ts>>;
-    /// Resolves the abandoned locks of all regions up to `limit`; answers the timestamp up to which none is left.
+    /// Resolves abandoned locks up to `limit` in all regions. Returns the timestamp up to which none remains.
     fn resolve_locks(&self, limit: Ts) -> Soon<Ts>;
 }
 
-/// What a cluster is to be.
+/// Cluster settings.
 #[derive(Clone)]
 pub struct Settings {
-    /// Each member has a directory here, named by its number.
+    /// The parent of the members' directories, which are named by node ID.
     pub root: PathBuf,
-    /// The cluster's number. A directory belongs to one cluster for ever.
+    /// The cluster ID. A directory belongs to one cluster permanently.
     pub cluster: u64,
     /// The members of this process.
     pub members: Vec<NodeId>,
-    /// Those that have the first region, if the cluster is new; none for a member that joins one.
+    /// The nodes that hold the first region of a new cluster. Empty when joining an existing one.
     pub founders: Vec<NodeId>,
-    /// How long a tick is; an election takes ten to twenty of them.
+    /// The Raft tick. An election takes 10 to 20 ticks.
     pub tick: Duration,
-    /// A region that is larger is split, in bytes.
+    /// The size in bytes above which a region is split.
     pub region_bytes: u64,
-    /// How long old versions are kept; not collected at all when it is zero.
+    /// How long old versions are kept. Zero disables garbage collection.
     pub keep_versions: Duration,
-    /// The replicas of a node that is down for longer are rebuilt on other nodes, where there are any.
+    /// After a node has been down this long, its replicas are rebuilt on other nodes if possible.
     pub max_down_time: Duration,
-    /// The way to other processes.
+    /// The transport to other processes.
     pub abroad: Option<Arc<dyn Abroad>>,
 }
 
@@ -123,7 +123,7 @@ impl std::fmt::Debug for Settings {
 }
 
 impl Settings {
-    /// Members 1 to `nodes` below `root`, all in this process.
+    /// Returns default settings for nodes 1 to `nodes` under `root`, all in this process.
     pub fn local(root: PathBuf, cluster: u64, nodes: u64) -> Self {
         let members: Vec<NodeId> = (1..=nodes).collect();
         Self {
@@ -140,7 +140,7 @@ impl Settings {
     }
 }
 
-/// A cluster, as this process has it. Clones are the same; its members stop when the last one is gone.
+/// A handle to this process's part of a cluster. The members stop when the last clone is dropped.
 #[derive(Debug, Clone)]
 pub struct Cluster(Arc<Inner>);
 
@@ -152,7 +152,7 @@ struct Inner {
     placement: Placement,
     graph: Arc<Mutex<WaitGraph>>,
     cuts: Cuts,
-    /// What nodes of other processes say of their regions.
+    /// The latest report from each remote node.
     others: RwLock<BTreeMap<NodeId, Report>>,
     /// Held while a member is started or stopped, which may take long.
     changing: Mutex<()>,
@@ -162,23 +162,23 @@ type Cuts = Arc<RwLock<BTreeSet<(NodeId, NodeId)>>>;
 
 #[derive(Debug, Default)]
 struct Seat {
-    // The service goes first: it only speaks to the member.
+    // Declared first, so that it is dropped before the member it calls.
     service: Option<Service>,
     member: Option<Member>,
-    /// Why it could not be started.
+    /// The error that prevented it from starting.
     refusal: Option<String>,
 }
 
-/// What a member is doing.
+/// A member's lifecycle state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MemberState {
-    /// It works.
+    /// Running.
     Up,
-    /// It is stopped in the middle of what it does.
+    /// Paused, like a suspended process.
     Paused,
-    /// It was stopped.
+    /// Stopped.
     Down,
-    /// It could not go on.
+    /// Stopped by this error.
     Failed(String),
 }
 
@@ -205,12 +205,12 @@ impl Transport for Wires {
     }
 }
 
-/// A region and who leads it, as far as this process knows.
+/// A region and its leader, as far as this process knows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Route {
     /// The region.
     pub region: Arc<Region>,
-    /// Who leads it.
+    /// The leader.
     pub leader: Option<Peer>,
 }
 
@@ -218,7 +218,7 @@ impl Cluster {
     /// Starts the members.
     ///
     /// # Errors
-    /// When no majority of them can use their directories. A minority is [`MemberState::Failed`] instead.
+    /// Fails unless a majority can start. A minority that cannot is marked [`MemberState::Failed`].
     pub fn start(settings: Settings) -> Result<Self, StartError> {
         let book = Book::default();
         let this = Self(Arc::new(Inner {
@@ -236,7 +236,7 @@ impl Cluster {
         if !errors.is_empty() && errors.len() * 2 >= all.len() {
             return Err(errors.swap_remove(0));
         }
-        // Nodes that start together know that nobody leads, and need not wait for a timeout.
+        // Nodes that start together have no leader, so skip the election timeout.
         if all.len() > 1 {
             for (route, member) in this.routes().iter().zip(this.members().iter().cycle()) {
                 member.campaign(route.region.id);
@@ -245,17 +245,17 @@ impl Cluster {
         Ok(this)
     }
 
-    /// What it was started with.
+    /// Returns the settings it was started with.
     pub fn settings(&self) -> &Settings {
         &self.0.settings
     }
 
-    /// Timestamps and numbers.
+    /// Returns the allocator of timestamps and IDs.
     pub fn placement(&self) -> &Placement {
         &self.0.placement
     }
 
-    /// Starts a member that is not there, from what is on its disk.
+    /// Starts a stopped or failed member from its disk.
     ///
     /// # Errors
     /// As [`Cluster::start`].
@@ -270,7 +270,7 @@ impl Cluster {
             MemberState::Down => None,
             MemberState::Failed(why) => Some(why),
         };
-        // A member that failed lets go of its directory first.
+        // A failed member must release its directory first.
         drop(self.vacate(node, refusal));
         let member = self.open_member(node).inspect_err(|e| {
             let cause = std::error::Error::source(e).map_or_else(|| e.to_string(), ToString::to_string);
@@ -322,10 +322,10 @@ impl Cluster {
         Member::start(node, core, disk, s.tick, wires).map_err(|source| StartError::Thread { node, source })
     }
 
-    /// Stops all members as [`Member::shut_down`] does. Not for asynchronous code.
+    /// Stops all members with [`Member::shut_down`]. Blocks the thread.
     ///
     /// # Errors
-    /// The first of theirs.
+    /// Returns the first member's error.
     pub fn shut_down(&self) -> Result<(), DiskError> {
         let _changing = self.0.changing.lock();
         let all: Vec<Member> = self
@@ -338,10 +338,10 @@ impl Cluster {
         all.into_iter().try_for_each(Member::shut_down)
     }
 
-    /// Stops a member. Waits for what it is writing; not for asynchronous code.
+    /// Stops a member, blocking until its current write finishes.
     ///
     /// # Errors
-    /// When it is not of this process.
+    /// Fails if the node is not in this process.
     pub fn stop_member(&self, node: NodeId) -> Result<(), StartError> {
         if !self.0.settings.members.contains(&node) {
             return Err(StartError::Unknown(node));
@@ -351,17 +351,17 @@ impl Cluster {
         Ok(())
     }
 
-    /// Stops a member in the middle of what it does, or lets it go on.
+    /// Pauses or resumes a member.
     ///
     /// # Errors
-    /// When it is not of this process, or is down.
+    /// Fails if the node is down or not in this process.
     pub fn pause_member(&self, node: NodeId, paused: bool) -> Result<(), StartError> {
         let member = self.member(node).ok_or(StartError::Unknown(node))?;
         member.pause(paused);
         Ok(())
     }
 
-    /// Cuts a member off from all others, or joins it again. Clients still reach it.
+    /// Isolates a member from all other nodes, or reconnects it. Clients can still reach it.
     pub fn isolate(&self, node: NodeId, isolated: bool) {
         let mut cuts = self.0.cuts.write();
         let everybody: BTreeSet<NodeId> = self
@@ -383,27 +383,27 @@ impl Cluster {
         }
     }
 
-    /// Pairs of nodes between which nothing goes, from the first to the second.
+    /// Returns the `(from, to)` pairs of nodes whose messages are dropped.
     pub fn cuts(&self) -> Vec<(NodeId, NodeId)> {
         self.0.cuts.read().iter().copied().collect()
     }
 
-    /// A way to speak to a member of this process that is up.
+    /// Returns a handle to a running local member.
     pub fn member(&self, node: NodeId) -> Option<MemberHandle> {
         self.0.book.read().get(&node).cloned()
     }
 
-    /// The members of this process that are up.
+    /// Returns handles to all running local members.
     pub fn members(&self) -> Vec<MemberHandle> {
         self.0.book.read().values().cloned().collect()
     }
 
-    /// The service of a member of this process that is up.
+    /// Returns the service of a running local member.
     pub fn service(&self, node: NodeId) -> Option<Service> {
         self.0.seats.read().get(&node)?.service.clone()
     }
 
-    /// How a member of this process is.
+    /// Returns a local member's state.
     pub fn state(&self, node: NodeId) -> MemberState {
         match self.member(node) {
             None => {
@@ -418,7 +418,7 @@ impl Cluster {
         }
     }
 
-    /// Why a member of this process has failed, if one has.
+    /// Returns the error of a failed local member, if any.
     pub fn failure(&self) -> Option<String> {
         self.0.settings.members.iter().find_map(|node| match self.state(*node) {
             MemberState::Failed(why) => Some(format!("node {node} has failed: {why}")),
@@ -448,8 +448,7 @@ impl Cluster {
         all
     }
 
-    /// Takes what a node of another process says of its regions, and of the transactions that wait there: a deadlock may
-    /// span processes.
+    /// Records a remote node's report. It includes lock waits, because a deadlock may span processes.
     pub fn learn(&self, node: NodeId, standings: Standings, waits: Vec<Wait>) {
         let mut others = self.0.others.write();
         let mut graph = self.0.graph.lock();
@@ -469,7 +468,7 @@ impl Cluster {
         );
     }
 
-    /// The transactions that wait in this process.
+    /// Returns the lock waits in this process.
     pub fn waits(&self) -> Vec<Wait> {
         let others = self.0.others.read();
         let foreign: BTreeSet<&Wait> = others.values().flat_map(|r| &r.waits).collect();
@@ -481,7 +480,7 @@ impl Cluster {
             .collect()
     }
 
-    /// All regions in the order of their keys, each as the newest that is known of it.
+    /// Returns all regions in key order, each at its latest known epoch.
     pub fn routes(&self) -> Vec<Route> {
         struct Known {
             region: Arc<Region>,
@@ -505,7 +504,7 @@ impl Cluster {
             if s.region.epoch > k.region.epoch || s.region.epoch.version > k.region.epoch.version {
                 k.region = Arc::clone(&s.region);
             }
-            // A follower knows of a new leader in another process before that one's report has come.
+            // A follower learns of a new remote leader before that node's report arrives.
             let elsewhere = s
                 .region
                 .peer(s.leader)
@@ -522,7 +521,7 @@ impl Cluster {
             })
             .collect();
         routes.sort_by(|a, b| a.region.start.cmp(&b.region.start));
-        // A node that has not applied a split yet still gives the region all its keys.
+        // A node that has not applied a split yet still reports the old range.
         let newer = |r: &Route, o: &Route| {
             o.region.epoch.version > r.region.epoch.version && o.region.overlaps(r.region.range())
         };
@@ -535,12 +534,12 @@ impl Cluster {
         routes
     }
 
-    /// The region that has a stored key.
+    /// Returns the region that contains a stored key.
     pub fn route(&self, key: &[u8]) -> Option<Route> {
         self.routes().into_iter().find(|r| r.region.contains(key))
     }
 
-    /// The service of the member of this process that leads a region.
+    /// Returns the service of the local member that leads a region.
     pub fn leader(&self, region: RegionId) -> Option<Service> {
         let seats = self.0.seats.read();
         let leading = seats.values().filter_map(|s| {

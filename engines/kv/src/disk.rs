@@ -1,4 +1,4 @@
-//! A node's work, done on disk.
+//! Performs a node's work on its databases.
 
 use std::sync::Arc;
 
@@ -14,30 +14,30 @@ use qd_kv_store::{
 use crate::fresh::{Batch, Fresh};
 use crate::{View, Views};
 
-/// Why a node's work cannot be done. It stops, and starts again from what is on disk.
+/// A fatal storage error. The node stops and restarts from disk.
 #[derive(Debug, thiserror::Error)]
 pub enum DiskError {
-    /// The disk.
+    /// A database or file operation failed.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// What is to be read cannot be.
+    /// Data cannot be read.
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// An entry or a piece of a snapshot is not one.
+    /// An entry or a snapshot chunk is invalid.
     #[error(transparent)]
     Codec(#[from] CodecError),
-    /// A snapshot cannot be taken.
+    /// A snapshot cannot be installed.
     #[error(transparent)]
     Transfer(#[from] TransferError),
-    /// The log has entries, and the data is new.
+    /// The log has entries but the data is empty.
     #[error("raft.db has entries and kv.db is empty; run `qd kv remove-node` on the node, then delete its directory")]
     NoData,
-    /// The data has regions, and the log is new: somebody has taken it away, and with it the node's promises.
+    /// The data has regions but the log is empty, so the node has lost its votes and acknowledged entries.
     #[error(
         "the data has {regions} regions and raft.db is empty; run `qd kv remove-node` on the node, then delete its directory"
     )]
     NoLog {
-        /// How many.
+        /// The number of regions.
         regions: usize,
     },
 }
@@ -49,24 +49,24 @@ pub struct Disk {
     data: DataDisk,
 }
 
-/// The log, for the thread that decides.
+/// The log, owned by the Raft thread.
 #[derive(Debug)]
 pub struct LogDisk {
     log: LogDb,
-    // The directory is this process's as long as anything of it is in use.
+    // Keeps the directory locked while the log is open.
     _dir: Arc<StoreDir>,
 }
 
-/// The data, for the thread that applies.
+/// The data, owned by the apply thread.
 #[derive(Debug)]
 pub struct DataDisk {
-    // What was applied is in the first, and in time in the second.
+    // Applied writes go to the memtable, and are flushed to the database later.
     fresh: Fresh,
     views: Views,
     keeper: Keeper,
 }
 
-/// Brings what was applied into the database. Clones do the same; it may be done while entries are applied.
+/// Flushes the memtable to the database. It can run while entries are being applied.
 #[derive(Debug, Clone)]
 pub struct Keeper {
     fresh: Fresh,
@@ -76,10 +76,10 @@ pub struct Keeper {
 }
 
 impl Keeper {
-    /// Makes durable what was applied by now, and says up to where the data is.
+    /// Makes everything applied so far durable, and returns each region's durable index.
     ///
     /// # Errors
-    /// When it cannot be written; the node stops then.
+    /// Fails on a write error. The node must stop.
     pub fn checkpoint(&self) -> Result<Vec<(RegionId, u64)>, DiskError> {
         self.fresh.flush(&mut self.kv.lock())?;
         Ok(self.durable.all())
@@ -91,7 +91,7 @@ impl Keeper {
     }
 }
 
-/// What was found on disk, as [`qd_kv_node::Node::new`] wants it.
+/// The state loaded from disk, for [`qd_kv_node::Node::new`].
 #[derive(Debug)]
 pub struct Opened {
     /// The regions as applied.
@@ -100,14 +100,14 @@ pub struct Opened {
     pub logs: Vec<RegionLog>,
 }
 
-/// How large pieces of a snapshot are, in bytes.
+/// The size of a snapshot chunk in bytes.
 const PIECE: usize = 256 << 10;
 
 impl Disk {
-    /// Opens a node's directory. One that is new gets `first`, if it is given.
+    /// Opens a node's directory. A new one is initialized with `first`, if given.
     ///
     /// # Errors
-    /// When it cannot be opened, belongs to somebody else, or is damaged.
+    /// Fails if it cannot be opened, belongs to another node, or is damaged.
     pub fn open(
         path: &std::path::Path,
         identity: Identity,
@@ -125,7 +125,7 @@ impl Disk {
             return Err(DiskError::NoData);
         }
         if let Some(first) = first.filter(|_| regions.is_empty() && logs.is_empty()) {
-            // The log comes first: a log without data is a node that has nothing, data without a log is an error.
+            // Write the log first: a log without data is an empty node, but data without a log is an error.
             log.commit(&[LogWrite::Reset(first.region.id, first.applied, first.applied_term)])?;
             logs.push(RegionLog {
                 region: first.region.id,
@@ -143,7 +143,7 @@ impl Disk {
             kv.checkpoint()?;
             regions.push(first.clone());
         }
-        // Who applies reads too, and so does a snapshot.
+        // Two extra connections, for applying and for building snapshots.
         let readers = Readers::new(&dir, readers + 2);
         let (dir, fresh) = (Arc::new(dir), Fresh::default());
         let log = LogDisk {
@@ -168,8 +168,8 @@ impl Disk {
         ))
     }
 
-    /// Makes a stopped node the only voter of every region it has, after the majority was lost for good. Its whole log counts
-    /// as committed; what only the others had is lost. Returns the regions.
+    /// Makes a stopped node the only voter of all its regions, after the majority is permanently lost. Its whole log
+    /// counts as committed, and entries that only other nodes had are lost. Returns the regions.
     ///
     /// # Errors
     /// As [`Disk::open`].
@@ -178,7 +178,7 @@ impl Disk {
         const LEAP: u64 = 1 << 20;
         let (mut disk, found) = Self::open(path, identity, None, 1)?;
         let mut ids: Vec<RegionId> = found.regions.iter().map(|s| s.region.id).collect();
-        // In the order of their numbers, so a region's log comes after the split that makes it.
+        // Logs are sorted by region ID, so a region's log follows the split that creates it.
         for log in found.logs {
             let task = ApplyTask {
                 region: log.region,
@@ -209,20 +209,20 @@ impl Disk {
         Ok(recovered)
     }
 
-    /// Its two halves, for a thread each.
+    /// Splits it into the log and the data, one for each thread.
     pub fn split(self) -> (LogDisk, DataDisk) {
         (self.log, self.data)
     }
 
-    /// Gives views of the data.
+    /// Returns a source of snapshots of the data.
     pub fn readers(&self) -> Views {
         self.data.readers()
     }
 
-    /// Puts snapshots in place, durably, and then writes the log. When this returns the work is persisted.
+    /// Installs snapshots durably, then writes the log. The work is persisted when this returns.
     ///
     /// # Errors
-    /// When it cannot be written; the node stops then.
+    /// Fails on a write error. The node must stop.
     pub fn persist(&mut self, installs: &[Install], writes: &[LogWrite]) -> Result<Written, DiskError> {
         self.data.install(installs)?;
         self.log.commit(writes)
@@ -231,7 +231,7 @@ impl Disk {
     /// As [`DataDisk::apply`].
     ///
     /// # Errors
-    /// As there.
+    /// Returns that method's errors.
     pub fn apply(&mut self, tasks: &[ApplyTask]) -> Result<Vec<Applied>, DiskError> {
         self.data.apply(tasks)
     }
@@ -239,7 +239,7 @@ impl Disk {
     /// As [`DataDisk::destroy`].
     ///
     /// # Errors
-    /// As there.
+    /// Returns that method's errors.
     pub fn destroy(&mut self, regions: &[RegionState]) -> Result<(), DiskError> {
         self.data.destroy(regions)
     }
@@ -247,15 +247,15 @@ impl Disk {
     /// As [`DataDisk::snapshot`].
     ///
     /// # Errors
-    /// As there.
+    /// Returns that method's errors.
     pub fn snapshot(&mut self, region: RegionId) -> Result<Option<(RegionState, Vec<u8>)>, DiskError> {
         self.data.snapshot(region)
     }
 
-    /// Makes the data durable, and says up to where it is; the log's own file is kept from growing.
+    /// Makes the data durable and returns each region's durable index. Also folds the oldest log segment.
     ///
     /// # Errors
-    /// When it cannot be written; the node stops then.
+    /// Fails on a write error. The node must stop.
     pub fn checkpoint(&mut self) -> Result<Vec<(RegionId, u64)>, DiskError> {
         self.log.log.checkpoint()?;
         self.data.checkpoint()
@@ -263,18 +263,18 @@ impl Disk {
 }
 
 impl LogDisk {
-    /// Writes all of it in one commit. When this returns it is on the disk.
+    /// Writes a batch in one commit, which is durable when this returns.
     ///
     /// # Errors
-    /// When it cannot be written; the node stops then.
+    /// Fails on a write error. The node must stop.
     pub fn commit(&mut self, writes: &[LogWrite]) -> Result<Written, DiskError> {
         Ok(self.log.commit(writes)?)
     }
 
-    /// Keeps the files from growing, a little at a time.
+    /// Compacts the log files incrementally.
     ///
     /// # Errors
-    /// When it cannot be written; the node stops then.
+    /// Fails on a write error. The node must stop.
     pub fn compact(&mut self) -> Result<(), DiskError> {
         Ok(self.log.compact()?)
     }
@@ -286,30 +286,30 @@ impl LogDisk {
 }
 
 impl DataDisk {
-    /// Gives views of the data.
+    /// Returns a source of snapshots of the data.
     pub fn readers(&self) -> Views {
         self.views.clone()
     }
 
-    /// What brings it into the database, for a thread of its own.
+    /// Returns a flusher that can run on another thread.
     pub fn keeper(&self) -> Keeper {
         self.keeper.clone()
     }
 
-    /// About how many bytes are applied and not in the database.
+    /// Returns the approximate size of the unflushed writes in bytes.
     pub fn waiting(&self) -> usize {
         self.fresh.bytes()
     }
 
-    /// Puts snapshots in the place of regions' data. When this returns they are durable.
+    /// Replaces regions' data with snapshots, which are durable when this returns.
     ///
     /// # Errors
-    /// When one is damaged, or it cannot be written; the node stops then.
+    /// Fails if a snapshot is damaged or cannot be written. The node must stop.
     pub fn install(&mut self, installs: &[Install]) -> Result<(), DiskError> {
         if installs.is_empty() {
             return Ok(());
         }
-        // What was applied before must not hide it.
+        // Flush first, or older writes in the memtable would hide the snapshot.
         let mut kv = self.keeper.kv.lock();
         self.fresh.flush(&mut kv)?;
         let mut batch = kv.begin()?;
@@ -324,17 +324,17 @@ impl DataDisk {
             install(&mut batch, &i.state, pieces(&i.data)?)?;
         }
         batch.commit()?;
-        // A reader of an older moment may keep it from being complete, but not for long.
+        // A reader of an older snapshot can briefly block the checkpoint.
         while !kv.checkpoint()?.complete() {
             std::thread::sleep(std::time::Duration::from_millis(1));
         }
         Ok(())
     }
 
-    /// Applies entries, all in one commit.
+    /// Applies entries as one atomic batch.
     ///
     /// # Errors
-    /// When the data cannot be read or written; the node stops then.
+    /// Fails if the data cannot be read or written. The node must stop.
     pub fn apply(&mut self, tasks: &[ApplyTask]) -> Result<Vec<Applied>, DiskError> {
         if tasks.is_empty() {
             return Ok(Vec::new());
@@ -348,10 +348,10 @@ impl DataDisk {
         Ok(done)
     }
 
-    /// Takes away the data of regions whose peers are gone.
+    /// Deletes the data of removed replicas.
     ///
     /// # Errors
-    /// When it cannot be written; the node stops then.
+    /// Fails on a write error. The node must stop.
     pub fn destroy(&mut self, regions: &[RegionState]) -> Result<(), DiskError> {
         if regions.is_empty() {
             return Ok(());
@@ -367,16 +367,15 @@ impl DataDisk {
     /// As [`Keeper::checkpoint`].
     ///
     /// # Errors
-    /// As there.
+    /// Returns that method's errors.
     pub fn checkpoint(&mut self) -> Result<Vec<(RegionId, u64)>, DiskError> {
         self.keeper.checkpoint()
     }
 
-    /// A region's data as a snapshot carries it, with what is known of the region at that moment; nothing when it is not
-    /// here.
+    /// Builds a snapshot of a region's state and data. Returns `None` if the region is not on this node.
     ///
     /// # Errors
-    /// When it cannot be read.
+    /// Fails if the data cannot be read.
     pub fn snapshot(&mut self, region: RegionId) -> Result<Option<(RegionState, Vec<u8>)>, DiskError> {
         let view: View = self.views.view()?;
         let Some(state) = view.region(region)?.filter(|s| !s.gone) else {

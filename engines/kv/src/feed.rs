@@ -1,7 +1,7 @@
-//! What changes, in the order in which it does: for those who watch.
+//! A member's ordered feed of applied changes, for watches.
 //!
-//! A member says what it applies, as long as somebody listens. Whoever listens to a member and then waits until that member
-//! has everything ([`crate::MemberHandle::confirm`]) has heard of everything too.
+//! A subscriber that waits for [`crate::MemberHandle::confirm`] has then been sent every change acknowledged before the
+//! call.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -11,31 +11,30 @@ use qd_kv_node::{Applied, ApplyTask, Outcome};
 use qd_kv_txn::{Write, WriteKind};
 use tokio::sync::broadcast;
 
-/// Changes that may wait for a listener; one that is slower misses some, and is told.
+/// Maximum queued updates. A slower subscriber sees a gap.
 const QUEUE: usize = 2048;
 
-/// A key that got a value, or lost it.
+/// A write or deletion of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
-    /// What kind of key it is.
+    /// The key space.
     pub space: Space,
-    /// The key, as its clients say it.
+    /// The key, in the client's form.
     pub key: Vec<u8>,
-    /// The value; nothing when the key is gone.
+    /// The new value, or `None` for a deletion.
     pub value: Option<Vec<u8>>,
-    /// When it was committed; zero for raw keys.
+    /// The commit timestamp, or zero for raw keys.
     pub at: Ts,
 }
 
-/// What a listener hears.
 #[derive(Debug, Clone)]
 pub(crate) enum Update {
     Changes(Arc<Vec<Change>>),
-    /// Keys changed that are not named: by a snapshot, or by the deletion of a range of raw keys.
+    /// Unspecified keys changed, through a snapshot or a raw range deletion.
     Gap,
 }
 
-/// Where a member says what it applies. Clones are the same.
+/// The sending side of the feed. Clones share the subscribers.
 #[derive(Debug, Clone)]
 pub(crate) struct Feed(broadcast::Sender<Update>);
 
@@ -52,7 +51,7 @@ impl Feed {
         let _ = self.0.send(Update::Gap);
     }
 
-    /// Says what these entries did; `data` has them.
+    /// Publishes the changes made by applied entries. `data` must include them.
     pub(crate) fn applied(
         &self,
         tasks: &[ApplyTask],
@@ -63,7 +62,7 @@ impl Feed {
             return;
         }
         let Some(data) = data() else { return };
-        // An entry made for another epoch is in the log and has no effect.
+        // Skip entries that had no effect because of a stale epoch.
         let written: HashSet<_> = done
             .iter()
             .flat_map(|d| {
@@ -111,7 +110,7 @@ fn change(m: &Modify, data: &dyn Snapshot) -> Option<Change> {
     }
 }
 
-/// What a record of the column family `write` says of its key, if it says what its value is.
+/// Converts a record of the `write` column family to a change, if it is a put or a deletion.
 pub(crate) fn committed(stored: &[u8], record: &[u8], data: &dyn Snapshot) -> Option<Change> {
     let (key, at) = split_ts(stored).ok()?;
     let w = Write::decode(record).ok()?;

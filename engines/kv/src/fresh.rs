@@ -1,12 +1,11 @@
-//! What is applied and not in the database yet.
+//! The memtable: writes that are applied but not yet in the database.
 //!
-//! To write every entry into the database as it is applied would write a page for each: keys come in no order. So they are
-//! kept here, by key, and go there together every few seconds. Nothing is lost by that: the log has them until the database
-//! has them durably, and a node that was killed applies them again.
+//! Keys arrive in random order, so writing each entry to the database would cost a page per entry. They are buffered
+//! here in key order and flushed every few seconds. The log keeps them until they are durable, and a killed node
+//! replays them.
 //!
-//! There are two layers at most: the one that is written to, and one that is on its way into the database. A layer keeps
-//! every version of a key with the number of the batch that wrote it, so that a reader sees one moment: the layers up to its
-//! batch, over the database as it was ([`View`]).
+//! There are at most two layers: the active one and one being flushed. A layer keeps every version of a key with its
+//! batch number, so a [`View`] is a consistent snapshot of the layers over the database.
 
 use std::cell::OnceCell;
 use std::cmp::Reverse;
@@ -21,9 +20,9 @@ use qd_kv_store::{KvDb, Readers, StoreError};
 
 use crate::DiskError;
 
-/// A version of a key; the newest comes first.
+/// A key and its batch number, sorted newest first.
 type Version = (Vec<u8>, Reverse<u64>);
-/// Keys with their values, or with none when they are gone.
+/// Keys with their values, or `None` for deletions.
 type Rows = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
 #[derive(Debug, Default)]
@@ -43,7 +42,7 @@ impl Layer {
         (found.0 == key).then(|| value.clone())
     }
 
-    /// At most `n` keys of a range as of a batch, in the direction's order.
+    /// Returns up to `n` keys of a range as of batch `at`, in the given order.
     fn some(&self, cf: Cf, range: Range<'_>, n: usize, direction: Direction, at: u64) -> Rows {
         let all = &self.cfs[cf as usize];
         let mut out: Rows = Vec::new();
@@ -58,7 +57,7 @@ impl Layer {
                     if !range.contains(k) || (new && out.len() == n) {
                         break;
                     }
-                    // The first that is old enough is the newest that counts.
+                    // The first version at or before `at` is the visible one.
                     if *batch <= at && new {
                         out.push((k.clone(), v.clone()));
                     }
@@ -74,7 +73,7 @@ impl Layer {
                     if *batch > at {
                         continue;
                     }
-                    // Versions come oldest first: each one replaces the one before.
+                    // Versions arrive oldest first, so each replaces the previous one.
                     let again = out.last().is_some_and(|(last, _)| last == k);
                     if again {
                         out.pop();
@@ -93,19 +92,19 @@ type Shared = Arc<RwLock<Layer>>;
 
 #[derive(Debug, Default)]
 struct Heads {
-    /// The newest batch that may be seen.
+    /// The latest visible batch.
     batch: u64,
     written: Shared,
     leaving: Option<Shared>,
-    /// How many layers were begun to be committed to the database.
+    /// The number of flushes that have started to commit.
     commits: u64,
 }
 
-/// What is on its way into the database. Clones are the same.
+/// Unflushed writes. Clones share them.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Fresh(Arc<RwLock<Heads>>);
 
-/// One moment of the layers, the newest layer first.
+/// The layers as of one batch, newest layer first.
 #[derive(Debug, Clone)]
 struct Moment {
     batch: u64,
@@ -139,20 +138,19 @@ impl Fresh {
         }
     }
 
-    /// About how many bytes wait to be written to the database.
+    /// Returns the approximate size of the active layer in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.0.read().written.read().bytes
     }
 
-    /// Brings everything that is applied by now into the database and makes it durable there. Whatever is applied meanwhile
-    /// waits for the next time.
+    /// Writes everything applied so far to the database, durably. Concurrent writes wait for the next flush.
     ///
     /// # Errors
-    /// When it cannot be written; the node stops then.
+    /// Fails on a write error. The node must stop.
     pub(crate) fn flush(&self, kv: &mut KvDb) -> Result<(), StoreError> {
         let leaving = {
             let mut heads = self.0.write();
-            // One that could not be written before would have stopped the node.
+            // No layer is left from an earlier flush, because a failed flush stops the node.
             let leaving = std::mem::take(&mut heads.written);
             heads.leaving = Some(Arc::clone(&leaving));
             leaving
@@ -181,13 +179,13 @@ impl Fresh {
                     batch.put_region(state)?;
                 }
             }
-            // Who begins to read from now on may find it in the database.
+            // From here on, a new reader may see this layer in the database.
             self.0.write().commits += 1;
             batch.commit()?;
         }
         self.0.write().leaving = None;
         drop(layer);
-        // A reader of an older moment may keep it from being complete, but not for long.
+        // A reader of an older snapshot can briefly block the checkpoint.
         for _ in 0..1000 {
             if kv.checkpoint()?.complete() {
                 break;
@@ -198,7 +196,7 @@ impl Fresh {
     }
 }
 
-/// Gives views of the data. Clones share the connections.
+/// A source of snapshots of the data. Clones share the connections.
 #[derive(Debug, Clone)]
 pub struct Views {
     fresh: Fresh,
@@ -210,15 +208,15 @@ impl Views {
         Self { fresh, readers }
     }
 
-    /// The data as it is now, until the view is dropped. Waits while all connections are in use.
+    /// Returns a snapshot of the current data. Blocks while all connections are in use.
     ///
     /// # Errors
-    /// When the database cannot be opened or read.
+    /// Fails if the database cannot be opened or read.
     pub fn view(&self) -> Result<View, StoreError> {
         loop {
             let moment = self.fresh.moment();
             let old = self.readers.view()?;
-            // If another layer went into the database between the two, the one is newer than the other.
+            // Retry if a flush committed in between, because the database could then be newer than the layers.
             if self.fresh.0.read().commits == moment.commits {
                 return Ok(View { moment, old });
             }
@@ -226,7 +224,7 @@ impl Views {
     }
 }
 
-/// The data at one moment. A view that is kept long keeps the database from being cleaned up.
+/// A consistent snapshot of the data. Holding it for long blocks checkpoints.
 #[derive(Debug)]
 pub struct View {
     moment: Moment,
@@ -234,10 +232,10 @@ pub struct View {
 }
 
 impl View {
-    /// What is known of a region at this moment.
+    /// Returns a region's state in this snapshot.
     ///
     /// # Errors
-    /// When it cannot be read, or is damaged.
+    /// Fails if the data is unreadable or damaged.
     pub fn region(&self, id: RegionId) -> Result<Option<RegionState>, StoreError> {
         match self.moment.region(id) {
             Some(state) => Ok(Some(state)),
@@ -246,10 +244,10 @@ impl View {
     }
 }
 
-/// Reads so many rows of a range at the most.
+/// Reads up to the given number of rows from a range.
 type Read<'s> = Box<dyn Fn(Range<'_>, usize) -> Result<Rows, ReadError> + 's>;
 
-/// A key and what it has; nothing, where it was deleted.
+/// A key and its value, or `None` for a deletion.
 type Row = (Vec<u8>, Option<Vec<u8>>);
 
 /// Rows of one source, read in blocks.
@@ -277,7 +275,7 @@ impl Cursor<'_> {
                     Direction::Backward => self.end.clone_from(k),
                 }
             }
-            // Nothing is before an empty key, and an empty end would be the end of everything.
+            // No key precedes the empty key, and an empty end would mean unbounded.
             self.done |= self.direction == Direction::Backward && self.end.is_empty();
             self.step = (self.step * 2).min(256);
             self.block = rows.into_iter().peekable();
@@ -286,7 +284,7 @@ impl Cursor<'_> {
     }
 }
 
-/// What is visible of sources of which each hides those behind it.
+/// Merges cursors. For equal keys, the earlier cursor wins.
 fn merge(mut all: Vec<Cursor<'_>>, limit: usize, direction: Direction) -> Result<Vec<Pair>, ReadError> {
     let mut out = Vec::new();
     while out.len() < limit {
@@ -374,19 +372,19 @@ impl Snapshot for View {
     }
 }
 
-/// Writes that become visible together. It reads what it has written.
+/// An atomic batch of writes that reads its own writes.
 #[derive(Debug)]
 pub(crate) struct Batch {
     views: Views,
     moment: Moment,
-    /// The whole of the data: most batches do not need it.
+    /// Opened lazily, because most batches read nothing from the database.
     view: OnceCell<View>,
     cfs: [BTreeMap<Vec<u8>, Option<Vec<u8>>>; 4],
     regions: BTreeMap<RegionId, RegionState>,
 }
 
 impl Batch {
-    /// There is one writer: nothing is written by others until this is committed.
+    /// Starts a batch. Only one may exist at a time.
     pub(crate) fn new(views: &Views) -> Self {
         Self {
             views: views.clone(),
@@ -406,9 +404,9 @@ impl Batch {
             .ok_or_else(|| StoreError::Stopped { path: "kv.db".into() })
     }
 
-    /// Makes it visible.
+    /// Makes the writes visible.
     pub(crate) fn commit(self) {
-        // Held to the end: a layer that is taken away now must be all that its newest batch has.
+        // Hold the lock throughout, so that a flush never takes a layer with half a batch.
         let mut heads = self.views.fresh.0.write();
         let batch = heads.batch + 1;
         {
@@ -565,7 +563,7 @@ mod tests {
                     model.modify(m);
                 }
                 match then {
-                    // A view keeps its moment, whatever is written or brought into the database after it.
+                    // A view is unaffected by later writes and flushes.
                     0 => before = Some((views.view().unwrap(), model.clone())),
                     1 => {
                         if let Some((view, then)) = before.take() {

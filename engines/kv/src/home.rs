@@ -1,35 +1,35 @@
-//! The directory of a cluster: its number, written once.
+//! The cluster ID file in a cluster's data directory.
 
 use std::fs::File;
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
-/// Why a directory is no cluster's.
+/// An error in reading or creating the cluster ID file.
 #[derive(Debug, thiserror::Error)]
 pub enum HomeError {
-    /// It cannot be used.
+    /// The file cannot be read or written.
     #[error("{}: {source}", path.display())]
     File {
-        /// What was tried.
+        /// The file.
         path: PathBuf,
-        /// Why not.
+        /// The cause.
         source: std::io::Error,
     },
-    /// The file with the number has something else.
-    #[error("{}: it should have the number of a cluster and has {found:?}; if the directory is a cluster's, write its number there: the message of a node that refuses names it", path.display())]
+    /// The file does not contain a valid ID.
+    #[error("{}: invalid cluster ID {found:?}; if this is a cluster's directory, restore the ID, which a node names in its error when the ID is wrong", path.display())]
     Number {
         /// The file.
         path: PathBuf,
-        /// What is in it.
+        /// The start of its content.
         found: String,
     },
 }
 
-/// The number of the cluster that has a directory. A directory that is new gets `wanted`, or a number of chance.
+/// Returns the cluster ID stored in a directory. A new directory gets `wanted`, or a random ID.
 ///
 /// # Errors
-/// When it cannot be read or written.
+/// Fails if the file cannot be read or written, or is invalid.
 pub fn cluster_number(root: &Path, wanted: Option<u64>) -> Result<u64, HomeError> {
     let path = root.join("cluster");
     let err = |source| HomeError::File {
@@ -51,7 +51,7 @@ pub fn cluster_number(root: &Path, wanted: Option<u64>) -> Result<u64, HomeError
     }
     let mut chance = RandomState::new().build_hasher();
     chance.write_u32(std::process::id());
-    // Some clients keep it in a signed number.
+    // Some clients store the ID as a signed integer.
     let number = wanted.unwrap_or((chance.finish() >> 1).max(1));
     qd_os::private::create_dir_all(root).map_err(err)?;
     let new = root.join("cluster.new");

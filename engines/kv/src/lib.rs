@@ -1,9 +1,8 @@
-//! The replicated store of a session: what a node decides (`qd-kv-node`) on what it has on disk (`qd-kv-store`), and what it
-//! does for clients.
+//! The replicated key-value store: Raft nodes (`qd-kv-node`) on their storage (`qd-kv-store`), serving requests.
 //!
-//! [`Disk`] does a node's work on its two databases in the one order that keeps every promise; [`Member`] does so with two
-//! threads; [`Service`] reads and writes at the right moment; [`Placement`] gives timestamps and numbers; [`Cluster`] is all
-//! members of a process, and tends them.
+//! [`Disk`] performs a node's I/O in the order that durability requires, and [`Member`] drives it with two threads.
+//! [`Service`] handles reads and writes, and [`Placement`] allocates timestamps and IDs. [`Cluster`] owns and maintains
+//! the members of a process.
 
 mod admin;
 mod cluster;

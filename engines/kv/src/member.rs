@@ -1,9 +1,8 @@
-//! A node at work: a thread that decides and writes the log, and one that applies.
+//! A running node: a Raft thread that also writes the log, and an apply thread.
 //!
-//! What comes while the log is being synced waits, and is one commit the next time: that is the group commit, and there is
-//! no other delay in it. Calls and messages are bounded; beyond the bound a call is refused as busy and a message is lost,
-//! which Raft allows for. When a write fails, or something cannot be gone on from, the member stops, says why, and answers
-//! nothing more; what is on disk is where it starts again.
+//! Inputs that arrive during a log sync form the next commit. This group commit adds no other delay. The input queue is
+//! bounded: when it is full, requests fail as busy and messages are dropped, which Raft tolerates. After a fatal error
+//! the member records the cause and stops. It restarts from disk.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -24,24 +23,24 @@ use crate::feed::{Feed, Update};
 use crate::threads::{Applier, Decider};
 use crate::{Disk, DiskError, Keeper, View, Views};
 
-/// Inputs that may wait. Beyond that the member is busy.
+/// Maximum queued inputs.
 const MOST_WAITING: usize = 4096;
-/// Tasks of the thread that applies that may wait; then the one that decides waits.
+/// Maximum queued tasks of the apply thread. Beyond that the Raft thread blocks.
 const MOST_TASKS: usize = 64;
 
-/// Takes messages to other nodes. It must not wait.
+/// Delivers messages to other nodes. Must not block.
 pub trait Transport: Send + 'static {
-    /// Sends a message, or loses it.
+    /// Sends a message, or drops it.
     fn send(&self, env: Envelope);
 }
 
 pub(crate) type Reply<T> = oneshot::Sender<Result<T, Refusal>>;
 
-/// What must still hold when a write is proposed.
+/// Conditions that must still hold when a write is proposed.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Fence {
     pub(crate) term: Option<u64>,
-    /// The version of the range. Keys that were split off, written and merged back leave the term as it was.
+    /// The range's version. The term alone would miss keys that were split off, written and merged back.
     pub(crate) version: Option<u64>,
 }
 
@@ -71,7 +70,7 @@ pub(crate) enum Input {
     Reclaim(Reclaim),
     /// The data files are reclaimed, and durable up to these indexes.
     Reclaimed(Vec<(RegionId, u64)>, Reclaim),
-    // From the thread that applies; not counted, since there are never more than there are tasks.
+    // From the apply thread. Not counted in the queue limit, because the task limit bounds them.
     Applied(Vec<Applied>),
     Built(Box<RegionState>, Vec<u8>),
     Durable(Vec<(RegionId, u64)>),
@@ -94,13 +93,13 @@ pub(crate) struct Reclaim {
     pub(crate) done: oneshot::Sender<()>,
 }
 
-/// What is known of a member from outside.
+/// A member's state that other threads can access.
 #[derive(Debug, Default)]
 pub(crate) struct Shared {
     pub(crate) waiting: AtomicUsize,
     pub(crate) failure: Mutex<Option<String>>,
     pub(crate) events: Mutex<Vec<Event>>,
-    /// The newest hash of each region: at which entry, and what.
+    /// The index and result of each region's latest consistency check.
     pub(crate) hashes: Mutex<BTreeMap<RegionId, (u64, u64)>>,
     pub(crate) standings: ArcSwap<Standings>,
     pub(crate) work: Counters,
@@ -116,26 +115,26 @@ pub(crate) struct Counters {
     pub(crate) bytes: AtomicU64,
     pub(crate) micros: AtomicU64,
     pub(crate) applied: AtomicU64,
-    /// How long the last syncs took, in microseconds.
+    /// Recent sync latencies in microseconds.
     pub(crate) recent: Mutex<VecDeque<u32>>,
 }
 
-/// What a member has done since it was started.
+/// A member's counters since it started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct WorkDone {
-    /// Commits of the log, each with a sync of the disk.
+    /// Log commits, each with one sync.
     pub commits: u64,
-    /// Entries in them.
+    /// Log entries written.
     pub entries: u64,
-    /// Bytes of content in them.
+    /// Payload bytes written to the log.
     pub bytes: u64,
-    /// How long they took, in microseconds.
+    /// Total time spent in log commits, in microseconds.
     pub micros: u64,
     /// Entries that were applied.
     pub applied: u64,
 }
 
-/// A way to speak to a member. Clones speak to the same.
+/// A cloneable handle to a member.
 #[derive(Clone)]
 pub struct MemberHandle {
     node: NodeId,
@@ -151,7 +150,7 @@ impl std::fmt::Debug for MemberHandle {
     }
 }
 
-/// A member. Dropping it stops its threads, after what they are doing.
+/// A running node. Dropping it stops its threads once they finish their current work.
 #[derive(Debug)]
 pub struct Member {
     handle: MemberHandle,
@@ -163,7 +162,7 @@ impl Member {
     /// Starts the threads of a node.
     ///
     /// # Errors
-    /// When a thread cannot be started.
+    /// Fails if a thread cannot be started.
     pub fn start(
         id: NodeId,
         node: Node,
@@ -201,17 +200,17 @@ impl Member {
         })
     }
 
-    /// Stops it and brings what it has applied into the database, so that the next start replays nothing.
+    /// Stops the member and flushes its memtable, so that the next start replays nothing.
     ///
     /// # Errors
-    /// When that cannot be written; the log still has it.
+    /// Fails if the flush fails. The writes are still in the log.
     pub fn shut_down(self) -> Result<(), DiskError> {
         let keeper = self.handle.failure().is_none().then(|| self.keeper.clone());
         drop(self);
         keeper.map_or(Ok(()), |k| k.checkpoint().map(drop))
     }
 
-    /// A way to speak to it.
+    /// Returns a handle to the member.
     pub fn handle(&self) -> MemberHandle {
         self.handle.clone()
     }
@@ -228,38 +227,38 @@ impl Drop for Member {
 }
 
 impl MemberHandle {
-    /// The node's number.
+    /// Returns the node ID.
     pub const fn node(&self) -> NodeId {
         self.node
     }
 
-    /// Whether both speak to the same life of the same node.
+    /// Returns whether both handles refer to the same run of the same node.
     pub(crate) fn is(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.shared, &other.shared)
     }
 
-    /// Why it stopped, if it did.
+    /// Returns the error that stopped the member, if any.
     pub fn failure(&self) -> Option<String> {
         self.shared.failure.lock().clone()
     }
 
-    /// What happened since somebody asked last; the newest, if it was too much.
+    /// Takes the events since the last call. The oldest are dropped on overflow.
     pub fn events(&self) -> Vec<Event> {
         std::mem::take(&mut *self.shared.events.lock())
     }
 
-    /// How it stands with the regions of this node, as of its last round. What is said of leading there holds for whoever
-    /// proposes with that term.
+    /// Returns the last published status of the local replicas. Leadership may be stale, so pass the term when
+    /// proposing.
     pub fn standings(&self) -> Arc<Standings> {
         self.shared.standings.load_full()
     }
 
-    /// How it stands with one region.
+    /// Returns the last published status of one replica.
     pub fn standing(&self, region: RegionId) -> Option<Standing> {
         self.shared.standings.load().get(region).cloned()
     }
 
-    /// What it has done.
+    /// Returns the member's counters.
     pub fn work_done(&self) -> WorkDone {
         let c = &self.shared.work;
         WorkDone {
@@ -271,7 +270,7 @@ impl MemberHandle {
         }
     }
 
-    /// Ninety-nine of a hundred of its last syncs took no longer; nothing when there was none.
+    /// Returns the p99 latency of recent log syncs, or `None` if there were none.
     pub fn sync_time(&self) -> Option<Duration> {
         let mut all: Vec<u32> = self.shared.work.recent.lock().iter().copied().collect();
         all.sort_unstable();
@@ -279,7 +278,7 @@ impl MemberHandle {
         all.get(at).map(|us| Duration::from_micros((*us).into()))
     }
 
-    /// Stops it in the middle of what it does, as a stopped process is, or lets it go on.
+    /// Pauses the member like a suspended process, or resumes it.
     pub fn pause(&self, paused: bool) {
         let _turn = self.shared.pause.lock();
         self.shared.paused.store(paused, Ordering::Release);
@@ -291,7 +290,7 @@ impl MemberHandle {
         self.shared.paused.load(Ordering::Acquire)
     }
 
-    /// A message from another node. It is lost when too much waits.
+    /// Queues a message from another node, or drops it if the queue is full.
     pub fn receive(&self, env: Envelope) {
         if self.shared.waiting.fetch_add(1, Ordering::Relaxed) >= MOST_WAITING {
             self.shared.waiting.fetch_sub(1, Ordering::Relaxed);
@@ -314,7 +313,7 @@ impl MemberHandle {
         Ok(answer)
     }
 
-    // Who does not answer has stopped, and what was asked may have been done.
+    // A dropped reply means that the member stopped, so the outcome is unknown.
     fn call<T>(&self, region: RegionId, f: impl FnOnce(Reply<T>) -> Input) -> Result<T, Refusal> {
         self.ask(region, f)?
             .blocking_recv()
@@ -325,18 +324,18 @@ impl MemberHandle {
         self.ask(region, f)?.await.unwrap_or(Err(Refusal::Timeout(region)))
     }
 
-    /// Writes; waits until it is durable on a majority and applied here. With a term only if the region is still led in it.
-    /// Not for asynchronous code.
+    /// Writes, blocking until the entry is durable on a majority and applied here. With `term`, this node must still
+    /// lead in that term.
     ///
     /// # Errors
-    /// As [`Node::propose`]; with [`Refusal::Timeout`] nobody knows.
+    /// As [`Node::propose`]. After [`Refusal::Timeout`] the outcome is unknown.
     pub fn write(&self, region: RegionId, term: Option<u64>, writes: Vec<Modify>) -> Result<Outcome, Refusal> {
         self.call(region, |r| {
             Input::Write(region, Fence { term, version: None }, writes, r)
         })
     }
 
-    /// The data, with everything that was acknowledged before the call. Not for asynchronous code.
+    /// Returns a snapshot with all writes acknowledged before the call. Blocks the thread.
     ///
     /// # Errors
     /// As [`Node::read`].
@@ -345,7 +344,7 @@ impl MemberHandle {
         self.view()
     }
 
-    /// Whether the region is led from here and ready, and in which term. Not for asynchronous code.
+    /// Returns the term if this node is the region's leader and is ready. Blocks the thread.
     ///
     /// # Errors
     /// As [`Node::leads`].
@@ -353,10 +352,10 @@ impl MemberHandle {
         self.call(region, |r| Input::Leads(region, r))
     }
 
-    /// As [`MemberHandle::write`], without keeping the thread.
+    /// The async version of [`MemberHandle::write`].
     ///
     /// # Errors
-    /// As there.
+    /// Returns that method's errors.
     pub async fn propose(&self, region: RegionId, term: Option<u64>, writes: Vec<Modify>) -> Result<Outcome, Refusal> {
         self.propose_fenced(region, Fence { term, version: None }, writes).await
     }
@@ -375,19 +374,20 @@ impl MemberHandle {
         self.later(source, |r| Input::Merge(source, r)).await
     }
 
-    /// Stands for election at once. A region that has a leader is not disturbed, because of the pre-vote.
+    /// Returns unused space to the file system, and waits for completion.
     pub(crate) async fn reclaim(&self, includes_logs: bool) {
         let (done, wait) = oneshot::channel();
         let _ = self.input.send(Input::Reclaim(Reclaim { includes_logs, done }));
         let _ = wait.await;
     }
 
+    /// Starts an election immediately. Pre-vote keeps this from disrupting a region that has a leader.
     pub(crate) fn campaign(&self, region: RegionId) {
         let _ = self.input.send(Input::Campaign(region));
     }
 
-    /// Waits until the data here has everything that was acknowledged before the call; what is read then
-    /// ([`MemberHandle::view`]) is the newest.
+    /// Waits until all writes acknowledged before the call are applied here (ReadIndex). A later [`MemberHandle::view`]
+    /// includes them.
     ///
     /// # Errors
     /// As [`Node::read`].
@@ -395,20 +395,20 @@ impl MemberHandle {
         self.later(region, |r| Input::Read(region, r)).await
     }
 
-    /// The data as it is here now. Waits for a connection and reads the disk: not for asynchronous code.
+    /// Returns a snapshot of the local data. Blocks on a connection and on disk I/O.
     ///
     /// # Errors
-    /// When it cannot be read.
+    /// Fails if the data cannot be read.
     pub fn view(&self) -> Result<View, Refusal> {
         self.readers.view().map_err(|e| Refusal::Bad(e.to_string()))
     }
 
-    /// What is applied here from now on. Who listens too slowly misses some, and is told.
+    /// Subscribes to applied changes. A slow subscriber sees a gap.
     pub(crate) fn changes(&self) -> broadcast::Receiver<Update> {
         self.feed.listen()
     }
 
-    /// Has every replica say the hash of what it has at one entry; answers this one's.
+    /// Makes every replica hash its data at one entry, and returns this replica's hash.
     ///
     /// # Errors
     /// As [`Node::propose`].
@@ -416,7 +416,7 @@ impl MemberHandle {
         self.later(region, |r| Input::Hash(region, r)).await
     }
 
-    /// The last entry of a region that asked for a hash, and the hash this replica had there.
+    /// Returns the index and this replica's hash from a region's latest consistency check.
     pub fn last_hash(&self, region: RegionId) -> Option<(u64, u64)> {
         self.shared.hashes.lock().get(&region).copied()
     }
@@ -437,7 +437,7 @@ impl MemberHandle {
         self.later(region, |r| Input::Peers(region, changes, r)).await
     }
 
-    /// Hands the leadership over.
+    /// Transfers leadership.
     ///
     /// # Errors
     /// As [`Node::transfer_leader`].
@@ -445,7 +445,7 @@ impl MemberHandle {
         self.later(region, |r| Input::Transfer(region, to, r)).await
     }
 
-    /// The regions as this node sees them; none when it has stopped.
+    /// Returns the Raft state of the local regions, or nothing if the member has stopped.
     pub async fn look(&self) -> Vec<RegionView> {
         let (reply, answer) = oneshot::channel();
         let _ = self.input.send(Input::Look(reply));

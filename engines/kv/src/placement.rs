@@ -1,8 +1,8 @@
-//! What PD is to TiKV, without a process of its own: timestamps, numbers that were never used, the safe point.
+//! The embedded equivalent of TiKV's PD: timestamps, unique IDs and the GC safe point.
 //!
-//! All of it is one record under the empty key of region 1, which has that key whatever is split off. Whoever leads the
-//! region answers for the cluster, and before an answer goes out the other replicas have confirmed that nobody else leads: a
-//! leader that was stopped for a while and does not know its successor gives no timestamp.
+//! The state is one record under the empty key, which stays in region 1 across splits. That region's leader serves
+//! requests, and confirms its leadership with a quorum before each response. So a deposed leader that was paused cannot
+//! return a stale timestamp.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -17,14 +17,14 @@ use tokio::sync::{Mutex, MutexGuard};
 
 use crate::{Abroad, MemberHandle};
 
-/// The region that has the record: the first one, for ever.
+/// The region that holds the placement record.
 pub const ROOT: RegionId = 1;
-/// Numbers below are given out when a cluster is made.
+/// Lower IDs are reserved for bootstrapping.
 const FIRST_ID: u64 = 1_000;
-/// A leader that does not answer for so long is not waited for any more.
+/// Timeout of a request to the root region.
 const PATIENCE: Duration = Duration::from_millis(1_500);
 
-/// The members of this process, by number.
+/// The running members of this process, by node ID.
 pub(crate) type Book = Arc<RwLock<BTreeMap<NodeId, MemberHandle>>>;
 
 /// Milliseconds since 1970.
@@ -49,7 +49,7 @@ impl Record {
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
-        let mut r = Reader::new("record of the cluster", bytes);
+        let mut r = Reader::new("cluster record", bytes);
         match r.byte()? {
             1 => {}
             n => return Err(r.kind(u64::from(n))),
@@ -64,20 +64,20 @@ impl Record {
     }
 }
 
-/// One leader's time.
+/// The placement state for one leader's term.
 #[derive(Debug)]
 struct Reign {
     member: MemberHandle,
     term: u64,
     record: Record,
     oracle: Oracle,
-    /// The last reading of the wall clock that was believed, in milliseconds, and when that was.
+    /// The last trusted wall-clock reading in milliseconds, and when it was taken.
     anchor: (u64, Instant),
 }
 
 impl Reign {
-    /// The wall clock. While that is behind what was given out, time goes on at half speed until it has caught up: locks
-    /// expire by timestamps, and would otherwise stay for as long as the clock was set back.
+    /// Returns the wall clock, or a clock at half speed while the wall clock is behind issued timestamps. Locks expire
+    /// by timestamp, so they would otherwise persist for as long as the clock was set back.
     fn clock_ms(&mut self) -> u64 {
         let (wall, slewed) = (now_ms(), self.anchor.0 + self.anchor.1.elapsed().as_millis() as u64 / 2);
         if wall >= slewed {
@@ -87,7 +87,7 @@ impl Reign {
     }
 }
 
-/// Answers for the cluster, or asks the process that does. Clones are the same.
+/// Allocates timestamps and IDs, forwarding to the root region's leader if it is remote. Clones share the state.
 #[derive(Clone)]
 pub struct Placement {
     book: Book,
@@ -116,12 +116,12 @@ impl Placement {
         }
     }
 
-    /// The way to others, when nobody here leads.
+    /// Returns the remote transport if the leader is not local.
     fn elsewhere(&self) -> Option<&Arc<dyn Abroad>> {
         self.abroad.as_ref().filter(|_| self.leader().is_none())
     }
 
-    /// The same, for a process that asks this one: it is not sent on.
+    /// Returns a clone that never forwards, for requests from other processes.
     #[must_use]
     pub fn here(&self) -> Self {
         Self {
@@ -130,7 +130,7 @@ impl Placement {
         }
     }
 
-    /// Who answers, and since which term, if it is a member of this process.
+    /// Returns the root region's leader and term, if it is local.
     fn leader(&self) -> Option<(MemberHandle, u64)> {
         let book = self.book.read();
         let leading = book.values().filter_map(|m| {
@@ -140,7 +140,7 @@ impl Placement {
         leading.max_by_key(|(_, term)| *term)
     }
 
-    /// The node that answers for the cluster.
+    /// Returns the local node that leads the root region, if any.
     pub fn node(&self) -> Option<NodeId> {
         self.leader().map(|(m, _)| m.node())
     }
@@ -183,7 +183,7 @@ impl Placement {
         Ok(reign)
     }
 
-    /// Writes a changed record. What was begun and is not known to be written ends the reign: the next one reads it.
+    /// Writes the record. If the outcome is unknown, drops the cached state so that the next request reloads it.
     async fn write(reign: &mut Option<Reign>, record: Record) -> Result<(), Refusal> {
         let Some(r) = reign.as_mut() else {
             return Err(Refusal::NotReady(ROOT));
@@ -201,7 +201,7 @@ impl Placement {
         }
     }
 
-    /// Asks the other replicas whether a reign still is one.
+    /// Confirms with a quorum that `member` still leads in `term`.
     async fn sure(member: &MemberHandle, term: u64) -> Result<(), Refusal> {
         patient(member.confirm(ROOT)).await?;
         match member.standing(ROOT) {
@@ -210,11 +210,11 @@ impl Placement {
         }
     }
 
-    /// `count` timestamps in a row; the last of them is answered. Every one is greater than all that were answered before
-    /// the call, by whatever node and whatever its clock says.
+    /// Allocates `count` consecutive timestamps and returns the last. They exceed all timestamps returned before the
+    /// call, on any node and whatever its clock.
     ///
     /// # Errors
-    /// When nobody answers for the cluster now.
+    /// Fails if the root region has no reachable leader.
     pub async fn timestamps(&self, count: u64) -> Result<Ts, Refusal> {
         if let Some(abroad) = self.elsewhere() {
             return abroad.timestamps(count).await;
@@ -237,13 +237,13 @@ impl Placement {
         Ok(ts)
     }
 
-    /// The newest timestamp that was given here, and the safe point, without asking anybody: for those who only look.
+    /// Returns the latest locally issued timestamp and the safe point, without confirming leadership. For display only.
     pub fn known(&self) -> Option<(Ts, Ts)> {
         let reign = self.reign.try_lock().ok()?;
         reign.as_ref().map(|r| (r.oracle.last(), r.record.safe_point))
     }
 
-    /// One timestamp.
+    /// Allocates one timestamp.
     ///
     /// # Errors
     /// As [`Placement::timestamps`].
@@ -251,7 +251,7 @@ impl Placement {
         self.timestamps(1).await
     }
 
-    /// The first of `count` numbers in a row that were never used.
+    /// Allocates `count` consecutive unused IDs and returns the first.
     ///
     /// # Errors
     /// As [`Placement::timestamps`].
@@ -266,7 +266,7 @@ impl Placement {
         Ok(record.next_id)
     }
 
-    /// The moment before which nobody reads any more.
+    /// Returns the GC safe point. Reads before it are not supported.
     ///
     /// # Errors
     /// As [`Placement::timestamps`].
@@ -283,7 +283,7 @@ impl Placement {
         Ok(ts)
     }
 
-    /// Brings the safe point forward; it never goes back. Answers what counts from now on.
+    /// Advances the safe point, which never moves back, and returns its new value.
     ///
     /// # Errors
     /// As [`Placement::timestamps`].

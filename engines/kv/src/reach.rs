@@ -1,4 +1,4 @@
-//! Reading and writing keys by way of whoever leads them: for those who sit in the process and look at the cluster as a whole.
+//! Reads and writes for in-process callers, routed to each region's leader.
 
 use std::time::Duration;
 
@@ -9,35 +9,35 @@ use tokio::time::Instant;
 
 use crate::{Cluster, Fail, Place, Service};
 
-/// How long a leader is looked for, and locks are waited for.
+/// Maximum wait for a leader or a lock.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Pairs that are read at once.
+/// Pairs per scan request.
 const STEP: usize = 256;
 
-/// What one write did to a key.
+/// One MVCC version of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Version {
-    /// When it was committed; when it began, if it was taken back.
+    /// The commit timestamp, or the start timestamp for a rollback.
     pub commit: Ts,
-    /// When its transaction began.
+    /// The transaction's start timestamp.
     pub start: Ts,
-    /// What it did.
+    /// The kind of write.
     pub kind: WriteKind,
-    /// The value it put.
+    /// The value of a put.
     pub value: Option<Vec<u8>>,
 }
 
-/// How a write that depends on what was there went.
+/// The result of a conditional write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Wrote {
-    /// It is durable, since that moment; zero for raw keys.
+    /// The write is durable. Contains its commit timestamp, or zero for a raw key.
     Done(Ts),
-    /// Something else was there, or came meanwhile.
+    /// The key did not have the expected value, or was written concurrently.
     Changed,
 }
 
 impl Cluster {
-    /// The leader of a stored key's region, waiting for one to be elected.
+    /// Returns the leader of a stored key's region, waiting for an election if needed.
     async fn lead_of(&self, stored: &[u8]) -> Result<(Service, Place, Vec<u8>), Fail> {
         let begun = Instant::now();
         loop {
@@ -51,13 +51,13 @@ impl Cluster {
                 return Ok((service, at, route.region.end.clone()));
             }
             if begun.elapsed() > PATIENCE {
-                return Err(Fail::Bad("nobody leads the region of the key".to_owned()));
+                return Err(Fail::Bad("the key's region has no leader".to_owned()));
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 
-    /// Whether something may be tried again, after a moment.
+    /// Sleeps briefly and returns true if the error is transient and time remains.
     async fn again(begun: Instant, why: &Fail) -> bool {
         let passes = matches!(why, Fail::Refused(r) if !matches!(r, Refusal::Bad(_)));
         if passes && begun.elapsed() < PATIENCE {
@@ -67,10 +67,10 @@ impl Cluster {
         false
     }
 
-    /// At most `limit` pairs of a range, in order. Those of transactions are as of a moment.
+    /// Returns up to `limit` pairs of a range in key order. Transactional keys are read at `ts`.
     ///
     /// # Errors
-    /// When a region has no leader for long, or a lock stays.
+    /// Fails if waiting for a leader or a lock times out.
     pub async fn pairs(
         &self,
         space: Space,
@@ -126,14 +126,14 @@ impl Cluster {
             }
             match space.shown(&region_end) {
                 Some(next) => from = next,
-                // The last region of this kind of keys.
+                // This was the last region of the key space.
                 None => break,
             }
         }
         Ok(out)
     }
 
-    /// The value of a key: of a transaction's as of a moment, and when it was written.
+    /// Returns a key's value and commit timestamp. A transactional key is read at `ts`.
     ///
     /// # Errors
     /// As [`Cluster::pairs`].
@@ -149,7 +149,7 @@ impl Cluster {
         Ok(newest.and_then(|v| Some((v.value?, v.commit))))
     }
 
-    /// What was written to a transaction's key up to a moment, the newest first; with `data` only what changed its value.
+    /// Returns a transactional key's versions up to `ts`, newest first. With `data`, only puts and deletions.
     ///
     /// # Errors
     /// As [`Cluster::pairs`].
@@ -164,10 +164,10 @@ impl Cluster {
         }
     }
 
-    /// Writes a key, or takes it away, if what is there now is as expected: by `expected`, or in any case without one.
+    /// Writes or deletes a key. If `expected` is set, the key must have that value.
     ///
     /// # Errors
-    /// As [`Cluster::pairs`]; after [`Refusal::Timeout`] nobody knows whether it was done.
+    /// As [`Cluster::pairs`]. After [`Refusal::Timeout`] the outcome is unknown.
     pub async fn write(
         &self,
         space: Space,
@@ -248,12 +248,12 @@ impl Cluster {
                 max_commit_ts: Ts::ZERO,
             });
             let Reply::Prewritten(p) = service.step(at, step, Duration::ZERO).await? else {
-                return Err(Fail::Bad("the store gave another answer".to_owned()));
+                return Err(Fail::Bad("unexpected response from the store".to_owned()));
             };
             match p.errors.into_iter().next() {
                 None => return Ok(Wrote::Done(p.one_phase_commit_ts)),
                 Some(TxnError::Conflict(_)) if expected.is_some() => return Ok(Wrote::Changed),
-                // Without an expectation the last one is right.
+                // An unconditional write retries, so the last writer wins.
                 Some(TxnError::Conflict(_)) => {}
                 Some(TxnError::Locked(l)) => {
                     if !self.resolve(&l).await? && begun.elapsed() > PATIENCE {

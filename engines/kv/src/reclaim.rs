@@ -1,4 +1,4 @@
-//! Gives back what deleted data occupied: disk space, memory and regions.
+//! Reclaims the disk space, memory and regions that deleted data occupied.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Locks that somebody left behind: what became of their transaction, asked at its primary, is done to them.
+//! Resolves abandoned locks according to the status of their transaction's primary key.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,12 +9,11 @@ use qd_kv_txn::{CheckStatus, LockKind, Locked, Reply, Secondaries, Status, Step}
 
 use crate::{Cluster, Fail, Place, Service};
 
-/// What became of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fate {
-    /// Committed at, or rolled back at zero.
+    /// Committed at this timestamp, or rolled back if it is zero.
     Decided(Ts),
-    /// It lives.
+    /// Still running.
     Open,
 }
 
@@ -22,7 +21,7 @@ impl Cluster {
     fn leader_of(&self, key: &[u8]) -> Result<(RegionId, Service), Fail> {
         let route = self
             .route(&encode_bytes(key))
-            .ok_or_else(|| Fail::Bad("no region is known that has the key".to_owned()))?;
+            .ok_or_else(|| Fail::Bad("no region found for the key".to_owned()))?;
         let region = route.region.id;
         let none = Refusal::NotLeader { region, leader: None };
         Ok((region, self.leader(region).ok_or(none)?))
@@ -61,7 +60,7 @@ impl Cluster {
         })
     }
 
-    /// The fate of an async commit is the sum of its locks.
+    /// Decides an async commit from the state of all its secondary locks.
     async fn of_secondaries(&self, txn: Ts, least: Ts, keys: &[Vec<u8>]) -> Result<Fate, Fail> {
         let mut by_region: BTreeMap<RegionId, Vec<Vec<u8>>> = BTreeMap::new();
         for k in keys {
@@ -83,11 +82,11 @@ impl Cluster {
         Ok(Fate::Decided(commit))
     }
 
-    /// Does to a lock what was decided of its transaction; one whose time is over is taken back. Answers whether the lock is
-    /// gone.
+    /// Commits or rolls back a lock according to its transaction, rolling back an expired one. Returns whether the lock
+    /// is gone.
     ///
     /// # Errors
-    /// When a region it concerns has no leader here now.
+    /// Fails if an affected region has no leader in this process.
     pub async fn resolve(&self, locked: &Locked) -> Result<bool, Fail> {
         let now = self.placement().now().await?;
         let Fate::Decided(commit) = self.fate(locked, now, false).await? else {

@@ -1,6 +1,5 @@
-//! What a cluster does by itself: members that failed come back, regions that grew are split, leaders are spread, regions get
-//! as many replicas as they should have, spread evenly over nodes that are up, old
-//! versions and raw keys whose life is over go.
+//! Background maintenance: restarts failed members, splits large regions, balances leaders and replicas, replaces lost
+//! replicas, and deletes old versions and expired raw keys.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
@@ -11,34 +10,32 @@ use tokio::time::{sleep, timeout};
 
 use crate::{Cluster, Fail, MemberState, Place, Service};
 
-/// How often is looked.
 const ROUND: Duration = Duration::from_millis(500);
-/// How often old versions are collected.
 const COLLECT: Duration = Duration::from_secs(60);
 /// The logs are emptied after an interval in which fewer bytes were appended to them.
 const QUIET_BYTES: u64 = 1 << 20;
-/// A member that failed is started again after so long, and longer each time.
+/// Initial and maximum backoff before restarting a failed member.
 const FIRST_WAIT: Duration = Duration::from_secs(1);
 const LONGEST_WAIT: Duration = Duration::from_secs(30);
 /// The longest wait after an attempt that failed quickly, as it does on a full disk.
 const QUICK_RETRY: Duration = Duration::from_secs(4);
-/// As many replicas a region should have, if there are as many nodes.
+/// The target number of replicas per region, given enough nodes.
 const REPLICAS: usize = 3;
-/// Locks that are looked at in one go.
+/// Locks per scan.
 const LOCKS: usize = 1024;
-/// A chore that waits longer, for a leader that is paused or cut off, is begun again in the next round.
+/// A round that takes longer, for example on a paused or isolated leader, is abandoned and retried.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
 struct Memory {
-    /// Bytes written to each region by each node, as of the last time it was measured.
+    /// Each region's write counter when its size was last measured.
     grown: HashMap<RegionId, u64>,
-    /// Since when nodes that have replicas are down.
+    /// The time at which each node with replicas went down.
     down: BTreeMap<NodeId, Instant>,
 }
 
 impl Cluster {
-    /// Tends the cluster for as long as it is awaited.
+    /// Runs background maintenance until the future is dropped.
     pub async fn tend(&self) {
         let restart = async {
             let mut failed = BTreeMap::new();
@@ -47,7 +44,7 @@ impl Cluster {
                 self.bring_back(&mut failed).await;
             }
         };
-        // What fails now is met again next time.
+        // Failures are ignored, because the next round retries.
         let schedule = async {
             let mut memory = Memory::default();
             loop {
@@ -107,7 +104,7 @@ impl Cluster {
             let Some(service) = self.leader(region) else { continue };
             let written = service.traffic(region).bytes;
             let known = memory.grown.entry(region).or_default();
-            // Another leader counts for itself.
+            // The counter is per node, so it restarts when the leader changes.
             if written < *known {
                 *known = 0;
             }
@@ -123,7 +120,7 @@ impl Cluster {
         }
     }
 
-    /// One at a time, and only when it is clearly uneven, so that a leader that was moved by hand stays where it is.
+    /// Moves one leader per round, and only on a clear imbalance, so that manual transfers are not undone.
     async fn spread_leaders(&self) {
         let mut led: BTreeMap<NodeId, Vec<_>> = self.nodes().into_iter().map(|n| (n, Vec::new())).collect();
         for r in self.routes() {
@@ -143,7 +140,7 @@ impl Cluster {
         }
     }
 
-    /// Does for the regions that are led here what [`plan`] says.
+    /// Runs the operator that [`plan`] chooses for each locally led region.
     async fn replicate(&self, memory: &mut Memory) {
         let (routes, up) = (self.routes(), self.nodes());
         let mut load: BTreeMap<NodeId, usize> = up.iter().map(|n| (*n, 0)).collect();
@@ -204,11 +201,11 @@ impl Cluster {
         self.compact(to).await.map(drop)
     }
 
-    /// Takes away the versions of transactions' keys that nobody can ask for any more when nobody reads before a moment, or
-    /// before the oldest transaction that still lives. Answers how many records went.
+    /// Garbage-collects versions before `to`, or before the oldest live transaction if that is earlier. Returns the
+    /// number of records deleted.
     ///
     /// # Errors
-    /// When nobody gives a timestamp, or a region cannot be read.
+    /// Fails if no timestamp is available or a region cannot be read.
     pub async fn compact(&self, mut to: Ts) -> Result<usize, Fail> {
         let led = self.led();
         if led.len() == self.routes().len() {
@@ -229,7 +226,7 @@ impl Cluster {
                     match (locks.len() == LOCKS, all) {
                         (false, _) => break,
                         (true, true) => {}
-                        // Behind those that live there are others, which may be older.
+                        // The page has live locks, and older ones may follow it.
                         (true, false) => return Ok(0),
                     }
                 }
@@ -241,7 +238,7 @@ impl Cluster {
                 .raise_safe_point(abroad.resolve_locks(to).await?)
                 .await?;
         } else {
-            // A region without a leader may have locks that are not known.
+            // A region without a leader may have unknown locks, so do not advance the safe point.
             to = self.placement().safe_point().await?;
         }
         let mut gone = 0;
@@ -252,15 +249,15 @@ impl Cluster {
     }
 }
 
-/// A change of a region's replicas.
+/// A change to a region's replicas.
 #[derive(Debug, PartialEq, Eq)]
 enum Operator {
     Add(NodeId),
     Move { from: NodeId, to: NodeId },
 }
 
-/// What a region needs: a replica that it lacks, one in place of a lost node's, or one off a crowded node. `load` has the
-/// number of replicas on each node that is up.
+/// Chooses a region's next change: add a missing replica, replace a lost one, or move one off a crowded node. `load`
+/// has the replica count of each live node.
 fn plan(
     region: &Region,
     leader: NodeId,
@@ -276,7 +273,7 @@ fn plan(
         .filter(|p| p.role == Role::Voter)
         .map(|p| p.node)
         .collect();
-    // A learner has the data already.
+    // Prefer a node with a learner, which already has the data.
     let spare = load.iter().filter(|(node, _)| !voters.contains(node));
     let (&to, &fewest) = spare.min_by_key(|(node, count)| (region.peer_on(**node).is_none(), **count))?;
     if voters.len() < REPLICAS {
@@ -290,7 +287,7 @@ fn plan(
         .iter()
         .filter(|(node, _)| **node != leader && voters.contains(node))
         .max_by_key(|(_, count)| **count)?;
-    // Only when it is clearly uneven, so that a replica that was moved by hand stays.
+    // Only move on a clear imbalance, so that manual moves are not undone.
     (healthy && most >= fewest + 3).then_some(Operator::Move { from, to })
 }
 

@@ -1,4 +1,4 @@
-//! The two threads of a member: one decides and writes the log, one applies.
+//! A member's two threads: the Raft thread, which also writes the log, and the apply thread.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,20 +14,20 @@ use crate::feed::Feed;
 use crate::member::{Input, Reclaim, Reply, Shared, Task, Transport};
 use crate::{DataDisk, DiskError, LogDisk};
 
-/// Syncs whose time is remembered.
+/// The number of sync latencies kept.
 const SYNCS: usize = 256;
-/// Inputs that are taken at once.
+/// Maximum inputs per batch.
 const ROUND: usize = 256;
-/// What is applied goes into the database when it has so many bytes, or so long after the first of them.
+/// The memtable is flushed at this size, or this long after its first write.
 const KEEP_BYTES: usize = 32 << 20;
 const KEEP_AFTER: Duration = Duration::from_secs(10);
-/// With so many bytes nothing more is applied before the database has taken some.
+/// At this memtable size, applying stalls until the running flush finishes.
 const MOST_BYTES: usize = 4 * KEEP_BYTES;
-/// How soon it is tried again when the database is still taking the last batch.
+/// Delay before retrying while the previous flush is still running.
 const KEEP_RETRY: Duration = Duration::from_millis(10);
 /// A smaller log keeps its last entries when space is reclaimed, for followers that are a little behind.
 const IDLE_LOG_BYTES: usize = 32 << 10;
-/// Events that are kept until somebody asks.
+/// Maximum events kept until they are collected.
 const MOST_EVENTS: usize = 1024;
 
 pub(crate) struct Decider<T> {
@@ -40,7 +40,7 @@ pub(crate) struct Decider<T> {
     next: u64,
     writes: BTreeMap<u64, Reply<Outcome>>,
     reads: BTreeMap<u64, Reply<u64>>,
-    /// What was published last.
+    /// The last published status.
     standings: Standings,
 }
 
@@ -67,18 +67,18 @@ impl<T: Transport> Decider<T> {
         }
     }
 
-    /// Works until it is stopped, or cannot go on.
+    /// Runs until it is stopped or fails.
     pub(crate) fn run_to_end(mut self, tick: Duration) {
-        // Raft's own checks end in a panic.
+        // Raft's internal assertions panic.
         let ended = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| self.run(tick)));
         let ended = ended.unwrap_or_else(|p| {
             Err(p
                 .downcast_ref::<String>()
-                .map_or("Raft found its state broken", |s| s)
+                .map_or("Raft panicked on an inconsistent state", |s| s)
                 .to_owned())
         });
         if let Err(why) = ended {
-            // When the other thread went first, it knows the cause.
+            // If the apply thread failed first, its error is the cause.
             let cause = self.inbox.try_iter().find_map(|i| match i {
                 Input::Failed(why) => Some(why),
                 _ => None,
@@ -124,7 +124,7 @@ impl<T: Transport> Decider<T> {
             if now >= due {
                 self.node.tick();
                 self.log.compact().map_err(|e| e.to_string())?;
-                // A process that was stopped has missed ticks; they are not made up for, as nobody could have been heard.
+                // Skip ticks missed while suspended, since no message could be received during them.
                 due = (due + tick).max(now);
             }
             self.work()?;
@@ -143,7 +143,7 @@ impl<T: Transport> Decider<T> {
         }
     }
 
-    /// One thing that happened. False when it is time to stop.
+    /// Handles one input. Returns false on `Stop`.
     fn take(&mut self, i: Input) -> Result<bool, String> {
         let counted = matches!(
             i,
@@ -237,7 +237,7 @@ impl<T: Transport> Decider<T> {
     fn task(&self, t: Task) -> Result<(), String> {
         self.tasks
             .send(t)
-            .map_err(|_| "the thread that applies has ended".to_owned())
+            .map_err(|_| "the apply thread has stopped".to_owned())
     }
 
     fn work(&mut self) -> Result<(), String> {
@@ -255,7 +255,7 @@ impl<T: Transport> Decider<T> {
             if !work.apply.is_empty() {
                 self.task(Task::Apply(work.apply))?;
             }
-            // These were decided by earlier syncs, and do not wait for the next.
+            // These results come from earlier syncs and need not wait for the next one.
             for (id, o) in work.outcomes {
                 if let Some(reply) = self.writes.remove(&id) {
                     let _ = reply.send(o);
@@ -266,15 +266,14 @@ impl<T: Transport> Decider<T> {
                     let _ = reply.send(r);
                 }
             }
-            // Before snapshots, which may be for the range that becomes free.
+            // Destroy first, because a snapshot may need the freed range.
             if !work.destroy.is_empty() {
                 self.task(Task::Destroy(work.destroy))?;
             }
             if !work.installs.is_empty() {
                 let (done, wait) = sync_channel(1);
                 self.task(Task::Install(work.installs, done))?;
-                wait.recv()
-                    .map_err(|_| "a snapshot could not be put in place".to_owned())?;
+                wait.recv().map_err(|_| "cannot install a snapshot".to_owned())?;
             }
             if let Some(seq) = work.seq {
                 if !work.writes.is_empty() {
@@ -313,13 +312,13 @@ pub(crate) struct Applier {
     out: Sender<Input>,
     feed: Feed,
     keeping: Option<JoinHandle<()>>,
-    /// When what is applied goes into the database.
+    /// The deadline for the next flush.
     due: Option<Instant>,
 }
 
 impl Drop for Applier {
     fn drop(&mut self) {
-        // The directory is free when the member is gone.
+        // Wait for the flush, so that dropping the member releases the directory.
         if let Some(t) = self.keeping.take() {
             let _ = t.join();
         }
@@ -351,7 +350,7 @@ impl Applier {
             });
             match self.todo.recv_timeout(wait) {
                 Ok(Task::Apply(mut all)) => {
-                    // What waits is one batch with it.
+                    // Batch any queued apply tasks with this one.
                     let mut next = None;
                     while all.len() < ROUND {
                         match self.todo.try_recv() {
@@ -382,7 +381,7 @@ impl Applier {
         }
     }
 
-    /// Has what is applied brought into the database by a thread of its own. False if that is still at it.
+    /// Starts a flush on its own thread. Returns false if the previous one is still running.
     fn keep(&mut self, wait: bool, reclaim: Option<Reclaim>) -> bool {
         if self.keeping.as_ref().is_some_and(|t| !wait && !t.is_finished()) {
             return false;
@@ -400,7 +399,7 @@ impl Applier {
         };
         match std::thread::Builder::new().name("kv-keep".to_owned()).spawn(work) {
             Ok(t) => self.keeping = Some(t),
-            // Too many threads, perhaps: the next time will do.
+            // Probably too many threads. The caller retries.
             Err(_) => return false,
         }
         true
@@ -413,7 +412,7 @@ impl Applier {
         if outcomes.any(|(.., o)| matches!(o, Outcome::Merge(_) | Outcome::Split(_) | Outcome::Peers(_))) {
             self.due = Some(Instant::now());
         }
-        // Who watches hears of it before anybody is told that it is done.
+        // Notify watchers before the write is acknowledged.
         let readers = self.data.readers();
         self.feed.applied(all, &done, move || {
             Some(Box::new(readers.view().ok()?) as Box<dyn Snapshot>)

@@ -1,5 +1,5 @@
-//! Whose turn it is: steps of the same keys one after the other, and reads that wait for commits whose timestamp was worked
-//! out before the read.
+//! Concurrency control: latches that serialize writes to the same keys, and `max_ts` tracking for async and one-phase
+//! commits.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -10,12 +10,12 @@ use qd_kv_node::Standing;
 use qd_kv_txn::{LatchId, Latches};
 use tokio::sync::{oneshot, watch};
 
-/// Slots of the latches: keys that share one wait for each other without need.
+/// The number of latch slots. Keys that hash to the same slot block each other.
 const SLOTS: usize = 4096;
 
 type Keys = Arc<[Vec<u8>]>;
 
-/// The turns of a node's keys.
+/// A node's key latches.
 #[derive(Debug, Clone)]
 pub(crate) struct Turns(Arc<Mutex<Queue>>);
 
@@ -26,7 +26,7 @@ struct Queue {
     waiting: HashMap<LatchId, (Keys, oneshot::Sender<()>)>,
 }
 
-/// A turn; it ends when it is dropped.
+/// Holds latches until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Turn {
     turns: Turns,
@@ -47,7 +47,7 @@ impl Turns {
         })))
     }
 
-    /// Waits for the turn of stored keys. Whoever gives up waiting leaves the queue.
+    /// Acquires the latches for stored keys. Dropping the future leaves the queue.
     pub(crate) async fn take(&self, keys: Vec<Vec<u8>>) -> Turn {
         let keys: Keys = keys.into();
         let (turn, wait) = {
@@ -87,10 +87,10 @@ impl Drop for Turn {
     }
 }
 
-/// The latest moment at which a node's keys were read, and commits under way that were given a timestamp behind it.
+/// Tracks a node's highest read timestamp (`max_ts`) and its in-flight async and one-phase commits.
 ///
-/// Async and one-phase commits take their timestamp from here instead of the clock. Whoever reads raises the moment first and
-/// then waits for those that did not see it; whoever commits so is entered first and then looks at the moment.
+/// Those commits derive their timestamp from `max_ts`. A reader raises `max_ts` first, then waits for the commits in
+/// flight. A commit registers itself first, then reads `max_ts`.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Horizon(Arc<Mutex<Seen>>);
 
@@ -99,11 +99,11 @@ struct Seen {
     max: Ts,
     next: u64,
     quick: BTreeMap<(Vec<u8>, u64), watch::Receiver<()>>,
-    /// In which term and version of a region the moment was brought up to the cluster's time: others may have read before.
+    /// The term and range version at which each region last raised `max_ts` to a fresh timestamp.
     synced: HashMap<RegionId, (u64, u64)>,
 }
 
-/// A commit under way; it is over when this is dropped.
+/// Marks a commit as in flight until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Quick {
     horizon: Horizon,
@@ -113,16 +113,16 @@ pub(crate) struct Quick {
 }
 
 impl Horizon {
-    /// Somebody reads at a moment.
+    /// Raises `max_ts` for a read at `ts`.
     pub(crate) fn reads(&self, ts: Ts) {
-        // Who asks for the newest there is reads at no moment that a commit could come before.
+        // A read of the latest value has no timestamp that a commit could violate.
         if ts != Ts::MAX {
             let mut s = self.0.lock();
             s.max = s.max.max(ts);
         }
     }
 
-    /// Waits for commits in a range of stored keys that began before the moment was raised.
+    /// Waits for the commits in flight in a range of stored keys.
     pub(crate) async fn wait(&self, start: &[u8], end: &[u8]) {
         let all: Vec<_> = {
             let s = self.0.lock();
@@ -133,12 +133,12 @@ impl Horizon {
                 .collect()
         };
         for mut over in all {
-            // Nothing is ever sent: the end of the sender is the end of the commit.
+            // Nothing is ever sent. Dropping the sender ends the commit.
             while over.changed().await.is_ok() {}
         }
     }
 
-    /// Enters a commit of stored keys.
+    /// Registers a commit of stored keys.
     pub(crate) fn begin(&self, keys: &[Vec<u8>]) -> Quick {
         let (sender, over) = watch::channel(());
         let mut s = self.0.lock();
@@ -155,18 +155,18 @@ impl Horizon {
         }
     }
 
-    /// The latest moment that was read at.
+    /// Returns `max_ts`.
     pub(crate) fn latest(&self) -> Ts {
         self.0.lock().max
     }
 
-    /// Whether the moment was brought up to the cluster's time since a region is led from here with its present
-    /// range: a merge brings keys that were read elsewhere.
+    /// Returns whether `max_ts` was refreshed in this term and range version. An earlier leader or a merged region may
+    /// have served later reads.
     pub(crate) fn is_synced(&self, s: &Standing) -> bool {
         self.0.lock().synced.get(&s.region.id) == Some(&(s.term, s.region.epoch.version))
     }
 
-    /// It was.
+    /// Raises `max_ts` to a fresh timestamp, and records that for this term and range version.
     pub(crate) fn synced(&self, s: &Standing, now: Ts) {
         let mut seen = self.0.lock();
         seen.max = seen.max.max(now);

@@ -1,4 +1,4 @@
-//! Watching a range of keys: what was committed since a moment, and then what is, with moments up to which all is told.
+//! Range watches: past commits since a timestamp, then live changes, with periodic resolved timestamps.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -12,18 +12,18 @@ use tokio::time::{Instant, timeout};
 use crate::feed::{Change, Update, committed};
 use crate::{Cluster, Fail, MemberHandle, MemberState, Route};
 
-/// How often it is said up to which moment all is told.
+/// The interval between resolved timestamps.
 const RESOLVE: Duration = Duration::from_secs(1);
 
-/// What a watcher is told.
+/// An event from a watch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Told {
     /// A key changed.
     Change(Change),
-    /// Every change up to this moment was told. A watch that begins here again misses nothing. Comes every second; for raw
-    /// keys, which have no timestamps, it is zero.
+    /// All changes up to this timestamp were delivered, so a watch can resume from it. Sent every second; zero for raw
+    /// keys.
     Resolved(Ts),
-    /// Keys may have changed of which nothing is told, and have to be read: raw keys, or versions that are collected already.
+    /// Changes may have been lost, so the keys must be reread. Happens for raw keys and garbage-collected versions.
     Missed,
 }
 
@@ -35,11 +35,11 @@ pub struct Watch {
     start: Vec<u8>,
     end: Vec<u8>,
     resolved: Ts,
-    /// The members that are listened to: as a rule one, more where no node has every region of the range.
+    /// The subscribed members: usually one, more if no node has every region of the range.
     sources: Vec<Source>,
-    /// Whether changes may have passed unheard.
+    /// Whether changes may have been missed.
     gap: bool,
-    /// Commits after `resolved` that were told: a second source, or a scan after a gap, has them again.
+    /// Commits after `resolved` that were delivered, to drop duplicates from another source or a rescan.
     told: BTreeSet<(Ts, Vec<u8>)>,
     ready: VecDeque<Told>,
     due: Instant,
@@ -48,7 +48,7 @@ pub struct Watch {
 #[derive(Debug)]
 struct Source {
     member: MemberHandle,
-    /// The stored ranges that it is listened to for.
+    /// The stored ranges taken from this member.
     ranges: Ranges,
     updates: broadcast::Receiver<Update>,
 }
@@ -56,7 +56,8 @@ struct Source {
 type Ranges = Vec<(Vec<u8>, Vec<u8>)>;
 
 impl Cluster {
-    /// Watches a range of keys from a moment on: [`Ts::ZERO`] for now. Of raw keys only what changes from now on is told.
+    /// Watches a range from `since` ([`Ts::ZERO`] for now). Raw keys have no history, so only their new changes are
+    /// delivered.
     pub fn watch(&self, space: Space, start: &[u8], end: &[u8], since: Ts) -> Watch {
         let mut watch = Watch {
             cluster: self.clone(),
@@ -70,7 +71,7 @@ impl Cluster {
             ready: VecDeque::new(),
             due: Instant::now(),
         };
-        // What cannot be listened to yet is tried again by `next`, which says why.
+        // On failure, `next` retries and returns the error.
         let _ = watch.subscribe();
         watch.gap = !since.is_zero();
         watch
@@ -78,11 +79,11 @@ impl Cluster {
 }
 
 impl Watch {
-    /// What is told next: each commit once, those of one key in their order.
+    /// Returns the next event. Each commit is delivered once, in order per key.
     ///
     /// # Errors
-    /// With [`Fail::Refused`] while a leader is missing; it may be asked again. Otherwise when the data cannot be read, or
-    /// this process has no replica of a part of the range.
+    /// Fails with [`ServiceError::Refused`] while a leader is missing, and can then be retried. Also fails if the data
+    /// cannot be read, or this process has no replica of part of the range.
     pub async fn next(&mut self) -> Result<Told, Fail> {
         loop {
             if let Some(t) = self.ready.pop_front() {
@@ -126,7 +127,7 @@ impl Watch {
         }
     }
 
-    /// Chooses a member for each region of the range, and listens to those. Returns the regions with their members.
+    /// Chooses a member for each region of the range and subscribes to it. Returns the regions with their members.
     fn subscribe(&mut self) -> Result<Vec<(Route, MemberHandle)>, Fail> {
         let mut members = self.cluster.members();
         members.retain(|m| self.cluster.state(m.node()) == MemberState::Up);
@@ -146,11 +147,11 @@ impl Watch {
                 .any(|n| region.peer_on(*n).is_some())
             {
                 return Err(Fail::Bad(format!(
-                    "this node has no replica of region {}; watch at one that has",
+                    "this node has no replica of region {}; watch on a node that has one",
                     region.id
                 )));
             }
-            // One that hears its leader, and if possible the same as before.
+            // Prefer a member that has a leader, then one that is already subscribed.
             let fit = members
                 .iter()
                 .filter_map(|m| Some((m, m.standing(region.id)?.leader == 0)));
@@ -190,7 +191,7 @@ impl Watch {
         Ok(chosen)
     }
 
-    /// Closes a gap, and finds the newest moment before which nothing can be committed any more that was not told.
+    /// Fills any gap and advances the resolved timestamp.
     async fn resolve(&mut self) -> Result<(), Fail> {
         let regions = self.subscribe()?;
         if self.space == Space::Raw {
@@ -216,7 +217,7 @@ impl Watch {
             self.rescan().await?;
         }
         self.gap = false;
-        // All of it was said before the members answered.
+        // The members published these changes before they confirmed the reads above.
         for source in 0..self.sources.len() {
             while !self.gap {
                 match self.sources[source].updates.try_recv() {
@@ -233,7 +234,7 @@ impl Watch {
         Ok(())
     }
 
-    /// Reads from the data what was committed since the resolved timestamp.
+    /// Reads the commits since the resolved timestamp from the data.
     async fn rescan(&mut self) -> Result<(), Fail> {
         let (since, safe_point) = (self.resolved, self.cluster.placement().safe_point().await?);
         let parts: Vec<_> = self
@@ -246,7 +247,7 @@ impl Watch {
         }
         for (member, (start, end)) in parts {
             let past = tokio::task::spawn_blocking(move || past(&member, start, &end, since)).await;
-            for change in past.map_err(|e| Fail::Bad(format!("a read ended early: {e}")))?? {
+            for change in past.map_err(|e| Fail::Bad(format!("read task failed: {e}")))?? {
                 self.tell(change);
             }
         }
@@ -254,7 +255,7 @@ impl Watch {
     }
 }
 
-/// What was committed in a stored range after a moment, in the order of its commits.
+/// Returns the commits after `since` in a stored range, in commit order.
 fn past(member: &MemberHandle, mut start: Vec<u8>, end: &[u8], since: Ts) -> Result<Vec<Change>, Fail> {
     let view = member.view()?;
     let mut all = Vec::new();

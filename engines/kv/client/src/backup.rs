@@ -1,7 +1,7 @@
-//! Backups: everything a cluster has, as lines of JSON with a checksum in the last.
+//! Backups: all of a cluster's keys as JSON lines, with a checksum in the last line.
 //!
-//! Transactional keys are of one timestamp. Raw keys have no versions: each is as it was when the scan came by, with the time
-//! it had left to live.
+//! Transactional keys are read at one timestamp. Raw keys have no versions, so each is saved as the scan found it, with
+//! its remaining TTL.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};
@@ -14,19 +14,19 @@ use tokio::io::{AsyncWriteExt, BufWriter};
 
 use crate::{Client, ClientError};
 
-/// Pairs that are read or written at once.
+/// Pairs per read or write request.
 const STEP: usize = 256;
 
-/// Why a backup cannot be made or restored.
+/// An error in saving or restoring a backup.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// The cluster.
+    /// A request to the cluster failed.
     #[error(transparent)]
     Cluster(#[from] ClientError),
-    /// The file cannot be used.
+    /// The file cannot be read or written.
     #[error("{}: {}", .0.display(), .1)]
     File(PathBuf, std::io::Error),
-    /// A line of the file is wrong.
+    /// A line of the file is invalid.
     #[error("{}:{}: {}", .0.display(), .1, .2)]
     Line(PathBuf, u64, String),
 }
@@ -35,17 +35,17 @@ fn failed(path: &Path) -> impl Fn(std::io::Error) -> BackupError {
     move |e| BackupError::File(path.to_owned(), e)
 }
 
-/// FNV-1a of the lines, which is enough to find a file that was cut or changed by accident.
+/// Computes FNV-1a over the lines, which is enough to detect truncation and accidental changes.
 fn checksum(before: Option<u64>, line: &str) -> u64 {
     line.bytes().fold(before.unwrap_or(0xcbf2_9ce4_8422_2325), |sum, b| {
         (sum ^ u64::from(b)).wrapping_mul(0x0100_0000_01b3)
     })
 }
 
-/// Writes a backup while the cluster works; the file gets its name when it is whole. Answers how many keys, as of when.
+/// Saves an online backup, renaming the file into place once it is complete. Returns the key count and timestamp.
 ///
 /// # Errors
-/// When the cluster does not answer, or the file cannot be written.
+/// Fails if the cluster is unreachable or the file cannot be written.
 pub async fn save(client: &Client, path: &Path) -> Result<(u64, Ts), BackupError> {
     let partial = path.with_added_extension("partial");
     let saved = write(client, &partial).await;
@@ -112,7 +112,7 @@ impl<'p> Lines<'p> {
             sum: None,
         };
         if this.line()?["snapshot"] != 1 {
-            return Err(this.wrong("this is no snapshot of qd kv"));
+            return Err(this.wrong("not a qd kv snapshot"));
         }
         Ok(this)
     }
@@ -125,13 +125,13 @@ impl<'p> Lines<'p> {
         let mut text = String::new();
         self.number += 1;
         if self.file.read_line(&mut text).map_err(failed(self.path))? == 0 {
-            return Err(self.wrong("the snapshot is cut: its last line is missing"));
+            return Err(self.wrong("the snapshot is truncated: its last line is missing"));
         }
         self.sum = Some(checksum(self.sum, &text));
         serde_json::from_str(&text).map_err(|e| self.wrong(e))
     }
 
-    /// The next pair with its seconds to live; nothing at an end that is right.
+    /// Returns the next pair with its TTL in seconds, or `None` at a valid end of the file.
     fn pair(&mut self) -> Result<Option<(Space, Pair, u64)>, BackupError> {
         let (sum, line) = (self.sum.unwrap_or(0), self.line()?);
         if line["pairs"].is_u64() {
@@ -139,23 +139,22 @@ impl<'p> Lines<'p> {
             return if right {
                 Ok(None)
             } else {
-                Err(self.wrong("the snapshot was changed: its checksum is wrong"))
+                Err(self.wrong("the snapshot is corrupt: checksum mismatch"))
             };
         }
         let bytes = |name: &str| unhex(line[name].as_str()?).ok();
         let pair = bytes("key")
             .zip(bytes("value"))
-            .ok_or_else(|| self.wrong("a line that is no key with its value"))?;
+            .ok_or_else(|| self.wrong("invalid line: expected a key and a value"))?;
         let space = if line["raw"] == true { Space::Raw } else { Space::Txn };
         Ok(Some((space, pair, line["ttl"].as_u64().unwrap_or(0))))
     }
 }
 
-/// Puts the keys of a backup into a cluster, after the whole file was found to be right. Answers how many. Reads the file on the
-/// caller's thread.
+/// Validates a backup, then writes its keys and returns their count. Reads the file on the calling thread.
 ///
 /// # Errors
-/// When the file is wrong, or the cluster does not answer; some keys may be written in the second case.
+/// Fails if the file is invalid or the cluster is unreachable. In the second case some keys may have been written.
 pub async fn restore(client: &Client, path: &Path) -> Result<u64, BackupError> {
     let (mut lines, mut pairs) = (Lines::open(path)?, 0);
     while lines.pair()?.is_some() {
@@ -181,7 +180,7 @@ impl Client {
     /// Writes pairs: transactional ones in one transaction, raw ones region by region.
     ///
     /// # Errors
-    /// When it is not done in time.
+    /// Fails if the request is rejected or times out.
     pub async fn put_all(&self, space: Space, pairs: &[Pair]) -> Result<(), ClientError> {
         if space == Space::Raw {
             return self.raw_put_all(pairs).await;

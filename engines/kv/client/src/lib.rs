@@ -1,8 +1,7 @@
-//! A client of TiKV's and PD's gRPC: of `qd kv serve`, and of TiKV itself.
+//! A gRPC client for TiKV and PD, and so for `qd kv serve`.
 //!
-//! It finds the region of a key, asks the store that leads it, and goes on when regions were split or led by others meanwhile.
-//! Everything is tried again until it is done or its time is over; what may have been done and cannot be repeated is an error
-//! of its own ([`ClientError::Unknown`]).
+//! It sends each request to the leader of the key's region, and retries after splits and leader changes until a
+//! timeout. A request that may have taken effect and cannot be repeated fails with [`ClientError::Unknown`].
 
 pub mod backup;
 mod places;
@@ -14,36 +13,36 @@ use std::time::Duration;
 pub use places::{Client, ReadFrom, RegionAt};
 pub use txn::Txn;
 
-/// Why something was not done.
+/// An error from a client request.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// An address is none.
+    /// An address is invalid.
     #[error(transparent)]
     Address(#[from] qd_kv_wire::dial::SetupError),
-    /// Nobody of the cluster can be reached.
-    #[error("no cluster answers at {endpoints}: {why}")]
+    /// No endpoint is reachable.
+    #[error("cannot connect to a cluster at {endpoints}: {why}")]
     NoCluster {
-        /// Where it was asked.
+        /// The endpoints that were tried.
         endpoints: String,
-        /// What was heard last.
+        /// The last error.
         why: String,
     },
-    /// It took too long.
-    #[error("it was not done within {} s; the last that was heard: {why}", after.as_secs())]
+    /// The request timed out.
+    #[error("request timed out after {} s; last error: {why}", after.as_secs())]
     Late {
-        /// How long was tried.
+        /// The timeout.
         after: Duration,
-        /// What was heard last.
+        /// The last error.
         why: String,
     },
-    /// It may have been done, and cannot be repeated to find out.
-    #[error("it is not known whether it was done: {0}")]
+    /// The request may have taken effect, and is not safe to repeat.
+    #[error("the outcome of the request is unknown: {0}")]
     Unknown(String),
-    /// The store refuses.
+    /// The store rejected the request.
     #[error("{0}")]
     Refused(String),
-    /// Another transaction was faster; it may be begun again.
-    #[error("another transaction was faster; begin again")]
+    /// A write conflict. The transaction can be retried from the start.
+    #[error("write conflict with another transaction; retry the transaction")]
     Conflict,
 }
 

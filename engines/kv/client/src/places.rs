@@ -1,4 +1,4 @@
-//! Where keys are: regions, leaders, connections.
+//! Request routing, with a cache of regions, leaders and connections.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -14,17 +14,17 @@ use tonic::transport::Channel;
 
 use crate::ClientError;
 
-/// How long one call may take.
+/// Timeout of a single RPC.
 const CALL: Duration = Duration::from_secs(3);
-/// How long something is tried.
+/// Total time allowed for retries.
 const PATIENCE: Duration = Duration::from_secs(15);
 
-/// A region, and the way to who leads it.
+/// A region, its leader, and a channel to that leader.
 #[derive(Debug, Clone)]
 pub struct RegionAt {
-    /// The region, its keys as the kind of client sees them.
+    /// The region, with its range in the client's key space.
     pub region: meta::Region,
-    /// Who leads it.
+    /// The leader.
     pub leader: meta::Peer,
     pub(crate) channel: Channel,
 }
@@ -39,7 +39,7 @@ impl RegionAt {
         })
     }
 
-    /// Whether the region has a key, as it is asked for.
+    /// Returns whether the region contains a routing key.
     pub(crate) fn has(&self, routed: &[u8]) -> bool {
         contains(&self.region.start_key, &self.region.end_key, routed)
     }
@@ -64,18 +64,18 @@ impl Places {
     }
 }
 
-/// A client. Clones share what they know.
+/// A client. Clones share the region cache and connections.
 #[derive(Debug, Clone)]
 pub struct Client(Arc<Inner>, ReadFrom);
 
-/// Which replica answers reads.
+/// The replica that serves reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReadFrom {
     /// The leader.
     Leader,
-    /// Another one, after it has caught up with the leader: as consistent, and less work for the leader.
+    /// A follower, after it catches up with the leader. Equally consistent, and less work for the leader.
     Follower,
-    /// Another one, from what it has, if the timestamp is old enough. For transactional keys.
+    /// A follower, from its local data if the timestamp is old enough. Only for transactional keys.
     Stale,
 }
 
@@ -87,7 +87,7 @@ struct Inner {
     places: Mutex<Places>,
 }
 
-/// How a key is asked for.
+/// Returns the form of a key that PD expects in region lookups.
 pub(crate) fn routed(space: Space, key: &[u8]) -> Vec<u8> {
     match space {
         Space::Txn => space.stored(key),
@@ -95,7 +95,7 @@ pub(crate) fn routed(space: Space, key: &[u8]) -> Vec<u8> {
     }
 }
 
-/// Tries again and again, a little later each time.
+/// Exponential backoff with an overall deadline.
 pub(crate) struct Patience {
     begun: Instant,
     wait: Duration,
@@ -122,7 +122,7 @@ impl Patience {
     }
 }
 
-/// Whether the same call may do better a little later.
+/// Returns whether an error is transient.
 pub(crate) fn passes(s: &tonic::Status) -> bool {
     matches!(
         s.code(),
@@ -131,10 +131,10 @@ pub(crate) fn passes(s: &tonic::Status) -> bool {
 }
 
 impl Client {
-    /// Finds a cluster by the addresses of its PD.
+    /// Connects to a cluster through its PD endpoints.
     ///
     /// # Errors
-    /// When nobody answers.
+    /// Fails if no endpoint is reachable.
     pub async fn connect(endpoints: &[String], dialer: Dialer) -> Result<Self, ClientError> {
         let pd = find(endpoints, &dialer).await?;
         Ok(Self(
@@ -148,16 +148,16 @@ impl Client {
         ))
     }
 
-    /// The same client, with its reads sent elsewhere.
+    /// Returns a clone that sends its reads to other replicas.
     #[must_use]
     pub fn reading_from(&self, from: ReadFrom) -> Self {
         Self(Arc::clone(&self.0), from)
     }
 
-    /// The timestamp before which versions may have been collected.
+    /// Returns the GC safe point. Older versions may have been collected.
     ///
     /// # Errors
-    /// When nobody answers in time.
+    /// Fails if PD does not respond in time.
     pub async fn safe_point(&self) -> Result<Ts, ClientError> {
         Ok(Ts(self
             .ask(|header| pd::GetGcSafePointRequest { header })
@@ -165,10 +165,10 @@ impl Client {
             .safe_point))
     }
 
-    /// Splits the region that has a transactional key before that key.
+    /// Splits a region at a transactional key.
     ///
     /// # Errors
-    /// When it is not done in time.
+    /// Fails if the request is rejected or times out.
     pub async fn split(&self, key: &[u8]) -> Result<(), ClientError> {
         let ask = |header| pd::SplitRegionsRequest {
             header,
@@ -181,12 +181,12 @@ impl Client {
         }
     }
 
-    /// The cluster's number.
+    /// Returns the cluster ID.
     pub fn cluster(&self) -> u64 {
         self.0.pd.lock().1
     }
 
-    /// Calls the PD that leads; `make` gets the header.
+    /// Sends a request to the PD leader. `make` builds it from the header.
     pub(crate) async fn ask<C: Call>(
         &self,
         make: impl Fn(Option<pd::RequestHeader>) -> C,
@@ -211,10 +211,10 @@ impl Client {
         }
     }
 
-    /// A timestamp.
+    /// Returns a new timestamp.
     ///
     /// # Errors
-    /// When nobody gives one in time.
+    /// Fails if PD does not respond in time.
     pub async fn timestamp(&self) -> Result<Ts, ClientError> {
         let mut patience = Patience::new();
         loop {
@@ -227,7 +227,7 @@ impl Client {
                 count: 1,
             };
             let one = async {
-                // The stream stays open until the answer is there.
+                // Keep the stream open until the response arrives.
                 let requests = OneThenWait(Some(request));
                 let mut replies = qd_kv_wire::stream(&channel, tonic::Request::new(requests)).await?;
                 replies.message().await
@@ -236,9 +236,9 @@ impl Client {
                 Ok(Ok(Some(pd::TsoResponse {
                     timestamp: Some(ts), ..
                 }))) => return Ok(Ts::compose(ts.physical as u64, ts.logical as u64)),
-                Ok(Ok(_)) => "there was no timestamp in the answer".to_owned(),
+                Ok(Ok(_)) => "the response has no timestamp".to_owned(),
                 Ok(Err(s)) => s.message().to_owned(),
-                Err(_) => "no timestamp came".to_owned(),
+                Err(_) => "timestamp request timed out".to_owned(),
             };
             patience.again(why).await?;
             if let Ok(pd) = find(&self.0.endpoints, &self.0.dialer).await {
@@ -247,10 +247,10 @@ impl Client {
         }
     }
 
-    /// The stores of the cluster.
+    /// Lists the cluster's stores.
     ///
     /// # Errors
-    /// When nobody answers in time.
+    /// Fails if PD does not respond in time.
     pub async fn stores(&self) -> Result<Vec<meta::Store>, ClientError> {
         let ask = |header| pd::GetAllStoresRequest {
             header,
@@ -259,10 +259,10 @@ impl Client {
         Ok(self.ask(ask).await?.stores)
     }
 
-    /// All regions in the order of their keys, which are as they are stored.
+    /// Lists all regions in key order, with their ranges as stored keys.
     ///
     /// # Errors
-    /// When nobody answers in time.
+    /// Fails if PD does not respond in time.
     pub async fn regions(&self) -> Result<Vec<pd::RegionInfo>, ClientError> {
         let ask = |header| pd::ScanRegionsRequest {
             header,
@@ -295,7 +295,7 @@ impl Client {
                 let found = self.ask(ask).await?.store;
                 let address = found
                     .map(|s| s.address)
-                    .ok_or_else(|| ClientError::Refused(format!("there is no store {store}")))?;
+                    .ok_or_else(|| ClientError::Refused(format!("store {store} not found")))?;
                 self.0.places.lock().stores.insert(store, address.clone());
                 address
             }
@@ -309,7 +309,7 @@ impl Client {
         Ok(channel)
     }
 
-    /// The region that has a key, by what is known or by asking.
+    /// Returns the region of a key, from the cache or from PD.
     pub(crate) async fn place(&self, space: Space, routed: &[u8]) -> Result<RegionAt, ClientError> {
         let known = {
             let mut places = self.0.places.lock();
@@ -335,7 +335,7 @@ impl Client {
                 };
                 let mut places = self.0.places.lock();
                 let known = places.of(space);
-                // What it was before goes, whatever shape it had.
+                // Remove the region's old entry, whose range may differ.
                 known.retain(|_, p| p.region.id != place.region.id);
                 known.insert(place.region.start_key.clone(), place.clone());
                 return Ok(place);
@@ -347,13 +347,13 @@ impl Client {
         }
     }
 
-    /// Forgets a region that is not what it was.
+    /// Invalidates a stale region, or updates its leader from the error.
     pub(crate) fn forget(&self, space: Space, place: &RegionAt, error: Option<&fault::Error>) {
         let mut places = self.0.places.lock();
         let known = places.of(space);
         let led = error.and_then(|e| e.not_leader).and_then(|n| n.leader);
         match (led, known.get_mut(&place.region.start_key)) {
-            // Stores of one process share their address; others are asked for anew.
+            // The channel is only valid for the same store. Any other leader needs a new lookup.
             (Some(leader), Some(p)) if leader.store_id == p.leader.store_id => p.leader = leader,
             _ => {
                 known.remove(&place.region.start_key);
@@ -364,7 +364,7 @@ impl Client {
         }
     }
 
-    /// Reads where [`ReadFrom`] says. The leader answers when no other replica does.
+    /// Reads from the replica that [`ReadFrom`] selects, falling back to the leader.
     pub(crate) async fn read<C>(
         &self,
         space: Space,
@@ -395,7 +395,7 @@ impl Client {
         self.at(space, key, make).await
     }
 
-    /// Calls who leads the region of a key, until it is done. Only for what may be repeated.
+    /// Sends a request to the leader of a key's region, with retries. The request must be idempotent.
     pub(crate) async fn at<C>(
         &self,
         space: Space,
@@ -409,7 +409,7 @@ impl Client {
         self.at_region(space, key, |place| make(place.context())).await
     }
 
-    /// The same, for a request that depends on the region.
+    /// Like `at`, for a request that depends on the region.
     pub(crate) async fn at_region<C>(
         &self,
         space: Space,
@@ -443,7 +443,7 @@ impl Client {
     }
 }
 
-/// A stream that says one thing and is not over.
+/// A stream that yields one item and then stays open.
 struct OneThenWait<T>(Option<T>);
 
 impl<T: Unpin> futures::Stream for OneThenWait<T> {
@@ -457,9 +457,9 @@ impl<T: Unpin> futures::Stream for OneThenWait<T> {
     }
 }
 
-/// Finds the PD that leads, and the cluster's number.
+/// Returns a channel to the PD leader, and the cluster ID.
 async fn find(endpoints: &[String], dialer: &Dialer) -> Result<(Channel, u64), ClientError> {
-    // All at once: one that is cut off does not answer at all.
+    // Query all endpoints concurrently, because a partitioned one never responds.
     let mut asked = FuturesUnordered::new();
     for endpoint in endpoints {
         let channel = dialer.channel_to(endpoint)?;
@@ -471,7 +471,7 @@ async fn find(endpoints: &[String], dialer: &Dialer) -> Result<(Channel, u64), C
             )
         });
     }
-    let mut why = "no address was given".to_owned();
+    let mut why = "no address given".to_owned();
     while let Some((members, channel, endpoint)) = asked.next().await {
         match members {
             Ok(m) => {
@@ -484,7 +484,7 @@ async fn find(endpoints: &[String], dialer: &Dialer) -> Result<(Channel, u64), C
             Err(s) if s.code() == Code::Unavailable => why = s.message().to_owned(),
             Err(s) => {
                 why = format!(
-                    "{}; is it a PD, and if it uses TLS, are the certificates right?",
+                    "{}; check that this is a PD endpoint and, if it uses TLS, check the certificates",
                     s.message()
                 )
             }

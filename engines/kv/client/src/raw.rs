@@ -8,9 +8,9 @@ use qd_kv_wire::{PageSize, Regional, call, kv};
 use crate::places::{Patience, passes, routed};
 use crate::{Client, ClientError, RegionAt};
 
-/// Pairs that are written at once.
+/// Maximum pairs per write request.
 const STEP: usize = 1024;
-/// Bytes that are written at once.
+/// Maximum bytes per write request.
 const STEP_BYTES: usize = 1 << 20;
 
 fn said(error: String) -> Result<(), ClientError> {
@@ -22,10 +22,10 @@ fn said(error: String) -> Result<(), ClientError> {
 }
 
 impl Client {
-    /// The value of a raw key.
+    /// Reads a raw key.
     ///
     /// # Errors
-    /// When it is not answered in time.
+    /// Fails if the request is rejected or times out.
     pub async fn raw_get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, ClientError> {
         let make = |context| kv::RawGetRequest {
             context,
@@ -37,11 +37,10 @@ impl Client {
         Ok((!r.not_found).then_some(r.value))
     }
 
-    /// Writes a raw key, which has `ttl` seconds to live, or for ever when that is 0. When this returns it is on the disks of
-    /// a majority.
+    /// Writes a raw key with a TTL in seconds (0 for none). The write is durable on a majority when this returns.
     ///
     /// # Errors
-    /// When it is not done in time.
+    /// Fails if the request is rejected or times out.
     pub async fn raw_put(&self, key: &[u8], value: &[u8], ttl: u64) -> Result<(), ClientError> {
         let make = |context| kv::RawPutRequest {
             context,
@@ -54,10 +53,10 @@ impl Client {
         said(self.at(Space::Raw, key, make).await?.0.error)
     }
 
-    /// How many seconds a raw key has left: 0 for ever, nothing when it is not there.
+    /// Returns a raw key's remaining TTL in seconds: 0 if it never expires, `None` if it does not exist.
     ///
     /// # Errors
-    /// When it is not answered in time.
+    /// Fails if the request is rejected or times out.
     pub async fn raw_ttl(&self, key: &[u8]) -> Result<Option<u64>, ClientError> {
         let make = |context| kv::RawGetKeyTtlRequest {
             context,
@@ -69,14 +68,14 @@ impl Client {
         Ok((!r.not_found).then_some(r.ttl))
     }
 
-    /// Writes raw keys, those of a region at once.
+    /// Writes raw keys in batches, one region at a time.
     ///
     /// # Errors
-    /// When it is not done in time; some may be written then.
+    /// Fails on a timeout. Some keys may have been written by then.
     pub async fn raw_put_all(&self, pairs: &[(Vec<u8>, Vec<u8>)]) -> Result<(), ClientError> {
         let mut left = pairs;
         while let Some((first, _)) = left.first() {
-            // Counted anew for each attempt: the region may have been split by what was just written.
+            // Recount on each attempt, because the previous batch may have caused a split.
             let count = |place: &RegionAt| {
                 let mut bytes = 0;
                 let fits = |(k, v): &&(Vec<u8>, Vec<u8>)| {
@@ -105,10 +104,10 @@ impl Client {
         Ok(())
     }
 
-    /// Takes a raw key away.
+    /// Deletes a raw key.
     ///
     /// # Errors
-    /// When it is not done in time.
+    /// Fails if the request is rejected or times out.
     pub async fn raw_delete(&self, key: &[u8]) -> Result<(), ClientError> {
         let make = |context| kv::RawDeleteRequest {
             context,
@@ -119,10 +118,10 @@ impl Client {
         said(self.at(Space::Raw, key, make).await?.0.error)
     }
 
-    /// At most `limit` pairs of a range, in order, whatever regions have them.
+    /// Returns up to `limit` raw pairs of a range in key order, across regions.
     ///
     /// # Errors
-    /// When it is not answered in time.
+    /// Fails if the request is rejected or times out.
     pub async fn raw_scan(
         &self,
         start: &[u8],
@@ -161,10 +160,10 @@ impl Client {
         Ok(out)
     }
 
-    /// Writes a raw key if it has the expected value, `None` for no value. Answers whether it is written, and what was there.
+    /// Compares and swaps a raw key (`None` expects no value). Returns whether it swapped, and the previous value.
     ///
     /// # Errors
-    /// When it is not known whether it was done, or nobody could be reached.
+    /// Fails if the outcome is unknown or the cluster is unreachable.
     pub async fn raw_swap(
         &self,
         key: &[u8],

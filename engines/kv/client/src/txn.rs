@@ -1,4 +1,4 @@
-//! Transactions: optimistic, snapshot isolation, by Percolator's two phases; one phase when a region has all keys.
+//! Optimistic Percolator transactions with snapshot isolation. A transaction within one region commits in one phase.
 
 use std::collections::BTreeMap;
 
@@ -8,13 +8,13 @@ use qd_kv_wire::{Regional, call, kv};
 use crate::places::{Patience, RegionAt, passes, routed};
 use crate::{Client, ClientError};
 
-/// How long locks count, in milliseconds.
+/// Lock TTL in milliseconds.
 const TTL: u64 = 5_000;
-/// Keys that are written by one call, and bytes.
+/// Maximum keys and bytes per request.
 const STEP: usize = 512;
 const STEP_BYTES: usize = 1 << 20;
 
-/// A transaction: what it reads is of its beginning, what it writes becomes visible at once, or not at all.
+/// A transaction. It reads the snapshot at its start timestamp, and its writes become visible atomically.
 #[derive(Debug)]
 pub struct Txn {
     client: Client,
@@ -22,7 +22,6 @@ pub struct Txn {
     writes: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
 }
 
-/// What stands against a step at a key.
 fn against(e: kv::KeyError) -> ClientError {
     if e.conflict.is_some() || !e.retryable.is_empty() {
         return ClientError::Conflict;
@@ -37,7 +36,7 @@ impl Client {
     /// Begins a transaction.
     ///
     /// # Errors
-    /// When nobody gives a timestamp in time.
+    /// Fails if PD does not respond in time.
     pub async fn begin(&self) -> Result<Txn, ClientError> {
         Ok(Txn {
             client: self.clone(),
@@ -46,26 +45,26 @@ impl Client {
         })
     }
 
-    /// Begins a transaction that reads as of an earlier timestamp.
+    /// Begins a transaction that reads at an earlier timestamp.
     ///
     /// # Errors
-    /// When the versions of that time may be collected already, or it has not come yet.
+    /// Fails if the timestamp is before the GC safe point or in the future.
     pub async fn begin_at(&self, start: Ts) -> Result<Txn, ClientError> {
         let (oldest, now) = (self.safe_point().await?, self.begin().await?);
         if !(oldest..=now.start).contains(&start) {
             return Err(ClientError::Refused(format!(
-                "timestamp {} cannot be read: versions are kept from {} to {}",
+                "cannot read at timestamp {}: versions are kept from {} to {}",
                 start.0, oldest.0, now.start.0
             )));
         }
         Ok(Txn { start, ..now })
     }
 
-    /// Resolves the abandoned locks of all regions up to `limit`. Answers the timestamp up to which no lock is left, which is
-    /// how far the safe point may go.
+    /// Resolves abandoned locks up to `limit` in all regions. Returns the timestamp up to which no lock remains, which
+    /// is the upper bound for the safe point.
     ///
     /// # Errors
-    /// When a region does not answer in time.
+    /// Fails if a request to a region times out.
     pub async fn resolve_locks(&self, mut limit: Ts) -> Result<Ts, ClientError> {
         let mut next = Some(Vec::new());
         while let Some(from) = next {
@@ -89,8 +88,8 @@ impl Client {
         Ok(limit)
     }
 
-    /// Writes or deletes a key if it has the expected value, `None` for no value. Answers the commit's timestamp, or else what is
-    /// there.
+    /// Writes or deletes a key if it has the expected value (`None` for no value). Returns the commit timestamp, or
+    /// else the current value.
     ///
     /// # Errors
     /// As [`Txn::commit`].
@@ -109,13 +108,13 @@ impl Client {
             }
             txn.set(key, value);
             match txn.commit().await {
-                Err(ClientError::Conflict) => patience.again("others write the key").await?,
+                Err(ClientError::Conflict) => patience.again("write conflict on the key").await?,
                 done => return done.map(Ok),
             }
         }
     }
 
-    /// Finds out what became of a lock's transaction, and does it to the lock. A lock that lives is waited for by the caller.
+    /// Commits or rolls back a lock according to its transaction's status. The caller must wait for a live lock.
     async fn resolve(&self, lock: &kv::LockInfo, caller: Ts) -> Result<(), ClientError> {
         let now = self.timestamp().await?;
         let make = |force| {
@@ -149,7 +148,8 @@ impl Client {
         self.settle(lock, r.commit_version).await
     }
 
-    /// When an async commit's other keys are all there it is committed; nothing when it has to be decided at the primary.
+    /// Decides an async commit from its secondaries. Returns the commit timestamp (0 if rolled back), or `None` if the
+    /// primary must decide.
     async fn of_secondaries(&self, primary: &kv::LockInfo) -> Result<Option<u64>, ClientError> {
         let mut commit = primary.min_commit_ts;
         for key in &primary.secondaries {
@@ -192,25 +192,25 @@ impl Client {
         }
     }
 
-    /// The value of a key now.
+    /// Reads the latest value of a key.
     ///
     /// # Errors
-    /// When it is not answered in time.
+    /// Fails if the request is rejected or times out.
     pub async fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, ClientError> {
         self.begin().await?.get(key).await
     }
 
-    /// Writes a key, or takes it away. When this returns it is on the disks of a majority.
+    /// Writes or deletes a key. The write is durable on a majority when this returns.
     ///
     /// # Errors
-    /// When it is not done in time.
+    /// Fails if the request is rejected or times out.
     pub async fn put(&self, key: &[u8], value: Option<&[u8]>) -> Result<Ts, ClientError> {
         let mut patience = Patience::new();
         loop {
             let mut txn = self.begin().await?;
             txn.set(key, value);
             match txn.commit().await {
-                Err(ClientError::Conflict) => patience.again("others write the key").await?,
+                Err(ClientError::Conflict) => patience.again("write conflict on the key").await?,
                 done => return done,
             }
         }
@@ -218,15 +218,15 @@ impl Client {
 }
 
 impl Txn {
-    /// The moment whose values it reads.
+    /// Returns the start timestamp, at which it reads.
     pub const fn start(&self) -> Ts {
         self.start
     }
 
-    /// The value of a key, its own writes first.
+    /// Reads a key, including the transaction's own writes.
     ///
     /// # Errors
-    /// When it is not answered in time.
+    /// Fails if the request is rejected or times out.
     pub async fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, ClientError> {
         if let Some(own) = self.writes.get(key) {
             return Ok(own.clone());
@@ -243,17 +243,17 @@ impl Txn {
                 None => return Ok((!r.not_found).then_some(r.value)),
                 Some(kv::KeyError { locked: Some(l), .. }) => {
                     self.client.resolve(&l, self.start).await?;
-                    patience.again("another transaction has the key").await?;
+                    patience.again("the key is locked by another transaction").await?;
                 }
                 Some(e) => return Err(against(e)),
             }
         }
     }
 
-    /// At most `limit` pairs of a range, in order, whatever regions have them. Its own writes are not in it.
+    /// Returns up to `limit` pairs of a range in key order, across regions. Ignores the transaction's own writes.
     ///
     /// # Errors
-    /// When it is not answered in time.
+    /// Fails if the request is rejected or times out.
     pub async fn scan(&self, start: &[u8], end: &[u8], limit: usize) -> Result<Vec<(Vec<u8>, Vec<u8>)>, ClientError> {
         let (mut from, mut out) = (start.to_vec(), Vec::new());
         let mut patience = Patience::new();
@@ -290,7 +290,7 @@ impl Txn {
             }
             if let Some((key, lock)) = locked {
                 self.client.resolve(&lock, self.start).await?;
-                patience.again("another transaction has a key").await?;
+                patience.again("a key is locked by another transaction").await?;
                 from = if key.is_empty() { lock.key } else { key };
                 continue;
             }
@@ -309,16 +309,16 @@ impl Txn {
         Ok(out)
     }
 
-    /// Gives a key a value, or none.
+    /// Buffers a write, or a deletion if `value` is `None`.
     pub fn set(&mut self, key: &[u8], value: Option<&[u8]>) {
         self.writes.insert(key.to_vec(), value.map(<[u8]>::to_vec));
     }
 
-    /// Makes all writes visible at once. Answers when.
+    /// Commits atomically and returns the commit timestamp.
     ///
     /// # Errors
-    /// [`ClientError::Conflict`] when another transaction was faster, after which nothing is written; when it is not done in
-    /// time, or nobody knows whether it was.
+    /// Fails with [`ClientError::Conflict`] on a write conflict, in which case nothing was written. Also fails on a
+    /// timeout or if the outcome is unknown.
     pub async fn commit(self) -> Result<Ts, ClientError> {
         let Some(primary) = self.writes.keys().next().cloned() else {
             return Ok(self.start);
@@ -335,7 +335,7 @@ impl Txn {
         let commit = self.commit_keys(&primary, std::slice::from_ref(&primary)).await?;
         let mut at = 1;
         while at < keys.len() {
-            // It is committed: what is left over others would do as well.
+            // The primary is committed, so other clients can resolve any locks left behind.
             match self.commit_rest(&keys[at..], commit).await {
                 Ok(n) => at += n,
                 Err(_) => break,
@@ -344,7 +344,7 @@ impl Txn {
         Ok(commit)
     }
 
-    /// The keys from the first on that one call can take.
+    /// Returns the first key's region, and how many of the keys fit one request to it.
     async fn batch(&self, keys: &[Vec<u8>]) -> Result<(RegionAt, usize), ClientError> {
         let place = self.client.place(Space::Txn, &routed(Space::Txn, &keys[0])).await?;
         let mut bytes = 0;
@@ -402,17 +402,17 @@ impl Txn {
                                 None => return Err(against(e)),
                             }
                         }
-                        "another transaction has a key".to_owned()
+                        "a key is locked by another transaction".to_owned()
                     }
                 },
-                // The same again finds what it did, and says so.
+                // A prewrite is idempotent, so it can be repeated.
                 Err(s) if passes(&s) => {
                     self.client.forget(Space::Txn, &place, None);
                     s.message().to_owned()
                 }
                 Err(s) => return Err(s.into()),
             };
-            // An attempt in one phase that was not answered may have committed.
+            // A one-phase attempt that got no response may have committed.
             patience
                 .again(why)
                 .await

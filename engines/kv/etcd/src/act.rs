@@ -1,4 +1,4 @@
-//! What can be done to an etcd cluster.
+//! Administrative actions on an etcd cluster.
 
 use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
@@ -15,26 +15,26 @@ use crate::{
     rpc::{Fault, SHORT, next},
 };
 
-/// How long work may take that goes through a whole database.
+/// Timeout of operations that process the whole database.
 const LONG: Duration = Duration::from_secs(600);
 
 fn done(text: String) -> Reply {
     Ok(Answer::Done(text))
 }
 
-/// Does it. What was refused by the picture never comes here; the cluster may refuse more.
+/// Runs an action that has passed local validation. The cluster may still reject it.
 pub(crate) async fn act(reach: &Arc<Reach>, action: Action, newest: u64, names: &BTreeMap<NodeId, String>) -> Reply {
     let name = |id: NodeId| names.get(&id).cloned().unwrap_or_else(|| format!("{id:x}"));
     let unsure = |f: Fault| unsure(&f);
     match action {
         Action::TransferLeader { to, .. } => {
-            // Only the leader takes it; it is the first of the ways.
+            // Only the leader accepts this request, and it is first in the pool.
             let ask = MemberId { id: to };
             let _: OnlyHeader = reach
                 .write("/etcdserverpb.Maintenance/MoveLeader", ask, SHORT)
                 .await
                 .map_err(unsure)?;
-            done(format!("{} leads", name(to)))
+            done(format!("{} is the leader", name(to)))
         }
         Action::AddNode { address, role } => {
             let ask = MemberAddRequest {
@@ -50,7 +50,7 @@ pub(crate) async fn act(reach: &Arc<Reach>, action: Action, newest: u64, names: 
             let others = others.flat_map(|m| m.peer_urls.iter().map(|u| format!("{}={u}", m.name)));
             let all = others.chain([format!("NAME={address}")]).collect::<Vec<_>>().join(",");
             done(format!(
-                "member {id:x} is expected; start it with --name NAME --initial-cluster-state existing --initial-cluster {all}"
+                "added member {id:x}; start it with --name NAME --initial-cluster-state existing --initial-cluster {all}"
             ))
         }
         Action::RemovePeer { peer, .. } => {
@@ -59,7 +59,7 @@ pub(crate) async fn act(reach: &Arc<Reach>, action: Action, newest: u64, names: 
                 .write("/etcdserverpb.Cluster/MemberRemove", ask, SHORT)
                 .await
                 .map_err(unsure)?;
-            done(format!("{} is no member any more", name(peer)))
+            done(format!("removed member {}", name(peer)))
         }
         Action::PromotePeer { peer, .. } => {
             let ask = MemberId { id: peer };
@@ -67,10 +67,10 @@ pub(crate) async fn act(reach: &Arc<Reach>, action: Action, newest: u64, names: 
                 .write("/etcdserverpb.Cluster/MemberPromote", ask, SHORT)
                 .await
                 .map_err(unsure)?;
-            done(format!("{} votes", name(peer)))
+            done(format!("promoted {} to voter", name(peer)))
         }
         Action::Compact { before } => {
-            // The picture is as old as its last look, and may know only a revision from before the last compaction.
+            // The last polled revision may be older than the last compaction.
             let at = match before {
                 Some(at) => at,
                 None => crate::keys::newest(reach).await.unwrap_or(0).max(newest),
@@ -85,7 +85,7 @@ pub(crate) async fn act(reach: &Arc<Reach>, action: Action, newest: u64, names: 
                 .await
                 .map_err(unsure)?;
             done(format!(
-                "what is older than revision {at} is gone; defragment gives the space back"
+                "compacted up to revision {at}; defragment to free the disk space"
             ))
         }
         Action::Defragment { node } => {
@@ -96,17 +96,17 @@ pub(crate) async fn act(reach: &Arc<Reach>, action: Action, newest: u64, names: 
                 .call("/etcdserverpb.Maintenance/Defragment", Nothing {}, LONG)
                 .await;
             answer.map_err(unsure)?;
-            done(format!("{} is defragmented", name(node)))
+            done(format!("defragmented {}", name(node)))
         }
         Action::Snapshot { node, to } => snapshot(reach, node, &name(node), &to).await,
         Action::Check => match check(reach, newest).await {
-            // The picture's revision, which all members are likely to have, may have been compacted since.
+            // The polled revision, which all members probably have, may have been compacted since.
             Err(AskError::Unavailable(_)) => check(reach, crate::keys::newest(reach).await.unwrap_or(newest)).await,
             answer => answer,
         },
         Action::Disarm { node, alarm } => {
             let Some(number) = alarm_number(&alarm) else {
-                return Err(AskError::Refused(format!("etcd has no alarm {alarm}")));
+                return Err(AskError::Refused(format!("unknown etcd alarm {alarm}")));
             };
             let ask = AlarmRequest {
                 action: 2,
@@ -117,7 +117,7 @@ pub(crate) async fn act(reach: &Arc<Reach>, action: Action, newest: u64, names: 
                 .write("/etcdserverpb.Maintenance/Alarm", ask, SHORT)
                 .await
                 .map_err(unsure)?;
-            done(format!("alarm {alarm} of {} is taken back", name(node)))
+            done(format!("disarmed alarm {alarm} on {}", name(node)))
         }
         Action::Revoke { lease } => {
             let ask = Lease {
@@ -127,17 +127,17 @@ pub(crate) async fn act(reach: &Arc<Reach>, action: Action, newest: u64, names: 
                 .write("/etcdserverpb.Lease/LeaseRevoke", ask, SHORT)
                 .await
                 .map_err(unsure)?;
-            done(format!("lease {lease:x} is revoked"))
+            done(format!("revoked lease {lease:x}"))
         }
         other => Err(AskError::Refused(format!("etcd cannot {}", other.verb().words()))),
     }
 }
 
-/// Saves a member's database. It is there whole under its name, or not at all.
+/// Saves a member's database. The file appears only once it is complete.
 async fn snapshot(reach: &Arc<Reach>, node: NodeId, name: &str, to: &Path) -> Reply {
-    let failed = |what: &str, e: std::io::Error| AskError::Refused(format!("{}: {what}: {e}", to.display()));
-    if fs::try_exists(to).await.map_err(|e| failed("cannot be looked at", e))? {
-        return Err(AskError::Refused(format!("{} is there already", to.display())));
+    let failed = |what: &str, e: std::io::Error| AskError::Refused(format!("cannot {what} {}: {e}", to.display()));
+    if fs::try_exists(to).await.map_err(|e| failed("access", e))? {
+        return Err(AskError::Refused(format!("{} already exists", to.display())));
     }
     let mut part = to.as_os_str().to_owned();
     part.push(".part");
@@ -147,7 +147,7 @@ async fn snapshot(reach: &Arc<Reach>, node: NodeId, name: &str, to: &Path) -> Re
     let written = async {
         let mut options = fs::OpenOptions::new();
         options.write(true).create(true).truncate(true).mode(0o600);
-        let mut file = options.open(part).await.map_err(|e| failed("cannot be written", e))?;
+        let mut file = options.open(part).await.map_err(|e| failed("write", e))?;
         let messages = stream::iter([Nothing {}]);
         let mut parts = way
             .client
@@ -156,27 +156,29 @@ async fn snapshot(reach: &Arc<Reach>, node: NodeId, name: &str, to: &Path) -> Re
             .map_err(|f| refused(&f))?;
         let mut bytes = 0u64;
         while let Some(SnapshotPart { remaining, blob }) = next(&mut parts).await.map_err(|f| refused(&f))? {
-            file.write_all(&blob)
-                .await
-                .map_err(|e| failed("cannot be written", e))?;
+            file.write_all(&blob).await.map_err(|e| failed("write", e))?;
             bytes += blob.len() as u64;
             job.at(bytes, remaining);
         }
-        // Behind the database, whose length is a multiple of its pages, stands its checksum.
+        // The database is a whole number of pages, followed by a 32-byte checksum.
         if bytes % 512 != 32 {
             return Err(AskError::Unavailable(format!(
-                "the snapshot ended early, after {bytes} bytes"
+                "the snapshot is truncated after {bytes} bytes"
             )));
         }
-        file.sync_all().await.map_err(|e| failed("cannot be written", e))?;
-        // A link takes no name that is taken.
-        fs::hard_link(part, to).await.map_err(|e| failed("cannot be made", e))?;
+        file.sync_all().await.map_err(|e| failed("write", e))?;
+        // Unlike a rename, a link fails if the destination exists.
+        fs::hard_link(part, to).await.map_err(|e| failed("create", e))?;
         Ok(bytes)
     }
     .await;
     let _ = fs::remove_file(part).await;
     let bytes = written?;
-    done(format!("{} of {name} are in {}", qd_core::Bytes(bytes), to.display()))
+    done(format!(
+        "saved {} from {name} to {}",
+        qd_core::Bytes(bytes),
+        to.display()
+    ))
 }
 
 /// Compares the hashes of all members at one revision.
@@ -193,11 +195,11 @@ async fn check(reach: &Arc<Reach>, revision: u64) -> Reply {
         }
     }
     let Some((_, first)) = found.first() else {
-        return Err(AskError::Unavailable("no member can be reached".to_owned()));
+        return Err(AskError::Unavailable("cannot connect to any member".to_owned()));
     };
     if found.iter().any(|(_, h)| h.compact_revision != first.compact_revision) {
         return Err(AskError::Refused(
-            "a compaction went on meanwhile; try again".to_owned(),
+            "a compaction ran during the check; try again".to_owned(),
         ));
     }
     let odd: Vec<&str> = found
@@ -207,7 +209,7 @@ async fn check(reach: &Arc<Reach>, revision: u64) -> Reply {
         .collect();
     match odd.is_empty() {
         true => done(format!(
-            "{} members have the same at revision {revision}: {:08x}",
+            "{} members are consistent at revision {revision}: {:08x}",
             found.len(),
             first.hash
         )),

@@ -1,4 +1,4 @@
-//! The engine: it begins to ask, puts together what it is told, publishes it, and lets tasks answer what a person wants.
+//! The engine: starts the probes, publishes their combined results, and runs each command in a task.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -18,12 +18,12 @@ use crate::{
     watch,
 };
 
-/// Answers that wait to be put together.
+/// Capacity of the queue of probe results.
 const TOLD: usize = 256;
-/// Members of a cluster that are asked; etcd is never larger in earnest.
+/// Maximum number of members to poll. Real etcd clusters are smaller.
 const MOST_MEMBERS: usize = 64;
 
-/// Who asks, where a cluster wants to know.
+/// Credentials for a cluster that requires authentication.
 #[derive(Clone, PartialEq, Eq)]
 pub struct User {
     /// The name.
@@ -38,16 +38,16 @@ impl std::fmt::Debug for User {
     }
 }
 
-/// What to attach to.
+/// Connection settings.
 #[derive(Debug, Clone, Default)]
 pub struct Config {
-    /// Endpoints as `http://host:port`, `https://host:port` or `host:port`. One is enough: the others are asked for.
+    /// Endpoints as `http://host:port`, `https://host:port` or `host:port`. One is enough to discover the others.
     pub endpoints: Vec<String>,
-    /// How both ends know each other, for `https`.
+    /// Certificates for `https`.
     pub tls: Tls,
-    /// Who asks.
+    /// Credentials, if required.
     pub user: Option<User>,
-    /// Whether it may write from the beginning.
+    /// Whether writes are enabled initially.
     pub writes: Writes,
 }
 
@@ -63,7 +63,7 @@ struct Probes {
 }
 
 impl Probes {
-    /// Begins to ask at an endpoint.
+    /// Starts polling an endpoint.
     fn add(&mut self, known: &mut Known, text: &str, cx: &Context<EtcdEngine>) -> Result<(), SetupError> {
         let address = Address::parse(text)?;
         let client = Client::new(self.dialer.channel(&address)?, Arc::clone(&self.login));
@@ -81,7 +81,7 @@ impl Probes {
         Ok(())
     }
 
-    /// Begins to ask the members that no endpoint leads to, when all endpoints have said who they are or do not answer.
+    /// Starts polling members that have no endpoint yet, once every endpoint has responded or failed.
     fn discover(&mut self, known: &mut Known, cx: &Context<EtcdEngine>) {
         if known.seen.iter().any(|s| s.last.is_none()) {
             return;
@@ -99,13 +99,13 @@ impl Probes {
             .collect();
         for url in missing {
             if known.seen.len() < MOST_MEMBERS {
-                // An address that a member gives itself and that is none shows as a member that does not answer.
+                // A member that advertises an invalid address is shown as unreachable.
                 let _ = self.add(known, &url, cx);
             }
         }
     }
 
-    /// The ways to the members, the leader first.
+    /// Returns a client for each member, leader first.
     fn ways(&self, known: &Known, picture: &Picture) -> Vec<Way> {
         let leader = known.leader().0;
         let mut all: Vec<(u8, Way)> = Vec::new();
@@ -143,13 +143,13 @@ fn health(picture: &Picture) -> Health {
         return Health::degraded(format!("{}: alarm {}", picture.node_name(alarm.node), alarm.name));
     }
     match up {
-        0 => Health::failing("no member answers".to_owned()),
+        0 => Health::failing("no member is reachable".to_owned()),
         n if n == all => Health::healthy(),
-        n => Health::degraded(format!("{} of {all} members do not answer", all - n)),
+        n => Health::degraded(format!("{} of {all} members are unreachable", all - n)),
     }
 }
 
-/// Answers one request in a task of its own.
+/// Handles one command. Runs in its own task.
 async fn answer(reach: Arc<Reach>, picture: Arc<Picture>, command: Command, means: Means) -> Reply {
     if let Some(why) = command.verb().and_then(|v| picture.refuses(v)) {
         return Err(AskError::Refused(why));
@@ -190,15 +190,15 @@ async fn answer(reach: Arc<Reach>, picture: Arc<Picture>, command: Command, mean
             *reach.writes.lock() = writes;
             reach.changed.notify_one();
             Ok(Answer::Done(match writes {
-                Writes::On => "this pane may write".to_owned(),
-                Writes::Off => "this pane only looks".to_owned(),
+                Writes::On => "writes are enabled in this pane".to_owned(),
+                Writes::Off => "this pane is read-only".to_owned(),
             }))
         }
-        Command::Log { .. } => Err(AskError::Refused("etcd shows its log to nobody".to_owned())),
+        Command::Log { .. } => Err(AskError::Refused("etcd does not expose its Raft log".to_owned())),
     }
 }
 
-/// What a task that answers needs of the engine.
+/// The parts of the engine that a command's task uses.
 struct Means {
     clock: Arc<dyn qd_core::Clock>,
     wake: Arc<Notify>,
@@ -254,12 +254,12 @@ impl Engine for EtcdEngine {
                 }
                 Some(first) = told.recv() => {
                     known.take(first);
-                    // What has come together is one picture.
+                    // Publish one status for all results that have arrived.
                     while let Ok(more) = told.try_recv() {
                         known.take(more);
                     }
                     probes.discover(&mut known, &cx);
-                    // The first picture with members waits until each was asked once.
+                    // Hold back the first status with members until each one has been polled.
                     if last.regions.is_empty() && !known.members.is_empty() && known.seen.iter().any(|s| s.last.is_none()) {
                         continue;
                     }

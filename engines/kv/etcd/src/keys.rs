@@ -17,12 +17,11 @@ use crate::{
 
 pub(crate) const RANGE: &str = "/etcdserverpb.KV/Range";
 pub(crate) const TXN: &str = "/etcdserverpb.KV/Txn";
-/// How much of a value a row of a page carries, in bytes.
+/// Maximum bytes of a value in a listing.
 const SHOWN: usize = 4096;
-/// Values that are read at once; etcd allows 128 steps in a transaction.
+/// Values per request. etcd allows 128 operations in a transaction.
 const AT_ONCE: usize = 32;
 
-/// A key as everything else here writes it.
 pub(crate) fn entry(kv: KeyValue) -> Entry {
     Entry {
         size: Some(kv.value.len() as u64),
@@ -35,7 +34,7 @@ pub(crate) fn entry(kv: KeyValue) -> Entry {
     }
 }
 
-/// etcd's end of a range: one zero byte stands for the end of everything.
+/// Converts a range end to etcd's form, where a single zero byte means unbounded.
 pub(crate) fn range_end(to: Vec<u8>) -> Vec<u8> {
     match to.is_empty() {
         true => vec![0],
@@ -43,13 +42,13 @@ pub(crate) fn range_end(to: Vec<u8>) -> Vec<u8> {
     }
 }
 
-/// A page of keys, all of it as of one revision: first the names, then the values of those that are shown.
+/// Lists a page of keys at one revision. Reads the keys first, then the values of the visible ones.
 pub(crate) async fn list(reach: &Reach, list: List) -> Reply {
     let mut revision = signed(list.at.unwrap_or(0));
     let mut listing = Listing::new(list);
     while let Some(scan) = listing.scan() {
         let ask = RangeRequest {
-            // An empty key is none to etcd; a zero byte is the first there can be.
+            // etcd rejects an empty key. The smallest valid key is a zero byte.
             key: if scan.from.is_empty() { vec![0] } else { scan.from },
             range_end: range_end(scan.to),
             limit: i64::try_from(scan.limit).unwrap_or(i64::MAX),
@@ -72,7 +71,7 @@ pub(crate) async fn list(reach: &Reach, list: List) -> Reply {
     Ok(Answer::Page(page))
 }
 
-/// Reads the values of a page's keys. What is too large to be read together is read alone, or stays without its value.
+/// Reads the values of a page's keys. If a batch is too large, reads them one by one and skips oversized ones.
 async fn values(reach: &Reach, page: &mut Page, revision: i64) -> Result<(), AskError> {
     let mut keys: Vec<&mut Entry> = page
         .rows
@@ -133,7 +132,7 @@ pub(crate) async fn read(reach: &Reach, key: &[u8], at: u64) -> Result<Option<En
     Ok(found.kvs.pop().map(entry))
 }
 
-/// The revision that the cluster is at.
+/// Returns the cluster's current revision.
 pub(crate) async fn newest(reach: &Reach) -> Result<u64, Fault> {
     let ask = RangeRequest {
         key: vec![0],
@@ -143,22 +142,21 @@ pub(crate) async fn newest(reach: &Reach) -> Result<u64, Fault> {
     Ok(unsigned(found.header.unwrap_or_default().revision))
 }
 
-/// A key with its whole value.
+/// Reads a key with its whole value.
 pub(crate) async fn get(reach: &Reach, key: &[u8], at: Option<u64>) -> Reply {
     let found = read(reach, key, at.unwrap_or(0)).await;
     found.map(Answer::Entry).map_err(|f| refused(&f))
 }
 
-/// What a person wants to become of a key.
 pub(crate) enum Write {
     Put(Vec<u8>),
     Delete,
 }
 
-/// Writes a key if it is as expected, in one transaction, which gives what is there if it is not.
+/// Writes a key if it matches `expect`. Otherwise the same transaction returns the current entry.
 pub(crate) async fn write(reach: &Reach, key: Vec<u8>, write: Write, expect: Expect) -> Reply {
     if key.is_empty() {
-        return Err(AskError::Refused("etcd has no empty key".to_owned()));
+        return Err(AskError::Refused("etcd does not allow an empty key".to_owned()));
     }
     let compare = |with| Compare {
         result: 0,
@@ -172,7 +170,7 @@ pub(crate) async fn write(reach: &Reach, key: Vec<u8>, write: Write, expect: Exp
     let (compare, ignore_lease) = match expect {
         Expect::Anything => (Vec::new(), false),
         Expect::Absent => (vec![compare(With::Version(0))], false),
-        // Who changes a value does not want to change how long it lives.
+        // Editing a value keeps its lease.
         Expect::Same(e) => (vec![compare(With::Modified(signed(e.modified)))], e.lease.is_some()),
     };
     let op = match write {
@@ -196,19 +194,19 @@ pub(crate) async fn write(reach: &Reach, key: Vec<u8>, write: Write, expect: Exp
     let mut answer: TxnResponse = reach.write(TXN, ask, SHORT).await.map_err(|f| unsure(&f))?;
     let done = answer.responses.pop().and_then(|r| r.response);
     match (answer.succeeded, done) {
-        (true, Some(Done::Delete(d))) if d.deleted == 0 => Err(AskError::Refused("there is no such key".to_owned())),
+        (true, Some(Done::Delete(d))) if d.deleted == 0 => Err(AskError::Refused("key not found".to_owned())),
         (true, _) => Ok(Answer::Written(unsigned(answer.header.unwrap_or_default().revision))),
         (false, Some(Done::Range(mut r))) => Err(AskError::Changed(r.kvs.pop().map(|kv| Box::new(entry(kv))))),
         (false, _) => Err(AskError::Changed(None)),
     }
 }
 
-/// How long a history may take to come.
+/// Timeout for reading a key's history.
 const HISTORY: Duration = Duration::from_secs(5);
-/// The history of a key that is not there is at its end when so long nothing more has come.
+/// The history of a deleted key is considered complete after this long without an event.
 const QUIET: Duration = Duration::from_millis(400);
 
-/// A key's versions since the last compaction, the newest first. etcd has no call for that; a watch that begins there tells all.
+/// Returns a key's versions since the last compaction, newest first. etcd has no such call, so this replays a watch.
 pub(crate) async fn history(reach: &Reach, key: Vec<u8>, limit: usize) -> Reply {
     let last = read(reach, &key, 0)
         .await

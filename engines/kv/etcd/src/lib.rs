@@ -1,9 +1,9 @@
-//! An engine that is attached to a real etcd v3 cluster by gRPC: what its members say of themselves, its keys and their
-//! history, watches, leases, alarms, and what can be done to the cluster.
+//! An engine that attaches to an etcd v3 cluster over gRPC: member status, keys and their history, watches, leases,
+//! alarms and administrative actions.
 //!
-//! It keeps nothing of its own. Every member is asked for its status by itself ([`probe`]), so that one that is gone is known
-//! by its own silence and not by another's word. The protocol's messages are written out by hand ([`proto`]) with the numbers
-//! of etcd's `rpc.proto` and `kv.proto` (API 3.4; newer servers say more, which is passed by).
+//! It stores nothing. Each member is polled directly ([`probe`]), so detecting a failure does not depend on another
+//! member. The messages are written by hand ([`proto`]) with the field numbers of etcd's `rpc.proto` and `kv.proto`
+//! (API 3.4). Fields that newer servers add are ignored.
 
 mod act;
 mod engine;

@@ -1,4 +1,4 @@
-//! What has been told, put together to one picture.
+//! Combines probe results into a cluster status.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -14,14 +14,14 @@ use crate::{
     rpc::Fault,
 };
 
-/// An endpoint and what it said last.
+/// An endpoint and its latest probe results.
 #[derive(Debug, Clone)]
 pub(crate) struct Seen {
-    /// As a person or the member itself writes it.
+    /// The address as configured or advertised.
     pub(crate) address: String,
-    /// Which member answers there, once it has.
+    /// The member at this endpoint, once it has responded.
     pub(crate) member: Option<NodeId>,
-    /// What it said last; nothing before the first answer.
+    /// The latest result, or `None` before the first.
     pub(crate) last: Option<Result<Status, Fault>>,
     took: Duration,
     heard: Option<Timestamp>,
@@ -45,7 +45,7 @@ impl Seen {
     }
 }
 
-/// Everything that was told.
+/// The latest results of all probes.
 #[derive(Debug, Default)]
 pub(crate) struct Known {
     pub(crate) seen: Vec<Seen>,
@@ -54,13 +54,12 @@ pub(crate) struct Known {
     alarms: Alarms,
     leases: Vec<Lease>,
     count: Option<u64>,
-    /// The newest revision and when it was heard of, for the rate of writes.
+    /// The latest revision and when it was observed, for the write rate.
     newest: Option<(u64, Timestamp)>,
     writes: Option<f64>,
 }
 
 impl Known {
-    /// Takes what a task found out.
     pub(crate) fn take(&mut self, told: Told) {
         match told {
             Told::Status { probe, said, took, at } => {
@@ -89,7 +88,7 @@ impl Known {
         }
     }
 
-    /// Takes a revision that a member has; others may be behind.
+    /// Records one member's revision. Other members may lag.
     fn revision(&mut self, revision: u64, at: Timestamp) {
         let Some((newest, then)) = self.newest else {
             self.newest = Some((revision, at));
@@ -102,13 +101,13 @@ impl Known {
         }
     }
 
-    /// The endpoint at which a member is asked: one that answers before one that does not.
+    /// Returns a member's endpoint, preferring one that responds.
     fn of(&self, member: NodeId) -> Option<&Seen> {
         let of = || self.seen.iter().filter(|s| s.member == Some(member));
         of().find(|s| s.status().is_some()).or_else(|| of().next())
     }
 
-    /// The member that most take for the leader, and the newest term.
+    /// Returns the leader that most members report, and the latest term.
     pub(crate) fn leader(&self) -> (Option<NodeId>, u64) {
         let all = || self.seen.iter().filter_map(Seen::status);
         let term = all().map(|s| s.raft_term).max().unwrap_or(0);
@@ -119,13 +118,12 @@ impl Known {
         (votes.into_iter().max_by_key(|(_, n)| *n).map(|(id, _)| id), term)
     }
 
-    /// The picture at a moment.
     pub(crate) fn picture(&self, name: &str, at: Timestamp) -> Picture {
         let (leader, term) = self.leader();
         let mut nodes: Vec<Node> = self.members.iter().map(|m| self.node(m)).collect();
         let mut peers: Vec<Peer> = self.members.iter().map(|m| self.peer(m)).collect();
         if self.members.is_empty() {
-            // Nobody has said who belongs to the cluster: what is known are the endpoints.
+            // The member list is not known yet, so show the endpoints.
             nodes.extend((1..).zip(&self.seen).map(|(id, s)| lone(id, s)));
         }
         nodes.sort_by(|a, b| a.name.cmp(&b.name).then(a.id.cmp(&b.id)));
@@ -195,7 +193,7 @@ impl Known {
     fn node(&self, member: &Member) -> Node {
         let seen = self.of(member.id);
         let state = match seen.map(|s| &s.last) {
-            // One that was added and has not been started has no name yet.
+            // A member that was added but never started has no name.
             _ if member.name.is_empty() => NodeState::Starting,
             Some(Some(Ok(_))) => NodeState::Up,
             Some(Some(Err(f))) => NodeState::Lost(f.words()),
@@ -219,7 +217,7 @@ impl Known {
         }
     }
 
-    /// Why a member cannot be asked that has never answered: what was tried is one of its own addresses.
+    /// Returns the error from a member's advertised address, for a member that has never responded.
     fn failed_at(&self, member: &Member) -> Option<&Fault> {
         let tried = self.seen.iter().filter(|s| member.client_urls.contains(&s.address));
         tried.filter_map(|s| s.last.as_ref()?.as_ref().err()).next()
@@ -243,7 +241,7 @@ impl Known {
     }
 }
 
-/// What an endpoint says, without the member's own name.
+/// Returns the node fields that come from an endpoint's status and metrics.
 fn known(seen: &Seen) -> Node {
     let size = |n: i64| Some(unsigned(n)).filter(|n| *n > 0);
     let status = seen.status();
@@ -261,7 +259,7 @@ fn known(seen: &Seen) -> Node {
     }
 }
 
-/// An endpoint of which nobody has said who it is.
+/// Returns a placeholder node for an endpoint whose member is unknown.
 fn lone(id: NodeId, seen: &Seen) -> Node {
     Node {
         id,
@@ -279,9 +277,12 @@ fn lone(id: NodeId, seen: &Seen) -> Node {
 fn cannot() -> BTreeMap<Verb, String> {
     let mut all = BTreeMap::new();
     let mut say = |verbs: &[Verb], why: &str| all.extend(verbs.iter().map(|v| (*v, why.to_owned())));
-    say(&[Verb::Log], "etcd shows its log to nobody");
+    say(&[Verb::Log], "etcd does not expose its Raft log");
     say(&[Verb::Split, Verb::Merge], "etcd has one region");
-    say(&[Verb::AddPeer], "every member of etcd keeps everything; add a node");
+    say(
+        &[Verb::AddPeer],
+        "every etcd member stores all keys; add a node instead",
+    );
     let lab = [
         Verb::Pause,
         Verb::Resume,
@@ -290,18 +291,18 @@ fn cannot() -> BTreeMap<Verb, String> {
         Verb::Partition,
         Verb::Heal,
     ];
-    say(&lab, "only with the nodes of the session's own cluster");
+    say(&lab, "only supported for the embedded cluster");
     all
 }
 
-/// Whether a pane would show the same: times to answer and moments change with every look.
+/// Returns whether two statuses look the same in a pane, ignoring timestamps and small latency changes.
 pub(crate) fn is_same(a: &Picture, b: &Picture) -> bool {
     let steady = |p: &Picture| {
         let mut p = p.clone();
         p.at = Timestamp::default();
         for node in &mut p.nodes {
             node.heard = None;
-            // A step is a factor of two.
+            // Round down to a power of two.
             node.round_trip = node
                 .round_trip
                 .map(|t| Duration::from_micros(1 << (t.as_micros().max(1).ilog2())));

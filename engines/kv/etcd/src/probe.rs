@@ -1,6 +1,6 @@
-//! Asking: one task an endpoint for what it says of itself, and one for what the cluster says of all.
+//! Polling: one task per endpoint for its status, and one for cluster-wide data.
 //!
-//! A member that is gone refuses the connection, so it is known within the pace of the questions.
+//! A dead member refuses connections, so it is detected within one poll interval.
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,43 +20,35 @@ use crate::{
     rpc::{Client, Fault, SHORT},
 };
 
-/// How often a member is asked how it is.
 const PACE: Duration = Duration::from_millis(400);
-/// A member that does not answer within this is gone for now.
+/// A member that does not respond within this time counts as unreachable.
 const PATIENCE: Duration = Duration::from_millis(800);
-/// How often the cluster is asked about its members, alarms and leases.
+/// Poll interval for members, alarms and leases.
 const SLOW: Duration = Duration::from_secs(2);
-/// Every so many questions its other numbers are read.
+/// Metrics are read once in this many polls.
 const MEASURE: u64 = 12;
 /// The number of leases whose details are requested at a time.
 const LEASE_REQUESTS: usize = 16;
 
-/// What a task found out.
+/// A probe result.
 pub(crate) enum Told {
-    /// An endpoint's answer.
     Status {
-        /// The endpoint, by its place in the order of beginning.
+        /// The index of the endpoint.
         probe: usize,
-        /// What it says, or why it does not.
         said: Result<Box<Status>, Fault>,
-        /// How long it took.
         took: Duration,
-        /// When.
         at: Timestamp,
     },
-    /// An endpoint's numbers.
+    /// Metrics of the endpoint with this index.
     Measures(usize, Measures),
-    /// What the cluster says of its members.
     Members(Members),
-    /// What the cluster says is wrong.
     Alarms(Alarms),
-    /// Its leases.
     Leases(Vec<Lease>),
-    /// How many keys it has.
+    /// The number of keys.
     Count(u64),
 }
 
-/// Asks one endpoint until nobody wants to know any more.
+/// Polls one endpoint until the receiver is dropped.
 pub(crate) async fn member(
     probe: usize,
     client: Client,
@@ -81,7 +73,7 @@ pub(crate) async fn member(
         if out.send(told).await.is_err() {
             return;
         }
-        // The second sample comes soon after the first, since one alone says little.
+        // Take the second sample early, because rates need two.
         if up && (round % MEASURE == 0 || round == 2) {
             let now = metrics::read(&dialer, &address).await;
             if let (Some(now), Some(before)) = (&now, &last)
@@ -95,9 +87,9 @@ pub(crate) async fn member(
     }
 }
 
-/// Asks the cluster until nobody wants to know any more; at once when something was changed by hand.
+/// Polls cluster-wide data until the receiver is dropped. `wake` triggers an immediate poll.
 pub(crate) async fn cluster(reach: Arc<Reach>, out: mpsc::Sender<Told>, wake: Arc<tokio::sync::Notify>) {
-    // Counting goes through the whole index: a large one is counted less often.
+    // Counting scans the whole index, so a large one is counted less often.
     let (mut count_at, mut leases_at) = (Instant::now(), Instant::now());
     loop {
         let mut all = Vec::new();
@@ -174,7 +166,7 @@ async fn leases(reach: &Reach) -> Option<Vec<Lease>> {
         else {
             return None;
         };
-        // One that has run out meanwhile is none.
+        // Skip a lease that has expired in the meantime.
         let Ok(left) = u64::try_from(left) else { continue };
         all.push(Lease {
             id: id.cast_unsigned(),

@@ -1,4 +1,4 @@
-//! etcd's messages, as far as they are used. The numbers are those of `rpc.proto`, `kv.proto` and `auth.proto`.
+//! The subset of etcd's messages in use. Field numbers are from `rpc.proto`, `kv.proto` and `auth.proto`.
 
 use prost::{Message, Oneof};
 
@@ -26,7 +26,7 @@ messages! {
         value: Vec<u8> = (bytes = "vec", tag = "5"),
         lease: i64 = (int64, tag = "6"),
     }
-    /// Only the header is of use in the answers to many requests.
+    /// Any response of which only the header is needed.
     OnlyHeader {
         header: Option<Header> = (message, optional, tag = "1"),
     }
@@ -145,7 +145,7 @@ messages! {
         member: Option<Member> = (message, optional, tag = "2"),
         members: Vec<Member> = (message, repeated, tag = "3"),
     }
-    /// The member that is to be removed, to be promoted, or to lead.
+    /// The member to remove, promote or make leader.
     MemberId {
         id: u64 = (uint64, tag = "1"),
     }
@@ -197,7 +197,7 @@ messages! {
     }
 }
 
-/// One step of a transaction.
+/// One operation of a transaction.
 #[derive(Clone, PartialEq, Oneof)]
 pub(crate) enum Op {
     #[prost(message, tag = "1")]
@@ -208,7 +208,7 @@ pub(crate) enum Op {
     Delete(DeleteRequest),
 }
 
-/// What a step came to.
+/// The result of one operation.
 #[derive(Clone, PartialEq, Oneof)]
 pub(crate) enum Done {
     #[prost(message, tag = "1")]
@@ -219,7 +219,7 @@ pub(crate) enum Done {
     Delete(DeleteResponse),
 }
 
-/// What a key is compared with.
+/// The value that a key is compared with.
 #[derive(Clone, PartialEq, Oneof)]
 pub(crate) enum With {
     #[prost(int64, tag = "4")]
@@ -228,34 +228,31 @@ pub(crate) enum With {
     Modified(i64),
 }
 
-/// What is asked on a watch's stream.
+/// A request on a watch stream.
 #[derive(Clone, PartialEq, Oneof)]
 pub(crate) enum WatchAsk {
     #[prost(message, tag = "1")]
     Create(WatchCreate),
 }
 
-/// The names of alarms by their numbers.
+/// Alarm names, indexed by their protocol value.
 const ALARMS: [&str; 3] = ["NONE", "NOSPACE", "CORRUPT"];
 
-/// An alarm's name.
 pub(crate) fn alarm_name(number: i32) -> String {
     let known = usize::try_from(number).ok().and_then(|n| ALARMS.get(n));
     known.map_or_else(|| format!("alarm {number}"), |n| (*n).to_owned())
 }
 
-/// An alarm's number.
 pub(crate) fn alarm_number(name: &str) -> Option<i32> {
     let place = ALARMS.iter().position(|n| *n == name)?;
     i32::try_from(place).ok()
 }
 
-/// A revision as etcd writes it: it counts from one in 63 bits, and is never negative.
+/// Converts a revision to etcd's type. Revisions start at 1 and fit 63 bits.
 pub(crate) fn signed(revision: u64) -> i64 {
     i64::try_from(revision).unwrap_or(i64::MAX)
 }
 
-/// A revision as everything else here writes it.
 pub(crate) fn unsigned(revision: i64) -> u64 {
     u64::try_from(revision).unwrap_or(0)
 }

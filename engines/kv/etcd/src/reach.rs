@@ -1,6 +1,6 @@
-//! Which members can be asked now, the best first, and what is common to all tasks that ask them.
+//! The pool of member clients, and the state shared by the tasks that use it.
 //!
-//! Reads go from one member to the next until one answers. Writes go on only when it is certain that nothing was sent.
+//! Reads fail over from member to member. Writes fail over only if the request was certainly not sent.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 
 use crate::rpc::{Client, Fault};
 
-/// A member that can be asked.
+/// A client for one member.
 #[derive(Clone)]
 pub(crate) struct Way {
     pub(crate) node: NodeId,
@@ -21,22 +21,22 @@ pub(crate) struct Way {
     pub(crate) client: Client,
 }
 
-/// What tasks share with the engine's own loop.
+/// State shared between tasks and the engine loop.
 #[derive(Default)]
 pub(crate) struct Reach {
-    /// The leader first, then others that answered lately, then the rest.
+    /// The leader first, then members that responded recently, then the rest.
     pub(crate) ways: ArcSwap<Vec<Way>>,
-    /// Long work that goes on.
+    /// Long-running operations in progress.
     pub(crate) jobs: Mutex<Vec<Arc<Mutex<Job>>>>,
-    /// What was done by hand since the last picture.
+    /// User actions since the last published status.
     pub(crate) done: Mutex<Vec<Event>>,
     /// Whether this pane may write.
     pub(crate) writes: Mutex<Writes>,
-    /// Something of it changed, or the cluster did by what was asked.
+    /// Signalled when this state changes or an action completes.
     pub(crate) changed: Notify,
 }
 
-/// What a fault means to who asked for a read, or for a write that certainly did not happen.
+/// Converts the error of a read, or of a write that certainly had no effect.
 pub(crate) fn refused(fault: &Fault) -> AskError {
     match fault {
         Fault::Unreached(_) | Fault::Lost(_) => AskError::Unavailable(fault.words()),
@@ -44,7 +44,7 @@ pub(crate) fn refused(fault: &Fault) -> AskError {
     }
 }
 
-/// What a fault means to who asked for a write.
+/// Converts the error of a write, whose outcome may be unknown.
 pub(crate) fn unsure(fault: &Fault) -> AskError {
     match fault {
         Fault::Lost(why) => AskError::Unknown(why.clone()),
@@ -53,20 +53,20 @@ pub(crate) fn unsure(fault: &Fault) -> AskError {
 }
 
 impl Reach {
-    /// The way to one member.
+    /// Returns the client for one member.
     pub(crate) fn to(&self, node: NodeId) -> Result<Way, AskError> {
         let ways = self.ways.load();
         let way = ways.iter().find(|w| w.node == node).cloned();
-        way.ok_or_else(|| AskError::Refused(format!("there is no member {node:x}")))
+        way.ok_or_else(|| AskError::Refused(format!("member {node:x} not found")))
     }
 
-    /// Asks one member after the other until one answers.
+    /// Tries each member in turn until one responds.
     pub(crate) async fn read<A, B>(&self, path: &'static str, message: A, within: Duration) -> Result<B, Fault>
     where
         A: Message + Clone + 'static,
         B: Message + Default + 'static,
     {
-        let mut last = Fault::Unreached("no member can be reached".to_owned());
+        let mut last = Fault::Unreached("cannot connect to any member".to_owned());
         for way in self.ways.load_full().iter() {
             match way.client.call(path, message.clone(), within).await {
                 Err(f @ (Fault::Unreached(_) | Fault::Lost(_))) => last = f,
@@ -76,13 +76,13 @@ impl Reach {
         Err(last)
     }
 
-    /// Asks the first member that can be reached.
+    /// Sends to the first member that accepts a connection.
     pub(crate) async fn write<A, B>(&self, path: &'static str, message: A, within: Duration) -> Result<B, Fault>
     where
         A: Message + Clone + 'static,
         B: Message + Default + 'static,
     {
-        let mut last = Fault::Unreached("no member can be reached".to_owned());
+        let mut last = Fault::Unreached("cannot connect to any member".to_owned());
         for way in self.ways.load_full().iter() {
             match way.client.call(path, message.clone(), within).await {
                 Err(f @ Fault::Unreached(_)) => last = f,
@@ -92,7 +92,7 @@ impl Reach {
         Err(last)
     }
 
-    /// Notes what a person did.
+    /// Records a user action for the timeline.
     pub(crate) fn note(&self, at: Timestamp, node: Option<NodeId>, text: &str) {
         self.done.lock().push(Event {
             at,
@@ -105,7 +105,7 @@ impl Reach {
         self.changed.notify_one();
     }
 
-    /// Shows long work until the guard is dropped.
+    /// Lists a long-running operation until the guard is dropped.
     pub(crate) fn job(self: &Arc<Self>, what: String) -> Working {
         let job = Arc::new(Mutex::new(Job {
             what,
@@ -121,14 +121,14 @@ impl Reach {
     }
 }
 
-/// Long work that goes on as long as this lives.
+/// Removes its job from the list when dropped.
 pub(crate) struct Working {
     reach: Arc<Reach>,
     job: Arc<Mutex<Job>>,
 }
 
 impl Working {
-    /// So many bytes are done, and so many are left.
+    /// Updates the progress, in bytes.
     pub(crate) fn at(&self, done: u64, left: u64) {
         let mut job = self.job.lock();
         (job.done, job.total) = (done, Some(done.saturating_add(left)));

@@ -1,4 +1,4 @@
-//! Calls to one member, with the person's token where the cluster asks for one.
+//! RPCs to one member, with an auth token if the cluster requires one.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,31 +15,30 @@ use crate::{
     proto::{AuthenticateRequest, AuthenticateResponse},
 };
 
-/// The largest answer that is taken, in bytes.
+/// Maximum response size in bytes.
 const LARGEST: usize = 64 << 20;
 
-/// Why a call has no answer.
+/// An RPC failure.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// There was no connection: nothing was sent.
+    /// There was no connection, so nothing was sent.
     Unreached(String),
-    /// It was sent and not answered: whether it was done is not known.
+    /// The request was sent but got no response. Its outcome is unknown.
     Lost(String),
-    /// The cluster says no.
+    /// The cluster rejected the request.
     Refused(String),
-    /// The revision that was asked for is gone.
+    /// The requested revision has been compacted.
     Compacted,
-    /// The answer is larger than is taken.
+    /// The response exceeds the size limit.
     TooLarge,
 }
 
 impl Fault {
-    /// In half a sentence.
     pub(crate) fn words(&self) -> String {
         match self {
             Self::Unreached(why) | Self::Lost(why) | Self::Refused(why) => why.clone(),
-            Self::Compacted => "the revision is compacted away".to_owned(),
-            Self::TooLarge => "the answer is larger than 64 MiB".to_owned(),
+            Self::Compacted => "the revision has been compacted".to_owned(),
+            Self::TooLarge => "the response is larger than 64 MiB".to_owned(),
         }
     }
 }
@@ -50,30 +49,30 @@ fn fault(status: &Status) -> Fault {
     match status.code() {
         Code::Unavailable if text.contains(UNREACHED) => {
             let at = text.find(UNREACHED).map_or(0, |at| at + UNREACHED.len());
-            // Who it is that cannot be reached is said beside it.
+            // Drop the address, which is shown next to the error.
             let why = text[at..].split_once(": ").map_or(&text[at..], |(_, why)| why);
             Fault::Unreached(why.to_owned())
         }
-        // The member turns it away before it proposes anything.
-        Code::Unavailable if said == "no leader" => Fault::Unreached("there is no leader".to_owned()),
+        // The member rejects the request before proposing it.
+        Code::Unavailable if said == "no leader" => Fault::Unreached("the cluster has no leader".to_owned()),
         Code::Unavailable | Code::Unknown | Code::Cancelled | Code::DeadlineExceeded | Code::Internal => {
             Fault::Lost(said.to_owned())
         }
         Code::OutOfRange if text.contains("compacted") => Fault::Compacted,
         Code::OutOfRange if text.contains("too large") => Fault::TooLarge,
-        Code::Unimplemented => Fault::Refused("this version of etcd cannot do it".to_owned()),
+        Code::Unimplemented => Fault::Refused("unsupported by this version of etcd".to_owned()),
         _ => Fault::Refused(said.trim_start_matches("mvcc: ").to_owned()),
     }
 }
 
-/// Whether a token was refused that was good once.
+/// Returns whether the error means that the token has expired.
 fn is_stale(status: &Status) -> bool {
-    // etcd 3.4 gives the maintenance calls no code for it, only the words.
+    // etcd 3.4 has no status code for this in maintenance calls, so match the text.
     let words = ["auth store is old", "invalid auth token"];
     status.code() == Code::Unauthenticated || words.iter().any(|w| status.message().contains(w))
 }
 
-/// Who asks, and the token that was given for it.
+/// Credentials and the current token.
 #[derive(Debug, Default)]
 pub(crate) struct Login {
     user: Option<User>,
@@ -95,14 +94,14 @@ impl Login {
     }
 }
 
-/// A way to call one member. Clones share the connection.
+/// A client for one member. Clones share the connection.
 #[derive(Clone)]
 pub(crate) struct Client {
     channel: Channel,
     login: Arc<Login>,
 }
 
-/// How long a call may take that only reads or writes a little.
+/// Timeout of small reads and writes.
 pub(crate) const SHORT: Duration = Duration::from_secs(5);
 
 impl Client {
@@ -128,7 +127,7 @@ impl Client {
         qd_kv_wire::unary::send(grpc, path, request).await
     }
 
-    /// The token; asks for one when there is none or it is the one that was refused.
+    /// Returns the token, authenticating first if there is none or it equals `refused`.
     async fn token(&self, refused: Option<&AsciiMetadataValue>) -> Result<Option<AsciiMetadataValue>, Status> {
         let Some(user) = &self.login.user else { return Ok(None) };
         let mut token = self.login.token.lock().await;
@@ -144,7 +143,7 @@ impl Client {
                 self.once("/etcdserverpb.Auth/Authenticate", ask, None).await;
             *token = match answer {
                 Ok(a) => a.token.parse().ok(),
-                // The cluster asks nobody who he is.
+                // Authentication is disabled in this cluster.
                 Err(s) if s.code() == Code::FailedPrecondition => return Ok(None),
                 Err(s) if s.message().contains("authentication failed") => {
                     let why = || {
@@ -161,7 +160,7 @@ impl Client {
         Ok(token.clone())
     }
 
-    /// Calls, and once more with a new token when the old one has run out.
+    /// Makes a unary call, retrying once with a new token if the old one has expired.
     pub(crate) async fn call<A, B>(&self, path: &'static str, message: A, within: Duration) -> Result<B, Fault>
     where
         A: Message + Clone + 'static,
@@ -179,11 +178,14 @@ impl Client {
         };
         match timeout(within, work).await {
             Ok(answer) => answer.map_err(|s| fault(&s)),
-            Err(_) => Err(Fault::Lost(format!("no answer within {} ms", within.as_millis()))),
+            Err(_) => Err(Fault::Lost(format!(
+                "request timed out after {} ms",
+                within.as_millis()
+            ))),
         }
     }
 
-    /// Opens a stream of answers.
+    /// Opens a response stream.
     pub(crate) async fn stream<A, B>(
         &self,
         path: &'static str,
@@ -204,7 +206,7 @@ impl Client {
                 request.metadata_mut().insert("token", token);
             }
             if path == crate::watch::WATCH {
-                // A member that is cut off from its leader then ends the watch instead of falling silent.
+                // A member that loses its leader then ends the watch instead of stalling it.
                 request
                     .metadata_mut()
                     .insert("hasleader", AsciiMetadataValue::from_static("true"));
@@ -215,12 +217,12 @@ impl Client {
         };
         match timeout(SHORT, work).await {
             Ok(answer) => answer.map_err(|s| fault(&s)),
-            Err(_) => Err(Fault::Lost("no answer within 5 s".to_owned())),
+            Err(_) => Err(Fault::Lost("request timed out after 5 s".to_owned())),
         }
     }
 }
 
-/// The next message of a stream; `None` at its end.
+/// Returns the next message, or `None` at the end of the stream.
 pub(crate) async fn next<B>(stream: &mut Streaming<B>) -> Result<Option<B>, Fault> {
     stream.message().await.map_err(|s| fault(&s))
 }

@@ -1,4 +1,4 @@
-//! A plain client of etcd's keys, for commands that end when they are done.
+//! A key-value client for etcd, used by one-shot commands.
 
 use std::sync::Arc;
 
@@ -18,34 +18,34 @@ use crate::{
     watch::{Update, Watcher},
 };
 
-/// One step of a transaction.
+/// One operation of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
     /// Reads a key.
     Get(Vec<u8>),
-    /// Gives a key a value.
+    /// Writes a key.
     Put(Vec<u8>, Vec<u8>),
     /// Deletes a key.
     Delete(Vec<u8>),
 }
 
-/// A client. The endpoints are tried in their order; clones share the connections.
+/// A client that tries its endpoints in order. Clones share the connections.
 ///
-/// Every call fails with [`AskError::Unavailable`] when no member answers, with [`AskError::Refused`] when etcd says no, and
-/// with [`AskError::Unknown`] when a write was sent and not answered.
+/// Calls fail with [`CommandError::Unavailable`] if no member is reachable, [`CommandError::Refused`] if etcd rejects
+/// the request, and [`CommandError::Unknown`] if a write got no response.
 #[derive(Clone)]
 pub struct Session(Arc<Reach>);
 
-/// An empty key is none to etcd; a zero byte is the first there can be.
+/// etcd rejects an empty key. The smallest valid key is a zero byte.
 fn first(key: &[u8]) -> Vec<u8> {
     key.max(&[0]).to_vec()
 }
 
 impl Session {
-    /// Connects when it is first used. Must be called within a Tokio runtime.
+    /// Creates a client that connects on first use. Must be called within a Tokio runtime.
     ///
     /// # Errors
-    /// When an endpoint or a certificate cannot be used.
+    /// Fails if an endpoint or a certificate is invalid.
     pub fn new(config: Config) -> Result<Self, SetupError> {
         let (dialer, login) = (Dialer::new(&config.tls)?, Arc::new(Login::new(config.user)));
         let way = |name: String| {
@@ -66,12 +66,12 @@ impl Session {
         Ok(Self(Arc::new(reach)))
     }
 
-    /// A key as of a revision; 0 is the newest.
+    /// Reads a key at a revision (0 for the latest).
     pub async fn get(&self, key: &[u8], revision: u64) -> Result<Option<Entry>, AskError> {
         keys::read(&self.0, key, revision).await.map_err(|f| refused(&f))
     }
 
-    /// Writes a key; answers the revision.
+    /// Writes a key and returns the revision.
     pub async fn put(&self, key: Vec<u8>, value: Vec<u8>) -> Result<u64, AskError> {
         let put = PutRequest {
             key,
@@ -86,7 +86,7 @@ impl Session {
         Ok(unsigned(done.header.unwrap_or_default().revision))
     }
 
-    /// At most `limit` keys of a range, all as of one revision; 0 is the newest. An empty `end` is the end of everything.
+    /// Returns up to `limit` keys of a range at one revision (0 for the latest). An empty `end` is unbounded.
     pub async fn scan(&self, start: &[u8], end: &[u8], limit: usize, revision: u64) -> Result<Vec<Entry>, AskError> {
         let (mut all, mut revision) = (Vec::<Entry>::new(), signed(revision));
         let mut page = PageSize::default();
@@ -117,7 +117,7 @@ impl Session {
         Ok(all)
     }
 
-    /// Writes a key if it has the expected value, `None` for no value. Answers whether it is written, and what was there.
+    /// Compares and swaps a key (`None` expects no value). Returns whether it swapped, and the previous value.
     pub async fn swap(
         &self,
         key: &[u8],
@@ -141,7 +141,7 @@ impl Session {
         Ok((false, found.map(|e| e.value)))
     }
 
-    /// Does the steps atomically. Answers the value for each [`Step::Get`], and the revision.
+    /// Runs the operations atomically. Returns the value for each [`Step::Get`], and the revision.
     pub async fn txn(&self, steps: &[Step]) -> Result<(Vec<Option<Vec<u8>>>, u64), AskError> {
         let op = |step: &Step| match step.clone() {
             Step::Get(key) => Op::Range(RangeRequest {
@@ -204,7 +204,7 @@ impl Session {
                     }
                 }
                 Ok(Update::Compacted(revision)) => {
-                    return AskError::Refused(format!("revisions before {revision} are compacted away"));
+                    return AskError::Refused(format!("revisions before {revision} have been compacted"));
                 }
                 Ok(Update::Notice(text)) => notify(&text),
                 Err(fault) => return refused(&fault),

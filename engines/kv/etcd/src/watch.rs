@@ -1,4 +1,4 @@
-//! Watches: a stream of changes that goes on at another member when its own is gone, from the revision it had come to.
+//! Watches that fail over to another member and resume from the last revision.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,19 +15,19 @@ use crate::{
 };
 
 pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
-/// Changes that wait for the pane.
+/// Maximum changes queued for the pane.
 const QUEUE: usize = 4096;
-/// How long until it is tried again when no member answers.
+/// Delay before reconnecting.
 const AGAIN: Duration = Duration::from_millis(250);
 
-/// Opens a watch of a key, or of a range, from a revision on; 0 is from now on.
+/// Opens a watch on a key or range from a revision (0 for now).
 pub(crate) async fn open(
     reach: &Reach,
     key: Vec<u8>,
     range_end: Vec<u8>,
     start_revision: i64,
 ) -> Result<Streaming<WatchResponse>, Fault> {
-    let mut last = Fault::Unreached("no member can be reached".to_owned());
+    let mut last = Fault::Unreached("cannot connect to any member".to_owned());
     for way in reach.ways.load_full().iter() {
         let ask = WatchRequest {
             request: Some(WatchAsk::Create(WatchCreate {
@@ -37,7 +37,7 @@ pub(crate) async fn open(
                 progress_notify: true,
             })),
         };
-        // The watch ends with the stream of questions, so that one stays open.
+        // Closing the request stream would end the watch, so keep it open.
         let messages = stream::iter([ask]).chain(stream::pending());
         match way.client.stream(WATCH, messages).await {
             Err(f @ (Fault::Unreached(_) | Fault::Lost(_))) => last = f,
@@ -47,7 +47,7 @@ pub(crate) async fn open(
     Err(last)
 }
 
-/// What a [`Watcher`] reports.
+/// An update from a [`Watcher`].
 pub(crate) enum Update {
     Changes(Vec<Event>),
     /// Changes before this revision were compacted before they could be read. The watch continues from it.

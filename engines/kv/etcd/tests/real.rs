@@ -1,5 +1,5 @@
-//! Against Debian's etcd: one member, three, and one with TLS and users. Where it is not installed that is printed and nothing
-//! is tested.
+//! Tests against Debian's etcd: one member, three members, and TLS with users. They print a notice and pass if etcd is
+//! not installed.
 
 #![allow(
     clippy::print_stdout,
@@ -26,7 +26,7 @@ use qd_kv_view::{
     Sending, VersionKind, Writes,
 };
 
-/// An engine that is attached, and waits instead of sleeping.
+/// An attached engine, with helpers that wait for conditions.
 struct Attached {
     handle: EngineHandle<EtcdEngine>,
     _supervisor: Supervisor,
@@ -123,7 +123,7 @@ async fn one_member_with_its_keys() {
     assert!(!node.version.is_empty() && node.size.is_some_and(|s| s > 0) && node.round_trip.is_some());
     assert_eq!(picture.regions[0].peers[0].progress.map(|p| p.sending), None::<Sending>);
 
-    // A tree: folders are rows, whatever is in them.
+    // Each folder is one row, however many keys it has.
     for n in 0..300 {
         kv.put(&format!("app/users/{n:03}"), "{\"a\":1}", Expect::Absent)
             .await
@@ -163,7 +163,7 @@ async fn one_member_with_its_keys() {
     }
     assert_eq!(count, 300);
 
-    // Compare and set: who comes late is told what is there.
+    // A failed compare-and-set returns the current entry.
     let Answer::Watching(mut watching) = kv
         .ask(Command::Watch {
             space: Keyspace::Versioned,
@@ -202,7 +202,7 @@ async fn one_member_with_its_keys() {
     let put = |v: &str| VersionKind::Put(v.into());
     assert_eq!(kinds, [VersionKind::Delete, put("off"), put("on")]);
 
-    // What is done to the cluster.
+    // Administrative actions.
     let id = node.id;
     kv.done(Action::Compact { before: None }).await;
     kv.put("zone", "us", Expect::Anything).await.unwrap();
@@ -211,7 +211,7 @@ async fn one_member_with_its_keys() {
     };
     assert_eq!(all.first().map(|v| v.kind.clone()), Some(put("us")));
     kv.done(Action::Defragment { node: id }).await;
-    assert!(kv.done(Action::Check).await.contains("1 members have the same"));
+    assert!(kv.done(Action::Check).await.contains("1 members are consistent"));
     let file = etcd.dir().join("saved.db");
     let save = Action::Snapshot {
         node: id,
@@ -219,13 +219,13 @@ async fn one_member_with_its_keys() {
     };
     kv.done(save.clone()).await;
     assert!(std::fs::metadata(&file).unwrap().len() > 4096);
-    assert!(matches!(kv.ask(Command::Act(save)).await, Err(AskError::Refused(w)) if w.contains("there already")));
+    assert!(matches!(kv.ask(Command::Act(save)).await, Err(AskError::Refused(w)) if w.contains("already exists")));
     let picture = kv.until(&etcd, "what was done is on the timeline", |p| {
         p.timeline.iter().filter(|e| e.kind == EventKind::Action).count() >= 4
     });
     picture.await;
 
-    // Only looking.
+    // Read-only mode.
     kv.ask(Command::AllowWrites(Writes::Off)).await.unwrap();
     kv.until(&etcd, "it only looks", |p| p.writes == Writes::Off).await;
     assert!(matches!(
@@ -248,7 +248,7 @@ async fn three_members_one_of_which_dies() {
     let place = |p: &Picture, id: u64| p.node_name(id)[1..].parse::<usize>().unwrap() - 1;
     assert!(region.peers.iter().all(|p| p.own.is_some_and(|o| o.applied > 0)));
 
-    // Hand the leadership to another, and back from whoever dies with it.
+    // Transfer leadership, then kill the new leader.
     let other = region.peers.iter().find(|p| Some(p.id) != region.leader).unwrap().id;
     kv.done(Action::TransferLeader { region: 1, to: other }).await;
     let picture = kv
@@ -274,7 +274,7 @@ async fn three_members_one_of_which_dies() {
             .any(|e| e.kind == EventKind::Down && e.node == Some(other))
     );
     assert!(picture.timeline.iter().any(|e| e.kind == EventKind::Leader));
-    // What is left serves, wherever it was asked before.
+    // The remaining members keep serving.
     kv.put("k", "v", Expect::Absent).await.unwrap();
     assert_eq!(kv.get("k").await.map(|e| e.value), Some(b"v".to_vec()));
     etcd.run(dies);
@@ -284,7 +284,7 @@ async fn three_members_one_of_which_dies() {
         "a started member showed after {:?}, its own start included",
         begun.elapsed()
     );
-    assert!(kv.done(Action::Check).await.contains("3 members have the same"));
+    assert!(kv.done(Action::Check).await.contains("3 members are consistent"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -309,7 +309,7 @@ async fn with_tls_and_users() {
         },
     );
     open.until(&etcd, "it is up over TLS", |p| is_up(p, 1)).await;
-    // Without a certificate of one's own there is no way in, and it is said.
+    // A client without a certificate is rejected, and the error is reported.
     let stranger = Attached::to(
         &etcd,
         Config {

@@ -1,62 +1,61 @@
-//! How values become bytes in entries and tables: variable-length numbers (seven bits a byte, lowest first), bytes with their
-//! length before them.
+//! The binary encoding of log entries and table rows: LEB128 varints and length-prefixed byte strings.
 
-/// Why bytes are not what they should be.
+/// A decoding error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
-    /// They end too early.
-    #[error("the {what} is cut at byte {at}")]
+    /// The input is truncated.
+    #[error("invalid {what}: truncated at byte {at}")]
     Cut {
-        /// What was read.
+        /// The name of the value being decoded.
         what: &'static str,
-        /// Where it was.
+        /// The byte offset.
         at: usize,
     },
-    /// A number has more than 64 bits.
-    #[error("the {what} has a number that is too large at byte {at}")]
+    /// A varint exceeds 64 bits.
+    #[error("invalid {what}: integer overflow at byte {at}")]
     Number {
-        /// What was read.
+        /// The name of the value being decoded.
         what: &'static str,
-        /// Where it was.
+        /// The byte offset.
         at: usize,
     },
-    /// A kind that nobody knows.
-    #[error("the {what} at byte {at} is of the unknown kind {kind}")]
+    /// A type tag is unknown.
+    #[error("invalid {what}: unknown type {kind} at byte {at}")]
     Kind {
-        /// What was read.
+        /// The name of the value being decoded.
         what: &'static str,
-        /// What it says to be.
+        /// The tag.
         kind: u64,
-        /// Where it was.
+        /// The byte offset.
         at: usize,
     },
-    /// Something stands behind it.
-    #[error("{extra} bytes stand behind the {what}")]
+    /// The input has trailing bytes.
+    #[error("invalid {what}: {extra} trailing bytes")]
     Extra {
-        /// What was read.
+        /// The name of the value being decoded.
         what: &'static str,
-        /// How many bytes.
+        /// The number of trailing bytes.
         extra: usize,
     },
 }
 
-/// Writes values.
+/// An encoder.
 #[derive(Debug, Default, Clone)]
 pub struct Writer(Vec<u8>);
 
 impl Writer {
-    /// An empty one with room.
+    /// Creates an encoder with space for `n` bytes.
     pub fn with_capacity(n: usize) -> Self {
         Self(Vec::with_capacity(n))
     }
 
-    /// One byte as it is.
+    /// Writes one byte.
     pub fn byte(&mut self, b: u8) -> &mut Self {
         self.0.push(b);
         self
     }
 
-    /// A number.
+    /// Writes a varint.
     pub fn num(&mut self, mut n: u64) -> &mut Self {
         while n >= 0x80 {
             self.0.push(n as u8 | 0x80);
@@ -66,20 +65,20 @@ impl Writer {
         self
     }
 
-    /// Bytes with their length.
+    /// Writes a length-prefixed byte string.
     pub fn bytes(&mut self, b: &[u8]) -> &mut Self {
         self.num(b.len() as u64);
         self.0.extend_from_slice(b);
         self
     }
 
-    /// What was written.
+    /// Returns the encoded bytes.
     pub fn finish(self) -> Vec<u8> {
         self.0
     }
 }
 
-/// Reads values, and says of what when it cannot.
+/// A decoder whose errors name the value being decoded.
 #[derive(Debug, Clone)]
 pub struct Reader<'a> {
     all: &'a [u8],
@@ -88,30 +87,30 @@ pub struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Reads a `what`.
+    /// Creates a decoder. `what` names the value in errors.
     pub fn new(what: &'static str, all: &'a [u8]) -> Self {
         Self { all, at: 0, what }
     }
 
-    /// How many bytes are left.
+    /// Returns the number of unread bytes.
     pub fn left(&self) -> usize {
         self.all.len() - self.at
     }
 
-    /// One byte.
+    /// Reads one byte.
     ///
     /// # Errors
-    /// At the end.
+    /// Fails at the end of the input.
     pub fn byte(&mut self) -> Result<u8, CodecError> {
         let b = *self.all.get(self.at).ok_or_else(|| self.cut())?;
         self.at += 1;
         Ok(b)
     }
 
-    /// A number.
+    /// Reads a varint.
     ///
     /// # Errors
-    /// When it is cut or too large.
+    /// Fails if it is truncated or exceeds 64 bits.
     pub fn num(&mut self) -> Result<u64, CodecError> {
         let begin = self.at;
         let mut n = 0u64;
@@ -132,10 +131,10 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// Bytes with their length.
+    /// Reads a length-prefixed byte string.
     ///
     /// # Errors
-    /// When they are cut.
+    /// Fails if it is truncated.
     pub fn bytes(&mut self) -> Result<&'a [u8], CodecError> {
         let n = self.num()?;
         if n > self.left() as u64 {
@@ -146,10 +145,10 @@ impl<'a> Reader<'a> {
         Ok(b)
     }
 
-    /// How many values follow: never more than bytes are left, since each takes at least one.
+    /// Reads an element count.
     ///
     /// # Errors
-    /// When it says more than there can be.
+    /// Fails if it exceeds the remaining bytes, since each element takes at least one.
     pub fn count(&mut self) -> Result<usize, CodecError> {
         let n = self.num()?;
         if n > self.left() as u64 {
@@ -158,7 +157,7 @@ impl<'a> Reader<'a> {
         Ok(n as usize)
     }
 
-    /// The error for a kind that is not known; the kind was the byte before.
+    /// Returns the error for an unknown type tag in the byte just read.
     pub fn kind(&self, kind: u64) -> CodecError {
         CodecError::Kind {
             what: self.what,
@@ -174,10 +173,10 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Says that everything was read.
+    /// Checks that the input is fully consumed.
     ///
     /// # Errors
-    /// When it was not.
+    /// Fails if bytes remain.
     pub fn end(self) -> Result<(), CodecError> {
         match self.left() {
             0 => Ok(()),

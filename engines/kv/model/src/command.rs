@@ -1,22 +1,22 @@
-//! What a Raft entry says: what is to be written, or how the region changes, and for which of its shapes that was meant.
+//! The content of a Raft entry: writes or a region change, and the epoch it was proposed at.
 
 use crate::codec::{CodecError, Reader, Writer};
 use crate::read::Cf;
 use crate::region::{Epoch, PeerChange, PeerId, Region, RegionId};
 
-/// One write. Keys are as they are stored.
+/// One write. Keys are in stored form.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Modify {
-    /// A key gets a value.
+    /// Writes a key.
     Put(Cf, Vec<u8>, Vec<u8>),
-    /// A key goes.
+    /// Deletes a key.
     Delete(Cf, Vec<u8>),
-    /// All keys of a range go; an empty end is the end of the region.
+    /// Deletes a range. An empty end means the end of the region.
     DeleteRange(Cf, Vec<u8>, Vec<u8>),
 }
 
 impl Modify {
-    /// About how many bytes it takes.
+    /// Returns the approximate size in bytes.
     pub fn size(&self) -> usize {
         match self {
             Self::Put(_, k, v) => k.len() + v.len() + 8,
@@ -25,7 +25,7 @@ impl Modify {
         }
     }
 
-    /// The key, or the first of the range.
+    /// Returns the key, or the start of the range.
     pub fn key(&self) -> &[u8] {
         match self {
             Self::Put(_, k, _) | Self::Delete(_, k) | Self::DeleteRange(_, k, _) => k,
@@ -33,25 +33,25 @@ impl Modify {
     }
 }
 
-/// The numbers a region that comes from a split gets.
+/// A region to be created by a split.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewRegion {
-    /// Its number.
+    /// The region ID.
     pub id: RegionId,
-    /// Where it begins: the key before which the range is cut.
+    /// The split key, at which it starts.
     pub start: Vec<u8>,
-    /// The numbers of its peers, in the order of the peers of the region that is split.
+    /// Its peer IDs, in the order of the parent's peers.
     pub peers: Vec<PeerId>,
 }
 
-/// A change of the region itself.
+/// A change to the region itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Admin {
-    /// The region keeps what lies before the first key; each new region gets what lies behind its key. Keys are in order.
+    /// Splits at sorted keys. The parent keeps the range before the first key.
     Split(Vec<NewRegion>),
-    /// Its peers change. The entry is one of Raft's configuration changes.
+    /// Changes the membership. Proposed as a Raft configuration change.
     Peers(Vec<PeerChange>),
-    /// Every replica says the hash of what it has at this entry.
+    /// Makes every replica hash its data at this entry.
     Hash,
     /// Freezes the region so that its left neighbour, the given target, can absorb it.
     PrepareMerge(Region),
@@ -61,28 +61,28 @@ pub enum Admin {
     RollbackMerge,
 }
 
-/// What an entry does.
+/// The effect of an entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Payload {
-    /// Writes, all or none.
+    /// An atomic batch of writes.
     Write(Vec<Modify>),
-    /// A change of the region.
+    /// A change to the region.
     Admin(Admin),
 }
 
 /// An entry's content.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Command {
-    /// The shape it was made for: when the region has another one at this entry, nothing happens.
+    /// The epoch at proposal time. The entry has no effect if the region's epoch has changed since.
     pub epoch: Epoch,
-    /// What it does.
+    /// The effect.
     pub payload: Payload,
 }
 
 const WHAT: &str = "entry";
 
 impl Command {
-    /// As bytes.
+    /// Encodes the value.
     pub fn encode(&self) -> Vec<u8> {
         let size = match &self.payload {
             Payload::Write(all) => all.iter().map(|m| m.size() + 8).sum(),
@@ -132,10 +132,10 @@ impl Command {
         w.finish()
     }
 
-    /// From bytes.
+    /// Decodes a value.
     ///
     /// # Errors
-    /// When they are none.
+    /// Fails if the encoding is invalid.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let mut r = Reader::new(WHAT, bytes);
         match r.byte()? {
@@ -258,7 +258,7 @@ mod tests {
         #[test]
         fn bytes_of_anybody(mut bytes in prop::collection::vec(any::<u8>(), 0..60), which in 0usize..4, at in 0usize..40) {
             let _ = Command::decode(&bytes);
-            // And one that is nearly right.
+            // Also try an almost valid encoding.
             let mut near = all()[which].encode();
             let at = at % near.len();
             near.splice(at..at, bytes.drain(..bytes.len().min(3)));

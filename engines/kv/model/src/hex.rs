@@ -1,8 +1,8 @@
-//! Bytes as hexadecimal digits, as JSON and command lines carry them.
+//! Hexadecimal encoding for JSON and command lines.
 
 use std::fmt::Write;
 
-/// Two lower-case digits for each byte.
+/// Encodes bytes as lower-case hex.
 pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut s, b| {
         let _ = write!(s, "{b:02x}");
@@ -10,14 +10,14 @@ pub fn hex(bytes: &[u8]) -> String {
     })
 }
 
-/// The bytes of such digits.
+/// Decodes a hex string.
 ///
 /// # Errors
-/// A sentence, when the text is anything else.
+/// Returns a message if the text is not valid hex.
 pub fn unhex(text: &str) -> Result<Vec<u8>, String> {
     let digits: Option<Vec<u32>> = text.chars().map(|c| c.to_digit(16)).collect();
     digits
         .filter(|d| d.len() % 2 == 0)
         .map(|d| d.chunks_exact(2).map(|p| (p[0] * 16 + p[1]) as u8).collect())
-        .ok_or_else(|| format!("{text:?} are no pairs of hexadecimal digits"))
+        .ok_or_else(|| format!("invalid hex string {text:?}: expected pairs of hexadecimal digits"))
 }

@@ -1,49 +1,49 @@
-//! Keys of transactions: an encoding in which bytes compare as the keys do and no key is the beginning of another, so that a
-//! timestamp can stand behind it.
+//! The "memcomparable" key encoding of MyRocks and TiKV. It preserves order, and no encoded key is a prefix of another,
+//! so a timestamp can be appended.
 //!
-//! Groups of eight bytes, the last one filled up with zeros, each followed by `0xff` less the number of bytes that fill it up
-//! (the "memcomparable" form of MyRocks and TiKV). The timestamp behind it is inverted, so that the newest version comes first.
+//! A key is cut into groups of eight bytes, the last padded with zeros. Each group is followed by `0xff` minus its
+//! padding length. The timestamp is inverted, so the newest version sorts first.
 
 use crate::Ts;
 
 const GROUP: usize = 8;
 const MARK: u8 = 0xff;
 
-/// Why an encoded key is none.
+/// An error in decoding a key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
-    /// It ends within a group.
-    #[error("the encoded key ends within a group, at byte {at}")]
+    /// The key ends inside a group.
+    #[error("invalid encoded key: truncated group at byte {at}")]
     Cut {
-        /// Where the group begins.
+        /// The group's byte offset.
         at: usize,
     },
-    /// A group says it is filled up by more bytes than it has, or the filling is not zeros.
-    #[error("the encoded key has a bad group at byte {at}")]
+    /// A group's padding is too long or not zero.
+    #[error("invalid encoded key: bad padding in the group at byte {at}")]
     Group {
-        /// Where the group begins.
+        /// The group's byte offset.
         at: usize,
     },
-    /// Something stands behind the last group.
-    #[error("{extra} bytes stand behind the encoded key")]
+    /// Bytes follow the last group.
+    #[error("invalid encoded key: {extra} trailing bytes")]
     Extra {
-        /// How many bytes.
+        /// The number of trailing bytes.
         extra: usize,
     },
-    /// There is no room for a timestamp.
-    #[error("a key of {len} bytes has no timestamp")]
+    /// The key is too short to contain a timestamp.
+    #[error("invalid key: {len} bytes is too short to contain a timestamp")]
     NoTimestamp {
         /// Its length.
         len: usize,
     },
 }
 
-/// How many bytes a key of `len` bytes takes when it is encoded.
+/// Returns the encoded length of a key of `len` bytes.
 pub const fn encoded_len(len: usize) -> usize {
     (len / GROUP + 1) * (GROUP + 1)
 }
 
-/// The encoded form of a key.
+/// Encodes a key.
 pub fn encode_bytes(key: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(encoded_len(key.len()) + 8);
     let mut rest = key;
@@ -61,7 +61,7 @@ pub fn encode_bytes(key: &[u8]) -> Vec<u8> {
     }
 }
 
-/// The key in an encoded form, and how many bytes the form takes.
+/// Decodes the key at the start of `encoded`, and returns it with the number of bytes consumed.
 fn decode_prefix(encoded: &[u8]) -> Result<(Vec<u8>, usize), KeyError> {
     let mut key = Vec::with_capacity(encoded.len());
     let mut at = 0;
@@ -79,10 +79,10 @@ fn decode_prefix(encoded: &[u8]) -> Result<(Vec<u8>, usize), KeyError> {
     }
 }
 
-/// The key whose encoded form this is.
+/// Decodes a key.
 ///
 /// # Errors
-/// When it is not an encoded key and nothing else.
+/// Fails unless the input is exactly one encoded key.
 pub fn decode_bytes(encoded: &[u8]) -> Result<Vec<u8>, KeyError> {
     let (key, end) = decode_prefix(encoded)?;
     match encoded.len() - end {
@@ -91,7 +91,7 @@ pub fn decode_bytes(encoded: &[u8]) -> Result<Vec<u8>, KeyError> {
     }
 }
 
-/// An encoded key with the version behind it.
+/// Appends a timestamp to an encoded key.
 pub fn join_ts(encoded: &[u8], ts: Ts) -> Vec<u8> {
     let mut out = Vec::with_capacity(encoded.len() + 8);
     out.extend_from_slice(encoded);
@@ -99,10 +99,10 @@ pub fn join_ts(encoded: &[u8], ts: Ts) -> Vec<u8> {
     out
 }
 
-/// The encoded key and the version of a stored key.
+/// Splits a stored key into the encoded key and its timestamp.
 ///
 /// # Errors
-/// When it is too short to have a version.
+/// Fails if it is too short to contain a timestamp.
 pub fn split_ts(stored: &[u8]) -> Result<(&[u8], Ts), KeyError> {
     let (key, ts) = stored
         .split_last_chunk::<8>()

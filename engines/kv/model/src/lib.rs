@@ -1,7 +1,7 @@
-//! What a replicated store speaks of: keys, timestamps, regions, and what is written in a Raft entry, as bytes.
+//! The data model of the replicated store: keys, timestamps, regions, and the encoding of Raft entries.
 //!
-//! Everything here is a value. Nothing reads a file, a socket or a clock, and nothing knows Raft. Every decoder takes bytes
-//! that somebody else may have written: it is bounded by what it is given and answers with [`CodecError`], never a panic.
+//! The crate does no I/O, reads no clock and does not depend on Raft. Decoders accept untrusted input: their work is
+//! bounded by its size, and they return [`CodecError`] instead of panicking.
 
 mod codec;
 mod command;

@@ -1,53 +1,52 @@
-//! What a node keeps of a region's Raft log, as values that name no library: entries, the state that must not be forgotten,
-//! and the writes that change them.
+//! A region's Raft log, in types independent of the Raft library: entries, hard state and log writes.
 
 use crate::region::RegionId;
 
-/// An entry of a log.
+/// A Raft log entry.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LogEntry {
-    /// Its place.
+    /// The log index.
     pub index: u64,
     /// The term in which it was proposed.
     pub term: u64,
-    /// What kind it is, by Raft's number: 0 normal, 1 and 2 configuration changes.
+    /// Raft's entry type: 0 is normal, 1 and 2 are configuration changes.
     pub kind: u8,
-    /// Its content; empty for the entry with which a leader begins.
+    /// The payload. Empty in a new leader's first entry.
     pub data: Vec<u8>,
-    /// Raft's own remark, nearly always empty.
+    /// Raft's entry context, usually empty.
     pub context: Vec<u8>,
 }
 
-/// What a peer must remember beside its log.
+/// The Raft state that a peer must persist besides its log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct HardState {
     /// The newest term it has seen.
     pub term: u64,
     /// The peer it voted for in that term, or 0.
     pub vote: u64,
-    /// The last entry it knew to be committed. May be older than the truth.
+    /// The commit index. May lag behind the real one.
     pub commit: u64,
 }
 
-/// One change of what is kept of a region's log.
+/// One change to a region's persisted log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LogWrite {
-    /// Entries in a row. Whatever is there from the first one's index on is replaced.
+    /// Appends consecutive entries, replacing any from the first one's index on.
     Append(RegionId, Vec<LogEntry>),
     /// A new hard state.
     State(RegionId, HardState),
-    /// The log is empty and goes on behind this index and term: a snapshot was installed, or the region is new.
+    /// Empties the log, which continues after this index and term. Used for snapshots and new regions.
     Reset(RegionId, u64, u64),
-    /// Entries up to this index (whose term is given) go. Only what the data has durably applied may be named.
+    /// Removes entries up to this index, which has this term. They must be durably applied.
     Purge(RegionId, u64, u64),
-    /// The region goes with everything.
+    /// Removes the region's log and hard state.
     Forget(RegionId),
 }
 
-/// A region's log as it was found at the start of a node.
+/// A region's log as loaded at startup.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct RegionLog {
-    /// Whose it is.
+    /// The region ID.
     pub region: RegionId,
     /// The hard state; all zero when none was written yet.
     pub hard: HardState,
@@ -55,6 +54,6 @@ pub struct RegionLog {
     pub purged: u64,
     /// That index's term.
     pub purged_term: u64,
-    /// The entries, in a row, the first with the index `purged + 1`.
+    /// Consecutive entries, starting at index `purged + 1`.
     pub entries: Vec<LogEntry>,
 }

@@ -1,4 +1,4 @@
-//! Data in memory, with the behaviour of the one on disk: for simulations and tests.
+//! An in-memory equivalent of the on-disk data, for simulations and tests.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -12,7 +12,7 @@ pub struct MemData {
 }
 
 impl MemData {
-    /// Does one write.
+    /// Applies one write.
     pub fn modify(&mut self, m: &Modify) {
         match m {
             Modify::Put(cf, k, v) => {
@@ -32,12 +32,12 @@ impl MemData {
         }
     }
 
-    /// How many pairs a column family has.
+    /// Returns the number of pairs in a column family.
     pub fn len(&self, cf: Cf) -> usize {
         self.cfs[cf as usize].len()
     }
 
-    /// Whether a column family has none.
+    /// Returns whether a column family is empty.
     pub fn is_empty(&self, cf: Cf) -> bool {
         self.cfs[cf as usize].is_empty()
     }
@@ -47,7 +47,7 @@ fn bounded<'a>(
     all: &'a BTreeMap<Vec<u8>, Vec<u8>>,
     range: Range<'a>,
 ) -> impl DoubleEndedIterator<Item = (&'a Vec<u8>, &'a Vec<u8>)> {
-    // An empty range must not reach the map, which refuses bounds in the wrong order.
+    // `BTreeMap::range` panics if the bounds are reversed.
     let end = match range.end {
         [] => Bound::Unbounded,
         _ if range.is_empty() => Bound::Included(range.start),

@@ -1,29 +1,28 @@
-//! Raw keys beside those of transactions: where they are stored, and what a value has before it.
+//! The raw key space, and the encoding of raw values.
 //!
-//! Clients of both kinds ask for a region by the key as they store it: raw keys as they are, keys of transactions encoded
-//! ([`crate::encode_bytes`]). One data space cannot serve both, since a transaction's client must be able to decode where a
-//! region ends, and a raw key in the middle of a range cannot be decoded. So raw keys are stored behind a beginning of their
-//! own, and each kind of client is shown the regions as if it were alone ([`Space`]).
+//! Clients look up regions by raw key or by encoded transactional key ([`crate::encode_bytes`]). The two cannot share a
+//! range, because a transactional client must be able to decode every region boundary. So raw keys are stored under
+//! their own prefix, and each kind of client sees only its own part of the regions ([`Space`]).
 
 use crate::codec::{CodecError, Reader, Writer};
 use crate::key::{decode_bytes, encode_bytes};
 use crate::region::Region;
 
-/// What raw keys are stored behind. An encoded key begins so only when its own first eight bytes are all `0xff`; such keys
-/// are refused in transactions.
+/// The prefix of stored raw keys. Only a key that starts with eight `0xff` bytes encodes to it, and transactions reject
+/// such keys.
 pub const RAW_SPACE: [u8; 9] = [0xff; 9];
 
 /// The two kinds of keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Space {
-    /// Keys of transactions.
+    /// Transactional keys.
     Txn,
     /// Raw keys.
     Raw,
 }
 
 impl Space {
-    /// Of whom a key is by which a client asks for a region: one that is an encoded key is of a transaction's client.
+    /// Guesses the key space of a region lookup: a valid encoded key is assumed to be transactional.
     pub fn of_route(key: &[u8]) -> Self {
         if decode_bytes(key).is_ok() {
             Self::Txn
@@ -32,7 +31,7 @@ impl Space {
         }
     }
 
-    /// A stored key as people write it: raw keys, which lie behind all others, begin with `raw:`.
+    /// Returns a stored key in display form. Raw keys, which sort last, get the prefix `raw:`.
     pub fn label(stored: &[u8]) -> Vec<u8> {
         match (Self::Txn.shown(stored), Self::Raw.shown(stored)) {
             (Some(key), _) => key,
@@ -41,7 +40,7 @@ impl Space {
         }
     }
 
-    /// How a key of a request is stored.
+    /// Converts a client's key to its stored form.
     pub fn stored(self, key: &[u8]) -> Vec<u8> {
         match self {
             Self::Txn => encode_bytes(key),
@@ -54,7 +53,7 @@ impl Space {
         }
     }
 
-    /// Where a range that ends before a key of a request ends in the store; an empty key is the end of the kind's keys.
+    /// Converts an exclusive range end to its stored form. An empty key means the end of this key space.
     pub fn stored_end(self, key: &[u8]) -> Vec<u8> {
         match self {
             Self::Txn if key.is_empty() => RAW_SPACE.to_vec(),
@@ -63,7 +62,7 @@ impl Space {
         }
     }
 
-    /// A stored key as a client of the kind says it; nothing if it is of the other kind.
+    /// Converts a stored key to the client's form. Returns `None` if it is in the other key space.
     pub fn shown(self, stored: &[u8]) -> Option<Vec<u8>> {
         match self {
             Self::Txn => decode_bytes(stored).ok().filter(|_| !stored.starts_with(&RAW_SPACE)),
@@ -71,8 +70,7 @@ impl Space {
         }
     }
 
-    /// A region's range as a client of the kind is told it, encoded if it is a transaction's; nothing if the region has no
-    /// such keys.
+    /// Returns the part of a region's range in this key space, if any. Transactional bounds stay encoded.
     pub fn range(self, region: &Region) -> Option<(Vec<u8>, Vec<u8>)> {
         let raw = |key: &[u8]| key.strip_prefix(&RAW_SPACE).map(<[u8]>::to_vec);
         match self {
@@ -88,22 +86,22 @@ impl Space {
     }
 }
 
-/// Whether a key may be written by transactions.
+/// Returns whether a key is valid in transactions.
 pub fn is_txn_key(key: &[u8]) -> bool {
     !key.starts_with(&RAW_SPACE[..8])
 }
 
-/// What is stored for a raw key.
+/// The stored value of a raw key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RawValue {
-    /// From when on it is not there any more, in seconds since 1970; 0 for never.
+    /// The expiry time in Unix seconds, or 0 for none.
     pub expires: u64,
     /// The value.
     pub value: Vec<u8>,
 }
 
 impl RawValue {
-    /// As bytes.
+    /// Encodes the value.
     pub fn encode(expires: u64, value: &[u8]) -> Vec<u8> {
         let mut w = Writer::with_capacity(value.len() + 8);
         w.num(expires);
@@ -112,10 +110,10 @@ impl RawValue {
         out
     }
 
-    /// From bytes.
+    /// Decodes a value.
     ///
     /// # Errors
-    /// When they are none.
+    /// Fails if the encoding is invalid.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let mut r = Reader::new("raw value", bytes);
         let expires = r.num()?;
@@ -123,7 +121,7 @@ impl RawValue {
         Ok(Self { expires, value })
     }
 
-    /// Whether it is there at a time, in seconds since 1970.
+    /// Returns whether the value is unexpired at `now`, in Unix seconds.
     pub const fn lives(&self, now: u64) -> bool {
         self.expires == 0 || now < self.expires
     }

@@ -1,26 +1,26 @@
-//! Reading a node's data: column families, ranges, and the trait of everything that can be read at one moment.
+//! Column families, key ranges and the snapshot trait.
 
 use std::fmt;
 
-/// One of the tables of a node's data.
+/// A column family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Cf {
-    /// Long values of transactions: encoded key and start timestamp to the value.
+    /// Long transactional values, by encoded key and start timestamp.
     Default = 0,
-    /// Locks of transactions: encoded key to the lock.
+    /// Transaction locks, by encoded key.
     Lock = 1,
-    /// What was committed: encoded key and commit timestamp to what and where.
+    /// Commit records, by encoded key and commit timestamp.
     Write = 2,
-    /// Raw keys: the key as it is to the value with its end of life.
+    /// Raw values and their expiry times, by key.
     Raw = 3,
 }
 
 impl Cf {
-    /// All of them.
+    /// All column families.
     pub const ALL: [Self; 4] = [Self::Default, Self::Lock, Self::Write, Self::Raw];
 
-    /// By its number.
+    /// Returns the column family with this discriminant.
     pub const fn from_number(n: u8) -> Option<Self> {
         match n {
             0 => Some(Self::Default),
@@ -31,7 +31,7 @@ impl Cf {
         }
     }
 
-    /// TiKV's name of it, and for raw keys ours.
+    /// Returns TiKV's name for it, or `raw`.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Default => "default",
@@ -48,82 +48,82 @@ impl fmt::Display for Cf {
     }
 }
 
-/// Keys from `start`, inclusive, to `end`, exclusive; an empty `end` is the end of everything.
+/// A key range from `start` (inclusive) to `end` (exclusive). An empty `end` is unbounded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Range<'a> {
     /// The first key.
     pub start: &'a [u8],
-    /// The key behind the last, or empty.
+    /// The exclusive end, or empty if unbounded.
     pub end: &'a [u8],
 }
 
 impl<'a> Range<'a> {
-    /// From `start` to before `end`.
+    /// Creates the range `start..end`.
     pub const fn new(start: &'a [u8], end: &'a [u8]) -> Self {
         Self { start, end }
     }
 
-    /// Whether a key lies in it.
+    /// Returns whether the range contains a key.
     pub fn contains(&self, key: &[u8]) -> bool {
         contains(self.start, self.end, key)
     }
 
-    /// Whether there is no key in it.
+    /// Returns whether the range contains no key.
     pub fn is_empty(&self) -> bool {
         !self.end.is_empty() && self.end <= self.start
     }
 }
 
-/// Whether `key` lies between `start` and `end`, where an empty `end` is the end of everything.
+/// Returns whether `key` is in `start..end`. An empty `end` is unbounded.
 pub fn contains(start: &[u8], end: &[u8], key: &[u8]) -> bool {
     key >= start && (end.is_empty() || key < end)
 }
 
-/// Which way a scan goes.
+/// The order of a scan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Direction {
-    /// From small keys to large ones.
+    /// Ascending keys.
     Forward,
-    /// From large keys to small ones.
+    /// Descending keys.
     Backward,
 }
 
 /// A key and its value.
 pub type Pair = (Vec<u8>, Vec<u8>);
 
-/// Why something could not be read. Whoever meets it can only give up: the data is not there as it should be.
+/// An unrecoverable error in reading stored data.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{what}")]
 pub struct ReadError {
-    /// What was read, and what came instead.
+    /// The error message.
     pub what: String,
 }
 
 impl ReadError {
-    /// With a sentence.
+    /// Creates an error from a message.
     pub fn new(what: impl Into<String>) -> Self {
         Self { what: what.into() }
     }
 }
 
-/// The data of a node at one moment.
+/// A consistent view of a node's data.
 pub trait Snapshot {
-    /// The value of a key.
+    /// Returns the value of a key.
     ///
     /// # Errors
-    /// When the data cannot be read.
+    /// Fails if the data cannot be read.
     fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Vec<u8>>, ReadError>;
 
-    /// At most `limit` pairs of a range, in the direction's order.
+    /// Returns up to `limit` pairs of a range, in the given order.
     ///
     /// # Errors
-    /// When the data cannot be read.
+    /// Fails if the data cannot be read.
     fn scan(&self, cf: Cf, range: Range<'_>, limit: usize, direction: Direction) -> Result<Vec<Pair>, ReadError>;
 
-    /// The first pair of a range.
+    /// Returns the first pair of a range.
     ///
     /// # Errors
-    /// When the data cannot be read.
+    /// Fails if the data cannot be read.
     fn first(&self, cf: Cf, range: Range<'_>) -> Result<Option<Pair>, ReadError> {
         Ok(self.scan(cf, range, 1, Direction::Forward)?.pop())
     }

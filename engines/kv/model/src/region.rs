@@ -1,31 +1,31 @@
-//! Regions: a range of keys, who keeps it, and the epoch by which a request tells which of its shapes it means.
+//! Regions: key ranges, their replicas, and the epochs that detect stale requests.
 
 use crate::codec::{CodecError, Reader, Writer};
 use crate::read::{Range, contains};
 
-/// A region's number; never used again.
+/// A region ID. Never reused.
 pub type RegionId = u64;
-/// A node's number (TiKV calls it a store).
+/// A node ID (a store ID in TiKV).
 pub type NodeId = u64;
-/// The number of one replica; never used again, so that one that was removed is not taken for one that was added.
+/// A replica ID. Never reused, so a removed replica cannot be confused with a new one.
 pub type PeerId = u64;
 
-/// Counts the shapes of a region.
+/// The version of a region's range and membership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Epoch {
-    /// Grows with every change of its peers.
+    /// Incremented by every membership change.
     pub conf_ver: u64,
-    /// Grows with every change of its range.
+    /// Incremented by every split or merge.
     pub version: u64,
 }
 
-/// What a peer may do.
+/// A peer's role in its Raft group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Role {
-    /// Votes.
+    /// A voting member.
     Voter = 0,
-    /// Gets everything and does not vote.
+    /// Replicates the log but does not vote.
     Learner = 1,
     /// Becomes a voter when the joint configuration is left.
     Incoming = 2,
@@ -36,55 +36,55 @@ pub enum Role {
 /// A replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Peer {
-    /// Its number.
+    /// Its ID.
     pub id: PeerId,
-    /// Where it lives.
+    /// The node that hosts it.
     pub node: NodeId,
-    /// What it may do.
+    /// Its role.
     pub role: Role,
 }
 
-/// A range of keys and who keeps it.
+/// A key range and its replicas.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Region {
-    /// Its number.
+    /// Its ID.
     pub id: RegionId,
-    /// The first key, as it is stored.
+    /// The inclusive start, as a stored key.
     pub start: Vec<u8>,
-    /// The key behind the last, or empty for the end of everything.
+    /// The exclusive end, or empty if unbounded.
     pub end: Vec<u8>,
-    /// Its shape's number.
+    /// Its epoch.
     pub epoch: Epoch,
-    /// Its replicas, in the order in which they came.
+    /// The replicas, in the order they were added.
     pub peers: Vec<Peer>,
 }
 
-/// One change of a region's peers.
+/// One membership change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PeerChange {
-    /// A peer becomes a voter, or comes as one.
+    /// Adds a voter, or promotes a learner.
     Voter {
-        /// Its number.
+        /// Its ID.
         id: PeerId,
-        /// Where it lives.
+        /// The node that hosts it.
         node: NodeId,
     },
-    /// A peer becomes a learner, or comes as one.
+    /// Adds a learner, or demotes a voter.
     Learner {
-        /// Its number.
+        /// Its ID.
         id: PeerId,
-        /// Where it lives.
+        /// The node that hosts it.
         node: NodeId,
     },
-    /// A peer goes.
+    /// Removes a peer.
     Remove {
-        /// Its number.
+        /// Its ID.
         id: PeerId,
     },
 }
 
 impl PeerChange {
-    /// Whose change it is.
+    /// Returns the ID of the affected peer.
     pub const fn id(&self) -> PeerId {
         match self {
             Self::Voter { id, .. } | Self::Learner { id, .. } | Self::Remove { id } => *id,
@@ -92,42 +92,42 @@ impl PeerChange {
     }
 }
 
-/// Why peers cannot be changed so.
+/// An invalid membership change.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfError {
-    /// The change before is not finished.
-    #[error("the region is in a joint configuration; wait until it is left")]
+    /// The previous change is still in progress.
+    #[error("the region is in a joint configuration; wait for that membership change to finish")]
     Joint,
-    /// Nothing would change.
-    #[error("the change names no peer")]
+    /// The list of changes is empty.
+    #[error("the membership change is empty")]
     Empty,
-    /// The peer is not there.
+    /// The peer does not exist.
     #[error("the region has no peer {0}")]
     NoPeer(PeerId),
-    /// Two changes are of one peer.
+    /// Two changes affect the same peer.
     #[error("peer {0} is changed twice")]
     Twice(PeerId),
-    /// A node may keep a region once.
-    #[error("node {0} keeps the region already")]
+    /// A node can have only one replica of a region.
+    #[error("node {0} already has a replica of the region")]
     NodeTaken(NodeId),
-    /// The peer is what it shall become.
-    #[error("peer {0} is that already")]
+    /// The peer already has that role.
+    #[error("peer {0} already has that role")]
     Same(PeerId),
-    /// Nobody would vote.
+    /// No voter would remain.
     #[error("the region would have no voter")]
     NoVoter,
-    /// A voter must become a learner before it goes, when other peers change with it.
-    #[error("peer {0} votes; with other changes it can only be demoted")]
+    /// A joint change cannot remove a voter. It must be demoted first.
+    #[error("cannot remove voter {0} in a joint change; demote it first")]
     RemoveVoter(PeerId),
 }
 
 impl Region {
-    /// The keys it has.
+    /// Returns the region's key range.
     pub fn range(&self) -> Range<'_> {
         Range::new(&self.start, &self.end)
     }
 
-    /// Whether a stored key is its.
+    /// Returns whether the region contains a stored key.
     pub fn contains(&self, key: &[u8]) -> bool {
         contains(&self.start, &self.end, key)
     }
@@ -138,27 +138,27 @@ impl Region {
             && (self.end.is_empty() || other.start < self.end.as_slice())
     }
 
-    /// The peer with a number.
+    /// Returns the peer with this ID.
     pub fn peer(&self, id: PeerId) -> Option<&Peer> {
         self.peers.iter().find(|p| p.id == id)
     }
 
-    /// The peer on a node.
+    /// Returns the peer on a node.
     pub fn peer_on(&self, node: NodeId) -> Option<&Peer> {
         self.peers.iter().find(|p| p.node == node)
     }
 
-    /// Whether old and new voters decide together now.
+    /// Returns whether the region is in a joint configuration.
     pub fn is_joint(&self) -> bool {
         self.peers
             .iter()
             .any(|p| matches!(p.role, Role::Incoming | Role::Demoting))
     }
 
-    /// The region with its peers changed: one change at once, several by a joint configuration that has to be left.
+    /// Returns the region after a membership change. Several changes at once enter a joint configuration.
     ///
     /// # Errors
-    /// When the change makes no sense; see [`ConfError`].
+    /// Fails if the change is invalid; see [`ConfError`].
     pub fn changed(&self, changes: &[PeerChange]) -> Result<Self, ConfError> {
         if self.is_joint() {
             return Err(ConfError::Joint);
@@ -223,7 +223,7 @@ impl Region {
             && self.peers.iter().chain(&source.peers).all(|p| p.role == Role::Voter)
     }
 
-    /// The region after the joint configuration.
+    /// Returns the region after leaving the joint configuration.
     pub fn left_joint(&self) -> Self {
         let mut next = self.clone();
         for peer in &mut next.peers {
@@ -240,7 +240,7 @@ impl Region {
         next
     }
 
-    /// Writes it.
+    /// Encodes the region.
     pub fn write(&self, w: &mut Writer) {
         w.num(self.id).bytes(&self.start).bytes(&self.end);
         w.num(self.epoch.conf_ver)
@@ -251,10 +251,10 @@ impl Region {
         }
     }
 
-    /// Reads one.
+    /// Decodes a region.
     ///
     /// # Errors
-    /// When it is none.
+    /// Fails if the encoding is invalid.
     pub fn read(r: &mut Reader<'_>) -> Result<Self, CodecError> {
         let (id, start, end) = (r.num()?, r.bytes()?.to_vec(), r.bytes()?.to_vec());
         let epoch = Epoch {
@@ -284,18 +284,18 @@ impl Region {
     }
 }
 
-/// What a node knows of a region by having applied its log so far. It is written with the data, in one transaction.
+/// A replica's applied state. It is written in the same transaction as the data.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct RegionState {
-    /// The region as of `applied`. When the peer is gone, as it was last.
+    /// The region as of `applied`, or its last state if the peer was removed.
     pub region: Region,
-    /// The number of this node's peer.
+    /// The ID of this node's peer.
     pub peer: PeerId,
     /// The last entry that was applied.
     pub applied: u64,
     /// That entry's term.
     pub applied_term: u64,
-    /// Whether this node's peer was removed. Messages to it, or to an older one, are not for anybody.
+    /// Whether this node's peer was removed. Messages to it or to an older peer are dropped.
     pub gone: bool,
     /// The merge target, while the region is frozen: it serves neither reads nor writes then.
     pub merging: Option<Region>,
@@ -304,7 +304,7 @@ pub struct RegionState {
 }
 
 impl RegionState {
-    /// As bytes.
+    /// Encodes the value.
     pub fn encode(&self) -> Vec<u8> {
         let mut w = Writer::with_capacity(64 + self.region.start.len() + self.region.end.len());
         w.byte(2)
@@ -320,10 +320,10 @@ impl RegionState {
         w.finish()
     }
 
-    /// From bytes.
+    /// Decodes a value.
     ///
     /// # Errors
-    /// When they are none.
+    /// Fails if the encoding is invalid.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let mut r = Reader::new("region state", bytes);
         let format = match r.byte()? {

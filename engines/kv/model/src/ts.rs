@@ -1,26 +1,26 @@
-//! Timestamps of transactions, in TiKV's layout: milliseconds since 1970 above 18 bits of a counter.
+//! Transaction timestamps in TiKV's layout: Unix milliseconds above an 18-bit logical counter.
 
 use std::fmt;
 
-/// How many of the low bits are the counter.
+/// The width of the logical counter.
 pub const LOGICAL_BITS: u32 = 18;
 
-/// A point in the order of transactions. Zero is before all of them, and the time of nothing.
+/// A transaction timestamp. Zero sorts before all others and means "none".
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Ts(pub u64);
 
 impl Ts {
-    /// Before everything.
+    /// The smallest timestamp.
     pub const ZERO: Self = Self(0);
-    /// After everything; also what a lock carries that shall block nobody's read at a real timestamp.
+    /// The largest timestamp. A lock with it blocks no read at a real timestamp.
     pub const MAX: Self = Self(u64::MAX);
 
-    /// From milliseconds and counter. Bits that do not fit are cut off.
+    /// Combines milliseconds and a counter, truncating bits that do not fit.
     pub const fn compose(physical_ms: u64, logical: u64) -> Self {
         Self((physical_ms << LOGICAL_BITS) | (logical & ((1 << LOGICAL_BITS) - 1)))
     }
 
-    /// The milliseconds since 1970.
+    /// Returns the physical part, in Unix milliseconds.
     pub const fn physical_ms(self) -> u64 {
         self.0 >> LOGICAL_BITS
     }
@@ -35,12 +35,12 @@ impl Ts {
         self.0 == 0
     }
 
-    /// The next one; the last has itself as the next.
+    /// Returns the next timestamp, saturating.
     pub const fn next(self) -> Self {
         Self(self.0.saturating_add(1))
     }
 
-    /// The one before; zero has itself as the one before.
+    /// Returns the previous timestamp, saturating.
     pub const fn prev(self) -> Self {
         Self(self.0.saturating_sub(1))
     }

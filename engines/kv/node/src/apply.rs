@@ -1,4 +1,4 @@
-//! What entries do to the data. The same on every replica: it depends on the entries and on what is there, on nothing else.
+//! Applies committed entries. The result depends only on the entries and the data, so all replicas agree.
 
 use qd_kv_model::{
     Admin, Cf, CodecError, Command, LogEntry, Modify, NewRegion, Payload, PeerChange, ReadError, Region, RegionId,
@@ -9,70 +9,70 @@ use crate::boot::{INIT_INDEX, INIT_TERM};
 use crate::hash::region_hash;
 use crate::merge;
 
-/// Where the data is written: one transaction, which reads what it has written.
+/// The transaction that entries are applied to. It reads its own writes.
 pub trait Target: Snapshot {
-    /// Why it cannot be written.
+    /// The storage error.
     type Error: From<ReadError> + From<CodecError>;
 
-    /// Does one write.
+    /// Applies one write.
     ///
     /// # Errors
-    /// When it cannot; the transaction is nothing then.
+    /// Any error aborts the transaction.
     fn modify(&mut self, m: &Modify) -> Result<(), Self::Error>;
 
-    /// Writes what is known of a region.
+    /// Writes a region's state.
     ///
     /// # Errors
-    /// When it cannot; the transaction is nothing then.
+    /// Any error aborts the transaction.
     fn put_region(&mut self, state: &RegionState) -> Result<(), Self::Error>;
 
-    /// What is known of a region.
+    /// Reads a region's state.
     ///
     /// # Errors
-    /// When it cannot be read.
+    /// Fails if the data cannot be read.
     fn region(&self, id: RegionId) -> Result<Option<RegionState>, Self::Error>;
 }
 
-/// What came of an entry.
+/// The result of applying one entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// Nothing was wanted.
+    /// The entry was empty.
     Nothing,
-    /// It is written.
+    /// The writes were applied.
     Written,
-    /// It was made for another shape of the region, which is as said now. Nothing is written.
+    /// The entry was proposed at another epoch and had no effect. Contains the current region.
     StaleEpoch(Box<Region>),
-    /// The region is split: itself and the new ones.
+    /// The region was split. Contains the parent and the new regions.
     Split(Vec<Region>),
-    /// Its peers are changed.
+    /// The membership changed.
     Peers(Box<Region>),
-    /// A step of a merge is done; the region is as given now.
+    /// A merge step was applied. Contains the current region.
     Merge(Box<Region>),
-    /// The hash of all that this replica has, after the entry with this index.
+    /// The entry's index, and the hash of this replica's data at that index.
     Hash(u64, u64),
-    /// It makes no sense. Nothing is written.
+    /// The entry is invalid and had no effect.
     Refused(String),
 }
 
-/// What came of a task.
+/// The result of an apply task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Applied {
-    /// The region as it is known now.
+    /// The region's new state.
     pub state: RegionState,
-    /// For each entry: its index, its term, and what came of it.
+    /// The index, term and outcome of each entry.
     pub outcomes: Vec<(u64, u64, Outcome)>,
-    /// Regions that are new on this node.
+    /// Regions that a split created on this node.
     pub born: Vec<RegionState>,
     /// Tombstones of the regions that were merged into this one.
     pub absorbed: Vec<RegionState>,
-    /// Changes of peers that Raft has to be told, with the region after each.
+    /// Membership changes to pass to Raft, each with the resulting region.
     pub conf: Vec<(Vec<PeerChange>, Region)>,
 }
 
-/// Applies entries of a region, in order.
+/// Applies a region's entries in order.
 ///
 /// # Errors
-/// When the data cannot be read or written, or an entry cannot be read, which no replica can go on from.
+/// Fails on a storage error or an undecodable entry. Both are fatal for the replica.
 pub fn apply<T: Target>(target: &mut T, region: RegionId, entries: &[LogEntry]) -> Result<Option<Applied>, T::Error> {
     let Some(state) = target.region(region)?.filter(|s| !s.gone) else {
         return Ok(None);
@@ -85,7 +85,7 @@ pub fn apply<T: Target>(target: &mut T, region: RegionId, entries: &[LogEntry]) 
         conf: vec![],
     };
     for e in entries {
-        // After a restart some are there already.
+        // After a restart, some entries are already applied.
         if e.index <= done.state.applied {
             continue;
         }
@@ -102,10 +102,10 @@ pub fn apply<T: Target>(target: &mut T, region: RegionId, entries: &[LogEntry]) 
     Ok(Some(done))
 }
 
-/// Takes a region's data away and writes that its peer is gone.
+/// Deletes a region's data and writes its tombstone.
 ///
 /// # Errors
-/// When the data cannot be written.
+/// Fails if the data cannot be written.
 pub fn destroy<T: Target>(target: &mut T, state: &RegionState) -> Result<(), T::Error> {
     for cf in Cf::ALL {
         target.modify(&Modify::DeleteRange(
@@ -155,7 +155,7 @@ fn one<T: Target>(target: &mut T, e: &LogEntry, done: &mut Applied) -> Result<Ou
             Ok(Outcome::Written)
         }
         Payload::Admin(Admin::Hash) => Ok(Outcome::Hash(e.index, region_hash(target, region)?)),
-        Payload::Admin(Admin::Peers(_)) => Ok(Outcome::Refused("a change of peers in a plain entry".to_owned())),
+        Payload::Admin(Admin::Peers(_)) => Ok(Outcome::Refused("membership change in a normal log entry".to_owned())),
         Payload::Admin(admin) if command.epoch != region.epoch || (frozen && admin != Admin::RollbackMerge) => {
             Ok(Outcome::StaleEpoch(Box::new(region.clone())))
         }
@@ -166,7 +166,7 @@ fn one<T: Target>(target: &mut T, e: &LogEntry, done: &mut Applied) -> Result<Ou
     }
 }
 
-/// The part of a range that a region has.
+/// Clips a range to a region.
 fn within(region: &Region, start: &[u8], end: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
     let start = start.max(&region.start);
     let end = match (end.is_empty(), region.end.is_empty()) {
@@ -180,7 +180,7 @@ fn within(region: &Region, start: &[u8], end: &[u8]) -> Option<(Vec<u8>, Vec<u8>
 fn conf(e: &LogEntry, done: &mut Applied) -> Result<Outcome, CodecError> {
     let before = &done.state.region;
     if e.context.is_empty() {
-        // Raft leaves the joint configuration by itself, with an entry that says nothing.
+        // Raft leaves a joint configuration automatically, with an empty entry.
         let after = before.left_joint();
         done.conf.push((vec![], after.clone()));
         done.state.region = after.clone();
@@ -189,7 +189,7 @@ fn conf(e: &LogEntry, done: &mut Applied) -> Result<Outcome, CodecError> {
     let command = Command::decode(&e.context)?;
     let Payload::Admin(Admin::Peers(changes)) = command.payload else {
         return Ok(Outcome::Refused(
-            "a change of peers that says something else".to_owned(),
+            "configuration entry without a membership change".to_owned(),
         ));
     };
     if command.epoch != before.epoch || done.state.merging.is_some() {
@@ -209,7 +209,7 @@ fn split<T: Target>(target: &mut T, new: &[NewRegion], done: &mut Applied) -> Re
     let before = &done.state.region;
     let refused = |what: &str| Ok(Outcome::Refused(what.to_owned()));
     if new.is_empty() || before.is_joint() {
-        return refused("a split needs keys, and peers that are not changing");
+        return refused("a split needs at least one key and no membership change in progress");
     }
     let in_order = new.windows(2).all(|w| w[0].start < w[1].start)
         && new.iter().all(|n| before.contains(&n.start) && n.start != before.start);
@@ -217,7 +217,7 @@ fn split<T: Target>(target: &mut T, new: &[NewRegion], done: &mut Applied) -> Re
         return refused("the keys of a split must be within the region and in order");
     }
     if new.iter().any(|n| n.peers.len() != before.peers.len()) {
-        return refused("a split needs a number for each peer");
+        return refused("a split needs an ID for each peer");
     }
     let Some(mine) = before.peers.iter().position(|p| p.id == done.state.peer) else {
         return refused("this node has no peer of the region");
@@ -246,7 +246,7 @@ fn split<T: Target>(target: &mut T, new: &[NewRegion], done: &mut Applied) -> Re
             ..RegionState::default()
         };
         match target.region(r.id)? {
-            // It was removed from this node before the node came to know how it was born.
+            // The replica was removed from this node before the node applied the split that creates it.
             Some(there) if there.gone && there.peer >= peer => destroy(
                 target,
                 &RegionState {

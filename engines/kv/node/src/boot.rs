@@ -1,14 +1,14 @@
-//! How a region begins, and how a node finds its regions again.
+//! The initial state of a new region.
 
 use qd_kv_model::{Epoch, NodeId, Peer, PeerId, Region, RegionId, RegionState, Role};
 
-/// The index behind which a new region's log begins. Not 0, so that "nothing yet" is something else.
+/// The index after which a new region's log starts. Non-zero, to distinguish it from an uninitialized peer.
 pub const INIT_INDEX: u64 = 5;
 /// That index's term.
 pub const INIT_TERM: u64 = 5;
 
-/// The first region of a new cluster, which has all keys, as one of its nodes knows it. All nodes must be given the same
-/// peers: number and node of each.
+/// Returns node `me`'s state for a new cluster's first region, which covers all keys. Every node must pass the same
+/// `peers`.
 pub fn first_region(id: RegionId, peers: &[(PeerId, NodeId)], me: NodeId) -> Option<RegionState> {
     let peers: Vec<Peer> = peers
         .iter()

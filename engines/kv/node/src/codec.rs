@@ -1,4 +1,4 @@
-//! Between our values and Raft's.
+//! Conversions to and from the types of the `raft` crate.
 
 use qd_kv_model::{HardState, LogEntry, PeerChange, Region, RegionState, Role, Writer};
 use raft::eraftpb::{
@@ -49,7 +49,6 @@ pub(crate) fn raft_hard(h: HardState) -> RaftHard {
     out
 }
 
-/// What Raft knows of a region's peers.
 pub(crate) fn conf_state(region: &Region) -> ConfState {
     let mut out = ConfState::default();
     let joint = region.is_joint();
@@ -73,7 +72,7 @@ pub(crate) fn conf_state(region: &Region) -> ConfState {
     out
 }
 
-/// Whether two say the same, in whatever order.
+/// Compares two configurations, ignoring order.
 pub(crate) fn same_conf(a: &ConfState, b: &ConfState) -> bool {
     let sorted = |v: &[u64]| {
         let mut v = v.to_vec();
@@ -87,7 +86,7 @@ pub(crate) fn same_conf(a: &ConfState, b: &ConfState) -> bool {
         && a.auto_leave == b.auto_leave
 }
 
-/// A change as Raft wants it: one at once, several by a joint configuration that it leaves by itself.
+/// Builds a Raft configuration change. Several changes use a joint configuration that Raft leaves automatically.
 pub(crate) fn conf_change(changes: &[PeerChange]) -> ConfChangeV2 {
     let mut out = ConfChangeV2::default();
     out.set_transition(if changes.len() > 1 {
@@ -110,7 +109,6 @@ pub(crate) fn conf_change(changes: &[PeerChange]) -> ConfChangeV2 {
     out
 }
 
-/// A snapshot with its data.
 pub(crate) fn snapshot(state: &RegionState, data: &[u8]) -> Snapshot {
     let mut w = Writer::with_capacity(data.len() + 256);
     w.bytes(&state.encode()).bytes(data);
@@ -125,7 +123,7 @@ pub(crate) fn snapshot(state: &RegionState, data: &[u8]) -> Snapshot {
     out
 }
 
-/// What a snapshot says of its region, and the data.
+/// Returns a snapshot's region state and data.
 pub(crate) fn read_snapshot(s: &Snapshot) -> Result<(RegionState, &[u8]), qd_kv_model::CodecError> {
     let mut r = qd_kv_model::Reader::new("snapshot", &s.data);
     let state = RegionState::decode(r.bytes()?)?;
@@ -134,7 +132,7 @@ pub(crate) fn read_snapshot(s: &Snapshot) -> Result<(RegionState, &[u8]), qd_kv_
     Ok((state, data))
 }
 
-/// Joins appends to one peer that continue each other: Raft makes a message of every proposal.
+/// Merges consecutive appends to the same peer, because Raft creates one message per proposal.
 pub(crate) fn coalesce(messages: Vec<Message>) -> Vec<Message> {
     const MOST_ENTRIES: usize = 256;
     let is_append = |m: &Message| m.get_msg_type() == MessageType::MsgAppend;

@@ -1,4 +1,4 @@
-//! What the node hears of its own work: what is on disk, what is applied, what is durable in the data.
+//! Completion callbacks: work was persisted, entries were applied, or data became durable.
 
 use qd_kv_model::{LogWrite, PeerId, RegionId, RegionState};
 
@@ -8,10 +8,10 @@ use crate::node::Node;
 use crate::work::{Event, NodeError, Refusal};
 
 impl Node {
-    /// The work with this number is on disk, and with it all before.
+    /// Reports that the work with sequence number `seq`, and all earlier work, is on disk.
     ///
     /// # Errors
-    /// When Raft cannot go on.
+    /// Fails on a fatal Raft error.
     pub fn persisted(&mut self, seq: u64) -> Result<(), NodeError> {
         while let Some(first) = self.pending.front() {
             if first.seq > seq {
@@ -31,14 +31,14 @@ impl Node {
             return;
         };
         peer.raw.on_persist_ready(number);
-        // A newer work may have been asked for already; the snapshot is there when its own is on disk.
+        // Later work may already be pending. The snapshot is installed once its own work is on disk.
         if peer.installing.take_if(|n| *n <= number).is_some()
             && let Some(state) = peer.coming.take()
         {
             let index = state.applied;
             peer.advance(state);
             peer.durable = index;
-            // The snapshot does not tell which of them it has.
+            // It is unknown which of these proposals the snapshot includes.
             for p in peer.proposals.drain(..) {
                 self.out.outcomes.push((p.id, Err(Refusal::Timeout(region))));
             }
@@ -68,10 +68,10 @@ impl Node {
         });
     }
 
-    /// Entries are applied.
+    /// Reports that entries were applied.
     ///
     /// # Errors
-    /// When Raft cannot go on.
+    /// Fails on a fatal Raft error.
     pub fn applied(&mut self, done: Applied) -> Result<(), NodeError> {
         let region = done.state.region.id;
         let config = self.config.clone();
@@ -84,11 +84,11 @@ impl Node {
             let conf = peer.raw.apply_conf_change(&codec::conf_change(changes)).map_err(err)?;
             let wanted = codec::conf_state(after);
             if !codec::same_conf(&conf, &wanted) {
-                let what = format!("Raft has the peers {conf:?}, the data {wanted:?}");
+                let what = format!("membership mismatch: Raft has {conf:?}, the data has {wanted:?}");
                 return Err(NodeError::Disorder { region, what });
             }
             peer.raw.mut_store().conf = conf;
-            // A snapshot from before would bring back who is gone.
+            // An older snapshot would restore removed peers.
             peer.raw.mut_store().drop_snapshot();
             peer.settle(&config);
         }
@@ -97,7 +97,7 @@ impl Node {
         }
         let index = done.state.applied;
         for (index, term, outcome) in done.outcomes {
-            // Nothing of an earlier term follows this entry, however far the log once reached.
+            // No entry of an earlier term can follow this one, whatever its index was.
             while peer
                 .proposals
                 .front()
@@ -116,8 +116,9 @@ impl Node {
             }
         }
         if !done.born.is_empty() {
-            // The new replicas acknowledge entries before the split is durable in the data. With this commit index on disk a restart
-            // repeats the split; without it a snapshot could pass over it, and they would come back without their logs.
+            // The new replicas acknowledge entries before the split is durable in the data. With this commit index on
+            // disk, a restart replays the split. Otherwise a snapshot could skip it, and they would come back without
+            // their logs.
             self.out
                 .writes
                 .push(LogWrite::State(region, codec::hard(&peer.raw.store().hard)));
@@ -125,7 +126,7 @@ impl Node {
         peer.advance(done.state);
         if peer.state.gone {
             if let Some(peer) = self.peers.remove(&region) {
-                // Its data is gone with the entry.
+                // Applying the entry has already deleted its data.
                 self.remove_keeping_data(peer);
             }
         } else {
@@ -141,7 +142,7 @@ impl Node {
             self.out.events.push(Event::Shape(Box::new(state.region.clone())));
             self.bring_up(state)?;
             if was_leader && let Some(p) = self.peers.get_mut(&id) {
-                // The others learn of it at the same time; there is no reason to wait for an election.
+                // The other nodes apply the split at about the same time, so skip the election timeout.
                 let _ = p.raw.campaign();
                 p.settle(&config);
             }
@@ -149,7 +150,7 @@ impl Node {
         Ok(())
     }
 
-    /// A snapshot of a region was made of its data: what is known of it, and the data as bytes.
+    /// Delivers a requested snapshot: the region's state and its encoded data.
     pub fn snapshot_built(&mut self, state: &RegionState, data: &[u8]) {
         if let Some(peer) = self
             .peers
@@ -179,7 +180,7 @@ impl Node {
         self.checkpointed(durable);
     }
 
-    /// The data is durable up to these indexes: what the log has of that may go, and what is left of removed peers.
+    /// Reports that the data is durable up to these indexes. This allows purging logs and forgetting removed peers.
     pub fn checkpointed(&mut self, durable: &[(RegionId, u64)]) {
         for (region, index) in durable {
             if let Some(peer) = self.peers.get_mut(region) {

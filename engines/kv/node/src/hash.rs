@@ -2,11 +2,10 @@ use qd_kv_model::{Cf, Direction, Range, ReadError, Region, Snapshot};
 
 const STEP: usize = 256;
 
-/// A hash of all a region has (FNV-1a of the pairs in order, with their column family and lengths). Replicas that applied
-/// the same entries have the same.
+/// Hashes a region's data for consistency checks: FNV-1a of the pairs in order, with column families and lengths.
 ///
 /// # Errors
-/// When the data cannot be read.
+/// Fails if the data cannot be read.
 pub fn region_hash<S: Snapshot>(data: &S, region: &Region) -> Result<u64, ReadError> {
     let mut h = 0xcbf2_9ce4_8422_2325u64;
     let mut eat = |bytes: &[u8]| {

@@ -1,4 +1,4 @@
-//! Messages of other nodes: what is for whom, and what makes a peer come or go.
+//! Routes incoming messages to peers, creating and destroying peers as needed.
 
 use qd_kv_model::{Epoch, HardState, LogWrite, NodeId, PeerId, Range, Region, RegionId, RegionLog, RegionState};
 use raft::eraftpb::{Message, MessageType};
@@ -9,13 +9,13 @@ use crate::peer::Peer;
 use crate::work::{Body, Envelope, NodeError};
 
 impl Node {
-    /// A message came.
+    /// Handles a message from another node.
     pub fn receive(&mut self, env: Envelope) {
         if let Some((state, _)) = self.gone.get(&env.region)
             && state.peer >= env.to_peer
             && self.region(env.region).is_none()
         {
-            // Whoever speaks to a peer that is gone and not of the region any more is gone too, and does not know.
+            // A sender that is no longer a member was removed too, and has not learned of it.
             let (epoch, member) = (state.region.epoch, state.region.peer(env.from_peer).is_some());
             if !member && env.epoch.conf_ver < epoch.conf_ver {
                 self.say_gone(&env, epoch);
@@ -33,7 +33,7 @@ impl Node {
             }
             Some(p) if env.to_peer < p.id() => return,
             Some(p) if env.to_peer > p.id() => {
-                // Another peer of the region was put on this node, so this one was taken away from it.
+                // A newer peer was assigned to this node, so this one must have been removed.
                 self.destroy(env.region);
                 return;
             }
@@ -105,8 +105,8 @@ impl Node {
         }
     }
 
-    /// Whether a snapshot can be taken: it is of this peer's region, and no other region here has its keys.
-    /// With it comes the tombstone of a frozen neighbour that it has absorbed.
+    /// Accepts a snapshot if it is for this peer's region and overlaps no other local region. Returns its state, and
+    /// the tombstone of a frozen neighbour that it has absorbed.
     fn admit(&self, region: RegionId, m: &Message) -> Option<(RegionState, Option<RegionState>)> {
         let (mut state, _) = codec::read_snapshot(m.get_snapshot()).ok()?;
         let me = self.peers.get(&region)?;
@@ -120,7 +120,7 @@ impl Node {
             .get(&state.absorbed)
             .filter(|_| self.pinned_by(state.absorbed) == Some(region));
         let own = [region, source.map_or(region, |_| state.absorbed)];
-        // What is on its way to the disk is not overtaken.
+        // A snapshot must not overtake pending writes.
         if me.is_applying() || self.pinned_by(region).is_some() || self.taken(&own, state.region.range()) {
             return None;
         }
@@ -128,7 +128,7 @@ impl Node {
         Some((state, source.map(|p| crate::merge::tombstone(&p.state))))
     }
 
-    /// Whether another region here has keys of a range, or will have.
+    /// Returns whether a local region other than `but`, or its pending snapshot, overlaps a range.
     fn taken(&self, but: &[RegionId], range: Range<'_>) -> bool {
         self.peers.iter().filter(|(id, _)| !but.contains(id)).any(|(_, p)| {
             (p.initialized && p.state.region.overlaps(range))
@@ -138,7 +138,7 @@ impl Node {
 
     fn may_be_new(&self, env: &Envelope) -> bool {
         let Body::Raft(m) = &env.body else { return false };
-        // A candidate counts too: when a majority has passed a split by snapshot, the new region has no leader without them.
+        // Accept candidates too: if a majority skipped a split by snapshot, the new region needs their votes.
         let from_member = matches!(
             m.get_msg_type(),
             MessageType::MsgAppend
@@ -147,17 +147,18 @@ impl Node {
                 | MessageType::MsgRequestPreVote
                 | MessageType::MsgRequestVote
         );
-        // When keys of it are here, a split that was not applied yet brings the region, or a peer goes first.
+        // If the range overlaps local data, either a pending split will create the region or a peer must be removed
+        // first.
         from_member && env.to_peer != 0 && !self.taken(&[env.region], Range::new(&env.range.0, &env.range.1))
     }
 
     fn bring_up_empty(&mut self, env: &Envelope) -> Result<(), NodeError> {
         let old = self.orphans.remove(&env.region).unwrap_or_default();
         if old.purged > 0 || !old.entries.is_empty() {
-            // What is left of a peer that was here before.
+            // Discard the log of an earlier peer.
             self.out.writes.push(LogWrite::Reset(env.region, 0, 0));
         }
-        // The vote counts; entries of a peer without data do not.
+        // Keep the vote. Entries are useless to a peer without data.
         let hard = HardState { commit: 0, ..old.hard };
         let log = RegionLog {
             region: env.region,

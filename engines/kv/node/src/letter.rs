@@ -1,7 +1,7 @@
-//! Messages between nodes as bytes.
+//! The encoding of messages between nodes.
 //!
-//! What is read here must come from a node of the cluster: Raft's own messages are read by a decoder that bytes made for the
-//! purpose can bring down (RUSTSEC-2024-0437). Whoever takes them from a network makes sure first who sends them.
+//! Only decode input from authenticated nodes: crafted bytes can crash the decoder of Raft's messages
+//! (RUSTSEC-2024-0437).
 
 use std::sync::Arc;
 
@@ -12,22 +12,22 @@ use raft::eraftpb::Message;
 use crate::view::{Standing, Standings};
 use crate::work::{Body, Envelope, MergeVote};
 
-/// Why a message cannot be read.
+/// An error in encoding or decoding a message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LetterError {
-    /// Its frame.
+    /// The envelope is invalid.
     #[error(transparent)]
     Codec(#[from] CodecError),
-    /// Raft's message in it.
-    #[error("a message of Raft cannot be read: {0}")]
+    /// The Raft message is invalid.
+    #[error("invalid Raft message: {0}")]
     Raft(String),
 }
 
 impl Envelope {
-    /// As bytes.
+    /// Encodes the message.
     ///
     /// # Errors
-    /// When Raft's message cannot be written, which is when it is larger than 2 GiB.
+    /// Fails if the Raft message is larger than 2 GiB.
     pub fn encode(&self) -> Result<Vec<u8>, LetterError> {
         let mut w = Writer::with_capacity(256);
         for n in [self.from, self.to, self.region, self.from_peer, self.to_peer] {
@@ -56,10 +56,10 @@ impl Envelope {
         Ok(w.finish())
     }
 
-    /// From bytes of a node that is known.
+    /// Decodes a message from an authenticated node.
     ///
     /// # Errors
-    /// When they are none.
+    /// Fails if the encoding is invalid.
     pub fn decode(bytes: &[u8]) -> Result<Self, LetterError> {
         let mut r = Reader::new("message", bytes);
         let (from, to, region, from_peer, to_peer) = (r.num()?, r.num()?, r.num()?, r.num()?, r.num()?);
@@ -97,7 +97,7 @@ impl Envelope {
 }
 
 impl Standings {
-    /// As bytes.
+    /// Encodes the value.
     pub fn encode(&self) -> Vec<u8> {
         let mut w = Writer::default();
         let all: Vec<&Standing> = self.iter().collect();
@@ -109,10 +109,10 @@ impl Standings {
         w.finish()
     }
 
-    /// From bytes.
+    /// Decodes a value.
     ///
     /// # Errors
-    /// When they are none.
+    /// Fails if the encoding is invalid.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let mut r = Reader::new("list of regions", bytes);
         let mut all = Vec::new();

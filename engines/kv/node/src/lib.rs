@@ -1,18 +1,15 @@
-//! A node of the cluster without threads, files or sockets: many Raft groups, what they decide and what must be done for it.
+//! A multi-Raft node as a state machine, without threads, files or sockets.
 //!
-//! A [`Node`] is told what happened (a tick of the clock, a message, a proposal, "this is on disk", "this is applied") and
-//! gives [`Work`]: messages to send, writes of the log, entries to apply, answers. It never waits and knows no time of its
-//! own, so that a cluster of them can be run in one thread with a seed for all luck (`qd-kv-sim`), and with real threads and
-//! files the same code decides the same.
+//! A [`Node`] takes inputs (ticks, messages, proposals, completions) and returns [`Work`]: messages to send, log
+//! writes, entries to apply and responses. It never blocks and reads no clock, so the deterministic simulation
+//! (`qd-kv-sim`) runs the same code as production.
 //!
-//! [`apply`] is the other half: what entries do to the data. It runs where the data is written, on a [`Target`], and tells
-//! the node what came of it.
+//! [`apply`] applies committed entries to a [`Target`]. The caller passes its result back to the node.
 //!
-//! The rules between the two and the disk are few and are the whole of durability:
-//! 1. what is in [`Work::send`] may go at once; everything that promises something waits within the node for the writes of
-//!    its work to be on disk ([`Node::persisted`]);
-//! 2. [`Work::installs`] are in the data, durably, before the work's [`Work::writes`] are in the log;
-//! 3. works are persisted in their order, entries of a region are applied in theirs.
+//! Durability depends on three rules:
+//! 1. [`Work::send`] may be sent at once. The node holds back acknowledgements and votes until [`Node::persisted`].
+//! 2. [`Work::installs`] must be durable in the data before the same work's [`Work::writes`] reach the log.
+//! 3. Work is persisted in order, and each region's entries are applied in order.
 
 mod apply;
 mod boot;

@@ -1,4 +1,4 @@
-//! A region's log in memory, which Raft reads. It has everything that is not purged; the disk has the same, a little later.
+//! A region's unpurged log in memory, as Raft's `Storage`. The copy on disk lags slightly.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -16,7 +16,7 @@ pub(crate) struct MemLog {
     pub(crate) bytes: usize,
     pub(crate) hard: HardState,
     pub(crate) conf: ConfState,
-    /// Set when Raft wants a snapshot that is not there. Raft asks through a shared reference.
+    /// Set when Raft requests a snapshot that is not built yet. A `Cell`, because Raft calls through `&self`.
     wanted: Cell<bool>,
     snapshot: RefCell<Option<Snapshot>>,
 }
@@ -66,7 +66,7 @@ impl MemLog {
         }
     }
 
-    /// Empty, behind an index.
+    /// Empties the log, which continues after `index`.
     pub(crate) fn reset(&mut self, index: u64, term: u64) {
         self.entries.clear();
         self.bytes = 0;

@@ -1,15 +1,15 @@
-//! Region merge: a *target* absorbs its right neighbour, the *source*. Both have their replicas on the same nodes, so no
-//! data moves.
+//! Region merge: a *target* absorbs its right neighbour, the *source*. Both have their replicas on the same nodes, so
+//! no data moves.
 //!
 //! 1. `PrepareMerge` in the source's log freezes the source and names the target's epoch.
 //! 2. A node votes [`MergeVote::Ready`] once both facts are durable in its data: source frozen, target at that epoch.
-//! 3. With the votes of *all* nodes the target's leader proposes `CommitMerge`; when they take too long, `RollbackMerge`.
-//!    Either applies only at the named epoch and advances it, so the target's log alone decides, once.
+//! 3. With the votes of *all* nodes the target's leader proposes `CommitMerge`; on a timeout, `RollbackMerge`. Either
+//!    applies only at the named epoch and advances it, so the target's log alone decides, once.
 //! 4. A node whose target passed that epoch without absorbing the source votes [`MergeVote::Aborted`], and the source's
 //!    leader unfreezes it.
 //!
-//! Waiting for every replica is CockroachDB's rule (its tech note "Range merges"): applying `CommitMerge` never has to wait
-//! for another log. The price is that no merge completes while a node is down.
+//! Waiting for every replica follows CockroachDB (tech note "Range merges"): applying `CommitMerge` never has to wait
+//! for another log. In exchange, no merge completes while a node is down.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +22,7 @@ use crate::work::{Body, MergeVote, Refusal};
 /// A merge is rolled back after this many election timeouts without all votes.
 const DEADLINE: u64 = 10;
 
-/// What a frozen replica has heard. Reset whenever its epoch changes.
+/// The votes that a frozen replica has received. Reset whenever its epoch changes.
 #[derive(Debug, Default)]
 pub(crate) struct Ballot {
     ready: BTreeSet<NodeId>,
@@ -54,7 +54,12 @@ pub(crate) fn set_target(state: &mut RegionState, target: Option<Region>) -> Out
 /// Applies `CommitMerge`.
 pub(crate) fn commit<T: Target>(data: &mut T, source: &Region, done: &mut Applied) -> Result<Outcome, T::Error> {
     let frozen = data.region(source.id)?.filter(|s| !s.gone && s.region == *source);
-    let missing = || ReadError::new(format!("region {} is to be merged, but is not frozen here", source.id));
+    let missing = || {
+        ReadError::new(format!(
+            "cannot merge region {}: it is not frozen on this node",
+            source.id
+        ))
+    };
     let tombstone = tombstone(&frozen.ok_or_else(missing)?);
     data.put_region(&tombstone)?;
     done.absorbed.push(tombstone);
@@ -65,8 +70,8 @@ pub(crate) fn commit<T: Target>(data: &mut T, source: &Region, done: &mut Applie
     Ok(Outcome::Merge(Box::new(region.clone())))
 }
 
-/// What remains of a source. It has no peers, so every replica that still asks is told that it is gone; and an applied
-/// index that no live state has, so its log is dropped only when this very state is durable.
+/// Returns a merged source's tombstone. It has no peers, so every replica that contacts it learns of its removal. No
+/// live state has its applied index, so its log is dropped only once the tombstone itself is durable.
 pub(crate) fn tombstone(source: &RegionState) -> RegionState {
     let mut state = RegionState {
         gone: true,
@@ -80,7 +85,7 @@ pub(crate) fn tombstone(source: &RegionState) -> RegionState {
 }
 
 impl Node {
-    /// Begins to merge a region into its left neighbour. The outcome, by `id`, only says that it is frozen: afterwards the
+    /// Starts merging a region into its left neighbour. The outcome for `id` only confirms the freeze. Afterwards the
     /// region either disappears or resumes at a later epoch.
     ///
     /// # Errors
@@ -119,7 +124,7 @@ impl Node {
             };
             return (durable(&source) && durable(&target.id)).then_some(MergeVote::Ready);
         }
-        // Only the replica that the merge named can testify: a later one may have missed the merge altogether.
+        // Only the replica named in the merge can vote. A later one may have missed the merge entirely.
         let live = self.peers.get(&target.id).map(|p| &p.state);
         let removed = self.gone.get(&target.id).map(|(state, _)| state);
         let witness = live
@@ -129,7 +134,7 @@ impl Node {
         (witness.region.epoch > target.epoch && witness.absorbed != source).then_some(MergeVote::Aborted)
     }
 
-    /// One tick of every merge under way.
+    /// Advances every merge in progress by one tick.
     pub(crate) fn tick_merges(&mut self) {
         let frozen: Vec<(RegionId, Region)> = self
             .peers
@@ -167,7 +172,7 @@ impl Node {
     fn propose_decision(&mut self, region: RegionId, epoch: Epoch, decision: Admin) {
         if let Some(peer) = self.peers.get_mut(&region).filter(|p| p.is_leader()) {
             let payload = Payload::Admin(decision);
-            // A dropped proposal is repeated; a repeated one is void by its epoch.
+            // A dropped proposal is retried, and the epoch check makes a duplicate a no-op.
             let _ = peer.raw.propose(vec![], Command { epoch, payload }.encode());
         }
     }

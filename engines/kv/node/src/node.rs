@@ -1,4 +1,4 @@
-//! All regions of a node, and how they are driven.
+//! Drives all Raft groups of a node.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -14,32 +14,32 @@ use crate::peer::Peer;
 use crate::view::{RegionView, Standings, view};
 use crate::work::{ApplyTask, Body, Envelope, Event, Install, NodeError, Refusal, Work};
 
-/// How a node behaves. Times are in ticks.
+/// Node settings. Times are in ticks.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// This node.
+    /// This node's ID.
     pub node: NodeId,
-    /// A peer that hears of no leader for this long, and up to twice as long, stands for election.
+    /// The election timeout. A peer campaigns after one to two times this long without a leader.
     pub election_ticks: usize,
-    /// A leader is heard of so often.
+    /// The heartbeat interval.
     pub heartbeat_ticks: usize,
-    /// Where the numbers of ReadIndex requests begin. Must differ from start to start, or a late answer to an earlier
-    /// life would be taken for a fresh one.
+    /// The seed for ReadIndex request IDs. Must differ on each start, or a late response from before a restart could
+    /// match a new request.
     pub seed: u64,
-    /// The largest message of entries, in bytes; a single entry may be larger.
+    /// Maximum size of an append message in bytes. A single entry may be larger.
     pub message_bytes: u64,
-    /// So many bytes of a region may be proposed and not committed.
+    /// Maximum uncommitted bytes per region.
     pub uncommitted_bytes: u64,
-    /// Beyond so many bytes of log, peers that are behind get a snapshot.
+    /// Log size in bytes above which lagging peers get a snapshot instead of entries.
     pub log_bytes: usize,
-    /// The same in entries.
+    /// The same limit, in entries.
     pub log_entries: u64,
-    /// So many applied entries stay in the log in any case.
+    /// Minimum number of applied entries kept in the log.
     pub keep_entries: u64,
 }
 
 impl Config {
-    /// An election timeout of ten ticks, and a heartbeat every second tick.
+    /// Returns the defaults: an election timeout of ten ticks, and a heartbeat every two.
     pub const fn new(node: NodeId, seed: u64) -> Self {
         Self {
             node,
@@ -55,24 +55,24 @@ impl Config {
     }
 }
 
-/// What waits for a work to be on disk.
+/// Messages held back until the work `seq` is on disk.
 pub(crate) struct Pending {
     pub(crate) seq: u64,
     pub(crate) peers: Vec<(RegionId, PeerId, u64, Vec<Envelope>)>,
 }
 
-/// A node.
+/// The Raft state machine for all regions on one node.
 pub struct Node {
     pub(crate) config: Config,
     pub(crate) peers: BTreeMap<RegionId, Peer>,
-    /// Logs of regions that are not, or not yet: their hard states must be honoured should they come.
+    /// Logs without a live peer. Their hard states must be honoured if the peer is created.
     pub(crate) orphans: BTreeMap<RegionId, RegionLog>,
-    /// Peers that were removed from here: the newest number, and when their log may go.
+    /// Tombstones of removed peers, and whether each one's log has been dropped.
     pub(crate) gone: BTreeMap<RegionId, (RegionState, bool)>,
     pub(crate) pending: VecDeque<Pending>,
     seq: u64,
     pub(crate) now: u64,
-    /// Found while a message was read; the next work reports it.
+    /// An error found while handling a message. The next call to `work` returns it.
     pub(crate) fatal: Option<NodeError>,
     pub(crate) out: Work,
 }
@@ -88,10 +88,10 @@ impl std::fmt::Debug for Node {
 }
 
 impl Node {
-    /// A node that finds what the disk has: the regions as applied, and the logs.
+    /// Creates a node from the region states and logs on disk.
     ///
     /// # Errors
-    /// When log and data cannot both be right.
+    /// Fails if the logs and the data are inconsistent.
     pub fn new(config: Config, regions: Vec<RegionState>, logs: Vec<RegionLog>) -> Result<Self, NodeError> {
         let mut node = Self {
             config,
@@ -106,7 +106,7 @@ impl Node {
         };
         for state in regions {
             if state.gone {
-                // A peer that comes after it must not vote again in a term in which one has voted here.
+                // A later peer must not vote again in a term in which this node has voted.
                 let logged = node.orphans.contains_key(&state.region.id);
                 node.gone.insert(state.region.id, (state, !logged));
             } else {
@@ -119,7 +119,7 @@ impl Node {
         Ok(node)
     }
 
-    /// Makes a peer of a region whose data is here.
+    /// Creates the peer for a region whose data is on this node.
     pub(crate) fn bring_up(&mut self, state: RegionState) -> Result<(), NodeError> {
         let region = state.region.id;
         let mut log = self.orphans.remove(&region).unwrap_or_else(|| RegionLog {
@@ -127,7 +127,7 @@ impl Node {
             ..RegionLog::default()
         });
         if let Some(old) = self.peers.remove(&region) {
-            // It was made for a message before the split that brings it was applied here.
+            // A message created this peer before the split was applied here.
             log.hard = codec::hard(&old.raw.raft.hard_state());
         }
         let last = log.purged + log.entries.len() as u64;
@@ -145,13 +145,13 @@ impl Node {
                 return Err(NodeError::Disorder {
                     region,
                     what: format!(
-                        "the log begins at {}, the data ends at {}",
+                        "the log starts at index {}, but the data ends at index {}",
                         log.purged + 1,
                         state.applied
                     ),
                 });
             }
-            // The data came by a snapshot, or is new; the log was not told before the end.
+            // The data is new or came from a snapshot, and the log was not reset before the node stopped.
             log.entries.clear();
             (log.purged, log.purged_term) = (state.applied, state.applied_term);
             self.out
@@ -183,7 +183,7 @@ impl Node {
         Ok(())
     }
 
-    /// Time passes.
+    /// Advances the clock by one tick.
     pub fn tick(&mut self) {
         self.now += 1;
         self.tick_merges();
@@ -192,11 +192,11 @@ impl Node {
             if peer.may_campaign() && peer.raw.tick() {
                 peer.settle(&self.config);
             }
-            // A learner never stands for election, so it would never be told that it was removed.
+            // A learner never campaigns, so it must probe to learn that it was removed.
             if (peer.raw.raft.election_elapsed + 1).is_multiple_of(4 * self.config.election_ticks) {
                 self.out.send.extend(peer.broadcast(self.config.node, &Body::Probe));
             }
-            // A snapshot of which nothing is heard is sent again.
+            // Resend snapshots that were not acknowledged.
             let lost: Vec<PeerId> = peer
                 .sending
                 .iter()
@@ -208,7 +208,7 @@ impl Node {
                 peer.raw.mut_store().drop_snapshot();
                 peer.raw.report_snapshot(p, SnapshotStatus::Failure);
             }
-            // The question, or its answer, was lost.
+            // Fail reads whose ReadIndex request or response was lost.
             let lost: Vec<u64> = peer
                 .asked
                 .iter()
@@ -230,11 +230,11 @@ impl Node {
             .ok_or(Refusal::NoRegion(region))
     }
 
-    /// Proposes writes. The outcome comes with a [`Work`], by `id`. With `term`, only if the region is still led in that
-    /// term ([`Node::leads`]): what was read under it is still the newest then.
+    /// Proposes a command. A later [`Work`] carries the outcome under `id`. With `term`, it is only accepted if this
+    /// node still leads in that term ([`Node::leads`]), so data read in that term is still current.
     ///
     /// # Errors
-    /// When this is not the place or time; nothing will come then.
+    /// Fails if this node is not the leader or is busy. No outcome follows then.
     pub fn propose(&mut self, region: RegionId, id: u64, term: Option<u64>, payload: Payload) -> Result<(), Refusal> {
         let peer = self.peer(region)?;
         let command = Command {
@@ -242,12 +242,12 @@ impl Node {
             payload,
         };
         if matches!(command.payload, Payload::Admin(Admin::Peers(_))) {
-            return Err(Refusal::Bad("peers are changed by a proposal of their own".to_owned()));
+            return Err(Refusal::Bad("a membership change needs its own proposal".to_owned()));
         }
         peer.propose(id, term, |raw| raw.propose(vec![], command.encode()))
     }
 
-    /// Proposes to split a region before keys; the numbers must never have been used.
+    /// Proposes a split. The new region and peer IDs must be unused.
     ///
     /// # Errors
     /// As [`Node::propose`].
@@ -255,10 +255,10 @@ impl Node {
         self.propose(region, id, None, Payload::Admin(Admin::Split(new)))
     }
 
-    /// Proposes to change a region's peers.
+    /// Proposes a membership change.
     ///
     /// # Errors
-    /// As [`Node::propose`], and when the change makes no sense now.
+    /// As [`Node::propose`], and if the change is invalid.
     pub fn propose_peers(&mut self, region: RegionId, id: u64, changes: Vec<PeerChange>) -> Result<(), Refusal> {
         let peer = self.peer(region)?;
         if !peer.is_leader() {
@@ -274,7 +274,7 @@ impl Node {
         let me = peer.id();
         if changes.iter().any(|c| c.id() == me) {
             return Err(Refusal::Bad(
-                "the leader cannot change its own role; move the leadership first".to_owned(),
+                "the leader cannot change its own role; transfer leadership first".to_owned(),
             ));
         }
         let cc = codec::conf_change(&changes);
@@ -286,20 +286,20 @@ impl Node {
         peer.propose(id, None, |raw| raw.propose_conf_change(context, cc))
     }
 
-    /// Asks when the region's data, as applied here, has everything that was acknowledged before now. The answer comes with
-    /// a [`Work`], by `id`. A follower asks its leader.
+    /// Starts a ReadIndex request. A later [`Work`] reports `id` once all previously acknowledged writes are applied
+    /// here. A follower forwards the request to its leader.
     ///
     /// # Errors
-    /// When this is not the place or time; nothing will come then.
+    /// Fails if there is no ready leader or the region is busy. No result follows then.
     pub fn read(&mut self, region: RegionId, id: u64) -> Result<(), Refusal> {
         self.peer(region)?.read(id)
     }
 
-    /// The term in which this node leads a region and has applied everything from before: what it reads of its data then
-    /// is the newest, if a proposal with that term succeeds.
+    /// Returns the current term if this node leads the region and has applied all entries of earlier terms. Local reads
+    /// are then current, provided that a proposal with this term succeeds.
     ///
     /// # Errors
-    /// When it does not lead, or is not ready.
+    /// Fails if this node is not the leader or is not ready.
     pub fn leads(&self, region: RegionId) -> Result<u64, Refusal> {
         let peer = self
             .peers
@@ -315,26 +315,26 @@ impl Node {
         Ok(peer.raw.raft.term)
     }
 
-    /// Hands the leadership to another peer, as soon as that has everything.
+    /// Transfers leadership to another peer once it has caught up.
     ///
     /// # Errors
-    /// When this is not the leader, or that is no voter.
+    /// Fails if this node is not the leader or the peer is not a voter.
     pub fn transfer_leader(&mut self, region: RegionId, to: PeerId) -> Result<(), Refusal> {
         let peer = self.peer(region)?;
         if !peer.is_leader() {
             return Err(peer.not_leader());
         }
         if !codec::conf_state(&peer.state.region).voters.contains(&to) {
-            return Err(Refusal::Bad(format!("peer {to} is no voter of region {region}")));
+            return Err(Refusal::Bad(format!("peer {to} is not a voter of region {region}")));
         }
         peer.raw.transfer_leader(to);
         Ok(())
     }
 
-    /// Stands for election at once.
+    /// Starts an election immediately.
     ///
     /// # Errors
-    /// When the region is not here, or is installing a snapshot.
+    /// Fails if the region is not on this node or is installing a snapshot.
     pub fn campaign(&mut self, region: RegionId) -> Result<(), Refusal> {
         let config = self.config.clone();
         let peer = self.peer(region)?;
@@ -346,7 +346,7 @@ impl Node {
         Ok(())
     }
 
-    /// The region as applied here.
+    /// Returns a region as applied on this node.
     pub fn region(&self, region: RegionId) -> Option<&Region> {
         self.peers
             .get(&region)
@@ -354,7 +354,7 @@ impl Node {
             .map(|p| &p.state.region)
     }
 
-    /// The region that has a stored key.
+    /// Returns the region that contains a stored key.
     pub fn region_of(&self, key: &[u8]) -> Option<&Region> {
         self.peers
             .values()
@@ -363,24 +363,24 @@ impl Node {
             .find(|r| r.contains(key))
     }
 
-    /// All regions as this node sees them.
+    /// Returns the Raft state of every local region.
     pub fn view(&self) -> Vec<RegionView> {
         self.peers.values().filter(|p| p.initialized).map(view).collect()
     }
 
-    /// Brings up to date what is known of the regions here. Answers whether anything has changed.
+    /// Updates `known` from the local replicas. Returns whether anything changed.
     pub fn update(&self, known: &mut Standings) -> bool {
         known.update(self.peers.values().filter(|p| p.initialized))
     }
 
-    /// The last entries of a region's log: index, term, content.
+    /// Returns the last `n` entries of a region's log.
     pub fn log_tail(&self, region: RegionId, n: usize) -> Vec<qd_kv_model::LogEntry> {
         self.peers
             .get(&region)
             .map_or_else(Vec::new, |p| p.raw.store().tail(n).map(codec::log_entry).collect())
     }
 
-    /// This node's peer of a region is not one any more. Put off, until it is told again, while its data is in use.
+    /// Destroys this node's peer of a region. Does nothing while its data is in use; a later message retries.
     pub(crate) fn destroy(&mut self, region: RegionId) {
         if self.pinned_by(region).is_none()
             && !self.peers.get(&region).is_some_and(Peer::is_applying)
@@ -391,7 +391,7 @@ impl Node {
         }
     }
 
-    /// Fails what waits for a peer and remembers that it is gone. Returns its tombstone if it had data.
+    /// Fails a peer's pending requests and records its removal. Returns its tombstone if it had data.
     pub(crate) fn remove_keeping_data(&mut self, mut peer: Peer) -> Option<RegionState> {
         let region = peer.state.region.id;
         for p in peer.proposals.drain(..) {
@@ -406,7 +406,7 @@ impl Node {
         {
             self.out.reads.push((*id, Err(Refusal::NoRegion(region))));
         }
-        // An empty peer has no data; one with a snapshot on its way may have.
+        // An uninitialized peer has no data, unless it is installing a snapshot.
         let mut state = peer.coming.take().unwrap_or(peer.state);
         state.gone = true;
         let has_data = peer.initialized || !state.region.peers.is_empty();
@@ -431,10 +431,10 @@ impl Node {
         has_data.then_some(state)
     }
 
-    /// What is to be done by now. To be asked after everything else, until it is empty.
+    /// Returns the pending work. Call it after each batch of inputs, until the result is empty.
     ///
     /// # Errors
-    /// When Raft or an entry cannot be gone on from; the node must stop.
+    /// Fails on a fatal Raft or decoding error. The node must stop.
     pub fn work(&mut self) -> Result<Work, NodeError> {
         if let Some(e) = self.fatal.take() {
             return Err(e);
@@ -448,7 +448,7 @@ impl Node {
         if !waits.is_empty() || !work.writes.is_empty() || !work.installs.is_empty() {
             self.seq += 1;
             if work.writes.is_empty() && work.installs.is_empty() && self.pending.is_empty() {
-                // Nothing has to be on disk for it.
+                // Nothing needs to be persisted first.
                 for (region, id, number, messages) in waits {
                     self.on_persisted(region, id, number);
                     work.send.extend(messages);
@@ -529,8 +529,8 @@ impl Node {
                 rd.entries().iter().map(codec::log_entry).collect(),
             ));
         }
-        // A newer commit index alone is not worth a write: it is found again. But with a change of peers it must be on disk
-        // that the change before is committed, or the peer could stand for election two configurations behind.
+        // A new commit index alone is not written, because it can be recovered. A membership change is the exception:
+        // unless the previous change is known to be committed, the peer could campaign two configurations behind.
         let hard = peer.raw.raft.hard_state();
         let old = &peer.raw.store().hard;
         let changes_peers = rd.entries().iter().any(|e| e.entry_type != EntryType::EntryNormal);
@@ -557,7 +557,7 @@ impl Node {
         Ok(())
     }
 
-    /// Regions of which peers are here, with or without data.
+    /// Returns the regions that have a peer here, initialized or not.
     pub fn regions(&self) -> BTreeSet<RegionId> {
         self.peers.keys().copied().collect()
     }
@@ -566,7 +566,7 @@ impl Node {
 fn envelope(me: NodeId, now: u64, peer: &mut Peer, m: Message) -> Option<Envelope> {
     let to = peer.node_of(m.to)?;
     if m.get_msg_type() == MessageType::MsgSnapshot {
-        // A large one takes its time: a tick more for every 256 KiB.
+        // Extend the timeout by one tick per 256 KiB.
         peer.sending
             .insert(m.to, now + (m.get_snapshot().data.len() >> 18) as u64);
     }

@@ -1,4 +1,4 @@
-//! One replica: its Raft group, and what waits for it.
+//! One replica: its Raft group and pending requests.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,9 +13,9 @@ use crate::merge::Ballot;
 use crate::node::Config;
 use crate::work::{Body, Envelope, NodeError, Refusal};
 
-/// Proposals of a region that may be under way at once.
+/// Maximum pending proposals per region.
 const MOST_PROPOSALS: usize = 4096;
-/// Reads of a region that may wait at once.
+/// Maximum pending reads per region.
 const MOST_READS: usize = 16_384;
 
 /// The log is not kept for a peer that was silent for this many election timeouts; it gets a snapshot.
@@ -27,7 +27,7 @@ pub(crate) struct Proposal {
     pub(crate) term: u64,
 }
 
-/// Reads that share a question to the other peers.
+/// Reads that share one ReadIndex request.
 pub(crate) struct Asked {
     pub(crate) ids: Vec<u64>,
     pub(crate) since: u64,
@@ -35,7 +35,7 @@ pub(crate) struct Asked {
 
 pub(crate) struct Peer {
     pub(crate) raw: RawNode<MemLog>,
-    /// As applied. Of a peer that has no snapshot yet, only region and peer numbers are right.
+    /// The applied state. In an uninitialized peer, only the region and peer IDs are valid.
     pub(crate) state: RegionState,
     pub(crate) initialized: bool,
     pub(crate) proposals: VecDeque<Proposal>,
@@ -44,22 +44,22 @@ pub(crate) struct Peer {
     /// Reads that wait until this index is applied.
     pub(crate) waiting: Vec<(u64, u64)>,
     next_ask: u64,
-    /// Where peers live that the region does not name, or not yet.
+    /// Nodes of peers that are not in the applied membership.
     pub(crate) nodes: BTreeMap<PeerId, NodeId>,
-    /// Snapshots on their way: to whom, since when.
+    /// Snapshots in flight, by recipient, with the tick at which their timeout starts.
     pub(crate) sending: BTreeMap<PeerId, u64>,
-    /// The region of a snapshot that was taken and is not on disk yet.
+    /// The state of an accepted snapshot that is not on disk yet.
     pub(crate) coming: Option<RegionState>,
-    /// The number of the work that puts it there.
+    /// The number of the Raft `Ready` that installs it.
     pub(crate) installing: Option<u64>,
     pub(crate) role: StateRole,
     pub(crate) leader: PeerId,
 
-    /// The last entry whose effect would survive a loss of power.
+    /// The last index whose effect would survive a power loss.
     pub(crate) durable: u64,
     /// An applied index at which the region had its present epoch.
     pub(crate) epoch_index: u64,
-    /// The tick at which each node was last heard of.
+    /// The tick of the last message from each node.
     pub(crate) heard: BTreeMap<NodeId, u64>,
     pub(crate) ballot: Ballot,
     /// The tombstone that is written with the snapshot in `coming`.
@@ -159,9 +159,8 @@ impl Peer {
         self.raw.raft.state == StateRole::Leader
     }
 
-    /// To be called after everything that may have changed the term: Raft draws the time of its next election from a
-    /// source of chance of its own, which nobody could repeat. Peers take turns instead, two ticks apart, which also avoids
-    /// split votes.
+    /// Sets the election timeout. Call it after anything that may change the term, because Raft then picks one from an
+    /// RNG that cannot be seeded. Peers get timeouts two ticks apart, which also avoids split votes.
     pub(crate) fn settle(&mut self, config: &Config) {
         let region = &self.state.region;
         let rank = region.peers.iter().position(|p| p.id == self.id()).unwrap_or(0);
@@ -171,7 +170,7 @@ impl Peer {
         self.raw.raft.set_randomized_election_timeout(wait);
     }
 
-    /// Takes the state that applying or a snapshot has led to.
+    /// Adopts the state after an apply or a snapshot.
     pub(crate) fn advance(&mut self, state: RegionState) {
         if state.region.epoch != self.state.region.epoch {
             self.epoch_index = state.applied;
@@ -180,7 +179,7 @@ impl Peer {
         self.state = state;
     }
 
-    /// Whether entries or a snapshot are on their way into the data, so that its range may be about to change.
+    /// Returns whether entries or a snapshot are being applied, so that the range may be about to change.
     pub(crate) fn is_applying(&self) -> bool {
         self.raw.raft.raft_log.committed > self.state.applied || self.coming.is_some()
     }
@@ -215,7 +214,7 @@ impl Peer {
         }
     }
 
-    /// Proposes by `f`, which must append exactly one entry or nothing.
+    /// Proposes through `f`, which must append at most one entry.
     pub(crate) fn propose(
         &mut self,
         id: u64,
@@ -233,7 +232,7 @@ impl Peer {
             return Err(Refusal::Busy(region));
         }
         let before = self.raw.raft.raft_log.last_index();
-        // Dropped: leadership is on its way to somebody else, or too much is not committed yet.
+        // Raft drops proposals during a leadership transfer, or when too much is uncommitted.
         f(&mut self.raw).map_err(|_| Refusal::Busy(region))?;
         let index = self.raw.raft.raft_log.last_index();
         if index == before {
@@ -255,7 +254,7 @@ impl Peer {
             return Err(Refusal::Busy(region));
         }
         if self.is_leader() {
-            // Before it has committed an entry of its own it does not know how far its predecessor came.
+            // A new leader does not know the commit index until it commits an entry in its own term.
             if !self.raw.raft.commit_to_current_term() {
                 return Err(Refusal::NotReady(region));
             }
@@ -266,7 +265,7 @@ impl Peer {
         Ok(())
     }
 
-    /// Asks the other peers, once for all reads that are new.
+    /// Sends one ReadIndex request for all new reads.
     pub(crate) fn ask(&mut self, now: u64) {
         if self.new_reads.is_empty() {
             return;
@@ -279,13 +278,12 @@ impl Peer {
         self.raw.read_index(context);
     }
 
-    /// The number of the question a read state answers, if it is one of this peer's.
+    /// Returns the request ID in a ReadIndex context, if this peer sent the request.
     pub(crate) fn asked_by(&self, context: &[u8]) -> Option<u64> {
         let (peer, ask) = (context.get(..8)?, context.get(8..16)?);
         (peer == self.id().to_be_bytes()).then(|| ask.iter().fold(0, |n, b| n << 8 | u64::from(*b)))
     }
 
-    /// Where a peer lives.
     pub(crate) fn node_of(&self, peer: PeerId) -> Option<NodeId> {
         self.state
             .region
@@ -303,11 +301,11 @@ impl Peer {
         if m.get_msg_type() == MessageType::MsgTimeoutNow && !self.may_campaign() {
             return;
         }
-        // What is not for it, or of somebody it does not know, it refuses, and that is all there is to it.
+        // Raft rejects messages that are misaddressed or from unknown peers. They can be ignored.
         let _ = self.raw.step(m);
     }
 
-    /// How far the log may be purged when the data is durable up to `durable`.
+    /// Purges as much of the log as possible, given that the data is durable up to `durable`.
     pub(crate) fn purge(&mut self, durable: u64, now: u64, config: &Config) -> Option<LogWrite> {
         self.durable = durable;
         let most = durable.min(self.state.applied).min(self.raw.raft.raft_log.applied());
@@ -315,7 +313,7 @@ impl Peer {
         let crowded = log.bytes > config.log_bytes || log.last() - log.purged > config.log_entries;
         let mut to = most;
         if self.is_leader() && !crowded {
-            // A peer that is a little behind gets the entries, which is cheaper than a snapshot.
+            // Keep entries for slightly lagging peers, which is cheaper than sending a snapshot.
             for (id, progress) in self.raw.raft.prs().iter() {
                 let heard = self.node_of(*id).and_then(|n| self.heard.get(&n));
                 if heard.is_some_and(|at| now - at < SILENT * config.election_ticks as u64) {

@@ -1,4 +1,4 @@
-//! What a node shows of itself.
+//! Read-only views of a node's state.
 
 use std::sync::Arc;
 
@@ -7,16 +7,16 @@ use raft::ProgressState;
 
 use crate::peer::Peer;
 
-/// A peer as its leader sees it.
+/// A peer's replication progress, as its leader tracks it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerView {
-    /// Its number.
+    /// Its ID.
     pub peer: PeerId,
     /// The last entry it is known to have.
     pub matched: u64,
-    /// The next entry it is sent.
+    /// The index of the next entry to send.
     pub next: u64,
-    /// Whether it was heard of lately.
+    /// Whether it responded recently.
     pub active: bool,
     /// Whether it is being sent a snapshot.
     pub snapshot: bool,
@@ -31,9 +31,9 @@ pub struct RegionView {
     pub peer: PeerId,
     /// The newest term it has seen.
     pub term: u64,
-    /// Who leads, or 0.
+    /// The leader's peer ID, or 0.
     pub leader: PeerId,
-    /// Whether it leads.
+    /// Whether this node is the leader.
     pub leads: bool,
     /// The last entry known to be committed.
     pub commit: u64,
@@ -45,53 +45,52 @@ pub struct RegionView {
     pub last: u64,
     /// The log's size in memory, in bytes.
     pub log_bytes: usize,
-    /// Of a leader: the peers.
+    /// The progress of each peer. Empty unless this node is the leader.
     pub peers: Vec<PeerView>,
 }
 
-/// How it stands with a region on this node: what a request needs to know before it is begun.
+/// The state of a local replica that is needed to route and validate a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Standing {
     /// The region, as applied here.
     pub region: Arc<Region>,
     /// This node's peer.
     pub peer: PeerId,
-    /// Who leads, or 0.
+    /// The leader's peer ID, or 0.
     pub leader: PeerId,
     /// The newest term it has seen.
     pub term: u64,
-    /// Whether this node leads in that term and has applied everything from before; see [`crate::Node::leads`].
+    /// Whether this node is the leader and has applied all earlier terms; see [`crate::Node::leads`].
     pub leads: bool,
 }
 
-/// How it stands with all regions of a node, by number.
+/// The status of every replica on a node, sorted by region ID.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Standings(Vec<Standing>);
 
 impl Standings {
-    /// Of regions in any order.
     pub(crate) fn new(mut all: Vec<Standing>) -> Self {
         all.sort_by_key(|s| s.region.id);
         Self(all)
     }
 
-    /// One of them.
+    /// Returns the status of one region.
     pub fn get(&self, region: RegionId) -> Option<&Standing> {
         let at = self.0.binary_search_by_key(&region, |s| s.region.id).ok()?;
         self.0.get(at)
     }
 
-    /// The one that has a stored key.
+    /// Returns the status of the region that contains a stored key.
     pub fn at(&self, key: &[u8]) -> Option<&Standing> {
         self.0.iter().find(|s| s.region.contains(key))
     }
 
-    /// All, by number.
+    /// Iterates in order of region ID.
     pub fn iter(&self) -> impl Iterator<Item = &Standing> {
         self.0.iter()
     }
 
-    /// Brings it up to date with the peers of a node. Answers whether anything has changed.
+    /// Updates the list from a node's peers. Returns whether anything changed.
     pub(crate) fn update<'p>(&mut self, peers: impl Iterator<Item = &'p Peer>) -> bool {
         let (mut changed, mut at) = (false, 0);
         for p in peers {

@@ -1,24 +1,24 @@
-//! What a node gives to do, and what it is told.
+//! A node's inputs and outputs.
 
 use qd_kv_model::{CodecError, Epoch, LogEntry, LogWrite, NodeId, PeerId, Region, RegionId, RegionState};
 use raft::eraftpb::Message;
 
 use crate::Outcome;
 
-/// What one peer says to another.
+/// The content of a message between peers.
 #[derive(Debug, Clone)]
 pub enum Body {
-    /// A message of Raft.
+    /// A Raft message.
     Raft(Box<Message>),
-    /// The peer it is for was removed; the region is at this epoch.
+    /// The recipient was removed. Contains the region's current epoch.
     Gone(Epoch),
-    /// The sender has heard of no leader for long, and asks whether it was removed.
+    /// Checks whether the sender was removed. Sent after a long time without a leader.
     Probe,
-    /// How the merge of this region stands on the sender's node.
+    /// The sending node's vote on this region's merge.
     Merge(MergeVote),
 }
 
-/// What a node knows of a merge.
+/// A node's vote on a merge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MergeVote {
     /// It can apply the merge, also after a crash.
@@ -27,168 +27,168 @@ pub enum MergeVote {
     Aborted,
 }
 
-/// A message on its way to another node.
+/// A message to another node.
 #[derive(Debug, Clone)]
 pub struct Envelope {
-    /// The node that sends it.
+    /// The sending node.
     pub from: NodeId,
-    /// The node it is for.
+    /// The receiving node.
     pub to: NodeId,
-    /// The region it is about.
+    /// The region.
     pub region: RegionId,
-    /// The peer that sends it.
+    /// The sending peer.
     pub from_peer: PeerId,
-    /// The peer it is for.
+    /// The receiving peer.
     pub to_peer: PeerId,
-    /// The sender's view of the region's shape.
+    /// The sender's epoch of the region.
     pub epoch: Epoch,
-    /// The region's range, as the sender knows it: start and end. A node that has no such peer needs it to tell a new peer
-    /// from one that a split will bring.
+    /// The region's start and end on the sender. A node without this peer uses it to distinguish a new peer from one
+    /// that a pending split will create.
     pub range: (Vec<u8>, Vec<u8>),
-    /// What is said.
+    /// The content.
     pub body: Body,
 }
 
-/// Why something is not done. But for [`Refusal::Timeout`] nothing was, and it may be tried again, elsewhere if so said.
+/// The reason a request failed. Except after [`Refusal::Timeout`], it had no effect and can be retried.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// This node has no such region.
     #[error("region {0} is not on this node")]
     NoRegion(RegionId),
     /// Another peer leads.
-    #[error("region {region} is not led here, but by {}", leader.map_or_else(|| "nobody yet".to_owned(), |p| format!("peer {p}")))]
+    #[error("this node is not the leader of region {region} (leader: {})", leader.map_or_else(|| "none".to_owned(), |p| format!("peer {p}")))]
     NotLeader {
         /// The region.
         region: RegionId,
-        /// Who leads, if that is known.
+        /// The leader, if known.
         leader: Option<PeerId>,
     },
-    /// The region has another shape by now.
-    #[error("region {} is at another epoch", .0.id)]
+    /// The request's epoch is stale. Contains the current region.
+    #[error("stale epoch for region {}", .0.id)]
     StaleEpoch(Box<Region>),
-    /// The leader is new and does not know yet what was done before it.
+    /// The new leader has not yet caught up with earlier terms.
     #[error("the leader of region {0} is not ready yet")]
     NotReady(RegionId),
-    /// Leadership changed between a look at the data and the proposal.
-    #[error("region {0} changed its leader meanwhile")]
+    /// Leadership changed between the read and the proposal.
+    #[error("the leader of region {0} changed during the request")]
     TermChanged(RegionId),
-    /// Too much is under way.
+    /// Too many requests are pending.
     #[error("region {0} is busy")]
     Busy(RegionId),
-    /// The proposal is lost: another leader's entry took its place.
-    #[error("the proposal to region {0} was lost with its leader")]
+    /// Another leader's entry replaced the proposal.
+    #[error("the proposal to region {0} was dropped by a leader change")]
     Lost(RegionId),
-    /// It took too long, or the peer that should have said it is gone: what was proposed may have been done or not.
-    #[error("region {0} did not answer in time")]
+    /// The request timed out or its peer was removed. The outcome is unknown.
+    #[error("request to region {0} timed out")]
     Timeout(RegionId),
-    /// It makes no sense.
+    /// The request is invalid.
     #[error("{0}")]
     Bad(String),
 }
 
-/// What cannot be gone on from: the node stops.
+/// A fatal error that stops the node.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
-    /// Raft refuses.
+    /// Raft returned an error.
     #[error("region {region}: {source}")]
     Raft {
         /// The region.
         region: RegionId,
-        /// Why.
+        /// The cause.
         source: raft::Error,
     },
-    /// An entry or a snapshot cannot be read.
+    /// An entry or a snapshot cannot be decoded.
     #[error("region {region}: {source}")]
     Codec {
         /// The region.
         region: RegionId,
-        /// Why.
+        /// The cause.
         source: CodecError,
     },
-    /// Log and data cannot both be right.
+    /// The log and the data are inconsistent.
     #[error("region {region}: {what}")]
     Disorder {
         /// The region.
         region: RegionId,
-        /// What was found.
+        /// A description of the inconsistency.
         what: String,
     },
 }
 
-/// Entries to apply, in their order.
+/// Entries to apply, in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ApplyTask {
-    /// Whose they are.
+    /// The region.
     pub region: RegionId,
     /// The entries.
     pub entries: Vec<LogEntry>,
 }
 
-/// A snapshot to put in the place of a region's data.
+/// A snapshot that replaces a region's data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Install {
-    /// What is known of the region then.
+    /// The region's state in the snapshot.
     pub state: RegionState,
-    /// The data, as the sender's disk gave it.
+    /// The data, as the sender exported it.
     pub data: Vec<u8>,
-    /// The tombstone of a region whose merge the snapshot skips. Its data goes first, in the same transaction.
+    /// The tombstone of a region whose merge the snapshot skips. Its data is deleted first, in the same transaction.
     pub absorbed: Option<RegionState>,
 }
 
-/// Something to tell a person.
+/// An event for the user's timeline.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// A peer of this node leads.
+    /// A local peer became the leader.
     Leads {
         /// The region.
         region: RegionId,
-        /// Since which term.
+        /// The new term.
         term: u64,
     },
-    /// A peer of this node leads no more.
+    /// A local peer is not the leader, or learned of a new one.
     Follows {
         /// The region.
         region: RegionId,
-        /// In which term.
+        /// The current term.
         term: u64,
-        /// Who leads, or 0.
+        /// The leader's peer ID, or 0.
         leader: PeerId,
     },
-    /// A region has a new shape, or is new here.
+    /// A region's epoch changed, or the region is new on this node.
     Shape(Box<Region>),
-    /// A snapshot was taken in place of a region's data.
+    /// A snapshot was installed.
     Installed {
         /// The region.
         region: RegionId,
-        /// Up to which entry.
+        /// The snapshot's index.
         index: u64,
     },
-    /// This node's peer is gone.
+    /// This node's peer was removed.
     Gone(RegionId),
 }
 
-/// What is to be done.
+/// The I/O that a node needs its caller to perform.
 #[derive(Debug, Default)]
 pub struct Work {
-    /// To be said to [`crate::Node::persisted`] when `installs` and `writes` are on disk, even if there are none.
+    /// Pass this to [`crate::Node::persisted`] once `installs` and `writes` are on disk, even if both are empty.
     pub seq: Option<u64>,
-    /// Messages that promise nothing, or nothing that is not on disk.
+    /// Messages that can be sent at once, because they depend on no unpersisted state.
     pub send: Vec<Envelope>,
-    /// Regions whose data is replaced. Durably, and before `writes`.
+    /// Snapshots to install durably, before `writes`.
     pub installs: Vec<Install>,
-    /// Writes of the log, all in one commit.
+    /// Log writes, for a single commit.
     pub writes: Vec<LogWrite>,
     /// Entries to apply.
     pub apply: Vec<ApplyTask>,
-    /// Regions of which a snapshot is wanted ([`crate::Node::snapshot_built`]).
+    /// Regions that need a snapshot built ([`crate::Node::snapshot_built`]).
     pub snapshots: Vec<RegionId>,
-    /// Regions whose data goes; the state is what remains to be known of them.
+    /// Tombstones of regions whose data must be deleted.
     pub destroy: Vec<RegionState>,
-    /// What became of proposals, by their numbers.
+    /// Proposal outcomes, by request ID.
     pub outcomes: Vec<(u64, Result<Outcome, Refusal>)>,
-    /// Reads that may be done now, by their numbers: the data has everything up to the index.
+    /// Reads that may proceed, by request ID, with the applied index.
     pub reads: Vec<(u64, Result<u64, Refusal>)>,
-    /// What happened.
+    /// Events for the timeline.
     pub events: Vec<Event>,
 }
 

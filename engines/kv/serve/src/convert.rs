@@ -1,4 +1,4 @@
-//! Between the engine's values and the wire's.
+//! Conversions between engine types and wire messages.
 
 use qd_kv::Fail;
 use qd_kv_model::{Peer, Region, Role, Space, Ts};
@@ -20,7 +20,7 @@ pub(crate) fn peer(p: &Peer) -> meta::Peer {
     }
 }
 
-/// A region as it is, with its keys as they are stored.
+/// Converts a region, leaving its range as stored keys.
 pub(crate) fn stored_region(r: &Region) -> meta::Region {
     meta::Region {
         id: r.id,
@@ -34,8 +34,8 @@ pub(crate) fn stored_region(r: &Region) -> meta::Region {
     }
 }
 
-/// Set in the peer IDs of a region with both kinds of keys when it is shown with its raw range. Clients send the peer back
-/// with each request, which tells the server which of the two ranges they know.
+/// Set in the peer IDs of a region with both kinds of keys when it is shown with its raw range. Clients send the peer
+/// back with each request, so the server knows which of the two ranges they have cached.
 pub(crate) const RAW_VIEW: u64 = 1 << 62;
 
 /// Returns a peer of a region as clients of one kind of keys see it.
@@ -89,7 +89,7 @@ pub(crate) fn of_lock(key: &[u8], lock: &Lock) -> kv::LockInfo {
     }
 }
 
-/// What stands against a step, as TiKV would say it.
+/// Converts a transaction error to TiKV's form.
 pub(crate) fn key_error(e: &TxnError) -> kv::KeyError {
     let mut out = kv::KeyError::default();
     match e {
@@ -147,8 +147,7 @@ pub(crate) fn key_error(e: &TxnError) -> kv::KeyError {
     out
 }
 
-/// Why a request was not for this store or region, or not now. The region is as its error says it; `known` finds the peer
-/// that leads.
+/// Converts a refusal to TiKV's region error. `known` looks up the leader by region and peer ID.
 pub(crate) fn region_error(r: Refusal, space: Space, known: impl Fn(u64, u64) -> Option<Peer>) -> fault::Error {
     let mut out = fault::Error {
         message: r.to_string(),
@@ -167,13 +166,13 @@ pub(crate) fn region_error(r: Refusal, space: Space, known: impl Fn(u64, u64) ->
                 current_regions: vec![region(&now, space)],
             });
         }
-        // The client's answer to "busy" is to give up, and to this one to come again a little later.
+        // Clients give up on `ServerIsBusy`, but retry on `StaleCommand`.
         _ => out.stale_command = Some(fault::StaleCommand {}),
     }
     out
 }
 
-/// What an answer says instead of a result.
+/// An error that is returned inside a response.
 pub(crate) enum Trouble {
     Region(Box<fault::Error>),
     Key(Box<kv::KeyError>),
@@ -209,7 +208,7 @@ fn wait((txn, wait_for_txn, key): (Ts, Ts, Vec<u8>)) -> kv::WaitForEntry {
     }
 }
 
-/// Answers that can say what went wrong.
+/// A response that can carry an error.
 pub(crate) trait Troubled: Default {
     fn troubled(trouble: Trouble) -> Result<Self, Status>;
 }

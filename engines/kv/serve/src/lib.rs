@@ -1,7 +1,7 @@
-//! The replicated store behind a socket: TiKV's and PD's gRPC for their unmodified clients, metrics for Prometheus, and a few
-//! questions and orders in JSON for whoever operates the cluster.
+//! The replicated store's network server: TiKV and PD gRPC for unmodified clients, Prometheus metrics, and a JSON API
+//! for operators.
 //!
-//! One listener serves all of it, for all members of the process: a request names the store it is for.
+//! One listener serves all members of the process. Each request names its store.
 
 mod convert;
 mod engine;
@@ -29,32 +29,32 @@ pub use peers::Others;
 pub use seal::Secret;
 pub use status::{NodeStatus, PeerSays, PeerStatus, RegionStatus, SlowRequest, Status};
 
-/// What answers.
+/// The request handler.
 #[derive(Debug, Clone)]
 pub(crate) struct Front(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
     cluster: Cluster,
-    /// Where clients are told to come.
+    /// The address advertised to clients.
     address: String,
     started: i64,
-    /// Nodes of other processes, if there may be some.
+    /// Nodes in other processes, in a multi-process cluster.
     others: Option<Others>,
     tls: Option<Acceptor>,
     http: qd_http::HttpServer,
     browsers: socket::BrowserFilter,
     /// Absent outside a session.
     handover: Option<qd_os::handover::Connections>,
-    /// Reads that were answered as follower or stale reads.
+    /// The number of follower and stale reads served.
     replica_reads: AtomicU64,
 }
 
-/// Whom a question or an order concerns.
+/// The scope of a status request or command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Scope {
     Cluster,
-    /// This process alone: it comes from another one, and is not sent on.
+    /// This process only. The request came from another process and is not forwarded.
     Local,
 }
 
@@ -63,7 +63,7 @@ impl Front {
         self.0.others.as_ref().filter(|_| scope == Scope::Cluster)
     }
 
-    /// A sentence with the failure of a node behind it, which is the cause as a rule.
+    /// Appends a node's failure to a message, since it is usually the cause.
     fn explained(&self, what: impl std::fmt::Display) -> String {
         self.cluster()
             .failure()

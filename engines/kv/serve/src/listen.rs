@@ -21,40 +21,40 @@ use tonic::body::Body;
 use crate::socket::{BrowserFilter, Socket};
 use crate::{Front, Inner, Order, Others, Scope, SlowRequest, Status, metrics, watch};
 
-/// Connections at once; more wait to be taken.
+/// Maximum concurrent connections. More wait in the accept queue.
 const CONNECTIONS: usize = 4096;
-/// The largest order, in bytes.
+/// Maximum body size of `POST /order`, in bytes.
 const LARGEST_ORDER: usize = 1 << 20;
 
-/// Why it cannot be listened.
+/// An error in starting the listener.
 #[derive(Debug, thiserror::Error)]
 pub enum ListenError {
-    /// The address.
-    #[error("cannot listen on {address}: {source}; name another address, or stop who has it")]
+    /// The address cannot be bound.
+    #[error("cannot listen on {address}: {source}; choose another address, or stop the process that uses it")]
     Bind {
-        /// Which.
+        /// The address.
         address: String,
-        /// Why.
+        /// The cause.
         source: std::io::Error,
     },
 }
 
-/// Where is listened, and who else there is.
+/// Listener and peer settings.
 #[derive(Debug, Default)]
 pub struct Listen {
-    /// The address; port 0 lets the system choose.
+    /// The address to listen on (port 0 picks a free port).
     pub address: String,
-    /// Where clients and other nodes are told to come, if that is another one.
+    /// The address advertised to clients and other nodes, if it differs.
     pub public: Option<String>,
-    /// Nodes of other processes; the same value is the cluster's way to them.
+    /// Nodes in other processes. Must be the same value as the cluster's remote transport.
     pub others: Option<Others>,
-    /// Where some of them are.
+    /// Addresses of existing nodes to join.
     pub join: Vec<String>,
-    /// With it, everything on the address is TLS.
+    /// If set, all connections use TLS.
     pub tls: Option<Acceptor>,
 }
 
-/// A listener at work. Dropping it ends it, and with it what tends the cluster.
+/// A running server. Dropping it stops the listener and the cluster's scheduler.
 #[derive(Debug)]
 pub struct Server {
     address: SocketAddr,
@@ -66,10 +66,10 @@ pub struct Server {
 }
 
 impl Server {
-    /// Listens, answers, and tends the cluster.
+    /// Starts the listener and the cluster's scheduler.
     ///
     /// # Errors
-    /// When the address cannot be listened on.
+    /// Fails if the address cannot be bound.
     pub async fn start(cluster: Cluster, listen: Listen) -> Result<Self, ListenError> {
         let socket = Socket::open(None, &listen.address, Access::Everyone)?;
         Ok(Self::start_on(socket, cluster, listen))
@@ -122,25 +122,25 @@ impl Server {
         let _ = tokio::time::timeout(DRAIN_TIMEOUT, self.serving.closed()).await;
     }
 
-    /// Where it listens.
+    /// Returns the bound address.
     pub const fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// How often each call was made and how long it took, by path.
+    /// Returns the request count and latency of each method.
     pub fn calls(&self) -> Vec<Calls> {
         self.routes.calls()
     }
 
-    /// The cluster as each of its nodes says it is.
+    /// Returns the cluster's status, as each node reports it.
     pub async fn status(&self) -> Status {
         self.front.status(Scope::Cluster).await
     }
 
-    /// Does what is ordered; answers in a sentence.
+    /// Runs an administrative command and returns a message for the user.
     ///
     /// # Errors
-    /// In a sentence.
+    /// Returns a message if the command fails.
     pub async fn order(&self, order: Order) -> Result<String, String> {
         self.front.order(order, Scope::Cluster).await.map_err(|e| e.to_string())
     }
@@ -176,7 +176,7 @@ async fn accept(socket: Socket, front: Front, routes: Routes, _serving: tokio::s
                 });
             }
             Ok((other_user, _)) => drop(other_user.set_zero_linger()),
-            // Too many open files, most of the time: it passes.
+            // Usually too many open files, which is transient.
             Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
         }
         while connections.try_join_next().is_some() {}
@@ -259,7 +259,7 @@ async fn answer(request: Request<Incoming>, front: Front, routes: Routes) -> Res
         _ => say(
             StatusCode::NOT_FOUND,
             "text/plain",
-            "there are /metrics, /status, /watch and /order, and gRPC\n".to_owned(),
+            "not found; this server has /metrics, /status, /watch, /order and gRPC\n".to_owned(),
         ),
     }
 }

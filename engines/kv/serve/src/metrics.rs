@@ -1,4 +1,4 @@
-//! What Prometheus reads.
+//! Prometheus metrics.
 
 use std::fmt::Write;
 use std::sync::atomic::Ordering;
@@ -14,7 +14,7 @@ pub(crate) fn text(front: &Front, routes: &Routes) -> String {
     let head = |out: &mut String, name: &str, kind: &str, help: &str| {
         let _ = writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}");
     };
-    head(&mut out, "qd_kv_requests_total", "counter", "Calls, by method.");
+    head(&mut out, "qd_kv_requests_total", "counter", "Requests, by method.");
     for c in routes.calls() {
         let _ = writeln!(out, "qd_kv_requests_total{{method=\"{}\"}} {}", c.name(), c.count);
     }
@@ -22,7 +22,7 @@ pub(crate) fn text(front: &Front, routes: &Routes) -> String {
         &mut out,
         "qd_kv_request_seconds",
         "summary",
-        "Duration of the last 128 calls, by method.",
+        "Latency of the last 128 requests, by method.",
     );
     for c in routes.calls().iter().filter(|c| c.count > 0) {
         for (quantile, time) in [(0.5, c.p50), (0.99, c.p99)] {
@@ -42,7 +42,7 @@ pub(crate) fn text(front: &Front, routes: &Routes) -> String {
         front.0.replica_reads.load(Ordering::Relaxed)
     );
     let members = &cluster.settings().members;
-    head(&mut out, "qd_kv_node_up", "gauge", "Whether a node works.");
+    head(&mut out, "qd_kv_node_up", "gauge", "Whether the node is up.");
     for n in members {
         let up = u8::from(cluster.state(*n) == MemberState::Up);
         let _ = writeln!(out, "qd_kv_node_up{{node=\"{n}\"}} {up}");
@@ -59,14 +59,14 @@ pub(crate) fn text(front: &Front, routes: &Routes) -> String {
     let done: Vec<_> = cluster.members().iter().map(|m| (m.node(), m.work_done())).collect();
     type Counter = (&'static str, &'static str, fn(&qd_kv::WorkDone) -> f64);
     let counters: [Counter; 5] = [
-        ("qd_kv_log_syncs_total", "Syncs of the log.", |d| d.commits as f64),
+        ("qd_kv_log_syncs_total", "Raft log syncs.", |d| d.commits as f64),
         ("qd_kv_log_entries_total", "Entries written to the log.", |d| {
             d.entries as f64
         }),
-        ("qd_kv_log_bytes_total", "Bytes of content written to the log.", |d| {
+        ("qd_kv_log_bytes_total", "Payload bytes written to the log.", |d| {
             d.bytes as f64
         }),
-        ("qd_kv_log_seconds_total", "Time spent in writes of the log.", |d| {
+        ("qd_kv_log_seconds_total", "Time spent writing the log.", |d| {
             d.micros as f64 / 1e6
         }),
         ("qd_kv_applied_total", "Entries applied.", |d| d.applied as f64),

@@ -1,5 +1,5 @@
-//! Orders of whoever operates the cluster: `POST /order`, in JSON. Any process takes them, and sends those about a region on to
-//! the one that leads it.
+//! Administrative commands (`POST /order`, JSON). Any process accepts them, and forwards a region's commands to its
+//! leader.
 
 use std::time::Duration;
 
@@ -13,58 +13,58 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::{Front, Scope};
 
-/// How long a region's leader is looked for, and how long it may take for an order.
+/// Timeouts for finding a region's leader, and for running a command.
 const ELECTION: Duration = Duration::from_secs(10);
 const ORDER: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(10);
 
-/// An order.
+/// An administrative command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "do", rename_all = "kebab-case")]
 pub enum Order {
-    /// Hands a region's leadership to a node.
+    /// Transfers a region's leadership to a node.
     TransferLeader {
         /// The region.
         region: RegionId,
-        /// To whom.
+        /// The new leader.
         node: NodeId,
     },
-    /// Gives a node a replica that does not vote.
+    /// Adds a non-voting replica.
     AddLearner {
         /// The region.
         region: RegionId,
-        /// To whom.
+        /// The node to add it to.
         node: NodeId,
     },
-    /// Gives a node a replica that votes, once it has caught up.
+    /// Adds a replica, and promotes it to voter once it has caught up.
     AddPeer {
         /// The region.
         region: RegionId,
-        /// To whom.
+        /// The node to add it to.
         node: NodeId,
     },
     /// Moves a voter to another node, by joint consensus.
     MovePeer {
         /// The region.
         region: RegionId,
-        /// From whom.
+        /// The source node.
         from: NodeId,
-        /// To whom.
+        /// The destination node.
         to: NodeId,
     },
-    /// Gives up a node that is not up: its replicas are rebuilt on other nodes where there are any, or else removed.
+    /// Removes a node that is down. Its replicas are rebuilt on other nodes if possible, otherwise removed.
     RemoveNode {
-        /// Which.
+        /// The node.
         node: NodeId,
     },
-    /// Merges a region with the one behind it.
+    /// Merges a region with the next one.
     Merge {
-        /// The region, which keeps its number.
+        /// The left region, which keeps its ID.
         region: RegionId,
     },
     /// Collects old versions.
     Compact {
-        /// The oldest timestamp that stays readable; now, without one.
+        /// The oldest timestamp that stays readable (default: now).
         before: Option<u64>,
     },
     /// Lists the MVCC records of a transactional key, the newest first, as lines of JSON.
@@ -72,18 +72,18 @@ pub enum Order {
         /// The key, in hexadecimal digits.
         key: String,
     },
-    /// Lets a learner vote.
+    /// Promotes a learner to voter.
     Promote {
         /// The region.
         region: RegionId,
-        /// Whose.
+        /// The learner's node.
         node: NodeId,
     },
-    /// Takes a replica away.
+    /// Removes a replica.
     RemovePeer {
         /// The region.
         region: RegionId,
-        /// From whom.
+        /// The replica's node.
         node: NodeId,
     },
     /// Splits a region before a key.
@@ -93,39 +93,39 @@ pub enum Order {
         /// Whether it is a raw key.
         raw: bool,
     },
-    /// Compares what the replicas of a region have.
+    /// Checks that a region's replicas are consistent.
     Check {
         /// The region.
         region: RegionId,
     },
-    /// Stops a node in the middle of what it does.
+    /// Pauses a node.
     Pause {
-        /// Which.
+        /// The node.
         node: NodeId,
     },
-    /// Lets it go on.
+    /// Resumes a paused node.
     Resume {
-        /// Which.
+        /// The node.
         node: NodeId,
     },
-    /// Ends a node.
+    /// Stops a node.
     Kill {
-        /// Which.
+        /// The node.
         node: NodeId,
     },
-    /// Starts a node that was ended.
+    /// Starts a stopped node.
     Start {
-        /// Which.
+        /// The node.
         node: NodeId,
     },
-    /// Cuts a node off from the others.
+    /// Isolates a node from the others.
     Isolate {
-        /// Which.
+        /// The node.
         node: NodeId,
     },
-    /// Joins it again.
+    /// Reconnects an isolated node.
     Heal {
-        /// Which.
+        /// The node.
         node: NodeId,
     },
 }
@@ -149,14 +149,14 @@ fn stored(key: &str, raw: bool) -> Result<Vec<u8>, String> {
 }
 
 impl Front {
-    /// Does what is ordered; answers in a sentence.
+    /// Runs a command and returns a message for the user.
     pub(crate) async fn order(&self, order: Order, scope: Scope) -> Done {
         let cluster = self.cluster();
         match order {
             Order::RemoveNode { node } => self.remove_node(node).await,
             Order::Compact { before } => self.compact(before, scope).await,
             Order::Pause { node } => self.on_node(node, "is paused", |c, n| c.pause_member(n, true)).await,
-            Order::Resume { node } => self.on_node(node, "goes on", |c, n| c.pause_member(n, false)).await,
+            Order::Resume { node } => self.on_node(node, "is resumed", |c, n| c.pause_member(n, false)).await,
             Order::Kill { node } => self.on_node(node, "is down", Cluster::stop_member).await,
             Order::Start { node } => self.on_node(node, "is up", Cluster::start_member).await,
             Order::Isolate { node } | Order::Heal { node } if !cluster.settings().members.contains(&node) => {
@@ -164,11 +164,11 @@ impl Front {
             }
             Order::Isolate { node } => {
                 cluster.isolate(node, true);
-                Ok(format!("node {node} is cut off"))
+                Ok(format!("node {node} is isolated"))
             }
             Order::Heal { node } => {
                 cluster.isolate(node, false);
-                Ok(format!("node {node} is joined again"))
+                Ok(format!("node {node} is reconnected"))
             }
             _ => self.at_leader(&order, scope).await,
         }
@@ -183,16 +183,18 @@ impl Front {
 
     fn region_route(&self, region: RegionId) -> Result<Route, RestError> {
         let found = self.cluster().routes().into_iter().find(|r| r.region.id == region);
-        found.ok_or_else(|| refused(self.explained(format!("there is no region {region}"))))
+        found.ok_or_else(|| refused(self.explained(format!("region {region} not found"))))
     }
 
-    /// The region whose leader carries an order out.
+    /// Returns the region whose leader must run a command.
     fn subject(&self, order: &Order) -> Result<Route, RestError> {
         let key = match order {
             Order::Split { key, raw } => stored(key, *raw).map_err(refused)?,
             Order::Mvcc { key } => stored(key, false).map_err(refused)?,
             Order::Merge { region } => match self.region_route(*region)?.region.end.clone() {
-                end if end.is_empty() => return Err(refused(format!("there is no region behind region {region}"))),
+                end if end.is_empty() => {
+                    return Err(refused(format!("cannot merge region {region}: it is the last region")));
+                }
                 end => end,
             },
             Order::TransferLeader { region, .. }
@@ -202,14 +204,14 @@ impl Front {
             | Order::Promote { region, .. }
             | Order::RemovePeer { region, .. }
             | Order::Check { region } => return self.region_route(*region),
-            _ => return Err(refused("the order is not about a region")),
+            _ => return Err(refused("the command does not apply to a region")),
         };
         self.cluster()
             .route(&key)
-            .ok_or_else(|| RestError::Unavailable("no region is known that has the key".to_owned()))
+            .ok_or_else(|| RestError::Unavailable("no region found for the key".to_owned()))
     }
 
-    /// Has the region's leader do it, whoever and wherever that is by now.
+    /// Runs a command on the region's current leader, forwarding and retrying as needed.
     async fn at_leader(&self, order: &Order, scope: Scope) -> Done {
         let begun = Instant::now();
         loop {
@@ -260,13 +262,13 @@ impl Front {
                 return Ok(
                     match cluster.split(stored(key, raw).map_err(Fail::Bad)?).await?.as_slice() {
                         [left, right] => format!("regions {} and {}", left.id, right.id),
-                        _ => "a region begins there already".to_owned(),
+                        _ => "a region already starts at that key".to_owned(),
                     },
                 );
             }
             Order::Mvcc { ref key } => return self.mvcc(&unhex(key).map_err(Fail::Bad)?).await,
             Order::Check { .. } => return self.check(region).await,
-            _ => return Err(Fail::Bad("the order is not about a region".to_owned())),
+            _ => return Err(Fail::Bad("the command does not apply to a region".to_owned())),
         };
         let nodes: Vec<String> = now
             .peers
@@ -284,7 +286,7 @@ impl Front {
             return Err(Fail::Bad(format!("node {node} is not up")));
         }
         self.cluster().transfer_leader(region, node).await?;
-        // Raft gives a transfer up after an election timeout; it is ordered again then.
+        // Raft abandons a transfer after an election timeout. The caller then retries.
         let begun = Instant::now();
         while begun.elapsed() < 20 * self.cluster().settings().tick {
             if self
@@ -330,20 +332,20 @@ impl Front {
             match hashes.find(|(_, says)| says.and_then(|s| s.1) != Some((index, hash))) {
                 None => {
                     return Ok(format!(
-                        "{} replicas of region {region} have the same at entry {index}: {hash:016x}",
+                        "{} replicas of region {region} are consistent at entry {index}: {hash:016x}",
                         peers.len()
                     ));
                 }
                 Some((node, Some((_, Some((at, _)))))) if at == index => {
                     return Err(Fail::Bad(format!(
-                        "node {node} has other data of region {region} than its leader"
+                        "region {region} is inconsistent: node {node} differs from the leader"
                     )));
                 }
-                // It passed the entry by a snapshot, or by another check.
+                // A snapshot or another check took the replica past the entry.
                 Some((_, Some((applied, _)))) if applied >= index => return Err(Refusal::Busy(region).into()),
                 Some((node, _)) if begun.elapsed() > ELECTION => {
                     return Err(Fail::Bad(format!(
-                        "node {node} has not said what it has of region {region}"
+                        "timed out waiting for node {node} to report its hash of region {region}"
                     )));
                 }
                 Some(_) => sleep(POLL).await,
@@ -385,11 +387,11 @@ impl Front {
         let now = self.cluster().placement().now().await.map_err(refused)?;
         let before = before.map_or(now, Ts);
         if before > now {
-            return Err(refused(format!("timestamp {} lies in the future", before.0)));
+            return Err(refused(format!("timestamp {} is in the future", before.0)));
         }
         let gone = self.cluster().compact(before).await.map_err(failed)?;
         self.cluster().reclaim().await;
-        let mut said = format!("{gone} old versions are gone");
+        let mut said = format!("removed {gone} old versions");
         for (node, channel) in self.others(scope).map(|o| o.channels_up()).unwrap_or_default() {
             let order = json!(Order::Compact { before: Some(before.0) }).to_string();
             said += &format!(

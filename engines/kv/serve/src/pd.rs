@@ -1,4 +1,4 @@
-//! PD's calls.
+//! The PD gRPC service.
 
 use std::time::Duration;
 
@@ -12,9 +12,9 @@ use crate::{Front, Order, Scope};
 
 type Answer<T> = Result<T, Status>;
 
-/// So long somebody is looked for who gives timestamps, before a client is told that there is nobody.
+/// How long to wait for a timestamp leader before returning an error.
 const ELECTION: Duration = Duration::from_secs(8);
-/// How large a cluster is told to be, in replicas.
+/// The replica count reported to clients.
 const REPLICAS: u32 = 3;
 
 /// Returns the kind of client that probably looks up a key, and the stored key. See `tikv::redirect` for a wrong guess.
@@ -65,7 +65,7 @@ impl Front {
         }
     }
 
-    /// One for each process, this one first.
+    /// Returns one PD member per process, this one first.
     fn all_members(&self) -> Vec<pd::Member> {
         let me = self.cluster().settings().members.first().copied().unwrap_or(1);
         let others = self.0.others.as_ref().map(|o| o.addresses()).unwrap_or_default();
@@ -76,7 +76,7 @@ impl Front {
 
     async fn members(self, _: pd::GetMembersRequest) -> Answer<pd::GetMembersResponse> {
         let members = self.all_members();
-        // Any of them answers; who leads does it without asking another.
+        // Any member can serve requests, but the leader need not forward them.
         let root = self.cluster().routes().into_iter().find(|r| r.region.id == ROOT);
         let node = root.and_then(|r| r.leader).map(|l| l.node);
         let leader = members
@@ -92,7 +92,7 @@ impl Front {
         })
     }
 
-    /// Asks until somebody leads, since a client that is refused gives up what it has begun.
+    /// Retries until there is a leader, because clients abort their transaction on an error.
     async fn patiently<T, W>(&self, mut ask: impl FnMut() -> W) -> Answer<T>
     where
         W: Future<Output = Result<T, qd_kv_node::Refusal>>,
@@ -108,7 +108,7 @@ impl Front {
         }
     }
 
-    /// Who answers for the cluster: a request of another node is not sent on.
+    /// Returns the placement service for a request. One from another node is not forwarded again.
     fn placement(&self, header: Option<pd::RequestHeader>) -> Placement {
         let placement = self.cluster().placement();
         if header.is_some_and(|h| h.sender_id != 0) {
@@ -145,7 +145,7 @@ impl Front {
         Box::pin(futures::stream::unfold(
             (requests, self, false),
             |(mut requests, front, has_replied)| async move {
-                // Clients keep this stream open for ever, so a drain ends it. They open another one.
+                // Clients keep this stream open indefinitely, so a drain ends it. They then open another.
                 let r = tokio::select! {
                     biased;
                     () = front.0.http.stopped(), if has_replied => return None,
@@ -169,7 +169,7 @@ impl Front {
                 leader: r.leader.map(|p| peer_in(&p, &r.region, space)),
             },
             None => pd::GetRegionResponse {
-                header: self.missing("no region is known that has the key"),
+                header: self.missing("no region found for the key"),
                 region: None,
                 leader: None,
             },
@@ -292,7 +292,7 @@ impl Front {
             header: if found.is_some() {
                 self.header()
             } else {
-                self.missing("there is no such store")
+                self.missing("store not found")
             },
             store: found.map(|(n, a)| self.store_of(n, &a)),
         })
@@ -300,7 +300,7 @@ impl Front {
 
     async fn stores(self, r: pd::GetAllStoresRequest) -> Answer<pd::GetAllStoresResponse> {
         self.admit(r.header)?;
-        // One that is down and has no replicas was removed.
+        // A store that is down and has no replicas was removed.
         let (up, routes) = (self.cluster().nodes(), self.cluster().routes());
         let is_member = |n: &NodeId| up.contains(n) || routes.iter().any(|r| r.region.peer_on(*n).is_some());
         Ok(pd::GetAllStoresResponse {
@@ -382,7 +382,7 @@ impl Front {
         })
     }
 
-    /// There is one keyspace, the one without a name.
+    /// Only the default keyspace exists.
     async fn keyspace(self, r: pd::LoadKeyspaceRequest) -> Answer<pd::LoadKeyspaceResponse> {
         self.admit(r.header)?;
         if r.name.is_empty() || r.name == "DEFAULT" {
@@ -396,7 +396,7 @@ impl Front {
             });
         }
         Ok(pd::LoadKeyspaceResponse {
-            header: self.missing("there is only the default keyspace"),
+            header: self.missing("only the default keyspace is supported"),
             keyspace: None,
         })
     }

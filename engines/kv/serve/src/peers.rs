@@ -1,8 +1,8 @@
-//! Nodes of other processes: who they are, what is sent to them, what comes from them.
+//! Discovery of nodes in other processes, and the transport to them.
 //!
-//! Each process opens a conversation to every other one it hears of and says there what its node has to say: Raft's messages,
-//! and how it stands with its regions. Conversations are authenticated before anything else of them is read
-//! ([`crate::seal`]). What does not fit into a queue is lost, which Raft allows for.
+//! Each process opens a stream to every other process it learns of, and sends Raft messages and region status reports
+//! on it. A stream is authenticated before its content is decoded ([`crate::peer_auth`]). Messages are dropped when a
+//! queue is full, which Raft tolerates.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -20,22 +20,22 @@ use tonic::{Status, Streaming, transport::Channel};
 
 use crate::seal::{Secret, chance};
 
-/// Messages to a process that may wait.
+/// Maximum messages queued per process.
 const QUEUE: usize = 4096;
-/// A process that cannot be reached is tried again after so long.
+/// Delay before reconnecting.
 const AGAIN: Duration = Duration::from_millis(200);
-/// Connections are pinged so often. One that a partition has cut is then opened anew, which is sooner than TCP sends again.
+/// Pings detect a partitioned connection, and reconnecting is faster than waiting for TCP to retransmit.
 const PING: Duration = Duration::from_secs(1);
-/// How often it is looked whether there is something new to say of the regions, and how long nothing may be said.
+/// How often the status report is checked for changes, and after how many unchanged checks it is resent.
 const LOOK: Duration = Duration::from_millis(100);
 const SILENCE: u32 = 10;
-/// A message goes in pieces of this size, and may have so many bytes in all: a snapshot is one message.
+/// Chunk size and maximum message size, in bytes. A snapshot is a single message.
 const PIECE: usize = 1 << 20;
 const LARGEST: usize = 1 << 30;
-/// How long others may take to answer for the cluster.
+/// Timeout of handshakes and calls to other processes.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// What a node says first.
+/// The first handshake message of each side.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Hello {
     cluster: u64,
@@ -53,7 +53,7 @@ impl Hello {
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
-        let mut r = Reader::new("greeting", bytes);
+        let mut r = Reader::new("handshake", bytes);
         match r.byte()? {
             2 => {}
             n => return Err(r.kind(u64::from(n))),
@@ -72,11 +72,11 @@ impl Hello {
 struct Other {
     address: String,
     queue: mpsc::Sender<Vec<u8>>,
-    /// For calls.
+    /// The channel for unary calls.
     channel: Channel,
 }
 
-/// The others, as one process knows them. Clones are the same.
+/// The nodes in other processes, as this process knows them. Clones share the state.
 #[derive(Clone)]
 pub struct Others(Arc<Inner>);
 
@@ -95,7 +95,7 @@ impl std::fmt::Debug for Others {
     }
 }
 
-/// Opens a conversation: its first words, and what is heard.
+/// Opens a stream and runs the client side of the handshake.
 async fn greet(
     address: &str,
     Inner { secret, dialer, .. }: &Inner,
@@ -113,13 +113,16 @@ async fn greet(
         .await
         .map_err(|s| s.message().to_owned())?;
     let answer = heard.message().await.map_err(|s| s.message().to_owned())?;
-    let answer = answer.ok_or("it hung up")?;
+    let answer = answer.ok_or("connection closed by peer")?;
     if !secret.proves("welcome", &[&mine, &answer.body], &answer.seal) {
-        return Err("it does not know the secret of this cluster".to_owned());
+        return Err("authentication failed: the peer has a different cluster secret".to_owned());
     }
     let other = Hello::decode(&answer.body).map_err(|e| e.to_string())?;
     if hello.cluster != 0 && other.cluster != hello.cluster {
-        return Err(format!("it is of cluster {}, not of {}", other.cluster, hello.cluster));
+        return Err(format!(
+            "the peer belongs to cluster {}, not {}",
+            other.cluster, hello.cluster
+        ));
     }
     let proof = Frame {
         seal: secret.seal("proof", &[&mine, &answer.body]),
@@ -130,7 +133,7 @@ async fn greet(
     Ok((other, say, row, heard))
 }
 
-/// A message and those that wait behind it, to be sealed and sent as one.
+/// Batches a message with those queued after it, so that they are signed and sent together.
 fn batch(first: &[u8], waiting: &mut mpsc::Receiver<Vec<u8>>) -> Vec<u8> {
     let (mut w, mut size) = (Writer::with_capacity(first.len() + 256), first.len());
     w.bytes(first);
@@ -144,7 +147,7 @@ fn batch(first: &[u8], waiting: &mut mpsc::Receiver<Vec<u8>>) -> Vec<u8> {
 }
 
 impl Others {
-    /// For a node that is not alone.
+    /// Creates the transport for the local node `node`.
     pub fn new(node: NodeId, secret: Secret, dialer: Dialer) -> Self {
         Self(Arc::new(Inner {
             secret,
@@ -156,12 +159,12 @@ impl Others {
         }))
     }
 
-    /// The number of the cluster that is found at an address.
+    /// Returns the cluster ID from the first address that completes the handshake.
     ///
     /// # Errors
-    /// With the last that was heard, when none of them answers as one of a cluster with this secret.
+    /// Returns the last error if none does.
     pub async fn find(&self, addresses: &[String]) -> Result<u64, String> {
-        let mut why = "no address was given".to_owned();
+        let mut why = "no address given".to_owned();
         for a in addresses {
             let hello = Hello {
                 cluster: 0,
@@ -172,19 +175,17 @@ impl Others {
             match tokio::time::timeout(PATIENCE, greet(a, &self.0, &hello)).await {
                 Ok(Ok((other, ..))) => return Ok(other.cluster),
                 Ok(Err(e)) => why = format!("{a}: {e}"),
-                Err(_) => why = format!("{a}: no answer"),
+                Err(_) => why = format!("{a}: timed out"),
             }
         }
         Err(why)
     }
 
-    /// Where the others are.
     pub(crate) fn addresses(&self) -> Vec<(NodeId, String)> {
         let known = self.0.known.read();
         known.iter().map(|(n, o)| (*n, o.address.clone())).collect()
     }
 
-    /// The way to a node of another process.
     pub(crate) fn channel(&self, node: NodeId) -> Option<Channel> {
         self.0.known.read().get(&node).map(|o| o.channel.clone())
     }
@@ -228,7 +229,7 @@ impl Others {
         })
     }
 
-    /// Begins to speak: to those at the addresses, and to whoever comes.
+    /// Connects to the `join` addresses and starts sending status reports.
     pub(crate) fn begin(&self, cluster: &Cluster, address: &str, join: &[String]) {
         let _ = self.0.cluster.set(cluster.clone());
         let _ = self.0.address.set(address.to_owned());
@@ -249,7 +250,7 @@ impl Others {
         })
     }
 
-    /// Finds out who is at an address; from then on it is known by its number.
+    /// Connects to an address until its node is identified, then registers that node.
     async fn meet(&self, address: &str) {
         loop {
             if let Ok(hello) = self.hello()
@@ -264,7 +265,7 @@ impl Others {
         }
     }
 
-    /// Keeps a conversation with a node at an address, from now on.
+    /// Registers a node's address and keeps a stream open to it.
     fn know(&self, node: NodeId, address: &str) {
         if node == self.0.node || address.is_empty() {
             return;
@@ -277,7 +278,7 @@ impl Others {
             return;
         };
         let (queue, said) = mpsc::channel(QUEUE);
-        // The conversation with an older address ends with its queue.
+        // Replacing the queue ends the stream to the previous address.
         known.insert(
             node,
             Other {
@@ -295,7 +296,7 @@ impl Others {
             let Ok(hello) = self.hello() else { return };
             let opened = tokio::time::timeout(PATIENCE, greet(address, &self.0, &hello)).await;
             let Ok(Ok((_, mut say, mut row, mut heard))) = opened else {
-                // What was to be said meanwhile is old by then.
+                // Drop queued messages, which will be stale by the time the peer is back.
                 while said.try_recv().is_ok() {}
                 if said.is_terminated() {
                     return;
@@ -307,14 +308,14 @@ impl Others {
             while open {
                 let first = tokio::select! {
                     first = said.next() => first,
-                    // The other side says nothing more, but that it is over.
+                    // After the handshake, the peer only ever ends the stream.
                     _ = heard.message() => break,
                 };
                 let Some(first) = first else { return };
                 let message = batch(&first, &mut said);
                 let count = message.len().div_ceil(PIECE);
                 for (i, piece) in message.chunks(PIECE).enumerate() {
-                    // Each piece says whether there are more.
+                    // The first byte marks whether more chunks follow.
                     let body = [&[u8::from(i + 1 < count)], piece].concat();
                     let seal = row.seal(&body);
                     open &= say.send(Frame { body, seal }).await.is_ok();
@@ -329,12 +330,12 @@ impl Others {
         }
     }
 
-    /// Says how it stands with the regions here, and who is known.
+    /// Periodically sends the local replicas' status, known nodes and lock waits to all peers.
     async fn report(&self) {
         let (mut before, mut silent) = (Vec::new(), 0);
         loop {
             tokio::time::sleep(LOOK).await;
-            // A node that does not work is known by its silence.
+            // Peers detect that a node is down by its missing reports.
             let up = self.0.cluster.get().filter(|c| c.state(self.0.node) == MemberState::Up);
             let Some((cluster, member)) = up.and_then(|c| Some((c, c.member(self.0.node)?))) else {
                 continue;
@@ -396,7 +397,7 @@ impl Others {
                 }
                 Ok(())
             }
-            _ => Err("a message of an unknown kind".to_owned()),
+            _ => Err("unknown message type".to_owned()),
         }
     }
 
@@ -406,15 +407,18 @@ impl Others {
         mut say: mpsc::Sender<Result<Frame, Status>>,
     ) -> Result<(), Status> {
         let refused = |why: &str| Status::unauthenticated(why.to_owned());
-        let first = heard.message().await?.ok_or_else(|| refused("nothing was said"))?;
+        let first = heard
+            .message()
+            .await?
+            .ok_or_else(|| refused("the stream ended before the handshake"))?;
         if !self.0.secret.proves("hello", &[&first.body], &first.seal) {
-            return Err(refused("the secret is another one"));
+            return Err(refused("authentication failed: wrong cluster secret"));
         }
         let other = Hello::decode(&first.body).map_err(|e| refused(&e.to_string()))?;
         let hello = self.hello().map_err(Status::internal)?;
         if other.cluster != 0 && other.cluster != hello.cluster {
             return Err(refused(&format!(
-                "this is cluster {}, and the node is of {}",
+                "cluster ID mismatch: this is cluster {}, the connecting node belongs to {}",
                 hello.cluster, other.cluster
             )));
         }
@@ -427,20 +431,20 @@ impl Others {
         let Some(proof) = heard.message().await? else {
             return Ok(());
         };
-        // The greeting alone may be one that was heard before.
+        // The hello alone could be a replay.
         if !self.0.secret.proves("proof", &[&first.body, &mine], &proof.seal) {
-            return Err(refused("the secret is another one"));
+            return Err(refused("authentication failed: wrong cluster secret"));
         }
         self.know(other.node, &other.address);
         let mut row = self.0.secret.row(&other.chance, &hello.chance);
         let mut message = Vec::new();
         while let Some(f) = heard.message().await? {
             if !row.is_next(&f.body, &f.seal) {
-                return Err(refused("a message is not the next one"));
+                return Err(refused("message authentication failed: modified or out of sequence"));
             }
-            let (more, piece) = f.body.split_first().ok_or_else(|| refused("an empty message"))?;
+            let (more, piece) = f.body.split_first().ok_or_else(|| refused("empty message"))?;
             if message.len() + piece.len() > LARGEST {
-                return Err(Status::resource_exhausted("a message is too large"));
+                return Err(Status::resource_exhausted("message too large"));
             }
             message.extend_from_slice(piece);
             if *more == 0 {
@@ -472,7 +476,7 @@ impl Others {
         })
     }
 
-    /// Asks the process that answers for the cluster.
+    /// Calls the process that leads the root region.
     fn ask<C: Call, T: Send + 'static>(
         &self,
         make: impl FnOnce(Option<pd::RequestHeader>) -> C + Send + 'static,
@@ -512,7 +516,7 @@ impl Abroad for Others {
 
     fn timestamps(&self, count: u64) -> Soon<Ts> {
         let leader = self.ask(
-            // One timestamp is one number: they are asked for by a plain call, not by PD's stream.
+            // Use a unary call rather than PD's stream.
             move |header| pd::GetTimestampsRequest { header, count },
             |r| Some(Ts(r.last)).filter(|ts| !ts.is_zero()),
         );

@@ -1,7 +1,7 @@
-//! How nodes of one cluster know each other: a secret that all have, and that is never sent.
+//! Mutual authentication of nodes by a shared secret that is never sent.
 //!
-//! Each side says a number of chance; both prove that they know the secret by hashing the two numbers with it, and every
-//! message after that carries a hash with a key made of them and its place in the row. Only TLS hides them.
+//! Each side sends a nonce, then proves that it knows the secret with an HMAC over both. Every later message carries an
+//! HMAC over its sequence number and body, with a key derived from the nonces. Only TLS provides encryption.
 
 use ring::hmac::{HMAC_SHA256, Key, sign, verify};
 use ring::rand::{SecureRandom, SystemRandom};
@@ -16,7 +16,7 @@ impl std::fmt::Debug for Secret {
     }
 }
 
-/// The shortest secret, in bytes.
+/// Minimum length of a secret in bytes.
 const SHORTEST: usize = 16;
 
 fn parts<'p>(all: impl IntoIterator<Item = &'p [u8]>) -> Vec<u8> {
@@ -29,34 +29,34 @@ fn parts<'p>(all: impl IntoIterator<Item = &'p [u8]>) -> Vec<u8> {
 }
 
 impl Secret {
-    /// From the content of a file; white space around it does not count.
+    /// Creates a secret from a file's content, ignoring surrounding whitespace.
     ///
     /// # Errors
-    /// When it is too short to be one.
+    /// Fails if it is too short.
     pub fn new(text: &[u8]) -> Result<Self, String> {
         let text = text.trim_ascii();
         if text.len() < SHORTEST {
             return Err(format!(
-                "the secret has {} bytes and needs {SHORTEST} or more",
+                "the secret is too short: {} bytes, expected at least {SHORTEST}",
                 text.len()
             ));
         }
         Ok(Self(Key::new(HMAC_SHA256, text)))
     }
 
-    /// Proof for what is said, in a role.
+    /// Returns the HMAC of a handshake step.
     pub(crate) fn seal(&self, role: &str, said: &[&[u8]]) -> Vec<u8> {
         let all = parts(std::iter::once(role.as_bytes()).chain(said.iter().copied()));
         sign(&self.0, &all).as_ref().to_vec()
     }
 
-    /// Whether a proof is right.
+    /// Verifies the HMAC of a handshake step.
     pub(crate) fn proves(&self, role: &str, said: &[&[u8]], seal: &[u8]) -> bool {
         let all = parts(std::iter::once(role.as_bytes()).chain(said.iter().copied()));
         verify(&self.0, &all, seal).is_ok()
     }
 
-    /// The seals of one conversation.
+    /// Derives the authenticator for one stream from both nonces.
     pub(crate) fn row(&self, a: &[u8], b: &[u8]) -> Row {
         Row {
             key: Key::new(HMAC_SHA256, &self.seal("row", &[a, b])),
@@ -65,16 +65,16 @@ impl Secret {
     }
 }
 
-/// A number of chance.
+/// Returns a cryptographically random nonce.
 pub(crate) fn chance() -> Result<Vec<u8>, String> {
     let mut bytes = vec![0; 32];
     let filled = SystemRandom::new().fill(&mut bytes);
     filled
         .map(|()| bytes)
-        .map_err(|_| "the system gives no numbers of chance".to_owned())
+        .map_err(|_| "cannot get random bytes from the operating system".to_owned())
 }
 
-/// Seals of messages in a row: none can be left out, repeated or moved.
+/// Authenticates a sequence of messages, so that none can be dropped, replayed or reordered.
 pub(crate) struct Row {
     key: Key,
     next: u64,

@@ -58,7 +58,7 @@ impl BrowserFilter {
     /// Returns the body of a 403 response if the request must be refused.
     pub(crate) fn refusal<B>(&self, request: &Request<B>, is_grpc: bool) -> Option<&'static str> {
         if request.headers().contains_key(header::ORIGIN) {
-            return Some("not for web pages\n");
+            return Some("requests from web pages are not allowed\n");
         }
         let rule = self.hosts?;
         // Browsers do not speak HTTP/2 without TLS, so the store's own clients may use any name for this machine.

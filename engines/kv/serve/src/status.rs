@@ -1,4 +1,4 @@
-//! `GET /status`: the cluster as each of its nodes says it is, in JSON.
+//! `GET /status`: the cluster's status as JSON.
 
 use std::time::Duration;
 
@@ -11,23 +11,23 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Front, Scope};
 
-/// A node that is stopped in the middle of what it does is not waited for.
+/// A node that takes longer, such as a paused one, is skipped.
 const PATIENCE: Duration = Duration::from_millis(300);
 
-/// The cluster as each of its nodes says it is.
+/// The cluster's status, as each node reports it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
-    /// Its number.
+    /// Its ID.
     pub cluster: u64,
-    /// Where clients come.
+    /// The address for clients.
     pub address: String,
-    /// The node that gives timestamps.
+    /// The node that allocates timestamps.
     pub timestamps_by: Option<NodeId>,
     /// The nodes.
     pub nodes: Vec<NodeStatus>,
     /// The regions, in the order of their keys.
     pub regions: Vec<RegionStatus>,
-    /// The slow log of the process that was asked, the oldest first.
+    /// The slow log of the responding process, oldest first.
     pub slow: Vec<SlowRequest>,
 }
 
@@ -36,9 +36,9 @@ pub struct Status {
 pub struct SlowRequest {
     /// Service and method.
     pub method: String,
-    /// How long ago it was answered, in seconds.
+    /// Seconds since it completed.
     pub age_seconds: u64,
-    /// How long it took, in milliseconds.
+    /// Its latency in milliseconds.
     pub millis: u64,
 }
 
@@ -55,37 +55,37 @@ impl From<&SlowCall> for SlowRequest {
 /// A node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 pub struct NodeStatus {
-    /// Its number.
+    /// Its ID.
     pub node: NodeId,
     /// `up`, `paused`, `down` or `failed`.
     pub state: String,
-    /// Why it failed.
+    /// The cause of the failure.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub why: Option<String>,
-    /// Regions it has a peer of.
+    /// The number of replicas on the node.
     pub regions: usize,
-    /// Regions it leads.
+    /// The number of regions it leads.
     pub leads: usize,
-    /// Syncs of its log since it was started.
+    /// Log syncs since it started.
     pub log_syncs: u64,
-    /// Entries in them.
+    /// Log entries written since it started.
     pub log_entries: u64,
-    /// How long a sync took, in microseconds, on average.
+    /// Mean log sync latency in microseconds.
     pub sync_micros: u64,
 }
 
 /// A region.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegionStatus {
-    /// Its number.
+    /// Its ID.
     pub region: RegionId,
-    /// Its first key, as it is stored, in hexadecimal digits.
+    /// The inclusive start, as a stored key in hex.
     pub start: String,
-    /// The key behind its last, in hexadecimal digits; empty for none.
+    /// The exclusive end in hex, or empty if unbounded.
     pub end: String,
-    /// Grows with every change of its peers.
+    /// Incremented by every membership change.
     pub conf_ver: u64,
-    /// Grows with every change of its range.
+    /// Incremented by every split or merge.
     pub version: u64,
     /// The node that leads it.
     pub leader: Option<NodeId>,
@@ -96,19 +96,19 @@ pub struct RegionStatus {
 /// A replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerStatus {
-    /// Its number.
+    /// Its ID.
     pub peer: PeerId,
-    /// Where it lives.
+    /// The node that hosts it.
     pub node: NodeId,
     /// `voter`, `learner`, `incoming` or `demoting`.
     pub role: String,
-    /// What it says itself; nothing if it does not answer.
+    /// The replica's own report, or `None` if it does not respond.
     pub says: Option<PeerSays>,
     /// The last entry its leader knows it to have.
     pub matched: Option<u64>,
 }
 
-/// What a replica says of itself.
+/// The Raft state that a replica reports for itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerSays {
     /// The newest term it has seen.
@@ -123,7 +123,7 @@ pub struct PeerSays {
     pub hash: Option<(u64, u64)>,
 }
 
-/// What every node that answers says of its regions.
+/// Returns the regions of every node that responds.
 async fn views(cluster: &Cluster) -> Vec<(NodeId, Vec<RegionView>)> {
     let mut all = Vec::new();
     for m in cluster.members() {
@@ -207,7 +207,7 @@ async fn local(cluster: &Cluster, address: &str) -> Status {
 }
 
 impl Status {
-    /// Adds what another process says of its own nodes.
+    /// Merges in another process's report on its nodes.
     fn absorb(&mut self, other: Self) {
         self.timestamps_by = self.timestamps_by.or(other.timestamps_by);
         self.nodes.extend(other.nodes);

@@ -1,4 +1,4 @@
-//! TiKV's calls.
+//! The TiKV gRPC service.
 
 mod raw;
 mod redirect;
@@ -19,18 +19,18 @@ use tonic::Status;
 use crate::Front;
 use crate::convert::{RAW_VIEW, Trouble, Troubled, key_error, lock_info, of_lock, region};
 
-/// How long a pessimistic lock is waited for: the client gives up after two seconds.
+/// Maximum wait for a pessimistic lock. The client gives up after two seconds.
 const WAIT: Duration = Duration::from_secs(1);
 
-/// A transaction of this age whose primary was never written is rolled back by whoever asks about it, in milliseconds.
-/// `tikv-client` 0.4.0 does not recognise "transaction not found" and so never asks for that: the other locks of a client that
-/// died between its prewrites would stay. A rollback of what is not committed is always safe.
+/// The age in milliseconds at which a status check rolls back a transaction whose primary was never written.
+/// `tikv-client` 0.4.0 does not recognise "transaction not found" and never requests that rollback, so a client that
+/// died between prewrites would leave its locks forever. Rolling back an uncommitted transaction is always safe.
 const ORPHAN_MS: u64 = 10_000;
 
 type Asked = Option<kv::Context>;
 type Answer<T> = Result<T, Status>;
 
-/// Transactions whose locks do not concern a read.
+/// Returns the transactions whose locks a read may ignore.
 fn known(context: &Asked) -> Vec<Ts> {
     let all = context.iter().flat_map(|c| &c.resolved_locks);
     all.copied().map(Ts).collect()
@@ -43,7 +43,7 @@ fn has_raw_view(context: &Asked) -> bool {
         .is_some_and(|peer| peer.id & RAW_VIEW != 0)
 }
 
-/// Range and direction: going backward, a request names the upper end first.
+/// Returns a scan's range and direction. A reverse scan gives its upper bound first.
 fn bounds(start: Vec<u8>, end: Vec<u8>, reverse: bool) -> (Vec<u8>, Vec<u8>, Direction) {
     if reverse {
         (end, start, Direction::Backward)
@@ -60,7 +60,7 @@ fn mutation(m: kv::Mutation, action: Option<i32>, sure: bool) -> Answer<Mutation
             kv::op::LOCK => Op::Lock,
             kv::op::INSERT => Op::Insert,
             kv::op::CHECK_NOT_EXISTS => Op::CheckNotExists,
-            n => return Err(Status::invalid_argument(format!("a mutation of the unknown kind {n}"))),
+            n => return Err(Status::invalid_argument(format!("unknown mutation type {n}"))),
         },
         key: m.key,
         value: m.value,
@@ -87,7 +87,7 @@ fn status_reply(key: &[u8], fate: Fate) -> kv::CheckTxnStatusResponse {
         Fate::AbsentRolledBack => out.action = kv::action::ABSENT_ROLLED_BACK,
         Fate::Absent => out.action = kv::action::ABSENT,
         Fate::Alive { lock, pushed } => {
-            // Zero would say that it does not live.
+            // Zero would mean that the lock is not alive.
             out.lock_ttl = lock.ttl.max(1);
             out.lock_info = Some(of_lock(key, &lock));
             if pushed {
@@ -99,7 +99,7 @@ fn status_reply(key: &[u8], fate: Fate) -> kv::CheckTxnStatusResponse {
 }
 
 impl Front {
-    /// The service a request is for, and where it thinks its keys are.
+    /// Returns the service and region that a request addresses.
     fn at(&self, context: &Asked) -> Result<(Service, Place), Box<fault::Error>> {
         let c = context.clone().unwrap_or_default();
         let place = Place {
@@ -117,7 +117,7 @@ impl Front {
         };
         service.map(|s| (s, place)).ok_or_else(|| {
             Box::new(fault::Error {
-                message: format!("store {store} is not here"),
+                message: format!("store {store} is not served at this address"),
                 store_not_match: Some(fault::StoreNotMatch {
                     request_store_id: store,
                     actual_store_id: 0,
@@ -127,7 +127,8 @@ impl Front {
         })
     }
 
-    /// "Busy", with the cause, when most disks of a cluster in one process are full or failing: then no other node helps.
+    /// Returns `ServerIsBusy` with the cause if most nodes of a single-process cluster have failed, as retrying cannot
+    /// help.
     fn busy_or(&self, error: Box<fault::Error>) -> Trouble {
         let members = &self.cluster().settings().members;
         let failed = members
@@ -158,7 +159,7 @@ impl Front {
         })
     }
 
-    /// Does the work at its place and makes an answer of what comes.
+    /// Runs `work` on the addressed region and converts its result to a response.
     async fn work<T, R: Troubled, W: Future<Output = Result<T, Fail>>>(
         &self,
         context: &Asked,
@@ -180,7 +181,7 @@ impl Front {
         }
     }
 
-    /// As [`Front::work`], for a read, which the context may allow any replica to answer. Raw keys have no timestamp.
+    /// Like `work`, for a read that the context may direct to a follower. Raw reads have no timestamp.
     async fn read<T, R: Troubled, W: Future<Output = Result<T, Fail>>>(
         &self,
         context: &Asked,
@@ -336,7 +337,7 @@ impl Front {
     async fn pessimistic_lock(self, r: kv::PessimisticLockRequest) -> Answer<kv::PessimisticLockResponse> {
         let (values, existence) = (r.return_values, r.check_existence);
         let step = Step::PessimisticLock(PessimisticLock {
-            // An assertion that a key is new is checked where it is locked.
+            // A not-exist assertion is checked when the key is locked.
             keys: r.mutations.into_iter().map(|m| (m.key, m.assertion == 2)).collect(),
             primary: r.primary_lock,
             start_ts: Ts(r.start_version),
@@ -458,7 +459,7 @@ impl Front {
             .await
     }
 
-    /// On all regions, whoever is asked: each client sends it to every store.
+    /// Deletes the range in all regions, whichever store receives the request.
     async fn destroy_range(self, r: kv::UnsafeDestroyRangeRequest) -> Answer<kv::UnsafeDestroyRangeResponse> {
         let mut left = self.cluster().routes();
         let mut tries = 0;
@@ -484,7 +485,7 @@ impl Front {
             };
             match done {
                 Ok(()) => {}
-                // Regions were split meanwhile, or are led by others: all of it again does no harm.
+                // A region split or changed its leader. Deleting is idempotent, so start over.
                 Err(Fail::Refused(_)) if tries < 50 => {
                     tries += 1;
                     tokio::time::sleep(Duration::from_millis(20)).await;

@@ -1,4 +1,4 @@
-//! `GET /watch`: changes as lines of JSON, for as long as somebody reads.
+//! `GET /watch`: streams changes as JSON lines until the client disconnects.
 
 use std::convert::Infallible;
 
@@ -21,7 +21,7 @@ fn line(told: &Told) -> Value {
     }
 }
 
-/// Opens a watch by the query of its address.
+/// Opens a watch from a URL query string.
 pub(crate) fn open(front: &Front, query: &str) -> Result<Body, String> {
     let (mut space, mut start, mut end, mut since) = (Space::Txn, Vec::new(), Vec::new(), Ts::ZERO);
     for part in query.split('&').filter(|p| !p.is_empty()) {
@@ -30,8 +30,8 @@ pub(crate) fn open(front: &Front, query: &str) -> Result<Body, String> {
             Some(("raw", _)) => {}
             Some(("start", v)) => start = unhex(v)?,
             Some(("end", v)) => end = unhex(v)?,
-            Some(("since", v)) => since = Ts(v.parse().map_err(|_| format!("{v:?} is no timestamp"))?),
-            _ => return Err(format!("{part:?} is nothing that can be asked for")),
+            Some(("since", v)) => since = Ts(v.parse().map_err(|_| format!("invalid timestamp {v:?}"))?),
+            _ => return Err(format!("unknown query parameter {part:?}")),
         }
     }
     let watch = Some(front.cluster().watch(space, &start, &end, since));
@@ -40,7 +40,7 @@ pub(crate) fn open(front: &Front, query: &str) -> Result<Body, String> {
         let (line, watch) = match watch.next().await {
             Ok(told) => (line(&told), Some(watch)),
             Err(qd_kv::Fail::Refused(_)) => {
-                // Somebody will lead soon.
+                // Wait for a leader to be elected.
                 tokio::time::sleep(std::time::Duration::from_millis(50)).await;
                 return Some((Ok::<_, Infallible>(Frame::data(Bytes::new())), Some(watch)));
             }
@@ -48,7 +48,7 @@ pub(crate) fn open(front: &Front, query: &str) -> Result<Body, String> {
         };
         Some((Ok(Frame::data(Bytes::from(format!("{line}\n")))), watch))
     });
-    let reason = "a client's watch would be cut off";
+    let reason = "a client's watch would be interrupted";
     let blocker = front.0.handover.as_ref().map(|h| h.block_upgrade(reason.to_owned()));
     let stopped = front.0.http.stopped();
     let lines = lines.take_until(async move {

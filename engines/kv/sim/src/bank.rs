@@ -1,4 +1,4 @@
-//! Clients of transactions: money goes from one account to another, and auditors look at all of them at one moment.
+//! Transactional clients: transfers between accounts, and audits that read all accounts at one timestamp.
 
 use std::collections::BTreeMap;
 
@@ -16,12 +16,12 @@ use crate::serve::{Answer, Ask};
 
 pub(crate) const ACCOUNTS: [&[u8]; 4] = [b"anna", b"kurt", b"olga", b"yuri"];
 const EACH: u64 = 100;
-/// An account's value is its balance, plus so many times the number of the transaction that wrote it.
+/// An account's value is its balance plus this factor times the ID of the transaction that wrote it.
 const WRITER: u64 = 1000;
-/// How long locks count, in milliseconds of the timestamps' clock, which are the steps of the simulation.
+/// Lock TTL in milliseconds. One millisecond is one simulation step.
 const TTL: u64 = 600;
 
-/// The accounts with what everybody has at first.
+/// Returns the writes that create the accounts with their opening balance.
 pub(crate) fn opening() -> Result<Vec<Modify>, TxnError> {
     let keys: Vec<Vec<u8>> = ACCOUNTS.iter().map(|a| a.to_vec()).collect();
     let mut data = MemData::default();
@@ -62,13 +62,13 @@ enum Stage {
     Prewrite(usize),
     CommitPrimary(Ts),
     CommitOther(Ts),
-    /// Somebody's lock is in the way; afterwards it goes on with the stage.
+    /// Resolving another transaction's lock, before resuming the given stage.
     Check(Box<Locked>, Box<Stage>),
     Others(Box<Locked>, Ts, Vec<Vec<u8>>, Box<Stage>),
     Resolve(Ts, Ts, Vec<Vec<u8>>, Box<Stage>),
 }
 
-/// Counts of what became of transactions.
+/// Transaction counts and history.
 #[derive(Debug, Default)]
 pub(crate) struct Books {
     pub(crate) transfers: u64,
@@ -76,7 +76,7 @@ pub(crate) struct Books {
     pub(crate) resolved: u64,
     /// The newest commit that a client knows of.
     pub(crate) newest: Ts,
-    /// All that got as far as having read their keys.
+    /// All transactions that finished reading their keys.
     pub(crate) history: BTreeMap<TxnId, Observed>,
 }
 
@@ -90,7 +90,7 @@ pub(crate) struct Banker {
     is_async: bool,
     min_commit: Ts,
     stage: Option<Stage>,
-    /// The request under way and when it was sent.
+    /// The pending request and when it was sent.
     sent: Option<(u64, u64)>,
     tries: u32,
 }
@@ -125,7 +125,7 @@ impl Banker {
         self.sent = None;
     }
 
-    /// What to ask next, unless it waits.
+    /// Returns the next request, unless one is pending.
     pub(crate) fn next(
         &mut self,
         now: u64,
@@ -138,7 +138,7 @@ impl Banker {
             if now < at + PATIENCE {
                 return Ok(None);
             }
-            // Nobody knows; it tries the same again, for a while.
+            // The request timed out. Retry it a limited number of times.
             self.sent = None;
             self.tries += 1;
         }
@@ -155,7 +155,7 @@ impl Banker {
             // An async commit may be at the very next timestamp.
             if self.start < newest {
                 return Err(Violation::new(format!(
-                    "a transaction begins at {} after one was committed at {}",
+                    "a transaction started at {} after another committed at {}",
                     self.start, newest
                 )));
             }
@@ -215,7 +215,7 @@ impl Banker {
         Ok(Some((self.count, ask)))
     }
 
-    /// An answer came.
+    /// Handles a response.
     pub(crate) fn answer(
         &mut self,
         op: u64,
@@ -238,7 +238,7 @@ impl Banker {
             (stage @ Stage::Read(i), Answer::TxnValue(v)) => match *v {
                 Ok(v) => {
                     let v = v.and_then(|b| b.try_into().ok()).map(u64::from_le_bytes);
-                    let v = v.ok_or_else(|| Violation::new("an account is gone".to_owned()))?;
+                    let v = v.ok_or_else(|| Violation::new("an account is missing".to_owned()))?;
                     self.values.push(v);
                     self.stage = (i + 1 < self.keys.len()).then_some(Stage::Read(i + 1));
                     if self.stage.is_none() {
@@ -249,7 +249,7 @@ impl Banker {
                 Err(e) => return Err(Violation::new(format!("a read: {e}"))),
             },
             (stage, Answer::Step(r)) => self.stepped(stage, *r, books, &mut tso)?,
-            (stage, other) => return Err(Violation::new(format!("{stage:?} is answered by {other:?}"))),
+            (stage, other) => return Err(Violation::new(format!("unexpected response to {stage:?}: {other:?}"))),
         }
         Ok(())
     }
@@ -313,7 +313,7 @@ impl Banker {
                     self.tries += 1;
                     self.stage = Some(Stage::Check(l, Box::new(stage)));
                 }
-                // It lost. Whoever meets what it has left behind takes it away.
+                // Give up after a conflict. Other transactions clean up the locks left behind.
                 Some(TxnError::Conflict(c)) if c.why != WhyConflict::Pessimistic => {}
                 Some(e) => return Err(Violation::new(format!("a prewrite: {e}"))),
             },
@@ -353,7 +353,11 @@ impl Banker {
                     Stage::Resolve(start, ts, keys, back)
                 });
             }
-            (stage, r) => return Err(Violation::new(format!("{stage:?} of {self:?} came to {r:?}"))),
+            (stage, r) => {
+                return Err(Violation::new(format!(
+                    "unexpected result of {stage:?} in {self:?}: {r:?}"
+                )));
+            }
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! A node's disk: what is written, what is durable, and what a crash leaves of the rest.
+//! A simulated disk that loses unsynced writes in a crash.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -45,7 +45,7 @@ impl Data {
     }
 }
 
-/// Works that are not on disk yet.
+/// Work that is not on disk yet.
 #[derive(Debug, Clone)]
 pub(crate) struct Job {
     pub(crate) seq: u64,
@@ -62,11 +62,11 @@ pub(crate) struct Disk {
     /// Commits of the data since the checkpoint, each a list of changes.
     since: Vec<Vec<Change>>,
     current: Vec<Change>,
-    /// The logs as they were before the disk began to say yes without having written: only with the mutation.
+    /// The logs before the disk started dropping syncs. Only used by `Mutation::DropSync`.
     honest: Option<BTreeMap<RegionId, RegionLog>>,
 }
 
-/// A snapshot's data: the pairs as writes.
+/// Encodes a region's pairs as a snapshot.
 pub(crate) fn export(data: &Data, state: &RegionState) -> Result<Vec<u8>, ReadError> {
     let mut all = Vec::new();
     for cf in Cf::ALL {
@@ -96,7 +96,7 @@ impl Disk {
         self.logs.insert(region, log);
     }
 
-    /// The oldest job reaches the disk.
+    /// Persists the oldest job.
     pub(crate) fn finish(&mut self, lie: bool) -> Result<Option<u64>, Violation> {
         let Some(job) = self.jobs.pop_front() else {
             return Ok(None);
@@ -150,7 +150,7 @@ impl Disk {
                     let last = log.purged + log.entries.len() as u64;
                     if first.index <= log.purged || first.index > last + 1 {
                         return Err(Violation::new(format!(
-                            "region {r}: entry {} behind {last}",
+                            "region {r}: entry {} does not follow {last}",
                             first.index
                         )));
                     }
@@ -194,7 +194,7 @@ impl Disk {
         Ok(())
     }
 
-    /// A commit of the data ends.
+    /// Ends the current data commit.
     pub(crate) fn commit(&mut self) {
         let changes = std::mem::take(&mut self.current);
         self.since.push(changes);
@@ -206,12 +206,12 @@ impl Disk {
         self.data.regions.values().map(|s| (s.region.id, s.applied)).collect()
     }
 
-    /// The power goes: jobs that wait may have reached the disk, in their order, and so may commits of the data.
+    /// Simulates a power loss. A random prefix of the pending jobs survives, and one of the data commits.
     pub(crate) fn crash(&mut self, luck: &mut Luck) -> Result<(), Violation> {
         if let Some(logs) = self.honest.take() {
             self.logs = logs;
         }
-        // What stands in the data was durable when a job's snapshot was; the two are cut in that order.
+        // Installing a snapshot makes earlier data durable, so truncate the data before replaying jobs.
         let mut jobs = std::mem::take(&mut self.jobs);
         let keep = luck.below(jobs.len() as u64 + 1);
         let commits = luck.below(self.since.len() as u64 + 1) as usize;
@@ -225,7 +225,7 @@ impl Disk {
         self.current.clear();
         for job in jobs.drain(..).take(keep as usize) {
             self.write(&job, false)?;
-            // Or only the half of it that comes first.
+            // Sometimes stop earlier.
             if luck.one_in(4) {
                 break;
             }
@@ -234,7 +234,7 @@ impl Disk {
         Ok(())
     }
 
-    /// What a node finds when it starts.
+    /// Returns the state that a node loads at startup.
     pub(crate) fn found(&self) -> (Vec<RegionState>, Vec<RegionLog>) {
         (
             self.data.regions.values().cloned().collect(),

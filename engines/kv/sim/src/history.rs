@@ -1,48 +1,47 @@
-//! What clients saw of one key, and whether a single copy of it could have shown them that.
+//! A linearizability checker for the history of one key.
 //!
-//! The search is Wing and Gong's, with Lowe's memory of configurations: an operation can be next if no other that has not
-//! taken place yet was over before it began. One whose outcome nobody knows may take place at any time after its
-//! beginning, or never.
+//! It uses Wing and Gong's search with Lowe's memoization. An operation can be next if no remaining operation ended
+//! before it began. An operation with an unknown outcome may take effect at any time after it began, or never.
 
 use std::collections::HashSet;
 
-/// What was done to a key.
+/// The kind and result of an operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Act {
-    /// It got a value.
+    /// A write of this value.
     Put(u64),
-    /// It was looked at, and had this value, or none.
+    /// A read that returned this value.
     Get(Option<u64>),
-    /// It got the second value if it had the first; whether it had.
+    /// A compare-and-swap: the expected value, the new value, and whether it succeeded.
     Cas(Option<u64>, u64, bool),
 }
 
-/// An operation of a client.
+/// A client operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Op {
-    /// When it began.
+    /// The invocation time.
     pub from: u64,
-    /// When its answer came; nothing when none did, and it may have taken place or not.
+    /// The response time, or `None` if the outcome is unknown.
     pub to: Option<u64>,
-    /// What it was, as far as its client knows.
+    /// The operation as the client observed it.
     pub act: Act,
 }
 
-/// More steps than this are not tried: the history is too unclear to be judged.
+/// The search gives up after this many steps.
 const MOST_STEPS: usize = 2_000_000;
 
-/// Whether one copy could have shown it, beginning with no value. Nothing when it cannot be judged.
+/// Checks a history that starts with no value. Returns `None` if the search is inconclusive.
 pub fn is_linearizable(ops: &[Op]) -> Option<bool> {
     let mut ops: Vec<&Op> = ops
         .iter()
-        // A look whose answer never came says nothing.
+        // A read without a response constrains nothing.
         .filter(|o| o.to.is_some() || !matches!(o.act, Act::Get(_)))
         .collect();
     ops.sort_by_key(|o| o.from);
     let words = ops.len().div_ceil(64);
     let mut done = vec![0u64; words];
     let mut seen: HashSet<(Vec<u64>, Option<u64>)> = HashSet::new();
-    // The way so far: which operation, and the value before it.
+    // The current path: each operation and the value before it.
     let mut way: Vec<(usize, Option<u64>)> = Vec::new();
     let (mut value, mut at, mut steps) = (None, 0usize, 0usize);
     loop {
@@ -54,7 +53,7 @@ pub fn is_linearizable(ops: &[Op]) -> Option<bool> {
         if ops.iter().enumerate().all(|(i, o)| is_done(&done, i) || o.to.is_none()) {
             return Some(true);
         }
-        // Nothing can be next that begins after another is over.
+        // An operation cannot be next if it began after a remaining one ended.
         let end = ops
             .iter()
             .enumerate()
@@ -94,7 +93,7 @@ pub fn is_linearizable(ops: &[Op]) -> Option<bool> {
     }
 }
 
-/// The value after an operation, if it can have been as its client saw it.
+/// Returns the value after an operation, or `None` if that contradicts the observed result.
 fn step(value: Option<u64>, o: &Op) -> Option<Option<u64>> {
     match (&o.act, o.to.is_some()) {
         (Act::Put(v), _) => Some(Some(*v)),
@@ -121,14 +120,14 @@ mod tests {
     fn worked_out_by_hand() {
         use Act::{Cas, Get, Put};
         assert_eq!(is_linearizable(&[]), Some(true));
-        // A look after a write has ended sees it.
+        // A read after a completed write sees it.
         assert_eq!(is_linearizable(&[op(1, 2, Put(1)), op(3, 4, Get(Some(1)))]), Some(true));
         assert_eq!(is_linearizable(&[op(1, 2, Put(1)), op(3, 4, Get(None))]), Some(false));
-        // While it is under way both is right, but not back and forth.
+        // During a write either value is valid, but the old one cannot return.
         let during = |a, b| [op(1, 9, Put(1)), op(2, 3, Get(a)), op(4, 5, Get(b))];
         assert_eq!(is_linearizable(&during(None, Some(1))), Some(true));
         assert_eq!(is_linearizable(&during(Some(1), None)), Some(false));
-        // One that nobody knows of may come late, or never, but not twice.
+        // A write with an unknown outcome may take effect late or never, but not twice.
         let unknown = |a, b, c| {
             [
                 op(1, 0, Put(1)),

@@ -1,26 +1,27 @@
-//! Snapshot isolation, judged from what clients saw and from no timestamp (Kingsbury and Alvaro, "Elle", VLDB 2020).
+//! A snapshot isolation checker that uses only client observations, not timestamps (Kingsbury and Alvaro, "Elle", VLDB
+//! 2020).
 //!
-//! Every value names its writer, and a writer has read what it replaces. So the order of a key's versions can be recovered, as
-//! from a list that is appended to. A history is of snapshot isolation when every cycle of dependencies has two
-//! anti-dependencies in a row (Cerone and Gotsman, "Analysing Snapshot Isolation", PODC 2016).
+//! Every value names its writer, and a writer has read what it replaces, so each key's version order can be recovered.
+//! A history satisfies snapshot isolation if every dependency cycle has two consecutive anti-dependencies (Cerone and
+//! Gotsman, "Analysing Snapshot Isolation", PODC 2016).
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A transaction's number. 0 wrote the first version of every key.
+/// A transaction ID. Transaction 0 wrote the first version of every key.
 pub(crate) type TxnId = u64;
 
-/// What a client knows of its transaction.
+/// A transaction as its client observed it.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Observed {
-    /// Whose version of each key it read.
+    /// The writer of the version read, by key.
     pub(crate) reads: BTreeMap<Vec<u8>, TxnId>,
     /// The keys that it tried to write; all were read.
     pub(crate) writes: Vec<Vec<u8>>,
-    /// It was told that it is committed. One that was not counts as committed when another has read from it.
+    /// Whether the commit was acknowledged. Otherwise it counts as committed only if another transaction read from it.
     pub(crate) acknowledged: bool,
 }
 
-/// The first anomaly of a history, in a sentence.
+/// Returns a description of the first anomaly in a history.
 pub(crate) fn check(history: &BTreeMap<TxnId, Observed>) -> Result<(), String> {
     let seen: BTreeSet<_> = history.values().flat_map(|txn| txn.reads.values()).collect();
     let mut replaced_by = BTreeMap::new();
@@ -34,7 +35,7 @@ pub(crate) fn check(history: &BTreeMap<TxnId, Observed>) -> Result<(), String> {
             }
         }
     }
-    // An edge is a dependency, perhaps with one anti-dependency behind it.
+    // An edge is a dependency, optionally followed by one anti-dependency.
     let mut edges = Vec::new();
     for (id, txn) in history {
         for after in txn
@@ -60,7 +61,7 @@ pub(crate) fn check(history: &BTreeMap<TxnId, Observed>) -> Result<(), String> {
 mod tests {
     use super::*;
 
-    /// Of each transaction, from number 1 on: whose versions of x and y it read, and which of the two it wrote.
+    /// Takes, for each transaction from ID 1 on, the writers of the x and y that it read, and the keys it wrote.
     fn judge(all: &[([TxnId; 2], &str)]) -> Result<(), String> {
         let observed = |(reads, writes): &([TxnId; 2], &str)| Observed {
             reads: [b"x".to_vec(), b"y".to_vec()].into_iter().zip(*reads).collect(),

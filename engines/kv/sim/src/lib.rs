@@ -1,15 +1,15 @@
-//! A cluster in one thread with a seed for its luck, and checkers for what its clients saw.
+//! A deterministic, single-threaded cluster simulation with consistency checkers.
 //!
-//! The nodes are the real ones (`qd-kv-node`, `qd-kv-txn`); clock, network, disks and clients are simulated. Messages are
-//! lost, doubled, late and out of order; nodes are cut off, paused, and crash with the loss of what was not synced; leaders
-//! move, regions split, peers change, the clock of the timestamps goes back. The same seed gives the same run.
+//! The nodes are real (`qd-kv-node`, `qd-kv-txn`). The clock, network, disks and clients are simulated. Messages are
+//! dropped, duplicated, delayed and reordered. Nodes are partitioned, paused, and crashed with loss of unsynced data.
+//! Leaders move, regions split, membership changes, and the timestamp clock jumps back. A seed always gives the same
+//! run.
 //!
-//! What must hold is looked at while it runs (one leader a term, the same entry at an index everywhere, no node with two
-//! regions for a key, equal hashes of replicas, purges behind what is durable), and at the end: every key of the raw
-//! clients is linearizable ([`is_linearizable`]), the sum of the bank's accounts is what it was in every moment that
-//! somebody read, and timestamps follow the order of time.
+//! Checked during a run: one leader per term, identical entries at each index, no overlapping regions on a node, equal
+//! replica hashes, and no purge beyond durable data. Checked on the clients' histories: raw keys are linearizable
+//! ([`is_linearizable`]), every audit sees the same total balance, and timestamps follow real time.
 //!
-//! A [`Mutation`] breaks one promise on purpose; the suite must notice.
+//! A [`Mutation`] injects a bug that the checkers must detect.
 
 mod bank;
 mod disk;

@@ -1,4 +1,4 @@
-//! Clients of raw keys: one operation at a time, with a history of each key.
+//! Raw key clients. Each runs one operation at a time and records a history per key.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use crate::serve::{Answer, Ask};
 
 pub(crate) const KEYS: [&[u8]; 3] = [b"cash", b"lamp", b"zinc"];
 
-/// How long a client waits.
+/// Request timeout in simulation steps.
 pub(crate) const PATIENCE: u64 = 400;
 
 #[derive(Debug)]
@@ -38,7 +38,7 @@ impl RawClient {
         self.left == 0 && self.current.is_none()
     }
 
-    /// Begins something, if there is anything left to do.
+    /// Starts the next operation, if any remain.
     pub(crate) fn begin(&mut self, now: u64, luck: &mut Luck) -> Option<(u64, Ask)> {
         if self.left == 0 || self.current.is_some() {
             return None;
@@ -55,7 +55,7 @@ impl RawClient {
         self.start(now, key, act)
     }
 
-    /// A look at a key, after all is over.
+    /// Starts a final read of a key.
     pub(crate) fn look(&mut self, now: u64, key: usize) -> Option<(u64, Ask)> {
         self.count += 1;
         self.start(now, key, Act::Get(None))
@@ -80,7 +80,7 @@ impl RawClient {
         Some((self.count, ask))
     }
 
-    /// An answer came. Says whether it was one to what is under way.
+    /// Handles a response. Returns whether it matched the pending operation.
     pub(crate) fn answer(&mut self, now: u64, op: u64, answer: &Answer, all: &mut Histories) -> bool {
         if self.current.as_ref().is_none_or(|(n, ..)| *n != op) {
             return false;
@@ -101,7 +101,7 @@ impl RawClient {
                 *ok = *did;
                 self.last.insert(key, did.then_some(*v));
             }
-            // Refused: it never was.
+            // A rejected operation had no effect.
             _ => return true,
         }
         self.left = self.left.saturating_sub(1);
@@ -109,7 +109,7 @@ impl RawClient {
         true
     }
 
-    /// It has waited long enough: nobody knows what became of it.
+    /// Records the pending operation with an unknown outcome if it has timed out.
     pub(crate) fn give_up(&mut self, now: u64, all: &mut Histories) {
         if let Some((_, key, op)) = self.current.take_if(|(_, _, op)| now >= op.from + PATIENCE) {
             self.left = self.left.saturating_sub(1);

@@ -1,4 +1,4 @@
-//! One run: the hosts, the network, and what goes wrong.
+//! One simulation run: hosts, network and faults.
 
 mod invariants;
 mod nemesis;
@@ -16,33 +16,33 @@ use crate::luck::Luck;
 use crate::raw::{Histories, KEYS, RawClient};
 use crate::serve::{Ask, Server};
 
-/// A promise that is broken on purpose.
+/// A deliberately injected bug.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mutation {
-    /// None.
+    /// No bug.
     None,
-    /// Disks say that they have written, and have not, most of the time.
+    /// Disks acknowledge most syncs without persisting the data.
     DropSync,
-    /// A node believes that its writes are on disk when it has only asked for them.
+    /// A node treats writes as persisted as soon as it submits them.
     EarlyAck,
-    /// A leader answers reads without asking whether it still leads.
+    /// A leader serves reads without confirming its leadership.
     SkipReadIndex,
-    /// The bound of timestamps is not written.
+    /// The timestamp upper bound is not persisted.
     ReuseTimestamps,
 }
 
-/// How a run is.
+/// The parameters of a run.
 #[derive(Debug, Clone, Copy)]
 pub struct Plan {
-    /// How many hosts; three of them have the first region.
+    /// The number of hosts. Three of them hold the first region.
     pub hosts: u64,
-    /// How long things go wrong, in steps. An election takes 100 to 200 without a leader.
+    /// The duration of fault injection in steps. An election takes 100 to 200.
     pub storm: u64,
     /// Operations of each raw client.
     pub operations: u32,
     /// Transactions of each banker.
     pub transactions: u32,
-    /// What is broken on purpose.
+    /// The bug to inject.
     pub mutation: Mutation,
 }
 
@@ -58,7 +58,7 @@ impl Default for Plan {
     }
 }
 
-/// What a run came to.
+/// Statistics of a run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Report {
     /// Operations of raw keys in the histories.
@@ -83,17 +83,17 @@ pub struct Report {
     pub merge_rollbacks: u64,
     /// Changes of peers that were applied somewhere.
     pub changes: u64,
-    /// Snapshots that were taken.
+    /// Snapshots that were installed.
     pub snapshots: u64,
-    /// Histories that were too unclear to be judged.
+    /// Histories for which the linearizability check was inconclusive.
     pub unclear: u64,
 }
 
-/// What must not be, and was.
+/// A violated invariant.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{what}")]
 pub struct Violation {
-    /// What was seen.
+    /// A description of the violation.
     pub what: String,
 }
 
@@ -168,10 +168,10 @@ struct Sim {
     report: Report,
 }
 
-/// Runs a cluster with a seed for its luck, until its clients are done, and looks at what they saw.
+/// Simulates a cluster until its clients finish, then checks their histories.
 ///
 /// # Errors
-/// With what must not be.
+/// Returns the first violated invariant.
 pub fn run(seed: u64, plan: Plan) -> Result<Report, Violation> {
     let mut sim = Sim::new(seed, plan)?;
     sim.go()?;
@@ -254,7 +254,7 @@ impl Sim {
             self.bound = bound;
             self.oracle.persisted(bound);
         }
-        // The bound was just renewed, so there is one.
+        // The bound was just renewed, so this cannot fail.
         self.oracle.next(clock, 1).unwrap_or(Ts::MAX)
     }
 
@@ -289,7 +289,7 @@ impl Sim {
         self.hosts[h].node.is_some() && self.hosts[h].paused_until <= self.now
     }
 
-    /// Does what a host's node wants done.
+    /// Performs a node's pending work.
     fn pump(&mut self, h: usize) -> Result<(), Violation> {
         loop {
             let host = &mut self.hosts[h];
@@ -327,7 +327,7 @@ impl Sim {
                 self.at(after, Ev::Disk(h, life));
             }
             if installs {
-                // As on a real disk, whatever was handed out before a snapshot is durable before it.
+                // As on a real disk, entries handed out before a snapshot become durable before it.
                 self.apply(h)?;
                 self.hosts[h].disk.checkpoint();
             }
@@ -450,7 +450,7 @@ impl Sim {
             Ev::Mail(env) => {
                 let h = env.to as usize - 1;
                 if self.hosts[h].node.is_some() && !self.is_up(h) {
-                    // Who is paused hears it later.
+                    // A paused host receives it after resuming.
                     let after = self.hosts[h].paused_until - self.now + 1;
                     self.at(after, Ev::Mail(env));
                 } else if let Some(node) = &mut self.hosts[h].node {
@@ -557,7 +557,7 @@ impl Sim {
     }
 
     fn ask(&mut self, c: usize, op: u64, ask: Ask) {
-        // A client mostly knows who leads, and sometimes asks anybody.
+        // Usually pick the leader, and sometimes a random host.
         let key = match &ask {
             Ask::Put(k, _) | Ask::Get(k) | Ask::Cas(k, ..) => k.clone(),
             Ask::TxnGet(k, _) => encode_bytes(k),
@@ -607,7 +607,7 @@ impl Sim {
 
     fn go(&mut self) -> Result<(), Violation> {
         let storm = self.plan.storm;
-        self.until(storm + 500, "the end of the storm", |s| s.now >= storm)?;
+        self.until(storm + 500, "the end of fault injection", |s| s.now >= storm)?;
         self.calm = true;
         self.cut.fill(false);
         self.loss = 0;
@@ -618,10 +618,10 @@ impl Sim {
             }
         }
         let end = self.now + 40_000;
-        self.until(end, "clients that are done", |s| {
+        self.until(end, "clients to finish", |s| {
             s.raw.iter().all(RawClient::is_over) && s.bank.iter().all(Banker::is_over)
         })?;
-        // What is there at last is part of what was seen.
+        // Add the final values to the histories.
         for key in 0..KEYS.len() {
             loop {
                 let now = self.now;
@@ -647,7 +647,7 @@ impl Sim {
         let end = self.now + 20_000;
         self.until(end, "a last audit", |s| s.books.audits > audits || s.bank[0].is_over())?;
         let end = self.now + 20_000;
-        self.until(end, "replicas that are the same", Self::is_settled)?;
+        self.until(end, "replicas to converge", Self::is_settled)?;
         crate::isolation::check(&self.books.history).map_err(Violation::new)?;
         self.look_back()
     }

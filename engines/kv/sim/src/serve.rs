@@ -1,4 +1,4 @@
-//! What a node answers to clients, in the simulation.
+//! A simulated node's request handling.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,6 @@ use qd_kv_txn::{Latches, Reader, Reply, Step, TxnError};
 use crate::disk::Disk;
 use crate::run::Violation;
 
-/// What a client asks.
 #[derive(Debug, Clone)]
 pub(crate) enum Ask {
     Put(Vec<u8>, u64),
@@ -19,10 +18,9 @@ pub(crate) enum Ask {
     Step(Step),
 }
 
-/// What it hears.
 #[derive(Debug, Clone)]
 pub(crate) enum Answer {
-    /// It was not done, certainly.
+    /// The request certainly had no effect.
     Refused,
     Done,
     Value(Option<u64>),
@@ -37,9 +35,9 @@ struct Waiting {
     region: RegionId,
     ask: Ask,
     latched: bool,
-    /// The answer, once what it says is to be written.
+    /// The response to send once the writes are applied.
     answer: Option<Answer>,
-    /// The term in which it was worked out, while it is made sure that nobody else leads.
+    /// The term in which the request was evaluated, while leadership is being confirmed.
     sure: Option<u64>,
 }
 
@@ -66,7 +64,7 @@ impl Ask {
     }
 
     const fn takes_turns(&self) -> bool {
-        // A put takes its turn too: a swap that has looked at the value and is not applied yet would not see it.
+        // A put needs the latch too, or a swap that has read but is not applied yet would miss it.
         !matches!(self, Self::Get(_))
     }
 }
@@ -83,7 +81,7 @@ impl Server {
         }
     }
 
-    /// A region is led from here: whoever read elsewhere did so before this moment.
+    /// Raises `max_ts` on becoming leader, to cover reads served by earlier leaders.
     pub(crate) fn leads(&mut self, now: Ts) {
         self.max_ts = self.max_ts.max(now);
     }
@@ -142,13 +140,13 @@ impl Server {
         Ok(())
     }
 
-    /// A request has its keys for itself.
+    /// Runs a request that has acquired its latches.
     fn turn(&mut self, node: &mut Node, disk: &Disk, id: u64) -> Result<(), Violation> {
         let Some(w) = self.waiting.get_mut(&id) else {
             return Ok(());
         };
         if matches!(w.ask, Ask::TxnGet(..)) {
-            // Only the leader knows which prewrites are under way.
+            // Only the leader knows which prewrites are in flight.
             let begun = node.leads(w.region).and_then(|term| {
                 w.sure = Some(term);
                 node.read(w.region, id)
@@ -189,7 +187,7 @@ impl Server {
             _ => return Ok(()),
         };
         let begun = if writes.is_empty() {
-            // Nothing is written, so nothing says that this is still the leader: the others are asked.
+            // Without a write to confirm leadership, use ReadIndex.
             w.sure = Some(term);
             node.read(w.region, id)
         } else {
@@ -214,7 +212,7 @@ impl Server {
         };
         let answer = match o {
             Ok(Outcome::Written) => w.answer.take().unwrap_or(Answer::Done),
-            // It may have been done: the client hears nothing.
+            // The outcome is unknown, so send no response.
             Err(Refusal::Timeout(_)) => return self.drop(node, disk, id),
             Ok(_) | Err(_) => Answer::Refused,
         };

@@ -1,7 +1,7 @@
-//! Many seeds, and proof that a broken promise is noticed.
+//! Runs many seeds, and checks that injected bugs are detected.
 //!
-//! `QD_KV_SEEDS=10000` runs so many (from `QD_KV_SEED`, 1 unless it is set). A failing seed is in the message; running it
-//! alone gives the same run.
+//! `QD_KV_SEEDS` sets the number of seeds and `QD_KV_SEED` the first (default: 1). A failure names its seed, which
+//! reproduces the run.
 
 #![allow(
     clippy::panic,
@@ -13,7 +13,7 @@
 
 use qd_kv_sim::{Mutation, Plan, Report, run};
 
-/// Raft has checks of its own that end in a panic.
+/// Catches panics from Raft's internal assertions.
 fn caught(seed: u64, plan: Plan) -> Result<Report, String> {
     match std::panic::catch_unwind(|| run(seed, plan)) {
         Ok(r) => r.map_err(|e| e.to_string()),
@@ -63,7 +63,7 @@ fn what_must_hold_holds() {
         wrong.join("\n")
     );
     println!("{seeds} seeds: {all:?}");
-    // A storm in which nothing happens shows nothing.
+    // Check that the runs exercised each feature.
     if seeds >= 100 {
         for (what, n) in [
             ("operations", all.operations / 40),
@@ -96,7 +96,7 @@ fn is_caught(mutation: Mutation) {
         mutation,
         ..Plan::default()
     };
-    // A stall is no proof that a checker saw anything.
+    // A stall does not prove that a checker detected the bug.
     let first = (1..=300)
         .filter_map(|seed| Some((seed, caught(seed, plan).err()?)))
         .find(|(_, e)| !e.contains("stalled"));

@@ -1,8 +1,8 @@
-//! The keys that are used most, in bounded memory (Misra and Gries, "Finding repeated elements", 1982).
+//! Hot key detection in bounded memory (Misra and Gries, "Finding repeated elements", 1982).
 
 use super::Service;
 
-/// A key with more than one in so many of the requests is certain to be found.
+/// Any key with more than `1/COUNTERS` of the requests is guaranteed to be found.
 const COUNTERS: usize = 32;
 
 #[derive(Debug, Default)]
@@ -24,8 +24,8 @@ impl HotKeys {
 }
 
 impl Service {
-    /// The stored keys that were used most since the last call, each with a lower bound of how often. A request counts for its
-    /// first key.
+    /// Takes the hottest stored keys since the last call, each with a lower bound on its count. A request counts for
+    /// its first key.
     pub fn take_hot_keys(&self) -> Vec<(Vec<u8>, u64)> {
         std::mem::take(&mut self.0.hot.lock().0)
     }

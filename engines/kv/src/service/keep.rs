@@ -1,4 +1,4 @@
-//! What a region's leader does for the region itself: old versions and dead keys go, and it is measured before it is split.
+//! Region maintenance on the leader: garbage collection, TTL expiry and size measurement.
 
 use qd_kv_model::{Cf, Direction, Modify, Range, RawValue, Region, RegionId, Snapshot, Space, Ts, decode_bytes};
 use qd_kv_txn::TxnError;
@@ -8,7 +8,7 @@ use crate::View;
 use crate::placement::now_ms;
 
 impl Service {
-    /// Takes away what nobody can ask for after a safe point, in the whole region. Answers how many records went.
+    /// Garbage-collects a region's versions up to a safe point. Returns the number of records deleted.
     ///
     /// # Errors
     /// As [`Service::raw_put`].
@@ -35,7 +35,7 @@ impl Service {
         }
     }
 
-    /// Takes away raw keys whose life is over, in the whole region. Answers how many went.
+    /// Deletes a region's expired raw keys and returns their count.
     ///
     /// # Errors
     /// As [`Service::raw_put`].
@@ -61,7 +61,7 @@ impl Service {
             };
             let (dead, next) = self.look(at, Vec::new(), work).await?;
             for key in dead {
-                // It may have been written again meanwhile.
+                // Check again under the latch, because the key may have been rewritten.
                 gone += usize::from(self.expire_one(at, key).await?);
             }
             match next {
@@ -93,11 +93,11 @@ impl Service {
         .await
     }
 
-    /// How many bytes a region has, counted no further than `most`, and the stored key in the middle of what was counted,
-    /// before which it may be split.
+    /// Returns a region's size in bytes, counting up to about `most`, and a split key near the middle of the counted
+    /// data.
     ///
     /// # Errors
-    /// When the data cannot be read.
+    /// Fails if the data cannot be read.
     pub async fn measure(&self, region: RegionId, most: u64) -> Result<(u64, Option<Vec<u8>>), Fail> {
         let at = Place { region, epoch: None };
         self.look(at, Vec::new(), move |view, region| {

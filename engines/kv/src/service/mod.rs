@@ -1,9 +1,9 @@
-//! What a node does for clients: reads and writes of one region, each at the right moment.
+//! A node's client-facing reads and writes, each within one region.
 //!
-//! A read is confirmed by the other replicas before the data is looked at, and the region is looked up in the very view the
-//! answer is read from. A write that depends on what is there holds the turn of its keys from before it looks until it is
-//! applied, and is proposed for the term in which it looked. Work that was begun is finished even when the client has gone:
-//! a turn that ended early would let the next one look too soon.
+//! A read confirms leadership with a quorum first, and checks the region in the same snapshot that it reads. A
+//! read-modify-write holds its keys' latches from the read until the write is applied, and is proposed only in the term
+//! of the read. It completes even if the client disconnects, because releasing the latches early would let the next
+//! request read stale data.
 
 mod hot;
 mod keep;
@@ -27,39 +27,39 @@ use crate::{MemberHandle, Placement, Version, View};
 pub use raw::{RawPair, Swapped};
 pub use replica::ReadMode;
 
-/// Reads of the disk at once: as many connections as a node's data has.
+/// Maximum concurrent disk reads per node, each on its own connection.
 pub(crate) const READERS: usize = 4;
-/// Who waits for another's pessimistic lock looks again at least so often.
+/// Maximum interval between checks while waiting for a pessimistic lock.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
-/// Transactions of a node that may wait for others.
+/// Maximum number of lock waits.
 const MOST_WAITS: usize = 10_000;
-/// The largest write that is taken, in bytes.
+/// Maximum size of a write in bytes.
 const LARGEST_WRITE: usize = 8 << 20;
-/// Locks that are resolved at once.
+/// Locks resolved per batch.
 const RESOLVE_STEP: usize = 256;
 
-/// Where a client thinks its keys are.
+/// The region that a request addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Place {
     /// The region.
     pub region: RegionId,
-    /// Its shape; nothing for whatever it is.
+    /// The epoch that the client expects, or `None` to accept any.
     pub epoch: Option<Epoch>,
 }
 
-/// Why a request is not answered as it was meant.
+/// An error from a read or write.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Fail {
-    /// It was for another node or region, or not now.
+    /// The node or region cannot serve the request now.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// Something stands against the step of a transaction.
+    /// A transaction error, such as a lock or a conflict.
     #[error(transparent)]
     Txn(Box<TxnError>),
-    /// Transactions would wait for each other.
-    #[error("transactions would wait for each other")]
+    /// Waiting for the lock would cause a deadlock.
+    #[error("deadlock detected")]
     Deadlock(Box<Locked>, Cycle),
-    /// It makes no sense.
+    /// The request is invalid, or failed internally.
     #[error("{0}")]
     Bad(String),
 }
@@ -70,18 +70,18 @@ impl From<TxnError> for Fail {
     }
 }
 
-/// What was done to a region.
+/// Request counters for a region.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Traffic {
-    /// Looks at its data.
+    /// The number of reads.
     pub reads: u64,
-    /// Writes.
+    /// The number of writes.
     pub writes: u64,
-    /// Bytes in them.
+    /// Bytes written.
     pub bytes: u64,
 }
 
-/// A node's service. Clones are the same.
+/// A node's request handler. Clones share the state.
 #[derive(Debug, Clone)]
 pub struct Service(Arc<Inner>, Access);
 
@@ -89,7 +89,7 @@ pub struct Service(Arc<Inner>, Access);
 enum Access {
     /// Reads need the leadership, and confirm it.
     Leader,
-    /// This replica is known to have what the one read at hand needs.
+    /// This replica has caught up far enough for one particular read.
     Replica,
 }
 
@@ -100,7 +100,7 @@ struct Inner {
     turns: Turns,
     horizon: Horizon,
     reads: Semaphore,
-    /// Somebody's lock is gone.
+    /// Signalled when a lock is released.
     unlocked: Notify,
     waiting: AtomicU64,
     graph: Arc<Mutex<WaitGraph>>,
@@ -130,22 +130,22 @@ impl Service {
         )
     }
 
-    /// The graph of waiting transactions for [`Service::new`]; one for all nodes of a process.
+    /// Creates the wait-for graph that all services of a process share.
     pub(crate) fn graph() -> Arc<Mutex<WaitGraph>> {
         Arc::new(Mutex::new(WaitGraph::new(MOST_WAITS)))
     }
 
-    /// The node it is of.
+    /// Returns the member that this service runs on.
     pub fn member(&self) -> &MemberHandle {
         &self.0.member
     }
 
-    /// How many transactions wait for a lock.
+    /// Returns the number of transactions waiting for a lock.
     pub fn waiting(&self) -> u64 {
         self.0.waiting.load(Ordering::Relaxed)
     }
 
-    /// What was done to a region here since the node was started.
+    /// Returns a region's counters since this node started.
     pub fn traffic(&self, region: RegionId) -> Traffic {
         self.0.traffic.lock().get(&region).copied().unwrap_or_default()
     }
@@ -154,7 +154,7 @@ impl Service {
         add(self.0.traffic.lock().entry(region).or_default());
     }
 
-    /// The region, if it is what the client thinks and has the keys.
+    /// Returns the replica's status after checking the epoch and that it contains the keys.
     fn locate<'k>(&self, at: Place, keys: impl IntoIterator<Item = &'k Vec<u8>>) -> Result<Standing, Refusal> {
         let s = self.0.member.standing(at.region).ok_or(Refusal::NoRegion(at.region))?;
         let same = at.epoch.is_none_or(|e| e.version == s.region.epoch.version);
@@ -164,7 +164,7 @@ impl Service {
         Ok(s)
     }
 
-    /// The same, if it is led from here.
+    /// Like `locate`, and checks that this node is the leader.
     fn lead<'k>(&self, at: Place, keys: impl IntoIterator<Item = &'k Vec<u8>>) -> Result<Standing, Refusal> {
         let s = self.locate(at, keys)?;
         if s.leads {
@@ -180,8 +180,8 @@ impl Service {
         })
     }
 
-    /// Reads the disk on a thread that may wait. The region is as the view has it, and that is as the client thinks: of a
-    /// region that was split meanwhile a range would have a part only.
+    /// Runs `f` on a snapshot in a blocking thread. Rechecks the region in that snapshot, because a scan after a
+    /// concurrent split would return only part of its range.
     async fn look<T: Send + 'static>(
         &self,
         at: Place,
@@ -206,7 +206,7 @@ impl Service {
             if !same || keys.iter().any(|k| !state.region.contains(k)) {
                 return Err(Refusal::StaleEpoch(Box::new(state.region)).into());
             }
-            // Its keys may be the neighbour's already, on another node.
+            // The merge target may already own these keys on another node.
             if state.merging.is_some() {
                 return Err(Refusal::Busy(region).into());
             }
@@ -214,17 +214,17 @@ impl Service {
         };
         tokio::task::spawn_blocking(work)
             .await
-            .unwrap_or_else(|e| Err(Fail::Bad(format!("a read ended early: {e}"))))
+            .unwrap_or_else(|e| Err(Fail::Bad(format!("read task failed: {e}"))))
     }
 
     async fn write(&self, region: RegionId, led: Option<&Standing>, writes: Vec<Modify>) -> Result<(), Fail> {
         let size: usize = writes.iter().map(Modify::size).sum();
         if size > LARGEST_WRITE {
             return Err(Fail::Bad(format!(
-                "a write of {size} bytes is too large; {LARGEST_WRITE} are the most"
+                "a write of {size} bytes is too large; the limit is {LARGEST_WRITE}"
             )));
         }
-        // Other writes have looked at their keys, and were counted then.
+        // Conditional writes were already counted when they read their keys.
         if let (None, Some(first)) = (led, writes.first()) {
             self.0.hot.lock().touch(first.key());
         }
@@ -238,11 +238,11 @@ impl Service {
             Outcome::Written => {}
             Outcome::StaleEpoch(now) => return Err(Refusal::StaleEpoch(now).into()),
             Outcome::Refused(_) => {
-                // The region was split between the look and the write.
+                // The region split between the read and the write.
                 let now = self.0.member.standing(region).ok_or(Refusal::NoRegion(region))?;
                 return Err(Refusal::StaleEpoch(Box::new((*now.region).clone())).into());
             }
-            other => return Err(Fail::Bad(format!("a write came to {other:?}"))),
+            other => return Err(Fail::Bad(format!("unexpected outcome of a write: {other:?}"))),
         }
         self.count(region, |t| {
             t.writes += 1;
@@ -254,16 +254,16 @@ impl Service {
         Ok(())
     }
 
-    /// Runs to its end whether or not somebody waits for it.
+    /// Runs `work` to completion even if the caller is cancelled.
     async fn finish<T: Send + 'static>(
         work: impl Future<Output = Result<T, Fail>> + Send + 'static,
     ) -> Result<T, Fail> {
         tokio::spawn(work)
             .await
-            .unwrap_or_else(|e| Err(Fail::Bad(format!("the work ended early: {e}"))))
+            .unwrap_or_else(|e| Err(Fail::Bad(format!("request task failed: {e}"))))
     }
 
-    /// Has the other replicas confirm that the region is still led from here in that term.
+    /// Confirms with a quorum that this node still leads the region in `term`.
     async fn sure(&self, region: RegionId, term: u64) -> Result<(), Fail> {
         self.0.member.confirm(region).await?;
         match self.0.member.standing(region) {
@@ -272,7 +272,7 @@ impl Service {
         }
     }
 
-    /// What comes before a read at a moment: commits that did not see it are over, and the data is the newest.
+    /// Prepares a read at `ts`: waits for in-flight commits that could precede it, and confirms leadership.
     async fn read_at(&self, at: Place, ts: Ts, start: &[u8], end: &[u8]) -> Result<(), Fail> {
         if self.1 == Access::Replica {
             return Ok(());
@@ -283,11 +283,10 @@ impl Service {
         self.sure(at.region, term).await
     }
 
-    /// Reads keys at a moment; those in `known` belong to transactions whose locks do not concern it. Each key is answered
-    /// for itself.
+    /// Reads keys at `ts`, ignoring the locks of the transactions in `known`. Each key has its own result.
     ///
     /// # Errors
-    /// When this is not the place or time, or the data cannot be read.
+    /// Fails on a region error, or if the data cannot be read.
     #[allow(clippy::type_complexity, reason = "an answer for each key")]
     pub async fn get(
         &self,
@@ -323,7 +322,7 @@ impl Service {
         .await
     }
 
-    /// Reads a range at a moment, as far as the region has it.
+    /// Scans the region's part of a range at `ts`.
     ///
     /// # Errors
     /// As [`Service::get`].
@@ -356,7 +355,7 @@ impl Service {
         .await
     }
 
-    /// What was written to a key up to a moment, the newest first; with `data` only what changed its value.
+    /// Returns a key's versions up to `ts`, newest first. With `data`, only puts and deletions.
     ///
     /// # Errors
     /// As [`Service::get`].
@@ -400,10 +399,10 @@ impl Service {
         .await
     }
 
-    /// The locks that are in the region's data here, for those who only look: nobody is asked whether it is the newest.
+    /// Lists the locks in the local replica without confirming that it is current. For display only.
     ///
     /// # Errors
-    /// When the data cannot be read.
+    /// Fails if the data cannot be read.
     pub async fn locks_here(&self, at: Place, limit: usize) -> Result<Vec<Locked>, Fail> {
         self.look(at, Vec::new(), move |view, region| {
             let Some((start, end)) = shown(&Space::Txn.stored(b""), &Space::Txn.stored_end(b""), region)? else {
@@ -414,7 +413,7 @@ impl Service {
         .await
     }
 
-    /// The locks of a range of transactions that began at `max` or before, as far as the region has it.
+    /// Lists the locks with a start timestamp up to `max` in the region's part of a range.
     ///
     /// # Errors
     /// As [`Service::get`].
@@ -427,7 +426,7 @@ impl Service {
     ) -> Result<Vec<Locked>, Fail> {
         self.locate(at, &[])?;
         let (start, end) = (Space::Txn.stored(&range.0), Space::Txn.stored_end(&range.1));
-        // Whoever asks for locks up to a moment wants to know of all there will be.
+        // Register this as a read, so that no later commit can get a timestamp up to `max`.
         self.read_at(at, max, &start, &end).await?;
         self.look(at, Vec::new(), move |view, region| {
             let Some((start, end)) = shown(&start, &end, region)? else {
@@ -438,15 +437,14 @@ impl Service {
         .await
     }
 
-    /// Does a step of a transaction. A pessimistic lock that somebody else has is waited for no longer than `wait`.
+    /// Runs a transaction step. A pessimistic lock request waits up to `wait` for a conflicting lock.
     ///
     /// # Errors
-    /// When this is not the place or time, or something stands against it; after [`Refusal::Timeout`] nobody knows whether
-    /// it was done, and it may be done again.
+    /// Fails on a region or transaction error. After [`Refusal::Timeout`] the outcome is unknown, and a retry is safe.
     pub async fn step(&self, at: Place, step: Step, wait: Duration) -> Result<Reply, Fail> {
         if let Some(k) = step.keys().into_iter().find(|k| !is_txn_key(k)) {
             return Err(Fail::Bad(format!(
-                "a key of {} bytes begins with eight bytes 0xff, which no transaction's key may",
+                "invalid key of {} bytes: a transactional key must not start with eight 0xff bytes",
                 k.len()
             )));
         }
@@ -482,7 +480,7 @@ impl Service {
         entered.map_err(|c| Fail::Deadlock(Box::new(locked.clone()), c))?;
         self.0.waiting.fetch_add(1, Ordering::Relaxed);
         let _waits = Waits(self, waiter, holder, locked.key.clone());
-        // A lock that went before this was entered is seen when it is looked again.
+        // The periodic recheck covers a lock released before this wait began.
         let _ = tokio::time::timeout(left.min(LOOK_AGAIN), self.0.unlocked.notified()).await;
         Ok(())
     }
@@ -493,7 +491,7 @@ impl Service {
         let led = self.lead(at, &keys)?;
         let is_quick = matches!(&*step, Step::Prewrite(p) if p.one_phase || p.async_commit.is_some());
         if is_quick && !self.0.horizon.is_synced(&led) {
-            // Whoever led before may have answered reads that are not known here.
+            // An earlier leader may have served reads that this node does not know about.
             let now = self.0.placement.now().await?;
             self.0.horizon.synced(&led, now);
         }
@@ -511,8 +509,7 @@ impl Service {
         Ok(done.reply)
     }
 
-    /// Does to all of a transaction's locks in the region what was decided: commits them at `commit`, or takes them back if
-    /// that is zero.
+    /// Commits all of a transaction's locks in the region at `commit`, or rolls them back if it is zero.
     ///
     /// # Errors
     /// As [`Service::step`].
@@ -546,7 +543,7 @@ impl Service {
         }
     }
 
-    /// Takes a range of keys away with all their versions and locks, as far as the region has it.
+    /// Deletes all versions and locks in the region's part of a range.
     ///
     /// # Errors
     /// As [`Service::raw_put`].
@@ -557,12 +554,12 @@ impl Service {
             .await
     }
 
-    /// Writes of ranges, as far as the region has them. If the region was split before they were applied, some of it is
-    /// another's, and it has to be done again.
+    /// Applies range deletions. Fails if the region split first, because the caller must repeat them on the new
+    /// regions.
     async fn write_range(&self, at: Place, writes: Vec<Modify>) -> Result<(), Fail> {
         let before = self.lead(at, &[])?;
         self.write(at.region, None, writes).await?;
-        // The standing is brought up to date before an outcome is told.
+        // The status is published before outcomes are delivered.
         let now = self.0.member.standing(at.region).ok_or(Refusal::NoRegion(at.region))?;
         if now.region.epoch.version == before.region.epoch.version {
             return Ok(());
@@ -571,10 +568,10 @@ impl Service {
     }
 }
 
-/// A range's first key and the one behind its last.
+/// A range's inclusive start and exclusive end.
 type Ends = (Vec<u8>, Vec<u8>);
 
-/// The part of a stored range that a region has.
+/// Clips a stored range to a region.
 fn cut(start: &[u8], end: &[u8], region: &Region) -> Option<Ends> {
     let start = start.max(&region.start);
     let end = match (end.is_empty(), region.end.is_empty()) {
@@ -585,12 +582,12 @@ fn cut(start: &[u8], end: &[u8], region: &Region) -> Option<Ends> {
     (end.is_empty() || start < end).then(|| (start.to_vec(), end.to_vec()))
 }
 
-/// The same as a transaction's client says it: decoded, the end empty where its keys end.
+/// Clips a stored range to a region and decodes it. The end is empty at the end of the transactional keys.
 fn shown(start: &[u8], end: &[u8], region: &Region) -> Result<Option<Ends>, Fail> {
     let Some((start, end)) = cut(start, end, region) else {
         return Ok(None);
     };
     let decode = |k: &[u8]| Space::Txn.shown(k).unwrap_or_default();
-    // A start that is no key of a transaction is one of the others, behind all of them.
+    // A start that is not a transactional key is a raw key, and those sort after all transactional keys.
     Ok(Some((decode(&start), decode(&end))).filter(|_| Space::Txn.shown(&start).is_some()))
 }

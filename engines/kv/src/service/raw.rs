@@ -1,4 +1,4 @@
-//! Raw keys: values with an end of their life, and compare-and-swap.
+//! Raw keys, with TTLs and compare-and-swap.
 
 use qd_kv_model::{Cf, Direction, Modify, Range, RawValue, Region, Snapshot, Space};
 use qd_kv_txn::TxnError;
@@ -7,20 +7,20 @@ use super::{Access, Fail, Place, Service, cut};
 use crate::View;
 use crate::placement::now_ms;
 
-/// A raw key with its value, and how long it has to live: in seconds, 0 for ever.
+/// A raw key, its value, and its TTL in seconds (0 for none).
 pub type RawPair = (Vec<u8>, Vec<u8>, u64);
 
-/// What a compare-and-swap came to.
+/// The result of a compare-and-swap.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Swapped {
-    /// Whether the new value is written.
+    /// Whether the new value was written.
     pub done: bool,
-    /// What was there.
+    /// The previous value.
     pub before: Option<Vec<u8>>,
 }
 
 impl Service {
-    /// Waits until the data has everything that was acknowledged.
+    /// Waits until all acknowledged writes are applied.
     async fn read_index(&self, at: Place, keys: &[Vec<u8>]) -> Result<(), Fail> {
         if self.1 == Access::Leader {
             self.lead(at, keys)?;
@@ -29,10 +29,10 @@ impl Service {
         Ok(())
     }
 
-    /// Reads raw keys: those that are there, with their value and the end of their life.
+    /// Reads raw keys. Returns those that exist, with their values and expiry times.
     ///
     /// # Errors
-    /// When this is not the place or time, or the data cannot be read.
+    /// Fails on a region error, or if the data cannot be read.
     pub async fn raw_get(&self, at: Place, keys: Vec<Vec<u8>>) -> Result<Vec<(Vec<u8>, RawValue)>, Fail> {
         let stored: Vec<Vec<u8>> = keys.iter().map(|k| Space::Raw.stored(k)).collect();
         self.read_index(at, &stored).await?;
@@ -49,7 +49,7 @@ impl Service {
         .await
     }
 
-    /// Reads a range of raw keys, as far as the region has it.
+    /// Scans the region's part of a raw range.
     ///
     /// # Errors
     /// As [`Service::raw_get`].
@@ -99,10 +99,10 @@ impl Service {
         .await
     }
 
-    /// Writes raw keys, all or none. `exclusive` when others compare and swap them.
+    /// Writes raw keys atomically. Set `exclusive` if other clients use compare-and-swap on them.
     ///
     /// # Errors
-    /// As [`Service::raw_get`]; after [`Refusal::Timeout`] nobody knows whether it was done.
+    /// As [`Service::raw_get`]. After [`Refusal::Timeout`] the outcome is unknown.
     pub async fn raw_put(&self, at: Place, pairs: Vec<RawPair>, exclusive: bool) -> Result<(), Fail> {
         let now = now_ms() / 1000;
         let put = |(k, v, ttl): RawPair| {
@@ -113,7 +113,7 @@ impl Service {
             .await
     }
 
-    /// Takes raw keys away, all or none.
+    /// Deletes raw keys atomically.
     ///
     /// # Errors
     /// As [`Service::raw_put`].
@@ -138,7 +138,7 @@ impl Service {
         .await
     }
 
-    /// Takes a range of raw keys away, as far as the region has it.
+    /// Deletes the region's part of a raw range.
     ///
     /// # Errors
     /// As [`Service::raw_put`].
@@ -148,8 +148,8 @@ impl Service {
             .await
     }
 
-    /// Writes a raw key, or takes it away, if it has the value that is expected, `None` for no value. A value comes with how
-    /// long it has to live, as in [`RawPair`].
+    /// Writes or deletes a raw key if it has the expected value (`None` for no value). `value` includes a TTL, as in
+    /// [`RawPair`].
     ///
     /// # Errors
     /// As [`Service::raw_put`].
@@ -171,7 +171,7 @@ impl Service {
             let read = move |view: &View, _: &Region| Ok(raw_value(view, &look, now)?.map(|v| v.value));
             let before = this.look(at, keys, read).await?;
             if before != expected {
-                // Nothing is written, so nothing says that this is still the leader.
+                // There is no write to confirm leadership, so confirm it explicitly.
                 this.sure(at.region, led.term).await?;
                 return Ok(Swapped { done: false, before });
             }

@@ -1,9 +1,9 @@
-//! Reads that a follower or a learner answers.
+//! Follower reads and stale reads.
 //!
-//! Both kinds rest on the *resolved timestamp* of a region. Asked for its locks up to a timestamp, the leader notes the read
-//! and waits for one-phase commits under way; from then on nothing can commit before the oldest of those locks. A replica that
-//! then catches up by ReadIndex has every commit up to there, for good. It is advanced on demand, so it costs an idle cluster
-//! nothing.
+//! Both rely on a region's *resolved timestamp*. On a lock scan up to a timestamp, the leader registers the read and
+//! waits for in-flight one-phase commits. After that, nothing can commit before the oldest of those locks. A replica
+//! that then catches up by ReadIndex has every commit up to that point. The timestamp advances on demand, so an idle
+//! cluster does no work for it.
 
 use qd_kv_model::Ts;
 use qd_kv_node::Refusal;
@@ -11,19 +11,19 @@ use qd_kv_node::Refusal;
 use super::{Access, Fail, Place, Service};
 use crate::{Cluster, Route};
 
-/// How a replica that need not lead comes to answer a read.
+/// The way a follower or learner serves a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReadMode {
-    /// Raw keys, linearizable: it catches up with the leader first.
+    /// A linearizable raw read. The replica first catches up with the leader.
     FollowerRaw,
-    /// Transactional keys at a timestamp: it tells the leader of the read and catches up first.
+    /// A transactional read. The replica first registers the timestamp with the leader and catches up.
     Follower(Ts),
-    /// The same, but without asking anybody when the timestamp is resolved here already.
+    /// Like `Follower`, but without contacting the leader if the timestamp is already resolved locally.
     Stale(Ts),
 }
 
 impl Cluster {
-    /// The greatest timestamp up to `limit` at or before which nothing will commit in a region any more.
+    /// Returns the latest timestamp up to `limit` at or before which nothing more can commit in a region.
     pub(crate) async fn resolved_ts(&self, route: &Route, limit: Ts) -> Result<Ts, Fail> {
         let (region, epoch) = (route.region.id, Some(route.region.epoch));
         let oldest = match (self.leader(region), &self.settings().abroad) {
@@ -39,10 +39,10 @@ impl Cluster {
         Ok(oldest.map_or(limit, |start| limit.min(start.prev())))
     }
 
-    /// Prepares a replica for one read, which is then made of the returned service at the returned place.
+    /// Prepares a replica for one read, which must use the returned service and region.
     ///
     /// # Errors
-    /// When the region is not on that node as the client thinks, or its leader is needed and does not answer.
+    /// Fails if the replica is missing or has another epoch, or if the leader is needed and unreachable.
     pub async fn replica(&self, service: Service, at: Place, mode: ReadMode) -> Result<(Service, Place), Fail> {
         let standing = service.locate(at, &[])?;
         let epoch = standing.region.epoch;
@@ -67,7 +67,7 @@ impl Cluster {
                 let now = self.placement().now().await?;
                 if ts > now {
                     return Err(Fail::Bad(format!(
-                        "timestamp {} of a stale read lies in the future",
+                        "timestamp {} of a stale read is in the future",
                         ts.0
                     )));
                 }

@@ -1,4 +1,4 @@
-//! The directory of a node: its lock, and whose it is.
+//! A node's directory: its lock and its identity.
 
 use std::fs::TryLockError;
 use std::path::{Path, PathBuf};
@@ -7,33 +7,31 @@ use rusqlite::{Connection, OptionalExtension};
 
 use crate::StoreError;
 
-/// Who a node is. It is written into both databases when they are made, and compared ever after, so that a directory of
-/// another node or cluster is not taken for one's own.
+/// A node's identity. Both databases store it and check it on open, to reject another node's or cluster's directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Identity {
-    /// The cluster's number.
+    /// The cluster ID.
     pub cluster: u64,
-    /// The node's number.
+    /// The node ID.
     pub node: u64,
 }
 
-/// A directory that this process has for itself, as long as the value lives.
+/// A directory that is locked for this process until the value is dropped.
 #[derive(Debug)]
 pub struct StoreDir {
     path: PathBuf,
     identity: Identity,
-    // Its lock goes with it.
     _lock: qd_os::lock::LockGuard,
 }
 
 impl StoreDir {
-    /// Makes the directory, readable by its owner only, unless it is there, and takes it.
+    /// Creates the directory if needed, accessible only to its owner, and locks it.
     ///
     /// # Errors
-    /// When it cannot be made, or another process has it.
+    /// Fails if it cannot be created or another process has locked it.
     pub fn open(path: &Path, identity: Identity) -> Result<Self, StoreError> {
         let err = |what| StoreError::io(what, path);
-        qd_os::private::create_dir_all(path).map_err(err("make the directory"))?;
+        qd_os::private::create_dir_all(path).map_err(err("create the directory"))?;
         let lock = qd_os::private::options()
             .create(true)
             .truncate(false)
@@ -52,7 +50,7 @@ impl StoreDir {
         })
     }
 
-    /// Where it is.
+    /// Returns the directory's path.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -61,10 +59,10 @@ impl StoreDir {
         self.path.join(name)
     }
 
-    /// Compares what a database says it is with what it should be; writes it into a new one.
+    /// Checks a database's stored identity, or writes it to a new database.
     pub(crate) fn claim(&self, db: &Connection, path: &Path, kind: &str) -> Result<(), StoreError> {
         let Identity { cluster, node } = self.identity;
-        // Format 2 has files beside the databases. A program that does not know them must not take the directory.
+        // Format 2 has files outside the databases, so older builds must reject the directory.
         let [older, wanted] = [1, 2].map(|format| format!("{kind} {format}, cluster {cluster}, node {node}"));
         db.execute_batch(
             "CREATE TABLE IF NOT EXISTS whose (only INTEGER PRIMARY KEY CHECK (only = 1), who TEXT NOT NULL)",
@@ -73,7 +71,7 @@ impl StoreDir {
         let found: Option<String> = db
             .query_row("SELECT who FROM whose", [], |r| r.get(0))
             .optional()
-            .map_err(StoreError::sql("read whose it is", path))?;
+            .map_err(StoreError::sql("read the node identity", path))?;
         match found {
             Some(found) if found == wanted => Ok(()),
             Some(found) if found != older => Err(StoreError::Foreign {
@@ -84,7 +82,7 @@ impl StoreDir {
             _ => db
                 .execute("INSERT OR REPLACE INTO whose VALUES (1, ?1)", [&wanted])
                 .map(drop)
-                .map_err(StoreError::sql("write whose it is", path)),
+                .map_err(StoreError::sql("write the node identity", path)),
         }
     }
 }

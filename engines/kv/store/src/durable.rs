@@ -4,17 +4,17 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use qd_kv_model::RegionId;
 
-/// How far each region's data is durably applied. One value, shared by the data (which knows) and the log (which must).
+/// Each region's durably applied index. The data updates it, and the log checks it before purging.
 #[derive(Debug, Clone, Default)]
 pub struct Durable(Arc<Mutex<BTreeMap<RegionId, u64>>>);
 
 impl Durable {
-    /// With nothing durable.
+    /// Creates an empty map.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Up to which index a region's data would survive a loss of power.
+    /// Returns the index up to which a region's data would survive a power loss.
     pub fn index(&self, region: RegionId) -> u64 {
         self.0.lock().get(&region).copied().unwrap_or(0)
     }

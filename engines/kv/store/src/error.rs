@@ -2,81 +2,81 @@ use std::path::{Path, PathBuf};
 
 use qd_kv_model::{ReadError, RegionId};
 
-/// Why the disk does not do what it should.
+/// A storage error.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// The directory, or a file that is not a database, cannot be used.
+    /// An operation on the directory or a plain file failed.
     #[error("{}: cannot {what}: {source}", path.display())]
     File {
-        /// What was tried.
+        /// The operation.
         what: &'static str,
-        /// On what.
+        /// The path.
         path: PathBuf,
-        /// Why not.
+        /// The cause.
         source: std::io::Error,
     },
-    /// Another process has the directory.
-    #[error("{}: another process uses this directory; stop it, or give each node a directory of its own", path.display())]
+    /// Another process has locked the directory.
+    #[error("{}: directory already in use by another process; stop it, or give each node its own directory", path.display())]
     InUse {
         /// The directory.
         path: PathBuf,
     },
-    /// SQLite refuses.
+    /// SQLite returned an error.
     #[error("{}: cannot {what}: {source}", path.display())]
     Sqlite {
-        /// What was tried.
+        /// The operation.
         what: &'static str,
-        /// On which database.
+        /// The database.
         path: PathBuf,
-        /// Why not.
+        /// The cause.
         source: rusqlite::Error,
     },
-    /// The database is of somebody else.
+    /// The database belongs to another node or cluster.
     #[error("{}: belongs to {found}, not to {wanted}", path.display())]
     Foreign {
         /// The database.
         path: PathBuf,
-        /// What it says.
+        /// The stored identity.
         found: String,
-        /// What it should say.
+        /// The expected identity.
         wanted: String,
     },
-    /// What is there cannot be right.
+    /// The stored data is corrupt.
     #[error("{}: damaged: {what}; run `qd kv remove-node` on the node, then delete its directory", path.display())]
     Damaged {
         /// The database.
         path: PathBuf,
-        /// What was found.
+        /// A description of the damage.
         what: String,
     },
-    /// A purge that would leave a hole after a loss of power.
-    #[error("region {region}: the log is to be purged up to {wanted}, but only {durable} is durable in the data")]
+    /// The purge would lose entries in a power loss.
+    #[error("region {region}: cannot purge the log up to {wanted}: the data is only durable up to {durable}")]
     PurgeTooFar {
         /// The region.
         region: RegionId,
-        /// Up to where.
+        /// The requested index.
         wanted: u64,
-        /// What would be allowed.
+        /// The durable index.
         durable: u64,
     },
-    /// Entries that do not follow what is there.
+    /// Appended entries would leave a gap in the log.
     #[error("region {region}: entry {index} does not follow {last}")]
     Gap {
         /// The region.
         region: RegionId,
-        /// The entry.
+        /// The index of the new entry.
         index: u64,
-        /// The last one that is there.
+        /// The log's last index.
         last: u64,
     },
-    /// A write has failed before.
-    #[error("{}: a write failed before, so nothing is written any more until the node starts again", path.display())]
+    /// An earlier write failed.
+    #[error("{}: writes are disabled after an earlier write error, until the node restarts", path.display())]
     Stopped {
         /// The database.
         path: PathBuf,
     },
-    /// The library is one with a bug that loses data.
-    #[error("SQLite {found} is too old: it can damage a WAL when it is reset; 3.51.3 is the first without that")]
+    /// The SQLite library has a bug that loses data.
+    #[error("SQLite {found} is too old: it can corrupt the WAL on reset; version 3.51.3 or later is required")]
     OldSqlite {
         /// Its version.
         found: &'static str,
@@ -113,7 +113,7 @@ impl StoreError {
         }
     }
 
-    /// Whether the disk has no room: a state that can pass, in which a node answers that it is busy.
+    /// Returns whether the disk is full. This can be transient, and the node reports itself as busy.
     pub fn is_disk_full(&self) -> bool {
         match self {
             Self::Sqlite { source, .. } => source.sqlite_error_code() == Some(rusqlite::ErrorCode::DiskFull),

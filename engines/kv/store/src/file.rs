@@ -1,4 +1,4 @@
-//! The files that the store writes itself, beside SQLite's.
+//! Files that the store writes directly, outside SQLite.
 
 use std::fs::File;
 use std::io;
@@ -10,35 +10,35 @@ use rustix::fs::FallocateFlags;
 
 use crate::StoreError;
 
-/// Stands between the store and the files it writes itself, as a VFS does for SQLite's. It is how disk faults are injected.
+/// A fault injection hook for the store's own files, like a VFS for SQLite's.
 pub trait FileShim: Sync {
-    /// Is asked before `len` bytes are written at `offset`.
+    /// Called before `len` bytes are written at `offset`.
     ///
     /// # Errors
-    /// What the write is to fail with.
+    /// An error fails the write.
     fn before_write(&self, path: &Path, file: &File, offset: u64, len: usize) -> io::Result<()>;
 
-    /// Takes the place of `fdatasync`.
+    /// Replaces `fdatasync`.
     ///
     /// # Errors
-    /// What the sync is to fail with.
+    /// An error fails the sync.
     fn sync(&self, path: &Path) -> io::Result<()>;
 
-    /// Is asked before a file is removed.
+    /// Called before a file is removed.
     ///
     /// # Errors
-    /// What the removal is to fail with.
+    /// An error fails the removal.
     fn before_remove(&self, path: &Path) -> io::Result<()>;
 }
 
 static SHIM: OnceLock<&'static dyn FileShim> = OnceLock::new();
 
-/// Puts a shim under all stores of this process. Only the first call has an effect.
+/// Installs a shim for all stores in this process. Only the first call has an effect.
 pub fn install_shim(shim: &'static dyn FileShim) {
     SHIM.get_or_init(|| shim);
 }
 
-/// A file whose errors name it.
+/// A file whose errors include its path.
 #[derive(Debug)]
 pub(crate) struct StoreFile {
     file: File,
@@ -46,7 +46,7 @@ pub(crate) struct StoreFile {
 }
 
 impl StoreFile {
-    /// Opens it, or makes it.
+    /// Opens or creates the file.
     pub(crate) fn open(path: PathBuf) -> Result<Self, StoreError> {
         let file = qd_os::private::options()
             .read(true)
@@ -73,7 +73,7 @@ impl StoreFile {
         match self.file.read_exact_at(&mut bytes, offset) {
             Err(e) if e.kind() == io::ErrorKind::UnexpectedEof => Err(StoreError::damaged(
                 &self.path,
-                format!("it ends before byte {}", offset + len),
+                format!("the file ends before byte {}", offset + len),
             )),
             read => read.map(|()| bytes).map_err(StoreError::io("read", &self.path)),
         }
@@ -88,7 +88,7 @@ impl StoreFile {
             .map_err(StoreError::io("write", &self.path))
     }
 
-    /// Cuts the file off at `len`, unless it is shorter.
+    /// Truncates the file to `len`, unless it is shorter.
     pub(crate) fn truncate(&self, len: u64) -> Result<(), StoreError> {
         if self.len()? <= len {
             return Ok(());
@@ -112,8 +112,8 @@ impl StoreFile {
             .map_err(StoreError::io("sync", &self.path))
     }
 
-    /// Makes durable what reading it gives. A sync alone does not: Linux marks pages clean when writing them has failed, and
-    /// goes on serving them (Rebello et al., "Can Applications Recover from fsync Failures?", ATC 2020).
+    /// Rewrites and syncs the whole file. A sync alone is not enough: Linux marks pages clean after a failed write and
+    /// keeps serving them (Rebello et al., "Can Applications Recover from fsync Failures?", ATC 2020).
     pub(crate) fn rewrite(&self) -> Result<(), StoreError> {
         const CHUNK: u64 = 256 << 10;
         let len = self.len()?;
@@ -131,7 +131,7 @@ impl StoreFile {
     }
 }
 
-/// Makes the names of a directory's files durable.
+/// Makes a directory's entries durable.
 pub(crate) fn sync_dir(path: &Path) -> Result<(), StoreError> {
     File::open(path)
         .and_then(|dir| dir.sync_all())

@@ -1,4 +1,4 @@
-//! `kv.db`: the data of all regions, with how far each has applied its log.
+//! `kv.db`: the data and applied state of all regions.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -12,14 +12,14 @@ use crate::rows::Rows;
 use crate::values::{self, Values};
 use crate::{Checkpoint, Durable, StoreDir, StoreError};
 
-/// The data, for the one thread that writes it.
+/// The single writer of the data.
 #[derive(Debug)]
 pub struct KvDb {
     db: Connection,
     path: PathBuf,
     values: Values,
     durable: Durable,
-    /// What is committed, durable or not.
+    /// Each region's committed applied index, which may not be durable yet.
     applied: BTreeMap<RegionId, u64>,
     failed: bool,
 }
@@ -33,10 +33,10 @@ impl Drop for KvDb {
 }
 
 impl KvDb {
-    /// Opens it, or makes it. What is there is made durable first, so that `durable` is known from the start.
+    /// Opens or creates the database, and checkpoints it so that `durable` is accurate from the start.
     ///
     /// # Errors
-    /// When it cannot be opened, belongs to another node, or is damaged.
+    /// Fails if it cannot be opened, belongs to another node, or is damaged.
     pub fn open(dir: &StoreDir, durable: Durable) -> Result<(Self, Vec<RegionState>), StoreError> {
         let path = dir.file("kv.db");
         let db = pragma::open_writer(&path, Sync::Checkpoint, 4096)?;
@@ -90,17 +90,20 @@ impl KvDb {
             };
             let state = RegionState::decode(&bytes).map_err(|e| damaged(format!("region {id}: {e}")))?;
             if state.region.id != id {
-                return Err(damaged(format!("region {id} says it is region {}", state.region.id)));
+                return Err(damaged(format!(
+                    "the row of region {id} contains region {}",
+                    state.region.id
+                )));
             }
             all.push(state);
         }
         Ok(all)
     }
 
-    /// Begins a transaction. It reads what it has written, and is nothing unless it is committed.
+    /// Begins a transaction. It reads its own writes, and rolls back unless it is committed.
     ///
     /// # Errors
-    /// When a write has failed before.
+    /// Fails if an earlier write failed.
     pub fn begin(&mut self) -> Result<KvBatch<'_>, StoreError> {
         if self.failed {
             return Err(StoreError::Stopped {
@@ -124,11 +127,11 @@ impl KvDb {
         }
     }
 
-    /// Makes durable what was committed, and says so to the log. When a reader holds on to an older moment it does what it
-    /// can, and nothing becomes known as durable.
+    /// Makes commits durable and updates the durable indexes. An older reader can make it incomplete, which leaves the
+    /// indexes unchanged.
     ///
     /// # Errors
-    /// When that cannot be written; nothing is written any more then.
+    /// Fails on a write error, which disables further writes.
     pub fn checkpoint(&mut self) -> Result<Checkpoint, StoreError> {
         if self.failed {
             return Err(StoreError::Stopped {
@@ -156,10 +159,10 @@ impl KvDb {
         done.inspect_err(|_| self.failed = true)
     }
 
-    /// Checks the file's structure and every row's checksum, which takes as long as reading it does.
+    /// Verifies the file's structure and every row's checksum. Reads the whole file.
     ///
     /// # Errors
-    /// When it is damaged, with the first finding, or cannot be read.
+    /// Returns the first damage found, or a read error.
     pub fn check(&self) -> Result<(), StoreError> {
         pragma::check(&self.db, &self.path)?;
         self.rows().verify().map(drop)
@@ -174,7 +177,7 @@ impl KvDb {
     }
 }
 
-/// Rows of the first format have no checksum until they are written again.
+/// Adds the checksum column. Format 1 rows have no checksum until they are rewritten.
 fn upgrade(db: &Connection) -> rusqlite::Result<()> {
     for cf in Cf::ALL {
         if db.prepare(&format!("SELECT * FROM cf_{cf}"))?.column_count() == 2 {
@@ -184,7 +187,7 @@ fn upgrade(db: &Connection) -> rusqlite::Result<()> {
     Ok(())
 }
 
-/// Writes that become one commit.
+/// A write transaction.
 #[derive(Debug)]
 pub struct KvBatch<'a> {
     kv: &'a mut KvDb,
@@ -209,7 +212,7 @@ impl KvBatch<'_> {
         f(&mut Rows { db, path, values }).inspect_err(|_| *failed = true)
     }
 
-    /// Gives a key a value.
+    /// Writes a key.
     ///
     /// # Errors
     /// As [`KvBatch::modify`].
@@ -217,7 +220,7 @@ impl KvBatch<'_> {
         self.run(|rows| rows.put(cf, key, value))
     }
 
-    /// Takes a key away.
+    /// Deletes a key.
     ///
     /// # Errors
     /// As [`KvBatch::modify`].
@@ -225,10 +228,10 @@ impl KvBatch<'_> {
         self.run(|rows| rows.delete(cf, key))
     }
 
-    /// Does one write.
+    /// Applies one write.
     ///
     /// # Errors
-    /// When it cannot be written; nothing can be any more then.
+    /// Fails on a write error, which disables further writes.
     pub fn modify(&mut self, m: &Modify) -> Result<(), StoreError> {
         match m {
             Modify::Put(cf, key, value) => self.put(*cf, key, value),
@@ -237,7 +240,7 @@ impl KvBatch<'_> {
         }
     }
 
-    /// Writes what is known of a region.
+    /// Writes a region's state.
     ///
     /// # Errors
     /// As [`KvBatch::modify`].
@@ -248,15 +251,15 @@ impl KvBatch<'_> {
         Ok(())
     }
 
-    /// What is known of a region.
+    /// Reads a region's state.
     ///
     /// # Errors
-    /// When it cannot be read, or is damaged.
+    /// Fails if the data is unreadable or damaged.
     pub fn region(&self, id: RegionId) -> Result<Option<RegionState>, StoreError> {
         region(&self.kv.db, &self.kv.path, id)
     }
 
-    /// Forgets what is known of a region. Its data is not touched.
+    /// Deletes a region's state, but not its data.
     ///
     /// # Errors
     /// As [`KvBatch::modify`].
@@ -266,10 +269,10 @@ impl KvBatch<'_> {
         Ok(())
     }
 
-    /// Makes it so. It survives the end of the process from now on, and a loss of power from the next checkpoint on.
+    /// Commits. The writes now survive a process crash, and survive a power loss after the next checkpoint.
     ///
     /// # Errors
-    /// When it cannot be written; nothing can be any more then.
+    /// Fails on a write error, which disables further writes.
     pub fn commit(mut self) -> Result<(), StoreError> {
         self.run(|rows| rows.values.commit())?;
         self.run(|rows| rows.execute("COMMIT", []))?;
@@ -291,7 +294,7 @@ impl Drop for KvBatch<'_> {
         }
         self.kv.values.roll_back();
         if self.kv.db.execute_batch("ROLLBACK").is_err() {
-            // SQLite has rolled back by itself after some errors; after any other the file is not to be trusted.
+            // After some errors SQLite has already rolled back. Otherwise the file can no longer be trusted.
             self.kv.failed |= !self.kv.db.is_autocommit();
         }
     }

@@ -1,18 +1,17 @@
-//! A node on disk: two SQLite databases in one directory that no two processes share.
+//! A node's storage: two SQLite databases in a directory that one process locks.
 //!
-//! * `raft.db` ([`LogDb`]) is the promise. A commit of it has reached the disk when it returns, for all regions together.
-//! * `kv.db` ([`KvDb`]) is what the promises amount to: the data, and with it, in the same transaction, how far each region
-//!   has applied its log. A commit of it survives the end of the process; a loss of power may take back the newest ones,
-//!   in order, and the log brings them again.
+//! * `raft.db` ([`LogDb`]) holds the Raft logs. One commit covers all regions and is durable when it returns.
+//! * `kv.db` ([`KvDb`]) holds the data and, in the same transaction, each region's applied index. A commit survives a
+//!   process crash. A power loss may undo the latest commits, which are then replayed from the log.
 //!
-//! SQLite writes everything twice, so the bulk goes past it: new commits of the log into segments (`raft-N.log`), and large
-//! values into `kv.values`.
+//! SQLite writes every page twice, so bulk data bypasses it: log commits go to segments (`raft-N.log`), and large
+//! values to `kv.values`.
 //!
-//! There is one law between the two databases: the log is purged only up to what a checkpoint of `kv.db` has made
-//! durable. [`Durable`] carries that knowledge, and a purge beyond it is refused.
+//! The log may only be purged up to what a checkpoint of `kv.db` has made durable. [`DurableIndexes`] tracks that
+//! limit.
 //!
-//! After a write that failed nothing is written any more ([`StoreError::Stopped`]): what the file has is not known, and a
-//! sync that failed once may say yes the next time without having done it. The node starts again from what is there.
+//! A failed write disables all further writes ([`StoreError::Stopped`]), because the file's state is unknown and a
+//! retried sync may falsely succeed. The node then restarts from disk.
 
 mod dir;
 mod durable;

@@ -1,10 +1,10 @@
-//! `raft.db`: the logs of all regions, and what their peers must not forget.
+//! `raft.db`: the Raft logs and hard states of all regions.
 //!
-//! A commit is one append to the newest [`Segment`] and one sync. Segments are folded into the database later, oldest first,
-//! when most of their entries are purged and need not be written again. So the database alone may have gaps, which the purges in
-//! younger segments cover; opening folds them all.
+//! A commit is one append to the newest [`Segment`] and one sync. Segments are folded into the database later, oldest
+//! first, when most of their entries are purged and need not be rewritten. The database alone may therefore have gaps,
+//! which purges in newer segments cover. Opening folds all segments.
 //!
-//! Entries of all regions are in one table, in the order of their writing. Which rows are a region's is kept in memory.
+//! All regions' entries share one table, in write order. The index by region is kept in memory.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
@@ -18,24 +18,24 @@ use crate::segment::{Commit, Segment};
 use crate::watermark::Watermark;
 use crate::{Durable, StoreDir, StoreError};
 
-/// A segment takes no more commits when it has so many bytes.
+/// A segment is closed at this size.
 const SEGMENT_BYTES: u64 = 8 << 20;
-/// Of more segments than this the oldest is folded, however little of it is purged.
+/// Above this count the oldest segment is folded, however little of it is purged.
 const MOST_SEGMENTS: usize = 16;
 
-/// The logs. Belongs to one thread, which writes for all regions.
+/// The logs of all regions, written by a single thread.
 #[derive(Debug)]
 pub struct LogDb {
     db: Connection,
     path: PathBuf,
     durable: Durable,
-    /// The ends of the logs: the index before the first entry, and the last one.
+    /// Each log's purged index and last index.
     ends: BTreeMap<RegionId, (u64, u64)>,
-    /// The index and the row of each entry, in order.
+    /// The index and row ID of each entry, in order.
     rows: BTreeMap<RegionId, VecDeque<(u64, i64)>>,
-    /// Counts what was written: every entry, whose row has this number, and every commit.
+    /// Advances with every entry and every commit. An entry's sequence number is its row ID.
     sequence: i64,
-    /// How far of that the database has.
+    /// The sequence number up to which segments are folded into the database.
     folded: i64,
     dir: PathBuf,
     /// The oldest first.
@@ -44,16 +44,16 @@ pub struct LogDb {
     failed: bool,
 }
 
-/// What a commit wrote.
+/// The size of a log commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Written {
-    /// How many entries.
+    /// The number of entries.
     pub entries: u64,
-    /// How many bytes of content they have.
+    /// Their total payload in bytes.
     pub bytes: u64,
 }
 
-// Numbers of regions and peers may have the highest bit, indexes and terms never get there; SQLite's integers are signed.
+// SQLite's integers are signed. Region and peer IDs may wrap to negative values, but indexes and terms never do.
 fn int(n: u64) -> i64 {
     n as i64
 }
@@ -67,7 +67,7 @@ fn checksum(region: RegionId, e: &LogEntry) -> u32 {
     crc32c::crc32c_append(sum, &e.data)
 }
 
-/// Takes over the entries of the first format, which kept them by region and index.
+/// Migrates format 1 entries, which were keyed by region and index.
 fn upgrade(db: &Connection) -> rusqlite::Result<()> {
     if db.prepare("SELECT 1 FROM sqlite_schema WHERE name='log'")?.exists([])? {
         db.execute_batch(
@@ -82,11 +82,11 @@ fn delete_rows(db: &Connection, rows: impl IntoIterator<Item = (u64, i64)>) -> r
     rows.into_iter().try_for_each(|(_, id)| delete.execute([id]).map(drop))
 }
 
-/// Up to where these commits leave logs purged, for the regions of which they say so.
+/// Returns the purged index that these commits leave for each region they purge or reset.
 fn purged_by(commits: &[Commit]) -> BTreeMap<RegionId, u64> {
     let purged = |write: &LogWrite| match *write {
         LogWrite::Reset(region, index, _) | LogWrite::Purge(region, index, _) => Some((region, index)),
-        // It may begin anew.
+        // The region may be recreated.
         LogWrite::Forget(region) => Some((region, 0)),
         LogWrite::Append(..) | LogWrite::State(..) => None,
     };
@@ -109,7 +109,7 @@ impl Written {
         written
     }
 
-    /// How far the commit advances the sequence number.
+    /// Returns how far the commit advances the sequence number.
     fn steps(self) -> i64 {
         int(self.entries) + 1
     }
@@ -124,10 +124,10 @@ impl Drop for LogDb {
 }
 
 impl LogDb {
-    /// Opens it, or makes it, and reads all of it.
+    /// Opens or creates the database and loads all logs.
     ///
     /// # Errors
-    /// When it cannot be opened, belongs to another node, or is damaged.
+    /// Fails if it cannot be opened, belongs to another node, or is damaged.
     pub fn open(dir: &StoreDir, durable: Durable) -> Result<(Self, Vec<RegionLog>), StoreError> {
         let path = dir.file("raft.db");
         let db = pragma::open_writer(&path, Sync::Commit, 2048)?;
@@ -171,8 +171,8 @@ impl LogDb {
         Ok((this, logs))
     }
 
-    /// Folds the segments that were found, in one transaction. After a kill or a failed sync they may be in the kernel's cache
-    /// alone, so nothing is built on them.
+    /// Folds all existing segments in one transaction. After a kill or a failed sync they may exist only in the page
+    /// cache, so they cannot be appended to.
     fn recover(&mut self) -> Result<(), StoreError> {
         let segments = Segment::all(&self.dir)?;
         let (mut commits, mut source) = (Vec::new(), self.path.as_path());
@@ -185,7 +185,7 @@ impl LogDb {
             {
                 if commit.after != self.sequence {
                     let what = format!(
-                        "it ends at write {}, but the log goes on at {}",
+                        "the file ends at write {}, but the next segment starts at {}",
                         self.sequence, commit.after
                     );
                     return Err(StoreError::damaged(source, what));
@@ -197,7 +197,10 @@ impl LogDb {
         }
         let acknowledged = self.watermark.get();
         if self.sequence < acknowledged {
-            let what = format!("it ends at write {}, but {acknowledged} were made", self.sequence);
+            let what = format!(
+                "the file ends at write {}, but {acknowledged} were acknowledged",
+                self.sequence
+            );
             return Err(StoreError::damaged(source, what));
         }
         self.find_rows().map_err(StoreError::sql("read the log", &self.path))?;
@@ -219,7 +222,7 @@ impl LogDb {
         Ok(())
     }
 
-    /// Does something that writes, unless a write has failed before.
+    /// Runs a write unless an earlier one failed.
     fn guarded(&mut self, write: impl FnOnce(&mut Self) -> Result<(), StoreError>) -> Result<(), StoreError> {
         if self.failed {
             return Err(StoreError::Stopped {
@@ -277,10 +280,16 @@ impl LogDb {
             let log = logs.entry(region).or_default();
             let due = log.purged + log.entries.len() as u64 + 1;
             if entry.index != due {
-                return Err(self.damaged(format!("region {region} has entry {} where {due} is due", entry.index)));
+                return Err(self.damaged(format!(
+                    "region {region} has entry {} where {due} is expected",
+                    entry.index
+                )));
             }
             if checksum(region, &entry) != r.get::<_, u32>(4).map_err(err())? {
-                return Err(self.damaged(format!("entry {} of region {region} has a wrong checksum", entry.index)));
+                return Err(self.damaged(format!(
+                    "entry {} of region {region} has an invalid checksum",
+                    entry.index
+                )));
             }
             log.entries.push(entry);
         }
@@ -291,11 +300,11 @@ impl LogDb {
         StoreError::damaged(&self.path, what)
     }
 
-    /// Writes all of it or nothing. When this returns it is on the disk.
+    /// Commits a batch atomically. It is durable when this returns.
     ///
     /// # Errors
-    /// When it cannot be written, after which nothing can be any more, or when a purge goes too far or entries leave a
-    /// gap, in which case nothing was written.
+    /// Fails on a write error, which disables further writes. Also fails, without writing, if a purge goes too far or
+    /// entries leave a gap.
     pub fn commit(&mut self, writes: &[LogWrite]) -> Result<Written, StoreError> {
         let (ends, written) = (self.ends_after(writes)?, Written::of(writes));
         self.guarded(|this| this.append(writes))?;
@@ -313,7 +322,7 @@ impl LogDb {
         Ok(())
     }
 
-    /// What the ends will be; refuses what must not be written.
+    /// Validates a batch and returns the logs' bounds after it.
     fn ends_after(&self, writes: &[LogWrite]) -> Result<BTreeMap<RegionId, (u64, u64)>, StoreError> {
         let mut ends = self.ends.clone();
         for w in writes {
@@ -360,7 +369,7 @@ impl LogDb {
         Ok(ends)
     }
 
-    /// Brings commits into the database, durably, without the entries up to what `purged` says for their region.
+    /// Writes commits to the database durably, skipping entries up to each region's `purged` index.
     fn fold(&mut self, commits: &[Commit], purged: impl Fn(RegionId) -> u64) -> Result<(), StoreError> {
         let mut write = || {
             let tx = self.db.transaction()?;
@@ -381,7 +390,7 @@ impl LogDb {
         let (commits, unread) = segment.read()?;
         if unread > 0 {
             let what = format!(
-                "the commit at byte {} has a wrong checksum",
+                "the commit at byte {} has an invalid checksum",
                 segment.len() - unread as u64
             );
             return Err(StoreError::damaged(segment.path(), what));
@@ -391,10 +400,10 @@ impl LogDb {
         segment.remove()
     }
 
-    /// Folds the oldest segment if that is due, which takes milliseconds. Called now and then, it keeps the files from growing.
+    /// Folds the oldest segment if it is due, which takes milliseconds. Call it periodically to bound the files' size.
     ///
     /// # Errors
-    /// When that cannot be read or written; the log is stopped then.
+    /// Fails on an I/O error, which disables further writes.
     pub fn compact(&mut self) -> Result<(), StoreError> {
         let spent = |oldest: &Segment| {
             oldest.len() >= SEGMENT_BYTES
@@ -432,12 +441,12 @@ impl LogDb {
     }
 }
 
-/// Up to where a log is purged: altogether, if its region is forgotten.
+/// Returns a region's purged index, or `u64::MAX` if its log was dropped.
 fn purged_in(ends: &BTreeMap<RegionId, (u64, u64)>, region: RegionId) -> u64 {
     ends.get(&region).map_or(u64::MAX, |(purged, _)| *purged)
 }
 
-/// Does one commit's writes in the database.
+/// Applies one commit's writes to the database.
 fn replay(
     tx: &Connection,
     all: &mut BTreeMap<RegionId, VecDeque<(u64, i64)>>,

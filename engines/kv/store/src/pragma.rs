@@ -1,4 +1,4 @@
-//! How both databases are opened, and how they are checkpointed.
+//! SQLite settings and checkpoints for both databases.
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ use rusqlite::{Connection, OpenFlags};
 use crate::StoreError;
 use crate::file::StoreFile;
 
-/// The first version without the bug of WAL resets.
+/// The first SQLite version without the WAL reset bug.
 const OLDEST: i32 = 3_051_003;
 
 /// Fewer bytes than this are not worth rewriting a file for.
@@ -16,7 +16,7 @@ pub(crate) const MIN_RECLAIMED: u64 = 128 << 10;
 /// `VACUUM` copies the live pages in memory. A larger database keeps its free pages for new rows.
 const MAX_VACUUMED: u64 = 256 << 20;
 
-/// When a commit has reached the disk.
+/// The point at which a commit is durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sync {
     /// When it returns.
@@ -25,17 +25,17 @@ pub(crate) enum Sync {
     Checkpoint,
 }
 
-/// What a checkpoint did.
+/// The result of a checkpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Checkpoint {
     /// Frames in the WAL.
     pub frames: u64,
-    /// How many of them are in the database now, and durable.
+    /// Frames that are now durable in the database.
     pub moved: u64,
 }
 
 impl Checkpoint {
-    /// Whether everything that was committed before it is durable.
+    /// Returns whether all earlier commits are durable.
     pub fn complete(&self) -> bool {
         self.frames == self.moved
     }
@@ -47,8 +47,8 @@ pub(crate) fn open_writer(path: &Path, sync: Sync, cache_kib: u32) -> Result<Con
             found: rusqlite::version(),
         });
     }
-    // A checkpoint is safe only from a WAL that is durable as a whole: after a loss of power SQLite lays whatever prefix of it
-    // is left over the database, newer pages and all.
+    // A checkpoint is only safe if the whole WAL is durable. After a power loss SQLite replays the surviving prefix of
+    // the WAL, overwriting newer pages.
     let wal = path.with_extension("db-wal");
     if wal.exists() {
         StoreFile::open(wal)?.rewrite()?;
@@ -59,7 +59,7 @@ pub(crate) fn open_writer(path: &Path, sync: Sync, cache_kib: u32) -> Result<Con
     }
     let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let db = Connection::open_with_flags(path, flags).map_err(StoreError::sql("open", path))?;
-    // For the same reason there is no checkpoint at the end, which may come after a failed sync.
+    // For the same reason, do not checkpoint on close, which may follow a failed sync.
     db.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true)
         .map_err(StoreError::sql("set up", path))?;
     // In the data's tables, which are indexes, rows of 1 KiB would overflow a page of 4 KiB.
@@ -96,17 +96,17 @@ pub(crate) fn open_reader(path: &Path, cache_kib: u32) -> Result<Connection, Sto
     Ok(db)
 }
 
-/// Moves what is in the WAL into the database and syncs both. Readers of older moments keep it from being complete.
+/// Copies the WAL into the database and syncs both. Readers of older snapshots can make it incomplete.
 pub(crate) fn checkpoint(db: &Connection, path: &Path) -> Result<Checkpoint, StoreError> {
     let (frames, moved): (i64, i64) = db
         .query_row("PRAGMA wal_checkpoint(PASSIVE)", [], |r| Ok((r.get(1)?, r.get(2)?)))
         .map_err(StoreError::sql("checkpoint", path))?;
-    // Minus one means that there is no WAL, which cannot be: the mode was looked at.
+    // -1 means that there is no WAL, although the journal mode was checked on open.
     match (u64::try_from(frames), u64::try_from(moved)) {
         (Ok(frames), Ok(moved)) => Ok(Checkpoint { frames, moved }),
         _ => Err(StoreError::Damaged {
             path: path.to_owned(),
-            what: "it has lost its WAL".to_owned(),
+            what: "the WAL is missing".to_owned(),
         }),
     }
 }
@@ -129,13 +129,13 @@ pub(crate) fn reclaim(db: &Connection, path: &Path) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Lets the connection fold its WAL into the database when it is closed. Only for one none of whose writes has failed.
+/// Enables the checkpoint on close. Only safe if none of the connection's writes has failed.
 pub(crate) fn close_cleanly(db: &Connection) {
     // If this fails the WAL stays, and is recovered at the next start.
     let _ = db.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, false);
 }
 
-/// Checks the structure of the whole file, which takes as long as reading it does.
+/// Checks the file's structure. Reads the whole file.
 pub(crate) fn check(db: &Connection, path: &Path) -> Result<(), StoreError> {
     let what: String = db
         .query_row("PRAGMA quick_check(1)", [], |r| r.get(0))

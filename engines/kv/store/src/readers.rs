@@ -1,4 +1,4 @@
-//! Connections that read, as many as there are readers at once, and no more than were asked for.
+//! A bounded pool of read connections.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::file::StoreFile;
 use crate::rows::Rows;
 use crate::{StoreDir, StoreError, kvdb, pragma, values};
 
-/// Gives views of the data. Clones share the connections.
+/// A pool of read connections to `kv.db`. Clones share it.
 #[derive(Debug, Clone)]
 pub struct Readers(Arc<Shared>);
 
@@ -45,7 +45,7 @@ impl Reader {
 }
 
 impl Readers {
-    /// At most `most` at once (at least one). None is opened before it is needed.
+    /// Creates a pool of up to `most` connections (at least one), which are opened on demand.
     pub fn new(dir: &StoreDir, most: usize) -> Self {
         Self(Arc::new(Shared {
             path: dir.file("kv.db"),
@@ -58,16 +58,16 @@ impl Readers {
         }))
     }
 
-    /// The data as it is now, until the view is dropped. Waits while all connections are in use.
+    /// Returns a snapshot of the current data. Blocks while all connections are in use.
     ///
     /// # Errors
-    /// When the database cannot be opened or read.
+    /// Fails if the database cannot be opened or read.
     pub fn view(&self) -> Result<View, StoreError> {
         let view = View {
             reader: Some(self.take()?),
             home: self.clone(),
         };
-        // A transaction sees the moment of its first read, so there is one at once.
+        // SQLite takes the snapshot at a transaction's first read, so read now.
         view.rows()?
             .db
             .execute_batch("BEGIN; SELECT 1 FROM region LIMIT 1")
@@ -96,7 +96,7 @@ impl Readers {
     }
 }
 
-/// The data at one moment. A view that is kept long keeps checkpoints from being complete.
+/// A consistent snapshot of the data. Holding it for long blocks checkpoints.
 #[derive(Debug)]
 pub struct View {
     reader: Option<Reader>,
@@ -113,10 +113,10 @@ impl View {
         Ok(Rows { db, path, values })
     }
 
-    /// What is known of a region at this moment.
+    /// Returns a region's state in this snapshot.
     ///
     /// # Errors
-    /// When it cannot be read, or is damaged.
+    /// Fails if the data is unreadable or damaged.
     pub fn region(&self, id: RegionId) -> Result<Option<RegionState>, StoreError> {
         kvdb::region(self.rows()?.db, &self.home.0.path, id)
     }

@@ -1,5 +1,5 @@
-//! The rows of the column families: key, value and checksum. The value is a blob, or an integer that says where in
-//! `kv.values` it is.
+//! Column family rows: key, value and checksum. The value is a blob, or an integer that encodes an extent of
+//! `kv.values`.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ use rusqlite::{Connection, OptionalExtension, Params, params};
 use crate::StoreError;
 use crate::values::{self, Extent, ReadValue, Values};
 
-/// A statement about a column family's table, without making a string each time.
+/// Builds a statement for a column family's table without allocating.
 macro_rules! sql {
     ($before:literal, $cf:expr, $after:literal) => {
         match $cf {
@@ -38,7 +38,8 @@ pub(crate) struct Rows<'a, V> {
 }
 
 impl<V: ReadValue> Rows<'_, &V> {
-    /// Hands over the pairs that a query selects, each verified: SQLite itself does not notice changed bytes within a row.
+    /// Passes each selected pair to `take` after verifying its checksum. SQLite does not detect corruption within a
+    /// row.
     fn each(
         &self,
         sql: &str,
@@ -57,7 +58,7 @@ impl<V: ReadValue> Rows<'_, &V> {
                 let place = apart.map_or(String::new(), |e| {
                     format!(" (its value is at byte {} of {})", e.offset, values::NAME)
                 });
-                let what = format!("the row of key {} has a wrong checksum{place}", key.escape_ascii());
+                let what = format!("the row of key {} has an invalid checksum{place}", key.escape_ascii());
                 return Err(StoreError::damaged(self.path, what));
             }
             take((key, value), apart);
@@ -107,7 +108,7 @@ impl<V: ReadValue> Rows<'_, &V> {
     }
 }
 
-/// The condition for a range whose ends are the first two parameters.
+/// Returns the SQL condition for a range whose bounds are the first two parameters.
 fn within(range: Range<'_>) -> &'static str {
     if range.end.is_empty() {
         "key>=?1 AND ?2=?2"
@@ -125,7 +126,7 @@ impl Rows<'_, &mut Values> {
         done.map(drop).map_err(StoreError::sql("write", self.path))
     }
 
-    /// Gives up the extent of a key's value, if it has one.
+    /// Releases the extent of a key's value, if it has one.
     fn release(&mut self, cf: Cf, key: &[u8]) -> Result<(), StoreError> {
         let query = self.db.prepare_cached(sql!("SELECT value FROM", cf, "WHERE key=?1"));
         let old = query.and_then(|mut q| q.query_row([key], |row| row.get_ref(0).map(extent)).optional());

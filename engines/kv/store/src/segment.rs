@@ -1,7 +1,7 @@
-//! `raft-N.log`: commits of the log that are not in `raft.db` yet, one record each.
+//! `raft-N.log`: log commits that are not in `raft.db` yet, one record each.
 //!
-//! A record is its length (8 bytes, little-endian), the CRC-32C of its content (4 bytes) and the content. The first record
-//! that is not whole ends the segment: its commit was under way, or else `raft.seq` tells of the loss.
+//! A record is its length (8 bytes, little-endian), the CRC-32C of its content (4 bytes) and the content. The first
+//! incomplete record ends the segment. If that commit was acknowledged, `raft.seq` reveals the loss.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,7 +11,7 @@ use qd_kv_model::{CodecError, HardState, LogEntry, LogWrite, Reader, RegionId, W
 use crate::StoreError;
 use crate::file::{StoreFile, sync_dir};
 
-/// A commit as it was read back.
+/// A decoded commit.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Commit {
     /// The log's sequence number before it.
@@ -23,12 +23,12 @@ pub(crate) struct Commit {
 pub(crate) struct Segment {
     file: StoreFile,
     len: u64,
-    /// Of what was appended through this value: each region's last index, and the bytes of its entries.
+    /// Each region's last index and entry bytes, counting only appends since the segment was opened.
     regions: BTreeMap<RegionId, (u64, u64)>,
 }
 
 impl Segment {
-    /// Makes the one that begins after a sequence number.
+    /// Creates the segment that starts after a sequence number.
     pub(crate) fn create(dir: &Path, after: i64) -> Result<Self, StoreError> {
         let segment = Self::open(dir, after)?;
         sync_dir(dir)?;
@@ -44,7 +44,7 @@ impl Segment {
         })
     }
 
-    /// Those of a directory, the oldest first.
+    /// Opens all segments in a directory, oldest first.
     pub(crate) fn all(dir: &Path) -> Result<Vec<Self>, StoreError> {
         let mut numbers = std::collections::BTreeSet::new();
         for entry in std::fs::read_dir(dir).map_err(StoreError::io("list", dir))? {
@@ -69,7 +69,7 @@ impl Segment {
         self.len
     }
 
-    /// An upper bound of the bytes of its entries that are still in a log, given up to where each is purged.
+    /// Returns an upper bound on the bytes of unpurged entries, given each region's purged index.
     pub(crate) fn live_bytes(&self, purged: impl Fn(RegionId) -> u64) -> u64 {
         let live = self
             .regions
@@ -97,7 +97,7 @@ impl Segment {
         Ok(())
     }
 
-    /// Its commits, and how many bytes behind them are none.
+    /// Returns the commits and the number of invalid trailing bytes.
     pub(crate) fn read(&self) -> Result<(Vec<Commit>, usize), StoreError> {
         let bytes = self.file.read_at(0, self.len)?;
         let (mut commits, mut rest) = (Vec::new(), &bytes[..]);
@@ -114,7 +114,7 @@ impl Segment {
     }
 }
 
-/// The content of the first record if that is whole, and what follows it.
+/// Returns the first record's content and the remaining bytes, if that record is intact.
 fn record(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (len, rest) = bytes.split_first_chunk()?;
     let (sum, rest) = rest.split_first_chunk()?;

@@ -1,60 +1,60 @@
-//! A region's data on its way to another node.
+//! The snapshot format for sending a region's data to another node.
 //!
-//! Pieces of bounded size, each with a checksum; the last one says how many pairs there were, so that one that is missing is
-//! missed. A piece is pairs of column family, key and value, in order.
+//! A snapshot is a sequence of bounded chunks, each with a checksum. A chunk holds ordered (column family, key, value)
+//! triples. The last one ends with the total count, so a missing chunk is detected.
 
 use qd_kv_model::{Cf, CodecError, Direction, Modify, Range, ReadError, Reader, Region, RegionState, Snapshot, Writer};
 
 use crate::{KvBatch, StoreError};
 
-/// Why a region's data cannot be sent or taken.
+/// An error in exporting or installing a snapshot.
 #[derive(Debug, thiserror::Error)]
 pub enum TransferError {
-    /// It cannot be read here.
+    /// The local data cannot be read.
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// It cannot be written here.
+    /// The local data cannot be written.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// A piece is not one.
-    #[error("piece {piece} of region {region}: {source}")]
+    /// A chunk cannot be decoded.
+    #[error("snapshot chunk {piece} of region {region}: {source}")]
     Piece {
         /// The region.
         region: u64,
-        /// Which piece, from 0.
+        /// The chunk's index.
         piece: usize,
-        /// What is wrong.
+        /// The cause.
         source: CodecError,
     },
-    /// A piece was changed on the way.
-    #[error("piece {piece} of region {region} has a wrong checksum")]
+    /// A chunk is corrupt.
+    #[error("snapshot chunk {piece} of region {region} has an invalid checksum")]
     Checksum {
         /// The region.
         region: u64,
-        /// Which piece, from 0.
+        /// The chunk's index.
         piece: usize,
     },
-    /// A key that is not the region's.
-    #[error("piece {piece} of region {region} has a key of another region")]
+    /// A key is outside the region.
+    #[error("snapshot chunk {piece} of region {region} has a key of another region")]
     Key {
         /// The region.
         region: u64,
-        /// Which piece, from 0.
+        /// The chunk's index.
         piece: usize,
     },
-    /// Not all of it came.
-    #[error("region {region} has {wanted} pairs, and {found} came")]
+    /// The snapshot is incomplete.
+    #[error("incomplete snapshot of region {region}: expected {wanted} pairs, received {found}")]
     Missing {
         /// The region.
         region: u64,
-        /// How many there are.
+        /// The expected number of pairs.
         wanted: u64,
-        /// How many came.
+        /// The number received.
         found: u64,
     },
 }
 
-/// Reads a region's data piece by piece.
+/// Reads a region's data as snapshot chunks.
 #[derive(Debug)]
 pub struct Export<'a, S> {
     snapshot: &'a S,
@@ -64,11 +64,11 @@ pub struct Export<'a, S> {
     pairs: u64,
 }
 
-/// How many pairs are read at once.
+/// Pairs per scan.
 const STEP: usize = 256;
 
 impl<'a, S: Snapshot> Export<'a, S> {
-    /// Pieces of about `piece` bytes; a single pair may be larger.
+    /// Starts an export with chunks of about `piece` bytes. A single pair may be larger.
     pub fn new(snapshot: &'a S, region: &'a Region, piece: usize) -> Self {
         Self {
             snapshot,
@@ -79,10 +79,10 @@ impl<'a, S: Snapshot> Export<'a, S> {
         }
     }
 
-    /// The next piece, or nothing after the last.
+    /// Returns the next chunk, or `None` after the last.
     ///
     /// # Errors
-    /// When the data cannot be read.
+    /// Fails if the data cannot be read.
     pub fn next_piece(&mut self) -> Result<Option<Vec<u8>>, ReadError> {
         let Some((mut cf, mut from)) = self.at.take() else {
             return Ok(None);
@@ -125,10 +125,10 @@ fn seal(w: Writer) -> Vec<u8> {
     bytes
 }
 
-/// Puts a region's data in the place of what is there, within one transaction. Nothing is committed here.
+/// Replaces a region's data with a snapshot, without committing the transaction.
 ///
 /// # Errors
-/// When a piece is wrong or missing, or something cannot be written; the transaction must be dropped then.
+/// Fails if a chunk is invalid or missing, or on a write error. The transaction must then be dropped.
 pub fn install<'p>(
     batch: &mut KvBatch<'_>,
     state: &RegionState,
@@ -152,7 +152,7 @@ pub fn install<'p>(
             return Err(TransferError::Checksum { region, piece });
         }
         let wrong = |source| TransferError::Piece { region, piece, source };
-        let mut r = Reader::new("piece", body);
+        let mut r = Reader::new("chunk", body);
         while r.left() > 0 {
             match r.byte().map_err(wrong)? {
                 0 => wanted = Some(r.num().map_err(wrong)?),

@@ -1,26 +1,25 @@
-//! `kv.values`: large values, kept apart from their keys (Lu et al., "WiscKey", FAST 2016).
+//! `kv.values`: large values, stored separately from their keys (Lu et al., "WiscKey", FAST 2016).
 //!
-//! In a B-tree a value is written again whenever a neighbour changes, and each time to the WAL too. Here it is written once,
-//! and its row has only its [`Extent`]. The file has no structure of its own: what no row refers to is free.
+//! A B-tree rewrites a value, in the WAL too, whenever a neighbour changes. Here it is written once, and its row holds
+//! only its [`Extent`]. The file has no structure: any byte that no row refers to is free.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::StoreError;
 use crate::file::StoreFile;
 
-/// The file's name.
 pub(crate) const NAME: &str = "kv.values";
 /// Shorter values stay in their rows.
 const SMALLEST: u64 = 512;
-/// A row has an extent as one integer: so many bits of length, and the offset above them.
+/// An extent is packed into one integer: this many low bits of length, and the offset above them.
 const LEN_BITS: u32 = 24;
-/// Neighbouring values are written together up to so many bytes.
+/// Adjacent values are buffered into writes of up to this size.
 const BUFFER: usize = 64 << 10;
 
 /// Smaller holes keep their blocks.
 const MIN_PUNCHED: u64 = 16 << 10;
 
-/// Where a value is, in bytes.
+/// A value's byte range in the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Extent {
     pub(crate) offset: u64,
@@ -44,10 +43,10 @@ impl Extent {
     }
 }
 
-/// Which bytes of the file are free.
+/// The file's free space allocator.
 ///
-/// Filling a hole writes the whole pages it lies in, so the file grows until half of it is free. Then it is swept from its
-/// beginning (next fit), which finds the oldest and emptiest parts first.
+/// Filling a hole rewrites whole pages, so the file grows until half of it is free. It is then swept from the start
+/// (next fit), which finds the oldest and emptiest parts first.
 #[derive(Debug, Default)]
 struct Space {
     /// The length of each hole by its offset. No two touch.
@@ -56,7 +55,7 @@ struct Space {
     by_len: BTreeSet<(u64, u64)>,
     free: u64,
     end: u64,
-    /// Where the sweep is, while there is one.
+    /// The position of the sweep in progress.
     sweep: Option<u64>,
 }
 
@@ -79,7 +78,7 @@ impl Space {
         }
     }
 
-    /// Takes away the hole that begins there and returns its length, or 0.
+    /// Removes the hole at `offset` and returns its length, or 0.
     fn take_hole(&mut self, offset: u64) -> u64 {
         let len = self.holes.remove(&offset).unwrap_or(0);
         self.by_len.remove(&(len, offset));
@@ -88,7 +87,7 @@ impl Space {
     }
 
     fn hole_for(&mut self, len: u64) -> Option<u64> {
-        /// So many holes are tried in order before the one that fits best.
+        /// Holes to try in order before falling back to best fit.
         const TRIES: usize = 8;
         let crowded = self.free * 2 < self.end;
         let from = self.sweep.take().or((!crowded).then_some(0))?;
@@ -125,24 +124,23 @@ impl Space {
     }
 }
 
-/// The file, for the one who writes `kv.db`.
+/// The writer's handle to the file.
 #[derive(Debug)]
 pub(crate) struct Values {
     file: StoreFile,
     space: Space,
-    /// Bytes that are still to be written, and where.
+    /// Unwritten bytes and their offset.
     buffer: Vec<u8>,
     buffer_at: u64,
-    /// What the open transaction has written, and what it has replaced or deleted.
+    /// Extents that the open transaction has allocated and released.
     added: Vec<Extent>,
     dropped: Vec<Extent>,
-    /// What commits have dropped. A reader may still see it, and a loss of power may bring it back.
+    /// Extents released by commits. A reader may still see them, and a power loss may restore their rows.
     retired: Vec<Extent>,
     /// Whether there may be holes that still occupy blocks.
     has_new_holes: bool,
 }
 
-/// Where values are read from.
 pub(crate) trait ReadValue {
     fn read(&self, extent: Extent) -> Result<Vec<u8>, StoreError>;
 }
@@ -162,7 +160,7 @@ impl ReadValue for Values {
 }
 
 impl Values {
-    /// `used` is all that rows refer to.
+    /// Creates the writer. `used` lists every extent that a row refers to.
     pub(crate) fn new(file: StoreFile, used: Vec<Extent>) -> Self {
         Self {
             file,
@@ -176,7 +174,7 @@ impl Values {
         }
     }
 
-    /// Writes a value, unless it belongs in its row: it is short, or its extent would not fit an integer.
+    /// Writes a value. Returns `None` if it belongs in its row, because it is short or its extent cannot be packed.
     pub(crate) fn add(&mut self, value: &[u8]) -> Result<Option<Extent>, StoreError> {
         let len = value.len() as u64;
         if !(SMALLEST..1 << LEN_BITS).contains(&len) || self.space.end.leading_zeros() < LEN_BITS {
@@ -192,7 +190,7 @@ impl Values {
         Ok(Some(extent))
     }
 
-    /// Its row is gone.
+    /// Releases the extent of a deleted row.
     pub(crate) fn remove(&mut self, extent: Extent) {
         self.dropped.push(extent);
     }
@@ -206,7 +204,8 @@ impl Values {
         }
     }
 
-    /// Makes the transaction's values durable. It comes before the commit of their rows, which may reach the disk at any time.
+    /// Makes the transaction's values durable. Must precede the commit of their rows, which may reach the disk at any
+    /// time.
     pub(crate) fn commit(&mut self) -> Result<(), StoreError> {
         if !std::mem::take(&mut self.added).is_empty() {
             self.flush()?;
@@ -222,7 +221,7 @@ impl Values {
         self.added.drain(..).for_each(|extent| self.space.release(extent));
     }
 
-    /// Every commit is durable and no reader is older than the last: what they dropped can be written over.
+    /// Frees retired extents. Call it only when all commits are durable and no older reader remains.
     pub(crate) fn checkpointed(&mut self) {
         self.has_new_holes |= !self.retired.is_empty();
         std::mem::take(&mut self.retired)

@@ -1,8 +1,8 @@
-//! `raft.seq`: a lower bound of how far the log has come.
+//! `raft.seq`: a lower bound on the log's sequence number.
 //!
-//! A segment or a WAL that is cut short or damaged looks like one whose last commits never finished. Only a
-//! witness outside the database can tell that they were acknowledged. It is written after each commit and never synced, so it
-//! may lag after a loss of power, and never leads.
+//! A truncated or damaged segment or WAL looks like one whose last commits never finished. Only a record outside the
+//! database shows that they were acknowledged. It is written after each commit and never synced, so it may lag after a
+//! power loss but is never ahead.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -28,7 +28,7 @@ impl Watermark {
         })
     }
 
-    /// The bound; 0 when the file is new or is itself damaged.
+    /// Returns the bound, or 0 if the file is new or damaged.
     pub(crate) fn get(&self) -> i64 {
         let mut words = [[0; 8]; 2];
         let read = self.0.read_exact_at(words.as_flattened_mut(), 0);
@@ -41,7 +41,7 @@ impl Watermark {
     }
 
     pub(crate) fn set(&self, sequence: i64) {
-        // If this fails the older bound stays, which is still one.
+        // If this fails, the older value is still a valid lower bound.
         let _ = self
             .0
             .write_all_at([sequence, !sequence].map(i64::to_le_bytes).as_flattened(), 0);

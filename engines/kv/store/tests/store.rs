@@ -1,4 +1,4 @@
-//! A node's directory: what is promised comes back, and what must not be written is refused.
+//! Tests that committed data survives a reopen, and that invalid writes are rejected.
 
 #![allow(
     clippy::panic,
@@ -105,7 +105,7 @@ fn the_log_is_purged_only_up_to_what_is_durable() {
         "{e}"
     );
 
-    // A reader of an older moment keeps the newest commit from being moved.
+    // An older reader blocks the checkpoint of the latest commit.
     let view = Readers::new(&dir, 1).view().unwrap();
     put(&mut kv, &[], &state(3, b"", b"", 5));
     assert!(!kv.checkpoint().unwrap().complete());
@@ -141,12 +141,12 @@ fn gaps_and_damage_are_told() {
     raw.execute("UPDATE entry SET data=x'00' WHERE idx=2", []).unwrap();
     let e = LogDb::open(&dir, Durable::new()).unwrap_err();
     assert!(
-        e.to_string().contains("entry 2 of region 1 has a wrong checksum"),
+        e.to_string().contains("entry 2 of region 1 has an invalid checksum"),
         "{e}"
     );
     raw.execute("DELETE FROM entry WHERE idx=1", []).unwrap();
     let e = LogDb::open(&dir, Durable::new()).unwrap_err();
-    assert!(e.to_string().contains("entry 2 where 1 is due"), "{e}");
+    assert!(e.to_string().contains("entry 2 where 1 is expected"), "{e}");
 }
 
 #[test]
@@ -227,7 +227,7 @@ fn a_batch_reads_itself_and_a_view_does_not() {
             .len(),
         1
     );
-    // One that is dropped was nothing.
+    // A dropped batch has no effect.
     let mut b = kv.begin().unwrap();
     b.modify(&Modify::DeleteRange(Cf::Raw, vec![], vec![])).unwrap();
     drop(b);
@@ -251,7 +251,7 @@ fn a_large_value_stays_while_a_view_sees_it_and_its_room_is_used_again_after() {
             batch.put(Cf::Raw, b"k", &[n; 1000]).unwrap();
             assert_eq!(batch.get(Cf::Raw, b"k").unwrap().unwrap(), [n; 1000]);
             batch.commit().unwrap();
-            // One that is rolled back neither takes room nor frees any.
+            // A rolled-back batch neither allocates nor frees space.
             kv.begin().unwrap().put(Cf::Raw, b"k", &[255; 1000]).unwrap();
             kv.checkpoint().unwrap();
         }
@@ -264,7 +264,7 @@ fn a_large_value_stays_while_a_view_sees_it_and_its_room_is_used_again_after() {
     assert_eq!(view.get(Cf::Raw, b"k").unwrap().unwrap(), [29; 1000]);
     kv.check().unwrap();
     for (damage, words) in [
-        (vec![7; 30_000], "key k has a wrong checksum"),
+        (vec![7; 30_000], "key k has an invalid checksum"),
         (vec![], "kv.values: damaged"),
     ] {
         std::fs::write(&path, damage).unwrap();
@@ -363,7 +363,7 @@ fn a_region_moves_with_its_data_and_only_its_own() {
     assert_eq!(pieces(to.path(), &s.region, 1000), good);
 }
 
-/// What the log database should hold, kept the plain way.
+/// A simple model of the log database.
 #[derive(Debug, Clone, Default)]
 struct Model(BTreeMap<u64, RegionLog>);
 

@@ -1,4 +1,4 @@
-//! One node's files, with a fault at each write and sync in turn. There are no threads, so every run is the same.
+//! Injects a fault at each of one node's writes and syncs in turn. Single-threaded, so runs are deterministic.
 
 use std::path::Path;
 
@@ -7,7 +7,7 @@ use qd_kv_store::{Durable, Identity, KvDb, LogDb, StoreDir, StoreError};
 
 use crate::vfs::{self, Fault};
 
-/// Entry `n` writes key `n % KEYS`, so room of old values is used again.
+/// Entry `n` writes key `n % KEYS`, so the space of old values is reused.
 const KEYS: u64 = 2;
 
 fn key(n: u64) -> [u8; 8] {
@@ -18,7 +18,8 @@ fn value(n: u64) -> Vec<u8> {
     n.to_be_bytes().repeat(400)
 }
 
-/// Opens the files, checks that they have all up to `acked`, and goes on for so many entries. `end` comes before they close.
+/// Opens the files, checks that they contain everything up to `acked`, and appends `entries` more. Calls `end` before
+/// closing.
 fn live(path: &Path, acked: &mut u64, entries: u64, end: impl FnOnce()) -> Result<(), StoreError> {
     let dir = StoreDir::open(path, Identity { cluster: 7, node: 1 })?;
     let durable = Durable::new();
@@ -31,7 +32,7 @@ fn live(path: &Path, acked: &mut u64, entries: u64, end: impl FnOnce()) -> Resul
     for n in applied.saturating_sub(KEYS) + 1..=applied {
         assert!(kv.begin()?.get(Cf::Raw, &key(n)).unwrap() == Some(value(n)));
     }
-    // What a node has found it may acknowledge.
+    // A node may acknowledge anything that it finds on disk.
     *acked = last;
     let done = (last + 1..=last + entries).try_for_each(|index| {
         let entry = LogEntry {

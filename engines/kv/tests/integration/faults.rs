@@ -9,7 +9,7 @@ use qd_kv_node::Outcome;
 use crate::vfs::{self, Fault};
 use crate::{start, until};
 
-/// Write `n` goes to key `n % KEYS`, so pages are written over as well as added.
+/// Write `n` goes to key `n % KEYS`, so pages are both overwritten and added.
 const KEYS: u64 = 200;
 
 fn rounds() -> u64 {
@@ -75,7 +75,7 @@ fn cut_power(cluster: Cluster, dir: &Path, seed: u64) -> usize {
 
 #[tokio::test]
 async fn a_loss_of_power_tears_pages_and_loses_nothing() {
-    // A single node has nobody to make up for it.
+    // A single node has no replica to recover from.
     for nodes in [1, 3] {
         let tmp = tempfile::tempdir().unwrap();
         let dir = &tmp.path().canonicalize().unwrap();
@@ -91,7 +91,7 @@ async fn a_loss_of_power_tears_pages_and_loses_nothing() {
             if round % 2 == 0 {
                 acked = write_until_failure(&cluster, acked).await;
             } else {
-                // The power goes in the commits and checkpoints of kv.db.
+                // Lose power during the commits and checkpoints of kv.db.
                 let _ = cluster.shut_down();
             }
             torn += cut_power(cluster, dir, round);
@@ -152,8 +152,8 @@ async fn a_sync_that_is_dropped_is_noticed() {
     write(&cluster, 0).await;
     cut_power(cluster, dir, 0);
     let refusal = start(dir, 1).unwrap_err().to_string();
-    assert!(refusal.contains(".log: damaged: it ends at write"), "{refusal}");
-    // Without its witness the node starts, and these tests see the loss.
+    assert!(refusal.contains(".log: damaged: the file ends at write"), "{refusal}");
+    // Without `raft.seq` the node starts, and these tests detect the loss.
     std::fs::remove_file(dir.join("1/raft.seq")).unwrap();
     assert!(!has_all(&start(dir, 1).unwrap(), 1).await);
 }

@@ -1,4 +1,4 @@
-//! A real process with real files, killed without warning, again and again: nothing it has acknowledged is lost.
+//! Repeatedly kills a real process, and checks that no acknowledged write is lost.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
@@ -12,8 +12,8 @@ fn program() -> PathBuf {
     path.join("examples/writers")
 }
 
-/// One life: what it finds must not be less than what was acknowledged, nor more than what was asked for. It is killed
-/// after so many acknowledgements.
+/// Runs the process until `acks` acknowledgements, then kills it. At startup it must have every acknowledged write and
+/// none that was never sent.
 fn live(dir: &Path, writers: u64, acks: usize, known: &mut BTreeMap<u64, u64>) {
     let mut child = Command::new(program())
         .args([dir.to_str().unwrap(), &writers.to_string(), "1024"])
@@ -25,7 +25,7 @@ fn live(dir: &Path, writers: u64, acks: usize, known: &mut BTreeMap<u64, u64>) {
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     let mut killed = false;
     let mut ready = false;
-    // After the kill, what it had said before is still to be read.
+    // Output written before the kill is still in the pipe.
     for line in lines.by_ref() {
         let line = line.unwrap();
         let words: Vec<&str> = line.split(' ').collect();
@@ -46,7 +46,7 @@ fn live(dir: &Path, writers: u64, acks: usize, known: &mut BTreeMap<u64, u64>) {
                 known.insert(w.parse().unwrap(), n.parse().unwrap());
                 left = left.saturating_sub(1);
                 if left == 0 && !killed {
-                    // SIGKILL: the process has no chance to do anything.
+                    // SIGKILL allows no cleanup.
                     child.kill().unwrap();
                     killed = true;
                 }

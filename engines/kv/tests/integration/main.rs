@@ -1,4 +1,4 @@
-//! Whole clusters with their threads and files: on disks that fail, read from replicas, and killed.
+//! Tests of whole clusters with real threads and files: disk faults, replica reads and kills.
 
 #![allow(
     clippy::expect_used,
@@ -28,7 +28,7 @@ fn start(dir: &Path, nodes: u64) -> Result<Cluster, StartError> {
     })
 }
 
-/// Tries until there is an answer.
+/// Retries until `attempt` returns a value.
 async fn until<T>(what: &str, mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + Duration::from_secs(60);
     loop {

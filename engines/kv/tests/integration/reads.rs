@@ -31,7 +31,7 @@ async fn a_replica_that_is_cut_off_answers_only_what_is_resolved() {
     let cluster = start(tmp.path(), 3).unwrap();
     let old = put(&cluster, Space::Txn, b"k", 1).await;
     let node = until("a leader", async || cluster.placement().node()).await % 3 + 1;
-    // A commit in one phase may be ahead of the newest timestamp that was given out.
+    // A one-phase commit may be ahead of the latest allocated timestamp.
     until("a timestamp", async || cluster.placement().now().await.ok()).await;
     assert_eq!(
         until("a stale read", async || read(&cluster, node, ReadMode::Stale, old)

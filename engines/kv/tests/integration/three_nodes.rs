@@ -1,6 +1,6 @@
-//! Three nodes with real databases, in one thread: what is acknowledged is on a majority of disks, and comes back.
+//! Three nodes with real databases in one thread. Acknowledged writes must be on a majority and survive a restart.
 //!
-//! Each test has a process of its own, because the other modules replace the default SQLite VFS.
+//! Each test runs in its own process, because the other modules replace the default SQLite VFS.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -106,7 +106,7 @@ impl Cluster {
         })
     }
 
-    /// Does it on the leader, again until it is done.
+    /// Proposes on the leader, retrying until the entry is applied.
     fn act(&mut self, region: u64, mut f: impl FnMut(&mut Node, u64) -> bool) -> Outcome {
         loop {
             let at = self.leader(region);
@@ -194,7 +194,7 @@ fn who_was_away_too_long_gets_a_snapshot_with_data() {
     c.members[away] = Some(open(tmp.path(), away as u64 + 1, true));
     c.until("the data", |c| c.has(away, "k29").map(drop));
     assert_eq!(c.has(away, "k0"), Some("v".into()));
-    // And it is found again there.
+    // The data survives a restart of that node.
     c.members[away] = None;
     c.members[away] = Some(open(tmp.path(), away as u64 + 1, true));
     assert_eq!(c.has(away, "k29"), Some("v".into()));
@@ -221,7 +221,7 @@ fn regions_split_and_move_to_a_new_node() {
     let wrong = Payload::Write(vec![Modify::Put(Cf::Raw, b"y".to_vec(), vec![])]);
     let o = c.act(1, |n, id| n.propose(1, id, None, wrong.clone()).is_ok());
     assert!(matches!(o, Outcome::Refused(_)), "{o:?}");
-    // A fourth node comes, as a learner first, and takes the place of a voter in one step.
+    // A fourth node joins as a learner, then replaces a voter in one step.
     c.members.push(Some(open(tmp.path(), 4, false)));
     let o = c.act(2, |n, id| {
         n.propose_peers(2, id, vec![PeerChange::Learner { id: 204, node: 4 }])
@@ -253,7 +253,7 @@ fn regions_split_and_move_to_a_new_node() {
     assert_eq!((c.has(3, "x"), c.has(3, "a")), (Some("2".into()), None));
     c.until("no data on the old node", |c| c.has(out, "x").is_none().then_some(()));
     assert_eq!(c.has(out, "a"), Some("1".into()));
-    // All of it is found again.
+    // Everything survives a restart.
     drop(c);
     let mut c = Cluster::new(tmp.path(), 3);
     c.members.push(Some(open(tmp.path(), 4, false)));

@@ -1,9 +1,8 @@
-//! A SQLite VFS and a [`FileShim`] that lie between the store and its real files, and fail as disks do
-//! (<https://sqlite.org/vfs.html>).
+//! A SQLite VFS and a [`FileShim`] that inject disk faults (<https://sqlite.org/vfs.html>).
 //!
-//! Writes go through, and what each sector had at its last sync is remembered. A loss of power puts that back for some sectors
-//! and not for others, which drops writes, reorders them and tears pages. Sectors whose sync failed stay undecided even after a
-//! later sync succeeds, as on Linux.
+//! Writes pass through, and each sector's content at its last sync is saved. A power loss restores a random subset of
+//! sectors, which drops and reorders writes and tears pages. Sectors whose sync failed stay at risk even after a later
+//! sync succeeds, as on Linux.
 
 #![allow(unsafe_code, reason = "SQLite's VFS is a C interface; this is test support")]
 
@@ -22,10 +21,10 @@ use rusqlite::ffi::{self, SQLITE_OK, sqlite3_file, sqlite3_io_methods, sqlite3_v
 
 const SECTOR: usize = 512;
 
-/// What a disk does wrong.
+/// A disk fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// Nothing reaches it any more: `EIO`, or the power is gone.
+    /// All writes fail, as with `EIO` or a power loss.
     Dead,
     /// `ENOSPC`.
     Full,
@@ -37,7 +36,7 @@ pub(crate) enum Fault {
 
 #[derive(Default)]
 struct Unsynced {
-    /// What sectors had at the last sync, by offset.
+    /// Sector contents at the last sync, by offset.
     dirty: BTreeMap<i64, [u8; SECTOR]>,
     /// The same for those whose sync failed.
     abandoned: BTreeMap<i64, [u8; SECTOR]>,
@@ -47,7 +46,7 @@ struct Unsynced {
 static FAULTS: Mutex<BTreeMap<PathBuf, (Fault, u64)>> = Mutex::new(BTreeMap::new());
 static FILES: Mutex<BTreeMap<PathBuf, Unsynced>> = Mutex::new(BTreeMap::new());
 
-/// Everything below a directory has a fault after so many more writes and syncs.
+/// Injects a fault under a directory after `after` more writes and syncs.
 pub(crate) fn inject(dir: &Path, fault: Fault, after: u64) {
     FAULTS.lock().insert(dir.to_owned(), (fault, after));
 }
@@ -56,8 +55,7 @@ pub(crate) fn repair(dir: &Path) {
     FAULTS.lock().remove(dir);
 }
 
-/// Leaves of what was not synced below a directory what a loss of power might. The databases must be closed. Returns how many
-/// sectors were lost.
+/// Simulates a power loss under a directory, whose databases must be closed. Returns the number of sectors lost.
 pub(crate) fn lose_power(dir: &Path, seed: u64) -> usize {
     let mut lost = 0;
     for (path, unsynced) in FILES.lock().extract_if(.., |path, _| path.starts_with(dir)) {
@@ -85,7 +83,7 @@ fn fault(path: &Path) -> Option<Fault> {
     (*after == 0).then_some(*fault)
 }
 
-/// Remembers what the sectors of a write have before it. `read` leaves zeros beyond the file's end.
+/// Saves the sectors that a write will change. `read` leaves zeros beyond the end of the file.
 fn before_write(path: &Path, offset: i64, len: i64, read: impl Fn(&mut [u8; SECTOR], i64)) -> Result<(), Fault> {
     if let Some(fault @ (Fault::Dead | Fault::Full)) = fault(path) {
         return Err(fault);
@@ -120,7 +118,7 @@ impl FileShim for Shim {
         })?)
     }
 
-    /// The real disk is not asked: what a sync promises is kept here.
+    /// Skips the real sync, because durability is simulated.
     fn sync(&self, path: &Path) -> io::Result<()> {
         let mut files = FILES.lock();
         let Unsynced { dirty, abandoned } = files.entry(path.to_owned()).or_default();
@@ -166,7 +164,7 @@ pub(crate) fn install() {
     });
 }
 
-/// What an open file's `pMethods` points to, from `open` to `close`.
+/// The target of an open file's `pMethods`, from `open` to `close`.
 #[repr(C)]
 struct Hooked {
     methods: sqlite3_io_methods,

@@ -4,7 +4,7 @@ use qd_kv_client::{Client, ClientError, Txn};
 use qd_kv_model::Ts;
 use qd_kv_view::{Action, Answer, AskError, Command, Entry, Expect, Keyspace, List, Listing, Page, Reply};
 
-/// Bytes of a value in a list.
+/// Maximum bytes of a value in a listing.
 const CUT: usize = 1024;
 
 fn failed(e: ClientError) -> AskError {
@@ -38,13 +38,11 @@ pub(crate) async fn answer(client: &Client, command: Command) -> Reply {
             client.split(&key).await.map_err(failed)?;
             Ok(Answer::Done(format!("region {region} is split")))
         }
-        _ => Err(AskError::Refused(
-            "TiKV's client protocol has no call for it".to_owned(),
-        )),
+        _ => Err(AskError::Refused("unsupported by TiKV's client protocol".to_owned())),
     }
 }
 
-/// What transactional keys are read by; raw keys need nothing.
+/// Begins the transaction to read in. Raw keys need none.
 async fn snapshot(client: &Client, space: Keyspace, at: Option<u64>) -> Result<Option<Txn>, ClientError> {
     match (space, at) {
         (Keyspace::Raw, _) => Ok(None),
@@ -77,7 +75,7 @@ async fn write(client: &Client, space: Keyspace, key: Vec<u8>, value: Option<&[u
             .await
             .map(|(done, found)| if done { Ok(Ts::ZERO) } else { Err(found) }),
         (Keyspace::Raw, Some(_), None) => {
-            let why = "TiKV cannot compare and delete a raw key; `qd kv delete --raw` deletes it in any case";
+            let why = "TiKV cannot compare and delete a raw key; `qd kv delete --raw` deletes it unconditionally";
             return Err(AskError::Refused(why.to_owned()));
         }
     };

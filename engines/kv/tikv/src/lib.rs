@@ -1,7 +1,7 @@
-//! An engine that is attached to a TiKV cluster, or to `qd kv serve`, by PD's and TiKV's gRPC.
+//! An engine that attaches to a TiKV cluster, or to `qd kv serve`, over the PD and TiKV gRPC APIs.
 //!
-//! It keeps nothing of its own. Stores and regions are as PD knows them; processor time and memory come from each store's
-//! status address. PD does not tell Raft's indexes, so the picture has none.
+//! It stores nothing. Stores and regions come from PD, and CPU and memory use from each store's status address. PD does
+//! not report Raft indexes, so the status has none.
 
 mod keys;
 mod picture;
@@ -14,17 +14,16 @@ use qd_kv_wire::dial::{Address, Dialer, SetupError};
 use qd_kv_wire::tls::Tls;
 use tokio::sync::mpsc;
 
-/// The pause between two looks at the cluster.
 const PACE: Duration = Duration::from_secs(1);
 
-/// What to attach to.
+/// Connection settings.
 #[derive(Debug, Clone, Default)]
 pub struct Config {
     /// Endpoints of PD, as `host:port` or as URLs.
     pub endpoints: Vec<String>,
-    /// How both ends know each other.
+    /// Certificates for TLS.
     pub tls: Tls,
-    /// Whether it may write from the beginning.
+    /// Whether writes are enabled initially.
     pub writes: Writes,
 }
 
@@ -35,7 +34,7 @@ pub struct TikvEngine;
 fn health(picture: &Picture) -> Health {
     match picture.nodes.iter().filter(|n| n.state != NodeState::Up).count() {
         0 => Health::healthy(),
-        n if n == picture.nodes.len() => Health::failing("the cluster does not answer".to_owned()),
+        n if n == picture.nodes.len() => Health::failing("the cluster is unreachable".to_owned()),
         n => Health::degraded(format!("{n} of {} stores are not up", picture.nodes.len())),
     }
 }
@@ -80,13 +79,13 @@ impl Engine for TikvEngine {
                     None => return Ok(()),
                     Some(Request { command: Command::AllowWrites(writes), reply }) => {
                         next.writes = writes;
-                        let said = if writes == Writes::On { "may write" } else { "only looks" };
-                        reply.send(Ok(Answer::Done(format!("this pane {said}"))));
+                        let said = if writes == Writes::On { "writes are enabled in this pane" } else { "this pane is read-only" };
+                        reply.send(Ok(Answer::Done(said.to_owned())));
                     }
                     Some(Request { command, reply }) => {
                         match (command.verb().and_then(|v| last.refuses(v)), client.clone()) {
                             (Some(why), _) => reply.send(Err(AskError::Refused(why))),
-                            (None, None) => reply.send(Err(AskError::Unavailable("PD does not answer".to_owned()))),
+                            (None, None) => reply.send(Err(AskError::Unavailable("PD is not responding".to_owned()))),
                             (None, Some(client)) => {
                                 cx.spawn(async move { reply.send(keys::answer(&client, command).await) });
                             }

@@ -1,4 +1,4 @@
-//! What PD and the stores say, as a picture.
+//! Builds the cluster status from PD and the stores.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,10 +12,9 @@ use qd_kv_wire::metrics::{self, Sample};
 use qd_kv_wire::{meta, pd};
 use tokio::time::timeout;
 
-/// How long PD may take.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// One look at the cluster.
+/// The result of one poll.
 pub(crate) struct Look {
     client: Client,
     nodes: Vec<Node>,
@@ -24,7 +23,7 @@ pub(crate) struct Look {
     times: Option<(Ts, Ts)>,
 }
 
-/// Asks, and remembers what rates need.
+/// Polls the cluster, keeping previous samples to compute rates.
 pub(crate) struct Probe {
     endpoints: Vec<String>,
     dialer: Dialer,
@@ -50,7 +49,7 @@ impl Probe {
             };
             Ok::<_, ClientError>((client.stores().await?, client.regions().await?, client))
         };
-        let asked = timeout(PATIENCE, ask).await.map_err(|_| "PD does not answer")?;
+        let asked = timeout(PATIENCE, ask).await.map_err(|_| "PD is not responding")?;
         let (mut stores, regions, client) = asked.map_err(|e| e.to_string())?;
         stores.sort_by_key(|s| s.id);
         let dialer = &self.dialer;
@@ -82,11 +81,12 @@ impl Probe {
             .zip(self.samples.get(&store.id))
             .map(|(now, before)| now.since(before))
             .unwrap_or_default();
-        // A status address that never answered may be closed to us; one that stops is news sooner than PD's.
+        // A status address that never responded may be firewalled. One that stops responding shows a failure sooner
+        // than PD does.
         let state = if !store.is_up() {
-            NodeState::Lost("PD has no heartbeat of it".to_owned())
+            NodeState::Lost("PD has no recent heartbeat from it".to_owned())
         } else if sample.is_none() && self.samples.contains_key(&store.id) {
-            NodeState::Lost("its status address does not answer".to_owned())
+            NodeState::Lost("its status address is not responding".to_owned())
         } else {
             NodeState::Up
         };
@@ -134,7 +134,7 @@ fn region(info: pd::RegionInfo) -> Option<Region> {
     })
 }
 
-/// Brings a picture up to date; without an answer what was seen last stays, marked as lost. Returns the way to the cluster.
+/// Updates the status from a poll and returns the client. After a failed poll, the known nodes are marked as lost.
 pub(crate) fn update(picture: &mut Picture, look: Result<Look, String>) -> Option<Client> {
     match look {
         Ok(look) => {
@@ -159,14 +159,14 @@ pub(crate) fn update(picture: &mut Picture, look: Result<Look, String>) -> Optio
     }
 }
 
-/// What cannot be done by these protocols.
+/// Returns the operations that this backend does not support, with reasons.
 pub(crate) fn cannot() -> BTreeMap<Verb, String> {
     let why = |verb| match verb {
         Verb::List | Verb::Get | Verb::Put | Verb::Delete | Verb::Split => None,
-        Verb::History | Verb::Watch | Verb::Log => Some("TiKV's client protocol does not tell it"),
-        Verb::Defragment | Verb::Disarm | Verb::Revoke => Some("only etcd has that"),
+        Verb::History | Verb::Watch | Verb::Log => Some("unsupported by TiKV's client protocol"),
+        Verb::Defragment | Verb::Disarm | Verb::Revoke => Some("only supported for etcd"),
         Verb::Pause | Verb::Resume | Verb::Kill | Verb::Restart | Verb::Partition | Verb::Heal => {
-            Some("only with the nodes of the session's own cluster")
+            Some("only supported for the embedded cluster")
         }
         _ => Some("use the cluster's own tool: pd-ctl, or qd kv"),
     };

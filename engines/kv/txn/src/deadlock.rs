@@ -1,14 +1,14 @@
-//! Who waits for whom, and whether that goes round in a circle.
+//! Deadlock detection.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use qd_kv_model::Ts;
 
-/// Transactions that wait for each other, the one that would have closed the circle first.
+/// A cycle of (waiter, holder, key) edges, starting with the one that would close it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cycle(pub Vec<(Ts, Ts, Vec<u8>)>);
 
-/// The graph of waiting transactions. An edge is of one key: who waits, for whom, at which key.
+/// A wait-for graph. Each edge is a waiter, a lock holder and a key.
 #[derive(Debug, Default, Clone)]
 pub struct WaitGraph {
     edges: BTreeMap<Ts, BTreeMap<(Ts, Vec<u8>), ()>>,
@@ -17,7 +17,7 @@ pub struct WaitGraph {
 }
 
 impl WaitGraph {
-    /// At most `most` edges; whoever would wait beyond that is told that it is a circle of itself.
+    /// Creates a graph of up to `most` edges. Further waits are rejected as one-edge cycles.
     pub fn new(most: usize) -> Self {
         Self {
             most,
@@ -25,10 +25,10 @@ impl WaitGraph {
         }
     }
 
-    /// A transaction wants to wait.
+    /// Adds a wait.
     ///
     /// # Errors
-    /// With the circle, if there would be one; it does not wait then.
+    /// Returns the cycle, without adding the wait, if it would cause a deadlock.
     pub fn wait(&mut self, waiter: Ts, holder: Ts, key: &[u8]) -> Result<(), Cycle> {
         if waiter == holder || self.count >= self.most {
             return Err(Cycle(vec![(waiter, holder, key.to_vec())]));
@@ -41,13 +41,13 @@ impl WaitGraph {
         Ok(())
     }
 
-    /// Records a wait that is a fact already, on another node. A circle that it closes is found by the next [`Self::wait`].
+    /// Adds a wait that already exists on another node. The next [`Self::wait`] detects any cycle that it closes.
     pub fn insert(&mut self, waiter: Ts, holder: Ts, key: &[u8]) {
         let known = self.edges.entry(waiter).or_default().insert((holder, key.to_vec()), ());
         self.count += usize::from(known.is_none());
     }
 
-    /// It waits no more at that key.
+    /// Removes a wait.
     pub fn done(&mut self, waiter: Ts, holder: Ts, key: &[u8]) {
         if let Some(of) = self.edges.get_mut(&waiter) {
             if of.remove(&(holder, key.to_vec())).is_some() {
@@ -59,14 +59,14 @@ impl WaitGraph {
         }
     }
 
-    /// A transaction is over: it waits for nobody.
+    /// Removes all waits of a finished transaction.
     pub fn forget(&mut self, waiter: Ts) {
         if let Some(of) = self.edges.remove(&waiter) {
             self.count -= of.len();
         }
     }
 
-    /// Who waits, for whom, at which key.
+    /// Iterates over the (waiter, holder, key) edges.
     pub fn edges(&self) -> impl Iterator<Item = (Ts, Ts, &[u8])> {
         self.edges.iter().flat_map(|(waiter, of)| {
             let waiter = *waiter;
@@ -74,17 +74,17 @@ impl WaitGraph {
         })
     }
 
-    /// How many edges there are.
+    /// Returns the number of edges.
     pub const fn len(&self) -> usize {
         self.count
     }
 
-    /// Whether nobody waits.
+    /// Returns whether the graph has no edges.
     pub const fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// The way from one transaction to another along the edges.
+    /// Finds a path between two transactions.
     fn path(&self, from: Ts, to: Ts) -> Option<Vec<(Ts, Ts, Vec<u8>)>> {
         let mut came: BTreeMap<Ts, (Ts, Vec<u8>)> = BTreeMap::new();
         let (mut todo, mut seen) = (vec![from], BTreeSet::from([from]));

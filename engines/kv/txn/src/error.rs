@@ -2,111 +2,111 @@ use qd_kv_model::{CodecError, KeyError, ReadError, Ts};
 
 use crate::reader::Locked;
 
-/// Which rule two transactions met.
+/// The cause of a write conflict.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WhyConflict {
-    /// An optimistic transaction finds something newer than its start.
+    /// An optimistic transaction found a version newer than its start timestamp.
     Optimistic,
-    /// A pessimistic one finds something newer than what it has seen, and may look again.
+    /// A pessimistic transaction found a version newer than its `for_update_ts`, and may retry.
     Pessimistic,
     /// The transaction itself was rolled back.
     RolledBack,
 }
 
-/// Two transactions met at a key.
+/// A write conflict.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Conflict {
-    /// Whose step it was.
+    /// The failing transaction.
     pub start_ts: Ts,
-    /// Who was there before.
+    /// The conflicting transaction.
     pub other_start_ts: Ts,
-    /// When that one committed.
+    /// The conflicting transaction's commit timestamp.
     pub other_commit_ts: Ts,
-    /// Where.
+    /// The key.
     pub key: Vec<u8>,
-    /// The primary of the one whose step it was.
+    /// The failing transaction's primary key.
     pub primary: Vec<u8>,
-    /// Which rule.
+    /// The cause.
     pub why: WhyConflict,
 }
 
-/// Why a step of a transaction is not done.
+/// An error from a transaction step.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TxnError {
-    /// Another transaction has the key.
-    #[error("key {} is locked by the transaction {}", hex(&.0.key), .0.lock.start_ts)]
+    /// Another transaction has locked the key.
+    #[error("key {} is locked by transaction {}", hex(&.0.key), .0.lock.start_ts)]
     Locked(Box<Locked>),
-    /// Another transaction was faster.
-    #[error("transaction {} meets {} at key {}", .0.start_ts, .0.other_start_ts, hex(&.0.key))]
+    /// A write conflict.
+    #[error("write conflict between transactions {} and {} on key {}", .0.start_ts, .0.other_start_ts, hex(&.0.key))]
     Conflict(Box<Conflict>),
-    /// The key was to be new, and is not.
-    #[error("key {} exists already", hex(key))]
+    /// The key must not exist, but does.
+    #[error("key {} already exists", hex(key))]
     Exists {
         /// The key.
         key: Vec<u8>,
     },
-    /// The lock a pessimistic transaction should have is not there.
+    /// A pessimistic transaction's lock is missing.
     #[error("transaction {start_ts} has no pessimistic lock on key {}", hex(key))]
     PessimisticLockMissing {
-        /// The transaction.
+        /// The transaction's start timestamp.
         start_ts: Ts,
         /// The key.
         key: Vec<u8>,
     },
-    /// A pessimistic lock is wanted where the transaction has a lock of another kind.
-    #[error("transaction {start_ts} has prewritten key {} already", hex(key))]
+    /// A pessimistic lock was requested on a key that the transaction has already prewritten.
+    #[error("transaction {start_ts} has already prewritten key {}", hex(key))]
     AlreadyPrewritten {
-        /// The transaction.
+        /// The transaction's start timestamp.
         start_ts: Ts,
         /// The key.
         key: Vec<u8>,
     },
-    /// Commit or heartbeat of a lock that is not there: rolled back, or never made.
+    /// A commit or heartbeat found no lock. It was rolled back or never written.
     #[error("transaction {start_ts} has no lock on key {}", hex(key))]
     LockMissing {
-        /// The transaction.
+        /// The transaction's start timestamp.
         start_ts: Ts,
         /// The key.
         key: Vec<u8>,
     },
-    /// Nothing is known of the transaction, and it shall not be rolled back for that.
-    #[error("nothing is known of the transaction {start_ts} at key {}", hex(key))]
+    /// The transaction was not found, and the caller did not request a rollback.
+    #[error("transaction {start_ts} not found at key {}", hex(key))]
     Unknown {
-        /// The transaction.
+        /// The transaction's start timestamp.
         start_ts: Ts,
         /// The key.
         key: Vec<u8>,
     },
-    /// Somebody has read at a later timestamp than this commit.
+    /// The commit timestamp is too low, because the key was read at a later one.
     #[error(
         "transaction {start_ts} cannot commit at {commit_ts}: key {} needs {min_commit_ts} or later",
         hex(key)
     )]
     CommitTooEarly {
-        /// The transaction.
+        /// The transaction's start timestamp.
         start_ts: Ts,
-        /// What was wanted.
+        /// The requested commit timestamp.
         commit_ts: Ts,
-        /// The least that would do.
+        /// The lowest valid commit timestamp.
         min_commit_ts: Ts,
         /// The key.
         key: Vec<u8>,
     },
-    /// A rollback of what is committed.
+    /// A committed transaction cannot be rolled back.
     #[error("transaction {start_ts} is committed at {commit_ts}")]
     Committed {
-        /// The transaction.
+        /// The transaction's start timestamp.
         start_ts: Ts,
-        /// When.
+        /// The commit timestamp.
         commit_ts: Ts,
     },
     /// The lock's primary is another key.
     #[error("the primary of transaction {} is {}, not {}", .0.lock.start_ts, hex(&.0.lock.primary), hex(&.0.key))]
     NotPrimary(Box<Locked>),
-    /// What a client was sure of is not so.
-    #[error("key {} {}, against what transaction {start_ts} was sure of", hex(key), if *.exists { "exists" } else { "does not exist" })]
+    /// A client's assertion failed.
+    #[error("assertion of transaction {start_ts} failed: key {} {}", hex(key), if *.exists { "exists" } else { "does not exist" })]
     Assertion {
-        /// The transaction.
+        /// The transaction's start timestamp.
         start_ts: Ts,
         /// The key.
         key: Vec<u8>,
@@ -116,13 +116,13 @@ pub enum TxnError {
     /// The data cannot be read.
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// What was read is not what it should be.
+    /// A stored record is invalid.
     #[error("damaged data: {0}")]
     Record(#[from] CodecError),
-    /// A stored key is not one.
+    /// A stored key is invalid.
     #[error("damaged data: {0}")]
     Key(#[from] KeyError),
-    /// A value is gone that a record says is there.
+    /// A commit record refers to a missing value.
     #[error("damaged data: the value of key {} at {start_ts} is missing", hex(key))]
     ValueMissing {
         /// The key.
@@ -132,7 +132,7 @@ pub enum TxnError {
     },
 }
 
-/// The beginning of a key, for people.
+/// Formats the first 32 bytes of a key as hex.
 fn hex(key: &[u8]) -> String {
     let mut s: String = key.iter().take(32).map(|b| format!("{b:02x}")).collect();
     if key.len() > 32 {
@@ -142,7 +142,7 @@ fn hex(key: &[u8]) -> String {
 }
 
 impl TxnError {
-    /// Whether the data is at fault and not the transaction.
+    /// Returns whether the error is due to unreadable or corrupt data, rather than to the transaction.
     pub const fn is_broken(&self) -> bool {
         matches!(
             self,

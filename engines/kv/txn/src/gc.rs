@@ -1,24 +1,23 @@
-//! Versions nobody can ask for any more.
+//! Garbage collection of old versions.
 
 use qd_kv_model::{Cf, Direction, Modify, Range, Snapshot, Ts, join_ts, split_ts};
 
 use crate::{TxnError, Write, WriteKind};
 
-/// What a round of collecting comes to.
+/// The result of one garbage collection batch.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Collected {
-    /// What goes.
+    /// The deletions.
     pub writes: Vec<Modify>,
-    /// Where the next round begins, as a stored key; nothing when the range is done.
+    /// The stored key at which the next batch starts, or `None` at the end of the range.
     pub next: Option<Vec<u8>>,
 }
 
-/// Looks at no more than `limit` records of a range of stored keys, for a safe point: a moment before which nobody reads
-/// any more and all locks are resolved. Of each key's records at the safe point or before, the newest that says its value
-/// stays, unless it says that there is none; all else goes.
+/// Examines up to `limit` records in a range of stored keys. All locks before `safe_point` must be resolved. Each key's
+/// records up to the safe point are deleted, except the latest value if the key was not deleted.
 ///
 /// # Errors
-/// When the records cannot be read.
+/// Fails if the records cannot be read.
 pub fn collect<S: Snapshot>(
     snapshot: &S,
     range: Range<'_>,
@@ -29,7 +28,7 @@ pub fn collect<S: Snapshot>(
     let rows = snapshot.scan(Cf::Write, range, limit, Direction::Forward)?;
     let full = rows.len() == limit;
     let mut key: Vec<u8> = Vec::new();
-    // Whether the newest value at the safe point was met, and the deletion that stands for it.
+    // Whether the key's latest value at the safe point was seen, and its record if that is a deletion.
     let (mut met, mut deletion): (bool, Option<Vec<u8>>) = (false, None);
     let mut last = None;
     let mut begun = None;
@@ -51,7 +50,7 @@ pub fn collect<S: Snapshot>(
                     out.writes.push(Modify::Delete(Cf::Write, stored.clone()));
                 }
                 WriteKind::Put => met = true,
-                // The deletion itself goes last: while older versions are there it must hide them.
+                // Delete the tombstone last, because it must hide older versions while they exist.
                 WriteKind::Delete if !met => {
                     met = true;
                     deletion = Some(stored.clone());
@@ -62,7 +61,7 @@ pub fn collect<S: Snapshot>(
         last = Some(stored);
     }
     if full && let Some(last) = last {
-        // The rest of the last key is looked at with all of it next time, unless it fills a round by itself.
+        // Redo the whole last key in the next batch, unless it fills a batch by itself.
         let whole = join_ts(&key, Ts::MAX);
         if whole.as_slice() > range.start {
             out.writes.truncate(begun.unwrap_or(0));

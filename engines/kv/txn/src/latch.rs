@@ -1,22 +1,22 @@
-//! Latches: steps of the same keys take turns, in the order in which they came.
+//! Latches serialize steps on the same keys in arrival order.
 //!
-//! A key is one of a fixed number of slots by its hash. A step queues at all its slots at once and has its turn when it is
-//! the first everywhere; since all queue in the order of their coming, no two wait for each other.
+//! Keys hash to a fixed number of slots. A step queues at all its slots at once, and runs when it is first in each. All
+//! queues share one arrival order, so latches cannot deadlock.
 
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hasher};
 
-/// A step's number, as given by whoever uses the latches.
+/// A step's ID, chosen by the caller.
 pub type LatchId = u64;
 
-/// The slots.
+/// A table of latch queues.
 #[derive(Debug)]
 pub struct Latches {
     slots: Vec<VecDeque<LatchId>>,
 }
 
 impl Latches {
-    /// With at least `slots` slots.
+    /// Creates a table with at least `slots` slots.
     pub fn new(slots: usize) -> Self {
         Self {
             slots: vec![VecDeque::new(); slots.max(1).next_power_of_two()],
@@ -37,7 +37,7 @@ impl Latches {
         places
     }
 
-    /// Queues a step. Answers whether it has its turn at once.
+    /// Queues a step. Returns whether it can run immediately.
     pub fn acquire(&mut self, id: LatchId, keys: &[&[u8]]) -> bool {
         let mut first = true;
         for at in self.places(keys) {
@@ -47,8 +47,8 @@ impl Latches {
         first
     }
 
-    /// A step that had its turn is over. Answers those that are the first at one of its slots now; whether they are the
-    /// first at all of theirs is for [`Latches::has_turn`].
+    /// Releases a step's latches. Returns the steps now first in any of its slots; check each with
+    /// [`Latches::has_turn`].
     pub fn release(&mut self, id: LatchId, keys: &[&[u8]]) -> Vec<LatchId> {
         let mut next = Vec::new();
         for at in self.places(keys) {
@@ -60,7 +60,7 @@ impl Latches {
         next
     }
 
-    /// Whether a step that was queued is the first everywhere.
+    /// Returns whether a queued step is first in all its slots.
     pub fn has_turn(&self, id: LatchId, keys: &[&[u8]]) -> bool {
         self.places(keys)
             .into_iter()

@@ -1,14 +1,13 @@
-//! Percolator over a snapshot: what a transaction reads, and what it would write. No I/O, no clock, no Raft.
+//! Percolator transactions as pure functions of a snapshot, without I/O, a clock or Raft.
 //!
-//! Each step of a transaction ([`Step`]) is a function of the data at one moment and of what the caller passes in; it gives
-//! the writes to be made ([`Done::writes`]) and the answer. Whoever calls must see to it that
-//! * no other step of the same keys is between that moment and the writes ([`Latches`]),
-//! * `max_ts` is at least every timestamp at which somebody has read one of the keys ([`Step::reads_at`] too), and that whoever reads from now on at
-//!   a higher one sees the step's locks (it is what async commit and one-phase commit rest on).
+//! Each [`Step`] returns the writes to make ([`StepOutput::writes`]) and a reply. The caller must ensure that:
+//! * no other step on the same keys runs between the snapshot and the writes ([`Latches`]);
+//! * `max_ts` is at least every timestamp at which the keys were read (including [`Step::reads_at`]), and later reads
+//!   at higher timestamps see the step's locks. Async and one-phase commits depend on this.
 //!
-//! The rules are TiKV's: where two transactions meet, the same one loses with the same error.
+//! The conflict rules are TiKV's: the same transaction loses, with the same error.
 //!
-//! Keys are the client's own; they are encoded here ([`qd_kv_model::encode_bytes`]).
+//! Keys are in the client's form, and are encoded here ([`qd_kv_model::encode_bytes`]).
 
 mod deadlock;
 mod error;
@@ -36,5 +35,5 @@ pub use status::{CheckStatus, Status};
 pub use step::{Done, PessimisticLock, PessimisticLocked, Reply, Secondaries, Step, WriteBatch};
 pub use write::{Write, WriteKind};
 
-/// Values up to this many bytes stand in the lock and in the write record, not in a table of their own.
+/// Values up to this many bytes are stored inline in the lock and the write record.
 pub const SHORT_VALUE: usize = 255;

@@ -1,46 +1,46 @@
-//! A transaction's claim on a key.
+//! Transaction locks.
 
 use qd_kv_model::{CodecError, Reader, Ts, Writer};
 
-/// What the claim is for.
+/// The operation that a lock protects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum LockKind {
-    /// The key gets a value.
+    /// A write.
     Put = 0,
-    /// The key goes.
+    /// A deletion.
     Delete = 1,
-    /// Only that nobody else writes it.
+    /// No change. It only excludes other writers.
     Lock = 2,
-    /// A claim made before it is known what for. It keeps nobody from reading.
+    /// A pessimistic lock, taken before the prewrite. It does not block reads.
     Pessimistic = 3,
 }
 
 /// A lock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lock {
-    /// What for.
+    /// The operation.
     pub kind: LockKind,
-    /// The key whose fate is the transaction's.
+    /// The primary key, which determines the transaction's outcome.
     pub primary: Vec<u8>,
-    /// The transaction.
+    /// The transaction's start timestamp.
     pub start_ts: Ts,
-    /// How long after `start_ts` it counts, in milliseconds.
+    /// The TTL in milliseconds after `start_ts`.
     pub ttl: u64,
     /// A short value; a longer one is in the column family `default`.
     pub value: Option<Vec<u8>>,
-    /// Up to which moment its owner has seen the key; zero for an optimistic transaction.
+    /// The timestamp at which a pessimistic transaction read the key. Zero for an optimistic one.
     pub for_update_ts: Ts,
-    /// How many keys the transaction has, as its client says.
+    /// The number of keys in the transaction, according to the client.
     pub txn_size: u64,
     /// The transaction commits at this timestamp or later.
     pub min_commit_ts: Ts,
-    /// When it is an async commit: on the primary's lock, the other keys.
+    /// Set for an async commit. The primary's lock lists the other keys.
     pub secondaries: Option<Vec<Vec<u8>>>,
 }
 
 impl Lock {
-    /// As bytes.
+    /// Encodes the value.
     pub fn encode(&self) -> Vec<u8> {
         let mut w = Writer::with_capacity(self.primary.len() + 48 + self.value.as_ref().map_or(0, Vec::len));
         w.byte(1)
@@ -67,10 +67,10 @@ impl Lock {
         w.finish()
     }
 
-    /// From bytes.
+    /// Decodes a value.
     ///
     /// # Errors
-    /// When they are none.
+    /// Fails if the encoding is invalid.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let mut r = Reader::new("lock", bytes);
         match r.byte()? {
@@ -114,19 +114,19 @@ impl Lock {
         })
     }
 
-    /// Whether it was left behind, at a moment of the timestamps' clock.
+    /// Returns whether the TTL has expired at `now`.
     pub fn is_expired(&self, now: Ts) -> bool {
         self.start_ts.physical_ms().saturating_add(self.ttl) < now.physical_ms()
     }
 
-    /// Whether somebody who reads `key` at `ts` has to know first what becomes of it.
+    /// Returns whether a read of `key` at `ts` must resolve this lock first.
     pub fn blocks_read(&self, key: &[u8], ts: Ts) -> bool {
         if self.start_ts > ts || self.min_commit_ts > ts || matches!(self.kind, LockKind::Lock | LockKind::Pessimistic)
         {
             return false;
         }
-        // Who asks for the newest there is may have what is there, if the transaction's fate is decided by this very key:
-        // it was not committed a moment ago.
+        // A read of the latest value can ignore a primary lock, which shows that the transaction is uncommitted. That
+        // does not hold for an async commit.
         !(ts == Ts::MAX && self.primary == key && self.secondaries.is_none())
     }
 }

@@ -1,36 +1,36 @@
-//! Timestamps that never come twice: not after a restart, and not when the clock goes back.
+//! A timestamp oracle that never repeats a timestamp, even after a restart or if the clock goes back.
 
 use qd_kv_model::{LOGICAL_BITS, Ts};
 
-/// How far ahead of the clock the promise on disk reaches, in milliseconds: so often it has to be renewed.
+/// How far the persisted bound is set ahead of the clock, in milliseconds.
 const AHEAD_MS: u64 = 3_000;
-/// It is renewed when so little of it is left.
+/// The bound is renewed when fewer milliseconds than this remain.
 const RENEW_MS: u64 = 1_000;
 
-/// Gives timestamps below a bound that is on disk. It has no disk itself: [`Oracle::wants`] says what to write, and
-/// [`Oracle::persisted`] is told when it is written.
+/// Allocates timestamps below a persisted bound. The caller writes the bound from [`Oracle::wants`], then calls
+/// [`Oracle::persisted`].
 #[derive(Debug, Clone)]
 pub struct Oracle {
-    /// The millisecond of the newest timestamp, and how much of its counter is used.
+    /// The physical and logical parts of the latest timestamp.
     physical: u64,
     logical: u64,
-    /// All timestamps are of milliseconds before this one.
+    /// The exclusive upper bound on the physical part.
     bound: u64,
 }
 
-/// Why there is no timestamp now.
+/// An error in allocating timestamps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum OracleError {
-    /// The bound has to be on disk first.
-    #[error("the bound of timestamps has to be written first")]
+    /// A new bound must be persisted first.
+    #[error("the timestamp upper bound must be persisted first")]
     Bound,
-    /// Too many at once.
-    #[error("{0} timestamps at once are too many")]
+    /// The count is zero or too large.
+    #[error("cannot allocate {0} timestamps in one request")]
     TooMany(u64),
 }
 
 impl Oracle {
-    /// Begins behind everything the bound that was found on disk allows to have been given out.
+    /// Creates an oracle that starts after every timestamp that the persisted bound allowed.
     pub const fn new(persisted_bound_ms: u64) -> Self {
         Self {
             physical: persisted_bound_ms,
@@ -39,26 +39,26 @@ impl Oracle {
         }
     }
 
-    /// The newest timestamp that was given.
+    /// Returns the latest allocated timestamp.
     pub const fn last(&self) -> Ts {
         Ts::compose(self.physical, self.logical)
     }
 
-    /// The bound that should be written next, in milliseconds since 1970; nothing while enough is left.
+    /// Returns the bound to persist next, in Unix milliseconds, or `None` while the current one suffices.
     pub fn wants(&self, now_ms: u64) -> Option<u64> {
         let at = self.physical.max(now_ms);
         (self.bound < at.saturating_add(RENEW_MS)).then(|| at.saturating_add(AHEAD_MS))
     }
 
-    /// The bound is on disk.
+    /// Records that a bound is durable.
     pub fn persisted(&mut self, bound_ms: u64) {
         self.bound = self.bound.max(bound_ms);
     }
 
-    /// `count` timestamps in a row; what is answered is the largest. A clock that went back changes nothing.
+    /// Allocates `count` consecutive timestamps and returns the last. Ignores a clock that went back.
     ///
     /// # Errors
-    /// When the bound on disk does not allow it, or more are wanted than a millisecond has.
+    /// Fails if the persisted bound is reached, or `count` does not fit one millisecond.
     pub fn next(&mut self, now_ms: u64, count: u64) -> Result<Ts, OracleError> {
         const ROOM: u64 = 1 << LOGICAL_BITS;
         if count == 0 || count >= ROOM {

@@ -1,4 +1,4 @@
-//! The first phase: locks with what is to become of the keys; or, when one phase is enough, the commit itself.
+//! The first commit phase, which locks the keys, and one-phase commit.
 
 use qd_kv_model::{Snapshot, Ts};
 
@@ -7,57 +7,57 @@ use crate::reader::{Locked, Reader, TxnRecord};
 use crate::step::WriteBatch;
 use crate::{Lock, LockKind, SHORT_VALUE, TxnError, Write, WriteKind};
 
-/// What a mutation does.
+/// The operation of a mutation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Op {
-    /// The key gets a value.
+    /// Writes the key.
     Put,
-    /// The key goes.
+    /// Deletes the key.
     Delete,
-    /// Nobody else may write the key.
+    /// Locks the key without changing it.
     Lock,
-    /// The key gets a value and must not have one.
+    /// Writes the key, which must not exist.
     Insert,
-    /// The key must not have a value. It is not locked.
+    /// Checks that the key does not exist, without locking it.
     CheckNotExists,
 }
 
-/// What a client is sure of, to be told when it is wrong.
+/// A client's assertion about a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Assertion {
-    /// Nothing.
+    /// No assertion.
     #[default]
     None,
-    /// The key has a value.
+    /// The key exists.
     Exist,
-    /// The key has none.
+    /// The key does not exist.
     NotExist,
 }
 
-/// What a pessimistic transaction has done about a key before.
+/// The check that a pessimistic transaction's prewrite needs for a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Pessimism {
-    /// Nothing, and nothing newer needs to be looked for: the key's order is kept by another key's lock.
+    /// None, because another key's lock serializes access to it.
     #[default]
     Skip,
-    /// The key is locked already.
+    /// The key must already be locked.
     Locked,
-    /// Nothing, and a newer version is a conflict.
+    /// The key is not locked, and a newer version is a conflict.
     CheckNewer,
 }
 
 /// One key of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mutation {
-    /// What is done.
+    /// The operation.
     pub op: Op,
-    /// To which key.
+    /// The key.
     pub key: Vec<u8>,
     /// The value of [`Op::Put`] and [`Op::Insert`].
     pub value: Vec<u8>,
-    /// What the client is sure of.
+    /// The client's assertion.
     pub assertion: Assertion,
-    /// Of a pessimistic transaction, what was done before.
+    /// The check for a pessimistic transaction.
     pub pessimism: Pessimism,
 }
 
@@ -66,54 +66,54 @@ pub struct Mutation {
 pub struct Prewrite {
     /// The keys, each once.
     pub mutations: Vec<Mutation>,
-    /// The key that decides.
+    /// The primary key.
     pub primary: Vec<u8>,
-    /// The transaction.
+    /// The transaction's start timestamp.
     pub start_ts: Ts,
-    /// How long the locks count, in milliseconds after the start.
+    /// The lock TTL in milliseconds after `start_ts`.
     pub ttl: u64,
-    /// How many keys there are in all.
+    /// The number of keys in the whole transaction.
     pub txn_size: u64,
-    /// For a pessimistic transaction the newest moment it has seen, else zero.
+    /// The latest read timestamp of a pessimistic transaction, otherwise zero.
     pub for_update_ts: Ts,
-    /// The least commit timestamp the client asks for.
+    /// The minimum commit timestamp.
     pub min_commit_ts: Ts,
-    /// With async commit: the other keys, when the primary is among the mutations; else empty.
+    /// Set for an async commit. Lists the secondary keys if the primary is among the mutations.
     pub async_commit: Option<Vec<Vec<u8>>>,
-    /// Whether all keys of the transaction are here and it may be committed at once.
+    /// Whether this request has all the transaction's keys and may commit in one phase.
     pub one_phase: bool,
-    /// The latest timestamp at which the client lets async or one-phase commit happen; zero for any.
+    /// The maximum timestamp for an async or one-phase commit, or zero for no limit.
     pub max_commit_ts: Ts,
 }
 
-/// How a prewrite went.
+/// The result of a prewrite.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Prewritten {
-    /// Keys at which it failed. When there are any, nothing is written.
+    /// Per-key errors. If there are any, nothing is written.
     pub errors: Vec<TxnError>,
-    /// With async commit: the transaction commits at this or later. Zero: do it the plain way.
+    /// The minimum timestamp of an async commit. Zero means fall back to a normal commit.
     pub min_commit_ts: Ts,
-    /// With one phase: committed, at this. Zero: it is not; do it in two.
+    /// The timestamp of a one-phase commit. Zero means fall back to two phases.
     pub one_phase_commit_ts: Ts,
 }
 
-/// A key that is found to be in order.
+/// The state of a key that passed the checks.
 enum Key {
-    /// Locked so already, by this very step before.
+    /// Already locked by an earlier attempt of this prewrite.
     There(Ts),
     /// To be locked.
     New(Option<Lock>),
-    /// Only looked at.
+    /// Only checked, not locked.
     Checked,
-    /// The transaction is committed: an answer was lost.
+    /// Already committed. The earlier response was lost.
     Committed(Ts),
 }
 
 impl Prewrite {
-    /// Does it.
+    /// Runs the prewrite.
     ///
     /// # Errors
-    /// When the data cannot be read. What stands against the transaction is in the answer.
+    /// Fails if the data cannot be read. Transaction errors are returned in the result.
     pub fn run<S: Snapshot>(
         &self,
         reader: &Reader<S>,
@@ -126,7 +126,7 @@ impl Prewrite {
             match self.check(reader, m) {
                 Ok(k) => keys.push((m, k)),
                 Err(e) if e.is_broken() => return Err(e),
-                // A client does one thing about conflicts, and resolves all locks at once.
+                // Report every lock, so that the client can resolve them together. One conflict is enough.
                 Err(e @ TxnError::Locked(_)) => answer.errors.push(e),
                 Err(e) => {
                     answer.errors = vec![e];
@@ -157,7 +157,7 @@ impl Prewrite {
         .into_iter()
         .fold(Ts::ZERO, Ts::max);
         let quick = self.max_commit_ts.is_zero() || least <= self.max_commit_ts;
-        // A lock that is there from an attempt before is of the two phases.
+        // A lock from an earlier attempt means that the transaction is already using two phases.
         let fresh = keys.iter().all(|(_, k)| !matches!(k, Key::There(_)));
         if self.one_phase && quick && fresh {
             self.commit_now(reader, keys, least, out)?;
@@ -250,7 +250,7 @@ impl Prewrite {
         match reader.lock(&m.key)? {
             Some(lock) if lock.start_ts != self.start_ts => {
                 if pessimistic && m.pessimism == Pessimism::Locked {
-                    // Somebody took the place of the lock this one should have.
+                    // Another transaction's lock has replaced this one's pessimistic lock.
                     return self.committed_or(reader, m, |s, m| s.lock_missing(m));
                 }
                 Err(TxnError::Locked(Box::new(Locked {
@@ -291,7 +291,7 @@ impl Prewrite {
         })
     }
 
-    /// The constraints on the value the key has.
+    /// Checks the existence constraint and the assertion.
     fn check_value<S: Snapshot>(&self, reader: &Reader<S>, m: &Mutation) -> Result<(), TxnError> {
         let must_be_new = matches!(m.op, Op::Insert | Op::CheckNotExists);
         if !must_be_new && m.assertion == Assertion::None {
@@ -318,7 +318,7 @@ impl Prewrite {
         })
     }
 
-    /// An error, unless the transaction is committed here and only the answer was lost.
+    /// Returns `error`, unless the transaction has already committed this key and only the response was lost.
     fn committed_or<S: Snapshot>(
         &self,
         reader: &Reader<S>,

@@ -13,10 +13,10 @@ pub struct Locked {
     pub lock: Lock,
 }
 
-/// What the records say of a transaction at a key.
+/// A transaction's outcome according to one key's write records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TxnRecord {
-    /// Nothing.
+    /// No record.
     None,
     /// It is committed.
     Committed(Ts, Write),
@@ -30,19 +30,19 @@ pub struct Reader<S> {
     pub(crate) snapshot: S,
 }
 
-/// How many records of a key are looked at in one go.
+/// Records per scan after the first.
 const STEP: usize = 8;
 
 impl<S: Snapshot> Reader<S> {
-    /// Of a snapshot.
+    /// Creates a reader for a snapshot.
     pub const fn new(snapshot: S) -> Self {
         Self { snapshot }
     }
 
-    /// The lock of a key.
+    /// Returns a key's lock.
     ///
     /// # Errors
-    /// When it cannot be read.
+    /// Fails if the data cannot be read.
     pub fn lock(&self, key: &[u8]) -> Result<Option<Lock>, TxnError> {
         match self.snapshot.get(Cf::Lock, &encode_bytes(key))? {
             Some(bytes) => Ok(Some(Lock::decode(&bytes)?)),
@@ -50,10 +50,10 @@ impl<S: Snapshot> Reader<S> {
         }
     }
 
-    /// The records of a key at `from` and before, newest first, until `f` says something.
+    /// Visits a key's records at or before `from`, newest first, until `f` returns a value.
     ///
     /// # Errors
-    /// When they cannot be read.
+    /// Fails if the data cannot be read.
     pub(crate) fn records<T>(
         &self,
         key: &[u8],
@@ -85,28 +85,28 @@ impl<S: Snapshot> Reader<S> {
         }
     }
 
-    /// The newest record of a key that is not newer than `ts`.
+    /// Returns a key's latest record at or before `ts`.
     ///
     /// # Errors
-    /// When it cannot be read.
+    /// Fails if the data cannot be read.
     pub fn newest(&self, key: &[u8], ts: Ts) -> Result<Option<(Ts, Write)>, TxnError> {
         self.records(key, ts, |ts, w| Some((ts, w)))
     }
 
-    /// The newest record that says what the key's value is.
+    /// Returns a key's latest put or deletion at or before `ts`.
     ///
     /// # Errors
-    /// When it cannot be read.
+    /// Fails if the data cannot be read.
     pub fn newest_data(&self, key: &[u8], ts: Ts) -> Result<Option<(Ts, Write)>, TxnError> {
         self.records(key, ts, |ts, w| {
             matches!(w.kind, WriteKind::Put | WriteKind::Delete).then_some((ts, w))
         })
     }
 
-    /// What became of a transaction, as far as this key knows.
+    /// Returns a transaction's outcome according to this key's records.
     ///
     /// # Errors
-    /// When it cannot be read.
+    /// Fails if the data cannot be read.
     pub fn record_of(&self, key: &[u8], start_ts: Ts) -> Result<TxnRecord, TxnError> {
         let found = self.records(key, Ts::MAX, |ts, w| {
             if w.start_ts == start_ts {
@@ -123,7 +123,7 @@ impl<S: Snapshot> Reader<S> {
         Ok(found.unwrap_or(TxnRecord::None))
     }
 
-    /// The value a record speaks of.
+    /// Loads the value that a record refers to.
     pub(crate) fn value_of(&self, key: &[u8], w: Write) -> Result<Option<Vec<u8>>, TxnError> {
         match (w.kind, w.value) {
             (WriteKind::Put, Some(v)) => Ok(Some(v)),
@@ -141,10 +141,10 @@ impl<S: Snapshot> Reader<S> {
         }
     }
 
-    /// The value of a key at a moment, whoever holds a lock on it.
+    /// Returns a key's committed value at `ts`, ignoring locks.
     ///
     /// # Errors
-    /// When it cannot be read.
+    /// Fails if the data cannot be read.
     pub fn committed(&self, key: &[u8], ts: Ts) -> Result<Option<Vec<u8>>, TxnError> {
         match self.newest_data(key, ts)? {
             Some((_, w)) => self.value_of(key, w),
@@ -152,11 +152,10 @@ impl<S: Snapshot> Reader<S> {
         }
     }
 
-    /// The value of a key at a moment. Locks of the transactions in `known` are looked through: their fate is known not to
-    /// concern this moment.
+    /// Returns a key's value at `ts`, ignoring the locks of the transactions in `known`, which cannot affect it.
     ///
     /// # Errors
-    /// [`TxnError::Locked`] when another transaction may commit before that moment; and when it cannot be read.
+    /// Fails with [`TxnError::Locked`] if another transaction may commit before `ts`, or if the data cannot be read.
     pub fn get(&self, key: &[u8], ts: Ts, known: &[Ts]) -> Result<Option<Vec<u8>>, TxnError> {
         if let Some(lock) = self.lock(key)?
             && lock.blocks_read(key, ts)

@@ -1,33 +1,33 @@
-//! Scans of keys, both ways, and of locks.
+//! Forward and reverse key scans, and lock scans.
 
 use qd_kv_model::{Cf, Direction, Pair, Range, ReadError, Snapshot, Ts, decode_bytes, encode_bytes, split_ts};
 
 use crate::reader::{Locked, Reader};
 use crate::{Lock, TxnError, Write, WriteKind};
 
-/// What is scanned. Keys are the client's.
+/// Scan parameters. Keys are in the client's form.
 #[derive(Debug, Clone, Copy)]
 pub struct Scan<'a> {
     /// The first key of the range.
     pub start: &'a [u8],
-    /// The key behind the last, or empty for all.
+    /// The exclusive end, or empty if unbounded.
     pub end: &'a [u8],
-    /// The moment.
+    /// The read timestamp.
     pub ts: Ts,
-    /// At most so many results.
+    /// The maximum number of results.
     pub limit: usize,
-    /// Which way.
+    /// The order.
     pub direction: Direction,
-    /// Transactions whose locks are looked through.
+    /// Transactions whose locks are ignored.
     pub known: &'a [Ts],
 }
 
-/// A result of a scan.
+/// One result of a scan.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Found {
     /// A key and its value.
     Pair(Pair),
-    /// A key whose value depends on somebody's lock.
+    /// A key that is blocked by a lock.
     Locked(Box<Locked>),
 }
 
@@ -77,10 +77,10 @@ fn bounds(start: &[u8], end: &[u8]) -> (Vec<u8>, Vec<u8>) {
     )
 }
 
-/// The keys of a range with their values at a moment, in order. A lock that is in the way is a result of its own.
+/// Scans a range at a timestamp. A blocking lock is returned in place of its key's value.
 ///
 /// # Errors
-/// When the data cannot be read.
+/// Fails if the data cannot be read.
 pub fn scan<S: Snapshot>(reader: &Reader<S>, s: &Scan<'_>) -> Result<Vec<Found>, TxnError> {
     let (start, end) = bounds(s.start, s.end);
     if !end.is_empty() && end <= start {
@@ -148,10 +148,10 @@ pub fn scan<S: Snapshot>(reader: &Reader<S>, s: &Scan<'_>) -> Result<Vec<Found>,
     Ok(out)
 }
 
-/// The locks of a range whose transactions began at `max` or before, in order; of one transaction if `of` names it.
+/// Lists a range's locks with a start timestamp up to `max`, in key order. `of` limits them to one transaction.
 ///
 /// # Errors
-/// When the data cannot be read.
+/// Fails if the data cannot be read.
 pub fn scan_locks<S: Snapshot>(
     reader: &Reader<S>,
     start: &[u8],

@@ -1,4 +1,4 @@
-//! What has become of a transaction, asked at its primary, by whoever met one of its locks.
+//! Checks a transaction's status at its primary key, after finding one of its locks.
 
 use qd_kv_model::{Snapshot, Ts};
 
@@ -6,56 +6,56 @@ use crate::reader::{Locked, Reader, TxnRecord};
 use crate::step::WriteBatch;
 use crate::{Lock, LockKind, TxnError};
 
-/// The question.
+/// A request for a transaction's status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CheckStatus {
     /// The transaction's primary key.
     pub primary: Vec<u8>,
-    /// The transaction.
+    /// The transaction's start timestamp.
     pub start_ts: Ts,
-    /// Who asks: a reader at this moment. [`Ts::MAX`] for one that must not push anything.
+    /// The caller's read timestamp, or [`Ts::MAX`] to avoid pushing the commit timestamp.
     pub caller_ts: Ts,
-    /// The time.
+    /// The current timestamp, for the TTL check.
     pub now: Ts,
-    /// What to do when nothing is known of it: roll it back, so that it can never be, or say so.
+    /// Whether to roll back a transaction that is not found, instead of returning an error.
     pub rollback_if_absent: bool,
-    /// Treat an async commit as a plain one: its secondaries were found to be in disorder.
+    /// Treats an async commit as a normal one, because some of its secondaries are not async.
     pub force_sync: bool,
-    /// The asker met a pessimistic lock.
+    /// Whether the caller found a pessimistic lock.
     pub resolving_pessimistic: bool,
-    /// Refuse when the lock's primary is another key.
+    /// Whether to fail if the lock's primary is another key.
     pub verify_primary: bool,
 }
 
-/// The answer.
+/// A transaction's status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Status {
-    /// It is committed, at this timestamp.
+    /// Committed at this timestamp.
     Committed(Ts),
-    /// It was rolled back before.
+    /// Already rolled back.
     RolledBack,
-    /// It was left behind, and is rolled back now.
+    /// Its lock had expired, and it is now rolled back.
     Expired,
-    /// Its primary's pessimistic lock was left behind, and is gone now. Nothing is decided of the transaction.
+    /// The primary's pessimistic lock had expired and is now removed. The transaction is still undecided.
     PessimisticExpired,
-    /// Nothing was known of it; it is rolled back now.
+    /// Not found, and now rolled back.
     AbsentRolledBack,
-    /// Nothing is known of it, and nothing was done.
+    /// Not found, and nothing was written.
     Absent,
-    /// It lives. If `pushed`, it cannot commit at the caller's moment or before any more.
+    /// Still running.
     Alive {
         /// The primary's lock.
         lock: Box<Lock>,
-        /// Whether its least commit timestamp is behind the caller's moment.
+        /// Whether it can now only commit after the caller's timestamp.
         pushed: bool,
     },
 }
 
 impl CheckStatus {
-    /// Asks.
+    /// Runs the check.
     ///
     /// # Errors
-    /// When nothing is known and it shall not be rolled back, when this is not its primary, or when the data cannot be read.
+    /// Fails if the transaction is not found and no rollback was requested, on a primary mismatch, or on a read error.
     pub fn run<S: Snapshot>(&self, reader: &Reader<S>, out: &mut WriteBatch) -> Result<Status, TxnError> {
         match reader.lock(&self.primary)? {
             Some(lock) if lock.start_ts == self.start_ts => self.of_lock(reader, lock, out),
@@ -77,7 +77,7 @@ impl CheckStatus {
         }
         if lock.secondaries.is_some() {
             if !self.force_sync {
-                // Its fate is the sum of its locks; nobody decides it here.
+                // An async commit's outcome depends on all its locks, so it cannot be decided here.
                 return Ok(Status::Alive {
                     lock: Box::new(lock),
                     pushed: false,

@@ -1,4 +1,4 @@
-//! The steps of transactions, and the writes they come to.
+//! Transaction steps and the writes they produce.
 
 use qd_kv_model::{Cf, Modify, Snapshot, Ts, encode_bytes, join_ts};
 
@@ -7,12 +7,12 @@ use crate::reader::{Locked, Reader, TxnRecord};
 use crate::scan::scan_locks;
 use crate::{CheckStatus, Lock, LockKind, Prewrite, Prewritten, Status, TxnError, Write, WriteKind};
 
-/// Writes in the making.
+/// The writes that a step accumulates.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct WriteBatch(Vec<Modify>);
 
 impl WriteBatch {
-    /// The writes, in order.
+    /// Returns the writes in order.
     pub fn into_writes(self) -> Vec<Modify> {
         self.0
     }
@@ -30,7 +30,7 @@ impl WriteBatch {
             .push(Modify::Put(Cf::Default, join_ts(&encode_bytes(key), start_ts), value));
     }
 
-    /// A commit. A rollback of a transaction that began at this very timestamp is not lost by it.
+    /// Writes a commit record, preserving any rollback record at the same timestamp.
     pub(crate) fn put_commit<S: Snapshot>(
         &mut self,
         reader: &Reader<S>,
@@ -47,7 +47,7 @@ impl WriteBatch {
         Ok(())
     }
 
-    /// The record that a transaction will never be. A commit at this very timestamp is not lost by it.
+    /// Writes a rollback record, preserving any commit record at the same timestamp.
     pub(crate) fn put_rollback<S: Snapshot>(
         &mut self,
         reader: &Reader<S>,
@@ -67,7 +67,7 @@ impl WriteBatch {
         Ok(())
     }
 
-    /// Takes a lock back, with its value, for ever.
+    /// Removes a lock and its value, and writes a rollback record.
     pub(crate) fn roll_back_lock<S: Snapshot>(
         &mut self,
         reader: &Reader<S>,
@@ -110,42 +110,42 @@ impl WriteBatch {
     }
 }
 
-/// Locks that are taken before it is known what for.
+/// A request for pessimistic locks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PessimisticLock {
-    /// The keys, and whether each must not have a value.
+    /// The keys, each with a flag that requires it not to exist.
     pub keys: Vec<(Vec<u8>, bool)>,
-    /// The key that decides.
+    /// The primary key.
     pub primary: Vec<u8>,
-    /// The transaction.
+    /// The transaction's start timestamp.
     pub start_ts: Ts,
-    /// How long the locks count, in milliseconds after the start.
+    /// The lock TTL in milliseconds after `start_ts`.
     pub ttl: u64,
-    /// The moment whose values the transaction sees.
+    /// The timestamp at which the transaction reads the keys.
     pub for_update_ts: Ts,
-    /// The least commit timestamp the client asks for.
+    /// The minimum commit timestamp.
     pub min_commit_ts: Ts,
-    /// Whether the values are wanted.
+    /// Whether to return the values.
     pub return_values: bool,
 }
 
-/// How taking pessimistic locks went.
+/// The result of a pessimistic lock request.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PessimisticLocked {
-    /// Keys at which it failed. When there are any, nothing is written.
+    /// Per-key errors. If there are any, nothing is written.
     pub errors: Vec<TxnError>,
-    /// The values at `for_update_ts`, in the order of the keys, if they were wanted.
+    /// The values at `for_update_ts` in key order, if requested.
     pub values: Vec<Option<Vec<u8>>>,
 }
 
-/// What the secondaries of an async commit say.
+/// The state of an async commit's secondary keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Secondaries {
     /// All are locked.
     Locked(Vec<Locked>),
     /// One is committed already, so all are, at this timestamp.
     Committed(Ts),
-    /// One is not there, and never will be: the transaction is rolled back.
+    /// One has no lock and now never will, so the transaction is rolled back.
     RolledBack,
 }
 
@@ -156,52 +156,52 @@ pub enum Step {
     Prewrite(Prewrite),
     /// The second phase: transaction, commit timestamp, keys.
     Commit(Ts, Ts, Vec<Vec<u8>>),
-    /// Takes a transaction back: transaction, keys.
+    /// Rolls back: transaction, keys.
     Rollback(Ts, Vec<Vec<u8>>),
-    /// Takes locks before it is known what for.
+    /// Acquires pessimistic locks.
     PessimisticLock(PessimisticLock),
-    /// Gives such locks back: transaction, up to which `for_update_ts`, keys.
+    /// Releases pessimistic locks: transaction, maximum `for_update_ts`, keys.
     PessimisticRollback(Ts, Ts, Vec<Vec<u8>>),
-    /// Lives: primary, transaction, for how many milliseconds after its start.
+    /// Extends the lock TTL: primary key, transaction, milliseconds after its start.
     HeartBeat(Vec<u8>, Ts, u64),
-    /// Asks what became of a transaction.
+    /// Checks a transaction's status.
     CheckStatus(CheckStatus),
-    /// Asks the secondaries of an async commit: transaction, keys.
+    /// Checks an async commit's secondary keys: transaction, keys.
     CheckSecondaries(Ts, Vec<Vec<u8>>),
-    /// Does to locks what was decided: transaction, commit timestamp or zero, keys.
+    /// Resolves locks: transaction, commit timestamp (zero to roll back), keys.
     Resolve(Ts, Ts, Vec<Vec<u8>>),
 }
 
-/// What a step answers.
+/// A step's response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
-    /// It is done.
+    /// Success, with no data.
     Done,
-    /// Of [`Step::Prewrite`].
+    /// For [`Step::Prewrite`].
     Prewritten(Prewritten),
-    /// Of [`Step::Commit`]: when it was committed.
+    /// For [`Step::Commit`]: the commit timestamp.
     Committed(Ts),
-    /// Of [`Step::PessimisticLock`].
+    /// For [`Step::PessimisticLock`].
     PessimisticLocked(PessimisticLocked),
-    /// Of [`Step::HeartBeat`]: the lock's life in milliseconds.
+    /// For [`Step::HeartBeat`]: the lock TTL in milliseconds.
     Ttl(u64),
-    /// Of [`Step::CheckStatus`].
+    /// For [`Step::CheckStatus`].
     Status(Status),
-    /// Of [`Step::CheckSecondaries`].
+    /// For [`Step::CheckSecondaries`].
     Secondaries(Secondaries),
 }
 
-/// A step that was worked out.
+/// The writes and response that a step produced.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Done {
-    /// What has to be written before the answer is true. Often nothing.
+    /// Writes to apply before sending the response. Often empty.
     pub writes: Vec<Modify>,
-    /// The answer.
+    /// The response.
     pub reply: Reply,
 }
 
 impl Step {
-    /// The keys that nobody else may be working on meanwhile.
+    /// Returns the keys to latch.
     pub fn keys(&self) -> Vec<&[u8]> {
         match self {
             Self::Prewrite(p) => p.mutations.iter().map(|m| m.key.as_slice()).collect(),
@@ -216,8 +216,8 @@ impl Step {
         }
     }
 
-    /// The moment whose values the step looks at for its client: `max_ts` must not be less from then on, before it is run.
-    /// A pessimistic lock can be lost, and whoever commits then must not do so behind the back of who saw the value.
+    /// Returns the timestamp at which the step reads for its client. Raise `max_ts` to it before running the step: a
+    /// pessimistic lock can be lost, and another transaction must not then commit before that read.
     pub const fn reads_at(&self) -> Option<Ts> {
         match self {
             Self::PessimisticLock(p) => Some(p.for_update_ts),
@@ -225,10 +225,10 @@ impl Step {
         }
     }
 
-    /// Works it out on a snapshot. See the crate's documentation for what the caller owes.
+    /// Evaluates the step on a snapshot. The crate documentation lists the caller's obligations.
     ///
     /// # Errors
-    /// What stands against it; nothing may be written then.
+    /// Returns the transaction error, in which case nothing may be written.
     pub fn run<S: Snapshot>(&self, snapshot: S, max_ts: Ts) -> Result<Done, TxnError> {
         let reader = Reader::new(snapshot);
         let mut out = WriteBatch::default();
@@ -288,10 +288,10 @@ impl Step {
         })
     }
 
-    /// The steps that resolve all locks of a transaction in a range, at most `limit` keys of them.
+    /// Builds a step that resolves up to `limit` of a transaction's locks in a range.
     ///
     /// # Errors
-    /// When the locks cannot be read.
+    /// Fails if the locks cannot be read.
     pub fn resolve_range<S: Snapshot>(
         snapshot: S,
         start: &[u8],
@@ -354,7 +354,7 @@ fn secondaries<S: Snapshot>(
     let mut locks = Vec::new();
     for key in keys {
         match reader.lock(key)? {
-            // What it is for was never said, so it cannot have been part of a finished prewrite.
+            // A lock that is still pessimistic was never prewritten.
             Some(lock) if lock.start_ts == start_ts && lock.kind == LockKind::Pessimistic => {
                 out.roll_back_lock(reader, key, &lock)?;
                 return Ok(Secondaries::RolledBack);

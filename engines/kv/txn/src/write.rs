@@ -1,31 +1,31 @@
-//! What became of a key at a timestamp.
+//! Commit and rollback records.
 
 use qd_kv_model::{CodecError, Reader, Ts, Writer};
 
-/// What happened.
+/// The kind of a write record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum WriteKind {
-    /// It got a value.
+    /// The key was written.
     Put = 0,
-    /// It went.
+    /// The key was deleted.
     Delete = 1,
-    /// Nothing; a transaction had locked it.
+    /// The key was locked but not changed.
     Lock = 2,
-    /// A transaction will never be. The record's own timestamp is the transaction's start.
+    /// The transaction was rolled back. The record is stored at its start timestamp.
     Rollback = 3,
 }
 
 /// A record of the column family `write`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Write {
-    /// What happened.
+    /// The kind of record.
     pub kind: WriteKind,
-    /// The transaction.
+    /// The transaction's start timestamp.
     pub start_ts: Ts,
     /// A short value; a longer one is in the column family `default` at `start_ts`.
     pub value: Option<Vec<u8>>,
-    /// A transaction that began at the very timestamp of this commit was rolled back.
+    /// Whether a transaction that started at this record's commit timestamp was rolled back.
     pub hides_rollback: bool,
 }
 
@@ -40,7 +40,7 @@ impl Write {
         }
     }
 
-    /// As bytes.
+    /// Encodes the value.
     pub fn encode(&self) -> Vec<u8> {
         let mut w = Writer::with_capacity(16 + self.value.as_ref().map_or(0, Vec::len));
         w.byte(self.kind as u8 | u8::from(self.hides_rollback) << 4)
@@ -51,10 +51,10 @@ impl Write {
         w.finish()
     }
 
-    /// From bytes.
+    /// Decodes a value.
     ///
     /// # Errors
-    /// When they are none.
+    /// Fails if the encoding is invalid.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let mut r = Reader::new("write record", bytes);
         let head = r.byte()?;

@@ -1,32 +1,32 @@
-//! What can be done to a cluster beside its keys.
+//! Administrative actions on a cluster.
 
 use std::path::PathBuf;
 
 use qd_kv_model::{NodeId, PeerId, RegionId, Role};
 
-/// One thing to do. The answer is [`Answer::Done`](crate::Answer::Done), with a sentence that says what came of it.
+/// An administrative action. Its response is [`Answer::Done`](crate::Answer::Done), with a message for the user.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Hand a region's leadership to another of its peers.
+    /// Transfers a region's leadership to another peer.
     TransferLeader {
         /// The region.
         region: RegionId,
-        /// Who shall lead.
+        /// The new leader.
         to: PeerId,
     },
-    /// Cut a region in two before a key.
+    /// Splits a region at a key.
     Split {
         /// The region.
         region: RegionId,
-        /// The first key of the new one, as people write it.
+        /// The first key of the new region, in display form.
         key: Vec<u8>,
     },
-    /// Join a region with the one behind it.
+    /// Merges a region with the next one.
     Merge {
         /// The region.
         region: RegionId,
     },
-    /// Keep a region on one more node.
+    /// Adds a replica on a node.
     AddPeer {
         /// The region.
         region: RegionId,
@@ -35,91 +35,91 @@ pub enum Action {
         /// A voter or a learner.
         role: Role,
     },
-    /// Take a replica away. In etcd this takes the member out of the cluster.
+    /// Removes a replica. In etcd this removes the member from the cluster.
     RemovePeer {
         /// The region.
         region: RegionId,
         /// The replica.
         peer: PeerId,
     },
-    /// Let a learner vote.
+    /// Promotes a learner to voter.
     PromotePeer {
         /// The region.
         region: RegionId,
         /// The learner.
         peer: PeerId,
     },
-    /// Tell the cluster of a new node, or start one where nodes are the session's own.
+    /// Adds a node to the cluster.
     AddNode {
-        /// Where other nodes reach it (an URL in etcd); empty where nodes are the session's own.
+        /// Its peer address (a URL in etcd). Empty for the embedded cluster.
         address: String,
         /// A voter or a learner.
         role: Role,
     },
-    /// Forget what is older than a revision or timestamp; without one, all but the newest of every key.
+    /// Deletes versions older than a revision or timestamp (default: all but the latest).
     Compact {
-        /// The first that stays readable.
+        /// The oldest revision or timestamp that stays readable.
         before: Option<u64>,
     },
-    /// Save everything to a file, from one node.
+    /// Saves all data from one node to a file.
     Snapshot {
         /// The node.
         node: NodeId,
         /// The file; it must not exist.
         to: PathBuf,
     },
-    /// Give unused space of a node's database back to its disk. The node does not answer meanwhile.
+    /// Returns a node's unused database space to the file system. The node is unavailable meanwhile.
     Defragment {
         /// The node.
         node: NodeId,
     },
-    /// Compare the replicas of everything by their hashes.
+    /// Compares the hashes of all replicas.
     Check,
-    /// Take back an alarm whose cause is gone.
+    /// Disarms an alarm.
     Disarm {
-        /// Of which node.
+        /// The node.
         node: NodeId,
         /// Its name.
         alarm: String,
     },
-    /// End a lease; its keys are deleted.
+    /// Revokes a lease, deleting its keys.
     Revoke {
         /// The lease.
         lease: u64,
     },
-    /// Hold a node still, as if its machine was too busy.
+    /// Pauses a node, as if its machine were overloaded.
     Pause {
         /// The node.
         node: NodeId,
     },
-    /// Let a paused node go on.
+    /// Resumes a paused node.
     Resume {
         /// The node.
         node: NodeId,
     },
-    /// End a node at once, as if its machine lost power.
+    /// Stops a node abruptly, as in a power loss.
     Kill {
         /// The node.
         node: NodeId,
     },
-    /// Start a node that was killed, failed or is up, from what is on its disk.
+    /// Restarts a running, killed or failed node from its disk.
     Restart {
         /// The node.
         node: NodeId,
     },
-    /// Let a node's messages reach nobody, and nobody's reach it.
+    /// Isolates a node from all other nodes.
     Partition {
         /// The node.
         node: NodeId,
     },
-    /// Let them through again.
+    /// Reconnects an isolated node.
     Heal {
         /// The node.
         node: NodeId,
     },
 }
 
-/// What kind of thing is asked, without its objects: by this a backend says what it cannot do.
+/// The kind of a command or action, without arguments. Backends use it to list unsupported operations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[allow(missing_docs, reason = "each is the kind of the action or command with its name")]
 pub enum Verb {
@@ -152,7 +152,7 @@ pub enum Verb {
 }
 
 impl Verb {
-    /// Every one.
+    /// All verbs.
     pub const ALL: [Self; 26] = [
         Self::List,
         Self::Get,
@@ -182,39 +182,39 @@ impl Verb {
         Self::Heal,
     ];
 
-    /// What it does, as a menu says it.
+    /// Returns the menu label.
     pub const fn words(self) -> &'static str {
         match self {
             Self::List => "list keys",
             Self::Get => "read a key",
             Self::History => "show a key's history",
             Self::Watch => "watch keys",
-            Self::Log => "show the end of the log",
+            Self::Log => "show the Raft log",
             Self::Put => "write a key",
             Self::Delete => "delete a key",
-            Self::TransferLeader => "hand the leadership over",
+            Self::TransferLeader => "transfer leadership",
             Self::Split => "split a region",
             Self::Merge => "merge a region with the next",
             Self::AddPeer => "add a replica",
             Self::RemovePeer => "remove a replica",
-            Self::PromotePeer => "let a learner vote",
+            Self::PromotePeer => "promote a learner",
             Self::AddNode => "add a node",
-            Self::Compact => "forget old versions",
+            Self::Compact => "compact old versions",
             Self::Snapshot => "save a snapshot",
             Self::Defragment => "defragment a node",
-            Self::Check => "compare the replicas",
-            Self::Disarm => "take an alarm back",
+            Self::Check => "check replica consistency",
+            Self::Disarm => "disarm an alarm",
             Self::Revoke => "revoke a lease",
             Self::Pause => "pause a node",
-            Self::Resume => "let a paused node go on",
+            Self::Resume => "resume a paused node",
             Self::Kill => "kill a node",
             Self::Restart => "restart a node",
-            Self::Partition => "cut a node off",
-            Self::Heal => "connect a node again",
+            Self::Partition => "isolate a node",
+            Self::Heal => "reconnect a node",
         }
     }
 
-    /// Whether it changes anything, and so needs [`Writes::On`](crate::Writes::On).
+    /// Returns whether it modifies the cluster, and so needs [`Writes::On`](crate::Writes::On).
     pub const fn writes(self) -> bool {
         !matches!(
             self,
@@ -224,7 +224,7 @@ impl Verb {
 }
 
 impl Action {
-    /// The node it is done to, where there is one.
+    /// Returns the node that the action targets, if any.
     pub const fn node(&self) -> Option<NodeId> {
         match self {
             Self::AddPeer { node, .. }
@@ -241,7 +241,7 @@ impl Action {
         }
     }
 
-    /// Its kind.
+    /// Returns the action's kind.
     pub const fn verb(&self) -> Verb {
         match self {
             Self::TransferLeader { .. } => Verb::TransferLeader,

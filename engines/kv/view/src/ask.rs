@@ -1,87 +1,87 @@
-//! What is asked of a cluster, and what it answers.
+//! Commands to a cluster, and their responses.
 
 use qd_core::{Receiver, Timestamp};
 use qd_kv_model::{NodeId, RegionId};
 
 use crate::{Action, Verb, Writes};
 
-/// Which keys are meant, where a cluster has two kinds that never meet.
+/// One of a cluster's two separate key spaces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub enum Keyspace {
-    /// Those of transactions, with their versions. The keys of etcd are such.
+    /// Transactional keys, which have versions. All etcd keys are in this space.
     #[default]
     Versioned,
-    /// Raw ones.
+    /// Raw keys.
     Raw,
 }
 
-/// Something that is asked. The answer's kind is said with each.
+/// A request to a cluster. Each variant names its response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
-    /// A page of keys and folders: [`Answer::Page`].
+    /// Lists a page of keys and folders: [`Answer::Page`].
     List(List),
-    /// A key with its whole value: [`Answer::Entry`].
+    /// Reads a key with its whole value: [`Answer::Entry`].
     Get {
-        /// Which kind of key.
+        /// The key space.
         space: Keyspace,
         /// The key.
         key: Vec<u8>,
-        /// As it was at a revision or timestamp; the newest without.
+        /// The revision or timestamp to read at (default: the latest).
         at: Option<u64>,
     },
-    /// A key's versions, the newest first: [`Answer::History`].
+    /// Lists a key's versions, newest first: [`Answer::History`].
     History {
-        /// Which kind of key.
+        /// The key space.
         space: Keyspace,
         /// The key.
         key: Vec<u8>,
-        /// The most versions that are wanted.
+        /// The maximum number of versions.
         limit: usize,
     },
-    /// Write a key, if it still is as expected: [`Answer::Written`], or [`AskError::Changed`].
+    /// Writes a key if it matches `expect`: [`Answer::Written`], or [`CommandError::Changed`].
     Put {
-        /// Which kind of key.
+        /// The key space.
         space: Keyspace,
         /// The key.
         key: Vec<u8>,
         /// Its new value.
         value: Vec<u8>,
-        /// What must be there now.
+        /// The precondition.
         expect: Expect,
     },
-    /// Delete a key, if it still is as expected: [`Answer::Written`], or [`AskError::Changed`].
+    /// Deletes a key if it matches `expect`: [`Answer::Written`], or [`CommandError::Changed`].
     Delete {
-        /// Which kind of key.
+        /// The key space.
         space: Keyspace,
         /// The key.
         key: Vec<u8>,
-        /// What must be there now.
+        /// The precondition.
         expect: Expect,
     },
-    /// Hear of every change below a prefix from now on: [`Answer::Watching`].
+    /// Subscribes to changes under a prefix: [`Answer::Watching`].
     Watch {
-        /// Which kind of keys.
+        /// The key space.
         space: Keyspace,
-        /// How the keys begin.
+        /// The key prefix.
         prefix: Vec<u8>,
     },
-    /// The end of a replica's log, the newest entry last: [`Answer::Log`].
+    /// Reads the tail of a replica's Raft log, oldest first: [`Answer::Log`].
     Log {
-        /// The node whose log is meant.
+        /// The replica's node.
         node: NodeId,
         /// The region.
         region: RegionId,
-        /// The most entries that are wanted.
+        /// The maximum number of entries.
         limit: usize,
     },
-    /// Change the cluster: [`Answer::Done`].
+    /// Runs an administrative action: [`Answer::Done`].
     Act(Action),
-    /// Let this pane write, or only look: [`Answer::Done`].
+    /// Enables or disables writes in this pane: [`Answer::Done`].
     AllowWrites(Writes),
 }
 
 impl Command {
-    /// Its kind; none for what is always possible.
+    /// Returns the command's kind, or `None` if it is always allowed.
     pub const fn verb(&self) -> Option<Verb> {
         Some(match self {
             Self::List(_) => Verb::List,
@@ -97,55 +97,53 @@ impl Command {
     }
 }
 
-/// Which keys are wanted. [`Listing`](crate::Listing) does what it says on top of a plain scan.
+/// A request for one page of keys. [`Listing`](crate::Listing) implements it on top of range scans.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct List {
-    /// Which kind of keys.
+    /// The key space.
     pub space: Keyspace,
-    /// How they begin.
+    /// The key prefix.
     pub prefix: Vec<u8>,
-    /// Keys that go on behind the prefix beyond this byte are one folder; without it there are no folders.
+    /// Groups keys into folders at the first occurrence of this byte after the prefix.
     pub delimiter: Option<u8>,
-    /// Only keys from this one on; empty for the first page, then [`Page::next`].
+    /// The first key to include: empty for the first page, then [`Page::next`].
     pub from: Vec<u8>,
-    /// The most rows that are wanted, at least one.
+    /// The maximum number of rows, at least one.
     pub limit: usize,
-    /// As it was at a revision or timestamp; the newest without.
+    /// The revision or timestamp to read at (default: the latest).
     pub at: Option<u64>,
 }
 
-/// What must be at a key for it to be written.
+/// The precondition of a write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Expect {
-    /// Whatever is there goes.
+    /// None: any current value is overwritten.
     Anything,
-    /// Nothing.
+    /// The key must not exist.
     Absent,
-    /// What was read: the same revision or timestamp where the backend has them, else the same value.
+    /// The key must be unchanged: by revision or timestamp if the backend has them, otherwise by value.
     Same(Box<Entry>),
 }
 
 impl Expect {
-    /// For backends that compare values: nothing to compare, or the value that must be there, `None` for no value.
+    /// Returns the value to compare with: `None` for no comparison, `Some(None)` if the key must not exist.
     ///
     /// # Errors
-    /// When only a part of the value was read.
+    /// Fails if the entry's value is truncated.
     pub fn value(self) -> Result<Option<Option<Vec<u8>>>, AskError> {
         match self {
             Self::Anything => Ok(None),
             Self::Absent => Ok(Some(None)),
             Self::Same(e) if e.is_whole() => Ok(Some(Some(e.value))),
-            Self::Same(_) => Err(AskError::Refused(
-                "read the whole value before it is changed".to_owned(),
-            )),
+            Self::Same(_) => Err(AskError::Refused("read the whole value before changing it".to_owned())),
         }
     }
 }
 
-/// What comes back.
+/// The result of a command.
 pub type Reply = Result<Answer, AskError>;
 
-/// An answer.
+/// A successful response.
 #[derive(Debug)]
 pub enum Answer {
     /// Keys and folders.
@@ -154,30 +152,30 @@ pub enum Answer {
     Entry(Option<Entry>),
     /// Versions, the newest first.
     History(Vec<Version>),
-    /// It is durable, under this revision or timestamp; zero where there is none.
+    /// The write is durable at this revision or timestamp (zero if there is none).
     Written(u64),
-    /// What changes from now on.
+    /// A stream of changes.
     Watching(Watching),
     /// Entries of a log, the newest last.
     Log(Vec<LogLine>),
-    /// It is done; one sentence that says what came of it.
+    /// The action succeeded, with a message for the user.
     Done(String),
 }
 
-/// Why something was not done.
+/// An error from a command.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AskError {
-    /// It makes no sense now, or is not allowed; one sentence.
+    /// The command is invalid or not allowed.
     #[error("{0}")]
     Refused(String),
-    /// The key is not as expected; as it is now.
-    #[error("the key has changed meanwhile")]
+    /// The precondition failed. Contains the current entry.
+    #[error("the key has changed since it was read")]
     Changed(Option<Box<Entry>>),
-    /// Nobody could do it, and nothing was done; one sentence.
+    /// The cluster is unavailable, and the command had no effect.
     #[error("{0}")]
     Unavailable(String),
-    /// Whether it was done is not known; one sentence.
-    #[error("{0}; whether it was done is not known")]
+    /// The outcome is unknown.
+    #[error("{0}; the outcome is unknown")]
     Unknown(String),
 }
 
@@ -186,7 +184,7 @@ pub enum AskError {
 pub struct Page {
     /// The rows.
     pub rows: Vec<Row>,
-    /// Where the next page begins; nothing when this is the last.
+    /// The start of the next page, or `None` on the last page.
     pub next: Option<Vec<u8>>,
     /// The revision or timestamp at which it was read; zero where there is none.
     pub at: u64,
@@ -195,14 +193,14 @@ pub struct Page {
 /// A row of a page.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Row {
-    /// Keys with a common beginning, which ends with the delimiter.
+    /// A common key prefix that ends with the delimiter.
     Folder(Vec<u8>),
-    /// A key. Its value may be cut; [`Entry::size`] says how long it is.
+    /// A key. Its value may be truncated; [`Entry::size`] has the full length.
     Key(Entry),
 }
 
 impl Row {
-    /// The key, or how the folder's keys begin.
+    /// Returns the key, or the folder's prefix.
     pub fn key(&self) -> &[u8] {
         match self {
             Self::Folder(prefix) => prefix,
@@ -211,27 +209,27 @@ impl Row {
     }
 }
 
-/// A key with what is known of it.
+/// A key with its value and metadata.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Entry {
     /// The key.
     pub key: Vec<u8>,
-    /// The value, or its beginning.
+    /// The value, possibly truncated.
     pub value: Vec<u8>,
-    /// How long the value is, in bytes; nothing where it was not read.
+    /// The value's full length in bytes, or `None` if it was not read.
     pub size: Option<u64>,
     /// The revision or commit timestamp that wrote it; zero where there is none.
     pub modified: u64,
-    /// The revision that made the key after it was not there, where that is known.
+    /// The revision that created the key, if known.
     pub created: Option<u64>,
-    /// How many times it was written since then, where that is known.
+    /// The number of writes since its creation, if known.
     pub version: Option<u64>,
-    /// The lease it goes with.
+    /// The attached lease.
     pub lease: Option<u64>,
 }
 
 impl Entry {
-    /// A key with the first `most` bytes of its value.
+    /// Creates an entry whose value is truncated to `most` bytes.
     pub fn cut(key: Vec<u8>, mut value: Vec<u8>, modified: u64, most: usize) -> Self {
         let size = Some(value.len() as u64);
         value.truncate(most);
@@ -244,51 +242,51 @@ impl Entry {
         }
     }
 
-    /// Whether the value is all there.
+    /// Returns whether the value is complete.
     pub fn is_whole(&self) -> bool {
         self.size == Some(self.value.len() as u64)
     }
 }
 
-/// What one write did to a key.
+/// One version of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Version {
     /// The revision or commit timestamp.
     pub modified: u64,
     /// The timestamp at which its transaction began, where there is one.
     pub start: Option<u64>,
-    /// What it did.
+    /// The kind of write.
     pub kind: VersionKind,
-    /// When, where a revision tells.
+    /// The wall-clock time, if the backend provides it.
     pub when: Option<Timestamp>,
 }
 
-/// What a write did.
+/// The kind of a version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum VersionKind {
-    /// It put this.
+    /// A write of this value.
     Put(Vec<u8>),
-    /// It deleted the key.
+    /// A deletion.
     Delete,
-    /// It was taken back.
+    /// A rolled-back transaction.
     Rollback,
-    /// It only held the key.
+    /// A lock that did not change the key.
     Lock,
 }
 
-/// Changes as they come.
+/// A live stream of changes.
 #[derive(Debug)]
 pub struct Watching {
-    /// The changes. Dropping it ends the watch. When too many wait, the oldest are lost and counted.
+    /// Dropping the receiver ends the watch. On overflow the oldest changes are dropped and counted.
     pub changes: Receiver<Change>,
 }
 
 /// A change of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
-    /// When it was heard of.
+    /// The time it was received.
     pub when: Timestamp,
-    /// The key as it is now, or nothing when it was deleted.
+    /// The new entry, or `None` for a deletion.
     pub now: Option<Entry>,
     /// The key.
     pub key: Vec<u8>,
@@ -324,8 +322,8 @@ pub struct LogLine {
     pub index: u64,
     /// Its term.
     pub term: u64,
-    /// Its length, in bytes.
+    /// Its size in bytes.
     pub size: u64,
-    /// What it does, in words: "put users/7 (120 B)".
+    /// A description, such as "put users/7 (120 B)".
     pub text: String,
 }

@@ -1,4 +1,4 @@
-//! Holding a cluster without knowing which engine has it.
+//! A backend-independent handle to a cluster engine.
 
 use std::sync::Arc;
 
@@ -9,15 +9,16 @@ use qd_core::{
 
 use crate::{Command, Picture, Reply};
 
-/// An engine that has a cluster. Every [`EngineHandle`] of an engine with these commands, replies and snapshots is one.
+/// A handle to a cluster engine. Implemented for every [`EngineHandle`] with this crate's command, reply and snapshot
+/// types.
 pub trait Cluster: Handle {
-    /// Asks something; never waits.
+    /// Sends a command without blocking.
     ///
     /// # Errors
-    /// When the engine takes no commands now.
+    /// Fails if the engine is not accepting commands.
     fn ask(&self, command: Command) -> Result<Pending<Reply>, CallError>;
 
-    /// The newest picture.
+    /// Returns the latest status.
     fn picture(&self) -> Arc<Picture>;
 }
 

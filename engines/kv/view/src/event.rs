@@ -1,4 +1,4 @@
-//! What happened to a cluster, as one sees it from outside: by comparing what was seen with what is seen now.
+//! Cluster events, derived by comparing consecutive statuses.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -8,32 +8,32 @@ use qd_kv_model::{NodeId, RegionId, Role};
 
 use crate::{NodeState, Picture, Region};
 
-/// How many events a timeline keeps.
+/// The maximum number of events in a timeline.
 pub const MOST_EVENTS: usize = 512;
 
-/// What kind of thing happened.
+/// The type of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum EventKind {
-    /// Somebody else leads, or nobody.
+    /// A region's leader changed or was lost.
     Leader,
-    /// A node went.
+    /// A node went down.
     Down,
-    /// A node came, or came back.
+    /// A node started or recovered.
     Up,
-    /// Who keeps a region, or a cluster's nodes, changed.
+    /// A node or replica was added, removed or changed role.
     Members,
     /// Regions were split or merged.
     Regions,
-    /// A replica is brought up by a snapshot.
+    /// A replica is catching up from a snapshot.
     Snapshot,
-    /// Something is wrong, or no longer.
+    /// An alarm was raised or cleared.
     Alarm,
-    /// A person did something.
+    /// A user ran an action.
     Action,
 }
 
 impl EventKind {
-    /// One word.
+    /// Returns the name used in records and tables.
     pub const fn word(self) -> &'static str {
         match self {
             Self::Leader => "leader",
@@ -48,25 +48,25 @@ impl EventKind {
     }
 }
 
-/// Something that happened.
+/// A cluster event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
-    /// When it was noticed.
+    /// The time it was observed.
     pub at: Timestamp,
-    /// What kind of thing.
+    /// The type.
     pub kind: EventKind,
-    /// How grave it is.
+    /// The severity.
     pub severity: Severity,
-    /// Which node it is about.
+    /// The affected node.
     pub node: Option<NodeId>,
-    /// Which region.
+    /// The affected region.
     pub region: Option<RegionId>,
-    /// A sentence without a full stop.
+    /// A message without a final full stop.
     pub text: String,
 }
 
 impl Event {
-    /// As a record of the engine that saw it.
+    /// Converts the event to a record.
     pub fn record(&self, source: &SourceId, now: Instant) -> Record {
         Record::build(source, now, self.severity)
             .field("event", self.kind.word())
@@ -77,20 +77,20 @@ impl Event {
     }
 }
 
-/// The fields of the records that events become; an engine adds its own.
+/// Returns the schema of event records. An engine may add its own fields.
 pub fn schema() -> Schema {
     Schema::records()
-        .with("event", FieldType::Keyword, "what kind of thing happened")
-        .with("node", FieldType::Number, "the node's number")
-        .with("region", FieldType::Number, "the region's number")
+        .with("event", FieldType::Keyword, "event type")
+        .with("node", FieldType::Number, "node ID")
+        .with("region", FieldType::Number, "region ID")
 }
 
-/// What happened lately, the oldest first. Copies are cheap: events are shared.
+/// Recent events, oldest first. Clones share the events.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Timeline(VecDeque<Arc<Event>>);
 
 impl Timeline {
-    /// Adds what happened last; the oldest goes when there are more than [`MOST_EVENTS`].
+    /// Appends an event, dropping the oldest beyond [`MAX_EVENTS`].
     pub fn push(&mut self, event: Event) {
         if self.0.len() >= MOST_EVENTS {
             self.0.pop_front();
@@ -103,15 +103,15 @@ impl Timeline {
         self.0.iter().map(AsRef::as_ref)
     }
 
-    /// Whether nothing happened.
+    /// Returns whether there are no events.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 }
 
 impl Picture {
-    /// Goes on from the picture before: takes over its timeline, adds what this one has on its own and what has changed since,
-    /// and gives both. Against a picture that shows no regions yet nothing has changed.
+    /// Continues the timeline of `before` with this status's own events and the differences between the two. Returns
+    /// the new events. Differences are skipped if `before` has no regions yet.
     pub fn follow(&mut self, before: &Picture) -> Vec<Event> {
         let own = std::mem::replace(&mut self.timeline, before.timeline.clone());
         let mut events: Vec<Event> = own.0.into_iter().map(Arc::unwrap_or_clone).collect();
@@ -144,15 +144,15 @@ fn differences(before: &Picture, now: &Picture) -> Vec<Event> {
         match before.node(node.id).map(|n| &n.state) {
             None => say(K::Members, Info, Some(node.id), None, format!("{name} joined")),
             Some(old) if old == &node.state => {}
-            // The words of a failure may change while it lasts.
+            // An error message may change while the failure lasts.
             Some(old) if old.word() == node.state.word() && !matches!(old, NodeState::CutOff(_)) => {}
             Some(_) => {
                 let why = node.state.detail().map(|d| format!(": {d}")).unwrap_or_default();
                 let (kind, severity, text) = match &node.state {
                     NodeState::Up => (K::Up, Info, format!("{name} is up")),
-                    NodeState::Starting => (K::Up, Info, format!("{name} starts")),
-                    NodeState::Lost(_) => (K::Down, Error, format!("{name} does not answer{why}")),
-                    NodeState::Failed(_) => (K::Down, Error, format!("{name} serves no more{why}")),
+                    NodeState::Starting => (K::Up, Info, format!("{name} is starting")),
+                    NodeState::Lost(_) => (K::Down, Error, format!("{name} is unreachable{why}")),
+                    NodeState::Failed(_) => (K::Down, Error, format!("{name} has failed{why}")),
                     state => (K::Down, Warn, format!("{name} is {}", state.word())),
                 };
                 say(kind, severity, Some(node.id), None, text);
@@ -175,7 +175,7 @@ fn differences(before: &Picture, now: &Picture) -> Vec<Event> {
                     Info,
                     None,
                     Some(region.id),
-                    format!("region {} came", region.id),
+                    format!("region {} was created", region.id),
                 );
             }
             continue;
@@ -183,49 +183,49 @@ fn differences(before: &Picture, now: &Picture) -> Vec<Event> {
         if was.leader != region.leader {
             let node = region.leader_node();
             let (severity, text) = match node {
-                // PD does not tell terms.
-                Some(n) if region.term == 0 => (Info, format!("{about}{} leads", now.node_name(n))),
+                // PD does not report terms.
+                Some(n) if region.term == 0 => (Info, format!("{about}{} is the leader", now.node_name(n))),
                 Some(n) => (
                     Info,
-                    format!("{about}{} leads in term {}", now.node_name(n), region.term),
+                    format!("{about}{} is the leader in term {}", now.node_name(n), region.term),
                 ),
-                None => (Warn, format!("{about}nobody leads")),
+                None => (Warn, format!("{about}no leader")),
             };
             say(K::Leader, severity, node, Some(region.id), text);
         } else if was.term < region.term && region.leader.is_some() {
             let who = region.leader_node().map(|n| now.node_name(n)).unwrap_or_default();
-            let text = format!("{about}{who} was elected again, in term {}", region.term);
+            let text = format!("{about}{who} was re-elected in term {}", region.term);
             say(K::Leader, Info, region.leader_node(), Some(region.id), text);
         }
         for peer in &region.peers {
             let name = now.node_name(peer.node);
             let what = match was.peer(peer.id) {
-                None => format!("{about}{name} has a replica, a {}", role(peer.role)),
-                Some(p) if p.role != peer.role => format!("{about}{name} is a {} now", role(peer.role)),
+                None => format!("{about}{name} was added as a {}", role(peer.role)),
+                Some(p) if p.role != peer.role => format!("{about}{name} is now a {}", role(peer.role)),
                 Some(p) => {
                     let is = |p: &crate::Peer| p.progress.is_some_and(|p| p.sending == crate::Sending::Snapshot);
                     if is(peer) && !is(p) {
-                        let text = format!("{about}{name} is sent a snapshot");
+                        let text = format!("{about}{name} is receiving a snapshot");
                         say(K::Snapshot, Info, Some(peer.node), Some(region.id), text);
                     }
                     continue;
                 }
             };
-            // What came with a node has been said with it.
+            // A new node's replicas are covered by its own event.
             if before.node(peer.node).is_some() {
                 say(K::Members, Info, Some(peer.node), Some(region.id), what);
             }
         }
         for peer in was.peers.iter().filter(|p| region.peer(p.id).is_none()) {
             if now.node(peer.node).is_some() {
-                let text = format!("{about}{} has no replica any more", now.node_name(peer.node));
+                let text = format!("{about}{} no longer has a replica", now.node_name(peer.node));
                 say(K::Members, Info, Some(peer.node), Some(region.id), text);
             }
         }
     }
     for id in old.keys().filter(|id| now.region(**id).is_none()) {
         if !now.regions.is_empty() {
-            say(K::Regions, Info, None, Some(*id), format!("region {id} went"));
+            say(K::Regions, Info, None, Some(*id), format!("region {id} was removed"));
         }
     }
     for alarm in now.alarms.iter().filter(|a| !before.alarms.contains(a)) {
@@ -233,13 +233,12 @@ fn differences(before: &Picture, now: &Picture) -> Vec<Event> {
         say(K::Alarm, Error, Some(alarm.node), None, text);
     }
     for alarm in before.alarms.iter().filter(|a| !now.alarms.contains(a)) {
-        let text = format!("{}: alarm {} is over", now.node_name(alarm.node), alarm.name);
+        let text = format!("{}: alarm {} cleared", now.node_name(alarm.node), alarm.name);
         say(K::Alarm, Info, Some(alarm.node), None, text);
     }
     all
 }
 
-/// What a replica is called.
 pub(crate) const fn role(role: Role) -> &'static str {
     match role {
         Role::Voter | Role::Incoming => "voter",

@@ -1,20 +1,19 @@
-//! What a person sees of a replicated store, and what can be asked of it: the same for the session's own cluster, for etcd and
-//! for TiKV.
+//! The status and command types shared by the embedded cluster, etcd and TiKV.
 //!
-//! An engine that has a cluster publishes a [`Picture`] as its snapshot, takes [`Command`]s and gives [`Reply`]s; a pane then
-//! holds it as a [`Cluster`] and never knows which it is. What all backends need is here once: the [`Timeline`] that comes of
-//! comparing two pictures, whether an [`Action`] makes sense now and what it would cost ([`Picture::refusal`],
-//! [`Picture::stake`]), and how keys become folders ([`Listing`]). Everything is a value: no I/O, no threads, no clock.
+//! An engine publishes a [`ClusterStatus`] as its snapshot and responds to each [`Command`] with a [`Reply`]. A pane
+//! uses it through [`Cluster`], whatever the backend. Shared logic lives here: the event [`Timeline`], the validation
+//! and impact of an [`Action`] ([`ClusterStatus::refusal`], [`ClusterStatus::impact`]), and the grouping of keys into
+//! folders ([`Listing`]). The crate has no I/O, threads or clock.
 //!
 //! ```text
 //! impl Engine for MyEngine {
 //!     type Command = qd_kv_view::Command;
 //!     type Reply = qd_kv_view::Reply;
-//!     type Snapshot = qd_kv_view::Picture;
+//!     type Snapshot = qd_kv_view::ClusterStatus;
 //!     fn schema() -> Schema { qd_kv_view::schema() }
 //!     …
-//!     // at every look at the cluster:
-//!     let mut next = Picture { … };
+//!     // after each poll:
+//!     let mut next = ClusterStatus { … };
 //!     for event in next.follow(&last) { cx.records().offer(event.record(cx.source(), cx.now())); }
 //!     cx.publish(next);
 //! }

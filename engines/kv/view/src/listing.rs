@@ -1,7 +1,6 @@
-//! Keys as a tree, from nothing but scans in order.
+//! Lists keys as a tree, using only ordered range scans.
 //!
-//! A folder is passed by as soon as it is known to be there: the next scan begins behind it, however many keys it has. The
-//! backend scans and has no part in it:
+//! Once a folder is found, the next scan starts after it, however many keys it has. The backend only runs the scans:
 //!
 //! ```text
 //! let mut listing = Listing::new(list);
@@ -16,32 +15,31 @@ use crate::{Entry, List, Page, Row};
 
 /// Scans begin small, since the first key may belong to a folder, and grow while they find keys.
 const FIRST: usize = 16;
-/// The most entries of one scan.
 const MOST: usize = 256;
 
-/// A scan that is wanted: keys from `from` up to, not with, `to`.
+/// A range scan for the backend to run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Scan {
-    /// The first key that may come.
+    /// The inclusive start.
     pub from: Vec<u8>,
-    /// The key behind the last that may come; empty for the end of everything.
+    /// The exclusive end, or empty if unbounded.
     pub to: Vec<u8>,
-    /// The most entries that are wanted.
+    /// The maximum number of entries.
     pub limit: usize,
 }
 
-/// A page in the making.
+/// Builds one page from scans.
 #[derive(Debug)]
 pub struct Listing {
     list: List,
     end: Vec<u8>,
     rows: Vec<Row>,
-    /// Where the next scan begins; nothing when all keys were seen.
+    /// The start of the next scan, or `None` after the last key.
     next: Option<Vec<u8>>,
     scan: usize,
 }
 
-/// The first key behind all that begin with `prefix`; empty for the end of everything.
+/// Returns the smallest key after all keys with `prefix`, or an empty key if there is none.
 pub fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {
@@ -53,7 +51,7 @@ pub fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     end
 }
 
-/// The first key behind `key`.
+/// Returns the smallest key after `key`.
 pub fn after(key: &[u8]) -> Vec<u8> {
     let mut next = Vec::with_capacity(key.len() + 1);
     next.extend_from_slice(key);
@@ -74,7 +72,7 @@ impl Listing {
         }
     }
 
-    /// The scan that is wanted next; nothing when the page is full or the keys are at their end.
+    /// Returns the next scan, or `None` once the page is full or no keys remain.
     pub fn scan(&self) -> Option<Scan> {
         let room = self.list.limit.max(1).checked_sub(self.rows.len()).filter(|n| *n > 0)?;
         let from = self.next.clone()?;
@@ -88,13 +86,13 @@ impl Listing {
         })
     }
 
-    /// Takes what the last scan gave. Fewer entries than were wanted mean that there are no more.
+    /// Adds the last scan's results. Fewer entries than its limit mean that no keys remain.
     pub fn take(&mut self, entries: Vec<Entry>) {
         let Some(wanted) = self.scan() else { return };
         let whole = entries.len() < wanted.limit;
         let mut next = wanted.from;
         for entry in entries {
-            // Those of the folder that came last are passed by; a backend that gives others is not believed.
+            // Skip the rest of the previous folder, and any key outside the requested range.
             if entry.key < next || !entry.key.starts_with(&self.list.prefix) {
                 continue;
             }
@@ -119,7 +117,7 @@ impl Listing {
         self.next = (!whole).then_some(next);
     }
 
-    /// The page, read at a revision or timestamp.
+    /// Returns the page, which was read at revision or timestamp `at`.
     pub fn finish(self, at: u64) -> Page {
         let next = self.next.filter(|n| self.end.is_empty() || *n < self.end);
         Page {
@@ -182,7 +180,7 @@ mod tests {
     }
 
     proptest! {
-        /// Pages of any size, one after the other, are what a plain look at all keys gives.
+        /// Concatenated pages of any size equal a listing of all keys.
         #[test]
         fn pages_are_the_whole(
             keys in prop::collection::btree_set(prop::collection::vec(prop::sample::select(&b"ab/\xff"[..]), 0..6), 0..60),

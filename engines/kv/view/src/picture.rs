@@ -1,7 +1,7 @@
-//! A cluster at one moment, as plain values.
+//! A snapshot of a cluster's status.
 //!
-//! What a node says of itself and what a leader says of others are kept apart: a lag that is worked out from one node's word
-//! alone is no lag. Whatever a backend cannot know is `None`, never zero.
+//! A replica's own report is kept separate from its leader's, because lag needs both. A value that a backend cannot
+//! provide is `None`, never zero.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,10 +11,10 @@ use qd_kv_model::{Epoch, NodeId, PeerId, RegionId, Role};
 
 use crate::{Timeline, Verb};
 
-/// Whose cluster it is.
+/// The kind of cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Backend {
-    /// The session's own, whose nodes can be paused, killed and cut off.
+    /// The session's embedded cluster, whose nodes can be paused, killed and isolated.
     #[default]
     Embedded,
     /// etcd v3.
@@ -24,7 +24,7 @@ pub enum Backend {
 }
 
 impl Backend {
-    /// Its name.
+    /// Returns the backend's name.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Embedded => "kv",
@@ -34,76 +34,76 @@ impl Backend {
     }
 }
 
-/// Whether this pane may write. A backend that is somebody else's begins with [`Writes::Off`].
+/// Whether a pane may write. An external cluster starts with [`Writes::Off`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Writes {
-    /// It may.
+    /// Writes are enabled.
     #[default]
     On,
-    /// Only look; [`Command::AllowWrites`](crate::Command::AllowWrites) changes it.
+    /// Read-only, until [`Command::AllowWrites`](crate::Command::AllowWrites) changes it.
     Off,
 }
 
-/// Everything that is known of a cluster.
+/// A cluster's status at one point in time.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Picture {
-    /// Whose it is.
+    /// The kind of cluster.
     pub backend: Backend,
-    /// What people call it: a directory, an endpoint.
+    /// The display name, such as a directory or an endpoint.
     pub name: String,
-    /// Its number; 0 while nobody has said it.
+    /// The cluster ID, or 0 while it is unknown.
     pub cluster: u64,
-    /// When this was seen.
+    /// The time of the poll.
     pub at: Timestamp,
-    /// Its nodes, by number.
+    /// The nodes.
     pub nodes: Vec<Node>,
-    /// Its regions in the order of keys, without gap or overlap where all is well. etcd has one.
+    /// The regions in key order. A healthy cluster has no gaps or overlaps. etcd has one region.
     pub regions: Vec<Region>,
-    /// What is wrong, as the cluster itself says.
+    /// Active alarms.
     pub alarms: Vec<Alarm>,
-    /// Leases, by number; at most a thousand.
+    /// Up to 1,000 leases, sorted by ID.
     pub leases: Vec<Lease>,
-    /// Locks of transactions, the oldest first; at most a thousand.
+    /// Up to 1,000 transaction locks, oldest first.
     pub locks: Vec<Lock>,
-    /// What happened lately.
+    /// Recent events.
     pub timeline: Timeline,
-    /// How long operations take and how many there are, by name (`get`, `put`, `commit`).
+    /// The rate and latency of each operation (`get`, `put`, `commit`).
     pub latency: Vec<Latency>,
     /// The newest revision (etcd) or timestamp (TSO).
     pub newest: Option<u64>,
-    /// What is older than this revision or timestamp is gone: compacted, or below the safe point of the garbage collection.
+    /// The compaction revision or GC safe point. Older versions are gone.
     pub oldest: Option<u64>,
-    /// Long work that goes on: a snapshot being saved, a compaction.
+    /// Long-running operations in progress, such as a snapshot or a compaction.
     pub jobs: Vec<Job>,
     /// Whether this pane may write.
     pub writes: Writes,
-    /// What this backend cannot do at all, with the reason in half a sentence ("etcd has one region"). What is not named can be
-    /// done when [`Picture::refusal`] has nothing against it.
+    /// Unsupported operations, each with a short reason ("etcd has one region"). The rest are subject to
+    /// [`ClusterStatus::refusal`].
     pub cannot: BTreeMap<Verb, String>,
 }
 
-/// How a node is.
+/// A node's state.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum NodeState {
-    /// It answers.
+    /// Responding.
     #[default]
     Up,
-    /// It is on its way up: it starts, or catches up by a snapshot.
+    /// Starting, or catching up from a snapshot.
     Starting,
-    /// It was paused: it lives, and hears and says nothing.
+    /// Paused. It neither sends nor receives messages.
     Paused,
-    /// It was stopped or killed by hand.
+    /// Stopped or killed by the user.
     Stopped,
-    /// It works and is cut off from these.
+    /// Running, but partitioned from these nodes.
     CutOff(Vec<NodeId>),
-    /// It does not answer; why, in one sentence.
+    /// Unreachable, with the error.
     Lost(String),
-    /// It serves no more by its own decision (a write that failed); why, in one sentence.
+    /// Stopped itself after this error, such as a failed write.
     Failed(String),
 }
 
 impl NodeState {
-    /// One word.
+    /// Returns the state's display name.
     pub const fn word(&self) -> &'static str {
         match self {
             Self::Up => "up",
@@ -116,12 +116,12 @@ impl NodeState {
         }
     }
 
-    /// Whether it takes part in votes.
+    /// Returns whether the node can vote.
     pub const fn votes(&self) -> bool {
         matches!(self, Self::Up)
     }
 
-    /// More than the word, where there is more.
+    /// Returns the error, if the state has one.
     pub fn detail(&self) -> Option<&str> {
         match self {
             Self::Lost(why) | Self::Failed(why) => Some(why),
@@ -130,65 +130,65 @@ impl NodeState {
     }
 }
 
-/// A machine or process that keeps replicas. etcd says member, TiKV says store.
+/// A process that hosts replicas: a member in etcd, or a store in TiKV.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Node {
-    /// Its number.
+    /// Its ID.
     pub id: NodeId,
-    /// Its name, or its number as text.
+    /// Its name, or its ID as text.
     pub name: String,
-    /// Where clients reach it.
+    /// Its client address.
     pub address: String,
-    /// How it is.
+    /// Its state.
     pub state: NodeState,
-    /// Its program's version.
+    /// Its software version.
     pub version: String,
-    /// What its database takes on disk, in bytes.
+    /// Its database size on disk, in bytes.
     pub size: Option<u64>,
-    /// How much of that is in use; the rest comes back by defragmenting.
+    /// The bytes in use. Defragmenting frees the rest.
     pub in_use: Option<u64>,
-    /// How long it took to answer when it was asked for this picture.
+    /// The latency of the last status request.
     pub round_trip: Option<Duration>,
-    /// The 99th hundredth of its syncs to disk, lately.
+    /// The p99 latency of recent disk syncs.
     pub sync: Option<Duration>,
-    /// Its share of one processor, 1.0 for all of it.
+    /// CPU use, where 1.0 is one core.
     pub cpu: Option<f32>,
-    /// Its memory, in bytes.
+    /// Memory use in bytes.
     pub memory: Option<u64>,
-    /// When it was last heard of.
+    /// The time of its last response.
     pub heard: Option<Timestamp>,
-    /// What it says is wrong.
+    /// Errors that it reports.
     pub errors: Vec<String>,
 }
 
 /// A range of keys with its replicas.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Region {
-    /// Its number.
+    /// Its ID.
     pub id: RegionId,
-    /// The first key, as people write it: without the encoding in which it may be stored.
+    /// The inclusive start, in display form.
     pub start: Vec<u8>,
-    /// The key behind the last; empty for the end of everything.
+    /// The exclusive end, or empty if unbounded.
     pub end: Vec<u8>,
-    /// Its shape's number.
+    /// Its epoch.
     pub epoch: Epoch,
-    /// Who leads it, as most say who can be asked.
+    /// The leader, according to most reachable nodes.
     pub leader: Option<PeerId>,
-    /// The newest term that anybody knows.
+    /// The latest term that any replica reports.
     pub term: u64,
     /// Its replicas.
     pub peers: Vec<Peer>,
-    /// About how many keys it has.
+    /// The approximate number of keys.
     pub keys: Option<u64>,
-    /// About how many bytes.
+    /// The approximate size in bytes.
     pub bytes: Option<u64>,
-    /// What it has to do.
+    /// The request rates.
     pub load: Load,
-    /// The keys that are used most, the first most, each with a lower bound of its requests a second.
+    /// The hottest keys in descending order, each with a lower bound on its requests per second.
     pub hot_keys: Vec<(Vec<u8>, f64)>,
 }
 
-/// Operations a second, lately.
+/// Recent operations per second.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct Load {
     /// Reads.
@@ -200,24 +200,24 @@ pub struct Load {
 /// A replica.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Peer {
-    /// Its number.
+    /// Its ID.
     pub id: PeerId,
-    /// Where it lives.
+    /// The node that hosts it.
     pub node: NodeId,
-    /// What it may do.
+    /// Its role.
     pub role: Role,
-    /// What its own node says of it; nothing while that cannot be asked.
+    /// The state that its own node reports, or `None` while that node is unreachable.
     pub own: Option<Own>,
-    /// What the leader says of it.
+    /// The progress that the leader reports.
     pub progress: Option<Progress>,
 }
 
-/// What a node says of its own replica.
+/// The Raft state that a replica reports for itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Own {
     /// The newest term it has seen.
     pub term: u64,
-    /// Whom it takes for the leader.
+    /// The leader that it knows of.
     pub leader: Option<PeerId>,
     /// The last entry it knows to be committed.
     pub commit: u64,
@@ -227,33 +227,33 @@ pub struct Own {
     pub log: Option<(u64, u64)>,
 }
 
-/// What a leader knows of a replica.
+/// A replica's replication progress, as its leader tracks it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Progress {
     /// The last entry the replica is known to have.
     pub matched: u64,
-    /// The next entry it is sent.
+    /// The index of the next entry to send.
     pub next: u64,
-    /// How it is sent entries.
+    /// The replication mode.
     pub sending: Sending,
 }
 
-/// How a replica gets its entries.
+/// The way a leader replicates to a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Sending {
-    /// One after the other, until it is known where it is.
+    /// One append at a time, until the peer's position is known.
     Probing,
-    /// As they come.
+    /// Appends are pipelined.
     #[default]
     Streaming,
-    /// It is too far behind, and gets everything at once.
+    /// The peer is too far behind, and is receiving a snapshot.
     Snapshot,
-    /// It was not heard of lately.
+    /// The peer has not responded recently.
     Silent,
 }
 
 impl Sending {
-    /// One word.
+    /// Returns the mode's display name.
     pub const fn word(self) -> &'static str {
         match self {
             Self::Probing => "probing",
@@ -264,108 +264,108 @@ impl Sending {
     }
 }
 
-/// Something that the cluster itself says is wrong.
+/// An alarm raised by the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Alarm {
-    /// Of which node.
+    /// The affected node.
     pub node: NodeId,
     /// Its name (`NOSPACE`, `CORRUPT`).
     pub name: String,
 }
 
-/// A promise to keep keys as long as somebody renews it.
+/// An etcd lease. Its keys are deleted unless it is renewed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lease {
-    /// Its number.
+    /// Its ID.
     pub id: u64,
-    /// For how long it was given.
+    /// The granted TTL.
     pub granted: Duration,
-    /// How much is left.
+    /// The remaining TTL.
     pub left: Duration,
-    /// The keys that go with it; at most a hundred.
+    /// The attached keys.
     pub keys: Vec<Vec<u8>>,
 }
 
-/// A key that a transaction holds.
+/// A transaction's lock on a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lock {
     /// The key.
     pub key: Vec<u8>,
-    /// The key that decides about the transaction.
+    /// The transaction's primary key.
     pub primary: Vec<u8>,
-    /// The transaction: the timestamp at which it began.
+    /// The transaction's start timestamp.
     pub start: u64,
-    /// For how long it is to be believed after its beginning.
+    /// The TTL, counted from the start timestamp.
     pub ttl: Duration,
     /// Transactions that wait for it.
     pub waiting: Vec<u64>,
 }
 
-/// How long one kind of operation takes.
+/// The rate and latency of one kind of operation.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Latency {
     /// Its name.
     pub name: String,
-    /// How many a second.
+    /// Operations per second.
     pub rate: f64,
-    /// Half of them took no longer.
+    /// The median latency.
     pub p50: Duration,
-    /// Ninety-nine of a hundred took no longer.
+    /// The 99th percentile latency.
     pub p99: Duration,
 }
 
-/// Long work that goes on.
+/// A long-running operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Job {
-    /// What, as "snapshot of n1 to /tmp/x.db".
+    /// A description, such as "snapshot of n1 to /tmp/x.db".
     pub what: String,
-    /// What is done, in bytes.
+    /// Bytes completed.
     pub done: u64,
-    /// Of how much, if that is known.
+    /// Total bytes, if known.
     pub total: Option<u64>,
 }
 
-/// What a node's replicas come to.
+/// Totals over a node's replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct NodeSum {
-    /// How many there are.
+    /// The number of replicas.
     pub peers: usize,
-    /// How many of them lead.
+    /// The number of leaders.
     pub leads: usize,
-    /// How many do not vote.
+    /// The number of learners.
     pub learners: usize,
-    /// The newest term any of them knows.
+    /// The latest term.
     pub term: u64,
-    /// The sum of what each knows to be committed, as the node says it; nothing while it cannot be asked.
+    /// The sum of the commit indexes that the node reports, or `None` while it is unreachable.
     pub commit: Option<u64>,
-    /// The sum of what each has applied, as the node says it.
+    /// The sum of the applied indexes that the node reports.
     pub applied: Option<u64>,
-    /// By how many entries its replicas are behind the newest that anybody knows to be committed.
+    /// The total lag in entries; see [`Region::lag`].
     pub lag: Option<u64>,
 }
 
 impl Picture {
-    /// The node with a number.
+    /// Returns the node with this ID.
     pub fn node(&self, id: NodeId) -> Option<&Node> {
         self.nodes.iter().find(|n| n.id == id)
     }
 
-    /// What a node is called; its number when it is not known.
+    /// Returns a node's name, or its ID if the node is unknown.
     pub fn node_name(&self, id: NodeId) -> String {
         self.node(id).map_or_else(|| id.to_string(), |n| n.name.clone())
     }
 
-    /// The region with a number.
+    /// Returns the region with this ID.
     pub fn region(&self, id: RegionId) -> Option<&Region> {
         self.regions.iter().find(|r| r.id == id)
     }
 
-    /// The region that has a key.
+    /// Returns the region that contains a key.
     pub fn region_of(&self, key: &[u8]) -> Option<&Region> {
         self.regions.iter().find(|r| r.contains(key))
     }
 
-    /// What a node's replicas come to.
+    /// Returns the totals over a node's replicas.
     pub fn sum(&self, node: NodeId) -> NodeSum {
         let mut sum = NodeSum::default();
         for region in &self.regions {
@@ -389,27 +389,27 @@ impl Picture {
 }
 
 impl Region {
-    /// Whether a key is its.
+    /// Returns whether the region contains a key.
     pub fn contains(&self, key: &[u8]) -> bool {
         self.start.as_slice() <= key && (self.end.is_empty() || key < self.end.as_slice())
     }
 
-    /// The replica with a number.
+    /// Returns the replica with this ID.
     pub fn peer(&self, id: PeerId) -> Option<&Peer> {
         self.peers.iter().find(|p| p.id == id)
     }
 
-    /// The node that leads.
+    /// Returns the leader's node.
     pub fn leader_node(&self) -> Option<NodeId> {
         Some(self.peer(self.leader?)?.node)
     }
 
-    /// The newest entry that anybody knows to be committed.
+    /// Returns the highest commit index that any replica reports.
     pub fn committed(&self) -> Option<u64> {
         self.peers.iter().filter_map(|p| Some(p.own?.commit)).max()
     }
 
-    /// By how many entries a replica is behind that: by its own word, or else by the leader's.
+    /// Returns how many entries a replica lags behind that index, by its own report or else its leader's.
     pub fn lag(&self, peer: &Peer) -> Option<u64> {
         let has = peer.own.map(|o| o.applied).or_else(|| Some(peer.progress?.matched))?;
         Some(self.committed()?.saturating_sub(has))

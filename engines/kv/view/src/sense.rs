@@ -1,46 +1,47 @@
-//! Whether something makes sense now, and what it would cost: worked out from the picture alone, so that every backend refuses
-//! in the same words and a menu can say why before anybody asks.
+//! Validates actions and assesses their impact from the status alone. All backends thus give the same messages, and a
+//! menu can show them in advance.
 
 use qd_kv_model::{NodeId, PeerId, RegionId, Role};
 
 use crate::{Action, Node, NodeState, Peer, Picture, Region, Verb, Writes};
 
-/// How much care an action needs.
+/// The confirmation that an action requires.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Danger {
-    /// None: it can be done at once, and be undone.
+    /// None, because the action is harmless or reversible.
     None,
-    /// A yes.
+    /// A yes/no prompt.
     Ask,
-    /// This name must be typed, since the cluster stops serving or something is lost for good.
+    /// The user must type this name, because the action causes an outage or permanent loss.
     Name(String),
 }
 
-/// What an action would cost.
+/// The expected impact of an action.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stake {
-    /// How much care it needs.
+    /// The required confirmation.
     pub danger: Danger,
-    /// One sentence that says what will be; empty where there is nothing to say.
+    /// A sentence that describes the consequences, or empty if there are none.
     pub what: String,
 }
 
 impl Picture {
-    /// Why nothing of a kind can be done here, whatever it is done to. Half a sentence.
+    /// Returns the reason why this kind of operation is unsupported or disabled, if it is.
     pub fn refuses(&self, verb: Verb) -> Option<String> {
         if let Some(why) = self.cannot.get(&verb) {
             return Some(why.clone());
         }
-        (verb.writes() && self.writes == Writes::Off).then(|| "this pane only looks; W lets it write".to_owned())
+        (verb.writes() && self.writes == Writes::Off)
+            .then(|| "this pane is read-only; press W to enable writes".to_owned())
     }
 
-    /// Why an action cannot be done now. Half a sentence; nothing when it can be tried.
+    /// Returns the reason why an action is invalid now, or `None` if it can be tried.
     pub fn refusal(&self, action: &Action) -> Option<String> {
         self.refuses(action.verb()).or_else(|| self.senseless(action).err())
     }
 
     fn known(&self, node: NodeId) -> Result<&Node, String> {
-        self.node(node).ok_or_else(|| format!("there is no node {node}"))
+        self.node(node).ok_or_else(|| format!("node {node} not found"))
     }
 
     fn replica(&self, region: RegionId, peer: PeerId) -> Result<(&Region, &Peer), String> {
@@ -48,13 +49,12 @@ impl Picture {
         let peer = region.peer(peer);
         Ok((
             region,
-            peer.ok_or_else(|| format!("region {} has no peer of that number", region.id))?,
+            peer.ok_or_else(|| format!("region {} has no peer with that ID", region.id))?,
         ))
     }
 
     fn known_region(&self, region: RegionId) -> Result<&Region, String> {
-        self.region(region)
-            .ok_or_else(|| format!("there is no region {region}"))
+        self.region(region).ok_or_else(|| format!("region {region} not found"))
     }
 
     fn is_up(&self, node: NodeId) -> bool {
@@ -68,31 +68,31 @@ impl Picture {
                 let (region, peer) = self.replica(*region, *to)?;
                 let name = self.node_name(peer.node);
                 match peer.role {
-                    _ if region.leader == Some(peer.id) => refuse(format!("{name} leads already")),
+                    _ if region.leader == Some(peer.id) => refuse(format!("{name} is already the leader")),
                     Role::Learner => refuse(format!("{name} is a learner")),
                     _ if !self.is_up(peer.node) => refuse(format!("{name} is not up")),
-                    _ if region.leader.is_none() => refuse("nobody leads".to_owned()),
+                    _ if region.leader.is_none() => refuse("the region has no leader".to_owned()),
                     _ => Ok(()),
                 }
             }
             Action::Split { region, key } => {
                 let region = self.known_region(*region)?;
-                // Raw keys lie behind all others, whatever the letters say.
+                // Raw keys sort after all transactional keys.
                 let place = |key: &[u8]| (key.starts_with(b"raw:"), key.to_vec());
                 match place(&region.start) < place(key) && (region.end.is_empty() || place(key) < place(&region.end)) {
                     true => Ok(()),
-                    false => refuse("the key does not lie within the region".to_owned()),
+                    false => refuse("the key is outside the region".to_owned()),
                 }
             }
             Action::Merge { region } => match self.known_region(*region)?.end.is_empty() {
-                true => refuse("there is no region behind it".to_owned()),
+                true => refuse("this is the last region".to_owned()),
                 false => Ok(()),
             },
             Action::AddPeer { region, node, .. } => {
                 let region = self.known_region(*region)?;
                 let name = &self.known(*node)?.name;
                 match region.peers.iter().any(|p| p.node == *node) {
-                    true => refuse(format!("{name} has a replica already")),
+                    true => refuse(format!("{name} already has a replica")),
                     false if !self.is_up(*node) => refuse(format!("{name} is not up")),
                     false => Ok(()),
                 }
@@ -104,13 +104,13 @@ impl Picture {
                     .iter()
                     .filter(|p| p.id != peer.id && p.role != Role::Learner);
                 match others.count() {
-                    0 => refuse("nobody would vote".to_owned()),
+                    0 => refuse("the region would have no voter".to_owned()),
                     _ => Ok(()),
                 }
             }
             Action::PromotePeer { region, peer } => match self.replica(*region, *peer)?.1.role {
                 Role::Learner => Ok(()),
-                _ => refuse("it votes already".to_owned()),
+                _ => refuse("the replica is already a voter".to_owned()),
             },
             Action::Defragment { node } | Action::Snapshot { node, .. } => match self.known(*node)? {
                 n if n.state.votes() => Ok(()),
@@ -118,40 +118,40 @@ impl Picture {
             },
             Action::Pause { node } => match &self.known(*node)?.state {
                 NodeState::Up | NodeState::CutOff(_) => Ok(()),
-                state => refuse(format!("it is {}", state.word())),
+                state => refuse(format!("the node is {}", state.word())),
             },
             Action::Resume { node } => match &self.known(*node)?.state {
                 NodeState::Paused => Ok(()),
-                _ => refuse("it is not paused".to_owned()),
+                _ => refuse("the node is not paused".to_owned()),
             },
             Action::Kill { node } => match &self.known(*node)?.state {
-                NodeState::Stopped | NodeState::Failed(_) => refuse("it does not run".to_owned()),
+                NodeState::Stopped | NodeState::Failed(_) => refuse("the node is not running".to_owned()),
                 _ => Ok(()),
             },
             Action::Partition { node } => match &self.known(*node)?.state {
-                NodeState::CutOff(_) => refuse("it is cut off already".to_owned()),
-                NodeState::Stopped | NodeState::Failed(_) => refuse("it does not run".to_owned()),
+                NodeState::CutOff(_) => refuse("the node is already isolated".to_owned()),
+                NodeState::Stopped | NodeState::Failed(_) => refuse("the node is not running".to_owned()),
                 _ => Ok(()),
             },
             Action::Heal { node } => match &self.known(*node)?.state {
                 NodeState::CutOff(_) => Ok(()),
-                _ => refuse("it is not cut off".to_owned()),
+                _ => refuse("the node is not isolated".to_owned()),
             },
             Action::Restart { node } => self.known(*node).map(|_| ()),
             Action::Disarm { node, alarm } => match self.alarms.iter().any(|a| a.node == *node && a.name == *alarm) {
                 true => Ok(()),
-                false => refuse("there is no such alarm".to_owned()),
+                false => refuse("alarm not found".to_owned()),
             },
             Action::Compact { before: Some(at) } => match (self.oldest, self.newest) {
-                (Some(old), _) if *at <= old => refuse(format!("what is older than {old} is gone already")),
-                (_, Some(new)) if *at > new => refuse(format!("the newest is {new}")),
+                (Some(old), _) if *at <= old => refuse(format!("already compacted up to {old}")),
+                (_, Some(new)) if *at > new => refuse(format!("the latest version is {new}")),
                 _ => Ok(()),
             },
             Action::AddNode { .. } | Action::Compact { before: None } | Action::Check | Action::Revoke { .. } => Ok(()),
         }
     }
 
-    /// What this costs: a cluster that stops serving, or data that is gone, needs the cluster's name.
+    /// Returns an action's impact. One that would cause an outage requires typing the cluster's name.
     pub fn stake(&self, action: &Action) -> Stake {
         let stake = |danger, what: String| Stake { danger, what };
         let title = if self.name.is_empty() {
@@ -170,7 +170,7 @@ impl Picture {
                 let lost = self.without(*node, name());
                 stake(
                     lost.danger,
-                    format!("It does not answer meanwhile. {}", lost.what)
+                    format!("The node is unavailable until it finishes. {}", lost.what)
                         .trim_end()
                         .to_owned(),
                 )
@@ -182,23 +182,23 @@ impl Picture {
                 let voters = r.peers.iter().filter(|o| o.id != p.id && o.role != Role::Learner);
                 let (all, up) = voters.fold((0, 0), |(a, u), o| (a + 1, u + usize::from(self.is_up(o.node))));
                 match up * 2 > all {
-                    true => stake(Danger::Ask, format!("{up} of {all} voters are left.")),
+                    true => stake(Danger::Ask, format!("{up} of the {all} remaining voters are up.")),
                     false => stake(
                         name(),
-                        format!("Only {up} of {all} voters that are left are up: nothing can be written then."),
+                        format!("Only {up} of the {all} remaining voters are up: writes will fail."),
                     ),
                 }
             }
             Action::Compact { before } => stake(
                 Danger::Ask,
                 match before {
-                    Some(at) => format!("Versions that are older than {at} are gone for good."),
-                    None => "All versions but the newest are gone for good.".to_owned(),
+                    Some(at) => format!("Versions older than {at} will be permanently deleted."),
+                    None => "All versions but the latest will be permanently deleted.".to_owned(),
                 },
             ),
             Action::Revoke { lease } => {
                 let keys = self.leases.iter().find(|l| l.id == *lease).map_or(0, |l| l.keys.len());
-                stake(Danger::Ask, format!("Its keys are deleted ({keys})."))
+                stake(Danger::Ask, format!("Its keys ({keys}) will be deleted."))
             }
             Action::TransferLeader { .. }
             | Action::Split { .. }
@@ -213,7 +213,7 @@ impl Picture {
         }
     }
 
-    /// What is when a node is not there: regions without a majority, or with another leader.
+    /// Returns the impact of losing a node: regions that lose their majority or their leader.
     fn without(&self, node: NodeId, name: Danger) -> Stake {
         let (mut lost, mut led) = (0, 0);
         for region in &self.regions {
@@ -234,18 +234,15 @@ impl Picture {
         match (lost, led) {
             (0, 0) => Stake {
                 danger: Danger::Ask,
-                what: "The others go on.".to_owned(),
+                what: "The other nodes keep serving.".to_owned(),
             },
             (0, led) => Stake {
                 danger: Danger::Ask,
-                what: format!("The others elect another leader for {}.", regions(led)),
+                what: format!("The other nodes will elect another leader for {}.", regions(led)),
             },
             (lost, _) => Stake {
                 danger: name,
-                what: format!(
-                    "{} would have no majority: nothing can be written there.",
-                    regions(lost)
-                ),
+                what: format!("{} would have no majority: writes there will fail.", regions(lost)),
             },
         }
     }

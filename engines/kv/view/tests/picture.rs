@@ -1,4 +1,4 @@
-//! What is worked out from pictures: events, sums, refusals and stakes.
+//! Tests of the events, totals, refusals and impacts derived from a cluster status.
 
 use qd_core::Timestamp;
 use qd_kv_view::{
@@ -50,10 +50,7 @@ fn a_killed_leader_is_an_election_on_the_timeline() {
     second.regions[0].leader = None;
     let texts = |p: &Picture| p.timeline.iter().map(|e| e.text.clone()).collect::<Vec<_>>();
     assert_eq!(second.follow(&first).len(), 2);
-    assert_eq!(
-        texts(&second),
-        ["n1 does not answer: connection refused", "nobody leads"]
-    );
+    assert_eq!(texts(&second), ["n1 is unreachable: connection refused", "no leader"]);
     let mut third = second.clone();
     third.timeline = Default::default();
     third.nodes[0].state = NodeState::Lost("connection timed out".to_owned());
@@ -64,7 +61,7 @@ fn a_killed_leader_is_an_election_on_the_timeline() {
     });
     let kinds: Vec<EventKind> = third.follow(&second).iter().map(|e| e.kind).collect();
     assert_eq!(kinds, [EventKind::Leader, EventKind::Alarm]);
-    assert_eq!(texts(&third)[2..], ["n2 leads in term 3", "n2: alarm NOSPACE"]);
+    assert_eq!(texts(&third)[2..], ["n2 is the leader in term 3", "n2: alarm NOSPACE"]);
 }
 
 #[test]
@@ -86,19 +83,19 @@ fn the_second_node_of_three_is_worth_the_name() {
     assert!(picture.stake(&kill(1)).what.contains("another leader"));
     picture.nodes[2].state = NodeState::Stopped;
     assert_eq!(picture.stake(&kill(1)).danger, Danger::Name("lab".to_owned()));
-    assert_eq!(picture.refusal(&kill(3)).as_deref(), Some("it does not run"));
+    assert_eq!(picture.refusal(&kill(3)).as_deref(), Some("the node is not running"));
 }
 
 #[test]
 fn what_cannot_be_has_a_reason() {
     let mut picture = three();
     let lead = |to| Action::TransferLeader { region: 7, to };
-    assert_eq!(picture.refusal(&lead(101)).as_deref(), Some("n1 leads already"));
+    assert_eq!(picture.refusal(&lead(101)).as_deref(), Some("n1 is already the leader"));
     assert_eq!(picture.refusal(&lead(102)), None);
     assert!(picture.refusal(&lead(9)).is_some());
     picture.cannot.insert(Verb::TransferLeader, "because".to_owned());
     assert_eq!(picture.refusal(&lead(102)).as_deref(), Some("because"));
     picture.writes = Writes::Off;
-    assert!(picture.refuses(Verb::Put).is_some_and(|w| w.contains("only looks")));
+    assert!(picture.refuses(Verb::Put).is_some_and(|w| w.contains("read-only")));
     assert_eq!(picture.refuses(Verb::Get), None);
 }

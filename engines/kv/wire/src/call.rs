@@ -1,4 +1,4 @@
-//! Making calls.
+//! The client side of gRPC calls.
 
 use std::time::Duration;
 
@@ -10,14 +10,14 @@ use tonic_prost::ProstCodec;
 
 use crate::{batch, fault, health, kv, pd, peers};
 
-/// The largest message that is sent or taken, in bytes.
+/// Maximum message size in bytes, in both directions.
 pub(crate) const LARGEST: usize = 64 << 20;
 
-/// A request, where it is called, and what answers it.
+/// A request type, with its gRPC path and response type.
 pub trait Call: prost::Message + Default + Send + 'static {
     /// Service and method.
     const PATH: &'static str;
-    /// The answer.
+    /// The response type.
     type Reply: prost::Message + Default + Send + 'static;
 }
 
@@ -93,9 +93,9 @@ calls! { "keyspacepb.Keyspace":
     "LoadKeyspace" pd::LoadKeyspaceRequest => LoadKeyspaceResponse,
 }
 
-/// Answers that may say that the request was not for this store or region, or not now.
+/// A response that can carry a region error.
 pub trait Regional {
-    /// Takes that out.
+    /// Removes and returns the region error.
     fn take_region_error(&mut self) -> Option<fault::Error>;
 }
 
@@ -126,10 +126,10 @@ async fn ready(channel: &Channel) -> Result<Grpc<Channel>, Status> {
     Ok(grpc)
 }
 
-/// Calls, and waits for the answer no longer than `timeout`.
+/// Makes a unary call.
 ///
 /// # Errors
-/// When it cannot be sent, is refused, or is not answered in time.
+/// Fails if the request cannot be sent, is rejected or times out.
 pub async fn call<C: Call>(channel: &Channel, request: C, timeout: Duration) -> Result<C::Reply, Status> {
     let work = async {
         let mut request = Request::new(request);
@@ -138,13 +138,13 @@ pub async fn call<C: Call>(channel: &Channel, request: C, timeout: Duration) -> 
     };
     tokio::time::timeout(timeout, work)
         .await
-        .unwrap_or_else(|_| Err(Status::deadline_exceeded("there was no answer in time")))
+        .unwrap_or_else(|_| Err(Status::deadline_exceeded("request timed out")))
 }
 
-/// Opens a call in which both sides say any number of things.
+/// Opens a bidirectional stream.
 ///
 /// # Errors
-/// When it cannot be opened.
+/// Fails if the stream cannot be opened.
 pub async fn stream<C: Call>(
     channel: &Channel,
     requests: impl IntoStreamingRequest<Message = C>,

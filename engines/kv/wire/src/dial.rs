@@ -1,7 +1,7 @@
-//! Reaching a member: TCP, and TLS by rustls where the endpoint says `https`.
+//! Connections to cluster members: TCP, with rustls for `https` endpoints.
 //!
-//! Connections are opened when a call needs one and again after they broke. That a call never left because there was no
-//! connection is told apart from a call that left and was not answered: of the first it is certain that nothing was done.
+//! Channels connect lazily and reconnect after a failure. A failure to connect is distinguished from a missing
+//! response, because only the former guarantees that the request had no effect.
 
 use std::{
     future::Future,
@@ -31,49 +31,48 @@ use tonic::{
 
 use crate::tls::{Reloading, Tls, client_config};
 
-/// How long opening a connection may take.
 const CONNECT: Duration = Duration::from_secs(2);
-/// etcd closes connections on which it is pinged more often than every five seconds.
+/// etcd closes connections that ping more often than every five seconds.
 const KEEP_ALIVE: Duration = Duration::from_secs(8);
-/// How the error of a connection that could not be opened begins.
+/// The prefix of the error message for a failure to connect.
 pub const UNREACHED: &str = "cannot connect to ";
 
-/// Why a cluster cannot be attached to as it was configured.
+/// An invalid endpoint or TLS configuration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SetupError {
-    /// There is none.
-    #[error("no endpoint is given; write one as http://127.0.0.1:2379")]
+    /// No endpoint is configured.
+    #[error("no endpoint given; expected one such as http://127.0.0.1:2379")]
     NoEndpoint,
-    /// A server is given an authority alone.
+    /// A server has a CA but no certificate.
     #[error("a server needs a certificate and its key for TLS")]
     NoIdentity,
-    /// It is none.
-    #[error("`{0}` is no endpoint; write it as http://127.0.0.1:2379 or https://host:2379")]
+    /// An endpoint is invalid.
+    #[error("invalid endpoint `{0}`: expected a URL such as http://127.0.0.1:2379 or https://host:2379")]
     Endpoint(String),
-    /// A file of certificates or keys cannot be used.
-    #[error("`{}` cannot be used: {reason}", path.display())]
+    /// A certificate or key file is unusable.
+    #[error("cannot use `{}`: {reason}", path.display())]
     File {
-        /// Which.
+        /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         reason: String,
     },
 }
 
-/// Where a member is reached.
+/// A member's network address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Address {
-    /// Whether it asks for TLS; nothing when it names no scheme.
+    /// Whether the scheme requires TLS, or `None` if there is no scheme.
     secure: Option<bool>,
     host: String,
     port: u16,
 }
 
 impl Address {
-    /// Reads `http://host:port`, `https://host:port` or `host:port`.
+    /// Parses `http://host:port`, `https://host:port` or `host:port`.
     ///
     /// # Errors
-    /// When it is none of these.
+    /// Fails on any other form.
     pub fn parse(text: &str) -> Result<Self, SetupError> {
         let wrong = || SetupError::Endpoint(text.to_owned());
         let whole = match text.contains("://") {
@@ -104,7 +103,7 @@ impl std::fmt::Display for Address {
     }
 }
 
-/// Opens connections. An address without a scheme is reached by TLS if any certificate is configured.
+/// Opens connections. An address without a scheme uses TLS if any certificate is configured.
 #[derive(Debug, Clone)]
 pub struct Dialer {
     config: Arc<Reloading<ClientConfig>>,
@@ -125,10 +124,10 @@ impl Dialer {
         }
     }
 
-    /// With certificates, which are read now and again whenever their files have changed.
+    /// Creates a dialer. The certificates are loaded now, and reloaded when their files change.
     ///
     /// # Errors
-    /// When one of the files cannot be used.
+    /// Fails if a file is unusable.
     pub fn new(tls: &Tls) -> Result<Self, SetupError> {
         let this = Self::lazy(tls.clone());
         if this.is_secure() {
@@ -137,7 +136,8 @@ impl Dialer {
         Ok(this)
     }
 
-    /// Pings so often on connections with calls under way; three seconds without an answer close them.
+    /// Sets the ping interval for connections with active calls. A connection closes after three seconds without a
+    /// reply.
     #[must_use]
     pub fn with_keep_alive(self, keep_alive: Duration) -> Self {
         Self { keep_alive, ..self }
@@ -147,20 +147,20 @@ impl Dialer {
         *self.config.files() != Tls::default()
     }
 
-    /// As [`Dialer::channel`], to an address as people write it.
+    /// Parses an address and calls [`Dialer::channel`].
     ///
     /// # Errors
-    /// When it is none.
+    /// Fails if the address is invalid.
     pub fn channel_to(&self, address: &str) -> Result<Channel, SetupError> {
         self.channel(&Address::parse(address)?)
     }
 
-    /// A channel that connects when it is used.
+    /// Returns a channel that connects on first use.
     ///
     /// # Errors
-    /// When the address makes no URL.
+    /// Fails if the address does not form a valid URL.
     pub fn channel(&self, address: &Address) -> Result<Channel, SetupError> {
-        // TLS is the connector's business, so that the channel need not know of it.
+        // The connector handles TLS, so the channel always uses `http`.
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|_| SetupError::Endpoint(address.to_string()))?
             .tcp_nodelay(true)
@@ -172,10 +172,10 @@ impl Dialer {
         }))
     }
 
-    /// Opens a connection that speaks one protocol.
+    /// Opens a connection with one ALPN protocol.
     pub(crate) async fn open(&self, address: &Address, alpn: &[u8]) -> io::Result<TokioIo<Box<dyn Stream>>> {
         let opened = timeout(CONNECT, self.connect(address, alpn)).await;
-        let opened = opened.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "it does not answer")));
+        let opened = opened.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "connection timed out")));
         opened.map_err(|e| io::Error::new(e.kind(), format!("{UNREACHED}{address}: {}", words(&e))))
     }
 
@@ -194,7 +194,7 @@ impl Dialer {
     }
 }
 
-/// An error of the system without its number.
+/// Formats an I/O error, omitting the error number for a refused connection.
 fn words(e: &io::Error) -> String {
     match e.kind() {
         io::ErrorKind::ConnectionRefused => "connection refused".to_owned(),
@@ -202,7 +202,7 @@ fn words(e: &io::Error) -> String {
     }
 }
 
-/// A connection of either kind.
+/// A TCP or TLS connection.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 

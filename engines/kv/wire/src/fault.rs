@@ -1,4 +1,4 @@
-//! `errorpb`: why a request was not for this store or region, or not now.
+//! `errorpb`: region errors.
 
 use crate::meta::{Peer, Region};
 
@@ -8,7 +8,7 @@ pub struct NotLeader {
     /// The region.
     #[prost(uint64, tag = "1")]
     pub region_id: u64,
-    /// Who leads, if that is known.
+    /// The leader, if known.
     #[prost(message, optional, tag = "2")]
     pub leader: Option<Peer>,
 }
@@ -21,53 +21,53 @@ pub struct RegionNotFound {
     pub region_id: u64,
 }
 
-/// A key of another region.
+/// The key is outside the region.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct KeyNotInRegion {
     /// The key.
     #[prost(bytes = "vec", tag = "1")]
     pub key: Vec<u8>,
-    /// The region that was asked.
+    /// The requested region.
     #[prost(uint64, tag = "2")]
     pub region_id: u64,
     /// Its first key.
     #[prost(bytes = "vec", tag = "3")]
     pub start_key: Vec<u8>,
-    /// The key behind its last.
+    /// The exclusive end.
     #[prost(bytes = "vec", tag = "4")]
     pub end_key: Vec<u8>,
 }
 
-/// The region has another shape by now.
+/// The request's region epoch is stale.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct EpochNotMatch {
-    /// As it is.
+    /// The current regions.
     #[prost(message, repeated, tag = "1")]
     pub current_regions: Vec<Region>,
 }
 
-/// The store does not take any more for now.
+/// The store is overloaded.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct ServerIsBusy {
-    /// Why.
+    /// The cause.
     #[prost(string, tag = "1")]
     pub reason: String,
-    /// When to come again, in milliseconds.
+    /// The suggested backoff in milliseconds.
     #[prost(uint64, tag = "2")]
     pub backoff_ms: u64,
 }
 
-/// Something changed under the request; it may be sent again.
+/// The region's state changed during the request, which can be retried.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct StaleCommand {}
 
 /// The request was for another store.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct StoreNotMatch {
-    /// That one.
+    /// The requested store.
     #[prost(uint64, tag = "1")]
     pub request_store_id: u64,
-    /// This one.
+    /// The store that responded.
     #[prost(uint64, tag = "2")]
     pub actual_store_id: u64,
 }
@@ -78,26 +78,26 @@ pub struct RaftEntryTooLarge {
     /// The region.
     #[prost(uint64, tag = "1")]
     pub region_id: u64,
-    /// How large it is.
+    /// The size in bytes.
     #[prost(uint64, tag = "2")]
     pub entry_size: u64,
 }
 
-/// The disk has no room.
+/// The disk is full.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct DiskFull {
     /// The stores.
     #[prost(uint64, repeated, tag = "1")]
     pub store_id: Vec<u64>,
-    /// What they say.
+    /// The cause.
     #[prost(string, tag = "2")]
     pub reason: String,
 }
 
-/// A region error: one of the fields says which.
+/// A region error. One of the optional fields is set.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Error {
-    /// For people.
+    /// A human-readable message.
     #[prost(string, tag = "1")]
     pub message: String,
     /// Another peer leads.
@@ -106,25 +106,25 @@ pub struct Error {
     /// The store has no such region.
     #[prost(message, optional, tag = "3")]
     pub region_not_found: Option<RegionNotFound>,
-    /// A key of another region.
+    /// The key is outside the region.
     #[prost(message, optional, tag = "4")]
     pub key_not_in_region: Option<KeyNotInRegion>,
-    /// The region has another shape.
+    /// The region epoch is stale.
     #[prost(message, optional, tag = "5")]
     pub epoch_not_match: Option<EpochNotMatch>,
     /// The store is busy.
     #[prost(message, optional, tag = "6")]
     pub server_is_busy: Option<ServerIsBusy>,
-    /// Something changed under the request.
+    /// The request can be retried.
     #[prost(message, optional, tag = "7")]
     pub stale_command: Option<StaleCommand>,
-    /// Another store was meant.
+    /// The request was for another store.
     #[prost(message, optional, tag = "8")]
     pub store_not_match: Option<StoreNotMatch>,
-    /// It is too large.
+    /// The request is too large.
     #[prost(message, optional, tag = "9")]
     pub raft_entry_too_large: Option<RaftEntryTooLarge>,
-    /// The disk has no room.
+    /// The disk is full.
     #[prost(message, optional, tag = "15")]
     pub disk_full: Option<DiskFull>,
 }

@@ -1,62 +1,62 @@
-//! `kvrpcpb`: the requests of keys and transactions.
+//! `kvrpcpb`: raw and transactional requests.
 
 use crate::fault::Error;
 use crate::meta::{Peer, Region, RegionEpoch};
 
-/// What a mutation or a lock is for.
+/// Operations of mutations and locks.
 pub mod op {
-    /// The key gets a value.
+    /// Writes the key.
     pub const PUT: i32 = 0;
-    /// The key goes.
+    /// Deletes the key.
     pub const DELETE: i32 = 1;
-    /// Nobody else may write it.
+    /// Locks the key without changing it.
     pub const LOCK: i32 = 2;
-    /// The key gets a value and must not have one.
+    /// Writes the key, which must not exist.
     pub const INSERT: i32 = 4;
-    /// It is not known yet what for.
+    /// A pessimistic lock.
     pub const PESSIMISTIC_LOCK: i32 = 5;
-    /// The key must not have a value.
+    /// Checks that the key does not exist.
     pub const CHECK_NOT_EXISTS: i32 = 6;
 }
 
-/// What the question for a transaction did.
+/// Actions taken by `CheckTxnStatus`.
 pub mod action {
     /// Nothing.
     pub const NONE: i32 = 0;
-    /// It was left behind and is rolled back.
+    /// The lock had expired, and the transaction was rolled back.
     pub const EXPIRED: i32 = 1;
-    /// Nothing was known of it; it is rolled back.
+    /// The transaction was not found, and was rolled back.
     pub const ABSENT_ROLLED_BACK: i32 = 2;
-    /// It cannot commit at the caller's moment any more.
+    /// The minimum commit timestamp was pushed past the caller's timestamp.
     pub const PUSHED: i32 = 3;
-    /// Its pessimistic lock was left behind and is gone.
+    /// The pessimistic lock had expired and was removed.
     pub const PESSIMISTIC_EXPIRED: i32 = 4;
-    /// Nothing is known of it, and nothing was done.
+    /// The transaction was not found, and nothing was written.
     pub const ABSENT: i32 = 5;
 }
 
-/// Where a request goes, and how it is to be treated.
+/// A request's routing information and options.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Context {
     /// The region.
     #[prost(uint64, tag = "1")]
     pub region_id: u64,
-    /// The region's shape, as the client knows it.
+    /// The region epoch that the client has cached.
     #[prost(message, optional, tag = "2")]
     pub region_epoch: Option<RegionEpoch>,
-    /// The peer that should answer.
+    /// The target peer.
     #[prost(message, optional, tag = "3")]
     pub peer: Option<Peer>,
     /// The term the client knows, or 0.
     #[prost(uint64, tag = "5")]
     pub term: u64,
-    /// Whether a follower may answer, after asking its leader.
+    /// Whether a follower may serve the read, after a ReadIndex.
     #[prost(bool, tag = "12")]
     pub replica_read: bool,
-    /// Transactions whose locks do not concern this read.
+    /// Transactions whose locks this read may ignore.
     #[prost(uint64, repeated, tag = "13")]
     pub resolved_locks: Vec<u64>,
-    /// Whether an older moment will do.
+    /// Whether this is a stale read.
     #[prost(bool, tag = "17")]
     pub stale_read: bool,
     /// 0 for v1.
@@ -70,31 +70,31 @@ pub struct Context {
 /// A lock.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct LockInfo {
-    /// The key that decides.
+    /// The primary key.
     #[prost(bytes = "vec", tag = "1")]
     pub primary_lock: Vec<u8>,
-    /// The transaction.
+    /// The transaction's start timestamp.
     #[prost(uint64, tag = "2")]
     pub lock_version: u64,
     /// The key.
     #[prost(bytes = "vec", tag = "3")]
     pub key: Vec<u8>,
-    /// How long it counts, in milliseconds after the start.
+    /// The TTL in milliseconds after the start timestamp.
     #[prost(uint64, tag = "4")]
     pub lock_ttl: u64,
-    /// How many keys the transaction has.
+    /// The number of keys in the transaction.
     #[prost(uint64, tag = "5")]
     pub txn_size: u64,
-    /// What for; see [`op`].
+    /// The operation; see [`op`].
     #[prost(int32, tag = "6")]
     pub lock_type: i32,
-    /// Up to which moment its owner has seen the key.
+    /// The timestamp at which a pessimistic transaction read the key.
     #[prost(uint64, tag = "7")]
     pub lock_for_update_ts: u64,
-    /// Whether its fate is the sum of its locks.
+    /// Whether the transaction uses async commit.
     #[prost(bool, tag = "8")]
     pub use_async_commit: bool,
-    /// The least commit timestamp.
+    /// The minimum commit timestamp.
     #[prost(uint64, tag = "9")]
     pub min_commit_ts: u64,
     /// On the primary of an async commit, the other keys.
@@ -102,30 +102,30 @@ pub struct LockInfo {
     pub secondaries: Vec<Vec<u8>>,
 }
 
-/// Two transactions met.
+/// A write conflict.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct WriteConflict {
-    /// Whose step it was.
+    /// The failing transaction.
     #[prost(uint64, tag = "1")]
     pub start_ts: u64,
-    /// Who was there before.
+    /// The conflicting transaction.
     #[prost(uint64, tag = "2")]
     pub conflict_ts: u64,
-    /// Where.
+    /// The key.
     #[prost(bytes = "vec", tag = "3")]
     pub key: Vec<u8>,
-    /// The primary of the one whose step it was.
+    /// The failing transaction's primary key.
     #[prost(bytes = "vec", tag = "4")]
     pub primary: Vec<u8>,
-    /// When the other committed.
+    /// The conflicting transaction's commit timestamp.
     #[prost(uint64, tag = "5")]
     pub conflict_commit_ts: u64,
-    /// 1 optimistic, 2 pessimistic, to be tried again, 3 it was rolled back itself.
+    /// 1 optimistic, 2 pessimistic retry, 3 self rolled back.
     #[prost(int32, tag = "6")]
     pub reason: i32,
 }
 
-/// A key was to be new.
+/// A key that must not exist does.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct AlreadyExist {
     /// The key.
@@ -133,13 +133,13 @@ pub struct AlreadyExist {
     pub key: Vec<u8>,
 }
 
-/// One wait of a circle.
+/// One edge of a deadlock cycle.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct WaitForEntry {
-    /// Who waits.
+    /// The waiting transaction.
     #[prost(uint64, tag = "1")]
     pub txn: u64,
-    /// For whom.
+    /// The lock's holder.
     #[prost(uint64, tag = "2")]
     pub wait_for_txn: u64,
     /// The key's hash.
@@ -150,67 +150,67 @@ pub struct WaitForEntry {
     pub key: Vec<u8>,
 }
 
-/// Transactions wait for each other.
+/// A deadlock.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Deadlock {
-    /// Whose lock was in the way.
+    /// The holder of the blocking lock.
     #[prost(uint64, tag = "1")]
     pub lock_ts: u64,
-    /// At which key.
+    /// The locked key.
     #[prost(bytes = "vec", tag = "2")]
     pub lock_key: Vec<u8>,
-    /// The hash of the key that closed the circle.
+    /// The hash of the key that closed the cycle.
     #[prost(uint64, tag = "3")]
     pub deadlock_key_hash: u64,
-    /// The circle.
+    /// The cycle.
     #[prost(message, repeated, tag = "4")]
     pub wait_chain: Vec<WaitForEntry>,
 }
 
-/// Somebody has read at a later timestamp.
+/// The commit timestamp is too low, because the key was read at a later one.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct CommitTsExpired {
-    /// The transaction.
+    /// The transaction's start timestamp.
     #[prost(uint64, tag = "1")]
     pub start_ts: u64,
-    /// What was wanted.
+    /// The requested commit timestamp.
     #[prost(uint64, tag = "2")]
     pub attempted_commit_ts: u64,
     /// The key.
     #[prost(bytes = "vec", tag = "3")]
     pub key: Vec<u8>,
-    /// The least that would do.
+    /// The lowest valid commit timestamp.
     #[prost(uint64, tag = "4")]
     pub min_commit_ts: u64,
 }
 
-/// Nothing is known of a transaction.
+/// The transaction was not found.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct TxnNotFound {
-    /// The transaction.
+    /// The transaction's start timestamp.
     #[prost(uint64, tag = "1")]
     pub start_ts: u64,
-    /// The key that was asked.
+    /// The primary key.
     #[prost(bytes = "vec", tag = "2")]
     pub primary_key: Vec<u8>,
 }
 
-/// What a client was sure of is not so.
+/// A client's assertion failed.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct AssertionFailed {
-    /// The transaction.
+    /// The transaction's start timestamp.
     #[prost(uint64, tag = "1")]
     pub start_ts: u64,
     /// The key.
     #[prost(bytes = "vec", tag = "2")]
     pub key: Vec<u8>,
-    /// What it was sure of: 1 that it exists, 2 that it does not.
+    /// The assertion: 1 exists, 2 does not exist.
     #[prost(int32, tag = "3")]
     pub assertion: i32,
-    /// Who wrote what is there.
+    /// The start timestamp of the existing version.
     #[prost(uint64, tag = "4")]
     pub existing_start_ts: u64,
-    /// When.
+    /// The commit timestamp of the existing version.
     #[prost(uint64, tag = "5")]
     pub existing_commit_ts: u64,
 }
@@ -223,45 +223,45 @@ pub struct PrimaryMismatch {
     pub lock_info: Option<LockInfo>,
 }
 
-/// What stands against a step at a key: one of the fields says which.
+/// A transaction error on a key. One of the fields is set.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct KeyError {
-    /// Another transaction has it.
+    /// Another transaction has locked the key.
     #[prost(message, optional, tag = "1")]
     pub locked: Option<LockInfo>,
-    /// It may be tried again from the start.
+    /// The transaction can be retried from the start.
     #[prost(string, tag = "2")]
     pub retryable: String,
-    /// It cannot be done.
+    /// The transaction must abort.
     #[prost(string, tag = "3")]
     pub abort: String,
-    /// Another transaction was faster.
+    /// A write conflict.
     #[prost(message, optional, tag = "4")]
     pub conflict: Option<WriteConflict>,
-    /// It was to be new.
+    /// The key already exists.
     #[prost(message, optional, tag = "5")]
     pub already_exist: Option<AlreadyExist>,
-    /// Transactions wait for each other.
+    /// A deadlock.
     #[prost(message, optional, tag = "6")]
     pub deadlock: Option<Deadlock>,
-    /// Somebody has read at a later timestamp.
+    /// The commit timestamp is too low.
     #[prost(message, optional, tag = "7")]
     pub commit_ts_expired: Option<CommitTsExpired>,
-    /// Nothing is known of the transaction.
+    /// The transaction was not found.
     #[prost(message, optional, tag = "8")]
     pub txn_not_found: Option<TxnNotFound>,
-    /// The client was wrong about it.
+    /// An assertion failed.
     #[prost(message, optional, tag = "10")]
     pub assertion_failed: Option<AssertionFailed>,
-    /// This is not its primary.
+    /// The key is not the transaction's primary.
     #[prost(message, optional, tag = "11")]
     pub primary_mismatch: Option<PrimaryMismatch>,
 }
 
-/// A key and its value, or why there is none.
+/// A key and its value, or an error.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct KvPair {
-    /// Why there is none.
+    /// The error for this key.
     #[prost(message, optional, tag = "1")]
     pub error: Option<KeyError>,
     /// The key.
@@ -278,7 +278,7 @@ pub struct KeyRange {
     /// The first key.
     #[prost(bytes = "vec", tag = "1")]
     pub start_key: Vec<u8>,
-    /// The key behind the last, or empty.
+    /// The exclusive end, or empty if unbounded.
     #[prost(bytes = "vec", tag = "2")]
     pub end_key: Vec<u8>,
 }
@@ -286,27 +286,27 @@ pub struct KeyRange {
 /// One key of a transaction.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Mutation {
-    /// What is done; see [`op`].
+    /// The operation; see [`op`].
     #[prost(int32, tag = "1")]
     pub op: i32,
-    /// To which key.
+    /// The key.
     #[prost(bytes = "vec", tag = "2")]
     pub key: Vec<u8>,
     /// The value of a put.
     #[prost(bytes = "vec", tag = "3")]
     pub value: Vec<u8>,
-    /// What the client is sure of: 0 nothing, 1 that it exists, 2 that it does not.
+    /// The assertion: 0 none, 1 exists, 2 does not exist.
     #[prost(int32, tag = "4")]
     pub assertion: i32,
 }
 
-/// What became of a transaction.
+/// A transaction's outcome.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct TxnInfo {
-    /// The transaction.
+    /// The transaction's start timestamp.
     #[prost(uint64, tag = "1")]
     pub txn: u64,
-    /// When it was committed, or 0.
+    /// The commit timestamp, or 0 if it was rolled back.
     #[prost(uint64, tag = "2")]
     pub status: u64,
 }
@@ -314,30 +314,30 @@ pub struct TxnInfo {
 /// Reads a key.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct GetRequest {
-    /// Where it goes.
+    /// The request context.
     #[prost(message, optional, tag = "1")]
     pub context: Option<Context>,
     /// The key.
     #[prost(bytes = "vec", tag = "2")]
     pub key: Vec<u8>,
-    /// The moment.
+    /// The read timestamp.
     #[prost(uint64, tag = "3")]
     pub version: u64,
 }
 
-/// Its value.
+/// The response to [`GetRequest`].
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct GetResponse {
-    /// Why it was not for this store or region, or not now.
+    /// The region error, if any.
     #[prost(message, optional, tag = "1")]
     pub region_error: Option<Error>,
-    /// What stands against it.
+    /// The transaction error, if any.
     #[prost(message, optional, tag = "2")]
     pub error: Option<KeyError>,
     /// The value.
     #[prost(bytes = "vec", tag = "3")]
     pub value: Vec<u8>,
-    /// Whether there is none.
+    /// Whether the key does not exist.
     #[prost(bool, tag = "4")]
     pub not_found: bool,
 }
@@ -345,25 +345,25 @@ pub struct GetResponse {
 /// Reads a range.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct ScanRequest {
-    /// Where it goes.
+    /// The request context.
     #[prost(message, optional, tag = "1")]
     pub context: Option<Context>,
-    /// Where it begins; going backward, the key behind the last.
+    /// The inclusive start, or the exclusive upper bound in a reverse scan.
     #[prost(bytes = "vec", tag = "2")]
     pub start_key: Vec<u8>,
-    /// At most so many.
+    /// The maximum number of pairs.
     #[prost(uint32, tag = "3")]
     pub limit: u32,
-    /// The moment.
+    /// The read timestamp.
     #[prost(uint64, tag = "4")]
     pub version: u64,
     /// Whether values are left out.
     #[prost(bool, tag = "5")]
     pub key_only: bool,
-    /// Whether it goes backward.
+    /// Whether to scan in reverse.
     #[prost(bool, tag = "6")]
     pub reverse: bool,
-    /// Where it ends; going backward, the smallest key.
+    /// The exclusive end, or the inclusive lower bound in a reverse scan.
     #[prost(bytes = "vec", tag = "7")]
     pub end_key: Vec<u8>,
 }
@@ -371,13 +371,13 @@ pub struct ScanRequest {
 /// Keys with their values.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct ScanResponse {
-    /// Why it was not for this store or region, or not now.
+    /// The region error, if any.
     #[prost(message, optional, tag = "1")]
     pub region_error: Option<Error>,
     /// The pairs, in order.
     #[prost(message, repeated, tag = "2")]
     pub pairs: Vec<KvPair>,
-    /// What stands against all of it.
+    /// An error that affects the whole request.
     #[prost(message, optional, tag = "3")]
     pub error: Option<KeyError>,
 }
@@ -385,27 +385,27 @@ pub struct ScanResponse {
 /// Reads keys.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct BatchGetRequest {
-    /// Where it goes.
+    /// The request context.
     #[prost(message, optional, tag = "1")]
     pub context: Option<Context>,
     /// The keys.
     #[prost(bytes = "vec", repeated, tag = "2")]
     pub keys: Vec<Vec<u8>>,
-    /// The moment.
+    /// The read timestamp.
     #[prost(uint64, tag = "3")]
     pub version: u64,
 }
 
-/// Those that have values.
+/// The requested pairs that exist.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct BatchGetResponse {
-    /// Why it was not for this store or region, or not now.
+    /// The region error, if any.
     #[prost(message, optional, tag = "1")]
     pub region_error: Option<Error>,
     /// The pairs.
     #[prost(message, repeated, tag = "2")]
     pub pairs: Vec<KvPair>,
-    /// What stands against all of it.
+    /// An error that affects the whole request.
     #[prost(message, optional, tag = "5")]
     pub error: Option<KeyError>,
 }
@@ -413,63 +413,63 @@ pub struct BatchGetResponse {
 /// The first phase of a commit.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct PrewriteRequest {
-    /// Where it goes.
+    /// The request context.
     #[prost(message, optional, tag = "1")]
     pub context: Option<Context>,
     /// The keys.
     #[prost(message, repeated, tag = "2")]
     pub mutations: Vec<Mutation>,
-    /// The key that decides.
+    /// The primary key.
     #[prost(bytes = "vec", tag = "3")]
     pub primary_lock: Vec<u8>,
-    /// The transaction.
+    /// The transaction's start timestamp.
     #[prost(uint64, tag = "4")]
     pub start_version: u64,
-    /// How long the locks count, in milliseconds after the start.
+    /// The lock TTL in milliseconds after the start timestamp.
     #[prost(uint64, tag = "5")]
     pub lock_ttl: u64,
-    /// For each key: 0 nothing, 1 it should be locked already, 2 look for newer versions.
+    /// For each key: 0 no check, 1 must be locked already, 2 check for newer versions.
     #[prost(int32, repeated, tag = "7")]
     pub pessimistic_actions: Vec<i32>,
-    /// How many keys there are.
+    /// The number of keys in the transaction.
     #[prost(uint64, tag = "8")]
     pub txn_size: u64,
-    /// For a pessimistic transaction the newest moment it has seen.
+    /// The latest read timestamp of a pessimistic transaction.
     #[prost(uint64, tag = "9")]
     pub for_update_ts: u64,
-    /// The least commit timestamp.
+    /// The minimum commit timestamp.
     #[prost(uint64, tag = "10")]
     pub min_commit_ts: u64,
-    /// Whether its fate shall be the sum of its locks.
+    /// Whether to use async commit.
     #[prost(bool, tag = "11")]
     pub use_async_commit: bool,
-    /// With that, the other keys.
+    /// The secondary keys of an async commit.
     #[prost(bytes = "vec", repeated, tag = "12")]
     pub secondaries: Vec<Vec<u8>>,
-    /// Whether it may be committed at once.
+    /// Whether to try a one-phase commit.
     #[prost(bool, tag = "13")]
     pub try_one_pc: bool,
-    /// The latest timestamp for either.
+    /// The maximum timestamp of an async or one-phase commit.
     #[prost(uint64, tag = "14")]
     pub max_commit_ts: u64,
-    /// 0: assertions are not looked at.
+    /// 0 disables assertions.
     #[prost(int32, tag = "15")]
     pub assertion_level: i32,
 }
 
-/// How it went.
+/// The response to [`PrewriteRequest`].
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct PrewriteResponse {
-    /// Why it was not for this store or region, or not now.
+    /// The region error, if any.
     #[prost(message, optional, tag = "1")]
     pub region_error: Option<Error>,
-    /// What stands against it.
+    /// The transaction error, if any.
     #[prost(message, repeated, tag = "2")]
     pub errors: Vec<KeyError>,
-    /// With async commit, the least commit timestamp.
+    /// The minimum timestamp of an async commit.
     #[prost(uint64, tag = "3")]
     pub min_commit_ts: u64,
-    /// When it was committed at once.
+    /// The timestamp of a one-phase commit, or 0.
     #[prost(uint64, tag = "4")]
     pub one_pc_commit_ts: u64,
 }
@@ -477,41 +477,41 @@ pub struct PrewriteResponse {
 /// The second phase.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct CommitRequest {
-    /// Where it goes.
+    /// The request context.
     #[prost(message, optional, tag = "1")]
     pub context: Option<Context>,
-    /// The transaction.
+    /// The transaction's start timestamp.
     #[prost(uint64, tag = "2")]
     pub start_version: u64,
     /// The keys.
     #[prost(bytes = "vec", repeated, tag = "3")]
     pub keys: Vec<Vec<u8>>,
-    /// When.
+    /// The commit timestamp.
     #[prost(uint64, tag = "4")]
     pub commit_version: u64,
 }
 
-/// How it went.
+/// The response to [`CommitRequest`].
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct CommitResponse {
-    /// Why it was not for this store or region, or not now.
+    /// The region error, if any.
     #[prost(message, optional, tag = "1")]
     pub region_error: Option<Error>,
-    /// What stands against it.
+    /// The transaction error, if any.
     #[prost(message, optional, tag = "2")]
     pub error: Option<KeyError>,
-    /// When it was committed.
+    /// The commit timestamp.
     #[prost(uint64, tag = "3")]
     pub commit_version: u64,
 }
 
-/// Takes a transaction back.
+/// Rolls back a transaction.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct BatchRollbackRequest {
-    /// Where it goes.
+    /// The request context.
     #[prost(message, optional, tag = "1")]
     pub context: Option<Context>,
-    /// The transaction.
+    /// The transaction's start timestamp.
     #[prost(uint64, tag = "2")]
     pub start_version: u64,
     /// The keys.
@@ -519,82 +519,82 @@ pub struct BatchRollbackRequest {
     pub keys: Vec<Vec<u8>>,
 }
 
-/// How it went.
+/// The response to [`BatchRollbackRequest`].
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct BatchRollbackResponse {
-    /// Why it was not for this store or region, or not now.
+    /// The region error, if any.
     #[prost(message, optional, tag = "1")]
     pub region_error: Option<Error>,
-    /// What stands against it.
+    /// The transaction error, if any.
     #[prost(message, optional, tag = "2")]
     pub error: Option<KeyError>,
 }
 
-/// Takes locks before it is known what for.
+/// Acquires pessimistic locks.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct PessimisticLockRequest {
-    /// Where it goes.
+    /// The request context.
     #[prost(message, optional, tag = "1")]
     pub context: Option<Context>,
     /// The keys.
     #[prost(message, repeated, tag = "2")]
     pub mutations: Vec<Mutation>,
-    /// The key that decides.
+    /// The primary key.
     #[prost(bytes = "vec", tag = "3")]
     pub primary_lock: Vec<u8>,
-    /// The transaction.
+    /// The transaction's start timestamp.
     #[prost(uint64, tag = "4")]
     pub start_version: u64,
-    /// How long the locks count.
+    /// The lock TTL in milliseconds.
     #[prost(uint64, tag = "5")]
     pub lock_ttl: u64,
-    /// The moment whose values the transaction sees.
+    /// The timestamp at which the transaction reads the keys.
     #[prost(uint64, tag = "6")]
     pub for_update_ts: u64,
-    /// Whether it has no other.
+    /// Whether this is the transaction's first lock.
     #[prost(bool, tag = "7")]
     pub is_first_lock: bool,
-    /// How long to wait for others, in milliseconds; 0 as long as is usual, less not at all.
+    /// The lock wait timeout in milliseconds: 0 for the default, negative for no wait.
     #[prost(int64, tag = "8")]
     pub wait_timeout: i64,
-    /// Whether the values are wanted.
+    /// Whether to return the values.
     #[prost(bool, tag = "10")]
     pub return_values: bool,
-    /// The least commit timestamp.
+    /// The minimum commit timestamp.
     #[prost(uint64, tag = "11")]
     pub min_commit_ts: u64,
-    /// Whether it is wanted if the keys exist.
+    /// Whether to report which keys exist.
     #[prost(bool, tag = "12")]
     pub check_existence: bool,
 }
 
-/// How it went.
+/// The response to [`PessimisticLockRequest`].
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct PessimisticLockResponse {
-    /// Why it was not for this store or region, or not now.
+    /// The region error, if any.
     #[prost(message, optional, tag = "1")]
     pub region_error: Option<Error>,
-    /// What stands against it.
+    /// The transaction error, if any.
     #[prost(message, repeated, tag = "2")]
     pub errors: Vec<KeyError>,
     /// The values, in the order of the keys.
     #[prost(bytes = "vec", repeated, tag = "5")]
     pub values: Vec<Vec<u8>>,
-    /// Which keys have none.
+    /// For each key, whether it does not exist.
     #[prost(bool, repeated, tag = "6")]
     pub not_founds: Vec<bool>,
 }
 
-/// Gives such locks back.
+/// Releases pessimistic locks.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct PessimisticRollbackRequest {
-    /// Where it goes.
+    /// The request context.
     #[prost(message, optional, tag = "1")]
     pub context: Option<Context>,
-    /// The transaction.
+    /// The transaction's start timestamp.
     #[prost(uint64, tag = "2")]
     pub start_version: u64,
-    /// Locks that saw no later moment.
+    /// Only locks with a `for_update_ts` up to this are released.
     #[prost(uint64, tag = "3")]
     pub for_update_ts: u64,
     /// The keys.
@@ -602,96 +602,96 @@ pub struct PessimisticRollbackRequest {
     pub keys: Vec<Vec<u8>>,
 }
 
-/// How it went.
+/// The response to [`PessimisticRollbackRequest`].
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct PessimisticRollbackResponse {
-    /// Why it was not for this store or region, or not now.
+    /// The region error, if any.
     #[prost(message, optional, tag = "1")]
     pub region_error: Option<Error>,
-    /// What stands against it.
+    /// The transaction error, if any.
     #[prost(message, repeated, tag = "2")]
     pub errors: Vec<KeyError>,
 }
 
-/// A transaction lives.
+/// Extends a transaction's lock TTL.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct TxnHeartBeatRequest {
-    /// Where it goes.
+    /// The request context.
     #[prost(message, optional, tag = "1")]
     pub context: Option<Context>,
     /// Its primary.
     #[prost(bytes = "vec", tag = "2")]
     pub primary_lock: Vec<u8>,
-    /// The transaction.
+    /// The transaction's start timestamp.
     #[prost(uint64, tag = "3")]
     pub start_version: u64,
-    /// For how many milliseconds after its start.
+    /// The new TTL in milliseconds after the start timestamp.
     #[prost(uint64, tag = "4")]
     pub advise_lock_ttl: u64,
 }
 
-/// How it went.
+/// The response to [`TxnHeartBeatRequest`].
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct TxnHeartBeatResponse {
-    /// Why it was not for this store or region, or not now.
+    /// The region error, if any.
     #[prost(message, optional, tag = "1")]
     pub region_error: Option<Error>,
-    /// What stands against it.
+    /// The transaction error, if any.
     #[prost(message, optional, tag = "2")]
     pub error: Option<KeyError>,
-    /// The lock's life.
+    /// The resulting TTL in milliseconds.
     #[prost(uint64, tag = "3")]
     pub lock_ttl: u64,
 }
 
-/// Asks what became of a transaction.
+/// Checks a transaction's status.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct CheckTxnStatusRequest {
-    /// Where it goes.
+    /// The request context.
     #[prost(message, optional, tag = "1")]
     pub context: Option<Context>,
     /// Its primary.
     #[prost(bytes = "vec", tag = "2")]
     pub primary_key: Vec<u8>,
-    /// The transaction.
+    /// The transaction's start timestamp.
     #[prost(uint64, tag = "3")]
     pub lock_ts: u64,
-    /// Who asks.
+    /// The caller's start timestamp.
     #[prost(uint64, tag = "4")]
     pub caller_start_ts: u64,
-    /// The time.
+    /// The current timestamp.
     #[prost(uint64, tag = "5")]
     pub current_ts: u64,
-    /// What to do when nothing is known of it.
+    /// Whether to roll back the transaction if it is not found.
     #[prost(bool, tag = "6")]
     pub rollback_if_not_exist: bool,
     /// Whether an async commit is treated as a plain one.
     #[prost(bool, tag = "7")]
     pub force_sync_commit: bool,
-    /// Whether a pessimistic lock was met.
+    /// Whether the caller found a pessimistic lock.
     #[prost(bool, tag = "8")]
     pub resolving_pessimistic_lock: bool,
-    /// Whether to refuse when it is not the primary.
+    /// Whether to fail if the key is not the primary.
     #[prost(bool, tag = "9")]
     pub verify_is_primary: bool,
 }
 
-/// What became of it.
+/// A transaction's status.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct CheckTxnStatusResponse {
-    /// Why it was not for this store or region, or not now.
+    /// The region error, if any.
     #[prost(message, optional, tag = "1")]
     pub region_error: Option<Error>,
-    /// What stands against it.
+    /// The transaction error, if any.
     #[prost(message, optional, tag = "2")]
     pub error: Option<KeyError>,
-    /// Not 0: it lives.
+    /// Non-zero if the transaction is still running.
     #[prost(uint64, tag = "3")]
     pub lock_ttl: u64,
-    /// Not 0: it is committed.
+    /// Non-zero if the transaction is committed.
     #[prost(uint64, tag = "4")]
     pub commit_version: u64,
-    /// What was done; see [`action`].
+    /// The action taken; see [`action`].
     #[prost(int32, tag = "5")]
     pub action: i32,
     /// The primary's lock.
@@ -699,53 +699,53 @@ pub struct CheckTxnStatusResponse {
     pub lock_info: Option<LockInfo>,
 }
 
-/// Asks the other keys of an async commit.
+/// Checks the secondary keys of an async commit.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct CheckSecondaryLocksRequest {
-    /// Where it goes.
+    /// The request context.
     #[prost(message, optional, tag = "1")]
     pub context: Option<Context>,
     /// The keys.
     #[prost(bytes = "vec", repeated, tag = "2")]
     pub keys: Vec<Vec<u8>>,
-    /// The transaction.
+    /// The transaction's start timestamp.
     #[prost(uint64, tag = "3")]
     pub start_version: u64,
 }
 
-/// What they say.
+/// The state of the secondary keys.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct CheckSecondaryLocksResponse {
-    /// Why it was not for this store or region, or not now.
+    /// The region error, if any.
     #[prost(message, optional, tag = "1")]
     pub region_error: Option<Error>,
-    /// What stands against it.
+    /// The transaction error, if any.
     #[prost(message, optional, tag = "2")]
     pub error: Option<KeyError>,
     /// Their locks, if all are there.
     #[prost(message, repeated, tag = "3")]
     pub locks: Vec<LockInfo>,
-    /// When it was committed, if one is.
+    /// The commit timestamp, if any key is committed.
     #[prost(uint64, tag = "4")]
     pub commit_ts: u64,
 }
 
-/// Looks for locks.
+/// Scans for locks.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct ScanLockRequest {
-    /// Where it goes.
+    /// The request context.
     #[prost(message, optional, tag = "1")]
     pub context: Option<Context>,
-    /// Of transactions that began no later.
+    /// The maximum start timestamp.
     #[prost(uint64, tag = "2")]
     pub max_version: u64,
     /// The first key.
     #[prost(bytes = "vec", tag = "3")]
     pub start_key: Vec<u8>,
-    /// At most so many; 0 for all.
+    /// The maximum number of results, or 0 for all.
     #[prost(uint32, tag = "4")]
     pub limit: u32,
-    /// The key behind the last, or empty.
+    /// The exclusive end, or empty if unbounded.
     #[prost(bytes = "vec", tag = "5")]
     pub end_key: Vec<u8>,
 }
@@ -753,10 +753,10 @@ pub struct ScanLockRequest {
 /// The locks.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct ScanLockResponse {
-    /// Why it was not for this store or region, or not now.
+    /// The region error, if any.
     #[prost(message, optional, tag = "1")]
     pub region_error: Option<Error>,
-    /// What stands against it.
+    /// The transaction error, if any.
     #[prost(message, optional, tag = "2")]
     pub error: Option<KeyError>,
     /// In order.
@@ -764,16 +764,16 @@ pub struct ScanLockResponse {
     pub locks: Vec<LockInfo>,
 }
 
-/// Does to locks what was decided.
+/// Commits or rolls back a transaction's locks.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct ResolveLockRequest {
-    /// Where it goes.
+    /// The request context.
     #[prost(message, optional, tag = "1")]
     pub context: Option<Context>,
-    /// The transaction.
+    /// The transaction's start timestamp.
     #[prost(uint64, tag = "2")]
     pub start_version: u64,
-    /// When it was committed, or 0.
+    /// The commit timestamp, or 0 to roll back.
     #[prost(uint64, tag = "3")]
     pub commit_version: u64,
     /// Several transactions at once.
@@ -784,85 +784,85 @@ pub struct ResolveLockRequest {
     pub keys: Vec<Vec<u8>>,
 }
 
-/// How it went.
+/// The response to [`ResolveLockRequest`].
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct ResolveLockResponse {
-    /// Why it was not for this store or region, or not now.
+    /// The region error, if any.
     #[prost(message, optional, tag = "1")]
     pub region_error: Option<Error>,
-    /// What stands against it.
+    /// The transaction error, if any.
     #[prost(message, optional, tag = "2")]
     pub error: Option<KeyError>,
 }
 
-/// Takes away what nobody can ask for any more.
+/// Garbage-collects old versions.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct GcRequest {
-    /// Where it goes.
+    /// The request context.
     #[prost(message, optional, tag = "1")]
     pub context: Option<Context>,
-    /// The moment before which nobody reads.
+    /// The GC safe point.
     #[prost(uint64, tag = "2")]
     pub safe_point: u64,
 }
 
-/// How it went.
+/// The response to [`GcRequest`].
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct GcResponse {
-    /// Why it was not for this store or region, or not now.
+    /// The region error, if any.
     #[prost(message, optional, tag = "1")]
     pub region_error: Option<Error>,
-    /// What stands against it.
+    /// The transaction error, if any.
     #[prost(message, optional, tag = "2")]
     pub error: Option<KeyError>,
 }
 
-/// Takes a range of keys with all their versions away.
+/// Deletes all versions in a range.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct DeleteRangeRequest {
-    /// Where it goes.
+    /// The request context.
     #[prost(message, optional, tag = "1")]
     pub context: Option<Context>,
     /// The first key.
     #[prost(bytes = "vec", tag = "2")]
     pub start_key: Vec<u8>,
-    /// The key behind the last.
+    /// The exclusive end.
     #[prost(bytes = "vec", tag = "3")]
     pub end_key: Vec<u8>,
 }
 
-/// How it went.
+/// The response to [`DeleteRangeRequest`].
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct DeleteRangeResponse {
-    /// Why it was not for this store or region, or not now.
+    /// The region error, if any.
     #[prost(message, optional, tag = "1")]
     pub region_error: Option<Error>,
-    /// What went wrong.
+    /// The error message, or empty on success.
     #[prost(string, tag = "2")]
     pub error: String,
 }
 
-/// Takes a range away on a whole store, whatever its regions.
+/// Deletes a range from a whole store, regardless of regions.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct UnsafeDestroyRangeRequest {
-    /// Where it goes.
+    /// The request context.
     #[prost(message, optional, tag = "1")]
     pub context: Option<Context>,
     /// The first key.
     #[prost(bytes = "vec", tag = "2")]
     pub start_key: Vec<u8>,
-    /// The key behind the last.
+    /// The exclusive end.
     #[prost(bytes = "vec", tag = "3")]
     pub end_key: Vec<u8>,
 }
 
-/// How it went.
+/// The response to [`UnsafeDestroyRangeRequest`].
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct UnsafeDestroyRangeResponse {
-    /// Why it was not for this store or region, or not now.
+    /// The region error, if any.
     #[prost(message, optional, tag = "1")]
     pub region_error: Option<Error>,
-    /// What went wrong.
+    /// The error message, or empty on success.
     #[prost(string, tag = "2")]
     pub error: String,
 }
@@ -870,7 +870,7 @@ pub struct UnsafeDestroyRangeResponse {
 /// Reads a raw key.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RawGetRequest {
-    /// Where it goes.
+    /// The request context.
     #[prost(message, optional, tag = "1")]
     pub context: Option<Context>,
     /// The key.
@@ -881,19 +881,19 @@ pub struct RawGetRequest {
     pub cf: String,
 }
 
-/// Its value.
+/// The response to [`RawGetRequest`].
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RawGetResponse {
-    /// Why it was not for this store or region, or not now.
+    /// The region error, if any.
     #[prost(message, optional, tag = "1")]
     pub region_error: Option<Error>,
-    /// What went wrong.
+    /// The error message, or empty on success.
     #[prost(string, tag = "2")]
     pub error: String,
     /// The value.
     #[prost(bytes = "vec", tag = "3")]
     pub value: Vec<u8>,
-    /// Whether there is none.
+    /// Whether the key does not exist.
     #[prost(bool, tag = "4")]
     pub not_found: bool,
 }
@@ -901,7 +901,7 @@ pub struct RawGetResponse {
 /// Reads raw keys.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RawBatchGetRequest {
-    /// Where it goes.
+    /// The request context.
     #[prost(message, optional, tag = "1")]
     pub context: Option<Context>,
     /// The keys.
@@ -912,10 +912,10 @@ pub struct RawBatchGetRequest {
     pub cf: String,
 }
 
-/// Those that have values.
+/// The requested pairs that exist.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RawBatchGetResponse {
-    /// Why it was not for this store or region, or not now.
+    /// The region error, if any.
     #[prost(message, optional, tag = "1")]
     pub region_error: Option<Error>,
     /// The pairs.
@@ -923,10 +923,10 @@ pub struct RawBatchGetResponse {
     pub pairs: Vec<KvPair>,
 }
 
-/// Asks how long a raw key has to live.
+/// Reads a raw key's remaining TTL.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RawGetKeyTtlRequest {
-    /// Where it goes.
+    /// The request context.
     #[prost(message, optional, tag = "1")]
     pub context: Option<Context>,
     /// The key.
@@ -937,16 +937,16 @@ pub struct RawGetKeyTtlRequest {
     pub cf: String,
 }
 
-/// So long.
+/// The response to [`RawGetKeyTtlRequest`].
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RawGetKeyTtlResponse {
-    /// Why it was not for this store or region, or not now.
+    /// The region error, if any.
     #[prost(message, optional, tag = "1")]
     pub region_error: Option<Error>,
-    /// What went wrong.
+    /// The error message, or empty on success.
     #[prost(string, tag = "2")]
     pub error: String,
-    /// In seconds; 0 for ever.
+    /// The remaining TTL in seconds, or 0 for none.
     #[prost(uint64, tag = "3")]
     pub ttl: u64,
     /// Whether there is no such key.
@@ -957,7 +957,7 @@ pub struct RawGetKeyTtlResponse {
 /// Writes a raw key.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RawPutRequest {
-    /// Where it goes.
+    /// The request context.
     #[prost(message, optional, tag = "1")]
     pub context: Option<Context>,
     /// The key.
@@ -969,21 +969,21 @@ pub struct RawPutRequest {
     /// The column family.
     #[prost(string, tag = "4")]
     pub cf: String,
-    /// How long it has to live, in seconds; 0 for ever.
+    /// The TTL in seconds, or 0 for none.
     #[prost(uint64, tag = "5")]
     pub ttl: u64,
-    /// Whether others compare and swap the key.
+    /// Whether other clients use compare-and-swap on the key.
     #[prost(bool, tag = "6")]
     pub for_cas: bool,
 }
 
-/// How it went.
+/// The response to [`RawPutRequest`].
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RawPutResponse {
-    /// Why it was not for this store or region, or not now.
+    /// The region error, if any.
     #[prost(message, optional, tag = "1")]
     pub region_error: Option<Error>,
-    /// What went wrong.
+    /// The error message, or empty on success.
     #[prost(string, tag = "2")]
     pub error: String,
 }
@@ -991,7 +991,7 @@ pub struct RawPutResponse {
 /// Writes raw keys.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RawBatchPutRequest {
-    /// Where it goes.
+    /// The request context.
     #[prost(message, optional, tag = "1")]
     pub context: Option<Context>,
     /// The pairs.
@@ -1000,32 +1000,32 @@ pub struct RawBatchPutRequest {
     /// The column family.
     #[prost(string, tag = "3")]
     pub cf: String,
-    /// How long all have to live, in seconds; 0 for ever.
+    /// The TTL of all pairs in seconds, or 0 for none.
     #[prost(uint64, tag = "4")]
     pub ttl: u64,
-    /// Whether others compare and swap the keys.
+    /// Whether other clients use compare-and-swap on the keys.
     #[prost(bool, tag = "5")]
     pub for_cas: bool,
-    /// How long each has to live; one is for all.
+    /// The TTL of each pair. A single value applies to all.
     #[prost(uint64, repeated, tag = "6")]
     pub ttls: Vec<u64>,
 }
 
-/// How it went.
+/// The response to [`RawBatchPutRequest`].
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RawBatchPutResponse {
-    /// Why it was not for this store or region, or not now.
+    /// The region error, if any.
     #[prost(message, optional, tag = "1")]
     pub region_error: Option<Error>,
-    /// What went wrong.
+    /// The error message, or empty on success.
     #[prost(string, tag = "2")]
     pub error: String,
 }
 
-/// Takes a raw key away.
+/// Deletes a raw key.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RawDeleteRequest {
-    /// Where it goes.
+    /// The request context.
     #[prost(message, optional, tag = "1")]
     pub context: Option<Context>,
     /// The key.
@@ -1034,26 +1034,26 @@ pub struct RawDeleteRequest {
     /// The column family.
     #[prost(string, tag = "3")]
     pub cf: String,
-    /// Whether others compare and swap the key.
+    /// Whether other clients use compare-and-swap on the key.
     #[prost(bool, tag = "4")]
     pub for_cas: bool,
 }
 
-/// How it went.
+/// The response to [`RawDeleteRequest`].
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RawDeleteResponse {
-    /// Why it was not for this store or region, or not now.
+    /// The region error, if any.
     #[prost(message, optional, tag = "1")]
     pub region_error: Option<Error>,
-    /// What went wrong.
+    /// The error message, or empty on success.
     #[prost(string, tag = "2")]
     pub error: String,
 }
 
-/// Takes raw keys away.
+/// Deletes raw keys.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RawBatchDeleteRequest {
-    /// Where it goes.
+    /// The request context.
     #[prost(message, optional, tag = "1")]
     pub context: Option<Context>,
     /// The keys.
@@ -1062,18 +1062,18 @@ pub struct RawBatchDeleteRequest {
     /// The column family.
     #[prost(string, tag = "3")]
     pub cf: String,
-    /// Whether others compare and swap the keys.
+    /// Whether other clients use compare-and-swap on the keys.
     #[prost(bool, tag = "4")]
     pub for_cas: bool,
 }
 
-/// How it went.
+/// The response to [`RawBatchDeleteRequest`].
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RawBatchDeleteResponse {
-    /// Why it was not for this store or region, or not now.
+    /// The region error, if any.
     #[prost(message, optional, tag = "1")]
     pub region_error: Option<Error>,
-    /// What went wrong.
+    /// The error message, or empty on success.
     #[prost(string, tag = "2")]
     pub error: String,
 }
@@ -1081,13 +1081,13 @@ pub struct RawBatchDeleteResponse {
 /// Reads a range of raw keys.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RawScanRequest {
-    /// Where it goes.
+    /// The request context.
     #[prost(message, optional, tag = "1")]
     pub context: Option<Context>,
-    /// Where it begins; going backward, the key behind the last.
+    /// The inclusive start, or the exclusive upper bound in a reverse scan.
     #[prost(bytes = "vec", tag = "2")]
     pub start_key: Vec<u8>,
-    /// At most so many.
+    /// The maximum number of pairs.
     #[prost(uint32, tag = "3")]
     pub limit: u32,
     /// Whether values are left out.
@@ -1096,10 +1096,10 @@ pub struct RawScanRequest {
     /// The column family.
     #[prost(string, tag = "5")]
     pub cf: String,
-    /// Whether it goes backward.
+    /// Whether to scan in reverse.
     #[prost(bool, tag = "6")]
     pub reverse: bool,
-    /// Where it ends; going backward, the smallest key.
+    /// The exclusive end, or the inclusive lower bound in a reverse scan.
     #[prost(bytes = "vec", tag = "7")]
     pub end_key: Vec<u8>,
 }
@@ -1107,7 +1107,7 @@ pub struct RawScanRequest {
 /// Keys with their values.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RawScanResponse {
-    /// Why it was not for this store or region, or not now.
+    /// The region error, if any.
     #[prost(message, optional, tag = "1")]
     pub region_error: Option<Error>,
     /// The pairs, in order.
@@ -1118,13 +1118,13 @@ pub struct RawScanResponse {
 /// Reads ranges of raw keys.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RawBatchScanRequest {
-    /// Where it goes.
+    /// The request context.
     #[prost(message, optional, tag = "1")]
     pub context: Option<Context>,
     /// The ranges.
     #[prost(message, repeated, tag = "2")]
     pub ranges: Vec<KeyRange>,
-    /// At most so many of each.
+    /// The maximum number of pairs per range.
     #[prost(uint32, tag = "3")]
     pub each_limit: u32,
     /// Whether values are left out.
@@ -1133,7 +1133,7 @@ pub struct RawBatchScanRequest {
     /// The column family.
     #[prost(string, tag = "5")]
     pub cf: String,
-    /// Whether it goes backward.
+    /// Whether to scan in reverse.
     #[prost(bool, tag = "6")]
     pub reverse: bool,
 }
@@ -1141,7 +1141,7 @@ pub struct RawBatchScanRequest {
 /// Keys with their values.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RawBatchScanResponse {
-    /// Why it was not for this store or region, or not now.
+    /// The region error, if any.
     #[prost(message, optional, tag = "1")]
     pub region_error: Option<Error>,
     /// The pairs, range by range.
@@ -1149,16 +1149,16 @@ pub struct RawBatchScanResponse {
     pub kvs: Vec<KvPair>,
 }
 
-/// Takes a range of raw keys away.
+/// Deletes a range of raw keys.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RawDeleteRangeRequest {
-    /// Where it goes.
+    /// The request context.
     #[prost(message, optional, tag = "1")]
     pub context: Option<Context>,
     /// The first key.
     #[prost(bytes = "vec", tag = "2")]
     pub start_key: Vec<u8>,
-    /// The key behind the last.
+    /// The exclusive end.
     #[prost(bytes = "vec", tag = "3")]
     pub end_key: Vec<u8>,
     /// The column family.
@@ -1166,21 +1166,21 @@ pub struct RawDeleteRangeRequest {
     pub cf: String,
 }
 
-/// How it went.
+/// The response to [`RawDeleteRangeRequest`].
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RawDeleteRangeResponse {
-    /// Why it was not for this store or region, or not now.
+    /// The region error, if any.
     #[prost(message, optional, tag = "1")]
     pub region_error: Option<Error>,
-    /// What went wrong.
+    /// The error message, or empty on success.
     #[prost(string, tag = "2")]
     pub error: String,
 }
 
-/// Writes a raw key if it has the value that is expected.
+/// Compares and swaps a raw key.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RawCasRequest {
-    /// Where it goes.
+    /// The request context.
     #[prost(message, optional, tag = "1")]
     pub context: Option<Context>,
     /// The key.
@@ -1189,7 +1189,7 @@ pub struct RawCasRequest {
     /// The new value.
     #[prost(bytes = "vec", tag = "3")]
     pub value: Vec<u8>,
-    /// Whether none is expected.
+    /// Whether the key is expected not to exist.
     #[prost(bool, tag = "4")]
     pub previous_not_exist: bool,
     /// The value that is expected.
@@ -1198,38 +1198,38 @@ pub struct RawCasRequest {
     /// The column family.
     #[prost(string, tag = "6")]
     pub cf: String,
-    /// How long it has to live, in seconds; 0 for ever.
+    /// The TTL in seconds, or 0 for none.
     #[prost(uint64, tag = "7")]
     pub ttl: u64,
 }
 
-/// How it went.
+/// The response to [`RawCasRequest`].
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RawCasResponse {
-    /// Why it was not for this store or region, or not now.
+    /// The region error, if any.
     #[prost(message, optional, tag = "1")]
     pub region_error: Option<Error>,
-    /// What went wrong.
+    /// The error message, or empty on success.
     #[prost(string, tag = "2")]
     pub error: String,
-    /// Whether it is written.
+    /// Whether the value was swapped.
     #[prost(bool, tag = "3")]
     pub succeed: bool,
-    /// Whether there was none.
+    /// Whether the key did not exist.
     #[prost(bool, tag = "4")]
     pub previous_not_exist: bool,
-    /// The value that was there.
+    /// The previous value.
     #[prost(bytes = "vec", tag = "5")]
     pub previous_value: Vec<u8>,
 }
 
-/// Splits a region by command.
+/// Splits a region.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct SplitRegionRequest {
-    /// Where it goes.
+    /// The request context.
     #[prost(message, optional, tag = "1")]
     pub context: Option<Context>,
-    /// Before these keys.
+    /// The split keys.
     #[prost(bytes = "vec", repeated, tag = "3")]
     pub split_keys: Vec<Vec<u8>>,
     /// Whether they are raw keys.
@@ -1237,13 +1237,13 @@ pub struct SplitRegionRequest {
     pub is_raw_kv: bool,
 }
 
-/// How it went.
+/// The response to [`SplitRegionRequest`].
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct SplitRegionResponse {
-    /// Why it was not for this store or region, or not now.
+    /// The region error, if any.
     #[prost(message, optional, tag = "1")]
     pub region_error: Option<Error>,
-    /// The regions that came of it.
+    /// The resulting regions.
     #[prost(message, repeated, tag = "4")]
     pub regions: Vec<Region>,
 }

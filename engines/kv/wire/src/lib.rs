@@ -1,10 +1,9 @@
-//! TiKV's and PD's gRPC: the messages, how they are called, how they are answered.
+//! The gRPC protocol of TiKV and PD: messages, client calls and server routing.
 //!
-//! The messages are kvproto's, as far as a client needs them: names and numbers of fields are theirs, what nobody here reads
-//! is left out (protobuf skips it). There is no `.proto` file and no compiler of one: the derives say the same. Enumerations
-//! are numbers with constants beside them, since a peer may send one that is newer.
+//! The messages are a hand-written subset of kvproto, with the same field names and numbers, so the build needs no
+//! `protoc`. Enums are integers with constants, because a peer may send a newer value.
 //!
-//! [`Call`] ties a request to its path and its answer; [`call`] makes one, [`Routes`] answers them.
+//! [`Call`] links a request to its path and response. [`call`] sends a request, and [`Routes`] serves them.
 
 mod call;
 pub mod dial;

@@ -2,13 +2,13 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-/// A region's shape.
+/// The version of a region's range and membership.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct RegionEpoch {
-    /// Grows with every change of its peers.
+    /// Incremented by every membership change.
     #[prost(uint64, tag = "1")]
     pub conf_ver: u64,
-    /// Grows with every change of its range.
+    /// Incremented by every split or merge.
     #[prost(uint64, tag = "2")]
     pub version: u64,
 }
@@ -16,7 +16,7 @@ pub struct RegionEpoch {
 /// A replica.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Peer {
-    /// Its number.
+    /// Its ID.
     #[prost(uint64, tag = "1")]
     pub id: u64,
     /// The store that has it.
@@ -30,16 +30,16 @@ pub struct Peer {
 /// A region.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Region {
-    /// Its number.
+    /// Its ID.
     #[prost(uint64, tag = "1")]
     pub id: u64,
     /// The first key.
     #[prost(bytes = "vec", tag = "2")]
     pub start_key: Vec<u8>,
-    /// The key behind the last, or empty.
+    /// The exclusive end, or empty if unbounded.
     #[prost(bytes = "vec", tag = "3")]
     pub end_key: Vec<u8>,
-    /// Its shape.
+    /// The epoch.
     #[prost(message, optional, tag = "4")]
     pub region_epoch: Option<RegionEpoch>,
     /// Its replicas.
@@ -61,10 +61,10 @@ pub struct StoreLabel {
 /// A store.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Store {
-    /// Its number.
+    /// Its ID.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// Where clients reach it.
+    /// Its client address.
     #[prost(string, tag = "2")]
     pub address: String,
     /// 0 up, 1 offline, 2 tombstone.
@@ -73,19 +73,19 @@ pub struct Store {
     /// Its labels.
     #[prost(message, repeated, tag = "4")]
     pub labels: Vec<StoreLabel>,
-    /// The version of its program.
+    /// Its software version.
     #[prost(string, tag = "5")]
     pub version: String,
-    /// Where other stores reach it.
+    /// Its address for other stores.
     #[prost(string, tag = "6")]
     pub peer_address: String,
-    /// Where its metrics are.
+    /// Its metrics address.
     #[prost(string, tag = "7")]
     pub status_address: String,
-    /// When it was started, in seconds since 1970.
+    /// Its start time in Unix seconds.
     #[prost(int64, tag = "9")]
     pub start_timestamp: i64,
-    /// When it was heard of last, in nanoseconds since 1970.
+    /// Its last heartbeat in Unix nanoseconds.
     #[prost(int64, tag = "11")]
     pub last_heartbeat: i64,
     /// 0 preparing, 1 serving, 2 removing, 3 removed.
@@ -94,7 +94,7 @@ pub struct Store {
 }
 
 impl Store {
-    /// Whether PD has heard of it within 20 seconds, after which PD itself calls a store disconnected.
+    /// Returns whether the last heartbeat is under 20 seconds old, which is PD's limit for a disconnected store.
     pub fn is_up(&self) -> bool {
         let heard = UNIX_EPOCH + Duration::from_nanos(self.last_heartbeat.max(0).unsigned_abs());
         heard.elapsed().unwrap_or_default() < Duration::from_secs(20)
@@ -104,10 +104,10 @@ impl Store {
 /// A cluster.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Cluster {
-    /// Its number.
+    /// Its ID.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// How many replicas a region should have.
+    /// The target number of replicas per region.
     #[prost(uint32, tag = "2")]
     pub max_peer_count: u32,
 }
@@ -115,7 +115,7 @@ pub struct Cluster {
 /// A keyspace.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct KeyspaceMeta {
-    /// Its number.
+    /// Its ID.
     #[prost(uint32, tag = "1")]
     pub id: u32,
     /// Its name.

@@ -1,6 +1,6 @@
-//! What a member of etcd or a store of TiKV says in Prometheus' text form: its processor time, its memory, how long its disk takes.
+//! Reads CPU use, memory use and disk latency from the Prometheus endpoint of an etcd member or TiKV store.
 //!
-//! Members that do not let everybody read it are left alone; everything here is more than is needed.
+//! These metrics are optional, so a member that denies access is skipped.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -11,15 +11,14 @@ use tokio::time::{Instant, timeout};
 
 use crate::dial::{Address, Dialer};
 
-/// The most bytes that are read.
+/// Maximum response size in bytes.
 const MOST: usize = 4 << 20;
-/// How long it may take.
 const WITHIN: Duration = Duration::from_secs(2);
 
-/// A histogram's buckets: up to so many seconds, so many in all. The last has no bound.
+/// Cumulative histogram buckets, as (upper bound in seconds, count). The last is unbounded.
 type Buckets = Vec<(f64, f64)>;
 
-/// What was read at one moment.
+/// The metrics from one scrape.
 #[derive(Debug, Clone)]
 pub struct Sample {
     at: Instant,
@@ -27,25 +26,25 @@ pub struct Sample {
     buckets: BTreeMap<&'static str, Buckets>,
 }
 
-/// What comes of two samples.
+/// Metrics derived from two samples.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct Measures {
-    /// The share of one processor.
+    /// CPU use, where 1.0 is one core.
     pub cpu: Option<f32>,
     /// Bytes of memory.
     pub memory: Option<u64>,
-    /// What is older is compacted away.
+    /// The compaction revision.
     pub compacted: Option<u64>,
-    /// Syncs of the log.
+    /// WAL sync latency.
     pub sync: Option<Spread>,
-    /// Commits of the database.
+    /// Database commit latency.
     pub commit: Option<Spread>,
 }
 
-/// How long something took, lately.
+/// The recent rate and latency of an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct Spread {
-    /// How many a second.
+    /// Operations per second.
     pub rate: f64,
     /// The median.
     pub p50: Duration,
@@ -59,7 +58,7 @@ const COMPACTED: &str = "etcd_debugging_mvcc_compact_revision";
 const SYNC: &str = "etcd_disk_wal_fsync_duration_seconds_bucket";
 const COMMIT: &str = "etcd_disk_backend_commit_duration_seconds_bucket";
 
-/// Reads the numbers that are used out of a whole page of them.
+/// Extracts the metrics in use from a Prometheus text page.
 fn parse(text: &str, at: Instant) -> Sample {
     let mut sample = Sample {
         at,
@@ -82,7 +81,7 @@ fn parse(text: &str, at: Instant) -> Sample {
     sample
 }
 
-/// Asks a member.
+/// Scrapes a member's `/metrics`. Returns `None` on any failure.
 pub async fn read(dialer: &Dialer, address: &Address) -> Option<Sample> {
     let work = async {
         let io = dialer.open(address, b"http/1.1").await.ok()?;
@@ -99,7 +98,7 @@ pub async fn read(dialer: &Dialer, address: &Address) -> Option<Sample> {
                 .then(|| Limited::new(response.into_body(), MOST))?;
             Some(body.collect().await.ok()?.to_bytes())
         };
-        // The connection is driven as long as the answer takes, and ends with it.
+        // Drive the connection until the response is complete.
         let body = tokio::select! {
             body = answer => body?,
             _ = connection => return None,
@@ -109,14 +108,14 @@ pub async fn read(dialer: &Dialer, address: &Address) -> Option<Sample> {
     timeout(WITHIN, work).await.ok()?
 }
 
-/// Where a share of the events between two samples lies, within the bucket that has it.
+/// Estimates a quantile by interpolating within its bucket.
 fn quantile(added: &[(f64, f64)], share: f64) -> Duration {
     let all = added.last().map_or(0.0, |b| b.1);
     let wanted = all * share;
     let (mut low, mut below) = (0.0, 0.0);
     for (bound, count) in added {
         if *count >= wanted {
-            // What lies beyond the last bound is no shorter than it.
+            // For the unbounded bucket, use its lower bound.
             let high = if bound.is_finite() { *bound } else { low };
             let part = if *count > below {
                 (wanted - below) / (count - below)
@@ -131,15 +130,15 @@ fn quantile(added: &[(f64, f64)], share: f64) -> Duration {
 }
 
 impl Sample {
-    /// What happened since an earlier sample.
+    /// Computes the metrics for the interval since an earlier sample.
     pub fn since(&self, earlier: &Sample) -> Measures {
         let seconds = self.at.duration_since(earlier.at).as_secs_f64().max(0.001);
         let value = |name| self.values.get(name).copied();
-        // Numbers of this size are exact, and never negative.
+        // These values are non-negative and small enough to be exact.
         let whole = |v: f64| if v.is_finite() { v.max(0.0) as u64 } else { 0 };
         let spread = |name| {
             let (now, then) = (self.buckets.get(name)?, earlier.buckets.get(name)?);
-            // Of a member that was started again all is new.
+            // Counters reset when a member restarts.
             let again = now.last()?.1 < then.last()?.1;
             let before = |i: usize| if again { 0.0 } else { then.get(i).map_or(0.0, |b| b.1) };
             let added: Buckets = now.iter().enumerate().map(|(i, b)| (b.0, b.1 - before(i))).collect();

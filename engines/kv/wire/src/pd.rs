@@ -1,41 +1,41 @@
-//! `pdpb`: who has which region, where stores are, and timestamps.
+//! `pdpb`: region and store lookup, and timestamps.
 
 use crate::meta::{Cluster, KeyspaceMeta, Peer, Region, Store};
 
-/// Which cluster is meant.
+/// The target cluster.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct RequestHeader {
-    /// Its number.
+    /// Its ID.
     #[prost(uint64, tag = "1")]
     pub cluster_id: u64,
-    /// Who asks.
+    /// The sender's ID.
     #[prost(uint64, tag = "2")]
     pub sender_id: u64,
 }
 
-/// What went wrong.
+/// A PD error.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Error {
-    /// Not 0; 6 for a region that is not there.
+    /// The non-zero error type. 6 means region not found.
     #[prost(int32, tag = "1")]
     pub kind: i32,
-    /// For people.
+    /// A human-readable message.
     #[prost(string, tag = "2")]
     pub message: String,
 }
 
-/// Which cluster answers.
+/// The header of every response.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct ResponseHeader {
-    /// Its number.
+    /// Its ID.
     #[prost(uint64, tag = "1")]
     pub cluster_id: u64,
-    /// What went wrong.
+    /// The error, if any.
     #[prost(message, optional, tag = "2")]
     pub error: Option<Error>,
 }
 
-/// A point in the order of transactions.
+/// A transaction timestamp.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Timestamp {
     /// Milliseconds since 1970.
@@ -46,24 +46,24 @@ pub struct Timestamp {
     pub logical: i64,
 }
 
-/// Asks for timestamps.
+/// Requests timestamps.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct TsoRequest {
-    /// Which cluster is meant.
+    /// The target cluster.
     #[prost(message, optional, tag = "1")]
     pub header: Option<RequestHeader>,
-    /// How many.
+    /// The number of timestamps.
     #[prost(uint32, tag = "2")]
     pub count: u32,
 }
 
-/// Timestamps in a row.
+/// A range of consecutive timestamps.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct TsoResponse {
-    /// Which cluster answers, and what went wrong.
+    /// The cluster ID and any error.
     #[prost(message, optional, tag = "1")]
     pub header: Option<ResponseHeader>,
-    /// As many as were asked for.
+    /// The number of timestamps.
     #[prost(uint32, tag = "2")]
     pub count: u32,
     /// The last of them.
@@ -71,52 +71,52 @@ pub struct TsoResponse {
     pub timestamp: Option<Timestamp>,
 }
 
-/// Asks who the members are.
+/// Lists the PD members.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct GetMembersRequest {
-    /// Which cluster is meant.
+    /// The target cluster.
     #[prost(message, optional, tag = "1")]
     pub header: Option<RequestHeader>,
 }
 
-/// One of those that place regions and give timestamps.
+/// A PD member.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Member {
     /// Its name.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// Its number.
+    /// Its ID.
     #[prost(uint64, tag = "2")]
     pub member_id: u64,
-    /// Where others of them reach it.
+    /// Its URLs for other members.
     #[prost(string, repeated, tag = "3")]
     pub peer_urls: Vec<String>,
-    /// Where clients reach it.
+    /// Its URLs for clients.
     #[prost(string, repeated, tag = "4")]
     pub client_urls: Vec<String>,
 }
 
-/// Those that place regions and give timestamps.
+/// The PD members.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct GetMembersResponse {
-    /// Which cluster answers, and what went wrong.
+    /// The cluster ID and any error.
     #[prost(message, optional, tag = "1")]
     pub header: Option<ResponseHeader>,
     /// All of them.
     #[prost(message, repeated, tag = "2")]
     pub members: Vec<Member>,
-    /// The one to ask.
+    /// The leader, to which clients send requests.
     #[prost(message, optional, tag = "3")]
     pub leader: Option<Member>,
-    /// The same.
+    /// The leader of PD's etcd. Here it equals `leader`.
     #[prost(message, optional, tag = "4")]
     pub etcd_leader: Option<Member>,
 }
 
-/// Asks which region has a key.
+/// Looks up the region that contains a key.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct GetRegionRequest {
-    /// Which cluster is meant.
+    /// The target cluster.
     #[prost(message, optional, tag = "1")]
     pub header: Option<RequestHeader>,
     /// The key.
@@ -124,13 +124,13 @@ pub struct GetRegionRequest {
     pub region_key: Vec<u8>,
 }
 
-/// Asks for a region.
+/// Looks up a region by ID.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct GetRegionByIdRequest {
-    /// Which cluster is meant.
+    /// The target cluster.
     #[prost(message, optional, tag = "1")]
     pub header: Option<RequestHeader>,
-    /// Its number.
+    /// Its ID.
     #[prost(uint64, tag = "2")]
     pub region_id: u64,
 }
@@ -138,30 +138,30 @@ pub struct GetRegionByIdRequest {
 /// A region.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct GetRegionResponse {
-    /// Which cluster answers, and what went wrong.
+    /// The cluster ID and any error.
     #[prost(message, optional, tag = "1")]
     pub header: Option<ResponseHeader>,
     /// The region.
     #[prost(message, optional, tag = "2")]
     pub region: Option<Region>,
-    /// Who leads it.
+    /// The leader.
     #[prost(message, optional, tag = "3")]
     pub leader: Option<Peer>,
 }
 
-/// Asks for the regions of a range.
+/// Lists the regions in a range.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct ScanRegionsRequest {
-    /// Which cluster is meant.
+    /// The target cluster.
     #[prost(message, optional, tag = "1")]
     pub header: Option<RequestHeader>,
     /// The first key.
     #[prost(bytes = "vec", tag = "2")]
     pub start_key: Vec<u8>,
-    /// At most so many; 0 for all.
+    /// The maximum number of results, or 0 for all.
     #[prost(int32, tag = "3")]
     pub limit: i32,
-    /// The key behind the last, or empty.
+    /// The exclusive end, or empty if unbounded.
     #[prost(bytes = "vec", tag = "4")]
     pub end_key: Vec<u8>,
 }
@@ -172,7 +172,7 @@ pub struct RegionInfo {
     /// The region.
     #[prost(message, optional, tag = "1")]
     pub region: Option<Region>,
-    /// Who leads it.
+    /// The leader.
     #[prost(message, optional, tag = "2")]
     pub leader: Option<Peer>,
 }
@@ -180,27 +180,27 @@ pub struct RegionInfo {
 /// Regions in the order of their keys.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct ScanRegionsResponse {
-    /// Which cluster answers, and what went wrong.
+    /// The cluster ID and any error.
     #[prost(message, optional, tag = "1")]
     pub header: Option<ResponseHeader>,
     /// The regions.
     #[prost(message, repeated, tag = "2")]
     pub region_metas: Vec<Region>,
-    /// Who leads each.
+    /// The leader of each region.
     #[prost(message, repeated, tag = "3")]
     pub leaders: Vec<Peer>,
-    /// Both together.
+    /// The regions with their leaders.
     #[prost(message, repeated, tag = "4")]
     pub regions: Vec<RegionInfo>,
 }
 
-/// Asks for a store.
+/// Looks up a store.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct GetStoreRequest {
-    /// Which cluster is meant.
+    /// The target cluster.
     #[prost(message, optional, tag = "1")]
     pub header: Option<RequestHeader>,
-    /// Its number.
+    /// Its ID.
     #[prost(uint64, tag = "2")]
     pub store_id: u64,
 }
@@ -208,7 +208,7 @@ pub struct GetStoreRequest {
 /// A store.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct GetStoreResponse {
-    /// Which cluster answers, and what went wrong.
+    /// The cluster ID and any error.
     #[prost(message, optional, tag = "1")]
     pub header: Option<ResponseHeader>,
     /// The store.
@@ -216,13 +216,13 @@ pub struct GetStoreResponse {
     pub store: Option<Store>,
 }
 
-/// Asks for all stores.
+/// Lists all stores.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct GetAllStoresRequest {
-    /// Which cluster is meant.
+    /// The target cluster.
     #[prost(message, optional, tag = "1")]
     pub header: Option<RequestHeader>,
-    /// Without those that are gone for good.
+    /// Whether to omit removed stores.
     #[prost(bool, tag = "2")]
     pub exclude_tombstone_stores: bool,
 }
@@ -230,7 +230,7 @@ pub struct GetAllStoresRequest {
 /// All stores.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct GetAllStoresResponse {
-    /// Which cluster answers, and what went wrong.
+    /// The cluster ID and any error.
     #[prost(message, optional, tag = "1")]
     pub header: Option<ResponseHeader>,
     /// The stores.
@@ -238,65 +238,65 @@ pub struct GetAllStoresResponse {
     pub stores: Vec<Store>,
 }
 
-/// Says before which moment nobody reads any more.
+/// Advances the GC safe point.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct UpdateGcSafePointRequest {
-    /// Which cluster is meant.
+    /// The target cluster.
     #[prost(message, optional, tag = "1")]
     pub header: Option<RequestHeader>,
-    /// The moment.
+    /// The new safe point.
     #[prost(uint64, tag = "2")]
     pub safe_point: u64,
 }
 
-/// The moment that counts.
+/// The safe point after the update.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct UpdateGcSafePointResponse {
-    /// Which cluster answers, and what went wrong.
+    /// The cluster ID and any error.
     #[prost(message, optional, tag = "1")]
     pub header: Option<ResponseHeader>,
-    /// It never goes back.
+    /// The safe point, which never moves back.
     #[prost(uint64, tag = "2")]
     pub new_safe_point: u64,
 }
 
-/// Asks before which moment nobody reads any more.
+/// Reads the GC safe point.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct GetGcSafePointRequest {
-    /// Which cluster is meant.
+    /// The target cluster.
     #[prost(message, optional, tag = "1")]
     pub header: Option<RequestHeader>,
 }
 
-/// That moment.
+/// The GC safe point.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct GetGcSafePointResponse {
-    /// Which cluster answers, and what went wrong.
+    /// The cluster ID and any error.
     #[prost(message, optional, tag = "1")]
     pub header: Option<ResponseHeader>,
-    /// The moment.
+    /// The safe point.
     #[prost(uint64, tag = "2")]
     pub safe_point: u64,
 }
 
-/// Asks for a number that was never used.
+/// Allocates an unused ID.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct AllocIdRequest {
-    /// Which cluster is meant.
+    /// The target cluster.
     #[prost(message, optional, tag = "1")]
     pub header: Option<RequestHeader>,
-    /// How many in a row; 0 is one. PD does not know it.
+    /// The number of consecutive IDs (0 means one). An extension that PD does not have.
     #[prost(uint64, tag = "100")]
     pub count: u64,
 }
 
-/// One node asks another for timestamps. PD does not know it.
+/// Requests timestamps from another node. An extension that PD does not have.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct GetTimestampsRequest {
-    /// Which cluster is meant.
+    /// The target cluster.
     #[prost(message, optional, tag = "1")]
     pub header: Option<RequestHeader>,
-    /// How many in a row.
+    /// The number of consecutive timestamps.
     #[prost(uint64, tag = "2")]
     pub count: u64,
 }
@@ -309,21 +309,21 @@ pub struct GetTimestampsResponse {
     pub last: u64,
 }
 
-/// The number.
+/// The response to [`AllocIdRequest`].
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct AllocIdResponse {
-    /// Which cluster answers, and what went wrong.
+    /// The cluster ID and any error.
     #[prost(message, optional, tag = "1")]
     pub header: Option<ResponseHeader>,
-    /// The number.
+    /// The first allocated ID.
     #[prost(uint64, tag = "2")]
     pub id: u64,
 }
 
-/// Asks for the cluster's settings.
+/// Reads the cluster's settings.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct GetClusterConfigRequest {
-    /// Which cluster is meant.
+    /// The target cluster.
     #[prost(message, optional, tag = "1")]
     pub header: Option<RequestHeader>,
 }
@@ -331,7 +331,7 @@ pub struct GetClusterConfigRequest {
 /// The settings.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct GetClusterConfigResponse {
-    /// Which cluster answers, and what went wrong.
+    /// The cluster ID and any error.
     #[prost(message, optional, tag = "1")]
     pub header: Option<ResponseHeader>,
     /// The settings.
@@ -342,24 +342,24 @@ pub struct GetClusterConfigResponse {
 /// Splits regions before keys.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct SplitRegionsRequest {
-    /// Which cluster is meant.
+    /// The target cluster.
     #[prost(message, optional, tag = "1")]
     pub header: Option<RequestHeader>,
     /// The keys, as they are stored.
     #[prost(bytes = "vec", repeated, tag = "2")]
     pub split_keys: Vec<Vec<u8>>,
-    /// How often to try.
+    /// The maximum number of retries.
     #[prost(uint64, tag = "3")]
     pub retry_limit: u64,
 }
 
-/// How it went.
+/// The response to [`SplitRegionsRequest`].
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct SplitRegionsResponse {
-    /// Which cluster answers, and what went wrong.
+    /// The cluster ID and any error.
     #[prost(message, optional, tag = "1")]
     pub header: Option<ResponseHeader>,
-    /// How much of it is done.
+    /// The progress in percent.
     #[prost(uint64, tag = "2")]
     pub finished_percentage: u64,
     /// The regions that are new.
@@ -367,10 +367,10 @@ pub struct SplitRegionsResponse {
     pub regions_id: Vec<u64>,
 }
 
-/// Asks for a keyspace.
+/// Looks up a keyspace.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct LoadKeyspaceRequest {
-    /// Which cluster is meant.
+    /// The target cluster.
     #[prost(message, optional, tag = "1")]
     pub header: Option<RequestHeader>,
     /// Its name.
@@ -381,7 +381,7 @@ pub struct LoadKeyspaceRequest {
 /// The keyspace.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct LoadKeyspaceResponse {
-    /// Which cluster answers, and what went wrong.
+    /// The cluster ID and any error.
     #[prost(message, optional, tag = "1")]
     pub header: Option<ResponseHeader>,
     /// The keyspace.

@@ -1,12 +1,12 @@
-//! What nodes of one cluster say to each other, on the address on which clients come. It is nobody's protocol but ours.
+//! The internal protocol between a cluster's nodes. It shares the client port.
 
-/// A message, sealed.
+/// An authenticated message.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Frame {
-    /// What is said.
+    /// The content.
     #[prost(bytes = "vec", tag = "1")]
     pub body: Vec<u8>,
-    /// Proof that one of the cluster says it.
+    /// The HMAC that authenticates the sender.
     #[prost(bytes = "vec", tag = "2")]
     pub seal: Vec<u8>,
 }

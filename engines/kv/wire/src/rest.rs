@@ -1,4 +1,4 @@
-//! Plain HTTP requests over the channel that carries gRPC: the status, orders and watches of `qd kv serve`.
+//! Plain HTTP requests over a gRPC channel, for the status, commands and watches of `qd kv serve`.
 
 use std::error::Error;
 use std::future::poll_fn;
@@ -14,13 +14,13 @@ use tonic::transport::Channel;
 use crate::call::LARGEST;
 use crate::dial::UNREACHED;
 
-/// Why a request has no answer, in a sentence.
+/// An HTTP request failure.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RestError {
-    /// Nothing was done; it may be tried again, or elsewhere.
+    /// The request had no effect, and can be retried here or elsewhere.
     #[error("{0}")]
     Unavailable(String),
-    /// It was refused, or its outcome is not known.
+    /// The request was rejected, or its outcome is unknown.
     #[error("{0}")]
     Failed(String),
 }
@@ -34,20 +34,20 @@ fn broken(e: &(dyn Error + 'static)) -> RestError {
         RestError::Unavailable(cause)
     } else {
         RestError::Failed(format!(
-            "the connection broke: {cause}; if the server uses TLS, check the certificates"
+            "connection failed: {cause}; if the server uses TLS, check the certificates"
         ))
     }
 }
 
-/// The body of an answer, as it comes.
+/// A streaming response body.
 #[derive(Debug)]
 pub struct Chunks(Body);
 
 impl Chunks {
-    /// The next bytes; nothing at the end.
+    /// Returns the next chunk, or `None` at the end.
     ///
     /// # Errors
-    /// When the connection breaks.
+    /// Fails if the connection is lost.
     pub async fn next(&mut self) -> Result<Option<Bytes>, RestError> {
         let frame = self.0.frame().await.transpose().map_err(|e| broken(&e))?;
         Ok(frame.and_then(|f| f.into_data().ok()))
@@ -59,10 +59,10 @@ impl Chunks {
     }
 }
 
-/// GETs a path, or POSTs a body to it.
+/// Sends a GET request, or a POST if there is a body.
 ///
 /// # Errors
-/// When the answer is anything but 200.
+/// Fails on any status other than 200.
 pub async fn open(channel: &Channel, path: &str, body: Option<String>) -> Result<Chunks, RestError> {
     let request = match body {
         Some(text) => Request::post(path).body(Body::new(Full::from(text))),
@@ -80,15 +80,15 @@ pub async fn open(channel: &Channel, path: &str, body: Option<String>) -> Result
         StatusCode::SERVICE_UNAVAILABLE => Err(RestError::Unavailable(body.text().await?)),
         StatusCode::CONFLICT | StatusCode::BAD_REQUEST => Err(RestError::Failed(body.text().await?)),
         _ => Err(RestError::Failed(format!(
-            "this is no cluster of qd kv serve: it answers {status}"
+            "not a `qd kv serve` endpoint: HTTP status {status}"
         ))),
     }
 }
 
-/// The same, with the whole answer as text.
+/// Like [`open`], but returns the whole response as text.
 ///
 /// # Errors
-/// As [`open`], and when it takes longer than `timeout`.
+/// As [`open`], and on a timeout.
 pub async fn fetch(
     channel: &Channel,
     path: &str,
@@ -96,6 +96,6 @@ pub async fn fetch(
     timeout: Duration,
 ) -> Result<String, RestError> {
     let work = async { open(channel, path, body).await?.text().await };
-    let late = |_| RestError::Failed(format!("there was no answer within {timeout:?}"));
+    let late = |_| RestError::Failed(format!("request timed out after {timeout:?}"));
     tokio::time::timeout(timeout, work).await.map_err(late)?
 }

@@ -1,4 +1,4 @@
-//! Answering calls.
+//! The server side of gRPC calls.
 
 use std::collections::{HashMap, VecDeque};
 use std::convert::Infallible;
@@ -22,7 +22,7 @@ use crate::Call;
 use crate::call::LARGEST;
 use crate::unary::{BoxFuture, Handler};
 
-/// What a call that goes both ways says.
+/// The response stream of a bidirectional call.
 pub type Messages<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 type StreamHandler = Box<dyn Fn(&Routes, Request<Body>) -> BoxFuture<Response<Body>> + Send + Sync>;
 
@@ -31,11 +31,11 @@ enum Method {
     Stream(StreamHandler),
 }
 
-/// What answers which calls, and how often each was made. Clones are the same.
+/// A gRPC router with per-method statistics. Clones share them.
 #[derive(Clone, Default)]
 pub struct Routes(Arc<HashMap<&'static str, (Method, Times)>>);
 
-/// How often a call was made, and how long the last ones took, in microseconds.
+/// A method's call count, and its recent latencies in microseconds.
 struct Times {
     count: AtomicU64,
     recent: [AtomicU32; RECENT],
@@ -67,10 +67,10 @@ impl Times {
     }
 }
 
-/// Calls of a kind whose time is remembered.
+/// The number of latencies kept per method.
 const RECENT: usize = 128;
 
-/// A call that takes this long is in the slow log, which keeps so many of each kind.
+/// The slow log's threshold, and the number of entries it keeps per method.
 const SLOW: Duration = Duration::from_millis(500);
 const MOST_SLOW: usize = 8;
 
@@ -79,27 +79,27 @@ const MOST_SLOW: usize = 8;
 pub struct SlowCall {
     /// Service and method.
     pub path: &'static str,
-    /// When it was answered.
+    /// The completion time.
     pub at: SystemTime,
-    /// How long it took.
+    /// The latency.
     pub took: Duration,
 }
 
-/// Calls of one kind.
+/// Statistics for one method.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Calls {
     /// Service and method.
     pub path: &'static str,
-    /// How many there were.
+    /// The number of calls.
     pub count: u64,
-    /// Half of the last ones took no longer.
+    /// The median latency of recent calls.
     pub p50: Duration,
-    /// Ninety-nine of a hundred of the last ones took no longer.
+    /// The 99th percentile latency of recent calls.
     pub p99: Duration,
 }
 
 impl Calls {
-    /// The method.
+    /// Returns the method name without the service.
     pub fn name(&self) -> &'static str {
         self.path.rsplit('/').next().unwrap_or(self.path)
     }
@@ -135,14 +135,14 @@ fn grpc<C: Call>() -> Grpc<ProstCodec<C::Reply, C>> {
 
 impl Routes {
     fn with(mut self, path: &'static str, method: Method) -> Self {
-        // Routes are made once, before they are cloned.
+        // Routes are only added before the router is cloned.
         if let Some(all) = Arc::get_mut(&mut self.0) {
             all.insert(path, (method, Times::new()));
         }
         self
     }
 
-    /// With an answer to a call.
+    /// Adds a handler for a unary method.
     #[must_use]
     pub fn on<C, F, W>(self, f: F) -> Self
     where
@@ -153,7 +153,7 @@ impl Routes {
         self.with(C::PATH, Method::Unary(Handler::new(f)))
     }
 
-    /// With an answer to a call that goes both ways.
+    /// Adds a handler for a bidirectional streaming method.
     #[must_use]
     pub fn on_stream<C, F>(self, f: F) -> Self
     where
@@ -189,7 +189,7 @@ impl Routes {
         response.ok().map(tonic::Response::into_inner)
     }
 
-    /// Answers a request. Calls that nobody answers are refused as unimplemented.
+    /// Serves a request. An unknown method gets the status `Unimplemented`.
     pub async fn answer(&self, request: Request<Body>) -> Response<Body> {
         match self.0.get_key_value(request.uri().path()) {
             Some((path, (method, times))) => {
@@ -201,7 +201,7 @@ impl Routes {
                 times.record(path, begun.elapsed());
                 reply
             }
-            None => Status::unimplemented(format!("{} is not answered here", request.uri().path())).into_http(),
+            None => Status::unimplemented(format!("unsupported method {}", request.uri().path())).into_http(),
         }
     }
 
@@ -216,7 +216,7 @@ impl Routes {
         all
     }
 
-    /// How often each call was made and how long it took, by path.
+    /// Returns each method's statistics, sorted by path.
     pub fn calls(&self) -> Vec<Calls> {
         let of = |(path, (_, times)): (&&'static str, &(Method, Times))| {
             let count = times.count.load(Ordering::Relaxed);

@@ -15,17 +15,16 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 use crate::dial::{SetupError, Stream};
 
-/// How long a client may take for the handshake.
 const HANDSHAKE: Duration = Duration::from_secs(10);
 
-/// Files by which both ends know each other, as etcdctl takes them.
+/// TLS files and options, as in etcdctl.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Tls {
-    /// Authorities that are trusted, PEM; the system's if absent.
+    /// The trusted CA certificates in PEM (default: the system's).
     pub ca: Option<PathBuf>,
     /// Our own certificate and its key, PEM.
     pub identity: Option<(PathBuf, PathBuf)>,
-    /// The name that servers must have; the endpoint's host if absent.
+    /// The expected server name (default: the endpoint's host).
     pub name: Option<String>,
 }
 
@@ -40,7 +39,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, SetupError>
     let found = CertificateDer::pem_file_iter(path).map_err(unusable(path))?;
     let all: Vec<_> = found.collect::<Result<_, _>>().map_err(unusable(path))?;
     if all.is_empty() {
-        return Err(unusable(path)("there is no certificate in it"));
+        return Err(unusable(path)("no certificate found in the file"));
     }
     Ok(all)
 }
@@ -98,7 +97,7 @@ fn server_config(tls: &Tls) -> Result<ServerConfig, SetupError> {
 
 type Modified = Vec<Option<SystemTime>>;
 
-/// A configuration that follows its files.
+/// A configuration that is rebuilt when its files change.
 #[derive(Debug)]
 pub(crate) struct Reloading<T> {
     files: Tls,
@@ -119,7 +118,7 @@ impl<T> Reloading<T> {
         &self.files
     }
 
-    /// The newest that could be built: in the middle of a rotation, certificate and key do not match.
+    /// Returns the latest valid configuration. During a rotation, the certificate and key may briefly not match.
     pub(crate) fn get(&self) -> Result<Arc<T>, SetupError> {
         let paths = self
             .files
@@ -139,25 +138,25 @@ impl<T> Reloading<T> {
     }
 }
 
-/// A server's end. With an authority configured, only clients with a certificate of it are let in.
+/// The server side of TLS. If a CA is configured, clients must present a certificate signed by it.
 #[derive(Debug)]
 pub struct Acceptor(Reloading<ServerConfig>);
 
 impl Acceptor {
-    /// Reads the files; they are read again for a new connection whenever they have changed.
+    /// Loads the files. A new connection reloads them if they have changed.
     ///
     /// # Errors
-    /// When one cannot be used, or there is no identity.
+    /// Fails if a file is unusable or there is no certificate.
     pub fn new(tls: &Tls) -> Result<Self, SetupError> {
         let config = Reloading::new(tls.clone(), server_config);
         config.get()?;
         Ok(Self(config))
     }
 
-    /// Shakes hands.
+    /// Runs the TLS handshake.
     ///
     /// # Errors
-    /// When the client is refused, or takes more than ten seconds.
+    /// Fails if the client is rejected or takes more than ten seconds.
     pub async fn accept(&self, stream: TcpStream) -> io::Result<Box<dyn Stream>> {
         let acceptor = TlsAcceptor::from(self.0.get().map_err(io::Error::other)?);
         Ok(Box::new(

@@ -1,4 +1,4 @@
-//! What a pane asks of the cluster, and what comes of it.
+//! Handles a pane's commands for the embedded cluster.
 
 use std::sync::Arc;
 
@@ -19,12 +19,11 @@ use super::picture::when;
 use crate::operate::Order;
 use crate::{Server, operate};
 
-/// Bytes of a value in a list.
+/// Maximum bytes of a value in a listing.
 const CUT: usize = 1024;
-/// Changes that may wait for a pane.
+/// Maximum changes queued for a pane.
 const CHANGES: usize = 4096;
 
-/// The cluster, as one command sees it.
 pub(super) struct Asked {
     pub(super) cluster: Cluster,
     pub(super) server: Arc<Server>,
@@ -50,7 +49,7 @@ fn entry(key: Vec<u8>, value: Vec<u8>, modified: Ts, most: usize) -> Entry {
     Entry::cut(key, value, modified.0, most)
 }
 
-/// A key for people: as it is if it can be printed.
+/// Formats a key as text if it is printable, otherwise as hex.
 fn text(key: &[u8]) -> String {
     if !key.is_empty() && key.iter().all(|b| b.is_ascii_graphic() || *b == b' ') {
         String::from_utf8_lossy(key).into_owned()
@@ -60,7 +59,7 @@ fn text(key: &[u8]) -> String {
 }
 
 fn stored(key: &[u8]) -> String {
-    // Those of transactions may have a timestamp behind them.
+    // A transactional key may have a timestamp suffix.
     let without = key.get(..key.len().saturating_sub(8)).unwrap_or_default();
     let txn = Space::Txn.shown(key).or_else(|| Space::Txn.shown(without));
     match (Space::Raw.shown(key), txn) {
@@ -70,14 +69,14 @@ fn stored(key: &[u8]) -> String {
     }
 }
 
-/// What an entry of a log does, in words.
+/// Describes a log entry.
 fn words(e: &LogEntry) -> String {
     let bytes = if e.kind == 0 { &e.data } else { &e.context };
     if bytes.is_empty() {
         return if e.kind == 0 {
-            "a leader begins"
+            "new leader"
         } else {
-            "the peers are as agreed"
+            "leave joint configuration"
         }
         .to_owned();
     }
@@ -87,7 +86,7 @@ fn words(e: &LogEntry) -> String {
     match command.payload {
         Payload::Write(all) => {
             let one = |m: &Modify| match m {
-                Modify::Put(Cf::Default, k, _) if k.is_empty() => "reserve timestamps and numbers".to_owned(),
+                Modify::Put(Cf::Default, k, _) if k.is_empty() => "reserve timestamps and IDs".to_owned(),
                 Modify::Put(Cf::Lock, k, _) => format!("lock {}", stored(k)),
                 Modify::Delete(Cf::Lock, k) => format!("unlock {}", stored(k)),
                 Modify::Put(Cf::Write, k, _) => format!("commit {}", stored(k)),
@@ -109,10 +108,10 @@ fn words(e: &LogEntry) -> String {
             format!("split before {}", at.join(", "))
         }
         Payload::Admin(Admin::Peers(changes)) => format!("change {} peers", changes.len()),
-        Payload::Admin(Admin::Hash) => "compare the replicas".to_owned(),
+        Payload::Admin(Admin::Hash) => "consistency check".to_owned(),
         Payload::Admin(Admin::PrepareMerge(target)) => format!("prepare to merge into region {}", target.id),
         Payload::Admin(Admin::CommitMerge(source)) => format!("absorb region {}", source.id),
-        Payload::Admin(Admin::RollbackMerge) => "roll the merge back".to_owned(),
+        Payload::Admin(Admin::RollbackMerge) => "roll back merge".to_owned(),
     }
 }
 
@@ -160,7 +159,7 @@ impl Asked {
         }
     }
 
-    /// The moment that is read at.
+    /// Returns the timestamp to read at.
     async fn moment(&self, of: Space, at: Option<u64>) -> Result<Ts, AskError> {
         match (of, at) {
             (Space::Raw, _) => Ok(Ts::ZERO),
@@ -247,7 +246,7 @@ impl Asked {
                 node: self.node_of(region, to)?,
             },
             Action::Split { key, .. } => match key.strip_prefix(b"raw:") {
-                // As regions of raw keys are shown.
+                // The pane shows raw region boundaries with this prefix.
                 Some(k) => Order::Split { key: hex(k), raw: true },
                 None => Order::Split {
                     key: hex(&key),
@@ -262,13 +261,13 @@ impl Asked {
             } => Order::AddLearner { region, node },
             Action::AddPeer { region, node, .. } => Order::AddPeer { region, node },
             Action::Snapshot { to, .. } if to.exists() => {
-                return Err(AskError::Refused(format!("{} exists already", to.display())));
+                return Err(AskError::Refused(format!("{} already exists", to.display())));
             }
             Action::Snapshot { to, .. } => {
                 let own = [self.server.address().to_string()];
                 let saved = async { backup::save(&Client::connect(&own, Default::default()).await?, &to).await };
                 let (keys, _) = saved.await.map_err(|e| AskError::Refused(e.to_string()))?;
-                return Ok(Answer::Done(format!("{keys} keys are in {}", to.display())));
+                return Ok(Answer::Done(format!("saved {keys} keys to {}", to.display())));
             }
             Action::RemovePeer { region, peer } => Order::RemovePeer {
                 region,
@@ -287,7 +286,7 @@ impl Asked {
                 }
                 return Ok(Answer::Done(match self.cluster.routes().len() {
                     1 => said,
-                    n => format!("the replicas of all {n} regions have the same"),
+                    n => format!("the replicas of all {n} regions are consistent"),
                 }));
             }
             Action::Pause { node } => Order::Pause { node },

@@ -1,4 +1,4 @@
-//! The change feed as records: one for each key that is written or deleted, by whatever client.
+//! Publishes the change feed as records, one for each key that any client writes or deletes.
 
 use std::time::Duration;
 
@@ -9,14 +9,14 @@ use qd_kv_model::{Space, Ts};
 
 use super::KvEngine;
 
-/// Bytes of a value that its record has.
+/// Maximum bytes of a value in a record.
 const SHOWN: usize = 256;
 /// The pause while the cluster has no leader.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// Publishes the changes of both kinds of keys for as long as this life of the engine lasts.
+/// Publishes the changes of both key spaces until this run of the engine ends.
 pub(super) fn publish(cluster: &Cluster, cx: &Context<KvEngine>) {
-    // From a moment, and not from whenever the watch has begun: the first write may come with the first leader.
+    // Start from a timestamp, because the first write may arrive before the watch is established.
     let since = Ts::compose(cx.now().wall.0.unsigned_abs() / 1_000_000, 0);
     for space in [Space::Txn, Space::Raw] {
         let mut watch = cluster.watch(space, b"", b"", since);
@@ -40,7 +40,7 @@ pub(super) fn publish(cluster: &Cluster, cx: &Context<KvEngine>) {
                     .as_ref()
                     .map(|v| String::from_utf8_lossy(&v[..v.len().min(SHOWN)]))
                 {
-                    // In quotes, so that the recorder covers all of a secret.
+                    // Quote the value so that the recorder redacts the whole of a secret.
                     Some(value) => record.field("event", "put").field("value", &*value).body(format!(
                         "put {key} = \"{}\"",
                         value.trim_end().replace('"', "'").replace('\n', " ")

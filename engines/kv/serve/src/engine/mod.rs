@@ -1,4 +1,4 @@
-//! The cluster as an engine of the session: it publishes its picture, and does what a pane asks of it.
+//! The embedded cluster as a session engine. It publishes the cluster's status and runs a pane's commands.
 
 use std::net::ToSocketAddrs;
 use std::path::PathBuf;
@@ -18,37 +18,36 @@ mod answer;
 mod changes;
 mod picture;
 
-/// How often the cluster is looked at.
 const PACE: Duration = Duration::from_millis(250);
 /// How long clients are kept waiting for leaders after an upgrade, and how often that is checked.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
 const ELECTION_POLL: Duration = Duration::from_millis(5);
 
-/// What the engine is started with.
+/// Engine settings.
 #[derive(Debug, Clone)]
 pub struct EngineConfig {
-    /// Where the nodes keep everything.
+    /// The data directory.
     pub data: PathBuf,
-    /// How many nodes.
+    /// The number of nodes.
     pub nodes: u64,
-    /// Where clients come. If somebody has the address, the system chooses one.
+    /// The address to listen on for clients. If it is in use, a free port is chosen.
     pub listen: String,
 }
 
-/// Why the engine ends.
+/// A fatal engine error.
 #[derive(Debug, thiserror::Error)]
 pub enum EngineError {
-    /// The directory.
+    /// The data directory is unusable.
     #[error(transparent)]
     Home(#[from] HomeError),
-    /// A node.
+    /// A node failed to start.
     #[error(transparent)]
     Start(#[from] StartError),
-    /// The address.
+    /// The listener failed to start.
     #[error(transparent)]
     Listen(#[from] ListenError),
-    /// The runtime ended what it should have done.
-    #[error("the cluster could not be started: {0}")]
+    /// A blocking task panicked or was cancelled.
+    #[error("cannot start the cluster: {0}")]
     Cut(String),
 }
 
@@ -87,7 +86,10 @@ impl SessionOptions {
             return Ok((socket, None));
         }
         socket.access = self.fallback_access;
-        Ok((socket, Some(format!("{address} is taken, so clients come to {bound}"))))
+        Ok((
+            socket,
+            Some(format!("{address} is already in use; listening on {bound} instead")),
+        ))
     }
 }
 
@@ -145,7 +147,7 @@ impl KvEngine {
     /// Runs the engine with restricted access and with a listener that survives an upgrade.
     ///
     /// # Errors
-    /// When the data directory cannot be used or no socket can be opened.
+    /// Fails if the data directory cannot be used or no socket can be opened.
     pub async fn run_in_session(
         config: EngineConfig,
         session: SessionOptions,
@@ -185,7 +187,7 @@ impl KvEngine {
                     None => break Ok(()),
                     Some(Request { command: Command::AllowWrites(w), reply }) => {
                         writes = w;
-                        let said = if w == Writes::On { "this pane writes" } else { "this pane only looks" };
+                        let said = if w == Writes::On { "writes are enabled in this pane" } else { "this pane is read-only" };
                         reply.send(Ok(Answer::Done(said.to_owned())));
                         pace.reset_immediately();
                     }
@@ -206,7 +208,7 @@ impl KvEngine {
                             server: Arc::clone(&server),
                             clock: cx.clock(),
                         };
-                        // It takes as long as the cluster does, and the picture goes on meanwhile.
+                        // Run it in a task so that status updates continue.
                         cx.spawn(async move { reply.send(asked.answer(command).await) });
                         pace.reset_after(Duration::from_millis(30));
                     }
@@ -226,7 +228,7 @@ impl KvEngine {
                     for e in next.follow(&last) {
                         cx.records().offer(e.record(cx.source(), cx.now()));
                     }
-                    // Nobody is woken for what is the same but for its time.
+                    // Do not publish if only the timestamp changed.
                     next.at = last.at;
                     if next != last {
                         next.at = at;

@@ -1,4 +1,4 @@
-//! The picture of the cluster: what each of its nodes says of itself, put together.
+//! Collects the embedded cluster's status from its nodes.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -16,24 +16,24 @@ use qd_kv_view::{
 
 use crate::Server;
 
-/// A node that does not answer so long is not waited for.
+/// A node that takes longer to respond is skipped.
 const PATIENCE: Duration = Duration::from_millis(100);
-/// How often locks are looked for, and how many are shown.
+/// The interval between lock scans, and the maximum number of locks listed.
 const LOCKS: Duration = Duration::from_secs(1);
 const MOST_LOCKS: usize = 1000;
-/// Over how long rates are taken.
+/// The window for rates.
 const RATES: Duration = Duration::from_secs(2);
 
-/// A key with so many requests in that time is hot.
+/// Minimum requests per window for a hot key.
 const HOT: u64 = 10;
 
-/// Looks at the cluster, and remembers what rates need.
+/// Polls the cluster, keeping previous counts to compute rates.
 pub(super) struct Looks {
     cluster: Cluster,
     server: Arc<Server>,
     locks: (Option<Instant>, Vec<Lock>),
     rates: Option<(Instant, Counts)>,
-    /// Stored keys with their requests a second.
+    /// Hot stored keys, with their requests per second.
     hot: Vec<(Vec<u8>, f64)>,
     shown: (BTreeMap<RegionId, Load>, Vec<Latency>),
 }
@@ -49,13 +49,16 @@ fn size(dir: &Path) -> u64 {
     files.filter_map(|f| f.metadata().ok()).map(|m| m.len()).sum()
 }
 
-/// What this backend cannot do.
+/// Returns the operations that this backend does not support, with reasons.
 fn cannot() -> BTreeMap<Verb, String> {
     [
-        (Verb::AddNode, "the number of nodes is chosen when the cluster is made"),
-        (Verb::Defragment, "the nodes do that by themselves"),
-        (Verb::Disarm, "there are no alarms"),
-        (Verb::Revoke, "there are no leases"),
+        (
+            Verb::AddNode,
+            "the number of nodes is fixed when the cluster is created",
+        ),
+        (Verb::Defragment, "nodes defragment automatically"),
+        (Verb::Disarm, "only etcd has alarms"),
+        (Verb::Revoke, "only etcd has leases"),
     ]
     .map(|(v, why)| (v, why.to_owned()))
     .into()
@@ -108,7 +111,7 @@ impl Looks {
         }
     }
 
-    /// Snapshots that were installed since the last look: most are over too soon to be seen under way.
+    /// Returns the snapshots installed since the last poll. Most finish too quickly to be seen in progress.
     fn snapshots(&self, at: Timestamp) -> Timeline {
         let mut timeline = Timeline::default();
         for member in self.cluster.members() {
@@ -121,7 +124,7 @@ impl Looks {
                         severity: Severity::Info,
                         node: Some(node),
                         region: Some(region),
-                        text: format!("n{node} caught up by a snapshot of region {region} at {index}"),
+                        text: format!("n{node} installed a snapshot of region {region} at index {index}"),
                     });
                 }
             }
@@ -129,7 +132,7 @@ impl Looks {
         timeline
     }
 
-    /// Rates of the last seconds.
+    /// Updates the rates once per window.
     fn count(&mut self, routes: &[Route]) {
         let since = self.rates.as_ref().map(|(at, _)| at.elapsed());
         if since.is_some_and(|s| s < RATES) {
@@ -216,7 +219,7 @@ impl Looks {
             start: Space::label(&r.region.start),
             end: Space::label(&r.region.end),
             epoch: r.region.epoch,
-            // A leader that does not answer is one nobody should count on.
+            // Do not report a leader that is not responding.
             leader: r.leader.filter(|l| of(l.node).is_some()).map(|l| l.id),
             term: term.unwrap_or(0),
             peers: peers.collect(),
@@ -240,7 +243,7 @@ impl Looks {
             .filter(|(a, _)| *a == id)
             .map(|(_, b)| *b)
             .collect();
-        // Whoever is alone is cut off; the others only from it.
+        // Only the isolated node is marked, not the nodes that cannot reach it.
         let alone = cut.len() + 1 >= self.cluster.settings().members.len() && !cut.is_empty();
         let member = self.cluster.member(id);
         Node {
@@ -256,7 +259,7 @@ impl Looks {
             },
             version: env!("CARGO_PKG_VERSION").to_owned(),
             size: Some(size(&self.cluster.settings().root.join(id.to_string()))),
-            // In whole milliseconds, rounded up, or every look would be another picture.
+            // Round up to whole milliseconds, or every poll would produce a different status.
             round_trip: views
                 .get(&id)
                 .map(|(t, _)| Duration::from_millis(t.as_millis() as u64 + 1)),
@@ -303,7 +306,7 @@ impl Looks {
     }
 }
 
-/// What a timestamp says of time.
+/// Returns the wall-clock time of a timestamp.
 pub(super) fn when(ts: Ts) -> Timestamp {
     Timestamp((ts.physical_ms() as i64).saturating_mul(1_000_000))
 }

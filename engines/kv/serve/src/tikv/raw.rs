@@ -1,4 +1,4 @@
-//! TiKV's calls for raw keys.
+//! TiKV's raw key-value methods.
 
 use qd_kv::{Fail, Service};
 use qd_kv_model::{Direction, RawValue, Space};
@@ -31,7 +31,7 @@ fn raw_cf(cf: &str) -> Answer<()> {
         return Ok(());
     }
     Err(Status::invalid_argument(format!(
-        "raw keys have no column family {cf:?}; leave it out"
+        "unsupported column family {cf:?} for raw keys; omit it"
     )))
 }
 
@@ -98,7 +98,7 @@ impl Front {
     pub(super) async fn raw_batch_put(self, r: kv::RawBatchPutRequest) -> Answer<kv::RawBatchPutResponse> {
         raw_cf(&r.cf)?;
         if r.ttls.len() > 1 && r.ttls.len() != r.pairs.len() {
-            return Err(Status::invalid_argument("there must be one ttl, or one for each pair"));
+            return Err(Status::invalid_argument("expected one TTL, or one for each pair"));
         }
         let ttl = |i: usize| r.ttls.get(i).or(r.ttls.first()).copied().unwrap_or(r.ttl);
         let pairs = r.pairs.into_iter().enumerate();
@@ -189,7 +189,7 @@ impl Front {
         let value = Some((r.value, r.ttl));
         let work = |s: Service, at| async move {
             match s.raw_swap(at, r.key, value, expected).await {
-                // To come again would not be the same: what it did may be what it finds.
+                // A retry is not safe, because it could find its own write.
                 Err(Fail::Refused(Refusal::Timeout(_))) => Ok(None),
                 other => other.map(Some),
             }
@@ -202,7 +202,7 @@ impl Front {
                 ..kv::RawCasResponse::default()
             },
             None => kv::RawCasResponse {
-                error: "it is not known whether the value was swapped; read it".to_owned(),
+                error: "the outcome of the compare-and-swap is unknown; read the key to check".to_owned(),
                 ..kv::RawCasResponse::default()
             },
         };

@@ -1,8 +1,9 @@
 //! Serves raw requests that were sent to a region of transactional keys.
 //!
-//! `GetRegion` does not say which kind of client asks. A raw key that happens to be a valid encoded key, such as a letter
-//! followed by the 64-bit number 255, gets the transactional region. The client then sends it every raw key of that range.
-//! Such a request is divided among the regions that hold its keys, and answered as if the client's view were true.
+//! `GetRegion` does not identify the kind of client. A raw key that happens to be a valid encoded key, such as a letter
+//! followed by the 64-bit number 255, gets the transactional region. The client then sends it every raw key of that
+//! range. Such a request is divided among the regions that hold its keys, and the responses are merged as if the
+//! client's view were correct.
 
 use qd_kv::{Fail, Route};
 use qd_kv_model::{Range, Space};

@@ -1,4 +1,4 @@
-//! What must hold during a run and at its end.
+//! Invariants checked during and after a run.
 
 use std::collections::BTreeMap;
 
@@ -52,7 +52,7 @@ impl Sim {
         Ok(())
     }
 
-    /// Whether all replicas of each region have applied the same, and the regions have all keys.
+    /// Returns whether every region's replicas have converged and the regions cover all keys.
     pub(super) fn is_settled(&self) -> bool {
         let led: Vec<_> = self
             .hosts

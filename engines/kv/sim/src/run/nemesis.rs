@@ -1,4 +1,4 @@
-//! What goes wrong in a run, and what an operator does meanwhile.
+//! Random faults and administrative commands.
 
 use qd_kv_model::{NewRegion, PeerChange, Role, encode_bytes};
 use qd_kv_txn::Oracle;
@@ -11,7 +11,7 @@ impl Sim {
         match self.luck.below(14) {
             0 | 1 => self.crash(h)?,
             2 => {
-                // The power of all goes at once.
+                // All hosts lose power at once.
                 if self.luck.one_in(3) {
                     for h in 0..self.hosts.len() {
                         self.crash(h)?;
@@ -27,7 +27,7 @@ impl Sim {
             7 => self.cut.fill(false),
             8 => self.loss = [0, 0, 5, 20][self.luck.below(4) as usize],
             9 => {
-                // The timestamps' server starts again, and its clock may have gone back.
+                // The timestamp oracle restarts, possibly with its clock set back.
                 self.clock_back = self.luck.below(2_000);
                 let bound = if self.plan.mutation == Mutation::ReuseTimestamps {
                     0
@@ -41,7 +41,7 @@ impl Sim {
         Ok(())
     }
 
-    /// An order to a region that is led from a host.
+    /// Sends a random command to a region that this host leads.
     pub(super) fn order(&mut self, h: usize) -> Result<(), Violation> {
         let (up, all) = (self.is_up(h), self.hosts.len() as u64);
         let Some(node) = self.hosts[h].node.as_mut().filter(|_| up) else {
@@ -54,7 +54,7 @@ impl Sim {
         let (region, peers) = (v.region.id, v.region.peers.clone());
         self.ids += 10;
         let id = self.ids;
-        // What becomes of it is seen in what is applied.
+        // The outcome is checked when the entry is applied.
         let _ = match self.luck.below(10) {
             0 => {
                 let to = self.luck.pick(&peers).map_or(0, |p| p.id);

@@ -1,6 +1,5 @@
-//! Transactions of all kinds at once, with clients that die, steps that are done twice and resolvers, held against a plain
-//! model of snapshot isolation: a read sees what was committed up to its moment, nobody writes over what he has not seen,
-//! and a transaction is everywhere or nowhere.
+//! Checks concurrent transactions of all kinds against a model of snapshot isolation, with dying clients, repeated
+//! steps and lock resolvers. Reads see all earlier commits, no update is lost, and commits are atomic.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +9,7 @@ use qd_kv_txn::{
     Scan, Secondaries, Status, Step, TxnError, WhyConflict, collect, scan, scan_locks,
 };
 
-/// Chance from a seed (xorshift with a multiplication).
+/// A seeded xorshift* generator.
 struct Luck(u64);
 
 impl Luck {
@@ -34,7 +33,7 @@ struct World {
 }
 
 impl World {
-    // Each timestamp is a millisecond of its own, so that short lives of locks end within a run.
+    // Each timestamp takes a millisecond, so that short lock TTLs expire within a run.
     fn tso(&mut self) -> Ts {
         self.ts += 1;
         Ts::compose(self.ts, 0)
@@ -56,7 +55,7 @@ impl World {
         Ok(value)
     }
 
-    /// Does what a client does that meets a lock. Answers whether the lock is gone.
+    /// Resolves a lock as a client would. Returns whether the lock is gone.
     fn resolve(&mut self, met: &Locked, caller: Ts) -> bool {
         let now = self.tso();
         let lock = &met.lock;
@@ -103,7 +102,7 @@ impl World {
                             .fold(primary.min_commit_ts, Ts::max)
                     }
                     Reply::Secondaries(Secondaries::Locked(_)) => {
-                        // Some were prewritten the plain way: so is all of it.
+                        // Some keys fell back to a normal commit, so the whole transaction does.
                         check.force_sync = true;
                         self.step(&Step::CheckStatus(check)).unwrap();
                         return false;
@@ -148,9 +147,9 @@ struct Txn {
     for_update: Ts,
     min_commit: Ts,
     plain: bool,
-    /// What it saw where it writes.
+    /// The values it read from the keys it writes.
     seen: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
-    /// What its client knows at the end.
+    /// The commit timestamp, if the client learned it.
     committed: Option<Ts>,
     rolled_back: bool,
 }
@@ -206,7 +205,7 @@ impl Txn {
         })
     }
 
-    /// One thing its client does.
+    /// Runs the client's next step.
     fn act(&mut self, w: &mut World, luck: &mut Luck) {
         match self.phase.clone() {
             Phase::Lock(i) => {
@@ -306,7 +305,7 @@ impl Txn {
                 let all = Step::Rollback(self.start, self.keys.clone());
                 match twice(w, luck, &all) {
                     Ok(Reply::Done) => self.rolled_back = true,
-                    // An async commit whose answers were bad may have been completed by somebody who met its locks.
+                    // A resolver may have completed an async commit that the client saw fail.
                     Err(TxnError::Committed { .. }) => {}
                     other => panic!("{other:?}"),
                 }
@@ -317,16 +316,16 @@ impl Txn {
     }
 }
 
-/// Does a step, and sometimes again, as a client whose answer was lost.
+/// Runs a step, and sometimes repeats it as if the response was lost.
 fn twice(w: &mut World, luck: &mut Luck, s: &Step) -> Result<Reply, TxnError> {
     let first = w.step(s);
     if luck.one_in(5) { w.step(s) } else { first }
 }
 
-/// Of each key: when it was committed, by whom, and what it was then.
+/// Each key's versions by commit timestamp, with their transaction and value.
 type Versions = BTreeMap<Vec<u8>, BTreeMap<Ts, (Ts, Option<Vec<u8>>)>>;
 
-/// All versions of the keys, by what is stored: key, to commit timestamps with the transaction.
+/// Reads all stored versions.
 fn history(data: &MemData) -> Versions {
     use qd_kv_model::{Snapshot, decode_bytes, split_ts};
     let reader = Reader::new(data);
@@ -411,7 +410,7 @@ fn run(seed: u64) -> (usize, usize) {
             _ => {}
         }
     }
-    // Everybody is dead, and somebody cleans up.
+    // All clients have stopped. Resolve the remaining locks.
     w.ts += 100;
     for _ in 0..50 {
         for l in scan_locks(&Reader::new(&w.data), b"", b"", Ts::MAX, None, 1000).unwrap() {
@@ -463,7 +462,7 @@ fn run(seed: u64) -> (usize, usize) {
             );
         }
     }
-    // Nothing that can still be asked for is collected.
+    // Garbage collection must keep everything readable at the safe point.
     let safe = Ts::compose(1_000 + luck.below(100) as u64, 0);
     let mut from = Vec::new();
     let limit = 1 + luck.below(20);
@@ -520,7 +519,7 @@ fn snapshot_isolation_holds() {
         all += a;
         committed += c;
     }
-    // A test in which nothing is committed, or everything, shows nothing.
+    // The test is only meaningful if some transactions commit and some fail.
     assert!(
         committed * 10 > all * 2 && committed * 10 < all * 9,
         "{committed} of {all}"

@@ -1,4 +1,4 @@
-//! The parts beside the steps: timestamps, latches, waiting.
+//! Tests of the timestamp oracle, latches and deadlock detection.
 
 use qd_kv_model::Ts;
 use qd_kv_txn::{Cycle, Latches, Lock, LockKind, Oracle, OracleError, WaitGraph, Write, WriteKind};
@@ -31,7 +31,7 @@ fn timestamps_grow_over_restarts_and_clocks_that_go_back() {
             assert!(ts.physical_ms() < disk);
             last = ts;
         }
-        // The process ends at once; what is on disk is all there is.
+        // The process crashes, and only the persisted bound survives.
     }
     assert_eq!(Oracle::new(0).next(0, 0), Err(OracleError::TooMany(0)));
     assert_eq!(Oracle::new(0).next(0, 1 << 18), Err(OracleError::TooMany(1 << 18)));
@@ -44,7 +44,7 @@ fn a_counter_that_is_full_goes_into_the_next_millisecond() {
     let a = o.next(5, 200_000).unwrap();
     let b = o.next(5, 200_000).unwrap();
     assert_eq!((a.physical_ms(), b.physical_ms()), (5, 6));
-    // And never beyond the promise.
+    // Timestamps never exceed the persisted bound.
     let mut o = Oracle::new(0);
     o.persisted(6);
     o.next(5, 200_000).unwrap();
