@@ -1,4 +1,4 @@
-//! Which format each file is found to be in: `detect FILE…` prints name, formats, lines and the first and last time.
+//! `detect FILE…` prints each file's name, detected formats, line count, and first and last timestamp.
 
 use std::io::Write;
 use std::time::Duration;

@@ -1,5 +1,4 @@
-//! What opening and indexing a log costs: `index FILE…` prints the time to the first screen, the time and CPU seconds of the
-//! full index, and the memory.
+//! `index FILE…` prints the time to the first screen, the wall and CPU time of a full index, and memory use.
 
 use std::io::Write;
 use std::time::{Duration, Instant};

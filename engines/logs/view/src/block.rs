@@ -1,4 +1,4 @@
-//! One block in memory: its text and its lines with times and levels; and the bounded cache of such blocks.
+//! Parsed blocks (text, line times and levels) and their LRU cache.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,7 +12,6 @@ use crate::index::BLOCK;
 use crate::split::Split;
 use crate::store::Store;
 
-/// One line of a block.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Line {
     pub start: u32,
@@ -27,17 +26,17 @@ pub(crate) struct Line {
 /// A block's text and lines.
 #[derive(Debug, Clone)]
 pub(crate) struct Lines {
-    /// The formats that the lines' numbers refer to.
+    /// The profile that `Line::format` indexes into.
     pub profile: Arc<Profile>,
     pub data: Bytes,
-    /// Where `data` begins in the source.
+    /// The offset of `data` in the source.
     pub offset: u64,
     pub list: Vec<Line>,
-    /// How long the source was when this was read.
+    /// The source's length when this block was read.
     pub upto: u64,
-    /// The time carried into it.
+    /// The time carried over from the previous block.
     pub carry: i64,
-    /// The records of a live source's block, one a line.
+    /// For a live source, the record behind each line.
     pub records: Vec<Record>,
 }
 
@@ -47,7 +46,7 @@ impl Lines {
         self.data.get(start..start + line.len as usize).unwrap_or(&[])
     }
 
-    /// The lines of the entry that line `n` belongs to, as far as they are in this block.
+    /// Returns the lines in this block of the entry that contains line `n`.
     pub(crate) fn entry(&self, n: usize) -> std::ops::Range<usize> {
         let continues = |line: &Line| line.format == CONTINUES;
         let from = self.list[..=n].iter().rposition(|line| !continues(line)).unwrap_or(0);
@@ -106,7 +105,7 @@ impl Lines {
             .map_or(Ok(()), |before| Lines::read(store, reader, before, len).map(drop))
     }
 
-    /// The keys by which a merged view orders these lines: their times, never falling, within the block's bounds.
+    /// Returns the merge keys of the lines: their times, made non-decreasing and clamped to the block's bounds.
     pub(crate) fn keys(&self, floor: i64, ceiling: i64) -> Vec<i64> {
         let mut high = floor;
         let key = |line: &Line| {
@@ -117,7 +116,7 @@ impl Lines {
     }
 }
 
-/// Blocks that were read lately, at most so many bytes of them.
+/// An LRU cache of blocks, limited by size in bytes.
 #[derive(Debug)]
 pub(crate) struct Cache {
     map: HashMap<(u32, u32, u64), (Arc<Lines>, u64)>,
@@ -136,7 +135,7 @@ impl Cache {
         }
     }
 
-    /// A block by source, revision and number, unless it has grown since.
+    /// Looks up a block by source, revision and number. Misses if the block has grown since it was cached.
     pub(crate) fn get(&mut self, key: (u32, u32, u64), len: u64) -> Option<Arc<Lines>> {
         self.tick += 1;
         let (lines, tick) = self.map.get_mut(&key)?;

@@ -10,7 +10,7 @@ use memchr::memchr;
 pub(crate) const HEAD_BYTES: usize = 64 << 10;
 /// The length of the longest signature at the start of a file.
 const SIGNATURE_BYTES: usize = 10;
-/// The memory that an xz stream may ask for, in KiB. `xz -9` needs 65 MiB.
+/// The memory limit for an xz stream, in KiB. `xz -9` needs 65 MiB.
 const MAX_XZ_MEMORY_KIB: u32 = 1 << 20;
 /// The number of layers of compression that are removed. logrotate sometimes compresses a file twice.
 const MAX_LAYERS: usize = 4;
@@ -66,7 +66,7 @@ fn encoding(head: &[u8], chosen: Option<&'static Encoding>) -> Option<&'static E
         .map(|(encoding, _)| encoding)
         .or(chosen)
         .or(match *head {
-            // Without a byte order mark: Latin text has a zero in every other place.
+            // Without a byte order mark, Latin text has a zero in every other byte.
             [1..=255, 0, 1..=255, 0, 1..=255, 0, ..] => Some(UTF_16LE),
             [0, 1..=255, 0, 1..=255, 0, 1..=255, ..] => Some(UTF_16BE),
             _ => None,
@@ -121,9 +121,7 @@ pub(crate) fn open(input: Input, chosen: Option<&'static Encoding>) -> io::Resul
         })?;
     }
     if compression(&head).is_some() {
-        return Err(io::Error::other(format!(
-            "it is compressed more than {MAX_LAYERS} times"
-        )));
+        return Err(io::Error::other(format!("compressed more than {MAX_LAYERS} times")));
     }
     check_supported(&head)?;
     if let Some(encoding) = encoding(&head, chosen) {
@@ -188,7 +186,8 @@ pub(crate) fn text(bytes: &[u8]) -> Cow<'_, str> {
 pub(crate) fn legacy_warning<'a>(mut lines: impl Iterator<Item = &'a [u8]>) -> Option<String> {
     // A line that was cut may end within a character.
     let is_invalid = |line: &[u8]| std::str::from_utf8(line).is_err_and(|error| error.error_len().is_some());
-    let warning = "it is not valid UTF-8, and such lines are read as Windows-1252: set the encoding (--encoding) if that is wrong";
+    let warning =
+        "lines that are not valid UTF-8 are read as Windows-1252: set the encoding (--encoding) if that is wrong";
     lines
         .any(|line| is_invalid(line) && !line.contains(&0))
         .then(|| warning.to_owned())

@@ -1,4 +1,4 @@
-//! Directories that were opened: which of their files are logs, and those that appear later.
+//! Finds the log files in a directory and watches for new ones.
 
 use std::collections::HashSet;
 use std::fs::{File, Metadata};
@@ -12,39 +12,37 @@ use crate::error::{Error, Result};
 use crate::shared::Shared;
 use crate::store::Identity;
 
-/// How many files of a directory are opened, the newest first.
+/// The maximum number of files opened from a directory, newest first.
 const MAX_FILES: usize = 128;
-/// The same in a view for queries.
+/// The same limit in a view for queries.
 const MAX_QUERY_FILES: usize = 900;
-/// How often files with nothing in them are looked at.
-const UNFILLED: Duration = Duration::from_secs(1);
-/// How many times as long as a listing took the next one waits: a directory of very many files, where names change all the
-/// time, takes a twentieth of a processor.
-const REST: u32 = 20;
+/// How often empty files are checked for content.
+const EMPTY_FILE_INTERVAL: Duration = Duration::from_secs(1);
+/// The next listing waits this many times as long as the last one took, so a large, busy directory uses 5% of a core.
+const LISTING_PAUSE_FACTOR: u32 = 20;
 
-/// A directory that was opened.
+/// A watched directory.
 #[derive(Debug)]
 pub(crate) struct Directory {
     path: PathBuf,
-    /// What was opened from here: what was closed again is not opened a second time.
+    /// Files already opened from here, so that a file the user closed is not reopened.
     seen: HashSet<(PathBuf, Identity)>,
-    /// When a name in it was last changed, as it was seen.
+    /// The directory's modification time at the last listing.
     changed: Option<SystemTime>,
-    /// Files that have nothing in them yet: what they are will be seen when they have.
-    unfilled: Vec<PathBuf>,
-    /// When these are looked at next.
-    unfilled_due: Instant,
-    /// Before this, nothing is listed.
-    rested: Instant,
+    /// Empty files, which cannot be classified until they have content.
+    empty_files: Vec<PathBuf>,
+    /// When the empty files are next checked.
+    next_empty_check: Instant,
+    /// The earliest time of the next listing.
+    next_listing: Instant,
 }
 
-/// What a directory holds.
 #[derive(Default)]
 struct Listing {
-    /// The log files, by name.
+    /// Log files, sorted by name.
     files: Vec<PathBuf>,
-    unfilled: Vec<PathBuf>,
-    /// What is not opened, with the reasons.
+    empty_files: Vec<PathBuf>,
+    /// A message for each skipped entry.
     skipped: Vec<String>,
 }
 
@@ -61,12 +59,12 @@ fn list(path: &Path, limit: usize) -> Result<Listing> {
         let reason = match std::fs::metadata(&path) {
             _ if name.starts_with('.') => continue,
             Err(error) => error.to_string(),
-            Ok(meta) if meta.is_dir() => "it is a directory".to_owned(),
-            Ok(meta) if !meta.is_file() => "it is not a regular file".to_owned(),
+            Ok(meta) if meta.is_dir() => "is a directory".to_owned(),
+            Ok(meta) if !meta.is_file() => "not a regular file".to_owned(),
             Ok(meta) if meta.len() == 0 => {
                 listing
-                    .unfilled
-                    .extend((listing.unfilled.len() < MAX_FILES).then_some(path));
+                    .empty_files
+                    .extend((listing.empty_files.len() < MAX_FILES).then_some(path));
                 continue;
             }
             Ok(meta) => match is_log(&path, &name) {
@@ -74,7 +72,7 @@ fn list(path: &Path, limit: usize) -> Result<Listing> {
                     found.push((meta.modified().ok(), path));
                     continue;
                 }
-                Ok(false) => "it is a binary file".to_owned(),
+                Ok(false) => "binary file".to_owned(),
                 Err(error) => error.to_string(),
             },
         };
@@ -85,7 +83,7 @@ fn list(path: &Path, limit: usize) -> Result<Listing> {
         let (older, path) = (found.len() - limit, path.display());
         listing.skipped.insert(
             0,
-            format!("skipped {older} files in {path}: only the {limit} that changed last are read"),
+            format!("skipped {older} files in {path}: only the {limit} most recently modified are read"),
         );
     }
     found.sort_by_key(|item| std::cmp::Reverse(item.0));
@@ -101,7 +99,7 @@ fn without_compression(name: &str) -> &str {
         .unwrap_or(name)
 }
 
-fn is_packed(name: &str) -> bool {
+fn is_compressed(name: &str) -> bool {
     without_compression(name) != name
 }
 
@@ -111,11 +109,11 @@ fn is_log(path: &Path, name: &str) -> std::io::Result<bool> {
     let got = File::open(path)?.read(&mut head)?;
     Ok(stem(name).ends_with(".log")
         || name.contains(".log.")
-        || is_packed(name)
+        || is_compressed(name)
         || crate::decode::is_text(&head[..got]))
 }
 
-/// A rotated file's name without what rotation put after it: `app.log` of `app.log.2.gz` and `app.log-20260501.zst`.
+/// Strips the rotation suffix: returns `app.log` for `app.log.2.gz` and `app.log-20260501.zst`.
 fn stem(name: &str) -> &str {
     let name = without_compression(name);
     let bare = name.trim_end_matches(|c: char| c.is_ascii_digit());
@@ -164,32 +162,31 @@ impl Directory {
         Directory {
             path,
             seen: files.iter().filter_map(with_identity).collect(),
-            // Seen once more at first, for what came while it was opened.
+            // Forces one more listing, for files created while the directory was being opened.
             changed: None,
-            unfilled: Vec::new(),
-            unfilled_due: Instant::now(),
-            rested: Instant::now(),
+            empty_files: Vec::new(),
+            next_empty_check: Instant::now(),
+            next_listing: Instant::now(),
         }
     }
 
-    /// Whether one of the files that had nothing in them has something now; asked once a second.
+    /// Whether an empty file now has content. Checks at most once a second.
     fn is_filled(&mut self, now: Instant) -> bool {
-        if self.unfilled.is_empty() || now < self.unfilled_due {
+        if self.empty_files.is_empty() || now < self.next_empty_check {
             return false;
         }
-        self.unfilled_due = now + UNFILLED;
+        self.next_empty_check = now + EMPTY_FILE_INTERVAL;
         let filled = |path: &PathBuf| std::fs::metadata(path).is_ok_and(|meta| meta.len() > 0);
-        self.unfilled.iter().any(filled)
+        self.empty_files.iter().any(filled)
     }
 
-    /// Opens what has appeared since the last look. It costs one `stat` as long as no name in the directory changes, and once a
-    /// second one for each file that was empty.
-    pub(crate) fn look(&mut self, view: &Arc<Shared>) {
+    /// Opens new files. An unchanged directory costs one `stat`, plus one per second for each empty file.
+    pub(crate) fn poll(&mut self, view: &Arc<Shared>) {
         let now = Instant::now();
-        if now < self.rested {
+        if now < self.next_listing {
             return;
         }
-        // One that is gone or cannot be read now may come back.
+        // A missing or unreadable directory may come back.
         let Ok(changed) = std::fs::metadata(&self.path).and_then(|meta| meta.modified()) else {
             return;
         };
@@ -199,9 +196,9 @@ impl Directory {
         let Ok(listing) = list(&self.path, MAX_FILES) else {
             return;
         };
-        self.rested = Instant::now() + now.elapsed() * REST;
-        self.unfilled = listing.unfilled;
-        // A change within the grain of the clock would not be seen: what was changed just now is looked at again.
+        self.next_listing = Instant::now() + now.elapsed() * LISTING_PAUSE_FACTOR;
+        self.empty_files = listing.empty_files;
+        // A second change within the timestamp resolution would be missed, so a recent change is listed again.
         let settled = changed.elapsed().is_ok_and(|age| age.as_millis() > 100);
         self.changed = settled.then_some(changed);
         let sources = view.sources();
@@ -210,15 +207,17 @@ impl Directory {
         let stems: HashSet<PathBuf> = names.iter().map(|path| stem_of(path)).collect();
         for path in listing.files {
             let Ok(meta) = std::fs::metadata(&path) else { continue };
-            // A known file under another name was rotated; another file under a known name is the rotation's affair.
+            // A known file under a new name was rotated. A new file under a known name is left to rotation handling.
             let item = (path, identity(&meta));
             if known.contains(&item.1) || names.contains(&item.0) || self.seen.contains(&item) {
                 continue;
             }
             let path = item.0.clone();
             self.seen.insert(item);
-            // A packed file of a log that is followed holds lines that are here already.
-            let packed = path.file_name().is_some_and(|name| is_packed(&name.to_string_lossy()));
+            // A compressed copy of a followed log contains lines that were already read.
+            let packed = path
+                .file_name()
+                .is_some_and(|name| is_compressed(&name.to_string_lossy()));
             if packed && stems.contains(&stem_of(&path)) {
                 continue;
             }

@@ -1,8 +1,8 @@
-//! What can go wrong, in words that say what to do.
+//! The crate's error type.
 
 use std::path::PathBuf;
 
-/// Why something about a log could not be done.
+/// An error from opening, reading or querying logs.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -11,10 +11,10 @@ pub enum Error {
     Io {
         /// The file, or `-` for a stream.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying I/O error.
         error: std::io::Error,
     },
-    /// A compressed or piped source grew past the space it may take on disk.
+    /// A compressed or piped source exceeded the spill limit.
     #[error(
         "{path} unpacks to more than {limit} bytes; the first {limit} are shown (raise the spill limit to see more)"
     )]
@@ -24,60 +24,60 @@ pub enum Error {
         /// The limit in bytes.
         limit: u64,
     },
-    /// A log that another program gives, and that cannot be had.
+    /// A location such as `docker://name` is invalid, or its program cannot be started.
     #[error("{location}: {reason}")]
     Location {
-        /// As it was named.
+        /// The location as given.
         location: String,
-        /// What is wrong with it.
+        /// The cause.
         reason: String,
     },
     /// A directory without log files.
-    #[error("{0} has no log files that can be read")]
+    #[error("no readable log files in {0}")]
     EmptyDirectory(PathBuf),
-    /// More sources than one view takes.
-    #[error("a view takes at most {0} sources")]
+    /// The view's source limit was reached.
+    #[error("too many sources: the limit is {0} per view")]
     TooManySources(usize),
-    /// A user format that cannot be used.
+    /// An invalid user-defined format.
     #[error("format `{name}`: {reason}")]
     Format {
-        /// Its name.
+        /// The format's name.
         name: String,
-        /// What is wrong with it.
+        /// The cause.
         reason: String,
     },
     /// An invalid setting of a source.
     #[error("{0}")]
     Setting(String),
     /// A pattern that cannot be compiled.
-    #[error("bad pattern: {0}")]
+    #[error("invalid pattern: {0}")]
     Pattern(String),
-    /// A filter in the shared language that cannot be compiled; the first finding.
-    #[error("bad filter: {0}")]
+    /// An invalid filter expression, with its first diagnostic.
+    #[error("invalid filter: {0}")]
     Filter(String),
-    /// There is no filter, source or mark with that number.
-    #[error("there is no {0}")]
+    /// The filter, source or search does not exist.
+    #[error("{0} not found")]
     NoSuch(&'static str),
-    /// An SQL statement failed, was refused or took too long.
+    /// An SQL statement failed, was rejected or timed out.
     #[error("sql: {0}")]
     Sql(String),
     /// The job was cancelled.
     #[error("cancelled")]
     Cancelled,
-    /// The file with marks or the export could not be written.
+    /// The marks file or an export could not be written.
     #[error("cannot write {path}: {error}")]
     Write {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying I/O error.
         error: std::io::Error,
     },
-    /// A saved state that is no such thing.
-    #[error("{path} is not a file of marks: {reason}")]
+    /// The marks file is invalid.
+    #[error("invalid marks file {path}: {reason}")]
     BadState {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The cause.
         reason: String,
     },
 }

@@ -1,4 +1,4 @@
-//! Writing out what passes: as it stands, as JSON lines, or as CSV.
+//! Exports filtered lines as raw text, JSON lines or CSV.
 
 use std::io::Write;
 
@@ -13,18 +13,18 @@ use crate::row::{LineNumber, Pos, Row};
 use crate::screen::Anchor;
 use crate::view::View;
 
-/// How to write lines out.
+/// The output format of an export.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExportFormat {
-    /// The bytes as they stand in the log, a newline after each line.
+    /// The original bytes, with a newline after each line.
     Raw,
-    /// An object a line: `time`, `level`, `source`, `line`, `body`, `fields`.
+    /// One object per line: `time`, `level`, `source`, `line`, `body`, `fields`.
     JsonLines,
-    /// `time,level,source,line,body` after a header, quoted as RFC 4180 says. Formulas get a leading apostrophe.
+    /// `time,level,source,line,body` after a header, quoted per RFC 4180. Formulas get a leading apostrophe.
     Csv,
 }
 
-/// A field's value in JSON; lengths of time in seconds, times as RFC 3339.
+/// Converts a field value to JSON. Durations are in seconds and timestamps in RFC 3339.
 pub fn field_json(value: &FieldValue<'_>) -> Value {
     match value.as_ref() {
         ValueRef::Null => Value::Null,
@@ -37,7 +37,6 @@ pub fn field_json(value: &FieldValue<'_>) -> Value {
     }
 }
 
-/// The fields of a row as one object.
 pub(crate) fn fields_json(parsed: &crate::Parsed<'_>) -> Map<String, Value> {
     parsed
         .fields
@@ -46,7 +45,6 @@ pub(crate) fn fields_json(parsed: &crate::Parsed<'_>) -> Map<String, Value> {
         .collect()
 }
 
-/// The message of a row.
 pub(crate) fn body<'a>(parsed: &'a crate::Parsed<'_>, text: &'a str) -> &'a str {
     match &parsed.unescaped {
         Some(body) => body,
@@ -54,7 +52,6 @@ pub(crate) fn body<'a>(parsed: &'a crate::Parsed<'_>, text: &'a str) -> &'a str 
     }
 }
 
-/// A row as one JSON object.
 pub(crate) fn row_json(row: &Row, source: &str) -> Value {
     let text = row.text();
     let parsed = row.parse(&text);
@@ -76,8 +73,7 @@ pub(crate) fn number(row: &Row) -> Option<u64> {
 }
 
 impl View {
-    /// Writes these lines in this order, on a thread of its own; those that are gone are left out. The result is how many there
-    /// were.
+    /// Writes the given lines in order on a background thread, skipping those that no longer exist. Yields the count.
     pub fn export_lines(
         &self,
         lines: Vec<Pos>,
@@ -97,15 +93,18 @@ impl View {
                     write_row(&mut out, row, &source, format);
                     count += 1;
                 }
-                writer.write_all(&out).map_err(wrong)?;
+                writer.write_all(&out).map_err(write_error)?;
                 out.clear();
             }
-            writer.write_all(&out).and_then(|()| writer.flush()).map_err(wrong)?;
+            writer
+                .write_all(&out)
+                .and_then(|()| writer.flush())
+                .map_err(write_error)?;
             Ok(count)
         })
     }
 
-    /// Writes every line that passes, in the view's order, on a thread of its own. The result is how many there were.
+    /// Writes all lines that pass the filters, in view order, on a background thread. Yields the count.
     pub fn export(&self, mut writer: Box<dyn Write + Send>, format: ExportFormat) -> Result<Job<u64>> {
         let view = self.clone();
         self.job(move |_, cancelled| {
@@ -119,25 +118,27 @@ impl View {
                     format,
                 );
                 if out.len() > 60 << 10 {
-                    writer.write_all(&out).map_err(wrong)?;
+                    writer.write_all(&out).map_err(write_error)?;
                     out.clear();
                 }
                 Ok(true)
             })?;
-            writer.write_all(&out).and_then(|()| writer.flush()).map_err(wrong)?;
+            writer
+                .write_all(&out)
+                .and_then(|()| writer.flush())
+                .map_err(write_error)?;
             Ok(count)
         })
     }
 }
 
-fn wrong(error: std::io::Error) -> Error {
+fn write_error(error: std::io::Error) -> Error {
     Error::Write {
         path: "the export".into(),
         error,
     }
 }
 
-/// What stands before the first line.
 fn header(format: ExportFormat) -> &'static [u8] {
     match format {
         ExportFormat::Csv => b"time,level,source,line,body\n",

@@ -1,9 +1,9 @@
-//! Filters: what passes a view, as a list of predicates in and out, and a minimum level.
+//! Include and exclude filters, and the minimum level.
 //!
-//! Each filter keeps its own masks, so that switching one on or off only combines what is known. A line passes when its
-//! level is high enough, every enabled *in* filter matches it and no enabled *out* filter does: each takes something away, as
-//! in a chain of greps. A line without a level counts as an informational one. Filters that are off are evaluated too: their
-//! counts are previews. One more filter can be [previewed](crate::View::preview) while it is typed.
+//! Each filter caches its own masks, so toggling one only recombines them. As in a chain of greps, a line passes if its
+//! level is high enough, every enabled *in* filter matches and no enabled *out* filter does. A line without a level
+//! counts as info. Disabled filters are evaluated too, for their counts. One more filter can be
+//! [previewed](crate::View::preview) while it is typed.
 
 use std::sync::Arc;
 
@@ -15,64 +15,64 @@ use crate::block::Lines;
 use crate::error::{Error, Result};
 use crate::format::level::{INFO, LEVELS, Level, UNKNOWN};
 use crate::index::Block;
-use crate::mask::{Around, Mask, Masks, evaluate};
+use crate::mask::{Mask, Masks, Neighbours, evaluate};
 use crate::row::{Entry, Predicate, SharedPredicate};
 use crate::source::Source;
 use crate::stamp::NONE;
 
-/// How many filters one view takes.
+/// The maximum number of filters per view.
 pub const MAX_FILTERS: usize = 64;
 
 /// Whether a filter keeps what it matches or hides it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum FilterKind {
-    /// Only what each of these matches is shown.
+    /// Shows only matching entries.
     In,
-    /// What any of these matches is hidden.
+    /// Hides matching entries.
     Out,
 }
 
-/// A filter as it is listed.
+/// A filter and its match counts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FilterState {
-    /// Its number, for switching and removing it.
+    /// The ID used to toggle or remove the filter.
     pub id: u32,
-    /// In or out.
+    /// Include or exclude.
     pub kind: FilterKind,
-    /// As typed.
+    /// The expression as typed.
     pub text: String,
-    /// Whether it takes part.
+    /// Whether the filter is applied.
     pub enabled: bool,
-    /// How many lines it matches, of those it was asked about.
+    /// Lines matched so far.
     pub matched: u64,
-    /// How many lines it was asked about so far.
+    /// Lines evaluated so far.
     pub evaluated: u64,
 }
 
-/// What a filter would do that is being typed.
+/// The match counts of a filter that is still being typed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PreviewState {
-    /// Its number: that of the call of [`crate::View::preview`] that began it.
+    /// The ID returned by [`crate::View::preview`].
     pub id: u32,
-    /// In or out.
+    /// Include or exclude.
     pub kind: FilterKind,
-    /// As typed.
+    /// The expression as typed.
     pub text: String,
-    /// Lines that it matches, so far.
+    /// Lines matched so far.
     pub matched: u64,
-    /// Lines that it was asked about, so far.
+    /// Lines evaluated so far.
     pub evaluated: u64,
-    /// Lines that would be shown with it beside the other filters, so far.
+    /// Lines so far that would pass this and the other filters.
     pub rows: u64,
-    /// Whether everything was looked at and the numbers are whole.
+    /// Whether the counts are final.
     pub done: bool,
 }
 
-/// What the fields of log entries are, for checking and completing filters.
+/// Returns the schema of log entries, for validating and completing filters.
 pub fn schema() -> Schema {
     use qd_core::filter::FieldType;
     Schema::records()
-        .with("line", FieldType::Text, "the whole entry as it stands in the log")
+        .with("line", FieldType::Text, "the full text of the entry")
         .with("format", FieldType::Keyword, "the format of the line")
         .open()
 }
@@ -90,7 +90,7 @@ impl Predicate for Language {
 
     fn rules_out(&self, text: &[u8]) -> bool {
         let Some(needle) = &self.quick else { return false };
-        // An escape or a colour may stand for, or between, the other characters.
+        // An escape or colour sequence may encode the needle's characters or split them.
         let is_plain = || {
             needle.as_str().bytes().all(|c| c.is_ascii_alphanumeric()) || memchr::memchr2(b'\\', 0x1b, text).is_none()
         };
@@ -98,8 +98,8 @@ impl Predicate for Language {
     }
 }
 
-/// A word that must stand somewhere in whatever matches, as a pattern over raw bytes. Smart case goes as in the filter
-/// language; words with other than ASCII are left to it.
+/// Returns a byte pattern for a word that every match must contain, with the filter language's smart case. Only ASCII
+/// words qualify.
 fn needle(expr: &Expr) -> Option<Regex> {
     let word = |expr: &Expr| match expr {
         Expr::Term(term) => match &term.kind {
@@ -123,7 +123,7 @@ fn needle(expr: &Expr) -> Option<Regex> {
         .ok()
 }
 
-/// A predicate of a text in the shared filter language.
+/// Compiles an expression in the shared filter language into a predicate.
 pub fn language(text: &str, now: &Now) -> Result<SharedPredicate> {
     let filter = compile(text, now)?;
     Ok(from_filter(filter))
@@ -134,60 +134,60 @@ pub(crate) fn compile(text: &str, now: &Now) -> Result<Filter> {
         .map_err(|found| Error::Filter(found.first().map_or_else(String::new, |first| first.message.clone())))
 }
 
-/// A predicate of a compiled filter.
+/// Wraps a compiled filter as a predicate.
 pub fn from_filter(filter: Filter) -> SharedPredicate {
     let quick = needle(&filter.query().expr);
     Arc::new(Language { filter, quick })
 }
 
-/// What a lens asks of lines.
+/// The condition that a [`Matcher`] tests.
 #[derive(Clone)]
-pub(crate) enum Ask {
+pub(crate) enum Condition {
     /// At least this level.
     Level(Level),
-    /// A predicate; and the times (nanoseconds, of the source's own clock) outside of which nothing matches.
+    /// A predicate, and the time range (nanoseconds, in the source's clock) outside which nothing matches.
     Predicate(SharedPredicate, (i64, i64)),
 }
 
-/// One predicate with what is known of which lines it matches.
-pub(crate) struct Lens {
+/// A condition with its cached match masks.
+pub(crate) struct Matcher {
     pub id: u32,
     pub text: String,
-    ask: Ask,
+    condition: Condition,
     pub masks: Masks,
 }
 
-impl Lens {
-    pub(crate) fn new(id: u32, text: String, ask: Ask) -> Lens {
-        Lens {
+impl Matcher {
+    pub(crate) fn new(id: u32, text: String, condition: Condition) -> Matcher {
+        Matcher {
             id,
             text,
-            ask,
+            condition,
             masks: Masks::default(),
         }
     }
 
-    /// The same question with nothing known of its answers.
-    pub(crate) fn anew(&self) -> Lens {
-        Lens::new(self.id, self.text.clone(), self.ask.clone())
+    /// Returns a copy with an empty cache.
+    pub(crate) fn without_cache(&self) -> Matcher {
+        Matcher::new(self.id, self.text.clone(), self.condition.clone())
     }
 
-    /// Whether looking at lines takes too long for somebody who waits.
+    /// Whether evaluation is too slow for the UI thread.
     pub(crate) fn slow(&self) -> bool {
-        matches!(&self.ask, Ask::Predicate(predicate, _) if predicate.slow())
+        matches!(&self.condition, Condition::Predicate(predicate, _) if predicate.slow())
     }
 
-    pub(crate) fn predicate(id: u32, text: String, predicate: SharedPredicate, window: (i64, i64)) -> Lens {
-        Lens::new(id, text, Ask::Predicate(predicate, window))
+    pub(crate) fn predicate(id: u32, text: String, predicate: SharedPredicate, window: (i64, i64)) -> Matcher {
+        Matcher::new(id, text, Condition::Predicate(predicate, window))
     }
 
-    /// The answer when the block's summary gives it.
+    /// Returns the mask if the block's summary determines it.
     pub(crate) fn by_summary(&self, source: &Source, block: &Block) -> Option<Mask> {
         if block.lines == 0 {
             return Some(Mask::None);
         }
-        match &self.ask {
-            Ask::Level(least) => {
+        match &self.condition {
+            Condition::Level(least) => {
                 let bits = block.levels();
                 let passing = (0..LEVELS as Level)
                     .filter(|l| effective(*l) >= *least)
@@ -198,7 +198,7 @@ impl Lens {
                     _ => None,
                 }
             }
-            Ask::Predicate(_, (from, to)) => {
+            Condition::Predicate(_, (from, to)) => {
                 let clock = source.offset();
                 let none = block.max != NONE
                     && !block.continues
@@ -209,25 +209,25 @@ impl Lens {
         }
     }
 
-    /// The answer by looking at the lines.
-    pub(crate) fn by_lines(&self, source: &Source, lines: &Lines, around: Around<'_>) -> Mask {
-        match &self.ask {
-            Ask::Level(least) => {
+    /// Computes the mask by evaluating each line.
+    pub(crate) fn by_lines(&self, source: &Source, lines: &Lines, around: Neighbours<'_>) -> Mask {
+        match &self.condition {
+            Condition::Level(least) => {
                 let mut bits = vec![0u64; lines.list.len().div_ceil(64)];
                 for (n, line) in lines.list.iter().enumerate() {
                     bits[n / 64] |= u64::from(effective(line.level) >= *least) << (n % 64);
                 }
                 Mask::from_bits(bits, lines.list.len())
             }
-            Ask::Predicate(predicate, _) => evaluate(source, predicate, lines, around),
+            Condition::Predicate(predicate, _) => evaluate(source, predicate, lines, around),
         }
     }
 
-    /// Whether entries that reach over into neighbouring blocks must be known whole.
+    /// Whether evaluation needs whole entries, including their lines in adjacent blocks.
     pub(crate) fn needs_around(&self) -> bool {
-        match &self.ask {
-            Ask::Level(_) => false,
-            Ask::Predicate(predicate, _) => !predicate.by_line(),
+        match &self.condition {
+            Condition::Level(_) => false,
+            Condition::Predicate(predicate, _) => !predicate.by_line(),
         }
     }
 }
@@ -236,53 +236,52 @@ fn effective(level: Level) -> Level {
     if level == UNKNOWN { INFO } else { level }
 }
 
-/// A filter in its place in the list.
 #[derive(Clone)]
-pub(crate) struct Active {
-    pub lens: Arc<Lens>,
+pub(crate) struct FilterEntry {
+    pub matcher: Arc<Matcher>,
     pub kind: FilterKind,
     pub enabled: bool,
 }
 
-/// All filters at one moment. A change makes a new set that shares the lenses.
+/// An immutable set of filters. Each change creates a new set that shares the matchers.
 #[derive(Default)]
-pub(crate) struct Set {
+pub(crate) struct FilterSet {
     pub epoch: u64,
-    pub filters: Vec<Active>,
-    pub level: Option<(Severity, Arc<Lens>)>,
-    /// Which lines pass all of it.
+    pub filters: Vec<FilterEntry>,
+    pub level: Option<(Severity, Arc<Matcher>)>,
+    /// The lines that pass the whole set.
     pub masks: Arc<Masks>,
 }
 
-impl Set {
+impl FilterSet {
     /// Whether everything passes.
     pub(crate) fn open(&self) -> bool {
         self.level.is_none() && self.filters.iter().all(|f| !f.enabled)
     }
 
-    /// Every lens: those that take part first.
-    pub(crate) fn lenses(&self) -> impl Iterator<Item = &Arc<Lens>> {
-        let off = self.filters.iter().filter(|f| !f.enabled).map(|f| &f.lens);
-        self.asked().chain(off)
+    /// Returns all matchers, enabled ones first.
+    pub(crate) fn matchers(&self) -> impl Iterator<Item = &Arc<Matcher>> {
+        let off = self.filters.iter().filter(|f| !f.enabled).map(|f| &f.matcher);
+        self.enabled_matchers().chain(off)
     }
 
-    /// Those that take part.
-    pub(crate) fn asked(&self) -> impl Iterator<Item = &Arc<Lens>> {
-        let on = self.filters.iter().filter(|f| f.enabled).map(|f| &f.lens);
-        self.level.iter().map(|(_, lens)| lens).chain(on)
+    /// Returns the enabled matchers.
+    pub(crate) fn enabled_matchers(&self) -> impl Iterator<Item = &Arc<Matcher>> {
+        let on = self.filters.iter().filter(|f| f.enabled).map(|f| &f.matcher);
+        self.level.iter().map(|(_, matcher)| matcher).chain(on)
     }
 
-    /// Which lines of a block pass, given the mask of each lens that takes part.
-    pub(crate) fn combine(&self, lines: usize, mask: &mut dyn FnMut(&Lens) -> Mask) -> Mask {
+    /// Combines the masks of the enabled matchers for one block.
+    pub(crate) fn combine(&self, lines: usize, mask: &mut dyn FnMut(&Matcher) -> Mask) -> Mask {
         let mut passing = Mask::All;
-        if let Some((_, lens)) = &self.level {
-            passing = mask(lens);
+        if let Some((_, matcher)) = &self.level {
+            passing = mask(matcher);
         }
         for filter in self.filters.iter().filter(|f| f.enabled) {
             if passing == Mask::None {
                 break;
             }
-            let found = mask(&filter.lens);
+            let found = mask(&filter.matcher);
             passing = match filter.kind {
                 FilterKind::In => passing.and(&found, lines),
                 FilterKind::Out => passing.without(&found, lines),
@@ -292,40 +291,40 @@ impl Set {
     }
 
     pub(crate) fn states(&self) -> Vec<FilterState> {
-        let state = |f: &Active| FilterState {
-            id: f.lens.id,
+        let state = |f: &FilterEntry| FilterState {
+            id: f.matcher.id,
             kind: f.kind,
-            text: f.lens.text.clone(),
+            text: f.matcher.text.clone(),
             enabled: f.enabled,
-            matched: f.lens.masks.matched(),
-            evaluated: f.lens.masks.evaluated(),
+            matched: f.matcher.masks.matched(),
+            evaluated: f.matcher.masks.evaluated(),
         };
         self.filters.iter().map(state).collect()
     }
 }
 
-/// A filter that is being typed: the view's set with it in.
+/// A filter that is being typed, and the view's filter set with it added.
 pub(crate) struct Preview {
-    pub lens: Arc<Lens>,
+    pub matcher: Arc<Matcher>,
     pub kind: FilterKind,
-    pub set: Arc<Set>,
+    pub set: Arc<FilterSet>,
 }
 
-/// The filters and the minimum level of a view at one moment, to come back to: with what is known of their answers.
+/// A saved set of filters and minimum level, with their cached results. See [`crate::View::restore_filters`].
 #[derive(Clone, Default)]
-pub struct Stance {
-    pub(crate) filters: Vec<Active>,
-    pub(crate) level: Option<(Severity, Arc<Lens>)>,
-    /// How often what is known of a source had been forgotten then.
-    pub(crate) forgotten: u64,
+pub struct SavedFilters {
+    pub(crate) filters: Vec<FilterEntry>,
+    pub(crate) level: Option<(Severity, Arc<Matcher>)>,
+    /// The view's invalidation count when this was saved.
+    pub(crate) invalidations: u64,
 }
 
-impl std::fmt::Debug for Stance {
+impl std::fmt::Debug for SavedFilters {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Stance")
+        f.debug_struct("SavedFilters")
             .field(
                 "filters",
-                &self.filters.iter().map(|f| &f.lens.text).collect::<Vec<_>>(),
+                &self.filters.iter().map(|f| &f.matcher.text).collect::<Vec<_>>(),
             )
             .field("level", &self.level.as_ref().map(|(level, _)| level))
             .finish()

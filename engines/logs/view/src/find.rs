@@ -1,4 +1,4 @@
-//! Searching and jumping: patterns with smart case, and jobs that look for the next line without holding up the screen.
+//! Smart-case search patterns, and background jobs that find the next matching line.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,20 +9,19 @@ use qd_core::Severity;
 use regex::bytes::{Regex, RegexBuilder};
 
 use crate::error::{Error, Result};
-use crate::filter::{Ask, Lens};
+use crate::filter::{Condition, Matcher};
 use crate::index::CHUNK_BLOCKS;
-use crate::mask::{Around, Mask};
+use crate::mask::{Mask, Neighbours};
 use crate::row::{Entry, Pos, Predicate, SharedPredicate, Span};
 use crate::screen::Anchor;
 use crate::shared::Shared;
 use crate::view::View;
 use crate::walk::{Budget, Stream, Walk};
 
-/// How large a typed pattern may become when compiled.
+/// The size limit of a compiled pattern in bytes.
 const PATTERN_LIMIT: usize = 4 << 20;
 
-/// What is searched for: a text or a regular expression. Without capitals in it, either case matches. Matching takes linear
-/// time.
+/// A literal or regular expression to search for, case-insensitive unless it has capitals. Matches in linear time.
 #[derive(Debug, Clone)]
 pub struct Pattern {
     text: String,
@@ -30,18 +29,18 @@ pub struct Pattern {
 }
 
 impl Pattern {
-    /// A text to be found as it is.
+    /// Compiles a literal pattern.
     pub fn literal(text: &str) -> Result<Pattern> {
         Pattern::new(text, &regex::escape(text))
     }
 
-    /// A regular expression.
+    /// Compiles a regular expression.
     pub fn regex(text: &str) -> Result<Pattern> {
         Pattern::new(text, text)
     }
 
     fn new(text: &str, pattern: &str) -> Result<Pattern> {
-        // Classes as `\S` and `\W` are no capitals.
+        // Classes such as `\S` and `\W` do not count as capitals.
         let mut chars = text.chars();
         let mut capitals = false;
         while let Some(c) = chars.next() {
@@ -62,12 +61,12 @@ impl Pattern {
         })
     }
 
-    /// As typed.
+    /// Returns the pattern as typed.
     pub fn text(&self) -> &str {
         &self.text
     }
 
-    /// Where it is in a line's text, for highlighting; at most 256 places.
+    /// Returns up to 256 match ranges in a line, for highlighting.
     pub fn spans(&self, text: &str) -> Vec<Span> {
         self.regex
             .find_iter(text.as_bytes())
@@ -93,14 +92,14 @@ impl Predicate for Pattern {
     }
 }
 
-/// What to jump to.
+/// The kind of line to jump to.
 #[derive(Clone)]
 pub enum Target {
     /// An entry of at least this level.
     Level(Severity),
     /// A line that the search matches.
     Hit,
-    /// An entry that fits.
+    /// An entry that matches the predicate.
     Fits(SharedPredicate),
 }
 
@@ -120,7 +119,7 @@ struct Slot<T> {
     cancelled: AtomicBool,
 }
 
-/// Work going on elsewhere. Its end wakes the callbacks of [`View::published`]; dropping it cancels it.
+/// A background job. Completion triggers the callbacks of [`View::published`]. Dropping the job cancels it.
 pub struct Job<T> {
     slot: Arc<Slot<T>>,
 }
@@ -138,22 +137,22 @@ impl<T> Drop for Job<T> {
 }
 
 impl<T> Job<T> {
-    /// Whether the result is there.
+    /// Whether the result is ready.
     pub fn is_done(&self) -> bool {
         self.slot.result.lock().is_some()
     }
 
-    /// Takes the result, once, when it is there.
+    /// Takes the result if it is ready.
     pub fn poll(&self) -> Option<Result<T>> {
         self.slot.result.lock().take()
     }
 
-    /// Gives it up; the result is then [`Error::Cancelled`], unless it was there already.
+    /// Cancels the job. Unless it had already finished, its result is [`Error::Cancelled`].
     pub fn cancel(&self) {
         self.slot.cancelled.store(true, Ordering::Relaxed);
     }
 
-    /// Waits for the result; for commands and tests, never for a screen.
+    /// Blocks until the result is ready. Do not call this on the UI thread.
     pub fn wait(self) -> Result<T> {
         let mut result = self.slot.result.lock();
         loop {
@@ -166,7 +165,7 @@ impl<T> Job<T> {
 }
 
 impl View {
-    /// Runs something on a thread of its own.
+    /// Runs a job on a new thread.
     pub(crate) fn job<T: Send + 'static>(
         &self,
         run: impl FnOnce(&Arc<Shared>, &dyn Fn() -> bool) -> Result<T> + Send + 'static,
@@ -194,34 +193,34 @@ impl View {
         Ok(Job { slot })
     }
 
-    /// Begins (or with `None` ends) a search: its hits are counted on the worker threads and appear in the snapshot.
+    /// Starts a search, or clears it with `None`. Workers count the matches and publish them in the snapshot.
     pub fn search(&self, pattern: Option<Pattern>) {
         let shared = self.shared();
-        let lens = pattern.map(|pattern| {
+        let matcher = pattern.map(|pattern| {
             let mut next = shared.edit.lock();
             *next += 1;
             let text = pattern.text().to_owned();
-            Arc::new(Lens::predicate(
+            Arc::new(Matcher::predicate(
                 *next - 1,
                 text,
                 Arc::new(pattern),
                 (i64::MIN, i64::MAX),
             ))
         });
-        shared.set_search(lens);
+        shared.set_search(matcher);
     }
 
-    /// Looks for the next (or previous) passing line of a kind, from a place on and without the line there itself.
+    /// Finds the next or previous line that matches `target` and passes the filters, excluding the line at `from`.
     pub fn find(&self, target: Target, from: Anchor, forward: bool) -> Result<Job<Option<Pos>>> {
-        let lens = match target {
-            Target::Level(least) => Arc::new(Lens::new(0, String::new(), Ask::Level(least as u8))),
-            Target::Fits(predicate) => Arc::new(Lens::predicate(0, String::new(), predicate, (i64::MIN, i64::MAX))),
-            Target::Hit => self.shared().search_lens().ok_or(Error::NoSuch("search"))?,
+        let matcher = match target {
+            Target::Level(least) => Arc::new(Matcher::new(0, String::new(), Condition::Level(least as u8))),
+            Target::Fits(predicate) => Arc::new(Matcher::predicate(0, String::new(), predicate, (i64::MIN, i64::MAX))),
+            Target::Hit => self.shared().search_matcher().ok_or(Error::NoSuch("search"))?,
         };
-        self.job(move |view, cancelled| find(view, &lens, from, forward, cancelled))
+        self.job(move |view, cancelled| find(view, &matcher, from, forward, cancelled))
     }
 
-    /// Waits until the snapshot is as wanted, at most so long; for commands and tests, never for a screen.
+    /// Blocks until the snapshot satisfies `wanted` or the timeout expires. Do not call this on the UI thread.
     pub fn wait_until(&self, at_most: Duration, wanted: impl Fn(&crate::Snapshot) -> bool) -> bool {
         let gate = Arc::new((Mutex::new(()), Condvar::new()));
         let wake = Arc::clone(&gate);
@@ -242,10 +241,10 @@ impl View {
     }
 }
 
-/// The nearest line in the merged order that fits the lens and passes the filters.
+/// Returns the nearest line in merged order that matches and passes the filters.
 fn find(
     view: &Arc<Shared>,
-    lens: &Lens,
+    matcher: &Matcher,
     from: Anchor,
     forward: bool,
     cancelled: &dyn Fn() -> bool,
@@ -264,7 +263,7 @@ fn find(
             (block, line)
         };
         let limit = best.map(|(key, _, _)| key);
-        let Some((block, line)) = seek(view, stream, lens, place, forward, limit, cancelled)? else {
+        let Some((block, line)) = seek(view, stream, matcher, place, forward, limit, cancelled)? else {
             continue;
         };
         stream.forward(view, block, line, &Budget::new(u32::MAX))?;
@@ -284,11 +283,11 @@ fn find(
     Ok(best.map(|(_, _, pos)| pos))
 }
 
-/// The nearest line in one source at or after (or before) a place.
+/// Returns the nearest matching line in one source, at or after a position (before it, if not `forward`).
 fn seek(
     view: &Shared,
     stream: &Stream,
-    lens: &Lens,
+    matcher: &Matcher,
     (mut block, mut line): (u64, usize),
     forward: bool,
     limit: Option<i64>,
@@ -320,7 +319,7 @@ fn seek(
                 return Ok(None);
             }
         }
-        let mask = lens_mask(view, stream, lens, block)?;
+        let mask = matcher_mask(view, stream, matcher, block)?;
         if mask != Mask::None
             && let Some(passing) = view.mask(source, index, block, &all)?
         {
@@ -344,33 +343,36 @@ fn seek(
     }
 }
 
-/// Which lines of a block fit a lens: as known, by the block's summary, or by looking.
-fn lens_mask(view: &Shared, stream: &Stream, lens: &Lens, block: u64) -> Result<Mask> {
+/// Returns a matcher's mask for a block: from the cache, from the block's summary, or by evaluation.
+fn matcher_mask(view: &Shared, stream: &Stream, matcher: &Matcher, block: u64) -> Result<Mask> {
     let (source, index) = (&stream.source, &stream.index);
     let chunk = (block / CHUNK_BLOCKS) as usize;
     if let Some(of) = index.chunks.get(chunk).and_then(Option::as_ref) {
-        if let Some(known) = lens.masks.get(source.id, chunk, of) {
+        if let Some(known) = matcher.masks.get(source.id, chunk, of) {
             return Ok(known
                 .blocks
                 .get((block % CHUNK_BLOCKS) as usize)
                 .cloned()
                 .unwrap_or(Mask::None));
         }
-        if let Some(mask) = index.block(block).and_then(|summary| lens.by_summary(source, summary)) {
+        if let Some(mask) = index
+            .block(block)
+            .and_then(|summary| matcher.by_summary(source, summary))
+        {
             return Ok(mask);
         }
     }
-    if !lens.needs_around() {
+    if !matcher.needs_around() {
         let lines = view.lines(source, index, block)?;
-        return Ok(lens.by_lines(source, &lines, Around::default()));
+        return Ok(matcher.by_lines(source, &lines, Neighbours::default()));
     }
     Ok(match view.neighbourhood(source, index, block)? {
         [before, Some(lines), after] => {
-            let around = Around {
+            let around = Neighbours {
                 before: before.as_deref(),
                 after: after.as_deref(),
             };
-            lens.by_lines(source, &lines, around)
+            matcher.by_lines(source, &lines, around)
         }
         _ => Mask::None,
     })

@@ -1,4 +1,4 @@
-//! Entries over time, by level: at once from block summaries, exactly by a job.
+//! Entry counts over time by level: estimated from block summaries, or counted exactly by a job.
 
 use std::sync::Arc;
 
@@ -15,36 +15,36 @@ use crate::stamp::NONE;
 use crate::view::View;
 use crate::walk::Budget;
 
-/// How many buckets a histogram may have.
+/// The maximum number of buckets.
 pub const MAX_BUCKETS: usize = 4096;
 
-/// How many entries there are in each stretch of time.
+/// Entry counts per time bucket.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Histogram {
-    /// Where the first bucket begins.
+    /// The start of the first bucket.
     pub from: Timestamp,
-    /// How long each bucket is, in nanoseconds.
+    /// The bucket width in nanoseconds.
     pub width: u64,
-    /// The counts by level in each: trace, debug, info, warn, error, fatal, and without one.
+    /// Counts per bucket by level: trace, debug, info, warn, error, fatal, unknown.
     pub buckets: Vec<[u64; LEVELS]>,
-    /// Whether they are exact; else entries of one 64 KiB block are spread evenly over the block's time.
+    /// Whether the counts are exact. If not, each 64 KiB block's entries are spread evenly over its time range.
     pub exact: bool,
 }
 
 impl Histogram {
-    /// All entries of a bucket.
+    /// Returns the number of entries in a bucket.
     pub fn total(&self, bucket: usize) -> u64 {
         self.buckets.get(bucket).map_or(0, |counts| counts.iter().sum())
     }
 
-    /// The entries of a bucket of at least a level.
+    /// Returns the number of entries in a bucket at or above a level.
     pub fn at_least(&self, bucket: usize, least: Severity) -> u64 {
         self.buckets
             .get(bucket)
             .map_or(0, |counts| counts[least as usize..LEVELS - 1].iter().sum())
     }
 
-    /// When a bucket begins.
+    /// Returns the start time of a bucket.
     pub fn start_of(&self, bucket: usize) -> Timestamp {
         Timestamp(
             self.from
@@ -60,13 +60,13 @@ impl Histogram {
 }
 
 impl View {
-    /// The entries that pass, over a stretch of time (or all of it) in so many buckets; by what is indexed so far and by block
-    /// summaries only. `None` when no times are known.
+    /// Estimates a histogram of the filtered entries within a time range (default: all), from the summaries of the
+    /// blocks indexed so far. Returns `None` if no timestamps are known.
     pub fn histogram(&self, within: Option<(Timestamp, Timestamp)>, buckets: usize) -> Result<Option<Histogram>> {
         build(self.shared(), within, buckets, false, &|| false)
     }
 
-    /// The same, exactly: blocks that lie in more than one bucket, or pass in part, are read.
+    /// As [`View::histogram`], but exact: reads the blocks that span several buckets or pass only in part.
     pub fn histogram_exact(
         &self,
         within: Option<(Timestamp, Timestamp)>,
@@ -178,7 +178,7 @@ fn build(
     Ok(Some(found))
 }
 
-/// Spreads the entries of a block evenly over its time; what falls outside is left out.
+/// Spreads a block's entries evenly over its time range, omitting the part outside the histogram.
 fn spread(found: &mut Histogram, counts: &[u32; LEVELS], share: f64, low: i64, high: i64) {
     let length = (i128::from(high) - i128::from(low) + 1) as f64;
     let first = found.bucket(low).unwrap_or(0);

@@ -1,8 +1,8 @@
-//! The sparse index of a source: what each 64 KiB holds, never what each line holds.
+//! The sparse index of a source: one summary per 64 KiB, and nothing per line.
 //!
-//! A *block* is the lines that begin within one 64 KiB stretch; a *chunk* is 64 blocks and the unit of work of an indexing
-//! thread. A block takes 96 bytes, so a file of 20-byte lines costs 0.03 bytes a line. Line n is found by adding up counts and
-//! reading one block. Which line stands where does not depend on the rest of the file, so chunks can be indexed in any
+//! A *block* is the lines that start within one 64 KiB range. A *chunk* is 64 blocks, the unit of work of an indexing
+//! thread. A block's summary takes 96 bytes, or 0.03 bytes per line for 20-byte lines. Line n is found by summing
+//! counts and reading one block. Line boundaries do not depend on the rest of the file, so chunks can be indexed in any
 //! order.
 
 use std::sync::Arc;
@@ -13,30 +13,28 @@ use crate::format::{CONTINUES, EntryState, Profile, Reader};
 use crate::stamp::NONE;
 use crate::store::Store;
 
-/// The size of a block's stretch as a power of two.
 pub(crate) const BLOCK_SHIFT: u32 = 16;
-/// The size of a block's stretch in bytes.
+/// The block size in bytes.
 pub(crate) const BLOCK: u64 = 1 << BLOCK_SHIFT;
-/// How many blocks a chunk has.
+/// Blocks per chunk.
 pub(crate) const CHUNK_BLOCKS: u64 = 64;
-/// The size of a chunk's stretch in bytes.
+/// The chunk size in bytes.
 pub(crate) const CHUNK: u64 = BLOCK * CHUNK_BLOCKS;
 
-/// What is known of the lines that begin in one block.
+/// A summary of the lines that start in one block.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Block {
     /// The lowest and highest time of its entries; [`NONE`] without any.
     pub min: i64,
     pub max: i64,
-    /// The entry in effect when it begins.
+    /// The entry in progress at the start of the block.
     pub carry: EntryState,
-    /// The least of the maxima from here to the end of the chunk: what orders blocks in a merged view.
+    /// The smallest `max` from here to the end of the chunk. Orders blocks in a merged view.
     pub ceiling: i64,
-    /// How many lines begin in it.
     pub lines: u32,
-    /// How many entries of each level begin in it.
+    /// Entry counts by level.
     pub counts: [u32; LEVELS],
-    /// Whether its times never go back.
+    /// Whether times are non-decreasing.
     pub sorted: bool,
     /// Whether its first line continues an entry from before it.
     pub continues: bool,
@@ -58,7 +56,6 @@ impl Default for Block {
 }
 
 impl Block {
-    /// How many entries begin in it.
     pub(crate) fn entries(&self) -> u64 {
         self.counts.iter().map(|n| u64::from(*n)).sum()
     }
@@ -104,22 +101,22 @@ pub(crate) struct Chunk {
     pub lines: u64,
     /// The least of the blocks' maxima; `i64::MAX` without times.
     pub ceiling: i64,
-    /// The last time in it, or what was carried into it.
+    /// The chunk's last time, or the time carried into it.
     pub last: i64,
     /// The time after which its first incomplete timestamp was placed, or [`NONE`].
     pub near: i64,
-    pub cuts: Cuts,
+    pub cuts: TruncatedLines,
 }
 
 /// The lines that are longer than [`crate::MAX_LINE`].
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Cuts {
+pub(crate) struct TruncatedLines {
     pub count: u64,
     /// The number of lines before the first.
     pub first: u64,
 }
 
-impl Cuts {
+impl TruncatedLines {
     /// Counts those of a block that has `before` lines before it.
     pub(crate) fn add(&mut self, lines: &Lines, before: u64) {
         // Only the last line of a block can be longer than the block.
@@ -133,7 +130,7 @@ impl Cuts {
 }
 
 impl Chunk {
-    /// Adds up what the blocks say.
+    /// Builds a chunk from its block summaries.
     pub(crate) fn seal(blocks: Vec<Block>, last: i64) -> Chunk {
         let mut chunk = Chunk {
             lines: blocks.iter().map(|b| u64::from(b.lines)).sum(),
@@ -141,7 +138,7 @@ impl Chunk {
             blocks,
             last,
             near: NONE,
-            cuts: Cuts::default(),
+            cuts: TruncatedLines::default(),
         };
         for block in chunk.blocks.iter_mut().rev() {
             if block.max != NONE {
@@ -153,33 +150,32 @@ impl Chunk {
     }
 }
 
-/// What is known of a whole source at one moment.
+/// A snapshot of a source's index.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Index {
-    /// Counts the times that the source began anew (truncated).
+    /// Incremented when the source is truncated.
     pub generation: u32,
-    /// Counts the times that it was indexed anew, because it was truncated or its profile changed.
+    /// Incremented when the source is reindexed, after truncation or a profile change.
     pub revision: u32,
-    /// How its lines are read; `None` for a live source.
+    /// `None` for a live source.
     pub profile: Option<Arc<Profile>>,
-    /// Whether more may come of a stream or a compressed file.
+    /// Whether a stream or compressed file may still produce data.
     pub is_unpacking: bool,
-    /// How many bytes it covers when complete; for live sources the number of lines.
+    /// The length in bytes, or in lines for a live source.
     pub len: u64,
     pub chunks: Vec<Option<Arc<Chunk>>>,
-    /// Lines before each chunk, as far as all before are known.
+    /// Lines before each chunk, up to the first unindexed chunk.
     pub before: Vec<u64>,
     /// The least ceiling of all later chunks.
     pub after: Vec<i64>,
-    /// How many chunks are known.
+    /// The number of indexed chunks.
     pub known: usize,
-    /// Lines of all known chunks.
+    /// The number of lines in indexed chunks.
     pub lines: u64,
-    /// The first block that is still there (live sources forget).
+    /// The first retained block. Live sources evict old ones.
     pub first_block: u64,
-    /// How many blocks there are.
     pub blocks: u64,
-    /// How many chunks are still to be indexed, or again because they have grown.
+    /// The number of chunks that still need indexing, including those that have grown.
     pub open: usize,
     /// The last line has no newline yet.
     pub partial: bool,
@@ -191,30 +187,29 @@ impl Index {
     }
 
     /// Returns the cut lines, once all chunks are known.
-    pub(crate) fn cuts(&self) -> Cuts {
+    pub(crate) fn cuts(&self) -> TruncatedLines {
         let chunks = self
             .chunks
             .iter()
             .flatten()
             .zip(&self.before)
             .filter(|(chunk, _)| chunk.cuts.count > 0);
-        let cuts = chunks.map(|(chunk, before)| Cuts {
+        let cuts = chunks.map(|(chunk, before)| TruncatedLines {
             first: before + chunk.cuts.first,
             ..chunk.cuts
         });
-        cuts.reduce(|all, next| Cuts {
+        cuts.reduce(|all, next| TruncatedLines {
             count: all.count + next.count,
             ..all
         })
         .unwrap_or_default()
     }
 
-    /// How many chunks a length makes.
     pub(crate) fn chunk_count(len: u64) -> usize {
         len.div_ceil(CHUNK) as usize
     }
 
-    /// Brings the sums up to date after `chunks` changed.
+    /// Recomputes the totals after `chunks` changed.
     pub(crate) fn add_up(&mut self) {
         self.before.clear();
         self.after = vec![i64::MAX; self.chunks.len()];
@@ -257,7 +252,7 @@ impl Index {
         Some(self.block(block)?.ceiling.min(after))
     }
 
-    /// How many lines stand before a block; `None` until all before it are known.
+    /// Returns the number of lines before a block, or `None` until all earlier blocks are indexed.
     pub(crate) fn lines_before(&self, block: u64) -> Option<u64> {
         let n = (block / CHUNK_BLOCKS) as usize;
         let mut lines = *self.before.get(n)?;
@@ -274,7 +269,7 @@ impl Index {
         Some(lines)
     }
 
-    /// How many lines stand after a block; `None` until all after it are known.
+    /// Returns the number of lines after a block, or `None` until all later blocks are indexed.
     pub(crate) fn lines_after(&self, block: u64) -> Option<u64> {
         let n = (block / CHUNK_BLOCKS) as usize;
         let mut lines = 0;
@@ -290,7 +285,7 @@ impl Index {
         Some(lines)
     }
 
-    /// The block with line `n` (from 0) and the line's place in it.
+    /// Returns the block that contains line `n` (zero-based) and the line's index in it.
     pub(crate) fn find_line(&self, n: u64) -> Option<(u64, u32)> {
         let chunk = self.before.partition_point(|before| *before <= n).checked_sub(1)?;
         let mut left = n - self.before[chunk];
@@ -314,7 +309,7 @@ pub(crate) fn scan(
 ) -> std::io::Result<Option<Chunk>> {
     let first = chunk * CHUNK_BLOCKS;
     Lines::look_back(store, &mut reader, first, len)?;
-    let (mut blocks, mut cuts, mut before) = (Vec::with_capacity(CHUNK_BLOCKS as usize), Cuts::default(), 0);
+    let (mut blocks, mut cuts, mut before) = (Vec::with_capacity(CHUNK_BLOCKS as usize), TruncatedLines::default(), 0);
     for number in first..len.div_ceil(BLOCK).min(first + CHUNK_BLOCKS) {
         if cancel() {
             return Ok(None);

@@ -1,12 +1,12 @@
-//! The journal's entries, from JSON to lines of RFC 5424 that people and formats can read.
+//! Converts systemd journal entries from JSON to RFC 5424 lines.
 
 use std::io::{self, BufRead, BufReader, Read};
 
 use qd_core::Timestamp;
 use serde_json::{Map, Value};
 
-/// How long an entry may be in bytes; of a longer one the rest is dropped, and it is passed on as it stands.
-const ENTRY: u64 = 4 << 20;
+/// Longer entries are truncated and passed through unconverted.
+const MAX_ENTRY_BYTES: u64 = 4 << 20;
 
 /// A reader of `journalctl --output=json` as lines.
 pub(crate) struct Journal<R> {
@@ -29,10 +29,14 @@ impl<R: Read> Journal<R> {
     fn refill(&mut self) -> io::Result<()> {
         self.out.clear();
         self.at = 0;
-        // As much as is there, so that what follows slowly comes at once.
+        // Converts only what is buffered, so that a slow stream is not delayed.
         loop {
             self.raw.clear();
-            if (&mut self.from).take(ENTRY).read_until(b'\n', &mut self.raw)? == 0 {
+            if (&mut self.from)
+                .take(MAX_ENTRY_BYTES)
+                .read_until(b'\n', &mut self.raw)?
+                == 0
+            {
                 return Ok(());
             }
             if self.raw.last() != Some(&b'\n') {
@@ -40,7 +44,7 @@ impl<R: Read> Journal<R> {
             }
             let line = self.raw.trim_ascii_end();
             match serde_json::from_slice::<Map<String, Value>>(line) {
-                Ok(entry) => self.out.extend_from_slice(written(&entry).as_bytes()),
+                Ok(entry) => self.out.extend_from_slice(to_syslog(&entry).as_bytes()),
                 Err(_) => self.out.extend_from_slice(line),
             }
             self.out.push(b'\n');
@@ -63,7 +67,7 @@ impl<R: Read> Read for Journal<R> {
     }
 }
 
-/// A field as text: what is no UTF-8 comes as a list of bytes, and what was set twice as a list of texts.
+/// Converts a field to text. journalctl writes invalid UTF-8 as a byte array, and a repeated field as an array.
 fn text(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
@@ -77,13 +81,13 @@ fn text(value: &Value) -> String {
     }
 }
 
-fn written(entry: &Map<String, Value>) -> String {
+fn to_syslog(entry: &Map<String, Value>) -> String {
     let get = |names: &[&str]| {
         let found = names.iter().find_map(|name| entry.get(*name));
         found.map(text).filter(|t| !t.is_empty())
     };
     let number = |name: &str| get(&[name]).and_then(|t| t.parse::<i64>().ok());
-    // The parts of the head hold no blanks.
+    // Header fields must not contain whitespace.
     let word = |names: &[&str]| match get(names) {
         Some(text) => text.replace(|c: char| c.is_whitespace() || c.is_control(), "_"),
         None => "-".to_owned(),

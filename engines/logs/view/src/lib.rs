@@ -1,9 +1,8 @@
-//! Log files of any size, seen: line index, formats, merged time order, filters, histograms, SQL.
+//! A viewer engine for log files of any size: line index, formats, merging by time, filters, histograms and SQL.
 //!
-//! A [`View`] opens sources in place and answers what a pane asks: rows around a position, jumps, filters, search. It knows no
-//! screen. Indexing and filtering run on two threads of its own, from the tail of each file backwards, and what they find is
-//! published as a [`Snapshot`]; rows can be read at once, whatever is indexed. Memory depends on bytes, not on lines: 96 bytes
-//! for each 64 KiB of log, and a bounded cache.
+//! A [`View`] opens sources in place and provides rows around a position, jumps, filters and search. It does no
+//! drawing. Two background threads index and filter each file from the tail backwards and publish a [`Snapshot`].
+//! Rows can be read before indexing finishes. Memory use is 96 bytes per 64 KiB of log, plus a bounded cache.
 //!
 //! ```no_run
 //! use qd_core::{Now, Severity};
@@ -21,7 +20,7 @@
 //! let snapshot = view.snapshot();
 //! let _title = format!("{} of {} lines, {:.0} % indexed", snapshot.rows, snapshot.lines, snapshot.progress * 100.0);
 //!
-//! // Scroll: positions stay valid while indexing goes on, filters change and files grow.
+//! // Scroll: positions stay valid while indexing runs, filters change and files grow.
 //! if let Some(top) = screen.rows.first() {
 //!     let up = view.step(top.pos, -50)?;
 //!     let _page = up.map(|pos| view.rows(Anchor::At(pos), 0, 50));
@@ -42,16 +41,17 @@
 //! // Search: hits are counted in `snapshot.search`, `Target::Hit` jumps, `Pattern::spans` highlights.
 //! view.search(Some(Pattern::literal("timeout")?));
 //!
-//! // Histogram: at once by block summaries, exactly by a job.
+//! // Histogram: estimated from block summaries, or counted exactly by a job.
 //! let _bars = view.histogram(None, 80)?;
 //! # Ok(())
 //! # }
 //! ```
 //!
-//! Beside the view: [`Marks`] (bookmarks, tags, comments, kept in a state directory), [`columns`] of a sample, [`pretty`] and
+//! See also [`Marks`] (bookmarks, tags, comments, kept in a state directory), [`columns`] of a sample, [`pretty`] and
 //! [`relative`] for reading, [`View::export`], and headless [`View::aggregate`] and [`View::sql`].
 
 mod block;
+mod compat;
 mod decode;
 mod directory;
 mod error;
@@ -87,9 +87,11 @@ mod view;
 mod walk;
 mod work;
 
+#[allow(deprecated)]
+pub use compat::{Piece, Stance};
 pub use error::{Error, Result};
 pub use export::{ExportFormat, field_json};
-pub use filter::{FilterKind, FilterState, MAX_FILTERS, PreviewState, Stance, from_filter, language, schema};
+pub use filter::{FilterKind, FilterState, MAX_FILTERS, PreviewState, SavedFilters, from_filter, language, schema};
 pub use find::{Job, Pattern, Target};
 pub use format::{Field, FieldValue, Format, Parsed};
 pub use histogram::{Histogram, MAX_BUCKETS};
@@ -98,7 +100,7 @@ pub use pretty::{Column, MAX_PRETTY, columns, pretty, relative};
 pub use program::is_location;
 pub use query::{Aggregate, MAX_GROUPS, Table};
 pub use row::{Entry, LineNumber, Pos, Predicate, Row, Screen, SharedPredicate, Span};
-pub use sanitize::{Colour, Piece, Style, TAB, plain, sanitize};
+pub use sanitize::{Colour, Style, StyledText, TAB, plain, sanitize};
 pub use screen::{Anchor, MAX_ROWS};
 pub use settings::SourceRule;
 pub use split::MAX_LINE;

@@ -12,15 +12,15 @@ use crate::index::{Block, CHUNK_BLOCKS, Chunk, Index};
 use crate::split::MAX_LINE;
 use crate::stamp::NONE;
 
-/// How many records make a block.
+/// Records per block.
 pub(crate) const BLOCK_RECORDS: u64 = 256;
 
-/// What the records of a ring may weigh, in bytes; one block of 256 more may be there.
-const MOST: usize = 64 << 20;
-/// What one record may weigh; more is cut off, and the body says so.
-const MOST_OF_ONE: usize = 256 << 10;
+/// The memory limit of a ring, which may be exceeded by one block.
+const MAX_RING_BYTES: usize = 64 << 20;
+/// The memory limit of one record. Larger ones are truncated, with a marker in the body.
+const MAX_RECORD_BYTES: usize = 256 << 10;
 
-/// About how many bytes of memory a value takes beyond its own place.
+/// Estimates a value's heap size in bytes.
 fn weight_of(value: &Value) -> usize {
     match value {
         Value::Str(text) => text.len(),
@@ -29,7 +29,7 @@ fn weight_of(value: &Value) -> usize {
     }
 }
 
-/// About how many bytes of memory a record takes.
+/// Estimates a record's size in bytes.
 fn weight(record: &Record) -> usize {
     let fields = record
         .fields()
@@ -38,9 +38,9 @@ fn weight(record: &Record) -> usize {
     128 + record.body().len() + fields.sum::<usize>()
 }
 
-/// A record as it can be kept: of one that is too large the beginning of its body, and the fields that there is room for.
+/// Truncates an oversized record to the start of its body and the fields that fit.
 fn bounded(record: Record) -> Record {
-    if weight(&record) <= MOST_OF_ONE {
+    if weight(&record) <= MAX_RECORD_BYTES {
         return record;
     }
     let at = Instant {
@@ -48,14 +48,14 @@ fn bounded(record: Record) -> Record {
         mono: record.mono(),
     };
     let body = record.body();
-    let kept = crate::source::clip(body, MOST_OF_ONE / 2);
+    let kept = crate::source::clip(body, MAX_RECORD_BYTES / 2);
     let mut small = Record::build(record.source(), at, record.severity());
     small = if kept.len() < body.len() {
         small.body(format!("{kept} \u{2026} {} bytes more", body.len() - kept.len()))
     } else {
         small.body(record.body_shared())
     };
-    let mut room = MOST_OF_ONE / 2;
+    let mut room = MAX_RECORD_BYTES / 2;
     for (key, value) in record.fields() {
         let size = 64 + key.len() + weight_of(value);
         if size <= room {
@@ -70,19 +70,19 @@ fn bounded(record: Record) -> Record {
 #[derive(Debug)]
 pub(crate) struct Ring {
     records: VecDeque<Record>,
-    /// What they weigh together.
+    /// The estimated size of `records` in bytes.
     held: usize,
-    /// The number of the first record that is still there; always a multiple of [`BLOCK_RECORDS`].
+    /// The sequence number of the first retained record, a multiple of [`BLOCK_RECORDS`].
     first: u64,
     capacity: usize,
-    /// How many records were pushed out.
+    /// The number of evicted records.
     pub dropped: u64,
     blocks: VecDeque<Block>,
     last: i64,
 }
 
 impl Ring {
-    /// Room for at least `capacity` records, as long as they weigh no more than 64 MiB; a whole block of the oldest goes at once.
+    /// Creates a ring that holds at least `capacity` records, up to 64 MiB. It evicts a whole block at a time.
     pub(crate) fn new(capacity: usize) -> Ring {
         Ring {
             records: VecDeque::new(),
@@ -112,7 +112,7 @@ impl Ring {
         self.held += weight(&record);
         self.records.push_back(record);
         let block = BLOCK_RECORDS as usize;
-        while self.records.len() > self.capacity + block || (self.held > MOST && self.records.len() > block) {
+        while self.records.len() > self.capacity + block || (self.held > MAX_RING_BYTES && self.records.len() > block) {
             self.held -= self.records.drain(..block).map(|r| weight(&r)).sum::<usize>();
             self.blocks.pop_front();
             self.first += BLOCK_RECORDS;
@@ -120,7 +120,7 @@ impl Ring {
         }
     }
 
-    /// The index of what is there now; whole chunks of `old` that cannot have changed are kept.
+    /// Builds the current index, reusing the chunks of `old` that cannot have changed.
     pub(crate) fn index(&self, old: &Index) -> Index {
         let total = self.first + self.records.len() as u64;
         let blocks = total.div_ceil(BLOCK_RECORDS);
@@ -151,7 +151,7 @@ impl Ring {
         index
     }
 
-    /// The lines of one block; empty when they are gone.
+    /// Returns the lines of a block, or none if it was evicted.
     pub(crate) fn lines(&self, block: u64) -> Lines {
         let total = self.first + self.records.len() as u64;
         let mut lines = Lines {

@@ -1,4 +1,4 @@
-//! Bookmarks, tags and comments on lines, kept by which file it is and where in it, in one JSON file.
+//! Bookmarks, tags and comments on lines, keyed by file identity and offset and stored in one JSON file.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -14,34 +14,33 @@ use crate::source::{Kind, clip};
 use crate::store::Identity;
 use crate::view::View;
 
-/// How many marks are kept.
+/// The maximum number of marks.
 pub const MAX_MARKS: usize = 100_000;
-/// How much of a line and of a comment is kept, in bytes.
-const TEXT: usize = 4096;
-/// How many tags a line may have.
-const TAGS: usize = 32;
+const MAX_COMMENT_BYTES: usize = 4096;
+/// The maximum number of tags per line.
+const MAX_TAGS: usize = 32;
 
-/// Which line: its file, and the byte at which it begins.
+/// The identity of a line: its file and byte offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct MarkKey {
     /// The device of the file.
     pub device: u64,
-    /// Its inode.
+    /// The inode of the file.
     pub inode: u64,
-    /// Where the line begins.
+    /// The byte offset of the line.
     pub offset: u64,
 }
 
-/// What is noted about a line.
+/// The annotations of a line.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Mark {
-    /// Whether it is bookmarked.
+    /// Whether the line is bookmarked.
     pub bookmark: bool,
-    /// Its tags, sorted.
+    /// Tags, sorted.
     pub tags: Vec<String>,
     /// A comment.
     pub comment: Option<String>,
-    /// The beginning of the line when it was marked: it tells whether the file is still the same.
+    /// The start of the line when it was marked, used to detect that the file has changed.
     pub line: String,
 }
 
@@ -59,7 +58,7 @@ pub struct Marks {
 }
 
 impl Marks {
-    /// Reads the marks of a state directory; none when there are none yet.
+    /// Loads the marks of a state directory. A missing file yields no marks.
     pub fn load(state: &Path) -> Result<Marks> {
         let path = state.join("log-marks.json");
         let text = match fs::read_to_string(&path) {
@@ -80,13 +79,13 @@ impl Marks {
         let list = value
             .get("marks")
             .and_then(Value::as_array)
-            .ok_or_else(|| bad("it has no list `marks`"))?;
+            .ok_or_else(|| bad("missing `marks` array"))?;
         let mut map = BTreeMap::new();
         for item in list.iter().take(MAX_MARKS) {
             let number = |name: &str| {
                 item.get(name)
                     .and_then(Value::as_u64)
-                    .ok_or_else(|| bad(&format!("a mark has no number `{name}`")))
+                    .ok_or_else(|| bad(&format!("a mark's `{name}` is missing or not a number")))
             };
             let text = |name: &str| item.get(name).and_then(Value::as_str).map(str::to_owned);
             let key = MarkKey {
@@ -106,7 +105,7 @@ impl Marks {
         Ok(Marks { path, map })
     }
 
-    /// Writes them: into a new file that takes the old one's place when it is safely on disk.
+    /// Saves the marks atomically: writes and syncs a temporary file, then renames it.
     pub fn save(&self) -> Result<()> {
         let item = |(key, mark): (&MarkKey, &Mark)| {
             json!({
@@ -115,12 +114,12 @@ impl Marks {
             })
         };
         let value = json!({ "version": 1, "marks": self.map.iter().map(item).collect::<Vec<_>>() });
-        let wrong = |error| Error::Write {
+        let write_error = |error| Error::Write {
             path: self.path.clone(),
             error,
         };
         let directory = self.path.parent().unwrap_or(Path::new("."));
-        qd_os::private::create_dir_all(directory).map_err(wrong)?;
+        qd_os::private::create_dir_all(directory).map_err(write_error)?;
         let temporary = self.path.with_extension(format!("json.{}", std::process::id()));
         let write = || {
             let mut file = qd_os::private::create(&temporary)?;
@@ -131,21 +130,21 @@ impl Marks {
         };
         write().map_err(|error| {
             let _ = fs::remove_file(&temporary);
-            wrong(error)
+            write_error(error)
         })
     }
 
-    /// What is noted about a line.
+    /// Returns a line's mark.
     pub fn get(&self, key: MarkKey) -> Option<&Mark> {
         self.map.get(&key)
     }
 
-    /// Every mark.
+    /// Iterates over all marks.
     pub fn iter(&self) -> impl Iterator<Item = (MarkKey, &Mark)> {
         self.map.iter().map(|(key, mark)| (*key, mark))
     }
 
-    /// Changes what is noted about a line; a mark without anything in it is removed. `false` when there are too many.
+    /// Edits a line's mark, removing it if it ends up empty. Returns false if [`MAX_MARKS`] is reached.
     pub fn edit(&mut self, key: MarkKey, line: &str, change: impl FnOnce(&mut Mark)) -> bool {
         if !self.map.contains_key(&key) && self.map.len() >= MAX_MARKS {
             return false;
@@ -157,11 +156,11 @@ impl Marks {
         change(&mut mark);
         mark.tags.sort();
         mark.tags.dedup();
-        mark.tags.truncate(TAGS);
+        mark.tags.truncate(MAX_TAGS);
         mark.comment = mark
             .comment
             .filter(|c| !c.is_empty())
-            .map(|c| clip(&c, TEXT).to_owned());
+            .map(|c| clip(&c, MAX_COMMENT_BYTES).to_owned());
         if !mark.is_empty() {
             self.map.insert(key, mark);
         }
@@ -170,8 +169,7 @@ impl Marks {
 }
 
 impl View {
-    /// The key under which marks of a line are kept. `None` for lines of live sources and of streams: they have no file that
-    /// would be there again.
+    /// Returns a line's mark key, or `None` for live sources and streams, which have no persistent file.
     pub fn mark_key(&self, pos: Pos) -> Result<Option<MarkKey>> {
         let source = self.shared().source(pos.source)?;
         let Identity { device, inode } = source.identity();
@@ -187,7 +185,7 @@ impl View {
         }))
     }
 
-    /// The line of a mark, if its file is open and such a line begins there.
+    /// Returns the position of a mark, if its file is open and a line starts at its offset.
     pub fn marked(&self, key: MarkKey) -> Result<Option<Pos>> {
         let own = Identity {
             device: key.device,
@@ -214,7 +212,7 @@ impl View {
         }))
     }
 
-    /// The nearest marked line after (or before) a position, in the view's order by time and place.
+    /// Returns the nearest marked line after or before a position, ordered by time and then position.
     pub fn next_mark(&self, marks: &Marks, from: Pos, forward: bool) -> Result<Option<Pos>> {
         let place = |pos: Pos| -> Result<_> { Ok((self.time_of(pos)?, pos.source, pos.block, pos.line)) };
         let here = place(from)?;

@@ -1,4 +1,4 @@
-//! Which lines of a block pass, in little space; and the evaluation of predicates over blocks.
+//! Compact bitmasks of the matching lines in a block, and predicate evaluation over blocks.
 
 use std::borrow::Cow;
 use std::cell::OnceCell;
@@ -15,7 +15,7 @@ use crate::index::Chunk;
 use crate::row::{Entry, SharedPredicate};
 use crate::source::Source;
 
-/// Which lines of one block pass. Most blocks of most filters are the first two, which take no memory of their own.
+/// The matching lines of one block. `None` and `All` are the common cases and do not allocate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Mask {
     None,
@@ -104,7 +104,7 @@ impl Mask {
     }
 }
 
-/// The masks of one chunk, and the index they were made by.
+/// The masks of one chunk, and the chunk index they were computed from.
 #[derive(Debug)]
 pub(crate) struct ChunkMask {
     pub of: Arc<Chunk>,
@@ -127,7 +127,7 @@ impl ChunkMask {
     }
 }
 
-/// The masks of one predicate (or of a whole set of filters) over all sources, as far as they were evaluated.
+/// The masks computed so far for one predicate or filter set, over all sources.
 #[derive(Debug, Default)]
 pub(crate) struct Masks {
     map: RwLock<HashMap<(u32, u32), Arc<ChunkMask>>>,
@@ -136,7 +136,7 @@ pub(crate) struct Masks {
 }
 
 impl Masks {
-    /// The masks of a chunk, if they were made by this very index of it.
+    /// Returns a chunk's masks if they were computed from this same `Chunk`.
     pub(crate) fn get(&self, source: u32, chunk: usize, of: &Arc<Chunk>) -> Option<Arc<ChunkMask>> {
         let found = self.map.read().get(&(source, chunk as u32)).cloned()?;
         Arc::ptr_eq(&found.of, of).then_some(found)
@@ -153,7 +153,7 @@ impl Masks {
         }
     }
 
-    /// Forgets what belongs to a source that began anew.
+    /// Drops a source's masks.
     pub(crate) fn forget(&self, source: u32) {
         let mut map = self.map.write();
         let gone: Vec<_> = map.keys().filter(|(s, _)| *s == source).copied().collect();
@@ -170,7 +170,7 @@ impl Masks {
         self.matched.load(Ordering::Relaxed)
     }
 
-    /// Lines that were looked at, so far.
+    /// Lines evaluated so far.
     pub(crate) fn evaluated(&self) -> u64 {
         self.evaluated.load(Ordering::Relaxed)
     }
@@ -195,7 +195,7 @@ fn entry<'a>(source: &'a Source, lines: &'a Lines, n: usize, head: &'a str, whol
     let first = &lines.list[n];
     Entry {
         source: &source.name,
-        time: source.moment(first.time),
+        time: source.timestamp(first.time),
         level: first.level,
         format: lines.profile.formats.get(usize::from(first.format)),
         record: lines.records.get(n),
@@ -206,20 +206,20 @@ fn entry<'a>(source: &'a Source, lines: &'a Lines, n: usize, head: &'a str, whol
     }
 }
 
-/// How many lines at a block's beginning continue an entry from before it.
+/// Returns the number of leading lines that continue an entry from the previous block.
 pub(crate) fn leading(lines: &Lines) -> usize {
     lines.list.iter().take_while(|line| line.format == CONTINUES).count()
 }
 
-/// The blocks before and after one, where an entry reaches over from or to them.
+/// The adjacent blocks, if an entry spans the boundary.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Around<'a> {
+pub(crate) struct Neighbours<'a> {
     pub before: Option<&'a Lines>,
     pub after: Option<&'a Lines>,
 }
 
-/// Returns which lines of a block match. An entry that is in two blocks is judged whole in both.
-pub(crate) fn evaluate(source: &Source, predicate: &SharedPredicate, lines: &Lines, around: Around<'_>) -> Mask {
+/// Returns the matching lines of a block. An entry that spans two blocks is evaluated whole in both.
+pub(crate) fn evaluate(source: &Source, predicate: &SharedPredicate, lines: &Lines, around: Neighbours<'_>) -> Mask {
     let count = lines.list.len();
     let by_line = predicate.by_line();
     let leading = if by_line { 0 } else { leading(lines) };
@@ -230,7 +230,7 @@ pub(crate) fn evaluate(source: &Source, predicate: &SharedPredicate, lines: &Lin
     {
         return Mask::None;
     }
-    // Judges the entry with these lines of a block, and the further lines in `rest`.
+    // Evaluates the entry made of these lines and the continuation in `rest`.
     let matches = |lines: &Lines, range: Range<usize>, rest: Option<Cow<'_, str>>| {
         let mut whole = text(lines, range.clone());
         if let Some(rest) = rest {

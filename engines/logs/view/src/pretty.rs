@@ -1,4 +1,4 @@
-//! Lines made readable: JSON and XML over several lines, logfmt a pair a line; fields as columns; relative times.
+//! Pretty-printing of JSON, XML and logfmt, column discovery, and relative times.
 
 use std::collections::BTreeMap;
 
@@ -8,13 +8,12 @@ use crate::format::{FieldValue, logfmt, text};
 use crate::row::Row;
 use crate::source::clip;
 
-/// How many lines one line may become.
+/// The maximum number of lines that [`pretty`] returns.
 pub const MAX_PRETTY: usize = 5_000;
-/// How many columns are found in a sample.
-const COLUMNS: usize = 256;
+const MAX_COLUMNS: usize = 256;
 
-/// A line laid out for reading. What is JSON or XML in it is indented, logfmt becomes a pair a line, `\n` and `\t` in messages
-/// become lines and tabs. The lines still have to go through [`crate::sanitize()`].
+/// Pretty-prints a line: indents JSON and XML, puts each logfmt pair on its own line, and expands `\n` and `\t` in
+/// messages. The result must still go through [`crate::sanitize()`].
 pub fn pretty(line: &str) -> Vec<String> {
     let mut out = Vec::new();
     let start = line.find(['{', '[', '<']);
@@ -55,7 +54,7 @@ pub fn pretty(line: &str) -> Vec<String> {
     out
 }
 
-/// JSON indented by two, in its own order; what follows it is kept as a last line. `None` when it is no whole JSON.
+/// Indents JSON by two spaces, preserving key order. Trailing text becomes a last line. `None` if invalid.
 fn json(text: &str) -> Option<Vec<String>> {
     let mut stream = serde_json::Deserializer::from_str(text).into_iter::<serde_json::Value>();
     stream.next()?.ok()?;
@@ -124,7 +123,7 @@ fn json(text: &str) -> Option<Vec<String>> {
     Some(out)
 }
 
-/// XML with an element a line. `None` when it has no closing tags.
+/// Puts each XML element on its own line. Returns `None` if there are no closing tags.
 fn xml(text: &str) -> Option<Vec<String>> {
     if !text.contains("</") && !text.contains("/>") {
         return None;
@@ -169,20 +168,20 @@ fn xml(text: &str) -> Option<Vec<String>> {
     Some(out)
 }
 
-/// A field that lines of a sample have.
+/// A field found in a sample of lines.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Column {
-    /// Its dotted name.
+    /// The dotted name.
     pub name: String,
     /// The type of its values: `text`, `number`, `yes/no`, `duration`, `any` when they differ.
     pub kind: &'static str,
-    /// How many lines of the sample have it.
+    /// The number of sampled lines that have the field.
     pub lines: usize,
     /// The widest value, in characters, at most 200.
     pub width: usize,
 }
 
-/// The fields of some rows, the most frequent first.
+/// Returns the fields found in `rows`, most frequent first.
 pub fn columns(rows: &[Row]) -> Vec<Column> {
     let mut found: BTreeMap<String, (usize, Column)> = BTreeMap::new();
     for row in rows {
@@ -204,7 +203,7 @@ pub fn columns(rows: &[Row]) -> Vec<Column> {
             };
             let width = clip(&field.value.as_ref().text(), 800).chars().count().min(200);
             let order = found.len();
-            if order >= COLUMNS && !found.contains_key(field.name.as_ref()) {
+            if order >= MAX_COLUMNS && !found.contains_key(field.name.as_ref()) {
                 continue;
             }
             let (_, column) = found.entry(field.name.to_string()).or_insert_with(|| {
@@ -230,7 +229,7 @@ pub fn columns(rows: &[Row]) -> Vec<Column> {
     list.into_iter().map(|(_, column)| column).collect()
 }
 
-/// A moment as seen from another: `+1m30s`, `-250ms`, `0`.
+/// Formats `at` relative to `from`: `+1m30s`, `-250ms`, `0`.
 pub fn relative(at: Timestamp, from: Timestamp) -> String {
     match at.0.cmp(&from.0) {
         std::cmp::Ordering::Equal => "0".to_owned(),

@@ -1,5 +1,5 @@
-//! Logs that other programs give: of containers, of the journal, of files on other hosts. The program is a child in a process
-//! group of its own; it ends with its source or its view, and what it said and how it ended is kept to be shown.
+//! Logs read through `docker`, `journalctl` or `ssh`. The child runs in its own process group and is killed when its
+//! source or view closes. Its stderr and exit status are kept for display.
 
 use std::io::{self, Read};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
@@ -14,46 +14,47 @@ use crate::error::{Error, Result};
 use crate::journal::Journal;
 use crate::source::clip;
 
-/// How many lines of what a program complained about are kept: the last ones.
-const COMPLAINTS: usize = 16;
-/// How much of such a line is kept, in bytes.
-const COMPLAINT: usize = 512;
-/// How long the last of them is waited for when a program has ended.
-const LAST_WORDS: Duration = Duration::from_millis(500);
+/// The number of most recent stderr lines that are kept.
+const MAX_STDERR_LINES: usize = 16;
+const MAX_STDERR_LINE_BYTES: usize = 512;
+/// How long to wait for the rest of stderr after the program exits.
+const STDERR_DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Whether a text names a log by a scheme (`docker://…`), not by a path.
+/// Whether `text` is a location with a scheme (`docker://…`) rather than a path.
 pub fn is_location(text: &str) -> bool {
     text.split_once("://")
         .is_some_and(|(scheme, _)| !scheme.is_empty() && scheme.bytes().all(|c| c.is_ascii_alphanumeric()))
 }
 
-/// What is run to read a log.
+/// The command that reads a location.
 #[derive(Debug, PartialEq, Eq)]
-struct Plan {
+struct CommandSpec {
     argv: Vec<String>,
-    /// What the program writes to its standard error is part of the log.
+    /// Whether stderr is part of the log.
     both: bool,
-    /// It writes the journal's entries as JSON.
+    /// Whether the output is journal entries in JSON.
     journal: bool,
 }
 
-fn plan(location: &str) -> Result<Plan> {
-    let wrong = |reason: &str| Error::Location {
+fn command_spec(location: &str) -> Result<CommandSpec> {
+    let error_for = |reason: &str| Error::Location {
         location: location.to_owned(),
         reason: reason.to_owned(),
     };
     let words = |list: &[&str]| list.iter().map(|w| (*w).to_owned()).collect::<Vec<_>>();
-    let (scheme, rest) = location.split_once("://").ok_or_else(|| wrong("it has no scheme"))?;
+    let (scheme, rest) = location.split_once("://").ok_or_else(|| error_for("missing scheme"))?;
     if rest.starts_with('-') || rest.contains(|c: char| c.is_control()) {
-        return Err(wrong("a name cannot begin with - or hold control characters"));
+        return Err(error_for(
+            "invalid name: must not start with - or contain control characters",
+        ));
     }
     match scheme {
         "docker" => {
             let good = |c: char| c.is_ascii_alphanumeric() || "_.-/".contains(c);
             if rest.is_empty() || !rest.chars().all(good) {
-                return Err(wrong("it is docker:// and the name or id of a container"));
+                return Err(error_for("expected docker:// followed by a container name or ID"));
             }
-            Ok(Plan {
+            Ok(CommandSpec {
                 argv: words(&["docker", "logs", "--follow", rest]),
                 both: true,
                 journal: false,
@@ -67,7 +68,7 @@ fn plan(location: &str) -> Result<Plan> {
             } else {
                 argv.push(format!("--unit={rest}"));
             }
-            Ok(Plan {
+            Ok(CommandSpec {
                 argv,
                 both: false,
                 journal: true,
@@ -76,14 +77,14 @@ fn plan(location: &str) -> Result<Plan> {
         "ssh" => {
             let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
             if authority.is_empty() || path.is_empty() {
-                return Err(wrong("it is ssh://host/path or ssh://user@host:port/path"));
+                return Err(error_for("expected ssh://host/path or ssh://user@host:port/path"));
             }
             let (host, port) = match authority.rsplit_once(':') {
                 Some((host, port)) if port.parse::<u16>().is_ok() && !host.is_empty() => (host, Some(port)),
-                Some(_) => return Err(wrong("its port is no number from 0 to 65535")),
+                Some(_) => return Err(error_for("invalid port: expected 0-65535")),
                 None => (authority, None),
             };
-            // Nobody can answer a question here; a key or an agent must do.
+            // ssh cannot prompt here, so it needs a key or an agent.
             let mut argv = words(&["ssh", "-T", "-o", "BatchMode=yes", "-o", "ConnectTimeout=15"]);
             if let Some(port) = port {
                 argv.extend(words(&["-p", port]));
@@ -93,51 +94,51 @@ fn plan(location: &str) -> Result<Plan> {
                 "exec tail -c +1 -F -- {}",
                 qd_os::text::shell_quote(&format!("/{path}"))
             ));
-            Ok(Plan {
+            Ok(CommandSpec {
                 argv,
                 both: false,
                 journal: false,
             })
         }
-        other => Err(wrong(&format!(
-            "there is no `{other}://`; there are docker://name, journal://unit, ssh://host/path and, in a session, pane://name"
+        other => Err(error_for(&format!(
+            "unsupported scheme `{other}://`: expected docker://name, journal://unit, ssh://host/path or, in a session, pane://name"
         ))),
     }
 }
 
-/// A program that runs, or has run.
+/// A running or exited child process.
 #[derive(Debug)]
-pub(crate) struct Running {
+pub(crate) struct ChildProcess {
     program: String,
     pid: Option<Pid>,
     child: Mutex<Option<Child>>,
-    complaints: Mutex<Vec<String>>,
-    /// Closed when there will be no more complaints.
-    silent: Mutex<Option<mpsc::Receiver<()>>>,
+    stderr_lines: Mutex<Vec<String>>,
+    /// Disconnects when stderr reaches EOF.
+    stderr_closed: Mutex<Option<mpsc::Receiver<()>>>,
     ended: Mutex<Option<String>>,
 }
 
-impl Running {
-    /// The last lines of what it complained about.
-    pub(crate) fn complaints(&self) -> Vec<String> {
-        self.complaints.lock().clone()
+impl ChildProcess {
+    /// Returns the last lines of stderr.
+    pub(crate) fn stderr_lines(&self) -> Vec<String> {
+        self.stderr_lines.lock().clone()
     }
 
-    /// How it ended, if it did.
+    /// Returns a description of the exit status, once the process has exited.
     pub(crate) fn ended(&self) -> Option<String> {
         self.ended.lock().clone()
     }
 
-    /// Ends it, and everything it started in its group.
+    /// Kills the process group.
     pub(crate) fn kill(&self) {
-        // While the child is not taken, its number is its own.
+        // The PID cannot be reused until the child is taken and reaped.
         let child = self.child.lock();
         if let (Some(_), Some(pid)) = (&*child, self.pid) {
             let _gone = rustix::process::kill_process_group(pid, Signal::KILL);
         }
     }
 
-    /// Waits for its end and takes note of it.
+    /// Waits for the process and records its exit status.
     fn reap(&self) {
         if let Some(pid) = self.pid {
             let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
@@ -147,48 +148,48 @@ impl Running {
             return;
         };
         let words = match child.wait() {
-            Ok(status) => self.words(status),
-            Err(error) => format!("{} ended: {error}", self.program),
+            Ok(status) => self.describe_exit(status),
+            Err(error) => format!("cannot wait for {}: {error}", self.program),
         };
-        // Its last words belong to how it ended. Something that it left running may keep the pipe open, but not us.
-        if let Some(silent) = self.silent.lock().take() {
-            let _heard = silent.recv_timeout(LAST_WORDS);
+        // Collect the rest of stderr first. The wait is bounded because a grandchild may keep the pipe open.
+        if let Some(stderr_closed) = self.stderr_closed.lock().take() {
+            let _drained = stderr_closed.recv_timeout(STDERR_DRAIN_TIMEOUT);
         }
         *self.ended.lock() = Some(words);
     }
 
-    fn words(&self, status: ExitStatus) -> String {
+    fn describe_exit(&self, status: ExitStatus) -> String {
         let program = &self.program;
         match (status.code(), status.signal()) {
-            (Some(0), _) => format!("{program} is over: exit status 0"),
+            (Some(0), _) => format!("{program} finished: exit status 0"),
             (Some(code), _) => format!("{program} failed: exit status {code}"),
-            (None, Some(signal)) => format!("{program} was ended by signal {signal}"),
-            (None, None) => format!("{program} ended"),
+            (None, Some(signal)) => format!("{program} was killed by signal {signal}"),
+            (None, None) => format!("{program} exited"),
         }
     }
 
-    fn complain(&self, line: &[u8]) {
+    fn push_stderr(&self, line: &[u8]) {
         let text = String::from_utf8_lossy(line);
-        let text = clip(text.trim_end(), COMPLAINT);
+        let text = clip(text.trim_end(), MAX_STDERR_LINE_BYTES);
         if text.is_empty() {
             return;
         }
-        let mut list = self.complaints.lock();
-        if list.len() >= COMPLAINTS {
+        let mut list = self.stderr_lines.lock();
+        if list.len() >= MAX_STDERR_LINES {
             list.remove(0);
         }
         list.push(text.to_owned());
     }
 }
 
-/// Called when there is something new to be told.
-pub(crate) type Changed = Arc<dyn Fn() + Send + Sync>;
+/// Called on new stderr output and on exit.
+pub(crate) type ChangeCallback = Arc<dyn Fn() + Send + Sync>;
 
-/// What a program writes; at its end, the program is waited for.
+/// A child's output. Reaps the child at EOF.
 struct Output<R> {
     from: R,
-    running: Arc<Running>,
-    changed: Changed,
+    running: Arc<ChildProcess>,
+    changed: ChangeCallback,
     over: bool,
 }
 
@@ -212,75 +213,78 @@ impl<R: Read> Read for Output<R> {
 
 impl<R> Drop for Output<R> {
     fn drop(&mut self) {
-        // Nobody reads on.
         self.running.kill();
         self.running.reap();
     }
 }
 
-/// Starts the program that gives a log; `changed` is called when it said something.
-pub(crate) fn start(location: &str, changed: &Changed) -> Result<(Arc<Running>, Box<dyn Read + Send>)> {
-    let plan = plan(location)?;
-    let name = plan.argv.first().cloned().unwrap_or_default();
-    let wrong = |error: io::Error| Error::Location {
+/// Starts the program that reads a location.
+pub(crate) fn start(location: &str, changed: &ChangeCallback) -> Result<(Arc<ChildProcess>, Box<dyn Read + Send>)> {
+    let spec = command_spec(location)?;
+    let name = spec.argv.first().cloned().unwrap_or_default();
+    let error_for = |error: io::Error| Error::Location {
         location: location.to_owned(),
         reason: match error.kind() {
-            io::ErrorKind::NotFound => format!("{name} is not installed: no program of that name is on the PATH"),
-            _ => format!("{name} cannot be started: {error}"),
+            io::ErrorKind::NotFound => format!("{name} is not installed: not found in PATH"),
+            _ => format!("cannot start {name}: {error}"),
         },
     };
     let mut command = Command::new(&name);
     command
-        .args(plan.argv.iter().skip(1))
+        .args(spec.argv.iter().skip(1))
         .stdin(Stdio::null())
         .process_group(0);
-    let (both, from) = if plan.both {
-        let (from, to) = io::pipe().map_err(wrong)?;
-        command.stdout(to.try_clone().map_err(wrong)?).stderr(to);
+    let (both, from) = if spec.both {
+        let (from, to) = io::pipe().map_err(error_for)?;
+        command.stdout(to.try_clone().map_err(error_for)?).stderr(to);
         (true, Some(from))
     } else {
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
         (false, None)
     };
-    let mut child = command.spawn().map_err(wrong)?;
+    let mut child = command.spawn().map_err(error_for)?;
     // Its copies of the writing ends would keep the pipe open.
     drop(command);
     let (out, err) = (child.stdout.take(), child.stderr.take());
-    let running = Arc::new(Running {
+    let running = Arc::new(ChildProcess {
         program: name.clone(),
         pid: i32::try_from(child.id()).ok().and_then(Pid::from_raw),
         child: Mutex::new(Some(child)),
-        complaints: Mutex::default(),
-        silent: Mutex::default(),
+        stderr_lines: Mutex::default(),
+        stderr_closed: Mutex::default(),
         ended: Mutex::default(),
     });
     if let Some(err) = err {
         let (theirs, changed) = (Arc::clone(&running), Arc::clone(changed));
-        let (talking, silent) = mpsc::channel();
-        *running.silent.lock() = Some(silent);
+        let (stderr_open, stderr_closed) = mpsc::channel();
+        *running.stderr_closed.lock() = Some(stderr_closed);
         let listen = move || {
-            let _talking: mpsc::Sender<()> = talking;
+            let _stderr_open: mpsc::Sender<()> = stderr_open;
             lines(err, &mut |line| {
-                theirs.complain(line);
+                theirs.push_stderr(line);
                 changed();
             });
         };
-        let builder = std::thread::Builder::new().name("logs-complaints".to_owned());
+        let builder = std::thread::Builder::new().name("logs-stderr".to_owned());
         builder.spawn(listen).map_err(|error| {
             running.kill();
-            wrong(error)
+            error_for(error)
         })?;
     }
     let reader: Box<dyn Read + Send> = match (both, from, out) {
         (true, Some(from), _) => output(from, &running, changed),
-        (_, _, Some(out)) if plan.journal => Box::new(Journal::new(output(out, &running, changed))),
+        (_, _, Some(out)) if spec.journal => Box::new(Journal::new(output(out, &running, changed))),
         (_, _, Some(out)) => output(out, &running, changed),
         _ => Box::new(io::empty()),
     };
     Ok((running, reader))
 }
 
-fn output(from: impl Read + Send + 'static, running: &Arc<Running>, changed: &Changed) -> Box<dyn Read + Send> {
+fn output(
+    from: impl Read + Send + 'static,
+    running: &Arc<ChildProcess>,
+    changed: &ChangeCallback,
+) -> Box<dyn Read + Send> {
     Box::new(Output {
         from,
         running: Arc::clone(running),
@@ -289,7 +293,7 @@ fn output(from: impl Read + Send + 'static, running: &Arc<Running>, changed: &Ch
     })
 }
 
-/// Hands on the lines of a stream until its end; of a long one only the beginning.
+/// Calls `each` for every line until EOF, truncating long lines.
 fn lines(mut from: impl Read, each: &mut dyn FnMut(&[u8])) {
     let (mut buf, mut line) = ([0; 4096], Vec::new());
     loop {
@@ -300,7 +304,7 @@ fn lines(mut from: impl Read, each: &mut dyn FnMut(&[u8])) {
                     if *byte == b'\n' {
                         each(&line);
                         line.clear();
-                    } else if line.len() < COMPLAINT {
+                    } else if line.len() < MAX_STDERR_LINE_BYTES {
                         line.push(*byte);
                     }
                 }
@@ -319,7 +323,7 @@ mod tests {
     use super::*;
 
     fn argv(location: &str) -> Vec<String> {
-        plan(location).map(|p| p.argv).unwrap_or_default()
+        command_spec(location).map(|p| p.argv).unwrap_or_default()
     }
 
     #[test]
@@ -346,7 +350,7 @@ mod tests {
             "ssh://host/a\nb",
             "gopher://x",
         ] {
-            let error = plan(bad).unwrap_err().to_string();
+            let error = command_spec(bad).unwrap_err().to_string();
             assert!(error.contains(bad.split('\n').next().unwrap()), "{error}");
         }
         assert!(is_location("docker://x") && !is_location("/var/log/x") && !is_location("a/b://x"));

@@ -12,7 +12,7 @@ use crate::row::Row;
 use crate::stream::Order;
 use crate::view::View;
 
-/// How many different groups are counted; the rest is counted together.
+/// The maximum number of distinct groups. Entries in further groups are only counted in total.
 pub const MAX_GROUPS: usize = 100_000;
 
 /// A table of results.
@@ -22,14 +22,14 @@ pub struct Table {
     pub columns: Vec<String>,
     /// The rows.
     pub rows: Vec<Vec<Value>>,
-    /// What was left out, in a sentence, if anything was.
+    /// A message that describes omitted data, if any.
     pub note: Option<String>,
-    /// What in the query may not mean what was intended.
+    /// A warning about a likely mistake in the query.
     pub warning: Option<String>,
 }
 
 impl Table {
-    /// Each row as a JSON object.
+    /// Returns each row as a JSON object.
     pub fn json(&self) -> Vec<serde_json::Value> {
         let cell = |value: &Value| match value {
             Value::Null => serde_json::Value::Null,
@@ -51,17 +51,17 @@ impl Table {
     }
 }
 
-/// What tells one group from another: the time and the shown values.
+/// The time bucket and the displayed field values.
 type Group = (Option<i64>, Vec<String>);
 
-/// What to count by.
+/// The grouping of a count query.
 #[derive(Debug, Clone, Default)]
 pub struct Aggregate {
-    /// Fields; `level`, `source` and `format` are such too.
+    /// The fields to group by, which may include `level`, `source` and `format`.
     pub by: Vec<String>,
-    /// And by time, in stretches of this length.
+    /// The width of time buckets, to group by time as well.
     pub bucket: Option<Duration>,
-    /// At most so many groups, the largest first (by time: the first ones); 0 is all.
+    /// The maximum number of groups, largest first (earliest first with `bucket`). 0 means no limit.
     pub limit: usize,
 }
 
@@ -85,7 +85,7 @@ impl View {
         self.shared().sources().iter().map(|s| (s.id, s.name.clone())).collect()
     }
 
-    /// Counts the entries that pass, by fields and time. It reads everything that passes and is not for screens.
+    /// Counts the filtered entries by fields and time. Reads all of them, so do not call this on the UI thread.
     pub fn aggregate(&self, what: &Aggregate, cancelled: &dyn Fn() -> bool) -> Result<Table> {
         let names = self.source_names();
         let width = what.bucket.map(|b| (b.as_nanos() as i64).max(1));

@@ -1,4 +1,4 @@
-//! What a pane gets: positions, rows, screens, and an entry as filters see it.
+//! Positions, rows and screens for panes, and entries for filters.
 
 use std::borrow::Cow;
 use std::cell::OnceCell;
@@ -14,26 +14,26 @@ use crate::format::text::without_colours;
 use crate::format::{CONTINUES, Field, FieldValue, Format, Lookup, Parsed};
 use crate::source::Source;
 
-/// Where a line is: it stays valid while indexing goes on, filters change and files grow. It ends with the generation of
-/// its source (a truncated file); asking for a position that is gone gives the nearest one that is there.
+/// The position of a line. It stays valid during indexing, filter changes and file growth, but not after truncation. A
+/// stale position resolves to the nearest existing one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Pos {
-    /// Which source of the view.
+    /// The source ID.
     pub source: u32,
-    /// How often that source had begun anew.
+    /// The source's generation, which increases on truncation.
     pub generation: u32,
-    /// Which 64 KiB of the file (of a live source: which 256 records) the line begins in.
+    /// The block in which the line starts: 64 KiB of a file, or 256 records of a live source.
     pub block: u64,
-    /// Which of the lines that begin there.
+    /// The line's index within the block.
     pub line: u32,
 }
 
 /// The number of a line in its own source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LineNumber {
-    /// From the beginning, from 1.
+    /// Counted from the start; the first line is 1.
     At(u64),
-    /// From the end, the last line being 1: what is before it is not indexed yet.
+    /// Counted from the end; the last line is 1. Used while earlier blocks are not indexed.
     FromEnd(u64),
     /// Neither side is indexed yet.
     Unknown,
@@ -42,19 +42,19 @@ pub enum LineNumber {
 /// One line for the screen. Cloning copies no text.
 #[derive(Debug, Clone)]
 pub struct Row {
-    /// Where it is.
+    /// The line's position.
     pub pos: Pos,
-    /// Its number in its source.
+    /// The line number within the source.
     pub number: LineNumber,
-    /// Where it begins in its file, in bytes.
+    /// The byte offset in the file.
     pub offset: u64,
-    /// Its time, or that of the entry it continues, with the clock of its source adjusted.
+    /// The entry's timestamp, with the source's clock offset applied.
     pub time: Option<Timestamp>,
-    /// Its level, or that of the entry it continues.
+    /// The entry's level.
     pub level: Option<Severity>,
-    /// Whether it continues the entry before it (a stack trace).
+    /// Whether the line continues the previous entry, as in a stack trace.
     pub continues: bool,
-    /// Whether it is longer than [`crate::MAX_LINE`] and shown without its end.
+    /// Whether the line was truncated to [`crate::MAX_LINE`].
     pub cut: bool,
     pub(crate) bytes: Bytes,
     pub(crate) format: Option<Format>,
@@ -69,7 +69,7 @@ impl Row {
             pos,
             number,
             offset: lines.offset + u64::from(line.start),
-            time: source.moment(line.time),
+            time: source.timestamp(line.time),
             level: severity(line.level),
             continues: line.format == CONTINUES,
             cut: line.cut,
@@ -94,7 +94,7 @@ impl Row {
         self.format.as_ref().map(Format::name)
     }
 
-    /// Its fields with types, from its text or from the record that it is.
+    /// Parses the row's typed fields from `text`, or from its record if it has one.
     pub fn parse<'a>(&'a self, text: &'a str) -> Parsed<'a> {
         parse(text, self.format.as_ref(), self.record.as_ref())
     }
@@ -127,7 +127,7 @@ pub(crate) fn parse<'a>(text: &'a str, format: Option<&Format>, record: Option<&
 pub struct Screen {
     /// The rows in the order of the view.
     pub rows: Vec<Row>,
-    /// Which of them is at, or the first after, the position asked for.
+    /// The index of the row at, or first after, the requested position.
     pub at: usize,
     /// There is nothing before the first row.
     pub at_start: bool,
@@ -137,8 +137,8 @@ pub struct Screen {
     pub pending: bool,
 }
 
-/// An entry (a line and those that continue it) as filters see it: `time`, `level`, `source`, `format`, `body`, `line` (the
-/// whole text) and the fields of its format. A field of the log's own wins over `source` and `format`, not over the others.
+/// A log entry (a line and its continuation lines) as seen by filters. It has `time`, `level`, `source`, `format`,
+/// `body`, `line` (the full text) and its format's fields. A parsed field overrides only `source` and `format`.
 #[derive(Debug)]
 pub struct Entry<'a> {
     pub(crate) source: &'a str,
@@ -148,7 +148,7 @@ pub struct Entry<'a> {
     pub(crate) record: Option<&'a Record>,
     /// The first line.
     pub(crate) head: &'a str,
-    /// All lines. It starts with the first.
+    /// All lines, including the first.
     pub(crate) whole: &'a str,
     pub(crate) parsed: OnceCell<Parsed<'a>>,
     /// The message and the lines that continue it.
@@ -156,37 +156,37 @@ pub struct Entry<'a> {
 }
 
 impl<'a> Entry<'a> {
-    /// The name of its source.
+    /// Returns the source's name.
     pub fn source(&self) -> &str {
         self.source
     }
 
-    /// When it happened.
+    /// Returns the timestamp, if any.
     pub fn time(&self) -> Option<Timestamp> {
         self.time
     }
 
-    /// How grave it is, if it says so.
+    /// Returns the level, if the entry has one.
     pub fn level(&self) -> Option<Severity> {
         severity(self.level)
     }
 
-    /// All its lines.
+    /// Returns all lines.
     pub fn text(&self) -> &str {
         self.whole
     }
 
-    /// Its first line.
+    /// Returns the first line.
     pub fn line(&self) -> &str {
         self.head
     }
 
-    /// Its fields; parsed when first asked for.
+    /// Returns the fields, parsing them on first use.
     pub fn parsed(&self) -> &Parsed<'_> {
         self.parsed.get_or_init(|| parse(self.head, self.format, self.record))
     }
 
-    /// The message of it.
+    /// Returns the message.
     pub fn body(&self) -> &str {
         let parsed = self.parsed();
         match &parsed.unescaped {
@@ -202,7 +202,7 @@ impl<'a> Entry<'a> {
         }
     }
 
-    /// Returns a field of the log's own.
+    /// Returns a field parsed from the log line.
     #[inline]
     fn own_field(&self, name: &str) -> Option<ValueRef<'_>> {
         let format = self
@@ -218,7 +218,7 @@ impl<'a> Entry<'a> {
         }
     }
 
-    /// Searches the text as a person reads it: without colours, and with the escapes of JSON and logfmt resolved.
+    /// Searches the decoded text: without colours, and with JSON and logfmt escapes resolved.
     fn search_decoded(&self, found: &mut dyn FnMut(&str) -> bool) -> bool {
         if memchr::memchr2(0x1b, b'\\', self.whole.as_bytes()).is_none() {
             return false;
@@ -263,24 +263,24 @@ impl Fields for Entry<'_> {
     }
 }
 
-/// Something that an entry either fits or not: what filters, searches and jumps are made of. A condition in another
-/// language (VRL) is plugged in by implementing it. It is called on worker threads.
+/// A condition on entries, used by filters, searches and jumps. Implement it to add another language, such as VRL. It
+/// is called on worker threads.
 pub trait Predicate: Send + Sync {
-    /// Whether the entry fits.
+    /// Whether the entry matches.
     fn matches(&self, entry: &Entry<'_>) -> bool;
 
-    /// Whether surely nothing in this text (many raw lines at once) can match, so that they need not be looked at one by one.
+    /// Whether no line in this raw text can match, so that per-line evaluation can be skipped.
     fn rules_out(&self, text: &[u8]) -> bool {
         let _ = text;
         false
     }
 
-    /// Whether a screenful of blocks is too much to be judged while somebody waits: then only the worker threads ask it.
+    /// Whether evaluating a screenful of blocks is too slow for the UI thread. If so, only workers call it.
     fn slow(&self) -> bool {
         false
     }
 
-    /// Whether each line is judged by itself instead of whole entries.
+    /// Whether to evaluate single lines rather than whole entries.
     fn by_line(&self) -> bool {
         false
     }
@@ -295,5 +295,5 @@ impl<F: Fn(&Entry<'_>) -> bool + Send + Sync> Predicate for F {
 /// A shared predicate.
 pub type SharedPredicate = Arc<dyn Predicate>;
 
-/// A stretch of a line's text, in bytes.
+/// A byte range in a line's text.
 pub type Span = Range<usize>;

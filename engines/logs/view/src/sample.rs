@@ -1,24 +1,24 @@
 //! Samples a source, to detect its formats.
 
 use crate::format::{Profile, SampleLine, detect};
-use crate::settings::Reading;
+use crate::settings::SourceSettings;
 use crate::split::Split;
 use crate::store::Store;
 
 /// The number of bytes that are sampled at the start.
 const HEAD_BYTES: u64 = 64 << 10;
-/// The number of further places, evenly spread up to the end.
-const PLACES: u64 = 8;
-/// The number of bytes that are sampled at each.
-const PLACE_BYTES: u64 = 8 << 10;
+/// The number of further samples, evenly spread up to the end.
+const SAMPLES: u64 = 8;
+/// The size of each further sample.
+const SAMPLE_BYTES: u64 = 8 << 10;
 
 /// Returns the profile of a store of `len` bytes. Parts that cannot be read are left out here, and reported by the index.
-pub(crate) fn profile(store: &Store, len: u64, reading: &Reading) -> Profile {
+pub(crate) fn profile(store: &Store, len: u64, reading: &SourceSettings) -> Profile {
     let mut splits = Vec::new();
     let mut sampled = 0;
-    for place in 0..=PLACES {
-        let end = HEAD_BYTES + len.saturating_sub(HEAD_BYTES) * place / PLACES;
-        let start = if place == 0 { 0 } else { sampled.max(end - PLACE_BYTES) };
+    for place in 0..=SAMPLES {
+        let end = HEAD_BYTES + len.saturating_sub(HEAD_BYTES) * place / SAMPLES;
+        let start = if place == 0 { 0 } else { sampled.max(end - SAMPLE_BYTES) };
         if start < end {
             splits.extend(Split::read(store, start..end, len));
         }

@@ -1,26 +1,25 @@
-//! Making log lines safe to show: no byte of a line ever acts on the terminal.
+//! Makes log lines safe to print, so that no byte of a line can control the terminal.
 //!
-//! Colours (SGR, `ESC [ … m`) become styles of stretches of text; every other control character and sequence is shown by
-//! visible glyphs. What comes out never holds a byte below 0x20, 0x7f, a C1 control (U+0080 to U+009F), or a character that
-//! turns the direction of text.
+//! SGR sequences (`ESC [ … m`) become styles. All other control characters and sequences become visible glyphs. The
+//! output never contains a byte below 0x20, 0x7f, a C1 control (U+0080 to U+009F) or a bidirectional control.
 
 use std::ops::Range;
 
-/// A colour of a terminal.
+/// A terminal colour.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Colour {
-    /// One of the 256 of the palette; 0 to 15 are the named ones.
+    /// An index into the 256-colour palette; 0 to 15 are the named colours.
     Indexed(u8),
     /// Red, green, blue.
     Rgb(u8, u8, u8),
 }
 
-/// How a stretch of text was meant to look.
+/// Text attributes set by SGR sequences.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Style {
-    /// The colour of the letters.
+    /// The foreground colour.
     pub fg: Option<Colour>,
-    /// The colour behind them.
+    /// The background colour.
     pub bg: Option<Colour>,
     /// Bold.
     pub bold: bool,
@@ -36,25 +35,25 @@ pub struct Style {
     pub strike: bool,
 }
 
-/// A stretch of printable text with one style.
+/// A run of printable text with one style.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Piece {
-    /// Its text.
+pub struct StyledText {
+    /// The printable text.
     pub text: String,
-    /// How it was meant to look.
+    /// The style.
     pub style: Style,
-    /// Which bytes of the given text it stands for.
+    /// The corresponding byte range in the input.
     pub from: Range<usize>,
-    /// Whether it is a visible form of something that is not printable.
+    /// Whether the text represents non-printable input.
     pub escaped: bool,
 }
 
-/// How many columns apart tab stops are.
+/// The distance between tab stops, in columns.
 pub const TAB: usize = 8;
 
-/// The printable pieces of a line. Tabs become blanks up to the next stop (by characters, not by width).
-pub fn sanitize(text: &str) -> Vec<Piece> {
-    let mut out = Out {
+/// Splits a line into printable spans. Expands tabs, counting characters rather than display width.
+pub fn sanitize(text: &str) -> Vec<StyledText> {
+    let mut out = SpanBuilder {
         pieces: Vec::new(),
         style: Style::default(),
         column: 0,
@@ -62,7 +61,7 @@ pub fn sanitize(text: &str) -> Vec<Piece> {
     let b = text.as_bytes();
     let mut i = 0;
     while i < b.len() {
-        // Runs of plain ASCII are by far the most.
+        // Fast path for runs of printable ASCII.
         let plain = b[i..]
             .iter()
             .position(|c| !(0x20..0x7f).contains(c))
@@ -99,23 +98,23 @@ pub fn sanitize(text: &str) -> Vec<Piece> {
     out.pieces
 }
 
-/// The same as one text without styles.
+/// As [`sanitize`], but returns one string without styles.
 pub fn plain(text: &str) -> String {
     sanitize(text).into_iter().map(|piece| piece.text).collect()
 }
 
-/// Characters that are no letters but do something: C1 controls, line separators, bidirectional overrides, tags.
+/// Whether `c` is an invisible control: C1, a line separator, a bidirectional override or a tag.
 fn hidden(c: char) -> bool {
     matches!(c, '\u{80}'..='\u{9f}' | '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{feff}' | '\u{e0000}'..='\u{e007f}')
 }
 
-struct Out {
-    pieces: Vec<Piece>,
+struct SpanBuilder {
+    pieces: Vec<StyledText>,
     style: Style,
     column: usize,
 }
 
-impl Out {
+impl SpanBuilder {
     fn push(&mut self, text: &str, from: Range<usize>, escaped: bool) {
         self.column += text.chars().count();
         if let Some(last) = self.pieces.last_mut()
@@ -127,7 +126,7 @@ impl Out {
             last.from.end = from.end;
             return;
         }
-        self.pieces.push(Piece {
+        self.pieces.push(StyledText {
             text: text.to_owned(),
             style: self.style,
             from,
@@ -136,7 +135,7 @@ impl Out {
     }
 }
 
-/// A sequence that only sets colours: where it ends and what it makes of the style.
+/// Parses an SGR sequence. Returns its end and the updated style.
 fn sgr(b: &[u8], at: usize, style: Style) -> Option<(usize, Style)> {
     if b.get(at + 1) != Some(&b'[') {
         return None;

@@ -1,4 +1,4 @@
-//! Drawing and moving: rows around a position, and positions by line, time, share or step.
+//! Rows around a position, navigation by line, time, fraction or step, and filter editing.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -7,40 +7,40 @@ use std::time::Duration;
 use qd_core::{Severity, Timestamp};
 
 use crate::error::Result;
-use crate::filter::{Active, Ask, FilterKind, Lens, MAX_FILTERS, Preview, Set, Stance};
+use crate::filter::{Condition, FilterEntry, FilterKind, FilterSet, MAX_FILTERS, Matcher, Preview, SavedFilters};
 use crate::index::CHUNK_BLOCKS;
 use crate::row::{LineNumber, Pos, Row, Screen, SharedPredicate};
 use crate::stamp::NONE;
 use crate::view::View;
-use crate::walk::{Budget, Place, Stream, Walk};
+use crate::walk::{Budget, Origin, Stream, Walk};
 
-/// How many blocks one call may evaluate or feel its way through before it gives what it has.
-const BUDGET: u32 = 24;
-/// And how long that may take in all, beside the first of them.
-const HURRY: Duration = Duration::from_micros(500);
-/// How many rows one call gives.
+/// The number of blocks that one call may evaluate or scan before it returns a partial result.
+const BLOCK_BUDGET: u32 = 24;
+/// The time limit for those blocks. The first block is always evaluated.
+const TIME_BUDGET: Duration = Duration::from_micros(500);
+/// The maximum number of rows before, and after, an anchor.
 pub const MAX_ROWS: usize = 4096;
 
-/// Where to look.
+/// The point around which rows are read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Anchor {
-    /// The beginning of everything.
+    /// The start of the view.
     Start,
-    /// The end of everything.
+    /// The end of the view.
     End,
     /// A line.
     At(Pos),
-    /// The first line at or after a moment.
+    /// The first line at or after a timestamp.
     Time(Timestamp),
 }
 
 impl Anchor {
-    pub(crate) fn place(self) -> Place {
+    pub(crate) fn place(self) -> Origin {
         match self {
-            Anchor::Start => Place::Start,
-            Anchor::End => Place::End,
-            Anchor::At(pos) => Place::At(pos),
-            Anchor::Time(at) => Place::Key(at.0),
+            Anchor::Start => Origin::Start,
+            Anchor::End => Origin::End,
+            Anchor::At(pos) => Origin::At(pos),
+            Anchor::Time(at) => Origin::Key(at.0),
         }
     }
 }
@@ -48,7 +48,7 @@ impl Anchor {
 pub(crate) fn row(stream: &Stream, numbers: &mut Option<(u32, u64, LineNumber)>) -> Option<Row> {
     let (block, n, lines) = stream.here()?;
     let pos = stream.pos()?;
-    // What stands before a block is worked out once for all rows of it.
+    // The first line number is computed once per block.
     let first = match numbers {
         Some((source, b, first)) if *source == pos.source && *b == block => *first,
         _ => {
@@ -72,22 +72,22 @@ pub(crate) fn row(stream: &Stream, numbers: &mut Option<(u32, u64, LineNumber)>)
 }
 
 fn too_many() -> crate::Error {
-    crate::Error::Filter(format!("a view takes at most {MAX_FILTERS} filters"))
+    crate::Error::Filter(format!("too many filters: the limit is {MAX_FILTERS} per view"))
 }
 
 impl View {
-    /// The rows around a place: at most `before` in front of it, and `after` from it on. For a screen's worth of rows this
-    /// takes well under a millisecond when the blocks are cached, and reads one 64 KiB block a source when they are not.
+    /// Returns up to `before` rows before the anchor and `after` rows from it onwards. A screenful takes well under a
+    /// millisecond if its blocks are cached, and otherwise reads one 64 KiB block per source.
     pub fn rows(&self, at: Anchor, before: usize, after: usize) -> Result<Screen> {
-        self.gather(at.place(), before.min(MAX_ROWS), after.min(MAX_ROWS), BUDGET)
+        self.gather(at.place(), before.min(MAX_ROWS), after.min(MAX_ROWS), BLOCK_BUDGET)
     }
 
-    pub(crate) fn gather(&self, place: Place, before: usize, after: usize, budget: u32) -> Result<Screen> {
-        let mut walk = Walk::with(self.shared(), Budget::hurry(budget, HURRY));
+    pub(crate) fn gather(&self, place: Origin, before: usize, after: usize, budget: u32) -> Result<Screen> {
+        let mut walk = Walk::with(self.shared(), Budget::with_deadline(budget, TIME_BUDGET));
         let places = walk.places(place)?;
         let mut screen = Screen::default();
         let mut numbers = None;
-        walk.face_backward(&places)?;
+        walk.seek_backward(&places)?;
         while screen.rows.len() < before {
             let Some(n) = walk.best(false) else { break };
             screen.rows.extend(row(&walk.streams[n], &mut numbers));
@@ -96,7 +96,7 @@ impl View {
         screen.at_start = walk.best(false).is_none() && !walk.budget.spent();
         screen.rows.reverse();
         screen.at = screen.rows.len();
-        walk.face_forward(&places)?;
+        walk.seek_forward(&places)?;
         while screen.rows.len() < screen.at + after {
             let Some(n) = walk.best(true) else { break };
             screen.rows.extend(row(&walk.streams[n], &mut numbers));
@@ -107,16 +107,16 @@ impl View {
         Ok(screen)
     }
 
-    /// The position `by` rows after (or before) another; the first or last one when there are not so many.
+    /// Returns the position `by` rows from another, clamped to the first or last row.
     pub fn step(&self, from: Pos, by: i64) -> Result<Option<Pos>> {
         let mut left = by.unsigned_abs();
-        let mut at = Place::At(from);
+        let mut at = Origin::At(from);
         let mut found = None;
         loop {
             let take = left.min(MAX_ROWS as u64 - 1) as usize;
             let screen = match by < 0 {
-                true => self.gather(at, take, 1, BUDGET * 8)?,
-                false => self.gather(at, 0, take + 1, BUDGET * 8)?,
+                true => self.gather(at, take, 1, BLOCK_BUDGET * 8)?,
+                false => self.gather(at, 0, take + 1, BLOCK_BUDGET * 8)?,
             };
             let next = if by < 0 {
                 screen.rows.first()
@@ -132,28 +132,28 @@ impl View {
             if left == 0 || ended || screen.pending {
                 return Ok(found);
             }
-            at = Place::At(next);
+            at = Origin::At(next);
         }
     }
 
-    /// The first row of all.
+    /// Returns the position of the first row.
     pub fn start(&self) -> Result<Option<Pos>> {
         Ok(self.rows(Anchor::Start, 0, 1)?.rows.first().map(|row| row.pos))
     }
 
-    /// The last row of all.
+    /// Returns the position of the last row.
     pub fn end(&self) -> Result<Option<Pos>> {
         Ok(self.rows(Anchor::End, 1, 0)?.rows.last().map(|row| row.pos))
     }
 
-    /// The first row at or after a moment.
+    /// Returns the first row at or after a timestamp.
     pub fn at_time(&self, at: Timestamp) -> Result<Option<Pos>> {
         let screen = self.rows(Anchor::Time(at), 1, 1)?;
         Ok(screen.rows.last().map(|row| row.pos))
     }
 
-    /// The row at a share (0 to 1) of the way: by bytes of a single source, which needs no index; by lines of several, as far
-    /// as these are indexed.
+    /// Returns the row at a fraction (0 to 1) of the view: by bytes for a single source, which needs no index, and by
+    /// indexed lines for several.
     pub fn at_share(&self, share: f64) -> Result<Option<Pos>> {
         let share = share.clamp(0.0, 1.0);
         let sources = self.shared().sources();
@@ -176,7 +176,7 @@ impl View {
         self.at_row((share * total as f64) as u64)
     }
 
-    /// The line with this number (from 1) of one source, passing or not; the last indexed one when there are not so many.
+    /// Returns a source's line by number (from 1), ignoring filters. Clamps to the last indexed line.
     pub fn at_line(&self, source: u32, number: u64) -> Result<Option<Pos>> {
         let source = self.shared().source(source)?;
         let index = source.index();
@@ -190,14 +190,14 @@ impl View {
         Ok(index.find_line(number.saturating_sub(1)).or_else(last).map(pos))
     }
 
-    /// The row with this number (from 0) among those that pass, in the view's order. Needs a complete index (and evaluated
-    /// filters) of what is before it; `None` past the end or before that is known.
+    /// Returns a filtered row by number (from 0). Returns `None` past the end, or until everything before the row is
+    /// indexed and filtered.
     pub fn at_row(&self, number: u64) -> Result<Option<Pos>> {
-        let mut walk = Walk::new(self.shared(), BUDGET);
+        let mut walk = Walk::new(self.shared(), BLOCK_BUDGET);
         if walk.streams.len() == 1 {
             return self.single_row(&walk.streams[0], number);
         }
-        // The least key up to which enough rows lie.
+        // Binary search for the smallest key with enough rows up to it.
         let (mut low, mut high) = (i64::MIN, i64::MAX);
         while low < high {
             let middle = ((i128::from(low) + i128::from(high)) >> 1) as i64;
@@ -214,10 +214,10 @@ impl View {
         };
         let Some(before) = before else { return Ok(None) };
         let screen = self.gather(
-            Place::Key(low),
+            Origin::Key(low),
             0,
             ((number - before) as usize + 1).min(MAX_ROWS),
-            BUDGET,
+            BLOCK_BUDGET,
         )?;
         Ok(screen.rows.get((number - before) as usize).map(|row| row.pos))
     }
@@ -262,7 +262,7 @@ impl View {
         Ok(None)
     }
 
-    /// How many passing rows have at most this key; `None` when that is not known yet.
+    /// Counts the filtered rows with at most this key. Returns `None` if that is not known yet.
     fn rows_up_to(&self, walk: &mut Walk<'_>, key: i64) -> Result<Option<u64>> {
         let mut total = 0;
         for stream in &mut walk.streams {
@@ -275,7 +275,7 @@ impl View {
         Ok(Some(total))
     }
 
-    /// How many lines of a source pass before a place in it.
+    /// Counts a source's filtered lines before a position.
     fn passing_before(&self, stream: &Stream, (block, line): (u64, usize)) -> Result<Option<u64>> {
         let set = self.shared().set();
         let index = &stream.index;
@@ -305,10 +305,10 @@ impl View {
         Ok(Some(total))
     }
 
-    /// The number (from 0) of a position among the rows that pass; `None` while what is before it is not known.
+    /// Returns a position's row number (from 0) among the filtered rows, or `None` while earlier rows are unknown.
     pub fn row_of(&self, pos: Pos) -> Result<Option<u64>> {
-        let mut walk = Walk::new(self.shared(), BUDGET);
-        let places = walk.places(Place::At(pos))?;
+        let mut walk = Walk::new(self.shared(), BLOCK_BUDGET);
+        let places = walk.places(Origin::At(pos))?;
         let mut total = 0;
         for (stream, place) in walk.streams.iter().zip(places) {
             match self.passing_before(stream, place)? {
@@ -319,8 +319,8 @@ impl View {
         Ok(Some(total))
     }
 
-    /// Adds a filter: a predicate with the text it is listed by ([`crate::language`] makes one of the shared language). It
-    /// takes part at once if `enabled`, else it is only counted. Gives its number.
+    /// Adds a filter labelled `text` and returns its ID. A disabled filter is only counted. [`crate::language`]
+    /// compiles a predicate from the shared filter language.
     pub fn add_filter(&self, kind: FilterKind, text: &str, predicate: SharedPredicate, enabled: bool) -> Result<u32> {
         let shared = self.shared();
         let mut next = shared.edit.lock();
@@ -330,13 +330,13 @@ impl View {
         }
         let id = *next;
         *next += 1;
-        let lens = Arc::new(Lens::predicate(id, text.to_owned(), predicate, (i64::MIN, i64::MAX)));
+        let matcher = Arc::new(Matcher::predicate(id, text.to_owned(), predicate, (i64::MIN, i64::MAX)));
         let mut filters = set.filters.clone();
-        filters.push(Active { lens, kind, enabled });
-        shared.replace_set(Set {
+        filters.push(FilterEntry { matcher, kind, enabled });
+        shared.replace_set(FilterSet {
             filters,
             level: set.level.clone(),
-            ..Set::default()
+            ..FilterSet::default()
         });
         Ok(id)
     }
@@ -346,28 +346,28 @@ impl View {
         self.add_filter(kind, text, crate::filter::language(text, now)?, true)
     }
 
-    /// Counts what a filter would do that is being typed ([`crate::Snapshot::preview`]), in the background; the next call, or
-    /// any change of the filters, ends that. Gives its number.
+    /// Starts counting matches for a filter that is being typed ([`crate::Snapshot::preview`]) and returns its ID. The
+    /// next call, or any filter change, ends the preview.
     pub fn preview(&self, kind: FilterKind, text: &str, predicate: SharedPredicate) -> u32 {
         let shared = self.shared();
         let mut next = shared.edit.lock();
         let id = *next;
         *next += 1;
         let set = shared.set();
-        let lens = Arc::new(Lens::predicate(id, text.to_owned(), predicate, (i64::MIN, i64::MAX)));
+        let matcher = Arc::new(Matcher::predicate(id, text.to_owned(), predicate, (i64::MIN, i64::MAX)));
         let mut filters = set.filters.clone();
-        filters.push(Active {
-            lens: Arc::clone(&lens),
+        filters.push(FilterEntry {
+            matcher: Arc::clone(&matcher),
             kind,
             enabled: true,
         });
-        let set = Set {
+        let set = FilterSet {
             filters,
             level: set.level.clone(),
-            ..Set::default()
+            ..FilterSet::default()
         };
         shared.set_preview(Some(Preview {
-            lens,
+            matcher,
             kind,
             set: Arc::new(set),
         }));
@@ -379,54 +379,54 @@ impl View {
         self.shared().set_preview(None);
     }
 
-    /// Makes a filter of the preview, with all that is known of it. `false` when that preview is over.
+    /// Turns the preview into a filter, keeping its results. Returns false if that preview has ended.
     pub fn take_preview(&self, id: u32) -> Result<bool> {
         let shared = self.shared();
         let _guard = shared.edit.lock();
-        let Some(preview) = shared.preview().filter(|p| p.lens.id == id) else {
+        let Some(preview) = shared.preview().filter(|p| p.matcher.id == id) else {
             return Ok(false);
         };
         if preview.set.filters.len() > MAX_FILTERS {
             return Err(too_many());
         }
-        shared.replace_set(Set {
+        shared.replace_set(FilterSet {
             filters: preview.set.filters.clone(),
             level: preview.set.level.clone(),
             masks: Arc::clone(&preview.set.masks),
-            ..Set::default()
+            ..FilterSet::default()
         });
         Ok(true)
     }
 
-    /// The filters and the minimum level as they are, to come back to.
-    pub fn stance(&self) -> Stance {
-        let forgotten = self.shared().forgotten();
+    /// Saves the current filters and minimum level for [`View::restore_filters`].
+    pub fn save_filters(&self) -> SavedFilters {
+        let invalidations = self.shared().invalidations();
         let set = self.shared().set();
-        Stance {
+        SavedFilters {
             filters: set.filters.clone(),
             level: set.level.clone(),
-            forgotten,
+            invalidations,
         }
     }
 
-    /// Brings filters and minimum level back to what they were. What was known of them is still known, unless sources began
-    /// anew or had their clocks adjusted meanwhile.
-    pub fn take_stance(&self, stance: &Stance) {
+    /// Restores saved filters and minimum level. Their cached results are reused, unless a source was truncated or had
+    /// its clock adjusted in the meantime.
+    pub fn restore_filters(&self, saved: &SavedFilters) {
         let shared = self.shared();
         let _guard = shared.edit.lock();
-        let mut stance = stance.clone();
-        if stance.forgotten != shared.forgotten() {
-            for filter in &mut stance.filters {
-                filter.lens = Arc::new(filter.lens.anew());
+        let mut saved = saved.clone();
+        if saved.invalidations != shared.invalidations() {
+            for filter in &mut saved.filters {
+                filter.matcher = Arc::new(filter.matcher.without_cache());
             }
-            if let Some((_, lens)) = &mut stance.level {
-                *lens = Arc::new(lens.anew());
+            if let Some((_, matcher)) = &mut saved.level {
+                *matcher = Arc::new(matcher.without_cache());
             }
         }
-        shared.replace_set(Set {
-            filters: stance.filters,
-            level: stance.level,
-            ..Set::default()
+        shared.replace_set(FilterSet {
+            filters: saved.filters,
+            level: saved.level,
+            ..FilterSet::default()
         });
     }
 
@@ -442,20 +442,20 @@ impl View {
         })
     }
 
-    fn edit_filters(&self, id: u32, edit: impl FnOnce(&mut Vec<Active>, usize)) -> Result<()> {
+    fn edit_filters(&self, id: u32, edit: impl FnOnce(&mut Vec<FilterEntry>, usize)) -> Result<()> {
         let shared = self.shared();
         let _guard = shared.edit.lock();
         let set = shared.set();
         let mut filters = set.filters.clone();
         let at = filters
             .iter()
-            .position(|f| f.lens.id == id)
-            .ok_or(crate::Error::NoSuch("such filter"))?;
+            .position(|f| f.matcher.id == id)
+            .ok_or(crate::Error::NoSuch("filter"))?;
         edit(&mut filters, at);
-        shared.replace_set(Set {
+        shared.replace_set(FilterSet {
             filters,
             level: set.level.clone(),
-            ..Set::default()
+            ..FilterSet::default()
         });
         Ok(())
     }
@@ -466,18 +466,18 @@ impl View {
         let mut next = shared.edit.lock();
         let set = shared.set();
         let level = least.filter(|least| *least > Severity::Trace).map(|least| {
-            let lens = Lens::new(*next, least.name().to_owned(), Ask::Level(least as u8));
+            let matcher = Matcher::new(*next, least.name().to_owned(), Condition::Level(least as u8));
             *next += 1;
-            (least, Arc::new(lens))
+            (least, Arc::new(matcher))
         });
-        shared.replace_set(Set {
+        shared.replace_set(FilterSet {
             filters: set.filters.clone(),
             level,
-            ..Set::default()
+            ..FilterSet::default()
         });
     }
 
-    /// The time of a position, adjusted.
+    /// Returns the timestamp at a position, with the source's clock offset applied.
     pub fn time_of(&self, pos: Pos) -> Result<Option<Timestamp>> {
         let source = self.shared().source(pos.source)?;
         let index = source.index();

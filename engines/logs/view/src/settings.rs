@@ -77,9 +77,9 @@ impl SourceRule {
     }
 }
 
-/// How one source is read, after all rules were applied.
+/// One source's settings, after all rules are applied.
 #[derive(Debug, Clone)]
-pub(crate) struct Reading {
+pub(crate) struct SourceSettings {
     /// The zone of times that name none.
     pub zone: TimeZone,
     pub has_explicit_zone: bool,
@@ -91,8 +91,8 @@ pub(crate) struct Reading {
     pub formats: Vec<Format>,
 }
 
-impl Reading {
-    pub(crate) fn new(options: &Options, name: &Path) -> Result<Reading> {
+impl SourceSettings {
+    pub(crate) fn new(options: &Options, name: &Path) -> Result<SourceSettings> {
         let rules = || options.rules.iter().rev().filter(|rule| rule.applies_to(name));
         let format = rules().find_map(|rule| rule.format.as_deref()).map(|name| {
             let mut formats = options.formats.iter().cloned().chain([Format::plain()]);
@@ -104,7 +104,7 @@ impl Reading {
             })
         });
         let zone = rules().find_map(|rule| rule.zone.clone());
-        Ok(Reading {
+        Ok(SourceSettings {
             has_explicit_zone: zone.is_some(),
             zone: zone.unwrap_or_else(|| options.zone.clone()),
             date_order: rules().find_map(|rule| rule.date_order),

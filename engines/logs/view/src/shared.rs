@@ -1,4 +1,4 @@
-//! What the threads of a view share: sources, caches, filters, and what there is to do.
+//! State shared by the threads of a view: sources, caches, filters and pending work.
 
 use std::collections::{HashMap, HashSet};
 use std::io::Read;
@@ -14,13 +14,13 @@ use qd_core::Published;
 use crate::block::{Cache, Lines};
 use crate::directory::Directory;
 use crate::error::{Error, Result};
-use crate::filter::{Lens, Preview, PreviewState, Set};
+use crate::filter::{FilterSet, Matcher, Preview, PreviewState};
 use crate::index::{CHUNK_BLOCKS, Index};
-use crate::mask::{Around, Mask};
-use crate::program::Running;
-use crate::settings::Reading;
+use crate::mask::{Mask, Neighbours};
+use crate::program::ChildProcess;
+use crate::settings::SourceSettings;
 use crate::source::Source;
-use crate::store::{Store, Unpacking};
+use crate::store::{Store, UnpackOptions};
 use crate::view::{MAX_SOURCES, Options, SearchState, Snapshot, SourceState};
 use crate::walk::Budget;
 
@@ -28,19 +28,18 @@ use crate::walk::Budget;
 const MAX_QUERY_SOURCES: usize = 1000;
 /// The number of skipped files that are listed.
 const MAX_SKIPPED: usize = 1000;
-/// How many rotated predecessors of one path are kept open.
-const ROTATIONS: usize = 4;
+/// The number of rotated files kept open per path.
+const MAX_ROTATED_FILES: usize = 4;
 
-/// Masks of single blocks by source and block, and how long the source was then.
-type Quick = HashMap<(u32, u64), (u64, Mask)>;
+/// Single-block masks by source and block, each with the source's length when it was computed.
+type BlockMasks = HashMap<(u32, u64), (u64, Mask)>;
 /// The versions of filters and search, the number of chunks, and the chunk below which work is left.
 type Hint = (Versions, usize, usize);
 /// The versions of the filters, the search and the preview.
 pub(crate) type Versions = (u64, u32, u32);
-/// How long a change of the filters may combine what is known before the workers go on with it.
-const AT_ONCE: Duration = Duration::from_millis(2);
+/// How long a filter change may spend combining cached masks before the workers take over.
+const INLINE_COMBINE_TIME: Duration = Duration::from_millis(2);
 
-/// What the threads of a view share.
 pub(crate) struct Shared {
     pub options: Options,
     /// Whether it is for queries. It then takes more files, and does not look for new ones.
@@ -52,19 +51,19 @@ pub(crate) struct Shared {
     pub(crate) sources: ArcSwap<Vec<Arc<Source>>>,
     pub(crate) next_source: AtomicU32,
     cache: Mutex<Cache>,
-    set: ArcSwap<Set>,
-    search: ArcSwapOption<Lens>,
+    set: ArcSwap<FilterSet>,
+    search: ArcSwapOption<Matcher>,
     preview: ArcSwapOption<Preview>,
-    /// The directories that were opened, for the files that come to stand there.
+    /// Directories watched for new files.
     pub(crate) directories: Mutex<Vec<Directory>>,
-    /// The programs that give sources, by these.
-    pub(crate) programs: Mutex<Vec<(u32, Arc<Running>)>>,
-    /// How often what is known of a source was forgotten.
-    forgotten: AtomicU64,
-    /// Serialises changes of the filters; holds the next number.
+    /// Child processes by source ID.
+    pub(crate) programs: Mutex<Vec<(u32, Arc<ChildProcess>)>>,
+    /// The number of times that a source's cached masks were invalidated.
+    invalidations: AtomicU64,
+    /// Serialises filter changes, and holds the next filter ID.
     pub edit: Mutex<u32>,
-    /// Masks made for the screen before the workers got there, by the set's epoch.
-    quick: Mutex<(u64, Quick)>,
+    /// Masks computed for the screen ahead of the workers, with the filter set's epoch.
+    quick: Mutex<(u64, BlockMasks)>,
     focus: Mutex<Option<(u32, u64)>>,
     taken: Mutex<HashSet<(u32, usize)>>,
     hints: Mutex<HashMap<u32, Hint>>,
@@ -87,7 +86,6 @@ impl std::fmt::Debug for Shared {
 }
 
 impl Shared {
-    /// A view without sources.
     pub(crate) fn new(options: Options, is_for_queries: bool) -> Shared {
         Shared {
             is_for_queries,
@@ -102,7 +100,7 @@ impl Shared {
             preview: ArcSwapOption::empty(),
             directories: Mutex::default(),
             programs: Mutex::default(),
-            forgotten: AtomicU64::new(0),
+            invalidations: AtomicU64::new(0),
             edit: Mutex::new(1),
             quick: Mutex::default(),
             focus: Mutex::default(),
@@ -129,18 +127,18 @@ impl Shared {
             .iter()
             .find(|s| s.id == id)
             .cloned()
-            .ok_or(Error::NoSuch("such source"))
+            .ok_or(Error::NoSuch("source"))
     }
 
-    pub(crate) fn set(&self) -> Arc<Set> {
+    pub(crate) fn set(&self) -> Arc<FilterSet> {
         self.set.load_full()
     }
 
-    pub(crate) fn replace_set(&self, mut set: Set) {
+    pub(crate) fn replace_set(&self, mut set: FilterSet) {
         set.epoch = self.set.load().epoch + 1;
-        // What the lenses know already is combined at once, from the end on, so that switching a filter on or off is
-        // immediate; of a large log the workers do the rest.
-        let until = Instant::now() + AT_ONCE;
+        // Combine cached masks right away, from the end, so that toggling a filter is immediate. On a large log the
+        // workers do the rest.
+        let until = Instant::now() + INLINE_COMBINE_TIME;
         if !set.open() {
             'sources: for source in self.sources().iter() {
                 let index = source.index();
@@ -152,7 +150,10 @@ impl Shared {
                     if Instant::now() > until {
                         break 'sources;
                     }
-                    if set.asked().all(|lens| lens.masks.get(source.id, n, of).is_some()) {
+                    if set
+                        .enabled_matchers()
+                        .all(|matcher| matcher.masks.get(source.id, n, of).is_some())
+                    {
                         crate::work::combine_chunk(&set, source, n, of);
                     }
                 }
@@ -160,7 +161,7 @@ impl Shared {
         }
         self.preview.store(None);
         self.set.store(Arc::new(set));
-        self.poke();
+        self.wake_workers();
         self.changed();
     }
 
@@ -173,30 +174,30 @@ impl Shared {
             return;
         }
         self.preview.store(preview.map(Arc::new));
-        self.poke();
+        self.wake_workers();
         self.changed_soon();
     }
 
-    /// What work is done for: a change of it makes work that goes on worthless.
+    /// Returns the current versions. Work started for other versions is stale.
     pub(crate) fn versions(&self) -> Versions {
         (
             self.set.load().epoch,
-            self.search.load().as_ref().map_or(0, |lens| lens.id),
-            self.preview.load().as_ref().map_or(0, |p| p.lens.id),
+            self.search.load().as_ref().map_or(0, |matcher| matcher.id),
+            self.preview.load().as_ref().map_or(0, |p| p.matcher.id),
         )
     }
 
-    pub(crate) fn forgotten(&self) -> u64 {
-        self.forgotten.load(Ordering::Relaxed)
+    pub(crate) fn invalidations(&self) -> u64 {
+        self.invalidations.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn search_lens(&self) -> Option<Arc<Lens>> {
+    pub(crate) fn search_matcher(&self) -> Option<Arc<Matcher>> {
         self.search.load_full()
     }
 
-    pub(crate) fn set_search(&self, lens: Option<Arc<Lens>>) {
-        self.search.store(lens);
-        self.poke();
+    pub(crate) fn set_search(&self, matcher: Option<Arc<Matcher>>) {
+        self.search.store(matcher);
+        self.wake_workers();
         self.changed();
     }
 
@@ -219,7 +220,7 @@ impl Shared {
         Ok(lines)
     }
 
-    /// A block between those that its first and last entries reach over to.
+    /// Loads a block, and the adjacent blocks that its first and last entries extend into.
     pub(crate) fn neighbourhood(&self, source: &Source, index: &Index, block: u64) -> Result<[Option<Arc<Lines>>; 3]> {
         let lines = self.lines(source, index, block)?;
         let inside = block > 0 && crate::mask::leading(&lines) > 0;
@@ -237,7 +238,7 @@ impl Shared {
         Ok([before, Some(lines), after])
     }
 
-    /// Which lines of a block pass the filters; `None` when that is not known and the budget is spent.
+    /// Returns the lines of a block that pass the filters, or `None` if they are unknown and the budget is spent.
     pub(crate) fn mask(
         &self,
         source: &Arc<Source>,
@@ -275,8 +276,8 @@ impl Shared {
         if of.is_some() && !budget.take() {
             return Ok(None);
         }
-        let unknown = |lens: &Arc<Lens>| of.is_none_or(|of| lens.masks.get(source.id, chunk, of).is_none());
-        if budget.hurried() && set.asked().any(|lens| lens.slow() && unknown(lens)) {
+        let unknown = |matcher: &Arc<Matcher>| of.is_none_or(|of| matcher.masks.get(source.id, chunk, of).is_none());
+        if budget.has_deadline() && set.enabled_matchers().any(|matcher| matcher.slow() && unknown(matcher)) {
             budget.give_up();
             return Ok(None);
         }
@@ -287,11 +288,11 @@ impl Shared {
             Some(block) => block.lines as usize,
             None => self.lines(source, index, block)?.list.len(),
         };
-        let mask = set.combine(count, &mut |lens| {
-            if let Some(known) = of.and_then(|of| lens.masks.get(source.id, chunk, of)) {
+        let mask = set.combine(count, &mut |matcher| {
+            if let Some(known) = of.and_then(|of| matcher.masks.get(source.id, chunk, of)) {
                 return known.blocks.get(within).cloned().unwrap_or(Mask::None);
             }
-            if let Some(mask) = summary.and_then(|summary| lens.by_summary(source, summary)) {
+            if let Some(mask) = summary.and_then(|summary| matcher.by_summary(source, summary)) {
                 return mask;
             }
             if loaded.is_none() {
@@ -302,11 +303,11 @@ impl Shared {
             }
             match &loaded {
                 Some([before, Some(lines), after]) => {
-                    let around = Around {
+                    let around = Neighbours {
                         before: before.as_deref(),
                         after: after.as_deref(),
                     };
-                    lens.by_lines(source, lines, around)
+                    matcher.by_lines(source, lines, around)
                 }
                 _ => Mask::None,
             }
@@ -321,7 +322,7 @@ impl Shared {
         Ok(Some(mask))
     }
 
-    /// The next block in a direction that may have passing lines; whole chunks without any are passed over.
+    /// Returns the next block in a direction that may have passing lines, skipping chunks that have none.
     pub(crate) fn skip(&self, source: &Source, index: &Index, block: u64, forward: bool) -> u64 {
         let set = self.set();
         let mut block = if forward { block + 1 } else { block.wrapping_sub(1) };
@@ -359,7 +360,7 @@ impl Shared {
         self.taken.lock().remove(&(source, chunk));
     }
 
-    /// Below which chunk work is left, for these versions of filters and search.
+    /// Returns the chunk below which work remains for these versions.
     pub(crate) fn hint(&self, source: u32, versions: Versions, count: usize) -> usize {
         match self.hints.lock().get(&source) {
             Some((known, at, chunk)) if *known == versions && *at == count => *chunk,
@@ -368,7 +369,7 @@ impl Shared {
     }
 
     pub(crate) fn set_hint(&self, source: u32, versions: Versions, count: usize, chunk: usize) {
-        // One above, since the chunk itself is only begun; while not everything is indexed, nothing may be passed over.
+        // Add one because the chunk is only started. No chunk may be skipped until indexing is complete.
         let whole = self
             .sources
             .load()
@@ -379,31 +380,31 @@ impl Shared {
     }
 
     pub(crate) fn forget(&self, source: u32) {
-        self.forgotten.fetch_add(1, Ordering::Relaxed);
+        self.invalidations.fetch_add(1, Ordering::Relaxed);
         let set = self.set();
         set.masks.forget(source);
         if let Some(preview) = self.preview() {
             preview.set.masks.forget(source);
-            preview.lens.masks.forget(source);
+            preview.matcher.masks.forget(source);
         }
-        set.lenses().for_each(|lens| lens.masks.forget(source));
-        if let Some(search) = self.search_lens() {
+        set.matchers().for_each(|matcher| matcher.masks.forget(source));
+        if let Some(search) = self.search_matcher() {
             search.masks.forget(source);
         }
         self.quick.lock().1.clear();
         self.hints.lock().remove(&source);
     }
 
-    /// Opens what has come to stand in the directories that were opened.
-    pub(crate) fn look_at_directories(self: &Arc<Self>) {
-        self.directories.lock().iter_mut().for_each(|d| d.look(self));
+    /// Opens new files in the watched directories.
+    pub(crate) fn poll_directories(self: &Arc<Self>) {
+        self.directories.lock().iter_mut().for_each(|d| d.poll(self));
     }
 
     /// Opens the file that now has the path of a rotated source, as a new source.
     pub(crate) fn follow_rotation(self: &Arc<Self>, old: &Source) {
         let Some(path) = old.path() else { return };
         let same = |s: &&Arc<Source>| s.path().as_deref() == Some(&path);
-        if self.sources.load().iter().filter(same).count() > ROTATIONS {
+        if self.sources.load().iter().filter(same).count() > MAX_ROTATED_FILES {
             let mut kept = Vec::clone(&self.sources.load());
             if let Some(oldest) = kept.iter().position(|s| same(&s)) {
                 let gone = kept.remove(oldest);
@@ -420,7 +421,7 @@ impl Shared {
         let weak = Arc::downgrade(self);
         Arc::new(move || {
             if let Some(view) = weak.upgrade() {
-                view.notice();
+                view.notify_growth();
             }
         })
     }
@@ -432,8 +433,8 @@ impl Shared {
         stream: Option<Box<dyn Read + Send>>,
         name: String,
     ) -> Result<u32> {
-        let reading = Reading::new(&self.options, path)?;
-        let unpacking = Unpacking {
+        let reading = SourceSettings::new(&self.options, path)?;
+        let unpacking = UnpackOptions {
             directory: &self.options.spill_dir,
             limit: self.options.spill_limit,
             encoding: reading.encoding,
@@ -474,13 +475,13 @@ impl Shared {
         let id = source.id;
         list.push(Arc::new(source));
         self.sources.store(Arc::new(list));
-        self.poke();
-        self.notice();
+        self.wake_workers();
+        self.notify_growth();
         self.changed();
         Ok(id)
     }
 
-    /// Ends the program that gives a source; of all of them without one.
+    /// Kills the child process of one source, or of all sources with `None`.
     pub(crate) fn end_programs(&self, source: Option<u32>) {
         let mut programs = self.programs.lock();
         let gone = |id: u32| source.is_none_or(|source| source == id);
@@ -488,8 +489,8 @@ impl Shared {
         programs.retain(|(id, _)| !gone(*id));
     }
 
-    /// There may be work.
-    pub(crate) fn poke(&self) {
+    /// Wakes the workers.
+    pub(crate) fn wake_workers(&self) {
         *self.version.lock() += 1;
         self.work.notify_all();
     }
@@ -505,8 +506,8 @@ impl Shared {
         }
     }
 
-    /// A source has more than is indexed.
-    pub(crate) fn notice(&self) {
+    /// Wakes the follower thread because a source has grown.
+    pub(crate) fn notify_growth(&self) {
         *self.growth.lock() = true;
         self.grown.notify_all();
     }
@@ -519,12 +520,12 @@ impl Shared {
         *noticed = false;
     }
 
-    /// Something that is seen has changed: published now.
+    /// Publishes a new snapshot now.
     pub(crate) fn changed(&self) {
         self.publish();
     }
 
-    /// The same, for what happens often: published at most twenty times a second.
+    /// As `changed`, but at most twenty times a second.
     pub(crate) fn changed_soon(&self) {
         self.dirty.store(true, Ordering::Relaxed);
         self.publish_if_due();
@@ -544,11 +545,11 @@ impl Shared {
         let mut at = self.published_at.lock();
         *at = Some(Instant::now());
         self.dirty.store(false, Ordering::Relaxed);
-        let snapshot = self.look();
+        let snapshot = self.build_snapshot();
         self.snapshot.publish(snapshot);
     }
 
-    fn look(&self) -> Snapshot {
+    fn build_snapshot(&self) -> Snapshot {
         let set = self.set();
         let mut snapshot = Snapshot {
             indexed: true,
@@ -563,7 +564,7 @@ impl Shared {
         for source in self.sources.load().iter() {
             let index = source.index();
             let program = programs.iter().find(|(id, _)| *id == source.id).map(|(_, p)| p);
-            // What a program gives may go on for ever: what is there of it is all there is.
+            // A program's output may never end, so it counts as complete once what has arrived is indexed.
             let complete = index.complete() && (program.is_some() || !index.is_unpacking);
             snapshot.lines += index.lines;
             snapshot.indexed &= complete;
@@ -593,7 +594,7 @@ impl Shared {
             let profile = index.profile.clone().unwrap_or_else(crate::format::Profile::plain);
             let omissions = source.omissions(&index);
             let mut notes = [&profile.warnings[..], &source.notes.lock(), &omissions].concat();
-            notes.extend(program.map(|p| p.complaints()).unwrap_or_default());
+            notes.extend(program.map(|p| p.stderr_lines()).unwrap_or_default());
             snapshot.sources.push(SourceState {
                 id: source.id,
                 name: source.name.clone(),
@@ -602,7 +603,7 @@ impl Shared {
                 warnings: profile.warnings.clone(),
                 omissions,
                 lines: index.lines,
-                span: span.and_then(|(low, high)| Some((source.moment(low)?, source.moment(high)?))),
+                span: span.and_then(|(low, high)| Some((source.timestamp(low)?, source.timestamp(high)?))),
                 len: index.len,
                 complete,
                 rotated: source.rotated.load(Ordering::Relaxed),
@@ -621,19 +622,19 @@ impl Shared {
         snapshot.filtered = snapshot.indexed && evaluated;
         snapshot.filters = set.states();
         snapshot.preview = preview.map(|preview| PreviewState {
-            id: preview.lens.id,
+            id: preview.matcher.id,
             kind: preview.kind,
-            text: preview.lens.text.clone(),
-            matched: preview.lens.masks.matched(),
-            evaluated: preview.lens.masks.evaluated(),
+            text: preview.matcher.text.clone(),
+            matched: preview.matcher.masks.matched(),
+            evaluated: preview.matcher.masks.evaluated(),
             rows: preview.set.masks.matched(),
             done: snapshot.indexed && previewed,
         });
         snapshot.level = set.level.as_ref().map(|(level, _)| *level);
-        snapshot.search = self.search_lens().map(|lens| SearchState {
-            text: lens.text.clone(),
-            hits: lens.masks.matched(),
-            evaluated: lens.masks.evaluated(),
+        snapshot.search = self.search_matcher().map(|matcher| SearchState {
+            text: matcher.text.clone(),
+            hits: matcher.masks.matched(),
+            evaluated: matcher.masks.evaluated(),
         });
         snapshot
     }

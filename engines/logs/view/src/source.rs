@@ -11,10 +11,10 @@ use qd_core::{Record, Timestamp};
 use crate::block::Lines;
 use crate::error::Result;
 use crate::format::{Profile, Reader};
-use crate::index::{BLOCK, CHUNK, CHUNK_BLOCKS, Chunk, Cuts, Index, scan};
+use crate::index::{BLOCK, CHUNK, CHUNK_BLOCKS, Chunk, Index, TruncatedLines, scan};
 use crate::live::Ring;
 use crate::resolve::Resolver;
-use crate::settings::Reading;
+use crate::settings::SourceSettings;
 use crate::split::{MAX_LINE, Split};
 use crate::stamp::{Missing, NONE, SECOND};
 use crate::store::{Identity, Store};
@@ -23,11 +23,11 @@ use crate::store::{Identity, Store};
 const SMALL_BYTES: u64 = 4096;
 /// The number of bytes at the start of a chunk that are searched for its first time.
 const FIRST_TIME_BYTES: u64 = 16 << 10;
-/// How many notes a source keeps.
-const NOTES: usize = 16;
+/// The maximum number of notes per source.
+const MAX_NOTES: usize = 16;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Todo {
+enum ChunkStatus {
     Open,
     Claimed,
     Done,
@@ -36,14 +36,14 @@ enum Todo {
 #[derive(Debug, Default)]
 struct Work {
     index: Index,
-    todo: Vec<Todo>,
-    /// When an index was published last.
+    todo: Vec<ChunkStatus>,
+    /// When the index was last published.
     published: Option<std::time::Instant>,
     /// The length at which the source was last sampled.
     sampled: u64,
-    /// Near which time each chunk begins, for times that leave something out.
-    nears: Option<Arc<Vec<i64>>>,
-    /// The last bytes before the known end, to notice that they were rewritten.
+    /// The approximate start time of each chunk, used to complete partial timestamps.
+    start_times: Option<Arc<Vec<i64>>>,
+    /// The last bytes before the known end, used to detect a rewrite.
     tail: Vec<u8>,
 }
 
@@ -72,25 +72,25 @@ pub(crate) struct Source {
     pub id: u32,
     pub name: String,
     pub kind: Kind,
-    /// What is added to its times, in nanoseconds.
+    /// The clock offset added to timestamps, in nanoseconds.
     pub clock: AtomicI64,
     index: ArcSwap<Index>,
     work: Mutex<Work>,
     /// Absent for a live source.
-    reading: Option<Reading>,
+    reading: Option<SourceSettings>,
     pub notes: Mutex<Vec<String>>,
     /// The first error that made a part of it unreadable.
     read_error: Mutex<Option<String>>,
     /// The cut lines that a query found without the index.
-    pub streamed_cuts: Mutex<Cuts>,
-    /// Its path leads elsewhere now; what it held is still readable.
+    pub streamed_cuts: Mutex<TruncatedLines>,
+    /// Whether the path now refers to another file. The old file is still readable.
     pub rotated: AtomicBool,
-    /// A live source has records that its index does not know yet.
+    /// Whether a live source has unindexed records.
     pub fresh: AtomicBool,
 }
 
 impl Source {
-    pub(crate) fn file(id: u32, name: String, store: Arc<Store>, reading: Reading) -> Source {
+    pub(crate) fn file(id: u32, name: String, store: Arc<Store>, reading: SourceSettings) -> Source {
         let source = Source::new(id, name, Kind::File(ArcSwap::new(store)), Some(reading));
         source.grow();
         source
@@ -100,7 +100,7 @@ impl Source {
         Source::new(id, name, Kind::Live(Mutex::new(Ring::new(capacity))), None)
     }
 
-    fn new(id: u32, name: String, kind: Kind, reading: Option<Reading>) -> Source {
+    fn new(id: u32, name: String, kind: Kind, reading: Option<SourceSettings>) -> Source {
         Source {
             id,
             name,
@@ -140,13 +140,13 @@ impl Source {
         self.read_error.lock().get_or_insert(text);
     }
 
-    /// Returns what of it is left out.
+    /// Returns a message for each part of the source that was not read.
     pub(crate) fn omissions(&self, index: &Index) -> Vec<String> {
         let Kind::File(store) = &self.kind else {
             return Vec::new();
         };
         let unpacking = store.load().spill.as_ref().and_then(|spill| spill.note.lock().clone());
-        let Cuts { count, first } = Some(index.cuts())
+        let TruncatedLines { count, first } = Some(index.cuts())
             .filter(|cuts| cuts.count > 0)
             .unwrap_or(*self.streamed_cuts.lock());
         let (first, limit) = (first + 1, qd_core::Bytes(MAX_LINE as u64));
@@ -166,12 +166,12 @@ impl Source {
 
     pub(crate) fn note(&self, text: String) {
         let mut notes = self.notes.lock();
-        if notes.len() < NOTES && notes.last() != Some(&text) {
+        if notes.len() < MAX_NOTES && notes.last() != Some(&text) {
             notes.push(text);
         }
     }
 
-    /// Takes records; the index learns of them by [`Source::grow`].
+    /// Appends records. [`Source::grow`] indexes them.
     pub(crate) fn push(&self, records: impl IntoIterator<Item = Record>) {
         if let Kind::Live(ring) = &self.kind {
             let mut ring = ring.lock();
@@ -211,7 +211,7 @@ impl Source {
         work.sampled = len;
     }
 
-    /// Notices that the source has grown (or has been cut): what is new becomes work. Gives whether anything changed.
+    /// Checks for growth or truncation and queues new data for indexing. Returns whether anything changed.
     pub(crate) fn grow(&self) -> bool {
         match &self.kind {
             Kind::Live(ring) => {
@@ -229,12 +229,12 @@ impl Source {
     fn grow_file(&self, store: &Store) -> bool {
         // The length is final if it is read after this.
         let is_unpacking = !store.settled();
-        let look = store.look();
+        let status = store.status();
         let mut work = self.work.lock();
         let old = work.index.len;
         let mut changed = false;
-        if look.moved && !self.rotated.swap(true, Ordering::AcqRel) {
-            self.note("its path leads to another file now; what it held before is kept open".to_owned());
+        if status.moved && !self.rotated.swap(true, Ordering::AcqRel) {
+            self.note("file was rotated; the old file stays open".to_owned());
             changed = true;
         }
         let rewritten = |work: &Work| {
@@ -242,10 +242,10 @@ impl Source {
             let mut now = vec![0; work.tail.len()];
             store.read_at(&mut now, from).is_ok() && now != work.tail
         };
-        if look.len < old || (look.len > old && !work.tail.is_empty() && rewritten(&work)) {
+        if status.len < old || (status.len > old && !work.tail.is_empty() && rewritten(&work)) {
             self.note(format!(
-                "it was truncated from {old} to {} bytes and is read anew",
-                look.len
+                "file was truncated from {old} to {} bytes; reading from the start",
+                status.len
             ));
             let (generation, revision) = (work.index.generation + 1, work.index.revision + 1);
             *work = Work {
@@ -256,40 +256,40 @@ impl Source {
                 },
                 ..Work::default()
             };
-        } else if look.len == old && work.published.is_some() && work.index.is_unpacking == is_unpacking {
+        } else if status.len == old && work.published.is_some() && work.index.is_unpacking == is_unpacking {
             return changed;
         }
         let old = work.index.len;
-        store.set_len(look.len);
+        store.set_len(status.len);
         let has_ended = std::mem::replace(&mut work.index.is_unpacking, is_unpacking) && !is_unpacking;
-        if work.sampled < SMALL_BYTES || look.len >= 2 * work.sampled || has_ended {
-            self.resample(store, &mut work, look.len);
+        if work.sampled < SMALL_BYTES || status.len >= 2 * work.sampled || has_ended {
+            self.resample(store, &mut work, status.len);
         }
-        let count = Index::chunk_count(look.len);
+        let count = Index::chunk_count(status.len);
         // The last line may have been incomplete.
-        if look.len > old
+        if status.len > old
             && let Some(last) = work.todo.last_mut()
         {
-            *last = Todo::Open;
+            *last = ChunkStatus::Open;
         }
-        work.todo.resize(count, Todo::Open);
+        work.todo.resize(count, ChunkStatus::Open);
         work.index.chunks.resize(count, None);
-        work.index.len = look.len;
-        work.index.blocks = look.len.div_ceil(BLOCK);
-        let mut tail = vec![0; look.len.min(64) as usize];
-        let from = look.len - tail.len() as u64;
+        work.index.len = status.len;
+        work.index.blocks = status.len.div_ceil(BLOCK);
+        let mut tail = vec![0; status.len.min(64) as usize];
+        let from = status.len - tail.len() as u64;
         let got = store.read_at(&mut tail, from).unwrap_or(0);
         work.index.partial = got > 0 && tail.get(got - 1) != Some(&b'\n');
         work.tail = tail;
-        // The neighbourhoods of old chunks stay; new ones are near to the present.
-        work.nears = None;
+        // Recomputed on demand. Indexed chunks keep their own start times.
+        work.start_times = None;
         self.publish(&mut work, true);
         true
     }
 
     fn publish(&self, work: &mut Work, now: bool) -> bool {
         let due = work.published.is_none_or(|at| at.elapsed().as_millis() >= 60);
-        work.index.open = work.todo.iter().filter(|t| **t != Todo::Done).count();
+        work.index.open = work.todo.iter().filter(|t| **t != ChunkStatus::Done).count();
         let done = work.index.open == 0;
         if !(now || due || done) {
             return false;
@@ -303,8 +303,8 @@ impl Source {
     /// Takes the next chunk to index, from the tail on; `None` when there is nothing to do.
     pub(crate) fn claim(&self) -> Option<Claim> {
         let mut work = self.work.lock();
-        let chunk = work.todo.iter().rposition(|t| *t == Todo::Open)?;
-        work.todo[chunk] = Todo::Claimed;
+        let chunk = work.todo.iter().rposition(|t| *t == ChunkStatus::Open)?;
+        work.todo[chunk] = ChunkStatus::Claimed;
         Some(Claim {
             chunk,
             len: work.index.len,
@@ -313,12 +313,17 @@ impl Source {
         })
     }
 
-    /// How much of it is still to be indexed, in chunks.
+    /// Returns the number of chunks that still need indexing.
     pub(crate) fn open_chunks(&self) -> usize {
-        self.work.lock().todo.iter().filter(|t| **t != Todo::Done).count()
+        self.work
+            .lock()
+            .todo
+            .iter()
+            .filter(|t| **t != ChunkStatus::Done)
+            .count()
     }
 
-    /// Indexes a claimed chunk. Gives whether a new index was published.
+    /// Indexes a claimed chunk. Returns whether a new index was published.
     pub(crate) fn run(&self, claim: &Claim, cancel: &dyn Fn() -> bool) -> bool {
         let Claim {
             chunk, len, revision, ..
@@ -333,7 +338,7 @@ impl Source {
         let done = match result {
             Ok(Some(done)) => done,
             Ok(None) => {
-                work.todo[chunk] = Todo::Open;
+                work.todo[chunk] = ChunkStatus::Open;
                 return false;
             }
             Err(error) => {
@@ -346,9 +351,9 @@ impl Source {
             }
         };
         work.index.chunks[chunk] = Some(Arc::new(done));
-        // It grew meanwhile, and this was the last chunk then.
+        // The file grew while its last chunk was being indexed.
         let short = len < work.index.len && len <= (chunk as u64 + 1) * CHUNK;
-        work.todo[chunk] = if short { Todo::Open } else { Todo::Done };
+        work.todo[chunk] = if short { ChunkStatus::Open } else { ChunkStatus::Done };
         let last = chunk + 1 == work.todo.len();
         self.publish(&mut work, last)
     }
@@ -364,11 +369,11 @@ impl Source {
         let Some(missing) = profile.missing.filter(|_| is_incomplete(profile)) else {
             return run(NONE);
         };
-        let nears = self.nears(store, profile, *len);
-        let near = nears.get(*chunk).copied().unwrap_or(NONE);
+        let start_times = self.start_times(store, profile, *len);
+        let near = start_times.get(*chunk).copied().unwrap_or(NONE);
         let Some(found) = run(near)? else { return Ok(None) };
         // If the chunk now ends after what follows it, it spans more than one year or day, and started that much earlier.
-        let next = nears
+        let next = start_times
             .get(chunk + 1)
             .copied()
             .filter(|next| *next != NONE)
@@ -382,14 +387,20 @@ impl Source {
     }
 
     /// Returns the first time of each chunk, worked out backwards from the last change.
-    fn nears(&self, store: &Store, profile: &Arc<Profile>, len: u64) -> Arc<Vec<i64>> {
+    fn start_times(&self, store: &Store, profile: &Arc<Profile>, len: u64) -> Arc<Vec<i64>> {
         let count = Index::chunk_count(len);
-        if let Some(nears) = self.work.lock().nears.as_ref().filter(|nears| nears.len() >= count) {
-            return Arc::clone(nears);
+        if let Some(start_times) = self
+            .work
+            .lock()
+            .start_times
+            .as_ref()
+            .filter(|start_times| start_times.len() >= count)
+        {
+            return Arc::clone(start_times);
         }
-        let mut nears = vec![NONE; count];
+        let mut start_times = vec![NONE; count];
         let mut limit = store.modified();
-        for (chunk, near) in nears.iter_mut().enumerate().rev() {
+        for (chunk, near) in start_times.iter_mut().enumerate().rev() {
             let start = chunk as u64 * CHUNK;
             let Ok(split) = Split::read(store, start..start + FIRST_TIME_BYTES, len) else {
                 continue;
@@ -404,9 +415,9 @@ impl Source {
                 (*near, limit) = (time, time);
             }
         }
-        let nears = Arc::new(nears);
-        self.work.lock().nears = Some(Arc::clone(&nears));
-        nears
+        let start_times = Arc::new(start_times);
+        self.work.lock().start_times = Some(Arc::clone(&start_times));
+        start_times
     }
 
     /// Reads one block.
@@ -420,7 +431,7 @@ impl Source {
         let near = match index.chunks.get(chunk) {
             Some(Some(chunk)) => chunk.near,
             _ if is_incomplete(&profile) => self
-                .nears(&store, &profile, index.len)
+                .start_times(&store, &profile, index.len)
                 .get(chunk)
                 .copied()
                 .unwrap_or(NONE),
@@ -440,13 +451,13 @@ impl Source {
         })
     }
 
-    /// Its times are moved by this much.
+    /// Returns the clock offset in nanoseconds.
     pub(crate) fn offset(&self) -> i64 {
         self.clock.load(Ordering::Relaxed)
     }
 
-    /// A raw time of it as a moment.
-    pub(crate) fn moment(&self, time: i64) -> Option<Timestamp> {
+    /// Applies the clock offset to a raw time.
+    pub(crate) fn timestamp(&self, time: i64) -> Option<Timestamp> {
         (time != NONE).then(|| Timestamp(time.saturating_add(self.offset())))
     }
 
@@ -458,7 +469,7 @@ impl Source {
     }
 }
 
-/// A text cut at a character to at most so many bytes.
+/// Truncates text to at most `max` bytes, at a character boundary.
 pub(crate) fn clip(text: &str, max: usize) -> &str {
     let mut end = text.len().min(max);
     while !text.is_char_boundary(end) {

@@ -10,7 +10,7 @@ use memchr::memchr2;
 
 use crate::store::Store;
 
-/// How much of a line is kept, in bytes; longer lines are cut there and marked.
+/// The maximum line length in bytes. Longer lines are truncated and flagged.
 pub const MAX_LINE: usize = 1 << 20;
 /// The number of NULs that make a hole.
 const HOLE: usize = 16;

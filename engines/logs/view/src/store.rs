@@ -1,8 +1,8 @@
-//! The bytes of a source: a file read in place by position, or an unlinked temporary file that something is unpacked into.
+//! The bytes of a source: a file read in place, or an unlinked temporary file.
 //!
-//! A store is never mapped and never read whole. Compressed, converted and piped input is unpacked by a thread of its own into a
-//! file without a name, up to a limit; what is there so far can be read at once. Damage at the end of a compressed file
-//! ends the unpacking with a note and keeps what came before.
+//! A store is never mapped or read whole. A background thread unpacks compressed, converted and piped input into the
+//! temporary file, up to a limit, and partial data is readable at once. If a compressed file is corrupt, unpacking
+//! stops with a note and keeps the earlier data.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -18,10 +18,10 @@ use crate::decode;
 use crate::error::{Error, Result};
 use crate::spool::Spool;
 
-/// The time of change of a stream, which is always the present.
+/// The modification time of a stream, which stands for the current time.
 const STREAM: i64 = i64::MIN;
 
-/// Which file this is, whatever it is called.
+/// The identity of a file, independent of its name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Identity {
     /// The device.
@@ -30,12 +30,12 @@ pub struct Identity {
     pub inode: u64,
 }
 
-/// How unpacking goes.
+/// The state of background unpacking.
 #[derive(Debug, Default)]
 pub(crate) struct Spill {
     pub done: AtomicBool,
     stop: AtomicBool,
-    /// What ended it early, if anything did.
+    /// The reason that unpacking stopped early, if it did.
     pub note: Mutex<Option<String>>,
 }
 
@@ -72,16 +72,16 @@ fn io_error(path: &Path) -> impl Fn(io::Error) -> Error + '_ {
     }
 }
 
-/// Called after more bytes are there, or the last of them.
-pub(crate) type Grown = Arc<dyn Fn() + Send + Sync>;
+/// Called when more bytes are available, and at the end of input.
+pub(crate) type GrowthCallback = Arc<dyn Fn() + Send + Sync>;
 
 /// How input that cannot be read in place is unpacked.
-pub(crate) struct Unpacking<'a> {
+pub(crate) struct UnpackOptions<'a> {
     pub directory: &'a Path,
     /// The limit in bytes.
     pub limit: u64,
     pub encoding: Option<&'static Encoding>,
-    pub grown: Grown,
+    pub grown: GrowthCallback,
 }
 
 fn modified(meta: &std::fs::Metadata) -> i64 {
@@ -92,7 +92,7 @@ fn modified(meta: &std::fs::Metadata) -> i64 {
 
 impl Store {
     /// Opens a file, in place if it is uncompressed text with line feeds.
-    pub(crate) fn open(path: &Path, unpacking: Unpacking<'_>) -> Result<Arc<Store>> {
+    pub(crate) fn open(path: &Path, unpacking: UnpackOptions<'_>) -> Result<Arc<Store>> {
         let file = File::open(path).map_err(io_error(path))?;
         let meta = file.metadata().map_err(io_error(path))?;
         if !meta.is_file() {
@@ -121,7 +121,7 @@ impl Store {
     }
 
     /// Spools a stream that can only be read once.
-    pub(crate) fn spool(path: &Path, reader: Box<dyn Read + Send>, unpacking: Unpacking<'_>) -> Result<Arc<Store>> {
+    pub(crate) fn spool(path: &Path, reader: Box<dyn Read + Send>, unpacking: UnpackOptions<'_>) -> Result<Arc<Store>> {
         Store::unpack(path, reader, Identity::default(), STREAM, unpacking)
     }
 
@@ -130,9 +130,9 @@ impl Store {
         reader: Box<dyn Read + Send>,
         identity: Identity,
         modified: i64,
-        unpacking: Unpacking<'_>,
+        unpacking: UnpackOptions<'_>,
     ) -> Result<Arc<Store>> {
-        let Unpacking {
+        let UnpackOptions {
             directory,
             limit,
             encoding,
@@ -149,7 +149,7 @@ impl Store {
         });
         let weak = Arc::downgrade(&store);
         let run = move || {
-            let note = pour(reader, encoding, &writer, limit, &|added| {
+            let note = copy_decoded(reader, encoding, &writer, limit, &|added| {
                 let Some(store) = weak.upgrade() else { return false };
                 store.len.fetch_add(added, Ordering::Release);
                 grown();
@@ -177,12 +177,12 @@ impl Store {
         }
     }
 
-    /// How many bytes there are, as last noticed.
+    /// Returns the last observed length in bytes.
     pub(crate) fn len(&self) -> u64 {
         self.len.load(Ordering::Acquire)
     }
 
-    /// Whether all bytes that will ever come by unpacking are there; always so for files in place.
+    /// Whether unpacking has finished. Always true for files read in place.
     pub(crate) fn settled(&self) -> bool {
         self.spill
             .as_ref()
@@ -208,10 +208,10 @@ impl Store {
         Ok(got)
     }
 
-    /// Looks at the file again: its length now, and whether its path still leads to it.
-    pub(crate) fn look(&self) -> Look {
+    /// Returns the file's current length, and whether its path now refers to another file.
+    pub(crate) fn status(&self) -> FileStatus {
         let Backing::File(file) = &self.backing else {
-            return Look {
+            return FileStatus {
                 len: self.len(),
                 moved: false,
             };
@@ -224,10 +224,10 @@ impl Store {
             Ok(meta) => meta.ino() != self.identity.inode || meta.dev() != self.identity.device,
             Err(_) => false,
         };
-        Look { len, moved }
+        FileStatus { len, moved }
     }
 
-    /// Takes note of a file's length; what is unpacked is counted by its thread alone.
+    /// Records a file's length. The length of unpacked input is updated only by its thread.
     pub(crate) fn set_len(&self, len: u64) {
         if self.spill.is_none() {
             self.len.store(len, Ordering::Release);
@@ -235,15 +235,14 @@ impl Store {
     }
 }
 
-/// What [`Store::look`] saw.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Look {
+pub(crate) struct FileStatus {
     pub len: u64,
     pub moved: bool,
 }
 
-/// Copies at most `limit` bytes; the note says what ended it early.
-fn pour(
+/// Decodes and copies at most `limit` bytes. Returns the reason if it stopped early.
+fn copy_decoded(
     input: Box<dyn Read + Send>,
     encoding: Option<&'static Encoding>,
     writer: &Spool,
@@ -253,9 +252,9 @@ fn pour(
     let mut reader = match decode::open(input, encoding) {
         Ok(reader) => reader,
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-            return Some("it is truncated, and nothing of it can be read".to_owned());
+            return Some("input is truncated; nothing can be read".to_owned());
         }
-        Err(error) => return Some(format!("cannot read it: {error}")),
+        Err(error) => return Some(format!("cannot read input: {error}")),
     };
     let mut buf = vec![0; 256 << 10];
     let mut total = 0u64;
@@ -266,7 +265,7 @@ fn pour(
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
             Err(error) => {
                 return Some(format!(
-                    "it is truncated or damaged ({error}); only the first {total} bytes were read"
+                    "input is truncated or damaged ({error}); only the first {total} bytes were read"
                 ));
             }
         };
@@ -280,7 +279,9 @@ fn pour(
             return None;
         }
         if take < got {
-            return Some(format!("it unpacks to more than {limit} bytes; only these were read"));
+            return Some(format!(
+                "input unpacks to more than {limit} bytes; the rest was not read"
+            ));
         }
     }
 }

@@ -8,13 +8,13 @@ use std::time::Duration;
 use crate::block::Lines;
 use crate::error::{Error, Result};
 use crate::format::Reader;
-use crate::index::{Cuts, Index};
-use crate::mask::{Around, Mask};
+use crate::index::{Index, TruncatedLines};
+use crate::mask::{Mask, Neighbours};
 use crate::row::{LineNumber, Pos, Row};
 use crate::source::Source;
 use crate::store::Store;
 use crate::view::{Snapshot, View};
-use crate::walk::{Place, Walk};
+use crate::walk::{Origin, Walk};
 
 /// How often a wait checks whether it is cancelled.
 const CANCEL_INTERVAL: Duration = Duration::from_millis(100);
@@ -30,8 +30,8 @@ pub(crate) enum Order {
 }
 
 impl View {
-    /// Hands every passing row in the view's order to `each` until that says no; gives how many there were. It reads
-    /// everything and is not for screens.
+    /// Calls `each` for every filtered row in view order until it returns false, and returns the count. Reads all
+    /// input, so do not call this on the UI thread.
     pub fn each(&self, cancelled: &dyn Fn() -> bool, each: &mut dyn FnMut(&Row) -> Result<bool>) -> Result<u64> {
         let mut count = 0;
         self.visit(Order::Time, cancelled, &mut |row| {
@@ -63,13 +63,13 @@ impl View {
                 return Ok(());
             }
             shared.is_deferred.store(false, Ordering::Release);
-            shared.poke();
+            shared.wake_workers();
             shared.changed();
             self.wait_for(cancelled, |snapshot| snapshot.indexed)?;
         }
         let mut walk = Walk::new(shared, u32::MAX);
-        let places = walk.places(Place::Start)?;
-        walk.face_forward(&places)?;
+        let places = walk.places(Origin::Start)?;
+        walk.seek_forward(&places)?;
         let (mut count, mut numbers) = (0u64, None);
         while let Some(n) = walk.best(true) {
             if let Some(row) = crate::screen::row(&walk.streams[n], &mut numbers)
@@ -117,19 +117,21 @@ impl View {
             })
         };
         let (mut before, mut current) = (None, read(0)?);
-        let (mut block, mut count, mut cuts) = (0, 0, Cuts::default());
+        let (mut block, mut count, mut cuts) = (0, 0, TruncatedLines::default());
         while let Some(lines) = current {
             if cancelled() {
                 return Err(Error::Cancelled);
             }
             let after = read(block + 1)?;
-            let around = Around {
+            let around = Neighbours {
                 before: before.as_ref(),
                 after: after.as_ref(),
             };
             cuts.add(&lines, count);
             *source.streamed_cuts.lock() = cuts;
-            let mask = set.combine(lines.list.len(), &mut |lens| lens.by_lines(source, &lines, around));
+            let mask = set.combine(lines.list.len(), &mut |matcher| {
+                matcher.by_lines(source, &lines, around)
+            });
             let passing = if mask == Mask::None { 0 } else { lines.list.len() };
             for n in (0..passing).filter(|n| mask.get(*n)) {
                 let pos = Pos {
@@ -147,8 +149,8 @@ impl View {
             (block, count) = (block + 1, count + lines.list.len() as u64);
             (before, current) = (Some(lines), after);
         }
-        if store.look().len < index.len {
-            source.fail("it was truncated while it was read".to_owned());
+        if store.status().len < index.len {
+            source.fail("file was truncated while being read".to_owned());
         }
         Ok(true)
     }

@@ -1,4 +1,4 @@
-//! The lines that are added to a view's logs, each once and whatever its filters show.
+//! Yields each line appended to a view's logs once, regardless of filters.
 
 use std::collections::HashMap;
 
@@ -10,20 +10,20 @@ use crate::row::{LineNumber, Pos, Row};
 use crate::source::{Kind, Source};
 use crate::view::View;
 
-/// Bytes of a log that may wait; of more, the older ones are passed over.
-const BACKLOG: u64 = 16 << 20;
+/// The maximum unread backlog per log, in bytes. Beyond it, older lines are skipped.
+const MAX_BACKLOG_BYTES: u64 = 16 << 20;
 
-/// Follows the ends of a view's files and programs. Sources that are records already are left out.
+/// Follows the ends of a view's files and programs. Live record sources are ignored.
 pub struct Tail {
     view: View,
     since: Timestamp,
-    /// By source: its generation, and the byte before which all lines are done with.
+    /// The generation and next unread offset of each source.
     done: HashMap<u32, (u32, u64)>,
 }
 
 impl Tail {
-    /// Begins at the present end of each log; `now` is that moment. A log that comes later is read from its beginning. Programs
-    /// and packed files begin with their past, so of these only lines whose time is not before `now` count.
+    /// Starts at the current end of each log. Logs added later are read from their start. Programs and compressed files
+    /// replay their history, so their lines before `now` are skipped.
     pub fn new(view: View, now: Timestamp) -> Tail {
         let end = |source: &std::sync::Arc<Source>| (source.id, (source.index().generation, source.index().len));
         let done = view.shared().sources().iter().map(end).collect();
@@ -34,14 +34,14 @@ impl Tail {
         }
     }
 
-    /// Gives `each` at most `most` new whole lines of every log, with the log's name. Answers about how many were passed over
-    /// because more than 16 MiB waited, and whether there may be more.
+    /// Calls `each` with the log's name for up to `most` new complete lines per log. Returns the approximate number of
+    /// lines skipped because the backlog exceeded 16 MiB, and whether more may be available.
     pub fn read(&mut self, most: usize, mut each: impl FnMut(&str, Row)) -> (u64, bool) {
         let (mut passed, mut more) = (0, false);
         let sources = self.view.shared().sources();
         self.done.retain(|id, _| sources.iter().any(|s| s.id == *id));
         for source in sources.iter() {
-            // A log that cannot be read now is told of by the view itself.
+            // The view reports read errors itself.
             more |= self.read_one(source, most, &mut passed, &mut each).unwrap_or(false);
         }
         (passed, more)
@@ -65,8 +65,8 @@ impl Tail {
         if *done >= index.len {
             return Ok(false);
         }
-        if index.len - *done > BACKLOG {
-            let to = index.len - BACKLOG / 2;
+        if index.len - *done > MAX_BACKLOG_BYTES {
+            let to = index.len - MAX_BACKLOG_BYTES / 2;
             *passed += u64::from(!has_past) * (to - *done) / (index.len / index.lines.max(1)).max(1);
             *done = to;
         }
@@ -74,7 +74,7 @@ impl Tail {
             let lines = self.view.shared().lines(source, &index, block)?;
             for (n, line) in lines.list.iter().enumerate() {
                 let offset = lines.offset + u64::from(line.start);
-                let (end, time) = (offset + u64::from(line.len), source.moment(line.time));
+                let (end, time) = (offset + u64::from(line.len), source.timestamp(line.time));
                 if offset < *done {
                     continue;
                 }

@@ -1,4 +1,4 @@
-//! A view: sources opened together, and everything a pane asks of them.
+//! A merged view of several sources, with its options and snapshots.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -17,31 +17,30 @@ use crate::settings::SourceRule;
 use crate::shared::Shared;
 use crate::source::Source;
 
-/// How many sources one view takes.
+/// The maximum number of sources per view.
 pub const MAX_SOURCES: usize = 256;
 
-/// How to open logs.
+/// Options for opening logs.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// The zone of times that name none.
+    /// The time zone of timestamps that have none.
     pub zone: TimeZone,
     /// The user's formats; they are tried before the known ones.
     pub formats: Vec<Format>,
     /// Settings for some or all sources. Of those that apply to a source, later ones win.
     pub rules: Vec<SourceRule>,
-    /// Where compressed, UTF-16 and piped input is unpacked, in files without a name.
+    /// The directory for the unnamed temporary files that hold compressed, UTF-16 and piped input.
     pub spill_dir: PathBuf,
-    /// How many bytes one such input may take there.
+    /// The maximum size of one such file in bytes.
     pub spill_limit: u64,
-    /// How many bytes of blocks are kept in memory for drawing.
+    /// The size of the block cache in bytes.
     pub cache: usize,
-    /// How often files are looked at for growth.
+    /// The interval between checks for file growth.
     pub poll: Duration,
 }
 
 impl Default for Options {
-    /// The system's zone, no own formats, the system's temporary directory with 4 GiB a source, 16 MiB of cache, four looks
-    /// a second.
+    /// The system time zone and temporary directory, a 4 GiB spill limit, a 16 MiB cache and a 250 ms poll interval.
     fn default() -> Self {
         Options {
             zone: TimeZone::system(),
@@ -55,36 +54,36 @@ impl Default for Options {
     }
 }
 
-/// One source as it is listed.
+/// The status of one source.
 #[derive(Debug, Clone)]
 pub struct SourceState {
-    /// Its number, as in [`crate::Pos`]; also what to choose its colour by.
+    /// The source ID, as in [`crate::Pos`]. Also selects the source's colour.
     pub id: u32,
-    /// Its name: the path as given, or the name of a live source.
+    /// The path as given, or the name of a live source.
     pub name: String,
-    /// The formats it is written in, the most frequent first.
+    /// The detected formats, most frequent first.
     pub formats: Vec<String>,
     /// Lines that are indexed.
     pub lines: u64,
-    /// The lowest and highest time among them, adjusted.
+    /// The earliest and latest indexed timestamp, with the clock offset applied.
     pub span: Option<(qd_core::Timestamp, qd_core::Timestamp)>,
-    /// Bytes (of a live source: records ever taken).
+    /// The length in bytes, or for a live source the total number of records received.
     pub len: u64,
-    /// Whether all of it is indexed.
+    /// Whether the source is fully indexed.
     pub complete: bool,
-    /// Whether its path leads to another file now.
+    /// Whether the path now refers to another file.
     pub rotated: bool,
-    /// How many records a live source has forgotten.
+    /// The number of records evicted from a live source.
     pub dropped: u64,
-    /// What was added to its times, in nanoseconds.
+    /// The clock offset in nanoseconds.
     pub clock: i64,
-    /// How the program ended that gave it, if one did.
+    /// The exit status of the source's program, once it has exited.
     pub ended: Option<String>,
-    /// What happened to it: truncation, damage, limits, what its program complained about.
+    /// Messages about truncation, corruption and limits, and the program's stderr.
     pub notes: Vec<String>,
-    /// Those of the notes that say which part of it was not read.
+    /// The notes that describe unread parts.
     pub omissions: Vec<String>,
-    /// Those of the notes that say what had to be guessed, such as the order of day and month.
+    /// The notes that describe guesses, such as the order of day and month.
     pub warnings: Vec<String>,
     /// Whether timestamps were found in a sample of it.
     pub has_times: bool,
@@ -93,15 +92,15 @@ pub struct SourceState {
 /// A running or finished search.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SearchState {
-    /// As typed.
+    /// The pattern as typed.
     pub text: String,
     /// Lines that match, so far.
     pub hits: u64,
-    /// Lines that were looked at, so far.
+    /// Lines evaluated so far.
     pub evaluated: u64,
 }
 
-/// What is known of a view at one moment.
+/// A snapshot of a view's state.
 #[derive(Debug, Clone, Default)]
 pub struct Snapshot {
     /// The sources in the order they were opened.
@@ -110,17 +109,17 @@ pub struct Snapshot {
     pub skipped: Vec<String>,
     /// Lines that are indexed in all sources.
     pub lines: u64,
-    /// Lines that pass the filters, as far as these were evaluated.
+    /// Lines known so far to pass the filters.
     pub rows: u64,
-    /// Whether everything is indexed and `lines` is the whole number.
+    /// Whether indexing is complete, so that `lines` is final.
     pub indexed: bool,
-    /// Whether all filters were evaluated everywhere and `rows` is the whole number.
+    /// Whether filtering is complete, so that `rows` is final.
     pub filtered: bool,
-    /// The indexed share, from 0 to 1.
+    /// The indexed fraction, from 0 to 1.
     pub progress: f64,
     /// The filters in the order they were added.
     pub filters: Vec<FilterState>,
-    /// What the filter would do that is being typed, if one is.
+    /// The preview of the filter being typed, if any.
     pub preview: Option<PreviewState>,
     /// The minimum level, if there is one.
     pub level: Option<Severity>,
@@ -148,7 +147,7 @@ impl Snapshot {
     }
 }
 
-/// Some logs, opened together and shown as one. Clones share it; its threads end with the last of them.
+/// Several logs merged into one sequence. Clones share the view, and its threads stop when the last is dropped.
 #[derive(Debug, Clone)]
 pub struct View(Arc<Handle>);
 
@@ -161,13 +160,13 @@ impl Drop for Handle {
     fn drop(&mut self) {
         self.shared.stop.store(true, Ordering::Relaxed);
         self.shared.end_programs(None);
-        self.shared.poke();
-        self.shared.notice();
+        self.shared.wake_workers();
+        self.shared.notify_growth();
     }
 }
 
 impl View {
-    /// A view without sources; starts its three threads.
+    /// Creates a view without sources and starts its three threads.
     pub fn new(options: Options) -> Result<View> {
         View::start_threads(Shared::new(options, false))
     }
@@ -200,8 +199,8 @@ impl View {
         &self.0.shared
     }
 
-    /// Adds a file, the newest log files of a directory, or standard input (`-`); gives the numbers of the new sources. Log
-    /// files that come to stand in the directory later become sources as well.
+    /// Adds a file, the newest log files of a directory, or standard input (`-`), and returns the new source IDs. Log
+    /// files that later appear in the directory are added too.
     pub fn add_path(&self, path: &Path) -> Result<Vec<u32>> {
         if path == Path::new("-") {
             return Ok(vec![self.add_reader("-", Box::new(std::io::stdin()))?]);
@@ -212,24 +211,24 @@ impl View {
         Directory::open(path, self.shared())
     }
 
-    /// Adds what a text names: `docker://name`, `journal://unit` (`journal://` is all of it), `ssh://host/path` (each by the
-    /// program of that name, which ends with the source), or a path as [`View::add_path`] takes it.
+    /// Adds `docker://name`, `journal://unit` (`journal://` for all units), `ssh://host/path`, or a path as for
+    /// [`View::add_path`]. A scheme runs the matching program until the source is removed.
     pub fn add_location(&self, text: &str) -> Result<Vec<u32>> {
         if !crate::program::is_location(text) {
             return self.add_path(Path::new(text));
         }
         let weak = Arc::downgrade(self.shared());
-        let changed: crate::program::Changed = Arc::new(move || {
+        let changed: crate::program::ChangeCallback = Arc::new(move || {
             if let Some(view) = weak.upgrade() {
                 view.changed_soon();
-                view.notice();
+                view.notify_growth();
             }
         });
         let (running, reader) = crate::program::start(text, &changed)?;
         match self.add_reader(text, reader) {
             Ok(id) => {
                 self.shared().programs.lock().push((id, running));
-                self.shared().notice();
+                self.shared().notify_growth();
                 Ok(vec![id])
             }
             Err(error) => {
@@ -239,13 +238,13 @@ impl View {
         }
     }
 
-    /// Adds a stream that can be read once; what it gives is spooled to a file without a name, up to the spill limit.
+    /// Adds a stream. Its data is spooled to an unnamed temporary file, up to the spill limit.
     pub fn add_reader(&self, name: &str, reader: Box<dyn Read + Send>) -> Result<u32> {
         self.shared().add_input(Path::new(name), Some(reader), name.to_owned())
     }
 
-    /// Adds a source that is fed with records; it keeps at least the newest `capacity`, as long as they weigh no more than 64 MiB,
-    /// and of a record at most 256 KiB.
+    /// Adds a source fed with records. It retains at least the newest `capacity` records, up to 64 MiB in total and 256
+    /// KiB each.
     pub fn add_live(&self, name: &str, capacity: usize) -> Result<Live> {
         let id = self.shared().next_source.fetch_add(1, Ordering::Relaxed);
         self.shared().add(Source::live(id, name.to_owned(), capacity))?;
@@ -255,7 +254,7 @@ impl View {
         })
     }
 
-    /// Takes a source away.
+    /// Removes a source.
     pub fn remove(&self, source: u32) -> Result<()> {
         let shared = self.shared();
         shared.source(source)?;
@@ -271,28 +270,28 @@ impl View {
         Ok(())
     }
 
-    /// Adds so many nanoseconds to all times of a source, whose clock was wrong.
+    /// Sets the offset in nanoseconds that is added to a source's timestamps to correct its clock.
     pub fn adjust_clock(&self, source: u32, nanos: i64) -> Result<()> {
         self.shared().source(source)?.clock.store(nanos, Ordering::Relaxed);
-        // Filters may ask for times.
+        // Cached filter results may depend on times.
         self.shared().forget(source);
-        self.shared().poke();
+        self.shared().wake_workers();
         self.shared().changed();
         Ok(())
     }
 
-    /// What is known now.
+    /// Returns the current snapshot.
     pub fn snapshot(&self) -> Arc<Snapshot> {
         self.shared().snapshot.load()
     }
 
-    /// The same with its version and callbacks: `published().on_change(wake)`.
+    /// Returns the published snapshot, for change callbacks: `published().on_change(wake)`.
     pub fn published(&self) -> &Published<Snapshot> {
         &self.shared().snapshot
     }
 }
 
-/// The feeding end of a live source.
+/// A handle for pushing records into a live source.
 #[derive(Debug, Clone)]
 pub struct Live {
     source: Arc<Source>,
@@ -300,16 +299,16 @@ pub struct Live {
 }
 
 impl Live {
-    /// The source's number.
+    /// Returns the source ID.
     pub fn id(&self) -> u32 {
         self.source.id
     }
 
-    /// Adds records. It never waits; the oldest are forgotten, and counted, when there are too many.
+    /// Appends records without blocking. If the source is full, the oldest are evicted and counted.
     pub fn push(&self, records: impl IntoIterator<Item = Record>) {
         self.source.push(records);
         if let Some(view) = self.view.upgrade() {
-            view.notice();
+            view.notify_growth();
         }
     }
 

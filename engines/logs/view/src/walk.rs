@@ -1,8 +1,8 @@
-//! Walking the merged order: one stream a source, each standing on a passing line; the least (or greatest) key is next.
+//! A k-way merge over the sources: each has a cursor on a passing line, and the smallest (or largest) key is next.
 //!
-//! Within a source the order is the file's, always. For merging, a line's key is its time, lifted to the highest key before it
-//! and lowered to the least of the maxima of its block and all later ones. So lines out of order within one 64 KiB block, and
-//! single lines from the future, stay with their neighbours instead of dragging these along: the window is one block.
+//! File order is always preserved within a source. A line's merge key is its time, raised to the highest earlier key
+//! and capped at the smallest maximum of its own and later blocks. Lines that are out of order within one 64 KiB block,
+//! and single lines dated in the future, therefore stay with their neighbours without displacing them.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -17,29 +17,29 @@ use crate::shared::Shared;
 use crate::source::Source;
 use crate::stamp::NONE;
 
-/// One source's place in a walk.
+/// One source's cursor in a merge.
 #[derive(Clone)]
 pub(crate) struct Stream {
     pub source: Arc<Source>,
     pub index: Arc<Index>,
-    loaded: Option<Loaded>,
-    /// The line it stands on, within the loaded block; `None` past an end.
+    loaded: Option<LoadedBlock>,
+    /// The current line within the loaded block; `None` past either end.
     line: Option<usize>,
 }
 
 #[derive(Clone)]
-struct Loaded {
+struct LoadedBlock {
     block: u64,
     lines: Arc<Lines>,
     keys: Arc<[i64]>,
     mask: Mask,
 }
 
-/// How much may be done for one call before it gives up and says so: blocks whose filters are not evaluated yet.
+/// Limits the number of unevaluated blocks that one call may process before it returns a partial result.
 pub(crate) struct Budget {
     left: Cell<u32>,
     spent: Cell<bool>,
-    /// Until when, for somebody who waits.
+    /// The deadline of an interactive call.
     until: Option<Instant>,
     begun: Cell<bool>,
 }
@@ -54,20 +54,19 @@ impl Budget {
         }
     }
 
-    /// For somebody who waits: one block, and more only within this time.
-    pub(crate) fn hurry(blocks: u32, most: Duration) -> Budget {
+    /// Creates a budget that allows one block, and more only until the deadline.
+    pub(crate) fn with_deadline(blocks: u32, most: Duration) -> Budget {
         Budget {
             until: Some(Instant::now() + most),
             ..Budget::new(blocks)
         }
     }
 
-    /// Whether somebody waits.
-    pub(crate) fn hurried(&self) -> bool {
+    pub(crate) fn has_deadline(&self) -> bool {
         self.until.is_some()
     }
 
-    /// Leaves the rest undone.
+    /// Marks the budget as spent.
     pub(crate) fn give_up(&self) {
         self.spent.set(true);
         self.left.set(0);
@@ -103,7 +102,7 @@ impl Stream {
         }
     }
 
-    /// The key of the line it stands on, with the source's clock adjusted.
+    /// Returns the current line's key, with the source's clock offset applied.
     pub(crate) fn key(&self) -> Option<i64> {
         let key = *self.loaded.as_ref()?.keys.get(self.line?)?;
         Some(if key == NONE {
@@ -139,7 +138,7 @@ impl Stream {
             .filter(|k| *k != i64::MAX);
         let floor = floor.unwrap_or(lines.carry);
         let ceiling = self.index.ceiling(block).unwrap_or(i64::MAX);
-        self.loaded = Some(Loaded {
+        self.loaded = Some(LoadedBlock {
             block,
             keys: lines.keys(floor, ceiling).into(),
             lines,
@@ -148,7 +147,7 @@ impl Stream {
         Ok(())
     }
 
-    /// The mask of a block; that of the block it stands in is known.
+    /// Returns a block's mask, reusing that of the loaded block.
     fn mask(&self, view: &Shared, block: u64, budget: &Budget) -> Result<Option<Mask>> {
         match &self.loaded {
             Some(loaded) if loaded.block == block => Ok(Some(loaded.mask.clone())),
@@ -156,7 +155,7 @@ impl Stream {
         }
     }
 
-    /// Goes to the first passing line at or after this place.
+    /// Moves to the first passing line at or after this position.
     pub(crate) fn forward(&mut self, view: &Shared, mut block: u64, mut line: usize, budget: &Budget) -> Result<()> {
         self.line = None;
         block = block.max(self.index.first_block);
@@ -180,7 +179,7 @@ impl Stream {
         Ok(())
     }
 
-    /// Goes to the last passing line at or before this place; `usize::MAX` is the block's end.
+    /// Moves to the last passing line at or before this position. `usize::MAX` is the block's end.
     pub(crate) fn backward(&mut self, view: &Shared, mut block: u64, mut line: usize, budget: &Budget) -> Result<()> {
         self.line = None;
         if self.index.blocks == 0 {
@@ -228,7 +227,7 @@ impl Stream {
         }
     }
 
-    /// The place of the first line whose key is at least `key` (or greater, when `after`), passing or not.
+    /// Returns the position of the first line whose key is at least `key` (greater, if `after`), ignoring filters.
     pub(crate) fn bound(&mut self, view: &Shared, key: i64, after: bool) -> Result<(u64, usize)> {
         let key = key.saturating_sub(self.source.offset());
         let (mut low, mut high) = (self.index.first_block, self.index.blocks);
@@ -255,22 +254,22 @@ impl Stream {
             .loaded
             .as_ref()
             .map_or(0, |l| l.keys.partition_point(|k| *k < key || (after && *k == key)));
-        // The mask of this look is not the view's.
+        // The block was loaded with `Mask::All` rather than the view's mask.
         self.loaded = None;
         Ok((low, line))
     }
 }
 
-/// All streams of a view, standing at one place of the merged order.
+/// The cursors of all sources at one point in the merged order.
 pub(crate) struct Walk<'v> {
     view: &'v Shared,
     pub streams: Vec<Stream>,
     pub budget: Budget,
 }
 
-/// Where a walk begins.
+/// The starting point of a walk.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Place {
+pub(crate) enum Origin {
     Start,
     End,
     At(Pos),
@@ -291,26 +290,26 @@ impl<'v> Walk<'v> {
         }
     }
 
-    /// The raw place of each stream just before which the walk stands.
-    pub(crate) fn places(&mut self, place: Place) -> Result<Vec<(u64, usize)>> {
+    /// Returns each source's unfiltered (block, line) position for a starting point.
+    pub(crate) fn places(&mut self, place: Origin) -> Result<Vec<(u64, usize)>> {
         let view = self.view;
         let mut places = Vec::with_capacity(self.streams.len());
         match place {
-            Place::Start => places.extend(self.streams.iter().map(|s| (s.index.first_block, 0))),
-            Place::End => places.extend(self.streams.iter().map(|s| (s.index.blocks, 0))),
-            Place::Key(key) => {
+            Origin::Start => places.extend(self.streams.iter().map(|s| (s.index.first_block, 0))),
+            Origin::End => places.extend(self.streams.iter().map(|s| (s.index.blocks, 0))),
+            Origin::Key(key) => {
                 for stream in &mut self.streams {
                     places.push(stream.bound(view, key, false)?);
                 }
             }
-            Place::At(pos) => {
+            Origin::At(pos) => {
                 let alone = self.streams.len() == 1;
                 let Some(own) = self.streams.iter().position(|s| s.source.id == pos.source) else {
-                    return self.places(Place::End);
+                    return self.places(Origin::End);
                 };
                 let stream = &mut self.streams[own];
                 if stream.index.generation != pos.generation || pos.block >= stream.index.blocks {
-                    return self.places(Place::End);
+                    return self.places(Origin::End);
                 }
                 let (block, line) = if pos.block < stream.index.first_block {
                     (stream.index.first_block, 0)
@@ -341,16 +340,16 @@ impl<'v> Walk<'v> {
         Ok(places)
     }
 
-    /// Puts every stream on its first passing line at or after its place.
-    pub(crate) fn face_forward(&mut self, places: &[(u64, usize)]) -> Result<()> {
+    /// Moves every cursor to the first passing line at or after its position.
+    pub(crate) fn seek_forward(&mut self, places: &[(u64, usize)]) -> Result<()> {
         for (stream, (block, line)) in self.streams.iter_mut().zip(places) {
             stream.forward(self.view, *block, *line, &self.budget)?;
         }
         Ok(())
     }
 
-    /// Puts every stream on its last passing line before its place.
-    pub(crate) fn face_backward(&mut self, places: &[(u64, usize)]) -> Result<()> {
+    /// Moves every cursor to the last passing line before its position.
+    pub(crate) fn seek_backward(&mut self, places: &[(u64, usize)]) -> Result<()> {
         for (stream, (block, line)) in self.streams.iter_mut().zip(places) {
             match line.checked_sub(1) {
                 Some(before) => stream.backward(self.view, *block, before, &self.budget)?,
@@ -373,7 +372,7 @@ impl<'v> Walk<'v> {
         if forward { keyed.min() } else { keyed.max() }.map(|(_, n)| n)
     }
 
-    /// Moves the stream on that was given out.
+    /// Advances cursor `n`.
     pub(crate) fn advance(&mut self, n: usize, forward: bool) -> Result<()> {
         self.streams[n].step(self.view, forward, &self.budget)
     }

@@ -6,16 +6,15 @@ use std::time::Duration;
 
 use crate::block::Lines;
 use crate::error::Result;
-use crate::filter::{Lens, Set};
+use crate::filter::{FilterSet, Matcher};
 use crate::index::{CHUNK_BLOCKS, Chunk, Index};
-use crate::mask::{Around, ChunkMask, Mask};
+use crate::mask::{ChunkMask, Mask, Neighbours};
 use crate::shared::Shared;
 use crate::source::{Claim, Source};
 
-/// How many threads index and filter.
+/// The number of indexing and filtering threads.
 const THREADS: usize = 2;
 
-/// What a worker found to do.
 enum Job {
     Index(Arc<Source>, Claim),
     Filter(Arc<Source>, usize, Arc<Chunk>, Arc<Index>),
@@ -46,7 +45,7 @@ fn worker(view: &Shared) {
                 }
                 if source.open_chunks() == 0 {
                     view.changed();
-                    view.poke();
+                    view.wake_workers();
                 }
             }
             Some(Job::Filter(source, chunk, of, index)) => {
@@ -86,10 +85,10 @@ fn next(view: &Shared) -> Option<Job> {
     next_filter(view, false)
 }
 
-/// A chunk whose filters are to be evaluated: around the screen, or anywhere.
+/// Picks a chunk that needs filtering: near the screen if `near`, else anywhere.
 fn next_filter(view: &Shared, near: bool) -> Option<Job> {
     let set = view.set();
-    let search = view.search_lens();
+    let search = view.search_matcher();
     let preview = view.preview();
     if set.filters.is_empty() && set.level.is_none() && search.is_none() && preview.is_none() {
         return None;
@@ -101,13 +100,13 @@ fn next_filter(view: &Shared, near: bool) -> Option<Job> {
         let count = index.chunks.len();
         let wanted = |chunk: usize| {
             let of = index.chunks.get(chunk)?.as_ref()?;
-            let known = |lens: &Lens| lens.masks.get(source.id, chunk, of).is_some();
-            let all = set.lenses().all(|lens| known(lens))
-                && search.as_ref().is_none_or(|lens| known(lens))
+            let known = |matcher: &Matcher| matcher.masks.get(source.id, chunk, of).is_some();
+            let all = set.matchers().all(|matcher| known(matcher))
+                && search.as_ref().is_none_or(|matcher| known(matcher))
                 && (set.open() || set.masks.get(source.id, chunk, of).is_some())
                 && preview
                     .as_ref()
-                    .is_none_or(|p| known(&p.lens) && p.set.masks.get(source.id, chunk, of).is_some());
+                    .is_none_or(|p| known(&p.matcher) && p.set.masks.get(source.id, chunk, of).is_some());
             (!all && view.take(source.id, chunk)).then(|| Arc::clone(of))
         };
         let job = |chunk, of| Some(Job::Filter(Arc::clone(source), chunk, of, Arc::clone(&index)));
@@ -136,33 +135,37 @@ fn next_filter(view: &Shared, near: bool) -> Option<Job> {
     None
 }
 
-/// Evaluates all lenses over one chunk. `false` when it was given up.
+/// Evaluates all matchers over one chunk. Returns false if it was abandoned.
 fn filter_chunk(view: &Shared, source: &Source, chunk: usize, of: &Arc<Chunk>, index: &Index) -> bool {
     let set = view.set();
-    let search = view.search_lens();
+    let search = view.search_matcher();
     let preview = view.preview();
-    let unknown = |lens: &&Arc<Lens>| lens.masks.get(source.id, chunk, of).is_none();
-    let mut open: Vec<&Arc<Lens>> = set.lenses().chain(search.iter()).filter(unknown).collect();
+    let unknown = |matcher: &&Arc<Matcher>| matcher.masks.get(source.id, chunk, of).is_none();
+    let mut open: Vec<&Arc<Matcher>> = set.matchers().chain(search.iter()).filter(unknown).collect();
     let for_preview = open.is_empty();
-    open.extend(preview.as_ref().map(|p| &p.lens).filter(unknown));
-    // What is worth nothing any more is given up; the next key ends a preview, but not the work on the filters beside it.
-    let (epoch, shown) = (set.epoch, preview.as_ref().map_or(0, |p| p.lens.id));
-    let worthless = || {
+    open.extend(preview.as_ref().map(|p| &p.matcher).filter(unknown));
+    // Abandon stale work. A keystroke ends a preview, but not the work on the other filters.
+    let (epoch, shown) = (set.epoch, preview.as_ref().map_or(0, |p| p.matcher.id));
+    let is_stale = || {
         let (now, _, previewed) = view.versions();
         view.stopped() || now != epoch || (for_preview && previewed != shown)
     };
-    match evaluate_chunk(&worthless, source, chunk, of, index, &open) {
+    match evaluate_chunk(&is_stale, source, chunk, of, index, &open) {
         Ok(Some(found)) => {
-            for (lens, blocks) in open.iter().zip(found) {
-                lens.masks.put(source.id, chunk, Arc::new(ChunkMask::new(of, blocks)));
+            for (matcher, blocks) in open.iter().zip(found) {
+                matcher
+                    .masks
+                    .put(source.id, chunk, Arc::new(ChunkMask::new(of, blocks)));
             }
         }
         Ok(None) => return false,
         Err(error) => {
             source.fail(error.to_string());
             let none = || vec![Mask::None; of.blocks.len()];
-            for lens in &open {
-                lens.masks.put(source.id, chunk, Arc::new(ChunkMask::new(of, none())));
+            for matcher in &open {
+                matcher
+                    .masks
+                    .put(source.id, chunk, Arc::new(ChunkMask::new(of, none())));
             }
         }
     }
@@ -176,10 +179,10 @@ fn filter_chunk(view: &Shared, source: &Source, chunk: usize, of: &Arc<Chunk>, i
 }
 
 /// Combines the masks of a set over one chunk, all of which must be known.
-pub(crate) fn combine_chunk(set: &Set, source: &Source, chunk: usize, of: &Arc<Chunk>) {
+pub(crate) fn combine_chunk(set: &FilterSet, source: &Source, chunk: usize, of: &Arc<Chunk>) {
     let blocks = of.blocks.iter().enumerate().map(|(n, block)| {
-        set.combine(block.lines as usize, &mut |lens| {
-            let known = lens.masks.get(source.id, chunk, of);
+        set.combine(block.lines as usize, &mut |matcher| {
+            let known = matcher.masks.get(source.id, chunk, of);
             known
                 .and_then(|known| known.blocks.get(n).cloned())
                 .unwrap_or(Mask::None)
@@ -190,22 +193,25 @@ pub(crate) fn combine_chunk(set: &Set, source: &Source, chunk: usize, of: &Arc<C
 }
 
 fn evaluate_chunk(
-    worthless: &dyn Fn() -> bool,
+    is_stale: &dyn Fn() -> bool,
     source: &Source,
     chunk: usize,
     of: &Arc<Chunk>,
     index: &Index,
-    lenses: &[&Arc<Lens>],
+    matchers: &[&Arc<Matcher>],
 ) -> Result<Option<Vec<Vec<Mask>>>> {
-    let mut found: Vec<Vec<Mask>> = vec![Vec::with_capacity(of.blocks.len()); lenses.len()];
+    let mut found: Vec<Vec<Mask>> = vec![Vec::with_capacity(of.blocks.len()); matchers.len()];
     // This block and its neighbours, as far as they were read.
     let mut near: Vec<(u64, Lines)> = Vec::new();
     for (n, block) in of.blocks.iter().enumerate() {
         let number = chunk as u64 * CHUNK_BLOCKS + n as u64;
-        let answers: Vec<Option<Mask>> = lenses.iter().map(|lens| lens.by_summary(source, block)).collect();
+        let answers: Vec<Option<Mask>> = matchers
+            .iter()
+            .map(|matcher| matcher.by_summary(source, block))
+            .collect();
         near.retain(|(at, _)| *at + 1 >= number);
         if answers.iter().any(Option::is_none) {
-            let whole = lenses.iter().any(|lens| lens.needs_around());
+            let whole = matchers.iter().any(|matcher| matcher.needs_around());
             let before = whole && block.continues && number > 0;
             let after = whole && reaches(index, number);
             for (at, wanted) in [(number.wrapping_sub(1), before), (number, true), (number + 1, after)] {
@@ -215,25 +221,25 @@ fn evaluate_chunk(
             }
         }
         let read = |at: u64| near.iter().find(|(known, _)| *known == at).map(|(_, lines)| lines);
-        let around = Around {
+        let around = Neighbours {
             before: number.checked_sub(1).and_then(read),
             after: read(number + 1),
         };
-        for ((lens, answer), list) in lenses.iter().zip(answers).zip(&mut found) {
+        for ((matcher, answer), list) in matchers.iter().zip(answers).zip(&mut found) {
             list.push(match (answer, read(number)) {
                 (Some(mask), _) => mask,
-                (None, Some(lines)) => fitting(lens.by_lines(source, lines, around), lines, block.lines),
+                (None, Some(lines)) => resize_mask(matcher.by_lines(source, lines, around), lines, block.lines),
                 (None, None) => Mask::None,
             });
         }
-        if worthless() {
+        if is_stale() {
             return Ok(None);
         }
     }
     Ok(Some(found))
 }
 
-/// Whether the last entry of a block reaches over into the next one, as far as that is known.
+/// Whether the last entry of a block may extend into the next block.
 pub(crate) fn reaches(index: &Index, block: u64) -> bool {
     block + 1 < index.blocks
         && index
@@ -241,8 +247,8 @@ pub(crate) fn reaches(index: &Index, block: u64) -> bool {
             .is_none_or(|next| next.continues && next.lines > 0)
 }
 
-/// A mask for the number of lines that the index knows: the file may have grown between the two.
-fn fitting(mask: Mask, lines: &Lines, known: u32) -> Mask {
+/// Resizes a mask to the indexed line count, since the file may have grown after indexing.
+fn resize_mask(mask: Mask, lines: &Lines, known: u32) -> Mask {
     if lines.list.len() == known as usize {
         return mask;
     }
@@ -253,7 +259,7 @@ fn fitting(mask: Mask, lines: &Lines, known: u32) -> Mask {
     Mask::from_bits(bits, known as usize)
 }
 
-/// Watches for growth and publishes what is new of live sources.
+/// Watches for growth and publishes new records of live sources.
 fn follow(view: &Arc<Shared>) {
     while !view.stopped() {
         let mut changed = false;
@@ -270,9 +276,9 @@ fn follow(view: &Arc<Shared>) {
                 }
             }
         }
-        view.look_at_directories();
+        view.poll_directories();
         if changed {
-            view.poke();
+            view.wake_workers();
             view.changed();
         } else {
             view.publish_if_due();

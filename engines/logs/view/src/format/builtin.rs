@@ -6,11 +6,11 @@ use regex::Regex;
 
 /// A level as a word.
 const LV: &str = r"(?P<level>(?i:trace|debug|info|notice|warn(?:ing)?|err(?:or)?|severe|fatal|crit(?:ical)?|alert|emerg|panic|fine|finer|finest|verbose))";
-/// A time of one or two words, as far as a pattern must know.
+/// A loose pattern for a timestamp of one or two words.
 const TS: &str =
     r"(?P<time>\d{2,4}[-/]?\d\d[-/]?\d\d[T_ .:-]\d\d:?\d\d(?::?\d\d)?(?:[.,]\d+)?(?: ?(?:Z|[+-]\d\d:?\d\d|UTC|GMT))?)";
 
-/// One such format: its name and its pattern.
+/// A built-in format's name and pattern.
 pub(crate) struct Builtin {
     pub name: &'static str,
     pattern: &'static str,
@@ -26,7 +26,7 @@ impl Builtin {
         }
     }
 
-    /// The pattern; a test holds that each compiles.
+    /// Returns the compiled pattern. A test checks that all of them compile.
     pub(crate) fn regex(&self) -> Option<&Regex> {
         let make = || {
             Regex::new(
@@ -42,7 +42,7 @@ impl Builtin {
     }
 }
 
-/// All of them; the more particular first.
+/// The built-in formats, most specific first.
 pub(crate) static BUILTIN: [Builtin; 22] = [
     Builtin::new(
         "nginx_error",

@@ -88,7 +88,7 @@ pub(super) fn fields(line: &str) -> Option<Parsed<'_>> {
         fields.extend(part(line, name, start..end));
         start = end + 1;
     }
-    // Values have blanks in them: each lasts until the word before the next `=`.
+    // Values may contain spaces, so each extends to the word before the next `=`.
     let rest = line.get(start..)?;
     let equals: Vec<usize> = memchr::memchr_iter(b'=', rest.as_bytes())
         .filter(|i| *i > 0 && rest.as_bytes()[i - 1] != b'\\')

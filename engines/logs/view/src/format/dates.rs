@@ -1,8 +1,8 @@
-//! Settles from a sample what a source's timestamps leave open, and reports what it cannot settle.
+//! Infers from a sample what a source's timestamps leave ambiguous, and warns about the rest.
 
 use super::{Family, Profile, SampleLine, record};
 use crate::resolve::Resolver;
-use crate::settings::Reading;
+use crate::settings::SourceSettings;
 use crate::stamp::{DAY, DateOrder, Missing, SECOND, Stamp, Zone, civil};
 
 /// A last entry within this many seconds of the file's last change confirms an order.
@@ -20,7 +20,7 @@ fn quote(text: &[u8]) -> String {
 fn date_order(
     dates: &[(Stamp, &[u8])],
     given: Option<DateOrder>,
-    reading: &Reading,
+    reading: &SourceSettings,
     modified: i64,
 ) -> (DateOrder, Option<String>) {
     let invalid = |order| {
@@ -38,7 +38,7 @@ fn date_order(
         return (
             orders[0],
             Some(format!(
-                "its dates are read in the order {order}, but the date in {} is not in that order",
+                "dates are read in the order {order}, but the date in {} is not in that order",
                 quote(line)
             )),
         );
@@ -94,7 +94,7 @@ fn date_order(
 }
 
 /// Sets the profile's date order and what its timestamps leave out, and adds warnings.
-pub(super) fn settle(profile: &mut Profile, lines: &[SampleLine<'_>], reading: &Reading, modified: i64) {
+pub(super) fn settle(profile: &mut Profile, lines: &[SampleLine<'_>], reading: &SourceSettings, modified: i64) {
     let mut stamps: Vec<(Stamp, &[u8])> = Vec::new();
     let mut unreadable = None;
     for line in lines {

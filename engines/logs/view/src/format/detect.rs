@@ -1,7 +1,7 @@
-//! Learns from a sample of a source which formats it has.
+//! Detects a source's formats from a sample.
 //!
-//! The result decides which formats are tried first, and how much doubt their lines are allowed. Most other formats are still
-//! tried for a line that those do not take, so a log may change its format anywhere.
+//! The result decides which formats are tried first, and how leniently. Most other formats are still tried on lines
+//! that those reject, so a log may change format anywhere.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -14,7 +14,7 @@ use super::reader::normalise;
 use super::timed::{self, Layout};
 use super::trace::is_trace;
 use super::{Family, Format, dates, record, w3c};
-use crate::settings::Reading;
+use crate::settings::SourceSettings;
 use crate::stamp::{DateOrder, Missing};
 
 /// The percentage of entries that makes a format a main one.
@@ -43,9 +43,9 @@ pub(crate) struct Profile {
     /// Whether lines that start with `#` are not entries.
     pub(super) has_comments: bool,
     pub date_order: DateOrder,
-    /// What the timestamps leave out; `None` if there are none.
+    /// The part that the timestamps omit; `None` if there are no timestamps.
     pub missing: Option<Missing>,
-    /// What may be misread, and how to correct that.
+    /// Warnings about possible misreadings, each with its fix.
     pub warnings: Vec<String>,
 }
 
@@ -123,8 +123,7 @@ fn exclusive_format(lines: &[SampleLine<'_>], warnings: &mut Vec<String>) -> Opt
     let found = formats.find(|format| head().any(|line| format.quick(line.text, line.following).is_some()))?;
     let mut headers = comments().filter(|line| line.starts_with("#Fields:"));
     if headers.next().is_some_and(|first| headers.any(|other| other != first)) {
-        warnings
-            .push("it has different #Fields headers, and all lines are read by one of them: split the file".to_owned());
+        warnings.push("found different #Fields headers, but only one is used for all lines: split the file".to_owned());
     }
     Some(found)
 }
@@ -226,7 +225,7 @@ impl<'a> Detection<'a> {
 }
 
 fn detect_formats(lines: &[SampleLine<'_>], user: &[Format]) -> Profile {
-    // Text before the first entry is a preamble, and says nothing about the rest.
+    // Text before the first entry is a preamble, and is not representative of the rest.
     let is_plain = |line: &&SampleLine<'_>| !line.text.starts_with(b"{") && timed::search(line.text).is_none();
     let preamble = Some(lines.iter().take_while(is_plain).count())
         .filter(|count| (lines.len() - count) * 100 >= lines.len() * MAIN_PERCENT);
@@ -314,7 +313,7 @@ fn is_json_document(lines: &[SampleLine<'_>]) -> bool {
 }
 
 /// Returns the profile of a source. `modified` is when it was last changed, in nanoseconds since 1970.
-pub(crate) fn detect(sample: &[SampleLine<'_>], reading: &Reading, modified: i64) -> Profile {
+pub(crate) fn detect(sample: &[SampleLine<'_>], reading: &SourceSettings, modified: i64) -> Profile {
     let texts: Vec<Cow<'_, [u8]>> = sample.iter().map(|line| normalise(line.text, true)).collect();
     let lines: Vec<SampleLine<'_>> = sample
         .iter()
@@ -342,7 +341,7 @@ pub(crate) fn detect(sample: &[SampleLine<'_>], reading: &Reading, modified: i64
     warnings.extend(crate::decode::legacy_warning(lines.iter().map(|line| line.text)));
     if is_json_document(&lines) && reading.format.is_none() && profile.names[0] != "json" {
         warnings.push(
-            "it is JSON, but not one record a line, so its fields are not read: pipe it through jq -c".to_owned(),
+            "JSON input is not one record per line, so its fields are not parsed: pipe it through jq -c".to_owned(),
         );
     }
     profile.warnings = warnings;

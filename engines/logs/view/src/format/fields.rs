@@ -1,4 +1,4 @@
-//! The parsed parts of a line: typed fields with where they stand.
+//! The typed fields of a parsed line, with their spans.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use qd_core::{Value, ValueRef};
 use regex::Regex;
 
-/// The number of fields that are read of one line.
+/// The maximum number of fields parsed per line.
 pub(super) const MAX_FIELDS: usize = 4096;
 
 /// The value of a field, borrowed from its line where that is possible.
@@ -17,22 +17,22 @@ pub enum FieldValue<'a> {
     Null,
     /// True or false.
     Bool(bool),
-    /// A whole number.
+    /// An integer.
     Int(i64),
-    /// A whole number past `i64::MAX`.
+    /// An integer above `i64::MAX`.
     Uint(u64),
-    /// A number with a fraction.
+    /// A floating-point number.
     Float(f64),
     /// Text.
     Str(Cow<'a, str>),
-    /// A length of time, as `479ms` in logfmt.
+    /// A duration, such as `479ms` in logfmt.
     Duration(Duration),
     /// A value that came with a record and is none of the above.
     Other(Value),
 }
 
 impl FieldValue<'_> {
-    /// As the shared filter language sees it.
+    /// Borrows the value for the shared filter language.
     pub fn as_ref(&self) -> ValueRef<'_> {
         match self {
             FieldValue::Null => ValueRef::Null,
@@ -54,7 +54,7 @@ pub struct Field<'a> {
     pub name: Cow<'a, str>,
     /// The value.
     pub value: FieldValue<'a>,
-    /// Where it stands in the line's text (bytes), if it stands there.
+    /// The byte range in the line's text, if the value appears there.
     pub span: Option<Range<usize>>,
 }
 
@@ -78,14 +78,14 @@ impl Field<'_> {
     }
 }
 
-/// What the full parse of a line gives.
+/// The result of fully parsing a line.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Parsed<'a> {
     /// The fields in the order of the line.
     pub fields: Vec<Field<'a>>,
-    /// The message itself, in bytes of the line's text.
+    /// The byte range of the message in the line's text.
     pub body: Range<usize>,
-    /// The message with escapes resolved, when it differs from what stands there.
+    /// The unescaped message, if it differs from the raw text.
     pub unescaped: Option<String>,
 }
 
@@ -100,7 +100,7 @@ impl Parsed<'_> {
     }
 }
 
-/// Text with a guess at its type: whole numbers (not `007`) and fractions; the rest stays text.
+/// Infers a type: integers (except `007`) and decimals become numbers, and the rest stays text.
 pub(crate) fn typed(text: &str) -> FieldValue<'_> {
     let b = text.as_bytes();
     let digits = b.strip_prefix(b"-").unwrap_or(b);
@@ -121,7 +121,7 @@ pub(crate) fn typed(text: &str) -> FieldValue<'_> {
     FieldValue::Str(Cow::Borrowed(text))
 }
 
-/// As [`typed`], and lengths of time with a unit too.
+/// As [`typed`], but also parses durations with a unit.
 pub(crate) fn typed_with_units(text: &str) -> FieldValue<'_> {
     match typed(text) {
         FieldValue::Str(_)

@@ -13,7 +13,7 @@ const MAX_WORDS: u8 = 2;
 /// Syslog facilities, which busybox writes as in `daemon.err`.
 const FACILITIES: &str = "kern user mail daemon auth authpriv syslog lpr news uucp cron ftp local0 local1 local2 local3 local4 local5 local6 local7";
 
-/// How much is known about the place of a format's level.
+/// How much is known about the position of a format's level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LevelRule {
     /// Most lines have no level, so only a clear one before any ordinary word counts.

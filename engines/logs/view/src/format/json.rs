@@ -6,8 +6,8 @@ use memchr::memchr2;
 
 use super::fields::{Field, FieldValue, MAX_FIELDS};
 
-/// How deep objects are followed; deeper ones are kept as text.
-const DEPTH: usize = 16;
+/// The maximum nesting depth. Deeper objects are kept as text.
+const MAX_DEPTH: usize = 16;
 
 fn blanks(b: &[u8], mut i: usize) -> usize {
     while let Some(b' ' | b'\t' | b'\r' | b'\n') = b.get(i) {
@@ -16,7 +16,7 @@ fn blanks(b: &[u8], mut i: usize) -> usize {
     i
 }
 
-/// Where the string that begins at the quote at `i` ends (after its closing quote), and whether it has escapes.
+/// Returns the index after the string whose opening quote is at `i`, and whether it has escapes.
 fn string(b: &[u8], i: usize) -> Option<(usize, bool)> {
     let mut j = i + 1;
     let mut escaped = false;
@@ -30,7 +30,7 @@ fn string(b: &[u8], i: usize) -> Option<(usize, bool)> {
     }
 }
 
-/// Where the value at `i` ends.
+/// Returns the end of the value at `i`.
 fn skip(b: &[u8], i: usize) -> Option<usize> {
     match b.get(i)? {
         b'"' => string(b, i).map(|(end, _)| end),
@@ -65,8 +65,8 @@ fn skip(b: &[u8], i: usize) -> Option<usize> {
     }
 }
 
-/// Calls `each` with the key (raw, without quotes) and the raw value of each member until it says stop. `None` when the
-/// text is no object; what was seen before the damage was handed out.
+/// Calls `each` with each member's raw key (unquoted) and raw value until it returns false. Returns `None` if the text
+/// is not a valid object; members before the error have been visited by then.
 pub(super) fn members<'a>(b: &'a [u8], at: usize, each: &mut dyn FnMut(&'a [u8], &'a [u8]) -> bool) -> Option<()> {
     let mut i = blanks(b, at);
     if b.get(i) != Some(&b'{') {
@@ -103,11 +103,11 @@ pub(super) fn members<'a>(b: &'a [u8], at: usize, each: &mut dyn FnMut(&'a [u8],
 /// The raw values of up to two dotted names; strings keep their quotes.
 pub(crate) fn find<'a>(b: &'a [u8], names: [&[u8]; 2]) -> [Option<&'a [u8]>; 2] {
     let mut found = [None; 2];
-    look(b, names, &mut found, 0);
+    find_nested(b, names, &mut found, 0);
     found
 }
 
-fn look<'a>(b: &'a [u8], names: [&[u8]; 2], found: &mut [Option<&'a [u8]>; 2], depth: usize) {
+fn find_nested<'a>(b: &'a [u8], names: [&[u8]; 2], found: &mut [Option<&'a [u8]>; 2], depth: usize) {
     let _ = members(b, 0, &mut |key, value| {
         for n in 0..2 {
             if found[n].is_some() || names[n].is_empty() {
@@ -118,10 +118,10 @@ fn look<'a>(b: &'a [u8], names: [&[u8]; 2], found: &mut [Option<&'a [u8]>; 2], d
             } else if let Some(rest) = names[n].strip_prefix(key)
                 && rest.first() == Some(&b'.')
                 && value.first() == Some(&b'{')
-                && depth < DEPTH
+                && depth < MAX_DEPTH
             {
                 let mut inner = [None; 2];
-                look(value, [&rest[1..], b""], &mut inner, depth + 1);
+                find_nested(value, [&rest[1..], b""], &mut inner, depth + 1);
                 found[n] = inner[0];
             }
         }
@@ -159,7 +159,7 @@ pub(super) fn value(raw: &str) -> FieldValue<'_> {
     }
 }
 
-/// Every leaf of the object on a line under its dotted name, arrays as text; `false` when the line is no whole object.
+/// Collects the object's leaves under dotted names, arrays as text. Returns false if the object is incomplete.
 pub(crate) fn flatten<'a>(line: &'a str, fields: &mut Vec<Field<'a>>) -> bool {
     walk(line, line, "", 0, fields) && line.trim_end().ends_with('}')
 }
@@ -184,7 +184,7 @@ fn walk<'a>(line: &'a str, part: &'a str, prefix: &str, depth: usize, fields: &m
         } else {
             Cow::Owned(format!("{prefix}.{key}"))
         };
-        if raw.starts_with('{') && depth < DEPTH && raw.len() > 2 {
+        if raw.starts_with('{') && depth < MAX_DEPTH && raw.len() > 2 {
             nested_fine = walk(line, raw, &name, depth + 1, fields);
         } else if fields.len() < MAX_FIELDS {
             let quoted = usize::from(raw.starts_with('"'));

@@ -6,7 +6,7 @@ use qd_core::Severity;
 pub(crate) type Level = u8;
 /// No level is known.
 pub(crate) const UNKNOWN: Level = 6;
-/// How many levels there are, the unknown one included.
+/// The number of levels, including [`UNKNOWN`].
 pub(crate) const LEVELS: usize = 7;
 
 pub(crate) const TRACE: Level = 0;

@@ -30,8 +30,8 @@ pub(super) fn starts_with_pair(line: &[u8]) -> bool {
     length > 0 && line.get(length) == Some(&b'=')
 }
 
-/// Calls `each` with key, value and the value's place for each `key=value` or `key="va lue"` until it says stop; gives how
-/// many pairs there were and how many words were none.
+/// Calls `each` with the key, value and value span of each `key=value` or `key="va lue"` until it returns false.
+/// Returns the number of pairs and the number of other words.
 pub(crate) fn pairs<'a>(
     line: &'a str,
     mut i: usize,

@@ -1,8 +1,9 @@
-//! Formats: recognising what a log is written in, and reading its lines.
+//! Log format detection and line parsing.
 //!
-//! A line is read in two ways. The *quick* read gives the time and the level for the index. The *full* parse gives typed fields
-//! and the message, for the screen, field filters and SQL. Sources: RFC 3164 and 5424, the Common Log Format, the W3C draft on
-//! extended log files, ArcSight's CEF guide, GELF 1.1, systemd's journal export format, and Kubernetes' CRI logging.
+//! A line is read in two ways. The *quick* read extracts the time and level for the index. The *full* parse extracts
+//! typed fields and the message, for display, field filters and SQL. Sources: RFC 3164 and 5424, the Common Log Format,
+//! the W3C draft on extended log files, ArcSight's CEF guide, GELF 1.1, systemd's journal export format, and
+//! Kubernetes' CRI logging.
 
 mod access;
 mod builtin;
@@ -104,11 +105,11 @@ impl Family {
 struct Definition {
     name: String,
     family: Family,
-    /// Whether many lines of its source have this format, so that lines with little to recognise are taken for it too.
+    /// Whether this is a main format of its source. If so, it also accepts lines with few distinguishing marks.
     is_main: bool,
 }
 
-/// What a log is written in. Cloning costs one reference count.
+/// A log format. Cloning is cheap.
 #[derive(Clone)]
 pub struct Format(Arc<Definition>);
 
@@ -131,12 +132,12 @@ impl Format {
         Format(Arc::new(Definition { name, family, is_main }))
     }
 
-    /// Lines without any structure that is known.
+    /// Returns the format for unstructured lines.
     pub fn plain() -> Format {
         Format::new("plain", Family::Plain, false)
     }
 
-    /// Its name, as `json`, `syslog` or `access`.
+    /// Returns the format's name, such as `json`, `syslog` or `access`.
     pub fn name(&self) -> &str {
         &self.0.name
     }
@@ -199,7 +200,7 @@ impl Format {
         found.map_or(Lookup::Absent, Lookup::Found)
     }
 
-    /// Everything that a line says; a line that is not of this format is all body.
+    /// Parses a line into fields and message. A line that does not match the format is all message.
     pub fn parse<'a>(&self, line: &'a str) -> Parsed<'a> {
         let whole = |line: &str| Parsed {
             body: 0..line.len(),

@@ -169,7 +169,7 @@ fn read_level(line: &[u8], key: &str, raw: &[u8]) -> Level {
     let text = unquoted(raw);
     let is_gelf = || matches!(text, [b'0'..=b'7']) && json::find(line, [b"short_message", b""])[0].is_some();
     let numbers = match key {
-        // One letter is MongoDB's level, and anybody else's key.
+        // `s` is the level only in MongoDB's logs.
         "s" if !line.starts_with(b"{\"t\":") => return UNKNOWN,
         "levelno" => level::python,
         "severityNumber" => level::open_telemetry,

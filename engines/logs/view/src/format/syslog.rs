@@ -12,7 +12,7 @@ use super::text::{as_text, closing, part, unescape, word_end};
 use super::{Quick, message};
 use crate::stamp::{self, Missing, Stamp};
 
-/// `<PRI>` at the beginning: the priority and where it ends.
+/// Parses a leading `<PRI>`. Returns the priority and its end.
 fn pri(b: &[u8]) -> Option<(i64, usize)> {
     if b.first() != Some(&b'<') {
         return None;
@@ -164,7 +164,7 @@ pub(super) fn fields(line: &str) -> Option<Parsed<'_>> {
     Some(message::with_fields(parsed, line))
 }
 
-/// The structured data of RFC 5424 from `i`: `[id key="value" …]…`; gives where it ends.
+/// Parses RFC 5424 structured data (`[id key="value" …]…`) at `i`. Returns its end.
 fn structured<'a>(line: &'a str, mut i: usize, fields: &mut Vec<Field<'a>>) -> usize {
     let b = line.as_bytes();
     while b.get(i) == Some(&b'[') {

@@ -31,7 +31,7 @@ pub(super) fn as_text<'a>(line: &'a str, name: &'static str, span: Range<usize>)
     })
 }
 
-/// The end of a quoted text that begins after `i`.
+/// Returns the index of the first unescaped quote at or after `i`.
 pub(super) fn closing(b: &[u8], i: usize) -> Option<usize> {
     let mut j = i;
     loop {
@@ -44,7 +44,7 @@ pub(super) fn closing(b: &[u8], i: usize) -> Option<usize> {
     }
 }
 
-/// Backslash escapes of quoted text resolved.
+/// Resolves backslash escapes in quoted text.
 pub(crate) fn unescape(text: &str) -> Cow<'_, str> {
     if !text.contains('\\') {
         return Cow::Borrowed(text);

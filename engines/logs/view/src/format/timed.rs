@@ -24,7 +24,7 @@ pub(crate) struct Layout {
 }
 
 /// A timestamp in a line.
-pub(super) struct Found {
+pub(super) struct StampMatch {
     pub stamp: Stamp,
     pub words: usize,
     pub start: usize,
@@ -54,7 +54,7 @@ fn word_starts(line: &[u8]) -> impl Iterator<Item = usize> {
     })
 }
 
-fn at_word(line: &[u8], words: usize, start: usize) -> Option<Found> {
+fn at_word(line: &[u8], words: usize, start: usize) -> Option<StampMatch> {
     let (stamp, length) = stamp::parse(&line[start..])?;
     // A clock after a number with punctuation belongs to a date in an unknown spelling.
     if stamp.missing == Missing::Date
@@ -65,7 +65,7 @@ fn at_word(line: &[u8], words: usize, start: usize) -> Option<Found> {
         return None;
     }
     let end = start + length;
-    Some(Found {
+    Some(StampMatch {
         stamp,
         words,
         start,
@@ -74,7 +74,7 @@ fn at_word(line: &[u8], words: usize, start: usize) -> Option<Found> {
 }
 
 /// Returns the first timestamp in a line.
-pub(super) fn search(line: &[u8]) -> Option<Found> {
+pub(super) fn search(line: &[u8]) -> Option<StampMatch> {
     word_starts(line)
         .enumerate()
         .take(MAX_WORDS)
@@ -90,7 +90,7 @@ impl Layout {
     };
 
     #[inline]
-    pub(super) fn find(&self, line: &[u8]) -> Option<Found> {
+    pub(super) fn find(&self, line: &[u8]) -> Option<StampMatch> {
         let usual = word_starts(line)
             .nth(self.words)
             .and_then(|start| at_word(line, self.words, start));
@@ -142,7 +142,7 @@ pub(super) fn level_first(line: &[u8], rule: LevelRule) -> Option<Quick> {
     let mut starts = word_starts(line).enumerate().take(MAX_WORDS_AFTER_LEVEL + 1);
     let found = starts.find_map(|(words, start)| at_word(line, words, start).filter(|found| !found.stamp.is_weak));
     // After an ordinary word, it is a part of the message.
-    let is_field = |found: &Found| {
+    let is_field = |found: &StampMatch| {
         found.words < 2
             || !line[..found.start]
                 .trim_ascii_end()

@@ -1,4 +1,4 @@
-//! W3C extended log files: the `#Fields:` header says what the columns are.
+//! W3C extended log files, whose `#Fields:` header names the columns.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -123,7 +123,7 @@ impl Header {
     }
 }
 
-/// The columns of a line: cut at blanks and tabs, quotes hold together.
+/// Splits a line into columns at spaces and tabs outside quotes.
 fn columns(line: &[u8]) -> impl Iterator<Item = Range<usize>> + '_ {
     let mut i = 0;
     std::iter::from_fn(move || {

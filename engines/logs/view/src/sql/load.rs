@@ -19,7 +19,7 @@ const BODY_COLUMN: usize = 4;
 const MAX_FIELD_COLUMNS: usize = 1000;
 
 /// The columns that a statement may refer to.
-pub(super) struct Wanted {
+pub(super) struct ReferencedColumns {
     /// Its words and quoted names, in lower case.
     names: Vec<String>,
     /// Whether it selects `*`.
@@ -28,8 +28,8 @@ pub(super) struct Wanted {
     has_fields: bool,
 }
 
-impl Wanted {
-    pub(super) fn new(statement: &str, has_unknown_names: bool) -> Wanted {
+impl ReferencedColumns {
+    pub(super) fn new(statement: &str, has_unknown_names: bool) -> ReferencedColumns {
         let lower = statement.to_lowercase();
         let is_word = |c: char| c.is_alphanumeric() || c == '_' || c == '$';
         let (mut rest, mut previous) = (lower.as_str(), "");
@@ -56,7 +56,7 @@ impl Wanted {
             previous = token;
         }
         names.sort_unstable();
-        Wanted {
+        ReferencedColumns {
             names,
             is_all,
             has_fields: is_all || has_unknown_names,
@@ -69,14 +69,14 @@ impl Wanted {
 }
 
 /// An entry that further lines may still continue.
-struct Pending {
+struct PendingEntry {
     values: Vec<Sql>,
     format: Option<Format>,
 }
 
 struct Loader<'a> {
     database: &'a Connection,
-    wanted: &'a Wanted,
+    wanted: &'a ReferencedColumns,
     insert: Statement<'a>,
     /// The names of the columns in lower case, since SQLite ignores case.
     columns: Vec<String>,
@@ -142,7 +142,7 @@ impl Loader<'_> {
         Ok(values)
     }
 
-    fn insert(&mut self, entry: Pending) -> rusqlite::Result<()> {
+    fn insert(&mut self, entry: PendingEntry) -> rusqlite::Result<()> {
         let mut values = entry.values;
         values.resize(self.columns.len(), Sql::Null);
         self.insert.execute(params_from_iter(values)).map(drop)
@@ -153,7 +153,7 @@ impl Loader<'_> {
 pub(super) fn load(
     view: &View,
     database: &Connection,
-    wanted: &Wanted,
+    wanted: &ReferencedColumns,
     limit: u64,
     cancelled: &dyn Fn() -> bool,
 ) -> Result<Option<String>> {
@@ -169,11 +169,11 @@ pub(super) fn load(
     };
     let names = view.source_names();
     // A line has the time of the entry that it continues, so merging keeps them together.
-    let mut pending: Option<Pending> = None;
+    let mut pending: Option<PendingEntry> = None;
     let (mut count, mut note) = (0, None);
     view.each(cancelled, &mut |row| {
         if row.continues {
-            if let Some(Pending { values, format }) = &mut pending
+            if let Some(PendingEntry { values, format }) = &mut pending
                 && let Sql::Text(whole) = &mut values[BODY_COLUMN]
             {
                 let text = row.text();
@@ -193,7 +193,7 @@ pub(super) fn load(
         let values = loader
             .values(row, names.get(&row.pos.source).map_or("", String::as_str))
             .map_err(failed)?;
-        let previous = pending.replace(Pending {
+        let previous = pending.replace(PendingEntry {
             values,
             format: row.format.clone(),
         });

@@ -13,7 +13,7 @@ use rusqlite::types::ValueRef as SqlRef;
 use crate::error::{Error, Result};
 use crate::query::Table;
 use crate::view::View;
-use load::{CREATE_TABLE, Wanted, load};
+use load::{CREATE_TABLE, ReferencedColumns, load};
 
 /// The limit on the length of an SQL statement.
 const MAX_STATEMENT_BYTES: usize = 1 << 20;
@@ -30,16 +30,16 @@ const MAX_SQL_HEAP_BYTES: usize = 1 << 30;
 /// The bounds of an SQL query.
 #[derive(Debug, Clone, Copy)]
 pub struct SqlLimits {
-    /// How many entries are loaded.
+    /// The maximum number of entries loaded.
     pub rows: u64,
-    /// How many rows of results are given.
+    /// The maximum number of result rows.
     pub results: usize,
-    /// How long loading and running may take together.
+    /// The timeout for loading and running together.
     pub time: Duration,
 }
 
 impl Default for SqlLimits {
-    /// Two million entries, a hundred thousand results, a minute.
+    /// Two million entries, 100,000 result rows and one minute.
     fn default() -> Self {
         SqlLimits {
             rows: 2_000_000,
@@ -76,7 +76,7 @@ impl View {
     /// `source`, `body` (with the lines that continue it), `fields` (JSON), and a column for each field of any entry. Only the
     /// columns that the statement names are loaded, into a temporary database on disk and up to the limits.
     pub fn sql(&self, statement: &str, limits: SqlLimits, cancelled: &dyn Fn() -> bool) -> Result<Table> {
-        let wrong = |error: rusqlite::Error| Error::Sql(error.to_string());
+        let sql_error = |error: rusqlite::Error| Error::Sql(error.to_string());
         let first = statement
             .trim_start()
             .split(|c: char| !c.is_ascii_alphabetic())
@@ -84,7 +84,7 @@ impl View {
             .unwrap_or("");
         if !["select", "with", "values", "explain"].contains(&first.to_ascii_lowercase().as_str()) {
             return Err(Error::Sql(
-                "only statements that read are run: select, with, values, explain".to_owned(),
+                "only read-only statements are allowed: select, with, values, explain".to_owned(),
             ));
         }
         if statement.len() > MAX_STATEMENT_BYTES {
@@ -94,27 +94,29 @@ impl View {
         }
         let until = Instant::now() + limits.time;
         // The empty name is a private database in a temporary file, which SQLite deletes.
-        let database = Connection::open("").map_err(wrong)?;
+        let database = Connection::open("").map_err(sql_error)?;
         database
             .execute_batch("pragma journal_mode = off; pragma synchronous = off; pragma cache_size = -16384")
-            .map_err(wrong)?;
+            .map_err(sql_error)?;
         database
             .pragma_update(None, "hard_heap_limit", MAX_SQL_HEAP_BYTES as i64)
-            .map_err(wrong)?;
-        database.create_collation("timestamp", compare_times).map_err(wrong)?;
-        database.execute_batch(CREATE_TABLE).map_err(wrong)?;
-        let wanted = Wanted::new(statement, check_names(&database, statement).is_err());
+            .map_err(sql_error)?;
+        database
+            .create_collation("timestamp", compare_times)
+            .map_err(sql_error)?;
+        database.execute_batch(CREATE_TABLE).map_err(sql_error)?;
+        let wanted = ReferencedColumns::new(statement, check_names(&database, statement).is_err());
         let loaded = load(self, &database, &wanted, limits.rows, &|| {
             cancelled() || Instant::now() > until
         });
         let note = match loaded {
             Ok(note) => note,
             Err(Error::Cancelled) if !cancelled() => {
-                return Err(Error::Sql(format!("loading took longer than {:?}", limits.time)));
+                return Err(Error::Sql(format!("loading timed out after {:?}", limits.time)));
             }
             Err(error) => return Err(error),
         };
-        database.execute_batch("pragma query_only = on").map_err(wrong)?;
+        database.execute_batch("pragma query_only = on").map_err(sql_error)?;
         let handle = database.get_interrupt_handle();
         let (done, ended) = std::sync::mpsc::channel::<()>();
         let left = until.saturating_duration_since(Instant::now());
@@ -132,13 +134,13 @@ impl View {
         }
         let mut table = result.map_err(|error| match error.sqlite_error_code() {
             Some(rusqlite::ErrorCode::OperationInterrupted) => {
-                Error::Sql(format!("it took longer than {:?}", limits.time))
+                Error::Sql(format!("query timed out after {:?}", limits.time))
             }
             Some(rusqlite::ErrorCode::OutOfMemory) => Error::Sql(format!(
                 "the query needs more than {} MiB of memory",
                 MAX_SQL_HEAP_BYTES >> 20
             )),
-            _ => wrong(error),
+            _ => sql_error(error),
         })?;
         table.note = note.or(table.note);
         if let Err(error) = check_names(&database, statement) {
@@ -154,7 +156,7 @@ impl View {
     }
 }
 
-fn run(database: &Connection, statement: &str, most: usize) -> rusqlite::Result<Table> {
+fn run(database: &Connection, statement: &str, max_rows: usize) -> rusqlite::Result<Table> {
     let mut prepared = database.prepare(statement)?;
     let columns: Vec<String> = prepared.column_names().map(str::to_owned).collect();
     let mut table = Table {
@@ -165,8 +167,8 @@ fn run(database: &Connection, statement: &str, most: usize) -> rusqlite::Result<
     let mut rows = prepared.query([])?;
     let mut bytes = 0;
     while let Some(row) = rows.next()? {
-        if table.rows.len() == most {
-            table.note = Some(format!("only the first {most} rows are given"));
+        if table.rows.len() == max_rows {
+            table.note = Some(format!("only the first {max_rows} rows are returned"));
             break;
         }
         for column in 0..count {

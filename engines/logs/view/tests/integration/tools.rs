@@ -110,7 +110,7 @@ fn sql_reads_and_only_reads() {
         view.sql(endless, short, &|| false)
             .unwrap_err()
             .to_string()
-            .contains("longer")
+            .contains("timed out")
     );
     let few = SqlLimits {
         rows: 10,

@@ -23,7 +23,7 @@ fn options() -> Options {
     }
 }
 
-/// A small generator with a seed: what stands where is known.
+/// A seeded generator, so that the contents of the logs are reproducible.
 struct Rng(u64);
 
 impl Rng {
@@ -35,7 +35,7 @@ impl Rng {
     }
 }
 
-/// An access log of so many lines, two a second, and how many have a status of 500 and above.
+/// Returns an access log with two lines per second, and the number of lines with a status of 500 or above.
 fn access(lines: u64) -> (String, u64) {
     let mut rng = Rng(7);
     let (mut text, mut errors) = (String::new(), 0);
@@ -136,7 +136,7 @@ fn filters_count_and_combine() {
     let out: Arc<dyn qd_logs_view::Predicate> = Arc::new(|entry: &Entry<'_>| entry.text().contains("/item/17"));
     view.add_filter(FilterKind::Out, "item 17", out, true).unwrap();
     assert!(view.wait_until(LONG, |s| s.filtered && s.filters.iter().all(|f| f.evaluated == 40_000)));
-    // Each takes something away.
+    // Each filter narrows the result.
     let expected = |l: &&str| l.contains(" 500 ") && l.contains("/item/1") && !l.contains("/item/17");
     let wanted: Vec<&str> = text.lines().filter(expected).collect();
     assert!(wanted.len() > 600 && (wanted.len() as u64) < errors);
@@ -177,11 +177,11 @@ fn a_filter_is_counted_while_it_is_typed() {
     assert_eq!((preview.id, preview.matched, preview.rows), (id, ones, both));
     // It changes nothing yet.
     assert_eq!((snapshot.rows, snapshot.filters.len()), (errors, 1));
-    // What hides is counted the other way.
+    // An exclude filter counts the lines that remain.
     let hides = view.preview(FilterKind::Out, "/item/1", word("\"/item/1\""));
     assert!(view.wait_until(LONG, |s| s.preview.as_ref().is_some_and(|p| p.done && p.id == hides)));
     assert_eq!(view.snapshot().preview.as_ref().unwrap().rows, errors - both);
-    // An earlier one is over; the last one becomes a filter, and is known already.
+    // An earlier preview has ended. The last one becomes a filter and keeps its results.
     assert!(!view.take_preview(first).unwrap());
     assert!(view.take_preview(hides).unwrap());
     let snapshot = view.snapshot();
@@ -190,16 +190,16 @@ fn a_filter_is_counted_while_it_is_typed() {
     view.preview(FilterKind::In, "x", word("x"));
     view.end_preview();
     assert!(view.wait_until(LONG, |s| s.preview.is_none()));
-    // What was is come back to, level and all.
-    let stance = view.stance();
+    // Restoring brings back the filters and the level.
+    let saved = view.save_filters();
     view.set_level(Some(qd_core::Severity::Fatal));
     view.remove_filter(snapshot.filters[0].id).unwrap();
     assert!(view.wait_until(LONG, |s| s.filtered && s.rows == 0));
-    view.take_stance(&stance);
+    view.restore_filters(&saved);
     assert!(view.wait_until(LONG, |s| s.filtered && s.rows == errors - both && s.level.is_none()));
-    // With other times, everything is asked again.
+    // A clock change invalidates the cached results.
     view.adjust_clock(0, 1_000_000_000).unwrap();
-    view.take_stance(&stance);
+    view.restore_filters(&saved);
     assert!(view.wait_until(LONG, |s| s.filtered && s.rows == errors - both));
 }
 
@@ -355,21 +355,21 @@ fn files_that_appear_in_a_directory_are_opened() {
         let met = view.wait_until(LONG, |s| s.lines == lines && names(s) == wanted);
         assert!(met, "{lines} {wanted:?}: {:?}", view.snapshot());
     };
-    // One that has nothing in it yet is opened when it has.
+    // An empty file is opened once it has content.
     put("web.log", "");
     put("image", "\0\0");
     put("new", "2026-11-01T02:00:00Z INFO two\n");
     wait(2, &["app.log", "new"]);
     put("web.log", "2026-11-01T03:00:00Z INFO three\n");
     wait(3, &["app.log", "new", "web.log"]);
-    // Rotation: the file is known, the new one belongs to it, and what is packed is here already.
+    // Rotation: the renamed file is already open, the new one is followed, and the compressed copy is skipped.
     std::fs::rename(at("app.log"), at("app.log.1")).unwrap();
     put("app.log", "2026-11-01T04:00:00Z INFO four\n");
     wait(4, &["app.log", "new", "web.log", "app.log"]);
     put("app.log.2.gz", "2026-11-01T01:00:00Z INFO one\n");
     put("x.log", "2026-11-01T05:00:00Z INFO five\n");
     wait(5, &["app.log", "new", "web.log", "app.log", "x.log"]);
-    // What was closed stays closed.
+    // A removed source is not reopened.
     let closed = view.snapshot().sources[1].id;
     view.remove(closed).unwrap();
     put("y.log", "2026-11-01T06:00:00Z INFO six\n");
