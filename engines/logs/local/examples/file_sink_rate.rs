@@ -1,5 +1,5 @@
-//! What the file sink costs an event: `file_sink_rate <lines of JSON> <output> [compression] [rounds]` reads the lines as
-//! documents once and sends them to the sink as often as asked, then prints the processor time an event took.
+//! Measures the file sink's CPU time per event. `file_sink_rate <lines of JSON> <output> [compression] [rounds]` parses
+//! the lines once and sends them to the sink `rounds` times.
 
 use std::{error::Error, io::Write, sync::Arc, sync::atomic::AtomicBool};
 
@@ -79,7 +79,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .sinks
         .iter()
         .find(|e| e.name == "file")
-        .ok_or("there is no file sink")?;
+        .ok_or("file sink not found")?;
     let json = serde_json::json!({"path": output, "compression": compression, "encoding": {"codec": "json"}});
     let config = (entry.parse)(&json.into())?;
     let cx = Context {

@@ -1,5 +1,4 @@
-//! What reading a file costs: generates one, reads it with the `file` source into an outlet that drops everything, and
-//! tells the CPU time of the process for each line.
+//! Measures the `file` source's CPU time per line, on a generated file whose events are discarded.
 //!
 //! `cargo run --release -p qd-logs-local --example read_file -- [LINES] [BYTES A LINE]`
 

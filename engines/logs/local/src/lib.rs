@@ -1,4 +1,4 @@
-//! Sources and sinks of this machine: files, pipes, sockets, journals, processes.
+//! Local sources and sinks: files, pipes, sockets, journals and processes.
 
 pub mod pane;
 pub mod sinks;
@@ -6,7 +6,7 @@ pub mod sources;
 
 use qd_logs_model::Catalog;
 
-/// Every component of this crate.
+/// Returns the catalog of this crate's components.
 pub fn catalog() -> Catalog {
     Catalog {
         sources: sources::entries(),

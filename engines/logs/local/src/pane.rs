@@ -1,8 +1,8 @@
-//! Where pipelines and panes meet: named channels of records in this process.
+//! Named in-process channels of records that connect pipelines and panes.
 //!
-//! A pane publishes its records into the channel of its name, the source `pane` subscribes to it; the sink `pane`
-//! publishes events into a channel that a log pane subscribes to. Publishing never waits: every subscriber has a bounded
-//! queue, and what does not fit is dropped from it and counted there (see [`Counters`](qd_core::Counters)).
+//! A pane publishes its records to the channel with its name, and the `pane` source subscribes to it. The `pane` sink
+//! publishes events to a channel that a log pane subscribes to. Publishing never blocks: each subscriber has a bounded
+//! queue, which drops and counts what does not fit (see [`Counters`](qd_core::Counters)).
 //!
 //! ```
 //! use qd_core::{Overflow, Record, Severity, SourceId};
@@ -25,7 +25,7 @@ use parking_lot::RwLock;
 use qd_core::{Instant, Overflow, Receiver, Record, Severity, SourceId, Timestamp};
 use qd_logs_model::{LogSchema, Value};
 
-/// Channels of a hub, at the most; a name beyond that gets a channel that nobody else can reach.
+/// The maximum number of channels per hub. Further names get an unregistered channel that is not shared.
 pub const MAX_CHANNELS: usize = 4096;
 
 /// Named channels of records. Clones share them.
@@ -35,17 +35,17 @@ pub struct Hub(Arc<RwLock<BTreeMap<String, qd_core::Hub<Record>>>>);
 static GLOBAL: LazyLock<Hub> = LazyLock::new(Hub::new);
 
 impl Hub {
-    /// A hub without channels, for tests.
+    /// Creates an empty hub, for tests.
     pub fn new() -> Hub {
         Hub::default()
     }
 
-    /// The hub of this process.
+    /// Returns the process-wide hub.
     pub fn global() -> &'static Hub {
         &GLOBAL
     }
 
-    /// The channel of this name, made if it is not there. Who publishes often keeps it.
+    /// Returns the named channel, creating it if needed. Frequent publishers should keep the handle.
     pub fn channel(&self, name: &str) -> qd_core::Hub<Record> {
         if let Some(channel) = self.0.read().get(name) {
             return channel.clone();
@@ -57,28 +57,28 @@ impl Hub {
         channels.entry(name.to_owned()).or_default().clone()
     }
 
-    /// Gives a record to everybody who has subscribed to this channel.
+    /// Sends a record to all subscribers of a channel.
     pub fn publish(&self, name: &str, record: Record) {
         self.channel(name).offer(record);
     }
 
-    /// Everything that is published into this channel from now on, in a queue of at most `capacity` records. Take
-    /// [`Overflow::DropOldest`] or [`Overflow::DropNewest`]: publishers do not wait.
+    /// Subscribes to a channel with a queue of `capacity` records. Use [`Overflow::DropOldest`] or
+    /// [`Overflow::DropNewest`], since publishers never block.
     pub fn subscribe(&self, name: &str, capacity: usize, overflow: Overflow) -> Receiver<Record> {
         self.channel(name).subscribe(capacity, overflow)
     }
 
-    /// The names of all channels.
+    /// Returns the names of all channels.
     pub fn names(&self) -> Vec<String> {
         self.0.read().keys().cloned().collect()
     }
 }
 
-/// Nesting of a value beyond which it is written as JSON.
+/// Values nested deeper than this are written as JSON.
 const MAX_DEPTH: usize = 8;
 
-/// A log event as a record: its message is the body, its time the record's (else `now`), the first of `level`,
-/// `severity`, `log.level` that names a severity is that, and all fields are there under dotted names; lists are JSON.
+/// Converts a log event to a record. The message becomes the body, and the time defaults to `now`. The severity is the
+/// first valid one of `level`, `severity` and `log.level`. Fields get dotted names, and arrays become JSON.
 pub fn record_of(event: &Value, source: &SourceId, now: Instant, schema: &LogSchema) -> Record {
     let time = schema.timestamp_key.as_ref().and_then(|p| event.get(p));
     let wall = match time {

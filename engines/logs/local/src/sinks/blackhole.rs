@@ -1,4 +1,4 @@
-//! The `blackhole` sink: takes events, counts them, and lets them go as delivered.
+//! The `blackhole` sink: counts events and acknowledges them without writing them.
 
 use std::time::Duration;
 
@@ -15,9 +15,9 @@ use super::report::Reporter;
 #[derive(Debug, Clone, Deserialize, Default)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct BlackholeConfig {
-    /// How often it says how much it has taken, in seconds; 0 is never.
+    /// Seconds between progress messages; 0 disables them.
     print_interval_secs: u64,
-    /// How many events a second it takes; as many as come if nothing is said.
+    /// The maximum number of events per second (default: unlimited).
     rate: Option<u64>,
 }
 

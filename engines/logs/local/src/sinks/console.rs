@@ -1,7 +1,7 @@
-//! The `console` sink: events to standard output or standard error of this process.
+//! The `console` sink: writes events to standard output or standard error.
 //!
-//! Writing may block for as long as whoever reads the output likes, so a thread does it. A batch is acknowledged when it
-//! is written. An output that is closed ends the sink.
+//! Writes can block indefinitely, so they run on a thread. A batch is acknowledged once written. A closed output stops
+//! the sink.
 
 use std::io::{self, Write};
 
@@ -27,7 +27,6 @@ enum Target {
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ConsoleConfig {
-    /// Which output.
     #[serde(default)]
     target: Target,
     encoding: EncodingConfig,
@@ -90,10 +89,8 @@ impl Sink for Console {
             drop(tx);
             match writer.await {
                 Ok(Ok(())) => Ok(()),
-                Ok(Err(e)) => Err(ComponentError::new(format!("the output can't be written: {e}"))),
-                Err(e) => Err(ComponentError::new(format!(
-                    "the console sink's thread ended badly: {e}"
-                ))),
+                Ok(Err(e)) => Err(ComponentError::new(format!("cannot write to the output: {e}"))),
+                Err(e) => Err(ComponentError::new(format!("console sink thread failed: {e}"))),
             }
         })
     }

@@ -1,4 +1,4 @@
-//! Sinks of this machine.
+//! Local sinks.
 
 mod blackhole;
 mod console;
@@ -19,12 +19,12 @@ fn read<T: SinkConfig + serde::de::DeserializeOwned + 'static>(
     Ok(Box::new(qd_logs_config::decode::<T>(node)?))
 }
 
-/// Every sink of this crate.
+/// Returns the catalog entries of this crate's sinks.
 pub fn entries() -> Vec<Entry<dyn SinkConfig>> {
     vec![
         Entry {
             name: "blackhole",
-            about: "Takes events and does nothing with them",
+            about: "Discards events",
             parse: read::<blackhole::BlackholeConfig>,
         },
         Entry {

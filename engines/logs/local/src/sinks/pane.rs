@@ -1,5 +1,5 @@
-//! The `pane` sink: events as records in a channel of this process, where log panes find them. Nothing waits for a pane:
-//! what a slow one misses is dropped from its queue and counted there.
+//! The `pane` sink: publishes events as records to an in-process channel for log panes. It never blocks: records that a
+//! slow pane misses are dropped from its queue and counted there.
 
 use std::sync::Arc;
 
@@ -13,11 +13,10 @@ use serde::Deserialize;
 use super::report::Reporter;
 use crate::pane::{Hub, record_of};
 
-/// The configuration.
 #[derive(Debug, Clone, Deserialize, Default)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct PaneConfig {
-    /// The channel; the component's id if nothing is said.
+    /// The channel name (default: the component ID).
     channel: Option<String>,
 }
 
@@ -61,7 +60,7 @@ impl Sink for Pane {
             while let Some(batch) = input.recv().await {
                 let Batch::Logs(logs) = &batch else { continue };
                 let mut bytes = 0;
-                // Without a pane there is nobody to make records for.
+                // Skip the conversion if no pane is subscribed.
                 if !self.channel.counters().is_empty() {
                     let now = clock.now();
                     for i in 0..logs.len() {

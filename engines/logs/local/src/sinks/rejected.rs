@@ -15,7 +15,7 @@ use qd_logs_model::{
 use vrl::path::OwnedValuePath;
 
 /// Events that have been rejected, and are not stored yet.
-pub(super) struct Rejected {
+pub(super) struct RejectedEvents {
     dead: DeadLetters,
     letters: Vec<DeadLetter>,
     finalizers: Finalizers,
@@ -23,9 +23,9 @@ pub(super) struct Rejected {
     aborted: Arc<AtomicBool>,
 }
 
-impl Rejected {
-    pub(super) fn new(cx: &Context) -> Rejected {
-        Rejected {
+impl RejectedEvents {
+    pub(super) fn new(cx: &Context) -> RejectedEvents {
+        RejectedEvents {
             dead: DeadLetters::of(cx),
             letters: Vec::new(),
             finalizers: Finalizers::none(),
@@ -51,7 +51,7 @@ impl Rejected {
         self.dead.directory().display()
     }
 
-    /// Stores the events. If there is no room they stay here; after another error they count as not delivered.
+    /// Stores the events. On a full disk they are kept for a retry; after other errors they count as undelivered.
     pub(super) fn store(&mut self) -> io::Result<()> {
         let stored = self.dead.store(&self.letters);
         if let Err(error) = &stored {
@@ -77,14 +77,14 @@ impl Rejected {
             .iter()
             .map(|letter| letter.to_event(self.timestamp_key.as_ref()))
             .collect();
-        let events = events.ok_or_else(|| ComponentError::new("a letter is not an event in JSON"))?;
+        let events = events.ok_or_else(|| ComponentError::new("invalid dead letter: not a JSON event"))?;
         let mut logs = LogBatch::events(events);
         logs.finalizers = finalizers;
         Ok(SinkInput::new(Box::new(SingleBatch(Some(Batch::Logs(logs))))))
     }
 }
 
-impl Drop for Rejected {
+impl Drop for RejectedEvents {
     fn drop(&mut self) {
         self.finalizers.report(Delivery::Errored);
     }

@@ -1,4 +1,4 @@
-//! What sinks count and say, in one place.
+//! Metrics and rate-limited logging shared by the sinks.
 
 use std::time::{Duration, Instant};
 
@@ -6,21 +6,21 @@ use qd_core::Severity;
 use qd_logs_codecs::Encoded;
 use qd_logs_model::{Batch, Context, Counter, Delivery, InternalLog, Telemetry, telemetry::Intent};
 
-use super::rejected::Rejected;
+use super::rejected::RejectedEvents;
 
-/// How often full dead letters are tried again.
-const FULL_INTERVAL: Duration = Duration::from_millis(500);
-/// How often the same complaint is made.
-const EVERY: Duration = Duration::from_secs(10);
+/// The retry interval while dead letter storage is full.
+const FULL_RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// The minimum interval between log messages of one kind.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A sink's counters and its voice. A complaint that repeats is made once in ten seconds.
+/// A sink's counters, log and dead letters.
 pub(super) struct Reporter {
     events: Counter,
     bytes: Counter,
     pub(super) telemetry: Telemetry,
-    pub(super) rejected: Rejected,
+    pub(super) rejected: RejectedEvents,
     log: InternalLog,
-    said: Vec<(&'static str, Instant, u64)>,
+    throttles: Vec<(&'static str, Instant, u64)>,
 }
 
 impl Reporter {
@@ -29,9 +29,9 @@ impl Reporter {
             events: cx.telemetry.counter("component_sent_events_total"),
             bytes: cx.telemetry.counter("component_sent_bytes_total"),
             telemetry: cx.telemetry.clone(),
-            rejected: Rejected::new(cx),
+            rejected: RejectedEvents::new(cx),
             log: cx.log.clone(),
-            said: Vec::new(),
+            throttles: Vec::new(),
         }
     }
 
@@ -41,16 +41,15 @@ impl Reporter {
         self.bytes.add(bytes as u64);
     }
 
-    /// Says something.
     pub(super) fn say(&self, severity: Severity, message: String) {
         self.log.say(severity, message, Vec::new());
     }
 
-    /// Complains, unless the same kind of complaint was made just now.
-    pub(super) fn complain(&mut self, kind: &'static str, severity: Severity, message: impl FnOnce() -> String) {
+    /// Logs a message, unless one of the same kind was logged within [`LOG_INTERVAL`].
+    pub(super) fn log_limited(&mut self, kind: &'static str, severity: Severity, message: impl FnOnce() -> String) {
         let now = Instant::now();
-        let missed = match self.said.iter_mut().find(|s| s.0 == kind) {
-            Some(s) if now.duration_since(s.1) < EVERY => {
+        let missed = match self.throttles.iter_mut().find(|s| s.0 == kind) {
+            Some(s) if now.duration_since(s.1) < LOG_INTERVAL => {
                 s.2 += 1;
                 return;
             }
@@ -59,13 +58,13 @@ impl Reporter {
                 std::mem::take(&mut s.2)
             }
             None => {
-                self.said.push((kind, now, 0));
+                self.throttles.push((kind, now, 0));
                 0
             }
         };
         let mut text = message();
         if missed > 0 {
-            text.push_str(&format!(" ({missed} more of these were not logged)"));
+            text.push_str(&format!(" ({missed} similar messages suppressed)"));
         }
         self.log.say(severity, text, Vec::new());
     }
@@ -73,7 +72,7 @@ impl Reporter {
     /// Rejects the events that could not be encoded.
     pub(super) fn encoded(&mut self, batch: &Batch, encoded: &Encoded) {
         for (i, error) in &encoded.failed {
-            self.reject(batch, *i, "encoder_failed", format!("cannot encode it: {error}"));
+            self.reject(batch, *i, "encoder_failed", format!("encoding failed: {error}"));
         }
     }
 
@@ -81,32 +80,30 @@ impl Reporter {
     pub(super) fn reject(&mut self, batch: &Batch, i: usize, kind: &'static str, reason: String) {
         self.telemetry.error(kind, "sending");
         self.telemetry.discarded(1, Intent::Unintended);
-        self.complain(kind, Severity::Error, || {
-            format!("an event cannot be written: {reason}")
-        });
+        self.log_limited(kind, Severity::Error, || format!("cannot write event: {reason}"));
         self.rejected.add(batch, i, reason);
     }
 
-    /// Stores rejected events as dead letters, and waits while there is no room for them.
+    /// Stores rejected events as dead letters, waiting while the storage is full.
     pub(super) async fn store(&mut self) {
         while !self.rejected.is_empty() {
             let (stored, directory) = (self.rejected.store(), self.rejected.directory().to_string());
             let Err(error) = stored else {
                 self.telemetry.trouble(None);
-                return self.complain("dead_letters", Severity::Info, || {
+                return self.log_limited("dead_letters", Severity::Info, || {
                     format!("rejected events are stored in {directory}")
                 });
             };
             let message = format!("cannot store rejected events in {directory}: {error}");
             if self.rejected.is_empty() {
-                return self.complain("dead_letters_failed", Severity::Error, || {
+                return self.log_limited("dead_letters_failed", Severity::Error, || {
                     format!("{message}; they are not acknowledged")
                 });
             }
             let message = format!("blocked: {message}; run `qd logs replay`, or delete the files");
-            self.complain("dead_letters_full", Severity::Error, || message.clone());
+            self.log_limited("dead_letters_full", Severity::Error, || message.clone());
             self.telemetry.trouble(Some(message));
-            tokio::time::sleep(FULL_INTERVAL).await;
+            tokio::time::sleep(FULL_RETRY_INTERVAL).await;
         }
     }
 
@@ -117,7 +114,7 @@ impl Reporter {
         }
     }
 
-    /// Counts and tells events that are given up; whoever waits for them hears it.
+    /// Counts and logs dropped events, and reports `delivery` to their finalizers.
     pub(super) fn drop_events(
         &mut self,
         batch: &Batch,
@@ -129,14 +126,14 @@ impl Reporter {
         batch.finalizers().report(delivery);
         self.telemetry.error(kind, "sending");
         self.telemetry.discarded(count as u64, Intent::Unintended);
-        self.complain(kind, Severity::Error, why);
+        self.log_limited(kind, Severity::Error, why);
     }
 }
 
-/// Says which keys of an encoding have no meaning for its codec.
+/// Warns about encoding keys that the codec ignores.
 pub(super) fn warn_ignored(cx: &Context, encoding: &qd_logs_codecs::EncodingConfig) {
     for key in &encoding.ignored {
-        let message = format!("`encoding.{key}` has no meaning for this codec and is ignored");
+        let message = format!("`encoding.{key}` does not apply to this codec and is ignored");
         cx.log.say(Severity::Warn, message, Vec::new());
     }
 }

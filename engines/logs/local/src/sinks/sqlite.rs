@@ -1,22 +1,22 @@
-//! The `sqlite` sink (ours): events as rows of a table.
+//! The `sqlite` sink (not in Vector): inserts events as rows of a table.
 //!
 //! ```toml
 //! [sinks.db]
 //! type = "sqlite"
 //! inputs = ["parsed"]
-//! path = "/var/lib/app/logs.db"   # made if it is missing; a constant path
-//! table = "logs"                  # "logs" if nothing is said
-//! columns = { at = "timestamp", level = "level", text = "message" }   # a column and the field it takes
+//! path = "/var/lib/app/logs.db"   # created if missing; not a template
+//! table = "logs"                  # default: "logs"
+//! columns = { at = "timestamp", level = "level", text = "message" }   # column = field
 //! synchronous = "normal"          # or "full"
 //! ```
 //!
-//! Without `columns` the table has two: `time` (RFC 3339, from the event's timestamp) and `event` (JSON). The table and
-//! columns that are missing are made; columns have no declared type, so numbers stay numbers: true and false are 1 and 0,
-//! times are RFC 3339, lists and objects JSON, bytes that are no UTF-8 blobs, missing fields null.
+//! Without `columns` the table has `time` (the event's timestamp in RFC 3339) and `event` (JSON). Missing tables and
+//! columns are created. Columns have no declared type, so numbers stay numbers. Booleans are stored as 1 and 0, times
+//! as RFC 3339, arrays and objects as JSON, invalid UTF-8 as blobs, and missing fields as null.
 //!
 //! The database is in WAL mode. Rows are inserted in transactions of up to 10,000 events, and a batch is acknowledged
-//! when its transaction is committed: the death of this process loses nothing acknowledged; with `full` the death of
-//! the machine doesn't either. A full disk or a locked database makes the sink wait and try again.
+//! on commit. Acknowledged events survive a process crash, and with `full` a machine crash too. The sink retries while
+//! the disk is full or the database is locked.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -35,10 +35,10 @@ use vrl::path::{OwnedTargetPath, parse_target_path};
 
 use super::report::Reporter;
 
-/// Events of one transaction, at the most (and one batch more).
-const TRANSACTION: usize = 10_000;
-/// The first and the longest wait before a database that can't take rows is tried again.
-const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+/// The maximum number of events per transaction, which may be exceeded by one batch.
+const MAX_TRANSACTION_EVENTS: usize = 10_000;
+/// The initial and maximum backoff after a transient database error.
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -48,7 +48,6 @@ enum Synchronous {
     Full,
 }
 
-/// The configuration.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct SqliteConfig {
@@ -65,7 +64,7 @@ fn logs() -> String {
     "logs".to_owned()
 }
 
-/// A table of names and paths, in its order.
+/// Deserializes a table of column names and field paths, preserving its order.
 fn columns<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<(String, OwnedTargetPath)>, D::Error> {
     use qd_logs_config::{ConfigError, Node, carry};
     let node = Node::deserialize(d)?;
@@ -93,14 +92,16 @@ impl SinkConfig for SqliteConfig {
         Box::pin(async move {
             for name in self.columns.iter().map(|c| &c.0).chain([&self.table]) {
                 if name.is_empty() || name.contains('\0') {
-                    return Err(BuildError::new("a table or column must have a name, without NUL"));
+                    return Err(BuildError::new(
+                        "invalid table or column name: must not be empty or contain NUL",
+                    ));
                 }
             }
             let config = self.clone();
             let opened = tokio::task::spawn_blocking(move || config.open()).await;
             let connection = opened
                 .map_err(|e| BuildError::new(e.to_string()))?
-                .map_err(|e| BuildError::of("path", format!("`{}` can't be opened: {e}", self.path.display())))?;
+                .map_err(|e| BuildError::of("path", format!("cannot open `{}`: {e}", self.path.display())))?;
             let sink = Sqlite {
                 insert: self.insert(),
                 columns: self.columns.clone(),
@@ -205,7 +206,7 @@ impl Sink for Sqlite {
                 }) {
                     let mut events = first.len();
                     let mut batches = vec![first];
-                    while events < TRANSACTION
+                    while events < MAX_TRANSACTION_EVENTS
                         && let Some(Some(more)) = input.recv().now_or_never()
                     {
                         events += more.len();
@@ -216,17 +217,17 @@ impl Sink for Sqlite {
             };
             let ended = tokio::task::spawn_blocking(work).await;
             drop(guard);
-            ended.map_err(|e| ComponentError::new(format!("the sqlite sink's thread ended badly: {e}")))
+            ended.map_err(|e| ComponentError::new(format!("sqlite sink thread failed: {e}")))
         })
     }
 }
 
 impl Sqlite {
     fn write(&mut self, batches: &[Batch], events: usize, handle: &Handle, stop: &CancellationToken) {
-        let mut wait = RETRY.0;
+        let mut wait = BACKOFF.0;
         loop {
             let error = match self.transaction(batches) {
-                Ok(Written { bytes, refused }) => {
+                Ok(TransactionResult { bytes, refused }) => {
                     self.report.sent(events - refused.len(), bytes);
                     for (batch, i, error) in refused {
                         self.report.reject(batch, i, "row_refused", error.to_string());
@@ -246,17 +247,17 @@ impl Sqlite {
                 )
             );
             self.report.telemetry.error("database_failed", "sending");
-            let goes_on = transient
+            let should_retry = transient
                 && handle.block_on(async {
                     tokio::select! {
                         () = stop.cancelled() => false,
                         () = tokio::time::sleep(wait) => true,
                     }
                 });
-            if goes_on {
-                wait = (wait * 2).min(RETRY.1);
-                self.report.complain("database_waits", Severity::Error, || {
-                    format!("the database takes no rows: {error}; trying again, nothing is dropped")
+            if should_retry {
+                wait = (wait * 2).min(BACKOFF.1);
+                self.report.log_limited("database_waits", Severity::Error, || {
+                    format!("cannot insert rows: {error}; retrying, nothing is dropped")
                 });
                 continue;
             }
@@ -264,14 +265,14 @@ impl Sqlite {
                 batch.finalizers().report(Delivery::Errored);
             }
             self.report.telemetry.discarded(events as u64, Intent::Unintended);
-            self.report.complain("database_failed", Severity::Error, || {
-                format!("the database takes no rows, {events} events are dropped: {error}")
+            self.report.log_limited("database_failed", Severity::Error, || {
+                format!("cannot insert rows, dropped {events} events: {error}")
             });
             return;
         }
     }
 
-    fn transaction<'a>(&mut self, batches: &'a [Batch]) -> rusqlite::Result<Written<'a>> {
+    fn transaction<'a>(&mut self, batches: &'a [Batch]) -> rusqlite::Result<TransactionResult<'a>> {
         let (mut bytes, mut refused) = (0, Vec::new());
         let transaction = self.connection.transaction()?;
         {
@@ -305,12 +306,12 @@ impl Sqlite {
             }
         }
         transaction.commit()?;
-        Ok(Written { bytes, refused })
+        Ok(TransactionResult { bytes, refused })
     }
 }
 
 /// The result of a transaction.
-struct Written<'a> {
+struct TransactionResult<'a> {
     bytes: usize,
     /// The events that the table does not accept, by batch and index.
     refused: Vec<(&'a Batch, usize, rusqlite::Error)>,

@@ -9,7 +9,7 @@ use qd_logs_model::{Closed, Origin, Shutdown, SourceOut};
 use qd_os::handover::{self, Connections};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-use super::stream::{Over, Received};
+use super::stream::{SourceReporter, StopReason};
 
 /// The name under which connections are parked.
 pub(super) const PROTOCOL: &str = "frames";
@@ -21,7 +21,7 @@ pub(super) struct FrameReader<'a, F> {
     pub(super) input: BytesMut,
     pub(super) decoder: Decoder,
     pub(super) origin: Arc<Origin>,
-    pub(super) received: &'a Received,
+    pub(super) received: &'a SourceReporter,
     pub(super) out: &'a SourceOut,
     /// Edits events before they are sent.
     pub(super) finish: F,
@@ -34,27 +34,27 @@ impl<F: Fn(&mut Decoded)> FrameReader<'_, F> {
         stream: &mut S,
         lifetime: Option<Duration>,
         shutdown: &mut Shutdown,
-    ) -> Result<Over, Closed> {
+    ) -> Result<StopReason, Closed> {
         let mut expired = std::pin::pin!(tokio::time::sleep(lifetime.unwrap_or(Duration::MAX)));
         loop {
             self.input.reserve(READ_SIZE);
             let read = tokio::select! {
                 read = stream.read_buf(&mut self.input) => read,
-                () = shutdown.wait() => return Ok(Over::Shutdown),
-                () = &mut expired, if lifetime.is_some() => return Ok(Over::Time),
+                () = shutdown.wait() => return Ok(StopReason::Shutdown),
+                () = &mut expired, if lifetime.is_some() => return Ok(StopReason::Time),
             };
             match read {
-                Ok(0) => return Ok(Over::End),
+                Ok(0) => return Ok(StopReason::End),
                 Ok(n) => self.received.bytes(n),
                 Err(e) => {
                     self.received
                         .error("reader_failed", format!("cannot read the stream: {e}"));
                     self.send(End::Yes).await?;
-                    return Ok(Over::Broken);
+                    return Ok(StopReason::Broken);
                 }
             }
             if !self.send(End::No).await? {
-                return Ok(Over::Broken);
+                return Ok(StopReason::Broken);
             }
         }
     }

@@ -1,4 +1,4 @@
-//! The source `demo_logs`: made-up lines in well-known formats, to try a pipeline with.
+//! The `demo_logs` source: generates sample lines in well-known formats, for trying out a pipeline.
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,10 +16,10 @@ use vrl::path::OwnedValuePath;
 
 use super::{
     keys::legacy_namespace,
-    stream::{Codec, Received, message, origin},
+    stream::{Codec, SourceReporter, message, origin},
 };
 
-/// Lines that are made at once when there is no interval.
+/// Lines generated per batch when the interval is 0.
 const BURST: u64 = 256;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,7 +36,7 @@ fn interval() -> f64 {
     1.0
 }
 
-/// What stands beside `format`. Vector takes further keys in silence here, and so does this.
+/// Unknown keys are ignored, as in Vector.
 #[derive(Debug, Deserialize)]
 struct Config {
     #[serde(default = "interval", alias = "batch_interval")]
@@ -71,11 +71,11 @@ const FORMATS: [(&str, Format); 8] = [
     ("json", Format::Json),
 ];
 
-/// The catalogue's entry.
+/// Returns the catalog entry.
 pub fn entry() -> Entry<dyn SourceConfig> {
     Entry {
         name: "demo_logs",
-        about: "makes lines up, to try a pipeline with",
+        about: "Generates sample log lines for testing a pipeline",
         parse: |node: &Node| {
             let config: Config = qd_logs_config::decode(node)?;
             let at = node.get("format").and_then(|n| n.span);
@@ -96,7 +96,7 @@ pub fn entry() -> Entry<dyn SourceConfig> {
             }
             let sane = config.interval.is_finite() && (0.0..1e9).contains(&config.interval);
             if !sane {
-                let text = "the interval must be a number of seconds, not less than 0";
+                let text = "invalid interval: expected a non-negative number of seconds";
                 return Err(ConfigError::new(text).at(node.span).within("interval"));
             }
             let format = *format;
@@ -130,7 +130,7 @@ impl SourceConfig for DemoConfig {
                 (field("host"), Value::from("localhost")),
             ];
             Ok(Box::new(Demo {
-                maker: Maker {
+                generator: LineGenerator {
                     format: self.format,
                     sequence: c.sequence,
                     lines,
@@ -141,14 +141,14 @@ impl SourceConfig for DemoConfig {
                 codec: Codec::message(&cx, c.framing.as_ref(), &c.decoding)?,
                 burst: Codec::stream(&cx, None, &DecodingConfig::Bytes, None)?,
                 origin: origin(&cx, "demo_logs", fields),
-                received: Received::new(&cx, "none"),
+                received: SourceReporter::new(&cx, "none"),
             }) as Box<dyn Source>)
         })
     }
 }
 
 struct Demo {
-    maker: Maker,
+    generator: LineGenerator,
     interval: Duration,
     count: u64,
     /// Lines need no decoding of their own.
@@ -156,7 +156,7 @@ struct Demo {
     codec: Codec,
     burst: Codec,
     origin: Arc<Origin>,
-    received: Received,
+    received: SourceReporter,
 }
 
 impl Source for Demo {
@@ -176,7 +176,7 @@ impl Source for Demo {
                     let mut text = BytesMut::new();
                     for i in n..n + many {
                         // A line break in a given line would make two events of it.
-                        let line = self.maker.line(i, Utc::now()).replace('\n', " ");
+                        let line = self.generator.line(i, Utc::now()).replace('\n', " ");
                         text.extend_from_slice(line.as_bytes());
                         text.extend_from_slice(b"\n");
                     }
@@ -184,7 +184,7 @@ impl Source for Demo {
                     tokio::task::yield_now().await;
                     message(&self.burst, text.freeze(), &self.origin, &self.received, &out, |_| {}).await
                 } else {
-                    let line = self.maker.line(n, Utc::now());
+                    let line = self.generator.line(n, Utc::now());
                     n += 1;
                     message(
                         &self.codec,
@@ -205,7 +205,7 @@ impl Source for Demo {
     }
 }
 
-struct Maker {
+struct LineGenerator {
     format: Format,
     sequence: bool,
     lines: Vec<String>,
@@ -249,12 +249,12 @@ fn word(rng: &mut impl Rng, of: &[&'static str]) -> &'static str {
 }
 
 fn address(rng: &mut impl Rng) -> String {
-    // Of the networks for documentation (RFC 5737).
+    // Networks reserved for documentation (RFC 5737).
     let net = word(rng, &["192.0.2", "198.51.100", "203.0.113"]);
     format!("{net}.{}", rng.random_range(1..255))
 }
 
-impl Maker {
+impl LineGenerator {
     fn line(&self, n: u64, now: DateTime<Utc>) -> String {
         let r = &mut rand::rng();
         match self.format {

@@ -1,7 +1,7 @@
-//! The source `exec`: what a program writes.
+//! The `exec` source: reads a program's output.
 //!
-//! The program gets a process group of its own. When the source ends, the whole group is sent SIGTERM, and SIGKILL
-//! [`GRACE`] later.
+//! The program runs in its own process group. When the source stops, the group gets SIGTERM, then SIGKILL after
+//! [`KILL_TIMEOUT`].
 
 use std::{collections::BTreeMap, path::PathBuf, process::Stdio, sync::Arc, time::Duration};
 
@@ -18,11 +18,11 @@ use vrl::path::OwnedValuePath;
 
 use super::{
     keys::{hostname, legacy_namespace},
-    stream::{Codec, Over, Received, origin, pump},
+    stream::{Codec, SourceReporter, StopReason, origin, pump},
 };
 
-/// How long a program may take to end after SIGTERM.
-const GRACE: Duration = Duration::from_secs(5);
+/// The time between SIGTERM and SIGKILL.
+const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -85,11 +85,11 @@ struct Config {
     log_namespace: Option<bool>,
 }
 
-/// The catalogue's entry.
+/// Returns the catalog entry.
 pub fn entry() -> Entry<dyn SourceConfig> {
     Entry {
         name: "exec",
-        about: "runs a program, once in a while or all the time, and reads what it writes",
+        about: "Runs a program, on a schedule or continuously, and reads its output",
         parse: |node| Ok(Box::new(qd_logs_config::decode::<Config>(node)?)),
     }
 }
@@ -111,13 +111,13 @@ impl SourceConfig for Config {
             if self.maximum_buffer_size_bytes == 0 {
                 return Err(BuildError::of(
                     "maximum_buffer_size_bytes",
-                    "the buffer must not be empty",
+                    "the buffer size must be greater than 0",
                 ));
             }
-            let most = self.maximum_buffer_size_bytes;
+            let limit = self.maximum_buffer_size_bytes;
             Ok(Box::new(Exec {
-                codec: Codec::stream(&cx, self.framing.as_ref(), &self.decoding, Some(most))?,
-                received: Received::new(&cx, "none"),
+                codec: Codec::stream(&cx, self.framing.as_ref(), &self.decoding, Some(limit))?,
+                received: SourceReporter::new(&cx, "none"),
                 config: self.clone(),
                 cx,
             }) as Box<dyn Source>)
@@ -129,7 +129,7 @@ struct Exec {
     config: Config,
     cx: Context,
     codec: Codec,
-    received: Received,
+    received: SourceReporter,
 }
 
 impl Source for Exec {
@@ -215,8 +215,8 @@ impl Exec {
         origin(&self.cx, "exec", fields)
     }
 
-    /// Runs the program once, for at most `most`.
-    async fn once(&self, out: &SourceOut, shutdown: &mut Shutdown, most: Option<Duration>) -> Result<(), Closed> {
+    /// Runs the program once, with an optional timeout.
+    async fn once(&self, out: &SourceOut, shutdown: &mut Shutdown, limit: Option<Duration>) -> Result<(), Closed> {
         if shutdown.is_set() {
             return Ok(());
         }
@@ -236,29 +236,32 @@ impl Exec {
             match stdout {
                 Some(s) => {
                     let (d, o) = (self.codec.decoder(), self.origin("stdout", pid));
-                    pump(s, d, &o, &self.received, out, &mut stop1, most, |_| {}).await
+                    pump(s, d, &o, &self.received, out, &mut stop1, limit, |_| {}).await
                 }
-                None => Ok(Over::End),
+                None => Ok(StopReason::End),
             }
         };
         let read_err = async {
             match stderr {
                 Some(s) => {
                     let (d, o) = (self.codec.decoder(), self.origin("stderr", pid));
-                    pump(s, d, &o, &self.received, out, &mut stop2, most, |_| {}).await
+                    pump(s, d, &o, &self.received, out, &mut stop2, limit, |_| {}).await
                 }
-                None => Ok(Over::End),
+                None => Ok(StopReason::End),
             }
         };
         let (a, b) = tokio::join!(read_out, read_err);
         let over = (a, b);
-        if over == (Ok(Over::End), Ok(Over::End)) {
+        if over == (Ok(StopReason::End), Ok(StopReason::End)) {
             // Both pipes are closed: the program has ended, or is about to.
-            let rest = most.map_or(GRACE, |m| m.saturating_sub(begin.elapsed()));
+            let rest = limit.map_or(KILL_TIMEOUT, |m| m.saturating_sub(begin.elapsed()));
             let _late = tokio::time::timeout(rest, child.wait()).await;
         }
-        if let (Ok(Over::Time), _) | (_, Ok(Over::Time)) = over {
-            let text = format!("`{}` did not end before its next run and was stopped", self.line());
+        if let (Ok(StopReason::Time), _) | (_, Ok(StopReason::Time)) = over {
+            let text = format!(
+                "`{}` timed out: still running at its next scheduled run, so it was stopped",
+                self.line()
+            );
             self.received.error("timed_out", text);
         }
         self.end(&mut child, pid).await;
@@ -274,14 +277,14 @@ impl Exec {
             Severity::Info
         };
         let text = match status {
-            Some(s) => format!("`{}` has ended: {s}", self.line()),
-            None => format!("`{}` was left", self.line()),
+            Some(s) => format!("`{}` exited: {s}", self.line()),
+            None => format!("exit status of `{}` is unknown", self.line()),
         };
         self.received.say(severity, text);
         a.and(b).map(|_| ())
     }
 
-    /// Ends the process group if the program is still there.
+    /// Terminates the process group if the program is still running.
     async fn end(&self, child: &mut Child, pid: Option<u32>) {
         let group = pid.and_then(|p| i32::try_from(p).ok()).and_then(Pid::from_raw);
         let Some(group) = group else { return };
@@ -289,7 +292,7 @@ impl Exec {
             return;
         }
         let _gone = kill_process_group(group, Signal::TERM);
-        if tokio::time::timeout(GRACE, child.wait()).await.is_err() {
+        if tokio::time::timeout(KILL_TIMEOUT, child.wait()).await.is_err() {
             let _gone = kill_process_group(group, Signal::KILL);
             let _waited = child.wait().await;
         }

@@ -1,7 +1,7 @@
-//! The sources `stdin` and `file_descriptor`: what comes in by an open descriptor.
+//! The `stdin` and `file_descriptor` sources.
 //!
-//! A thread of its own reads, as such reads can't be cancelled; when the source ends the thread is left behind in its
-//! last read.
+//! These reads cannot be cancelled, so they run on a dedicated thread, which stays in its last read when the source
+//! stops.
 
 use std::{io::Read, path::PathBuf};
 
@@ -18,11 +18,11 @@ use tokio_util::io::StreamReader;
 
 use super::{
     keys::{OptionalPath, host_key, hostname, legacy_namespace},
-    stream::{Codec, Received, origin, pump},
+    stream::{Codec, SourceReporter, origin, pump},
 };
 
-/// Blocks of a reading thread that wait to be decoded.
-const WAITING: usize = 16;
+/// The number of blocks that may be queued for decoding.
+const QUEUE_BLOCKS: usize = 16;
 const BLOCK: usize = 64 * 1024;
 
 fn max_length() -> usize {
@@ -56,7 +56,7 @@ struct DescriptorConfig {
     log_namespace: Option<bool>,
 }
 
-/// One of the two.
+/// The common configuration of both sources.
 #[derive(Debug)]
 struct Config {
     ty: &'static str,
@@ -68,11 +68,11 @@ struct Config {
     log_namespace: Option<bool>,
 }
 
-/// The catalogue's entry of `stdin`.
+/// Returns the catalog entry of `stdin`.
 pub fn stdin() -> Entry<dyn SourceConfig> {
     Entry {
         name: "stdin",
-        about: "reads the standard input",
+        about: "Reads standard input",
         parse: |node: &Node| {
             let c: StdinConfig = qd_logs_config::decode(node)?;
             Ok(Box::new(Config {
@@ -88,11 +88,11 @@ pub fn stdin() -> Entry<dyn SourceConfig> {
     }
 }
 
-/// The catalogue's entry of `file_descriptor`.
+/// Returns the catalog entry of `file_descriptor`.
 pub fn descriptor() -> Entry<dyn SourceConfig> {
     Entry {
         name: "file_descriptor",
-        about: "reads a descriptor that this process was started with",
+        about: "Reads an inherited file descriptor",
         parse: |node: &Node| {
             let c: DescriptorConfig = qd_logs_config::decode(node)?;
             Ok(Box::new(Config {
@@ -123,7 +123,7 @@ impl SourceConfig for Config {
     fn build(&self, cx: Context) -> BoxFuture<'_, Result<Box<dyn Source>, BuildError>> {
         Box::pin(async move {
             legacy_namespace(self.log_namespace)?;
-            // A descriptor is opened anew by its name, so that nothing here owns the process's own one.
+            // Reopen the descriptor by path, so that this source does not own the original.
             let path = PathBuf::from(format!("/proc/self/fd/{}", self.fd));
             let reader: Box<dyn Read + Send> = if self.fd == 0 {
                 Box::new(std::io::stdin())
@@ -137,7 +137,7 @@ impl SourceConfig for Config {
             Ok(Box::new(Descriptor {
                 codec: Codec::stream(&cx, self.framing.as_ref(), &self.decoding, Some(self.max_length))?,
                 origin: origin(&cx, self.ty, host.into_iter().collect()),
-                received: Received::new(&cx, "none"),
+                received: SourceReporter::new(&cx, "none"),
                 reader,
             }) as Box<dyn Source>)
         })
@@ -147,7 +147,7 @@ impl SourceConfig for Config {
 struct Descriptor {
     codec: Codec,
     origin: std::sync::Arc<qd_logs_model::Origin>,
-    received: Received,
+    received: SourceReporter,
     reader: Box<dyn Read + Send>,
 }
 
@@ -170,7 +170,7 @@ fn read_all(mut reader: Box<dyn Read + Send>, blocks: &mpsc::Sender<std::io::Res
 impl Source for Descriptor {
     fn run(self: Box<Self>, out: SourceOut, mut shutdown: Shutdown) -> BoxFuture<'static, Result<(), ComponentError>> {
         Box::pin(async move {
-            let (blocks, mut waiting) = mpsc::channel(WAITING);
+            let (blocks, mut waiting) = mpsc::channel(QUEUE_BLOCKS);
             let reader = self.reader;
             std::thread::Builder::new()
                 .name("logs-descriptor".to_owned())

@@ -1,4 +1,4 @@
-//! The sources `internal_logs` and `internal_metrics`: what the pipeline says of itself.
+//! The `internal_logs` and `internal_metrics` sources: the pipeline's own logs and metrics.
 
 use std::{sync::Arc, time::Duration};
 
@@ -18,7 +18,7 @@ use vrl::path::OwnedValuePath;
 
 use super::{
     keys::{OptionalPath, host_key, hostname, legacy_namespace},
-    stream::Received,
+    stream::SourceReporter,
 };
 
 fn pid_key() -> OptionalPath {
@@ -35,11 +35,11 @@ struct LogsConfig {
     log_namespace: Option<bool>,
 }
 
-/// The catalogue's entry of `internal_logs`.
+/// Returns the catalog entry of `internal_logs`.
 pub fn logs() -> Entry<dyn SourceConfig> {
     Entry {
         name: "internal_logs",
-        about: "what the components of this pipeline say",
+        about: "Log messages of this pipeline's components",
         parse: |node: &Node| Ok(Box::new(qd_logs_config::decode::<LogsConfig>(node)?)),
     }
 }
@@ -55,7 +55,7 @@ impl SourceConfig for LogsConfig {
             let host = host_key(&self.host_key, &cx.globals.log_schema).zip(hostname(&cx));
             Ok(Box::new(Logs {
                 events: cx.log.listen(),
-                received: Received::new(&cx, "internal"),
+                received: SourceReporter::new(&cx, "internal"),
                 host,
                 pid: self.pid_key.0.clone(),
                 cx,
@@ -67,22 +67,22 @@ impl SourceConfig for LogsConfig {
 struct Logs {
     events: Receiver<InternalEvent>,
     cx: Context,
-    received: Received,
+    received: SourceReporter,
     host: Option<(OwnedValuePath, Value)>,
     pid: Option<OwnedValuePath>,
 }
 
 impl Logs {
-    fn event(&self, said: InternalEvent) -> LogEvent {
+    fn event(&self, message: InternalEvent) -> LogEvent {
         let schema = &self.cx.globals.log_schema;
         let field = OwnedValuePath::single_field;
         let mut value = Value::Object(Default::default());
-        for (name, v) in said.fields {
+        for (name, v) in message.fields {
             value.insert(&field(name), v);
         }
-        value.insert(&schema.message_key, Value::from(said.message));
+        value.insert(&schema.message_key, Value::from(message.message));
         if let Some(path) = &schema.timestamp_key {
-            value.insert(path, Value::Timestamp(said.time));
+            value.insert(path, Value::Timestamp(message.time));
         }
         if let Some(path) = &schema.source_type_key {
             value.insert(path, Value::from("internal_logs"));
@@ -93,7 +93,7 @@ impl Logs {
         if let Some(path) = &self.pid {
             value.insert(path, Value::from(i64::from(std::process::id())));
         }
-        let level = match said.severity {
+        let level = match message.severity {
             Severity::Trace => "TRACE",
             Severity::Debug => "DEBUG",
             Severity::Info => "INFO",
@@ -102,8 +102,8 @@ impl Logs {
         };
         value.insert(&field("metadata").with_field_appended("level"), Value::from(level));
         value.insert(&field("metadata").with_field_appended("kind"), Value::from("event"));
-        if !said.component.is_empty() {
-            let id = Value::from(&*said.component);
+        if !message.component.is_empty() {
+            let id = Value::from(&*message.component);
             value.insert(&field("vector").with_field_appended("component_id"), id);
         }
         LogEvent::new(value)
@@ -118,26 +118,26 @@ impl Source for Logs {
     ) -> BoxFuture<'static, Result<(), ComponentError>> {
         Box::pin(async move {
             loop {
-                let said = tokio::select! {
-                    said = self.events.recv() => said,
+                let message = tokio::select! {
+                    message = self.events.recv() => message,
                     () = shutdown.wait() => return Ok(()),
                 };
                 let mut waiting = Vec::new();
-                match said {
-                    Ok(said) => waiting.push(said),
+                match message {
+                    Ok(message) => waiting.push(message),
                     Err(RecvError::Lagged(n)) => {
-                        // Not said aloud: that would be one more event.
+                        // Not logged, since that would produce another event.
                         let intent = qd_logs_model::telemetry::Intent::Unintended;
                         self.received.telemetry().discarded(n, intent);
                     }
                     Err(RecvError::Closed) => return Ok(()),
                 }
                 while waiting.len() < MAX_BATCH_EVENTS
-                    && let Ok(said) = self.events.try_recv()
+                    && let Ok(message) = self.events.try_recv()
                 {
-                    waiting.push(said);
+                    waiting.push(message);
                 }
-                // What this source itself says would come back to it for ever.
+                // Drop this source's own messages to avoid a feedback loop.
                 let events: Vec<LogEvent> = waiting
                     .into_iter()
                     .filter(|e| *e.component != *self.cx.id)
@@ -180,17 +180,16 @@ struct MetricsConfig {
     namespace: String,
 }
 
-/// The catalogue's entry of `internal_metrics`.
+/// Returns the catalog entry of `internal_metrics`.
 pub fn metrics() -> Entry<dyn SourceConfig> {
     Entry {
         name: "internal_metrics",
-        about: "what the components of this pipeline count",
+        about: "Metrics of this pipeline's components",
         parse: |node: &Node| Ok(Box::new(qd_logs_config::decode::<MetricsConfig>(node)?)),
     }
 }
 
-/// The least time between two readings; less is not a measurement any more.
-const LEAST: Duration = Duration::from_millis(10);
+const MIN_SCRAPE_INTERVAL: Duration = Duration::from_millis(10);
 
 impl SourceConfig for MetricsConfig {
     fn outputs(&self) -> Vec<OutputPort> {
@@ -200,7 +199,7 @@ impl SourceConfig for MetricsConfig {
     fn build(&self, cx: Context) -> BoxFuture<'_, Result<Box<dyn Source>, BuildError>> {
         Box::pin(async move {
             let every = Duration::try_from_secs_f64(self.scrape_interval_secs)
-                .map_err(|e| BuildError::of("scrape_interval_secs", format!("the interval can't be used: {e}")))?;
+                .map_err(|e| BuildError::of("scrape_interval_secs", format!("invalid interval: {e}")))?;
             let mut tags = Tags::new();
             if let Some(key) = host_key(&self.tags.host_key, &cx.globals.log_schema) {
                 tags.insert(key.to_string(), TagValue::One(cx.globals.hostname.to_string()));
@@ -209,10 +208,10 @@ impl SourceConfig for MetricsConfig {
                 tags.insert(key.clone(), TagValue::One(std::process::id().to_string()));
             }
             Ok(Box::new(Metrics {
-                every: every.max(LEAST),
+                every: every.max(MIN_SCRAPE_INTERVAL),
                 tags,
                 namespace: self.namespace.as_str().into(),
-                received: Received::new(&cx, "internal"),
+                received: SourceReporter::new(&cx, "internal"),
             }) as Box<dyn Source>)
         })
     }
@@ -222,7 +221,7 @@ struct Metrics {
     every: Duration,
     tags: Tags,
     namespace: Arc<str>,
-    received: Received,
+    received: SourceReporter,
 }
 
 impl Metrics {

@@ -1,7 +1,6 @@
-//! The source `journald`: systemd's journal, by running `journalctl --follow --output=json`.
+//! The `journald` source: reads systemd's journal through `journalctl --follow --output=json`.
 //!
-//! The cursor of the last entry that was delivered without a gap is saved (write-temp, fsync, rename); the next start
-//! goes on behind it.
+//! The cursor of the last contiguously delivered entry is saved (write, fsync, rename), and a restart resumes after it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -34,15 +33,14 @@ use tokio::{
 };
 use vrl::path::OwnedValuePath;
 
-use super::{keys::legacy_namespace, stream::Received};
+use super::{keys::legacy_namespace, stream::SourceReporter};
 
 const CURSOR_FILE: &str = "checkpoint.txt";
 /// How long a batch waits for more entries.
 const LINGER: Duration = Duration::from_millis(10);
 /// The time before journalctl is started again.
 const BACKOFF: Duration = Duration::from_secs(1);
-/// The longest entry.
-const LONGEST: usize = 64 << 20;
+const MAX_ENTRY_BYTES: usize = 64 << 20;
 
 type Matches = BTreeMap<String, BTreeSet<String>>;
 
@@ -77,9 +75,9 @@ struct Config {
     journalctl_path: Option<PathBuf>,
     journal_directory: Option<PathBuf>,
     journal_namespace: Option<String>,
-    /// Accepted: cursors always wait for the delivery here.
+    /// Accepted for compatibility. Cursors always wait for delivery.
     #[serde(default)]
-    #[allow(dead_code, reason = "a key of Vector's that is always on here")]
+    #[allow(dead_code, reason = "accepted for Vector compatibility; always enabled")]
     acknowledgements: Acknowledgements,
     #[serde(default)]
     remap_priority: bool,
@@ -89,11 +87,11 @@ struct Config {
     emit_cursor: bool,
 }
 
-/// The catalogue's entry.
+/// Returns the catalog entry.
 pub fn entry() -> Entry<dyn SourceConfig> {
     Entry {
         name: "journald",
-        about: "follows systemd's journal",
+        about: "Follows the systemd journal",
         parse: |node| Ok(Box::new(qd_logs_config::decode::<Config>(node)?)),
     }
 }
@@ -133,16 +131,18 @@ impl SourceConfig for Config {
             }
             let dir = self.data_dir.as_ref().unwrap_or(&cx.globals.data_dir).join(&*cx.id);
             qd_os::private::create_dir_all(&dir)
-                .map_err(|e| BuildError::of("data_dir", format!("cannot make {}: {e}", dir.display())))?;
+                .map_err(|e| BuildError::of("data_dir", format!("cannot create {}: {e}", dir.display())))?;
             let program = self.journalctl_path.clone().unwrap_or_else(|| "journalctl".into());
             let version = systemd_version(&program).await?;
             // `--boot=all` came with 258; from 250 to 257 `--follow` implies the current boot.
             if !self.current_boot_only && (250..=257).contains(&version) {
-                let text = format!("systemd {version} can't follow all boots (250 to 257 can't); set it to true");
+                let text = format!(
+                    "systemd {version} cannot follow all boots (unsupported in versions 250 to 257); set it to true"
+                );
                 return Err(BuildError::of("current_boot_only", text));
             }
             Ok(Box::new(Journal {
-                received: Received::new(&cx, "journald"),
+                received: SourceReporter::new(&cx, "journald"),
                 config: self.clone(),
                 include,
                 exclude,
@@ -173,12 +173,12 @@ async fn systemd_version(program: &Path) -> Result<u32, BuildError> {
             let shown: String = text.chars().take(40).collect();
             BuildError::of(
                 "journalctl_path",
-                format!("cannot tell systemd's version from `{shown}`"),
+                format!("cannot parse the systemd version from `{shown}`"),
             )
         })
 }
 
-/// Which entries were delivered.
+/// Tracks and saves the cursor of delivered entries.
 #[derive(Debug)]
 struct Cursors {
     path: PathBuf,
@@ -190,7 +190,7 @@ struct Cursors {
 #[derive(Debug, Default)]
 struct CursorState {
     saved: Option<String>,
-    /// Of the last batch delivered without a gap.
+    /// The cursor of the last contiguously delivered batch.
     current: Option<String>,
     next: u64,
     /// The first batch that is not delivered.
@@ -204,7 +204,7 @@ impl Cursors {
             Ok(text) => text.lines().next().map(str::to_owned).filter(|c| !c.is_empty()),
             Err(e) if e.kind() == io::ErrorKind::NotFound => None,
             Err(e) => {
-                let text = format!("cannot read the position in {}: {e}", path.display());
+                let text = format!("cannot read the cursor from {}: {e}", path.display());
                 return Err(BuildError::of("data_dir", text));
             }
         };
@@ -243,7 +243,7 @@ impl Cursors {
             let over = s.first == s.next;
             drop(s);
             if over && all.ended.load(Ordering::Acquire) {
-                // The source has gone; nobody else would write it. What fails now is read again after a restart.
+                // The source has stopped, so the last token must save. On failure, entries are reread after a restart.
                 let _lost = all.save();
             }
         })
@@ -273,7 +273,7 @@ impl Cursors {
 struct Journal {
     config: Config,
     cx: Context,
-    received: Received,
+    received: SourceReporter,
     include: Matches,
     exclude: Matches,
     cursors: Arc<Cursors>,
@@ -281,7 +281,7 @@ struct Journal {
     version: u32,
 }
 
-/// What is read of an entry.
+/// A parsed journal entry.
 struct Record {
     fields: BTreeMap<String, String>,
     cursor: Option<String>,
@@ -290,7 +290,7 @@ struct Record {
 impl Source for Journal {
     fn run(self: Box<Self>, out: SourceOut, mut shutdown: Shutdown) -> BoxFuture<'static, Result<(), ComponentError>> {
         Box::pin(async move {
-            // The cursor of what was sent last: after a crash of journalctl nothing is asked for twice.
+            // The last cursor sent, so that restarting journalctl repeats nothing.
             let mut sent = self.cursors.state.lock().current.clone();
             while !shutdown.is_set() {
                 match self.command(sent.as_deref()).spawn() {
@@ -362,7 +362,7 @@ impl Journal {
         let cursors = self.cursors.clone();
         let saved = tokio::task::spawn_blocking(move || cursors.save()).await;
         if let Ok(Err(e)) = saved {
-            let text = format!("cannot save the position in {}: {e}", self.cursors.path.display());
+            let text = format!("cannot save the cursor to {}: {e}", self.cursors.path.display());
             self.received.error("writer_failed", text);
         }
     }
@@ -379,7 +379,7 @@ impl Journal {
             return Ok(());
         };
         let log = self.received.clone();
-        let complaints = tokio::spawn(async move {
+        let stderr_task = tokio::spawn(async move {
             let mut lines = BufReader::new(stderr).lines();
             while let Ok(Some(line)) = lines.next_line().await {
                 if !line.trim().is_empty() {
@@ -402,15 +402,15 @@ impl Journal {
                     linger = None;
                 }
             }
-            if input.len() > LONGEST {
+            if input.len() > MAX_ENTRY_BYTES {
                 self.received.lost(
                     1,
-                    format!("an entry of the journal is longer than {LONGEST} bytes and was dropped"),
+                    format!("dropped a journal entry longer than {MAX_ENTRY_BYTES} bytes"),
                 );
                 input.clear();
             }
             if batch.is_empty() && cursor.is_some() {
-                // Only entries that were left out: their place is remembered all the same.
+                // All entries were filtered out, but the cursor must still advance.
                 self.send(&mut batch, &mut cursor, sent, out).await?;
             }
             if !batch.is_empty() && linger.is_none() {
@@ -424,11 +424,11 @@ impl Journal {
             input.reserve(16 * 1024);
             tokio::select! {
                 read = stdout.read_buf(&mut input) => match read {
-                    Ok(0) => break "has ended".to_owned(),
+                    Ok(0) => break "exited".to_owned(),
                     Ok(n) => self.received.bytes(n),
                     Err(e) => {
                         self.received.error("reader_failed", format!("cannot read journalctl's output: {e}"));
-                        break "can't be read".to_owned();
+                        break "output is unreadable".to_owned();
                     }
                 },
                 () = tokio::time::sleep_until(wake) => {
@@ -440,10 +440,10 @@ impl Journal {
             }
         };
         self.send(&mut batch, &mut cursor, sent, out).await?;
-        complaints.abort();
+        stderr_task.abort();
         if !ended.is_empty() {
             self.received
-                .say(Severity::Warn, format!("journalctl {ended}; it is started again"));
+                .say(Severity::Warn, format!("journalctl {ended}; restarting it"));
         }
         Ok(())
     }
@@ -486,8 +486,7 @@ impl Journal {
             }
             Err(e) => {
                 self.received.telemetry().error("parser_failed", "processing");
-                self.received
-                    .lost(1, format!("an entry of the journal can't be read: {e}"));
+                self.received.lost(1, format!("cannot parse journal entry: {e}"));
             }
         }
     }
@@ -541,7 +540,7 @@ impl Journal {
     }
 }
 
-/// Reads one line of journalctl's JSON: values are text, or lists of bytes where they are no UTF-8.
+/// Parses one line of journalctl's JSON. Values are strings, or byte arrays if they are not UTF-8.
 fn record(line: &[u8]) -> Result<Record, String> {
     let text = String::from_utf8_lossy(line);
     let parsed: serde_json::Map<String, serde_json::Value> = serde_json::from_str(&text).map_err(|e| e.to_string())?;

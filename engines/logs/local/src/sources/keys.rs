@@ -1,4 +1,4 @@
-//! Names of fields in configurations, and what every source adds to an event.
+//! Field path options, and the fields that every source adds to events.
 
 use std::sync::Arc;
 
@@ -7,12 +7,12 @@ use qd_logs_model::{BuildError, Context, LogSchema, Value};
 use serde::{Deserialize, Deserializer, de};
 use vrl::path::OwnedValuePath;
 
-/// Where a source puts something; the empty text in a configuration suppresses it.
+/// The path of a field that a source adds. An empty string in the configuration disables the field.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct OptionalPath(pub Option<OwnedValuePath>);
 
 impl OptionalPath {
-    /// The field of this name.
+    /// Returns the path of a top-level field.
     pub fn field(name: &str) -> OptionalPath {
         OptionalPath(Some(OwnedValuePath::single_field(name)))
     }
@@ -27,11 +27,11 @@ impl<'de> Deserialize<'de> for OptionalPath {
         let path = text.strip_prefix('.').unwrap_or(&text);
         parse_value_path(path)
             .map(|p| OptionalPath(Some(p)))
-            .map_err(|e| de::Error::custom(format!("`{text}` is no path to a field: {e}")))
+            .map_err(|e| de::Error::custom(format!("invalid field path `{text}`: {e}")))
     }
 }
 
-/// The key a configuration gives, else the one of the log schema.
+/// Returns the configured host key, or else the log schema's.
 pub(crate) fn host_key(given: &Option<OptionalPath>, schema: &LogSchema) -> Option<OwnedValuePath> {
     match given {
         Some(path) => path.0.clone(),
@@ -39,7 +39,7 @@ pub(crate) fn host_key(given: &Option<OptionalPath>, schema: &LogSchema) -> Opti
     }
 }
 
-/// Refuses Vector's other namespace, which this pipeline does not write.
+/// Rejects `log_namespace = true`, which is unsupported.
 pub(crate) fn legacy_namespace(given: Option<bool>) -> Result<(), BuildError> {
     match given {
         Some(true) => Err(BuildError::of(

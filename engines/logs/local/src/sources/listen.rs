@@ -1,4 +1,4 @@
-//! What the sources that listen have in common: addresses, who may connect, TLS, unix sockets.
+//! Shared options of listening sources: addresses, permitted origins, TLS and unix sockets.
 
 use std::{
     fmt,
@@ -14,7 +14,7 @@ use tokio_rustls::TlsAcceptor;
 /// The first descriptor that systemd passes (sd_listen_fds(3)).
 const FIRST_PASSED: u32 = 3;
 
-/// An address to listen at: `host:port`, or `systemd#N` for the Nth socket that systemd has passed.
+/// A listen address: `host:port`, or `systemd#N` for the Nth socket passed by systemd.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ListenAddress {
     /// An address and a port.
@@ -34,11 +34,11 @@ impl<'de> Deserialize<'de> for ListenAddress {
             Some(rest) => match rest.strip_prefix('#').and_then(|n| n.parse::<u32>().ok()) {
                 Some(n @ 1..) => Ok(ListenAddress::Systemd(n - 1)),
                 _ => Err(de::Error::custom(format!(
-                    "`{text}`: sockets of systemd are counted from systemd#1"
+                    "invalid address `{text}`: systemd sockets are numbered from systemd#1"
                 ))),
             },
             None => Err(de::Error::custom(format!(
-                "`{text}` is no IP address with a port, nor `systemd`"
+                "invalid address `{text}`: expected an IP address with a port, or `systemd`"
             ))),
         }
     }
@@ -68,7 +68,7 @@ impl ListenAddress {
         }
     }
 
-    /// The address; a socket of systemd is refused by name.
+    /// Returns the socket address. Fails for systemd sockets, which are unsupported.
     pub(crate) fn socket(self) -> Result<SocketAddr, BuildError> {
         match self {
             ListenAddress::Socket(a) => Ok(a),
@@ -80,7 +80,7 @@ impl ListenAddress {
     }
 }
 
-/// A network: an address and how many of its bits count.
+/// An IP network in CIDR notation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Network {
     address: IpAddr,
@@ -96,12 +96,16 @@ impl<'de> Deserialize<'de> for Network {
             let most = if address.is_ipv4() { 32 } else { 128 };
             (bits <= most).then_some(Network { address, bits })
         });
-        parsed.ok_or_else(|| de::Error::custom(format!("`{text}` is no network such as `10.0.0.0/8` or `::1/128`")))
+        parsed.ok_or_else(|| {
+            de::Error::custom(format!(
+                "invalid network `{text}`: expected CIDR notation such as `10.0.0.0/8` or `::1/128`"
+            ))
+        })
     }
 }
 
 impl Network {
-    /// Whether an address lies in it. An IPv4 address that came over IPv6 counts as IPv4.
+    /// Whether the network contains an address. IPv4-mapped IPv6 addresses count as IPv4.
     pub fn contains(&self, address: IpAddr) -> bool {
         match (self.address, address.to_canonical()) {
             (IpAddr::V4(n), IpAddr::V4(a)) => {
@@ -117,25 +121,25 @@ impl Network {
     }
 }
 
-/// Whether somebody may connect: everybody, if no networks are given.
+/// Whether a client may connect. Without a list of networks, all may.
 pub(crate) fn permitted(networks: Option<&[Network]>, address: IpAddr) -> bool {
     networks.is_none_or(|n| n.iter().any(|n| n.contains(address)))
 }
 
-/// How often TCP asks a silent peer whether it is there.
+/// TCP keepalive options.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Keepalive {
-    /// After how many silent seconds.
+    /// Idle seconds before probes start.
     pub time_secs: Option<u64>,
 }
 
-/// The TLS of a server; `None` if it is not enabled.
+/// Returns the TLS acceptor, or `None` if TLS is disabled.
 pub(crate) fn acceptor(tls: Option<&TlsConfig>) -> Result<Option<TlsAcceptor>, BuildError> {
     Ok(qd_logs_tls::server(tls, &[])?.map(TlsAcceptor::from))
 }
 
-/// Makes a place for a unix socket: a socket that nobody listens at any more is removed, anything else is not.
+/// Removes a stale unix socket file. Fails if the path is in use or is not a socket.
 pub(crate) fn clear_path(path: &Path, listens: bool) -> Result<(), BuildError> {
     use std::os::unix::fs::FileTypeExt;
     let Ok(meta) = std::fs::symlink_metadata(path) else {
@@ -144,13 +148,13 @@ pub(crate) fn clear_path(path: &Path, listens: bool) -> Result<(), BuildError> {
     if !meta.file_type().is_socket() {
         return Err(BuildError::of(
             "path",
-            format!("{} exists and is no socket", path.display()),
+            format!("{} exists and is not a socket", path.display()),
         ));
     }
     if listens {
         return Err(BuildError::of(
             "path",
-            format!("somebody listens at {} already", path.display()),
+            format!("cannot bind {}: address already in use", path.display()),
         ));
     }
     std::fs::remove_file(path).map_err(|e| BuildError::of("path", format!("cannot remove {}: {e}", path.display())))

@@ -1,7 +1,7 @@
-//! Sources of this machine.
+//! Local sources.
 //!
-//! Each takes Vector's keys, with its defaults and refusals. [`file`] resumes where it was, however files are rotated;
-//! `journald` resumes at its cursor; the others have nothing to resume from. `pane` is this console's own.
+//! Each accepts Vector's keys, with the same defaults and validation. [`file`] resumes from its checkpoints across
+//! rotation, and `journald` from its cursor. The others cannot resume. `pane` is specific to Quarterdeck.
 
 use qd_logs_model::{Entry, SourceConfig};
 
@@ -22,7 +22,7 @@ mod statsd;
 mod stream;
 pub mod syslog;
 
-/// Every source of this crate.
+/// Returns the catalog entries of this crate's sources.
 pub fn entries() -> Vec<Entry<dyn SourceConfig>> {
     vec![
         file::entry(),

@@ -10,29 +10,28 @@ use qd_logs_model::{
 use serde::Deserialize;
 use vrl::path::OwnedValuePath;
 
-use super::stream::Received;
+use super::stream::SourceReporter;
 use crate::pane::Hub;
 
 fn queue() -> usize {
     10_000
 }
 
-/// The options of the source.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct PaneConfig {
-    /// The channel; the component's id if nothing is said.
+    /// The channel name (default: the component ID).
     channel: Option<String>,
-    /// Records that may wait; the oldest of more are dropped and counted.
+    /// The queue capacity in records. On overflow, the oldest are dropped and counted.
     #[serde(default = "queue")]
     queue: usize,
 }
 
-/// The catalogue's entry.
+/// Returns the catalog entry.
 pub fn entry() -> Entry<dyn SourceConfig> {
     Entry {
         name: "pane",
-        about: "what happens in a pane of this console",
+        about: "Records from a pane of this session",
         parse: |node: &Node| Ok(Box::new(qd_logs_config::decode::<PaneConfig>(node)?)),
     }
 }
@@ -45,12 +44,12 @@ impl SourceConfig for PaneConfig {
     fn build(&self, cx: Context) -> BoxFuture<'_, Result<Box<dyn Source>, BuildError>> {
         Box::pin(async move {
             if self.queue == 0 {
-                return Err(BuildError::of("queue", "the queue must have room for a record"));
+                return Err(BuildError::of("queue", "the queue size must be at least 1"));
             }
             let name = self.channel.as_deref().unwrap_or(&cx.id);
             Ok(Box::new(Pane {
                 records: Hub::global().subscribe(name, self.queue.min(1_000_000), Overflow::DropOldest),
-                received: Received::new(&cx, "internal"),
+                received: SourceReporter::new(&cx, "internal"),
                 cx,
             }) as Box<dyn Source>)
         })
@@ -60,10 +59,10 @@ impl SourceConfig for PaneConfig {
 struct Pane {
     records: Receiver<Record>,
     cx: Context,
-    received: Received,
+    received: SourceReporter,
 }
 
-/// A value of a record's field as an event's.
+/// Converts a record's field value to an event value.
 fn value(v: &qd_core::Value) -> Value {
     use qd_core::Value as V;
     match v {
@@ -128,7 +127,7 @@ impl Source for Pane {
                         Some(record) => waiting.push(record),
                         None => ending = true,
                     },
-                    // What waits already is sent.
+                    // Queued records are still sent.
                     () = shutdown.wait() => ending = true,
                 }
                 loop {

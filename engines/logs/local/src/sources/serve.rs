@@ -35,15 +35,15 @@ use vrl::path::OwnedValuePath;
 use super::{
     connection::{FrameReader, PROTOCOL},
     listen::{Keepalive, Network, SocketFile, acceptor, clear_path, permitted},
-    stream::{Codec, Over, Received, message, origin},
+    stream::{Codec, SourceReporter, StopReason, message, origin},
 };
 
-/// How long a client may take for TLS's handshake if the configuration does not say.
-const HANDSHAKE: Duration = Duration::from_secs(30);
-/// How long accepting pauses when it fails, for want of descriptors.
-const PAUSE: Duration = Duration::from_millis(100);
+/// The default TLS handshake timeout.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The delay after a failed accept or receive, for example when descriptors run out.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// What is known of a peer.
+/// A peer's address.
 #[derive(Debug, Clone)]
 enum Peer {
     Net(SocketAddr),
@@ -51,12 +51,12 @@ enum Peer {
     Unix(Option<String>),
 }
 
-/// Where the peer goes in an event.
+/// The event fields that receive the peer's address.
 #[derive(Debug, Clone)]
 pub(crate) struct Fields {
     pub(crate) host: Option<OwnedValuePath>,
     pub(crate) port: Option<OwnedValuePath>,
-    /// For syslog: where the host goes that a message names (else the peer), and where the peer's address goes.
+    /// For syslog: the fields for the message's host name (default: the peer) and for the peer's address.
     pub(crate) syslog: Option<(Option<OwnedValuePath>, OwnedValuePath)>,
 }
 
@@ -69,7 +69,7 @@ impl Fields {
         all
     }
 
-    /// What syslog messages get that depends on the message.
+    /// Adds the syslog host and source address fields.
     fn finish(&self, peer: &Peer, decoded: &mut Decoded) {
         let Some((host_key, ip_key)) = &self.syslog else {
             return;
@@ -111,8 +111,8 @@ pub(crate) struct TcpOptions {
     pub(crate) permit_origin: Option<Vec<Network>>,
     pub(crate) tls: Option<TlsConfig>,
     pub(crate) receive_buffer: Option<usize>,
-    /// How long a connection may last.
-    pub(crate) most: Option<Duration>,
+    /// The maximum lifetime of a connection.
+    pub(crate) max_lifetime: Option<Duration>,
     pub(crate) handshake: Option<Duration>,
     pub(crate) limit: Option<u32>,
 }
@@ -126,7 +126,7 @@ pub(crate) struct UdpOptions {
     pub(crate) max_length: usize,
 }
 
-/// A server of connections.
+/// A stream socket listener.
 pub(crate) enum Streams {
     Tcp {
         listener: TcpListener,
@@ -142,7 +142,7 @@ pub(crate) enum Streams {
 }
 
 fn cannot_bind(what: &dyn std::fmt::Display, key: &str, e: &std::io::Error) -> BuildError {
-    BuildError::of(key, format!("cannot listen at {what}: {e}"))
+    BuildError::of(key, format!("cannot listen on {what}: {e}"))
 }
 
 /// Takes over the previous server's unix socket, or binds one after `is_in_use` has ruled out another listener.
@@ -222,8 +222,12 @@ impl Datagrams {
             }
         }
         if let Some(bytes) = options.receive_buffer {
-            rustix::net::sockopt::set_socket_recv_buffer_size(&socket, bytes)
-                .map_err(|e| BuildError::of("receive_buffer_bytes", format!("cannot set the buffer's size: {e}")))?;
+            rustix::net::sockopt::set_socket_recv_buffer_size(&socket, bytes).map_err(|e| {
+                BuildError::of(
+                    "receive_buffer_bytes",
+                    format!("cannot set the receive buffer size: {e}"),
+                )
+            })?;
         }
         Ok(Datagrams {
             socket: Socket::Udp(socket),
@@ -255,8 +259,7 @@ fn unix_peer(address: &tokio::net::unix::SocketAddr) -> Peer {
     Peer::Unix(address.as_pathname().map(|p| p.to_string_lossy().into_owned()))
 }
 
-/// What a source listens with.
-pub(crate) enum Listening {
+pub(crate) enum Listener {
     Streams(Streams),
     Datagrams(Datagrams),
 }
@@ -265,19 +268,19 @@ pub(crate) enum Listening {
 pub(crate) struct Service {
     pub(crate) ty: &'static str,
     pub(crate) cx: Context,
-    pub(crate) listening: Listening,
+    pub(crate) listening: Listener,
     pub(crate) codec: Codec,
     pub(crate) fields: Fields,
-    pub(crate) received: Received,
+    pub(crate) received: SourceReporter,
 }
 
-/// What every connection needs.
+/// State shared by all connections.
 struct Shared {
     ty: &'static str,
     cx: Context,
     codec: Codec,
     fields: Fields,
-    received: Received,
+    received: SourceReporter,
     open: AtomicU64,
     handover: Option<Connections>,
 }
@@ -316,7 +319,7 @@ impl Shared {
         &self,
         mut client: Client<S>,
         peer: &Peer,
-        most: Option<Duration>,
+        max_lifetime: Option<Duration>,
         out: &SourceOut,
         shutdown: &mut Shutdown,
     ) {
@@ -329,17 +332,17 @@ impl Shared {
             out,
             finish: |d: &mut Decoded| self.fields.finish(peer, d),
         };
-        let over = reader.read(&mut client.stream, most, shutdown).await;
-        let is_parked = over == Ok(Over::Shutdown)
+        let over = reader.read(&mut client.stream, max_lifetime, shutdown).await;
+        let is_parked = over == Ok(StopReason::Shutdown)
             && client
                 .socket
                 .is_some_and(|socket| reader.park(self.handover.as_ref(), socket(&client.stream)));
-        if !is_parked && matches!(over, Ok(Over::End | Over::Shutdown | Over::Time)) {
+        if !is_parked && matches!(over, Ok(StopReason::End | StopReason::Shutdown | StopReason::Time)) {
             let _closed = reader.send(End::Yes).await;
         }
         self.opened(-1);
-        if over == Ok(Over::Broken) {
-            let text = format!("a connection was closed: its stream has no frames any more ({peer:?})");
+        if over == Ok(StopReason::Broken) {
+            let text = format!("closed a connection after a read or framing error ({peer:?})");
             self.received.say(Severity::Warn, text);
         }
     }
@@ -356,16 +359,16 @@ impl Source for Service {
                 received: self.received,
                 open: AtomicU64::new(0),
                 handover: match &self.listening {
-                    Listening::Streams(Streams::Tcp { registration, .. } | Streams::Unix { registration, .. }) => {
+                    Listener::Streams(Streams::Tcp { registration, .. } | Streams::Unix { registration, .. }) => {
                         registration.connections()
                     }
-                    Listening::Datagrams(_) => None,
+                    Listener::Datagrams(_) => None,
                 },
             });
             match self.listening {
-                Listening::Streams(streams) => accept(streams, &shared, out, shutdown).await,
-                Listening::Datagrams(d) => {
-                    // A closed pipeline is the end like any other.
+                Listener::Streams(streams) => accept(streams, &shared, out, shutdown).await,
+                Listener::Datagrams(d) => {
+                    // A closed pipeline is a normal stop.
                     let _closed = receive(d, &shared, out, shutdown).await;
                 }
             }
@@ -385,7 +388,7 @@ async fn accept(streams: Streams, shared_all: &Arc<Shared>, out: SourceOut, mut 
         let (shared, out, mut stop) = (shared_all.clone(), out.clone(), shutdown.clone());
         let permit = permits.clone().try_acquire_owned();
         let (is_tcp, lifetime) = match &streams {
-            Streams::Tcp { options, .. } => (true, options.most),
+            Streams::Tcp { options, .. } => (true, options.max_lifetime),
             Streams::Unix { .. } => (false, None),
         };
         connections.spawn(async move {
@@ -430,16 +433,16 @@ async fn accept(streams: Streams, shared_all: &Arc<Shared>, out: SourceOut, mut 
                 match accepted {
                     Ok((stream, peer)) if permitted(options.permit_origin.as_deref(), peer.ip().to_canonical()) => {
                         set_options(&stream, options, &shared.received);
-                        let (tls, most) = (tls.clone(), options.most);
-                        let handshake = options.handshake.unwrap_or(HANDSHAKE);
+                        let (tls, max_lifetime) = (tls.clone(), options.max_lifetime);
+                        let handshake = options.handshake.unwrap_or(HANDSHAKE_TIMEOUT);
                         connections.spawn(async move {
                             let _permit = permit;
-                            connection(&shared, stream, peer, tls, handshake, most, &out, &mut stop).await;
+                            connection(&shared, stream, peer, tls, handshake, max_lifetime, &out, &mut stop).await;
                         });
                         None
                     }
                     Ok((_, peer)) => {
-                        let text = format!("{} may not connect: it is not in permit_origin", peer.ip());
+                        let text = format!("rejected connection from {}: not in permit_origin", peer.ip());
                         shared.received.error("connection_failed", text);
                         None
                     }
@@ -468,27 +471,27 @@ async fn accept(streams: Streams, shared_all: &Arc<Shared>, out: SourceOut, mut 
             shared_all
                 .received
                 .error("connection_failed", format!("cannot accept a connection: {e}"));
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
     while connections.join_next().await.is_some() {}
 }
 
-#[allow(clippy::too_many_arguments, reason = "one connection's own things")]
+#[allow(clippy::too_many_arguments, reason = "per-connection state")]
 async fn connection(
     shared: &Shared,
     stream: TcpStream,
     peer: SocketAddr,
     tls: Option<TlsAcceptor>,
     handshake: Duration,
-    most: Option<Duration>,
+    max_lifetime: Option<Duration>,
     out: &SourceOut,
     stop: &mut Shutdown,
 ) {
     let at = Peer::Net(peer);
     let Some(tls) = tls else {
         return shared
-            .serve(Client::plain(stream, Vec::new()), &at, most, out, stop)
+            .serve(Client::plain(stream, Vec::new()), &at, max_lifetime, out, stop)
             .await;
     };
     let shaken = tokio::select! {
@@ -507,20 +510,19 @@ async fn connection(
                 buffered: Vec::new(),
                 socket: None,
             };
-            shared.serve(client, &at, most, out, stop).await;
+            shared.serve(client, &at, max_lifetime, out, stop).await;
         }
         Ok(Err(e)) => shared.received.error(
             "connection_failed",
             format!("the TLS handshake with {peer} failed: {e}"),
         ),
-        Err(_) => shared.received.error(
-            "connection_failed",
-            format!("{peer} took too long for the TLS handshake"),
-        ),
+        Err(_) => shared
+            .received
+            .error("connection_failed", format!("the TLS handshake with {peer} timed out")),
     }
 }
 
-fn set_options(stream: &TcpStream, options: &TcpOptions, received: &Received) {
+fn set_options(stream: &TcpStream, options: &TcpOptions, received: &SourceReporter) {
     use rustix::net::sockopt;
     let mut wrong = Vec::new();
     if let Some(time) = options.keepalive.and_then(|k| k.time_secs) {
@@ -531,7 +533,7 @@ fn set_options(stream: &TcpStream, options: &TcpOptions, received: &Received) {
         wrong.extend(sockopt::set_socket_recv_buffer_size(stream, bytes).err());
     }
     for e in wrong {
-        received.say(Severity::Warn, format!("cannot set an option of a connection: {e}"));
+        received.say(Severity::Warn, format!("cannot set socket option: {e}"));
     }
 }
 
@@ -550,7 +552,7 @@ async fn receive(d: Datagrams, shared: &Shared, out: SourceOut, mut shutdown: Sh
                 shared
                     .received
                     .error("reader_failed", format!("cannot receive a datagram: {e}"));
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RETRY_DELAY).await;
                 continue;
             }
         };

@@ -10,8 +10,8 @@ use serde::Deserialize;
 use super::{
     keys::{OptionalPath, host_key, legacy_namespace},
     listen::{Keepalive, ListenAddress, Network},
-    serve::{Datagrams, Fields, Listening, Service, Streams, TcpOptions, UdpOptions},
-    stream::{Codec, Received},
+    serve::{Datagrams, Fields, Listener, Service, Streams, TcpOptions, UdpOptions},
+    stream::{Codec, SourceReporter},
 };
 
 fn max_length() -> usize {
@@ -31,9 +31,9 @@ fn shutdown_timeout() -> u64 {
 struct TcpConfig {
     address: ListenAddress,
     keepalive: Option<Keepalive>,
-    /// Accepted: connections are left at once on shutdown, with what was received of them sent.
+    /// Accepted but ignored: on shutdown, connections close at once and buffered input is sent.
     #[serde(default = "shutdown_timeout")]
-    #[allow(dead_code, reason = "a key of Vector's without a meaning here")]
+    #[allow(dead_code, reason = "accepted for Vector compatibility")]
     shutdown_timeout_secs: u64,
     host_key: Option<OptionalPath>,
     #[serde(default = "port_key")]
@@ -110,11 +110,11 @@ pub(crate) fn mode(node: &Node, modes: &[&str]) -> Result<(String, Node), Config
     Ok((mode.to_owned(), node))
 }
 
-/// The catalogue's entry.
+/// Returns the catalog entry.
 pub fn entry() -> Entry<dyn SourceConfig> {
     Entry {
         name: "socket",
-        about: "listens at a TCP, UDP or unix socket",
+        about: "Listens on a TCP, UDP or unix socket",
         parse: |node| {
             let modes = ["tcp", "udp", "unix_datagram", "unix_stream", "unix"];
             let (mode, node) = mode(node, &modes)?;
@@ -173,7 +173,7 @@ impl SourceConfig for Config {
                     if c.tls.as_ref().is_some_and(|t| t.client_metadata_key.is_some()) {
                         return Err(BuildError::of(
                             "tls.client_metadata_key",
-                            "metadata of client certificates are not supported; remove the key",
+                            "client certificate metadata is not supported; remove the key",
                         ));
                     }
                     let options = TcpOptions {
@@ -181,12 +181,12 @@ impl SourceConfig for Config {
                         permit_origin: c.permit_origin.clone(),
                         tls: c.tls.as_ref().map(TlsServerConfig::tls),
                         receive_buffer: c.receive_buffer_bytes,
-                        most: c.max_connection_duration_secs.map(Duration::from_secs),
+                        max_lifetime: c.max_connection_duration_secs.map(Duration::from_secs),
                         handshake: c.tls_handshake_timeout_secs.map(|s| Duration::from_secs(s.get())),
                         limit: c.connection_limit,
                     };
                     (
-                        Listening::Streams(Streams::tcp(c.address.socket()?, options).await?),
+                        Listener::Streams(Streams::tcp(c.address.socket()?, options).await?),
                         Codec::stream(&cx, c.framing.as_ref(), &c.decoding, None)?,
                         fields(&c.host_key, Some(&c.port_key)),
                         "tcp",
@@ -201,7 +201,7 @@ impl SourceConfig for Config {
                         max_length: c.receive_buffer_bytes.map_or(c.max_length, |b| b.min(c.max_length)),
                     };
                     (
-                        Listening::Datagrams(Datagrams::udp(c.address.socket()?, &options).await?),
+                        Listener::Datagrams(Datagrams::udp(c.address.socket()?, &options).await?),
                         Codec::message(&cx, c.framing.as_ref(), &c.decoding)?,
                         fields(&c.host_key, Some(&c.port_key)),
                         "udp",
@@ -211,7 +211,7 @@ impl SourceConfig for Config {
                     legacy_namespace(c.log_namespace)?;
                     let most = framed_length(c.framing.as_ref());
                     (
-                        Listening::Datagrams(Datagrams::unix(&c.path, c.socket_file_mode, most)?),
+                        Listener::Datagrams(Datagrams::unix(&c.path, c.socket_file_mode, most)?),
                         Codec::message(&cx, c.framing.as_ref(), &c.decoding)?,
                         fields(&c.host_key, None),
                         "unix",
@@ -220,7 +220,7 @@ impl SourceConfig for Config {
                 Config::Stream(c) => {
                     legacy_namespace(c.log_namespace)?;
                     (
-                        Listening::Streams(Streams::unix(&c.path, c.socket_file_mode)?),
+                        Listener::Streams(Streams::unix(&c.path, c.socket_file_mode)?),
                         Codec::stream(&cx, c.framing.as_ref(), &c.decoding, None)?,
                         fields(&c.host_key, None),
                         "unix",
@@ -229,7 +229,7 @@ impl SourceConfig for Config {
             };
             Ok(Box::new(Service {
                 ty: "socket",
-                received: Received::new(&cx, protocol),
+                received: SourceReporter::new(&cx, protocol),
                 cx,
                 listening,
                 codec,

@@ -9,9 +9,9 @@ use serde::Deserialize;
 
 use super::{
     listen::{Keepalive, ListenAddress, Network},
-    serve::{Datagrams, Fields, Listening, Service, Streams, TcpOptions, UdpOptions},
+    serve::{Datagrams, Fields, Listener, Service, Streams, TcpOptions, UdpOptions},
     socket::mode,
-    stream::{Codec, Received},
+    stream::{Codec, SourceReporter},
 };
 
 /// The longest line or datagram.
@@ -71,7 +71,7 @@ enum Config {
 pub(super) fn entry() -> Entry<dyn SourceConfig> {
     Entry {
         name: "statsd",
-        about: "listens for StatsD metrics",
+        about: "Listens for StatsD metrics",
         parse: |node| {
             let (mode, node) = mode(node, &["tcp", "udp", "unix"])?;
             Ok(Box::new(match mode.as_str() {
@@ -85,7 +85,7 @@ pub(super) fn entry() -> Entry<dyn SourceConfig> {
 
 impl Config {
     /// Binds the socket, and returns it with the name of its protocol.
-    async fn listen(&self) -> Result<(Listening, &'static str), BuildError> {
+    async fn listen(&self) -> Result<(Listener, &'static str), BuildError> {
         Ok(match self {
             Config::Tcp(config) => {
                 let options = TcpOptions {
@@ -93,14 +93,14 @@ impl Config {
                     permit_origin: config.permit_origin.clone(),
                     tls: config.tls.as_ref().map(TlsServerConfig::tls),
                     receive_buffer: config.receive_buffer_bytes,
-                    most: None,
+                    max_lifetime: None,
                     handshake: config
                         .tls_handshake_timeout_secs
                         .map(|seconds| Duration::from_secs(seconds.get())),
                     limit: config.connection_limit,
                 };
                 (
-                    Listening::Streams(Streams::tcp(config.address.socket()?, options).await?),
+                    Listener::Streams(Streams::tcp(config.address.socket()?, options).await?),
                     "tcp",
                 )
             }
@@ -112,11 +112,11 @@ impl Config {
                     max_length: MAX_BYTES,
                 };
                 (
-                    Listening::Datagrams(Datagrams::udp(config.address.socket()?, &options).await?),
+                    Listener::Datagrams(Datagrams::udp(config.address.socket()?, &options).await?),
                     "udp",
                 )
             }
-            Config::Unix(config) => (Listening::Streams(Streams::unix(&config.path, None)?), "unix"),
+            Config::Unix(config) => (Listener::Streams(Streams::unix(&config.path, None)?), "unix"),
         })
     }
 }
@@ -148,7 +148,7 @@ impl SourceConfig for Config {
             let (listening, protocol) = self.listen().await?;
             Ok(Box::new(Service {
                 ty: "statsd",
-                received: Received::new(&cx, protocol),
+                received: SourceReporter::new(&cx, protocol),
                 cx,
                 listening,
                 codec: Codec::with(FramingConfig::lines(Some(MAX_BYTES)), deserializer),

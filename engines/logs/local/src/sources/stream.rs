@@ -1,4 +1,4 @@
-//! From a stream of bytes to batches, for every source that decodes one.
+//! Decodes byte streams into batches, for all stream sources.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,12 +13,11 @@ use qd_logs_model::{
 use tokio::io::{AsyncRead, AsyncReadExt};
 use vrl::path::OwnedValuePath;
 
-/// Bytes read at once.
-const READ: usize = 64 * 1024;
+const READ_SIZE: usize = 64 * 1024;
 
-/// What a source of streams counts, and what it says.
+/// The counters and log of a stream source.
 #[derive(Debug, Clone)]
-pub(crate) struct Received {
+pub(crate) struct SourceReporter {
     bytes: Counter,
     events: Counter,
     event_bytes: Counter,
@@ -26,11 +25,11 @@ pub(crate) struct Received {
     log: InternalLog,
 }
 
-impl Received {
+impl SourceReporter {
     /// The counters of a source that receives by `protocol` (Vector's label).
-    pub(crate) fn new(cx: &Context, protocol: &str) -> Received {
+    pub(crate) fn new(cx: &Context, protocol: &str) -> SourceReporter {
         let t = &cx.telemetry;
-        Received {
+        SourceReporter {
             bytes: t
                 .with([("protocol", protocol.to_owned())])
                 .counter("component_received_bytes_total"),
@@ -50,13 +49,13 @@ impl Received {
         self.event_bytes.add(bytes as u64);
     }
 
-    /// An error of this type (`reader_failed`, `connection_failed`…), with a sentence.
+    /// Counts and logs an error of a type such as `reader_failed` or `connection_failed`.
     pub(crate) fn error(&self, error_type: &str, message: String) {
         self.telemetry.error(error_type, "receiving");
         self.log.say(Severity::Error, message, Vec::new());
     }
 
-    /// Events that are lost.
+    /// Counts and logs discarded events.
     pub(crate) fn lost(&self, n: u64, message: String) {
         self.telemetry.discarded(n, Intent::Unintended);
         self.log.say(Severity::Warn, message, Vec::new());
@@ -85,7 +84,7 @@ impl Received {
         if decoded.cut > 0 {
             self.say(
                 Severity::Warn,
-                format!("{} frame(s) longer than max_length were cut", decoded.cut),
+                format!("{} frame(s) longer than max_length were truncated", decoded.cut),
             );
             self.telemetry.error("condition_failed", "receiving");
         }
@@ -96,7 +95,7 @@ impl Received {
             let first = decoded.errors.first().map(ToString::to_string).unwrap_or_default();
             self.lost(
                 decoded.failed,
-                format!("{} frame(s) could not be decoded; the first: {first}", decoded.failed),
+                format!("{} frame(s) could not be decoded; first error: {first}", decoded.failed),
             );
         }
         for batch in decoded.batches {
@@ -106,7 +105,7 @@ impl Received {
     }
 }
 
-/// How a source cuts and reads streams, ready to be used.
+/// A source's framing and deserializer.
 #[derive(Debug, Clone)]
 pub(crate) struct Codec {
     framing: FramingConfig,
@@ -114,7 +113,7 @@ pub(crate) struct Codec {
 }
 
 impl Codec {
-    /// For streams: the framing given, else the one that goes with the decoding, with lines of at most `max` bytes.
+    /// Creates a stream codec. Without `framing`, uses the decoding's default, with lines limited to `max` bytes.
     pub(crate) fn stream(
         cx: &Context,
         framing: Option<&FramingConfig>,
@@ -136,7 +135,7 @@ impl Codec {
         })
     }
 
-    /// For messages, such as datagrams.
+    /// Creates a codec for whole messages, such as datagrams.
     pub(crate) fn message(
         cx: &Context,
         framing: Option<&FramingConfig>,
@@ -148,7 +147,6 @@ impl Codec {
         })
     }
 
-    /// With exactly this framing.
     pub(crate) fn with(framing: FramingConfig, deserializer: Deserializer) -> Codec {
         Codec { framing, deserializer }
     }
@@ -158,7 +156,7 @@ impl Codec {
     }
 }
 
-/// What all events of a stream get.
+/// Returns the fields common to all events of a stream.
 pub(crate) fn origin(cx: &Context, ty: &'static str, fields: Vec<(OwnedValuePath, Value)>) -> Arc<Origin> {
     let schema = &cx.globals.log_schema;
     let mut all = Vec::with_capacity(fields.len() + 1);
@@ -176,32 +174,31 @@ pub(crate) fn origin(cx: &Context, ty: &'static str, fields: Vec<(OwnedValuePath
     })
 }
 
-/// Why a stream is not read further.
+/// The reason that reading a stream stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Over {
-    /// It has ended.
+pub(crate) enum StopReason {
+    /// End of input.
     End,
-    /// It can't be read, or has no frames any more.
+    /// A read or framing error.
     Broken,
-    /// The shutdown was asked for.
     Shutdown,
-    /// Its time was over.
+    /// The time limit expired.
     Time,
 }
 
-/// Reads a stream to its end, and sends what it holds. On shutdown, what is there is sent. `finish` may change events
-/// before they are sent.
-#[allow(clippy::too_many_arguments, reason = "a stream's own things, all borrowed")]
+/// Reads a stream to its end and sends its events, flushing buffered input on shutdown. `finish` may edit events before
+/// they are sent.
+#[allow(clippy::too_many_arguments, reason = "borrowed per-stream state")]
 pub(crate) async fn pump<R: AsyncRead + Unpin>(
     mut reader: R,
     mut decoder: Decoder,
     origin: &Arc<Origin>,
-    received: &Received,
+    received: &SourceReporter,
     out: &SourceOut,
     shutdown: &mut Shutdown,
     most: Option<Duration>,
     finish: impl Fn(&mut Decoded),
-) -> Result<Over, Closed> {
+) -> Result<StopReason, Closed> {
     let mut input = BytesMut::new();
     let deadline = async {
         match most {
@@ -211,18 +208,18 @@ pub(crate) async fn pump<R: AsyncRead + Unpin>(
     };
     tokio::pin!(deadline);
     let over = loop {
-        input.reserve(READ);
+        input.reserve(READ_SIZE);
         let read = tokio::select! {
             read = reader.read_buf(&mut input) => read,
-            () = shutdown.wait() => break Over::Shutdown,
-            () = &mut deadline => break Over::Time,
+            () = shutdown.wait() => break StopReason::Shutdown,
+            () = &mut deadline => break StopReason::Time,
         };
         match read {
-            Ok(0) => break Over::End,
+            Ok(0) => break StopReason::End,
             Ok(n) => received.bytes(n),
             Err(e) => {
                 received.error("reader_failed", format!("cannot read the stream: {e}"));
-                break Over::Broken;
+                break StopReason::Broken;
             }
         }
         let mut decoded = decoder.decode(&mut input, End::No, origin, Utc::now());
@@ -230,7 +227,7 @@ pub(crate) async fn pump<R: AsyncRead + Unpin>(
         finish(&mut decoded);
         received.send(decoded, out).await?;
         if broken {
-            return Ok(Over::Broken);
+            return Ok(StopReason::Broken);
         }
     };
     let mut decoded = decoder.decode(&mut input, End::Yes, origin, Utc::now());
@@ -244,7 +241,7 @@ pub(crate) async fn message(
     codec: &Codec,
     text: Bytes,
     origin: &Arc<Origin>,
-    received: &Received,
+    received: &SourceReporter,
     out: &SourceOut,
     finish: impl Fn(&mut Decoded),
 ) -> Result<(), Closed> {

@@ -11,13 +11,13 @@ use vrl::path::OwnedValuePath;
 use super::{
     keys::{OptionalPath, host_key, legacy_namespace},
     listen::{Keepalive, ListenAddress, Network},
-    serve::{Datagrams, Fields, Listening, Service, Streams, TcpOptions, UdpOptions},
+    serve::{Datagrams, Fields, Listener, Service, Streams, TcpOptions, UdpOptions},
     socket::mode,
-    stream::{Codec, Received},
+    stream::{Codec, SourceReporter},
 };
 
 /// The longest datagram: UDP's own limit.
-const DATAGRAM: usize = 65_535;
+const MAX_DATAGRAM_BYTES: usize = 65_535;
 
 fn max_length() -> usize {
     102_400
@@ -45,9 +45,9 @@ struct TcpConfig {
 struct UdpConfig {
     address: ListenAddress,
     receive_buffer_bytes: Option<usize>,
-    /// Accepted: a datagram has its own limit.
+    /// Accepted but ignored, since a datagram has its own limit.
     #[serde(default = "max_length")]
-    #[allow(dead_code, reason = "a key of Vector's without a meaning for datagrams")]
+    #[allow(dead_code, reason = "accepted for Vector compatibility")]
     max_length: usize,
     host_key: Option<OptionalPath>,
     #[serde(default)]
@@ -73,11 +73,11 @@ enum Config {
     Unix(UnixConfig),
 }
 
-/// The catalogue's entry.
+/// Returns the catalog entry.
 pub fn entry() -> Entry<dyn SourceConfig> {
     Entry {
         name: "syslog",
-        about: "listens for syslog messages",
+        about: "Listens for syslog messages",
         parse: |node| {
             let (mode, node) = mode(node, &["tcp", "udp", "unix"])?;
             Ok(Box::new(match mode.as_str() {
@@ -114,13 +114,13 @@ impl SourceConfig for Config {
                         permit_origin: c.permit_origin.clone(),
                         tls: c.tls.as_ref().map(TlsServerConfig::tls),
                         receive_buffer: c.receive_buffer_bytes,
-                        most: None,
+                        max_lifetime: None,
                         handshake: c.tls_handshake_timeout_secs.map(|s| Duration::from_secs(s.get())),
                         limit: c.connection_limit,
                     };
                     let streams = Streams::tcp(c.address.socket()?, options).await?;
                     (
-                        Listening::Streams(streams),
+                        Listener::Streams(streams),
                         counted(c.max_length),
                         &c.host_key,
                         c.log_namespace,
@@ -132,11 +132,11 @@ impl SourceConfig for Config {
                         groups: Vec::new(),
                         interface: None,
                         receive_buffer: c.receive_buffer_bytes,
-                        max_length: DATAGRAM,
+                        max_length: MAX_DATAGRAM_BYTES,
                     };
                     let datagrams = Datagrams::udp(c.address.socket()?, &options).await?;
                     (
-                        Listening::Datagrams(datagrams),
+                        Listener::Datagrams(datagrams),
                         FramingConfig::Bytes,
                         &c.host_key,
                         c.log_namespace,
@@ -146,7 +146,7 @@ impl SourceConfig for Config {
                 Config::Unix(c) => {
                     let streams = Streams::unix(&c.path, c.socket_file_mode)?;
                     (
-                        Listening::Streams(streams),
+                        Listener::Streams(streams),
                         counted(c.max_length),
                         &c.host_key,
                         c.log_namespace,
@@ -162,7 +162,7 @@ impl SourceConfig for Config {
             };
             Ok(Box::new(Service {
                 ty: "syslog",
-                received: Received::new(&cx, protocol),
+                received: SourceReporter::new(&cx, protocol),
                 cx,
                 listening,
                 codec: Codec::with(framing, deserializer),

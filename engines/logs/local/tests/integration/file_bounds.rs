@@ -1,5 +1,5 @@
-//! The `file` source at its limits: few descriptors, lost permission, bombs, cut archives, torn positions, and the options
-//! that say when a file is looked at and let go. Numbered lines are the ground truth.
+//! The `file` source at its limits: few descriptors, lost permissions, gzip bombs, truncated archives, torn
+//! checkpoints, and the options for when files are opened and closed. Numbered lines are the ground truth.
 
 use std::{
     fs::{self, OpenOptions},
@@ -13,26 +13,26 @@ use crate::support::{Numbers, Running, message};
 use flate2::{Compression, write::GzEncoder};
 use serde_json::json;
 
-struct Place {
+struct Fixture {
     dir: PathBuf,
     _own: Option<tempfile::TempDir>,
 }
 
-impl Place {
-    fn new() -> Place {
+impl Fixture {
+    fn new() -> Fixture {
         let own = tempfile::tempdir().expect("a directory");
-        let place = Place::at(own.path());
-        Place {
+        let place = Fixture::at(own.path());
+        Fixture {
             _own: Some(own),
             ..place
         }
     }
 
-    fn at(dir: &Path) -> Place {
+    fn at(dir: &Path) -> Fixture {
         for d in ["logs", "data"] {
             fs::create_dir_all(dir.join(d)).expect("a directory");
         }
-        Place {
+        Fixture {
             dir: dir.to_owned(),
             _own: None,
         }
@@ -76,8 +76,8 @@ fn in_child(dir: &Path, exe: &Path, words: &str) {
         .env("FILE_BOUNDS_CHILD", dir)
         .output()
         .expect("a shell");
-    let said = String::from_utf8_lossy(&done.stdout) + String::from_utf8_lossy(&done.stderr);
-    assert!(done.status.success() && said.contains("1 passed"), "{said}");
+    let output = String::from_utf8_lossy(&done.stdout) + String::from_utf8_lossy(&done.stderr);
+    assert!(done.status.success() && output.contains("1 passed"), "{output}");
 }
 
 #[test]
@@ -88,14 +88,14 @@ fn more_files_than_descriptors() {
         let exe = std::env::current_exe().expect("this program");
         return in_child(dir.path(), &exe, "ulimit -n 64 && exec");
     };
-    let (p, mut n) = (Place::at(&dir), Numbers::default());
+    let (p, mut n) = (Fixture::at(&dir), Numbers::default());
     let file = |i: usize| p.path(&format!("{i:03}.log"));
     for i in 0..FILES {
         append(&file(i), n.lines(20).as_bytes());
     }
     let run = p.start("*.log", json!({}));
     run.wait_count(FILES * 20);
-    // All of them grow, and some turn over.
+    // All of them grow, and some are rotated.
     for i in 0..FILES {
         append(&file(i), n.lines(3).as_bytes());
     }
@@ -141,7 +141,7 @@ fn permission_lost_and_given_back() {
         let other = "exec setpriv --reuid=65534 --regid=65534 --clear-groups";
         return in_child(&house, &exe, other);
     };
-    let (p, mut n) = (Place::at(&dir), Numbers::default());
+    let (p, mut n) = (Fixture::at(&dir), Numbers::default());
     let (open, shut) = (p.path("open.log"), p.path("shut.log"));
     let mode = |path: &Path, m| fs::set_permissions(path, fs::Permissions::from_mode(m)).expect("a change");
     append(&open, n.lines(10).as_bytes());
@@ -150,10 +150,12 @@ fn permission_lost_and_given_back() {
     let mut run = p.start("*.log", json!({}));
     run.wait_count(10);
     run.wait_counter("component_errors_total", 1);
-    let said = run.said();
+    let log_messages = run.log_messages();
     assert!(
-        said.iter().any(|s| s.contains("shut.log") && s.contains("ermission")),
-        "{said:?}"
+        log_messages
+            .iter()
+            .any(|s| s.contains("shut.log") && s.contains("ermission")),
+        "{log_messages:?}"
     );
     // Taken away while open: the descriptor stays good.
     mode(&open, 0o200);
@@ -161,7 +163,7 @@ fn permission_lost_and_given_back() {
     run.wait_count(15);
     mode(&shut, 0o600);
     run.wait_count(25);
-    // The directory may not be listed for a while; what is open goes on.
+    // The directory cannot be listed for a while, but open files are still read.
     let logs = dir.join("logs");
     let mut f = OpenOptions::new().append(true).open(&shut).expect("the log");
     mode(&logs, 0o000);
@@ -175,7 +177,7 @@ fn permission_lost_and_given_back() {
 
 #[test]
 fn a_file_with_too_few_lines_is_not_read_yet() {
-    let (p, mut n) = (Place::new(), Numbers::default());
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     let (a, b) = (p.path("a.log"), p.path("b.log"));
     append(&a, n.lines(2).as_bytes());
     append(&b, n.lines(3).as_bytes());
@@ -190,7 +192,7 @@ fn a_file_with_too_few_lines_is_not_read_yet() {
     );
     append(&a, n.lines(1).as_bytes());
     run.wait_count(7);
-    // Files that begin with the same three lines and go on otherwise are two.
+    // Files with the same first three lines and different content are distinct.
     let banner = "one\ntwo\nthree\n";
     for name in ["c.log", "d.log"] {
         append(&p.path(name), banner.as_bytes());
@@ -204,7 +206,7 @@ fn a_file_with_too_few_lines_is_not_read_yet() {
 
 #[test]
 fn a_header_does_not_count_as_lines() {
-    let (p, mut n) = (Place::new(), Numbers::default());
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     let a = p.path("a.log");
     let header = "# made by x\n# version 1\n";
     append(&a, header.as_bytes());
@@ -222,8 +224,8 @@ fn a_header_does_not_count_as_lines() {
 }
 
 #[test]
-fn a_rotated_file_is_let_go_after_its_time() {
-    let (p, mut n) = (Place::new(), Numbers::default());
+fn a_rotated_file_is_closed_after_rotate_wait() {
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     let (log, old) = (p.path("a.log"), p.path("a.old"));
     append(&log, n.lines(10).as_bytes());
     let run = p.start("a.log", json!({"rotate_wait_secs": 0}));
@@ -231,13 +233,13 @@ fn a_rotated_file_is_let_go_after_its_time() {
     fs::rename(&log, &old).expect("a rename");
     append(&log, n.lines(10).as_bytes());
     run.wait_counter("files_unwatched_total", 1);
-    // What is written there now is nobody's business any more.
+    // Later writes are not read.
     append(&old, b"too late\n");
     append(&log, n.lines(10).as_bytes());
     run.wait_count(30);
     n.check(&run.stop());
     // By default its writer may take as long as it likes while there is more to read.
-    let (p, mut n) = (Place::new(), Numbers::default());
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     let (log, old) = (p.path("a.log"), p.path("a.old"));
     append(&log, n.lines(10).as_bytes());
     let run = p.start("a.log", json!({}));
@@ -254,7 +256,7 @@ fn a_bomb_is_one_line_that_is_too_long() {
     if !qd_test_support::is_isolated() {
         return;
     }
-    let (p, mut n) = (Place::new(), Numbers::default());
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     // A member of 512 MiB of zeros, which is half a megabyte, and members with lines around it.
     let mut bomb = GzEncoder::new(Vec::new(), Compression::fast());
     let zeros = vec![0; 1 << 20];
@@ -286,7 +288,7 @@ fn a_bomb_is_one_line_that_is_too_long() {
 
 #[test]
 fn an_archive_that_is_cut_goes_on_when_the_rest_comes() {
-    let (p, mut n) = (Place::new(), Numbers::default());
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     let gz = p.path("a.log.gz");
     let whole = [gzip(n.lines(20_000).as_bytes()), gzip(n.lines(20_000).as_bytes())].concat();
     // Cut at several places: within the head, within a member, between two, before the last byte.
@@ -305,7 +307,7 @@ fn an_archive_that_is_cut_goes_on_when_the_rest_comes() {
     assert_eq!(run.counter("component_errors_total"), 0);
     n.check(&run.stop());
     // One that stays cut: what is there comes, and after a restart nothing comes twice.
-    let (p, mut n) = (Place::new(), Numbers::default());
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     let gz = p.path("b.log.gz");
     let whole = gzip(n.lines(50_000).as_bytes());
     append(&gz, &whole[..whole.len() * 2 / 3]);
@@ -321,7 +323,7 @@ fn an_archive_that_is_cut_goes_on_when_the_rest_comes() {
 
 #[test]
 fn torn_positions_cost_no_line() {
-    let (p, mut n) = (Place::new(), Numbers::default());
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     let log = p.path("a.log");
     append(&log, n.lines(10).as_bytes());
     let run = p.start("a.log", json!({}));

@@ -1,4 +1,4 @@
-//! What the `file` source makes of lines: their ends, their bytes, their length, and how they are joined.
+//! Line handling in the `file` source: delimiters, encodings, length limits and multiline rules.
 
 use std::{
     fs::{File, OpenOptions},
@@ -10,11 +10,11 @@ use crate::support::{Numbers, Running, at, field, message, parse};
 use serde_json::json;
 use tempfile::TempDir;
 
-struct Place(TempDir, TempDir);
+struct Fixture(TempDir, TempDir);
 
-impl Place {
-    fn new() -> Place {
-        Place(
+impl Fixture {
+    fn new() -> Fixture {
+        Fixture(
             tempfile::tempdir().expect("a directory"),
             tempfile::tempdir().expect("a directory"),
         )
@@ -47,7 +47,7 @@ fn append(path: &Path, bytes: &[u8]) {
 
 #[test]
 fn events_are_vectors() {
-    let p = Place::new();
+    let p = Fixture::new();
     let log = p.path("a.log");
     append(&log, b"one\ntwo\n");
     let run = p.start(json!({"offset_key": "offset"}));
@@ -67,7 +67,7 @@ fn events_are_vectors() {
 
 #[test]
 fn keys_can_be_renamed_and_left_out() {
-    let p = Place::new();
+    let p = Fixture::new();
     append(&p.path("a.log"), b"one\n");
     let run = p.start(json!({"file_key": "", "host_key": "log.host"}));
     run.wait_count(1);
@@ -83,7 +83,7 @@ fn keys_can_be_renamed_and_left_out() {
 
 #[test]
 fn a_partial_line_waits_for_its_end() {
-    let p = Place::new();
+    let p = Fixture::new();
     let log = p.path("a.log");
     append(&log, b"first\nhal");
     let run = p.start(json!({}));
@@ -97,7 +97,7 @@ fn a_partial_line_waits_for_its_end() {
 
 #[test]
 fn bytes_stay_as_they_are() {
-    let p = Place::new();
+    let p = Fixture::new();
     let events = {
         append(&p.path("a.log"), b"cr\r\n\0nul\0\n\xff\xfe not utf-8\n\nempty before\n");
         let run = p.start(json!({}));
@@ -116,12 +116,12 @@ fn bytes_stay_as_they_are() {
 
 #[test]
 fn other_delimiters() {
-    let p = Place::new();
+    let p = Fixture::new();
     assert_eq!(
         p.read(b"a\r\nb\nc\r\n", json!({"line_delimiter": "\r\n"}), 2),
         ["a", "b\nc"]
     );
-    let p = Place::new();
+    let p = Fixture::new();
     // A delimiter across the edge of two reads.
     let log = p.path("a.log");
     append(&log, b"one<");
@@ -136,7 +136,7 @@ fn other_delimiters() {
 
 #[test]
 fn a_byte_order_mark_is_no_part_of_the_line() {
-    let p = Place::new();
+    let p = Fixture::new();
     assert_eq!(p.read(b"\xef\xbb\xbfone\ntwo\n", json!({}), 2), ["one", "two"]);
 }
 
@@ -146,7 +146,7 @@ fn utf_16_of_both_orders() {
         ("utf-16le", (|u: u16| u.to_le_bytes()) as fn(u16) -> [u8; 2]),
         ("utf-16be", (|u: u16| u.to_be_bytes()) as fn(u16) -> [u8; 2]),
     ] {
-        let p = Place::new();
+        let p = Fixture::new();
         // U+0A41 and U+4100 have the bytes of a line feed between them.
         let text = "\u{feff}eins \u{0a41}\u{4100}\nzwei 😀\n";
         let raw: Vec<u8> = text.encode_utf16().flat_map(bytes).collect();
@@ -157,7 +157,7 @@ fn utf_16_of_both_orders() {
 
 #[test]
 fn a_character_across_the_edge_of_two_reads() {
-    let p = Place::new();
+    let p = Fixture::new();
     // Lines of three-byte characters over several blocks: every place of an edge in a character is met.
     let line = "€".repeat(1000);
     let mut text = String::new();
@@ -176,7 +176,7 @@ fn a_character_across_the_edge_of_two_reads() {
 
 #[test]
 fn lines_that_are_too_long_are_dropped_and_counted() {
-    let p = Place::new();
+    let p = Fixture::new();
     let log = p.path("a.log");
     append(&log, b"12345\n123456\n1\n");
     let run = p.start(json!({"max_line_bytes": 5}));
@@ -200,7 +200,7 @@ fn a_line_of_two_gigabytes_takes_no_memory() {
     if !qd_test_support::is_isolated() {
         return;
     }
-    let p = Place::new();
+    let p = Fixture::new();
     let log = p.path("a.log");
     append(&log, b"before\n");
     // A hole costs no room on the disk; to the reader it is a line of NULs.
@@ -219,7 +219,7 @@ fn a_line_of_two_gigabytes_takes_no_memory() {
 
 #[test]
 fn bursts_come_in_full_batches() {
-    let (p, mut n) = (Place::new(), Numbers::default());
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     append(&p.path("a.log"), n.lines(100_000).as_bytes());
     let run = p.start(json!({}));
     run.wait_count(100_000);
@@ -239,7 +239,7 @@ fn bursts_come_in_full_batches() {
 
 #[test]
 fn files_take_turns() {
-    let p = Place::new();
+    let p = Fixture::new();
     for name in ["a.log", "b.log"] {
         append(
             &p.path(name),
@@ -255,7 +255,7 @@ fn files_take_turns() {
 
 #[test]
 fn the_oldest_is_read_first() {
-    let p = Place::new();
+    let p = Fixture::new();
     for name in ["z.log", "m.log", "a.log"] {
         append(
             &p.path(name),
@@ -289,7 +289,7 @@ fn the_oldest_is_read_first() {
 
 #[test]
 fn lines_are_joined_and_the_last_group_comes_with_its_timeout() {
-    let p = Place::new();
+    let p = Fixture::new();
     let log = p.path("a.log");
     let multiline = json!({"multiline": {
         "start_pattern": "^INFO", "condition_pattern": "^INFO", "mode": "halt_before", "timeout_ms": 100,
@@ -307,7 +307,7 @@ fn lines_are_joined_and_the_last_group_comes_with_its_timeout() {
 
 #[test]
 fn groups_of_two_files_do_not_mix() {
-    let p = Place::new();
+    let p = Fixture::new();
     let multiline = json!({"multiline": {
         "start_pattern": "^\\S", "condition_pattern": "^\\s", "mode": "continue_through", "timeout_ms": 60_000,
     }});
@@ -336,7 +336,7 @@ fn groups_of_two_files_do_not_mix() {
 
 #[test]
 fn positions_are_at_the_ends_of_groups() {
-    let p = Place::new();
+    let p = Fixture::new();
     let log = p.path("a.log");
     let multiline = json!({"multiline": {
         "start_pattern": "^INFO", "condition_pattern": "^INFO", "mode": "halt_before", "timeout_ms": 60_000,
@@ -381,14 +381,14 @@ fn wrong_configurations_are_refused() {
             .expect_err("it must be refused");
         assert!(e.contains(what), "{config}: {e}");
     }
-    let p = Place::new();
+    let p = Fixture::new();
     for (config, what) in [
         (json!({"include": []}), "at least one"),
         (
             json!({"include": ["/x"], "encoding": {"charset": "klingon"}}),
             "klingon",
         ),
-        (json!({"include": ["/x/***"]}), "no pattern"),
+        (json!({"include": ["/x/***"]}), "invalid glob"),
         (json!({"include": ["/x"], "line_delimiter": ""}), "must not be empty"),
         (
             json!({"include": ["/x"], "multiline": {"start_pattern": "(", "condition_pattern": "x",

@@ -10,11 +10,11 @@ use crate::support::{Numbers, Running, message};
 use serde_json::json;
 use tempfile::TempDir;
 
-struct Place(TempDir, TempDir);
+struct Fixture(TempDir, TempDir);
 
-impl Place {
-    fn new() -> Place {
-        Place(
+impl Fixture {
+    fn new() -> Fixture {
+        Fixture(
             tempfile::tempdir().expect("a directory"),
             tempfile::tempdir().expect("a directory"),
         )
@@ -43,8 +43,8 @@ fn append(path: &Path, text: &str) {
 }
 
 #[test]
-fn it_goes_on_where_it_was() {
-    let (p, mut n) = (Place::new(), Numbers::default());
+fn resumes_from_its_checkpoint() {
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     let log = p.path("a.log");
     let mut all = Vec::new();
     for _ in 0..3 {
@@ -57,8 +57,8 @@ fn it_goes_on_where_it_was() {
 }
 
 #[test]
-fn rotated_while_nobody_read() {
-    let (p, mut n) = (Place::new(), Numbers::default());
+fn rotated_while_stopped() {
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     let log = p.path("a.log");
     append(&log, &n.lines(100));
     let run = p.start("a.log", json!({}));
@@ -75,8 +75,8 @@ fn rotated_while_nobody_read() {
 }
 
 #[test]
-fn copied_and_truncated_while_nobody_read() {
-    let (p, mut n) = (Place::new(), Numbers::default());
+fn copied_and_truncated_while_stopped() {
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     let log = p.path("a.log");
     append(&log, &n.lines(100));
     let run = p.start("a.log*", json!({}));
@@ -93,7 +93,7 @@ fn copied_and_truncated_while_nobody_read() {
 
 #[test]
 fn what_was_not_delivered_is_read_again() {
-    let (p, mut n) = (Place::new(), Numbers::default());
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     let log = p.path("a.log");
     append(&log, &n.lines(10));
     let run = p.start("a.log", json!({}));
@@ -123,7 +123,7 @@ fn what_was_not_delivered_is_read_again() {
 
 #[test]
 fn the_position_is_written_when_the_last_batch_is_delivered_after_the_end() {
-    let (p, mut n) = (Place::new(), Numbers::default());
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     let log = p.path("a.log");
     let run = p.start("a.log", json!({}));
     run.hold();
@@ -149,7 +149,7 @@ fn the_position_is_written_when_the_last_batch_is_delivered_after_the_end() {
 
 #[test]
 fn from_the_end_and_without_positions() {
-    let (p, mut n) = (Place::new(), Numbers::default());
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     let log = p.path("a.log");
     append(&log, "old\n");
     let run = p.start("*.log", json!({"read_from": "end"}));
@@ -170,7 +170,7 @@ fn from_the_end_and_without_positions() {
 
 #[test]
 fn old_files_are_read_from_their_end() {
-    let (p, mut n) = (Place::new(), Numbers::default());
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     let (old, new) = (p.path("old.log"), p.path("new.log"));
     append(&old, "long ago\n");
     let then = std::time::SystemTime::now() - std::time::Duration::from_secs(3600);
@@ -188,8 +188,8 @@ fn old_files_are_read_from_their_end() {
 }
 
 #[test]
-fn damaged_positions_are_said_and_put_aside() {
-    let (p, mut n) = (Place::new(), Numbers::default());
+fn corrupt_checkpoints_are_logged_and_moved_aside() {
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     let log = p.path("a.log");
     append(&log, &n.lines(10));
     let run = p.start("a.log", json!({}));
@@ -201,7 +201,10 @@ fn damaged_positions_are_said_and_put_aside() {
     let _none = fs::remove_file(before);
     let mut run = p.start("a.log", json!({}));
     run.wait_count(10);
-    assert!(run.said().iter().any(|s| s.contains("damaged")), "it must be said");
+    assert!(
+        run.log_messages().iter().any(|s| s.contains("damaged")),
+        "the corruption must be logged"
+    );
     assert_eq!(run.counter("component_errors_total"), 1);
     run.stop();
     assert!(p.1.path().join("in/file-checkpoints.json.damaged").exists());
@@ -209,7 +212,7 @@ fn damaged_positions_are_said_and_put_aside() {
 
 #[test]
 fn a_source_waits_for_the_one_that_it_replaces() {
-    let (p, mut n) = (Place::new(), Numbers::default());
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     let log = p.path("a.log");
     append(&log, &n.lines(10));
     let first = p.start("a.log", json!({}));
@@ -226,7 +229,7 @@ fn a_source_waits_for_the_one_that_it_replaces() {
 
 #[test]
 fn another_process_on_the_same_directory_is_refused() {
-    let p = Place::new();
+    let p = Fixture::new();
     let dir = p.1.path().join("in");
     fs::create_dir_all(&dir).expect("a directory");
     let lock = dir.join("lock");

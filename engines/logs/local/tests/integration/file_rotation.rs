@@ -13,14 +13,14 @@ use flate2::{Compression, write::GzEncoder};
 use serde_json::json;
 use tempfile::TempDir;
 
-struct Place {
+struct Fixture {
     logs: TempDir,
     data: TempDir,
 }
 
-impl Place {
-    fn new() -> Place {
-        Place {
+impl Fixture {
+    fn new() -> Fixture {
+        Fixture {
             logs: tempfile::tempdir().expect("a directory"),
             data: tempfile::tempdir().expect("a directory"),
         }
@@ -52,7 +52,7 @@ fn gzip(text: &[u8]) -> Vec<u8> {
 
 #[test]
 fn rename_and_create() {
-    let (p, mut n) = (Place::new(), Numbers::default());
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     let log = p.path("a.log");
     append(&log, &n.lines(100));
     let run = p.start("a.log", json!({}));
@@ -68,7 +68,7 @@ fn rename_and_create() {
 
 #[test]
 fn a_writer_that_does_not_know_yet_writes_on_after_the_rename() {
-    let (p, mut n) = (Place::new(), Numbers::default());
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     let log = p.path("a.log");
     let mut writer = File::create(&log).expect("a log");
     writer.write_all(n.lines(10).as_bytes()).expect("room");
@@ -84,7 +84,7 @@ fn a_writer_that_does_not_know_yet_writes_on_after_the_rename() {
 
 #[test]
 fn several_renames_between_two_looks() {
-    let (p, mut n) = (Place::new(), Numbers::default());
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     let log = p.path("a.log");
     append(&log, &n.lines(10));
     // The glob finds only the newest; the others must be caught on their way.
@@ -104,7 +104,7 @@ fn several_renames_between_two_looks() {
 
 #[test]
 fn several_renames_with_a_glob_over_all() {
-    let (p, mut n) = (Place::new(), Numbers::default());
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     let log = p.path("a.log");
     append(&log, &n.lines(10));
     let run = p.start("a.log*", json!({}));
@@ -123,7 +123,7 @@ fn several_renames_with_a_glob_over_all() {
 
 #[test]
 fn copytruncate_whose_copies_match_the_glob() {
-    let (p, mut n) = (Place::new(), Numbers::default());
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     let log = p.path("a.log");
     append(&log, &n.lines(200));
     let run = p.start("a.log*", json!({}));
@@ -149,7 +149,7 @@ fn copytruncate_whose_copies_match_the_glob() {
 
 #[test]
 fn copies_are_other_files_when_inodes_are_asked_for() {
-    let (p, mut n) = (Place::new(), Numbers::default());
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     let log = p.path("a.log");
     append(&log, &n.lines(20));
     let run = p.start("a.log*", json!({"fingerprint": {"strategy": "device_and_inode"}}));
@@ -161,7 +161,7 @@ fn copies_are_other_files_when_inodes_are_asked_for() {
 
 #[test]
 fn truncated_and_written_anew_longer_than_before() {
-    let (p, mut n) = (Place::new(), Numbers::default());
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     let log = p.path("a.log");
     append(&log, &n.lines(50));
     let run = p.start("a.log", json!({}));
@@ -176,7 +176,7 @@ fn truncated_and_written_anew_longer_than_before() {
 
 #[test]
 fn written_anew_with_the_same_beginning() {
-    let (p, mut n) = (Place::new(), Numbers::default());
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     let log = p.path("a.log");
     let header = "h".repeat(2000) + "\n";
     fs::write(&log, header.clone() + &n.lines(50)).expect("room");
@@ -192,7 +192,7 @@ fn written_anew_with_the_same_beginning() {
 
 #[test]
 fn written_anew_with_the_same_length() {
-    let (p, mut n) = (Place::new(), Numbers::default());
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     let log = p.path("a.log");
     append(&log, &n.lines(50));
     let run = p.start("a.log", json!({}));
@@ -204,7 +204,7 @@ fn written_anew_with_the_same_length() {
 
 #[test]
 fn deleted_while_open() {
-    let (p, mut n) = (Place::new(), Numbers::default());
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     let log = p.path("a.log");
     let mut writer = File::create(&log).expect("a log");
     writer.write_all(n.lines(10).as_bytes()).expect("room");
@@ -224,7 +224,7 @@ fn deleted_while_open() {
 
 #[test]
 fn a_symbolic_link_that_is_turned_to_another_file() {
-    let (p, mut n) = (Place::new(), Numbers::default());
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     let (one, two, link) = (p.path("one"), p.path("two"), p.path("current.log"));
     append(&one, &n.lines(10));
     symlink(&one, &link).expect("a link");
@@ -243,7 +243,7 @@ fn a_symbolic_link_that_is_turned_to_another_file() {
 
 #[test]
 fn compressed_while_it_is_read() {
-    let (p, mut n) = (Place::new(), Numbers::default());
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     let log = p.path("a.log");
     append(&log, &n.lines(3000));
     let run = p.start("a.log*", json!({}));
@@ -273,7 +273,7 @@ fn compressed_while_it_is_read() {
 
 #[test]
 fn compressed_files_are_read_with_all_their_members() {
-    let (p, mut n) = (Place::new(), Numbers::default());
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     let gz = p.path("old.log.gz");
     fs::write(
         &gz,
@@ -296,8 +296,8 @@ fn compressed_files_are_read_with_all_their_members() {
 }
 
 #[test]
-fn damaged_compression_is_said_and_what_was_good_comes() {
-    let (p, mut n) = (Place::new(), Numbers::default());
+fn corrupt_gzip_is_logged_and_earlier_lines_arrive() {
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     fs::write(
         p.path("bad.gz"),
         [gzip(n.lines(100).as_bytes()), b"garbage here".to_vec()].concat(),
@@ -311,7 +311,7 @@ fn damaged_compression_is_said_and_what_was_good_comes() {
 
 #[test]
 fn an_inode_that_is_used_again() {
-    let (p, mut n) = (Place::new(), Numbers::default());
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     let log = p.path("a.log");
     let mut reused = false;
     // Between two runs nobody holds the file, so the file system may give its inode to the next one.
@@ -339,7 +339,7 @@ fn an_inode_that_is_used_again() {
 
 #[test]
 fn files_with_the_same_first_lines() {
-    let (p, mut n) = (Place::new(), Numbers::default());
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     let banner = "starting\nversion 1\n";
     append(&p.path("a.log"), banner);
     append(&p.path("b.log"), banner);
@@ -363,7 +363,7 @@ fn files_with_the_same_first_lines() {
 
 #[test]
 fn deleted_and_made_again_with_the_same_first_line() {
-    let p = Place::new();
+    let p = Fixture::new();
     let log = p.path("a.log");
     let run = p.start("a.log", json!({}));
     for i in 1..=3 {
@@ -377,7 +377,7 @@ fn deleted_and_made_again_with_the_same_first_line() {
 
 #[test]
 fn empty_files_and_directories_that_appear_later() {
-    let (p, mut n) = (Place::new(), Numbers::default());
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     let run = p.start("**/*.log", json!({}));
     File::create(p.path("empty.log")).expect("a file");
     let deep = p.path("x/y");
@@ -393,7 +393,7 @@ fn empty_files_and_directories_that_appear_later() {
 
 #[test]
 fn a_directory_that_is_replaced() {
-    let (p, mut n) = (Place::new(), Numbers::default());
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     let dir = p.path("app");
     fs::create_dir(&dir).expect("a directory");
     append(&dir.join("a.log"), &n.lines(10));
@@ -410,7 +410,7 @@ fn a_directory_that_is_replaced() {
 
 #[test]
 fn excluded_files_are_not_read() {
-    let (p, mut n) = (Place::new(), Numbers::default());
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     append(&p.path("yes.log"), &n.lines(10));
     append(&p.path("no.log"), "never\n");
     let run = p.start("*.log", json!({"exclude": [p.path("no*")]}));
@@ -423,7 +423,7 @@ fn excluded_files_are_not_read() {
 
 #[test]
 fn files_are_removed_after_they_were_read() {
-    let (p, mut n) = (Place::new(), Numbers::default());
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     let log = p.path("a.log");
     append(&log, &n.lines(10));
     let run = p.start("a.log", json!({"remove_after_secs": 0}));
@@ -438,7 +438,7 @@ fn files_are_removed_after_they_were_read() {
 
 #[test]
 fn a_sparse_file() {
-    let (p, mut n) = (Place::new(), Numbers::default());
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     let log = p.path("a.log");
     append(&log, &n.lines(10));
     let mut f = OpenOptions::new().write(true).open(&log).expect("the log");
@@ -456,7 +456,7 @@ fn a_sparse_file() {
 
 #[test]
 fn pipes_and_directories_are_let_alone() {
-    let (p, mut n) = (Place::new(), Numbers::default());
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     rustix::fs::mknodat(
         rustix::fs::CWD,
         p.path("pipe.log"),
@@ -483,7 +483,7 @@ fn lost_permission() {
         inheritable: none,
     };
     rustix::thread::set_capabilities(None, sets).expect("capabilities can be dropped");
-    let (p, mut n) = (Place::new(), Numbers::default());
+    let (p, mut n) = (Fixture::new(), Numbers::default());
     let (open, shut) = (p.path("open.log"), p.path("shut.log"));
     append(&open, &n.lines(10));
     append(&shut, &n.lines(10));

@@ -25,7 +25,7 @@ fn dir() -> tempfile::TempDir {
     tempfile::tempdir().expect("a directory")
 }
 
-/// A free address; whoever takes it next does so within this test.
+/// Returns a free address for the calling test to bind.
 fn free() -> SocketAddr {
     TcpListener::bind("127.0.0.1:0")
         .and_then(|l| l.local_addr())
@@ -82,7 +82,7 @@ fn tcp_with_json_and_a_limit_of_connections() {
 }
 
 #[test]
-fn strangers_may_not_connect() {
+fn origins_outside_permit_origin_are_rejected() {
     let address = free();
     let (run, _d) = start(
         "socket",
@@ -123,9 +123,9 @@ fn unix_sockets_of_both_kinds() {
         .and_then(|mut s| s.write_all(b"a\nb\n"))
         .expect("a send");
     run.wait_count(2);
-    // Somebody listens there, so nobody else can.
+    // The path is in use, so a second source cannot bind it.
     let taken = Running::try_start("socket", json!({"mode": "unix_stream", "path": stream}), d.path());
-    assert!(taken.map(|_| ()).expect_err("taken").contains("listens"));
+    assert!(taken.map(|_| ()).expect_err("taken").contains("already in use"));
     run.stop();
     assert!(!stream.exists(), "the socket goes with the source");
     let run = Running::start("socket", json!({"mode": "unix_datagram", "path": datagram}), d.path());
@@ -197,7 +197,7 @@ fn tls_with_and_without_certificates_of_clients() {
     run.wait_message("secret");
     let _gone = c.kill();
     let _gone = c.wait();
-    // Plain text is no handshake.
+    // Plain text is not a handshake.
     let _closed = TcpStream::connect(address).and_then(|mut s| s.write_all(b"plain\n"));
     run.wait_counter("component_errors_total", 1);
     assert_eq!(run.stop().len(), 1);
@@ -358,7 +358,7 @@ fn the_whole_process_group_ends_with_the_source() {
     let proc = format!("/proc/{pid}/stat");
     assert!(Path::new(&proc).exists());
     run.stop();
-    // It may be a zombie for as long as nobody asks for it.
+    // It stays a zombie until it is reaped.
     let gone = || fs::read_to_string(&proc).map_or(true, |s| s.contains(") Z "));
     let begin = std::time::Instant::now();
     while !gone() {
@@ -382,7 +382,7 @@ fn a_descriptor_is_read_to_its_end() {
 #[cfg(unix)]
 fn fake_journal(dir: &Path) -> std::path::PathBuf {
     let path = dir.join("journalctl");
-    // Writes its arguments down, then gives entries behind the cursor it is asked for, and stays.
+    // Records its arguments, prints the entries after the requested cursor, and keeps running.
     let script = r#"#!/bin/sh
 if [ "$1" = --version ]; then echo "systemd 249 (249.1)"; exit; fi
 echo "$@" >> "$(dirname "$0")/asked"
@@ -400,7 +400,7 @@ exec sleep 1000
 }
 
 #[test]
-fn the_journal_goes_on_behind_its_cursor() {
+fn the_journal_resumes_after_its_cursor() {
     // A file cannot be executed while a child of another test still has it open for writing.
     if !qd_test_support::is_isolated() {
         return;
@@ -421,7 +421,7 @@ fn the_journal_goes_on_behind_its_cursor() {
     );
     let saved = fs::read_to_string(d.path().join("in/checkpoint.txt")).expect("a cursor");
     assert_eq!(saved.trim(), "c6");
-    // Asked for what comes behind, and nothing comes.
+    // Resumes after the cursor, where there are no entries.
     let run = Running::start(
         "journald",
         json!({"journalctl_path": path, "extra_args": ["--merge"]}),
@@ -512,7 +512,7 @@ fn demo_lines_of_every_format() {
 }
 
 #[test]
-fn the_pipeline_speaks_of_itself() {
+fn internal_logs_become_events() {
     let d = dir();
     let cx = context("in", d.path());
     let log = cx.log.component("other");
@@ -528,7 +528,7 @@ fn the_pipeline_speaks_of_itself() {
 }
 
 #[test]
-fn the_pipeline_counts_itself() {
+fn internal_metrics_become_events() {
     let d = dir();
     let cx = context("in", d.path());
     cx.telemetry

@@ -58,7 +58,7 @@ fn send(port: u16, host: &str, tls: &Json, lines: &str) -> tokio::runtime::Runti
     runtime
 }
 
-/// What the check before the start says.
+/// Runs the sink's health check.
 fn check(port: u16, host: &str, tls: &Json) -> Result<(), String> {
     let runtime = runtime();
     let built = runtime
@@ -68,7 +68,7 @@ fn check(port: u16, host: &str, tls: &Json) -> Result<(), String> {
 }
 
 #[test]
-fn who_is_trusted_gets_through_and_nobody_else() {
+fn only_trusted_peers_connect() {
     let (good, other) = (Authority::new("good"), Authority::new("other"));
     let names = ["localhost", "logs.test"];
     let (leaf, late) = (good.leaf(&names), good.expired(&names));
@@ -132,14 +132,15 @@ fn who_is_trusted_gets_through_and_nobody_else() {
         match wanted {
             Ok(()) => run.wait_count(500),
             Err(word) => {
-                // With TLS 1.3 a client hears only afterwards that its certificate is not good; the source says it then.
+                // With TLS 1.3 the client's handshake completes before its certificate is rejected. The source logs the
+                // error.
                 run.wait_counter("component_errors_total", 1);
                 assert!(run.events().is_empty());
                 if !word.is_empty() {
-                    let said = check(at.port(), host, &client).unwrap_err();
+                    let error = check(at.port(), host, &client).unwrap_err();
                     let same = |text: &str| text.to_lowercase().replace(' ', "");
                     let words = [word, "certificate not valid for name", "certificate expired"];
-                    assert!(words.iter().any(|w| same(&said).contains(&same(w))), "{word}: {said}");
+                    assert!(words.iter().any(|w| same(&error).contains(&same(w))), "{word}: {error}");
                 }
                 // Others are served all the same.
                 let right = if server["verify_certificate"] == true {
@@ -176,7 +177,12 @@ fn syslog_over_tls_with_an_encrypted_key() {
         json!({"mode": "tcp", "address": at, "tls": wrong}),
         dir.path(),
     );
-    assert!(refused.err().unwrap().contains("the password does not open the key"));
+    assert!(
+        refused
+            .err()
+            .unwrap()
+            .contains("cannot decrypt the key: wrong password")
+    );
     let mut run = Running::start(
         "syslog",
         json!({"mode": "tcp", "address": at, "tls": tls, "tls_handshake_timeout_secs": 1}),
@@ -192,7 +198,7 @@ fn syslog_over_tls_with_an_encrypted_key() {
     run.wait_count(1);
     assert_eq!(field(&run.events()[0], "message").as_deref(), Some("hello"));
     assert_eq!(field(&run.events()[0], "source_ip").as_deref(), Some("127.0.0.1"));
-    // One that speaks no TLS is told so and let go; one that says nothing is let go after its time.
+    // A plain-text client is rejected, and a silent one times out.
     let mut plain = TcpStream::connect(at).unwrap();
     plain
         .write_all(b"<13>1 2026-01-02T03:04:05Z host app 1 - - in the clear\n")
@@ -203,14 +209,18 @@ fn syslog_over_tls_with_an_encrypted_key() {
     let mut silent = TcpStream::connect(at).unwrap();
     let _reset_or_end = silent.read_to_end(&mut answer);
     run.wait_counter("component_errors_total", 2);
-    let said = run.said();
+    let log_messages = run.log_messages();
     assert!(
-        said.iter().any(|s| s.contains("TLS handshake") && s.contains("failed")),
-        "{said:?}"
+        log_messages
+            .iter()
+            .any(|s| s.contains("TLS handshake") && s.contains("failed")),
+        "{log_messages:?}"
     );
     assert!(
-        said.iter().any(|s| s.contains("too long for the TLS handshake")),
-        "{said:?}"
+        log_messages
+            .iter()
+            .any(|s| s.contains("TLS handshake") && s.contains("timed out")),
+        "{log_messages:?}"
     );
     assert_eq!(run.stop().len(), 1);
 }

@@ -1,14 +1,12 @@
 //! The `file` sink: appends events to files whose paths are templates.
 //!
-//! Events are encoded into one buffer a file and written in large pieces; when the input pauses, what is there is written
-//! at once, so that a reader sees lines as they come. A batch is acknowledged when all its bytes have been given to the
-//! kernel by `write(2)`: the death of this process loses nothing that was acknowledged, the death of the machine may lose
-//! what the kernel had not yet put on the disk (files are synced when they are closed). With compression each piece is a
-//! whole gzip member or zstd frame; a file that a killed process left is cut at the end of its last whole one before it is
-//! continued, so that any reader reads all of it.
+//! Events are buffered per file and written in large chunks, or at once when the input pauses. A batch is acknowledged
+//! when `write(2)` has accepted all its bytes. A process crash therefore loses no acknowledged event, but a machine
+//! crash can, since files are synced only on close. With compression, each chunk is a complete gzip member or zstd
+//! frame. A file left by a killed process is truncated to its last complete one before it is appended to.
 //!
-//! A full disk (or quota) makes the sink wait and try again, and it says so; nothing is lost, the pipeline behind it
-//! waits. Other failures to open or write a file drop the events for that file, counted, and report them as not delivered.
+//! On a full disk or quota the sink logs an error and retries, applying backpressure and losing nothing. Other open or
+//! write errors drop that file's events, which are counted and reported as undelivered.
 
 mod out;
 mod writer;
@@ -33,11 +31,10 @@ use writer::{Settings, Writer};
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct FileConfig {
-    /// Where to write.
     path: Template,
-    /// The folder that events may not lead out of; if nothing is said, the one in the path's constant beginning.
+    /// The directory that rendered paths are confined to (default: the constant prefix of `path`).
     base_dir: Option<PathBuf>,
-    /// Whether events may lead anywhere.
+    /// Disables that confinement.
     #[serde(default)]
     dangerously_allow_unconfined_template_resolution: bool,
     /// Seconds without an event after which a file is closed.
@@ -47,7 +44,7 @@ pub(super) struct FileConfig {
     framing: Option<FramingEncoderConfig>,
     #[serde(default)]
     compression: StreamCompression,
-    /// The zone of times in the path; the pipeline's if nothing is said.
+    /// The time zone of times in the path (default: the pipeline's).
     timezone: Option<String>,
     #[serde(default)]
     internal_metrics: InternalMetrics,
@@ -62,11 +59,11 @@ fn thirty() -> u64 {
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct InternalMetrics {
-    /// Whether counters tell files apart.
+    /// Whether counters have a `file` label.
     include_file_tag: bool,
 }
 
-/// When a file is emptied before the next event is written to it.
+/// Conditions under which a file is truncated before the next write.
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct Truncate {
@@ -107,7 +104,7 @@ impl FileConfig {
         };
         let confinement = match self.dangerously_allow_unconfined_template_resolution {
             true => {
-                let text = "the path is not confined: whoever writes the events' fields may write any file".to_owned();
+                let text = "the path is not confined: event fields can direct writes to any file".to_owned();
                 cx.log.say(Severity::Warn, text, Vec::new());
                 None
             }
@@ -115,7 +112,7 @@ impl FileConfig {
                 .map_err(|e| BuildError::of("path", e.to_string()))?,
         };
         if self.base_dir.as_ref().is_some_and(|d| d.is_relative()) {
-            return Err(BuildError::of("base_dir", "the folder must be an absolute path"));
+            return Err(BuildError::of("base_dir", "`base_dir` must be an absolute path"));
         }
         warn_ignored(&cx, &self.encoding);
         Ok(FileSink {
@@ -165,7 +162,7 @@ impl Sink for FileSink {
             let work = move || Writer::new(settings, encoder, report, handle, stop).run(input);
             let ended = tokio::task::spawn_blocking(work).await;
             drop(guard);
-            ended.map_err(|e| ComponentError::new(format!("the file sink's thread ended badly: {e}")))
+            ended.map_err(|e| ComponentError::new(format!("file sink thread failed: {e}")))
         })
     }
 }

@@ -1,4 +1,4 @@
-//! One open file: what is encoded for it, and who waits for that.
+//! An open output file with its write buffer and pending acknowledgements.
 
 use std::{
     fs::{File, OpenOptions},
@@ -11,34 +11,33 @@ use std::{
 use qd_logs_codecs::{StreamCompression, members};
 use qd_logs_model::{Counter, Finalizers};
 
-/// A file with what is to be written to it.
 pub(super) struct OutFile {
     file: File,
     compression: StreamCompression,
     pub(super) opened: Instant,
-    /// When an event for it came last.
+    /// When its last event arrived.
     pub(super) used: Instant,
     /// Encoded events.
     pub(super) pending: Vec<u8>,
-    /// How many events there are in `pending`.
+    /// The number of events in `pending`.
     pub(super) events: usize,
-    /// Since when there are any.
+    /// When the first of them arrived.
     pub(super) since: Option<Instant>,
-    /// Who waits for what is pending, of each batch once.
+    /// The finalizers of the pending batches, one per batch.
     pub(super) waiting: Vec<Finalizers>,
-    /// What goes to the file: `pending`, compressed. Of it, `done` bytes are written.
+    /// The bytes being written, compressed if configured. The first `done` of them are written.
     packed: Vec<u8>,
     done: usize,
-    /// Bytes written, by file; where that is asked for.
+    /// The per-file byte counter, if enabled.
     pub(super) tagged: Option<Counter>,
 }
 
 impl OutFile {
-    /// Opens a file to append to it, or to write it anew. Where events end with `delimiter`, a file that ends with
-    /// something else gets one first: what a killed process left of an event must not spoil the next one.
+    /// Opens a file for appending, truncating it if `empty`. If the file does not end with `delimiter`, one is written
+    /// first, so that a partial event left by a killed process does not corrupt the next.
     ///
     /// # Errors
-    /// What the system says, or that there is a file of another format.
+    /// Fails on I/O errors, or if the file has a different format.
     pub(super) fn open(
         path: &Path,
         compression: StreamCompression,
@@ -48,7 +47,7 @@ impl OutFile {
     ) -> io::Result<OutFile> {
         let mut options = OpenOptions::new();
         options.create(true).append(true);
-        // A pipe that is opened to be read too would never tell that nobody reads it.
+        // A pipe that is also opened for reading would never report a missing reader.
         let regular = std::fs::metadata(path).is_ok_and(|m| m.is_file());
         options.read(regular);
         if !follow {
@@ -99,15 +98,12 @@ impl OutFile {
         Ok(out)
     }
 
-    /// Whether everything that came has been written.
+    /// Whether nothing is left to write.
     pub(super) fn is_clean(&self) -> bool {
         self.pending.is_empty() && self.packed.is_empty()
     }
 
-    /// Writes all that is pending. After an error the next call goes on where this one stopped.
-    ///
-    /// # Errors
-    /// What the system says.
+    /// Writes all pending data. After an error, the next call resumes where this one stopped.
     pub(super) fn flush(&mut self) -> io::Result<usize> {
         let mut written = 0;
         loop {
@@ -137,8 +133,8 @@ impl OutFile {
         }
     }
 
-    /// Forgets what could not be written. A piece that is written in part is taken back, if it can be.
-    pub(super) fn give_up(&mut self) {
+    /// Discards unwritten data, and rolls back a partially written chunk if possible.
+    pub(super) fn discard(&mut self) {
         if self.done > 0
             && let Ok(len) = self.file.metadata().map(|m| m.len())
         {
@@ -151,10 +147,7 @@ impl OutFile {
         self.since = None;
     }
 
-    /// Puts all that was written on the disk.
-    ///
-    /// # Errors
-    /// What the system says; pipes and devices can't be synced, which is no error.
+    /// Syncs the file to disk. Pipes and devices cannot be synced, which is not an error.
     pub(super) fn sync(&self) -> io::Result<()> {
         match self.file.sync_all() {
             Err(e) if e.kind() == io::ErrorKind::InvalidInput => Ok(()),

@@ -17,17 +17,15 @@ use tokio_util::sync::CancellationToken;
 use super::{Truncate, out::OutFile};
 use crate::sinks::report::Reporter;
 
-/// Bytes of encoded events beyond which a file is written.
-const PIECE: usize = 256 * 1024;
-/// How long encoded events may wait for more of them: to be compressed together while the input pauses, or to be
-/// written together while it does not.
-const WAIT: Duration = Duration::from_secs(1);
-/// Files that are open at a time; beyond, the one that was not used for the longest time is closed.
+/// A file's buffer is flushed at this size.
+const FLUSH_BYTES: usize = 256 * 1024;
+/// The longest that events stay buffered: for compression while the input is idle, or for batching while it is busy.
+const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
+/// Beyond this many open files, the least recently used one is closed.
 const MAX_OPEN: usize = 256;
-/// The first and the longest wait before a full disk is tried again.
-const RETRY: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(5));
+/// The initial and maximum backoff for a full disk.
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(5));
 
-/// What the configuration says.
 pub(super) struct Settings {
     pub(super) path: Template,
     pub(super) confinement: Option<PathConfinement>,
@@ -37,7 +35,7 @@ pub(super) struct Settings {
     pub(super) file_tag: bool,
 }
 
-/// What the thread holds.
+/// The state of the writer thread.
 pub(super) struct Writer {
     settings: Settings,
     encoder: Encoder,
@@ -46,7 +44,7 @@ pub(super) struct Writer {
     stop: CancellationToken,
     files: HashMap<String, OutFile>,
     open_files: Gauge,
-    /// Groups of events by path, kept for their memory.
+    /// Event indices by path. Kept to reuse the allocations.
     groups: Vec<(String, Vec<usize>)>,
 }
 
@@ -78,18 +76,18 @@ impl Writer {
     }
 
     pub(super) fn run(mut self, mut input: SinkInput) {
-        let mut looked = Instant::now();
+        let mut last_check = Instant::now();
         loop {
             // An input that never pauses must not keep a file with few events from being written.
-            if looked.elapsed() >= WAIT {
+            if last_check.elapsed() >= FLUSH_INTERVAL {
                 self.pause();
-                looked = Instant::now();
+                last_check = Instant::now();
             }
             let next = match input.recv().now_or_never() {
                 Some(Some(batch)) => Next::Batch(batch),
                 Some(None) => Next::End,
                 None => {
-                    // The input pauses: whoever reads the file wants to see what there is.
+                    // The input is idle, so flush for the file's readers.
                     let wait = self.pause();
                     self.wait(&mut input, wait)
                 }
@@ -130,7 +128,7 @@ impl Writer {
         })
     }
 
-    /// Writes what is due, closes idle files; how long there is nothing else to do.
+    /// Flushes files that are due and closes idle ones. Returns the time until the next deadline.
     fn pause(&mut self) -> Option<Duration> {
         let now = Instant::now();
         let compressed = self.settings.compression != StreamCompression::None;
@@ -138,7 +136,7 @@ impl Writer {
             .files
             .iter()
             .filter(|(_, f)| !f.is_clean())
-            .filter(|(_, f)| !compressed || f.since.is_none_or(|s| now.duration_since(s) >= WAIT))
+            .filter(|(_, f)| !compressed || f.since.is_none_or(|s| now.duration_since(s) >= FLUSH_INTERVAL))
             .map(|(p, _)| p.clone())
             .collect();
         for path in due {
@@ -157,7 +155,7 @@ impl Writer {
         let next = |f: &OutFile| {
             let idle = idle.saturating_sub(now.duration_since(f.used));
             match f.since {
-                Some(s) => idle.min(WAIT.saturating_sub(now.duration_since(s))),
+                Some(s) => idle.min(FLUSH_INTERVAL.saturating_sub(now.duration_since(s))),
                 None => idle,
             }
         };
@@ -179,7 +177,7 @@ impl Writer {
             path.clear();
             if let Err(e) = self.settings.path.render_into(event, &mut path) {
                 self.report
-                    .reject(batch, i, "template_failed", format!("cannot render its path: {e}"));
+                    .reject(batch, i, "template_failed", format!("cannot render path: {e}"));
                 continue;
             }
             let same = |g: &(String, Vec<usize>)| g.0 == path;
@@ -213,7 +211,7 @@ impl Writer {
     /// Adds events (all, or some) to the file of a rendered path.
     fn append(&mut self, rendered: &str, batch: &Batch, some: Option<&[usize]>) {
         let count = some.map_or(batch.len(), <[usize]>::len);
-        let empty = self.must_empty(rendered);
+        let empty = self.must_truncate(rendered);
         if empty && self.files.contains_key(rendered) {
             self.close(rendered);
         }
@@ -234,10 +232,7 @@ impl Writer {
                 Err(e) => {
                     self.report
                         .drop_events(batch, count, Delivery::Errored, "failed_opening_file", || {
-                            format!(
-                                "`{}` can't be opened, its events are dropped: {e}",
-                                rendered.escape_debug()
-                            )
+                            format!("cannot open `{}`, dropping its events: {e}", rendered.escape_debug())
                         });
                     return;
                 }
@@ -260,12 +255,12 @@ impl Writer {
         if !batch.finalizers().is_empty() {
             file.waiting.push(batch.finalizers().clone());
         }
-        if file.pending.len() >= PIECE {
+        if file.pending.len() >= FLUSH_BYTES {
             self.flush(rendered);
         }
     }
 
-    fn must_empty(&self, rendered: &str) -> bool {
+    fn must_truncate(&self, rendered: &str) -> bool {
         let t = &self.settings.truncate;
         let longer = |d: Duration, limit: Option<std::num::NonZeroU64>| limit.is_some_and(|l| d.as_secs() > l.get());
         match self.files.get(rendered) {
@@ -283,7 +278,7 @@ impl Writer {
         while self.files.len() >= MAX_OPEN {
             self.close_oldest();
         }
-        let mut wait = RETRY.0;
+        let mut wait = BACKOFF.0;
         loop {
             match self.try_open(rendered, empty) {
                 Err(e) if too_many(&e) && !self.files.is_empty() => self.close_oldest(),
@@ -293,7 +288,7 @@ impl Writer {
                     }
                 }
                 other => {
-                    if wait > RETRY.0 {
+                    if wait > BACKOFF.0 {
                         self.report.telemetry.trouble(None);
                     }
                     return other;
@@ -336,20 +331,20 @@ impl Writer {
     /// Reports that the sink is blocked, and waits. Returns false if the sink is stopped meanwhile.
     fn wait_to_retry(&mut self, rendered: &str, error: &io::Error, wait: &mut Duration) -> bool {
         let (kind, action) = if is_full(error) {
-            ("disk_full", "waiting for room")
+            ("disk_full", "waiting for free space")
         } else {
             ("failed_opening_file", "retrying")
         };
         let message = format!(
-            "`{}` can't be written: {error}; {action}, nothing is dropped",
+            "cannot write `{}`: {error}; {action}, nothing is dropped",
             rendered.escape_debug()
         );
         self.report.telemetry.error(kind, "sending");
-        self.report.complain(kind, Severity::Error, || message.clone());
+        self.report.log_limited(kind, Severity::Error, || message.clone());
         self.report.telemetry.trouble(Some(message));
         let stop = &self.stop;
         let sleep = *wait;
-        *wait = (sleep * 2).min(RETRY.1);
+        *wait = (sleep * 2).min(BACKOFF.1);
         self.handle.block_on(async {
             tokio::select! {
                 () = stop.cancelled() => false,
@@ -358,9 +353,9 @@ impl Writer {
         })
     }
 
-    /// Writes what is pending for a file, and tells who waits for it.
+    /// Writes a file's pending events and acknowledges them.
     fn flush(&mut self, rendered: &str) {
-        let mut wait = RETRY.0;
+        let mut wait = BACKOFF.0;
         let mut waited = false;
         loop {
             let Some(file) = self.files.get_mut(rendered) else {
@@ -378,10 +373,8 @@ impl Writer {
                     file.waiting.clear();
                     if waited {
                         self.report.telemetry.trouble(None);
-                        self.report.say(
-                            Severity::Info,
-                            format!("`{}` is written again", rendered.escape_debug()),
-                        );
+                        self.report
+                            .say(Severity::Info, format!("resumed writing `{}`", rendered.escape_debug()));
                     }
                     return;
                 }
@@ -398,14 +391,14 @@ impl Writer {
             for waiting in file.waiting.drain(..) {
                 waiting.report(Delivery::Errored);
             }
-            file.give_up();
+            file.discard();
             self.report.telemetry.error("failed_writing_file", "sending");
             self.report
                 .telemetry
                 .discarded(lost as u64, qd_logs_model::telemetry::Intent::Unintended);
-            self.report.complain("failed_writing_file", Severity::Error, || {
+            self.report.log_limited("failed_writing_file", Severity::Error, || {
                 format!(
-                    "`{}` can't be written, {lost} events are dropped: {error}",
+                    "cannot write `{}`, dropped {lost} events: {error}",
                     rendered.escape_debug()
                 )
             });
@@ -421,14 +414,14 @@ impl Writer {
         self.open_files.set(self.files.len() as f64);
         if let Err(e) = file.sync() {
             self.report.telemetry.error("failed_closing_file", "sending");
-            self.report.complain("failed_closing_file", Severity::Error, || {
-                format!("`{}` can't be put on the disk: {e}", rendered.escape_debug())
+            self.report.log_limited("failed_closing_file", Severity::Error, || {
+                format!("cannot sync `{}` to disk: {e}", rendered.escape_debug())
             });
         }
     }
 }
 
-/// Whether the disk, the quota or the device has no room now; that may change.
+/// Whether the disk or quota is full, which may be temporary.
 fn is_full(e: &io::Error) -> bool {
     matches!(e.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

@@ -11,7 +11,7 @@ use tokio::net::{UdpSocket, UnixDatagram, lookup_host};
 use super::BACKOFF;
 use crate::sinks::report::Reporter;
 
-/// Where to send.
+/// The destination of datagrams.
 #[derive(Clone)]
 pub(super) enum Connector {
     Udp {
@@ -31,14 +31,13 @@ impl std::fmt::Display for Connector {
     }
 }
 
-/// A socket that knows its peer.
+/// A connected datagram socket.
 pub(super) enum Socket {
     Udp(UdpSocket),
     Unix(UnixDatagram),
 }
 
 impl Connector {
-    /// A socket to the peer.
     pub(super) async fn connect(&self) -> io::Result<Socket> {
         match self {
             Connector::Unix(path) => {
@@ -54,7 +53,7 @@ impl Connector {
                 let address = lookup_host((host.as_str(), *port))
                     .await?
                     .next()
-                    .ok_or_else(|| io::Error::other("the name has no address"))?;
+                    .ok_or_else(|| io::Error::other("host name resolved to no addresses"))?;
                 let any = if address.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
                 let socket = UdpSocket::bind(any).await?;
                 if let Some(bytes) = send_buffer {
@@ -98,7 +97,6 @@ impl Sender {
         }
     }
 
-    /// Sends a batch.
     pub(super) async fn send(&mut self, batch: &Batch) {
         self.buffer.clear();
         self.ends.clear();
@@ -120,7 +118,7 @@ impl Sender {
                     let peer = self.connector.to_string();
                     self.report
                         .drop_events(batch, 1, Delivery::Errored, "datagram_failed", || {
-                            format!("an event of {} bytes can't be sent to {peer}: {why}", event.len())
+                            format!("cannot send an event of {} bytes to {peer}: {why}", event.len())
                         });
                 }
             }
@@ -142,8 +140,8 @@ impl Sender {
         Ok(())
     }
 
-    /// Sends one datagram. A peer that is not there is waited for where that can be told for sure (unix sockets); UDP's
-    /// second-hand answers get one more try.
+    /// Sends one datagram. Retries until a unix peer is available. A UDP error may stem from an earlier datagram, so it
+    /// is retried only once.
     async fn datagram(&mut self, datagram: &[u8]) -> Result<(), SendError> {
         let mut wait = BACKOFF.0;
         let mut tries = 0;
@@ -163,7 +161,7 @@ impl Sender {
             tries += 1;
             if error.raw_os_error() == Some(rustix::io::Errno::MSGSIZE.raw_os_error()) {
                 return Err(SendError::Invalid(format!(
-                    "{} bytes are too long for a datagram",
+                    "datagram too long: {} bytes",
                     datagram.len()
                 )));
             }
@@ -177,8 +175,8 @@ impl Sender {
             self.socket = None;
             let peer = self.connector.to_string();
             self.report.telemetry.error("connection_failed", "sending");
-            self.report.complain("connect", Severity::Error, || {
-                format!("{peer} can't be reached: {error}; trying again, nothing is dropped")
+            self.report.log_limited("connect", Severity::Error, || {
+                format!("cannot connect to {peer}: {error}; retrying, nothing is dropped")
             });
             tokio::time::sleep(wait).await;
             wait = (wait * 2).min(BACKOFF.1);

@@ -1,10 +1,10 @@
-//! The `socket` sink: events over TCP, UDP and unix sockets.
+//! The `socket` sink: sends events over TCP, UDP and unix sockets.
 //!
-//! Streams: a batch is acknowledged when the kernel has taken all its bytes. When a connection breaks, the sink connects
-//! again (after half a second, doubling up to a minute) and goes on with the first event that the kernel had not taken
-//! whole, so no event is cut or left out by the sink; what the kernel had taken and the peer never read is lost, as these
-//! protocols have no answer that would tell. Datagrams: each event is one (GELF over UDP: up to 128); one that is too
-//! long or that the network refuses twice is dropped and counted.
+//! On streams, a batch is acknowledged when the kernel has accepted all its bytes. After a disconnect, the sink
+//! reconnects with backoff (0.5 s, doubling up to 60 s) and resumes with the first event that was not fully accepted.
+//! Bytes that the kernel accepted but the peer never read are lost, since these protocols have no acknowledgements. On
+//! datagram sockets, each event is one datagram (up to 128 for GELF over UDP). An event that is too long or fails twice
+//! is dropped and counted.
 
 mod datagram;
 mod stream;
@@ -23,12 +23,12 @@ use serde::{Deserialize, Deserializer};
 
 use super::report::{Reporter, warn_ignored};
 
-/// The first and the longest wait between attempts to connect.
+/// The initial and maximum reconnect backoff.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(60));
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 struct Keepalive {
-    /// Seconds without data before the kernel asks whether the peer is there.
+    /// Idle seconds before TCP keepalive probes start.
     time_secs: Option<u64>,
 }
 
@@ -59,8 +59,7 @@ enum Mode {
     UnixDatagram(Unix),
 }
 
-/// The configuration, with Vector's keys. As there, keys that have no meaning for the mode are not refused; they are
-/// named when the sink starts.
+/// The configuration, with Vector's keys. As in Vector, keys of other modes are accepted. They are logged at startup.
 #[derive(Debug, Clone)]
 pub(super) struct SocketConfig {
     mode: Mode,
@@ -116,7 +115,7 @@ impl<'de> Deserialize<'de> for SocketConfig {
     }
 }
 
-/// Host and port of an address, with or without a scheme before it.
+/// Parses `host:port`, with an optional scheme.
 fn host_port(address: &str) -> Option<(String, u16)> {
     let rest = address.split_once("://").map_or(address, |(_, rest)| rest);
     let rest = rest.split('/').next().unwrap_or_default();
@@ -135,7 +134,7 @@ impl SinkConfig for SocketConfig {
         Box::pin(async move {
             warn_ignored(&cx, &self.encoding);
             for key in &self.ignored {
-                let text = format!("`{key}` has no meaning in this mode and is ignored");
+                let text = format!("`{key}` does not apply to this mode and is ignored");
                 cx.log.say(Severity::Warn, text, Vec::new());
             }
             let schema = &cx.globals.log_schema;
@@ -147,7 +146,8 @@ impl SinkConfig for SocketConfig {
             let encoder = self.encoding.build(framing, SinkType::Stream, schema)?;
             let report = Reporter::new(&cx);
             let address = |a: &str| {
-                host_port(a).ok_or_else(|| BuildError::of("address", format!("`{a}` is not of the form host:port")))
+                host_port(a)
+                    .ok_or_else(|| BuildError::of("address", format!("invalid address `{a}`: expected host:port")))
             };
             let (sink, healthcheck) = match &self.mode {
                 Mode::Tcp(tcp) => {
@@ -184,29 +184,29 @@ impl SinkConfig for SocketConfig {
     }
 }
 
-type Made = (Box<dyn Sink>, BoxFuture<'static, Result<(), String>>);
+type SinkParts = (Box<dyn Sink>, BoxFuture<'static, Result<(), String>>);
 
-fn stream_sink(connector: stream::Connector, encoder: qd_logs_codecs::Encoder, report: Reporter) -> Made {
+fn stream_sink(connector: stream::Connector, encoder: qd_logs_codecs::Encoder, report: Reporter) -> SinkParts {
     let probe = connector.clone();
     let healthcheck = Box::pin(async move { probe.connect().await.map(drop).map_err(|e| e.to_string()) });
     (
-        Box::new(Streams(stream::Sender::new(connector, encoder, report))),
+        Box::new(StreamSink(stream::Sender::new(connector, encoder, report))),
         healthcheck,
     )
 }
 
-fn datagram_sink(connector: datagram::Connector, encoder: qd_logs_codecs::Encoder, report: Reporter) -> Made {
+fn datagram_sink(connector: datagram::Connector, encoder: qd_logs_codecs::Encoder, report: Reporter) -> SinkParts {
     let probe = connector.clone();
     let healthcheck = Box::pin(async move { probe.connect().await.map(drop).map_err(|e| e.to_string()) });
     (
-        Box::new(Datagrams(datagram::Sender::new(connector, encoder, report))),
+        Box::new(DatagramSink(datagram::Sender::new(connector, encoder, report))),
         healthcheck,
     )
 }
 
-struct Streams(stream::Sender);
+struct StreamSink(stream::Sender);
 
-impl Sink for Streams {
+impl Sink for StreamSink {
     fn replay(
         mut self: Box<Self>,
         letters: Vec<DeadLetter>,
@@ -230,9 +230,9 @@ impl Sink for Streams {
     }
 }
 
-struct Datagrams(datagram::Sender);
+struct DatagramSink(datagram::Sender);
 
-impl Sink for Datagrams {
+impl Sink for DatagramSink {
     fn replay(
         mut self: Box<Self>,
         letters: Vec<DeadLetter>,

@@ -25,7 +25,7 @@ use crate::sinks::report::Reporter;
 
 /// A connection of any kind.
 pub(super) trait Connection: AsyncRead + AsyncWrite + Send + Unpin {
-    /// The socket below.
+    /// Returns the underlying socket.
     fn socket(&self) -> BorrowedFd<'_>;
 }
 
@@ -47,7 +47,7 @@ impl Connection for TlsStream<TcpStream> {
     }
 }
 
-/// How to connect.
+/// The destination and options of a connection.
 #[derive(Clone)]
 pub(super) enum Connector {
     Tcp {
@@ -69,8 +69,7 @@ impl std::fmt::Display for Connector {
     }
 }
 
-/// How long connecting may take.
-const CONNECT: Duration = Duration::from_secs(30);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Connector {
     /// Connects once. The name is looked up each time.
@@ -100,13 +99,13 @@ impl Connector {
                 }
             }
         };
-        tokio::time::timeout(CONNECT, connecting)
+        tokio::time::timeout(CONNECT_TIMEOUT, connecting)
             .await
             .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }
 }
 
-/// Sends batches, over one connection after the other.
+/// Sends batches, reconnecting as needed.
 pub(super) struct Sender {
     connector: Connector,
     encoder: Encoder,
@@ -129,7 +128,7 @@ impl Sender {
         }
     }
 
-    /// Sends a batch, however often it takes to connect.
+    /// Sends a batch, reconnecting until it is written.
     pub(super) async fn send(&mut self, batch: &Batch) {
         self.buffer.clear();
         self.ends.clear();
@@ -158,12 +157,12 @@ impl Sender {
                 Err(e) => {
                     self.connection = None;
                     broken = true;
-                    // The peer has a part of an event perhaps: it gets the whole on the next connection.
+                    // The peer may have received part of an event, so resend all of it on the next connection.
                     done = self.ends.iter().rev().copied().find(|end| *end <= done).unwrap_or(0);
                     self.report.telemetry.error("connection_failed", "sending");
                     let peer = self.connector.to_string();
-                    self.report.complain("socket", Severity::Warn, || {
-                        format!("the connection to {peer} broke, the rest goes over the next one: {e}")
+                    self.report.log_limited("socket", Severity::Warn, || {
+                        format!("connection to {peer} lost: {e}; reconnecting to send the rest")
                     });
                 }
             }
@@ -171,13 +170,13 @@ impl Sender {
         self.report.sent(encoded.events, self.buffer.len());
     }
 
-    /// Says that there will be no more.
+    /// Shuts down the connection.
     pub(super) async fn end(&mut self) {
         if let Some(mut c) = self.connection.take()
             && let Err(e) = c.shutdown().await
         {
             self.report
-                .say(Severity::Debug, format!("the connection did not end well: {e}"));
+                .say(Severity::Debug, format!("cannot shut down the connection: {e}"));
         }
     }
 }
@@ -192,11 +191,11 @@ async fn write(connection: &mut dyn Connection, buffer: &[u8], done: &mut usize)
     connection.flush().await
 }
 
-/// How long what the peer has sent may take to be read.
-const READ: Duration = Duration::from_millis(10);
+/// The timeout for draining data that the peer sent.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(10);
 
-/// Whether the peer has closed the connection. What it may have sent is read and let go. The kernel is asked itself: the
-/// runtime may not have heard of the end yet.
+/// Whether the peer has closed the connection. Discards any data it sent. Queries the kernel directly, because the
+/// runtime may not have seen the EOF yet.
 async fn has_ended(connection: &mut dyn Connection) -> bool {
     let mut buffer = [0; 1024];
     loop {
@@ -209,7 +208,7 @@ async fn has_ended(connection: &mut dyn Connection) -> bool {
             Ok((_, 0)) | Err(_) => return true,
             Ok(_) => {}
         }
-        match tokio::time::timeout(READ, connection.read(&mut buffer)).await {
+        match tokio::time::timeout(DRAIN_TIMEOUT, connection.read(&mut buffer)).await {
             Err(_) => return false,
             Ok(Ok(0)) | Ok(Err(_)) => return true,
             Ok(Ok(_)) => {}
@@ -217,7 +216,7 @@ async fn has_ended(connection: &mut dyn Connection) -> bool {
     }
 }
 
-/// Connects, however long it takes; with a wait before the first attempt if the last connection broke at once.
+/// Retries until connected. Waits before the first attempt if the previous connection just broke.
 async fn connect(connector: &Connector, report: &mut Reporter, broken: bool) -> Box<dyn Connection> {
     let mut wait = BACKOFF.0;
     if broken {
@@ -228,8 +227,8 @@ async fn connect(connector: &Connector, report: &mut Reporter, broken: bool) -> 
             Ok(connection) => return connection,
             Err(e) => {
                 report.telemetry.error("connection_failed", "sending");
-                report.complain("connect", Severity::Error, || {
-                    format!("{connector} can't be reached: {e}; trying again, nothing is dropped")
+                report.log_limited("connect", Severity::Error, || {
+                    format!("cannot connect to {connector}: {e}; retrying, nothing is dropped")
                 });
             }
         }

@@ -15,7 +15,6 @@ pub(super) struct Client {
 }
 
 impl Client {
-    /// A client as configured.
     pub(super) fn new(tls: &TlsConfig, host: &str) -> Result<Client, BuildError> {
         let config = qd_logs_tls::client(Some(tls), &[])?;
         Ok(Client {
@@ -24,7 +23,7 @@ impl Client {
         })
     }
 
-    /// Speaks TLS over a connection.
+    /// Performs the TLS handshake.
     pub(super) async fn connect(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         self.connector.connect(self.name.clone(), stream).await
     }

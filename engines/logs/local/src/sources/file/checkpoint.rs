@@ -1,9 +1,8 @@
-//! Positions: how far each file was delivered, in memory and on disk.
+//! Checkpoints: the delivered offset of each file, in memory and on disk.
 //!
-//! Each batch carries a token with the range of the file it covers. [`Progress`] keeps the end of the highest contiguous
-//! delivered range of one generation of one file; the [`Store`] writes all of them as one JSON file, write-temp, fsync,
-//! rename, with the version before kept beside it. What was read of files that are gone is remembered for a while, so
-//! that a copy of them is known.
+//! Each batch carries a token with its byte range. [`Progress`] tracks the end of the contiguous delivered range of one
+//! generation of a file. The [`Store`] saves all of them in one JSON file (write, fsync, rename) and keeps the previous
+//! version. Checkpoints of deleted files are retained for a while, so that copies of them are recognised.
 
 use std::{
     collections::BTreeMap,
@@ -25,23 +24,21 @@ use serde::{Deserialize, Serialize};
 
 use super::mark::Mark;
 
-/// The file with the positions.
 const FILE: &str = "file-checkpoints.json";
-/// The one before it.
 const PREVIOUS: &str = "file-checkpoints.previous.json";
 const LOCK: &str = "lock";
-/// The format of the file.
+/// The version of the checkpoint file format.
 const VERSION: u32 = 1;
-/// How many files that are gone are remembered.
-const KEPT: usize = 2048;
+/// Beyond this many checkpoints, those of closed files are evicted.
+const MAX_CHECKPOINTS: usize = 2048;
 
-/// One file as it is saved.
+/// The saved checkpoint of one file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Entry {
     pub(crate) path: PathBuf,
     pub(crate) dev: u64,
     pub(crate) ino: u64,
-    /// When the inode was made, in nanoseconds since 1970; `None` where the file system does not say.
+    /// The inode's birth time in nanoseconds since 1970, if the file system provides it.
     pub(crate) born: Option<i64>,
     /// The first bytes of the content.
     pub(crate) head: Mark,
@@ -52,12 +49,12 @@ pub(crate) struct Entry {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Saved {
+struct CheckpointFile {
     version: u32,
     files: Vec<Entry>,
 }
 
-/// How far one generation of one file was delivered.
+/// The delivery progress of one generation of a file.
 #[derive(Debug)]
 pub(crate) struct Progress {
     inner: Mutex<Inner>,
@@ -84,7 +81,7 @@ impl Progress {
         self.inner.lock().entry.clone()
     }
 
-    /// The end of what was delivered.
+    /// Returns the end of the contiguous delivered range.
     pub(crate) fn offset(&self) -> u64 {
         self.inner.lock().entry.offset
     }
@@ -93,11 +90,11 @@ impl Progress {
         change(&mut self.inner.lock().entry);
     }
 
-    /// A range was delivered.
+    /// Records a delivered range.
     pub(crate) fn delivered(&self, start: u64, end: u64, tail: Mark) {
         let mut inner = self.inner.lock();
         if start > inner.entry.offset {
-            // A neighbour that was delivered before grows, so that one hole costs one range however long it stays.
+            // Extend an adjacent range, so that a lasting gap costs only one entry.
             match inner.done.range_mut(..start).next_back() {
                 Some((_, before)) if before.0 == start => *before = (end, tail),
                 _ => {
@@ -123,7 +120,7 @@ impl Progress {
     }
 }
 
-/// All positions of a source.
+/// All checkpoints of a source.
 #[derive(Debug)]
 pub(crate) struct Store {
     dir: PathBuf,
@@ -132,17 +129,17 @@ pub(crate) struct Store {
     outstanding: AtomicU64,
     ended: AtomicBool,
     writing: Mutex<()>,
-    /// Why the last write failed, until somebody takes it.
+    /// The last write error, until it is taken.
     failure: Mutex<Option<io::Error>>,
     written: AtomicU64,
     /// `None` until a full disk has space for the lock file.
     lock: Mutex<Option<LockGuard>>,
 }
 
-/// Why positions could not be used.
+/// An error from opening the checkpoint directory.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StoreError {
-    #[error("cannot make the directory for positions {}: {error}", .dir.display())]
+    #[error("cannot create checkpoint directory {}: {error}", .dir.display())]
     Dir { dir: PathBuf, error: io::Error },
     #[error("cannot lock {}: {error}", .path.display())]
     Lock { path: PathBuf, error: io::Error },
@@ -153,16 +150,16 @@ pub(crate) enum StoreError {
     Busy { dir: PathBuf, pid: String },
 }
 
-/// What was found on disk.
+/// The checkpoints read from disk.
 #[derive(Debug, Default)]
-pub(crate) struct Loaded {
+pub(crate) struct LoadResult {
     pub(crate) entries: Vec<Entry>,
-    /// What is wrong with the files, for people.
-    pub(crate) complaints: Vec<String>,
+    /// Messages about unusable checkpoint files.
+    pub(crate) errors: Vec<String>,
 }
 
 impl Store {
-    /// Takes the directory for this instance alone. On a full disk, the first successful save takes it.
+    /// Locks the directory. On a full disk, the first successful save takes the lock instead.
     pub(crate) fn open(dir: &Path) -> Result<Store, StoreError> {
         let lock = match Store::lock_directory(dir) {
             Err(StoreError::Dir { error, .. } | StoreError::Lock { error, .. })
@@ -219,9 +216,9 @@ impl Store {
         Ok(LockGuard(lock))
     }
 
-    /// Reads what was saved. A file that can't be read is put aside, with a complaint, and the one before it is used.
-    pub(crate) fn load(&self) -> Loaded {
-        let mut loaded = Loaded::default();
+    /// Loads the checkpoints. If the file is unusable, falls back to the previous one. A corrupt file is moved aside.
+    pub(crate) fn load(&self) -> LoadResult {
+        let mut loaded = LoadResult::default();
         for name in [FILE, PREVIOUS] {
             let path = self.dir.join(name);
             let text = match fs::read(&path) {
@@ -229,30 +226,29 @@ impl Store {
                 Err(e) if e.kind() == io::ErrorKind::NotFound => continue,
                 Err(e) => {
                     loaded
-                        .complaints
-                        .push(format!("cannot read the positions in {}: {e}", path.display()));
+                        .errors
+                        .push(format!("cannot read checkpoints from {}: {e}", path.display()));
                     continue;
                 }
             };
-            match serde_json::from_slice::<Saved>(&text) {
+            match serde_json::from_slice::<CheckpointFile>(&text) {
                 Ok(saved) if saved.version == VERSION => {
                     loaded.entries = saved.files;
                     return loaded;
                 }
-                Ok(saved) => loaded.complaints.push(format!(
-                    "the positions in {} have version {}, this program knows version {VERSION}: they are not used",
+                Ok(saved) => loaded.errors.push(format!(
+                    "ignoring checkpoints in {}: unsupported version {}, expected {VERSION}",
                     path.display(),
                     saved.version
                 )),
                 Err(e) => {
                     let aside = self.dir.join(format!("{name}.damaged"));
                     let moved = fs::rename(&path, &aside).is_ok();
-                    loaded.complaints.push(format!(
-                        "the positions in {} are damaged ({e}){}: files are read from where positions saved before say, \
-                         else as on a first start",
+                    loaded.errors.push(format!(
+                        "checkpoints in {} are damaged ({e}){}; using the previous checkpoints, or starting afresh if there are none",
                         path.display(),
                         if moved {
-                            format!(" and were put aside as {}", aside.display())
+                            format!(" and were moved to {}", aside.display())
                         } else {
                             String::new()
                         }
@@ -263,10 +259,10 @@ impl Store {
         loaded
     }
 
-    /// Follows one more generation of a file.
+    /// Tracks another generation of a file.
     pub(crate) fn add(&self, progress: Arc<Progress>) {
         let mut all = self.progress.lock();
-        if all.len() >= KEPT
+        if all.len() >= MAX_CHECKPOINTS
             && let Some(gone) = all.iter().position(|p| Arc::strong_count(p) == 1)
         {
             all.remove(gone);
@@ -275,7 +271,7 @@ impl Store {
         self.dirty.store(true, Ordering::Release);
     }
 
-    /// Every generation that is remembered, the oldest first.
+    /// Returns all tracked generations, oldest first.
     pub(crate) fn all(&self) -> Vec<Arc<Progress>> {
         self.progress.lock().clone()
     }
@@ -284,7 +280,7 @@ impl Store {
         self.dirty.store(true, Ordering::Release);
     }
 
-    /// A token for a range of a file.
+    /// Returns a token that records a range's delivery.
     pub(crate) fn token(
         self: &Arc<Self>,
         aborted: &Arc<AtomicBool>,
@@ -295,20 +291,20 @@ impl Store {
         self.outstanding.fetch_add(1, Ordering::AcqRel);
         let (store, progress) = (self.clone(), progress.clone());
         Token::abort_flag(aborted.clone(), move |delivery| {
-            // What a receiver refused for good would be refused again; what could not be sent must be read again.
+            // Rejected events would be rejected again, but undelivered ones must be reread.
             if delivery != Delivery::Errored {
                 progress.delivered(range.start, range.end, tail);
                 store.dirty.store(true, Ordering::Release);
             }
             let last = store.outstanding.fetch_sub(1, Ordering::AcqRel) == 1;
             if last && store.ended.load(Ordering::Acquire) {
-                // The source has gone, so nobody else would write it.
+                // The source has stopped, so the last token must save.
                 store.save();
             }
         })
     }
 
-    /// The source has ended: the last token writes.
+    /// Saves, and marks the source as stopped so that the last token saves again.
     pub(crate) fn end(&self) {
         self.ended.store(true, Ordering::Release);
         self.save();
@@ -327,7 +323,7 @@ impl Store {
         }
         let files: Vec<Entry> = self.all().iter().map(|p| p.entry()).collect();
         let count = files.len() as u64;
-        match self.write(&Saved {
+        match self.write(&CheckpointFile {
             version: VERSION,
             files,
         }) {
@@ -341,7 +337,7 @@ impl Store {
         }
     }
 
-    fn write(&self, saved: &Saved) -> io::Result<()> {
+    fn write(&self, saved: &CheckpointFile) -> io::Result<()> {
         let mut lock = self.lock.lock();
         // A cleaner of temporary files may have removed the directory.
         if lock.is_none() || !self.dir.exists() {
@@ -359,18 +355,18 @@ impl Store {
         File::open(&self.dir)?.sync_all()
     }
 
-    /// Why writing failed since the last call.
+    /// Takes the last write error.
     pub(crate) fn take_failure(&self) -> Option<io::Error> {
         self.failure.lock().take()
     }
 
-    /// How many positions were written since the last call.
+    /// Returns the number of checkpoints written since the last call.
     pub(crate) fn take_written(&self) -> u64 {
         self.written.swap(0, Ordering::Relaxed)
     }
 }
 
-/// When a file was made, as it is saved.
+/// Converts a birth time to nanoseconds since 1970.
 pub(crate) fn born(created: Option<SystemTime>) -> Option<i64> {
     let since = created?.duration_since(SystemTime::UNIX_EPOCH).ok()?;
     i64::try_from(since.as_nanos()).ok()
@@ -423,7 +419,7 @@ mod tests {
         fs::write(dir.path().join(FILE), b"{\"version\":1,\"files\":[{")?;
         let loaded = store.load();
         assert_eq!(loaded.entries, [entry(7)], "the version before");
-        assert!(loaded.complaints[0].contains("damaged"), "{:?}", loaded.complaints);
+        assert!(loaded.errors[0].contains("damaged"), "{:?}", loaded.errors);
         assert!(dir.path().join(format!("{FILE}.damaged")).exists());
         Ok(())
     }

@@ -12,44 +12,44 @@ use crate::sources::keys::OptionalPath;
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct FileConfig {
-    /// Globs of the files to read; `**` stands for any directories.
+    /// Globs of the files to read; `**` matches any number of directories.
     pub include: Vec<PathBuf>,
-    /// Globs of files not to read; they win over `include`.
+    /// Globs of files to skip. They take precedence over `include`.
     #[serde(default)]
     pub exclude: Vec<PathBuf>,
-    /// The field that gets the file's path.
+    /// The field for the file's path.
     #[serde(default = "file_key")]
     pub file_key: OptionalPath,
     /// Old form of `read_from` and `ignore_checkpoints`.
     #[serde(default)]
     pub start_at_beginning: Option<bool>,
-    /// Whether saved positions are not used (they are written all the same).
+    /// Whether to ignore saved checkpoints. They are still written.
     #[serde(default)]
     pub ignore_checkpoints: Option<bool>,
-    /// Where files without a saved position are read from when the source starts; later ones from their beginning.
+    /// Where to start in files that have no checkpoint at startup. Files found later are read from the beginning.
     #[serde(default)]
     pub read_from: ReadFrom,
-    /// Files not changed for so many seconds before the start are read from their end.
+    /// Files last modified more than this many seconds before startup are read from their end.
     #[serde(default, alias = "ignore_older")]
     pub ignore_older_secs: Option<u64>,
     /// Longer lines are dropped and counted.
     #[serde(default = "max_line_bytes")]
     pub max_line_bytes: usize,
-    /// The field that gets the machine's name.
+    /// The field for the host name.
     pub host_key: Option<OptionalPath>,
-    /// Where positions are saved, instead of the global directory.
+    /// The checkpoint directory (default: the global `data_dir`).
     #[serde(default)]
     pub data_dir: Option<PathBuf>,
-    /// The field that gets the line's offset in the file.
+    /// The field for the line's byte offset.
     #[serde(default)]
     pub offset_key: Option<OptionalPath>,
-    /// The least time between two searches for files, in milliseconds.
+    /// The minimum interval between searches for files, in milliseconds.
     #[serde(default = "cooldown", alias = "glob_minimum_cooldown")]
     pub glob_minimum_cooldown_ms: u64,
-    /// How files are told apart.
+    /// The strategy for identifying files.
     #[serde(default, alias = "fingerprinting")]
     pub fingerprint: Fingerprint,
-    /// Whether files that vanish before they are opened are not worth an error.
+    /// Whether to suppress errors for files that vanish before they are opened.
     #[serde(default)]
     pub ignore_not_found: bool,
     /// Old form of `multiline`: the pattern of a first line.
@@ -58,35 +58,35 @@ pub struct FileConfig {
     /// Old form of `multiline.timeout_ms`.
     #[serde(default = "multi_line_timeout")]
     pub multi_line_timeout: u64,
-    /// How lines are joined.
+    /// Rules for joining lines into one event.
     #[serde(default)]
     pub multiline: Option<MultilineConfig>,
-    /// How much is read of one file before another one's turn. When it is not set, and when only one file has more to
-    /// read, turns are larger; they are equal all the same.
+    /// Bytes read from one file before switching to the next. If unset, or if only one file has data, a larger amount
+    /// is used, which is the same for every file.
     #[serde(default)]
     pub max_read_bytes: Option<usize>,
-    /// Whether an older file is read to its end before a newer one is looked at.
+    /// Whether to finish older files before reading newer ones.
     #[serde(default)]
     pub oldest_first: bool,
-    /// Files are deleted when they were read to their end and did not change for so many seconds.
+    /// Deletes a file once it is fully read and has not changed for this many seconds.
     #[serde(default, alias = "remove_after")]
     pub remove_after_secs: Option<u64>,
-    /// What ends a line.
+    /// The line terminator.
     #[serde(default = "line_delimiter")]
     pub line_delimiter: String,
     /// The character set of the files.
     #[serde(default)]
     pub encoding: Option<EncodingConfig>,
-    /// Accepted for old configurations: positions always wait for the delivery here.
+    /// Accepted for compatibility. Checkpoints always wait for delivery.
     #[serde(default)]
     pub acknowledgements: Acknowledgements,
-    /// Vector's newer layout of events; only `false` is possible.
+    /// Vector's newer event layout. Only `false` is supported.
     #[serde(default)]
     pub log_namespace: Option<bool>,
     /// Options of the source's own metrics.
     #[serde(default)]
     pub internal_metrics: InternalMetricsOptions,
-    /// How long a file that no glob finds any more is kept open while it has more to read.
+    /// Seconds to keep reading a file that no longer matches any glob.
     #[serde(default)]
     pub rotate_wait_secs: Option<u64>,
 }
@@ -111,7 +111,7 @@ fn line_delimiter() -> String {
     "\n".to_owned()
 }
 
-/// Where to begin.
+/// The starting position in a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ReadFrom {
@@ -122,22 +122,21 @@ pub enum ReadFrom {
     End,
 }
 
-/// How files are told apart. Whatever is chosen, a file is (device, inode) and the bytes it begins with; the choice says
-/// what counts as the same content.
+/// The strategy for identifying files. A file is always keyed by device, inode and first bytes; the strategy decides
+/// whether copies count as the same content.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(tag = "strategy", rename_all = "snake_case")]
 pub enum Fingerprint {
-    /// By their content: copies of what was read (copytruncate, gzip) are not read again, and a file is not read before
-    /// it has `lines` lines.
+    /// By content: copies (copytruncate, gzip) are not reread, and a file is not read until it has `lines` lines.
     Checksum {
-        /// Bytes that do not count when the lines are counted.
+        /// Leading bytes to skip when counting lines.
         #[serde(default)]
         ignored_header_bytes: usize,
-        /// Lines a file must have.
+        /// The minimum number of lines.
         #[serde(default = "one")]
         lines: usize,
     },
-    /// By their place on the disk: a copy is another file.
+    /// By device and inode: a copy is a different file.
     #[serde(rename = "device_and_inode")]
     DevInode,
 }

@@ -1,4 +1,4 @@
-//! The content of a file: its bytes, or what gzip makes of them.
+//! Reads a file's content, plain or gzip-compressed.
 
 use std::{
     fs::{File, Metadata, OpenOptions},
@@ -14,32 +14,32 @@ use super::{
     mark::{HEAD, Mark, last},
 };
 
-/// What a gzip member with deflate begins with (RFC 1952, 2.3.1).
+/// The first bytes of a gzip member that uses deflate (RFC 1952, 2.3.1).
 const MAGIC: [u8; 3] = [0x1f, 0x8b, 0x08];
 /// Compressed bytes given to the decoder at once. Deflate expands at most 1,032 times, which bounds the memory a bomb
 /// can take.
 const FEED: usize = 1024;
 
-/// A file that was opened, and what it is.
+/// An open file and its metadata.
 #[derive(Debug)]
-pub(crate) struct Opened {
+pub(crate) struct OpenFile {
     pub(crate) file: File,
     pub(crate) meta: Metadata,
 }
 
-impl Opened {
-    /// Opens a regular file; `None` for anything else. A pipe or device is not waited for.
-    pub(crate) fn open(path: &Path) -> io::Result<Option<Opened>> {
+impl OpenFile {
+    /// Opens a regular file, or returns `None` for anything else. Does not block on pipes or devices.
+    pub(crate) fn open(path: &Path) -> io::Result<Option<OpenFile>> {
         let flags = i32::try_from(rustix::fs::OFlags::NONBLOCK.bits()).unwrap_or(0);
         if !std::fs::metadata(path)?.is_file() {
             return Ok(None);
         }
         let file = OpenOptions::new().read(true).custom_flags(flags).open(path)?;
         let meta = file.metadata()?;
-        Ok(meta.is_file().then_some(Opened { file, meta }))
+        Ok(meta.is_file().then_some(OpenFile { file, meta }))
     }
 
-    /// What the file is by its place on the disk.
+    /// Returns an empty checkpoint with this file's identity.
     pub(crate) fn entry(&self, path: &Path) -> Entry {
         Entry {
             path: path.to_owned(),
@@ -53,7 +53,7 @@ impl Opened {
     }
 }
 
-/// Reads as much as there is.
+/// Reads until `buf` is full or the file ends.
 pub(crate) fn read_full(file: &File, buf: &mut [u8], at: u64) -> io::Result<usize> {
     let mut n = 0;
     while let Some(rest) = buf.get_mut(n..).filter(|r| !r.is_empty()) {
@@ -67,7 +67,7 @@ pub(crate) fn read_full(file: &File, buf: &mut [u8], at: u64) -> io::Result<usiz
     Ok(n)
 }
 
-/// What the first bytes of a file say about it.
+/// A file's compression, detected from its first bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Unknown,
@@ -75,7 +75,7 @@ pub(crate) enum Kind {
     Gzip,
 }
 
-/// Whether a file is compressed; unknown while it is too short to say.
+/// Detects compression. Returns `Unknown` while the file is too short.
 pub(crate) fn kind(file: &File) -> io::Result<Kind> {
     let mut first = [0; MAGIC.len()];
     let n = read_full(file, &mut first, 0)?;
@@ -96,7 +96,7 @@ pub(crate) struct Gzip {
     /// Decompressed bytes handed out.
     pub(crate) position: u64,
     damaged: bool,
-    /// What is wrong, until somebody takes it.
+    /// The decompression error, until it is taken.
     pub(crate) damage: Option<io::Error>,
 }
 
@@ -120,12 +120,9 @@ impl Gzip {
         })
     }
 
-    /// Appends decompressed bytes, about `want`, to `out`; fewer at the end of what the file has now.
+    /// Appends about `want` decompressed bytes to `out`, or fewer at the current end of the file.
     ///
-    /// Of a damaged file nothing more comes, and `damage` is set.
-    ///
-    /// # Errors
-    /// The file can't be read.
+    /// Corrupt input sets `damage` and yields no more data.
     pub(crate) fn read(&mut self, want: usize, out: &mut Vec<u8>) -> io::Result<usize> {
         let mut raw = [0; FEED];
         let mut got = 0;
@@ -137,10 +134,10 @@ impl Gzip {
             self.raw += n as u64;
             let fed = self.decoder.write_all(raw.get(..n).unwrap_or_default());
             let flushed = self.decoder.flush();
-            let made = self.decoder.get_mut();
-            got += made.len();
-            self.position += made.len() as u64;
-            out.append(made);
+            let output = self.decoder.get_mut();
+            got += output.len();
+            self.position += output.len() as u64;
+            out.append(output);
             if let Err(e) = fed.and(flushed) {
                 self.damaged = true;
                 self.damage = Some(e);

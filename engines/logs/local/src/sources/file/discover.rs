@@ -1,4 +1,4 @@
-//! Finding files: what a path leads to, and from where it is read.
+//! Discovers files and decides the offset at which each is read.
 
 use std::{
     collections::HashSet,
@@ -14,25 +14,25 @@ use qd_logs_model::Closed;
 
 use super::{
     checkpoint::{Entry, Progress},
-    content::{Gzip, Kind, Opened, head, kind, read_full},
-    recall::{Found, Retired, Verdict, recall},
+    content::{Gzip, Kind, OpenFile, head, kind, read_full},
+    identify::{DiscoveredFile, RetiredFile, Verdict, identify},
     server::{Id, Server},
     tail::Tail,
 };
 
-/// How long a file that looks like a copy in the making must not change before it is a file of its own.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// How long a possible copy in progress must stay unchanged before it counts as a separate file.
+const COPY_SETTLE_TIME: Duration = Duration::from_secs(1);
 
-/// A file that was found, opened, and not yet known to be new or old.
+/// An open file that is not yet classified as new or already read.
 #[derive(Debug)]
 pub(crate) struct Candidate {
-    opened: Opened,
+    opened: OpenFile,
     path: PathBuf,
     entry: Entry,
     len: u64,
     changed: Instant,
-    /// It was said that it has too few lines.
-    said: bool,
+    /// Whether it was logged as having too few lines.
+    is_logged: bool,
     /// No path leads to it any more.
     lost: bool,
 }
@@ -46,7 +46,7 @@ fn state(meta: &Metadata) -> (u64, i64, i64) {
 }
 
 impl Server {
-    /// Looks for files everywhere.
+    /// Searches all globs for files.
     pub(super) fn search(&mut self, startup: bool) -> Result<(), Closed> {
         self.seen = HashSet::new();
         self.crowded = false;
@@ -64,15 +64,15 @@ impl Server {
             self.consider(path, startup)?;
         }
         if startup {
-            // The oldest are read first, as far as their turns go.
+            // Queue the oldest files first.
             let mut ids: Vec<Id> = self.candidates.keys().copied().collect();
             ids.sort_by_key(|id| self.candidates.get(id).map(|c| (c.entry.born, c.path.clone())));
             for id in ids {
-                self.judge(id, true)?;
+                self.classify(id, true)?;
             }
             self.find_moved()?;
         } else {
-            self.judge_all()?;
+            self.classify_all()?;
         }
         let seen = std::mem::take(&mut self.seen);
         let now = Instant::now();
@@ -81,7 +81,7 @@ impl Server {
             if !seen.contains(id) {
                 tail.lost_since.get_or_insert(now);
             }
-            if tail.look().unwrap_or(true) {
+            if tail.check_changed().unwrap_or(true) {
                 woken.push(*id);
             }
         }
@@ -98,19 +98,19 @@ impl Server {
             if let Some(c) = self.candidates.get_mut(&id) {
                 c.lost = true;
             }
-            self.judge(id, false)?;
+            self.classify(id, false)?;
         }
-        self.put_off.retain(|id, _| seen.contains(id));
+        self.deferred.retain(|id, _| seen.contains(id));
         Ok(())
     }
 
-    /// A path of ours: a file to begin with, or one that is read already.
+    /// Handles a matching path, which may be a new file or one that is already being read.
     pub(super) fn consider(&mut self, path: &Path, startup: bool) -> Result<(), Closed> {
         let meta = match std::fs::metadata(path) {
             Ok(meta) if meta.is_file() => meta,
             Ok(_) => return Ok(()),
             Err(e) => {
-                self.cannot(path, &e);
+                self.report_open_error(path, &e);
                 return Ok(());
             }
         };
@@ -146,7 +146,11 @@ impl Server {
             } else if old == path {
                 self.paths.insert(old, id);
             }
-            if self.tails.get_mut(&id).is_some_and(|t| t.look().unwrap_or(true)) {
+            if self
+                .tails
+                .get_mut(&id)
+                .is_some_and(|t| t.check_changed().unwrap_or(true))
+            {
                 self.enqueue(id);
             }
             return Ok(());
@@ -155,18 +159,18 @@ impl Server {
             c.lost = false;
             c.path = path.to_owned();
             self.paths.insert(path.to_owned(), id);
-            return self.judge(id, startup);
+            return self.classify(id, startup);
         }
-        if self.put_off.get(&id) == Some(&state(&meta)) {
+        if self.deferred.get(&id) == Some(&state(&meta)) {
             return Ok(());
         }
         if self.open(path, false) && !startup {
-            self.judge(id, false)?;
+            self.classify(id, false)?;
         }
         Ok(())
     }
 
-    /// A file that had a name of ours was moved to where no glob finds it.
+    /// Handles a matching file that was moved to a path that no glob matches.
     pub(super) fn consider_moved(&mut self, path: &Path) -> Result<(), Closed> {
         let Ok(meta) = std::fs::metadata(path) else {
             return Ok(());
@@ -180,10 +184,10 @@ impl Server {
         } else if !self.open(path, true) {
             return Ok(());
         }
-        self.judge(id, false)
+        self.classify(id, false)
     }
 
-    /// Files that were rotated out of the globs while nobody read: their rest is still to be read.
+    /// Finds files that were rotated out of the globs while the source was stopped, to read their remainder.
     fn find_moved(&mut self) -> Result<(), Closed> {
         let entries: Vec<Entry> = self.saved.iter().map(|p| p.entry()).collect();
         let mut looked: HashSet<PathBuf> = HashSet::new();
@@ -201,7 +205,7 @@ impl Server {
                     |e: &Entry| (e.dev, e.ino) == id(&meta) && meta.len() > e.offset && e.path.parent() == Some(dir);
                 let open = self.tails.contains_key(&id(&meta)) || self.candidates.contains_key(&id(&meta));
                 if meta.is_file() && !open && entries.iter().any(wanted) && self.open(&found.path(), true) {
-                    self.judge(id(&meta), false)?;
+                    self.classify(id(&meta), false)?;
                 }
             }
         }
@@ -209,29 +213,30 @@ impl Server {
     }
 
     fn open(&mut self, path: &Path, lost: bool) -> bool {
-        if !self.share.has_room(self.tails.len() + self.candidates.len()) && !self.put_off_one() {
+        if !self.share.has_room(self.tails.len() + self.candidates.len()) && !self.close_idle_file() {
             self.crowded = true;
-            if !std::mem::replace(&mut self.share.said, true) {
-                let text = "there are more files than may be open at once (half of the descriptors): they take turns";
+            if !std::mem::replace(&mut self.share.is_logged, true) {
+                let text =
+                    "too many files to keep open (the limit is half of the descriptor limit); reading them in turns";
                 self.metrics.say(Severity::Warn, text.to_owned(), path);
             }
             return false;
         }
-        let opened = match Opened::open(path) {
+        let opened = match OpenFile::open(path) {
             Ok(Some(opened)) => opened,
             Ok(None) => return false,
-            Err(e) if matches!(e.raw_os_error(), Some(EMFILE | ENFILE)) && self.put_off_one() => {
-                match Opened::open(path) {
+            Err(e) if matches!(e.raw_os_error(), Some(EMFILE | ENFILE)) && self.close_idle_file() => {
+                match OpenFile::open(path) {
                     Ok(Some(opened)) => opened,
                     Ok(None) => return false,
                     Err(e) => {
-                        self.cannot(path, &e);
+                        self.report_open_error(path, &e);
                         return false;
                     }
                 }
             }
             Err(e) => {
-                self.cannot(path, &e);
+                self.report_open_error(path, &e);
                 return false;
             }
         };
@@ -241,7 +246,7 @@ impl Server {
         if self.tails.contains_key(&id) {
             return false;
         }
-        self.put_off.remove(&id);
+        self.deferred.remove(&id);
         self.paths.insert(path.to_owned(), id);
         self.candidates.insert(
             id,
@@ -251,26 +256,26 @@ impl Server {
                 path: path.to_owned(),
                 entry,
                 changed: Instant::now(),
-                said: false,
+                is_logged: false,
                 lost,
             },
         );
         true
     }
 
-    fn cannot(&mut self, path: &Path, e: &io::Error) {
+    fn report_open_error(&mut self, path: &Path, e: &io::Error) {
         if e.kind() == io::ErrorKind::NotFound && self.plan.ignore_not_found {
             return;
         }
-        // Said once, until it can be opened again.
+        // Logged once, until the file can be opened again.
         if self.failing.len() < 10_000 && self.failing.insert(path.to_owned()) {
             let text = format!("cannot open {}: {e}", path.display());
             self.metrics.error("watching", "command_failed", path, text);
         }
     }
 
-    /// Closes the file that was quiet longest, for want of descriptors; it is opened again when it changes.
-    fn put_off_one(&mut self) -> bool {
+    /// Closes the longest idle file to free a descriptor. It is reopened when it changes.
+    fn close_idle_file(&mut self) -> bool {
         let quiet = self
             .tails
             .iter()
@@ -287,10 +292,10 @@ impl Server {
             && self::id(&meta) == id
             && meta.len() == tail.position()
         {
-            self.put_off.insert(id, state(&meta));
+            self.deferred.insert(id, state(&meta));
         }
         self.closed(id, &tail);
-        self.retire(Retired {
+        self.retire(RetiredFile {
             known: tail.known,
             died: i64::MIN,
             deleted: true,
@@ -298,17 +303,17 @@ impl Server {
         true
     }
 
-    /// Judges every file that waits.
-    pub(super) fn judge_all(&mut self) -> Result<(), Closed> {
+    /// Classifies all candidates.
+    pub(super) fn classify_all(&mut self) -> Result<(), Closed> {
         let ids: Vec<Id> = self.candidates.keys().copied().collect();
         for id in ids {
-            self.judge(id, false)?;
+            self.classify(id, false)?;
         }
         Ok(())
     }
 
     /// Decides whether a file is read now, and from where.
-    pub(super) fn judge(&mut self, id: Id, startup: bool) -> Result<(), Closed> {
+    pub(super) fn classify(&mut self, id: Id, startup: bool) -> Result<(), Closed> {
         let Some(mut c) = self.candidates.remove(&id) else {
             return Ok(());
         };
@@ -341,7 +346,7 @@ impl Server {
                         self.follow(tail);
                         self.store.touch();
                     }
-                    Err(e) => self.cannot(&c.path, &e),
+                    Err(e) => self.report_open_error(&c.path, &e),
                 }
             }
             Ok(None) if c.lost && c.len == 0 => self.drop_path(id, &c.path),
@@ -349,7 +354,7 @@ impl Server {
                 self.candidates.insert(id, c);
             }
             Err(e) => {
-                self.cannot(&c.path, &e);
+                self.report_open_error(&c.path, &e);
                 self.drop_path(id, &c.path);
             }
         }
@@ -362,7 +367,7 @@ impl Server {
         }
     }
 
-    /// From where a file is to be read, and the position it continues; `None` to wait.
+    /// Returns a file's start offset and the checkpoint that it resumes, or `None` to wait.
     fn start(
         &mut self,
         c: &mut Candidate,
@@ -387,7 +392,7 @@ impl Server {
             return Ok(None);
         }
         let head = head(&c.opened.file, kind)?;
-        let found = Found {
+        let found = DiscoveredFile {
             file: &c.opened.file,
             entry: &c.entry,
             kind,
@@ -395,15 +400,15 @@ impl Server {
             head: &head,
         };
         let live = self.tails.values().map(|t| (&t.known, t.lost_since.is_none()));
-        let patience = (!startup && !c.lost).then_some(PATIENCE);
+        let settle_time = (!startup && !c.lost).then_some(COPY_SETTLE_TIME);
         let copies = self.plan.checksum.is_some();
-        let verdict = recall(
+        let verdict = identify(
             &found,
             copies,
             &mut self.retired,
             &mut self.saved,
             live,
-            patience,
+            settle_time,
             c.changed,
         )?;
         let too_old = self
@@ -419,9 +424,9 @@ impl Server {
                 Some(c.len)
             };
             let Some(end) = end else {
-                self.put_off.insert((c.entry.dev, c.entry.ino), state(&c.opened.meta));
+                self.deferred.insert((c.entry.dev, c.entry.ino), state(&c.opened.meta));
                 return Err(io::Error::other(
-                    "compressed files are only read from their beginning; this one is left out",
+                    "skipped: a compressed file can only be read from its beginning",
                 ));
             };
             let progress = match verdict {
@@ -441,12 +446,12 @@ impl Server {
     }
 
     fn small(&self, c: &mut Candidate) {
-        if !std::mem::replace(&mut c.said, true) {
+        if !std::mem::replace(&mut c.is_logged, true) {
             self.metrics.too_small(&c.path);
         }
     }
 
-    /// Whether the file has the lines it must have to be told apart.
+    /// Whether the file has enough lines to be fingerprinted.
     fn has_lines(&self, c: &Candidate, kind: Kind) -> io::Result<bool> {
         let Some((lines, skip)) = self.plan.checksum.filter(|(lines, skip)| *lines > 1 || *skip > 0) else {
             return Ok(true);

@@ -1,4 +1,4 @@
-//! Which files are to be read.
+//! Matches paths against the `include` and `exclude` globs.
 
 use std::path::{Component, Path, PathBuf};
 
@@ -7,8 +7,8 @@ use qd_logs_model::BuildError;
 
 use super::config::FileConfig;
 
-/// A path alone must match as the walk over the directories would have found it.
-const ALONE: MatchOptions = MatchOptions {
+/// Options under which matching one path agrees with the directory walk.
+const MATCH_OPTIONS: MatchOptions = MatchOptions {
     case_sensitive: true,
     require_literal_separator: true,
     require_literal_leading_dot: false,
@@ -33,8 +33,7 @@ impl Finder {
             let text = path
                 .to_str()
                 .ok_or_else(|| BuildError::of(key, format!("{} is not UTF-8", path.display())))?;
-            let pattern =
-                Pattern::new(text).map_err(|e| BuildError::of(key, format!("`{text}` is no pattern of paths: {e}")))?;
+            let pattern = Pattern::new(text).map_err(|e| BuildError::of(key, format!("invalid glob `{text}`: {e}")))?;
             Ok((text.to_owned(), pattern))
         };
         Ok(Finder {
@@ -51,7 +50,7 @@ impl Finder {
         })
     }
 
-    /// Every path that is to be read now. Directories that can't be listed are told to `failed`.
+    /// Returns all matching paths. Calls `failed` for each directory that cannot be listed.
     pub(crate) fn walk(&self, mut failed: impl FnMut(&Path, &std::io::Error)) -> Vec<PathBuf> {
         let mut found = Vec::new();
         for (text, _) in &self.include {
@@ -75,7 +74,10 @@ impl Finder {
 
     /// Whether this path is to be read.
     pub(crate) fn matches(&self, path: &Path) -> bool {
-        self.include.iter().any(|(_, p)| p.matches_path_with(path, ALONE)) && !self.excluded(path)
+        self.include
+            .iter()
+            .any(|(_, p)| p.matches_path_with(path, MATCH_OPTIONS))
+            && !self.excluded(path)
     }
 
     /// The directories that patterns begin with.

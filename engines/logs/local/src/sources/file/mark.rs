@@ -1,13 +1,13 @@
-//! Marks: what is remembered of a file's bytes to know it again.
+//! Hashes of short byte ranges, used to recognise a file.
 
 use serde::{Deserialize, Serialize};
 
-/// Bytes of a file's beginning that are remembered.
+/// The number of bytes hashed at the start of a file.
 pub(crate) const HEAD: usize = 1024;
-/// Bytes before a position that are remembered.
+/// The number of bytes hashed before a checkpoint's offset.
 pub(crate) const TAIL: usize = 256;
 
-/// A length and the hash of so many bytes.
+/// The length and hash of a byte range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Mark {
     pub(crate) len: u32,
@@ -22,7 +22,7 @@ impl Mark {
         }
     }
 
-    /// Whether these bytes begin with what was marked.
+    /// Whether `bytes` starts with the hashed range.
     pub(crate) fn begins(&self, bytes: &[u8]) -> bool {
         bytes.get(..self.len as usize).is_some_and(|b| fnv(b) == self.hash)
     }
@@ -35,7 +35,7 @@ fn fnv(bytes: &[u8]) -> u64 {
     })
 }
 
-/// The last bytes of `bytes`, as many as are remembered before a position.
+/// Returns the last [`TAIL`] bytes.
 pub(crate) fn last(bytes: &[u8]) -> &[u8] {
     bytes.get(bytes.len().saturating_sub(TAIL)..).unwrap_or_default()
 }

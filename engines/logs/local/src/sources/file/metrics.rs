@@ -1,4 +1,4 @@
-//! What the `file` source counts: Vector's names.
+//! The metrics of the `file` source, with Vector's names.
 
 use std::{
     path::Path,
@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use qd_core::Severity;
 use qd_logs_model::{Context, Counter, Gauge, InternalLog, Origin, Telemetry, Value, telemetry::Intent};
 
-/// How often it is said that positions still cannot be saved.
-const SAID_EVERY: Duration = Duration::from_secs(10);
+/// How often a continuing failure to save checkpoints is logged.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The counters of a source.
 #[derive(Debug)]
@@ -23,7 +23,7 @@ pub(crate) struct Metrics {
     event_bytes: Counter,
     checkpoints: Counter,
     open: Gauge,
-    /// When it was said last that positions cannot be saved; `None` while they can.
+    /// When a failure to save checkpoints was last logged; `None` while saving works.
     unsaved: Mutex<Option<Instant>>,
 }
 
@@ -53,7 +53,7 @@ impl Metrics {
         }
     }
 
-    /// Lines were read.
+    /// Counts lines that were read.
     pub(crate) fn received(&self, path: &Path, bytes: u64, events: u64, event_bytes: u64) {
         if self.per_file {
             let t = self.of(path);
@@ -69,7 +69,7 @@ impl Metrics {
         }
     }
 
-    /// Lines were dropped because they were too long.
+    /// Counts and logs lines that were dropped as too long.
     pub(crate) fn too_long(&self, path: &Path, count: u64, max: usize) {
         let labels = [
             ("error_code", "reading_line_from_file".to_owned()),
@@ -85,7 +85,7 @@ impl Metrics {
         self.say(Severity::Warn, text, path);
     }
 
-    /// Something failed on a file; `code` is Vector's.
+    /// Counts and logs an error on a file. `code` is Vector's error code.
     pub(crate) fn error(&self, code: &str, error_type: &str, path: &Path, message: String) {
         self.of(path)
             .with([
@@ -98,7 +98,7 @@ impl Metrics {
         self.say(Severity::Error, message, path);
     }
 
-    /// Positions cannot be saved: counted each time, said at first and then every ten seconds, shown until they can.
+    /// Counts a failure to save checkpoints, logs it at most every ten seconds, and shows it until a save succeeds.
     pub(crate) fn unsaved(&self, message: String) {
         let labels = [
             ("error_code", "writing_checkpoints".to_owned()),
@@ -106,19 +106,19 @@ impl Metrics {
             ("stage", "receiving".to_owned()),
         ];
         self.telemetry.with(labels).counter("component_errors_total").add(1);
-        let mut said = self.unsaved.lock();
-        if said.is_none_or(|at| at.elapsed() >= SAID_EVERY) {
-            *said = Some(Instant::now());
+        let mut last_logged = self.unsaved.lock();
+        if last_logged.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
+            *last_logged = Some(Instant::now());
             self.telemetry.trouble(Some(message.clone()));
             self.log.say(Severity::Error, message, Vec::new());
         }
     }
 
-    /// Positions were saved.
+    /// Clears the failure after a successful save.
     pub(crate) fn saved(&self) {
         if self.unsaved.lock().take().is_some() {
             self.telemetry.trouble(None);
-            self.log.say(Severity::Info, "positions are saved again", Vec::new());
+            self.log.say(Severity::Info, "saving checkpoints resumed", Vec::new());
         }
     }
 
@@ -158,10 +158,10 @@ impl Metrics {
         );
     }
 
-    /// A file has too few lines to be told apart.
+    /// Counts and logs a file that has too few lines to be fingerprinted.
     pub(crate) fn too_small(&self, path: &Path) {
         self.of(path).counter("checksum_errors_total").add(1);
-        let text = format!("{} has too few lines yet to be told apart from others", path.display());
+        let text = format!("{} has too few lines to fingerprint yet", path.display());
         self.say(Severity::Debug, text, path);
     }
 
@@ -174,7 +174,7 @@ impl Metrics {
     }
 }
 
-/// About how many bytes an event with an empty message has as JSON: what Vector estimates sizes by.
+/// Estimates the JSON size of an event with an empty message, the measure that Vector uses.
 pub(crate) fn empty_event_size(origin: &Origin) -> u64 {
     let key = |p: &vrl::path::OwnedValuePath| p.to_string().len() as u64 + 4;
     let mut size = 2 + key(&origin.message) + 2;

@@ -1,20 +1,20 @@
-//! The source `file`: follows files.
+//! The `file` source: follows files.
 //!
-//! One thread of its own finds and reads ([`server`]); positions are saved by another ([`checkpoint`]). A file is known
-//! by its place on the disk and its content ([`recall`]), so that every way of rotating it loses and repeats nothing.
-//! Keys and defaults are Vector's ([`config`]).
+//! One thread finds and reads files ([`server`]), and another saves checkpoints ([`checkpoint`]). Files are identified
+//! by inode and content ([`identify`]), so that no rotation scheme loses or repeats lines. Keys and defaults are
+//! Vector's ([`config`]).
 
 mod checkpoint;
 pub mod config;
 mod content;
 mod discover;
 mod finder;
+mod identify;
 mod mark;
 mod metrics;
 mod multiline;
 mod notify;
 mod pool;
-mod recall;
 mod server;
 mod share;
 mod split;
@@ -43,20 +43,20 @@ use self::{
     metrics::Metrics,
     server::{Plan, Server},
     split::Delimiter,
-    tail::Reading,
+    tail::ReadContext,
 };
 use super::keys::{host_key, hostname, legacy_namespace};
 
-/// How often positions are written when they changed: what was delivered since is delivered again after a crash.
-const CHECKPOINT_EVERY: Duration = Duration::from_millis(100);
-/// How long a source waits for the one it replaces to let go of their directory.
-const HANDOVER: Duration = Duration::from_secs(60);
+/// How often changed checkpoints are saved. Lines delivered since the last save are repeated after a crash.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a source waits for its predecessor to release the checkpoint directory.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The catalogue's entry.
+/// Returns the catalog entry.
 pub fn entry() -> Entry<dyn SourceConfig> {
     Entry {
         name: "file",
-        about: "follows files, through every way of rotating them",
+        about: "Follows files across rotation",
         parse: |node| Ok(Box::new(qd_logs_config::decode::<FileConfig>(node)?)),
     }
 }
@@ -78,7 +78,10 @@ impl FileConfig {
             Some(e) => Some(encoding_rs::Encoding::for_label(e.charset.as_bytes()).ok_or_else(|| {
                 BuildError::of(
                     "encoding.charset",
-                    format!("`{}` is no character set of the Encoding Standard", e.charset),
+                    format!(
+                        "unknown character set `{}`: expected a label of the Encoding Standard",
+                        e.charset
+                    ),
                 )
             })?),
             None => None,
@@ -88,8 +91,7 @@ impl FileConfig {
             BuildError::of("line_delimiter", text)
         })?;
         let dir = self.data_dir.as_ref().unwrap_or(&cx.globals.data_dir).join(&*cx.id);
-        // Whether the directory can be used is known now; it is taken when the source runs, as the one that this
-        // replaces may still hold it.
+        // Only check the directory here. It is locked when the source runs, since its predecessor may still hold it.
         match Store::open(&dir) {
             Ok(_) => {}
             Err(StoreError::Busy { ref pid, .. }) if *pid == std::process::id().to_string() => {}
@@ -106,7 +108,7 @@ impl FileConfig {
         }
         let plan = Plan {
             finder: Finder::new(self)?,
-            reading: Reading {
+            reading: ReadContext {
                 delimiter,
                 max_line: self.max_line_bytes,
                 charset,
@@ -166,8 +168,8 @@ impl Source for FileSource {
             };
             let failed = |what: &str, e: std::io::Error| ComponentError::new(format!("cannot {what}: {e}"));
             let wake = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)
-                .map_err(|e| failed("make an eventfd", e.into()))?;
-            let waker: OwnedFd = wake.try_clone().map_err(|e| failed("share an eventfd", e))?;
+                .map_err(|e| failed("create an eventfd", e.into()))?;
+            let waker: OwnedFd = wake.try_clone().map_err(|e| failed("duplicate an eventfd", e))?;
             let (done, finished) = tokio::sync::oneshot::channel::<()>();
             let stop = Arc::new(AtomicBool::new(false));
             let writer = spawn("checkpoints", {
@@ -177,7 +179,7 @@ impl Source for FileSource {
                         if store.is_dirty() {
                             store.save();
                         }
-                        std::thread::park_timeout(CHECKPOINT_EVERY);
+                        std::thread::park_timeout(CHECKPOINT_INTERVAL);
                     }
                 }
             })?;
@@ -193,7 +195,7 @@ impl Source for FileSource {
             let reader = spawn("files", move || {
                 server.run();
                 stop.store(true, Ordering::Release);
-                let _nobody_waits = done.send(());
+                let _receiver_gone = done.send(());
             })?;
             let mut finished = std::pin::pin!(finished);
             tokio::select! {
@@ -207,7 +209,7 @@ impl Source for FileSource {
             let ended = tokio::task::spawn_blocking(move || reader.join().is_ok() & writer.join().is_ok()).await;
             match ended {
                 Ok(true) => Ok(()),
-                _ => Err(ComponentError::new("the thread that reads files has failed")),
+                _ => Err(ComponentError::new("file reader thread failed")),
             }
         })
     }
@@ -221,15 +223,14 @@ fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> Result<std::thread
 }
 
 impl FileSource {
-    /// Takes the directory of positions, waiting for a source of this process that this one replaces; `None` if the
-    /// shutdown comes first.
+    /// Locks the checkpoint directory, waiting for a predecessor in this process. Returns `None` on shutdown.
     async fn take_directory(&self, shutdown: &mut Shutdown) -> Result<Option<Store>, ComponentError> {
         let begin = Instant::now();
         loop {
             match Store::open(&self.dir) {
                 Ok(store) => return Ok(Some(store)),
                 Err(StoreError::Busy { ref pid, .. })
-                    if *pid == std::process::id().to_string() && begin.elapsed() < HANDOVER => {}
+                    if *pid == std::process::id().to_string() && begin.elapsed() < HANDOVER_TIMEOUT => {}
                 Err(e) => return Err(ComponentError::new(e.to_string())),
             }
             tokio::select! {

@@ -1,5 +1,4 @@
-//! What the kernel says about directories (inotify(7)). Everything here only makes things faster: what is not told is
-//! found by the next search.
+//! Directory watches with inotify(7). They only reduce latency: the next search finds anything that they miss.
 
 use std::{
     collections::HashMap,
@@ -14,16 +13,16 @@ use std::{
 
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 
-/// What happened.
+/// A file system event.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Note {
+pub(crate) enum FsEvent {
     /// A file was written to, or its metadata changed.
     Changed(PathBuf),
-    /// A path leads to something else than before.
+    /// A path was created or replaced.
     Appeared(PathBuf),
     /// A path was moved from one watched directory to another (or the same).
     Moved { from: PathBuf, to: PathBuf },
-    /// Something was lost: anything may have happened.
+    /// The event queue overflowed, so events were lost.
     Overflow,
 }
 
@@ -36,10 +35,7 @@ pub(crate) struct Notify {
 }
 
 impl Notify {
-    /// Begins to listen.
-    ///
-    /// # Errors
-    /// The kernel has no inotify instance left for this user.
+    /// Creates an inotify instance. Fails if the user's limit is reached.
     pub(crate) fn new() -> Result<Notify, rustix::io::Errno> {
         Ok(Notify {
             fd: inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK)?,
@@ -52,7 +48,7 @@ impl Notify {
         self.fd.as_fd()
     }
 
-    /// Listens to a directory, or to the file behind a symbolic link; whether it can.
+    /// Watches a directory or the target of a symbolic link. Returns whether it succeeded.
     pub(crate) fn watch(&mut self, path: &Path) -> bool {
         if self.watches.contains_key(path) {
             return true;
@@ -75,7 +71,7 @@ impl Notify {
         }
     }
 
-    /// Forgets a path, so that it can be watched anew when it leads elsewhere.
+    /// Removes a watch, so that the path can be watched again after it is replaced.
     pub(crate) fn forget(&mut self, path: &Path) {
         if let Some(wd) = self.watches.remove(path) {
             self.places.remove(&wd);
@@ -83,8 +79,8 @@ impl Notify {
         }
     }
 
-    /// Everything that happened since the last call.
-    pub(crate) fn take(&mut self) -> Vec<Note> {
+    /// Returns the events since the last call.
+    pub(crate) fn take(&mut self) -> Vec<FsEvent> {
         let mut notes = Vec::new();
         let mut buf = [const { MaybeUninit::<u8>::uninit() }; 16 * 1024];
         let mut moved: HashMap<u32, PathBuf> = HashMap::new();
@@ -94,7 +90,7 @@ impl Notify {
         while let Ok(event) = reader.next() {
             let what = event.events();
             if what.contains(ReadFlags::QUEUE_OVERFLOW) {
-                notes.push(Note::Overflow);
+                notes.push(FsEvent::Overflow);
                 continue;
             }
             if what.intersects(ReadFlags::IGNORED | ReadFlags::MOVE_SELF | ReadFlags::DELETE_SELF) {
@@ -109,18 +105,18 @@ impl Notify {
                 None => place.clone(),
             };
             if what.contains(ReadFlags::MODIFY) {
-                if notes.last() != Some(&Note::Changed(path.clone())) {
-                    notes.push(Note::Changed(path));
+                if notes.last() != Some(&FsEvent::Changed(path.clone())) {
+                    notes.push(FsEvent::Changed(path));
                 }
             } else if what.contains(ReadFlags::MOVED_FROM) {
                 moved.insert(event.cookie(), path);
             } else if what.contains(ReadFlags::MOVED_TO) {
                 notes.push(match moved.remove(&event.cookie()) {
-                    Some(from) => Note::Moved { from, to: path },
-                    None => Note::Appeared(path),
+                    Some(from) => FsEvent::Moved { from, to: path },
+                    None => FsEvent::Appeared(path),
                 });
             } else if what.contains(ReadFlags::CREATE) {
-                notes.push(Note::Appeared(path));
+                notes.push(FsEvent::Appeared(path));
             }
         }
         for wd in gone {

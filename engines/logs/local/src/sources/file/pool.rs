@@ -1,21 +1,19 @@
-//! Blocks of memory that files are read into, used again when the last batch that refers to them is gone.
+//! Read buffers, reused once the last batch that refers to them is dropped.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-/// Bytes of a block; larger ones are made for longer lines and not kept.
+/// The size of a pooled buffer. Larger ones are allocated for long lines and not reused.
 pub(crate) const BLOCK: usize = 256 * 1024 + 8 * 1024;
-/// Blocks that are kept.
-const KEPT: usize = 4;
+const MAX_POOLED: usize = 4;
 
-/// Keeps blocks.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Pool(Arc<Mutex<Vec<Vec<u8>>>>);
 
 impl Pool {
-    /// A block of at least `len` bytes, with anything in it.
+    /// Returns a buffer of at least `len` bytes with arbitrary contents.
     pub(crate) fn take(&self, len: usize) -> Vec<u8> {
         if len > BLOCK {
             return vec![0; len];
@@ -23,17 +21,17 @@ impl Pool {
         self.0.lock().pop().unwrap_or_else(|| vec![0; BLOCK])
     }
 
-    /// Gives a block back.
+    /// Returns a buffer to the pool.
     pub(crate) fn give(&self, block: Vec<u8>) {
         if block.len() == BLOCK {
             let mut kept = self.0.lock();
-            if kept.len() < KEPT {
+            if kept.len() < MAX_POOLED {
                 kept.push(block);
             }
         }
     }
 
-    /// The first `len` bytes of a block, to share.
+    /// Converts the first `len` bytes of a buffer to shared `Bytes`.
     pub(crate) fn share(&self, mut block: Vec<u8>, len: usize) -> Bytes {
         if len < block.len() / 16 {
             // A few lines must not hold a whole block.
@@ -44,7 +42,7 @@ impl Pool {
         if block.len() != BLOCK {
             block.truncate(len);
         }
-        Bytes::from_owner(Pooled {
+        Bytes::from_owner(PooledBuffer {
             block,
             len,
             pool: self.clone(),
@@ -52,19 +50,19 @@ impl Pool {
     }
 }
 
-struct Pooled {
+struct PooledBuffer {
     block: Vec<u8>,
     len: usize,
     pool: Pool,
 }
 
-impl AsRef<[u8]> for Pooled {
+impl AsRef<[u8]> for PooledBuffer {
     fn as_ref(&self) -> &[u8] {
         self.block.get(..self.len).unwrap_or_default()
     }
 }
 
-impl Drop for Pooled {
+impl Drop for PooledBuffer {
     fn drop(&mut self) {
         self.pool.give(std::mem::take(&mut self.block));
     }

@@ -1,4 +1,4 @@
-//! The thread that reads: finds files, gives each its turn, and sends what it read.
+//! The reader thread: discovers files, reads them round-robin and sends the lines.
 
 use std::{
     collections::{HashMap, HashSet, VecDeque},
@@ -18,47 +18,47 @@ use super::{
     checkpoint::{Progress, Store},
     discover::Candidate,
     finder::Finder,
+    identify::RetiredFile,
     metrics::{Metrics, empty_event_size},
-    notify::{Note, Notify},
-    recall::Retired,
-    share::Share,
-    tail::{Known, Piece, Reading, Status, Tail},
+    notify::{FsEvent, Notify},
+    share::DescriptorBudget,
+    tail::{LineChunk, ReadContext, ReadHistory, Status, Tail},
 };
 
-/// Bytes of a turn when only one file has more to read.
+/// Bytes per turn when only one file has data.
 const WHOLE_TURN: usize = 256 * 1024;
-/// Bytes of a turn when several have.
+/// Bytes per turn when several files have data.
 const SHARED_TURN: usize = 64 * 1024;
-/// Bytes of a turn when the configuration says less: lines are taken of them as far as it allows.
+/// The smallest read. A lower `max_read_bytes` still limits the lines taken from it.
 const SMALL_TURN: usize = 4 * 1024;
-/// How long a file that no path leads to must be quiet before it is let go: its writer may not know yet.
-const GRACE: Duration = Duration::from_secs(2);
-/// The least time between two rounds of reading while little comes, so that a line is not a batch.
+/// How long a file without a matching path must be idle before it is closed. Its writer may still have it open.
+const IDLE_CLOSE_DELAY: Duration = Duration::from_secs(2);
+/// The minimum interval between reads at low volume, so that lines are batched.
 const COALESCE: Duration = Duration::from_millis(10);
-/// The time between two looks at timeouts.
+/// The interval between timeout checks.
 const TICK: Duration = Duration::from_millis(20);
-/// How many generations that are no more are remembered.
-const REMEMBERED: usize = 256;
-/// The time between two searches when files wait for descriptors.
-const CROWDED: Duration = Duration::from_millis(50);
+/// The number of retired generations that are tracked.
+const MAX_RETIRED: usize = 256;
+/// The search interval while files are waiting for descriptors.
+const CROWDED_SEARCH_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A file's place on the disk: device and inode.
+/// Device and inode.
 pub(crate) type Id = (u64, u64);
 
-/// What a configuration comes to.
+/// The resolved configuration.
 #[derive(Debug)]
 pub(crate) struct Plan {
     pub(crate) finder: Finder,
-    pub(crate) reading: Reading,
+    pub(crate) reading: ReadContext,
     /// The origin of lines, with the file's path still missing.
     pub(crate) origin: Origin,
     pub(crate) file_key: Option<OwnedValuePath>,
-    /// Bytes of a turn, if the configuration says so.
+    /// `max_read_bytes`, if configured.
     pub(crate) turn: Option<usize>,
     pub(crate) oldest_first: bool,
     pub(crate) from_end: bool,
     pub(crate) use_saved: bool,
-    /// Lines a file must have, after so many bytes, when files are told apart by content.
+    /// For checksum fingerprints: the minimum number of lines, and the header bytes to skip.
     pub(crate) checksum: Option<(usize, usize)>,
     pub(crate) ignore_before: Option<SystemTime>,
     pub(crate) ignore_not_found: bool,
@@ -81,18 +81,18 @@ pub(crate) struct Server {
     turns: VecDeque<Id>,
     pub(super) paths: HashMap<PathBuf, Id>,
     pub(super) candidates: HashMap<Id, Candidate>,
-    pub(super) retired: Vec<Retired>,
+    pub(super) retired: Vec<RetiredFile>,
     pub(super) saved: Vec<Arc<Progress>>,
-    /// Files that are not read at all, and files closed for want of descriptors: with their size and time of change.
-    pub(super) put_off: HashMap<Id, (u64, i64, i64)>,
+    /// Skipped files and files closed to free descriptors, with their size and ctime.
+    pub(super) deferred: HashMap<Id, (u64, i64, i64)>,
     pub(super) seen: HashSet<Id>,
-    /// Paths that could not be opened: said once.
+    /// Paths whose open error was already logged.
     pub(super) failing: HashSet<PathBuf>,
-    /// Some files are not open for want of descriptors, and wait for their turn.
+    /// Whether files are waiting for a free descriptor.
     pub(super) crowded: bool,
-    pub(super) share: Share,
+    pub(super) share: DescriptorBudget,
     sizes: HashMap<Id, u64>,
-    pieces: Vec<Piece>,
+    chunks: Vec<LineChunk>,
 }
 
 impl Server {
@@ -124,32 +124,32 @@ impl Server {
             candidates: HashMap::new(),
             retired: Vec::new(),
             saved: Vec::new(),
-            put_off: HashMap::new(),
+            deferred: HashMap::new(),
             seen: HashSet::new(),
             failing: HashSet::new(),
             crowded: false,
-            share: Share::default(),
+            share: DescriptorBudget::default(),
             sizes: HashMap::new(),
-            pieces: Vec::new(),
+            chunks: Vec::new(),
         }
     }
 
-    /// Reads until the shutdown, or until nobody takes what is read.
+    /// Reads until shutdown, or until the output closes.
     pub(crate) fn run(mut self) {
-        self.recall_saved();
+        self.load_checkpoints();
         match Notify::new() {
             Ok(n) => self.notify = Some(n),
             Err(e) => self.metrics.say(
                 Severity::Warn,
-                format!("the kernel does not tell about changes (inotify: {e}); files are looked at in intervals"),
+                format!("cannot use inotify: {e}; falling back to polling"),
                 Path::new(""),
             ),
         }
         if self.serve().is_ok() {
             let ids: Vec<Id> = self.tails.keys().copied().collect();
             for id in ids {
-                let pieces = self.tails.get_mut(&id).map(Tail::flush_group).unwrap_or_default();
-                if self.send(id, pieces).is_err() {
+                let chunks = self.tails.get_mut(&id).map(Tail::flush_group).unwrap_or_default();
+                if self.send(id, chunks).is_err() {
                     break;
                 }
             }
@@ -159,11 +159,11 @@ impl Server {
         self.report_store();
     }
 
-    fn recall_saved(&mut self) {
+    fn load_checkpoints(&mut self) {
         let loaded = self.store.load();
-        for complaint in loaded.complaints {
+        for error in loaded.errors {
             self.metrics
-                .error("reading_checkpoints", "reader_failed", Path::new(""), complaint);
+                .error("reading_checkpoints", "reader_failed", Path::new(""), error);
         }
         if self.plan.use_saved {
             self.saved = loaded.entries.into_iter().map(Progress::new).collect();
@@ -178,10 +178,10 @@ impl Server {
         let (mut last_search, mut last_tick, mut last_turn) = (Instant::now(), Instant::now(), Instant::now());
         while !self.shutdown.is_set() {
             let notes = self.notify.as_mut().map(Notify::take).unwrap_or_default();
-            let lost = self.heed(notes)?;
+            let lost = self.handle_events(notes)?;
             let cooldown = match self.crowded {
                 // Others can be opened as soon as these are read.
-                true => self.plan.cooldown.min(CROWDED),
+                true => self.plan.cooldown.min(CROWDED_SEARCH_INTERVAL),
                 false => self.plan.cooldown,
             };
             if lost || last_search.elapsed() >= cooldown {
@@ -207,7 +207,7 @@ impl Server {
         Ok(())
     }
 
-    /// Waits for the kernel's notes, the shutdown, or the time.
+    /// Waits for inotify events, shutdown or the timeout.
     fn wait(&self, time: Duration, for_notes: bool) {
         let time = Timespec::try_from(time + Duration::from_micros(500)).ok();
         let mut fds = vec![PollFd::new(&self.wake, PollFlags::IN)];
@@ -215,11 +215,11 @@ impl Server {
         if let Some(fd) = &notify {
             fds.push(PollFd::new(fd, PollFlags::IN));
         }
-        // An interrupted wait is a short wait.
+        // An interrupted wait just returns early.
         let _ready = poll(&mut fds, time.as_ref());
     }
 
-    /// When [`Server::tick`] has something to do.
+    /// Returns the time until [`Server::tick`] has work.
     fn next_deadline(&self) -> Duration {
         let busy = !self.candidates.is_empty()
             || self
@@ -237,24 +237,24 @@ impl Server {
         group.min(most)
     }
 
-    /// Acts on what the kernel said; whether everything must be looked at.
-    fn heed(&mut self, notes: Vec<Note>) -> Result<bool, Closed> {
+    /// Handles inotify events. Returns whether a full search is needed.
+    fn handle_events(&mut self, notes: Vec<FsEvent>) -> Result<bool, Closed> {
         let mut lost = false;
-        // Paths that files with names of ours were moved to, where no glob may find them.
+        // New paths of matching files that were moved out of the globs.
         let mut carried: Vec<PathBuf> = Vec::new();
         for note in notes {
             match note {
-                Note::Changed(path) => match self.paths.get(&path).copied() {
+                FsEvent::Changed(path) => match self.paths.get(&path).copied() {
                     Some(id) if self.tails.contains_key(&id) => self.enqueue(id),
                     Some(id) if self.candidates.contains_key(&id) => {
-                        self.judge(id, false)?;
+                        self.classify(id, false)?;
                     }
                     _ if self.plan.finder.matches(&path) => self.consider(&path, false)?,
                     _ => {}
                 },
-                Note::Appeared(path) if self.plan.finder.matches(&path) => self.consider(&path, false)?,
-                Note::Appeared(_) => {}
-                Note::Moved { from, to } => {
+                FsEvent::Appeared(path) if self.plan.finder.matches(&path) => self.consider(&path, false)?,
+                FsEvent::Appeared(_) => {}
+                FsEvent::Moved { from, to } => {
                     let was_carried = carried.iter().position(|c| *c == from);
                     let ours = was_carried.is_some() || self.plan.finder.matches(&from);
                     if let Some(i) = was_carried {
@@ -269,7 +269,7 @@ impl Server {
                         self.enqueue(id);
                     }
                 }
-                Note::Overflow => lost = true,
+                FsEvent::Overflow => lost = true,
             }
         }
         for path in carried {
@@ -278,7 +278,7 @@ impl Server {
         Ok(lost)
     }
 
-    /// A file may have more to read.
+    /// Queues a file that may have more data.
     pub(super) fn enqueue(&mut self, id: Id) {
         if let Some(tail) = self.tails.get_mut(&id) {
             tail.ready = true;
@@ -288,7 +288,7 @@ impl Server {
         }
     }
 
-    /// Begins to read a file.
+    /// Starts reading a file.
     pub(super) fn follow(&mut self, tail: Tail) {
         let id = (tail.dev, tail.ino);
         let size = empty_event_size(&tail.origin);
@@ -300,7 +300,7 @@ impl Server {
         self.metrics.open(self.tails.len());
     }
 
-    /// What lines of this file have in common.
+    /// Returns the fields common to all lines of a file.
     pub(super) fn origin(&self, path: &Path) -> Arc<Origin> {
         let mut origin = self.plan.origin.clone();
         if let Some(key) = &self.plan.file_key {
@@ -311,7 +311,7 @@ impl Server {
         Arc::new(origin)
     }
 
-    /// Gives one file its turn; whether there was one.
+    /// Reads from the next queued file. Returns false if there is none.
     fn turn(&mut self) -> Result<bool, Closed> {
         if self.plan.oldest_first && self.turns.len() > 1 {
             let tails = &self.tails;
@@ -331,10 +331,10 @@ impl Server {
             Some(bytes) => (bytes.clamp(SMALL_TURN, WHOLE_TURN), Some(bytes)),
             None => (SHARED_TURN, None),
         };
-        let mut pieces = std::mem::take(&mut self.pieces);
-        // What happens after this look is another change, and brings another turn.
-        let _same = tail.look();
-        let status = tail.read(&self.plan.reading, limit, at_most, &mut pieces);
+        let mut chunks = std::mem::take(&mut self.chunks);
+        // A change after this check triggers another turn.
+        let _same = tail.check_changed();
+        let status = tail.read(&self.plan.reading, limit, at_most, &mut chunks);
         let too_long = std::mem::take(&mut tail.too_long);
         if too_long > 0 {
             self.metrics.too_long(&tail.path, too_long, self.plan.reading.max_line);
@@ -349,7 +349,7 @@ impl Server {
                 tail.ready = false;
                 tail.end_since.get_or_insert_with(Instant::now);
             }
-            Ok(Status::Replaced) => pieces.extend(tail.flush(&self.plan.reading)),
+            Ok(Status::Replaced) => chunks.extend(tail.flush(&self.plan.reading)),
             Err(ref e) => {
                 tail.ready = false;
                 tail.end_since.get_or_insert_with(Instant::now);
@@ -358,43 +358,40 @@ impl Server {
                 self.metrics.error("reading", "reader_failed", &path, text);
             }
         }
-        let sent = self.send(id, pieces.drain(..));
-        self.pieces = pieces;
+        let sent = self.send(id, chunks.drain(..));
+        self.chunks = chunks;
         sent?;
         match status {
             Ok(Status::More) => self.turns.push_back(id),
-            Ok(Status::Replaced) => self.begin_again(id)?,
+            Ok(Status::Replaced) => self.restart_file(id)?,
             _ => {}
         }
         Ok(true)
     }
 
-    /// A file was truncated or written anew: its next generation.
-    fn begin_again(&mut self, id: Id) -> Result<(), Closed> {
+    /// Starts a new generation of a file that was truncated or rewritten.
+    fn restart_file(&mut self, id: Id) -> Result<(), Closed> {
         let Some(tail) = self.tails.remove(&id) else {
             return Ok(());
         };
         let (path, origin, lost_since) = (tail.path.clone(), tail.origin.clone(), tail.lost_since);
         self.metrics.say(
             Severity::Info,
-            format!(
-                "{} was truncated or written anew; reading it from its beginning",
-                path.display()
-            ),
+            format!("{} was truncated or rewritten; reading from the start", path.display()),
             &path,
         );
         let (known, opened) = tail.replaced();
-        self.retire(Retired {
+        self.retire(RetiredFile {
             known,
             died: Utc::now().timestamp_nanos_opt().unwrap_or(i64::MAX),
             deleted: false,
         });
-        let made = opened.and_then(|opened| {
+        let tail = opened.and_then(|opened| {
             let progress = Progress::new(opened.entry(&path));
             self.store.add(progress.clone());
             Tail::new(opened, &path, 0, progress, origin)
         });
-        match made {
+        match tail {
             Ok(mut tail) => {
                 tail.lost_since = lost_since;
                 self.follow(tail);
@@ -404,14 +401,14 @@ impl Server {
                 self.metrics.error("watching", "command_failed", &path, text);
             }
         }
-        self.judge_all()
+        self.classify_all()
     }
 
-    pub(super) fn retire(&mut self, retired: Retired) {
-        if self.retired.len() == REMEMBERED {
+    pub(super) fn retire(&mut self, retired: RetiredFile) {
+        if self.retired.len() == MAX_RETIRED {
             let oldest = self.retired.remove(0);
             if oldest.died == i64::MIN {
-                // It was only closed; its position is good as after a restart.
+                // The file was only closed, so its checkpoint stays valid, as after a restart.
                 self.saved.push(oldest.known.progress);
             }
         }
@@ -419,21 +416,21 @@ impl Server {
     }
 
     /// Sends what was read of a file.
-    fn send(&mut self, id: Id, pieces: impl IntoIterator<Item = Piece>) -> Result<(), Closed> {
+    fn send(&mut self, id: Id, chunks: impl IntoIterator<Item = LineChunk>) -> Result<(), Closed> {
         let Some(tail) = self.tails.get(&id) else {
             return Ok(());
         };
         let fixed = self.sizes.get(&id).copied().unwrap_or(0);
-        for piece in pieces {
-            let events = piece.lines.len() as u64;
+        for chunk in chunks {
+            let events = chunk.lines.len() as u64;
             self.metrics
-                .received(&tail.path, piece.bytes, events, events * fixed + piece.bytes);
+                .received(&tail.path, chunk.bytes, events, events * fixed + chunk.bytes);
             let token = self
                 .store
-                .token(&self.aborted, &tail.known.progress, piece.range, piece.tail);
+                .token(&self.aborted, &tail.known.progress, chunk.range, chunk.tail);
             let mut batch = LogBatch::lines(Lines {
-                block: piece.block,
-                lines: piece.lines,
+                block: chunk.block,
+                lines: chunk.lines,
                 read_at: Utc::now(),
                 origin: tail.origin.clone(),
             });
@@ -443,13 +440,16 @@ impl Server {
         Ok(())
     }
 
-    /// Timeouts: of groups, of files no path leads to, of files to delete.
+    /// Handles the timeouts of multiline groups, rotated files and `remove_after_secs`.
     fn tick(&mut self) -> Result<(), Closed> {
         let now = Instant::now();
         let mut flush: Vec<(Id, bool)> = Vec::new();
         let mut done: Vec<Id> = Vec::new();
         let mut delete: Vec<Id> = Vec::new();
-        let grace = self.plan.rotate_wait.map_or(GRACE, |w| w.min(GRACE));
+        let grace = self
+            .plan
+            .rotate_wait
+            .map_or(IDLE_CLOSE_DELAY, |w| w.min(IDLE_CLOSE_DELAY));
         for (id, tail) in &mut self.tails {
             let at_end = !tail.ready;
             if at_end && tail.group.as_ref().is_some_and(|g| g.deadline <= now) {
@@ -458,15 +458,18 @@ impl Server {
             if let Some(since) = tail.lost_since {
                 let lost = now.duration_since(since);
                 if at_end && lost >= grace && now.duration_since(tail.last_data) >= grace {
-                    // One last look: its writer may have written since.
-                    if !tail.look().unwrap_or(false) {
+                    // Check once more, since its writer may have written in the meantime.
+                    if !tail.check_changed().unwrap_or(false) {
                         done.push(*id);
                     }
                 } else if self.plan.rotate_wait.is_some_and(|w| lost > w) {
                     done.push(*id);
                 }
             } else if at_end && tail.is_gzip() && tail.has_partial() {
-                if tail.end_since.is_some_and(|s| now.duration_since(s) >= GRACE) {
+                if tail
+                    .end_since
+                    .is_some_and(|s| now.duration_since(s) >= IDLE_CLOSE_DELAY)
+                {
                     flush.push((*id, true));
                 }
             } else if at_end
@@ -479,12 +482,12 @@ impl Server {
         }
         for (id, all) in flush {
             let reading = &self.plan.reading;
-            let pieces = self
+            let chunks = self
                 .tails
                 .get_mut(&id)
                 .map(|t| if all { t.flush(reading) } else { t.flush_group() })
                 .unwrap_or_default();
-            self.send(id, pieces)?;
+            self.send(id, chunks)?;
         }
         for id in delete {
             self.delete(id);
@@ -494,10 +497,10 @@ impl Server {
             self.enqueue(id);
         }
         for id in &done {
-            self.let_go(*id)?;
+            self.close_rotated(*id)?;
         }
         if !done.is_empty() || !self.candidates.is_empty() {
-            self.judge_all()?;
+            self.classify_all()?;
         }
         Ok(())
     }
@@ -508,7 +511,7 @@ impl Server {
             return;
         };
         let still = std::fs::symlink_metadata(&tail.path).is_ok_and(|m| (m.dev(), m.ino()) == id);
-        if !still || tail.look().unwrap_or(true) {
+        if !still || tail.check_changed().unwrap_or(true) {
             return;
         }
         let path = tail.path.clone();
@@ -518,7 +521,7 @@ impl Server {
                 self.metrics.deleted(&path);
             }
             Err(e) => {
-                // Not again before the same time has passed once more.
+                // Retry after another full interval.
                 tail.last_data = Instant::now();
                 let text = format!("cannot delete {}: {e}", path.display());
                 self.metrics.error("deletion_failed", "command_failed", &path, text);
@@ -527,17 +530,17 @@ impl Server {
     }
 
     /// Sends the rest of a file that no path leads to, and closes it.
-    fn let_go(&mut self, id: Id) -> Result<(), Closed> {
+    fn close_rotated(&mut self, id: Id) -> Result<(), Closed> {
         let reading = &self.plan.reading;
-        let pieces = self.tails.get_mut(&id).map(|t| t.flush(reading)).unwrap_or_default();
-        self.send(id, pieces)?;
+        let chunks = self.tails.get_mut(&id).map(|t| t.flush(reading)).unwrap_or_default();
+        self.send(id, chunks)?;
         if let Some(tail) = self.tails.remove(&id) {
             self.metrics.unwatched(&tail.path, !tail.ready);
             self.closed(id, &tail);
             let unlinked = tail.unlinked_at();
             let died = unlinked.unwrap_or_else(|| Utc::now().timestamp_nanos_opt().unwrap_or(i64::MAX));
-            let known: Known = tail.known;
-            self.retire(Retired {
+            let known: ReadHistory = tail.known;
+            self.retire(RetiredFile {
                 known,
                 died,
                 deleted: unlinked.is_some(),
@@ -546,7 +549,7 @@ impl Server {
         Ok(())
     }
 
-    /// A file is no longer open.
+    /// Removes the bookkeeping of a closed file.
     pub(super) fn closed(&mut self, id: Id, tail: &Tail) {
         self.turns.retain(|t| *t != id);
         self.sizes.remove(&id);
@@ -558,7 +561,8 @@ impl Server {
 
     fn report_store(&self) {
         if let Some(e) = self.store.take_failure() {
-            let text = format!("cannot save positions: {e}; after a restart lines since the last save are read again");
+            let text =
+                format!("cannot save checkpoints: {e}; lines since the last save will be reread after a restart");
             self.metrics.unsaved(text);
         }
         let written = self.store.take_written();

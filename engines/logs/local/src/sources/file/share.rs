@@ -1,5 +1,4 @@
-//! How many files may be open at once: half of what the process may have, so that sinks, positions and searches for files
-//! find descriptors as well.
+//! Limits open files to half of the process's descriptor limit, leaving the rest for sinks, checkpoints and searches.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -7,19 +6,19 @@ use rustix::process::{Resource, getrlimit};
 
 /// Files that all sources of this process have open.
 static OPEN: AtomicUsize = AtomicUsize::new(0);
-/// Files that may be open however few descriptors there are.
-const LEAST: usize = 4;
+/// The number of files that a source may always open.
+const MIN_OPEN_FILES: usize = 4;
 
-/// What one source takes of it.
+/// One source's share of the limit.
 #[derive(Debug, Default)]
-pub(crate) struct Share {
+pub(crate) struct DescriptorBudget {
     taken: usize,
-    /// It was said that files take turns.
-    pub(crate) said: bool,
+    /// Whether reaching the limit was logged.
+    pub(crate) is_logged: bool,
 }
 
-impl Share {
-    /// Whether one more file may be opened by a source that has so many open now.
+impl DescriptorBudget {
+    /// Whether a source that has `own` files open may open another.
     pub(crate) fn has_room(&mut self, own: usize) -> bool {
         let all = match own.checked_sub(self.taken) {
             Some(more) => OPEN.fetch_add(more, Ordering::Relaxed) + more,
@@ -27,11 +26,11 @@ impl Share {
         };
         self.taken = own;
         let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) / 2;
-        own < LEAST || (all as u64) < limit
+        own < MIN_OPEN_FILES || (all as u64) < limit
     }
 }
 
-impl Drop for Share {
+impl Drop for DescriptorBudget {
     fn drop(&mut self) {
         OPEN.fetch_sub(self.taken, Ordering::Relaxed);
     }

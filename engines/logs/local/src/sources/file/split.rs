@@ -1,20 +1,20 @@
-//! Cutting bytes into lines.
+//! Splits bytes into lines.
 
 use std::ops::ControlFlow;
 
 use memchr::{memchr_iter, memmem};
 
-/// What ends a line, as bytes of the file.
+/// The line terminator, encoded in the file's character set.
 #[derive(Debug, Clone)]
 pub(crate) struct Delimiter {
     bytes: Vec<u8>,
     finder: memmem::Finder<'static>,
-    /// Bytes of a unit of the character set: a delimiter begins at a multiple of it.
+    /// The code unit size in bytes. A delimiter starts at a multiple of it.
     unit: u64,
 }
 
 impl Delimiter {
-    /// The delimiter `text` in a character set; `None` if it is empty or can't be said in it.
+    /// Encodes `text` in a character set. Returns `None` if it is empty or cannot be encoded.
     pub(crate) fn new(text: &str, charset: Option<&'static encoding_rs::Encoding>) -> Option<Delimiter> {
         let (bytes, unit): (Vec<u8>, u64) = match charset.map(encoding_rs::Encoding::name) {
             Some("UTF-16LE") => (text.encode_utf16().flat_map(u16::to_le_bytes).collect(), 2),
@@ -39,7 +39,7 @@ impl Delimiter {
         self.bytes.len()
     }
 
-    /// Calls `found` with the place of each delimiter in `data` from `from` on; `data` begins at `offset` of the file.
+    /// Calls `found` with the index of each delimiter in `data[from..]`. `data` starts at file offset `offset`.
     pub(crate) fn each(&self, data: &[u8], from: usize, offset: u64, mut found: impl FnMut(usize) -> ControlFlow<()>) {
         let rest = data.get(from..).unwrap_or_default();
         if let [byte] = self.bytes[..] {

@@ -1,10 +1,10 @@
-//! One generation of one file: what was read of it, and reading more.
+//! Reads one generation of one file.
 //!
-//! A tail keeps the place where the unfinished line begins, the bytes of that line and a few before it. Each read begins
-//! with those bytes again and compares: a file that was truncated and written anew, however long, does not have them.
-//! Lines are ranges of the block that was read; nothing is copied but the unfinished line.
+//! A tail keeps the unfinished line, its offset and a few bytes before it. Each read starts with those bytes and
+//! compares them, which detects a truncated and rewritten file of any length. Lines are ranges of the read buffer, so
+//! only the unfinished line is copied.
 
-mod pieces;
+mod chunks;
 
 use std::{
     collections::VecDeque,
@@ -23,21 +23,21 @@ use qd_logs_model::{Line, MAX_BATCH_EVENTS, Origin};
 
 use super::{
     checkpoint::Progress,
-    content::{Gzip, Kind, Opened, head, kind, read_full},
+    content::{Gzip, Kind, OpenFile, head, kind, read_full},
     mark::{HEAD, Mark, last},
     multiline::{Group, Rules},
     pool::Pool,
     split::Delimiter,
 };
 
-/// How many places are remembered to know a shorter copy.
-const MARKS: usize = 64;
-/// Bytes read at once, at the most, however long a line may be.
-const LONGEST: usize = 1 << 30;
+/// The number of offsets recorded for recognising a shorter copy.
+const MAX_MARKS: usize = 64;
+/// The maximum size of one read, regardless of line length.
+const MAX_READ_BYTES: usize = 1 << 30;
 
-/// What is the same for all files of a source.
+/// Settings and buffers shared by all files of a source.
 #[derive(Debug)]
-pub(crate) struct Reading {
+pub(crate) struct ReadContext {
     pub(crate) delimiter: Delimiter,
     pub(crate) max_line: usize,
     pub(crate) charset: Option<&'static Encoding>,
@@ -45,9 +45,9 @@ pub(crate) struct Reading {
     pub(crate) pool: Pool,
 }
 
-/// Lines to send, and the range of the file they stand for.
+/// Lines to send, and the file range that they cover.
 #[derive(Debug)]
-pub(crate) struct Piece {
+pub(crate) struct LineChunk {
     pub(crate) block: Bytes,
     pub(crate) lines: Vec<Line>,
     /// Bytes of the lines as they are in the file, without delimiters.
@@ -56,37 +56,37 @@ pub(crate) struct Piece {
     pub(crate) tail: Mark,
 }
 
-/// What a read found.
+/// The outcome of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Status {
     /// There may be more.
     More,
-    /// That was all for now.
+    /// The current end of the file was reached.
     End,
-    /// The file is another one now: truncated, or written anew.
+    /// The file was truncated or rewritten.
     Replaced,
 }
 
-/// What was read of a generation: enough to know it, or a copy of it, again.
+/// Enough of a generation's content to recognise it or a copy of it.
 #[derive(Debug)]
-pub(crate) struct Known {
+pub(crate) struct ReadHistory {
     pub(crate) progress: Arc<Progress>,
     /// The content's first bytes.
     pub(crate) head: Vec<u8>,
     /// Everything before it was sent.
     pub(crate) sent: u64,
-    /// Places before `sent` with the bytes before them, the latest last.
+    /// Offsets up to `sent`, each with the hash of the bytes before it, oldest first.
     pub(crate) marks: VecDeque<(u64, Mark)>,
 }
 
 #[derive(Debug)]
 enum Content {
-    /// Too short to say.
+    /// Too short to detect.
     Unknown,
     Plain,
     Gzip {
         reader: Box<Gzip>,
-        /// Decompressed, not yet looked at.
+        /// Decompressed but not yet processed.
         ahead: Vec<u8>,
     },
 }
@@ -97,19 +97,19 @@ pub(crate) struct Tail {
     pub(crate) path: PathBuf,
     pub(crate) dev: u64,
     pub(crate) ino: u64,
-    pub(crate) known: Known,
+    pub(crate) known: ReadHistory,
     pub(crate) origin: Arc<Origin>,
     pub(crate) created: SystemTime,
     pub(crate) group: Option<Group>,
     /// Whether there may be more to read.
     pub(crate) ready: bool,
-    /// Since when there was nothing more.
+    /// When the end of the file was reached.
     pub(crate) end_since: Option<Instant>,
-    /// When there was something last.
+    /// When data was last read.
     pub(crate) last_data: Instant,
-    /// Since when no path leads to it.
+    /// When the file stopped matching any glob.
     pub(crate) lost_since: Option<Instant>,
-    /// Lines that were too long, since it was last asked.
+    /// Overlong lines that are not yet reported.
     pub(crate) too_long: u64,
     file: File,
     content: Content,
@@ -123,18 +123,15 @@ pub(crate) struct Tail {
 }
 
 impl Tail {
-    /// Follows a file from a place in its content on.
-    ///
-    /// # Errors
-    /// The file can't be read, or ends before that place.
+    /// Starts following a file at `offset` in its content. Fails if the file is unreadable or ends before that.
     pub(crate) fn new(
-        opened: Opened,
+        opened: OpenFile,
         path: &Path,
         offset: u64,
         progress: Arc<Progress>,
         origin: Arc<Origin>,
     ) -> io::Result<Tail> {
-        let Opened { file, meta } = opened;
+        let OpenFile { file, meta } = opened;
         let mut before = Vec::new();
         let kind = kind(&file)?;
         let content = match kind {
@@ -149,7 +146,7 @@ impl Tail {
             path: path.to_owned(),
             dev: meta.dev(),
             ino: meta.ino(),
-            known: Known {
+            known: ReadHistory {
                 head: head(&file, kind)?,
                 progress,
                 sent: offset,
@@ -207,15 +204,15 @@ impl Tail {
         });
     }
 
-    /// The file has this path now.
+    /// Updates the path after a rename.
     pub(crate) fn renamed(&mut self, path: &Path, origin: Arc<Origin>) {
         self.path = path.to_owned();
         self.origin = origin;
         self.update_progress();
     }
 
-    /// Whether the file changed since it was last read to its end; also its state for [`Tail::is_unlinked`].
-    pub(crate) fn look(&mut self) -> io::Result<bool> {
+    /// Whether the file's size or ctime changed since the last check. If so, marks the tail as ready.
+    pub(crate) fn check_changed(&mut self) -> io::Result<bool> {
         let meta = self.file.metadata()?;
         let changed = (
             meta.size().cast_signed(),
@@ -245,7 +242,7 @@ impl Tail {
         !self.partial.is_empty() && !self.skipping
     }
 
-    /// What is wrong with compressed content, once.
+    /// Takes the decompression error, if any.
     pub(crate) fn take_damage(&mut self) -> Option<io::Error> {
         match &mut self.content {
             Content::Gzip { reader, .. } => reader.damage.take(),
@@ -257,7 +254,7 @@ impl Tail {
         matches!(self.content, Content::Gzip { .. })
     }
 
-    /// Looks whether the content still begins as it did, and remembers more of it if it grew.
+    /// Whether the file's first bytes are unchanged. Extends the recorded head if the file grew.
     fn same_head(&mut self) -> io::Result<bool> {
         let mut now = [0; HEAD];
         let n = read_full(&self.file, &mut now, 0)?;
@@ -272,17 +269,14 @@ impl Tail {
         Ok(true)
     }
 
-    /// Reads up to about `limit` bytes, and puts the complete lines out; with `at_most`, no further line once more bytes
-    /// than that were put out.
-    ///
-    /// # Errors
-    /// The file can't be read.
+    /// Reads up to about `limit` bytes and appends the complete lines to `out`. With `at_most`, stops after the line
+    /// that exceeds that many bytes.
     pub(crate) fn read(
         &mut self,
-        cx: &Reading,
+        cx: &ReadContext,
         limit: usize,
         at_most: Option<usize>,
-        out: &mut Vec<Piece>,
+        out: &mut Vec<LineChunk>,
     ) -> io::Result<Status> {
         if matches!(self.content, Content::Unknown) {
             self.content = match kind(&self.file)? {
@@ -300,7 +294,7 @@ impl Tail {
         }
         let prefix = self.before.len() + self.partial.len();
         let at = self.begin - self.before.len() as u64;
-        let want = limit.max(self.partial.len()).min(LONGEST);
+        let want = limit.max(self.partial.len()).min(MAX_READ_BYTES);
         let (block, n) = match &mut self.content {
             Content::Gzip { reader, ahead } => {
                 let mut block = [self.before.as_slice(), &self.partial, ahead].concat();
@@ -334,10 +328,10 @@ impl Tail {
         let data = block.get(..n).unwrap_or_default();
         let (lines, rest, stopped) = self.split(cx, data, at, at_most);
         self.keep(cx, data, at, rest, stopped);
-        let pieces = self.pieces(cx, data, at, &lines);
-        match pieces {
-            Some(pieces) => {
-                out.extend(pieces);
+        let chunks = self.chunks(cx, data, at, &lines);
+        match chunks {
+            Some(chunks) => {
+                out.extend(chunks);
                 cx.pool.give(block);
             }
             None if lines.is_empty() => {
@@ -353,9 +347,8 @@ impl Tail {
         })
     }
 
-    /// Cuts a block into lines. Gives them with the place where the rest begins, and whether it stopped because
-    /// `at_most` bytes of lines were found.
-    fn split(&mut self, cx: &Reading, data: &[u8], at: u64, at_most: Option<usize>) -> (Vec<Line>, usize, bool) {
+    /// Splits a block into lines. Also returns the start of the remainder, and whether `at_most` stopped it.
+    fn split(&mut self, cx: &ReadContext, data: &[u8], at: u64, at_most: Option<usize>) -> (Vec<Line>, usize, bool) {
         let mut begin = self.before.len();
         let from = begin + self.partial.len().saturating_sub(cx.delimiter.len() - 1);
         let mut lines = Vec::with_capacity((data.len() / 256).min(MAX_BATCH_EVENTS));
@@ -381,7 +374,7 @@ impl Tail {
             }
             ControlFlow::Continue(())
         });
-        // A byte order mark is no part of the first line (a charset's own is removed when it is decoded).
+        // Strip a UTF-8 byte order mark. Those of other character sets are removed during decoding.
         if let Some(first) = lines.first_mut().filter(|l| l.offset == 0)
             && cx.charset.is_none()
             && data
@@ -396,7 +389,7 @@ impl Tail {
     }
 
     /// Remembers the unfinished line.
-    fn keep(&mut self, cx: &Reading, data: &[u8], at: u64, mut rest: usize, stopped: bool) {
+    fn keep(&mut self, cx: &ReadContext, data: &[u8], at: u64, mut rest: usize, stopped: bool) {
         let unread = data.get(rest..).unwrap_or_default();
         if stopped {
             self.partial.clear();
@@ -409,7 +402,7 @@ impl Tail {
                 self.too_long += 1;
             }
             if self.skipping {
-                // Only so much is kept that a delimiter across two reads is seen.
+                // Keep just enough to find a delimiter that spans two reads.
                 rest = rest.max(data.len().saturating_sub(cx.delimiter.len() - 1));
             }
             self.partial.clear();
@@ -421,9 +414,9 @@ impl Tail {
         self.begin = at + rest as u64;
     }
 
-    /// The file was truncated or written anew: what is known of the old content, and the file to begin with again.
-    pub(crate) fn replaced(self) -> (Known, io::Result<Opened>) {
-        let opened = self.file.metadata().map(|meta| Opened { file: self.file, meta });
+    /// Ends a truncated or rewritten generation. Returns its history, and the file for the next one.
+    pub(crate) fn replaced(self) -> (ReadHistory, io::Result<OpenFile>) {
+        let opened = self.file.metadata().map(|meta| OpenFile { file: self.file, meta });
         (self.known, opened)
     }
 }

@@ -1,4 +1,4 @@
-//! The `host_metrics` source: the machine's figures from procfs and sysfs, with Vector's names.
+//! The `host_metrics` source: metrics from procfs and sysfs, with Vector's names.
 
 mod cgroups;
 mod config;
@@ -19,9 +19,9 @@ use self::{
     config::{Collector, Config},
     readings::Readings,
 };
-use super::stream::Received;
+use super::stream::SourceReporter;
 
-/// The catalogue's entry of `host_metrics`.
+/// Returns the catalog entry of `host_metrics`.
 pub fn entry() -> Entry<dyn SourceConfig> {
     Entry {
         name: "host_metrics",
@@ -44,7 +44,7 @@ impl SourceConfig for Config {
             sysfs: root("SYSFS_ROOT", "/sys"),
             usage: processes::CpuUsage::default(),
         };
-        let received = Received::new(&cx, "none");
+        let received = SourceReporter::new(&cx, "none");
         Box::pin(async move { Ok(Box::new(HostMetrics { host, received }) as Box<dyn Source>) })
     }
 }
@@ -83,7 +83,7 @@ impl Host {
 
 struct HostMetrics {
     host: Host,
-    received: Received,
+    received: SourceReporter,
 }
 
 impl Source for HostMetrics {

@@ -30,12 +30,12 @@ impl Readings {
         }
     }
 
-    /// Adds a counter, if this kernel has the figure.
+    /// Adds a counter, if this kernel provides the value.
     pub(super) fn counter(&mut self, name: &str, value: Option<f64>, tags: &[(&str, &str)]) {
         self.add(name, value.map(|value| MetricValue::Counter { value }), tags);
     }
 
-    /// Adds a gauge, if this kernel has the figure.
+    /// Adds a gauge, if this kernel provides the value.
     pub(super) fn gauge(&mut self, name: &str, value: Option<f64>, tags: &[(&str, &str)]) {
         self.add(name, value.map(|value| MetricValue::Gauge { value }), tags);
     }

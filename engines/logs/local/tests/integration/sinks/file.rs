@@ -124,18 +124,18 @@ async fn compressed_files_are_read_whole_after_restarts() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_disk_is_waited_for() {
     let sink = start("file", config("/dev/full", json!({}))).await;
-    let mut said = sink.cx.log.listen();
+    let mut log_messages = sink.cx.log.listen();
     let cell = sink.send(batch([n(0)])).await;
     let cx = sink.cx.clone();
     until(|| counter(&cx, "component_errors_total") >= 2).await;
     assert_eq!(*cell.lock(), None, "neither delivered nor dropped");
     assert_eq!(counter(&cx, "component_discarded_events_total"), 0);
-    let text = said.recv().await.unwrap().message;
+    let text = log_messages.recv().await.unwrap().message;
     assert!(
-        text.contains("/dev/full") && text.contains("waiting for room"),
+        text.contains("/dev/full") && text.contains("waiting for free space"),
         "{text}"
     );
-    // The deadline of the shutdown ends the waiting, and the source hears that nothing was delivered.
+    // The shutdown deadline ends the wait, and the batch is reported as undelivered.
     sink.kill();
     until(|| cell.lock().is_some()).await;
     assert_eq!(*cell.lock(), Some(Delivery::Errored));

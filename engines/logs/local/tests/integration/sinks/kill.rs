@@ -34,7 +34,7 @@ fn child() {
     });
 }
 
-/// Runs the child until it has acknowledged `batches`, kills it, and says up to which number all was acknowledged.
+/// Kills the child after it has acknowledged `batches`. Returns the highest acknowledged number.
 fn run(ty: &str, config: &serde_json::Value, first: u64, batches: usize) -> u64 {
     let arguments = json!({"type": ty, "config": config, "first": first});
     let mut child = Command::new(std::env::current_exe().unwrap())

@@ -77,7 +77,7 @@ pub(crate) async fn start(ty: &str, json: serde_json::Value) -> Running {
 }
 
 impl Running {
-    /// Sends events; what becomes of them will be in the cell.
+    /// Sends events. The returned cell receives their delivery status.
     pub(crate) async fn send(&self, mut batch: Batch) -> Arc<Mutex<Option<Delivery>>> {
         let cell = Arc::new(Mutex::new(None));
         let told = cell.clone();
@@ -86,7 +86,7 @@ impl Running {
         cell
     }
 
-    /// Sends events and waits until their fate is known.
+    /// Sends events and waits for their delivery status.
     pub(crate) async fn deliver(&self, batch: Batch) -> Delivery {
         let cell = self.send(batch).await;
         until(|| cell.lock().is_some()).await;

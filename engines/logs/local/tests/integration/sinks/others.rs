@@ -18,10 +18,10 @@ async fn the_blackhole_takes_everything() {
     assert_eq!(counter(&cx, "component_sent_events_total"), 2);
 
     let sink = start("blackhole", json!({"print_interval_secs": 1, "rate": 1_000_000})).await;
-    let mut said = sink.cx.log.listen();
+    let mut log_messages = sink.cx.log.listen();
     sink.deliver(batch([json!({"a": 1})])).await;
     loop {
-        let text = said.recv().await.unwrap().message;
+        let text = log_messages.recv().await.unwrap().message;
         if text.contains("collected 1 events") {
             break;
         }

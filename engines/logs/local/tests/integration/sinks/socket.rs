@@ -176,7 +176,7 @@ async fn unix_sockets_are_reached() {
     let sink = start("socket", config).await;
     let cell = sink.send(batch([n(0)])).await;
     let cx = sink.cx.clone();
-    // Nobody is there yet.
+    // There is no listener yet.
     until(|| counter(&cx, "component_errors_total") >= 1).await;
     assert_eq!(*cell.lock(), None);
     let server = UnixDatagram::bind(&path).unwrap();
@@ -209,7 +209,7 @@ async fn wrong_configurations_are_refused() {
         ),
         (
             json!({"mode": "tcp", "address": "a:1", "encoding": {"codec": "text"}, "tls": {"enabled": true, "ca_file": "/nowhere"}}),
-            "`/nowhere` can't be read",
+            "cannot read `/nowhere`",
         ),
         (
             json!({"mode": "tcp", "address": "a:1", "encoding": {"codec": "text"}, "tls": {"enabled": true, "key_file": "x"}}),

@@ -18,7 +18,7 @@ use qd_logs_model::{
 use tokio::sync::watch;
 
 /// How long a condition may take on a busy machine before the test fails.
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 #[derive(Default)]
 struct State {
@@ -104,7 +104,7 @@ pub fn context(id: &str, data_dir: &Path) -> Context {
 pub struct Running {
     pub collector: Arc<Collector>,
     pub cx: Context,
-    said: tokio::sync::broadcast::Receiver<InternalEvent>,
+    log_messages: tokio::sync::broadcast::Receiver<InternalEvent>,
     stop: watch::Sender<bool>,
     runtime: tokio::runtime::Runtime,
     task: tokio::task::JoinHandle<Result<(), ComponentError>>,
@@ -127,7 +127,7 @@ impl Running {
             .enable_all()
             .build()
             .expect("a runtime");
-        let said = cx.log.listen();
+        let log_messages = cx.log.listen();
         let source = runtime.block_on(config.build(cx.clone())).map_err(|e| e.to_string())?;
         let collector = Arc::new(Collector::default());
         let (stop, signal) = watch::channel(false);
@@ -135,7 +135,7 @@ impl Running {
         Ok(Running {
             collector,
             cx,
-            said,
+            log_messages,
             stop,
             runtime,
             task,
@@ -171,7 +171,7 @@ impl Running {
             let last: Vec<String> = state.events.iter().rev().take(5).map(Value::to_string).collect();
             let count = state.events.len();
             assert!(
-                begin.elapsed() < PATIENCE,
+                begin.elapsed() < TIMEOUT,
                 "{what} did not happen; {count} events, the last: {last:#?}"
             );
             assert!(
@@ -182,7 +182,7 @@ impl Running {
         }
     }
 
-    /// Waits for so many events.
+    /// Waits for `n` events.
     pub fn wait_count(&self, n: usize) {
         self.wait(&format!("event {n}"), |e| e.len() >= n);
     }
@@ -200,7 +200,7 @@ impl Running {
     pub fn wait_until(&self, what: &str, done: impl Fn() -> bool) {
         let begin = Instant::now();
         while !done() {
-            assert!(begin.elapsed() < PATIENCE, "{what} did not happen");
+            assert!(begin.elapsed() < TIMEOUT, "{what} did not happen");
             std::thread::sleep(Duration::from_millis(5));
         }
     }
@@ -238,10 +238,10 @@ impl Running {
         self.events().iter().map(message).collect()
     }
 
-    /// What the source said so far.
-    pub fn said(&mut self) -> Vec<String> {
+    /// Returns the source's log messages so far.
+    pub fn log_messages(&mut self) -> Vec<String> {
         let mut all = Vec::new();
-        while let Ok(e) = self.said.try_recv() {
+        while let Ok(e) = self.log_messages.try_recv() {
             all.push(e.message);
         }
         all
@@ -252,7 +252,7 @@ impl Running {
         self.stop.send_replace(true);
     }
 
-    /// Ends it, and gives what came.
+    /// Stops the source and returns its events.
     pub fn stop(self) -> Vec<Value> {
         self.ask_to_stop();
         self.finish().1
@@ -263,7 +263,7 @@ impl Running {
         let task = self.task;
         let result = self
             .runtime
-            .block_on(async { tokio::time::timeout(PATIENCE, task).await })
+            .block_on(async { tokio::time::timeout(TIMEOUT, task).await })
             .expect("the source must end")
             .expect("the source must not panic");
         let events = self.collector.state.lock().events.clone();
@@ -293,7 +293,7 @@ impl Numbers {
         (from..self.0).map(|i| format!("line {i:07}\n")).collect()
     }
 
-    /// That every line came, and none twice.
+    /// Asserts that every line arrived exactly once.
     pub fn check(&self, events: &[Value]) {
         let mut seen = vec![0_u32; self.0];
         let mut strange = Vec::new();
@@ -318,7 +318,7 @@ impl Numbers {
     }
 }
 
-/// What stands at a path of an event.
+/// Returns the value at a path of an event.
 pub fn at<'a>(event: &'a Value, path: &str) -> Option<&'a Value> {
     event.get(&vrl::path::parse_value_path(path).expect("a path"))
 }

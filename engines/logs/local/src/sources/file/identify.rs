@@ -1,8 +1,8 @@
-//! Knowing a file again: after a restart, under another name, as a copy, compressed.
+//! Recognises a file after a restart, rename, copy or compression.
 //!
-//! A file is (device, inode, time of birth) and what its content begins with; a position in it is only used where the
-//! bytes right before it are those that were there. A copy of a file that is gone or was truncated (logrotate's
-//! `copytruncate` and `compress`) is the same content at another place, and is read on from where the original was left.
+//! A file is identified by device, inode, birth time and first bytes. A checkpoint applies only if the bytes just
+//! before its offset are unchanged. A copy of a deleted or truncated file (logrotate's `copytruncate` and `compress`)
+//! resumes at the original's offset.
 
 use std::{
     fs::File,
@@ -15,25 +15,25 @@ use super::{
     checkpoint::{Entry, Progress},
     content::{Kind, has_tail},
     mark::{HEAD, Mark},
-    tail::Known,
+    tail::ReadHistory,
 };
 
-/// Bytes of content a saved file must have been read for a copy of it to be known by them alone.
-const ENOUGH: u64 = 256;
+/// The minimum checkpoint offset at which a copy is recognised by content alone.
+const MIN_COPY_OFFSET: u64 = 256;
 
-/// What was read of a generation that is no more.
+/// A generation of a file that was closed, deleted or truncated.
 #[derive(Debug)]
-pub(crate) struct Retired {
-    pub(crate) known: Known,
-    /// When it ended, in nanoseconds since 1970: a copy was made before.
+pub(crate) struct RetiredFile {
+    pub(crate) known: ReadHistory,
+    /// When it ended, in nanoseconds since 1970. Any copy was created earlier.
     pub(crate) died: i64,
-    /// Whether it was deleted, rather than truncated: what is born the moment it died is a new file then.
+    /// Whether it was deleted rather than truncated. If so, a file created at that same instant is a new file.
     pub(crate) deleted: bool,
 }
 
-/// A file that was found and is not read yet.
+/// A discovered file that is not being read yet.
 #[derive(Debug)]
-pub(crate) struct Found<'a> {
+pub(crate) struct DiscoveredFile<'a> {
     pub(crate) file: &'a File,
     pub(crate) entry: &'a Entry,
     pub(crate) kind: Kind,
@@ -41,14 +41,14 @@ pub(crate) struct Found<'a> {
     pub(crate) head: &'a [u8],
 }
 
-/// What is to become of a file that was found.
+/// The result of identifying a file.
 #[derive(Debug)]
 pub(crate) enum Verdict {
     /// Its content was not seen before.
     New,
     /// Its content was read up to here.
     Read { offset: u64, progress: Arc<Progress> },
-    /// It looks like a copy that is still being made of a file that is still there.
+    /// It may be a copy in progress of a file that still exists.
     Wait,
 }
 
@@ -60,14 +60,14 @@ fn same_place(a: &Entry, b: &Entry) -> bool {
     a.dev == b.dev && a.ino == b.ino && same_birth
 }
 
-/// Whether two heads may be of one content: one begins with the other.
+/// Whether one head is a prefix of the other.
 fn alike(a: &[u8], b: &[u8]) -> bool {
     let n = a.len().min(b.len());
     n > 0 && a.get(..n) == b.get(..n)
 }
 
-impl Found<'_> {
-    /// Whether this is the file of a saved position, and still has what was read.
+impl DiscoveredFile<'_> {
+    /// Whether this is the checkpoint's file, and still has the content that was read.
     fn is_saved(&self, saved: &Entry) -> io::Result<bool> {
         Ok(same_place(self.entry, saved) && self.has_saved(saved)?)
     }
@@ -76,8 +76,8 @@ impl Found<'_> {
         Ok(saved.head.begins(self.head) && has_tail(self.file, self.kind, saved.offset, saved.tail)?)
     }
 
-    /// How far the content was read in `known`, if it is the same content as far as both go.
-    fn read_in(&self, known: &Known) -> io::Result<Option<u64>> {
+    /// Returns the offset reached in `known`, if the contents match as far as both extend.
+    fn read_in(&self, known: &ReadHistory) -> io::Result<Option<u64>> {
         if !alike(self.head, &known.head) {
             return Ok(None);
         }
@@ -90,12 +90,12 @@ impl Found<'_> {
         let end = known.sent.min(self.len);
         match known.marks.iter().rev().find(|(at, _)| *at <= end) {
             Some((at, tail)) => Ok(has_tail(self.file, self.kind, *at, *tail)?.then_some(end)),
-            // Nothing is remembered of so early a place but the head.
+            // Only the head is recorded for such an early offset.
             None => Ok((end <= HEAD as u64).then_some(end)),
         }
     }
 
-    fn is_copy_of(&self, retired: &Retired) -> io::Result<Option<u64>> {
+    fn is_copy_of(&self, retired: &RetiredFile) -> io::Result<Option<u64>> {
         let before = match self.entry.born {
             Some(born) if retired.deleted && self.kind != Kind::Gzip => born < retired.died,
             Some(born) => born <= retired.died,
@@ -105,15 +105,15 @@ impl Found<'_> {
     }
 }
 
-/// Looks a file up in what is remembered. `live` are the files being read, with whether a path still leads to each;
-/// `quiet` is for how long this file has not changed.
-pub(crate) fn recall<'a>(
-    found: &Found<'_>,
+/// Matches a file against retired generations and saved checkpoints. `live` yields the files being read, each with
+/// whether it still has a path. `changed` is when this file last changed.
+pub(crate) fn identify<'a>(
+    found: &DiscoveredFile<'_>,
     copies: bool,
-    retired: &mut Vec<Retired>,
+    retired: &mut Vec<RetiredFile>,
     saved: &mut Vec<Arc<Progress>>,
-    live: impl Iterator<Item = (&'a Known, bool)>,
-    patience: Option<Duration>,
+    live: impl Iterator<Item = (&'a ReadHistory, bool)>,
+    settle_time: Option<Duration>,
     changed: Instant,
 ) -> io::Result<Verdict> {
     for i in (0..retired.len()).rev() {
@@ -127,7 +127,7 @@ pub(crate) fn recall<'a>(
             None
         };
         let Some(offset) = read else { continue };
-        if offset < r.known.sent && patience.is_some_and(|p| changed.elapsed() < p) {
+        if offset < r.known.sent && settle_time.is_some_and(|p| changed.elapsed() < p) {
             return Ok(Verdict::Wait);
         }
         let progress = retired.remove(i).known.progress;
@@ -144,7 +144,7 @@ pub(crate) fn recall<'a>(
             let known = if own_place {
                 found.is_saved(&entry)?
             } else {
-                entry.offset >= ENOUGH && found.has_saved(&entry)?
+                entry.offset >= MIN_COPY_OFFSET && found.has_saved(&entry)?
             };
             if known {
                 let progress = saved.remove(i);
@@ -155,9 +155,9 @@ pub(crate) fn recall<'a>(
             }
         }
     }
-    if let Some(patience) = patience.filter(|_| copies) {
+    if let Some(settle_time) = settle_time.filter(|_| copies) {
         for (known, has_path) in live {
-            let waits = changed.elapsed() < patience || !has_path;
+            let waits = changed.elapsed() < settle_time || !has_path;
             if waits && known.sent > 0 && may_be_copy(found, known)? {
                 return Ok(Verdict::Wait);
             }
@@ -167,7 +167,7 @@ pub(crate) fn recall<'a>(
 }
 
 /// Whether a file may become a copy of one that is being read.
-fn may_be_copy(found: &Found<'_>, known: &Known) -> io::Result<bool> {
+fn may_be_copy(found: &DiscoveredFile<'_>, known: &ReadHistory) -> io::Result<bool> {
     if !alike(found.head, &known.head) {
         return Ok(false);
     }

@@ -1,5 +1,4 @@
-//! Batches of what was read: lines of the block itself, or text that was decoded or joined, and the range of the file that
-//! each stands for.
+//! Builds batches from the read buffer or from decoded or joined text, each with the file range that it covers.
 
 use std::time::Instant;
 
@@ -9,18 +8,18 @@ use qd_logs_model::{Line, MAX_BATCH_BYTES, MAX_BATCH_EVENTS};
 
 use super::{
     super::mark::{Mark, last},
-    MARKS, Piece, Reading, Tail,
+    LineChunk, MAX_MARKS, ReadContext, Tail,
 };
 
 impl Tail {
     fn mark(&mut self, end: u64, tail: Mark) {
-        if self.known.marks.len() == MARKS {
+        if self.known.marks.len() == MAX_MARKS {
             self.known.marks.pop_front();
         }
         self.known.marks.push_back((end, tail));
     }
 
-    /// Nothing came of what was read: what was skipped needs no delivery.
+    /// Marks skipped input as delivered when a read produced no lines.
     pub(super) fn pass(&mut self, data: &[u8], at: u64) {
         let end = self.begin;
         if end > self.known.sent && self.group.is_none() {
@@ -31,15 +30,15 @@ impl Tail {
         }
     }
 
-    /// Lines of the block itself.
+    /// Builds batches that share the read buffer.
     pub(super) fn share(
         &mut self,
-        cx: &Reading,
+        cx: &ReadContext,
         block: Vec<u8>,
         n: usize,
         at: u64,
         lines: Vec<Line>,
-        out: &mut Vec<Piece>,
+        out: &mut Vec<LineChunk>,
     ) {
         let all = self.begin;
         let mut cuts: Vec<(usize, u64, Mark)> = Vec::new();
@@ -59,15 +58,15 @@ impl Tail {
         for (to, end, tail) in cuts {
             let lines: Vec<Line> = lines.by_ref().take(to - from).collect();
             from = to;
-            out.push(self.piece(block.clone(), lines, end, tail));
+            out.push(self.chunk(block.clone(), lines, end, tail));
         }
     }
 
-    fn piece(&mut self, block: Bytes, lines: Vec<Line>, end: u64, tail: Mark) -> Piece {
+    fn chunk(&mut self, block: Bytes, lines: Vec<Line>, end: u64, tail: Mark) -> LineChunk {
         let range = self.known.sent..end;
         self.mark(end, tail);
         self.known.sent = end;
-        Piece {
+        LineChunk {
             block,
             bytes: lines.iter().map(|l| u64::from(l.end - l.start)).sum(),
             lines,
@@ -76,27 +75,27 @@ impl Tail {
         }
     }
 
-    /// Lines of new text: decoded, or joined. `None` where the block's own will do.
-    pub(super) fn pieces(&mut self, cx: &Reading, data: &[u8], at: u64, lines: &[Line]) -> Option<Vec<Piece>> {
+    /// Builds batches of decoded or joined text. Returns `None` if the read buffer can be used as it is.
+    pub(super) fn chunks(&mut self, cx: &ReadContext, data: &[u8], at: u64, lines: &[Line]) -> Option<Vec<LineChunk>> {
         if cx.charset.is_none() && cx.rules.is_none() {
             return None;
         }
         let now = Instant::now();
-        let mut made = Made::default();
+        let mut converted = ConvertedLines::default();
         let mut group = self.group.take();
         for line in lines {
             let raw = data.get(line.start as usize..line.end as usize).unwrap_or_default();
-            made.raw += raw.len() as u64;
+            converted.raw += raw.len() as u64;
             let decoded = cx.charset.map(|c| decode(c, raw));
             let text = decoded.as_deref().map_or(raw, str::as_bytes);
             match &cx.rules {
                 Some(rules) => {
                     let describe = || (line.offset, tail_at(data, at, line.offset));
                     rules.feed(&mut group, text, describe, now, |text, first| {
-                        made.push(text, first.map_or(line.offset, |(offset, _)| offset));
+                        converted.push(text, first.map_or(line.offset, |(offset, _)| offset));
                     });
                 }
-                None => made.push(text, line.offset),
+                None => converted.push(text, line.offset),
             }
         }
         self.group = group;
@@ -104,12 +103,12 @@ impl Tail {
             Some(g) => g.first,
             None => (self.begin, tail_at(data, at, self.begin)),
         };
-        Some(self.made(made, data, at, end, tail))
+        Some(self.converted(converted, data, at, end, tail))
     }
 
-    /// Batches of made text, up to the place `all`. A batch ends where the next one's first line begins.
-    fn made(&mut self, made: Made, data: &[u8], at: u64, all: u64, tail: Mark) -> Vec<Piece> {
-        if made.lines.is_empty() {
+    /// Splits converted text into batches up to offset `all`. Each ends where the next one's first line starts.
+    fn converted(&mut self, converted: ConvertedLines, data: &[u8], at: u64, all: u64, tail: Mark) -> Vec<LineChunk> {
+        if converted.lines.is_empty() {
             if all > self.known.sent && self.group.is_none() {
                 self.known.progress.delivered(self.known.sent, all, tail);
                 self.mark(all, tail);
@@ -117,21 +116,21 @@ impl Tail {
             }
             return Vec::new();
         }
-        let block = Bytes::from(made.text);
+        let block = Bytes::from(converted.text);
         let mut out = Vec::new();
         let mut from = 0;
-        while from < made.lines.len() {
-            let to = chunk_end(&made.lines, from);
-            let lines = made.lines.get(from..to).unwrap_or_default().to_vec();
-            let (end, tail) = match made.lines.get(to) {
+        while from < converted.lines.len() {
+            let to = chunk_end(&converted.lines, from);
+            let lines = converted.lines.get(from..to).unwrap_or_default().to_vec();
+            let (end, tail) = match converted.lines.get(to) {
                 Some(next) => (next.offset, tail_at(data, at, next.offset)),
                 None => (all, tail),
             };
-            out.push(self.piece(block.clone(), lines, end, tail));
+            out.push(self.chunk(block.clone(), lines, end, tail));
             from = to;
         }
         if let Some(p) = out.first_mut() {
-            p.bytes = made.raw;
+            p.bytes = converted.raw;
         }
         for p in out.iter_mut().skip(1) {
             p.bytes = 0;
@@ -139,19 +138,19 @@ impl Tail {
         out
     }
 
-    /// The group's time is over.
-    pub(crate) fn flush_group(&mut self) -> Vec<Piece> {
+    /// Flushes the unfinished multiline group.
+    pub(crate) fn flush_group(&mut self) -> Vec<LineChunk> {
         let Some(group) = self.group.take() else {
             return Vec::new();
         };
-        let mut made = Made::default();
-        made.push(&group.text, group.first.0);
+        let mut converted = ConvertedLines::default();
+        converted.push(&group.text, group.first.0);
         let tail = Mark::of(&self.before);
-        self.made(made, &[], self.begin, self.begin, tail)
+        self.converted(converted, &[], self.begin, self.begin, tail)
     }
 
-    /// Nothing more will come: what has no end is a line all the same.
-    pub(crate) fn flush(&mut self, cx: &Reading) -> Vec<Piece> {
+    /// Flushes everything at the end of input, including an unterminated last line.
+    pub(crate) fn flush(&mut self, cx: &ReadContext) -> Vec<LineChunk> {
         let mut out = Vec::new();
         if self.has_partial() {
             let data = [self.before.as_slice(), &self.partial].concat();
@@ -165,11 +164,11 @@ impl Tail {
             self.begin += self.partial.len() as u64;
             self.partial.clear();
             self.before = last(&data).to_vec();
-            match self.pieces(cx, &data, at, &[line]) {
-                Some(pieces) => out = pieces,
+            match self.chunks(cx, &data, at, &[line]) {
+                Some(chunks) => out = chunks,
                 None => {
                     let tail = Mark::of(&self.before);
-                    out.push(self.piece(Bytes::from(data), vec![line], self.begin, tail));
+                    out.push(self.chunk(Bytes::from(data), vec![line], self.begin, tail));
                 }
             }
         }
@@ -178,15 +177,15 @@ impl Tail {
     }
 }
 
-/// Text made of lines.
+/// Decoded or joined lines.
 #[derive(Default)]
-struct Made {
+struct ConvertedLines {
     text: Vec<u8>,
     lines: Vec<Line>,
     raw: u64,
 }
 
-impl Made {
+impl ConvertedLines {
     fn push(&mut self, text: &[u8], offset: u64) {
         let start = u32::try_from(self.text.len()).unwrap_or(u32::MAX);
         self.text.extend_from_slice(text);
@@ -212,7 +211,7 @@ fn tail_at(data: &[u8], at: u64, end: u64) -> Mark {
     Mark::of(last(data.get(..i.min(data.len())).unwrap_or_default()))
 }
 
-/// A line in UTF-8; what has no meaning in the character set becomes U+FFFD, and a byte order mark goes.
+/// Decodes a line to UTF-8, replacing invalid sequences with U+FFFD and stripping a byte order mark.
 fn decode(charset: &'static Encoding, raw: &[u8]) -> String {
     let (text, _) = charset.decode_without_bom_handling(raw);
     match text.strip_prefix('\u{feff}') {
