@@ -1,4 +1,4 @@
-//! What a filter costs: reading it, and asking it about one record.
+//! Benchmarks for compiling a filter and matching it against one record.
 
 #![allow(missing_docs)]
 
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use qd_core::filter::{FieldType, Filter, Schema, complete, parse};
-use qd_core::{Instant, Mono, Now, Record, Severity, SourceId, Timestamp};
+use qd_core::{Instant, Mono, Record, Severity, SourceId, TimeContext, Timestamp};
 
 const QUERIES: [(&str, &str); 6] = [
     ("word", "timeout"),
@@ -49,7 +49,7 @@ fn records(now: Timestamp) -> Vec<Record> {
 }
 
 fn bench(c: &mut Criterion) {
-    let now = Now::utc(Timestamp(1_700_000_000_000_000_000));
+    let now = TimeContext::utc(Timestamp(1_700_000_000_000_000_000));
     let (schema, records) = (schema(), records(now.at));
     let mut group = c.benchmark_group("parse");
     for (name, text) in QUERIES {

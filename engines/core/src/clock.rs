@@ -1,7 +1,7 @@
 //! Clocks and the shared time cursor.
 //!
-//! Everything that needs the time is given a [`Clock`], so that tests and replays own it. The [`TimeCursor`] is the moment
-//! (or stretch) that every following pane looks at; it is published without locks and is never moved by an engine.
+//! Code that needs the time takes a [`Clock`], so that tests and replays can control it. The [`TimeCursor`] holds the
+//! timestamp or range that linked panes display. It is published without locks, and engines never move it.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,38 +12,38 @@ use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use crate::publish::{Published, Wake, WakeGuard};
-use crate::time::{Mono, Now, Timestamp, When};
+use crate::publish::{Wake, WakeGuard, WatchCell};
+use crate::time::{Mono, TimeContext, TimeSpec, Timestamp};
 use crate::units::{HumanDuration, UnitError};
 
-/// One moment on both scales.
+/// A reading of both the wall clock and the monotonic clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Instant {
-    /// By the wall clock; may jump.
+    /// Wall-clock time, which may jump.
     pub wall: Timestamp,
-    /// By the monotonic clock; never runs backwards.
+    /// Monotonic time.
     pub mono: Mono,
 }
 
 /// A source of time.
 pub trait Clock: fmt::Debug + Send + Sync {
-    /// The present moment.
+    /// Returns the current time.
     fn now(&self) -> Instant;
 
-    /// The present moment on the monotonic scale alone, which may cost less.
+    /// Returns only the monotonic time, which may be cheaper.
     fn mono(&self) -> Mono {
         self.now().mono
     }
 }
 
-/// The clock of the machine. Its monotonic scale starts when it is made.
+/// The system clock.
 #[derive(Debug, Clone)]
 pub struct RealClock {
     origin: std::time::Instant,
 }
 
 impl RealClock {
-    /// A clock whose monotonic scale starts now.
+    /// Creates a clock whose monotonic time starts at zero.
     pub fn new() -> RealClock {
         RealClock {
             origin: std::time::Instant::now(),
@@ -74,7 +74,7 @@ impl Clock for RealClock {
     }
 }
 
-/// A clock that moves only when told to. Clones share the time.
+/// A clock that is advanced manually. Clones share the time.
 #[derive(Debug, Clone, Default)]
 pub struct VirtualClock {
     wall: Arc<AtomicI64>,
@@ -82,14 +82,14 @@ pub struct VirtualClock {
 }
 
 impl VirtualClock {
-    /// A clock that stands at `wall`, with its monotonic scale at zero.
+    /// Creates a clock set to `wall`, with monotonic time zero.
     pub fn at(wall: Timestamp) -> VirtualClock {
         let clock = VirtualClock::default();
         clock.set_wall(wall);
         clock
     }
 
-    /// Lets time pass on both scales.
+    /// Advances both the wall-clock and the monotonic time.
     pub fn advance(&self, by: Duration) {
         let nanos = u64::try_from(by.as_nanos()).unwrap_or(u64::MAX);
         self.mono.fetch_add(nanos, Ordering::SeqCst);
@@ -111,35 +111,35 @@ impl Clock for VirtualClock {
     }
 }
 
-/// What moment the panes look at.
+/// The time that panes display.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Cursor {
-    /// The present, and whatever comes.
+    /// Follows the current time.
     #[default]
     Live,
-    /// One moment.
+    /// A fixed timestamp.
     At(Timestamp),
-    /// A stretch from the first to the second moment, both included.
+    /// An inclusive range.
     Range(Timestamp, Timestamp),
 }
 
 impl Cursor {
-    /// A stretch between two moments in either order.
+    /// Creates a range from two timestamps in either order.
     pub fn range(a: Timestamp, b: Timestamp) -> Cursor {
         Cursor::Range(a.min(b), a.max(b))
     }
 
-    /// Reads `live`, a moment as [`When::parse`] does, or two of them joined by `..`.
-    pub fn parse(text: &str, now: &Now) -> Result<Cursor, UnitError> {
+    /// Parses `live`, a time in the syntax of [`TimeSpec::parse`], or two times joined by `..`.
+    pub fn parse(text: &str, now: &TimeContext) -> Result<Cursor, UnitError> {
         let text = text.trim();
         if text.eq_ignore_ascii_case("live") {
             return Ok(Cursor::Live);
         }
         match text.split_once("..") {
             Some((from, to)) => {
-                let start = When::parse(from, now)?.start(now.at);
-                let end = When::parse(to, now).map_err(|error| {
+                let start = TimeSpec::parse(from, now)?.start(now.at);
+                let end = TimeSpec::parse(to, now).map_err(|error| {
                     let shift = from.len() + 2;
                     UnitError {
                         span: error.span.start + shift..error.span.end + shift,
@@ -148,11 +148,11 @@ impl Cursor {
                 })?;
                 Ok(Cursor::range(start, end.start(now.at)))
             }
-            None => Ok(Cursor::At(When::parse(text, now)?.start(now.at))),
+            None => Ok(Cursor::At(TimeSpec::parse(text, now)?.start(now.at))),
         }
     }
 
-    /// Whether something that happened at `at` is within view: up to the moment, or inside the stretch.
+    /// Returns whether an event at `at` is visible: not after the timestamp, or inside the range.
     pub fn shows(self, at: Timestamp) -> bool {
         match self {
             Cursor::Live => true,
@@ -161,7 +161,7 @@ impl Cursor {
         }
     }
 
-    /// What the status line says: `LIVE`, `12:03:41 (−4m)`, `12:00:00 – 12:05:00`.
+    /// Formats the cursor for the status line: `LIVE`, `12:03:41 (−4m)`, `12:00:00 – 12:05:00`.
     pub fn describe(self, now: Timestamp, zone: &TimeZone) -> String {
         match self {
             Cursor::Live => "LIVE".to_owned(),
@@ -181,26 +181,26 @@ impl Cursor {
 
 /// The cursor that the panes of a session share. Clones share it.
 #[derive(Debug, Clone)]
-pub struct TimeCursor(Published<Cursor>);
+pub struct TimeCursor(WatchCell<Cursor>);
 
 impl Default for TimeCursor {
     fn default() -> Self {
-        TimeCursor(Published::new(Cursor::Live))
+        TimeCursor(WatchCell::new(Cursor::Live))
     }
 }
 
 impl TimeCursor {
-    /// A cursor that is live.
+    /// Creates a live cursor.
     pub fn new() -> TimeCursor {
         TimeCursor::default()
     }
 
-    /// Where it is.
+    /// Returns the current position.
     pub fn get(&self) -> Cursor {
         *self.0.load()
     }
 
-    /// Moves it and tells everyone; nothing is said when it stays where it was.
+    /// Moves the cursor and notifies subscribers if the position changed.
     pub fn set(&self, cursor: Cursor) {
         if self.get() != cursor {
             self.0.publish(cursor);
@@ -224,7 +224,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_virtual_clock_moves_only_when_told() {
+    fn a_virtual_clock_moves_only_when_advanced() {
         let clock = VirtualClock::at(Timestamp(100));
         let start = clock.now();
         assert_eq!(clock.now(), start);
@@ -260,7 +260,7 @@ mod tests {
 
     #[test]
     fn the_cursor_is_parsed_described_and_shared() {
-        let now = Now::utc(Timestamp(86_400_000_000_000));
+        let now = TimeContext::utc(Timestamp(86_400_000_000_000));
         let at = Cursor::parse("4m", &now).unwrap();
         assert_eq!(at.describe(now.at, &now.zone), "23:56:00 (−4m)");
         let range = Cursor::parse("5m..10m", &now).unwrap();

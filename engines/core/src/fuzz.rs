@@ -1,12 +1,10 @@
-//! Entry points for fuzzers, and for tests that play fuzzer.
-//!
-//! Each takes any bytes and asserts what must hold for any input. A fuzz target is one call; nothing here keeps state.
+//! Stateless fuzz entry points. Each accepts arbitrary bytes and asserts invariants.
 
 use std::time::Duration;
 
 use crate::filter::{self, Diagnostic, Expr, FieldType, Fields, Filter, Schema, Span, TermKind};
 use crate::record::{Severity, ValueRef};
-use crate::time::{Now, Timestamp};
+use crate::time::{TimeContext, Timestamp};
 use crate::units::Bytes;
 
 /// A row with a field of every type.
@@ -46,7 +44,7 @@ fn schema() -> Schema {
 fn check_span(text: &str, span: Span) {
     assert!(
         text.get(span.range()).is_some(),
-        "the span {span:?} is no part of {text:?}"
+        "the span {span:?} is outside {text:?}"
     );
 }
 
@@ -75,11 +73,11 @@ fn check_spans(text: &str, expr: &Expr) {
     }
 }
 
-/// Reads the bytes as a filter: it must not panic, every span must lie in the text, what is accepted must be shown in a
-/// form that reads back the same and matches the same, and completion must work wherever the cursor is.
+/// Fuzzes the filter language. Checks that spans lie within the text, that printing and reparsing preserves the tree
+/// and its matches, and that completion works at any cursor position.
 pub fn filter(data: &[u8]) {
     let text = &*String::from_utf8_lossy(data);
-    let now = Now::utc(Timestamp(1_700_000_000_000_000_000));
+    let now = TimeContext::utc(Timestamp(1_700_000_000_000_000_000));
     let schema = schema();
     let step = (text.len() / 16).max(1);
     for cursor in (0..=text.len() + 1).step_by(step) {

@@ -1,13 +1,14 @@
 //! The contract every engine implements.
 //!
-//! This crate owns what engines and panes have in common: [`record`]s, [`clock`]s and the shared time cursor, [`units`],
-//! the [`filter`] language, bounded [`stream`]s, values [`publish`]ed without locks, and the [`supervise`]d life of an
-//! engine. It knows no engine and no screen, and must never depend on either.
+//! This crate holds what engines and panes share: [`record`]s, [`clock`]s and the time cursor, [`units`], the
+//! [`filter`] language, bounded [`stream`]s, values [`publish`]ed without locks, and the [`supervise`] module. It must
+//! not depend on any engine or UI crate.
 
 pub mod clock;
-pub mod courtesy;
+mod compat;
 pub mod filter;
 pub mod fuzz;
+pub mod input_priority;
 pub mod pages;
 pub mod publish;
 pub mod record;
@@ -16,12 +17,16 @@ pub mod supervise;
 pub mod time;
 pub mod units;
 
+#[allow(deprecated)]
+pub use crate::compat::{Now, Published, When};
 pub use clock::{Clock, Cursor, Instant, RealClock, TimeCursor, VirtualClock};
 pub use filter::{Fields, Filter, Schema};
+#[doc(hidden)]
+pub use input_priority as courtesy;
 pub use pages::PageBuffer;
-pub use publish::{Published, Wake, WakeGuard, Wakers};
+pub use publish::{Wake, WakeGuard, Wakers, WatchCell};
 pub use record::{Key, Record, RecordBuilder, Severity, SourceId, Value, ValueRef};
 pub use stream::{Counters, Hub, Overflow, Receiver, Sender};
 pub use supervise::{Context, Engine, EngineHandle, EngineState, Handle, Health, Policy, Supervisor};
-pub use time::{Mono, Now, Timestamp, When};
+pub use time::{Mono, TimeContext, TimeSpec, Timestamp};
 pub use units::{Bytes, HumanDuration, Number, UnitError, parse_duration};

@@ -1,30 +1,29 @@
-//! Memory that files are read into.
+//! Page-aligned buffers for file reads.
 //!
-//! It begins where a page does. The system's allocator puts every large buffer 16 bytes behind the beginning of one, and that is
-//! the worst place there is for AMD's processors: they copy a page to a place that is 1 to 31 bytes further within its page than
-//! where it comes from at about a quarter of the speed. A file that is in memory was read at 2.2 GB/s into such a buffer and at
-//! 8 GB/s into this one, by the same thread (EPYC, Linux 6.18).
+//! The system allocator places large buffers 16 bytes after a page boundary. AMD processors copy at about a quarter of
+//! their speed when the destination's page offset is 1 to 31 bytes greater than the source's. One thread read a cached
+//! file at 2.2 GB/s into such a buffer and at 8 GB/s into an aligned one (EPYC, Linux 6.18).
 
 use std::ops::{Deref, DerefMut};
 
-/// The size of a page; where pages are larger, what begins with one of these does no harm.
+/// The alignment in bytes. It is harmless on systems with larger pages.
 pub const PAGE: usize = 4096;
 
-/// Bytes that begin with a page of memory. Who reads a file from a multiple of [`PAGE`] on into its beginning, and goes on behind
-/// what is there, copies at full speed all the way.
+/// A page-aligned byte buffer. Sequential reads into it run at full speed if they start at a file offset that is a
+/// multiple of [`PAGE`].
 #[derive(Debug, Default)]
 pub struct PageBuffer {
     bytes: Vec<u8>,
-    /// Bytes in front of the page.
+    /// Padding before the first page boundary.
     lead: usize,
 }
 
 impl PageBuffer {
-    /// So many bytes, all zero.
+    /// Allocates `len` zeroed bytes.
     #[must_use]
     pub fn new(len: usize) -> Self {
         let bytes = vec![0; len + PAGE];
-        // It may be that an address cannot be said, in which case any will do.
+        // `align_offset` is allowed to fail, in which case the buffer is unaligned.
         let lead = Some(bytes.as_ptr().align_offset(PAGE)).filter(|lead| *lead < PAGE);
         Self {
             bytes,
@@ -32,11 +31,11 @@ impl PageBuffer {
         }
     }
 
-    /// Makes room for at least so many bytes. What is there stays; what is added is zero.
+    /// Grows the buffer to at least `len` bytes, keeping its contents and zeroing the rest.
     pub fn grow(&mut self, len: usize) {
         let have = self.len();
         if len > have {
-            // Who needs a little more often needs more again.
+            // Double the size to amortize repeated growth.
             let mut larger = Self::new(len.max(have.saturating_mul(2)));
             larger[..have].copy_from_slice(self);
             *self = larger;

@@ -1,9 +1,10 @@
-//! Publishing without locks: the newest value, readable by anyone at any time.
+//! Lock-free publication of a latest value.
 //!
-//! An engine (or the session) is the writer of a [`Published`] value; panes read it while they draw. This module owns the
-//! swap and the two ways of hearing about a change: a tokio watch for tasks, and plain callbacks ([`Wake`]) for threads
-//! that sit in `epoll` and know nothing of tokio. Readers never wait for writers, and writers never wait for readers.
+//! An engine or the session writes a [`WatchCell`], and panes read it while drawing. Neither side waits for the other.
+//! Tasks subscribe to changes with a tokio watch, and `epoll` threads with a [`Wake`] callback.
 
+#[allow(deprecated)]
+pub use crate::compat::Published;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,8 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use arc_swap::ArcSwap;
 use tokio::sync::watch;
 
-/// Called after something changed, from whatever thread changed it. It must be quick and must not block: write to an
-/// eventfd, set a flag.
+/// A change callback, run on the thread that made the change. It must not block: write to an eventfd or set a flag.
 pub type Wake = Arc<dyn Fn() + Send + Sync>;
 
 /// A set of callbacks; adding and removing never delays a wake-up in progress.
@@ -79,15 +79,15 @@ struct Shared<T> {
 }
 
 /// The newest value of `T`. Clones share it; any of them may publish and read.
-pub struct Published<T>(Arc<Shared<T>>);
+pub struct WatchCell<T>(Arc<Shared<T>>);
 
-impl<T> Clone for Published<T> {
+impl<T> Clone for WatchCell<T> {
     fn clone(&self) -> Self {
         Self(Arc::clone(&self.0))
     }
 }
 
-impl<T: fmt::Debug> fmt::Debug for Published<T> {
+impl<T: fmt::Debug> fmt::Debug for WatchCell<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Published")
             .field("version", &self.version())
@@ -96,7 +96,7 @@ impl<T: fmt::Debug> fmt::Debug for Published<T> {
     }
 }
 
-impl<T: Send + Sync + 'static> Published<T> {
+impl<T: Send + Sync + 'static> WatchCell<T> {
     /// Starts with a value, at version 0.
     pub fn new(value: T) -> Self {
         Self::with_wakers(value, Wakers::default())
@@ -111,12 +111,12 @@ impl<T: Send + Sync + 'static> Published<T> {
         }))
     }
 
-    /// Replaces the value, then tells everyone who asked.
+    /// Replaces the value and notifies subscribers.
     pub fn publish(&self, value: T) {
         self.publish_shared(Arc::new(value));
     }
 
-    /// As [`Published::publish`], for a value that is shared already.
+    /// As [`WatchCell::publish`], for a value that is shared already.
     pub fn publish_shared(&self, value: Arc<T>) {
         self.0.value.store(value);
         self.changed();
@@ -127,19 +127,19 @@ impl<T: Send + Sync + 'static> Published<T> {
         self.0.wakers.wake();
     }
 
-    /// The newest value.
+    /// Returns the newest value.
     pub fn load(&self) -> Arc<T> {
         self.0.value.load_full()
     }
 }
 
-impl<T> Published<T> {
-    /// How many times a value was published.
+impl<T> WatchCell<T> {
+    /// Returns the number of times a value has been published.
     pub fn version(&self) -> u64 {
         *self.0.version.borrow()
     }
 
-    /// A tokio watch of the version; `changed().await` on it, then [`Published::load`].
+    /// A tokio watch of the version; `changed().await` on it, then [`WatchCell::load`].
     pub fn watch(&self) -> watch::Receiver<u64> {
         self.0.version.subscribe()
     }
@@ -157,28 +157,28 @@ mod tests {
     use std::sync::atomic::AtomicUsize;
 
     #[test]
-    fn a_change_is_seen_and_heard() {
-        let published = Published::new(1);
-        let heard = Arc::new(AtomicUsize::new(0));
+    fn a_change_notifies_subscribers() {
+        let published = WatchCell::new(1);
+        let wakeups = Arc::new(AtomicUsize::new(0));
         let guard = published.on_change({
-            let heard = Arc::clone(&heard);
+            let wakeups = Arc::clone(&wakeups);
             Arc::new(move || {
-                heard.fetch_add(1, Ordering::SeqCst);
+                wakeups.fetch_add(1, Ordering::SeqCst);
             })
         });
         let watch = published.watch();
         published.publish(2);
         assert_eq!((*published.load(), published.version()), (2, 1));
         assert!(watch.has_changed().unwrap());
-        assert_eq!(heard.load(Ordering::SeqCst), 1);
+        assert_eq!(wakeups.load(Ordering::SeqCst), 1);
         drop(guard);
         published.publish(3);
-        assert_eq!(heard.load(Ordering::SeqCst), 1);
+        assert_eq!(wakeups.load(Ordering::SeqCst), 1);
     }
 
     #[test]
     fn a_reader_keeps_what_it_loaded() {
-        let published = Published::new(vec![1]);
+        let published = WatchCell::new(vec![1]);
         let old = published.load();
         published.clone().publish(vec![2]);
         assert_eq!((*old).clone(), vec![1]);

@@ -1,8 +1,7 @@
-//! Records: the one shape of everything that happens.
+//! Records, the common format of all events.
 //!
-//! A log line, a request, a state change or a search hit is a [`Record`]. This module owns its layout (one reference
-//! count a record, fields flat with dotted names), the typed values, and severities with their many spellings. A record
-//! never changes once it is made, and cloning one never copies its contents.
+//! A log line, a request, a state change or a search match is a [`Record`]. Its fields are typed and flat, with dotted
+//! names. Records are immutable and reference-counted.
 
 use std::borrow::Cow;
 use std::fmt::{self, Write as _};
@@ -17,27 +16,27 @@ use crate::filter::Fields;
 use crate::time::{Mono, Timestamp};
 use crate::units::{Bytes, HumanDuration};
 
-/// How grave a record is; the six bands of OpenTelemetry, in order.
+/// The severity of a record: OpenTelemetry's six ranges, in ascending order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
     /// Step by step detail.
     Trace,
-    /// Of use to who wrote the program.
+    /// Diagnostics for developers.
     Debug,
     /// Normal operation.
     #[default]
     Info,
-    /// Something to look at.
+    /// A possible problem.
     Warn,
     /// Something failed.
     Error,
-    /// The program cannot go on.
+    /// The program cannot continue.
     Fatal,
 }
 
 impl Severity {
-    /// Every severity, from the least to the most grave.
+    /// All severities in ascending order.
     pub const ALL: [Severity; 6] = [
         Severity::Trace,
         Severity::Debug,
@@ -47,7 +46,7 @@ impl Severity {
         Severity::Fatal,
     ];
 
-    /// The lower-case name.
+    /// Returns the lower-case name.
     pub fn name(self) -> &'static str {
         match self {
             Severity::Trace => "trace",
@@ -59,12 +58,12 @@ impl Severity {
         }
     }
 
-    /// The number OpenTelemetry gives the band's first step: 1, 5, 9, 13, 17 or 21.
+    /// Returns the lowest OpenTelemetry severity number of the range: 1, 5, 9, 13, 17 or 21.
     pub fn number(self) -> u8 {
         1 + 4 * self as u8
     }
 
-    /// The band of an OpenTelemetry severity number; `None` outside 1 to 24.
+    /// Converts an OpenTelemetry severity number. Returns `None` outside 1 to 24.
     pub fn from_number(number: u8) -> Option<Severity> {
         Self::ALL.get(usize::from(number.checked_sub(1)? / 4)).copied()
     }
@@ -76,9 +75,9 @@ impl fmt::Display for Severity {
     }
 }
 
-/// A word that names no severity.
+/// The error for an invalid severity name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is no severity; use trace, debug, info, warn, error or fatal")]
+#[error("invalid severity `{0}`: expected trace, debug, info, warn, error or fatal")]
 pub struct UnknownSeverity(pub String);
 
 impl FromStr for Severity {
@@ -98,7 +97,7 @@ impl FromStr for Severity {
     }
 }
 
-/// Who made a record: the stable name of a pane or an engine.
+/// The stable name of the pane or engine that produced a record.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct SourceId(Arc<str>);
@@ -109,7 +108,7 @@ impl SourceId {
         SourceId(name.into())
     }
 
-    /// The name.
+    /// Returns the name.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -138,17 +137,17 @@ pub enum Value {
     Float(f64),
     /// Text.
     Str(Arc<str>),
-    /// A length of time.
+    /// A duration.
     Duration(Duration),
-    /// An amount of data.
+    /// A size in bytes.
     Bytes(Bytes),
-    /// A wall-clock moment.
+    /// A wall-clock timestamp.
     Time(Timestamp),
     /// Raw bytes; matched and shown as text with replacement characters.
     Blob(Arc<[u8]>),
 }
 
-/// A borrowed [`Value`], as rows hand them to a filter without allocating.
+/// A borrowed [`Value`], which rows pass to a filter without allocating.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum ValueRef<'a> {
     /// Present but empty.
@@ -163,13 +162,13 @@ pub enum ValueRef<'a> {
     Float(f64),
     /// Text.
     Str(&'a str),
-    /// A length of time.
+    /// A duration.
     Duration(Duration),
-    /// An amount of data.
+    /// A size in bytes.
     Bytes(Bytes),
-    /// A wall-clock moment.
+    /// A wall-clock timestamp.
     Time(Timestamp),
-    /// A severity, ordered by gravity.
+    /// A log severity.
     Severity(Severity),
     /// Raw bytes.
     Blob(&'a [u8]),
@@ -219,7 +218,7 @@ impl fmt::Display for Value {
 }
 
 impl<'a> ValueRef<'a> {
-    /// The value as text, borrowed where it is text already.
+    /// Returns the value as text, borrowed where it is text already.
     pub fn text(self) -> Cow<'a, str> {
         match self {
             ValueRef::Str(text) => Cow::Borrowed(text),
@@ -277,7 +276,7 @@ impl<T: Into<Value>> From<Option<T>> for Value {
     }
 }
 
-/// The name of a field; nested ones are joined by dots (`http.status`). Free to make and copy for literals.
+/// A field name. Nested names are joined by dots (`http.status`). Literals do not allocate.
 pub type Key = Cow<'static, str>;
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -290,13 +289,13 @@ struct Inner {
     body: Arc<str>,
 }
 
-/// One thing that happened. Cloning costs one reference count.
+/// An event. Cloning only increments a reference count.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Record(Arc<Inner>);
 
 impl Record {
-    /// Starts a record of something that happened at `at`.
+    /// Starts building a record with the time `at`.
     pub fn build(source: &SourceId, at: Instant, severity: Severity) -> RecordBuilder {
         RecordBuilder {
             source: source.clone(),
@@ -307,32 +306,32 @@ impl Record {
         }
     }
 
-    /// When it happened by the wall clock.
+    /// Returns the wall-clock time.
     pub fn wall(&self) -> Timestamp {
         self.0.wall
     }
 
-    /// When it happened by the monotonic clock of this session.
+    /// Returns the time on this session's monotonic clock.
     pub fn mono(&self) -> Mono {
         self.0.mono
     }
 
-    /// Who made it.
+    /// Returns the producer's name.
     pub fn source(&self) -> &SourceId {
         &self.0.source
     }
 
-    /// How grave it is.
+    /// Returns the severity.
     pub fn severity(&self) -> Severity {
         self.0.severity
     }
 
-    /// Its fields in the order they were added.
+    /// Returns the fields in insertion order.
     pub fn fields(&self) -> &[(Key, Value)] {
         &self.0.fields
     }
 
-    /// The field with this dotted name; the last one wins if a name was added twice.
+    /// Returns the field with this dotted name; the last one wins if a name was added twice.
     pub fn get(&self, name: &str) -> Option<&Value> {
         self.0
             .fields
@@ -342,12 +341,12 @@ impl Record {
             .map(|(_, value)| value)
     }
 
-    /// The text of the record: a log line, a summary of a request.
+    /// Returns the text of the record: a log line, a summary of a request.
     pub fn body(&self) -> &str {
         &self.0.body
     }
 
-    /// The text of the record, shared.
+    /// Returns the text of the record, shared.
     pub fn body_shared(&self) -> Arc<str> {
         Arc::clone(&self.0.body)
     }
@@ -385,7 +384,7 @@ impl Fields for Record {
     }
 }
 
-/// A record being made.
+/// A builder for a [`Record`].
 #[derive(Debug)]
 pub struct RecordBuilder {
     source: SourceId,

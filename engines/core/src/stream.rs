@@ -1,7 +1,6 @@
-//! Bounded streams: from one engine to any number of readers, each with its own declared policy for a full queue.
+//! Bounded queues from one engine to any number of readers.
 //!
-//! This module owns the queues between an engine and whoever reads what it emits. A queue never grows past its capacity;
-//! what happens then is chosen by the reader ([`Overflow`]) and counted ([`Counters`]). Nothing here knows what flows.
+//! A queue never exceeds its capacity. Each reader chooses its own [`Overflow`] policy, and [`Counters`] track drops.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -14,28 +13,28 @@ use tokio::sync::Notify;
 
 use crate::publish::{Wake, WakeGuard, Wakers};
 
-/// What happens to an item that finds the queue full.
+/// The policy for a full queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Overflow {
-    /// The oldest queued item makes room: a reader sees the newest.
+    /// Drops the oldest queued item, so the reader sees the most recent ones.
     DropOldest,
-    /// The item is lost: a reader sees an unbroken beginning.
+    /// Drops the new item, so the reader sees an unbroken prefix.
     DropNewest,
     /// The sender waits: nothing is lost, and a slow reader slows the engine.
     Block,
 }
 
-/// What went through a queue since it was made.
+/// Cumulative statistics of a queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Counters {
-    /// Items that a sender tried to put in; `accepted + refused` of them.
+    /// Items sent, whether accepted or rejected.
     pub offered: u64,
     /// Items that entered the queue.
     pub accepted: u64,
-    /// Items lost on either side of a full queue: refused ones, and ones pushed out by newer ones.
+    /// Items rejected by a full queue or evicted by newer ones.
     pub dropped: u64,
-    /// Items a reader took.
+    /// Items received by the reader.
     pub received: u64,
     /// Times a sender had to wait.
     pub waits: u64,
@@ -43,14 +42,14 @@ pub struct Counters {
     pub peak: usize,
 }
 
-/// Why an item was not queued; it is handed back.
+/// The error for an item that was not queued. It contains the item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SendError<T> {
     /// The queue is full; the item was counted as dropped.
     #[error("the queue is full")]
     Full(T),
-    /// The reader is gone.
-    #[error("the reader of the queue is gone")]
+    /// The receiver was dropped.
+    #[error("the queue is closed")]
     Closed(T),
 }
 
@@ -77,23 +76,22 @@ struct Shared<T> {
     wakers: Wakers,
 }
 
-/// What putting an item in came to.
 enum Push<T> {
     Done,
     Wait(T),
     Refused(SendError<T>),
 }
 
-/// How a sender meets a full [`Overflow::Block`] queue.
+/// Whether a sender may wait on a full [`Overflow::Block`] queue.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Patience {
-    Willing,
-    Already,
+enum WaitMode {
+    FirstAttempt,
+    Retry,
     Never,
 }
 
 impl<T> Shared<T> {
-    fn push(&self, item: T, patience: Patience) -> Push<T> {
+    fn push(&self, item: T, wait_mode: WaitMode) -> Push<T> {
         let was_empty;
         {
             let mut queue = self.queue.lock();
@@ -101,21 +99,21 @@ impl<T> Shared<T> {
                 return Push::Refused(SendError::Closed(item));
             }
             let full = queue.items.len() >= self.capacity;
-            if patience != Patience::Already {
+            if wait_mode != WaitMode::Retry {
                 queue.counters.offered += 1;
             }
-            match (full, self.overflow, patience) {
+            match (full, self.overflow, wait_mode) {
                 (false, _, _) => {}
                 (true, Overflow::DropOldest, _) => {
                     queue.items.pop_front();
                     queue.counters.dropped += 1;
                 }
-                (true, Overflow::Block, Patience::Already) => return Push::Wait(item),
-                (true, Overflow::Block, Patience::Willing) => {
+                (true, Overflow::Block, WaitMode::Retry) => return Push::Wait(item),
+                (true, Overflow::Block, WaitMode::FirstAttempt) => {
                     queue.counters.waits += 1;
                     return Push::Wait(item);
                 }
-                (true, Overflow::DropNewest, _) | (true, Overflow::Block, Patience::Never) => {
+                (true, Overflow::DropNewest, _) | (true, Overflow::Block, WaitMode::Never) => {
                     queue.counters.dropped += 1;
                     return Push::Refused(SendError::Full(item));
                 }
@@ -144,7 +142,7 @@ impl<T> Shared<T> {
     }
 }
 
-/// Makes a queue for at most `capacity` items (at least one).
+/// Creates a queue for at most `capacity` items (at least one).
 pub fn channel<T>(capacity: usize, overflow: Overflow) -> (Sender<T>, Receiver<T>) {
     let queue = Queue {
         items: VecDeque::new(),
@@ -164,7 +162,7 @@ pub fn channel<T>(capacity: usize, overflow: Overflow) -> (Sender<T>, Receiver<T
     (Sender(Arc::clone(&shared)), Receiver(shared))
 }
 
-/// The end that puts items in. Clones feed the same queue.
+/// The sending half of a queue. Clones feed the same queue.
 pub struct Sender<T>(Arc<Shared<T>>);
 
 impl<T> Clone for Sender<T> {
@@ -197,45 +195,45 @@ impl<T> fmt::Debug for Sender<T> {
 }
 
 impl<T> Sender<T> {
-    /// Puts an item in without ever waiting. A full [`Overflow::Block`] queue refuses it.
+    /// Sends an item without waiting. A full [`Overflow::Block`] queue rejects it.
     pub fn offer(&self, item: T) -> Result<(), SendError<T>> {
-        match self.0.push(item, Patience::Never) {
+        match self.0.push(item, WaitMode::Never) {
             Push::Done => Ok(()),
             Push::Wait(item) => Err(SendError::Full(item)),
             Push::Refused(error) => Err(error),
         }
     }
 
-    /// Puts an item in; waits for room if the policy says so. Dropping the future gives the item up.
+    /// Sends an item, waiting for capacity under [`Overflow::Block`]. Dropping the future drops the item.
     pub async fn send(&self, item: T) -> Result<(), SendError<T>> {
         let mut item = item;
-        let mut patience = Patience::Willing;
+        let mut wait_mode = WaitMode::FirstAttempt;
         loop {
             let room = self.0.room.notified();
             tokio::pin!(room);
-            // Registers before looking, so that room made in between is not missed.
+            // Register before checking, so that capacity freed in between is not missed.
             room.as_mut().enable();
-            match self.0.push(item, patience) {
+            match self.0.push(item, wait_mode) {
                 Push::Done => return Ok(()),
                 Push::Refused(error) => return Err(error),
                 Push::Wait(back) => item = back,
             }
-            patience = Patience::Already;
+            wait_mode = WaitMode::Retry;
             room.await;
         }
     }
 
-    /// As [`Sender::send`], for a thread of the engine's own; never call it on a runtime's thread.
+    /// Blocking version of [`Sender::send`]. Never call it on a runtime thread.
     pub fn send_blocking(&self, item: T) -> Result<(), SendError<T>> {
         let mut item = item;
-        let mut patience = Patience::Willing;
+        let mut wait_mode = WaitMode::FirstAttempt;
         loop {
-            match self.0.push(item, patience) {
+            match self.0.push(item, wait_mode) {
                 Push::Done => return Ok(()),
                 Push::Refused(error) => return Err(error),
                 Push::Wait(back) => item = back,
             }
-            patience = Patience::Already;
+            wait_mode = WaitMode::Retry;
             let mut queue = self.0.queue.lock();
             if queue.items.len() >= self.0.capacity && queue.reader == Reader::Present {
                 self.0.room_threads.wait(&mut queue);
@@ -243,18 +241,18 @@ impl<T> Sender<T> {
         }
     }
 
-    /// What went through so far.
+    /// Returns the queue's statistics.
     pub fn counters(&self) -> Counters {
         self.0.queue.lock().counters
     }
 
-    /// Whether the reader is still there.
+    /// Returns whether the receiver still exists.
     pub fn is_open(&self) -> bool {
         self.0.queue.lock().reader == Reader::Present
     }
 }
 
-/// The end that takes items out.
+/// The receiving half of a queue.
 pub struct Receiver<T>(Arc<Shared<T>>);
 
 impl<T> Drop for Receiver<T> {
@@ -291,7 +289,7 @@ impl<T> Receiver<T> {
         Some(item)
     }
 
-    /// Moves up to `max` items to the end of `into` in one go; gives how many.
+    /// Appends up to `max` items to `into` under one lock and returns their count.
     pub fn drain(&mut self, into: &mut Vec<T>, max: usize) -> usize {
         let count = {
             let mut queue = self.0.queue.lock();
@@ -309,7 +307,7 @@ impl<T> Receiver<T> {
     /// Waits for the next item; `None` once every sender is gone and the queue is empty.
     pub async fn recv(&mut self) -> Option<T> {
         loop {
-            // `notify_one` keeps a permit when nobody waits, so a wake-up between the look and the wait is not lost.
+            // `notify_one` stores a permit if no task waits, so a wake-up between the check and the wait is not lost.
             if let Some(item) = self.try_recv() {
                 return Some(item);
             }
@@ -326,23 +324,23 @@ impl<T> Receiver<T> {
         queue.senders == 0 && queue.items.is_empty()
     }
 
-    /// How many items wait.
+    /// Returns the number of queued items.
     pub fn len(&self) -> usize {
         self.0.queue.lock().items.len()
     }
 
-    /// Whether no item waits.
+    /// Returns whether the queue is empty.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// What went through so far.
+    /// Returns the queue's statistics.
     pub fn counters(&self) -> Counters {
         self.0.queue.lock().counters
     }
 
-    /// Calls `wake` whenever an empty queue gets its first item, and when the last sender goes. The reader must then empty
-    /// the queue: it is not called again for items that join others.
+    /// Calls `wake` when the queue becomes non-empty and when the last sender is dropped. The reader must then drain
+    /// the queue, because further items do not trigger a call.
     #[must_use = "the callback goes away with the guard"]
     pub fn on_ready(&self, wake: Wake) -> WakeGuard {
         self.0.wakers.add(wake)
@@ -354,8 +352,8 @@ pub struct Hub<T>(Arc<Readers<T>>);
 
 struct Readers<T> {
     list: ArcSwap<Vec<Sender<T>>>,
-    /// Told of each new one.
-    came: Notify,
+    /// Notified for each new reader.
+    subscribed: Notify,
 }
 
 impl<T> Clone for Hub<T> {
@@ -368,7 +366,7 @@ impl<T> Default for Hub<T> {
     fn default() -> Self {
         Hub(Arc::new(Readers {
             list: ArcSwap::from_pointee(Vec::new()),
-            came: Notify::new(),
+            subscribed: Notify::new(),
         }))
     }
 }
@@ -388,30 +386,30 @@ impl<T: Clone> Hub<T> {
             list.push(sender.clone());
             list
         });
-        self.0.came.notify_waiters();
+        self.0.subscribed.notify_waiters();
         receiver
     }
 
-    /// Whether anybody reads.
+    /// Returns whether there is a reader.
     pub fn is_read(&self) -> bool {
         self.0.list.load().iter().any(Sender::is_open)
     }
 
-    /// Waits until somebody reads, so that what is dear to make is made for nobody.
+    /// Waits until there is a reader, so that producers can avoid expensive work while there is none.
     pub async fn wanted(&self) {
         loop {
-            let came = self.0.came.notified();
-            tokio::pin!(came);
-            // Registers before looking, so that one who comes in between is not missed.
-            came.as_mut().enable();
+            let subscribed = self.0.subscribed.notified();
+            tokio::pin!(subscribed);
+            // Register before checking, so that a reader added in between is not missed.
+            subscribed.as_mut().enable();
             if self.is_read() {
                 return;
             }
-            came.await;
+            subscribed.await;
         }
     }
 
-    /// Gives every reader the item without waiting; a full queue of a blocking reader drops it, and counts that.
+    /// Sends the item to every reader without waiting. A full [`Overflow::Block`] queue counts it as dropped.
     pub fn offer(&self, item: T) {
         self.each(|sender| sender.offer(item.clone()));
     }
@@ -428,12 +426,12 @@ impl<T: Clone> Hub<T> {
         }
     }
 
-    /// As [`Hub::send`], for a thread of the engine's own.
+    /// Blocking version of [`Hub::send`].
     pub fn send_blocking(&self, item: T) {
         self.each(|sender| sender.send_blocking(item.clone()));
     }
 
-    /// How many readers there are, and what each queue has seen.
+    /// Returns the statistics of each reader's queue.
     pub fn counters(&self) -> Vec<Counters> {
         self.0
             .list
@@ -496,7 +494,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_blocked_sender_goes_on_when_there_is_room() {
+    async fn a_blocked_sender_resumes_when_capacity_is_freed() {
         let (sender, mut receiver) = channel(1, Overflow::Block);
         let task = tokio::spawn(async move {
             for n in 0..100 {
@@ -514,7 +512,7 @@ mod tests {
     }
 
     #[test]
-    fn a_blocked_thread_goes_on_when_there_is_room_or_nobody() {
+    fn a_blocked_thread_resumes_on_capacity_or_close() {
         let (sender, mut receiver) = channel(1, Overflow::Block);
         let thread = std::thread::spawn(move || {
             let mut sent = 0;
@@ -571,7 +569,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_hub_knows_when_somebody_comes() {
+    async fn a_hub_detects_a_new_subscriber() {
         let hub = Hub::<u8>::default();
         drop(hub.subscribe(1, Overflow::DropNewest));
         assert!(!hub.is_read());
@@ -586,7 +584,7 @@ mod tests {
     }
 
     proptest! {
-        /// Against a plain model: what comes out, and that the counters add up.
+        /// Checks the received items and the counters against a simple model.
         #[test]
         fn a_queue_behaves_like_its_model(
             capacity in 1usize..6,

@@ -1,8 +1,9 @@
-//! Moments: nanosecond timestamps, and reading a moment the way a person types one.
+//! Nanosecond timestamps (wall-clock and monotonic) and parsing of user-entered times.
 //!
-//! This module owns the two time scales (wall clock and monotonic) and the spelling of moments: a time of day, a date,
-//! RFC 3339, or so long ago. It never looks at a clock by itself: whoever parses says what "now" is and in which zone.
+//! This module never reads a clock. The caller supplies the current time and the time zone.
 
+#[allow(deprecated)]
+pub use crate::compat::{Now, When};
 use std::fmt;
 use std::time::Duration;
 
@@ -12,12 +13,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::units::{UnitError, parse_duration};
 
-/// A wall-clock moment: nanoseconds since 1970-01-01T00:00:00Z, from the year 1677 to 2262.
+/// Wall-clock time in nanoseconds since 1970-01-01T00:00:00Z. Covers the years 1677 to 2262.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Timestamp(pub i64);
 
-/// A monotonic moment: nanoseconds since the origin of the clock that made it. It never runs backwards.
+/// Monotonic time in nanoseconds since the origin of its clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Mono(pub u64);
@@ -28,22 +29,22 @@ fn nanos(duration: Duration) -> i64 {
 }
 
 impl Timestamp {
-    /// The moment `duration` earlier; stops at the earliest one.
+    /// Subtracts `duration`, saturating.
     pub fn before(self, duration: Duration) -> Timestamp {
         Timestamp(self.0.saturating_sub(nanos(duration)))
     }
 
-    /// The moment `duration` later; stops at the latest one.
+    /// Adds `duration`, saturating.
     pub fn after(self, duration: Duration) -> Timestamp {
         Timestamp(self.0.saturating_add(nanos(duration)))
     }
 
-    /// How long after `earlier` this is; zero when it is not after it.
+    /// Returns the time elapsed since `earlier`, or zero if that is later.
     pub fn since(self, earlier: Timestamp) -> Duration {
         Duration::from_nanos(u64::try_from(i128::from(self.0) - i128::from(earlier.0)).unwrap_or(0))
     }
 
-    /// The same moment for jiff; `None` never happens for a 64-bit count but jiff cannot know.
+    /// Converts to jiff's type. Never returns `None` in practice, since jiff's range is wider.
     fn to_jiff(self) -> Option<jiff::Timestamp> {
         jiff::Timestamp::from_nanosecond(i128::from(self.0)).ok()
     }
@@ -52,7 +53,7 @@ impl Timestamp {
         i64::try_from(at.as_nanosecond()).ok().map(Timestamp)
     }
 
-    /// The time of day in a zone as `12:03:41`; empty only for a moment that jiff cannot represent.
+    /// Formats the time of day as `12:03:41`. Empty only if jiff cannot represent the timestamp.
     pub fn time_of_day(self, zone: &TimeZone) -> String {
         self.to_jiff()
             .map(|at| at.to_zoned(zone.clone()).strftime("%H:%M:%S").to_string())
@@ -68,14 +69,14 @@ impl Timestamp {
 }
 
 impl Mono {
-    /// How long after `earlier` this is; zero when it is not after it.
+    /// Returns the time elapsed since `earlier`, or zero if that is later.
     pub fn since(self, earlier: Mono) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
 }
 
 impl fmt::Display for Timestamp {
-    /// RFC 3339 in UTC, with as many fractional digits as the moment needs.
+    /// Formats as RFC 3339 in UTC, with only as many fractional digits as needed.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.to_jiff() {
             Some(at) => write!(f, "{at}"),
@@ -84,27 +85,27 @@ impl fmt::Display for Timestamp {
     }
 }
 
-/// What relative moments are relative to: the present, and the zone in which people read clocks.
+/// The current time and time zone, against which user-entered times are resolved.
 #[derive(Debug, Clone)]
-pub struct Now {
-    /// The present moment.
+pub struct TimeContext {
+    /// The current time.
     pub at: Timestamp,
     /// The zone of bare dates and times of day.
     pub zone: TimeZone,
 }
 
-impl Now {
-    /// The given moment in the system's time zone.
-    pub fn local(at: Timestamp) -> Now {
-        Now {
+impl TimeContext {
+    /// Uses the system's time zone.
+    pub fn local(at: Timestamp) -> TimeContext {
+        TimeContext {
             at,
             zone: TimeZone::system(),
         }
     }
 
-    /// The given moment in UTC.
-    pub fn utc(at: Timestamp) -> Now {
-        Now {
+    /// Uses UTC.
+    pub fn utc(at: Timestamp) -> TimeContext {
+        TimeContext {
             at,
             zone: TimeZone::UTC,
         }
@@ -119,12 +120,12 @@ impl Now {
     }
 }
 
-/// A moment as typed.
+/// A relative or absolute time entered by the user.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum When {
-    /// So long before the present; it moves along with the clock.
+pub enum TimeSpec {
+    /// An offset before the current time.
     Ago(Duration),
-    /// A fixed moment. As typed it covers `start..=end`: `12:30` is that whole minute, `12:30:05` that second.
+    /// A fixed interval, `start..=end`: `12:30` is that whole minute, and `12:30:05` that second.
     At {
         /// The first nanosecond covered.
         start: Timestamp,
@@ -133,35 +134,35 @@ pub enum When {
     },
 }
 
-impl When {
-    /// The first moment covered.
+impl TimeSpec {
+    /// Returns the first timestamp covered.
     pub fn start(self, now: Timestamp) -> Timestamp {
         match self {
-            When::Ago(duration) => now.before(duration),
-            When::At { start, .. } => start,
+            TimeSpec::Ago(duration) => now.before(duration),
+            TimeSpec::At { start, .. } => start,
         }
     }
 
-    /// The last moment covered.
+    /// Returns the last timestamp covered.
     pub fn end(self, now: Timestamp) -> Timestamp {
         match self {
-            When::Ago(duration) => now.before(duration),
-            When::At { end, .. } => end,
+            TimeSpec::Ago(duration) => now.before(duration),
+            TimeSpec::At { end, .. } => end,
         }
     }
 
-    /// Reads a moment: `15m` or `-15m` (ago), `now`, `today`, `yesterday`, `12:30`, `12:30:05.25` (the latest such time
-    /// that is not in the future), `2026-11-23`, `2026-11-23T12:30`, RFC 3339, or `@1700000000` (seconds since 1970).
-    pub fn parse(text: &str, now: &Now) -> Result<When, UnitError> {
+    /// Parses `15m` or `-15m` (ago), `now`, `today`, `yesterday`, `12:30`, `12:30:05.25` (the latest such time that is
+    /// not in the future), `2026-11-23`, `2026-11-23T12:30`, RFC 3339, or `@1700000000` (Unix seconds).
+    pub fn parse(text: &str, now: &TimeContext) -> Result<TimeSpec, UnitError> {
         let wrong = || {
             let message = "expected a time such as 15m (ago), 12:30, 2026-11-23T12:30 or 2026-11-23T12:30:00Z";
             UnitError::new(0..text.len(), message)
         };
         let ago = text.strip_prefix('-').unwrap_or(text);
         if text == "now" {
-            Ok(When::Ago(Duration::ZERO))
+            Ok(TimeSpec::Ago(Duration::ZERO))
         } else if let Ok(duration) = parse_duration(ago) {
-            Ok(When::Ago(duration))
+            Ok(TimeSpec::Ago(duration))
         } else if let Some(seconds) = text.strip_prefix('@') {
             epoch(seconds).ok_or_else(wrong)
         } else {
@@ -175,8 +176,8 @@ impl When {
     }
 }
 
-fn spanning(start: Timestamp, nanos: i64) -> When {
-    When::At {
+fn spanning(start: Timestamp, nanos: i64) -> TimeSpec {
+    TimeSpec::At {
         start,
         end: Timestamp(start.0.saturating_add(nanos - 1)),
     }
@@ -184,7 +185,7 @@ fn spanning(start: Timestamp, nanos: i64) -> When {
 
 const SECOND: i64 = 1_000_000_000;
 
-fn epoch(text: &str) -> Option<When> {
+fn epoch(text: &str) -> Option<TimeSpec> {
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
     let digits = |t: &str| t.bytes().all(|b| b.is_ascii_digit());
     if whole.is_empty() || fraction.len() > 9 || !digits(whole) || !digits(fraction) {
@@ -198,7 +199,7 @@ fn epoch(text: &str) -> Option<When> {
     Some(spanning(Timestamp(base.checked_add(sub)?), 1))
 }
 
-/// How much a typed time of day covers: a minute, a second, or one instant.
+/// Returns the nanoseconds that a time of day covers: a minute, a second, or one.
 fn precision(text: &str) -> i64 {
     match (text.contains('.'), text.matches(':').count()) {
         (true, _) => 1,
@@ -207,7 +208,7 @@ fn precision(text: &str) -> i64 {
     }
 }
 
-fn time_of_day(text: &str, now: &Now) -> Option<When> {
+fn time_of_day(text: &str, now: &TimeContext) -> Option<TimeSpec> {
     let (hour, rest) = text.split_once(':')?;
     let (minute, second) = rest.split_once(':').unwrap_or((rest, "0"));
     let (second, fraction) = second.split_once('.').unwrap_or((second, "0"));
@@ -223,16 +224,16 @@ fn time_of_day(text: &str, now: &Now) -> Option<When> {
     Some(spanning(start, precision(text)))
 }
 
-fn whole_day(date: civil::Date, now: &Now) -> Option<When> {
+fn whole_day(date: civil::Date, now: &TimeContext) -> Option<TimeSpec> {
     let start = now.resolve(date.to_datetime(civil::Time::midnight()))?;
     let end = now.resolve(date.tomorrow().ok()?.to_datetime(civil::Time::midnight()))?;
-    Some(When::At {
+    Some(TimeSpec::At {
         start,
         end: Timestamp(end.0.saturating_sub(1)),
     })
 }
 
-fn day(text: &str, now: &Now) -> Option<When> {
+fn day(text: &str, now: &TimeContext) -> Option<TimeSpec> {
     match text {
         "today" => whole_day(now.civil()?.date(), now),
         "yesterday" => whole_day(now.civil()?.date().yesterday().ok()?, now),
@@ -240,7 +241,7 @@ fn day(text: &str, now: &Now) -> Option<When> {
     }
 }
 
-fn date_time(text: &str, now: &Now) -> Option<When> {
+fn date_time(text: &str, now: &TimeContext) -> Option<TimeSpec> {
     // The date itself has no colon, and an offset begins after the time, so only the clock part counts.
     let clock = text.get(11..)?;
     let clock = clock.split(['Z', 'z', '+', '-', '[']).next()?;
@@ -259,20 +260,20 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn now() -> Now {
+    fn now() -> TimeContext {
         let at = "2026-11-23T13:25:25Z".parse::<jiff::Timestamp>().unwrap();
-        Now::utc(Timestamp::from_jiff(at).unwrap())
+        TimeContext::utc(Timestamp::from_jiff(at).unwrap())
     }
 
     fn start(text: &str) -> String {
         let now = now();
-        When::parse(text, &now)
+        TimeSpec::parse(text, &now)
             .map(|when| when.start(now.at).to_string())
             .unwrap_or_else(|e| e.message)
     }
 
     #[test]
-    fn moments_are_read() {
+    fn times_are_parsed() {
         assert_eq!(start("15m"), "2026-11-23T13:10:25Z");
         assert_eq!(start("-1h"), "2026-11-23T12:25:25Z");
         assert_eq!(start("now"), "2026-11-23T13:25:25Z");
@@ -288,11 +289,11 @@ mod tests {
     }
 
     #[test]
-    fn a_moment_covers_what_was_typed() {
+    fn a_time_covers_its_precision() {
         let now = now();
-        let length = |text: &str| match When::parse(text, &now).unwrap() {
-            When::At { start, end } => end.0 - start.0 + 1,
-            When::Ago(_) => 0,
+        let length = |text: &str| match TimeSpec::parse(text, &now).unwrap() {
+            TimeSpec::At { start, end } => end.0 - start.0 + 1,
+            TimeSpec::Ago(_) => 0,
         };
         assert_eq!(length("12:30"), 60 * SECOND);
         assert_eq!(length("12:30:01"), SECOND);
@@ -316,21 +317,21 @@ mod tests {
             "12:3x",
             "999:00",
         ] {
-            assert!(When::parse(bad, &now()).is_err() || bad == "@1.", "{bad}");
+            assert!(TimeSpec::parse(bad, &now()).is_err() || bad == "@1.", "{bad}");
         }
     }
 
     proptest! {
         #[test]
         fn nothing_panics(text in "([-0-9:.TZ@+ a-z]|\\PC){0,24}", at in any::<i64>()) {
-            let _ = When::parse(&text, &Now::utc(Timestamp(at)));
+            let _ = TimeSpec::parse(&text, &TimeContext::utc(Timestamp(at)));
         }
 
         #[test]
         fn rfc_3339_round_trips(at in any::<i64>()) {
-            let now = Now::utc(Timestamp(0));
+            let now = TimeContext::utc(Timestamp(0));
             let text = Timestamp(at).to_string();
-            prop_assert_eq!(When::parse(&text, &now).unwrap().start(now.at), Timestamp(at));
+            prop_assert_eq!(TimeSpec::parse(&text, &now).unwrap().start(now.at), Timestamp(at));
         }
     }
 }

@@ -1,8 +1,6 @@
-//! Quantities as people write them: byte sizes, durations and counts with a unit.
+//! Parsing and formatting of byte sizes, durations and counts, for all engines, panes and commands.
 //!
-//! This module owns the spelling of units, in both directions, for every engine, pane and command line, so that `1.5ms`
-//! means the same everywhere. It computes in whole numbers (never through a float, except for plain fractional counts)
-//! and must never panic: what does not fit is an error that points at the offending bytes.
+//! Arithmetic uses integers, except for plain fractional counts. Overflow is an error with a span, never a panic.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -12,13 +10,13 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// A quantity that could not be read.
+/// The error for an invalid quantity.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct UnitError {
-    /// The bytes of the input that are wrong; always inside the input and on character boundaries.
+    /// The invalid bytes. Always inside the input and on character boundaries.
     pub span: Range<usize>,
-    /// One sentence that says what was expected.
+    /// One sentence that describes the expected input.
     pub message: String,
 }
 
@@ -75,7 +73,7 @@ fn decimal(text: &str) -> Option<(Decimal, usize)> {
     (seen > 0).then_some((Decimal { digits, scale }, at))
 }
 
-/// The multiplier of a byte unit, or `None` for a word that is no byte unit.
+/// Returns the multiplier of a size unit, or `None` if it is unknown.
 fn byte_unit(unit: &str) -> Option<u128> {
     let lower = unit.to_ascii_lowercase();
     let (letter, base) = match lower.as_str() {
@@ -111,7 +109,7 @@ impl FromStr for Bytes {
         let Some(multiplier) = byte_unit(unit.trim_start()) else {
             return Err(UnitError::new(
                 used..text.len(),
-                format!("`{unit}` is no unit of size; try B, KiB, MB or GiB"),
+                format!("invalid size unit `{unit}`: expected a unit such as B, KiB, MB or GiB"),
             ));
         };
         number
@@ -171,8 +169,8 @@ const NANOS: [(&[&str], u128); 8] = [
     (&["w", "week", "weeks"], 604_800_000_000_000),
 ];
 
-/// Reads a duration: a number and a unit, or several in a row (`1h30m`). Units are ns, us (µs), ms, s, m, h, d and w;
-/// only zero may go without.
+/// Parses one or more numbers with units (`1h30m`). The units are ns, us (µs), ms, s, m, h, d and w. Only `0` may omit
+/// the unit.
 pub fn parse_duration(text: &str) -> Result<Duration, UnitError> {
     let whole = 0..text.len();
     if text == "0" {
@@ -199,7 +197,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, UnitError> {
             let span = at + used..at + used + unit_len;
             return Err(UnitError::new(
                 span,
-                format!("`{unit}` is no unit of time; use ns, us, ms, s, m, h, d or w"),
+                format!("invalid time unit `{unit}`: expected ns, us, ms, s, m, h, d or w"),
             ));
         };
         total = number
@@ -217,7 +215,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, UnitError> {
         .map_err(|_| UnitError::new(whole, "this duration is too long"))
 }
 
-/// Shows a duration as a person would say it: `850ns`, `1.5ms`, `2.35s`, `4m12s`, `3h4m`, `2d3h`.
+/// Formats a duration compactly: `850ns`, `1.5ms`, `2.35s`, `4m12s`, `3h4m`, `2d3h`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HumanDuration(pub Duration);
 
@@ -242,7 +240,7 @@ impl fmt::Display for HumanDuration {
     }
 }
 
-/// A plain number, whole where it can be.
+/// A number without a unit, stored as an integer if possible.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Number {
     /// A whole number; holds every `i64` and `u64`.

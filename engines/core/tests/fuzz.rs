@@ -1,4 +1,4 @@
-//! Plays fuzzer for as long as `QD_FUZZ_SECONDS` says (one second if it says nothing): random and mutated filters.
+//! Fuzzes the filter language with random and mutated input for `QD_FUZZ_SECONDS` (default: 1).
 
 use std::time::{Duration, Instant};
 

@@ -1,11 +1,11 @@
-//! The parse tree of a filter: plain data, with the bytes each part came from.
+//! The syntax tree of a filter, with source spans.
 //!
-//! The tree is what was typed, not what it means: operands stay text until a filter is compiled against a schema. So a tree
-//! can be stored, shown (its `Display` reads back as the same tree) and compared without knowing any engine.
+//! Operands remain text until the filter is compiled against a schema. A tree can therefore be stored, compared and
+//! printed without an engine. Its `Display` output parses back to the same tree.
 
 use std::ops::Range;
 
-/// A stretch of bytes of the filter's text.
+/// A byte range in the filter text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Span {
     /// The first byte.
@@ -19,7 +19,7 @@ impl Span {
         Span { start, end }
     }
 
-    /// As a range, to slice with.
+    /// Returns the span as a range.
     pub fn range(self) -> Range<usize> {
         self.start..self.end
     }
@@ -28,24 +28,24 @@ impl Span {
 /// A whole filter.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Query {
-    /// What must hold.
+    /// The condition to match.
     pub expr: Expr,
     /// `since:`, as typed.
-    pub since: Option<Moment>,
+    pub since: Option<TimeBound>,
     /// `until:`, as typed.
-    pub until: Option<Moment>,
+    pub until: Option<TimeBound>,
     /// `sort:`, the most important key first.
     pub sort: Vec<SortKey>,
     /// `limit:`.
     pub limit: Option<u64>,
 }
 
-/// The moment of a `since:` or `until:`.
+/// The value of `since:` or `until:`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Moment {
+pub struct TimeBound {
     /// As typed.
     pub text: String,
-    /// Where.
+    /// Location of the value.
     pub span: Span,
 }
 
@@ -54,9 +54,9 @@ pub struct Moment {
 pub struct SortKey {
     /// The field.
     pub field: String,
-    /// Which way.
+    /// The direction.
     pub order: SortOrder,
-    /// Where the field's name stands.
+    /// Location of the field name.
     pub span: Span,
 }
 
@@ -85,16 +85,16 @@ pub enum Expr {
     Term(Term),
 }
 
-/// One term and where it stands.
+/// A term and its location.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Term {
-    /// What it says.
+    /// The parsed term.
     pub kind: TermKind,
     /// The whole term, without a leading `-`.
     pub span: Span,
 }
 
-/// What a term says.
+/// The kinds of term.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TermKind {
     /// `word` or `"a phrase"`: found anywhere.
@@ -107,14 +107,14 @@ pub enum TermKind {
     Field {
         /// The dotted name.
         name: String,
-        /// What its value must be.
+        /// The condition on its value.
         test: Test,
-        /// Where the value stands.
+        /// Location of the value.
         value: Span,
     },
 }
 
-/// What a field's value must be.
+/// A condition on a field's value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Test {
     /// `field:value`, `field:"a value"`, `field:/api/*`.
@@ -134,7 +134,7 @@ pub enum Test {
 pub enum Op {
     /// `=`: the whole value, also of a text field.
     Eq,
-    /// `!=`: there is a value, and it is another one.
+    /// `!=`: the field is present and has a different value.
     Ne,
     /// `<`
     Lt,
@@ -147,10 +147,10 @@ pub enum Op {
 }
 
 impl Op {
-    /// Every comparison, the longer signs first.
+    /// All operators, with the longer symbols first.
     pub const ALL: [Op; 6] = [Op::Ge, Op::Le, Op::Ne, Op::Gt, Op::Lt, Op::Eq];
 
-    /// How it is written.
+    /// Returns the operator's symbol.
     pub fn sign(self) -> &'static str {
         match self {
             Op::Eq => "=",
@@ -168,11 +168,11 @@ impl Op {
 pub struct Rx {
     /// The pattern, in the syntax of the `regex` crate; a slash in it is written `\/`.
     pub pattern: String,
-    /// Whether `i` followed.
+    /// Case sensitivity, set by the `i` flag.
     pub case: RxCase,
 }
 
-/// How a regular expression treats case.
+/// Case sensitivity of a regular expression.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum RxCase {
     /// `/re/`
@@ -181,18 +181,18 @@ pub enum RxCase {
     Insensitive,
 }
 
-/// Text with `*` for anything: the literal pieces between the stars. Never empty; only the first and the last piece may be
-/// empty strings when there is a star.
+/// A wildcard pattern, stored as the literal parts between its `*`s. It has at least one part, and only the first and
+/// last parts may be empty.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Glob(Vec<String>);
 
 impl Glob {
-    /// Text without a star.
+    /// Creates a pattern without wildcards.
     pub fn literal(text: impl Into<String>) -> Glob {
         Glob(vec![text.into()])
     }
 
-    /// Pieces with a star between each two.
+    /// Creates a pattern with a `*` between each pair of parts.
     pub fn pieces(pieces: impl IntoIterator<Item = String>) -> Glob {
         let mut all: Vec<String> = pieces.into_iter().collect();
         let last = all.len().saturating_sub(1);
@@ -208,12 +208,12 @@ impl Glob {
         Glob(all)
     }
 
-    /// The literal pieces.
+    /// Returns the literal parts.
     pub fn parts(&self) -> &[String] {
         &self.0
     }
 
-    /// The text, if there is no star.
+    /// Returns the text if the pattern has no wildcard.
     pub fn as_literal(&self) -> Option<&str> {
         match self.0.as_slice() {
             [text] => Some(text),
@@ -221,14 +221,14 @@ impl Glob {
         }
     }
 
-    /// Whether it is a star alone, which any value matches.
+    /// Returns whether the pattern is a lone `*`, which matches any value.
     pub fn is_any(&self) -> bool {
         self.0.len() == 2 && self.0.iter().all(String::is_empty)
     }
 }
 
 impl Query {
-    /// The same query with every span zeroed, to compare what two texts mean.
+    /// Zeroes every span, so that queries can be compared by structure.
     #[must_use]
     pub fn without_spans(mut self) -> Query {
         fn bare(expr: &mut Expr) {
@@ -254,7 +254,7 @@ impl Query {
         self
     }
 
-    /// The conditions that must all hold.
+    /// Returns the conditions that must all hold.
     pub fn conjuncts(&self) -> &[Expr] {
         match &self.expr {
             Expr::All => &[],

@@ -1,7 +1,7 @@
-//! Comparing values with what was typed, and with each other.
+//! Comparison of values with operands and with each other.
 //!
-//! What was typed is read once as everything it could be; the value decides which reading counts. Where value and reading
-//! have nothing in common there is no order, and every comparison is false.
+//! An operand is parsed once as every type it could be, and the value's type selects which one is used. If the operand
+//! is not valid for that type, every comparison is false.
 
 use std::cmp::Ordering;
 use std::time::Duration;
@@ -9,10 +9,10 @@ use std::time::Duration;
 use super::needle::ignores_case;
 use super::schema::FieldType;
 use crate::record::{Severity, ValueRef};
-use crate::time::{Now, Timestamp, When};
+use crate::time::{TimeContext, TimeSpec, Timestamp};
 use crate::units::{Bytes, Number, UnitError, parse_duration};
 
-/// A typed operand in all its readings.
+/// An operand, parsed as every type it is valid for.
 #[derive(Debug, Clone)]
 pub(super) struct Operand {
     text: Box<str>,
@@ -35,15 +35,15 @@ fn flag(text: &str) -> Option<bool> {
 }
 
 impl Operand {
-    /// Reads an operand for a field of this kind; an error when it cannot be one of that kind.
-    pub(super) fn new(text: &str, kind: FieldType, now: &Now) -> Result<Operand, UnitError> {
+    /// Parses an operand. Fails if it is invalid for the field's type.
+    pub(super) fn new(text: &str, kind: FieldType, now: &TimeContext) -> Result<Operand, UnitError> {
         let whole = |message: String| UnitError::new(0..text.len(), message);
         let number = text.parse::<Number>();
         let bytes = text.parse::<Bytes>();
         let duration = parse_duration(text);
-        // Outside a field of times, `15m` is a length and not a moment.
+        // Outside a time field, `15m` is a duration and not a relative time.
         let time = if kind == FieldType::Time || text.contains([':', '-']) {
-            Some(When::parse(text, now))
+            Some(TimeSpec::parse(text, now))
         } else {
             None
         };
@@ -76,12 +76,12 @@ impl Operand {
         })
     }
 
-    /// Whether it can be read as a moment.
+    /// Returns whether the operand is a valid time.
     pub(super) fn is_timed(&self) -> bool {
         self.time.is_some()
     }
 
-    /// How a value compares with the operand: `Less` when the value is the smaller one.
+    /// Compares a value with the operand. `Less` means that the value is smaller.
     pub(super) fn compare(&self, value: ValueRef<'_>) -> Option<Ordering> {
         match value {
             ValueRef::Null => None,
@@ -127,7 +127,7 @@ impl Operand {
             FieldType::Severity => Some(text.parse::<Severity>().ok()?.cmp(&self.severity?)),
             FieldType::Bool => Some(flag(text)?.cmp(&self.flag?)),
             FieldType::Time => {
-                let value = When::parse(text, &Now::utc(Timestamp(0))).ok()?;
+                let value = TimeSpec::parse(text, &TimeContext::utc(Timestamp(0))).ok()?;
                 self.time(value.start(Timestamp(0)))
             }
             FieldType::Any | FieldType::Keyword | FieldType::Text => {
@@ -147,7 +147,7 @@ impl Operand {
     }
 }
 
-/// A total order of values: by kind first (numbers are one kind), then by size. For sorting.
+/// Orders values for sorting: first by type (all numbers count as one), then by value.
 pub(super) fn order(a: ValueRef<'_>, b: ValueRef<'_>) -> Ordering {
     fn number(value: ValueRef<'_>) -> Option<Number> {
         match value {

@@ -1,7 +1,6 @@
-//! Tree to matcher: checking a query against a schema and preparing everything that matching needs.
+//! Checks a query against a schema and compiles it into a matcher.
 //!
-//! All the work that can fail or is slow happens here, once; matching afterwards neither fails nor allocates for the common
-//! kinds of values.
+//! All slow or fallible work happens here. Matching cannot fail, and does not allocate for the common value types.
 
 use std::cmp::Ordering;
 
@@ -13,9 +12,9 @@ use super::fields::Fields;
 use super::needle::{Extent, Needle};
 use super::schema::{FieldType, Openness, Schema};
 use crate::record::ValueRef;
-use crate::time::{Now, When};
+use crate::time::{TimeContext, TimeSpec};
 
-/// A condition, ready to be asked.
+/// A compiled condition.
 #[derive(Debug)]
 pub(super) enum Node {
     All,
@@ -26,26 +25,26 @@ pub(super) enum Node {
     Field { name: Box<str>, check: Check },
 }
 
-/// What a field's value is asked.
+/// A compiled condition on a field's value.
 #[derive(Debug)]
 pub(super) enum Check {
-    /// Whether there is a value.
+    /// The field has a value.
     Present,
-    /// Whether its text, whatever its type, matches.
+    /// The value's text form matches, whatever its type.
     Text(Needle),
-    /// Whether it is this: by text for text, by size for the rest.
+    /// Equality: by pattern for text, by value for other types.
     Is {
         needle: Needle,
         operand: Option<Operand>,
-        by: By,
+        by: CompareBy,
     },
     Compare(Op, Operand),
     Range(Option<Operand>, Option<Operand>),
 }
 
-/// By what a textual value is judged in [`Check::Is`].
+/// The way [`Check::Is`] compares a text value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum By {
+pub(super) enum CompareBy {
     Text,
     Size,
 }
@@ -70,7 +69,7 @@ impl Check {
             Check::Text(needle) => needle.matches(&value.text()),
             Check::Is { needle, operand, by } => {
                 let textual = matches!(value, ValueRef::Str(_) | ValueRef::Blob(_) | ValueRef::Null);
-                if textual && *by == By::Text {
+                if textual && *by == CompareBy::Text {
                     needle.matches(&value.text())
                 } else {
                     operand
@@ -98,24 +97,23 @@ impl Check {
     }
 }
 
-/// What compiling a query found.
-pub(super) struct Compiled {
+pub(super) struct CompileOutput {
     pub(super) node: Node,
-    pub(super) since: Option<When>,
-    pub(super) until: Option<When>,
-    /// Whether a term was compared with a moment, which may be another one at another present.
+    pub(super) since: Option<TimeSpec>,
+    pub(super) until: Option<TimeSpec>,
+    /// Whether a term compares with a time, whose meaning may depend on the current time.
     pub(super) timed: bool,
     pub(super) diagnostics: Vec<Diagnostic>,
 }
 
 struct Compiler<'a> {
     schema: &'a Schema,
-    now: &'a Now,
+    now: &'a TimeContext,
     timed: bool,
     diagnostics: Vec<Diagnostic>,
 }
 
-pub(super) fn compile(query: &Query, schema: &Schema, now: &Now) -> Compiled {
+pub(super) fn compile(query: &Query, schema: &Schema, now: &TimeContext) -> CompileOutput {
     let mut compiler = Compiler {
         schema,
         now,
@@ -123,9 +121,9 @@ pub(super) fn compile(query: &Query, schema: &Schema, now: &Now) -> Compiled {
         diagnostics: Vec::new(),
     };
     let node = compiler.expr(&query.expr);
-    let mut moment = |moment: &Option<super::ast::Moment>| {
+    let mut moment = |moment: &Option<super::ast::TimeBound>| {
         let moment = moment.as_ref()?;
-        match When::parse(&moment.text, now) {
+        match TimeSpec::parse(&moment.text, now) {
             Ok(when) => Some(when),
             Err(error) => {
                 compiler.diagnostics.push(Diagnostic::error(moment.span, error.message));
@@ -138,7 +136,7 @@ pub(super) fn compile(query: &Query, schema: &Schema, now: &Now) -> Compiled {
         compiler.kind(&key.field, key.span);
     }
     compiler.diagnostics.sort_by_key(|diagnostic| diagnostic.span.start);
-    Compiled {
+    CompileOutput {
         node,
         since,
         until,
@@ -173,7 +171,7 @@ impl Compiler<'_> {
                     })
                 }
             }
-            // What could not be compiled has left an error, so this node is never asked.
+            // A term that fails to compile records an error, so this node is never evaluated.
             .unwrap_or(Node::All),
         }
     }
@@ -182,7 +180,7 @@ impl Compiler<'_> {
         needle.map_err(|message| self.fail(span, message)).ok()
     }
 
-    /// The declared type of a field; warns about one that is not declared.
+    /// Returns the declared type of a field; warns about one that is not declared.
     fn kind(&mut self, name: &str, span: Span) -> FieldType {
         if let Some(field) = self.schema.get(name) {
             return field.kind;
@@ -196,13 +194,13 @@ impl Compiler<'_> {
         let typo = suggestions
             .iter()
             .any(|close| strsim::damerau_levenshtein(close, name) <= 2);
-        // Without any declaration nothing can be called unknown.
+        // An empty schema has no unknown fields.
         let expected = match self.schema.openness() {
             Openness::Open => !typo,
             Openness::Closed => self.schema.fields().is_empty(),
         };
         if !expected {
-            let message = format!("there is no field `{name}` here");
+            let message = format!("unknown field `{name}`");
             self.diagnostics.push(Diagnostic::warning(span, message, suggestions));
         }
         FieldType::Any
@@ -255,12 +253,12 @@ impl Compiler<'_> {
         Some(Check::Is {
             needle,
             operand,
-            by: if textual { By::Text } else { By::Size },
+            by: if textual { CompareBy::Text } else { CompareBy::Size },
         })
     }
 }
 
-impl Compiled {
+impl CompileOutput {
     pub(super) fn is_valid(&self) -> bool {
         self.diagnostics
             .iter()

@@ -1,14 +1,14 @@
-//! Completion: what could be typed at the cursor.
+//! Completion for the filter prompt.
 //!
-//! Fields and directives come from the schema, values from whoever knows them (a callback that looks at live data). It
-//! works on unfinished text, so it follows the scanning rules and never the parser.
+//! Field names come from the schema, and values from a callback that inspects live data. The input is unfinished, so
+//! this module uses the scanner and not the parser.
 
 use super::ast::{Glob, Op, Span};
 use super::schema::{FieldType, Schema};
 use super::{DIRECTIVES, display, scan};
 use crate::record::Severity;
 
-/// What a completion is.
+/// The kind of a completion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum CompletionKind {
     /// A field's name.
@@ -19,26 +19,26 @@ pub enum CompletionKind {
     Value,
 }
 
-/// One thing that could stand at the cursor.
+/// A completion candidate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Completion {
-    /// The bytes of the text that it replaces; they end at the cursor.
+    /// The bytes to replace, ending at the cursor.
     pub span: Span,
-    /// What to put there, quoted where it must be.
+    /// The replacement, quoted if necessary.
     pub text: String,
-    /// What to show, unquoted.
+    /// The text to display, unquoted.
     pub label: String,
-    /// One line about it; may be empty.
+    /// A one-line description, possibly empty.
     pub detail: String,
-    /// What it is.
+    /// The kind of candidate.
     pub kind: CompletionKind,
 }
 
-/// The most completions given at once.
+/// Maximum number of completions returned.
 pub const MAX_COMPLETIONS: usize = 100;
 
-/// The term that the cursor is in or right behind.
-enum Place<'a> {
+/// The part of a term that the cursor is in or directly after.
+enum CursorContext<'a> {
     /// In a name, or a word that could become one.
     Name { start: usize },
     /// After a field's colon.
@@ -48,7 +48,7 @@ enum Place<'a> {
 }
 
 /// Finds the term at the end of `text`.
-fn place(text: &str) -> Place<'_> {
+fn place(text: &str) -> CursorContext<'_> {
     let mut at = 0;
     loop {
         at = text[at..]
@@ -69,21 +69,21 @@ fn place(text: &str) -> Place<'_> {
             _ => scan::chunk(text, body),
         };
         if end < text.len() {
-            // A character that belongs to no term (none is known) must not hold the loop.
+            // Always advance, even over a character that belongs to no term (none is known).
             at = end.max(at + text[at..].chars().next().map_or(1, char::len_utf8));
             continue;
         }
         return match (colon, scan::peek(text, body)) {
-            (Some(colon), Some('"')) if end == usize::MAX => Place::Value {
+            (Some(colon), Some('"')) if end == usize::MAX => CursorContext::Value {
                 field: &text[start..colon],
                 start: body,
             },
-            (_, Some('"' | '~')) => Place::Nothing,
-            (None, Some('/')) => Place::Nothing,
-            (None, _) => Place::Name { start },
+            (_, Some('"' | '~')) => CursorContext::Nothing,
+            (None, Some('/')) => CursorContext::Nothing,
+            (None, _) => CursorContext::Name { start },
             (Some(colon), _) => {
                 let start_of_value = scan::dots(text, body, text.len()).map_or(body, |dots| dots + 2);
-                Place::Value {
+                CursorContext::Value {
                     field: &text[start..colon],
                     start: start_of_value,
                 }
@@ -92,7 +92,7 @@ fn place(text: &str) -> Place<'_> {
     }
 }
 
-/// How well `candidate` fits what was typed: lower is better, `None` not at all.
+/// Scores `candidate` against the input. Lower is better, and `None` means no match.
 fn fit(typed: &str, candidate: &str) -> Option<usize> {
     let candidate = candidate.to_lowercase();
     if candidate.starts_with(typed) {
@@ -113,8 +113,8 @@ fn ranked(mut list: Vec<(usize, Completion)>) -> Vec<Completion> {
     list.into_iter().map(|(_, completion)| completion).collect()
 }
 
-/// What could be typed at the byte `cursor` of `text`, the best first. `values` gives live values of a field that may fit
-/// what was typed so far; it need not filter them.
+/// Returns the completions at byte offset `cursor`, best first. `values` receives a field name and the typed prefix,
+/// and returns live values of that field. It need not filter them.
 pub fn complete(
     text: &str,
     cursor: usize,
@@ -127,9 +127,9 @@ pub fn complete(
         .unwrap_or(0);
     let text = &text[..cursor];
     match place(text) {
-        Place::Nothing => Vec::new(),
-        Place::Name { start } => names(&text[start..], Span::new(start, cursor), schema),
-        Place::Value { field: "sort", start } => {
+        CursorContext::Nothing => Vec::new(),
+        CursorContext::Name { start } => names(&text[start..], Span::new(start, cursor), schema),
+        CursorContext::Value { field: "sort", start } => {
             let key = text[start..].rfind([',', '-', '+']).map_or(start, |at| start + at + 1);
             let typed = text[key..].to_lowercase();
             let span = Span::new(key, cursor);
@@ -143,7 +143,9 @@ pub fn complete(
                     .collect(),
             )
         }
-        Place::Value { field, start } => known_values(field, &text[start..], Span::new(start, cursor), schema, values),
+        CursorContext::Value { field, start } => {
+            known_values(field, &text[start..], Span::new(start, cursor), schema, values)
+        }
     }
 }
 
@@ -161,16 +163,16 @@ fn names(typed: &str, span: Span, schema: &Schema) -> Vec<Completion> {
     let typed = typed.to_lowercase();
     let fields = schema.fields().iter().map(|field| {
         let detail = match field.doc.as_ref() {
-            "" => field.kind.word().to_owned(),
-            doc => format!("{} · {doc}", field.kind.word()),
+            "" => field.kind.as_str().to_owned(),
+            doc => format!("{} · {doc}", field.kind.as_str()),
         };
         (field.name.as_ref(), detail, CompletionKind::Field)
     });
     let docs = [
-        "from this time on",
-        "up to this time",
-        "order by a field; a dash for the largest first",
-        "at most so many",
+        "start time",
+        "end time",
+        "sort by a field (prefix - for descending)",
+        "maximum number of results",
     ];
     let directives = DIRECTIVES.into_iter().zip(docs);
     let directives = directives.map(|(name, doc)| (name, doc.to_owned(), CompletionKind::Directive));

@@ -1,28 +1,28 @@
-//! What is wrong with a filter, and exactly where.
+//! Filter errors and warnings, with source spans.
 
 use std::fmt;
 
 use super::ast::Span;
 
-/// How bad a diagnostic is.
+/// The severity of a diagnostic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Level {
-    /// The filter works; it may not be what was meant.
+    /// The filter is valid but may contain a mistake.
     Warning,
-    /// There is no filter.
+    /// The filter is invalid.
     Error,
 }
 
-/// One thing to tell the person who typed the filter.
+/// An error or warning about a filter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Diagnostic {
-    /// The bytes of the text it is about; always inside the text and on character boundaries.
+    /// The affected bytes. Always inside the text and on character boundaries.
     pub span: Span,
-    /// How bad it is.
+    /// The severity.
     pub level: Level,
     /// One sentence.
     pub message: String,
-    /// What could stand there instead, the likeliest first.
+    /// Suggested replacements, most likely first.
     pub suggestions: Vec<String>,
 }
 
@@ -45,9 +45,9 @@ impl Diagnostic {
         }
     }
 
-    /// The text, a line of carets under the span, and the message; for a command line.
+    /// Formats the filter text, a line of carets under the span, and the message.
     pub fn render(&self, text: &str) -> String {
-        // A filter is one line to a person, whatever white space it holds.
+        // Show the filter on one line even if it contains newlines.
         let line: String = text.chars().map(|c| if c.is_whitespace() { ' ' } else { c }).collect();
         let before = text.get(..self.span.start).unwrap_or(text).chars().count();
         let marked = text.get(self.span.range()).unwrap_or("").chars().count().max(1);

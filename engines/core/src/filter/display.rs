@@ -1,7 +1,6 @@
-//! Tree to text: the shortest spelling that reads back as the same tree.
+//! Prints a syntax tree in the shortest form that parses back to the same tree.
 //!
-//! A plain spelling is used where it is known (by reading it back) to mean the same; otherwise text is quoted, or escaped
-//! where it has wildcards.
+//! Text is left bare if reparsing confirms its meaning. Otherwise it is quoted, or escaped if it has wildcards.
 
 use std::fmt::{self, Display, Formatter, Write};
 
@@ -9,13 +8,13 @@ use super::ast::{Expr, Glob, Query, Rx, RxCase, SortOrder, TermKind, Test};
 use super::parse::parse;
 use super::scan;
 
-/// Whether a spelling can be trusted not to reach into what follows it.
+/// Returns whether `text` cannot affect how the input after it is parsed.
 fn contained(text: &str) -> bool {
     let path = text.strip_prefix('/').is_none_or(|rest| rest.contains('/'));
     path && !text.contains(['\\', '"', '(', ')'])
 }
 
-/// The term a text reads as, if it is exactly one.
+/// Parses `text` if it is exactly one term.
 fn single(text: &str) -> Option<TermKind> {
     let query = parse(text).ok()?;
     let bare = query.since.is_none() && query.until.is_none() && query.sort.is_empty() && query.limit.is_none();
@@ -47,7 +46,7 @@ fn escape(text: &str, out: &mut String) {
     }
 }
 
-/// Spells a glob; `reads_back` says whether a spelling gives it back.
+/// Formats a glob. `reads_back` checks that a candidate parses back to it.
 fn spell(glob: &Glob, reads_back: impl Fn(&str) -> bool) -> String {
     let simple = glob.parts().join("*");
     let stars_are_stars = glob.parts().iter().all(|part| !part.contains('*'));
@@ -69,7 +68,7 @@ fn spell(glob: &Glob, reads_back: impl Fn(&str) -> bool) -> String {
     }
 }
 
-/// Spells the value of `field:value`; also how completion inserts a live value.
+/// Formats the value of `field:value`. Completion also uses this to insert live values.
 pub(super) fn value(glob: &Glob) -> String {
     spell(glob, |text| {
         matches!(single(&format!("x:{text}")),
@@ -84,7 +83,7 @@ fn word(glob: &Glob) -> String {
     )
 }
 
-/// Spells an operand: as it is if that is safe anywhere, else quoted.
+/// Formats an operand, quoting it unless it is safe in every context.
 pub(super) fn operand(text: &str) -> String {
     let safe = |c: char| c.is_alphanumeric() || matches!(c, '_' | ':' | '+' | '-' | '%' | '.' | '@');
     let dots = text.starts_with(['.', ':']) || text.ends_with('.') || text.contains("..");
@@ -195,7 +194,6 @@ impl Display for Expr {
 }
 
 impl Display for Query {
-    /// A text that reads back as this query.
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let mut parts = Vec::new();
         if self.expr != Expr::All {

@@ -1,24 +1,23 @@
-//! The filter language that every pane and command line shares.
+//! The filter language shared by all panes and commands.
 //!
-//! | written | matches |
+//! | Syntax | Matches |
 //! | --- | --- |
-//! | `word`, `"a phrase"` | the text anywhere; `*` in a word stands for anything |
+//! | `word`, `"a phrase"` | the text anywhere; `*` in a word is a wildcard |
 //! | `/regex/`, `/regex/i` | the expression; a path such as `/var/log` is a word |
 //! | `~fuzzy` | the letters in order and close together |
-//! | `field:value` | the whole value of a name-like field, a part of a text field, the size of a typed one |
-//! | `field:/api/*`, `field:*` | with wildcards; any value at all |
+//! | `field:value` | a whole keyword field, a substring of a text field, or an equal typed value |
+//! | `field:/api/*`, `field:*` | with wildcards; any value |
 //! | `field:>=500`, `< <= > = !=` | compared by the value's type |
-//! | `field:1ms..2s`, `1ms..`, `..2s` | both ends included |
+//! | `field:1ms..2s`, `1ms..`, `..2s` | an inclusive range |
 //! | `field:/re/`, `field:~fuzzy` | the value's text |
-//! | `-term`, `NOT term` | what does not match |
-//! | `a b`, `a AND b`, `a OR b`, `( )` | OR binds looser than AND |
-//! | `since:15m` `until:12:30` `sort:-duration,time` `limit:50` | the whole filter |
+//! | `-term`, `NOT term` | negation |
+//! | `a b`, `a AND b`, `a OR b`, `( )` | AND binds tighter than OR |
+//! | `since:15m` `until:12:30` `sort:-duration,time` `limit:50` | directives for the whole filter |
 //!
-//! Letters without a capital match either case; with a capital they match exactly. A backslash takes the meaning from the
-//! character after it. A missing field matches nothing, so `-field:x` includes what has no such field and `field:!=x` does not.
+//! Matching is case-insensitive unless the term has an upper-case letter. A backslash escapes the next character. A
+//! missing field matches nothing, so `-field:x` includes items without the field and `field:!=x` does not.
 //!
-//! This module owns the language from text to matcher. A [`Filter`] is immutable and shared; it neither looks at a clock nor
-//! keeps what it has seen.
+//! A [`Filter`] is immutable and stateless, and never reads a clock.
 
 mod ast;
 mod compare;
@@ -36,37 +35,39 @@ mod schema;
 #[cfg(test)]
 mod tests;
 
+#[allow(deprecated)]
+pub use crate::compat::Moment;
 use std::cmp::Ordering;
 use std::fmt;
 use std::sync::Arc;
 
-pub use ast::{Expr, Glob, Moment, Op, Query, Rx, RxCase, SortKey, SortOrder, Span, Term, TermKind, Test};
+pub use ast::{Expr, Glob, Op, Query, Rx, RxCase, SortKey, SortOrder, Span, Term, TermKind, Test, TimeBound};
 pub use complete::{Completion, CompletionKind, MAX_COMPLETIONS, complete};
 pub use diagnostic::{Diagnostic, Level};
 pub use fields::Fields;
 pub use parse::{MAX_DEPTH, MAX_LENGTH, MAX_TERMS, parse};
 pub use schema::{Field, FieldType, Openness, Schema};
 
-use crate::time::{Now, Timestamp, When};
+use crate::time::{TimeContext, TimeSpec, Timestamp};
 
-/// The words that say something about the whole filter instead of naming a field.
+/// Reserved names that apply to the whole filter instead of naming a field.
 pub const DIRECTIVES: [&str; 4] = ["since", "until", "sort", "limit"];
 
 #[derive(Debug)]
-struct Compiled {
+struct CompiledQuery {
     query: Query,
     node: compile::Node,
-    since: Option<When>,
-    until: Option<When>,
-    /// The present it was compiled at, if a term depends on that.
+    since: Option<TimeSpec>,
+    until: Option<TimeSpec>,
+    /// The time of compilation, if a term depends on it.
     timed: Option<Timestamp>,
     warnings: Vec<Diagnostic>,
 }
 
-/// A filter, ready to be asked. Cloning it costs one reference count.
+/// A compiled filter. Cloning only increments a reference count.
 #[derive(Debug, Clone)]
 pub struct Filter {
-    compiled: Arc<Compiled>,
+    compiled: Arc<CompiledQuery>,
     from: Option<Timestamp>,
     to: Option<Timestamp>,
 }
@@ -75,7 +76,7 @@ impl Default for Filter {
     /// The empty filter, which everything matches.
     fn default() -> Self {
         let query = Query::default();
-        let compiled = Compiled {
+        let compiled = CompiledQuery {
             query,
             node: compile::Node::All,
             since: None,
@@ -92,18 +93,18 @@ impl Default for Filter {
 }
 
 impl Filter {
-    /// Reads and compiles a filter. The error holds at least one [`Level::Error`], and any warnings, in the order of the text.
-    pub fn new(text: &str, schema: &Schema, now: &Now) -> Result<Filter, Vec<Diagnostic>> {
+    /// Parses and compiles a filter. The error lists at least one [`Level::Error`], plus any warnings, in source order.
+    pub fn new(text: &str, schema: &Schema, now: &TimeContext) -> Result<Filter, Vec<Diagnostic>> {
         Filter::compile(parse(text).map_err(|error| vec![error])?, schema, now)
     }
 
-    /// Compiles a query that was read before.
-    pub fn compile(query: Query, schema: &Schema, now: &Now) -> Result<Filter, Vec<Diagnostic>> {
+    /// Compiles a parsed query.
+    pub fn compile(query: Query, schema: &Schema, now: &TimeContext) -> Result<Filter, Vec<Diagnostic>> {
         let compiled = compile::compile(&query, schema, now);
         if !compiled.is_valid() {
             return Err(compiled.diagnostics);
         }
-        let compile::Compiled {
+        let compile::CompileOutput {
             node,
             since,
             until,
@@ -111,7 +112,7 @@ impl Filter {
             diagnostics,
         } = compiled;
         let timed = timed.then_some(now.at);
-        let compiled = Arc::new(Compiled {
+        let compiled = Arc::new(CompiledQuery {
             query,
             node,
             since,
@@ -127,7 +128,7 @@ impl Filter {
         .at(now.at))
     }
 
-    /// The same filter at another present moment: `since:15m` moves along. Times that were typed as such stay.
+    /// Returns the filter with relative bounds such as `since:15m` resolved against `now`.
     #[must_use]
     pub fn at(&self, now: Timestamp) -> Filter {
         let from = self.compiled.since.map(|when| when.start(now));
@@ -152,7 +153,7 @@ impl Filter {
         self.compiled.node.matches(item)
     }
 
-    /// How `sort:` orders two items; equal when there is none. Items without a value come last in either direction.
+    /// Compares two items by the `sort:` keys, if any. Items without a value come last in either direction.
     pub fn compare<F: Fields + ?Sized>(&self, a: &F, b: &F) -> Ordering {
         let by_key = |key: &SortKey| match (a.field(&key.field), b.field(&key.field)) {
             (Some(a), Some(b)) => match key.order {
@@ -170,46 +171,46 @@ impl Filter {
             .unwrap_or(Ordering::Equal)
     }
 
-    /// `limit:`.
+    /// Returns the value of `limit:`.
     pub fn limit(&self) -> Option<u64> {
         self.compiled.query.limit
     }
 
-    /// `sort:`, the most important key first.
+    /// Returns the `sort:` keys, most significant first.
     pub fn sort(&self) -> &[SortKey] {
         &self.compiled.query.sort
     }
 
-    /// The moments that `since:` and `until:` stand for now, both included; for engines that can seek.
+    /// Returns the inclusive bounds of `since:` and `until:`, for engines that can seek.
     pub fn window(&self) -> (Option<Timestamp>, Option<Timestamp>) {
         (self.from, self.to)
     }
 
-    /// Whether the window moves with the clock, so that [`Filter::at`] is worth calling again.
+    /// Returns whether a bound is relative, so that [`Filter::at`] must be called as time passes.
     pub fn slides(&self) -> bool {
         [self.compiled.since, self.compiled.until]
             .into_iter()
             .flatten()
-            .any(|when| matches!(when, When::Ago(_)))
+            .any(|when| matches!(when, TimeSpec::Ago(_)))
     }
 
-    /// Whether it lets everything through, in any order.
+    /// Returns whether the filter has no terms and no directives.
     pub fn is_empty(&self) -> bool {
         self.compiled.query == Query::default()
     }
 
-    /// Fields that are not declared, with the names that were perhaps meant.
+    /// Returns the warnings about undeclared fields, with suggestions.
     pub fn warnings(&self) -> &[Diagnostic] {
         &self.compiled.warnings
     }
 
-    /// The parse tree.
+    /// Returns the parse tree.
     pub fn query(&self) -> &Query {
         &self.compiled.query
     }
 
-    /// Whether everything that passes this filter is sure to pass `earlier`, so that only what passed that one needs to be
-    /// looked at again. May say no where yes would be true. Both must have been compiled against the same schema.
+    /// Returns whether every match of this filter also matches `earlier`, so that only the earlier matches need
+    /// rechecking. False negatives are possible. Both filters must be compiled against the same schema.
     pub fn narrows(&self, earlier: &Filter) -> bool {
         let bounds = |this: Option<Timestamp>, that: Option<Timestamp>, inner: Ordering| match (this, that) {
             (_, None) => true,
@@ -220,7 +221,7 @@ impl Filter {
             self.query().clone().without_spans(),
             earlier.query().clone().without_spans(),
         );
-        // A time inside a term can mean another moment at another present.
+        // The meaning of a time inside a term can depend on when the filter was compiled.
         self.compiled.timed == earlier.compiled.timed
             && bounds(self.from, earlier.from, Ordering::Greater)
             && bounds(self.to, earlier.to, Ordering::Less)
@@ -232,13 +233,12 @@ impl Filter {
 }
 
 impl fmt::Display for Filter {
-    /// A text that means the same.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.compiled.query.fmt(f)
     }
 }
 
-/// Whether whatever matches `new` matches `old`: the same term, or a longer word around the old one.
+/// Returns whether `new` implies `old`: it is the same term, or a word that contains the old word.
 fn implies(new: &Expr, old: &Expr) -> bool {
     fn word(expr: &Expr) -> Option<&str> {
         match expr {

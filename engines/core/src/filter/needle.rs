@@ -1,20 +1,18 @@
-//! Looking for text in text: literals and globs with smart case, regular expressions, fuzzy words.
+//! Text matchers: literals, globs, regular expressions and fuzzy words.
 //!
-//! Smart case: a needle without an upper-case letter matches either case, one with such a letter matches exactly. Every
-//! needle is compiled once, is bounded in size, and looks through a text in linear time (a fuzzy one in linear time for
-//! each of its letters).
+//! Smart case applies: a needle is case-insensitive unless it has an upper-case letter. Needles are compiled once and
+//! bounded in size. Matching takes linear time (per letter, for a fuzzy needle).
 
 use memchr::memmem::Finder;
 use regex::{Regex, RegexBuilder};
 
 use super::ast::{Glob, Rx, RxCase};
 
-/// How much memory a typed regular expression may take when compiled.
+/// Size limit in bytes for a compiled regular expression.
 const RX_LIMIT: usize = 1 << 20;
-/// The same for what a word or a glob becomes; a filter's own length bounds those.
+/// Size limit for a compiled word or glob. The filter's length limit already bounds these.
 const WORD_LIMIT: usize = 32 << 20;
 
-/// Where a match must be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Extent {
     Anywhere,
@@ -41,7 +39,7 @@ pub(super) fn ignores_case<'a>(parts: impl IntoIterator<Item = &'a str>) -> bool
 }
 
 impl Needle {
-    /// A word, phrase or glob. The error says why it cannot be compiled.
+    /// Compiles a word, phrase or glob.
     pub(super) fn glob(glob: &Glob, extent: Extent) -> Result<Needle, String> {
         let any_case = ignores_case(glob.parts().iter().map(String::as_str));
         let exact = !any_case || !glob.parts().iter().any(|part| part.chars().any(char::is_alphabetic));
@@ -60,7 +58,7 @@ impl Needle {
         if extent == Extent::Whole {
             pattern = format!(r"\A{pattern}\z");
         } else {
-            // A star at an end of something that may be anywhere says nothing.
+            // Leading and trailing wildcards are redundant in a substring match.
             pattern = pattern.trim_start_matches(".*").to_owned();
             if glob.parts().last().is_some_and(String::is_empty) {
                 pattern.truncate(pattern.len().saturating_sub(2));
@@ -69,7 +67,6 @@ impl Needle {
         build(&pattern, any_case, WORD_LIMIT).map(Needle::Pattern)
     }
 
-    /// A typed regular expression.
     pub(super) fn regex(rx: &Rx) -> Result<Needle, String> {
         build(&rx.pattern, rx.case == RxCase::Insensitive, RX_LIMIT).map(Needle::Pattern)
     }
@@ -106,9 +103,9 @@ fn build(pattern: &str, any_case: bool, limit: usize) -> Result<Regex, String> {
         builder.dot_matches_new_line(true);
     }
     builder.build().map_err(|error| match error {
-        regex::Error::CompiledTooBig(_) => "this expression is too large".to_owned(),
+        regex::Error::CompiledTooBig(_) => "regular expression is too large".to_owned(),
         error => {
-            // The last line of a syntax error says what is wrong; those above draw where, in a font we do not have.
+            // The last line is the message. The lines above only point at the position.
             let text = error.to_string();
             text.lines()
                 .last()
@@ -119,15 +116,15 @@ fn build(pattern: &str, any_case: bool, limit: usize) -> Result<Regex, String> {
     })
 }
 
-/// Letters in order and close together: within three times their number.
+/// Matches letters in order, within a window of three times their count.
 #[derive(Debug, Clone)]
 pub(super) struct Fuzzy {
     letters: Box<[char]>,
     any_case: bool,
 }
 
-/// How many characters, for each letter, a fuzzy match may stretch over.
-const STRETCH: usize = 3;
+/// Window size of a fuzzy match, in characters per letter.
+const FUZZY_WINDOW: usize = 3;
 
 impl Fuzzy {
     fn new(text: &str) -> Fuzzy {
@@ -143,10 +140,10 @@ impl Fuzzy {
     }
 
     fn matches(&self, text: &str) -> bool {
-        let window = self.letters.len() * STRETCH;
+        let window = self.letters.len() * FUZZY_WINDOW;
         let Some(first) = self.letters.first() else { return true };
         text.char_indices().any(|(at, c)| {
-            // Taking each letter as early as it comes gives the shortest stretch from this first letter.
+            // Greedy matching gives the shortest match from this first letter.
             fold(c, self.any_case) == *first && {
                 let mut wanted = self.letters.iter().peekable();
                 for c in text[at..].chars().take(window) {

@@ -1,21 +1,21 @@
-//! Text to tree.
+//! The filter parser.
 //!
-//! A recursive descent over the text itself, bounded in length, depth and number of terms. Any text gives a tree or one
-//! error that points at the bytes that are wrong; none makes it panic or take more than linear time.
+//! Recursive descent, with limits on length, depth and number of terms. Any input yields a tree or one error with a
+//! span, in linear time and without panicking.
 
-use super::ast::{Expr, Glob, Moment, Op, Query, Rx, RxCase, SortKey, SortOrder, Span, Term, TermKind, Test};
+use super::ast::{Expr, Glob, Op, Query, Rx, RxCase, SortKey, SortOrder, Span, Term, TermKind, Test, TimeBound};
 use super::diagnostic::Diagnostic;
 use super::scan;
 use crate::units::Number;
 
-/// The longest text that is read, in bytes.
+/// Maximum filter length in bytes.
 pub const MAX_LENGTH: usize = 8192;
-/// The deepest nesting of parentheses and negations.
+/// Maximum nesting depth of parentheses and negations.
 pub const MAX_DEPTH: usize = 64;
-/// The most terms.
+/// Maximum number of terms.
 pub const MAX_TERMS: usize = 512;
 
-type Parsed<T> = Result<T, Diagnostic>;
+type ParseResult<T> = Result<T, Diagnostic>;
 
 struct Parser<'a> {
     text: &'a str,
@@ -26,14 +26,14 @@ struct Parser<'a> {
     query: Query,
 }
 
-/// Reads a filter.
+/// Parses a filter.
 pub fn parse(text: &str) -> Result<Query, Diagnostic> {
     if text.len() > MAX_LENGTH {
         let start = (0..=MAX_LENGTH)
             .rev()
             .find(|at| text.is_char_boundary(*at))
             .unwrap_or(0);
-        let message = format!("a filter can be {MAX_LENGTH} bytes long; this one has {}", text.len());
+        let message = format!("filter is {} bytes long; the limit is {MAX_LENGTH}", text.len());
         return Err(Diagnostic::error(Span::new(start, text.len()), message));
     }
     let mut parser = Parser {
@@ -52,13 +52,12 @@ pub fn parse(text: &str) -> Result<Query, Diagnostic> {
         let span = Span::new(parser.at, parser.at + 1);
         return Err(Diagnostic::error(
             span,
-            "this `)` closes nothing; quote it to look for it: \")\"",
+            "unmatched `)`; quote it to search for it: \")\"",
         ));
     }
     Ok(parser.query)
 }
 
-/// Takes the escapes out of quoted text.
 fn unquote(inner: &str) -> String {
     let mut text = String::with_capacity(inner.len());
     let mut chars = inner.chars().peekable();
@@ -71,7 +70,7 @@ fn unquote(inner: &str) -> String {
     text
 }
 
-/// Takes the escapes out of unquoted text; gives the pieces between the stars.
+/// Unescapes unquoted text and splits it at wildcards.
 fn pieces(raw: &str) -> Vec<String> {
     let mut all = vec![String::new()];
     let mut chars = raw.chars().peekable();
@@ -95,7 +94,7 @@ fn glob(raw: &str) -> Glob {
     Glob::pieces(pieces(raw))
 }
 
-/// Unquoted text in which a star is a star.
+/// Unescapes unquoted text in which `*` is literal.
 fn plain(raw: &str) -> String {
     pieces(raw).join("*")
 }
@@ -113,7 +112,7 @@ impl Parser<'_> {
         self.text.get(start..end).unwrap_or("")
     }
 
-    /// Takes a keyword if it stands here as a word of its own.
+    /// Consumes `word` if it comes next as a whole word.
     fn keyword(&mut self, word: &str) -> bool {
         let found = self.text[self.at..].starts_with(word) && scan::boundary(self.text, self.at + word.len());
         if found {
@@ -129,17 +128,17 @@ impl Parser<'_> {
         found
     }
 
-    fn deeper(&mut self, start: usize) -> Parsed<()> {
+    fn deeper(&mut self, start: usize) -> ParseResult<()> {
         self.depth += 1;
         if self.depth > MAX_DEPTH {
-            let message = format!("a filter can nest {MAX_DEPTH} deep");
+            let message = format!("filter is nested too deeply; the limit is {MAX_DEPTH} levels");
             return Err(Diagnostic::error(Span::new(start, self.at.max(start)), message));
         }
         Ok(())
     }
 
     /// `a OR b OR c`
-    fn any_of(&mut self) -> Parsed<Option<Expr>> {
+    fn any_of(&mut self) -> ParseResult<Option<Expr>> {
         let mut branches = Vec::new();
         let mut sign: Option<Span> = None;
         loop {
@@ -166,7 +165,7 @@ impl Parser<'_> {
     }
 
     /// `a b AND c`
-    fn all_of(&mut self) -> Parsed<Option<Expr>> {
+    fn all_of(&mut self) -> ParseResult<Option<Expr>> {
         let mut all = Vec::new();
         let mut sign: Option<Span> = None;
         loop {
@@ -195,7 +194,7 @@ impl Parser<'_> {
     }
 
     /// A term, perhaps negated; `None` for a directive.
-    fn unary(&mut self) -> Parsed<Option<Expr>> {
+    fn unary(&mut self) -> ParseResult<Option<Expr>> {
         let start = self.at;
         if self.keyword("NOT") {
             self.space();
@@ -216,7 +215,7 @@ impl Parser<'_> {
         self.primary()
     }
 
-    fn negation(&mut self, start: usize) -> Parsed<Expr> {
+    fn negation(&mut self, start: usize) -> ParseResult<Expr> {
         self.deeper(start)?;
         let inner = self.unary()?;
         self.depth -= 1;
@@ -229,7 +228,7 @@ impl Parser<'_> {
         }
     }
 
-    fn primary(&mut self) -> Parsed<Option<Expr>> {
+    fn primary(&mut self) -> ParseResult<Option<Expr>> {
         let start = self.at;
         if self.peek() == Some('(') {
             return self.group().map(Some);
@@ -245,12 +244,15 @@ impl Parser<'_> {
         self.terms += 1;
         let span = Span::new(start, self.at);
         if self.terms > MAX_TERMS {
-            return Err(Diagnostic::error(span, format!("a filter can have {MAX_TERMS} terms")));
+            return Err(Diagnostic::error(
+                span,
+                format!("too many terms; the limit is {MAX_TERMS}"),
+            ));
         }
         Ok(Some(Expr::Term(Term { kind, span })))
     }
 
-    fn group(&mut self) -> Parsed<Expr> {
+    fn group(&mut self) -> ParseResult<Expr> {
         let start = self.at;
         self.at += 1;
         self.deeper(start)?;
@@ -259,17 +261,14 @@ impl Parser<'_> {
         self.groups -= 1;
         self.depth -= 1;
         if self.peek() != Some(')') {
-            return Err(Diagnostic::error(
-                Span::new(start, start + 1),
-                "this `(` is never closed",
-            ));
+            return Err(Diagnostic::error(Span::new(start, start + 1), "unclosed `(`"));
         }
         self.at += 1;
-        inner.ok_or_else(|| Diagnostic::error(Span::new(start, self.at), "there is nothing between these parentheses"))
+        inner.ok_or_else(|| Diagnostic::error(Span::new(start, self.at), "empty parentheses"))
     }
 
     /// A term without a field.
-    fn text(&mut self) -> Parsed<TermKind> {
+    fn text(&mut self) -> ParseResult<TermKind> {
         let start = self.at;
         match self.peek() {
             Some('"') => Ok(TermKind::Text(Glob::literal(self.quoted()?))),
@@ -285,19 +284,16 @@ impl Parser<'_> {
         }
     }
 
-    fn quoted(&mut self) -> Parsed<String> {
+    fn quoted(&mut self) -> ParseResult<String> {
         let start = self.at;
         let Some(end) = scan::quoted(self.text, start) else {
-            return Err(Diagnostic::error(
-                Span::new(start, self.text.len()),
-                "this quote is never closed",
-            ));
+            return Err(Diagnostic::error(Span::new(start, self.text.len()), "unclosed quote"));
         };
         self.at = end;
         Ok(unquote(self.slice(start + 1, end - 1)))
     }
 
-    /// The regular expression that is known to stand here.
+    /// Consumes a regular expression that the scanner has already recognized.
     fn regex(&mut self) -> Rx {
         let start = self.at;
         let (close, end) = scan::regex(self.text, start).unwrap_or((self.text.len(), self.text.len()));
@@ -314,7 +310,7 @@ impl Parser<'_> {
     }
 
     /// Quoted or unquoted text without wildcards.
-    fn operand(&mut self) -> Parsed<String> {
+    fn operand(&mut self) -> ParseResult<String> {
         if self.peek() == Some('"') {
             return self.quoted();
         }
@@ -326,11 +322,11 @@ impl Parser<'_> {
     fn needs_value(&self, start: usize, end: usize) -> Diagnostic {
         let name = self.slice(start, end);
         let message =
-            format!("`{name}:` needs a value right after the colon; quote it to look for the text: \"{name}:\"");
+            format!("`{name}:` needs a value right after the colon; quote it to search for the text: \"{name}:\"");
         Diagnostic::error(Span::new(start, self.at), message)
     }
 
-    fn field(&mut self, start: usize, end: usize) -> Parsed<TermKind> {
+    fn field(&mut self, start: usize, end: usize) -> ParseResult<TermKind> {
         self.at = end + 1;
         if scan::boundary(self.text, self.at) {
             return Err(self.needs_value(start, end));
@@ -344,7 +340,7 @@ impl Parser<'_> {
         })
     }
 
-    fn test(&mut self, start: usize, end: usize) -> Parsed<Test> {
+    fn test(&mut self, start: usize, end: usize) -> ParseResult<Test> {
         let op = Op::ALL
             .into_iter()
             .find(|op| self.text[self.at..].starts_with(op.sign()));
@@ -386,8 +382,8 @@ impl Parser<'_> {
         }
     }
 
-    /// What follows the dots of a range; a parenthesis there is text, as it is inside a word.
-    fn high(&mut self) -> Parsed<Option<String>> {
+    /// Parses the upper bound of a range. A parenthesis there is literal, as it is inside a word.
+    fn high(&mut self) -> ParseResult<Option<String>> {
         match self.peek() {
             None | Some(')') => Ok(None),
             Some(c) if c.is_whitespace() => Ok(None),
@@ -395,7 +391,7 @@ impl Parser<'_> {
         }
     }
 
-    fn directive(&mut self, start: usize, end: usize) -> Parsed<()> {
+    fn directive(&mut self, start: usize, end: usize) -> ParseResult<()> {
         self.at = end + 1;
         let from = self.at;
         if scan::boundary(self.text, from) {
@@ -406,18 +402,18 @@ impl Parser<'_> {
         let whole = Span::new(start, self.at);
         let name = self.slice(start, end).to_owned();
         if self.groups > 0 {
-            let message = format!("`{name}:` is about the whole filter and cannot stand in parentheses");
+            let message = format!("`{name}:` applies to the whole filter and is not allowed in parentheses");
             return Err(Diagnostic::error(whole, message));
         }
         let taken = match name.as_str() {
-            "since" => self.query.since.replace(Moment { text: value, span }).is_some(),
-            "until" => self.query.until.replace(Moment { text: value, span }).is_some(),
+            "since" => self.query.since.replace(TimeBound { text: value, span }).is_some(),
+            "until" => self.query.until.replace(TimeBound { text: value, span }).is_some(),
             "limit" => {
                 let Ok(Number::Int(count)) = value.parse() else {
                     return Err(Diagnostic::error(span, "limit needs a whole number such as 50"));
                 };
                 let Ok(count) = u64::try_from(count) else {
-                    return Err(Diagnostic::error(span, "limit needs a number from 0 up"));
+                    return Err(Diagnostic::error(span, "limit must be between 0 and 2^64 - 1"));
                 };
                 self.query.limit.replace(count).is_some()
             }
@@ -432,7 +428,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    fn sort(&mut self, value: &str, span: Span) -> Parsed<()> {
+    fn sort(&mut self, value: &str, span: Span) -> ParseResult<()> {
         // Offsets within the value are those of the text only when nothing was escaped or quoted.
         let literal = self.slice(span.start, span.end) == value;
         let mut offset = 0;
@@ -448,7 +444,7 @@ impl Parser<'_> {
                 span
             };
             if field.is_empty() || scan::name(field, 0) != field.len() {
-                let message = "sort needs a field, with a dash in front for the largest first: sort:-duration";
+                let message = "sort needs a field name; prefix it with `-` for descending order: sort:-duration";
                 return Err(Diagnostic::error(here, message));
             }
             if self.query.sort.len() >= MAX_TERMS {

@@ -5,8 +5,8 @@ use crate::record::ValueRef;
 use proptest::prelude::*;
 use std::time::Duration;
 
-fn now() -> Now {
-    Now::utc(Timestamp(1_795_438_800_000_000_000))
+fn now() -> TimeContext {
+    TimeContext::utc(Timestamp(1_795_438_800_000_000_000))
 }
 
 fn loose() -> impl Strategy<Value = String> {
@@ -74,7 +74,7 @@ fn any_expr() -> impl Strategy<Value = Expr> {
 
 fn any_query() -> impl Strategy<Value = Query> {
     let moment = || {
-        prop::option::of(loose().prop_map(|text| Moment {
+        prop::option::of(loose().prop_map(|text| TimeBound {
             text,
             span: Span::default(),
         }))

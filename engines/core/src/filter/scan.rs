@@ -1,14 +1,12 @@
-//! Where the pieces of a filter begin and end: the rules that the parser and completion share.
+//! Token boundaries, shared by the parser and completion.
 //!
-//! Everything here looks at text from a byte offset that is a character boundary and gives such offsets back. Nothing here
-//! fails: what is unfinished extends to the end.
+//! All offsets are byte offsets on character boundaries. Scanning never fails: an unfinished token extends to the end.
 
-/// The character at `at`.
 pub(super) fn peek(text: &str, at: usize) -> Option<char> {
     text.get(at..).and_then(|rest| rest.chars().next())
 }
 
-/// Past the white space at `at`.
+/// Skips white space at `at`.
 pub(super) fn space(text: &str, at: usize) -> usize {
     text.get(at..)
         .map_or(text.len(), |rest| text.len() - rest.trim_start().len())
@@ -19,7 +17,7 @@ pub(super) fn boundary(text: &str, at: usize) -> bool {
     peek(text, at).is_none_or(|c| c.is_whitespace() || c == '(' || c == ')')
 }
 
-/// Whether a backslash takes away the meaning of `c`.
+/// Returns whether a backslash escapes `c`.
 pub(super) fn escapable(c: char) -> bool {
     c.is_ascii_punctuation() || c.is_whitespace()
 }
@@ -77,7 +75,7 @@ pub(super) fn regex(text: &str, at: usize) -> Option<(usize, usize)> {
     None
 }
 
-/// Whether `c` can stand in a field's name, at its beginning or after it.
+/// Returns whether `c` can start a field name.
 pub(super) fn name_start(c: char) -> bool {
     c.is_alphabetic() || c == '_' || c == '@'
 }
@@ -86,7 +84,7 @@ fn name_char(c: char) -> bool {
     c.is_alphanumeric() || matches!(c, '_' | '@' | '.' | '-' | '$')
 }
 
-/// The end of the name that starts at `at`; `at` itself when none does.
+/// Returns the end of the name that starts at `at`; `at` itself when none does.
 pub(super) fn name(text: &str, at: usize) -> usize {
     if !peek(text, at).is_some_and(name_start) {
         return at;
@@ -96,7 +94,7 @@ pub(super) fn name(text: &str, at: usize) -> usize {
         .map_or(text.len(), |length| at + length)
 }
 
-/// The end of the field's name at `at` if a colon makes it one. `std::io` and `http://host` are words.
+/// Returns the end of the field's name at `at` if a colon makes it one. `std::io` and `http://host` are words.
 pub(super) fn field(text: &str, at: usize) -> Option<usize> {
     let end = name(text, at);
     let rest = text.get(end..)?.strip_prefix(':')?;

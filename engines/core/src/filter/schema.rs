@@ -1,13 +1,12 @@
-//! The fields an engine's records (or rows) have, with types: what a filter is checked against and completed from.
+//! Field names and types, for checking and completing filters.
 //!
-//! A schema is advice. It makes diagnostics and completion possible; evaluation goes by the values themselves, so a field
-//! that is missing here still works in a filter.
+//! A schema is advisory. Matching uses the actual values, so an undeclared field still works in a filter.
 
 use std::borrow::Cow;
 
 use super::DIRECTIVES;
 
-/// What kind of values a field has.
+/// The type of a field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum FieldType {
     /// A name, an address, a path: `field:value` compares the whole value.
@@ -18,21 +17,21 @@ pub enum FieldType {
     Number,
     /// True or false.
     Bool,
-    /// A length of time; written with a unit.
+    /// A duration, written with a unit.
     Duration,
-    /// An amount of data; written with a unit or as bytes.
+    /// A size, written with a unit or in bytes.
     Bytes,
-    /// A moment.
+    /// A timestamp.
     Time,
-    /// A severity, in order of gravity.
+    /// A log severity.
     Severity,
-    /// Anything; each value is compared by what it is.
+    /// Untyped: each value is compared by its own type.
     Any,
 }
 
 impl FieldType {
-    /// One word for hints.
-    pub fn word(self) -> &'static str {
+    /// Returns the label shown in hints.
+    pub fn as_str(self) -> &'static str {
         match self {
             FieldType::Keyword => "word",
             FieldType::Text => "text",
@@ -52,7 +51,7 @@ impl FieldType {
 pub struct Field {
     /// The dotted name.
     pub name: Cow<'static, str>,
-    /// What kind of values it has.
+    /// The type of its values.
     pub kind: FieldType,
     /// One line for completion.
     pub doc: Cow<'static, str>,
@@ -61,10 +60,10 @@ pub struct Field {
 /// Whether fields that are not declared are to be expected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum Openness {
-    /// An undeclared field is probably a slip: it gets a warning.
+    /// An undeclared field is probably a typo and produces a warning.
     #[default]
     Closed,
-    /// Records carry fields of their own (parsed logs): only declared names close to a typo get a warning.
+    /// Records have arbitrary fields (parsed logs). Only a near miss of a declared name produces a warning.
     Open,
 }
 
@@ -76,22 +75,22 @@ pub struct Schema {
 }
 
 impl Schema {
-    /// A schema without fields.
+    /// Creates a schema without fields.
     pub fn empty() -> Schema {
         Schema::default()
     }
 
-    /// The fields that every [`crate::Record`] has: `time`, `level`, `source`, `body`.
+    /// Returns the fields that every [`crate::Record`] has: `time`, `level`, `source`, `body`.
     pub fn records() -> Schema {
         Schema::empty()
-            .with("time", FieldType::Time, "when it happened")
-            .with("level", FieldType::Severity, "how grave it is: trace to fatal")
-            .with("source", FieldType::Keyword, "the pane or engine it came from")
-            .with("body", FieldType::Text, "its text")
+            .with("time", FieldType::Time, "event time")
+            .with("level", FieldType::Severity, "severity: trace to fatal")
+            .with("source", FieldType::Keyword, "source pane or engine")
+            .with("body", FieldType::Text, "message text")
     }
 
-    /// Adds a field, or replaces the one of that name. A name that a directive has (`since`, `sort`, …) can be declared,
-    /// but a filter that says `sort:` always means the directive.
+    /// Adds or replaces a field. A field may be named like a directive (`since`, `sort`, …), but in a filter that name
+    /// always means the directive.
     #[must_use]
     pub fn with(
         mut self,
@@ -111,7 +110,7 @@ impl Schema {
         self
     }
 
-    /// The same schema for records that also carry fields of their own.
+    /// Allows undeclared fields.
     #[must_use]
     pub fn open(mut self) -> Schema {
         self.openness = Openness::Open;
@@ -123,12 +122,12 @@ impl Schema {
         self.openness
     }
 
-    /// The declared fields.
+    /// Returns the declared fields.
     pub fn fields(&self) -> &[Field] {
         &self.fields
     }
 
-    /// The declared field of this name; `severity` and `message` also find `level` and `body`.
+    /// Returns the declared field of this name; `severity` and `message` also find `level` and `body`.
     pub fn get(&self, name: &str) -> Option<&Field> {
         let find = |name: &str| self.fields.iter().find(|field| field.name == name);
         find(name).or_else(|| match name {

@@ -1,4 +1,4 @@
-//! The filter language as a person meets it: what matches, what is wrong and where, what is offered.
+//! Tests of filter matching, diagnostics and completion.
 
 use super::*;
 use crate::clock::Instant;
@@ -10,8 +10,8 @@ use std::time::Duration;
 /// 2026-11-23T13:00:00Z
 const NOW: Timestamp = Timestamp(1_795_438_800_000_000_000);
 
-fn now() -> Now {
-    Now::utc(NOW)
+fn now() -> TimeContext {
+    TimeContext::utc(NOW)
 }
 
 fn schema() -> Schema {
@@ -49,7 +49,7 @@ fn matches(text: &str) -> bool {
 }
 
 #[test]
-fn it_matches_what_it_says() {
+fn terms_match_as_documented() {
     for text in [
         "",
         "refused",
@@ -157,10 +157,10 @@ fn error(text: &str) -> (String, &str) {
 #[test]
 fn errors_point_at_the_bytes() {
     for (text, part, words) in [
-        ("a \"b c", "\"b c", "quote is never closed"),
-        ("a (b", "(", "never closed"),
-        ("a b)", ")", "closes nothing"),
-        ("()", "()", "nothing between"),
+        ("a \"b c", "\"b c", "unclosed quote"),
+        ("a (b", "(", "unclosed `(`"),
+        ("a b)", ")", "unmatched `)`"),
+        ("()", "()", "empty parentheses"),
         ("a OR", "OR", "right"),
         ("OR a", "OR", "left"),
         ("a OR OR b", "OR", "right"),
@@ -170,12 +170,12 @@ fn errors_point_at_the_bytes() {
         ("level:>=", "level:>=", "needs a value"),
         ("é http.status:abc", "abc", "number"),
         ("duration:>500", ">500", "unit"),
-        ("size:3zz", "3zz", "unit of size"),
+        ("size:3zz", "3zz", "invalid size unit"),
         ("level:loud", "loud", "severity"),
         ("cached:maybe", "maybe", "true or false"),
         ("since:soon", "soon", "time"),
         ("limit:x", "x", "whole number"),
-        ("limit:-1", "-1", "from 0"),
+        ("limit:-1", "-1", "between 0"),
         ("sort:-", "", "needs a field"),
         ("sort:a,-9", "9", "needs a field"),
         ("(since:5m)", "since:5m", "parentheses"),

@@ -1,7 +1,7 @@
-//! What an engine is: the trait, and the context through which it meets the world.
+//! The [`Engine`] trait and its [`Context`].
 //!
-//! An engine sees only its configuration and a [`Context`]. It publishes snapshots, emits records, answers requests and
-//! ends when told to; it never sees who watches it, and it must never block a runtime thread.
+//! An engine publishes snapshots, emits records, handles requests and stops on request. It does not know its consumers,
+//! and must never block a runtime thread.
 
 use std::fmt;
 use std::future::Future;
@@ -12,49 +12,49 @@ use tokio::runtime::Handle as Runtime;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
-use super::caught::{Caught, Panic, catch};
 use super::handle::Shared;
 use super::state::{EngineState, Health};
+use super::unwind::{CatchUnwind, Panic, catch};
 use crate::clock::{Clock, Instant};
 use crate::filter::Schema;
-use crate::publish::{Published, Wakers};
+use crate::publish::{Wakers, WatchCell};
 use crate::record::{Record, RecordBuilder, Severity, SourceId};
 use crate::stream::Hub;
 
-/// Work without a screen.
+/// A background service without a user interface.
 ///
-/// The type is the engine's kind; one life of it is one call of [`Engine::run`]. A restart is a new call with a fresh copy
-/// of the configuration, so nothing of a life that failed can leak into the next.
+/// Each run is one call of [`Engine::run`] with a fresh copy of the configuration, so no state leaks from a failed run
+/// into the next.
 pub trait Engine: Sized + Send + 'static {
-    /// What it is started with, kept for restarts.
+    /// The configuration, retained for restarts.
     type Config: Clone + Send + Sync + 'static;
-    /// What it can be asked to do.
+    /// A command sent to the engine.
     type Command: Send + 'static;
-    /// What it answers.
+    /// The response to a command.
     type Reply: Send + 'static;
-    /// What panes read. The default is shown before the first one is published.
+    /// The state that panes read. The default is shown until the first one is published.
     type Snapshot: Default + Send + Sync + 'static;
-    /// Why it can fail.
+    /// The error that ends a run.
     type Error: std::error::Error + Send + 'static;
 
     /// The kind's name: `vm`, `proxy`, `kv`, `logs`.
     const KIND: &'static str;
 
-    /// The fields of its records, for filters and completion.
+    /// Returns the fields of its records, for filters and completion.
     fn schema() -> Schema;
 
-    /// One life. It sets itself up, says [`Context::running`], and works until [`Context::next`] gives `None` or its
-    /// [`StopToken`] is set; then it finishes what it has begun and returns. Returning `Ok` earlier means that the work is
-    /// done. A thread it started must be gone when this returns, unless it came from [`Context::thread`].
+    /// Runs the engine once. It should initialize, call [`Context::running`], and work until [`Context::next`] returns
+    /// `None` or its [`StopToken`] is set, then finish pending work. Returning `Ok` earlier means that the job is done.
+    /// Threads not started by [`Context::thread`] must have exited when this returns.
     fn run(config: Self::Config, cx: Context<Self>) -> impl Future<Output = Result<(), Self::Error>> + Send;
 }
 
-/// Set when an engine shall stop. Clones observe the same request.
+/// Signals that an engine should stop. Clones observe the same signal.
 #[derive(Debug, Clone)]
 pub struct StopToken(pub(super) watch::Receiver<bool>);
 
 impl StopToken {
-    /// Whether it is set, or nobody is left who could set it.
+    /// Returns whether a stop was requested or the supervisor is gone.
     pub fn is_set(&self) -> bool {
         *self.0.borrow() || self.0.has_changed().is_err()
     }
@@ -66,23 +66,23 @@ impl StopToken {
     }
 }
 
-/// A command and the way to answer it.
+/// A command and its reply channel.
 #[derive(Debug)]
 pub struct Request<C, R> {
-    /// What is asked.
+    /// The command.
     pub command: C,
-    /// Where the answer goes.
+    /// The reply channel.
     pub reply: ReplyTo<R>,
 }
 
-/// Answers one request. Dropping it tells the caller that the answer is lost.
+/// The reply channel of one request. If it is dropped unused, the caller gets an error.
 pub struct ReplyTo<R> {
     pub(super) sender: Option<oneshot::Sender<R>>,
     pub(super) wakers: Wakers,
 }
 
 impl<R> ReplyTo<R> {
-    /// Sends the answer; it goes nowhere if the caller has lost interest.
+    /// Sends the reply. It is discarded if the caller no longer waits.
     pub fn send(mut self, reply: R) {
         if let Some(sender) = self.sender.take() {
             let _ = sender.send(reply);
@@ -97,7 +97,7 @@ impl<R> ReplyTo<R> {
 
 impl<R> Drop for ReplyTo<R> {
     fn drop(&mut self) {
-        // The answer (or its loss) must be there before anyone is woken to look for it.
+        // Complete or close the channel before waking anyone to check it.
         drop(self.sender.take());
         self.wakers.wake();
     }
@@ -111,7 +111,7 @@ impl<R> fmt::Debug for ReplyTo<R> {
 
 pub(super) type Tasks = Arc<Mutex<JoinSet<()>>>;
 
-/// Everything an engine gets from the house for one life.
+/// The services available to an engine during one run.
 pub struct Context<E: Engine> {
     pub(super) shared: Arc<Shared<E>>,
     pub(super) requests: mpsc::Receiver<Request<E::Command, E::Reply>>,
@@ -131,7 +131,7 @@ impl<E: Engine> fmt::Debug for Context<E> {
 }
 
 impl<E: Engine> Context<E> {
-    /// Says that it is up. The first [`Context::next`] says it too.
+    /// Marks the engine as running. The first [`Context::next`] also does this.
     pub fn running(&self) {
         if matches!(*self.shared.state.load(), EngineState::Starting) {
             self.shared.state.publish(EngineState::Running { since: self.now() });
@@ -152,7 +152,7 @@ impl<E: Engine> Context<E> {
         }
     }
 
-    /// The next request that has come already, also while stopping.
+    /// Returns the next queued request without waiting, even while stopping.
     pub fn try_next(&mut self) -> Option<Request<E::Command, E::Reply>> {
         self.requests.try_recv().ok()
     }
@@ -162,17 +162,17 @@ impl<E: Engine> Context<E> {
         self.stop.clone()
     }
 
-    /// Publishes what panes read.
+    /// Publishes a snapshot for panes.
     pub fn publish(&self, snapshot: E::Snapshot) {
         self.shared.snapshot.publish(snapshot);
     }
 
-    /// The published snapshot, for tasks and threads of the engine that publish by themselves.
-    pub fn snapshot(&self) -> Published<E::Snapshot> {
+    /// Returns the published snapshot, for tasks and threads of the engine that publish by themselves.
+    pub fn snapshot(&self) -> WatchCell<E::Snapshot> {
         self.shared.snapshot.clone()
     }
 
-    /// The stream of records that it emits, for tasks and threads of the engine.
+    /// Returns the stream of records that it emits, for tasks and threads of the engine.
     pub fn records(&self) -> Hub<Record> {
         self.shared.records.clone()
     }
@@ -182,54 +182,53 @@ impl<E: Engine> Context<E> {
         self.shared.records.send(record).await;
     }
 
-    /// Starts a record of this engine that happens now.
+    /// Starts a record with this engine's source and the current time.
     pub fn record(&self, severity: Severity) -> RecordBuilder {
         Record::build(self.source(), self.now(), severity)
     }
 
-    /// Says how well it does.
+    /// Reports the engine's health.
     pub fn set_health(&self, health: Health) {
         if *self.shared.health.load() != health {
             self.shared.health.publish(health);
         }
     }
 
-    /// The name under which its records go.
+    /// Returns the source name of the engine's records.
     pub fn source(&self) -> &SourceId {
         &self.shared.source
     }
 
-    /// The present moment.
+    /// Returns the current time.
     pub fn now(&self) -> Instant {
         self.shared.clock.now()
     }
 
-    /// The clock.
+    /// Returns the clock.
     pub fn clock(&self) -> Arc<dyn Clock> {
         Arc::clone(&self.shared.clock)
     }
 
-    /// The runtime it runs on.
+    /// Returns the runtime it runs on.
     pub fn runtime(&self) -> &Runtime {
         &self.runtime
     }
 
-    /// Runs a task beside the engine. It is cut off when this life ends; if it panics, this life ends as crashed.
+    /// Spawns a task that is aborted when this run ends. If the task panics, the run fails.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let faults = self.faults.clone();
         let task = async move {
-            if let Err(panic) = Caught::new(task).await {
+            if let Err(panic) = CatchUnwind::new(task).await {
                 let _ = faults.try_send(panic);
             }
         };
         let mut tasks = self.tasks.lock();
-        // Takes the finished ones out, or a long life with many short tasks would keep them all.
+        // Reap finished tasks, which would otherwise accumulate during a long run.
         while tasks.try_join_next().is_some() {}
         tasks.spawn_on(task, &self.runtime);
     }
 
-    /// Starts a thread for work that would block. It is given a token and must return soon after that is set; if it
-    /// panics, this life ends as crashed.
+    /// Starts a thread for blocking work. It must return soon after its token is set. If it panics, the run fails.
     pub fn thread(
         &self,
         name: &str,

@@ -1,7 +1,7 @@
-//! Holding an engine: what panes, the server and the command line have of it.
+//! Engine handles for panes, the server and the command line.
 //!
-//! A handle reads published state, sends commands and asks for a restart or a stop. It holds no logic of the engine, never
-//! waits for it unless the caller awaits, and stays valid whatever happens to the engine.
+//! A handle reads published state, sends commands, and requests a restart or stop. It waits for the engine only if the
+//! caller awaits, and stays valid whatever happens to the engine.
 
 use std::any::Any;
 use std::fmt;
@@ -15,24 +15,24 @@ use arc_swap::ArcSwapOption;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::engine::{Engine, ReplyTo, Request};
-use super::life::{Goal, Intent};
 use super::state::{EngineState, Failure, Health};
+use super::supervisor::{Goal, Intent};
 use crate::clock::Clock;
 use crate::filter::Schema;
-use crate::publish::{Published, Wake, WakeGuard, Wakers};
+use crate::publish::{Wake, WakeGuard, Wakers, WatchCell};
 use crate::record::{Record, SourceId};
 use crate::stream::{Counters, Hub, Overflow, Receiver};
 
 pub(super) type RequestSender<E> = mpsc::Sender<Request<<E as Engine>::Command, <E as Engine>::Reply>>;
 
-/// What the handles, the supervisor and the engine's context share.
+/// State shared by the handles, the supervisor and the engine's context.
 pub(super) struct Shared<E: Engine> {
     pub(super) source: SourceId,
     pub(super) schema: Arc<Schema>,
     pub(super) clock: Arc<dyn Clock>,
-    pub(super) state: Published<EngineState>,
-    pub(super) health: Published<Health>,
-    pub(super) snapshot: Published<E::Snapshot>,
+    pub(super) state: WatchCell<EngineState>,
+    pub(super) health: WatchCell<Health>,
+    pub(super) snapshot: WatchCell<E::Snapshot>,
     pub(super) failure: ArcSwapOption<Failure>,
     pub(super) records: Hub<Record>,
     pub(super) requests: ArcSwapOption<RequestSender<E>>,
@@ -41,27 +41,27 @@ pub(super) struct Shared<E: Engine> {
     pub(super) wakers: Wakers,
 }
 
-/// Why a command has no answer.
+/// The error for a command that got no reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
     /// The engine takes no commands in its present state.
     #[error("the engine is {0}; restart it first")]
     NotRunning(&'static str),
-    /// Too many commands wait already.
+    /// The command queue is full.
     #[error("the engine is busy: its command queue is full; try again")]
     Busy,
-    /// The engine took the command and ended, or dropped it, before it answered.
-    #[error("the engine ended before it answered; whether the command was done is unknown")]
+    /// The engine stopped or dropped the request before replying.
+    #[error("the engine stopped before replying; the command may or may not have run")]
     Lost,
 }
 
-/// An answer on its way: await it, poll it with [`Pending::try_take`], or block on [`Pending::wait`].
+/// A future reply. Await it, poll it with [`PendingReply::try_take`], or block on [`PendingReply::wait`].
 #[derive(Debug)]
-pub struct Pending<R>(oneshot::Receiver<R>);
+pub struct PendingReply<R>(oneshot::Receiver<R>);
 
-impl<R> Pending<R> {
-    /// The answer if it is there (or certain not to come). The engine's wakers are called when it is. `None` after that
-    /// is not possible: a taken answer leaves [`CallError::Lost`].
+impl<R> PendingReply<R> {
+    /// Returns the result if it is ready. The engine's wakers are called when it becomes ready. Once the reply has been
+    /// taken, further calls return [`CallError::Lost`].
     pub fn try_take(&mut self) -> Option<Result<R, CallError>> {
         match self.0.try_recv() {
             Ok(reply) => Some(Ok(reply)),
@@ -70,13 +70,13 @@ impl<R> Pending<R> {
         }
     }
 
-    /// Blocks this thread until the answer is there. Never call it on a runtime's thread.
+    /// Blocks until the reply arrives. Never call it on a runtime thread.
     pub fn wait(self) -> Result<R, CallError> {
         self.0.blocking_recv().map_err(|_| CallError::Lost)
     }
 }
 
-impl<R> Future for Pending<R> {
+impl<R> Future for PendingReply<R> {
     type Output = Result<R, CallError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut TaskContext<'_>) -> Poll<Self::Output> {
@@ -84,45 +84,44 @@ impl<R> Future for Pending<R> {
     }
 }
 
-/// A future in a box, as object-safe traits need it.
-type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// An engine of any kind, as the server holds it.
 pub trait Handle: Send + Sync + fmt::Debug {
-    /// The kind's name.
+    /// Returns the kind's name.
     fn kind(&self) -> &'static str;
-    /// The name under which its records go.
+    /// Returns the source name of the engine's records.
     fn source(&self) -> &SourceId;
-    /// The fields of its records.
+    /// Returns the fields of its records.
     fn schema(&self) -> Arc<Schema>;
-    /// Where it is in its life.
+    /// Returns the lifecycle state.
     fn state(&self) -> Arc<EngineState>;
-    /// How well it does.
+    /// Returns the health that the engine last reported.
     fn health(&self) -> Arc<Health>;
-    /// The last failure of any life, also after it has recovered.
+    /// Returns the most recent failure, even if the engine has since recovered.
     fn last_failure(&self) -> Option<Arc<Failure>>;
-    /// The newest snapshot; downcast it to the kind's own type.
+    /// Returns the newest snapshot; downcast it to the kind's own type.
     fn snapshot_any(&self) -> Arc<dyn Any + Send + Sync>;
     /// A number that grows with every published snapshot.
     fn snapshot_version(&self) -> u64;
-    /// Reads its records from now on.
+    /// Subscribes to future records.
     fn subscribe(&self, capacity: usize, overflow: Overflow) -> Receiver<Record>;
-    /// What each reader's queue has seen.
+    /// Returns the statistics of each subscriber's queue.
     fn counters(&self) -> Vec<Counters>;
-    /// Calls `wake` after a new state, health, snapshot or answer, for as long as the guard lives.
+    /// Calls `wake` after each new state, health, snapshot or reply, until the guard is dropped.
     fn on_change(&self, wake: Wake) -> WakeGuard;
-    /// Starts it again at once, ending the present life first if there is one. Forgets earlier failures.
+    /// Restarts the engine immediately, stopping the current run first. Resets the failure count.
     fn restart(&self);
-    /// Ends the present life within `deadline`; a restart brings it back.
+    /// Stops the current run within `deadline`. The engine can be restarted.
     fn stop(&self, deadline: Duration);
-    /// Ends it for good; the future is done when it is gone. The request holds even if the future is dropped.
-    fn shutdown(&self, deadline: Duration) -> Boxed<()>;
-    /// Itself, for [`dyn Handle::downcast`].
+    /// Stops the engine permanently and resolves when it has exited. Dropping the future does not cancel this.
+    fn shutdown(&self, deadline: Duration) -> BoxFuture<()>;
+    /// Returns `self`, for [`dyn Handle::downcast`].
     fn as_any(&self) -> &dyn Any;
 }
 
 impl dyn Handle {
-    /// The handle of a known kind of engine, with its commands and snapshots.
+    /// Returns the handle of a known kind of engine, with its commands and snapshots.
     pub fn downcast<E: Engine>(&self) -> Option<&EngineHandle<E>> {
         self.as_any().downcast_ref()
     }
@@ -148,11 +147,11 @@ impl<E: Engine> fmt::Debug for EngineHandle<E> {
 }
 
 impl<E: Engine> EngineHandle<E> {
-    /// Sends a command. An engine that is starting gets it once it is up. Never waits.
-    pub fn call(&self, command: E::Command) -> Result<Pending<E::Reply>, CallError> {
+    /// Sends a command without waiting. An engine that is starting receives it once it is running.
+    pub fn call(&self, command: E::Command) -> Result<PendingReply<E::Reply>, CallError> {
         let requests = self.0.requests.load();
         let Some(requests) = requests.as_ref() else {
-            return Err(CallError::NotRunning(self.0.state.load().word()));
+            return Err(CallError::NotRunning(self.0.state.load().as_str()));
         };
         let (sender, receiver) = oneshot::channel();
         let reply = ReplyTo {
@@ -160,33 +159,33 @@ impl<E: Engine> EngineHandle<E> {
             wakers: self.0.wakers.clone(),
         };
         match requests.try_send(Request { command, reply }) {
-            Ok(()) => Ok(Pending(receiver)),
+            Ok(()) => Ok(PendingReply(receiver)),
             Err(mpsc::error::TrySendError::Full(_)) => Err(CallError::Busy),
-            Err(mpsc::error::TrySendError::Closed(_)) => Err(CallError::NotRunning(self.0.state.load().word())),
+            Err(mpsc::error::TrySendError::Closed(_)) => Err(CallError::NotRunning(self.0.state.load().as_str())),
         }
     }
 
-    /// Sends a command and waits for the answer.
+    /// Sends a command and waits for the reply.
     pub async fn ask(&self, command: E::Command) -> Result<E::Reply, CallError> {
         self.call(command)?.await
     }
 
-    /// The newest snapshot.
+    /// Returns the newest snapshot.
     pub fn snapshot(&self) -> Arc<E::Snapshot> {
         self.0.snapshot.load()
     }
 
-    /// The published snapshot, to watch it.
-    pub fn snapshots(&self) -> &Published<E::Snapshot> {
+    /// Returns the published snapshot, to watch it.
+    pub fn snapshots(&self) -> &WatchCell<E::Snapshot> {
         &self.0.snapshot
     }
 
-    /// The published state, to watch it.
-    pub fn states(&self) -> &Published<EngineState> {
+    /// Returns the published state, to watch it.
+    pub fn states(&self) -> &WatchCell<EngineState> {
         &self.0.state
     }
 
-    /// Waits until the state is as wanted and gives it; `None` when the engine is shut down before.
+    /// Waits for a state that satisfies `wanted`. Returns `None` if the engine is shut down first.
     pub async fn wait_state(&self, wanted: impl Fn(&EngineState) -> bool) -> Option<Arc<EngineState>> {
         let mut changes = self.0.state.watch();
         let mut ended = self.0.ended.subscribe();
@@ -274,7 +273,7 @@ impl<E: Engine> Handle for EngineHandle<E> {
         });
     }
 
-    fn shutdown(&self, deadline: Duration) -> Boxed<()> {
+    fn shutdown(&self, deadline: Duration) -> BoxFuture<()> {
         self.intend(|intent| {
             intent.goal = Goal::Shutdown;
             intent.deadline = deadline;

@@ -1,18 +1,19 @@
-//! The supervised life of an engine.
+//! Engine supervision.
 //!
-//! An [`Engine`] is work without a screen. The [`Supervisor`] starts it on a tokio runtime, restarts it with a growing delay
-//! when it fails, catches its panics, and stops it with a deadline. Whoever uses an engine holds an [`EngineHandle`] (or,
-//! for any kind of engine, a `dyn` [`Handle`]). This module owns that life cycle and must never know what an engine does.
+//! The [`Supervisor`] starts an [`Engine`] on a tokio runtime, catches its panics, restarts it with backoff, and stops
+//! it with a deadline. Callers hold an [`EngineHandle`], or a `dyn` [`Handle`] for an engine of any kind.
 
-mod caught;
 mod engine;
 mod handle;
-mod life;
 mod state;
+mod supervisor;
 #[cfg(test)]
 mod tests;
+mod unwind;
 
+#[allow(deprecated)]
+pub use crate::compat::{Ending, Pending};
 pub use engine::{Context, Engine, ReplyTo, Request, StopToken};
-pub use handle::{CallError, EngineHandle, Handle, Pending};
-pub use life::{Supervisor, SupervisorError};
-pub use state::{Backoff, Ending, EngineState, Failure, FailureKind, Health, HealthLevel, Policy, Restart};
+pub use handle::{CallError, EngineHandle, Handle, PendingReply};
+pub use state::{Backoff, EngineState, Failure, FailureKind, Health, HealthLevel, Policy, Restart, StopReason};
+pub use supervisor::{Supervisor, SupervisorError};

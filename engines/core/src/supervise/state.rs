@@ -1,6 +1,4 @@
-//! What an engine's life looks like from outside, and the rules it is lived by.
-//!
-//! Plain data: states, health, failures and the restart policy. Nothing here acts.
+//! Lifecycle states, health, failures and the restart policy.
 
 use std::fmt;
 use std::time::Duration;
@@ -8,36 +6,36 @@ use std::time::Duration;
 use crate::clock::Instant;
 use crate::time::Mono;
 
-/// Where an engine is in its life.
+/// The lifecycle state of an engine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EngineState {
-    /// It was started and has not said yet that it is up.
+    /// Started, but not yet reported as running.
     Starting,
-    /// It is up.
+    /// Up and accepting commands.
     Running {
-        /// Since when.
+        /// The time it became ready.
         since: Instant,
     },
-    /// It was asked to stop and is finishing what it has begun.
+    /// Finishing pending work after a stop request.
     Stopping,
-    /// It does nothing; a restart brings it back.
-    Stopped(Ending),
-    /// It failed and will be started again by itself.
+    /// Stopped until it is restarted.
+    Stopped(StopReason),
+    /// Failed, and waiting for an automatic restart.
     BackingOff {
-        /// What happened.
+        /// The failure.
         failure: Failure,
-        /// How many failures in a row, this one included.
+        /// Consecutive failures, including this one.
         attempt: u32,
-        /// When it will be started again, on the clock of the supervisor.
+        /// Time of the restart, on the supervisor's clock.
         retry_at: Mono,
     },
-    /// It failed and stays down until someone restarts it.
+    /// Failed, and needs a manual restart.
     Crashed(Failure),
 }
 
 impl EngineState {
-    /// One lower-case word.
-    pub fn word(&self) -> &'static str {
+    /// Returns the lower-case name of the state.
+    pub fn as_str(&self) -> &'static str {
         match self {
             EngineState::Starting => "starting",
             EngineState::Running { .. } => "running",
@@ -48,12 +46,12 @@ impl EngineState {
         }
     }
 
-    /// The failure that led here, if one did.
+    /// Returns the failure that led here, if one did.
     pub fn failure(&self) -> Option<&Failure> {
         match self {
             EngineState::BackingOff { failure, .. }
             | EngineState::Crashed(failure)
-            | EngineState::Stopped(Ending::Failed(failure)) => Some(failure),
+            | EngineState::Stopped(StopReason::Failed(failure)) => Some(failure),
             _ => None,
         }
     }
@@ -66,7 +64,7 @@ impl EngineState {
 
 impl fmt::Display for EngineState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.word())?;
+        f.write_str(self.as_str())?;
         match self.failure() {
             Some(failure) => write!(f, ": {failure}"),
             None => Ok(()),
@@ -74,20 +72,20 @@ impl fmt::Display for EngineState {
     }
 }
 
-/// How an engine came to rest.
+/// The reason an engine stopped.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Ending {
-    /// It was asked to, and finished in time.
+pub enum StopReason {
+    /// Stopped on request, within the deadline.
     Asked,
-    /// Its work was done.
+    /// Completed its work.
     Finished,
-    /// It was asked to and did not finish within the deadline, so it was cut off; what it had not written is lost.
+    /// Aborted after missing the stop deadline. Unwritten data is lost.
     CutOff,
-    /// It was asked to and failed while finishing.
+    /// Failed while stopping on request.
     Failed(Failure),
 }
 
-/// What went wrong, when and where.
+/// An engine failure.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
     /// A panic or an error.
@@ -96,7 +94,7 @@ pub struct Failure {
     pub message: String,
     /// `file:line:column` of a panic.
     pub place: Option<String>,
-    /// When it was noticed.
+    /// The time it was detected.
     pub at: Instant,
 }
 
@@ -110,26 +108,26 @@ impl fmt::Display for Failure {
     }
 }
 
-/// How an engine failed.
+/// The kind of an engine failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum FailureKind {
-    /// A defect: it panicked.
+    /// The engine panicked.
     Panic,
-    /// It returned an error.
+    /// The engine returned an error.
     Error,
 }
 
-/// How well a running engine does its work, in its own judgement.
+/// The self-reported health of a running engine.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Health {
-    /// The judgement.
+    /// The level.
     pub level: HealthLevel,
-    /// One sentence; empty when there is nothing to say.
+    /// A one-sentence explanation, possibly empty.
     pub detail: String,
 }
 
 impl Health {
-    /// All is well.
+    /// Returns a healthy status.
     pub fn healthy() -> Health {
         Health {
             level: HealthLevel::Healthy,
@@ -137,7 +135,7 @@ impl Health {
         }
     }
 
-    /// It works, but something is wrong.
+    /// Returns the status of an engine that works but has a problem.
     pub fn degraded(detail: impl Into<String>) -> Health {
         Health {
             level: HealthLevel::Degraded,
@@ -145,7 +143,7 @@ impl Health {
         }
     }
 
-    /// It is up and cannot do its work.
+    /// Returns the status of an engine that is running but cannot do its work.
     pub fn failing(detail: impl Into<String>) -> Health {
         Health {
             level: HealthLevel::Failing,
@@ -154,17 +152,17 @@ impl Health {
     }
 }
 
-/// The judgement of a [`Health`].
+/// The level of a [`Health`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub enum HealthLevel {
-    /// Nothing is known: it is not running, or has not said.
+    /// Not running, or not yet reported.
     #[default]
     Unknown,
-    /// All is well.
+    /// Working normally.
     Healthy,
-    /// It works, but something is wrong.
+    /// Working, but with a problem.
     Degraded,
-    /// It is up and cannot do its work.
+    /// Running, but unable to do its work.
     Failing,
 }
 
@@ -174,7 +172,7 @@ pub enum Restart {
     /// Yes, after a delay.
     #[default]
     OnFailure,
-    /// No; a person decides.
+    /// Only manually.
     Never,
 }
 
@@ -201,7 +199,7 @@ impl Default for Backoff {
 }
 
 impl Backoff {
-    /// The delay after the `attempt`th failure in a row, counted from 1.
+    /// Returns the delay after the `attempt`th failure in a row, counted from 1.
     pub fn delay(&self, attempt: u32) -> Duration {
         let factor = self
             .factor
@@ -212,20 +210,20 @@ impl Backoff {
     }
 }
 
-/// The rules of an engine's life.
+/// The supervision policy of an engine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Policy {
     /// Whether it is started again after a failure.
     pub restart: Restart,
-    /// After which delays.
+    /// The delays between restarts.
     pub backoff: Backoff,
-    /// A life at least this long makes the next failure count as the first again.
+    /// A run at least this long resets the failure count.
     pub healthy_after: Duration,
-    /// After more failures in a row than this it stays down; `None` means never.
+    /// Consecutive failures allowed before automatic restarts stop. `None` means unlimited.
     pub max_failures: Option<u32>,
-    /// How long it may take to finish when it is restarted by hand.
+    /// Time allowed for stopping during a manual restart.
     pub stop_deadline: Duration,
-    /// How many commands may wait before callers are refused; at least one.
+    /// Capacity of the command queue (at least one).
     pub command_queue: usize,
 }
 

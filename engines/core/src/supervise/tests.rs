@@ -1,4 +1,4 @@
-//! Supervision of a test engine that can be told to fail in every way, under tokio's paused time.
+//! Supervision tests, with an engine that fails on command and tokio's paused time.
 
 use super::*;
 use crate::clock::{RealClock, VirtualClock};
@@ -13,10 +13,10 @@ use tokio::time::Instant;
 
 #[derive(Debug, thiserror::Error)]
 #[error("cannot open the volume")]
-struct Broken(#[source] std::fmt::Error);
+struct TestError(#[source] std::fmt::Error);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Order {
+enum TestCommand {
     Count,
     Panic,
     Fail,
@@ -32,7 +32,7 @@ enum Start {
     Panic,
 }
 
-/// How a life behaves when it is told to stop.
+/// Behaviour of a run after a stop request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stop {
     Drain,
@@ -58,39 +58,39 @@ impl Config {
     }
 }
 
-struct Toy;
+struct TestEngine;
 
-impl Engine for Toy {
+impl Engine for TestEngine {
     type Config = Config;
-    type Command = Order;
+    type Command = TestCommand;
     type Reply = usize;
     type Snapshot = usize;
-    type Error = Broken;
+    type Error = TestError;
     const KIND: &'static str = "toy";
 
     fn schema() -> Schema {
         Schema::records()
     }
 
-    async fn run(config: Config, mut cx: Context<Self>) -> Result<(), Broken> {
+    async fn run(config: Config, mut cx: Context<Self>) -> Result<(), TestError> {
         let life = config.lives.fetch_add(1, Ordering::SeqCst) + 1;
         assert!(config.start == Start::Well, "no good start in life {life}");
         let mut count = 0;
         while let Some(request) = cx.next().await {
             match request.command {
-                Order::Count => {
+                TestCommand::Count => {
                     count += 1;
                     cx.publish(count);
                     cx.emit(cx.record(Severity::Info).field("count", count as u64).finish())
                         .await;
                     request.reply.send(count);
                 }
-                Order::Panic => panic!("ordered to"),
-                Order::Fail => return Err(Broken(std::fmt::Error)),
-                Order::Finish => return Ok(()),
-                Order::Ignore => drop(request.reply),
-                Order::PanicInTask => cx.spawn(async { panic!("a helper fell") }),
-                Order::PanicInThread => drop(cx.thread("helper", |_| panic!("a thread fell"))),
+                TestCommand::Panic => panic!("ordered to"),
+                TestCommand::Fail => return Err(TestError(std::fmt::Error)),
+                TestCommand::Finish => return Ok(()),
+                TestCommand::Ignore => drop(request.reply),
+                TestCommand::PanicInTask => cx.spawn(async { panic!("a helper fell") }),
+                TestCommand::PanicInThread => drop(cx.thread("helper", |_| panic!("a thread fell"))),
             }
         }
         if config.stop == Stop::Hang {
@@ -105,15 +105,15 @@ fn supervisor() -> Supervisor {
     Supervisor::new(Runtime::current(), Arc::new(VirtualClock::default()))
 }
 
-fn start(config: &Config, policy: Policy) -> (Supervisor, EngineHandle<Toy>) {
+fn start(config: &Config, policy: Policy) -> (Supervisor, EngineHandle<TestEngine>) {
     let supervisor = supervisor();
     let handle = supervisor
-        .start::<Toy>(SourceId::new("toy"), config.clone(), policy)
+        .start::<TestEngine>(SourceId::new("toy"), config.clone(), policy)
         .unwrap();
     (supervisor, handle)
 }
 
-async fn running(handle: &EngineHandle<Toy>) {
+async fn running(handle: &EngineHandle<TestEngine>) {
     handle.wait_state(EngineState::is_running).await.unwrap();
 }
 
@@ -128,8 +128,8 @@ async fn it_answers_publishes_and_emits() {
         count.fetch_add(1, Ordering::SeqCst);
     }));
     assert_eq!(*handle.snapshot(), 0);
-    assert_eq!(handle.ask(Order::Count).await, Ok(1));
-    assert_eq!(handle.ask(Order::Count).await, Ok(2));
+    assert_eq!(handle.ask(TestCommand::Count).await, Ok(1));
+    assert_eq!(handle.ask(TestCommand::Count).await, Ok(2));
     assert_eq!(*handle.snapshot(), 2);
     assert!(handle.state().is_running());
     assert_eq!(handle.health().level, HealthLevel::Healthy);
@@ -140,7 +140,7 @@ async fn it_answers_publishes_and_emits() {
         (record.source().as_str(), record.get("count").unwrap().to_string()),
         ("toy", "1".to_owned())
     );
-    assert_eq!(handle.ask(Order::Ignore).await, Err(CallError::Lost));
+    assert_eq!(handle.ask(TestCommand::Ignore).await, Err(CallError::Lost));
 }
 
 #[tokio::test(start_paused = true)]
@@ -148,14 +148,14 @@ async fn any_kind_can_be_held_and_found_again() {
     let config = Config::new();
     let (supervisor, handle) = start(&config, Policy::default());
     running(&handle).await;
-    handle.ask(Order::Count).await.unwrap();
+    handle.ask(TestCommand::Count).await.unwrap();
     let held = supervisor.handles().remove(0);
     assert_eq!((held.kind(), held.source().as_str()), ("toy", "toy"));
     assert_eq!(held.snapshot_any().downcast_ref::<usize>(), Some(&1));
     assert_eq!(held.snapshot_version(), 1);
     assert!(held.schema().get("level").is_some());
-    let found = held.downcast::<Toy>().unwrap();
-    assert_eq!(found.ask(Order::Count).await, Ok(2));
+    let found = held.downcast::<TestEngine>().unwrap();
+    assert_eq!(found.ask(TestCommand::Count).await, Ok(2));
 }
 
 #[tokio::test(start_paused = true)]
@@ -163,7 +163,7 @@ async fn a_panic_becomes_a_state_and_the_engine_comes_back() {
     let config = Config::new();
     let (_supervisor, handle) = start(&config, Policy::default());
     running(&handle).await;
-    assert_eq!(handle.ask(Order::Panic).await, Err(CallError::Lost));
+    assert_eq!(handle.ask(TestCommand::Panic).await, Err(CallError::Lost));
     let state = handle
         .wait_state(|s| matches!(s, EngineState::BackingOff { .. }))
         .await
@@ -175,12 +175,12 @@ async fn a_panic_becomes_a_state_and_the_engine_comes_back() {
     );
     assert!(failure.place.as_ref().unwrap().contains("tests.rs:"), "{failure}");
     assert_eq!(
-        handle.ask(Order::Count).await,
+        handle.ask(TestCommand::Count).await,
         Err(CallError::NotRunning("backing off"))
     );
     assert_eq!(handle.health().level, HealthLevel::Unknown);
     running(&handle).await;
-    assert_eq!(handle.ask(Order::Count).await, Ok(1));
+    assert_eq!(handle.ask(TestCommand::Count).await, Ok(1));
     assert_eq!(handle.last_failure().unwrap().message, "ordered to");
 }
 
@@ -195,7 +195,7 @@ async fn an_error_shows_its_causes() {
         },
     );
     running(&handle).await;
-    assert_eq!(handle.ask(Order::Fail).await, Err(CallError::Lost));
+    assert_eq!(handle.ask(TestCommand::Fail).await, Err(CallError::Lost));
     let state = handle
         .wait_state(|s| matches!(s, EngineState::Crashed(_)))
         .await
@@ -242,7 +242,7 @@ async fn the_delay_grows_to_its_cap_and_then_it_gives_up() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_long_healthy_life_forgives_earlier_failures() {
+async fn a_long_healthy_run_resets_the_failure_count() {
     let config = Config::new();
     let policy = Policy {
         max_failures: Some(2),
@@ -253,13 +253,13 @@ async fn a_long_healthy_life_forgives_earlier_failures() {
     for _ in 0..6 {
         running(&handle).await;
         tokio::time::sleep(Duration::from_secs(61)).await;
-        let _ = handle.ask(Order::Panic).await;
+        let _ = handle.ask(TestCommand::Panic).await;
         let state = handle.wait_state(|s| s.failure().is_some()).await.unwrap();
         assert!(matches!(*state, EngineState::BackingOff { attempt: 1, .. }), "{state}");
     }
     for attempt in 2..=3 {
         running(&handle).await;
-        let _ = handle.ask(Order::Panic).await;
+        let _ = handle.ask(TestCommand::Panic).await;
         let state = handle.wait_state(|s| s.failure().is_some()).await.unwrap();
         assert_eq!(matches!(*state, EngineState::Crashed(_)), attempt == 3, "{state}");
     }
@@ -281,7 +281,7 @@ async fn a_restart_by_hand_does_not_wait_for_the_delay() {
         },
     );
     running(&handle).await;
-    let _ = handle.ask(Order::Panic).await;
+    let _ = handle.ask(TestCommand::Panic).await;
     handle
         .wait_state(|s| matches!(s, EngineState::BackingOff { .. }))
         .await
@@ -308,8 +308,8 @@ async fn a_restart_by_hand_does_not_wait_for_the_delay() {
 #[tokio::test(start_paused = true)]
 async fn helpers_take_the_engine_down_with_them() {
     for (order, message) in [
-        (Order::PanicInTask, "a helper fell"),
-        (Order::PanicInThread, "a thread fell"),
+        (TestCommand::PanicInTask, "a helper fell"),
+        (TestCommand::PanicInThread, "a thread fell"),
     ] {
         let config = Config::new();
         let (_supervisor, handle) = start(
@@ -330,7 +330,7 @@ async fn helpers_take_the_engine_down_with_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn it_stops_when_asked_and_rests() {
+async fn it_stops_on_request_and_stays_stopped() {
     let config = Config::new();
     let (_supervisor, handle) = start(&config, Policy::default());
     running(&handle).await;
@@ -339,16 +339,16 @@ async fn it_stops_when_asked_and_rests() {
         .wait_state(|s| matches!(s, EngineState::Stopped(_)))
         .await
         .unwrap();
-    assert_eq!(*state, EngineState::Stopped(Ending::Asked));
+    assert_eq!(*state, EngineState::Stopped(StopReason::Asked));
     assert_eq!(config.drained.load(Ordering::SeqCst), 1);
     handle.restart();
     running(&handle).await;
-    drop(handle.call(Order::Finish).unwrap());
+    drop(handle.call(TestCommand::Finish).unwrap());
     let state = handle
         .wait_state(|s| matches!(s, EngineState::Stopped(_)))
         .await
         .unwrap();
-    assert_eq!(*state, EngineState::Stopped(Ending::Finished));
+    assert_eq!(*state, EngineState::Stopped(StopReason::Finished));
 }
 
 #[tokio::test(start_paused = true)]
@@ -364,7 +364,7 @@ async fn a_stop_during_the_delay_is_shown() {
         .unwrap();
     handle.stop(Duration::from_secs(1));
     handle
-        .wait_state(|s| *s == EngineState::Stopped(Ending::Asked))
+        .wait_state(|s| *s == EngineState::Stopped(StopReason::Asked))
         .await
         .unwrap();
     let lives = config.lives.load(Ordering::SeqCst);
@@ -382,12 +382,12 @@ async fn one_that_hangs_is_cut_off_at_the_deadline() {
     running(&handle).await;
     let begun = Instant::now();
     supervisor.shutdown(Duration::from_secs(3)).await;
-    assert_eq!(*handle.state(), EngineState::Stopped(Ending::CutOff));
+    assert_eq!(*handle.state(), EngineState::Stopped(StopReason::CutOff));
     assert_eq!(begun.elapsed().as_millis() / 100, 30);
     assert_eq!(config.drained.load(Ordering::SeqCst), 0);
     handle.restart();
     assert_eq!(handle.wait_state(EngineState::is_running).await, None);
-    let again = supervisor.start::<Toy>(SourceId::new("late"), config, Policy::default());
+    let again = supervisor.start::<TestEngine>(SourceId::new("late"), config, Policy::default());
     assert!(matches!(again, Err(SupervisorError::Closing { .. })));
 }
 
@@ -402,8 +402,8 @@ async fn a_full_command_queue_refuses() {
         },
     );
     // The engine has not run yet: on this runtime nothing runs until this test waits.
-    let mut pending: Vec<_> = (0..2).map(|_| handle.call(Order::Count).unwrap()).collect();
-    assert_eq!(handle.call(Order::Count).err(), Some(CallError::Busy));
+    let mut pending: Vec<_> = (0..2).map(|_| handle.call(TestCommand::Count).unwrap()).collect();
+    assert_eq!(handle.call(TestCommand::Count).err(), Some(CallError::Busy));
     assert_eq!(pending[0].try_take(), None);
     assert_eq!(pending.remove(0).await, Ok(1));
 }
@@ -418,13 +418,13 @@ fn a_plain_thread_can_use_an_engine() {
     let supervisor = Supervisor::new(runtime.handle().clone(), Arc::new(RealClock::new()));
     let config = Config::new();
     let handle = supervisor
-        .start::<Toy>(SourceId::new("toy"), config.clone(), Policy::default())
+        .start::<TestEngine>(SourceId::new("toy"), config.clone(), Policy::default())
         .unwrap();
     let (sender, woken) = std::sync::mpsc::channel();
     let _guard = handle.on_change(Arc::new(move || {
         let _ = sender.send(());
     }));
-    let mut pending = handle.call(Order::Count).unwrap();
+    let mut pending = handle.call(TestCommand::Count).unwrap();
     let answer = loop {
         match pending.try_take() {
             Some(answer) => break answer,
@@ -432,9 +432,9 @@ fn a_plain_thread_can_use_an_engine() {
         }
     };
     assert_eq!(answer, Ok(1));
-    assert_eq!(handle.call(Order::Count).unwrap().wait(), Ok(2));
+    assert_eq!(handle.call(TestCommand::Count).unwrap().wait(), Ok(2));
     supervisor.shutdown_blocking(Duration::from_secs(5));
-    assert_eq!(*handle.state(), EngineState::Stopped(Ending::Asked));
+    assert_eq!(*handle.state(), EngineState::Stopped(StopReason::Asked));
     assert_eq!(config.drained.load(Ordering::SeqCst), 1);
 }
 

@@ -1,8 +1,7 @@
-//! The supervisor: starts lives, watches how they end, and decides what comes next.
+//! The supervisor, which starts, monitors and restarts engines.
 //!
-//! One task an engine owns its life from start to shutdown; the engine itself runs in a task of its own, so that one which
-//! never yields cannot keep its supervisor from meeting a deadline. Wishes reach the task as one watched value, so that
-//! none can be lost to a full queue and the newest wins.
+//! Each engine has a supervising task and runs in a separate one, so an engine that never yields cannot make its
+//! supervisor miss a deadline. Requests arrive through a watch channel: the newest wins, and no queue can overflow.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,19 +13,19 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, timeout};
 
-use super::caught::{self, Caught, Panic};
 use super::engine::{Context, Engine, StopToken, Tasks};
 use super::handle::{EngineHandle, Handle, Shared};
-use super::state::{Ending, EngineState, Failure, FailureKind, Health, Policy, Restart};
+use super::state::{EngineState, Failure, FailureKind, Health, Policy, Restart, StopReason};
+use super::unwind::{self, CatchUnwind, Panic};
 use crate::clock::Clock;
-use crate::publish::{Published, Wakers};
+use crate::publish::{Wakers, WatchCell};
 use crate::record::SourceId;
 use crate::stream::Hub;
 
-/// How long a life that was cut off may take to let go of the processor.
-const GRACE: Duration = Duration::from_millis(250);
+/// Time allowed for an aborted task to exit.
+const ABORT_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// What is wanted of an engine.
+/// The desired state of an engine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Goal {
     Run,
@@ -34,7 +33,7 @@ pub(super) enum Goal {
     Shutdown,
 }
 
-/// The newest wish.
+/// The most recent request.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Intent {
     pub(super) goal: Goal,
@@ -42,10 +41,10 @@ pub(super) struct Intent {
     pub(super) deadline: Duration,
 }
 
-/// Why a supervisor could not do what it was asked.
+/// An error from the supervisor.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SupervisorError {
-    /// It is being shut down.
+    /// The supervisor is shutting down.
     #[error("cannot start {kind} engine `{source_name}`: the session is shutting down")]
     Closing {
         /// The kind of the engine.
@@ -55,22 +54,22 @@ pub enum SupervisorError {
     },
 }
 
-struct Charge {
+struct Child {
     handle: Arc<dyn Handle>,
     task: JoinHandle<()>,
 }
 
-struct Charges {
-    list: Vec<Charge>,
+struct Children {
+    list: Vec<Child>,
     closing: bool,
 }
 
-/// Starts engines on a runtime and answers for all of them. Clones share the engines.
+/// Starts and supervises engines on a runtime. Clones share the engines.
 #[derive(Clone)]
 pub struct Supervisor {
     runtime: Runtime,
     clock: Arc<dyn Clock>,
-    charges: Arc<Mutex<Charges>>,
+    children: Arc<Mutex<Children>>,
 }
 
 impl std::fmt::Debug for Supervisor {
@@ -80,13 +79,13 @@ impl std::fmt::Debug for Supervisor {
 }
 
 impl Supervisor {
-    /// A supervisor for engines on this runtime. Installs the panic hook that keeps their panics off the terminal.
+    /// Creates a supervisor. Installs the panic hook that keeps engine panics off the terminal.
     pub fn new(runtime: Runtime, clock: Arc<dyn Clock>) -> Supervisor {
-        caught::install();
+        unwind::install();
         Supervisor {
             runtime,
             clock,
-            charges: Arc::new(Mutex::new(Charges {
+            children: Arc::new(Mutex::new(Children {
                 list: Vec::new(),
                 closing: false,
             })),
@@ -112,22 +111,22 @@ impl Supervisor {
         run: impl Fn(E::Config, Context<E>) -> F + Send + Sync + 'static,
     ) -> Result<EngineHandle<E>, SupervisorError> {
         let run: RunFn<E> = Arc::new(move |cx| Box::pin(run(config.clone(), cx)));
-        let mut charges = self.charges.lock();
-        if charges.closing {
+        let mut children = self.children.lock();
+        if children.closing {
             return Err(SupervisorError::Closing {
                 kind: E::KIND,
                 source_name: source.to_string(),
             });
         }
-        charges.list.retain(|charge| !charge.task.is_finished());
+        children.list.retain(|child| !child.task.is_finished());
         let wakers = Wakers::default();
         let shared = Arc::new(Shared::<E> {
             source,
             schema: Arc::new(E::schema()),
             clock: Arc::clone(&self.clock),
-            state: Published::with_wakers(EngineState::Starting, wakers.clone()),
-            health: Published::with_wakers(Health::default(), wakers.clone()),
-            snapshot: Published::with_wakers(E::Snapshot::default(), wakers.clone()),
+            state: WatchCell::with_wakers(EngineState::Starting, wakers.clone()),
+            health: WatchCell::with_wakers(Health::default(), wakers.clone()),
+            snapshot: WatchCell::with_wakers(E::Snapshot::default(), wakers.clone()),
             failure: ArcSwapOption::empty(),
             records: Hub::default(),
             requests: ArcSwapOption::empty(),
@@ -140,17 +139,17 @@ impl Supervisor {
             wakers,
         });
         let handle = EngineHandle(Arc::clone(&shared));
-        let life = Life {
+        let life = Lifecycle {
             shared,
             run,
             policy,
             runtime: self.runtime.clone(),
             failures: 0,
         };
-        // The first life is prepared here, so that a command sent right after this call is not refused.
+        // Prepare the first run here, so that a command sent right after this call is not rejected.
         let first = life.begin();
         let task = self.runtime.spawn(life.live(first));
-        charges.list.push(Charge {
+        children.list.push(Child {
             handle: Arc::new(handle.clone()),
             task,
         });
@@ -159,8 +158,8 @@ impl Supervisor {
 
     /// Every engine that was not shut down, in the order they were started.
     pub fn handles(&self) -> Vec<Arc<dyn Handle>> {
-        let charges = self.charges.lock();
-        charges
+        let children = self.children.lock();
+        children
             .list
             .iter()
             .filter(|c| !c.task.is_finished())
@@ -168,19 +167,19 @@ impl Supervisor {
             .collect()
     }
 
-    /// Ends every engine for good, all at once, each within `deadline`, and waits for them. Nothing can be started after.
+    /// Shuts down all engines concurrently, each within `deadline`, and waits for them. Later starts fail.
     pub async fn shutdown(&self, deadline: Duration) {
         let list = {
-            let mut charges = self.charges.lock();
-            charges.closing = true;
-            std::mem::take(&mut charges.list)
+            let mut children = self.children.lock();
+            children.closing = true;
+            std::mem::take(&mut children.list)
         };
-        let endings: Vec<_> = list.iter().map(|charge| charge.handle.shutdown(deadline)).collect();
+        let endings: Vec<_> = list.iter().map(|child| child.handle.shutdown(deadline)).collect();
         for ending in endings {
             ending.await;
         }
-        for charge in list {
-            let _ = charge.task.await;
+        for child in list {
+            let _ = child.task.await;
         }
     }
 
@@ -190,8 +189,8 @@ impl Supervisor {
     }
 }
 
-/// One life while it lasts.
-struct Incarnation {
+/// A run in progress.
+struct ActiveRun {
     task: JoinHandle<Result<Result<(), String>, Panic>>,
     stop: watch::Sender<bool>,
     faults: mpsc::Receiver<Panic>,
@@ -199,7 +198,7 @@ struct Incarnation {
     begun: Instant,
 }
 
-/// How a life ended.
+/// The result of a run.
 enum Outcome {
     Finished,
     Failed(Failure),
@@ -209,7 +208,7 @@ enum Outcome {
 type RunFuture<E> = std::pin::Pin<Box<dyn Future<Output = Result<(), <E as Engine>::Error>> + Send>>;
 type RunFn<E> = Arc<dyn Fn(Context<E>) -> RunFuture<E> + Send + Sync>;
 
-struct Life<E: Engine> {
+struct Lifecycle<E: Engine> {
     shared: Arc<Shared<E>>,
     run: RunFn<E>,
     policy: Policy,
@@ -217,13 +216,13 @@ struct Life<E: Engine> {
     failures: u32,
 }
 
-/// An error with everything that caused it, in one line.
+/// Formats an error and its causes on one line.
 fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {
         let next = error.to_string();
-        // Some errors already show their cause; saying it twice helps nobody.
+        // Some errors already include their cause.
         if !text.ends_with(&next) {
             text.push_str(": ");
             text.push_str(&next);
@@ -233,7 +232,7 @@ fn chain(error: &dyn std::error::Error) -> String {
     text
 }
 
-impl<E: Engine> Life<E> {
+impl<E: Engine> Lifecycle<E> {
     fn set(&self, state: EngineState) {
         self.shared.state.publish(state);
     }
@@ -249,7 +248,7 @@ impl<E: Engine> Life<E> {
         failure
     }
 
-    fn begin(&self) -> Incarnation {
+    fn begin(&self) -> ActiveRun {
         let (request_sender, requests) = mpsc::channel(self.policy.command_queue.max(1));
         let (stop, stop_token) = watch::channel(false);
         let (fault_sender, faults) = mpsc::channel(1);
@@ -266,14 +265,14 @@ impl<E: Engine> Life<E> {
         self.shared.requests.store(Some(Arc::new(request_sender)));
         let run = Arc::clone(&self.run);
         // The call itself may panic before there is a future, so it happens inside the caught one.
-        let run = Caught::new(async move { run(cx).await.map_err(|error| chain(&error)) });
+        let run = CatchUnwind::new(async move { run(cx).await.map_err(|error| chain(&error)) });
         let task = self.runtime.spawn(run);
         let begun = {
             // The timer belongs to the runtime, and this may be another thread.
             let _inside = self.runtime.enter();
             Instant::now()
         };
-        Incarnation {
+        ActiveRun {
             task,
             stop,
             faults,
@@ -282,13 +281,13 @@ impl<E: Engine> Life<E> {
         }
     }
 
-    /// From the first life to shutdown.
-    async fn live(mut self, first: Incarnation) {
-        let mut wishes = self.shared.intent.subscribe();
+    /// Supervises the engine from its first run until shutdown.
+    async fn live(mut self, first: ActiveRun) {
+        let mut intents = self.shared.intent.subscribe();
         let mut seen = 0;
         let mut next = Some(first);
         loop {
-            let intent = *wishes.borrow_and_update();
+            let intent = *intents.borrow_and_update();
             if intent.restarts != seen {
                 self.failures = 0;
                 seen = intent.restarts;
@@ -300,7 +299,7 @@ impl<E: Engine> Life<E> {
                 }
                 (Goal::Stop, None) => {
                     self.rest();
-                    if wishes.changed().await.is_err() {
+                    if intents.changed().await.is_err() {
                         break;
                     }
                     continue;
@@ -309,25 +308,25 @@ impl<E: Engine> Life<E> {
                 (Goal::Run, None) => self.begin(),
             };
             let begun = life.begun;
-            let (outcome, asked) = self.watch(life, &mut wishes, seen).await;
-            self.settle(outcome, asked, begun.elapsed(), &mut wishes, seen).await;
+            let (outcome, asked) = self.watch(life, &mut intents, seen).await;
+            self.settle(outcome, asked, begun.elapsed(), &mut intents, seen).await;
         }
         self.shared.ended.send_replace(true);
         self.shared.wakers.wake();
     }
 
-    /// Shows an engine that waited for its next life as stopped; one that lies there crashed is left so.
+    /// Marks an engine that is backing off as stopped. A crashed engine stays crashed.
     fn rest(&self) {
         if matches!(*self.shared.state.load(), EngineState::BackingOff { .. }) {
-            self.set(EngineState::Stopped(Ending::Asked));
+            self.set(EngineState::Stopped(StopReason::Asked));
         }
     }
 
-    /// Waits for the end of a life or for a wish that ends it; says whether the end was asked for.
-    async fn watch(&self, mut life: Incarnation, wishes: &mut watch::Receiver<Intent>, seen: u64) -> (Outcome, bool) {
+    /// Waits until the run ends or a request ends it. Also returns whether the end was requested.
+    async fn watch(&self, mut life: ActiveRun, intents: &mut watch::Receiver<Intent>, seen: u64) -> (Outcome, bool) {
         let mut asked = false;
         let outcome = loop {
-            let intent = *wishes.borrow_and_update();
+            let intent = *intents.borrow_and_update();
             if intent.goal != Goal::Run || intent.restarts != seen {
                 asked = true;
                 let deadline = if intent.goal == Goal::Run {
@@ -348,10 +347,10 @@ impl<E: Engine> Life<E> {
                     break Outcome::Failed(self.failure(FailureKind::Panic, panic.message, panic.place));
                 }
                 // An error is impossible while this task holds the sender.
-                _ = wishes.changed() => {}
+                _ = intents.changed() => {}
             }
         };
-        // A panic of a helper may be why the engine ended; it says more than the engine's own parting words.
+        // A panic in a helper task or thread may be the real reason why the engine returned.
         let outcome = match (life.faults.try_recv(), outcome) {
             (Ok(panic), Outcome::Finished) => {
                 Outcome::Failed(self.failure(FailureKind::Panic, panic.message, panic.place))
@@ -361,12 +360,12 @@ impl<E: Engine> Life<E> {
         self.shared.requests.store(None);
         life.stop.send_replace(true);
         life.task.abort();
-        // What was cut off is given a moment to be gone, so that two lives do not overlap unless one never yields.
+        // Wait briefly for the aborted task, so that two runs overlap only if one never yields.
         if !life.task.is_finished() {
-            let _ = timeout(GRACE, &mut life.task).await;
+            let _ = timeout(ABORT_TIMEOUT, &mut life.task).await;
         }
         let mut helpers = std::mem::take(&mut *life.tasks.lock());
-        let _ = timeout(GRACE, helpers.shutdown()).await;
+        let _ = timeout(ABORT_TIMEOUT, helpers.shutdown()).await;
         self.shared.health.publish(Health::default());
         (outcome, asked)
     }
@@ -377,39 +376,39 @@ impl<E: Engine> Life<E> {
             Ok(Ok(Err(message))) => Outcome::Failed(self.failure(FailureKind::Error, message, None)),
             Ok(Err(panic)) => Outcome::Failed(self.failure(FailureKind::Panic, panic.message, panic.place)),
             Err(error) => match error.try_into_panic() {
-                Ok(payload) => Outcome::Failed(self.failure(FailureKind::Panic, caught::message(&*payload), None)),
+                Ok(payload) => Outcome::Failed(self.failure(FailureKind::Panic, unwind::message(&*payload), None)),
                 Err(_) => Outcome::CutOff,
             },
         }
     }
 
-    /// Shows how a life ended and waits until it is time for the next one.
+    /// Publishes the outcome of a run and waits until the next one is due.
     async fn settle(
         &mut self,
         outcome: Outcome,
         asked: bool,
         lasted: Duration,
-        wishes: &mut watch::Receiver<Intent>,
+        intents: &mut watch::Receiver<Intent>,
         seen: u64,
     ) {
         let failure = match (outcome, asked) {
             (Outcome::Failed(failure), false) => failure,
             (outcome, true) => {
                 self.set(EngineState::Stopped(match outcome {
-                    Outcome::Finished => Ending::Asked,
-                    Outcome::Failed(failure) => Ending::Failed(failure),
-                    Outcome::CutOff => Ending::CutOff,
+                    Outcome::Finished => StopReason::Asked,
+                    Outcome::Failed(failure) => StopReason::Failed(failure),
+                    Outcome::CutOff => StopReason::CutOff,
                 }));
                 return;
             }
             (outcome, false) => {
                 let ending = if matches!(outcome, Outcome::CutOff) {
-                    Ending::CutOff
+                    StopReason::CutOff
                 } else {
-                    Ending::Finished
+                    StopReason::Finished
                 };
                 self.set(EngineState::Stopped(ending));
-                return wish(wishes, seen).await;
+                return next_intent(intents, seen).await;
             }
         };
         if lasted >= self.policy.healthy_after {
@@ -419,7 +418,7 @@ impl<E: Engine> Life<E> {
         let given_up = self.policy.max_failures.is_some_and(|max| self.failures > max);
         if given_up || self.policy.restart == Restart::Never {
             self.set(EngineState::Crashed(failure));
-            return wish(wishes, seen).await;
+            return next_intent(intents, seen).await;
         }
         let delay = self.policy.backoff.delay(self.failures);
         let nanos = u64::try_from(delay.as_nanos()).unwrap_or(u64::MAX);
@@ -429,14 +428,14 @@ impl<E: Engine> Life<E> {
             attempt: self.failures,
             retry_at,
         });
-        // Either the delay passes or a wish comes; both mean that the loop looks again.
-        let _ = timeout(delay, wish(wishes, seen)).await;
+        // Wait for the delay to pass or for a request.
+        let _ = timeout(delay, next_intent(intents, seen)).await;
     }
 }
 
-/// Waits for a wish that is not the one already granted.
-async fn wish(wishes: &mut watch::Receiver<Intent>, seen: u64) {
-    let _ = wishes
+/// Waits for a new stop, shutdown or restart request.
+async fn next_intent(intents: &mut watch::Receiver<Intent>, seen: u64) {
+    let _ = intents
         .wait_for(|intent| intent.goal != Goal::Run || intent.restarts != seen)
         .await;
 }

@@ -1,8 +1,7 @@
-//! Catching panics of supervised code, with the place where they happened.
+//! Catches panics in supervised code, with their source location.
 //!
-//! The message of a panic is in its payload, but its place is only told to the process-wide panic hook. This module
-//! installs one (once) that notes the place for supervised code, keeps it off the terminal, and passes every other panic
-//! to the hook that was there before.
+//! Only the process-wide panic hook receives the location. The hook installed here records it for supervised code
+//! without printing anything, and passes other panics to the previous hook.
 
 use std::any::Any;
 use std::cell::{Cell, RefCell};
@@ -14,7 +13,7 @@ use std::task::{Context, Poll};
 
 thread_local! {
     static DEPTH: Cell<u32> = const { Cell::new(0) };
-    static PLACE: RefCell<Option<String>> = const { RefCell::new(None) };
+    static LOCATION: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
 /// A panic that was caught.
@@ -34,18 +33,18 @@ pub(super) fn install() {
             if DEPTH.try_with(Cell::get).unwrap_or(0) == 0 {
                 previous(info);
             } else if let Some(place) = info.location() {
-                let _ = PLACE.try_with(|slot| *slot.borrow_mut() = Some(place.to_string()));
+                let _ = LOCATION.try_with(|slot| *slot.borrow_mut() = Some(place.to_string()));
             }
         }));
     });
 }
 
-/// The text of a panic's payload.
+/// Returns the text of a panic's payload.
 pub(super) fn message(payload: &(dyn Any + Send)) -> String {
     match (payload.downcast_ref::<&str>(), payload.downcast_ref::<String>()) {
         (Some(text), _) => (*text).to_owned(),
         (None, Some(text)) => text.clone(),
-        (None, None) => "a panic without a message".to_owned(),
+        (None, None) => "(no panic message)".to_owned(),
     }
 }
 
@@ -60,21 +59,21 @@ pub(super) fn catch<T>(work: impl FnOnce() -> T) -> Result<T, Panic> {
         let _ = catch_unwind(AssertUnwindSafe(|| drop(payload)));
         Panic {
             message,
-            place: PLACE.with(|slot| slot.borrow_mut().take()),
+            place: LOCATION.with(|slot| slot.borrow_mut().take()),
         }
     })
 }
 
 /// A future whose panics become values.
-pub(super) struct Caught<T>(Option<Pin<Box<dyn Future<Output = T> + Send>>>);
+pub(super) struct CatchUnwind<T>(Option<Pin<Box<dyn Future<Output = T> + Send>>>);
 
-impl<T> Caught<T> {
+impl<T> CatchUnwind<T> {
     pub(super) fn new(future: impl Future<Output = T> + Send + 'static) -> Self {
-        Caught(Some(Box::pin(future)))
+        CatchUnwind(Some(Box::pin(future)))
     }
 }
 
-impl<T> Future for Caught<T> {
+impl<T> Future for CatchUnwind<T> {
     type Output = Result<T, Panic>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
@@ -96,7 +95,7 @@ impl<T> Future for Caught<T> {
     }
 }
 
-impl<T> Drop for Caught<T> {
+impl<T> Drop for CatchUnwind<T> {
     fn drop(&mut self) {
         let future = self.0.take();
         let _ = catch(|| drop(future));
