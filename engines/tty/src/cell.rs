@@ -2,7 +2,7 @@
 
 use crate::{LinkId, Sym};
 
-/// A colour as a terminal knows it, packed in 32 bits so that cells compare fast.
+/// A terminal colour, packed into 32 bits so that cells compare quickly.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, bytemuck::NoUninit)]
 #[repr(transparent)]
 pub struct Color(u32);
@@ -17,7 +17,7 @@ impl Color {
         Self(0x0100_0000 | i as u32)
     }
 
-    /// A 24-bit colour.
+    /// Creates a 24-bit colour.
     #[must_use]
     pub const fn rgb(r: u8, g: u8, b: u8) -> Self {
         Self(0x0200_0000 | (r as u32) << 16 | (g as u32) << 8 | b as u32)
@@ -29,13 +29,13 @@ impl Color {
         self.0 == 0
     }
 
-    /// The index, of an indexed colour.
+    /// Returns the index of an indexed colour.
     #[must_use]
     pub const fn as_indexed(self) -> Option<u8> {
         if self.0 >> 24 == 1 { Some(self.0 as u8) } else { None }
     }
 
-    /// Red, green and blue, of a 24-bit colour.
+    /// Returns the components of a 24-bit colour.
     #[must_use]
     pub const fn as_rgb(self) -> Option<(u8, u8, u8)> {
         if self.0 >> 24 == 2 {
@@ -95,17 +95,17 @@ bitflags::bitflags! {
         const WIDE = 1 << 11;
         /// The right half of a wide symbol: it has no symbol of its own.
         const WIDE_TAIL = 1 << 12;
-        /// Terminals disagree about this symbol's width (variation selectors, joined emoji): after writing it the
-        /// cursor's place must be set explicitly.
+        /// Terminals disagree on this symbol's width (variation selectors, joined emoji), so the cursor must be
+        /// positioned explicitly after it.
         const UNSURE_WIDTH = 1 << 13;
     }
 }
 
 impl Attrs {
-    /// The bits that say how a symbol looks, without those that say how wide it is.
+    /// The style bits, without the width bits.
     pub const STYLE: Self = Self::from_bits_truncate(0x07ff);
 
-    /// The underline kind.
+    /// Returns the underline kind.
     #[must_use]
     pub const fn underline(self) -> Underline {
         match self.bits() >> 8 & 7 {
@@ -118,7 +118,7 @@ impl Attrs {
         }
     }
 
-    /// The same attributes with this kind of underline.
+    /// Returns the same attributes with this kind of underline.
     #[must_use]
     pub const fn with_underline(self, u: Underline) -> Self {
         let n = match u {
@@ -137,7 +137,7 @@ impl Attrs {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, bytemuck::NoUninit)]
 #[repr(C)]
 pub struct Cell {
-    /// What stands in it.
+    /// The character or grapheme cluster.
     pub sym: Sym,
     /// Foreground.
     pub fg: Color,
@@ -178,7 +178,7 @@ impl Default for Cell {
 /// The shapes of a cursor (DECSCUSR).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, serde::Serialize, serde::Deserialize)]
 pub enum CursorShape {
-    /// Whatever the outer terminal has (DECSCUSR 0).
+    /// The outer terminal's default (DECSCUSR 0).
     #[default]
     Default,
     /// A blinking block.
@@ -196,7 +196,7 @@ pub enum CursorShape {
 }
 
 impl CursorShape {
-    /// The number in `CSI n SP q`.
+    /// Returns the number in `CSI n SP q`.
     #[must_use]
     pub const fn decscusr(self) -> u8 {
         self as u8

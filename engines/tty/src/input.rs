@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// A key, without its modifiers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Key {
-    /// A key that types this character (as it would with the modifiers but Ctrl and Alt applied: `A`, not `a` + Shift).
+    /// A character key, with all modifiers except Ctrl and Alt applied: `A`, not Shift + `a`.
     Char(char),
     /// A function key, 1 to 35.
     F(u8),
@@ -76,15 +76,15 @@ impl<'de> Deserialize<'de> for Mods {
     }
 }
 
-/// What happened to a key.
+/// The kind of a key event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub enum KeyKind {
-    /// It went down.
+    /// The key was pressed.
     #[default]
     Press,
-    /// It is held.
+    /// The key is auto-repeating.
     Repeat,
-    /// It went up (only terminals with the kitty keyboard protocol tell).
+    /// The key was released (reported only with the kitty keyboard protocol).
     Release,
 }
 
@@ -100,7 +100,7 @@ pub struct KeyEvent {
 }
 
 impl KeyEvent {
-    /// A press of `key` with `mods`.
+    /// Creates a press of `key` with `mods`.
     #[must_use]
     pub const fn new(key: Key, mods: Mods) -> Self {
         Self {
@@ -110,7 +110,7 @@ impl KeyEvent {
         }
     }
 
-    /// The chord it makes: Shift is dropped from characters, which already carry it.
+    /// Returns the chord. Shift is dropped from characters, which already reflect it.
     #[must_use]
     pub fn chord(&self) -> Chord {
         Chord::new(self.key, self.mods)
@@ -128,16 +128,16 @@ pub enum MouseButton {
     Right,
 }
 
-/// What the mouse did.
+/// The kind of a mouse event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum MouseKind {
     /// A button went down.
     Press(MouseButton),
     /// A button went up.
     Release(MouseButton),
-    /// It moved with a button held.
+    /// The pointer moved with a button held.
     Drag(MouseButton),
-    /// It moved with none held.
+    /// The pointer moved with no button held.
     Move,
     /// The wheel turned up.
     WheelUp,
@@ -152,7 +152,7 @@ pub enum MouseKind {
 /// A mouse event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct MouseEvent {
-    /// What it did.
+    /// The kind of event.
     pub kind: MouseKind,
     /// Column, 0-based.
     pub col: u16,
@@ -162,20 +162,20 @@ pub struct MouseEvent {
     pub mods: Mods,
 }
 
-/// What a person did at the outer terminal.
+/// User input from the outer terminal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum InputEvent {
     /// A key.
     Key(KeyEvent),
     /// The mouse.
     Mouse(MouseEvent),
-    /// Text pasted in brackets, as it came.
+    /// A bracketed paste, unmodified.
     Paste(Vec<u8>),
     /// The terminal got the focus.
     FocusGained,
     /// The terminal lost the focus.
     FocusLost,
-    /// Bytes that mean nothing to us; a program in a pane may know them.
+    /// Unrecognized bytes, which a program in a pane may understand.
     Unknown(Vec<u8>),
 }
 
@@ -189,7 +189,7 @@ pub struct Chord {
 }
 
 impl Chord {
-    /// A normalised chord: no Shift on characters, Ctrl with lower-case letters.
+    /// Creates a normalised chord: no Shift on characters, Ctrl with lower-case letters.
     #[must_use]
     pub fn new(key: Key, mut mods: Mods) -> Self {
         let key = match key {
@@ -211,9 +211,9 @@ impl Chord {
     }
 }
 
-/// Why a chord's text is not one.
+/// The error for an invalid key chord.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("\u{201c}{0}\u{201d} is not a key: write it like a, Ctrl-Space, Alt-x, Shift-Tab, F12, PageUp")]
+#[error("invalid key `{0}`: expected a key such as a, Ctrl-Space, Alt-x, Shift-Tab, F12, PageUp")]
 pub struct ChordError(pub String);
 
 const NAMES: &[(&str, Key)] = &[
@@ -236,7 +236,7 @@ const NAMES: &[(&str, Key)] = &[
     ("Begin", Key::Begin),
 ];
 
-/// Other words for the same keys, as other programs' files write them.
+/// Key names used in other programs' configuration files.
 const ALIASES: &[(&str, Key)] = &[
     ("Escape", Key::Esc),
     ("Return", Key::Enter),

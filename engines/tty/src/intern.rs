@@ -1,14 +1,12 @@
-//! Bounded, process-wide interning of what does not fit in a cell: grapheme clusters of more than one code point, and
-//! hyperlinks. A hostile stream cannot grow it: past the bound a cluster keeps its first character only and a link is
-//! dropped, and both are counted.
+//! Bounded, process-wide interning of hyperlinks and multi-code-point grapheme clusters, which do not fit in a cell.
+//! Once a table is full, a new cluster keeps only its first character and a new link is dropped.
 
 use std::{collections::HashMap, sync::OnceLock};
 
 use parking_lot::RwLock;
 
-/// How many different clusters are kept, at the most.
 const MAX_CLUSTERS: usize = 65_536;
-/// How many different hyperlinks are kept, at the most (`LinkId` is 16 bits, 0 is "none").
+/// `LinkId` has 16 bits, and 0 means no link.
 const MAX_LINKS: usize = 65_535;
 /// Marks a symbol that is an index into the cluster table.
 const CLUSTER: u32 = 0x8000_0000;
@@ -51,7 +49,7 @@ fn intern(table: &RwLock<Table>, s: &str, max: usize) -> Option<u32> {
     Some(i)
 }
 
-/// What stands in a cell: one character, or an interned grapheme cluster.
+/// The content of a cell: one character, or an interned grapheme cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, bytemuck::NoUninit)]
 #[repr(transparent)]
 pub struct Sym(u32);
@@ -60,14 +58,14 @@ impl Sym {
     /// The blank.
     pub const SPACE: Self = Self(' ' as u32);
 
-    /// The symbol of one character.
+    /// Returns the symbol of one character.
     #[must_use]
     pub const fn from_char(c: char) -> Self {
         Self(c as u32)
     }
 
-    /// The symbol of a grapheme cluster. An empty string is a blank; when the table is full, or the cluster is over
-    /// 64 bytes, the first character alone.
+    /// Interns a grapheme cluster. An empty string gives a blank. If the table is full or the cluster is over 64 bytes,
+    /// only the first character is kept.
     #[must_use]
     pub fn from_cluster(s: &str) -> Self {
         let mut it = s.chars();
@@ -78,7 +76,7 @@ impl Sym {
         intern(clusters(), s, MAX_CLUSTERS).map_or(Self::from_char(first), |i| Self(CLUSTER | i))
     }
 
-    /// The character, where the symbol is a single one.
+    /// Returns the character, unless the symbol is a cluster.
     #[must_use]
     pub const fn as_char(self) -> Option<char> {
         char::from_u32(self.0)
@@ -130,14 +128,14 @@ impl LinkId {
             .map_or(Self::NONE, Self)
     }
 
-    /// A number that tells links apart, for OSC 8's `id=`.
+    /// Returns a number that identifies the link, for OSC 8's `id=`.
     #[must_use]
     pub const fn number(self) -> u16 {
         self.0
     }
 }
 
-/// The URI behind an id.
+/// Returns the URI of a link.
 #[must_use]
 pub fn link_uri(id: LinkId) -> Option<String> {
     let i = usize::from(id.0).checked_sub(1)?;

@@ -1,6 +1,5 @@
-//! The vocabulary of terminals, shared by the engine that emulates them and by the screen that draws them: keys, mouse
-//! events, colours, attributes and cells. Pure data: it owns no I/O, no clock and no state but the bounded interner of
-//! grapheme clusters and hyperlinks.
+//! Terminal data types shared by the emulator and the renderer: keys, mouse events, colours, attributes and cells. The
+//! crate does no I/O. Its only state is the bounded interner for grapheme clusters and hyperlinks.
 
 mod cell;
 mod input;
@@ -20,13 +19,13 @@ pub struct Size {
 }
 
 impl Size {
-    /// A size of `cols` × `rows` cells.
+    /// Creates a size of `cols` × `rows` cells.
     #[must_use]
     pub const fn new(cols: u16, rows: u16) -> Self {
         Self { cols, rows }
     }
 
-    /// The number of cells.
+    /// Returns the number of cells.
     #[must_use]
     pub const fn area(self) -> usize {
         self.cols as usize * self.rows as usize
@@ -47,25 +46,25 @@ pub struct Rect {
 }
 
 impl Rect {
-    /// A rectangle at `x`, `y`, `w` columns wide and `h` rows high.
+    /// Creates a rectangle at `x`, `y`, `w` columns wide and `h` rows high.
     #[must_use]
     pub const fn new(x: u16, y: u16, w: u16, h: u16) -> Self {
         Self { x, y, w, h }
     }
 
-    /// The rectangle's size.
+    /// Returns the rectangle's size.
     #[must_use]
     pub const fn size(self) -> Size {
         Size::new(self.w, self.h)
     }
 
-    /// The first column right of the rectangle.
+    /// Returns the first column right of the rectangle.
     #[must_use]
     pub const fn right(self) -> u16 {
         self.x.saturating_add(self.w)
     }
 
-    /// The first row below the rectangle.
+    /// Returns the first row below the rectangle.
     #[must_use]
     pub const fn bottom(self) -> u16 {
         self.y.saturating_add(self.h)
@@ -83,7 +82,7 @@ impl Rect {
         self.w == 0 || self.h == 0
     }
 
-    /// The part that both rectangles cover; empty when they do not meet.
+    /// Returns the part that both rectangles cover; empty when they do not meet.
     #[must_use]
     pub fn intersect(self, other: Self) -> Self {
         let x = self.x.max(other.x);
@@ -93,7 +92,7 @@ impl Rect {
         Self { x, y, w, h }
     }
 
-    /// The rectangle without its outermost ring of cells.
+    /// Returns the rectangle inset by `by` cells on every side.
     #[must_use]
     pub const fn shrink(self, by: u16) -> Self {
         Self {
