@@ -1,6 +1,6 @@
-//! A server that takes S3's PUT of objects and writes each to a folder, for trying sinks: `s3 ADDRESS FOLDER`.
+//! A minimal S3 server for trying out sinks. `s3 ADDRESS FOLDER` writes each PUT object to the folder.
 //!
-//! Signatures are not checked, buckets exist as soon as they are named.
+//! Signatures are not checked, and every bucket exists.
 
 use std::{
     convert::Infallible,

@@ -1,5 +1,5 @@
-//! gRPC calls with one message each way, as a client and as a server: a message is a byte that tells whether it is
-//! compressed, four bytes of length and the protobuf (<https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md>).
+//! Unary gRPC calls, for clients and servers. A message is a compression flag byte, a four-byte length and the protobuf
+//! (<https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md>).
 
 use std::convert::Infallible;
 
@@ -13,7 +13,7 @@ use qd_logs_model::Delivery;
 use reqwest::Url;
 
 use crate::{
-    http::Answer,
+    http::HttpResponse,
     request::Verdict,
     server::{Body, body},
 };
@@ -22,12 +22,11 @@ const STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 
-/// A call that failed.
+/// A gRPC status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Status {
     /// The code: 3 invalid argument, 8 exhausted, 12 unimplemented, 13 internal, 14 unavailable, 15 data loss.
     pub(crate) code: u32,
-    /// A sentence.
     pub(crate) message: String,
 }
 
@@ -39,26 +38,23 @@ impl Status {
         }
     }
 
-    /// What became of the events of a call; `Ok` if they arrived.
+    /// Maps a delivery status to the call's result.
     pub(crate) fn of(delivery: Delivery) -> Result<(), Status> {
         match delivery {
             Delivery::Delivered => Ok(()),
             Delivery::Errored => Err(Status::new(13, "the events could not be delivered")),
-            Delivery::Rejected => Err(Status::new(15, "the events were refused")),
+            Delivery::Rejected => Err(Status::new(15, "the events were rejected")),
         }
     }
 }
 
-/// A message with its head, compressed if that is asked for.
-///
-/// # Errors
-/// What the compressor says, and messages of 4 GiB.
+/// Compresses a message and adds the gRPC prefix. Fails if compression fails or the result reaches 4 GiB.
 pub(crate) fn framed(message: &[u8], compression: Compression) -> Result<Bytes, String> {
     let mut out = vec![0; 5];
     compression
         .compress(message, &mut out)
         .map_err(|e| format!("compression failed: {e}"))?;
-    let len = u32::try_from(out.len() - 5).map_err(|_| "the message has more than 4 GiB".to_owned())?;
+    let len = u32::try_from(out.len() - 5).map_err(|_| "message exceeds 4 GiB".to_owned())?;
     let mut head = BytesMut::with_capacity(5);
     head.put_u8(u8::from(compression.is_compressed()));
     head.put_u32(len);
@@ -68,7 +64,7 @@ pub(crate) fn framed(message: &[u8], compression: Compression) -> Result<Bytes, 
     Ok(out.into())
 }
 
-/// A call to a method such as `/vector.Vector/PushEvents`; its body is [`framed`].
+/// Builds a request for a method such as `/vector.Vector/PushEvents`. `body` comes from [`framed`].
 pub(crate) fn call(url: &Url, body: Bytes, compression: Compression) -> reqwest::Request {
     let mut request = reqwest::Request::new(Method::POST, url.clone());
     let headers = request.headers_mut();
@@ -81,14 +77,14 @@ pub(crate) fn call(url: &Url, body: Bytes, compression: Compression) -> reqwest:
     request
 }
 
-/// What the answer to a call means.
-pub(crate) fn verdict(answer: Result<Answer, String>) -> Verdict {
+/// Classifies the response to a call.
+pub(crate) fn verdict(answer: Result<HttpResponse, String>) -> Verdict {
     let answer = match answer {
         Ok(a) => a,
         Err(why) => return Verdict::unreachable(why),
     };
     if answer.status != StatusCode::OK {
-        // A proxy or another server answered.
+        // The response is from a proxy or a non-gRPC server.
         return crate::http::standard(Ok(answer));
     }
     let find = |name: &HeaderName| {
@@ -96,7 +92,7 @@ pub(crate) fn verdict(answer: Result<Answer, String>) -> Verdict {
         value.to_str().ok()
     };
     let Some(code) = find(&STATUS).and_then(|c| c.parse::<u32>().ok()) else {
-        return Verdict::unreachable("the answer has no gRPC status");
+        return Verdict::unreachable("response has no gRPC status");
     };
     let why = format!("gRPC status {code}: {}", find(&MESSAGE).unwrap_or_default());
     match code {
@@ -115,8 +111,8 @@ pub(crate) fn verdict(answer: Result<Answer, String>) -> Verdict {
     }
 }
 
-/// The message of an answer, if it has one.
-pub(crate) fn message<T: Message + Default>(answer: &Answer) -> Option<T> {
+/// Decodes the message of a response, if it has one.
+pub(crate) fn message<T: Message + Default>(answer: &HttpResponse) -> Option<T> {
     let mut body = answer.body.clone();
     if body.len() < 5 || body.get_u8() != 0 {
         return None;
@@ -125,38 +121,35 @@ pub(crate) fn message<T: Message + Default>(answer: &Answer) -> Option<T> {
     T::decode(body.get(..len)?).ok()
 }
 
-/// Reads the message of a call.
-///
-/// # Errors
-/// The status to answer with.
+/// Reads the message of a request. The error is the status to respond with.
 pub(crate) async fn receive<T: Message + Default>(request: Request<Incoming>) -> Result<T, Status> {
     let (parts, body) = request.into_parts();
-    let exhausted = |e: body::Unreadable| match e.0 {
+    let exhausted = |e: body::RequestError| match e.0 {
         StatusCode::PAYLOAD_TOO_LARGE => Status::new(8, e.1),
         StatusCode::UNSUPPORTED_MEDIA_TYPE => Status::new(12, e.1),
         _ => Status::new(3, e.1),
     };
     let mut bytes = body::read(body).await.map_err(exhausted)?;
     if bytes.len() < 5 {
-        return Err(Status::new(3, "the call has no message"));
+        return Err(Status::new(3, "request has no message"));
     }
     let compressed = bytes.get_u8() != 0;
     let len = bytes.get_u32() as usize;
     if len != bytes.len() {
-        return Err(Status::new(3, "the call has not exactly one message"));
+        return Err(Status::new(3, "request must have exactly one message"));
     }
     if compressed {
         let name = parts.headers.get(ENCODING).and_then(|v| v.to_str().ok());
         bytes = body::decompress(name.unwrap_or("?"), bytes).map_err(exhausted)?;
     }
-    T::decode(bytes).map_err(|e| Status::new(3, format!("the message can't be read: {e}")))
+    T::decode(bytes).map_err(|e| Status::new(3, format!("cannot decode message: {e}")))
 }
 
-/// The answer to a call.
+/// Builds the response to a call.
 pub(crate) fn respond<T: Message>(result: Result<T, Status>) -> Response<Body> {
     let mut trailers = HeaderMap::new();
     let (body, status) = match result {
-        // Not compressed, a message of less than 4 GiB can't fail.
+        // Framing an uncompressed message under 4 GiB cannot fail.
         Ok(message) => (
             framed(&message.encode_to_vec(), Compression::None).unwrap_or_default(),
             Status::new(0, ""),

@@ -1,9 +1,8 @@
-//! Sources and sinks on the network, and what they share: requests, batches, retries, concurrency.
+//! Network sources and sinks, with shared batching, retries and concurrency control.
 //!
-//! Every sink that sends requests has the same course, [`request`]: its events are encoded and gathered by a key (an
-//! address, an object's prefix, a table), a request is made of them, and it is sent until the receiver has the events,
-//! refuses them or the retries run out; only then whoever waits for the events hears of them. Keys, defaults and names
-//! are those of Vector 0.58.
+//! All sinks that send requests use [`request`]. Events are encoded and batched by a key (a URL, an object prefix, a
+//! table). Each request is retried until the receiver accepts or rejects it or the retries run out, and only then are
+//! its events acknowledged. Keys, defaults and names are those of Vector 0.58.
 
 mod grpc;
 mod http;
@@ -17,7 +16,7 @@ mod wire;
 
 use qd_logs_model::Catalog;
 
-/// Every component of this crate.
+/// Returns the catalog of this crate's components.
 pub fn catalog() -> Catalog {
     Catalog {
         sources: sources::entries(),

@@ -1,4 +1,4 @@
-//! The `auth` table of sinks that speak HTTP, and of servers that ask for the same.
+//! The `auth` table of HTTP sinks and servers.
 
 use std::fmt;
 
@@ -11,15 +11,10 @@ use serde::{Deserialize, Deserializer};
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) enum Auth {
     /// RFC 7617.
-    Basic {
-        /// The name.
-        user: String,
-        /// The password.
-        password: String,
-    },
+    Basic { user: String, password: String },
     /// RFC 6750.
     Bearer(String),
-    /// The value of the header as it is.
+    /// A literal header value.
     Custom(String),
 }
 
@@ -34,10 +29,7 @@ impl fmt::Debug for Auth {
 }
 
 impl Auth {
-    /// The value of the `Authorization` header.
-    ///
-    /// # Errors
-    /// If a header can't hold it.
+    /// Returns the value of the `Authorization` header. Fails if it contains control characters.
     pub(crate) fn header(&self) -> Result<HeaderValue, ConfigError> {
         let text = match self {
             Auth::Basic { user, password } => {
@@ -52,9 +44,8 @@ impl Auth {
         Ok(value)
     }
 
-    /// Whether the headers of a request carry it. The comparison takes as long for wrong values as for right ones of the
-    /// same length.
-    pub(crate) fn admits(&self, headers: &HeaderMap) -> bool {
+    /// Whether a request carries these credentials. The comparison is constant-time for values of equal length.
+    pub(crate) fn authorizes(&self, headers: &HeaderMap) -> bool {
         let (Ok(right), Some(given)) = (self.header(), headers.get(AUTHORIZATION)) else {
             return false;
         };

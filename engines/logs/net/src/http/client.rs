@@ -10,19 +10,18 @@ use qd_logs_config::common::TlsConfig;
 use qd_logs_model::{BuildError, Context, Counter, Histogram, Telemetry};
 use reqwest::{NoProxy, Proxy, Request};
 
-/// Bytes of an answer's body that are kept; the rest is read and let go.
-pub(crate) const MAX_ANSWER: usize = 16 * 1024 * 1024;
-/// Bytes of an answer's body that messages quote.
-const QUOTED: usize = 200;
-/// How long a connection may take to be made.
+/// The limit on a response body. The rest is read and discarded.
+pub(crate) const MAX_RESPONSE_BYTES: usize = 16 * 1024 * 1024;
+/// The number of response body bytes that error messages quote.
+const QUOTED_BODY_BYTES: usize = 200;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Which versions of HTTP are spoken.
+/// The HTTP versions to use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Protocol {
-    /// What the server likes, 1.1 without TLS.
+    /// Negotiated with ALPN; HTTP/1.1 without TLS.
     Any,
-    /// HTTP/2 without asking, for gRPC.
+    /// HTTP/2 with prior knowledge, for gRPC.
     Http2,
 }
 
@@ -37,23 +36,20 @@ pub(crate) struct Client {
     rtt: Histogram,
 }
 
-/// What a server answered.
+/// A fully read response.
 #[derive(Debug)]
-pub(crate) struct Answer {
-    /// The status.
+pub(crate) struct HttpResponse {
     pub(crate) status: StatusCode,
-    /// The headers.
     pub(crate) headers: HeaderMap,
-    /// The body, cut.
+    /// Truncated to [`MAX_RESPONSE_BYTES`].
     pub(crate) body: Bytes,
-    /// What came after the body.
     pub(crate) trailers: HeaderMap,
 }
 
-impl Answer {
-    /// The status and the beginning of the body.
+impl HttpResponse {
+    /// Returns the status and the start of the body, for error messages.
     pub(crate) fn summary(&self) -> String {
-        let body = String::from_utf8_lossy(self.body.get(..QUOTED).unwrap_or(&self.body)).into_owned();
+        let body = String::from_utf8_lossy(self.body.get(..QUOTED_BODY_BYTES).unwrap_or(&self.body)).into_owned();
         let text: String = body
             .trim()
             .chars()
@@ -67,10 +63,7 @@ impl Answer {
 }
 
 impl Client {
-    /// A client for one sink.
-    ///
-    /// # Errors
-    /// Certificates or keys that can't be read, proxies that are no addresses, options that are not supported.
+    /// Creates a client. Fails on unreadable certificates or keys, invalid proxy URLs and unsupported options.
     pub(crate) fn new(options: Option<&TlsConfig>, protocol: Protocol, cx: &Context) -> Result<Client, BuildError> {
         let mut headers = HeaderMap::new();
         headers.insert(header::ACCEPT_ENCODING, HeaderValue::from_static("identity"));
@@ -92,7 +85,7 @@ impl Client {
         let proxies = &cx.globals.proxy;
         if proxies.enabled {
             let direct = || NoProxy::from_string(&proxies.no_proxy.join(","));
-            let bad = |e: reqwest::Error| BuildError::of("proxy", format!("a proxy is no address: {e}"));
+            let bad = |e: reqwest::Error| BuildError::of("proxy", format!("invalid proxy URL: {e}"));
             if let Some(url) = &proxies.http {
                 builder = builder.proxy(Proxy::http(url).map_err(bad)?.no_proxy(direct()));
             }
@@ -102,7 +95,7 @@ impl Client {
         }
         let inner = builder
             .build()
-            .map_err(|e| BuildError::of("tls", format!("the HTTP client can't be made: {}", causes(&e))))?;
+            .map_err(|e| BuildError::of("tls", format!("cannot create the HTTP client: {}", causes(&e))))?;
         Ok(Client {
             inner,
             headers: HeaderMap::new(),
@@ -118,11 +111,8 @@ impl Client {
         Ok(self)
     }
 
-    /// Sends a request and reads the answer.
-    ///
-    /// # Errors
-    /// What kept it from being sent or answered: a sentence.
-    pub(crate) async fn send(&self, mut request: Request) -> Result<Answer, String> {
+    /// Sends a request and reads the response. The error is a message for the user.
+    pub(crate) async fn send(&self, mut request: Request) -> Result<HttpResponse, String> {
         // Only reqwest's builder turns the credentials of an address into a header.
         let mut address = self.inner.get(request.url().clone()).build().map_err(|e| causes(&e))?;
         std::mem::swap(request.url_mut(), address.url_mut());
@@ -145,7 +135,7 @@ impl Client {
         answer
     }
 
-    async fn exchange(&self, request: Request) -> Result<Answer, String> {
+    async fn exchange(&self, request: Request) -> Result<HttpResponse, String> {
         let response = self.inner.execute(request).await.map_err(|e| causes(&e))?;
         let (parts, mut body) = http::Response::from(response).into_parts();
         let mut kept = BytesMut::new();
@@ -153,7 +143,7 @@ impl Client {
         while let Some(frame) = body.frame().await {
             match frame.map_err(|e| causes(&e))?.into_data() {
                 Ok(data) => {
-                    let room = MAX_ANSWER - kept.len();
+                    let room = MAX_RESPONSE_BYTES - kept.len();
                     kept.extend_from_slice(data.get(..room).unwrap_or(&data));
                 }
                 Err(frame) => {
@@ -163,7 +153,7 @@ impl Client {
                 }
             }
         }
-        Ok(Answer {
+        Ok(HttpResponse {
             status: parts.status,
             headers: parts.headers,
             body: kept.freeze(),
@@ -172,15 +162,15 @@ impl Client {
     }
 }
 
-/// An error with what caused it; addresses are left out since they may hold credentials.
+/// Formats an error with its causes. URLs are omitted because they may contain credentials.
 fn causes(error: &(dyn std::error::Error + 'static)) -> String {
     let mut parts = Vec::new();
     let mut next = Some(error);
     while let Some(e) = next {
         let text = match e.downcast_ref::<reqwest::Error>() {
             Some(r) if r.is_timeout() => "timed out".to_owned(),
-            Some(r) if r.is_connect() => "no connection".to_owned(),
-            Some(r) if r.is_body() => "the body broke off".to_owned(),
+            Some(r) if r.is_connect() => "cannot connect".to_owned(),
+            Some(r) if r.is_body() => "body transfer failed".to_owned(),
             Some(_) => "the request failed".to_owned(),
             None => e.to_string(),
         };

@@ -1,11 +1,11 @@
-//! HTTP as a client: connections with TLS and through proxies, authentication, and what answers mean.
+//! The HTTP client: TLS, proxies, authentication and response classification.
 
 mod auth;
 mod client;
 mod retry;
 
 pub(crate) use auth::Auth;
-pub(crate) use client::{Answer, Client, MAX_ANSWER, Protocol};
+pub(crate) use client::{Client, HttpResponse, MAX_RESPONSE_BYTES, Protocol};
 pub(crate) use retry::{RetryStrategy, standard};
 
 use http::{HeaderMap, HeaderName, HeaderValue, header::AUTHORIZATION};
@@ -13,13 +13,13 @@ use indexmap::IndexMap;
 use qd_logs_model::BuildError;
 use reqwest::Url;
 
-/// Reads an address of a sink: `http://` or `https://` with a host; credentials in it must not meet an `auth` table.
+/// Parses an `http://` or `https://` URL. Credentials in the URL conflict with an `auth` table.
 pub(crate) fn endpoint(text: &str, key: &str, auth: Option<&Auth>) -> Result<Url, BuildError> {
     let with_scheme = match text.contains("://") {
         true => text.to_owned(),
         false => format!("http://{text}"),
     };
-    let url = Url::parse(&with_scheme).map_err(|e| BuildError::of(key, format!("`{text}` is no address: {e}")))?;
+    let url = Url::parse(&with_scheme).map_err(|e| BuildError::of(key, format!("invalid URL `{text}`: {e}")))?;
     if !matches!(url.scheme(), "http" | "https") || url.host_str().is_none() {
         return Err(BuildError::of(
             key,
@@ -29,13 +29,13 @@ pub(crate) fn endpoint(text: &str, key: &str, auth: Option<&Auth>) -> Result<Url
     if auth.is_some() && !url.username().is_empty() {
         return Err(BuildError::of(
             key,
-            "credentials stand in the address and in `auth`; remove one of them",
+            "credentials are set in both the URL and `auth`; remove one of them",
         ));
     }
     Ok(url)
 }
 
-/// The address with a path appended to its own.
+/// Appends a path to a URL's own.
 pub(crate) fn joined(url: &Url, path: &str) -> Url {
     let mut url = url.clone();
     let base = url.path().trim_end_matches('/').to_owned();
@@ -57,7 +57,7 @@ pub(crate) fn static_headers(given: &IndexMap<String, String>, auth: Option<&Aut
     {
         return Err(BuildError::of(
             "request.headers",
-            "the header `Authorization` cannot be set beside `auth`",
+            "the header `Authorization` cannot be set together with `auth`",
         ));
     }
     Ok(headers)

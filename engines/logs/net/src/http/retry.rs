@@ -1,4 +1,4 @@
-//! What the status of an answer means for the events of the request.
+//! Decides from a response's status whether to retry, split or reject a request.
 
 use std::time::Duration;
 
@@ -7,20 +7,20 @@ use http::{HeaderMap, StatusCode, header::RETRY_AFTER};
 use qd_logs_config::{ConfigError, Node, carry};
 use serde::{Deserialize, Deserializer};
 
-use super::Answer;
+use super::HttpResponse;
 use crate::request::Verdict;
 
 /// The `retry_strategy` table.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) enum RetryStrategy {
-    /// Nothing is sent again.
+    /// Never retries.
     None,
     /// Authentication failures, overload, server errors, and a destination that does not exist.
     #[default]
     Default,
-    /// Whatever is no success.
+    /// Every unsuccessful status.
     All,
-    /// These.
+    /// The listed statuses.
     Custom(Vec<u16>),
 }
 
@@ -65,8 +65,8 @@ impl RetryStrategy {
         }
     }
 
-    /// What this answer means. 413 splits the request whatever the strategy.
-    pub(crate) fn verdict(&self, answer: &Answer) -> Verdict {
+    /// Classifies a response. 413 splits the request under every strategy.
+    pub(crate) fn verdict(&self, answer: &HttpResponse) -> Verdict {
         let status = answer.status;
         if status.is_success() {
             return Verdict::Delivered;
@@ -89,8 +89,8 @@ impl RetryStrategy {
         }
     }
 
-    /// What it means that there was no answer.
-    pub(crate) fn no_answer(&self, why: String) -> Verdict {
+    /// Classifies a request that got no response.
+    pub(crate) fn no_response(&self, why: String) -> Verdict {
         match self {
             RetryStrategy::None => Verdict::Refused(why),
             _ => Verdict::unreachable(why),
@@ -98,15 +98,15 @@ impl RetryStrategy {
     }
 }
 
-/// What an answer, or none, means to most sinks.
-pub(crate) fn standard(answer: Result<Answer, String>) -> Verdict {
+/// Classifies a response or a failure with the default strategy.
+pub(crate) fn standard(answer: Result<HttpResponse, String>) -> Verdict {
     match answer {
         Ok(answer) => RetryStrategy::Default.verdict(&answer),
         Err(why) => Verdict::unreachable(why),
     }
 }
 
-/// How long the receiver asks to wait: seconds, or a date (RFC 9110, 10.2.3).
+/// Parses `Retry-After`: seconds or a date (RFC 9110, 10.2.3).
 fn retry_after(headers: &HeaderMap, now: DateTime<Utc>) -> Option<Duration> {
     let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
     if let Ok(seconds) = text.parse::<u64>() {

@@ -8,7 +8,7 @@ use qd_logs_model::{Bucket, Metric, MetricKind, MetricValue, Quantile, TagValue}
 
 use super::proto::MetricType;
 
-/// The memory that one page or request may take. A request names labels once for all their samples, so its size is no bound.
+/// The memory that one page or request may take. A request names labels once for all their samples, so its size is not a bound.
 const MAX_BYTES: usize = 256 << 20;
 const ROW_OVERHEAD: usize = 768;
 const LABEL_OVERHEAD: usize = 64;

@@ -1,13 +1,13 @@
-//! The delays between the attempts of one request.
+//! Retry backoff.
 //!
-//! They grow as the numbers of Fibonacci do, from the first one configured up to a longest one, and are spread by "full
-//! jitter" (anywhere between nothing and the delay), so that many senders that failed together do not come back together.
+//! Delays follow the Fibonacci sequence up to a maximum. Full jitter picks a random value between zero and the delay,
+//! so that senders that failed together do not retry together.
 
 use std::time::Duration;
 
 use qd_logs_config::common::JitterMode;
 
-/// An endless row of delays.
+/// An endless sequence of retry delays.
 #[derive(Debug, Clone)]
 pub struct Backoff {
     previous: Duration,
@@ -17,7 +17,7 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// Delays from `first` to `longest`.
+    /// Creates a backoff that grows from `first` to `longest`.
     pub fn new(first: Duration, longest: Duration, jitter: JitterMode) -> Backoff {
         Backoff {
             previous: Duration::ZERO,
@@ -27,7 +27,7 @@ impl Backoff {
         }
     }
 
-    /// The next delay before it is spread: 1, 1, 2, 3, 5, … times the first, at most the longest.
+    /// Returns the next delay before jitter: 1, 1, 2, 3, 5, … times the first, capped at the longest.
     fn step(&mut self) -> Duration {
         let delay = self.current.min(self.longest);
         let next = self.previous.saturating_add(self.current);
@@ -36,7 +36,7 @@ impl Backoff {
         delay
     }
 
-    /// The next delay; `random` is uniform in 0..1 and is not asked without jitter.
+    /// Returns the next delay. `random` must be uniform in 0..1, and is called only with jitter.
     pub fn next(&mut self, random: impl FnOnce() -> f64) -> Duration {
         let delay = self.step();
         match self.jitter {
@@ -45,7 +45,7 @@ impl Backoff {
         }
     }
 
-    /// What a receiver asked for by `Retry-After` replaces the delay when it is longer, up to the longest.
+    /// Raises `delay` to the receiver's `Retry-After`, capped at the longest delay.
     pub fn at_least(&self, delay: Duration, asked: Option<Duration>) -> Duration {
         asked.map_or(delay, |a| delay.max(a.min(self.longest)))
     }

@@ -1,4 +1,4 @@
-//! Gathering events into requests.
+//! Batches events into requests.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -9,19 +9,15 @@ use qd_logs_config::common::BatchSettings;
 use qd_logs_model::{Delivery, Finalizers};
 use tokio::time::Instant;
 
-/// Partitions that are filled at once, at the most; beyond that the oldest one leaves.
+/// Beyond this many open partitions, the oldest is flushed.
 const MAX_OPEN: usize = 10_000;
-/// Bytes in all partitions that are being filled, at the most, unless one batch alone may have more; beyond that the
-/// oldest one leaves.
+/// Beyond this many bytes in all open partitions, the oldest is flushed. A single batch may be configured larger.
 const MAX_OPEN_BYTES: usize = 64 * 1024 * 1024;
 
-/// Events that make one request.
-pub(crate) struct Part<K, E> {
-    /// What they have in common.
+/// The events of one request.
+pub(crate) struct Partition<K, E> {
     pub(crate) key: K,
-    /// The events in the order they came.
     pub(crate) entries: Vec<E>,
-    /// Who waits to hear of them.
     pub(crate) finalizers: Finalizers,
     /// Their size before compression.
     pub(crate) bytes: usize,
@@ -30,13 +26,13 @@ pub(crate) struct Part<K, E> {
     seen: u64,
 }
 
-/// Events by key, until they are enough or old enough.
+/// Collects events by key until a size limit or the timeout is reached.
 pub(crate) struct Batcher<K, E> {
     settings: BatchSettings,
-    open: HashMap<K, Part<K, E>>,
-    /// When each partition must leave; those that left earlier are skipped by their number.
+    open: HashMap<K, Partition<K, E>>,
+    /// The flush deadline of each partition. Entries of partitions that closed earlier are skipped by sequence number.
     deadlines: VecDeque<(Instant, K, u64)>,
-    full: VecDeque<Part<K, E>>,
+    full: VecDeque<Partition<K, E>>,
     open_bytes: usize,
     finalizers: Finalizers,
     batch: u64,
@@ -57,18 +53,18 @@ impl<K: Clone + Eq + Hash, E> Batcher<K, E> {
         }
     }
 
-    /// The events that are added next belong to these.
+    /// Sets the finalizers of the events that are added next.
     pub(crate) fn begin(&mut self, finalizers: Finalizers) {
         self.batch += 1;
         self.finalizers = finalizers;
     }
 
-    /// No more events of that batch will come; nobody needs to wait for those that were not added.
+    /// Ends the input batch and releases its finalizers, so that only the added events hold them.
     pub(crate) fn end(&mut self) {
         self.finalizers = Finalizers::none();
     }
 
-    /// Adds an event of so many bytes.
+    /// Adds an event whose encoded size is `bytes`.
     pub(crate) fn add(&mut self, key: &K, entry: E, bytes: usize) {
         if let Some(part) = self.open.get(key)
             && part.bytes.saturating_add(bytes) > self.settings.max_bytes
@@ -77,7 +73,7 @@ impl<K: Clone + Eq + Hash, E> Batcher<K, E> {
         }
         if !self.open.contains_key(key) {
             self.opened += 1;
-            let part = Part {
+            let part = Partition {
                 key: key.clone(),
                 entries: Vec::new(),
                 finalizers: Finalizers::none(),
@@ -101,7 +97,7 @@ impl<K: Clone + Eq + Hash, E> Batcher<K, E> {
                 self.close(key);
             }
         }
-        // A bound on bytes that was configured holds for one batch; without one, one batch is all there may be.
+        // With `max_bytes` configured, one batch may exceed the total limit. Otherwise the limit applies to it too.
         let alone = usize::from(self.settings.max_bytes != usize::MAX);
         while self.open.len() > MAX_OPEN || (self.open_bytes > MAX_OPEN_BYTES && self.open.len() > alone) {
             self.close_oldest();
@@ -123,7 +119,7 @@ impl<K: Clone + Eq + Hash, E> Batcher<K, E> {
         }
     }
 
-    /// When the oldest partition must leave.
+    /// Returns the deadline of the oldest partition.
     pub(crate) fn deadline(&mut self) -> Option<Instant> {
         while let Some((at, key, opened)) = self.deadlines.front() {
             if self.open.get(key).is_some_and(|p| p.opened == *opened) {
@@ -134,28 +130,28 @@ impl<K: Clone + Eq + Hash, E> Batcher<K, E> {
         None
     }
 
-    /// Closes the partitions that are old enough.
+    /// Closes the partitions whose deadline has passed.
     pub(crate) fn expire(&mut self, now: Instant) {
         while self.deadline().is_some_and(|at| at <= now) {
             self.close_oldest();
         }
     }
 
-    /// Closes all.
+    /// Closes all partitions.
     pub(crate) fn flush(&mut self) {
         while !self.open.is_empty() {
             self.close_oldest();
         }
     }
 
-    /// The next batch that is complete.
-    pub(crate) fn pop(&mut self) -> Option<Part<K, E>> {
+    /// Takes the next closed partition.
+    pub(crate) fn pop(&mut self) -> Option<Partition<K, E>> {
         self.full.pop_front()
     }
 }
 
 impl<K, E> Drop for Batcher<K, E> {
-    /// What is still here was given up.
+    /// Reports the remaining events as undelivered.
     fn drop(&mut self) {
         for part in self.open.values().chain(&self.full) {
             part.finalizers.report(Delivery::Errored);

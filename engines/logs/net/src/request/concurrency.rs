@@ -1,11 +1,11 @@
-//! How many requests are on their way at once.
+//! Limits the number of requests in flight.
 //!
-//! Either a fixed number, or Vector's adaptive request concurrency: the limit grows by one after an interval in which it
-//! was reached, nothing pushed back and the round trips were no slower than the running mean; it shrinks by a ratio when
-//! the receiver pushed back or the round trips were slower than the mean by some deviations. An interval is one mean round
-//! trip, and a request that is sent again is under way until it has an answer that stays: its waits count as round trip,
-//! as Vector's do. The running mean and variance are exponentially weighted (T. Finch, "Incremental calculation of
-//! weighted mean and variance", 2009, section 9).
+//! The limit is fixed, or follows Vector's adaptive request concurrency. It grows by one after an interval in which it
+//! was reached, with no backpressure and round trips no slower than the running mean. It shrinks by a ratio on
+//! backpressure, or when round trips exceed the mean by some standard deviations. An interval is one mean round trip.
+//! As in Vector, a request stays in flight across retries, so backoff counts towards its round trip. The mean and
+//! variance are exponentially weighted (T. Finch, "Incremental calculation of weighted mean and variance", 2009,
+//! section 9).
 
 use std::{
     sync::Arc,
@@ -17,31 +17,31 @@ use qd_logs_config::common::{AdaptiveConcurrency, Concurrency};
 use qd_logs_model::{Gauge, Histogram, Telemetry};
 use tokio::sync::Notify;
 
-/// What became of a request, as far as concurrency is concerned.
+/// The outcome of a request, for concurrency control.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// The receiver took it: its round trip counts.
+    /// The receiver accepted the request, and its round trip time counts.
     Taken,
     /// The receiver is overloaded (429, 503, a timeout): the limit shrinks.
     PushedBack,
-    /// It failed in a way that says nothing of the load.
+    /// The request failed for a reason unrelated to load.
     Other,
 }
 
 /// A weighted mean and its variance.
 #[derive(Debug, Clone, Copy, PartialEq)]
-struct Past {
+struct RttStats {
     mean: f64,
     variance: f64,
 }
 
-/// The pure part: told of starts and ends with their times, it knows the limit.
+/// The concurrency algorithm without I/O: computes the limit from request starts and ends.
 #[derive(Debug)]
 pub struct Controller {
     adaptive: Option<AdaptiveConcurrency>,
     limit: usize,
     in_flight: usize,
-    past: Option<Past>,
+    past: Option<RttStats>,
     interval_ends: Option<Instant>,
     rtt_sum: f64,
     rtt_count: u32,
@@ -50,7 +50,7 @@ pub struct Controller {
 }
 
 impl Controller {
-    /// A controller as configured.
+    /// Creates a controller.
     pub fn new(concurrency: Concurrency, settings: AdaptiveConcurrency) -> Controller {
         Controller {
             adaptive: concurrency.fixed().is_none().then_some(settings),
@@ -68,23 +68,23 @@ impl Controller {
         }
     }
 
-    /// The limit now.
+    /// Returns the current limit.
     pub fn limit(&self) -> usize {
         self.limit
     }
 
-    /// Requests on their way now.
+    /// Returns the number of requests in flight.
     pub fn in_flight(&self) -> usize {
         self.in_flight
     }
 
-    /// A request starts; the caller has seen that there is room.
+    /// Records the start of a request. The caller must have checked the limit.
     pub fn start(&mut self) {
         self.in_flight += 1;
         self.reached |= self.in_flight >= self.limit;
     }
 
-    /// A request that took `rtt` has ended; the mean round trip of the interval, when one has ended with it.
+    /// Records the end of a request. If that also ends an interval, returns the interval's mean round trip time.
     pub fn end(&mut self, now: Instant, rtt: Duration, outcome: Outcome) -> Option<Duration> {
         self.in_flight = self.in_flight.saturating_sub(1);
         match outcome {
@@ -95,14 +95,14 @@ impl Controller {
             Outcome::PushedBack => self.pushed_back = true,
             Outcome::Other => {}
         }
-        // Microseconds are as fine as a clock that is read twice can say; below that equal times would look different.
+        // Round to microseconds, since clock noise below that would make equal times differ.
         let current = (self.rtt_count > 0).then(|| (self.rtt_sum / f64::from(self.rtt_count) * 1e6).round() / 1e6);
         let alpha = self
             .adaptive
             .map_or(AdaptiveConcurrency::default().ewma_alpha, |a| a.ewma_alpha);
         let Some(past) = self.past else {
             if let Some(mean) = current {
-                self.past = Some(Past { mean, variance: 0.0 });
+                self.past = Some(RttStats { mean, variance: 0.0 });
                 self.interval_ends = Some(now + Duration::from_secs_f64(mean));
             }
             return None;
@@ -118,7 +118,7 @@ impl Controller {
             Some(rtt) => {
                 let difference = rtt - past.mean;
                 let increment = alpha * difference;
-                Past {
+                RttStats {
                     mean: past.mean + increment,
                     variance: (1.0 - alpha) * (past.variance + difference * increment),
                 }
@@ -133,7 +133,7 @@ impl Controller {
         current.map(Duration::from_secs_f64)
     }
 
-    fn adjust(&mut self, a: &AdaptiveConcurrency, past: Past, current: Option<f64>) {
+    fn adjust(&mut self, a: &AdaptiveConcurrency, past: RttStats, current: Option<f64>) {
         let slow = past.mean + past.variance.max(0.0).sqrt() * a.rtt_deviation_scale;
         if self.limit < a.max_concurrency_limit
             && self.reached
@@ -148,7 +148,7 @@ impl Controller {
     }
 }
 
-/// The limit of one sink. Clones share it.
+/// The concurrency limiter of one sink. Clones share it.
 #[derive(Debug, Clone)]
 pub struct Limiter {
     shared: Arc<Shared>,
@@ -165,7 +165,7 @@ struct Shared {
 }
 
 impl Limiter {
-    /// A limiter as configured, counting under Vector's names `adaptive_concurrency_*`.
+    /// Creates a limiter that reports Vector's `adaptive_concurrency_*` metrics.
     pub fn new(concurrency: Concurrency, settings: AdaptiveConcurrency, telemetry: &Telemetry) -> Limiter {
         let state = Controller::new(concurrency, settings);
         let limit = telemetry.gauge("adaptive_concurrency_limit");
@@ -182,8 +182,7 @@ impl Limiter {
         }
     }
 
-    /// Waits for room and takes it. Dropping the permit without an outcome (the request was given up) frees the room and
-    /// teaches nothing.
+    /// Waits for a permit. Dropping it without an outcome releases it and records no sample.
     pub async fn acquire(&self) -> Permit {
         loop {
             let notified = self.shared.room.notified();
@@ -210,18 +209,18 @@ impl Limiter {
         room
     }
 
-    /// The limit now.
+    /// Returns the current limit.
     pub fn limit(&self) -> usize {
         self.shared.state.lock().limit
     }
 
-    /// Requests on their way now.
+    /// Returns the number of requests in flight.
     pub fn in_flight(&self) -> usize {
         self.shared.state.lock().in_flight
     }
 }
 
-/// Room for one request.
+/// A permit for one request.
 #[derive(Debug)]
 pub struct Permit {
     shared: Arc<Shared>,
@@ -230,7 +229,7 @@ pub struct Permit {
 }
 
 impl Permit {
-    /// The request is answered, or given up for a reason.
+    /// Releases the permit and records the request's outcome.
     pub fn end(mut self, outcome: Outcome) {
         self.finish(outcome);
     }

@@ -7,7 +7,7 @@ use qd_logs_model::{DeadLetter, DeadLetters, Delivery, Finalizers, Telemetry};
 
 use super::{
     backoff::Backoff,
-    batcher::Part,
+    batcher::Partition,
     concurrency::{Outcome, Permit},
     driver::{RequestSettings, Service, Verdict},
     report::Report,
@@ -17,40 +17,40 @@ use super::{
 const INLINE_BYTES: usize = 32 * 1024;
 /// The number of rejections without any success after which parts are not split further, since all events seem invalid.
 const MAX_FRUITLESS_SPLITS: usize = 64;
-/// How often full dead letters are tried again.
-const FULL_INTERVAL: Duration = Duration::from_millis(500);
+/// The retry interval while dead letter storage is full.
+const FULL_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Events that are reported as not delivered if this is dropped before they are finished.
-pub(super) struct Outstanding {
+pub(super) struct DeliveryGuard {
     finalizers: Finalizers,
     delivery: Delivery,
 }
 
-impl Outstanding {
-    pub(super) fn new(finalizers: Finalizers) -> Outstanding {
-        Outstanding {
+impl DeliveryGuard {
+    pub(super) fn new(finalizers: Finalizers) -> DeliveryGuard {
+        DeliveryGuard {
             finalizers,
             delivery: Delivery::Errored,
         }
     }
 }
 
-impl Drop for Outstanding {
+impl Drop for DeliveryGuard {
     fn drop(&mut self) {
         self.finalizers.report(self.delivery);
     }
 }
 
-/// Clears the sink's trouble when it is dropped.
-struct TroubleGuard<'a>(&'a Telemetry);
+/// Clears the sink's error status when dropped.
+struct ErrorStatusGuard<'a>(&'a Telemetry);
 
-impl Drop for TroubleGuard<'_> {
+impl Drop for ErrorStatusGuard<'_> {
     fn drop(&mut self) {
         self.0.trouble(None);
     }
 }
 
-/// What the requests of a sink share.
+/// State shared by the requests of a sink.
 pub(super) struct Sender<S> {
     pub service: S,
     pub settings: RequestSettings,
@@ -65,7 +65,7 @@ struct Group<E> {
 }
 
 /// How the attempts to send a group ended.
-enum End {
+enum SendOutcome {
     /// Nothing of it is left to send.
     Done,
     RetriesExhausted,
@@ -82,8 +82,8 @@ struct Progress {
 }
 
 impl<S: Service> Sender<S> {
-    /// Stores rejected events, waiting while there is no room, and then finishes `outstanding`.
-    pub(super) async fn store(&self, mut letters: Vec<DeadLetter>, mut outstanding: Outstanding) {
+    /// Stores rejected events, waiting while the storage is full, and then finishes `outstanding`.
+    pub(super) async fn store(&self, mut letters: Vec<DeadLetter>, mut outstanding: DeliveryGuard) {
         let delivery = if letters.is_empty() {
             Delivery::Delivered
         } else {
@@ -103,19 +103,19 @@ impl<S: Service> Sender<S> {
                     "blocked: cannot store rejected events in {directory}: {error}; run `qd logs replay`, or delete the files"
                 );
                 self.report
-                    .complain("dead_letters_full", Severity::Error, || message.clone());
+                    .log_limited("dead_letters_full", Severity::Error, || message.clone());
                 self.report.telemetry.trouble(Some(message));
-                blocked.get_or_insert_with(|| TroubleGuard(&self.report.telemetry));
-                tokio::time::sleep(FULL_INTERVAL).await;
+                blocked.get_or_insert_with(|| ErrorStatusGuard(&self.report.telemetry));
+                tokio::time::sleep(FULL_RETRY_INTERVAL).await;
                 continue;
             }
             if let Err(error) = stored {
                 let message = || {
                     format!("cannot store {count} rejected events in {directory}: {error}; they are not acknowledged")
                 };
-                return self.report.complain("dead_letters_failed", Severity::Error, message);
+                return self.report.log_limited("dead_letters_failed", Severity::Error, message);
             }
-            self.report.complain("dead_letters", Severity::Info, || {
+            self.report.log_limited("dead_letters", Severity::Info, || {
                 format!("{count} rejected events are stored in {directory}")
             });
             break;
@@ -148,11 +148,11 @@ impl<S: Service> Sender<S> {
 
     pub(super) async fn deliver(
         self: Arc<Self>,
-        part: Part<S::Key, S::Entry>,
-        outstanding: Outstanding,
+        part: Partition<S::Key, S::Entry>,
+        outstanding: DeliveryGuard,
         permit: Permit,
     ) {
-        let Part {
+        let Partition {
             key, entries, bytes, ..
         } = part;
         let mut progress = Progress {
@@ -166,13 +166,13 @@ impl<S: Service> Sender<S> {
         let mut splits = 0;
         while let Some(mut group) = groups.pop() {
             match self.send(&key, &mut group, &mut progress).await {
-                End::Done => groups.extend(postponed.drain(..).rev().map(|(group, _)| group)),
-                End::RetriesExhausted => outstanding.finalizers.report(Delivery::Errored),
-                End::Invalid(reason) if splits >= MAX_FRUITLESS_SPLITS && !progress.has_succeeded => {
+                SendOutcome::Done => groups.extend(postponed.drain(..).rev().map(|(group, _)| group)),
+                SendOutcome::RetriesExhausted => outstanding.finalizers.report(Delivery::Errored),
+                SendOutcome::Invalid(reason) if splits >= MAX_FRUITLESS_SPLITS && !progress.has_succeeded => {
                     postponed.push((group, reason))
                 }
-                end @ (End::TooLarge(_) | End::Invalid(_)) if group.entries.len() > 1 => {
-                    splits += usize::from(matches!(end, End::Invalid(_)));
+                end @ (SendOutcome::TooLarge(_) | SendOutcome::Invalid(_)) if group.entries.len() > 1 => {
+                    splits += usize::from(matches!(end, SendOutcome::Invalid(_)));
                     let entries = group.entries.split_off(group.entries.len() / 2);
                     group.bytes /= 2;
                     groups.extend([
@@ -183,7 +183,7 @@ impl<S: Service> Sender<S> {
                         group,
                     ]);
                 }
-                End::TooLarge(reason) | End::Invalid(reason) | End::Refused(reason) => {
+                SendOutcome::TooLarge(reason) | SendOutcome::Invalid(reason) | SendOutcome::Refused(reason) => {
                     self.reject(&key, group.entries.iter(), &reason, &mut progress);
                 }
             }
@@ -221,7 +221,7 @@ impl<S: Service> Sender<S> {
     }
 
     /// Sends a group until the receiver has accepted or rejected it. What it accepts is removed from the group.
-    async fn send(self: &Arc<Self>, key: &S::Key, group: &mut Group<S::Entry>, progress: &mut Progress) -> End {
+    async fn send(self: &Arc<Self>, key: &S::Key, group: &mut Group<S::Entry>, progress: &mut Progress) -> SendOutcome {
         let (settings, report) = (&self.settings, &self.report);
         let mut backoff = Backoff::new(settings.initial_backoff, settings.max_backoff, settings.jitter);
         let mut attempts_left = settings.retry_attempts;
@@ -230,7 +230,7 @@ impl<S: Service> Sender<S> {
         loop {
             let ready = match &request {
                 Ok(ready) => ready,
-                Err(reason) => return End::Invalid(format!("cannot build a request: {reason}")),
+                Err(reason) => return SendOutcome::Invalid(format!("cannot build a request: {reason}")),
             };
             let verdict = tokio::time::timeout(settings.timeout, self.service.send(ready)).await;
             let verdict = verdict.unwrap_or_else(|_| Verdict::Retry {
@@ -243,12 +243,14 @@ impl<S: Service> Sender<S> {
                 Verdict::Delivered => {
                     report.sent(group.entries.len(), group.bytes, sent);
                     progress.has_succeeded = true;
-                    return End::Done;
+                    return SendOutcome::Done;
                 }
-                Verdict::TooLarge(reason) => return End::TooLarge(reason),
-                Verdict::Invalid(reason) => return End::Invalid(reason),
-                Verdict::Refused(reason) => return End::Refused(reason),
-                Verdict::BadDestination(reason) if self.service.has_many_destinations() => return End::Refused(reason),
+                Verdict::TooLarge(reason) => return SendOutcome::TooLarge(reason),
+                Verdict::Invalid(reason) => return SendOutcome::Invalid(reason),
+                Verdict::Refused(reason) => return SendOutcome::Refused(reason),
+                Verdict::BadDestination(reason) if self.service.has_many_destinations() => {
+                    return SendOutcome::Refused(reason);
+                }
                 Verdict::BadDestination(reason) => (reason, None, false),
                 Verdict::Retry { why, after, overloaded } => (why, after, overloaded),
                 Verdict::Partial { again, refused, why } => {
@@ -264,7 +266,7 @@ impl<S: Service> Sender<S> {
                     );
                     if again.is_empty() {
                         progress.has_succeeded = true;
-                        return End::Done;
+                        return SendOutcome::Done;
                     }
                     let mut i = 0..;
                     group
@@ -282,15 +284,15 @@ impl<S: Service> Sender<S> {
                 }
                 let count = group.entries.len();
                 report.dropped(count, "retries_exhausted", || {
-                    format!("{count} events are dropped, all retries failed: {reason}")
+                    format!("dropped {count} events after all retries failed: {reason}")
                 });
-                return End::RetriesExhausted;
+                return SendOutcome::RetriesExhausted;
             }
             attempts_left -= 1;
-            report.complain("retry", Severity::Warn, || {
-                format!("a request failed and is sent again: {reason}")
+            report.log_limited("retry", Severity::Warn, || {
+                format!("request failed, retrying: {reason}")
             });
-            retrying.get_or_insert_with(|| TroubleGuard(&report.telemetry));
+            retrying.get_or_insert_with(|| ErrorStatusGuard(&report.telemetry));
             report.telemetry.trouble(Some(format!("retrying: {reason}")));
             let delay = backoff.next(rand::random::<f64>);
             tokio::time::sleep(backoff.at_least(delay, after)).await;

@@ -1,5 +1,5 @@
-//! Runs a sink that sends requests: gathers its events into requests, and starts their delivery within the limits on rate
-//! and concurrency. Requests overtake each other.
+//! Runs a sink that sends requests: batches its events, and starts deliveries within the rate and concurrency limits.
+//! Requests may complete out of order.
 
 use std::{hash::Hash, sync::Arc, time::Duration};
 
@@ -17,46 +17,45 @@ use vrl::path::OwnedValuePath;
 use super::{
     batcher::Batcher,
     concurrency::Limiter,
-    delivery::{Outstanding, Sender},
+    delivery::{DeliveryGuard, Sender},
     rate::RateLimit,
     report::Report,
 };
 
-/// What a receiver said to a request.
+/// The classified result of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// It has all events.
+    /// All events were accepted.
     Delivered,
-    /// It has some of the events: those of these indices must be sent again, those are refused.
+    /// Some events were accepted.
     Partial {
-        /// To be sent again.
+        /// The indices of events to retry.
         again: Vec<usize>,
-        /// Refused for good.
+        /// The indices of permanently rejected events.
         refused: Vec<usize>,
-        /// What it said.
+        /// The receiver's error message.
         why: String,
     },
-    /// It may take them later.
+    /// A temporary failure.
     Retry {
-        /// What happened.
         why: String,
-        /// How long it asked to wait.
+        /// The delay that the receiver requested.
         after: Option<Duration>,
-        /// Whether it is overloaded.
+        /// Whether the failure indicates overload.
         overloaded: bool,
     },
-    /// It took the request for too large: a part of it may pass.
+    /// The request is too large, but its parts may be accepted.
     TooLarge(String),
-    /// It rejected the content, perhaps because of a single event.
+    /// The content was rejected, perhaps because of a single event.
     Invalid(String),
     /// The destination does not exist or does not take such requests, whatever events they have.
     BadDestination(String),
-    /// It will never take them.
+    /// A permanent rejection.
     Refused(String),
 }
 
 impl Verdict {
-    /// A failure of the connection, which says nothing of the load.
+    /// Returns the verdict for a connection failure, which does not indicate overload.
     pub(crate) fn unreachable(why: impl Into<String>) -> Verdict {
         Verdict::Retry {
             why: why.into(),
@@ -66,19 +65,16 @@ impl Verdict {
     }
 }
 
-/// How requests to one kind of receiver are made and sent.
+/// Builds and sends the requests for one kind of receiver.
 pub(crate) trait Service: Send + Sync + 'static {
-    /// What the events of a request have in common.
+    /// The partition key shared by the events of a request.
     type Key: Clone + Eq + Hash + Send + Sync + 'static;
     /// An event that is ready to be sent.
     type Entry: Send + Sync + 'static;
     /// A request that can be sent many times.
     type Request: Send + Sync + 'static;
 
-    /// Makes a request of events. It may block, for compression.
-    ///
-    /// # Errors
-    /// Why these events can never be sent.
+    /// Builds a request, and may block for compression. An error means that these events can never be sent.
     fn prepare(&self, key: &Self::Key, entries: &[Self::Entry]) -> Result<Self::Request, String>;
 
     /// Returns the event as it is sent, and what else [`Service::restore`] needs, for a dead letter.
@@ -95,13 +91,13 @@ pub(crate) trait Service: Send + Sync + 'static {
     /// The bytes of the request's body as it goes over the wire.
     fn body_len(&self, request: &Self::Request) -> usize;
 
-    /// Sends it and waits for the answer. Dropped when the time is over.
+    /// Sends a request and waits for the response. The future is dropped on timeout.
     fn send<'a>(&'a self, request: &'a Self::Request) -> BoxFuture<'a, Verdict>;
 }
 
 /// Turns batches into entries.
 pub(crate) trait Intake<S: Service>: Send {
-    /// Encodes the events of a batch and adds them to where they belong. [`Batcher::begin`] was called.
+    /// Encodes the events of a batch and adds them to `batcher`, after [`Batcher::begin`].
     fn take(&mut self, batch: Batch, batcher: &mut Batcher<S::Key, S::Entry>, report: &Report);
 }
 
@@ -189,12 +185,12 @@ impl<S: Service> Driver<S> {
         );
         self.batcher.end();
         unfit.extend(self.sender.report.take_rejected());
-        self.sender.store(unfit, Outstanding::new(finalizers)).await;
+        self.sender.store(unfit, DeliveryGuard::new(finalizers)).await;
         self.run(None, intake).await
     }
 
-    /// Sends the input until it ends and all requests have finished. If the future is dropped, what is on its way is reported
-    /// as not delivered.
+    /// Sends the input until it ends and all requests have finished. If the future is dropped, events in flight are
+    /// reported as undelivered.
     pub(crate) async fn run(
         self,
         mut input: Option<SinkInput>,
@@ -216,7 +212,7 @@ impl<S: Service> Driver<S> {
             }
             batcher.expire(tokio::time::Instant::now());
             while let Some(mut part) = batcher.pop() {
-                let outstanding = Outstanding::new(part.finalizers.take());
+                let outstanding = DeliveryGuard::new(part.finalizers.take());
                 rate.wait().await;
                 let permit = limiter.acquire().await;
                 tasks.spawn(sender.clone().deliver(part, outstanding, permit));
@@ -246,7 +242,7 @@ impl<S: Service> Driver<S> {
                 has_ended = true;
                 continue;
             };
-            let outstanding = Outstanding::new(batch.finalizers().clone());
+            let outstanding = DeliveryGuard::new(batch.finalizers().clone());
             batcher.begin(batch.finalizers().clone());
             intake.take(batch, &mut batcher, &sender.report);
             batcher.end();
@@ -260,5 +256,5 @@ impl<S: Service> Driver<S> {
 }
 
 fn intact(done: Result<(), tokio::task::JoinError>) -> Result<(), ComponentError> {
-    done.map_err(|e| ComponentError::new(format!("a request's task ended badly: {e}")))
+    done.map_err(|e| ComponentError::new(format!("request task failed: {e}")))
 }

@@ -1,4 +1,4 @@
-//! Entries that are bytes: events encoded one by one.
+//! Encodes the events of a batch individually.
 
 use bytes::Bytes;
 use qd_logs_codecs::{Encoder, EventRef, RenderError};
@@ -6,20 +6,20 @@ use qd_logs_model::Batch;
 
 use super::Report;
 
-/// Where event `i` of a batch lies in the block of all its encoded events.
+/// The encoded events of a batch in one buffer, with each one's index and end offset.
 pub(crate) struct EncodedEvents {
     block: Bytes,
     ends: Vec<(usize, usize)>,
 }
 
 impl EncodedEvents {
-    /// Encodes the events of a batch; those that can't be are reported and left out.
+    /// Encodes a batch. Events that fail are reported and skipped.
     pub(crate) fn of(encoder: &mut Encoder, batch: &Batch, report: &Report) -> Self {
         let mut out = Vec::with_capacity(batch.size());
         let mut ends = Vec::with_capacity(batch.len());
         let encoded = encoder.serialize_batch(batch, &mut out, |i, end| ends.push((i, end)));
         for (i, error) in &encoded.failed {
-            report.reject_in(batch, *i, "encoder_failed", format!("cannot encode it: {error}"));
+            report.reject_in(batch, *i, "encoder_failed", format!("encoding failed: {error}"));
         }
         EncodedEvents {
             block: Bytes::from(out),
@@ -38,7 +38,7 @@ impl EncodedEvents {
     }
 }
 
-/// Renders keys of events; an event whose key can't be rendered is reported and left out.
+/// Renders the key of event `i`. On failure, rejects the event and returns `None`.
 pub(crate) fn rendered<T>(
     batch: &Batch,
     i: usize,

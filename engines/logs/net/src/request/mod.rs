@@ -1,6 +1,5 @@
-//! What every sink that sends requests shares: events are gathered by key ([`batcher`]), requests are started
-//! ([`driver`]), limited in number ([`concurrency`]) and rate ([`rate`]), and failed ones are sent again after a
-//! delay ([`backoff`]).
+//! The shared parts of sinks that send requests: batching by key ([`batcher`]), dispatch ([`driver`]), limits on
+//! [`concurrency`] and [`rate`], and retries with [`backoff`].
 
 pub mod backoff;
 pub(crate) mod batcher;

@@ -1,4 +1,4 @@
-//! How many requests may start in a window of time.
+//! A fixed-window rate limit on requests.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ pub(crate) struct RateLimit {
 }
 
 impl RateLimit {
-    /// So many in a window of this length; `None` is no limit. Zero requests in a window are taken as one.
+    /// Takes the count and the window length, or `None` for no limit. A count of 0 is treated as 1.
     pub(crate) fn new(limit: Option<(u64, Duration)>) -> RateLimit {
         RateLimit {
             limit,

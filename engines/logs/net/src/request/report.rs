@@ -9,13 +9,13 @@ use parking_lot::Mutex;
 use qd_core::Severity;
 use qd_logs_model::{Batch, Context, Counter, DeadLetter, InternalLog, Telemetry, Value, telemetry::Intent};
 
-/// How often the same complaint is made.
-const COMPLAIN_EVERY: Duration = Duration::from_secs(10);
+/// The minimum interval between log messages of one kind.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A kind of complaint, when it was made last, and how many were not made since.
-type Complaint = (&'static str, Instant, u64);
+/// A message kind, when it was last logged, and how many were suppressed since.
+type LogThrottle = (&'static str, Instant, u64);
 
-/// A sink's counters and its voice. A complaint of one kind is made at most every ten seconds.
+/// A sink's counters and rate-limited log.
 #[derive(Clone)]
 pub(crate) struct Report {
     events: Counter,
@@ -23,7 +23,7 @@ pub(crate) struct Report {
     bytes: Counter,
     pub(crate) telemetry: Telemetry,
     log: InternalLog,
-    said: Arc<Mutex<Vec<Complaint>>>,
+    throttles: Arc<Mutex<Vec<LogThrottle>>>,
     /// Events of the current batch that failed before they were encoded.
     unencoded: Arc<Mutex<Vec<DeadLetter>>>,
 }
@@ -36,7 +36,7 @@ impl Report {
             bytes: cx.telemetry.counter("component_sent_bytes_total"),
             telemetry: cx.telemetry.clone(),
             log: cx.log.clone(),
-            said: Arc::default(),
+            throttles: Arc::default(),
             unencoded: Arc::default(),
         }
     }
@@ -48,13 +48,13 @@ impl Report {
         self.bytes.add(bytes as u64);
     }
 
-    /// Complains, unless the same kind of complaint was made just now.
-    pub(crate) fn complain(&self, kind: &'static str, severity: Severity, message: impl FnOnce() -> String) {
+    /// Logs a message, unless one of the same kind was logged within [`LOG_INTERVAL`].
+    pub(crate) fn log_limited(&self, kind: &'static str, severity: Severity, message: impl FnOnce() -> String) {
         let now = Instant::now();
         let missed = {
-            let mut said = self.said.lock();
-            match said.iter_mut().find(|s| s.0 == kind) {
-                Some(s) if now.duration_since(s.1) < COMPLAIN_EVERY => {
+            let mut throttles = self.throttles.lock();
+            match throttles.iter_mut().find(|s| s.0 == kind) {
+                Some(s) if now.duration_since(s.1) < LOG_INTERVAL => {
                     s.2 += 1;
                     return;
                 }
@@ -63,31 +63,31 @@ impl Report {
                     std::mem::take(&mut s.2)
                 }
                 None => {
-                    said.push((kind, now, 0));
+                    throttles.push((kind, now, 0));
                     0
                 }
             }
         };
         let mut text = message();
         if missed > 0 {
-            text.push_str(&format!(" ({missed} more of these were not logged)"));
+            text.push_str(&format!(" ({missed} similar messages suppressed)"));
         }
         self.log.say(severity, text, Vec::new());
     }
 
-    /// Counts events that are lost, and says why.
+    /// Counts and logs dropped events.
     pub(crate) fn dropped(&self, events: usize, kind: &'static str, why: impl FnOnce() -> String) {
         if events == 0 {
             return;
         }
         self.telemetry.error(kind, "sending");
         self.telemetry.discarded(events as u64, Intent::Unintended);
-        self.complain(kind, Severity::Error, why);
+        self.log_limited(kind, Severity::Error, why);
     }
 
     /// Rejects an event that cannot be encoded. The driver stores it as a dead letter before it takes the next batch.
     pub(crate) fn reject(&self, event: Option<&Value>, kind: &'static str, reason: String) {
-        self.dropped(1, kind, || format!("an event cannot be sent: {reason}"));
+        self.dropped(1, kind, || format!("cannot send event: {reason}"));
         self.unencoded.lock().push(DeadLetter::unencoded(event, reason));
     }
 

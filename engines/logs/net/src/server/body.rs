@@ -1,4 +1,4 @@
-//! The bodies of requests: read and decompressed within bounds.
+//! Reads and decompresses request bodies, with a size limit.
 
 use std::io::Read;
 
@@ -7,22 +7,19 @@ use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
 
-/// Bytes of a body, compressed or not, at the most.
+/// The maximum body size in bytes, before and after decompression.
 pub(crate) const MAX_BODY: usize = 100 * 1024 * 1024;
 
-/// A body that can't be taken: the status to answer with, and a sentence.
+/// A rejected request: the response status and a message.
 #[derive(Debug)]
-pub(crate) struct Unreadable(pub(crate) StatusCode, pub(crate) String);
+pub(crate) struct RequestError(pub(crate) StatusCode, pub(crate) String);
 
-/// Reads a body.
-///
-/// # Errors
-/// 413 if it is too large, 400 if it breaks off.
-pub(crate) async fn read(mut body: Incoming) -> Result<Bytes, Unreadable> {
+/// Reads a body. Fails with 413 if it is too large, and with 400 if it is incomplete.
+pub(crate) async fn read(mut body: Incoming) -> Result<Bytes, RequestError> {
     let too_large = || {
-        Unreadable(
+        RequestError(
             StatusCode::PAYLOAD_TOO_LARGE,
-            format!("the body has more than {MAX_BODY} bytes"),
+            format!("the body exceeds {MAX_BODY} bytes"),
         )
     };
     if body.size_hint().lower() > MAX_BODY as u64 {
@@ -30,7 +27,7 @@ pub(crate) async fn read(mut body: Incoming) -> Result<Bytes, Unreadable> {
     }
     let mut all = BytesMut::new();
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|e| Unreadable(StatusCode::BAD_REQUEST, format!("the body broke off: {e}")))?;
+        let frame = frame.map_err(|e| RequestError(StatusCode::BAD_REQUEST, format!("cannot read the body: {e}")))?;
         if let Ok(data) = frame.into_data() {
             if all.len() + data.len() > MAX_BODY {
                 return Err(too_large());
@@ -41,11 +38,11 @@ pub(crate) async fn read(mut body: Incoming) -> Result<Bytes, Unreadable> {
     Ok(all.freeze())
 }
 
-/// Undoes what `Content-Encoding` lists.
+/// Decodes a body according to `Content-Encoding`.
 ///
 /// # Errors
-/// 415 for an encoding that is not known, 400 for data that are none, 413 if too much comes out.
-pub(crate) fn decoded(headers: &HeaderMap, mut body: Bytes) -> Result<Bytes, Unreadable> {
+/// 415 for an unknown encoding, 422 for corrupt data, 413 if the result is too large.
+pub(crate) fn decoded(headers: &HeaderMap, mut body: Bytes) -> Result<Bytes, RequestError> {
     let list = headers.get(CONTENT_ENCODING).map(|v| v.to_str().unwrap_or("?"));
     for name in list.unwrap_or_default().rsplit(',').map(str::trim) {
         body = decompress(name, body)?;
@@ -53,15 +50,12 @@ pub(crate) fn decoded(headers: &HeaderMap, mut body: Bytes) -> Result<Bytes, Unr
     Ok(body)
 }
 
-/// Undoes one encoding: `gzip`, `deflate`, `zstd`, `snappy`, `identity`.
-///
-/// # Errors
-/// As [`decoded`].
-pub(crate) fn decompress(name: &str, body: Bytes) -> Result<Bytes, Unreadable> {
+/// Decodes one of `gzip`, `deflate`, `zstd`, `snappy` and `identity`. Fails as [`decoded`] does.
+pub(crate) fn decompress(name: &str, body: Bytes) -> Result<Bytes, RequestError> {
     let bad = |e: String| {
-        Unreadable(
+        RequestError(
             StatusCode::UNPROCESSABLE_ENTITY,
-            format!("the body can't be decompressed as {name}: {e}"),
+            format!("cannot decompress the body as {name}: {e}"),
         )
     };
     match name {
@@ -75,45 +69,45 @@ pub(crate) fn decompress(name: &str, body: Bytes) -> Result<Bytes, Unreadable> {
         "snappy" => {
             let len = snap::raw::decompress_len(&body).map_err(|e| bad(e.to_string()))?;
             if len > MAX_BODY {
-                return Err(Overflow::Full.or(&bad));
+                return Err(DecompressError::Full.or(&bad));
             }
             snap::raw::Decoder::new()
                 .decompress_vec(&body)
                 .map(Bytes::from)
                 .map_err(|e| bad(e.to_string()))
         }
-        other => Err(Unreadable(
+        other => Err(RequestError(
             StatusCode::UNSUPPORTED_MEDIA_TYPE,
             format!("the encoding `{}` is not supported", other.escape_debug()),
         )),
     }
 }
 
-enum Overflow {
+enum DecompressError {
     Full,
     Broken(String),
 }
 
-impl Overflow {
-    fn or(self, bad: &dyn Fn(String) -> Unreadable) -> Unreadable {
+impl DecompressError {
+    fn or(self, bad: &dyn Fn(String) -> RequestError) -> RequestError {
         match self {
-            Overflow::Full => Unreadable(
+            DecompressError::Full => RequestError(
                 StatusCode::PAYLOAD_TOO_LARGE,
-                format!("the body has more than {MAX_BODY} bytes when decompressed"),
+                format!("the body exceeds {MAX_BODY} bytes when decompressed"),
             ),
-            Overflow::Broken(why) => bad(why),
+            DecompressError::Broken(why) => bad(why),
         }
     }
 }
 
-fn bounded(reader: impl Read) -> Result<Bytes, Overflow> {
+fn bounded(reader: impl Read) -> Result<Bytes, DecompressError> {
     let mut out = Vec::new();
     let mut limited = reader.take(MAX_BODY as u64 + 1);
     limited
         .read_to_end(&mut out)
-        .map_err(|e| Overflow::Broken(e.to_string()))?;
+        .map_err(|e| DecompressError::Broken(e.to_string()))?;
     match out.len() > MAX_BODY {
-        true => Err(Overflow::Full),
+        true => Err(DecompressError::Full),
         false => Ok(out.into()),
     }
 }

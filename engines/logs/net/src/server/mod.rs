@@ -1,4 +1,4 @@
-//! HTTP servers of sources and sinks: connections with or without TLS, bodies with bounds.
+//! The HTTP server of sources and sinks, with optional TLS.
 
 pub(crate) mod body;
 
@@ -21,20 +21,19 @@ use tokio::{
 };
 use tokio_rustls::TlsAcceptor;
 
-/// The body of an answer.
+/// A response body.
 pub(crate) type Body = UnsyncBoxBody<Bytes, Infallible>;
-/// Answers requests; the address is the client's.
+/// Handles a request, given the client's address.
 pub(crate) type Handler =
     Arc<dyn Fn(Request<Incoming>, SocketAddr) -> BoxFuture<'static, Response<Body>> + Send + Sync>;
 
-/// Connections at once, at the most; more wait to be accepted.
+/// Further connections wait to be accepted.
 const MAX_CONNECTIONS: usize = 4096;
-/// How long requests under way may take after the end was asked for.
-const GRACE: Duration = Duration::from_secs(30);
-/// How long a TLS handshake, and the headers of a request, may take.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// How long requests in flight may take after shutdown starts.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
+/// The timeout for a TLS handshake, and for reading request headers.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A socket that listens.
 pub(crate) struct Server {
     listener: TcpListener,
     registration: Registration,
@@ -43,7 +42,7 @@ pub(crate) struct Server {
     log: InternalLog,
 }
 
-/// A plain text answer.
+/// Builds a plain text response.
 pub(crate) fn text(status: StatusCode, body: impl Into<Bytes>) -> Response<Body> {
     let mut response = Response::new(Full::new(body.into()).boxed_unsync());
     *response.status_mut() = status;
@@ -51,16 +50,13 @@ pub(crate) fn text(status: StatusCode, body: impl Into<Bytes>) -> Response<Body>
 }
 
 impl Server {
-    /// Listens on an address.
-    ///
-    /// # Errors
-    /// An address that can't be had, TLS options that can't be used.
+    /// Binds an address. Fails if it is unavailable or the TLS options are invalid.
     pub(crate) async fn bind(address: SocketAddr, tls: Option<&TlsConfig>, cx: &Context) -> Result<Server, BuildError> {
         let tls = qd_logs_tls::server(tls, &["h2", "http/1.1"])?.map(TlsAcceptor::from);
         let (scope, name) = (handover::scope(), format!("tcp {address}"));
         let (listener, registration) = handover::listen(scope.as_deref(), &name, || handover::bind_tcp(address))
             .and_then(|(listener, registration)| Ok((TcpListener::from_std(listener)?, registration)))
-            .map_err(|e| BuildError::of("address", format!("can't listen on {address}: {e}")))?;
+            .map_err(|e| BuildError::of("address", format!("cannot listen on {address}: {e}")))?;
         if let Ok(at) = listener.local_addr() {
             cx.log.say(
                 Severity::Info,
@@ -77,14 +73,14 @@ impl Server {
         })
     }
 
-    /// Serves until `shutdown` is set; requests under way are answered then.
+    /// Serves until `shutdown` is set, then finishes the requests in flight.
     pub(crate) async fn serve(self, handler: Handler, mut shutdown: Shutdown) {
         let room = Arc::new(Semaphore::new(MAX_CONNECTIONS));
         let mut builder = auto::Builder::new(TokioExecutor::new());
         builder.http2().max_concurrent_streams(250);
         let http = Arc::new(HttpServer::new(
             builder,
-            Some(PATIENCE),
+            Some(HANDSHAKE_TIMEOUT),
             self.registration.connections(),
         ));
         let mut inherited = http.inherited();
@@ -107,7 +103,7 @@ impl Server {
                     Ok((stream, peer)) => (stream, peer, Vec::new()),
                     Err(e) => {
                         self.telemetry.error("connection_failed", "receiving");
-                        self.log.say(Severity::Warn, format!("a connection can't be accepted: {e}"), Vec::new());
+                        self.log.say(Severity::Warn, format!("cannot accept a connection: {e}"), Vec::new());
                         // Without free file descriptors the next try fails as well.
                         tokio::time::sleep(Duration::from_millis(100)).await;
                         continue;
@@ -133,7 +129,7 @@ impl Server {
         drop((self.listener, self.registration));
         http.stop();
         let all = async { while connections.join_next().await.is_some() {} };
-        let _overdue = tokio::time::timeout(GRACE, all).await;
+        let _overdue = tokio::time::timeout(SHUTDOWN_TIMEOUT, all).await;
         open.set(0.0);
     }
 }
@@ -152,12 +148,10 @@ async fn connection(
         None => http.serve_plain(stream, buffered, handler).await,
         Some(acceptor) => {
             let shaken = tokio::select! {
-                shaken = tokio::time::timeout(PATIENCE, acceptor.accept(stream)) => shaken,
+                shaken = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)) => shaken,
                 () = http.grace_expired() => return Ok(()),
             };
-            let stream = shaken
-                .map_err(|_| "it took too long".to_owned())?
-                .map_err(|e| e.to_string())?;
+            let stream = shaken.map_err(|_| "timed out".to_owned())?.map_err(|e| e.to_string())?;
             http.serve(stream, handler).await;
         }
     }

@@ -14,16 +14,16 @@ use reqwest::{Request, Url};
 use serde::{Deserialize, Deserializer};
 
 use super::{
-    Requests, confined,
-    http::{Prepared, compressed},
+    RequestSink, confined,
+    http::{PreparedRequest, compressed},
     percent,
 };
 use crate::{
-    http::{Answer, Auth, Client, Protocol, endpoint, standard},
+    http::{Auth, Client, HttpResponse, Protocol, endpoint, standard},
     request::{Batcher, Driver, Intake, Report, Service, Verdict, encoded},
 };
 
-/// How rows are written.
+/// The input format of inserts.
 #[derive(Debug, Clone, Copy, Default)]
 enum Format {
     #[default]
@@ -56,7 +56,7 @@ impl Format {
     }
 }
 
-/// Settings of asynchronous inserts; the server's if nothing is said.
+/// Settings of asynchronous inserts (default: the server's).
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct AsyncInsert {
@@ -111,7 +111,7 @@ fn gzip() -> Compression {
     Compression::GZIP
 }
 
-/// The `encoding` table of sinks whose codec is given.
+/// Deserializes the `encoding` table of sinks with a fixed codec.
 pub(super) fn transformer<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Transformer, D::Error> {
     const KEYS: [&str; 3] = ["only_fields", "except_fields", "timestamp_format"];
     let node = Node::deserialize(deserializer)?;
@@ -212,11 +212,11 @@ impl ClickhouseConfig {
             let answer = client.send(request).await?;
             match answer.status.as_u16() {
                 200 => Ok(()),
-                _ => Err(format!("ClickHouse answers {}", answer.summary())),
+                _ => Err(format!("ClickHouse returned {}", answer.summary())),
             }
         };
         Ok(BuiltSink {
-            sink: Box::new(Requests {
+            sink: Box::new(RequestSink {
                 driver: Driver::new(service, (&self.request).into(), self.batch.settings(), cx),
                 intake,
             }),
@@ -241,7 +241,7 @@ struct ClickhouseIntake {
     encoder: Encoder,
     table: Template,
     database: Template,
-    /// The key of the event before: most go to the same table.
+    /// The previous event's key, which most events share.
     last: Option<TableKey>,
 }
 
@@ -284,9 +284,9 @@ fn quoted(name: &str) -> String {
 impl Service for ClickhouseService {
     type Key = TableKey;
     type Entry = Bytes;
-    type Request = Prepared;
+    type Request = PreparedRequest;
 
-    fn prepare(&self, key: &TableKey, entries: &[Bytes]) -> Result<Prepared, String> {
+    fn prepare(&self, key: &TableKey, entries: &[Bytes]) -> Result<PreparedRequest, String> {
         let mut plain = Vec::new();
         self.joiner
             .join(entries.iter().map(|e| &**e), &mut plain)
@@ -308,7 +308,7 @@ impl Service for ClickhouseService {
             self.format.name()
         );
         url.set_query(Some(&format!("{}&query={}", self.query, percent(&insert, false))));
-        Ok(Prepared {
+        Ok(PreparedRequest {
             url,
             method: Method::POST,
             headers,
@@ -329,11 +329,11 @@ impl Service for ClickhouseService {
         self.constant.is_none()
     }
 
-    fn body_len(&self, request: &Prepared) -> usize {
+    fn body_len(&self, request: &PreparedRequest) -> usize {
         request.body.len()
     }
 
-    fn send<'a>(&'a self, request: &'a Prepared) -> BoxFuture<'a, Verdict> {
+    fn send<'a>(&'a self, request: &'a PreparedRequest) -> BoxFuture<'a, Verdict> {
         Box::pin(async move { verdict(self.client.send(request.request()).await) })
     }
 }
@@ -344,7 +344,7 @@ const DATA_ERRORS: [u32; 32] = [
     469, 563, 632, 645, 675, 676, 691,
 ];
 
-fn exception_code(answer: &Answer) -> Option<u32> {
+fn exception_code(answer: &HttpResponse) -> Option<u32> {
     let in_header = answer
         .headers
         .get("x-clickhouse-exception-code")
@@ -356,7 +356,7 @@ fn exception_code(answer: &Answer) -> Option<u32> {
     std::str::from_utf8(digits).ok()?.parse().ok()
 }
 
-fn verdict(answer: Result<Answer, String>) -> Verdict {
+fn verdict(answer: Result<HttpResponse, String>) -> Verdict {
     let Ok(found) = &answer else { return standard(answer) };
     match exception_code(found) {
         Some(code) if DATA_ERRORS.contains(&code) => Verdict::Invalid(found.summary()),

@@ -15,7 +15,7 @@ use reqwest::{Request, Url};
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
-use super::{Requests, confined, warn_ignored};
+use super::{RequestSink, confined, warn_ignored};
 use crate::{
     http::{Auth, Client, Protocol, RetryStrategy, endpoint},
     request::{Batcher, Driver, Intake, Report, Service, Verdict, encoded},
@@ -55,7 +55,7 @@ impl From<HttpMethod> for Method {
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct HttpConfig {
-    /// Where to; fields of the event may be in its path.
+    /// The URL, whose path may contain event fields.
     uri: Template,
     #[serde(default)]
     method: HttpMethod,
@@ -64,10 +64,10 @@ pub(super) struct HttpConfig {
     compression: Compression,
     pub(super) encoding: EncodingConfig,
     framing: Option<FramingEncoderConfig>,
-    /// What stands before the list of events, only for JSON with commas.
+    /// Text before the list of events. Applies only to comma-delimited JSON.
     #[serde(default)]
     payload_prefix: String,
-    /// What stands after it.
+    /// Text after the list of events.
     #[serde(default)]
     payload_suffix: String,
     #[serde(default)]
@@ -136,11 +136,11 @@ impl HttpConfig {
         let mut templates = Vec::new();
         for (name, value) in self.headers.iter().flatten().chain(&self.request.headers) {
             let header = HeaderName::try_from(name.as_str())
-                .map_err(|_| BuildError::of("request.headers", format!("`{name}` is no name of a header")))?;
+                .map_err(|_| BuildError::of("request.headers", format!("invalid header name `{name}`")))?;
             if header == header::AUTHORIZATION && self.auth.is_some() {
                 return Err(BuildError::of(
                     "request.headers",
-                    "the header `Authorization` can't be set beside `auth`",
+                    "the header `Authorization` cannot be set together with `auth`",
                 ));
             }
             let template =
@@ -148,7 +148,7 @@ impl HttpConfig {
             match template.is_static() {
                 true => {
                     let value = HeaderValue::try_from(value.as_str())
-                        .map_err(|_| BuildError::of("request.headers", format!("`{name}` has a bad value")))?;
+                        .map_err(|_| BuildError::of("request.headers", format!("invalid value for header `{name}`")))?;
                     fixed.push((header, value));
                 }
                 false => templates.push((header, confined(&template, cx, free, "request.headers")?)),
@@ -206,10 +206,10 @@ impl HttpConfig {
             if status.is_success() || !(is_dedicated || is_down) {
                 return Ok(());
             }
-            Err(format!("the receiver answers {status}"))
+            Err(format!("the receiver returned {status}"))
         };
         Ok(BuiltSink {
-            sink: Box::new(Requests {
+            sink: Box::new(RequestSink {
                 driver: Driver::new(service, (&self.request).into(), self.batch.settings(), cx),
                 intake,
             }),
@@ -235,7 +235,7 @@ impl SinkConfig for HttpConfig {
     }
 }
 
-/// What the events of a request have in common.
+/// The partition key of a request.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct HttpKey {
     uri: String,
@@ -292,14 +292,14 @@ struct HttpService {
 }
 
 /// A request that can be sent many times.
-pub(super) struct Prepared {
+pub(super) struct PreparedRequest {
     pub(super) url: Url,
     pub(super) method: Method,
     pub(super) headers: ::http::HeaderMap,
     pub(super) body: Bytes,
 }
 
-impl Prepared {
+impl PreparedRequest {
     pub(super) fn request(&self) -> Request {
         let mut request = Request::new(self.method.clone(), self.url.clone());
         *request.headers_mut() = self.headers.clone();
@@ -311,9 +311,9 @@ impl Prepared {
 impl Service for HttpService {
     type Key = Arc<HttpKey>;
     type Entry = Bytes;
-    type Request = Prepared;
+    type Request = PreparedRequest;
 
-    fn prepare(&self, key: &Arc<HttpKey>, entries: &[Bytes]) -> Result<Prepared, String> {
+    fn prepare(&self, key: &Arc<HttpKey>, entries: &[Bytes]) -> Result<PreparedRequest, String> {
         let mut plain = Vec::new();
         if let Some((prefix, _)) = &self.wrap {
             plain.extend_from_slice(prefix.as_bytes());
@@ -342,7 +342,7 @@ impl Service for HttpService {
         if let Some(value) = &self.authorization {
             headers.insert(header::AUTHORIZATION, value.clone());
         }
-        Ok(Prepared {
+        Ok(PreparedRequest {
             url: endpoint(&key.uri, "uri", None).map_err(|e| e.message)?,
             method: self.method.clone(),
             headers,
@@ -376,21 +376,21 @@ impl Service for HttpService {
         self.constant.is_none()
     }
 
-    fn body_len(&self, request: &Prepared) -> usize {
+    fn body_len(&self, request: &PreparedRequest) -> usize {
         request.body.len()
     }
 
-    fn send<'a>(&'a self, request: &'a Prepared) -> BoxFuture<'a, Verdict> {
+    fn send<'a>(&'a self, request: &'a PreparedRequest) -> BoxFuture<'a, Verdict> {
         Box::pin(async move {
             match self.client.send(request.request()).await {
                 Ok(answer) => self.retry.verdict(&answer),
-                Err(why) => self.retry.no_answer(why),
+                Err(why) => self.retry.no_response(why),
             }
         })
     }
 }
 
-/// A body as it goes over the wire.
+/// Compresses a request body.
 pub(super) fn compressed(compression: Compression, plain: Vec<u8>) -> Result<Bytes, String> {
     if compression == Compression::None {
         return Ok(plain.into());

@@ -1,4 +1,4 @@
-//! Sinks on the network.
+//! Network sinks.
 
 mod aws_s3;
 mod clickhouse;
@@ -31,12 +31,12 @@ fn read<T: SinkConfig + serde::de::DeserializeOwned + 'static>(
     Ok(Box::new(qd_logs_config::decode::<T>(node)?))
 }
 
-/// Every sink of this crate.
+/// Returns the catalog entries of this crate's sinks.
 pub(crate) fn entries() -> Vec<Entry<dyn SinkConfig>> {
     vec![
         Entry {
             name: "aws_s3",
-            about: "Stores events as objects in S3 or a service that speaks like it",
+            about: "Stores events as objects in S3 or an S3-compatible service",
             parse: read::<aws_s3::S3Config>,
         },
         Entry {
@@ -46,7 +46,7 @@ pub(crate) fn entries() -> Vec<Entry<dyn SinkConfig>> {
         },
         Entry {
             name: "clickhouse",
-            about: "Inserts events into tables of ClickHouse",
+            about: "Inserts events into ClickHouse tables",
             parse: read::<clickhouse::ClickhouseConfig>,
         },
         Entry {
@@ -91,24 +91,24 @@ pub(crate) fn entries() -> Vec<Entry<dyn SinkConfig>> {
         },
         Entry {
             name: "prometheus_exporter",
-            about: "Shows metrics to Prometheus when it asks",
+            about: "Exposes metrics for Prometheus to scrape",
             parse: read::<prometheus::ExporterConfig>,
         },
         Entry {
             name: "vector",
-            about: "Sends events to a Vector or Quarterdeck",
+            about: "Sends events to Vector or another Quarterdeck",
             parse: read::<vector::VectorConfig>,
         },
     ]
 }
 
 /// A sink that is a driver with its intake.
-struct Requests<S: Service, I> {
+struct RequestSink<S: Service, I> {
     driver: Driver<S>,
     intake: I,
 }
 
-impl<S: Service, I: Intake<S> + 'static> Sink for Requests<S, I> {
+impl<S: Service, I: Intake<S> + 'static> Sink for RequestSink<S, I> {
     fn run(self: Box<Self>, input: SinkInput) -> BoxFuture<'static, Result<(), ComponentError>> {
         Box::pin(self.driver.run(Some(input), self.intake))
     }
@@ -122,7 +122,7 @@ impl<S: Service, I: Intake<S> + 'static> Sink for Requests<S, I> {
     }
 }
 
-/// A template that stays below its constant beginning, unless that is switched off.
+/// Confines a template to its constant prefix, unless `free`.
 fn confined(template: &Template, cx: &Context, free: bool, key: &str) -> Result<Template, BuildError> {
     let template = template.clone().with_schema(&cx.globals.log_schema);
     match free {
@@ -131,15 +131,15 @@ fn confined(template: &Template, cx: &Context, free: bool, key: &str) -> Result<
     }
 }
 
-/// Says which keys of an encoding have no meaning for its codec.
+/// Warns about encoding keys that the codec ignores.
 fn warn_ignored(cx: &Context, encoding: &EncodingConfig) {
     for key in &encoding.ignored {
-        let message = format!("`encoding.{key}` has no meaning for this codec and is ignored");
+        let message = format!("`encoding.{key}` does not apply to this codec and is ignored");
         cx.log.say(Severity::Warn, message, Vec::new());
     }
 }
 
-/// Text as a part of a query or of a path: all but letters, digits and `-._~` (and `/` if it may stay) by its bytes.
+/// Percent-encodes everything except letters, digits, `-._~` and, if `slashes`, `/`.
 fn percent(text: &str, slashes: bool) -> String {
     let mut out = String::with_capacity(text.len());
     for b in text.bytes() {

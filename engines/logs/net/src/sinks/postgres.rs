@@ -14,7 +14,7 @@ use tokio::sync::Semaphore;
 use tokio_postgres::{Client, types::Type};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use super::Requests;
+use super::RequestSink;
 use crate::request::{Batcher, Driver, Intake, Report, Service, Verdict, encoded};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -90,7 +90,7 @@ impl PostgresConfig {
         };
         let probe = format!("SELECT $1, NULL::{table}");
         Ok(BuiltSink {
-            sink: Box::new(Requests {
+            sink: Box::new(RequestSink {
                 driver: Driver::new(service, (&self.request).into(), self.batch.settings(), cx),
                 intake: RowIntake(EncodingConfig::json().build(None, SinkType::Message, &cx.globals.log_schema)?),
             }),

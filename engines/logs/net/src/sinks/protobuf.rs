@@ -8,16 +8,16 @@ use qd_logs_model::BoxFuture;
 use reqwest::Url;
 use serde_json::Value as Json;
 
-use super::http::{Prepared, compressed};
+use super::http::{PreparedRequest, compressed};
 use crate::{
-    http::{Answer, Client, RetryStrategy},
+    http::{Client, HttpResponse, RetryStrategy},
     request::{Service, Verdict},
 };
 
 /// Inspects a successful response.
-pub(super) type OnSuccess = Box<dyn Fn(&Answer) + Send + Sync>;
+pub(super) type OnSuccess = Box<dyn Fn(&HttpResponse) + Send + Sync>;
 
-/// Its key is the tenant.
+/// A service that posts protobuf requests, partitioned by tenant.
 pub(super) struct ProtobufService {
     pub(super) client: Client,
     pub(super) url: Url,
@@ -33,11 +33,11 @@ impl ProtobufService {
         let (client, request) = (self.client.clone(), self.prepare(&tenant, &[]));
         Box::pin(async move {
             let answer = client.send(request?.request()).await?;
-            // Some receivers take an empty request for an invalid one, which shows that they are there.
+            // Some receivers reject an empty request as invalid, which still shows that they are up.
             if answer.status.is_success() || answer.status.as_u16() == 400 {
                 Ok(())
             } else {
-                Err(format!("the receiver answers {}", answer.summary()))
+                Err(format!("the receiver returned {}", answer.summary()))
             }
         })
     }
@@ -46,9 +46,9 @@ impl ProtobufService {
 impl Service for ProtobufService {
     type Key = Option<String>;
     type Entry = Bytes;
-    type Request = Prepared;
+    type Request = PreparedRequest;
 
-    fn prepare(&self, tenant: &Option<String>, entries: &[Bytes]) -> Result<Prepared, String> {
+    fn prepare(&self, tenant: &Option<String>, entries: &[Bytes]) -> Result<PreparedRequest, String> {
         let mut headers = self.headers.clone();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/x-protobuf"));
         if let Some(encoding) = self.compression.content_encoding() {
@@ -58,7 +58,7 @@ impl Service for ProtobufService {
             let value = HeaderValue::try_from(tenant.as_str()).map_err(|_| "the tenant has control characters")?;
             headers.insert(HeaderName::from_static("x-scope-orgid"), value);
         }
-        Ok(Prepared {
+        Ok(PreparedRequest {
             url: self.url.clone(),
             method: Method::POST,
             headers,
@@ -74,11 +74,11 @@ impl Service for ProtobufService {
         Some((serde_json::from_value(destination.unwrap_or_default()).ok()?, event))
     }
 
-    fn body_len(&self, request: &Prepared) -> usize {
+    fn body_len(&self, request: &PreparedRequest) -> usize {
         request.body.len()
     }
 
-    fn send<'a>(&'a self, request: &'a Prepared) -> BoxFuture<'a, Verdict> {
+    fn send<'a>(&'a self, request: &'a PreparedRequest) -> BoxFuture<'a, Verdict> {
         Box::pin(async move {
             match self.client.send(request.request()).await {
                 Ok(answer) => {
@@ -87,7 +87,7 @@ impl Service for ProtobufService {
                     }
                     self.retry.verdict(&answer)
                 }
-                Err(reason) => self.retry.no_answer(reason),
+                Err(reason) => self.retry.no_response(reason),
             }
         })
     }

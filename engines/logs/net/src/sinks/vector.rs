@@ -13,7 +13,7 @@ use qd_logs_model::{Batch, BoxFuture, BuildError, BuiltSink, Context, EventKind,
 use reqwest::Url;
 use serde::{Deserialize, Deserializer};
 
-use super::Requests;
+use super::RequestSink;
 use crate::{
     grpc,
     http::{Client, Protocol, endpoint, joined},
@@ -21,7 +21,7 @@ use crate::{
     wire::event,
 };
 
-/// The one version there is.
+/// The protocol version. Only 2 is supported.
 #[derive(Debug, Clone, Copy, Deserialize)]
 pub(crate) enum Version {
     #[serde(rename = "2")]
@@ -49,7 +49,7 @@ pub(super) struct VectorConfig {
     #[serde(default)]
     request: RequestConfig,
     tls: Option<TlsConfig>,
-    /// Pings on idle connections; TCP's own are used instead.
+    /// Accepted but ignored: TCP keepalive is used instead.
     #[serde(default, rename = "keepalive")]
     _keepalive: Option<Keepalive>,
 }
@@ -84,7 +84,7 @@ impl VectorConfig {
             (Some(one), None) => std::slice::from_ref(one),
             (None, Some(r)) if !r.endpoints.is_empty() => r.endpoints.as_slice(),
             (Some(_), Some(_)) => {
-                return Err(BuildError::of("routing", "`address` and `routing` can't be set both"));
+                return Err(BuildError::of("routing", "`address` and `routing` cannot both be set"));
             }
             _ => return Err(BuildError::of("address", "`address` must be set")),
         };
@@ -113,7 +113,7 @@ impl VectorConfig {
                 let status = grpc::message::<event::HealthCheckResponse>(&answer);
                 match grpc::verdict(Ok(answer)) {
                     Verdict::Delivered if status.is_none_or(|s| s.status == 0) => {}
-                    Verdict::Delivered => return Err("the receiver says it is not serving".to_owned()),
+                    Verdict::Delivered => return Err("the receiver is not serving".to_owned()),
                     Verdict::Refused(why) | Verdict::TooLarge(why) | Verdict::Retry { why, .. } => return Err(why),
                     Verdict::Partial { why, .. } | Verdict::Invalid(why) | Verdict::BadDestination(why) => {
                         return Err(why);
@@ -123,7 +123,7 @@ impl VectorConfig {
             Ok(())
         };
         Ok(BuiltSink {
-            sink: Box::new(Requests {
+            sink: Box::new(RequestSink {
                 driver: Driver::new(service, (&self.request).into(), self.batch.settings(), cx),
                 intake: VectorIntake,
             }),
@@ -185,7 +185,7 @@ impl Intake<VectorService> for VectorIntake {
 struct VectorService {
     client: Client,
     calls: Vec<Url>,
-    /// Whose turn it is.
+    /// The round-robin counter.
     next: AtomicUsize,
     compression: Compression,
 }
@@ -216,7 +216,7 @@ impl Service for VectorService {
             let turn = self.next.fetch_add(1, Ordering::Relaxed) % self.calls.len().max(1);
             match self.calls.get(turn) {
                 Some(url) => grpc::verdict(self.client.send(grpc::call(url, body.clone(), self.compression)).await),
-                None => Verdict::Refused("there is no server".to_owned()),
+                None => Verdict::Refused("no endpoints are configured".to_owned()),
             }
         })
     }

@@ -1,7 +1,7 @@
-//! The `http_server` source: events in the bodies of requests.
+//! The `http_server` source: receives events in request bodies.
 //!
-//! An answer is given when the events are in the pipeline, or with acknowledgements when they are delivered: 500 tells
-//! the sender to come again, 400 that it need not.
+//! The response is sent once the events are in the pipeline, or with acknowledgements once they are delivered. 500
+//! means that the sender should retry, and 400 that it should not.
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -21,17 +21,17 @@ use qd_logs_model::{
 use serde::Deserialize;
 use vrl::path::OwnedValuePath;
 
-use super::{Entrance, OptionalPath, add_headers, if_absent, legacy_namespace, matches, stamp};
+use super::{EventSender, OptionalPath, add_headers, if_absent, legacy_namespace, matches, stamp};
 use crate::{
     http::Auth,
     server::{
         Body, Server,
-        body::{self, Unreadable},
+        body::{self, RequestError},
         text,
     },
 };
 
-/// The method that is taken.
+/// The accepted HTTP method.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 enum HttpMethod {
@@ -160,7 +160,7 @@ impl HttpServerConfig {
         if self.framing.is_some() || !matches!(self.decoding, DecodingConfig::Bytes) {
             return Err(BuildError::of(
                 "encoding",
-                "`encoding` cannot be set beside `framing` or `decoding`",
+                "`encoding` cannot be set together with `framing` or `decoding`",
             ));
         }
         let json = DecodingConfig::Json { lossy: true };
@@ -173,7 +173,7 @@ impl HttpServerConfig {
     }
 }
 
-/// How old connections may become; they may become as old as they like.
+/// Accepted but ignored: connection age is not limited.
 #[derive(Debug, Clone, Deserialize)]
 struct HttpKeepalive {
     #[serde(rename = "max_connection_age_secs")]
@@ -214,7 +214,7 @@ impl SourceConfig for HttpServerConfig {
         Box::pin(async move {
             legacy_namespace(self.log_namespace)?;
             let response = StatusCode::from_u16(self.response_code)
-                .map_err(|_| BuildError::of("response_code", format!("{} is no status", self.response_code)))?;
+                .map_err(|_| BuildError::of("response_code", format!("invalid HTTP status {}", self.response_code)))?;
             let schema = &cx.globals.log_schema;
             let origin = Origin {
                 source: cx.id.clone(),
@@ -225,7 +225,7 @@ impl SourceConfig for HttpServerConfig {
                 fields: Vec::new(),
             };
             let (framing, decoding) = self.codec()?;
-            let taker = Taker {
+            let receiver = RequestHandler {
                 deserializer: decoding.build(schema)?,
                 framing,
                 config: self.clone(),
@@ -234,33 +234,33 @@ impl SourceConfig for HttpServerConfig {
                 cx: cx.clone(),
             };
             let server = Server::bind(self.address, self.tls.as_ref(), &cx).await?;
-            Ok(Box::new(HttpServer { server, taker }) as Box<dyn Source>)
+            Ok(Box::new(HttpServer { server, receiver }) as Box<dyn Source>)
         })
     }
 }
 
 struct HttpServer {
     server: Server,
-    taker: Taker,
+    receiver: RequestHandler,
 }
 
 impl Source for HttpServer {
     fn run(self: Box<Self>, out: SourceOut, shutdown: Shutdown) -> BoxFuture<'static, Result<(), ComponentError>> {
         Box::pin(async move {
-            let acknowledges = self.taker.config.acknowledgements.is_enabled();
-            let entrance = Entrance::new(out, &self.taker.cx, acknowledges);
-            let taker = Arc::new(self.taker);
+            let acknowledges = self.receiver.config.acknowledgements.is_enabled();
+            let sender = EventSender::new(out, &self.receiver.cx, acknowledges);
+            let receiver = Arc::new(self.receiver);
             let handler = move |request: Request<Incoming>, peer| -> BoxFuture<'static, Response<Body>> {
-                let (entrance, taker) = (entrance.clone(), taker.clone());
-                // Where nothing else is at the path, load balancers may ask here, as with Vector.
+                let (sender, receiver) = (sender.clone(), receiver.clone());
+                // As in Vector, `/ping` is a health check for load balancers unless events use that path.
                 let ping = request.method() == Method::GET && request.uri().path() == "/ping";
                 Box::pin(async move {
-                    match taker.take(request, peer, &entrance).await {
+                    match receiver.take(request, peer, &sender).await {
                         Ok(status) => text(status, ""),
-                        Err(Unreadable(StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED, _)) if ping => {
+                        Err(RequestError(StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED, _)) if ping => {
                             text(StatusCode::OK, "pong")
                         }
-                        Err(Unreadable(status, why)) => {
+                        Err(RequestError(status, why)) => {
                             let body = serde_json::json!({"code": status.as_u16(), "message": why});
                             let mut response = text(status, body.to_string());
                             let json = ::http::HeaderValue::from_static("application/json");
@@ -276,7 +276,7 @@ impl Source for HttpServer {
     }
 }
 
-struct Taker {
+struct RequestHandler {
     config: HttpServerConfig,
     deserializer: Deserializer,
     framing: FramingConfig,
@@ -285,18 +285,18 @@ struct Taker {
     cx: Context,
 }
 
-impl Taker {
+impl RequestHandler {
     async fn take(
         &self,
         request: Request<Incoming>,
         peer: SocketAddr,
-        entrance: &Entrance,
-    ) -> Result<StatusCode, Unreadable> {
+        sender: &EventSender,
+    ) -> Result<StatusCode, RequestError> {
         let telemetry: &Telemetry = &self.cx.telemetry;
         telemetry.counter("http_server_requests_received_total").add(1);
         let fail = |status, why: String| {
             telemetry.error("request_failed", "receiving");
-            Unreadable(status, why)
+            RequestError(status, why)
         };
         let path = request.uri().path().to_owned();
         let right = match self.config.strict_path {
@@ -310,13 +310,13 @@ impl Taker {
             return Err(fail(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed".to_owned()));
         }
         if let Some(ServerAuth(auth)) = &self.config.auth
-            && !auth.admits(request.headers())
+            && !auth.authorizes(request.headers())
         {
             return Err(fail(StatusCode::UNAUTHORIZED, "Invalid username/password".to_owned()));
         }
         let (parts, incoming) = request.into_parts();
         let body = body::read(incoming).await.map_err(|e| fail(e.0, e.1))?;
-        entrance.received(body.len());
+        sender.received(body.len());
         let body = body::decoded(&parts.headers, body).map_err(|e| fail(e.0, e.1))?;
         let now = Utc::now();
         let mut decoder = Decoder::new(&self.framing, self.deserializer.clone());
@@ -327,7 +327,7 @@ impl Taker {
         }
         if decoded.skipped > 0 {
             telemetry.error("frame_too_long", "processing");
-            let text = format!("{} frames of a request were too long and are skipped", decoded.skipped);
+            let text = format!("skipped {} frames of a request that were too long", decoded.skipped);
             self.cx.log.say(Severity::Warn, text, Vec::new());
         }
         let mut batches = decoded.batches;
@@ -341,7 +341,7 @@ impl Taker {
                 }
             }
         }
-        match entrance.push(batches.into_iter().map(|b| (0, b)).collect()).await {
+        match sender.push(batches.into_iter().map(|b| (0, b)).collect()).await {
             Ok(Delivery::Delivered) => Ok(self.response),
             Ok(Delivery::Errored) => Err(fail(
                 StatusCode::INTERNAL_SERVER_ERROR,
@@ -399,7 +399,7 @@ fn below(path: &str, base: &str) -> bool {
         .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// The pairs of a query, with `%` escapes and `+` undone.
+/// Parses a query string, decoding `%` escapes and `+`.
 fn pairs(query: &str) -> Vec<(String, String)> {
     let plain = |text: &str| {
         let mut out = Vec::with_capacity(text.len());
@@ -463,8 +463,8 @@ mod tests {
             h.insert("authorization", v.parse().unwrap());
             h
         };
-        assert!(auth.admits(&with(&basic("u", "p"))));
-        assert!(!auth.admits(&with(&basic("u", "q"))));
-        assert!(!auth.admits(&HeaderMap::new()));
+        assert!(auth.authorizes(&with(&basic("u", "p"))));
+        assert!(!auth.authorizes(&with(&basic("u", "q"))));
+        assert!(!auth.authorizes(&HeaderMap::new()));
     }
 }

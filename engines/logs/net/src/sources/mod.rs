@@ -1,4 +1,4 @@
-//! Sources on the network.
+//! Network sources.
 
 mod docker_logs;
 mod http_server;
@@ -29,17 +29,17 @@ fn read<T: SourceConfig + serde::de::DeserializeOwned + 'static>(
     Ok(Box::new(qd_logs_config::decode::<T>(node)?))
 }
 
-/// Every source of this crate.
+/// Returns the catalog entries of this crate's sources.
 pub(crate) fn entries() -> Vec<Entry<dyn SourceConfig>> {
     vec![
         Entry {
             name: "docker_logs",
-            about: "Reads the logs of Docker's containers",
+            about: "Reads Docker container logs",
             parse: read::<docker_logs::DockerConfig>,
         },
         Entry {
             name: "http_server",
-            about: "Takes events by HTTP requests",
+            about: "Receives events over HTTP",
             parse: read::<http_server::HttpServerConfig>,
         },
         Entry {
@@ -54,7 +54,7 @@ pub(crate) fn entries() -> Vec<Entry<dyn SourceConfig>> {
         },
         Entry {
             name: "opentelemetry",
-            about: "Takes logs, metrics and traces by OTLP",
+            about: "Receives logs, metrics and traces over OTLP",
             parse: read::<opentelemetry::OtlpConfig>,
         },
         Entry {
@@ -69,13 +69,13 @@ pub(crate) fn entries() -> Vec<Entry<dyn SourceConfig>> {
         },
         Entry {
             name: "vector",
-            about: "Takes events from a Vector or Quarterdeck",
+            about: "Receives events from Vector or another Quarterdeck",
             parse: read::<vector::VectorSourceConfig>,
         },
     ]
 }
 
-/// Where a source puts something; the empty text suppresses it.
+/// The path of a field that a source adds. An empty string disables the field.
 #[derive(Debug, Clone, PartialEq, Default)]
 struct OptionalPath(Option<OwnedValuePath>);
 
@@ -94,11 +94,11 @@ impl<'de> Deserialize<'de> for OptionalPath {
         let path = text.strip_prefix('.').unwrap_or(&text);
         parse_value_path(path)
             .map(|p| OptionalPath(Some(p)))
-            .map_err(|e| carry(ConfigError::new(format!("`{text}` is no path to a field: {e}"))))
+            .map_err(|e| carry(ConfigError::new(format!("invalid field path `{text}`: {e}"))))
     }
 }
 
-/// Refuses Vector's other namespace, which this pipeline does not write.
+/// Rejects `log_namespace = true`, which is unsupported.
 fn legacy_namespace(given: Option<bool>) -> Result<(), BuildError> {
     match given {
         Some(true) => Err(BuildError::of(
@@ -118,8 +118,8 @@ fn if_absent(value: &mut Value, path: Option<&OwnedValuePath>, new: impl FnOnce(
     }
 }
 
-/// Adds the headers of a request that are asked for, by name or by a pattern with `*`, where the event has no such field.
-/// A named header that the request does not have is null.
+/// Adds the request headers selected by name or `*` pattern, unless the event already has the field. A named header
+/// that is missing becomes null.
 fn add_headers(value: &mut Value, wanted: &[String], headers: &HeaderMap) {
     let mut add = |name: &str, header: Option<&HeaderValue>| {
         let path = OwnedValuePath::single_field(name);
@@ -173,9 +173,9 @@ fn stamp(event: &mut LogEvent, schema: &LogSchema, source_type: &'static str, no
     });
 }
 
-/// A source's way into the pipeline that can wait until the events of a request arrived.
+/// A source's output, which can wait for a request's events to be delivered.
 #[derive(Clone)]
-struct Entrance {
+struct EventSender {
     out: SourceOut,
     acknowledges: bool,
     aborted: Arc<AtomicBool>,
@@ -184,9 +184,9 @@ struct Entrance {
     bytes: Counter,
 }
 
-impl Entrance {
-    fn new(out: SourceOut, cx: &Context, acknowledges: bool) -> Entrance {
-        Entrance {
+impl EventSender {
+    fn new(out: SourceOut, cx: &Context, acknowledges: bool) -> EventSender {
+        EventSender {
             out,
             acknowledges: acknowledges || cx.acknowledgements,
             aborted: cx.aborted.clone(),
@@ -201,12 +201,12 @@ impl Entrance {
         self.bytes.add(bytes as u64);
     }
 
-    /// Sends batches by their ports. With acknowledgements it waits for what becomes of them.
+    /// Sends batches to their ports. With acknowledgements, waits for their delivery status.
     async fn push(&self, batches: Vec<(usize, Batch)>) -> Result<Delivery, Closed> {
-        let (heard, told) = oneshot::channel();
+        let (delivery_tx, delivery_rx) = oneshot::channel();
         let token = self.acknowledges.then(|| {
             Token::abort_flag(self.aborted.clone(), move |delivery| {
-                let _gave_up = heard.send(delivery);
+                let _gave_up = delivery_tx.send(delivery);
             })
         });
         let finalizers = token.map_or_else(Finalizers::none, Finalizers::one);
@@ -221,7 +221,7 @@ impl Entrance {
         }
         drop(finalizers);
         match self.acknowledges {
-            true => Ok(told.await.unwrap_or(Delivery::Errored)),
+            true => Ok(delivery_rx.await.unwrap_or(Delivery::Errored)),
             false => Ok(Delivery::Delivered),
         }
     }

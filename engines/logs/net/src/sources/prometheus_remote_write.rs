@@ -14,7 +14,7 @@ use qd_logs_model::{
 };
 use serde::Deserialize;
 
-use super::{Entrance, http_server::ServerAuth, vector::metric_batches};
+use super::{EventSender, http_server::ServerAuth, vector::metric_batches};
 use crate::{
     prometheus::{
         group::{Row, Samples},
@@ -23,7 +23,7 @@ use crate::{
     request::Report,
     server::{
         Body, Server,
-        body::{self, Unreadable},
+        body::{self, RequestError},
         text,
     },
 };
@@ -31,7 +31,7 @@ use crate::{
 /// The size of a decompressed request.
 const MAX_MESSAGE_BYTES: usize = 8 << 20;
 
-/// What to do when a request declares two types for one family.
+/// The handling of a request that declares two types for one family.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum ConflictStrategy {
@@ -86,19 +86,19 @@ impl Source for RemoteWrite {
     fn run(self: Box<Self>, out: SourceOut, shutdown: Shutdown) -> BoxFuture<'static, Result<(), ComponentError>> {
         Box::pin(async move {
             let receiver = Arc::new(Receiver {
-                entrance: Entrance::new(out, &self.cx, self.config.acknowledgements.is_enabled()),
+                sender: EventSender::new(out, &self.cx, self.config.acknowledgements.is_enabled()),
                 report: Report::new(&self.cx),
                 config: self.config,
             });
             let handler = move |request: Request<Incoming>, _peer| -> BoxFuture<'static, Response<Body>> {
                 let receiver = receiver.clone();
                 Box::pin(async move {
-                    let Err(Unreadable(status, reason)) = receiver.receive(request).await else {
+                    let Err(RequestError(status, reason)) = receiver.receive(request).await else {
                         return text(StatusCode::OK, "");
                     };
                     let report = &receiver.report;
                     report.telemetry.error("request_failed", "receiving");
-                    report.complain("request", Severity::Warn, || format!("a request is refused: {reason}"));
+                    report.log_limited("request", Severity::Warn, || format!("rejected a request: {reason}"));
                     text(status, reason)
                 })
             };
@@ -110,13 +110,13 @@ impl Source for RemoteWrite {
 
 struct Receiver {
     config: RemoteWriteConfig,
-    entrance: Entrance,
+    sender: EventSender,
     report: Report,
 }
 
 impl Receiver {
-    async fn receive(&self, request: Request<Incoming>) -> Result<(), Unreadable> {
-        let refuse = |status, reason: &str| Err(Unreadable(status, reason.to_owned()));
+    async fn receive(&self, request: Request<Incoming>) -> Result<(), RequestError> {
+        let refuse = |status, reason: &str| Err(RequestError(status, reason.to_owned()));
         let (parts, incoming) = request.into_parts();
         let path = self.config.path.as_deref().unwrap_or("/");
         if parts.uri.path().trim_end_matches('/') != path.trim_end_matches('/') {
@@ -129,7 +129,7 @@ impl Receiver {
             .config
             .auth
             .as_ref()
-            .is_some_and(|auth| !auth.0.admits(&parts.headers))
+            .is_some_and(|auth| !auth.0.authorizes(&parts.headers))
         {
             return refuse(StatusCode::UNAUTHORIZED, "invalid user name or password");
         }
@@ -142,7 +142,7 @@ impl Receiver {
             return refuse(StatusCode::UNSUPPORTED_MEDIA_TYPE, "only remote write 1.0 is supported");
         }
         let bytes = body::read(incoming).await?;
-        self.entrance.received(bytes.len());
+        self.sender.received(bytes.len());
         let bytes = if parts.headers.contains_key(header::CONTENT_ENCODING) {
             body::decoded(&parts.headers, bytes)?
         } else {
@@ -156,9 +156,9 @@ impl Receiver {
         }
         let request = WriteRequest::decode(bytes).map_err(|error| error.to_string());
         let samples = request.and_then(|request| self.samples(request));
-        let samples = samples.map_err(|reason| Unreadable(StatusCode::BAD_REQUEST, reason))?;
+        let samples = samples.map_err(|reason| RequestError(StatusCode::BAD_REQUEST, reason))?;
         match self
-            .entrance
+            .sender
             .push(metric_batches(samples.into_metrics(Utc::now()), 0))
             .await
         {
@@ -189,7 +189,7 @@ impl Receiver {
                 self.report
                     .telemetry
                     .discarded(series.histograms.len() as u64, Intent::Unintended);
-                self.report.complain("native", Severity::Error, || {
+                self.report.log_limited("native", Severity::Error, || {
                     format!(
                         "native histograms are not supported: `{}` is dropped",
                         name.escape_debug()

@@ -15,9 +15,9 @@ use reqwest::{Request, Url};
 use serde::Deserialize;
 use tokio::time::MissedTickBehavior;
 
-use super::{Entrance, vector::metric_batches};
+use super::{EventSender, vector::metric_batches};
 use crate::{
-    http::{Auth, Client, MAX_ANSWER, Protocol, endpoint},
+    http::{Auth, Client, MAX_RESPONSE_BYTES, Protocol, endpoint},
     prometheus::text,
     server::body,
 };
@@ -117,7 +117,7 @@ struct Scraper {
 }
 
 impl Scraper {
-    async fn scrape(&self, target: &Target, entrance: &Entrance) -> Result<Vec<Metric>, String> {
+    async fn scrape(&self, target: &Target, sender: &EventSender) -> Result<Vec<Metric>, String> {
         let mut request = Request::new(Method::GET, target.url.clone());
         let headers = request.headers_mut();
         headers.insert(
@@ -131,11 +131,11 @@ impl Scraper {
         if !answer.status.is_success() {
             return Err(answer.status.to_string());
         }
-        entrance.received(answer.body.len());
+        sender.received(answer.body.len());
         let transferred = answer.body.len();
         let page = body::decoded(&answer.headers, answer.body).map_err(|error| error.1)?;
-        if transferred.max(page.len()) >= MAX_ANSWER {
-            return Err(format!("the page exceeds the limit of {MAX_ANSWER} bytes"));
+        if transferred.max(page.len()) >= MAX_RESPONSE_BYTES {
+            return Err(format!("the page exceeds the limit of {MAX_RESPONSE_BYTES} bytes"));
         }
         let mut metrics = text::parse(&String::from_utf8_lossy(&page))?.into_metrics(Utc::now());
         for metric in &mut metrics {
@@ -151,20 +151,20 @@ impl Scraper {
     }
 
     /// Scrapes one target until the pipeline stops. A slow target does not delay the others.
-    async fn watch(&self, target: &Target, entrance: &Entrance, mut shutdown: Shutdown) {
+    async fn watch(&self, target: &Target, sender: &EventSender, mut shutdown: Shutdown) {
         let mut timer = tokio::time::interval(self.interval);
         timer.set_missed_tick_behavior(MissedTickBehavior::Skip);
         loop {
             let scraped = tokio::select! {
                 scraped = async {
                     timer.tick().await;
-                    self.scrape(target, entrance).await
+                    self.scrape(target, sender).await
                 } => scraped,
                 () = shutdown.wait() => return,
             };
             match scraped {
                 Ok(metrics) => {
-                    if entrance.push(metric_batches(metrics, 0)).await.is_err() {
+                    if sender.push(metric_batches(metrics, 0)).await.is_err() {
                         return;
                     }
                 }
@@ -188,11 +188,11 @@ impl Source for Scraper {
         Box::pin(async move {
             // An exporter cannot be asked for the same values again, so there is no use in waiting for their delivery.
             self.cx.acknowledgements = false;
-            let entrance = Entrance::new(out, &self.cx, false);
+            let sender = EventSender::new(out, &self.cx, false);
             let watches = self
                 .targets
                 .iter()
-                .map(|target| self.watch(target, &entrance, shutdown.clone()));
+                .map(|target| self.watch(target, &sender, shutdown.clone()));
             futures::future::join_all(watches).await;
             Ok(())
         })

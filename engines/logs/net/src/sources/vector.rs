@@ -12,7 +12,7 @@ use qd_logs_model::{
 };
 use serde::Deserialize;
 
-use super::{Entrance, legacy_namespace, stamp};
+use super::{EventSender, legacy_namespace, stamp};
 use crate::{
     grpc::{self, Status},
     server::{Body, Server},
@@ -30,7 +30,7 @@ pub(super) struct VectorSourceConfig {
     tls: Option<TlsConfig>,
     #[serde(default)]
     acknowledgements: Acknowledgements,
-    /// How old connections may become; they may become as old as they like.
+    /// Accepted but ignored: connection age is not limited.
     #[serde(default, rename = "keepalive")]
     _keepalive: Option<Keepalive>,
     log_namespace: Option<bool>,
@@ -78,17 +78,17 @@ struct VectorSource {
 impl Source for VectorSource {
     fn run(self: Box<Self>, out: SourceOut, shutdown: Shutdown) -> BoxFuture<'static, Result<(), ComponentError>> {
         Box::pin(async move {
-            let entrance = Entrance::new(out, &self.cx, self.acknowledges);
+            let sender = EventSender::new(out, &self.cx, self.acknowledges);
             let schema = Arc::new(self.cx.globals.log_schema.clone());
             let handler = move |request: Request<Incoming>, _peer| -> BoxFuture<'static, Response<Body>> {
-                let (entrance, schema) = (entrance.clone(), schema.clone());
+                let (sender, schema) = (sender.clone(), schema.clone());
                 Box::pin(async move {
                     match request.uri().path() {
-                        "/vector.Vector/PushEvents" => grpc::respond(push(request, &entrance, &schema).await),
+                        "/vector.Vector/PushEvents" => grpc::respond(push(request, &sender, &schema).await),
                         "/vector.Vector/HealthCheck" => {
                             grpc::respond(Ok::<_, Status>(event::HealthCheckResponse { status: 0 }))
                         }
-                        _ => grpc::respond(Err::<event::PushEventsResponse, _>(Status::new(12, "no such method"))),
+                        _ => grpc::respond(Err::<event::PushEventsResponse, _>(Status::new(12, "method not found"))),
                     }
                 })
             };
@@ -100,11 +100,11 @@ impl Source for VectorSource {
 
 async fn push(
     request: Request<Incoming>,
-    entrance: &Entrance,
+    sender: &EventSender,
     schema: &LogSchema,
 ) -> Result<event::PushEventsResponse, Status> {
     let message: event::PushEventsRequest = grpc::receive(request).await?;
-    entrance.received(prost::Message::encoded_len(&message));
+    sender.received(prost::Message::encoded_len(&message));
     let now = Utc::now();
     let (mut logs, mut traces, mut metrics) = (Vec::new(), Vec::new(), Vec::new());
     for wrapper in message.events {
@@ -122,7 +122,7 @@ async fn push(
     let mut batches = batches(logs, EventKind::Log, 0);
     batches.extend(self::batches(traces, EventKind::Trace, 0));
     batches.extend(metric_batches(metrics, 0));
-    match entrance.push(batches).await {
+    match sender.push(batches).await {
         Ok(delivery) => Status::of(delivery).map(|()| event::PushEventsResponse {}),
         Err(closed) => Err(Status::new(14, closed.to_string())),
     }

@@ -1,5 +1,5 @@
-//! The messages of Vector's `event.proto` and `vector.proto` (0.58), so that sinks and sources of both understand each
-//! other. Deprecated fields of metadata are read by nobody and left out; sketches are skipped.
+//! The messages of Vector's `event.proto` and `vector.proto` (0.58). Deprecated metadata fields and sketches are
+//! omitted.
 
 use std::collections::BTreeMap;
 
@@ -14,11 +14,10 @@ pub(crate) struct PushEventsRequest {
     pub(crate) events: Vec<EventWrapper>,
 }
 
-/// They arrived.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct PushEventsResponse {}
 
-/// 0 if it does.
+/// The status is 0 if the server is serving.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct HealthCheckResponse {
     #[prost(int32, tag = "1")]
@@ -32,7 +31,6 @@ pub(crate) struct EventWrapper {
     pub(crate) event: Option<Event>,
 }
 
-/// What it is.
 #[derive(Clone, PartialEq, Oneof)]
 pub(crate) enum Event {
     #[prost(message, tag = "1")]
@@ -88,7 +86,6 @@ pub(crate) struct Value {
     pub(crate) kind: Option<Kind>,
 }
 
-/// What it is.
 #[derive(Clone, PartialEq, Oneof)]
 pub(crate) enum Kind {
     #[prost(bytes = "bytes", tag = "1")]
@@ -116,7 +113,7 @@ pub(crate) struct Secrets {
     pub(crate) entries: BTreeMap<String, String>,
 }
 
-/// What is known of an event beside its content.
+/// Event metadata.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Metadata {
     #[prost(message, optional, tag = "1")]
@@ -152,7 +149,6 @@ pub(crate) struct Metric {
     pub(crate) metadata_full: Option<Metadata>,
 }
 
-/// Whether a metric is a change or a state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Enumeration)]
 #[repr(i32)]
 pub(crate) enum MetricKind {
@@ -160,7 +156,7 @@ pub(crate) enum MetricKind {
     Absolute = 1,
 }
 
-/// A metric's value; of several versions the last is written.
+/// A metric's value. Of the versioned variants, only the newest is written.
 #[derive(Clone, PartialEq, Oneof)]
 pub(crate) enum MetricValue {
     #[prost(message, tag = "5")]
@@ -208,7 +204,7 @@ pub(crate) struct Number {
     pub(crate) value: f64,
 }
 
-/// Different strings.
+/// Distinct strings.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Set {
     #[prost(string, repeated, tag = "1")]

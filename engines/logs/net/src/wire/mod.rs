@@ -27,7 +27,7 @@ impl Timestamp {
         }
     }
 
-    /// As a time; `None` if there is no such.
+    /// Converts to a time, or `None` if out of range.
     pub(crate) fn time(self) -> Option<DateTime<Utc>> {
         DateTime::from_timestamp(self.seconds, u32::try_from(self.nanos).ok()?)
     }

@@ -294,7 +294,7 @@ impl Simulation {
                     self.again(request);
                 }
                 Step::TimeOut(request) => {
-                    // An answer that is on its way is not heard; a dropped request has none.
+                    // A response still in flight is ignored, and a dropped request has none.
                     let late = self
                         .queue
                         .iter()

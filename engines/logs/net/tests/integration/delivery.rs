@@ -29,7 +29,7 @@ fn config(kind: &str, at: std::net::SocketAddr) -> Value {
     config
 }
 
-fn numbers(request: &Got) -> Vec<i64> {
+fn numbers(request: &ReceivedRequest) -> Vec<i64> {
     let text = String::from_utf8_lossy(&request.body);
     let number = |rest: &str| {
         rest.split(|c: char| !c.is_ascii_digit())
@@ -43,7 +43,7 @@ fn numbers(request: &Got) -> Vec<i64> {
 
 /// A receiver that stores the events of each request for which `reject` returns nothing.
 async fn receiver(
-    reject: impl Fn(&Got) -> Option<(u16, &'static str)> + Send + Sync + 'static,
+    reject: impl Fn(&ReceivedRequest) -> Option<(u16, &'static str)> + Send + Sync + 'static,
 ) -> (std::net::SocketAddr, Arc<Mutex<Vec<i64>>>) {
     let stored = Arc::new(Mutex::new(Vec::new()));
     let kept = stored.clone();
@@ -104,7 +104,7 @@ async fn invalid_events_are_isolated_and_can_be_replayed() {
         } else {
             (400, "invalid")
         };
-        let reject = move |request: &Got| {
+        let reject = move |request: &ReceivedRequest| {
             (!repaired.load(Ordering::SeqCst) && numbers(request).iter().any(is_invalid)).then_some(rejection)
         };
         let (at, stored) = receiver(reject).await;
@@ -140,7 +140,7 @@ async fn a_receiver_that_rejects_everything_gets_few_requests() {
 async fn events_without_a_destination_are_replayed_to_the_right_one() {
     let exists = Arc::new(AtomicBool::new(false));
     let created = exists.clone();
-    let reject = move |request: &Got| {
+    let reject = move |request: &ReceivedRequest| {
         assert!(
             numbers(request)
                 .iter()
@@ -247,7 +247,7 @@ async fn s3_signs_for_the_bucket_with_renewed_keys_and_a_checksum() {
         .unwrap()
     };
     write_keys("OLD");
-    let reject = move |request: &Got| {
+    let reject = move |request: &ReceivedRequest| {
         assert_eq!(
             request.headers["content-md5"],
             base64::prelude::BASE64_STANDARD.encode(md5::Md5::digest(&request.body))

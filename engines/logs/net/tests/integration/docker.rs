@@ -41,8 +41,8 @@ async fn lines_of_wanted_containers_come_whole_and_once() {
     let folder = tempfile::tempdir().unwrap();
     let socket = folder.path().join("docker.sock");
     let listener = tokio::net::UnixListener::bind(&socket).unwrap();
-    let asked = Arc::new(Mutex::new(Vec::new()));
-    let seen = asked.clone();
+    let requested = Arc::new(Mutex::new(Vec::new()));
+    let seen = requested.clone();
     let lines: Arc<Vec<Vec<u8>>> = Arc::new(vec![
         frame(1, "2001-01-01T00:00:00Z before the start\n"),
         frame(1, &format!("{} one\n", at(1))),
@@ -78,8 +78,8 @@ async fn lines_of_wanted_containers_come_whole_and_once() {
                     }
                     "containers/c1/json" | "containers/c3/json" => {
                         let name = path.replace("containers/c", "/web-").replace("/json", "");
-                        let asked = seen.lock().iter().filter(|p| *p == "containers/c1/logs").count();
-                        let running = path == "containers/c1/json" && asked == 1;
+                        let requested = seen.lock().iter().filter(|p| *p == "containers/c1/logs").count();
+                        let running = path == "containers/c1/json" && requested == 1;
                         let about = json!({"Id": "x", "State": {"Running": running}, "Name": name, "Created": "2024-01-02T03:04:05Z",
                             "Config": {"Image": "img:1", "Labels": labels}});
                         body(vec![about.to_string().into_bytes()], false)
@@ -133,7 +133,7 @@ async fn lines_of_wanted_containers_come_whole_and_once() {
         field(first, "container_created_at"),
         Some(Value::Timestamp(_))
     ));
-    assert!(!asked.lock().iter().any(|p| p.contains("c2")));
+    assert!(!requested.lock().iter().any(|p| p.contains("c2")));
 }
 
 #[tokio::test]

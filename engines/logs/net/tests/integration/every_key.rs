@@ -218,7 +218,7 @@ fn warnings(kind: &str, mut sink: Value) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_key_has_an_effect_or_says_that_it_has_none() {
+async fn every_key_has_an_effect_or_a_warning() {
     let url = "http://127.0.0.1:1";
     for (kind, sink) in examples(url).as_object().unwrap() {
         let list = |name: &str| sink[name].as_array().cloned().unwrap_or_default();

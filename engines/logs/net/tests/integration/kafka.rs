@@ -51,7 +51,7 @@ fn stored(broker: &FakeBroker, topic: &str) -> Vec<i64> {
     sorted(records.iter().filter_map(number).collect())
 }
 
-fn received(out: &Collected) -> Vec<i64> {
+fn received(out: &SourceOutput) -> Vec<i64> {
     sorted(
         out.values()
             .iter()

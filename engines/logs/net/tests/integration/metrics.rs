@@ -48,7 +48,7 @@ fn batch(metrics: Vec<Metric>) -> Batch {
     })
 }
 
-async fn scraped(mut config: serde_json::Value) -> (Vec<Metric>, Got, String) {
+async fn scraped(mut config: serde_json::Value) -> (Vec<Metric>, ReceivedRequest, String) {
     let request = Arc::new(Mutex::new(None));
     let seen = request.clone();
     let at = serve(move |got| {
@@ -115,7 +115,7 @@ async fn a_page_is_scraped_into_typed_metrics() {
 async fn a_page_that_is_not_metrics_is_reported_without_its_credentials() {
     let at = serve(|_| Box::pin(async { (200, vec![], "<html>".to_owned()) })).await;
     let cx = context();
-    let mut said = cx.log.listen();
+    let mut log = cx.log.listen();
     let source = run_source_in(
         cx,
         "prometheus_scrape",
@@ -124,7 +124,7 @@ async fn a_page_that_is_not_metrics_is_reported_without_its_credentials() {
     .await;
     let expected =
         format!("cannot scrape http://{at}/: line 1: expected a metric's name; the path is usually /metrics");
-    assert_eq!(said.recv().await.unwrap().message, expected);
+    assert_eq!(log.recv().await.unwrap().message, expected);
     assert_eq!(source.stop().await.metrics(), []);
 }
 
@@ -224,7 +224,7 @@ async fn otlp_carries_logs_metrics_and_traces_each_to_its_own_path() {
     assert_eq!(
         ended.letters(),
         [(
-            "it needs a sink whose `uri` ends in /v1/traces".into(),
+            "the event needs a sink whose `uri` ends in /v1/traces".into(),
             r#"{"resourceSpans":[]}"#.into()
         )]
     );

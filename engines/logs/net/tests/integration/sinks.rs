@@ -24,7 +24,7 @@ fn numbers(body: &[u8]) -> Vec<i64> {
 }
 
 #[tokio::test]
-async fn http_delivers_all_to_a_receiver_in_trouble() {
+async fn http_delivers_all_to_a_failing_receiver() {
     let got = Arc::new(Mutex::new(Vec::new()));
     let turn = Arc::new(AtomicUsize::new(0));
     let (seen, counter) = (got.clone(), turn.clone());
@@ -36,7 +36,7 @@ async fn http_delivers_all_to_a_receiver_in_trouble() {
                 0 => (500, vec![], "broken".to_owned()),
                 2 => (429, vec![("retry-after", "1".to_owned())], String::new()),
                 4 => (503, vec![], String::new()),
-                // Nobody hears of this one again.
+                // This request never gets a response.
                 6 => std::future::pending().await,
                 _ if events.len() > 60 => (413, vec![], "too large".to_owned()),
                 _ => {
@@ -70,7 +70,7 @@ async fn http_delivers_all_to_a_receiver_in_trouble() {
 }
 
 #[tokio::test]
-async fn http_tells_who_waits_that_events_are_refused_or_lost() {
+async fn http_reports_rejected_and_undelivered_events() {
     let at = serve(|request| {
         Box::pin(async move {
             match request.path.as_str() {
@@ -95,7 +95,7 @@ async fn http_tells_who_waits_that_events_are_refused_or_lost() {
         assert_eq!(ended.deliveries, [delivery; 2], "{path}");
         let lost = if delivery == Delivery::Delivered { 0 } else { 200 };
         assert_eq!(ended.count("component_discarded_events_total"), lost, "{path}");
-        // What is refused is kept for a person; what is only late is the source's to send again.
+        // Rejected events become dead letters. Undelivered ones are left for the source to resend.
         let refused = if delivery == Delivery::Rejected { 200 } else { 0 };
         assert_eq!(ended.count("component_dead_letter_events_total"), refused, "{path}");
         let mut letters = ended.letters();
@@ -161,17 +161,17 @@ async fn a_sink_that_is_dropped_reports_what_it_had() {
             Box::pin(async move { batch })
         }
     }
-    let told = Arc::new(Mutex::new(None));
+    let status = Arc::new(Mutex::new(None));
     let mut batch = numbered(0, 5);
-    let heard = told.clone();
+    let reported = status.clone();
     *batch.finalizers_mut() =
-        qd_logs_model::Finalizers::one(qd_logs_model::Token::new(move |d| *heard.lock() = Some(d)));
+        qd_logs_model::Finalizers::one(qd_logs_model::Token::new(move |d| *reported.lock() = Some(d)));
     let input = qd_logs_model::SinkInput::new(Box::new(One(Some(batch))));
     let running = tokio::spawn(built.sink.run(input));
     until(|| hung.load(Ordering::SeqCst)).await;
     running.abort();
-    until(|| told.lock().is_some()).await;
-    assert_eq!(*told.lock(), Some(Delivery::Errored));
+    until(|| status.lock().is_some()).await;
+    assert_eq!(*status.lock(), Some(Delivery::Errored));
 }
 
 #[tokio::test]
@@ -475,8 +475,8 @@ async fn wrong_configurations_are_refused_by_name() {
         ),
     ];
     for (kind, config, word) in cases {
-        let said = refused(kind, config).await;
-        assert!(said.contains(word), "{kind}: {said}");
+        let message = refused(kind, config).await;
+        assert!(message.contains(word), "{kind}: {message}");
     }
 }
 
@@ -484,11 +484,11 @@ async fn wrong_configurations_are_refused_by_name() {
 async fn prometheus_sees_what_came() {
     use qd_logs_model::{Batch, Finalizers, Metric, MetricBatch, MetricKind, MetricValue, SinkInput};
     let cx = context();
-    let mut said = cx.log.listen();
+    let mut log = cx.log.listen();
     let config = json!({"address": "127.0.0.1:0", "default_namespace": "ns",
         "auth": {"strategy": "bearer", "token": "t"}});
     let built = sink_config("prometheus_exporter", config).build(cx).await.unwrap();
-    let event = said.try_recv().unwrap();
+    let event = log.try_recv().unwrap();
     let at = event
         .fields
         .iter()
@@ -499,8 +499,8 @@ async fn prometheus_sees_what_came() {
         .into_owned();
     let (tx, rx) = tokio::sync::mpsc::channel(1);
     let running = tokio::spawn(built.sink.run(SinkInput::new(Box::new(Channel(rx)))));
-    let told = Arc::new(Mutex::new(None));
-    let heard = told.clone();
+    let status = Arc::new(Mutex::new(None));
+    let reported = status.clone();
     let metric = Metric {
         name: "hits".to_owned(),
         namespace: None,
@@ -510,14 +510,14 @@ async fn prometheus_sees_what_came() {
         kind: MetricKind::Incremental,
         value: MetricValue::Counter { value: 2.0 },
     };
-    let token = qd_logs_model::Token::new(move |d| *heard.lock() = Some(d));
+    let token = qd_logs_model::Token::new(move |d| *reported.lock() = Some(d));
     let batch = Batch::Metrics(MetricBatch {
         metrics: vec![metric.clone(), metric],
         finalizers: Finalizers::one(token),
     });
     tx.send(batch).await.unwrap();
-    until(|| told.lock().is_some()).await;
-    assert_eq!(*told.lock(), Some(Delivery::Delivered));
+    until(|| status.lock().is_some()).await;
+    assert_eq!(*status.lock(), Some(Delivery::Delivered));
     let client = crate::common::client_builder().no_proxy().build().unwrap();
     let get = |path: &str, token: &str| client.get(format!("http://{at}{path}")).bearer_auth(token).send();
     assert_eq!(get("/metrics", "x").await.unwrap().status(), 401);

@@ -15,7 +15,7 @@ fn client() -> reqwest::Client {
 }
 
 #[tokio::test]
-async fn http_server_takes_lines_and_says_what_it_knows_of_the_request() {
+async fn http_server_adds_request_fields_to_lines() {
     let config = json!({
         "address": "127.0.0.1:0", "path": "/in", "strict_path": false, "headers": ["X-One", "x-many-*", "absent"],
         "query_parameters": ["q"], "host_key": "from", "response_code": 202, "decoding": {"codec": "json"},
@@ -223,7 +223,7 @@ async fn what_the_vector_sink_sends_the_vector_source_takes() {
 }
 
 #[tokio::test]
-async fn nothing_is_lost_between_two_of_us_when_the_second_is_in_trouble() {
+async fn nothing_is_lost_when_the_downstream_pipeline_fails() {
     let source = run_source("vector", json!({"address": "127.0.0.1:0"}), true).await;
     *source.out.verdict.lock() = Some(Delivery::Errored);
     let at = source.addresses[0].to_string();
@@ -357,7 +357,7 @@ async fn otlp_comes_by_http_and_grpc() {
     assert_eq!(answer.status(), 400);
     assert_eq!(
         serde_json::from_str::<serde_json::Value>(&answer.text().await.unwrap()).unwrap(),
-        json!({"code": 2, "message": "the message can't be read: `resourceSpans`: expected a list, found the number 1"})
+        json!({"code": 2, "message": "cannot decode message: `resourceSpans`: expected a list, found the number 1"})
     );
     assert_eq!(
         post("/v1/logs", "text/plain").body("{}").send().await.unwrap().status(),
@@ -406,7 +406,7 @@ async fn otlp_comes_by_http_and_grpc() {
     assert_eq!(values.len(), 2);
     let mut other = serde_json::to_value(&values[1]).unwrap();
     let value = serde_json::to_value(&values[0]).unwrap();
-    // The record says no time of observation, so it is when it came.
+    // The record has no observed time, so its arrival time is used.
     other["observed_timestamp"] = value["observed_timestamp"].clone();
     assert_eq!(other, value);
     assert_eq!(value["message"], "hello");

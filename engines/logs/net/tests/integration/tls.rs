@@ -21,7 +21,7 @@ fn and(base: &Json, more: Json) -> Json {
     all
 }
 
-fn numbers(out: &Collected) -> Vec<i64> {
+fn numbers(out: &SourceOutput) -> Vec<i64> {
     sorted(
         out.values()
             .iter()
@@ -63,7 +63,7 @@ async fn http_is_verified_on_both_sides() {
         ),
         (serving(&leaf), "localhost", json!({"ca_file": other.pem}), false),
         (serving(&leaf), "localhost", json!({"verify_certificate": false}), true),
-        // The system's authorities do not know ours.
+        // The system's CAs do not include ours.
         (serving(&leaf), "localhost", json!({}), false),
         (serving(&late), "localhost", trusting.clone(), false),
         (
@@ -95,10 +95,10 @@ async fn http_is_verified_on_both_sides() {
                 let wanted: Vec<i64> = if through { (0..300).collect() } else { Vec::new() };
                 assert_eq!(numbers(&out), wanted, "{case}");
             }
-            // A machine without any authority refuses the sink that trusts the system's.
+            // Without any system CA, a sink that relies on them fails to build.
             Err(e) => {
                 assert!(
-                    client == json!({}) && e.message.contains("no authority to trust"),
+                    client == json!({}) && e.message.contains("no trusted CA certificates"),
                     "{}",
                     e.message
                 );
@@ -128,17 +128,17 @@ async fn grpc_and_otlp_speak_it_with_an_encrypted_key() {
         .await
         .unwrap();
     assert!(run_sink("vector", config, many(200)).await.all_delivered());
-    // Told that it is not to trust it, it says why.
+    // With another CA, verification fails and the reason is reported.
     let stranger = json!({"enabled": true, "ca_file": Authority::new("other").pem});
     let config = json!({"address": format!("https://localhost:{at}"), "tls": stranger});
-    let said = sink_config("vector", config)
+    let message = sink_config("vector", config)
         .build(context())
         .await
         .unwrap()
         .healthcheck
         .await
         .unwrap_err();
-    assert!(said.contains("UnknownIssuer"), "{said}");
+    assert!(message.contains("UnknownIssuer"), "{message}");
     assert_eq!(numbers(&source.stop().await), (0..200).collect::<Vec<_>>());
     let config =
         json!({"grpc": {"address": "127.0.0.1:0", "tls": tls}, "http": {"address": "127.0.0.1:0", "tls": tls}});
@@ -165,7 +165,7 @@ async fn grpc_and_otlp_speak_it_with_an_encrypted_key() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_no_handshake_is_counted_and_does_not_disturb() {
+async fn an_invalid_handshake_is_counted_and_harmless() {
     let good = Authority::new("good");
     let leaf = good.leaf(&["localhost"]);
     let mut cx = context();

@@ -11,8 +11,8 @@ use qd_logs_config::Node;
 use qd_logs_model::BuildError;
 use serde::Deserialize;
 
-/// Whose rights are used: keys of the configuration, a profile of a file, or what the environment has: variables, a web
-/// identity, the container's or the machine's role. Roles to be assumed are not supported.
+/// The source of credentials: configured keys, a profile in a file, or the environment (variables, a web identity, or
+/// the container's or instance's role). Assuming a role is not supported.
 #[derive(Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct AwsAuth {
@@ -25,9 +25,9 @@ pub(super) struct AwsAuth {
     region: Option<String>,
     credentials_file: Option<PathBuf>,
     profile: Option<String>,
-    /// How long credentials may take to be loaded; the environment's own limits hold instead.
+    /// Accepted but ignored: the credential provider's own timeouts apply.
     load_timeout_secs: Option<u64>,
-    /// Limits of asking the machine for its role; fixed ones hold instead.
+    /// Accepted but ignored: fixed limits apply to the instance metadata service.
     imds: Option<Node>,
 }
 
@@ -50,10 +50,7 @@ pub(super) enum Credentials {
 }
 
 impl Credentials {
-    /// The keys that hold now.
-    ///
-    /// # Errors
-    /// Why there are none.
+    /// Returns the current credentials.
     pub(super) async fn get(&self) -> Result<Arc<AwsCredential>, String> {
         match self {
             Credentials::Fixed(c) => Ok(c.clone()),
@@ -65,21 +62,18 @@ impl Credentials {
             Credentials::Provided(p) => p
                 .get_credential()
                 .await
-                .map_err(|e| format!("there are no credentials: {e}")),
+                .map_err(|e| format!("cannot load credentials: {e}")),
         }
     }
 }
 
 impl AwsAuth {
-    /// The region that is set beside the keys.
+    /// Returns `auth.region`.
     pub(super) fn region(&self) -> Option<&str> {
         self.region.as_deref()
     }
 
-    /// Finds the keys, or who will give them.
-    ///
-    /// # Errors
-    /// What is missing, unreadable or not supported.
+    /// Resolves the source of credentials. Fails if they are missing, unreadable or unsupported.
     pub(super) fn credentials(&self, bucket: &str, region: &str) -> Result<Credentials, BuildError> {
         let refused = [
             ("assume_role", self.assume_role.is_some()),
@@ -90,7 +84,7 @@ impl AwsAuth {
             return Err(BuildError::of(
                 &format!("auth.{key}"),
                 format!(
-                    "`{key}` is not supported; give the role's own keys, or run where the role is the environment's"
+                    "`{key}` is not supported; configure the role's keys directly, or run in an environment that has the role"
                 ),
             ));
         }
@@ -129,7 +123,7 @@ impl AwsAuth {
             .with_bucket_name(bucket)
             .with_region(region)
             .build()
-            .map_err(|e| BuildError::of("auth", format!("the environment's credentials can't be used: {e}")))?;
+            .map_err(|e| BuildError::of("auth", format!("cannot use credentials from the environment: {e}")))?;
         Ok(Credentials::Provided(store.credentials().clone()))
     }
 }
@@ -146,7 +140,7 @@ fn read_profile(path: &Path, profile: &str) -> Result<AwsCredential, BuildError>
     })
 }
 
-/// The keys of a profile in a file as the AWS tools write it.
+/// Parses a profile from an AWS credentials file.
 fn profile_of(text: &str, profile: &str) -> Option<AwsCredential> {
     let mut inside = false;
     let (mut key_id, mut secret_key, mut token) = (None, None, None);

@@ -1,7 +1,7 @@
-//! The `aws_s3` sink: events as objects.
+//! The `aws_s3` sink: writes events as objects.
 //!
-//! An object's key is the rendered prefix, the time at which the object was made, a random UUID and the extension. A
-//! request that is repeated has the same key: it overwrites what the first attempt may have stored.
+//! An object's key is the rendered prefix, the creation time, a random UUID and the extension. A retry uses the same
+//! key, so it overwrites whatever the first attempt stored.
 
 mod auth;
 mod options;
@@ -28,9 +28,9 @@ use serde::Deserialize;
 use std::{collections::BTreeMap, fmt::Write, sync::Arc};
 use uuid::Uuid;
 
-use super::{Requests, confined, http::compressed, percent, warn_ignored};
+use super::{RequestSink, confined, http::compressed, percent, warn_ignored};
 use crate::{
-    http::{Answer, Client, Protocol, RetryStrategy, endpoint},
+    http::{Client, HttpResponse, Protocol, RetryStrategy, endpoint},
     request::{Batcher, Driver, Intake, Report, Service, Verdict, encoded},
 };
 
@@ -107,7 +107,7 @@ impl S3Config {
         let mut set = |key: &str, name: &'static str, value: Option<&str>| -> Result<(), BuildError> {
             let Some(value) = value else { return Ok(()) };
             let value = HeaderValue::try_from(value)
-                .map_err(|_| BuildError::of(key, format!("`{value}` is no value of a header")))?;
+                .map_err(|_| BuildError::of(key, format!("invalid header value `{value}`")))?;
             headers.insert(HeaderName::from_static(name), value);
             Ok(())
         };
@@ -157,7 +157,7 @@ impl S3Config {
         if self.bucket.is_empty() || !self.bucket.bytes().all(plain) {
             return Err(BuildError::of(
                 "bucket",
-                format!("`{}` is no name of a bucket", self.bucket),
+                format!("invalid bucket name `{}`", self.bucket),
             ));
         }
         let base = match &self.endpoint {
@@ -171,7 +171,7 @@ impl S3Config {
             false => {
                 let host = format!("{}.{}", self.bucket, base.host_str().unwrap_or_default());
                 url.set_host(Some(&host))
-                    .map_err(|e| BuildError::of("bucket", format!("`{host}` is no host: {e}")))?;
+                    .map_err(|e| BuildError::of("bucket", format!("invalid host `{host}`: {e}")))?;
                 url.set_path(&format!("{path}/"));
             }
         }
@@ -196,7 +196,7 @@ impl S3Config {
         let offset = match self.timezone.as_ref().or(cx.globals.timezone.as_ref()) {
             Some(name) => Some(
                 timezone_offset(name)
-                    .ok_or_else(|| BuildError::of("timezone", format!("`{name}` is no time zone that is known")))?,
+                    .ok_or_else(|| BuildError::of("timezone", format!("unknown time zone `{name}`")))?,
             ),
             None => None,
         };
@@ -207,10 +207,7 @@ impl S3Config {
         if StrftimeItems::new(&self.filename_time_format).parse().is_err() {
             return Err(BuildError::of(
                 "filename_time_format",
-                format!(
-                    "`{}` has a specifier that strftime does not know",
-                    self.filename_time_format
-                ),
+                format!("`{}` has an unknown strftime specifier", self.filename_time_format),
             ));
         }
         let schema = &cx.globals.log_schema;
@@ -243,7 +240,7 @@ impl S3Config {
         };
         let probe = service.head_bucket();
         Ok(BuiltSink {
-            sink: Box::new(Requests {
+            sink: Box::new(RequestSink {
                 driver: Driver::new(service, (&self.request).into(), self.batch.settings(), cx),
                 intake,
             }),
@@ -269,7 +266,7 @@ struct S3Intake {
     encoder: Encoder,
     prefix: Template,
     kms_key: Option<Template>,
-    /// The key of the event before: most events share theirs.
+    /// The previous event's key, which most events share.
     last: Option<S3Key>,
 }
 
@@ -321,7 +318,7 @@ impl S3Service {
     fn name(&self, prefix: &str) -> String {
         let now = Utc::now();
         let mut name = prefix.to_owned();
-        // The format was tried when the sink was made; a failure leaves the time out.
+        // The format was validated when the sink was built. A failure omits the time.
         let _written = match self.offset {
             Some(o) => write!(name, "{}", now.with_timezone(&o).format(&self.time_format)),
             None => write!(name, "{}", now.format(&self.time_format)),
@@ -347,24 +344,27 @@ impl S3Service {
             match client.send(request).await?.status.as_u16() {
                 200..=299 => Ok(()),
                 403 => Err("the credentials are not valid for the bucket".to_owned()),
-                404 => Err("there is no such bucket".to_owned()),
-                status => Err(format!("S3 answers {status}")),
+                404 => Err("bucket not found".to_owned()),
+                status => Err(format!("S3 returned {status}")),
             }
         })
     }
 
-    fn verdict(&self, answer: Result<Answer, String>) -> Verdict {
+    fn verdict(&self, answer: Result<HttpResponse, String>) -> Verdict {
         let answer = match answer {
             Ok(a) => a,
-            Err(why) => return self.retry.no_answer(why),
+            Err(why) => return self.retry.no_response(why),
         };
-        let says = |word: &[u8]| memchr::memmem::find(&answer.body, word).is_some();
-        if answer.status == StatusCode::BAD_REQUEST && says(b"EntityTooLarge") {
+        let body_contains = |word: &[u8]| memchr::memmem::find(&answer.body, word).is_some();
+        if answer.status == StatusCode::BAD_REQUEST && body_contains(b"EntityTooLarge") {
             return Verdict::TooLarge(answer.summary());
         }
         // Events choose the object's key and the KMS key. No other error depends on them: S3 also answers 400 to an expired
         // token, a wrong region and a timeout.
-        if says(b"KeyTooLong") || says(b"InvalidObjectName") || self.has_many_kms_keys && says(b"KMS.") {
+        if body_contains(b"KeyTooLong")
+            || body_contains(b"InvalidObjectName")
+            || self.has_many_kms_keys && body_contains(b"KMS.")
+        {
             return Verdict::Refused(answer.summary());
         }
         match self.retry {
@@ -385,11 +385,11 @@ fn signed(
 ) -> Result<Request, String> {
     let mut to_sign: HttpRequest = ::http::Request::new(HttpRequestBody::from(body.clone()));
     *to_sign.method_mut() = method.clone();
-    *to_sign.uri_mut() = url.as_str().parse().map_err(|e| format!("the address is none: {e}"))?;
+    *to_sign.uri_mut() = url.as_str().parse().map_err(|e| format!("invalid URL: {e}"))?;
     *to_sign.headers_mut() = headers;
     AwsAuthorizer::new(credential, "s3", region)
         .try_authorize(&mut to_sign, None)
-        .map_err(|e| format!("the request can't be signed: {e}"))?;
+        .map_err(|e| format!("cannot sign the request: {e}"))?;
     let mut request = Request::new(method, url.clone());
     *request.headers_mut() = to_sign.headers().clone();
     request.headers_mut().remove(header::HOST);
@@ -409,7 +409,7 @@ impl Service for S3Service {
             .map_err(|e| e.to_string())?;
         let mut headers = self.headers.clone();
         if let Some(id) = &key.1 {
-            let value = HeaderValue::try_from(id.as_str()).map_err(|_| format!("`{id}` is no id of a key"))?;
+            let value = HeaderValue::try_from(id.as_str()).map_err(|_| format!("invalid KMS key ID `{id}`"))?;
             headers.insert("x-amz-server-side-encryption-aws-kms-key-id", value);
         }
         let mut url = self.bucket.clone();

@@ -1,8 +1,8 @@
-//! Words of S3's interface.
+//! Enumerations of the S3 API.
 
 use serde::Deserialize;
 
-/// Who may read an object.
+/// A canned ACL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum CannedAcl {
@@ -31,7 +31,6 @@ impl CannedAcl {
     }
 }
 
-/// How an object is encrypted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 pub(super) enum ServerSideEncryption {
     #[serde(rename = "AES256")]
@@ -49,7 +48,6 @@ impl ServerSideEncryption {
     }
 }
 
-/// How an object is kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub(super) enum StorageClass {

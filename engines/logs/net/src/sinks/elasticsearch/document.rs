@@ -23,7 +23,7 @@ pub(super) enum Mode {
     /// By an index.
     Bulk {
         index: Template,
-        /// The index of events with which the template can't be rendered.
+        /// The index used when the template cannot be rendered.
         fallback: Option<String>,
         action: Template,
         version: Option<Template>,
@@ -32,9 +32,9 @@ pub(super) enum Mode {
     /// By a data stream: type, dataset and namespace.
     DataStream {
         parts: [Template; 3],
-        /// Whether the event's own `data_stream` fields count first.
+        /// Whether the event's own `data_stream` fields take precedence.
         auto_routing: bool,
-        /// Whether the event gets the fields it lacks.
+        /// Whether to add missing `data_stream` fields to the event.
         sync_fields: bool,
     },
 }
@@ -42,11 +42,11 @@ pub(super) enum Mode {
 /// The names of a data stream's parts in an event.
 const PARTS: [&str; 3] = ["type", "dataset", "namespace"];
 
-/// Makes documents.
-pub(super) struct Documents {
+/// Encodes events as bulk documents.
+pub(super) struct DocumentEncoder {
     pub(super) mode: Mode,
     pub(super) id_key: Option<OwnedValuePath>,
-    /// The type of documents, for servers that know types.
+    /// The document type, for servers that support types.
     pub(super) doc_type: Option<String>,
     pub(super) transformer: Transformer,
     pub(super) schema: LogSchema,
@@ -55,7 +55,7 @@ pub(super) struct Documents {
     pub(super) tags: MetricTagValues,
 }
 
-impl Documents {
+impl DocumentEncoder {
     /// The events as values.
     pub(super) fn values(&self, batch: Batch) -> Vec<Value> {
         match batch {
@@ -64,7 +64,7 @@ impl Documents {
         }
     }
 
-    /// A metric as the log that Vector makes of it.
+    /// Converts a metric to a log event, as Vector does.
     fn metric(&self, metric: &Metric) -> Value {
         let metric = match self.tags {
             MetricTagValues::Single => single_tags(metric),
@@ -88,10 +88,7 @@ impl Documents {
         value
     }
 
-    /// The two lines of a document.
-    ///
-    /// # Errors
-    /// Why the event can't be sent: a sentence.
+    /// Encodes an event as the action line and source line of a bulk request.
     pub(super) fn encode(&self, value: &mut Value, report: &Report) -> Result<Bytes, String> {
         let index = self.index(value, report)?;
         let action = self.action(value)?;
@@ -142,8 +139,8 @@ impl Documents {
                 (Err(e @ RenderError::Confined(_)), _) | (Err(e), None) => Err(format!("`bulk.index`: {e}")),
                 (Err(e), Some(fallback)) => {
                     report.telemetry.error("template_failed", "processing");
-                    report.complain("template", Severity::Warn, || {
-                        format!("`bulk.index` can't be rendered, the fallback is taken: {e}")
+                    report.log_limited("template", Severity::Warn, || {
+                        format!("cannot render `bulk.index`, using the fallback index: {e}")
                     });
                     Ok(fallback.clone())
                 }
@@ -156,8 +153,9 @@ impl Documents {
                 for (template, part) in parts.iter().zip(PARTS) {
                     let given = own.filter(|_| *auto_routing).and_then(|o| o.get(part));
                     let name = match given {
-                        Some(v) => given_part(template, &v.to_string_lossy())
-                            .ok_or_else(|| format!("its `data_stream.{part}` is no part of a data stream's name"))?,
+                        Some(v) => given_part(template, &v.to_string_lossy()).ok_or_else(|| {
+                            format!("the event's `data_stream.{part}` is invalid in a data stream name")
+                        })?,
                         None => template
                             .render(event)
                             .map_err(|e| format!("`data_stream.{part}`: {e}"))?,
@@ -181,7 +179,7 @@ impl Documents {
         ["index", "create", "update"]
             .into_iter()
             .find(|a| *a == name)
-            .ok_or_else(|| format!("`{name}` is no action of a bulk request"))
+            .ok_or_else(|| format!("invalid bulk action `{name}`: expected index, create or update"))
     }
 
     fn version(&self, value: &Value, report: &Report) -> Option<(&'static str, u64)> {
@@ -204,18 +202,18 @@ impl Documents {
             .and_then(|v| v.parse().ok());
         if number.is_none() {
             report.telemetry.error("template_failed", "processing");
-            report.complain("version", Severity::Warn, || {
-                "an event has no whole number for `bulk.version` and is sent without".to_owned()
+            report.log_limited("version", Severity::Warn, || {
+                "`bulk.version` is not an integer for an event; sending it without a version".to_owned()
             });
         }
         number.map(|n| (kind, n))
     }
 }
 
-/// A part of a data stream's name that the event gives, if it may be one.
+/// Validates a part of a data stream's name that comes from the event.
 fn given_part(template: &Template, name: &str) -> Option<String> {
     let plain = name.len() <= MAX_NAME_PART && !name.contains(['/', '\\', '\0']) && !name.contains("..");
-    // What an author pinned to a beginning stays there.
+    // The name must keep the template's constant prefix.
     let inside = !template.has_fields() || name.starts_with(template.literal_prefix());
     (plain && inside).then(|| name.to_owned())
 }

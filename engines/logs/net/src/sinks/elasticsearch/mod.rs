@@ -26,10 +26,10 @@ use serde::Deserialize;
 use vrl::path::{OwnedValuePath, parse_value_path};
 
 use super::{
-    Requests,
+    RequestSink,
     clickhouse::transformer,
     confined,
-    http::{Prepared, compressed},
+    http::{PreparedRequest, compressed},
     percent,
 };
 use crate::{
@@ -37,7 +37,7 @@ use crate::{
     request::{Batcher, Driver, Intake, Report, Service, Verdict},
 };
 
-use document::{Documents, Mode};
+use document::{DocumentEncoder, Mode};
 
 /// How documents are addressed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
@@ -49,11 +49,11 @@ enum ModeName {
     DataStream,
 }
 
-/// Which of Elasticsearch's interfaces is spoken.
+/// The Elasticsearch API version.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum ApiVersion {
-    /// The server is asked.
+    /// Detected from the server.
     #[default]
     Auto,
     V6,
@@ -121,14 +121,14 @@ impl Default for DataStreamConfig {
 #[serde(default, deny_unknown_fields)]
 struct MetricsConfig {
     host_tag: Option<String>,
-    /// Metrics carry full times; nothing is to be read by it.
+    /// Accepted but ignored, since metrics carry absolute timestamps.
     #[serde(rename = "timezone")]
     _timezone: Option<String>,
     metric_tag_values: MetricTagValues,
     log_namespace: Option<bool>,
 }
 
-/// Which of several servers are asked; here the next one is, whatever happened to the last.
+/// Accepted but ignored: endpoints are used round-robin, regardless of failures.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
 struct Distribution {
@@ -193,13 +193,13 @@ impl ElasticsearchConfig {
             (Some(_), _) => {
                 return Err(BuildError::of(
                     "endpoint",
-                    "`endpoint` and `endpoints` can't be set both",
+                    "`endpoint` and `endpoints` cannot both be set",
                 ));
             }
             (None, []) => {
                 return Err(BuildError::of(
                     "endpoints",
-                    "`endpoints` must have one address at least",
+                    "`endpoints` must have at least one address",
                 ));
             }
             (None, all) => all,
@@ -305,7 +305,7 @@ impl ElasticsearchConfig {
     fn headers(&self) -> Result<HeaderMap, BuildError> {
         let mut headers = HeaderMap::new();
         for (name, value) in &self.request.headers {
-            let bad = || BuildError::of("request.headers", format!("`{name}` is no header or has a bad value"));
+            let bad = || BuildError::of("request.headers", format!("invalid name or value of header `{name}`"));
             let header = HeaderName::try_from(name.as_str()).map_err(|_| bad())?;
             headers.insert(header, HeaderValue::try_from(value.as_str()).map_err(|_| bad())?);
         }
@@ -342,9 +342,9 @@ impl ElasticsearchConfig {
             ApiVersion::V7 => 7,
             ApiVersion::V8 => 8,
             ApiVersion::Auto => {
-                let mut found = Err("there is no server".to_owned());
+                let mut found = Err("no endpoints are configured".to_owned());
                 for url in &servers {
-                    found = ask_version(&client, url, &headers).await;
+                    found = fetch_version(&client, url, &headers).await;
                     if found.is_ok() {
                         break;
                     }
@@ -352,7 +352,7 @@ impl ElasticsearchConfig {
                 found.unwrap_or_else(|why| {
                     let assumed = if self.suppress_type_name { 6 } else { 8 };
                     let text = format!(
-                        "the version of Elasticsearch can't be told, {assumed} is assumed (set `api_version`): {why}"
+                        "cannot detect the Elasticsearch version, assuming {assumed} (set `api_version`): {why}"
                     );
                     cx.log.say(Severity::Warn, text, Vec::new());
                     assumed
@@ -361,12 +361,11 @@ impl ElasticsearchConfig {
         };
         let id_key: Option<OwnedValuePath> = match &self.id_key {
             Some(text) => Some(
-                parse_value_path(text)
-                    .map_err(|_| BuildError::of("id_key", format!("`{text}` is no path to a field")))?,
+                parse_value_path(text).map_err(|_| BuildError::of("id_key", format!("invalid field path `{text}`")))?,
             ),
             None => None,
         };
-        let documents = Documents {
+        let documents = DocumentEncoder {
             mode: self.mode(cx)?,
             id_key,
             doc_type: (!self.suppress_type_name && version < 7).then(|| self.doc_type.clone()),
@@ -391,20 +390,20 @@ impl ElasticsearchConfig {
             retry_partial: self.request_retry_partial.unwrap_or(true),
         };
         let healthcheck = async move {
-            let mut last = Err("there is no server".to_owned());
+            let mut last = Err("no endpoints are configured".to_owned());
             for url in &servers {
                 let mut request = Request::new(Method::GET, joined(url, "_cluster/health"));
                 *request.headers_mut() = headers.clone();
                 last = match client.send(request).await {
                     Ok(a) if a.status.as_u16() == 200 => return Ok(()),
-                    Ok(a) => Err(format!("Elasticsearch answers {}", a.status)),
+                    Ok(a) => Err(format!("Elasticsearch returned {}", a.status)),
                     Err(why) => Err(why),
                 };
             }
             last
         };
         Ok(BuiltSink {
-            sink: Box::new(Requests {
+            sink: Box::new(RequestSink {
                 driver: Driver::new(service, (&self.request).into(), self.batch.settings(), cx),
                 intake: documents,
             }),
@@ -413,8 +412,8 @@ impl ElasticsearchConfig {
     }
 }
 
-/// The major version a server says it has.
-async fn ask_version(client: &Client, url: &Url, headers: &HeaderMap) -> Result<u32, String> {
+/// Fetches a server's major version.
+async fn fetch_version(client: &Client, url: &Url, headers: &HeaderMap) -> Result<u32, String> {
     #[derive(Deserialize)]
     struct Version {
         number: String,
@@ -428,7 +427,7 @@ async fn ask_version(client: &Client, url: &Url, headers: &HeaderMap) -> Result<
     *request.headers_mut() = headers.clone();
     let answer = tokio::time::timeout(Duration::from_secs(10), client.send(request))
         .await
-        .map_err(|_| "no answer within 10 s".to_owned())??;
+        .map_err(|_| "timed out after 10 s".to_owned())??;
     let root: Root = serde_json::from_slice(&answer.body).map_err(|_| answer.summary())?;
     // OpenSearch counts its versions from 1, and has the interface of Elasticsearch 7.
     if root.version.distribution.as_deref() == Some("opensearch") {
@@ -437,7 +436,7 @@ async fn ask_version(client: &Client, url: &Url, headers: &HeaderMap) -> Result<
     let major = root.version.number.split('.').next().unwrap_or_default();
     major
         .parse()
-        .map_err(|_| format!("`{}` is no version", root.version.number))
+        .map_err(|_| format!("invalid version `{}`", root.version.number))
 }
 
 impl SinkConfig for ElasticsearchConfig {
@@ -454,7 +453,7 @@ impl SinkConfig for ElasticsearchConfig {
     }
 }
 
-impl Intake<ElasticsearchService> for Documents {
+impl Intake<ElasticsearchService> for DocumentEncoder {
     fn take(&mut self, batch: Batch, batcher: &mut Batcher<(), Bytes>, report: &Report) {
         for mut value in self.values(batch) {
             match self.encode(&mut value, report) {
@@ -471,7 +470,7 @@ impl Intake<ElasticsearchService> for Documents {
 struct ElasticsearchService {
     client: Client,
     servers: Vec<Url>,
-    /// Whose turn it is.
+    /// The round-robin counter.
     next: AtomicUsize,
     headers: HeaderMap,
     compression: Compression,
@@ -481,17 +480,17 @@ struct ElasticsearchService {
 impl Service for ElasticsearchService {
     type Key = ();
     type Entry = Bytes;
-    type Request = Arc<Prepared>;
+    type Request = Arc<PreparedRequest>;
 
-    fn prepare(&self, (): &(), entries: &[Bytes]) -> Result<Arc<Prepared>, String> {
+    fn prepare(&self, (): &(), entries: &[Bytes]) -> Result<Arc<PreparedRequest>, String> {
         let plain = entries.concat();
         let mut headers = self.headers.clone();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/x-ndjson"));
         if let Some(value) = self.compression.content_encoding() {
             headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static(value));
         }
-        let url = self.servers.first().ok_or("there is no server")?.clone();
-        Ok(Arc::new(Prepared {
+        let url = self.servers.first().ok_or("no endpoints are configured")?.clone();
+        Ok(Arc::new(PreparedRequest {
             url,
             method: Method::POST,
             headers,
@@ -507,11 +506,11 @@ impl Service for ElasticsearchService {
         Some(((), event))
     }
 
-    fn body_len(&self, request: &Arc<Prepared>) -> usize {
+    fn body_len(&self, request: &Arc<PreparedRequest>) -> usize {
         request.body.len()
     }
 
-    fn send<'a>(&'a self, prepared: &'a Arc<Prepared>) -> BoxFuture<'a, Verdict> {
+    fn send<'a>(&'a self, prepared: &'a Arc<PreparedRequest>) -> BoxFuture<'a, Verdict> {
         Box::pin(async move {
             let mut request = prepared.request();
             let turn = self.next.fetch_add(1, Ordering::Relaxed) % self.servers.len().max(1);

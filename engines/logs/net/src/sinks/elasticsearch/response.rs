@@ -1,9 +1,9 @@
-//! What the answer to a bulk request means for each document.
+//! Classifies each document in the response to a bulk request.
 
 use serde::Deserialize;
 
 use crate::{
-    http::{Answer, standard},
+    http::{HttpResponse, standard},
     request::Verdict,
 };
 
@@ -29,14 +29,15 @@ struct Failure {
     reason: Option<String>,
 }
 
-/// The verdict; with `retry_partial` documents that failed for overload or permissions are sent again, else all that failed are refused.
-pub(super) fn verdict(answer: Result<Answer, String>, retry_partial: bool) -> Verdict {
+/// Classifies a response. With `retry_partial`, documents that failed from overload or permissions are retried. All
+/// other failed documents are rejected.
+pub(super) fn verdict(answer: Result<HttpResponse, String>, retry_partial: bool) -> Verdict {
     let answer = match answer {
         Ok(a) if a.status.is_success() => a,
         other => return standard(other),
     };
     if memchr::memmem::find(&answer.body, b"\"errors\":true").is_none() {
-        // A body that is no answer of Elasticsearch was accepted by whoever sent it.
+        // A successful response that is not Elasticsearch's counts as delivered.
         match serde_json::from_slice::<Bulk>(&answer.body) {
             Ok(bulk) if bulk.errors => {}
             _ => return Verdict::Delivered,
@@ -77,8 +78,8 @@ pub(super) fn verdict(answer: Result<Answer, String>, retry_partial: bool) -> Ve
 mod tests {
     use super::*;
 
-    fn answer(body: &str) -> Result<Answer, String> {
-        Ok(Answer {
+    fn answer(body: &str) -> Result<HttpResponse, String> {
+        Ok(HttpResponse {
             status: ::http::StatusCode::OK,
             headers: Default::default(),
             body: body.to_owned().into(),

@@ -15,7 +15,7 @@ use serde::Deserialize;
 use vrl::path::{OwnedSegment, OwnedTargetPath, parse_target_path};
 
 use self::producer::{KafkaService, Message, Partitioner, ProducerSettings, TopicWriter};
-use super::{Requests, confined, warn_ignored};
+use super::{RequestSink, confined, warn_ignored};
 use crate::{
     kafka::{ConnectionConfig, Connector, Options, SaslConfig, check_topic, millis},
     request::{Batcher, Driver, Intake, Report, RequestSettings, encoded, rate::RateLimit},
@@ -184,7 +184,7 @@ impl KafkaConfig {
         };
         let probed = self.healthcheck_topic.as_deref().map(Arc::from).or(constant);
         Ok(BuiltSink {
-            sink: Box::new(Requests {
+            sink: Box::new(RequestSink {
                 driver: Driver::new(service, settings, batch, cx),
                 intake,
             }),
@@ -238,7 +238,7 @@ impl KafkaIntake {
                 .map(|(name, value)| (name.into(), (!value.is_null()).then(|| value.coerce_to_bytes())))
                 .collect(),
             Some(_) => {
-                report.complain("headers", Severity::Warn, || {
+                report.log_limited("headers", Severity::Warn, || {
                     "the field of `headers_key` is not an object: the message has no headers".to_owned()
                 });
                 Vec::new()

@@ -318,7 +318,7 @@ impl Service for KafkaService {
                 return verdict;
             }
             let message = format!("waiting for {} to acknowledge messages", self.writer.connector.servers);
-            self.report.complain("stalled", Severity::Warn, || message.clone());
+            self.report.log_limited("stalled", Severity::Warn, || message.clone());
             self.report.telemetry.trouble(Some(message));
             let verdict = write.await;
             self.report.telemetry.trouble(None);

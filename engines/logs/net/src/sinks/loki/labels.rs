@@ -6,13 +6,13 @@ use qd_logs_codecs::{EventRef, RenderError, Template};
 use qd_logs_model::Value;
 use vrl::path::{OwnedTargetPath, parse_target_path};
 
-/// Templates of names and values. A rendered name with `*` at its end takes an object as its value, of which each field
-/// becomes a pair with the text before the `*` before its name.
+/// Templates of names and values. A name that ends in `*` takes an object, and expands to one pair per field, with the
+/// text before the `*` as a prefix.
 #[derive(Debug)]
 pub(super) struct Pairs(pub(super) Vec<(Template, Template)>);
 
 impl Pairs {
-    /// The fields the values are made of.
+    /// Returns the event fields that the values refer to.
     pub(super) fn fields(&self) -> Vec<OwnedTargetPath> {
         self.0
             .iter()
@@ -21,10 +21,10 @@ impl Pairs {
             .collect()
     }
 
-    /// The pairs of an event. Those that can't be rendered are left out and told to `skipped`.
+    /// Renders an event's pairs. Those that fail are omitted and passed to `skipped`.
     ///
     /// # Errors
-    /// A pair that leads out of where its template may lead: the event must not be sent.
+    /// Fails if a template escapes its confinement, in which case the event must not be sent.
     pub(super) fn render(
         &self,
         event: EventRef<'_>,
@@ -71,7 +71,7 @@ fn slug(name: &str) -> String {
         .collect()
 }
 
-/// Whether this may be the name of a label, or a prefix with `*` at its end.
+/// Whether this is a valid label name, or a prefix that ends in `*`.
 pub(super) fn is_name(name: &str) -> bool {
     let name = name.trim();
     if name == "*" {

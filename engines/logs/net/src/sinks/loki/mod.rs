@@ -21,8 +21,8 @@ use reqwest::{Request, Url};
 use serde::Deserialize;
 
 use super::{
-    Requests, confined,
-    http::{Prepared, compressed},
+    RequestSink, confined,
+    http::{PreparedRequest, compressed},
     warn_ignored,
 };
 use crate::{
@@ -46,16 +46,15 @@ impl BatchDefaults for LokiBatch {
     const TIMEOUT_SECS: f64 = 1.0;
 }
 
-/// What becomes of an event that is older than one sent before it.
+/// The handling of an event that is older than one already sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum OutOfOrder {
-    /// It is sent; Loki since 2.4 takes it.
+    /// Send it. Loki accepts such events since 2.4.
     #[default]
     Accept,
-    /// It gets the time of the latest one.
+    /// Give it the latest timestamp.
     RewriteTimestamp,
-    /// It is dropped.
     Drop,
 }
 
@@ -121,11 +120,11 @@ impl LokiConfig {
     fn make(&self, cx: &Context) -> Result<BuiltSink, BuildError> {
         warn_ignored(cx, &self.encoding);
         if self.labels.is_empty() {
-            return Err(BuildError::of("labels", "`labels` must have one label at least"));
+            return Err(BuildError::of("labels", "`labels` must have at least one label"));
         }
         for name in self.labels.keys() {
             if !name.contains("{{") && !labels::is_name(name) {
-                return Err(BuildError::of("labels", format!("`{name}` is no name of a label")));
+                return Err(BuildError::of("labels", format!("invalid label name `{name}`")));
             }
         }
         let free = self.dangerously_allow_unconfined_template_resolution;
@@ -173,7 +172,7 @@ impl LokiConfig {
         };
         let mut settings: RequestSettings = (&self.request).into();
         if self.out_of_order_action != OutOfOrder::Accept {
-            // What is in order must stay so over requests.
+            // Send one request at a time to preserve the order.
             settings.concurrency = Concurrency::None;
         }
         let healthcheck = async move {
@@ -185,11 +184,11 @@ impl LokiConfig {
             match client.send(request).await?.status.as_u16() {
                 200..300 => Ok(()),
                 404 if !is_given => Ok(()),
-                status => Err(format!("Loki answers {status}")),
+                status => Err(format!("Loki returned {status}")),
             }
         };
         Ok(BuiltSink {
-            sink: Box::new(Requests {
+            sink: Box::new(RequestSink {
                 driver: Driver::new(service, settings, self.batch.settings(), cx),
                 intake,
             }),
@@ -254,9 +253,7 @@ impl LokiIntake {
         let lost = |e: RenderError| e.to_string();
         let skipped = |e: &RenderError| {
             report.telemetry.error("template_failed", "processing");
-            report.complain("template", Severity::Warn, || {
-                format!("a template can't be rendered: {e}")
-            });
+            report.log_limited("template", Severity::Warn, || format!("cannot render a template: {e}"));
         };
         let event = EventRef::Value(value);
         let tenant: Tenant = match self.tenant.as_ref().map(|t| t.render(event)) {
@@ -280,7 +277,7 @@ impl LokiIntake {
         let mut time = match timestamp_path.and_then(|p| value.get(p)) {
             Some(Value::Timestamp(t)) => t
                 .timestamp_nanos_opt()
-                .ok_or_else(|| format!("its time {t} is out of range"))?,
+                .ok_or_else(|| format!("timestamp {t} is out of range"))?,
             _ => chrono::Utc::now().timestamp_nanos_opt().unwrap_or(i64::MAX),
         };
         if let (true, Some(path)) = (self.remove_timestamp, timestamp_path) {
@@ -306,9 +303,7 @@ impl LokiIntake {
                 report.telemetry.counter("rewritten_timestamp_events_total").add(1);
             } else {
                 report.telemetry.discarded(1, Intent::Intended);
-                report.complain("order", Severity::Warn, || {
-                    "an event that is older than one sent before is dropped".to_owned()
-                });
+                report.log_limited("order", Severity::Warn, || "dropped an out-of-order event".to_owned());
                 return Ok(None);
             }
         }
@@ -333,9 +328,9 @@ struct LokiService {
 impl Service for LokiService {
     type Key = Tenant;
     type Entry = Entry;
-    type Request = Prepared;
+    type Request = PreparedRequest;
 
-    fn prepare(&self, tenant: &Tenant, entries: &[Entry]) -> Result<Prepared, String> {
+    fn prepare(&self, tenant: &Tenant, entries: &[Entry]) -> Result<PreparedRequest, String> {
         let mut headers = HeaderMap::new();
         let (plain, kind) = match self.compression {
             Compression::Snappy => (push::protobuf(entries), "application/x-protobuf"),
@@ -346,13 +341,13 @@ impl Service for LokiService {
             headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static(value));
         }
         if let Some(tenant) = tenant {
-            let value = HeaderValue::try_from(&**tenant).map_err(|_| format!("`{tenant}` is no id of a tenant"))?;
+            let value = HeaderValue::try_from(&**tenant).map_err(|_| format!("invalid tenant ID `{tenant}`"))?;
             headers.insert("x-scope-orgid", value);
         }
         if let Some(value) = &self.authorization {
             headers.insert(header::AUTHORIZATION, value.clone());
         }
-        Ok(Prepared {
+        Ok(PreparedRequest {
             url: self.url.clone(),
             method: Method::POST,
             headers,
@@ -378,11 +373,11 @@ impl Service for LokiService {
         ))
     }
 
-    fn body_len(&self, request: &Prepared) -> usize {
+    fn body_len(&self, request: &PreparedRequest) -> usize {
         request.body.len()
     }
 
-    fn send<'a>(&'a self, request: &'a Prepared) -> BoxFuture<'a, Verdict> {
+    fn send<'a>(&'a self, request: &'a PreparedRequest) -> BoxFuture<'a, Verdict> {
         Box::pin(async move { standard(self.client.send(request.request()).await) })
     }
 }

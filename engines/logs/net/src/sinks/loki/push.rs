@@ -8,18 +8,17 @@ use prost::Message;
 /// An event of a stream.
 #[derive(Debug)]
 pub(super) struct Entry {
-    /// The stream, sorted by name.
+    /// The stream's labels, sorted by name.
     pub(super) labels: Vec<(String, String)>,
     /// Nanoseconds since the epoch.
     pub(super) time: i64,
-    /// The text.
     pub(super) line: Bytes,
-    /// What else is known of the event.
+    /// Structured metadata.
     pub(super) metadata: Vec<(String, String)>,
 }
 
 impl Entry {
-    /// About how many bytes it takes.
+    /// Estimates the encoded size in bytes.
     pub(super) fn size(&self) -> usize {
         let pairs = |p: &[(String, String)]| p.iter().map(|(a, b)| a.len() + b.len() + 4).sum::<usize>();
         self.line.len() + pairs(&self.labels) + pairs(&self.metadata) + 20
@@ -27,10 +26,10 @@ impl Entry {
 }
 
 /// A stream's labels and its entries.
-type Grouped<'a> = (&'a [(String, String)], Vec<&'a Entry>);
+type StreamEntries<'a> = (&'a [(String, String)], Vec<&'a Entry>);
 
 /// The entries by stream, in order of time.
-fn streams(entries: &[Entry]) -> Vec<Grouped<'_>> {
+fn streams(entries: &[Entry]) -> Vec<StreamEntries<'_>> {
     let mut streams: BTreeMap<&[(String, String)], Vec<&Entry>> = BTreeMap::new();
     for e in entries {
         streams.entry(&e.labels).or_default().push(e);

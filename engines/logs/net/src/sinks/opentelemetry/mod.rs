@@ -16,9 +16,9 @@ use qd_logs_config::{
 use qd_logs_model::{Batch, BoxFuture, BuildError, BuiltSink, Context, InputKinds, LogSchema, SinkConfig};
 use serde::Deserialize;
 
-use super::{Requests, http::HttpConfig, protobuf::ProtobufService};
+use super::{RequestSink, http::HttpConfig, protobuf::ProtobufService};
 use crate::{
-    http::{Answer, Auth, Client, Protocol, RetryStrategy, endpoint, static_headers},
+    http::{Auth, Client, HttpResponse, Protocol, RetryStrategy, endpoint, static_headers},
     request::{Batcher, Driver, Intake, Report},
 };
 
@@ -154,7 +154,7 @@ impl SinkConfig for OtlpConfig {
             };
             Ok(BuiltSink {
                 healthcheck: service.healthcheck(None),
-                sink: Box::new(Requests {
+                sink: Box::new(RequestSink {
                     driver: Driver::new(service, (&self.request).into(), self.batch.settings(), &cx),
                     intake: encoder,
                 }),
@@ -163,8 +163,8 @@ impl SinkConfig for OtlpConfig {
     }
 }
 
-/// A partial success does not say which records were rejected, and OTLP forbids sending the request again.
-fn count_rejected(answer: &Answer, report: &Report) {
+/// Counts the records of a partial success as dropped. It does not identify them, and OTLP forbids a retry.
+fn count_rejected(answer: &HttpResponse, report: &Report) {
     // The responses of all signals have the same fields.
     let response = ExportLogsServiceResponse::decode(answer.body.clone());
     if let Some(partial) = response.ok().and_then(|response| response.partial_success) {
@@ -179,7 +179,7 @@ fn count_rejected(answer: &Answer, report: &Report) {
 }
 
 struct OtlpEncoder {
-    /// The signal that the address is for. If its path does not tell, that of the first event.
+    /// The signal of the URL's path, or else that of the first event.
     signal: Option<Signal>,
     schema: LogSchema,
     started: chrono::DateTime<Utc>,
@@ -196,7 +196,7 @@ impl Intake<ProtobufService> for OtlpEncoder {
                 if *self.signal.get_or_insert(signal) == signal {
                     Ok(message)
                 } else {
-                    Err(format!("it needs a sink whose `uri` ends in {}", signal.path()))
+                    Err(format!("the event needs a sink whose `uri` ends in {}", signal.path()))
                 }
             });
             match checked {

@@ -1,4 +1,4 @@
-//! The `prometheus_exporter` sink: metrics shown at `/metrics` when Prometheus asks.
+//! The `prometheus_exporter` sink: serves metrics at `/metrics`.
 
 mod remote_write;
 mod render;
@@ -64,7 +64,7 @@ fn quantiles() -> Vec<f64> {
 /// Checks the quantiles, and returns the buckets in order.
 fn checked_buckets(buckets: &[f64], quantiles: &[f64]) -> Result<Vec<f64>, BuildError> {
     if quantiles.iter().any(|q| !(0.0..=1.0).contains(q)) {
-        return Err(BuildError::of("quantiles", "quantiles lie between 0 and 1"));
+        return Err(BuildError::of("quantiles", "quantiles must be between 0 and 1"));
     }
     let mut buckets = buckets.to_vec();
     buckets.sort_by(f64::total_cmp);
@@ -152,8 +152,8 @@ impl Sink for Exporter {
                     if refused > 0 {
                         report.telemetry.error("condition_failed", "processing");
                         report.telemetry.discarded(refused, Intent::Unintended);
-                        report.complain("series", Severity::Error, || {
-                            format!("{refused} metrics are dropped: there are too many series")
+                        report.log_limited("series", Severity::Error, || {
+                            format!("dropped {refused} metrics: too many series")
                         });
                     }
                 }
@@ -165,7 +165,7 @@ impl Sink for Exporter {
     }
 }
 
-/// What is shown.
+/// The handler of `/metrics`.
 struct Page {
     config: ExporterConfig,
     store: Arc<Mutex<Store>>,
@@ -175,7 +175,7 @@ struct Page {
 impl Page {
     fn answer(&self, request: &Request<Incoming>) -> Response<Body> {
         if let Some(auth) = &self.config.auth
-            && !auth.admits(request.headers())
+            && !auth.authorizes(request.headers())
         {
             let mut response = text(StatusCode::UNAUTHORIZED, "");
             let ways = HeaderValue::from_static("Basic, Bearer");

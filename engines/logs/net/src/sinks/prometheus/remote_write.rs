@@ -20,13 +20,13 @@ use tokio::time::Instant;
 
 use super::{
     render,
-    store::{Current, Series, Store},
+    store::{Series, SeriesValue, Store},
 };
 use crate::{
     http::{Auth, Client, Protocol, RetryStrategy, endpoint, static_headers},
     prometheus::proto::{Label, Metadata, NAME_LABEL, Sample, TimeSeries, WriteRequest},
     request::{Batcher, Driver, Intake, Report, encoded},
-    sinks::{Requests, confined, protobuf::ProtobufService},
+    sinks::{RequestSink, confined, protobuf::ProtobufService},
 };
 
 /// Receivers reject a sample that is older than the last one of its series.
@@ -118,7 +118,7 @@ impl RemoteWriteConfig {
         };
         Ok(BuiltSink {
             healthcheck,
-            sink: Box::new(Requests {
+            sink: Box::new(RequestSink {
                 driver: Driver::new(service, (&self.request).into(), self.batch.limits.settings(), cx),
                 intake: converter,
             }),
@@ -148,7 +148,7 @@ struct Converter {
 }
 
 impl Converter {
-    fn encode(&self, series: &Series, current: &Current, timestamp: i64) -> Bytes {
+    fn encode(&self, series: &Series, current: &SeriesValue, timestamp: i64) -> Bytes {
         let family = render::name(series, self.config.default_namespace.as_deref());
         let mut timeseries = Vec::new();
         render::rows(current, &self.config.quantiles, |suffix, extra, value| {
@@ -208,9 +208,7 @@ impl Intake<ProtobufService> for Converter {
             let store = self.stores.entry((tenant.clone(), is_summary));
             let store = store.or_insert_with(|| Store::new(self.buckets.clone(), is_summary));
             let Some((series, current)) = store.absolute(metric, now) else {
-                report.dropped(1, "condition_failed", || {
-                    "a metric is dropped: there are too many series".to_owned()
-                });
+                report.dropped(1, "condition_failed", || "dropped a metric: too many series".to_owned());
                 continue;
             };
             if is_total {

@@ -5,10 +5,10 @@ use std::fmt::Write;
 use indexmap::IndexMap;
 use qd_logs_model::MetricValue;
 
-use super::store::{Current, Series, State, Store, quantiles};
+use super::store::{Series, SeriesValue, State, Store, quantiles};
 use crate::prometheus::proto::MetricType;
 
-/// All series, those of one name together.
+/// Renders all series, grouped by name.
 pub(super) fn page(store: &Store, default_namespace: Option<&str>, wanted: &[f64]) -> String {
     let mut families: IndexMap<(String, &'static str), String> = IndexMap::new();
     for (series, current) in store.iter() {
@@ -35,7 +35,7 @@ pub(super) fn page(store: &Store, default_namespace: Option<&str>, wanted: &[f64
     page
 }
 
-/// Replaces the characters with which a name could end its place on the page and add series of its own.
+/// Replaces the characters with which a name could inject series into the page.
 fn without_syntax(name: &str) -> String {
     name.replace(
         |c: char| c.is_whitespace() || c.is_control() || "{}\",=#".contains(c),
@@ -66,7 +66,7 @@ pub(super) fn metric_type(state: &State) -> MetricType {
 type Extra = Option<(&'static str, f64)>;
 
 /// Calls `row` with the name's suffix, the extra label and the value of each sample.
-pub(super) fn rows(current: &Current, wanted: &[f64], mut row: impl FnMut(&str, Extra, f64)) {
+pub(super) fn rows(current: &SeriesValue, wanted: &[f64], mut row: impl FnMut(&str, Extra, f64)) {
     let (sum, count) = match &current.state {
         State::Sketch(sketch) => {
             for q in quantiles(sketch, wanted) {

@@ -7,10 +7,9 @@ use indexmap::{IndexMap, map::Entry};
 use qd_logs_model::{Bucket, Metric, MetricKind, MetricValue, Quantile, Sample, TagValue};
 use tokio::time::Instant;
 
-/// Series at once, at the most.
 const MAX_SERIES: usize = 1_000_000;
 
-/// What a series is of. Histograms with other buckets and summaries with other quantiles are other series.
+/// The type of a series. Different buckets or quantiles make a different series.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) enum Shape {
     Counter,
@@ -21,7 +20,7 @@ pub(super) enum Shape {
     Sketch,
 }
 
-/// A series' name.
+/// The identity of a series.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Series {
     pub(super) namespace: Option<String>,
@@ -30,16 +29,16 @@ pub(super) struct Series {
     pub(super) shape: Shape,
 }
 
-/// The value of a series now.
+/// The current value of a series.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum State {
     Plain(MetricValue),
     Sketch(Sketch),
 }
 
-/// A series' value, with the time it is of and when it came.
+/// A series' value, with its timestamp and arrival time.
 #[derive(Debug, Clone)]
-pub(super) struct Current {
+pub(super) struct SeriesValue {
     pub(super) state: State,
     pub(super) timestamp: Option<DateTime<Utc>>,
     seen: Instant,
@@ -83,7 +82,7 @@ impl Sketch {
         }
     }
 
-    /// The value below which a part `q` of all values lies; `None` without values.
+    /// Returns quantile `q`, or `None` if there are no values.
     pub(super) fn quantile(&self, q: f64) -> Option<f64> {
         let rank = (q * self.count.saturating_sub(1) as f64).round() as u64;
         let negative = self.negative.iter().rev().map(|(i, n)| (-Self::middle(*i), *n));
@@ -101,13 +100,13 @@ impl Sketch {
 
 /// All series in the order in which they first came.
 pub(super) struct Store {
-    series: IndexMap<Series, Current>,
+    series: IndexMap<Series, SeriesValue>,
     buckets: Vec<f64>,
     as_summaries: bool,
 }
 
 impl Store {
-    /// A store that makes histograms of distributions with these buckets, rising, or summaries.
+    /// Creates a store that converts distributions to summaries, or to histograms with these ascending buckets.
     pub(super) fn new(buckets: Vec<f64>, as_summaries: bool) -> Store {
         Store {
             series: IndexMap::new(),
@@ -116,17 +115,15 @@ impl Store {
         }
     }
 
-    /// How many series.
     pub(super) fn len(&self) -> usize {
         self.series.len()
     }
 
-    /// The series and their values.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&Series, &Current)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&Series, &SeriesValue)> {
         self.series.iter()
     }
 
-    /// Forgets the series that have not come for `period`.
+    /// Removes the series that were not updated within `period`.
     pub(super) fn expire(&mut self, now: Instant, period: Duration) {
         self.series.retain(|_, c| now.duration_since(c.seen) < period);
     }
@@ -139,7 +136,7 @@ impl Store {
     }
 
     /// Returns the absolute value of a metric, or `None` if there are too many series. Only increments are stored.
-    pub(super) fn absolute(&mut self, metric: Metric, now: Instant) -> Option<(Series, Current)> {
+    pub(super) fn absolute(&mut self, metric: Metric, now: Instant) -> Option<(Series, SeriesValue)> {
         let kind = metric.kind;
         let (series, mut current) = self.convert(metric, now);
         if kind == MetricKind::Incremental {
@@ -148,7 +145,7 @@ impl Store {
         Some((series, current))
     }
 
-    fn convert(&self, metric: Metric, now: Instant) -> (Series, Current) {
+    fn convert(&self, metric: Metric, now: Instant) -> (Series, SeriesValue) {
         let Metric {
             name,
             namespace,
@@ -176,7 +173,7 @@ impl Store {
         };
         (
             series,
-            Current {
+            SeriesValue {
                 state,
                 timestamp,
                 seen: now,
@@ -184,7 +181,7 @@ impl Store {
         )
     }
 
-    fn update(&mut self, series: Series, mut new: Current, kind: MetricKind) -> Option<&Current> {
+    fn update(&mut self, series: Series, mut new: SeriesValue, kind: MetricKind) -> Option<&SeriesValue> {
         let is_full = self.series.len() >= MAX_SERIES;
         match self.series.entry(series) {
             Entry::Occupied(entry) => {
@@ -246,7 +243,7 @@ fn shape(state: &State) -> Shape {
     }
 }
 
-/// An increment on top of a state of the same shape. Summaries can't be added: the newer one counts.
+/// Adds an increment to a state of the same shape. Summaries cannot be added, so the newer one wins.
 fn sum(old: &State, new: State) -> State {
     use MetricValue as V;
     match (old, new) {

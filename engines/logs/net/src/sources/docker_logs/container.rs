@@ -15,17 +15,17 @@ use qd_logs_model::{Context, EventKind, LogEvent, LogSchema, MAX_BATCH_EVENTS, V
 use vrl::path::OwnedValuePath;
 
 use super::{
-    super::{Entrance, vector::batches},
+    super::{EventSender, vector::batches},
     joiner::Joiner,
 };
 
-/// Bytes of a merged line, at the most; what comes after begins a new one.
+/// The maximum length of a merged line in bytes. The rest starts a new line.
 const MAX_LINE: usize = 16 * 1024 * 1024;
 
-/// What all containers of a source share.
+/// State shared by all containers of a source.
 pub(super) struct Shared {
     pub(super) docker: Docker,
-    pub(super) entrance: Entrance,
+    pub(super) sender: EventSender,
     pub(super) schema: LogSchema,
     pub(super) host_key: Option<OwnedValuePath>,
     pub(super) hostname: Arc<str>,
@@ -37,11 +37,11 @@ pub(super) struct Shared {
     pub(super) cx: Context,
 }
 
-/// What ended.
-enum End {
-    /// The pipeline: nobody takes events any more.
+/// The reason that reading stopped.
+enum StopReason {
+    /// The pipeline closed.
     Pipeline,
-    /// The stream: the container has ended, or the daemon.
+    /// The container or the daemon stopped.
     Stream,
 }
 
@@ -49,9 +49,9 @@ enum End {
 pub(super) struct Follower {
     shared: Arc<Shared>,
     id: String,
-    /// The time of the last line that was read, or from which on lines are wanted.
+    /// The time of the last line read, or the time at which to start.
     since: DateTime<Utc>,
-    /// What was that when the stream began: lines up to it are not wanted. (Lines of one nanosecond may be many.)
+    /// `since` at the start of this stream. Lines up to it are skipped. Many lines may share one timestamp.
     resumed: DateTime<Utc>,
     /// Parts of lines by stream: standard output and error.
     parts: [BytesMut; 2],
@@ -81,7 +81,7 @@ impl Follower {
                 // It is gone.
                 Err(bollard::errors::Error::DockerResponseServerError { status_code: 404, .. }) => return self.since,
                 Err(e) => {
-                    self.complain(&format!("container {} can't be looked at: {e}", self.id));
+                    self.warn(&format!("cannot inspect container {}: {e}", self.id));
                     tokio::time::sleep(self.shared.backoff).await;
                     continue;
                 }
@@ -113,19 +113,19 @@ impl Follower {
             let end = self.stream(&base).await;
             let _pipeline_may_have_ended = self
                 .shared
-                .entrance
+                .sender
                 .push(batches(self.joiner.take(None), EventKind::Log, 0))
                 .await;
             match end {
-                Ok(End::Pipeline) => return self.since,
+                Ok(StopReason::Pipeline) => return self.since,
                 // A daemon that restarts ends the stream as well.
-                Ok(End::Stream) if !self.runs().await => {
+                Ok(StopReason::Stream) if !self.runs().await => {
                     self.send_unfinished_lines(&base).await;
                     return self.since;
                 }
-                Ok(End::Stream) => tokio::time::sleep(self.shared.backoff).await,
+                Ok(StopReason::Stream) => tokio::time::sleep(self.shared.backoff).await,
                 Err(why) => {
-                    self.complain(&format!("the logs of container {} broke off: {why}", self.id));
+                    self.warn(&format!("the log stream of container {} failed: {why}", self.id));
                     tokio::time::sleep(self.shared.backoff).await;
                 }
             }
@@ -140,10 +140,10 @@ impl Follower {
             .map(|(stream, text)| self.event(base, stream, text.freeze(), Some(self.last_part)))
             .collect();
         self.since = self.since.max(self.last_part);
-        let _pipeline_may_have_ended = self.shared.entrance.push(batches(events, EventKind::Log, 0)).await;
+        let _pipeline_may_have_ended = self.shared.sender.push(batches(events, EventKind::Log, 0)).await;
     }
 
-    /// Whether the container runs, as far as the daemon can be asked.
+    /// Whether the container is running. Assumes that it is if the daemon is unreachable.
     async fn runs(&self) -> bool {
         match self.shared.docker.inspect_container(&self.id, None).await {
             Ok(about) => about.state.and_then(|s| s.running).unwrap_or(false),
@@ -152,13 +152,13 @@ impl Follower {
         }
     }
 
-    fn complain(&self, why: &str) {
+    fn warn(&self, why: &str) {
         self.shared.cx.telemetry.error("connection_failed", "receiving");
         self.shared.cx.log.say(Severity::Warn, why, Vec::new());
     }
 
     /// Reads to the end of the stream.
-    async fn stream(&mut self, base: &Value) -> Result<End, String> {
+    async fn stream(&mut self, base: &Value) -> Result<StopReason, String> {
         let since = i32::try_from(self.since.timestamp()).unwrap_or(i32::MAX);
         let docker = self.shared.docker.clone();
         let options = LogsOptions {
@@ -170,7 +170,7 @@ impl Follower {
             ..LogsOptions::default()
         };
         let mut stream = Box::pin(docker.logs(&self.id, Some(options)).fuse());
-        // Parts that were read before the stream broke off come again.
+        // Partial lines from an interrupted stream are sent again.
         self.parts = Default::default();
         self.resumed = self.since;
         loop {
@@ -180,7 +180,7 @@ impl Follower {
                 biased;
                 output = stream.next() => match output {
                     Some(output) => Some(output),
-                    None => return Ok(End::Stream),
+                    None => return Ok(StopReason::Stream),
                 },
                 () = expired, if deadline.is_some() => None,
             };
@@ -203,12 +203,12 @@ impl Follower {
             events.extend(self.joiner.take(Some(Instant::now())));
             if self
                 .shared
-                .entrance
+                .sender
                 .push(batches(events, EventKind::Log, 0))
                 .await
                 .is_err()
             {
-                return Ok(End::Pipeline);
+                return Ok(StopReason::Pipeline);
             }
             if let Some(why) = broken {
                 return Err(why);
@@ -216,14 +216,14 @@ impl Follower {
         }
     }
 
-    /// The event of a line, unless it has only begun or was read before.
+    /// Returns a line's event, unless the line is incomplete or was already read.
     fn line(&mut self, output: LogOutput, base: &Value) -> Option<LogEvent> {
         let (stream, message) = match output {
             LogOutput::StdErr { message } => ("stderr", message),
             LogOutput::StdOut { message } | LogOutput::Console { message } => ("stdout", message),
             LogOutput::StdIn { message } => ("stdin", message),
         };
-        self.shared.entrance.received(message.len());
+        self.shared.sender.received(message.len());
         let (time, mut text) = timestamped(message);
         if time.is_some_and(|time| time <= self.resumed) {
             return None;
@@ -249,7 +249,7 @@ impl Follower {
             partial = false;
         }
         if whole {
-            // A part has the time of its own; only a whole line moves on.
+            // Each part has its own timestamp, so only a complete line advances the position.
             self.since = self.since.max(time.unwrap_or(self.since));
         }
         let mut event = self.event(base, stream, text, time);

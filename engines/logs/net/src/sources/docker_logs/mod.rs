@@ -1,6 +1,7 @@
-//! The `docker_logs` source: what containers write, by Docker's API.
+//! The `docker_logs` source: reads container output through Docker's API.
 //!
-//! Lines from before the source started are not read, and a container that restarts is read on from its last line. TLS is not supported.
+//! Lines from before the source started are skipped, and a restarted container resumes after its last line. TLS is not
+//! supported.
 
 mod container;
 mod joiner;
@@ -23,10 +24,10 @@ use serde::Deserialize;
 use tokio::task::JoinSet;
 use vrl::path::OwnedValuePath;
 
-use super::{Entrance, OptionalPath, legacy_namespace};
+use super::{EventSender, OptionalPath, legacy_namespace};
 use container::{Follower, Shared};
 
-/// Seconds until a call to the daemon is given up; streams may be silent as long as they like.
+/// The timeout of API calls in seconds. It does not apply to idle streams.
 const TIMEOUT_SECS: u64 = 120;
 
 /// The configuration, with Vector's keys.
@@ -80,10 +81,10 @@ impl DockerConfig {
                 }
             },
         };
-        made.map_err(|e| BuildError::of("docker_host", format!("the daemon can't be reached: {e}")))
+        made.map_err(|e| BuildError::of("docker_host", format!("cannot connect to the Docker daemon: {e}")))
     }
 
-    /// Whether a container is wanted by its names and id. An id may be shortened, a name may be a beginning.
+    /// Whether a container is selected. IDs and names match by prefix.
     fn wants(&self, id: &str, names: &[String]) -> bool {
         let named = |list: &[String]| {
             list.iter().any(|given| {
@@ -121,7 +122,7 @@ impl SourceConfig for DockerConfig {
             {
                 return Err(BuildError::of(
                     "exclude_containers",
-                    format!("`{both}` is included and excluded"),
+                    format!("`{both}` is both included and excluded"),
                 ));
             }
             Ok(Box::new(DockerLogs {
@@ -151,7 +152,7 @@ impl Source for DockerLogs {
             };
             let shared = Arc::new(Shared {
                 docker: self.docker.clone(),
-                entrance: Entrance::new(out, &self.cx, false),
+                sender: EventSender::new(out, &self.cx, false),
                 schema,
                 host_key,
                 hostname: self.cx.globals.hostname.clone(),
@@ -175,7 +176,7 @@ impl Source for DockerLogs {
 }
 
 impl DockerLogs {
-    /// Watches which containers there are, for ever. Dropping it ends all that it started.
+    /// Watches for containers until dropped, which also stops their readers.
     async fn follow(&self, shared: Arc<Shared>) {
         let mut containers = Containers {
             shared: shared.clone(),
@@ -212,7 +213,7 @@ impl DockerLogs {
                         }
                     }
                 }
-                Err(e) => self.complain(&format!("the containers can't be listed: {e}")),
+                Err(e) => self.warn(&format!("cannot list containers: {e}")),
             }
             loop {
                 let event = tokio::select! {
@@ -224,7 +225,7 @@ impl DockerLogs {
                 };
                 let event = match event {
                     Some(Ok(event)) => event,
-                    Some(Err(e)) => break self.complain(&format!("the daemon's events broke off: {e}")),
+                    Some(Err(e)) => break self.warn(&format!("the Docker event stream failed: {e}")),
                     None => break,
                 };
                 since = event
@@ -255,7 +256,7 @@ impl DockerLogs {
             .is_none_or(|l| l.is_empty() || l.iter().any(matches))
     }
 
-    fn complain(&self, why: &str) {
+    fn warn(&self, why: &str) {
         self.cx.telemetry.error("connection_failed", "receiving");
         self.cx.log.say(Severity::Warn, why, Vec::new());
     }

@@ -47,7 +47,7 @@ impl Committer {
                 .offsets
                 .send_modify(|offsets| offsets.finish(&partition, batch, is_delivered));
             if !is_delivered {
-                committer.report.complain("held", Severity::Warn, || {
+                committer.report.log_limited("held", Severity::Warn, || {
                     let TopicPartition { topic, partition, .. } = &partition;
                     format!("events were not delivered: partition {partition} of {topic} is read again from offset {first} at the next start")
                 });
@@ -79,7 +79,7 @@ impl Committer {
             Err(error) => {
                 self.report.telemetry.error("kafka_offset_update", "receiving");
                 self.report
-                    .complain("commit", Severity::Warn, || format!("cannot commit offsets: {error}"));
+                    .log_limited("commit", Severity::Warn, || format!("cannot commit offsets: {error}"));
             }
         }
     }
@@ -89,8 +89,8 @@ impl Committer {
         let mut offsets = self.offsets.subscribe();
         let drained = offsets.wait_for(|offsets| !offsets.has_pending(&is_wanted));
         if tokio::time::timeout(self.drain_timeout, drained).await.is_err() {
-            self.report.complain("drain", Severity::Warn, || {
-                "events are still on their way after `drain_timeout_ms`: their messages will be read again".to_owned()
+            self.report.log_limited("drain", Severity::Warn, || {
+                "events are still in flight after `drain_timeout_ms`: their messages will be read again".to_owned()
             });
         }
         self.commit().await;

@@ -86,7 +86,7 @@ impl EventBuilder {
                 report
                     .telemetry
                     .discarded(decoded.failed + decoded.skipped, Intent::Unintended);
-                report.complain("decode", Severity::Error, || {
+                report.log_limited("decode", Severity::Error, || {
                     let reason = decoded
                         .errors
                         .first()

@@ -27,7 +27,7 @@ use self::{
     events::EventBuilder,
     warnings::ClientWarnings,
 };
-use super::{Entrance, legacy_namespace};
+use super::{EventSender, legacy_namespace};
 use crate::request::Report;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -86,13 +86,13 @@ impl Source for KafkaSource {
                 .map_err(|error| ComponentError::new(format!("cannot create a consumer: {error}")))?;
             let consumer = Arc::new(consumer);
             self.committer.consumer.get_or_init(|| Arc::downgrade(&consumer));
-            let entrance = Entrance::new(out, &self.cx, false);
+            let sender = EventSender::new(out, &self.cx, false);
             let result = tokio::select! {
-                result = self.consume(&consumer, &entrance, shutdown) => result,
+                result = self.consume(&consumer, &sender, shutdown) => result,
                 never = self.follow_topics(&kafka, &consumer) => match never {},
                 never = self.commit_periodically(&consumer) => match never {},
             };
-            entrance.out.finish();
+            sender.out.finish();
             let timeout = self.settings.drain_timeout + CLOSE_TIMEOUT;
             if tokio::time::timeout(timeout, self.committer.drain(|_| true))
                 .await
@@ -116,7 +116,7 @@ impl KafkaSource {
     /// Reports a failure that is retried.
     fn fail(&self, kind: &'static str, reason: String) {
         self.report.telemetry.error(kind, "receiving");
-        self.report.complain(kind, Severity::Warn, || reason.clone());
+        self.report.log_limited(kind, Severity::Warn, || reason.clone());
         self.report.telemetry.trouble(Some(reason));
     }
 
@@ -214,7 +214,7 @@ impl KafkaSource {
     async fn consume(
         &self,
         consumer: &Consumer,
-        entrance: &Entrance,
+        sender: &EventSender,
         mut shutdown: Shutdown,
     ) -> Result<(), ComponentError> {
         let warnings = Dispatch::new(ClientWarnings(self.report.clone()));
@@ -231,7 +231,7 @@ impl KafkaSource {
                     tokio::time::sleep_until(started + Duration::from_millis(50)).await
                 }
                 Ok(records) => {
-                    if self.forward(&records, entrance).await.is_err() {
+                    if self.forward(&records, sender).await.is_err() {
                         return Ok(());
                     }
                 }
@@ -248,14 +248,14 @@ impl KafkaSource {
         }
     }
 
-    async fn forward(&self, records: &[krafka::ConsumerRecord], entrance: &Entrance) -> Result<(), Closed> {
+    async fn forward(&self, records: &[krafka::ConsumerRecord], sender: &EventSender) -> Result<(), Closed> {
         for run in records.chunk_by(|a, b| a.partition == b.partition && a.topic == b.topic) {
             let (Some(first), Some(last)) = (run.first(), run.last()) else {
                 continue;
             };
-            entrance.received(run.iter().filter_map(|record| record.serialized_value_size()).sum());
+            sender.received(run.iter().filter_map(|record| record.serialized_value_size()).sum());
             let partition = TopicPartition::new(&*first.topic, first.partition);
-            let mut unsent = Unsent(Finalizers::one(self.committer.track(
+            let mut unsent = UnsentGuard(Finalizers::one(self.committer.track(
                 partition,
                 first.offset,
                 last.offset + 1,
@@ -263,7 +263,7 @@ impl KafkaSource {
             )));
             for mut batch in self.events.batches(run, &self.report) {
                 batch.finalizers_mut().merge(unsent.0.clone());
-                entrance.push(vec![(0, batch)]).await?;
+                sender.push(vec![(0, batch)]).await?;
             }
             unsent.0.take();
         }
@@ -272,9 +272,9 @@ impl KafkaSource {
 }
 
 /// Reports events as not delivered if the source stops before the pipeline has taken them.
-struct Unsent(Finalizers);
+struct UnsentGuard(Finalizers);
 
-impl Drop for Unsent {
+impl Drop for UnsentGuard {
     fn drop(&mut self) {
         self.0.report(Delivery::Errored);
     }

@@ -58,7 +58,7 @@ impl Offsets {
         }
     }
 
-    /// Whether any of the partitions that `is_wanted` selects has batches on their way.
+    /// Whether any of the partitions that `is_wanted` selects has batches in flight.
     pub(super) fn has_pending(&self, is_wanted: impl Fn(&TopicPartition) -> bool) -> bool {
         self.partitions
             .iter()

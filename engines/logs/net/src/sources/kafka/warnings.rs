@@ -25,7 +25,7 @@ impl Subscriber for ClientWarnings {
 
     fn event(&self, event: &Event<'_>) {
         self.0.telemetry.error("kafka_read", "receiving");
-        self.0.complain("client", Severity::Warn, || {
+        self.0.log_limited("client", Severity::Warn, || {
             let mut text = "Kafka:".to_owned();
             event.record(&mut |field: &Field, value: &dyn Debug| {
                 let _cannot_fail = match field.name() {

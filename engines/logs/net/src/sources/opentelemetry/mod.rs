@@ -1,7 +1,7 @@
-//! The `opentelemetry` source: OTLP by gRPC, and by HTTP with protobuf or JSON. Its outputs are `logs`, `metrics` and
-//! `traces`.
+//! The `opentelemetry` source: OTLP over gRPC, and over HTTP with protobuf or JSON. Its outputs are `logs`, `metrics`
+//! and `traces`.
 //!
-//! Vector answers JSON with an error; here it is taken.
+//! Unlike Vector, it accepts JSON.
 
 pub(crate) mod json;
 mod logs;
@@ -30,14 +30,14 @@ use qd_logs_model::{
 use serde::Deserialize;
 
 use super::{
-    Entrance, add_headers, legacy_namespace,
+    EventSender, add_headers, legacy_namespace,
     vector::{batches, metric_batches},
 };
 use crate::{
     grpc::{self, Status},
     server::{
         Body, Server,
-        body::{self, Unreadable},
+        body::{self, RequestError},
         text,
     },
 };
@@ -133,9 +133,9 @@ struct Otlp {
     cx: Context,
 }
 
-/// What both ways share.
-struct Taker {
-    entrance: Entrance,
+/// The request handler for both gRPC and HTTP.
+struct RequestHandler {
+    sender: EventSender,
     schema: LogSchema,
     headers: Vec<String>,
 }
@@ -143,19 +143,19 @@ struct Taker {
 impl Source for Otlp {
     fn run(self: Box<Self>, out: SourceOut, shutdown: Shutdown) -> BoxFuture<'static, Result<(), ComponentError>> {
         Box::pin(async move {
-            let taker = Arc::new(Taker {
-                entrance: Entrance::new(out, &self.cx, self.acknowledges),
+            let receiver = Arc::new(RequestHandler {
+                sender: EventSender::new(out, &self.cx, self.acknowledges),
                 schema: self.cx.globals.log_schema.clone(),
                 headers: self.headers,
             });
-            let by_grpc = taker.clone();
+            let by_grpc = receiver.clone();
             let grpc = move |request: Request<Incoming>, _peer| -> BoxFuture<'static, Response<Body>> {
-                let taker = by_grpc.clone();
-                Box::pin(async move { taker.call(request).await })
+                let receiver = by_grpc.clone();
+                Box::pin(async move { receiver.call(request).await })
             };
             let http = move |request: Request<Incoming>, _peer| -> BoxFuture<'static, Response<Body>> {
-                let taker = taker.clone();
-                Box::pin(async move { taker.post(request).await })
+                let receiver = receiver.clone();
+                Box::pin(async move { receiver.post(request).await })
             };
             tokio::join!(
                 self.grpc.serve(Arc::new(grpc), shutdown.clone()),
@@ -166,7 +166,7 @@ impl Source for Otlp {
     }
 }
 
-impl Taker {
+impl RequestHandler {
     async fn call(&self, request: Request<Incoming>) -> Response<Body> {
         let headers = HeaderMap::new();
         match request.uri().path() {
@@ -191,24 +191,24 @@ impl Taker {
                 };
                 grpc::respond(done)
             }
-            _ => grpc::respond(Err::<ExportLogsServiceResponse, _>(Status::new(12, "no such method"))),
+            _ => grpc::respond(Err::<ExportLogsServiceResponse, _>(Status::new(12, "method not found"))),
         }
     }
 
     async fn receive<T: Message + Default>(&self, request: Request<Incoming>) -> Result<T, Status> {
         let message: T = grpc::receive(request).await?;
-        self.entrance.received(message.encoded_len());
+        self.sender.received(message.encoded_len());
         Ok(message)
     }
 
     async fn post(&self, request: Request<Incoming>) -> Response<Body> {
         let path = request.uri().path().trim_end_matches('/').to_owned();
         let kind = request.headers().get("content-type");
-        // An answer is written as the request was; one that cannot be told gets protobuf.
+        // The response has the request's format, or protobuf if that is unknown.
         let format = kind.and_then(|v| Format::of(v.as_bytes()));
         let answer = match self.signal(&path, format, request).await {
             Ok(message) => (StatusCode::OK, message),
-            Err(Unreadable(status, why)) => (status, format.unwrap_or(Format::Protobuf).failure(why)),
+            Err(RequestError(status, why)) => (status, format.unwrap_or(Format::Protobuf).failure(why)),
         };
         let mut response = text(answer.0, answer.1);
         let kind = HeaderValue::from_static(format.unwrap_or(Format::Protobuf).content_type());
@@ -221,25 +221,25 @@ impl Taker {
         path: &str,
         format: Option<Format>,
         request: Request<Incoming>,
-    ) -> Result<Vec<u8>, Unreadable> {
+    ) -> Result<Vec<u8>, RequestError> {
         if !matches!(path, "/v1/logs" | "/v1/metrics" | "/v1/traces") {
-            return Err(Unreadable(StatusCode::NOT_FOUND, "no such signal".to_owned()));
+            return Err(RequestError(StatusCode::NOT_FOUND, "signal not found".to_owned()));
         }
         if request.method() != Method::POST {
-            return Err(Unreadable(
+            return Err(RequestError(
                 StatusCode::METHOD_NOT_ALLOWED,
-                "only POST is taken".to_owned(),
+                "only POST is supported".to_owned(),
             ));
         }
         let Some(format) = format else {
-            return Err(Unreadable(
+            return Err(RequestError(
                 StatusCode::UNSUPPORTED_MEDIA_TYPE,
-                "only application/x-protobuf and application/json are taken".to_owned(),
+                "only application/x-protobuf and application/json are supported".to_owned(),
             ));
         };
         let (parts, incoming) = request.into_parts();
         let body = body::read(incoming).await?;
-        self.entrance.received(body.len());
+        self.sender.received(body.len());
         let body = body::decoded(&parts.headers, body)?;
         let done = match path {
             "/v1/logs" => {
@@ -257,9 +257,9 @@ impl Taker {
         };
         match done {
             Ok(message) => Ok(message),
-            // 503 asks the sender to come again (OTLP/HTTP, "retryable response codes").
-            Err(Status { code: 15, message }) => Err(Unreadable(StatusCode::BAD_REQUEST, message)),
-            Err(Status { message, .. }) => Err(Unreadable(StatusCode::SERVICE_UNAVAILABLE, message)),
+            // 503 makes the sender retry (OTLP/HTTP, "retryable response codes").
+            Err(Status { code: 15, message }) => Err(RequestError(StatusCode::BAD_REQUEST, message)),
+            Err(Status { message, .. }) => Err(RequestError(StatusCode::SERVICE_UNAVAILABLE, message)),
         }
     }
 
@@ -269,7 +269,7 @@ impl Taker {
         headers: &HeaderMap,
     ) -> Result<ExportLogsServiceResponse, Status> {
         let mut events = logs::events(message.resource_logs, &self.schema);
-        // Calls by gRPC have none that are asked for.
+        // gRPC calls pass no headers.
         if !headers.is_empty() {
             for event in &mut events {
                 add_headers(&mut event.value, &self.headers, headers);
@@ -292,21 +292,21 @@ impl Taker {
     }
 
     async fn push(&self, batches: Vec<(usize, Batch)>) -> Result<(), Status> {
-        match self.entrance.push(batches).await {
+        match self.sender.push(batches).await {
             Ok(delivery) => Status::of(delivery),
             Err(closed) => Err(Status::new(14, closed.to_string())),
         }
     }
 }
 
-/// How a message is written in a body.
+/// The encoding of a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Format {
     Protobuf,
     Json,
 }
 
-/// `google.rpc.Status`, what a request that failed is answered with.
+/// `google.rpc.Status`, the body of an error response.
 #[derive(Clone, PartialEq, Message)]
 struct Failure {
     #[prost(int32, tag = "1")]
@@ -315,11 +315,11 @@ struct Failure {
     message: String,
 }
 
-/// `UNKNOWN`: OTLP does not ask for a code, the status of the answer tells it.
+/// OTLP does not require a specific code, since the HTTP status carries it.
 const UNKNOWN: i32 = 2;
 
 impl Format {
-    /// By the value of `Content-Type`.
+    /// Parses a `Content-Type` value.
     fn of(kind: &[u8]) -> Option<Format> {
         let name = kind.split(|b| *b == b';').next().unwrap_or_default().trim_ascii();
         match name {
@@ -340,15 +340,15 @@ impl Format {
         self,
         body: &[u8],
         json: impl Fn(&[u8]) -> Result<T, String>,
-    ) -> Result<T, Unreadable> {
+    ) -> Result<T, RequestError> {
         let read = match self {
             Format::Protobuf => T::decode(body).map_err(|e| e.to_string()),
             Format::Json => json(body),
         };
-        read.map_err(|e| Unreadable(StatusCode::BAD_REQUEST, format!("the message can't be read: {e}")))
+        read.map_err(|e| RequestError(StatusCode::BAD_REQUEST, format!("cannot decode message: {e}")))
     }
 
-    /// An answer's message, all of whose fields are at their defaults.
+    /// Encodes a response message whose fields all have their defaults.
     fn encode(self, message: &impl Message) -> Vec<u8> {
         match self {
             Format::Protobuf => message.encode_to_vec(),

@@ -25,7 +25,7 @@ use vrl::path::OwnedValuePath;
 
 /// A request as the server got it, its body decompressed.
 #[derive(Debug, Clone)]
-pub struct Got {
+pub struct ReceivedRequest {
     pub method: http::Method,
     pub path: String,
     pub query: String,
@@ -40,7 +40,9 @@ pub fn ok() -> Reply {
 }
 
 /// Serves on a port of its own until the runtime ends.
-pub async fn serve(handler: impl Fn(Got) -> BoxFuture<'static, Reply> + Send + Sync + 'static) -> SocketAddr {
+pub async fn serve(
+    handler: impl Fn(ReceivedRequest) -> BoxFuture<'static, Reply> + Send + Sync + 'static,
+) -> SocketAddr {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let at = listener.local_addr().unwrap();
     let handler = Arc::new(handler);
@@ -55,7 +57,7 @@ pub async fn serve(handler: impl Fn(Got) -> BoxFuture<'static, Reply> + Send + S
                 async move {
                     let (parts, body) = request.into_parts();
                     let body = body.collect().await.map(|b| b.to_bytes()).unwrap_or_default();
-                    let got = Got {
+                    let got = ReceivedRequest {
                         method: parts.method,
                         path: parts.uri.path().to_owned(),
                         query: parts.uri.query().unwrap_or_default().to_owned(),
@@ -125,15 +127,15 @@ impl Inlet for Channel {
     }
 }
 
-/// What became of the batches of a sink that has ended.
-pub struct Ended {
+/// The delivery results of a finished sink.
+pub struct SinkResult {
     pub deliveries: Vec<Delivery>,
     pub telemetry: Telemetry,
     /// Its `data_dir`.
     pub dir: tempfile::TempDir,
 }
 
-impl Ended {
+impl SinkResult {
     pub fn count(&self, name: &str) -> u64 {
         let all = self.telemetry.read();
         all.iter()
@@ -173,7 +175,7 @@ pub fn sink_config(kind: &str, config: serde_json::Value) -> Box<dyn SinkConfig>
 }
 
 /// Runs a sink over these batches to its end.
-pub async fn run_sink(kind: &str, config: serde_json::Value, batches: Vec<Batch>) -> Ended {
+pub async fn run_sink(kind: &str, config: serde_json::Value, batches: Vec<Batch>) -> SinkResult {
     let mut cx = context();
     let dir = tempfile::tempdir().unwrap();
     let mut globals = (*cx.globals).clone();
@@ -188,15 +190,19 @@ pub async fn run_sink(kind: &str, config: serde_json::Value, batches: Vec<Batch>
     let running = tokio::spawn(built.sink.run(SinkInput::new(Box::new(Channel(rx)))));
     let deliveries = Arc::new(Mutex::new(vec![None; batches.len()]));
     for (i, mut batch) in batches.into_iter().enumerate() {
-        let told = deliveries.clone();
-        let token = Token::new(move |d| told.lock()[i] = Some(d));
+        let status = deliveries.clone();
+        let token = Token::new(move |d| status.lock()[i] = Some(d));
         *batch.finalizers_mut() = Finalizers::one(token);
         tx.send(batch).await.unwrap();
     }
     drop(tx);
     running.await.unwrap().unwrap();
-    let deliveries = deliveries.lock().iter().map(|d| d.expect("nobody reported")).collect();
-    Ended {
+    let deliveries = deliveries
+        .lock()
+        .iter()
+        .map(|d| d.expect("no delivery status was reported"))
+        .collect();
+    SinkResult {
         deliveries,
         telemetry,
         dir,
@@ -229,12 +235,12 @@ pub fn sorted(mut numbers: Vec<i64>) -> Vec<i64> {
 
 /// Everything a source put out.
 #[derive(Default, Clone)]
-pub struct Collected {
+pub struct SourceOutput {
     pub batches: Arc<Mutex<Vec<(usize, Batch)>>>,
     pub verdict: Arc<Mutex<Option<Delivery>>>,
 }
 
-impl Outlet for Collected {
+impl Outlet for SourceOutput {
     fn send<'a>(&'a self, port: usize, mut batch: Batch) -> futures::future::BoxFuture<'a, Result<(), Closed>> {
         let finalizers = batch.finalizers_mut().take();
         if let Some(verdict) = *self.verdict.lock() {
@@ -245,7 +251,7 @@ impl Outlet for Collected {
     }
 }
 
-impl Collected {
+impl SourceOutput {
     pub fn values(&self) -> Vec<Value> {
         let mut all = Vec::new();
         for (_, batch) in self.batches.lock().iter() {
@@ -269,20 +275,20 @@ impl Collected {
 
 pub struct RunningSource {
     pub addresses: Vec<SocketAddr>,
-    pub out: Collected,
+    pub out: SourceOutput,
     stop: watch::Sender<bool>,
     task: tokio::task::JoinHandle<Result<(), ComponentError>>,
 }
 
 impl RunningSource {
-    pub async fn stop(self) -> Collected {
+    pub async fn stop(self) -> SourceOutput {
         self.stop.send(true).unwrap();
         self.task.await.unwrap().unwrap();
         self.out
     }
 }
 
-/// Starts a source; the addresses are those it says it listens on.
+/// Starts a source, and takes its listen addresses from its log.
 pub async fn run_source(kind: &str, config: serde_json::Value, acknowledgements: bool) -> RunningSource {
     let mut cx = context();
     cx.acknowledgements = acknowledgements;
@@ -291,17 +297,17 @@ pub async fn run_source(kind: &str, config: serde_json::Value, acknowledgements:
 
 /// As [`run_source`], in a context that the test looks into.
 pub async fn run_source_in(cx: Context, kind: &str, config: serde_json::Value) -> RunningSource {
-    let mut said = cx.log.listen();
+    let mut log = cx.log.listen();
     let catalog = qd_logs_net::catalog();
     let entry = catalog.sources.iter().find(|e| e.name == kind).unwrap();
     let config = (entry.parse)(&node(config)).unwrap_or_else(|e| panic!("{e}"));
     let source = config.build(cx).await.unwrap_or_else(|e| panic!("{e}"));
     let mut addresses = Vec::new();
-    while let Ok(event) = said.try_recv() {
+    while let Ok(event) = log.try_recv() {
         let at = event.fields.iter().find(|(k, _)| *k == "address");
         addresses.extend(at.and_then(|(_, v)| v.to_string_lossy().parse::<SocketAddr>().ok()));
     }
-    let out = Collected::default();
+    let out = SourceOutput::default();
     let (stop, stopped) = watch::channel(false);
     let task = tokio::spawn(source.run(SourceOut::new(Arc::new(out.clone())), Shutdown::new(stopped)));
     RunningSource {

@@ -1,6 +1,6 @@
-//! OTLP's JSON as the messages of its protobuf: names in lowerCamelCase, ids in hexadecimal digits, enumerations as
-//! integers, 64-bit integers as text or numbers (<https://opentelemetry.io/docs/specs/otlp/#json-protobuf-encoding>).
-//! Fields that are not known are passed over and `null` is no value, as protobuf's JSON has it.
+//! Parses OTLP/JSON into the protobuf messages (<https://opentelemetry.io/docs/specs/otlp/#json-protobuf-encoding>).
+//! Names are lowerCamelCase, IDs hexadecimal, enums integers, and 64-bit integers strings or numbers. As in protobuf's
+//! JSON mapping, unknown fields are ignored and `null` means absent.
 
 mod read;
 
@@ -24,14 +24,11 @@ use opentelemetry_proto::tonic::{
     },
 };
 
-use self::read::{Bad, Fields};
+use self::read::{Fields, ValueError};
 
-type Read<T> = Result<T, Bad>;
+type Read<T> = Result<T, ValueError>;
 
-/// Reads the logs of a request.
-///
-/// # Errors
-/// Text that is no JSON, and values that the place cannot have; the sentence names the place.
+/// Parses a logs request. Fails on invalid JSON or an invalid value, whose path the error names.
 pub(crate) fn logs(body: &[u8]) -> Result<ExportLogsServiceRequest, String> {
     read::message(body, |f| {
         Ok(ExportLogsServiceRequest {
@@ -40,10 +37,7 @@ pub(crate) fn logs(body: &[u8]) -> Result<ExportLogsServiceRequest, String> {
     })
 }
 
-/// Reads the metrics of a request.
-///
-/// # Errors
-/// As [`logs`].
+/// Parses a metrics request. Fails as [`logs`] does.
 pub(crate) fn metrics(body: &[u8]) -> Result<ExportMetricsServiceRequest, String> {
     read::message(body, |f| {
         Ok(ExportMetricsServiceRequest {
@@ -52,10 +46,7 @@ pub(crate) fn metrics(body: &[u8]) -> Result<ExportMetricsServiceRequest, String
     })
 }
 
-/// Reads the spans of a request.
-///
-/// # Errors
-/// As [`logs`].
+/// Parses a traces request. Fails as [`logs`] does.
 pub(crate) fn traces(body: &[u8]) -> Result<ExportTraceServiceRequest, String> {
     read::message(body, |f| {
         Ok(ExportTraceServiceRequest {

@@ -138,8 +138,8 @@ fn metrics_of_every_kind_are_read() {
 }
 
 #[test]
-fn what_is_wrong_is_said_with_its_place() {
-    let said = |text: &str| logs(text.as_bytes()).unwrap_err();
+fn errors_name_the_path_of_the_invalid_value() {
+    let error_of = |text: &str| logs(text.as_bytes()).unwrap_err();
     let record = |field: &str| format!(r#"{{"resourceLogs":[{{}},{{"scopeLogs":[{{"logRecords":[{{{field}}}]}}]}}]}}"#);
     let at = "`resourceLogs[1].scopeLogs[0].logRecords[0].";
     for (field, end) in [
@@ -178,10 +178,10 @@ fn what_is_wrong_is_said_with_its_place() {
             "severityText`: expected text, found a boolean",
         ),
     ] {
-        assert_eq!(said(&record(field)), format!("{at}{end}"));
+        assert_eq!(error_of(&record(field)), format!("{at}{end}"));
     }
-    assert_eq!(said("[]"), "the message: expected an object, found a list");
-    assert!(said("{").starts_with("it is no JSON: EOF"), "{}", said("{"));
+    assert_eq!(error_of("[]"), "the message: expected an object, found a list");
+    assert!(error_of("{").starts_with("invalid JSON: EOF"), "{}", error_of("{"));
     assert_eq!(logs(b"{}").unwrap(), ExportLogsServiceRequest::default());
     assert_eq!(
         logs(record(r#""timeUnixNano":1e3"#).as_bytes())
