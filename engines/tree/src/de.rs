@@ -1,4 +1,4 @@
-//! A serde deserializer over [`Node`]s whose errors know their place.
+//! A serde deserializer for [`Node`]s that attaches source spans to errors.
 
 use std::cell::RefCell;
 use std::fmt::Display;
@@ -8,23 +8,23 @@ use serde::{Deserialize, Deserializer};
 
 use crate::{ConfigError, Key, Node, NodeValue};
 
-/// How far from a right word a wrong one may be to be taken for it: Jaro-Winkler, 0 to 1.
-const CLOSE: f64 = 0.75;
+/// Minimum Jaro-Winkler similarity (0 to 1) for a suggestion.
+const MIN_SIMILARITY: f64 = 0.75;
 
 /// Longer words get no suggestion, because comparing them takes quadratic time.
 const MAX_SUGGESTED_BYTES: usize = 128;
 
-/// The name by which [`Node`] asks this deserializer for the node itself.
-const WHOLE: &str = "$qd::tree::Node";
+/// The marker name with which [`Node`] requests the raw node from this deserializer.
+const NODE_MARKER: &str = "$qd::tree::Node";
 
 thread_local! {
-    // Serde's data model has neither nodes nor places. These two slots carry one past it: each is filled right
+    // Serde's data model has no nodes or spans, so these two slots pass them out of band. Each is filled directly
     // before the call that empties it, on the same thread.
     static NODE: RefCell<Option<Node>> = const { RefCell::new(None) };
     static ERROR: RefCell<Option<ConfigError>> = const { RefCell::new(None) };
 }
 
-/// Turns a finding into any deserializer's error; if that is this crate's, place and suggestion survive.
+/// Converts an error to any deserializer's error type. This crate's deserializer keeps the span and the suggestion.
 pub fn carry<E: de::Error>(error: ConfigError) -> E {
     let text = error.to_string();
     ERROR.with_borrow_mut(|slot| *slot = Some(error));
@@ -55,8 +55,7 @@ impl de::Error for ConfigError {
     }
 }
 
-/// The right word that is closest to a wrong one, if one is close enough: by the letters that differ, and among equals by
-/// how alike the words begin.
+/// Returns the valid word closest to `word`, if one is close enough. Ranks by edit distance, then by common prefix.
 pub fn nearest<'a>(word: &str, right: impl IntoIterator<Item = &'a str>) -> Option<String> {
     right
         .into_iter()
@@ -64,7 +63,7 @@ pub fn nearest<'a>(word: &str, right: impl IntoIterator<Item = &'a str>) -> Opti
         .map(|e| (strsim::osa_distance(word, e), strsim::jaro_winkler(word, e), e))
         .filter(|(distance, alike, e)| {
             let length = word.chars().count().min(e.chars().count());
-            *alike >= CLOSE || (length >= 3 && *distance <= (length / 3).max(1))
+            *alike >= MIN_SIMILARITY || (length >= 3 && *distance <= (length / 3).max(1))
         })
         .min_by(|a, b| a.0.cmp(&b.0).then(b.1.total_cmp(&a.1)))
         .map(|(_, _, e)| e.to_owned())
@@ -74,7 +73,7 @@ fn unknown(what: &str, word: &str, expected: &[&str]) -> ConfigError {
     let suggestion = nearest(word, expected.iter().copied());
     let list = expected.iter().map(|e| format!("`{e}`")).collect::<Vec<_>>().join(", ");
     let message = if expected.is_empty() {
-        format!("unknown {what} `{word}`; there are none here")
+        format!("unknown {what} `{word}`; none are allowed here")
     } else {
         format!("unknown {what} `{word}`, expected one of {list}")
     };
@@ -124,7 +123,7 @@ impl<'de> de::Deserializer<'de> for Reader<'de> {
         name: &'static str,
         visitor: V,
     ) -> Result<V::Value, ConfigError> {
-        if name == WHOLE {
+        if name == NODE_MARKER {
             NODE.with_borrow_mut(|slot| *slot = Some(self.0.clone()));
             return visitor.visit_unit();
         }
@@ -205,7 +204,7 @@ impl<'de> MapAccess<'de> for Entries<'de> {
 
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, ConfigError> {
         let Some((key, node)) = self.entries.get(self.at) else {
-            return Err(ConfigError::new("a value was asked for before its key"));
+            return Err(ConfigError::new("a value was requested before its key"));
         };
         self.at += 1;
         seed.deserialize(Reader(node)).map_err(|mut e| {
@@ -219,22 +218,22 @@ impl<'de> MapAccess<'de> for Entries<'de> {
     }
 }
 
-/// A node is read as itself, with its places where the source is a node too.
+/// Keeps the spans if the source is also a node.
 impl<'de> Deserialize<'de> for Node {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Node, D::Error> {
-        deserializer.deserialize_newtype_struct(WHOLE, Whole)
+        deserializer.deserialize_newtype_struct(NODE_MARKER, NodeVisitor)
     }
 }
 
-struct Whole;
+struct NodeVisitor;
 
-impl Whole {
+impl NodeVisitor {
     fn plain<E>(value: NodeValue) -> Result<Node, E> {
         Ok(Node::new(value))
     }
 }
 
-impl<'de> Visitor<'de> for Whole {
+impl<'de> Visitor<'de> for NodeVisitor {
     type Value = Node;
 
     fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -252,11 +251,11 @@ impl<'de> Visitor<'de> for Whole {
     }
 
     fn visit_some<D: Deserializer<'de>>(self, deserializer: D) -> Result<Node, D::Error> {
-        deserializer.deserialize_any(Whole)
+        deserializer.deserialize_any(NodeVisitor)
     }
 
     fn visit_newtype_struct<D: Deserializer<'de>>(self, deserializer: D) -> Result<Node, D::Error> {
-        deserializer.deserialize_any(Whole)
+        deserializer.deserialize_any(NodeVisitor)
     }
 
     fn visit_bool<E: de::Error>(self, v: bool) -> Result<Node, E> {

@@ -1,11 +1,11 @@
-//! Trees back to JSON and YAML.
+//! Serialization of trees to JSON and YAML.
 
 use std::fmt::Write as _;
 
 use crate::{Node, NodeValue};
 
 impl Node {
-    /// The value without places.
+    /// Converts to JSON, dropping the spans.
     pub fn to_json(&self) -> serde_json::Value {
         use serde_json::Value;
         match &self.value {
@@ -24,14 +24,14 @@ impl Node {
         }
     }
 
-    /// The value as a YAML document in block style; texts are in double quotes, so that they stay texts.
+    /// Formats as a block-style YAML document. Strings are double-quoted so that they remain strings.
     pub fn to_yaml(&self) -> String {
         let mut out = String::new();
         write(self, 0, &mut out);
         out
     }
 
-    /// Whether two trees hold the same, wherever they stand; the order of keys does not matter.
+    /// Compares two trees, ignoring spans and key order.
     pub fn same(&self, other: &Node) -> bool {
         match (&self.value, &other.value) {
             (NodeValue::Array(a), NodeValue::Array(b)) => a.len() == b.len() && a.iter().zip(b).all(|(a, b)| a.same(b)),
@@ -44,7 +44,7 @@ impl Node {
 }
 
 fn quoted(text: &str) -> String {
-    // JSON's texts are YAML's double-quoted ones.
+    // A JSON string is a valid double-quoted YAML string.
     serde_json::Value::from(text).to_string()
 }
 

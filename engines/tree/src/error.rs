@@ -1,4 +1,4 @@
-//! What is wrong with a configuration, and where.
+//! Configuration errors with source spans.
 
 use crate::Span;
 
@@ -25,24 +25,24 @@ pub fn limit_errors(errors: Vec<ConfigError>) -> Vec<ConfigError> {
     kept
 }
 
-/// One finding in a configuration.
+/// An error in a configuration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}{}", .suggestion.as_ref().map(|s| format!("; did you mean `{s}`?")).unwrap_or_default())]
 pub struct ConfigError {
-    /// What is wrong, in one sentence without a full stop.
+    /// The message: one sentence without a full stop.
     pub message: String,
-    /// The culprit; `None` where no file holds it.
+    /// The location of the error, if it is in a file.
     pub span: Option<Span>,
-    /// The closest word that would have been right.
+    /// The closest valid word.
     pub suggestion: Option<String>,
-    /// The path of keys to the culprit, outermost first: `sinks`, `out`, `encoding`.
+    /// The key path to the error, outermost first: `sinks`, `out`, `encoding`.
     pub path: Vec<String>,
-    /// Other places that the finding is about, each with what is there: "first defined here".
+    /// Related locations, each with a label such as "first defined here".
     pub related: Vec<(String, Span)>,
 }
 
 impl ConfigError {
-    /// A finding without a place; the decoder adds the place of the node it was reading.
+    /// Creates an error without a span. The decoder adds the span of the current node.
     pub fn new(message: impl Into<String>) -> ConfigError {
         ConfigError {
             message: message.into(),
@@ -53,25 +53,25 @@ impl ConfigError {
         }
     }
 
-    /// The same with a place, unless it has one.
+    /// Sets the span unless there already is one.
     pub fn at(mut self, span: Option<Span>) -> ConfigError {
         self.span = self.span.or(span);
         self
     }
 
-    /// The same at a better place, if there is one.
+    /// Replaces the span if `span` is `Some`.
     pub fn moved(mut self, span: Option<Span>) -> ConfigError {
         self.span = span.or(self.span);
         self
     }
 
-    /// The same with the word that would have been right.
+    /// Sets the suggestion.
     pub fn suggest(mut self, word: Option<String>) -> ConfigError {
         self.suggestion = self.suggestion.or(word);
         self
     }
 
-    /// The same with one more place that it is about, if that is known.
+    /// Adds a related location if `span` is `Some`.
     pub fn related(mut self, what: impl Into<String>, span: Option<Span>) -> ConfigError {
         if let Some(span) = span {
             self.related.push((what.into(), span));
@@ -79,7 +79,7 @@ impl ConfigError {
         self
     }
 
-    /// The same below a key: its path begins with it.
+    /// Prepends `key` to the path.
     pub fn within(mut self, key: impl Into<String>) -> ConfigError {
         self.path.insert(0, key.into());
         self

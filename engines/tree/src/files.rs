@@ -1,4 +1,4 @@
-//! The files of a configuration, and findings shown in them.
+//! The source files of a configuration, and rendering of errors with excerpts.
 
 use std::fmt::Write as _;
 
@@ -7,26 +7,26 @@ use unicode_width::UnicodeWidthChar;
 
 use crate::{ConfigError, FileId, Span};
 
-/// Columns of a line that are shown around the culprit.
-const SHOWN: usize = 120;
+/// Width of an excerpt, in columns.
+const EXCERPT_WIDTH: usize = 120;
 
 /// Errors further right get no excerpt, because masking secrets reads the line from its start.
 const MAX_EXCERPT_COLUMN: usize = 8192;
 
-/// Secrets shorter than this are not looked for in messages: they would be found everywhere.
-const REDACTED_FROM: usize = 4;
+/// Shorter secrets are not redacted from messages, because they would match everywhere.
+const MIN_REDACTED_LEN: usize = 4;
 
-/// The texts that a configuration was read from, as they are on disk: before variables and secrets were put in.
+/// The source files of a configuration, before variables and secrets are interpolated.
 #[derive(Debug, Clone, Default)]
 pub struct Files {
     files: Vec<(String, String)>,
     secrets: Vec<String>,
 }
 
-/// A place for people and editors; lines and columns count from 1, columns in characters.
+/// A source location. Lines and columns start at 1, and columns count characters.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Position {
-    /// The file as it was named.
+    /// The file name as given.
     pub file: String,
     /// The line of the first character.
     pub line: usize,
@@ -38,59 +38,59 @@ pub struct Position {
     pub end_column: usize,
 }
 
-/// A finding as data.
+/// An error in structured form.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Diagnostic {
-    /// What is wrong.
+    /// The error message.
     pub message: String,
-    /// The closest right word.
+    /// The closest valid word.
     pub suggestion: Option<String>,
-    /// The path of keys to the culprit.
+    /// The key path to the error.
     pub path: Vec<String>,
-    /// Where it is.
+    /// The location of the error.
     pub position: Option<Position>,
-    /// Other places it is about.
+    /// Related locations, with labels.
     pub related: Vec<(String, Position)>,
 }
 
 impl Files {
-    /// Adds a text under a name; the texts of one configuration must not be more than 65,536.
+    /// Adds a file. A configuration may have at most 65,536.
     pub fn add(&mut self, name: impl Into<String>, text: impl Into<String>) -> Option<FileId> {
         let id = u16::try_from(self.files.len()).ok()?;
         self.files.push((name.into(), text.into()));
         Some(FileId(id))
     }
 
-    /// The name of a file.
+    /// Returns the name of a file.
     pub fn name(&self, file: FileId) -> Option<&str> {
         self.files.get(usize::from(file.0)).map(|(name, _)| name.as_str())
     }
 
-    /// The text of a file.
+    /// Returns the text of a file.
     pub fn text(&self, file: FileId) -> Option<&str> {
         self.files.get(usize::from(file.0)).map(|(_, text)| text.as_str())
     }
 
-    /// The names of all files.
+    /// Returns the names of all files.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.files.iter().map(|(name, _)| name.as_str())
     }
 
-    /// Keeps these values out of every message from now on; those of less than 4 bytes would be found everywhere and stay.
+    /// Redacts these values from all later messages. Values under 4 bytes are ignored, as they would match everywhere.
     pub fn hide(&mut self, values: impl IntoIterator<Item = String>) {
         self.secrets
-            .extend(values.into_iter().filter(|v| v.len() >= REDACTED_FROM));
+            .extend(values.into_iter().filter(|v| v.len() >= MIN_REDACTED_LEN));
         self.secrets.sort_by_key(|s| std::cmp::Reverse(s.len()));
     }
 
-    /// A message without the values of secrets.
+    /// Returns `message` with secrets redacted.
     pub fn redact(&self, message: &str) -> String {
         self.secrets.iter().fold(message.to_owned(), |text, secret| {
             text.replace(secret.as_str(), "[secret]")
         })
     }
 
-    /// Where a span is; `None` if it lies in no file of these.
+    /// Converts a span to lines and columns. Returns `None` if its file is unknown.
     pub fn position(&self, span: Span) -> Option<Position> {
         let text = self.text(span.file)?;
         let (line, column) = line_column(text, span.start as usize);
@@ -104,7 +104,7 @@ impl Files {
         })
     }
 
-    /// A finding as data, without the values of secrets.
+    /// Converts an error to structured form, with secrets redacted.
     pub fn diagnostic(&self, error: &ConfigError) -> Diagnostic {
         Diagnostic {
             message: self.redact(&error.message),
@@ -119,13 +119,12 @@ impl Files {
         }
     }
 
-    /// A finding with its place, the line and a mark below the culprit; several lines, the last one ended too.
+    /// Formats an error with its location, the source line and carets. The result ends with a newline.
     ///
-    /// Control characters of the files are shown as `·`, so that none reaches a terminal, and values of keys that hold
-    /// secrets as stars.
+    /// Control characters are shown as `·` so that none reaches a terminal. Secret values are masked with `*`.
     pub fn render(&self, error: &ConfigError) -> String {
         let mut out = String::new();
-        // Some messages have lines of their own: what a program's compiler says.
+        // Some messages, such as compiler output, span several lines.
         for (i, line) in self.redact(&error.to_string()).lines().enumerate() {
             if i > 0 {
                 out.push('\n');
@@ -171,11 +170,15 @@ impl Files {
         } else {
             place.end_column - 1
         };
-        let from = if first > SHOWN / 2 { first - SHOWN / 4 } else { 0 };
+        let from = if first > EXCERPT_WIDTH / 2 {
+            first - EXCERPT_WIDTH / 4
+        } else {
+            0
+        };
         let mut shown = String::new();
         let mut mark = String::new();
         let mut marked = 0usize;
-        for (at, c) in line.chars().enumerate().skip(from).take(SHOWN) {
+        for (at, c) in line.chars().enumerate().skip(from).take(EXCERPT_WIDTH) {
             let c = if c == '\t' { ' ' } else { visible_char(c) };
             shown.push(c);
             let width = c.width().unwrap_or(1);

@@ -1,11 +1,10 @@
-//! Configuration files as a tree with places, and the tree as types.
+//! Parses TOML, YAML and JSON configuration files into a tree with source spans, and decodes it with serde.
 //!
-//! A [`Node`] is one value of a TOML, YAML or JSON file and knows where it stands. [`decode`] turns a node into any type
-//! that serde can read, and an error of that (an unknown key, a wrong type, a missing key) comes back as a
-//! [`ConfigError`] with the span of the culprit and the closest key that would have been right. [`Spanned`] keeps the place
-//! of a value for findings that come later, and [`Files::render`] shows a finding with its line. This crate knows no
-//! engine: what a configuration may say lives with whoever reads it.
+//! [`decode`] converts a [`Node`] to any deserializable type. An unknown key, wrong type or missing key yields a
+//! [`ConfigError`] with a span and the closest valid key. [`Spanned`] keeps a value's span for later validation, and
+//! [`Files::render`] prints an error with its source line. Schemas belong to the callers.
 
+mod compat;
 mod de;
 mod dump;
 mod error;
@@ -22,22 +21,22 @@ pub use node::{FileId, Key, Node, NodeValue, Span};
 pub use spanned::Spanned;
 pub use text::{Format, MAX_DEPTH, MAX_FILE_BYTES, MAX_NODES, parse, parse_documents};
 
-/// Reads a node as a `T`.
+/// Decodes a node as a `T`.
 ///
 /// # Errors
-/// What serde found wrong (unknown key of a type with `deny_unknown_fields`, missing key, wrong type, a message of the
-/// type's own) with the innermost place and path known, and for an unknown key or variant the closest right one.
+/// Returns serde's error with the innermost known span and path. For an unknown key (with `deny_unknown_fields`) or
+/// variant, it suggests the closest valid one.
 pub fn decode<T: serde::de::DeserializeOwned>(node: &Node) -> Result<T, ConfigError> {
     de::decode(node)
 }
 
-/// How many unknown keys [`decode_all`] names at most.
-const UNKNOWN_KEYS: usize = 32;
+/// Maximum number of unknown keys that [`decode_all`] reports.
+const MAX_UNKNOWN_KEYS: usize = 32;
 
-/// Like [`decode`], but names all unknown keys and then the first of the other mistakes.
+/// Like [`decode`], but reports all unknown keys and then the first other error.
 ///
 /// # Errors
-/// As [`decode`]'s; at least one.
+/// Returns at least one error, as described for [`decode`].
 pub fn decode_all<T: serde::de::DeserializeOwned>(node: &Node) -> Result<T, Vec<ConfigError>> {
     let mut errors = Vec::new();
     let mut pruned: Option<Node> = None;
@@ -46,9 +45,9 @@ pub fn decode_all<T: serde::de::DeserializeOwned>(node: &Node) -> Result<T, Vec<
             Ok(value) if errors.is_empty() => return Ok(value),
             Ok(_) => return Err(errors),
             Err(error) => {
-                // Only without the unknown key can serde see what comes after it.
+                // Serde only continues past an unknown key once it is removed.
                 let again = error.message.starts_with("unknown key")
-                    && errors.len() < UNKNOWN_KEYS
+                    && errors.len() < MAX_UNKNOWN_KEYS
                     && pruned.get_or_insert_with(|| node.clone()).remove(&error.path);
                 errors.push(error);
                 if !again {

@@ -1,8 +1,7 @@
-//! Lines of configuration files as they may be shown: the values of keys that hold secrets are stars, as many as the value
-//! has characters, so that marks below the line stay where they belong.
+//! Masks secret values in lines of configuration files. Each character becomes one `*`, so carets stay aligned.
 
-/// Words in the names of keys whose values are not shown.
-const SECRET: [&str; 13] = [
+/// Words that mark a key as secret.
+const SECRET_WORDS: [&str; 13] = [
     "password",
     "passwd",
     "passphrase",
@@ -17,20 +16,19 @@ const SECRET: [&str; 13] = [
     "private_key",
     "cookie",
 ];
-/// Whether the values of a key are not shown.
 fn is_secret(key: &str) -> bool {
     let key = key.to_ascii_lowercase().replace('-', "_");
     let last = key.rsplit('.').next().unwrap_or(&key);
-    // Misspelt ones too.
+    // Also match misspellings.
     let near = |s: &str| strsim::osa_distance(last, s) <= s.len() / 4;
-    SECRET.iter().any(|s| key.contains(s) || near(s))
+    SECRET_WORDS.iter().any(|s| key.contains(s) || near(s))
 }
 
 fn is_word(c: char) -> bool {
     c.is_alphanumeric() || matches!(c, '_' | '-' | '.')
 }
 
-/// The line with stars for what is secret in it. Escapes, templates and interpolations hide with the rest.
+/// Returns the line with its secrets masked, including any escapes, templates and interpolations in them.
 pub(crate) fn masked(line: &str) -> String {
     let chars: Vec<char> = line.chars().collect();
     let mut out = chars.clone();
@@ -41,7 +39,7 @@ pub(crate) fn masked(line: &str) -> String {
             at += chars.iter().skip(at).take_while(|c| is_word(**c)).count();
             let word: String = chars.iter().skip(begin).take(at - begin).collect();
             let mut next = at;
-            // A key may stand in quotes, and blanks around the sign.
+            // The key may be quoted, and the separator may have spaces around it.
             if matches!(chars.get(next), Some('"' | '\'')) {
                 next += 1;
             }
@@ -52,7 +50,7 @@ pub(crate) fn masked(line: &str) -> String {
                 at = hide(&chars, &mut out, next);
             }
         } else if chars.get(at..at + 3) == Some(&[':', '/', '/']) {
-            // A name and a password before the host.
+            // The user name and password of a URL.
             at += 3;
             let rest = chars.iter().skip(at);
             let len = rest
@@ -81,7 +79,7 @@ fn blanks(chars: &[char], from: usize) -> usize {
     chars.iter().skip(from).take_while(|c| matches!(c, ' ' | '\t')).count()
 }
 
-/// Hides the value that begins here; gives where it ends. A list or table is hidden to the end of the line.
+/// Masks the value at `from` and returns its end. A list or table is masked to the end of the line.
 fn hide(chars: &[char], out: &mut [char], from: usize) -> usize {
     let (begin, end, next) = match chars.get(from) {
         Some(quote @ ('"' | '\'')) => {

@@ -1,6 +1,6 @@
-//! The tree: values with the places they stand at.
+//! The tree of values with source spans.
 
-/// Which of the loaded files a span lies in: an index into the loader's list of files.
+/// An index into the loader's list of files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct FileId(pub u16);
 
@@ -15,28 +15,28 @@ pub struct Span {
     pub end: u32,
 }
 
-/// A key of a table and its place.
+/// A table key and its span.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Key {
     /// The key, unescaped.
     pub name: String,
-    /// Where it stands; `None` for a node that no file holds.
+    /// The source location, if it came from a file.
     pub span: Option<Span>,
 }
 
-/// A value and its place.
+/// A value and its span.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Node {
     /// The value.
     pub value: NodeValue,
-    /// Where it stands; `None` for a node that no file holds.
+    /// The source location, if it came from a file.
     pub span: Option<Span>,
 }
 
-/// What a node holds.
+/// The value of a node.
 #[derive(Debug, Clone, PartialEq)]
 pub enum NodeValue {
-    /// Nothing.
+    /// Null.
     Null,
     /// True or false.
     Bool(bool),
@@ -44,26 +44,26 @@ pub enum NodeValue {
     Int(i64),
     /// A number with a fraction.
     Float(f64),
-    /// Text; TOML's dates and times come as their text.
+    /// A string. TOML dates and times are also stored as strings.
     String(String),
     /// A list.
     Array(Vec<Node>),
-    /// Keys and values in the order of the file; no key twice.
+    /// Entries in file order, with unique keys.
     Table(Vec<(Key, Node)>),
 }
 
 impl Node {
-    /// A node that no file holds.
+    /// Creates a node without a span.
     pub fn new(value: NodeValue) -> Node {
         Node { value, span: None }
     }
 
-    /// An empty table.
+    /// Creates an empty table.
     pub fn table() -> Node {
         Node::new(NodeValue::Table(Vec::new()))
     }
 
-    /// The entry of a table; `None` if this is no table or has no such key.
+    /// Returns the value of `key`, if this is a table that has it.
     pub fn get(&self, key: &str) -> Option<&Node> {
         match &self.value {
             NodeValue::Table(entries) => entries.iter().find(|(k, _)| k.name == key).map(|(_, n)| n),
@@ -71,7 +71,7 @@ impl Node {
         }
     }
 
-    /// The entries, if this is a table.
+    /// Returns the entries, if this is a table.
     pub fn entries(&self) -> Option<&[(Key, Node)]> {
         match &self.value {
             NodeValue::Table(entries) => Some(entries),
@@ -79,7 +79,7 @@ impl Node {
         }
     }
 
-    /// Takes an entry out of a table; `None` if this is no table or has no such key.
+    /// Removes and returns the entry for `key`, if this is a table that has it.
     pub fn take(&mut self, key: &str) -> Option<(Key, Node)> {
         match &mut self.value {
             NodeValue::Table(entries) => {
@@ -90,7 +90,7 @@ impl Node {
         }
     }
 
-    /// Removes what stands at a path of keys and indices; whether there was anything.
+    /// Removes the value at a path of keys and indices. Returns whether it existed.
     pub(crate) fn remove(&mut self, path: &[String]) -> bool {
         match (path, &mut self.value) {
             ([last], NodeValue::Table(_)) => self.take(last).is_some(),
@@ -107,7 +107,7 @@ impl Node {
         }
     }
 
-    /// The text, if this is text.
+    /// Returns the value if it is a string.
     pub fn as_str(&self) -> Option<&str> {
         match &self.value {
             NodeValue::String(s) => Some(s),
@@ -115,7 +115,7 @@ impl Node {
         }
     }
 
-    /// What kind of value this is, in a word for messages.
+    /// Returns the name of the value's type, for messages.
     pub fn kind(&self) -> &'static str {
         match self.value {
             NodeValue::Null => "null",
@@ -130,7 +130,7 @@ impl Node {
 }
 
 impl From<serde_json::Value> for Node {
-    /// A tree without places; numbers beyond `i64` become floats.
+    /// Creates a tree without spans. Numbers beyond `i64` become floats.
     fn from(value: serde_json::Value) -> Node {
         use serde_json::Value;
         Node::new(match value {

@@ -1,4 +1,4 @@
-//! Values that remember where they were written.
+//! Decoded values that keep their source span.
 
 use std::fmt;
 use std::ops::Deref;
@@ -8,17 +8,17 @@ use serde::{Deserialize, Deserializer};
 
 use crate::{Node, Span, carry};
 
-/// A value and its place. Two of them are equal when their values are, wherever they stand.
+/// A value and its span. Equality ignores the span.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Spanned<T> {
     /// The value.
     pub value: T,
-    /// Where it was written; `None` for one that no file holds.
+    /// The source location, if it came from a file.
     pub span: Option<Span>,
 }
 
 impl<T> Spanned<T> {
-    /// A value that no file holds.
+    /// Creates a value without a span.
     pub fn new(value: T) -> Spanned<T> {
         Spanned { value, span: None }
     }
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn places_are_kept_at_every_depth() {
+    fn spans_are_kept_at_every_depth() {
         let yaml = "names: [a, bc]\ninner:\n  port: 80\n";
         let node = parse(yaml, Format::Yaml, FileId(0)).unwrap();
         let outer: Outer = crate::decode(&node).unwrap();
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_inside_keeps_its_own_place_and_suggestion() {
+    fn a_nested_error_keeps_its_span_and_suggestion() {
         let yaml = "names: []\ninner:\n  prot: 80\n";
         let node = parse(yaml, Format::Yaml, FileId(0)).unwrap();
         let error = crate::decode::<Outer>(&node).unwrap_err();

@@ -1,4 +1,4 @@
-//! The three formats give the same trees, refuse the same things, and know where everything stands.
+//! Checks that the three formats produce the same trees and errors, with correct spans.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 use proptest::prelude::*;
@@ -46,7 +46,7 @@ fn all_formats_give_the_same_tree() {
 }
 
 #[test]
-fn every_value_and_key_knows_its_place() {
+fn every_value_and_key_has_a_span() {
     let toml = "[sources.\"a b\"]\ntype = 'file' # c\ninclude = [ 'x', \"ü\" ]\n";
     let yaml = "# ü\nsources:\n  a b:\n    type: file  # c\n    include:\n      - x\n      - ü\n  z: |\n    text\n";
     let json = "{\"sources\": {\"a b\": {\"type\": \"file\", \"include\": [\"x\", \"ü\"]}}}";
@@ -93,13 +93,13 @@ fn toml_keeps_the_order_of_the_file() {
 }
 
 #[test]
-fn keys_that_stand_twice_are_refused_with_both_places() {
+fn duplicate_keys_are_rejected_with_both_spans() {
     for (text, format) in [
         ("{\"a\": 1, \"a\": 2}", Format::Json),
         ("a: 1\nb: 2\na: 3\n", Format::Yaml),
     ] {
         let error = refused(text, format);
-        assert!(error.message.contains("`a` stands twice"), "{error}");
+        assert!(error.message.contains("duplicate key `a`"), "{error}");
         let first = error.related[0].1;
         let second = error.span.unwrap();
         assert!(first.start < second.start, "{format:?}");
@@ -409,7 +409,7 @@ proptest! {
         match read(&text, Format::Json) {
             Ok(node) => prop_assert_eq!(node.to_json(), theirs.unwrap()),
             Err(errors) => {
-                let ours = ["stands twice", "whole numbers"].iter().any(|m| errors[0].message.contains(m));
+                let ours = ["duplicate key", "integer out of range"].iter().any(|m| errors[0].message.contains(m));
                 prop_assert!(theirs.is_err() || ours, "{}: {:?}", text, errors);
             }
         }

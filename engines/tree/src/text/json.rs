@@ -1,7 +1,7 @@
-//! JSON as RFC 8259 has it, with the place of every value.
+//! An RFC 8259 JSON parser that records spans, which `serde_json` does not provide.
 //!
-//! `serde_json` gives no places; the grammar is small enough to be read here. What is accepted is the same, which a
-//! property test checks, with two more refusals: keys that stand twice, and whole numbers beyond `i64`.
+//! A property test checks that both accept the same input, except that this one rejects duplicate keys and integers
+//! beyond `i64`.
 
 use std::collections::HashMap;
 
@@ -20,7 +20,7 @@ pub(super) fn parse(text: &str, file: FileId) -> Result<Node, ConfigError> {
     reader.blanks();
     match reader.peek() {
         None => Ok(node),
-        Some(_) => Err(reader.wrong("expected the end of the text")),
+        Some(_) => Err(reader.wrong("expected the end of the input")),
     }
 }
 
@@ -49,7 +49,7 @@ impl Reader<'_> {
     fn wrong(&self, what: &str) -> ConfigError {
         let span = super::span(self.text, self.file, self.at, self.at + 1);
         let found = match self.text.get(self.at..).and_then(|rest| rest.chars().next()) {
-            None => "the end of the text".to_owned(),
+            None => "the end of the input".to_owned(),
             Some(c) => format!("`{}`", c.escape_debug()),
         };
         ConfigError::new(format!("{what}, found {found}")).at(Some(span))
@@ -233,7 +233,7 @@ impl Reader<'_> {
                     self.at += 1;
                     out.push(self.escape()?);
                 }
-                Some(_) => return Err(self.wrong("control characters in texts must be escaped")),
+                Some(_) => return Err(self.wrong("control characters in strings must be escaped")),
                 None => return Err(self.wrong("expected a closing quote")),
             }
         }
@@ -269,13 +269,13 @@ impl Reader<'_> {
             self.at += 2;
             let low = self.hex()?;
             if !(0xdc00..0xe000).contains(&low) {
-                return Err(self.wrong("the surrogate pair is broken"));
+                return Err(self.wrong("invalid surrogate pair"));
             }
             0x10000 + ((high - 0xd800) << 10) + (low - 0xdc00)
         } else {
             high
         };
-        char::from_u32(code).ok_or_else(|| self.wrong("half a surrogate pair is no character"))
+        char::from_u32(code).ok_or_else(|| self.wrong("unpaired surrogate"))
     }
 
     fn hex(&mut self) -> Result<u32, ConfigError> {

@@ -1,8 +1,8 @@
-//! From the bytes of a file to a tree.
+//! Parsers from file contents to trees.
 //!
-//! The three formats give the same trees: numbers are whole or finite, keys are texts and stand once in a table, dates
-//! are texts. What the formats can say beyond that is refused with its place. Input is bounded in bytes, depth and
-//! nodes, so that no file, however hostile, takes more memory than a small multiple of its size.
+//! All three formats produce the same trees: numbers are integers or finite floats, keys are unique strings, and dates
+//! are strings. Anything else is an error with a span. Limits on size, depth and node count keep memory use within a
+//! small multiple of the file size, even for hostile input.
 
 mod json;
 mod toml;
@@ -13,13 +13,13 @@ use std::str::FromStr;
 
 use crate::{ConfigError, FileId, Key, Node, NodeValue, Span};
 
-/// Bytes that one configuration file may have.
+/// Maximum size of a configuration file.
 pub const MAX_FILE_BYTES: usize = 16 * 1024 * 1024;
 
-/// How deep lists and tables may nest.
+/// Maximum nesting depth of lists and tables.
 pub const MAX_DEPTH: usize = 96;
 
-/// Values that one file may have, counted after aliases.
+/// Maximum number of values in a file, after aliases are expanded.
 pub const MAX_NODES: usize = 1_000_000;
 
 /// The language of a configuration file.
@@ -34,8 +34,8 @@ pub enum Format {
 }
 
 impl Format {
-    /// The format that a file's name tells: `.toml`, `.yaml`, `.yml`, `.json`; `None` for others.
-    pub fn of_path(path: &Path) -> Option<Format> {
+    /// Returns the format for the extension `.toml`, `.yaml`, `.yml` or `.json`.
+    pub fn from_path(path: &Path) -> Option<Format> {
         match path.extension()?.to_str()? {
             "toml" => Some(Format::Toml),
             "yaml" | "yml" => Some(Format::Yaml),
@@ -60,15 +60,15 @@ impl FromStr for Format {
     }
 }
 
-/// Parses a text into a tree whose places are byte ranges of the text.
+/// Parses `text` into a tree whose spans are byte ranges of it.
 ///
 /// # Errors
-/// Everything that was found wrong: what the grammar refuses, keys that stand twice in a table (with both places),
-/// numbers beyond 64 bits or not finite, YAML's tags, several documents, and input beyond the bounds of this module.
+/// Returns all errors found: invalid syntax, duplicate keys (with both spans), non-finite numbers or numbers beyond 64
+/// bits, YAML tags, multiple documents, and input that exceeds this module's limits.
 pub fn parse(text: &str, format: Format, file: FileId) -> Result<Node, Vec<ConfigError>> {
     if text.len() > MAX_FILE_BYTES {
         return Err(vec![ConfigError::new(format!(
-            "the file has {} bytes; a configuration file has at most {MAX_FILE_BYTES}",
+            "the file is too large: {} bytes, but the limit is {MAX_FILE_BYTES}",
             text.len()
         ))]);
     }
@@ -92,7 +92,7 @@ pub fn parse_documents(text: &str, format: Format, file: FileId) -> Result<Vec<N
     }
 }
 
-/// A span of a text, clipped to it.
+/// Returns a span clamped to `text`.
 fn span(text: &str, file: FileId, start: usize, end: usize) -> Span {
     let mut start = start.min(text.len());
     let mut end = end.clamp(start, text.len());
@@ -109,33 +109,31 @@ fn span(text: &str, file: FileId, start: usize, end: usize) -> Span {
     }
 }
 
-/// A number with a fraction as a node.
 fn float(value: f64) -> Result<NodeValue, ConfigError> {
     if value.is_finite() {
         Ok(NodeValue::Float(value))
     } else {
-        Err(ConfigError::new("a number must be finite here"))
+        Err(ConfigError::new("the number must be finite"))
     }
 }
 
 fn too_large() -> ConfigError {
-    ConfigError::new(format!("whole numbers go up to {}", i64::MAX))
+    ConfigError::new(format!("integer out of range: the maximum is {}", i64::MAX))
 }
 
 fn too_deep() -> ConfigError {
-    ConfigError::new(format!("lists and tables nest more than {MAX_DEPTH} deep"))
+    ConfigError::new(format!("lists and tables are nested more than {MAX_DEPTH} deep"))
 }
 
 fn too_many() -> ConfigError {
     ConfigError::new(format!(
-        "the file has more than {MAX_NODES} values, those of aliases included"
+        "the file has more than {MAX_NODES} values after expanding aliases"
     ))
 }
 
-/// The finding that a key stands twice.
 fn duplicate(key: &Key, first: Option<Span>) -> ConfigError {
-    ConfigError::new(format!("the key `{}` stands twice in this table", key.name))
+    ConfigError::new(format!("duplicate key `{}`", key.name))
         .at(key.span)
-        .related("it stands here first", first)
+        .related("first defined here", first)
         .within(key.name.clone())
 }

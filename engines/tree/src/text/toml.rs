@@ -1,4 +1,4 @@
-//! TOML, by the `toml` crate's spanned tables.
+//! TOML parsing, using the `toml` crate's spanned tables.
 
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
@@ -6,7 +6,7 @@ use toml::de::{DeTable, DeValue};
 use super::{MAX_DEPTH, MAX_NODES, float, too_deep, too_large, too_many};
 use crate::{ConfigError, FileId, Key, Node, NodeValue, Span};
 
-/// Mistakes that one file reports at most; one slip makes many.
+/// Maximum errors reported per file. One mistake often causes many.
 const MAX_ERRORS: usize = 16;
 
 /// The `toml` crate's limit on inline nesting, and on the parts of a key.
@@ -36,7 +36,7 @@ pub(super) fn parse(text: &str, file: FileId) -> Result<Node, Vec<ConfigError>> 
             .map(|e| {
                 let place = e.span().map(|s| super::span(text, file, s.start, s.end));
                 if e.message().contains("recursion") {
-                    let message = format!("keys or inline values nest more than {MAX_PARSER_DEPTH} deep");
+                    let message = format!("keys or inline values are nested more than {MAX_PARSER_DEPTH} deep");
                     return ConfigError::new(message).at(place.or_else(|| find_long_key(text, file)));
                 }
                 ConfigError::new(e.message().trim().replace('\n', ", ")).at(place)
@@ -73,7 +73,7 @@ impl Reader<'_> {
             let value = self.value(value, depth + 1)?;
             entries.push((at, (key, value)));
         }
-        // The crate keeps tables sorted by name; the graph and the order of routes want the file's.
+        // The crate sorts tables by name, but the pipeline graph and route order depend on file order.
         entries.sort_by_key(|(at, _)| *at);
         Ok(NodeValue::Table(entries.into_iter().map(|(_, entry)| entry).collect()))
     }

@@ -1,8 +1,7 @@
-//! YAML, by the events of `saphyr-parser`.
+//! YAML parsing, using the events of `saphyr-parser`.
 //!
-//! Plain scalars are resolved as Vector's reader does: `true`/`false` and `null`/`~` in their three cases, whole numbers
-//! in base 2, 8, 10 and 16, numbers with a fraction or an exponent, and everything else is text, `yes`, `on` and `012`
-//! included.
+//! Plain scalars resolve as in Vector: `true`/`false` and `null`/`~` in their three casings, integers in base 2, 8, 10
+//! and 16, and floats. Everything else is a string, including `yes`, `on` and `012`.
 
 use std::{
     borrow::Cow,
@@ -18,27 +17,27 @@ use crate::{ConfigError, FileId, Key, Node, NodeValue, Span};
 const MAX_COPIED_BYTES: usize = 64 << 20;
 /// The spaces that are put before a closing bracket.
 const PADDING: usize = 256;
-/// How many bytes may be parsed to find such brackets. Each takes a pass over the text before it.
+/// Limit on the bytes parsed to find such brackets. Each takes a pass over the text before it.
 const MAX_PADDING_WORK: usize = 16 << 20;
 
 pub(super) fn parse(text: &str, file: FileId) -> Result<Node, ConfigError> {
     let document = parse_documents(text, file, 1)?.pop();
-    document.ok_or_else(|| ConfigError::new("the text has no document"))
+    document.ok_or_else(|| ConfigError::new("no YAML document found"))
 }
 
 pub(super) fn parse_documents(text: &str, file: FileId, max_documents: usize) -> Result<Vec<Node>, ConfigError> {
     let body = text.strip_prefix('\u{feff}').unwrap_or(text);
-    let mut places = Places::new(text, text.len() - body.len(), file);
+    let mut offsets = OffsetMap::new(text, text.len() - body.len(), file);
     if is_empty(body) {
         return Ok(vec![Node {
             value: NodeValue::Table(Vec::new()),
-            span: Some(places.span(0, 0)),
+            span: Some(offsets.span(0, 0)),
         }]);
     }
-    let body = indent_closing_brackets(body, &mut places.paddings);
+    let body = indent_closing_brackets(body, &mut offsets.paddings);
     let mut composer = Composer {
         parser: Parser::new_from_str(&body),
-        places,
+        offsets,
         anchors: HashMap::new(),
         nodes: 0,
         copied_bytes: 0,
@@ -79,20 +78,20 @@ fn is_empty(text: &str) -> bool {
     })
 }
 
-/// From the parser's character positions to bytes.
-struct Places<'a> {
+/// Maps the parser's character positions to byte offsets.
+struct OffsetMap<'a> {
     text: &'a str,
     file: FileId,
-    /// Where the parser's text begins.
+    /// Offset at which the parser's input starts.
     base: usize,
-    /// The byte of every character; empty where all characters are one byte.
+    /// Byte offset of each character. Empty if the text is ASCII.
     bytes: Vec<u32>,
-    /// Where the parser's text has [`PADDING`] spaces that `text` lacks, in ascending order.
+    /// Ascending positions at which [`PADDING`] spaces were inserted into the parser's input.
     paddings: Vec<usize>,
 }
 
-impl<'a> Places<'a> {
-    fn new(text: &'a str, base: usize, file: FileId) -> Places<'a> {
+impl<'a> OffsetMap<'a> {
+    fn new(text: &'a str, base: usize, file: FileId) -> OffsetMap<'a> {
         let body = &text[base..];
         let bytes = if body.is_ascii() {
             Vec::new()
@@ -101,7 +100,7 @@ impl<'a> Places<'a> {
                 .map(|(at, _)| u32::try_from(at).unwrap_or(u32::MAX))
                 .collect()
         };
-        Places {
+        OffsetMap {
             text,
             file,
             base,
@@ -121,7 +120,7 @@ impl<'a> Places<'a> {
         self.base.saturating_add(offset)
     }
 
-    /// The span of characters, without the blanks at its end that block scalars and tables have.
+    /// Converts a character range to a span, without the trailing white space of block scalars and tables.
     fn span(&self, start: usize, end: usize) -> Span {
         let start = self.byte(start).min(self.text.len());
         let end = self.byte(end).clamp(start, self.text.len());
@@ -138,15 +137,15 @@ impl<'a> Places<'a> {
 }
 
 /// A finished anchored node and the number of values in it.
-struct Anchored {
+struct AnchoredNode {
     node: Node,
     nodes: usize,
 }
 
 struct Composer<'a> {
     parser: Parser<'a, StrInput<'a>>,
-    places: Places<'a>,
-    anchors: HashMap<usize, Anchored>,
+    offsets: OffsetMap<'a>,
+    anchors: HashMap<usize, AnchoredNode>,
     nodes: usize,
     copied_bytes: usize,
 }
@@ -154,16 +153,16 @@ struct Composer<'a> {
 impl<'a> Composer<'a> {
     fn next(&mut self) -> Result<(Event<'a>, Span), ConfigError> {
         match self.parser.next_event() {
-            Some(Ok((event, span))) => Ok((event, self.places.of(span))),
+            Some(Ok((event, span))) => Ok((event, self.offsets.of(span))),
             Some(Err(e)) => {
                 let at = e.marker().index();
                 let error = match e.info() {
                     "recursion limit exceeded" => too_deep(),
                     message => ConfigError::new(message),
                 };
-                Err(error.at(Some(self.places.span(at, at.saturating_add(1)))))
+                Err(error.at(Some(self.offsets.span(at, at.saturating_add(1)))))
             }
-            None => Err(ConfigError::new("the text ends too early")),
+            None => Err(ConfigError::new("unexpected end of input")),
         }
     }
 
@@ -174,8 +173,7 @@ impl<'a> Composer<'a> {
                 (Event::StreamEnd, _) => return Ok(found),
                 (Event::DocumentStart(_), span) if found.len() >= max_documents => {
                     return Err(
-                        ConfigError::new("a configuration file has one YAML document; a second begins here")
-                            .at(Some(span)),
+                        ConfigError::new("only one YAML document is allowed; a second starts here").at(Some(span)),
                     );
                 }
                 (Event::StreamStart | Event::DocumentStart(_) | Event::DocumentEnd | Event::Nothing, _) => {}
@@ -200,8 +198,8 @@ impl<'a> Composer<'a> {
         self.count(1, span)?;
         let (anchor, node) = match event {
             Event::Alias(id) => {
-                let Some(Anchored { node, nodes }) = self.anchors.get(&id) else {
-                    return Err(ConfigError::new("an alias inside of what it stands for has no end").at(Some(span)));
+                let Some(AnchoredNode { node, nodes }) = self.anchors.get(&id) else {
+                    return Err(ConfigError::new("recursive alias").at(Some(span)));
                 };
                 let more = *nodes;
                 if self.nodes.saturating_add(more) > MAX_NODES {
@@ -209,7 +207,7 @@ impl<'a> Composer<'a> {
                 }
                 let mut node = copy(node, &mut self.copied_bytes, span)?;
                 node.span = Some(span);
-                // Depth was checked where the anchor stands; below an alias it adds up.
+                // The depth check at the anchor does not include the depth of the alias.
                 if depth.saturating_add(height(&node)) > MAX_DEPTH {
                     return Err(too_deep().at(Some(span)));
                 }
@@ -260,11 +258,11 @@ impl<'a> Composer<'a> {
         };
         if anchor > 0 {
             let nodes = self.nodes - before;
-            // The copy that is kept counts too: nested anchors are kept several times.
+            // The stored copy counts too, because nested anchors are stored several times.
             self.count(nodes, span)?;
             self.anchors.insert(
                 anchor,
-                Anchored {
+                AnchoredNode {
                     node: copy(&node, &mut self.copied_bytes, span)?,
                     nodes,
                 },
@@ -283,10 +281,11 @@ impl<'a> Composer<'a> {
             }
             let key = self.node(event, span, depth + 1)?;
             let NodeValue::String(name) = key.value else {
-                return Err(
-                    ConfigError::new(format!("keys are texts, but this is {}; put it in quotes", key.kind()))
-                        .at(Some(span)),
-                );
+                return Err(ConfigError::new(format!(
+                    "a key must be a string, but this is {}; put it in quotes",
+                    key.kind()
+                ))
+                .at(Some(span)));
             };
             let key = Key { name, span: Some(span) };
             if let Some(first) = seen.insert(key.name.clone(), key.span) {
@@ -299,7 +298,7 @@ impl<'a> Composer<'a> {
     }
 }
 
-/// From the start of a collection to the end of what is in it; a block's end event stands at the next token.
+/// Returns the span of a collection. It ends at the last item, because a block's end event is at the next token.
 fn join(start: Span, end: Span, last: Option<Span>) -> Span {
     let flow_end = if end.end > end.start { end.end } else { 0 };
     let inner = last.filter(|l| l.start >= start.start).map_or(0, |l| l.end);
@@ -381,10 +380,7 @@ fn collection_tag(tag: Option<&Tag>, kind: &str) -> Result<(), ConfigError> {
 }
 
 fn unsupported(tag: &Tag) -> ConfigError {
-    ConfigError::new(format!(
-        "YAML's tags have no meaning in a configuration: `{}{}`",
-        tag.handle, tag.suffix
-    ))
+    ConfigError::new(format!("unsupported YAML tag `{}{}`", tag.handle, tag.suffix))
 }
 
 fn scalar(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Result<NodeValue, ConfigError> {
@@ -402,7 +398,7 @@ fn scalar(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Result<NodeValue
     if !tag.is_yaml_core_schema() {
         return Err(unsupported(tag));
     }
-    let wrong = || ConfigError::new(format!("the tag `!!{}` does not fit this value", tag.suffix));
+    let wrong = || ConfigError::new(format!("the tag `!!{}` does not match this value", tag.suffix));
     match (tag.suffix.as_str(), resolve(text)?) {
         ("str", _) => Ok(NodeValue::String(text.to_owned())),
         ("null", v @ NodeValue::Null) | ("bool", v @ NodeValue::Bool(_)) => Ok(v),
@@ -414,7 +410,7 @@ fn scalar(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Result<NodeValue
     }
 }
 
-/// What a plain scalar means.
+/// Resolves the type of a plain scalar.
 fn resolve(text: &str) -> Result<NodeValue, ConfigError> {
     match text {
         "" | "~" | "null" | "Null" | "NULL" => return Ok(NodeValue::Null),
