@@ -1,10 +1,10 @@
-//! How fast the emulator parses: plain text, colours, Unicode, and what full-screen programs print.
+//! Emulator throughput on plain text, colours, Unicode and the output of full-screen programs.
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use qd_terminal::{ScrollbackLimits, Vt, split_blocks};
 use qd_tty::{Cell, Size};
 
-/// A small, repeatable source of numbers.
+/// A small deterministic RNG.
 struct Rng(u64);
 
 impl Rng {
@@ -100,7 +100,7 @@ fn rows(c: &mut Criterion) {
     });
 }
 
-/// Another width, with a scrollback full of one line that never ends, or of ten thousand that do.
+/// Measures reflow of a full scrollback that holds one endless line, or ten thousand short ones.
 fn sizes(c: &mut Criterion) {
     let mut group = c.benchmark_group("resize");
     let endless = b"y".repeat(17 << 20);
@@ -145,8 +145,8 @@ fn sizes(c: &mut Criterion) {
     group.finish();
 }
 
-/// What a checkpoint costs with a scrollback that is full, at the end of a flood and on the alternate screen, when nothing
-/// was closed since the last; what one costs each time after a mebibyte of the flood, less the feeding; and restoring.
+/// Measures a checkpoint with a full scrollback and no newly closed blocks (after a flood, and on the alternate
+/// screen), a checkpoint after each MiB of a flood (excluding the feed), and a restore.
 fn checkpoints(c: &mut Criterion) {
     let mut group = c.benchmark_group("checkpoint");
     for (cols, rows) in [(80, 24), (200, 60)] {

@@ -1,5 +1,5 @@
-//! Runs a command in a terminal without a screen until it ends, then prints its last screen: for conformance suites that
-//! talk to the terminal they run in. `cargo run --release -p qd-terminal --example ptyrun -- COLS ROWS COMMAND…`
+//! Runs a command in a headless terminal and prints its final screen. Meant for conformance suites that query the
+//! terminal they run in. `cargo run --release -p qd-terminal --example ptyrun -- COLS ROWS COMMAND…`
 
 use std::process::ExitCode;
 

@@ -1,5 +1,5 @@
-//! Feeds files to an emulator as a pty would, and tells the speed and the memory.
-//! `cargo run --release -p qd-terminal --example vtbench -- FILE…`
+//! Feeds files to an emulator as a PTY would, and reports throughput and memory use. `cargo run --release -p
+//! qd-terminal --example vtbench -- FILE…`
 
 use std::time::Instant;
 
@@ -18,7 +18,7 @@ fn main() -> std::io::Result<()> {
     for file in std::env::args().skip(1) {
         let mut bytes = std::fs::read(&file)?;
         if file.ends_with(".txt") {
-            // What the line discipline does to a line feed.
+            // Translate line feeds as the line discipline does.
             let mut out = Vec::with_capacity(bytes.len() * 102 / 100);
             for b in &bytes {
                 if *b == b'\n' {

@@ -1,9 +1,9 @@
-//! The small words that checkpoints are written in: numbers of variable length, lengths before bytes, checksums. Reading
-//! looks at every length before it takes or reserves anything, and names the place where it had to stop.
+//! Encoding primitives for checkpoints: varints, length-prefixed bytes and checksums. The reader validates every length
+//! before allocating, and its errors include the offset.
 
 use crate::{RestoreError, Rgb};
 
-/// Appends a number: seven bits a byte, the lowest first.
+/// Appends a varint: seven bits per byte, least significant first.
 #[inline]
 pub(crate) fn put(out: &mut Vec<u8>, mut n: u64) {
     while n >= 0x80 {
@@ -19,7 +19,7 @@ pub(crate) fn put_len(out: &mut Vec<u8>, n: usize) {
     put(out, n as u64);
 }
 
-/// Appends bytes, with their number before them.
+/// Appends length-prefixed bytes.
 pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     put_len(out, bytes.len());
     out.extend_from_slice(bytes);
@@ -30,7 +30,7 @@ pub(crate) fn put_rgb(out: &mut Vec<u8>, c: Rgb) {
     out.extend_from_slice(&[c.r, c.g, c.b]);
 }
 
-/// The checksum that the whole of a checkpoint or of a block has.
+/// Returns the checksum of a checkpoint or block.
 pub(crate) fn sum(bytes: &[u8]) -> u32 {
     crc32c::crc32c(bytes)
 }
@@ -48,17 +48,16 @@ impl<'a> Reader<'a> {
         Self { bytes, at: 0, what }
     }
 
-    /// Says what is read from now on, for errors.
+    /// Names the section being read, for errors.
     pub(crate) fn part(&mut self, what: &'static str) {
         self.what = what;
     }
 
-    /// How many bytes are left.
     pub(crate) const fn left(&self) -> usize {
         self.bytes.len() - self.at
     }
 
-    /// What was read last cannot be.
+    /// Returns the error for an invalid value before the current offset.
     pub(crate) const fn bad(&self) -> RestoreError {
         RestoreError::Bad {
             what: self.what,
@@ -66,7 +65,6 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// An error unless `ok`.
     pub(crate) fn check(&self, ok: bool) -> Result<(), RestoreError> {
         if ok { Ok(()) } else { Err(self.bad()) }
     }
@@ -131,7 +129,7 @@ impl<'a> Reader<'a> {
         usize::try_from(n).map_err(|_| self.bad())
     }
 
-    /// How many things follow that take a byte each at the least.
+    /// Reads the count of the items that follow, each of which takes at least one byte.
     pub(crate) fn count(&mut self, max: usize) -> Result<usize, RestoreError> {
         let n = self.len(max)?;
         if n > self.left() {
@@ -153,13 +151,13 @@ impl<'a> Reader<'a> {
         u16::try_from(n).map_err(|_| self.bad())
     }
 
-    /// Bytes with their number before them, at most `max`.
+    /// Reads at most `max` length-prefixed bytes.
     pub(crate) fn bytes(&mut self, max: usize) -> Result<&'a [u8], RestoreError> {
         let n = self.count(max)?;
         self.take(n)
     }
 
-    /// Text with its length before it, at most `max` bytes.
+    /// Reads a length-prefixed string of at most `max` bytes.
     pub(crate) fn text(&mut self, max: usize) -> Result<&'a str, RestoreError> {
         let bytes = self.bytes(max)?;
         std::str::from_utf8(bytes).map_err(|_| self.bad())

@@ -1,104 +1,101 @@
-//! What can go wrong, in words a person can act on.
+//! Error types.
 
 use std::{io, path::PathBuf};
 
-/// Why a terminal could not be started or driven.
+/// An error while starting or driving a terminal.
 #[derive(Debug, thiserror::Error)]
 pub enum TerminalError {
-    /// The kernel gave no pseudo-terminal.
-    #[error(
-        "no pseudo-terminal could be opened ({0}); is /dev/ptmx usable, and the limit in /proc/sys/kernel/pty/max reached?"
-    )]
+    /// No pseudo-terminal could be opened.
+    #[error("cannot open a pseudo-terminal: {0}; check /dev/ptmx and the limit in /proc/sys/kernel/pty/max")]
     OpenPty(String),
     /// The command is empty.
-    #[error("there is no command to run: give a program, or leave the command out for a shell")]
+    #[error("the command is empty: specify a program, or omit the command to start a shell")]
     EmptyCommand,
     /// The program does not exist, or may not be run.
     #[error("cannot run \u{201c}{program}\u{201d}: {reason}")]
     Program {
-        /// What was to be run.
+        /// The program.
         program: String,
-        /// Why it cannot be.
+        /// The reason it cannot be run.
         reason: String,
     },
     /// Starting the child failed for another reason.
     #[error("cannot start \u{201c}{program}\u{201d} in {}: {reason}", cwd.display())]
     Spawn {
-        /// What was to be run.
+        /// The program.
         program: String,
-        /// The directory it was to run in.
+        /// The working directory.
         cwd: PathBuf,
-        /// What the system said.
+        /// The OS error.
         reason: String,
     },
-    /// What the server before wrote down of it cannot be read.
-    #[error("what was kept of a terminal cannot be read: {0}")]
+    /// The state saved by the previous server is unreadable.
+    #[error("cannot restore the terminal: {0}")]
     Restore(#[from] RestoreError),
-    /// The process that keeps terminals could not start it.
+    /// The holder process could not start the terminal.
     #[error(transparent)]
     Holder(#[from] crate::LinkError),
-    /// The pty's descriptor misbehaved.
-    #[error("the pseudo-terminal failed while {doing}: {source}")]
+    /// An I/O error on the PTY.
+    #[error("pseudo-terminal error while {doing}: {source}")]
     Io {
-        /// What was being done.
+        /// The operation that failed.
         doing: &'static str,
-        /// What the system said.
+        /// The OS error.
         source: io::Error,
     },
 }
 
-/// Why a search could not be made.
+/// An invalid search query.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SearchError {
-    /// Nothing to look for.
-    #[error("there is nothing to search for")]
+    /// The query is empty.
+    #[error("the search query is empty")]
     Empty,
     /// The regular expression does not parse, or is too large.
-    #[error("the pattern is not a regular expression: {0}")]
+    #[error("invalid regular expression: {0}")]
     Pattern(String),
 }
 
-/// Why a terminal could not be restored from a checkpoint ([`crate::Vt::restore`]). Places are counted in bytes from the
-/// beginning of the checkpoint's body, or of a block's.
+/// An error from [`crate::Vt::restore`]. Offsets are in bytes from the start of the checkpoint's or block's body.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RestoreError {
-    /// It does not begin as a checkpoint does.
-    #[error("this is not the checkpoint of a terminal")]
+    /// The magic number is wrong.
+    #[error("not a terminal checkpoint")]
     Foreign,
-    /// It was written by a program that keeps other things, or keeps them otherwise.
-    #[error("the checkpoint is written in form {found}, this program reads form {known}")]
+    /// The format version is unsupported.
+    #[error("unsupported checkpoint version {found}: this build reads version {known}")]
     Version {
-        /// The form it is written in.
+        /// The checkpoint's version.
         found: u8,
-        /// The form that is known.
+        /// The supported version.
         known: u8,
     },
-    /// It is shorter than it says, or its checksum is another.
-    #[error("the checkpoint is cut off or damaged ({have} bytes of {want}, or a wrong checksum)")]
+    /// The data is shorter than its header declares, or the checksum is wrong.
+    #[error("the checkpoint is truncated or corrupt ({have} bytes of {want}, or a wrong checksum)")]
     Torn {
-        /// How many bytes there are.
+        /// Actual length in bytes.
         have: usize,
-        /// How many there should be.
+        /// Expected length in bytes.
         want: usize,
     },
-    /// It ends too early.
-    #[error("the checkpoint ends at byte {at}, in {what}")]
+    /// The body ends unexpectedly.
+    #[error("unexpected end of checkpoint at byte {at}, in {what}")]
     Short {
-        /// What was read.
+        /// The section being read.
         what: &'static str,
-        /// Where.
+        /// The offset.
         at: usize,
     },
-    /// Something in it cannot be.
-    #[error("what the checkpoint says of {what}, up to byte {at}, cannot be")]
+    /// A value is invalid.
+    #[error("invalid checkpoint data before byte {at}, in {what}")]
     Bad {
-        /// What was read.
+        /// The section being read.
         what: &'static str,
-        /// Where.
+        /// The offset after the value.
         at: usize,
     },
-    /// It is of a screen that is larger than any that is restored ([`crate::CELLS_MAX`]).
-    #[error("the checkpoint is of a screen of {cols} by {rows} cells, which is more than can be restored")]
+    /// The screen has more than [`crate::CELLS_MAX`] cells.
+    #[error("the checkpoint's screen is too large to restore: {cols} by {rows} cells")]
     TooLarge {
         /// Columns.
         cols: u16,

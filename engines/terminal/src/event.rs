@@ -1,4 +1,4 @@
-//! What an emulator tells besides its cells: events for the session, and the modes a program has set.
+//! Events that the emulator reports to the session, and the modes a program has set.
 
 use std::path::PathBuf;
 
@@ -16,24 +16,24 @@ pub struct Rgb {
 }
 
 impl Rgb {
-    /// A colour of these parts.
+    /// Creates a colour from its components.
     #[must_use]
     pub const fn new(r: u8, g: u8, b: u8) -> Self {
         Self { r, g, b }
     }
 }
 
-/// Whether the surroundings are dark or light (mode 2031, `CSI ? 996 n`).
+/// The dark or light colour scheme (mode 2031, `CSI ? 996 n`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Scheme {
-    /// Light text on a dark ground.
+    /// Light text on a dark background.
     #[default]
     Dark,
-    /// Dark text on a light ground.
+    /// Dark text on a light background.
     Light,
 }
 
-/// The colours a pane reports when a program asks (OSC 4, 10, 11, 12).
+/// The colours reported in response to queries (OSC 4, 10, 11, 12).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Palette {
     /// The default foreground.
@@ -83,28 +83,28 @@ impl Default for Palette {
 /// Progress of a long job (OSC 9;4).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Progress {
-    /// None to show.
+    /// Removes the progress indicator.
     Clear,
-    /// This many percent are done.
+    /// Percent complete.
     Percent(u8),
-    /// It failed, at this many percent where known.
+    /// Failed, with the percentage if known.
     Error(Option<u8>),
     /// Under way, no percentage known.
     Indeterminate,
-    /// Paused, at this many percent where known.
+    /// Paused, with the percentage if known.
     Paused(Option<u8>),
 }
 
-/// Something the program asked of its terminal that is not a matter of cells.
+/// A request or notification from the program that the session must handle.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum VtEvent {
     /// The window title (OSC 0, 2); empty when reset. Control characters are stripped, at most 256 characters.
     Title(String),
     /// The bell rang (several rings between two calls are one event).
     Bell,
-    /// Put this in the clipboard (OSC 52).
+    /// A clipboard write (OSC 52).
     Clipboard(Vec<u8>),
-    /// The program wants to read the clipboard (OSC 52 `?`). Answer with [`crate::Vt::answer_clipboard`], or not at all.
+    /// A clipboard read (OSC 52 `?`). Reply with [`crate::Vt::answer_clipboard`], or ignore it.
     ClipboardQuery,
     /// The shell's directory (OSC 7, or OSC 9;9).
     Cwd(PathBuf),
@@ -117,13 +117,13 @@ pub enum VtEvent {
     },
     /// A prompt begins (OSC 133;A).
     PromptStart,
-    /// The prompt is over, the command line begins (OSC 133;B).
+    /// The prompt ended and command input starts (OSC 133;B).
     InputStart,
     /// The command runs (OSC 133;C).
     CommandStart,
-    /// The command is over (OSC 133;D).
+    /// The command finished (OSC 133;D).
     CommandEnd {
-        /// Its exit status, where the shell told.
+        /// The exit status, if the shell reported it.
         exit: Option<i32>,
     },
     /// Progress of a long job (OSC 9;4).
@@ -134,10 +134,10 @@ pub enum VtEvent {
     ScreenSwitched,
 }
 
-/// What the program wants to hear of the mouse.
+/// The mouse events that the program has enabled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum MouseWant {
-    /// Nothing.
+pub enum MouseTracking {
+    /// Mouse tracking is off.
     #[default]
     Nothing,
     /// Presses only (X10, mode 9).
@@ -150,7 +150,7 @@ pub enum MouseWant {
     Motion,
 }
 
-/// How mouse events are written.
+/// The encoding of mouse reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum MouseEncoding {
     /// Three bytes (up to column and row 223).
@@ -183,8 +183,8 @@ pub struct Modes {
     pub scheme_events: bool,
     /// Reverse video of the whole screen (DECSCNM).
     pub reverse_screen: bool,
-    /// What of the mouse is wanted.
-    pub mouse: MouseWant,
-    /// How mouse events are written.
+    /// The mouse tracking mode.
+    pub mouse: MouseTracking,
+    /// The encoding of mouse reports.
     pub mouse_encoding: MouseEncoding,
 }

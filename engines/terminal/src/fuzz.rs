@@ -4,8 +4,7 @@ use qd_tty::{Cell, Size};
 
 use crate::{ScrollbackLimits, Shape, Vt, vt::Pos};
 
-/// Feeds arbitrary bytes to an emulator, in chunks and with changes of size that the bytes themselves decide, and looks
-/// at all that can be looked at.
+/// Feeds arbitrary bytes to an emulator, with chunk sizes and resizes taken from the input, then reads back its state.
 pub fn vt(data: &[u8]) {
     let byte = |i: usize| data.get(i).copied().unwrap_or(0);
     let limits = ScrollbackLimits {
@@ -45,8 +44,8 @@ pub fn vt(data: &[u8]) {
     let _ = (vt.cursor(), vt.prompts());
 }
 
-/// Restores what claims to be a checkpoint and its blocks, and uses what comes of it. Damage shows in the checksums, so the
-/// right ones are put in first: what they would keep out must be survived too.
+/// Restores arbitrary bytes as a checkpoint with blocks, and exercises the result. The checksums are fixed up first, so
+/// that corrupt data reaches the decoder.
 pub fn restore(data: &[u8]) {
     let Some((n, rest)) = data.split_first_chunk::<4>() else {
         return;
@@ -75,11 +74,11 @@ pub fn restore(data: &[u8]) {
         look(vt);
     }
     let (mut state, mut blocks) = (Vec::new(), Vec::new());
-    vt.hand_out_again();
+    vt.reexport_blocks();
     vt.checkpoint(&mut state, &mut blocks);
     let again = Vt::restore(&state, crate::split_blocks(&blocks), ScrollbackLimits::default());
     assert!(
         matches!(&again, Ok(r) if r.lost_blocks == 0),
-        "what was restored cannot be restored again: {again:?}"
+        "a restored terminal failed to round-trip: {again:?}"
     );
 }

@@ -1,6 +1,5 @@
-//! What keys send to a program: the legacy forms of xterm, its modifyOtherKeys, and the kitty keyboard protocol.
-//! Pure functions. Facts from xterm's ctlseqs (“PC-Style Function Keys”, “modifyOtherKeys”) and from
-//! <https://sw.kovidgoyal.net/kitty/keyboard-protocol/>.
+//! Key encoding: xterm's legacy sequences, modifyOtherKeys, and the kitty keyboard protocol. Based on xterm's ctlseqs
+//! (“PC-Style Function Keys”, “modifyOtherKeys”) and <https://sw.kovidgoyal.net/kitty/keyboard-protocol/>.
 
 use qd_tty::{Key, KeyEvent, KeyKind, Mods};
 
@@ -16,7 +15,7 @@ pub enum ModifyOtherKeys {
     All,
 }
 
-/// What decides how keys are written.
+/// The modes that affect key encoding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct KeyModes {
     /// Cursor keys send `ESC O` (DECCKM).
@@ -39,7 +38,7 @@ const ALTERNATES: u8 = 4;
 const ALL_KEYS: u8 = 8;
 const TEXT: u8 = 16;
 
-/// The form of a key that types nothing.
+/// The escape sequence of a non-text key.
 enum Form {
     /// `CSI 1 ; m X`, or `ESC O X` with application cursor keys.
     Cursor(u8),
@@ -51,7 +50,7 @@ enum Form {
     Code(u32),
 }
 
-/// The form of a key, and modifiers that it stands for by itself.
+/// Returns a key's sequence and any modifiers that the key implies.
 fn form(key: Key, kitty: bool) -> Option<(Form, Mods)> {
     let plain = |f| Some((f, Mods::empty()));
     match key {
@@ -75,14 +74,14 @@ fn form(key: Key, kitty: bool) -> Option<(Form, Mods)> {
         Key::F(n @ 5..=12) => plain(Form::Tilde([15, 17, 18, 19, 20, 21, 23, 24][usize::from(n) - 5])),
         Key::F(n @ 13..=35) if kitty => plain(Form::Code(57376 + u32::from(n) - 13)),
         Key::F(n @ 13..=20) => plain(Form::Tilde([25, 26, 28, 29, 31, 32, 33, 34][usize::from(n) - 13])),
-        // Further ones are what terminfo calls them: shifted and controlled F keys.
+        // As in terminfo, higher F keys are lower ones with Shift or Ctrl.
         Key::F(n @ 21..=24) => form(Key::F(n - 12), false).map(|(f, _)| (f, Mods::SHIFT)),
         Key::F(n @ 25..=35) => form(Key::F(n - 24), false).map(|(f, _)| (f, Mods::CTRL)),
         _ => None,
     }
 }
 
-/// The code of a key that types or controls text, in `CSI … u` and `CSI 27 ; …` forms.
+/// Returns the code of a key that types or controls text, in `CSI … u` and `CSI 27 ; …` forms.
 fn code(key: Key) -> Option<u32> {
     match key {
         Key::Char(c) => Some(u32::from(c)),
@@ -94,7 +93,7 @@ fn code(key: Key) -> Option<u32> {
     }
 }
 
-/// What Ctrl makes of a character, where it makes something of it.
+/// Returns the control code for Ctrl plus `c`, if there is one.
 fn control(c: char) -> Option<u8> {
     Some(match c {
         'a'..='z' | 'A'..='Z' => c as u8 & 0x1f,
@@ -165,7 +164,7 @@ fn function(form: &Form, mods: Mods, app_cursor: bool, out: &mut Vec<u8>) {
     out.extend_from_slice(text.as_bytes());
 }
 
-/// Shift, Alt, Control and Meta as xterm counts them.
+/// Returns xterm's modifier parameter.
 fn xterm_mods(mods: Mods) -> u8 {
     let meta = if mods.contains(Mods::META) { 8 } else { 0 };
     1 + (mods & (Mods::SHIFT | Mods::ALT | Mods::CTRL)).bits() + meta
@@ -253,7 +252,7 @@ fn kitty(key: &KeyEvent, modes: &KeyModes, out: &mut Vec<u8>) {
         }
         Key::Esc if flags & (DISAMBIGUATE | ALL_KEYS) == 0 && event == 1 => return legacy(key, modes, out),
         Key::Esc => {}
-        // These stay as they are, so that a shell is usable after a program that forgot to switch back.
+        // These keep their legacy encoding, so that a shell still works after a program fails to reset the mode.
         _ if !all && event == 3 => return,
         _ if !all && (mods.is_empty() || flags & DISAMBIGUATE == 0) => return legacy(key, modes, out),
         _ => {}
@@ -475,7 +474,7 @@ mod tests {
         assert_eq!(enc(Key::Char('A'), none, KeyKind::Press, &k), "\x1b[97:65;2;65u");
         assert_eq!(enc(Key::Char('a'), none, KeyKind::Release, &k), "\x1b[97;1:3u");
         assert_eq!(enc(Key::Char('a'), Mods::CTRL, KeyKind::Repeat, &k), "\x1b[97;5:2u");
-        // Off, releases are nobody's business.
+        // Releases are not reported while the protocol is off.
         assert_eq!(enc(Key::Char('a'), none, KeyKind::Release, &KeyModes::default()), "");
     }
 }

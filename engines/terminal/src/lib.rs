@@ -1,10 +1,12 @@
-//! Terminals without a screen: a child process on a pty, the emulation of what it prints, and its scrollback.
+//! Headless terminals: a child process on a PTY, an emulator for its output, and scrollback.
 //!
-//! [`Terminal`] owns the pty, the child and a [`Vt`]; [`Vt`] alone turns bytes into cells, replies and events and can be
-//! used without a process (tests, replay). Everything is synchronous, non-blocking and single-threaded: the caller polls
-//! [`Terminal::fd`] and gives turns. Nothing here draws, sleeps, spawns a thread or reads the clock.
+//! [`Terminal`] owns the PTY, the child and a [`Vt`]. A [`Vt`] turns bytes into cells, replies and events, and also
+//! works without a process (tests, replay). Both are single-threaded and non-blocking: the caller polls
+//! [`Terminal::fd`] and calls [`Terminal::read_turn`]. They never draw, sleep or read the clock. See `README.md` for
+//! the design of checkpoints and the holder.
 
 mod codec;
+mod compat;
 mod error;
 mod event;
 pub mod fuzz;
@@ -17,17 +19,20 @@ mod scrollback;
 mod store;
 mod vt;
 
+#[allow(deprecated)]
+pub use crate::compat::{Adopted, Greeting, Keep, Kept, Look, More, MouseWant, Restored, Turn, Was, Words};
 pub use error::{RestoreError, SearchError, TerminalError};
-pub use event::{Modes, MouseEncoding, MouseWant, Palette, Progress, Rgb, Scheme, VtEvent};
-pub use holder::{Adopted, Greeting, Keep, Kept, Link, LinkError, Was, hold};
+pub use event::{Modes, MouseEncoding, MouseTracking, Palette, Progress, Rgb, Scheme, VtEvent};
+pub use holder::{Handshake, HoldOutcome, InheritedState, InheritedTerminal, Link, LinkError, SessionFds, hold};
 pub use keys::{KeyModes, ModifyOtherKeys, encode_key};
 pub use mouse::encode_mouse;
 pub use pty::{
-    ExitStatus, Focus, Look, More, SpawnSpec, Tap, Terminal, Turn, WRITE_QUEUE_MAX, kill_orphans, reap_orphans,
+    ExitStatus, Focus, ReadOutcome, ReadStatus, RestoreMode, SpawnSpec, Tap, Terminal, WRITE_QUEUE_MAX, kill_orphans,
+    reap_orphans,
 };
 pub use scrollback::{ClosedBlock, block_number, split_blocks};
 pub use store::can_be_held;
 pub use vt::{
     CELLS_MAX, CHECKPOINT_FORM, Case, Checkpoint, Direction, LinesCopy, Match, MatchCount, Pos, Query, QueryKind,
-    Restored, SYNC_TIMEOUT, ScrollbackLimits, Shape, Vt, Words,
+    RestoredVt, SYNC_TIMEOUT, ScrollbackLimits, Shape, Vt, WordMatch,
 };

@@ -1,13 +1,12 @@
-//! What the mouse sends to a program: which events it wants (modes 9, 1000, 1002, 1003), in one of the four encodings.
-//! Pure functions. Facts from xterm's ctlseqs, “Mouse Tracking”.
+//! Mouse reporting (modes 9, 1000, 1002, 1003) in four encodings. Based on xterm's ctlseqs, “Mouse Tracking”.
 
 use qd_tty::{Mods, MouseButton, MouseEvent, MouseKind};
 
-use crate::{MouseEncoding, MouseWant};
+use crate::{MouseEncoding, MouseTracking};
 
 /// Added to the button of a motion report.
 const MOTION: u32 = 32;
-/// “No button”, and the release of any in the encodings that do not tell which.
+/// “No button”. Encodings other than SGR also use it for every release.
 const NONE: u32 = 3;
 
 fn button(b: MouseButton) -> u32 {
@@ -18,31 +17,31 @@ fn button(b: MouseButton) -> u32 {
     }
 }
 
-/// Appends what `event` sends to `out`; false, and nothing, when the program does not want it or the encoding cannot
-/// express the place.
-pub fn encode_mouse(event: &MouseEvent, want: MouseWant, encoding: MouseEncoding, out: &mut Vec<u8>) -> bool {
+/// Appends the report for `event`. Returns false, appending nothing, if the tracking mode excludes the event or the
+/// encoding cannot express its position.
+pub fn encode_mouse(event: &MouseEvent, want: MouseTracking, encoding: MouseEncoding, out: &mut Vec<u8>) -> bool {
     let (base, least, release) = match event.kind {
-        MouseKind::Press(b) => (button(b), MouseWant::Press, false),
-        MouseKind::Release(b) => (button(b), MouseWant::Click, true),
-        MouseKind::Drag(b) => (button(b) + MOTION, MouseWant::Drag, false),
-        MouseKind::Move => (NONE + MOTION, MouseWant::Motion, false),
-        MouseKind::WheelUp => (64, MouseWant::Click, false),
-        MouseKind::WheelDown => (65, MouseWant::Click, false),
-        MouseKind::WheelLeft => (66, MouseWant::Click, false),
-        MouseKind::WheelRight => (67, MouseWant::Click, false),
+        MouseKind::Press(b) => (button(b), MouseTracking::Press, false),
+        MouseKind::Release(b) => (button(b), MouseTracking::Click, true),
+        MouseKind::Drag(b) => (button(b) + MOTION, MouseTracking::Drag, false),
+        MouseKind::Move => (NONE + MOTION, MouseTracking::Motion, false),
+        MouseKind::WheelUp => (64, MouseTracking::Click, false),
+        MouseKind::WheelDown => (65, MouseTracking::Click, false),
+        MouseKind::WheelLeft => (66, MouseTracking::Click, false),
+        MouseKind::WheelRight => (67, MouseTracking::Click, false),
     };
     let rank = |w| match w {
-        MouseWant::Nothing => 0,
-        MouseWant::Press => 1,
-        MouseWant::Click => 2,
-        MouseWant::Drag => 3,
-        MouseWant::Motion => 4,
+        MouseTracking::Nothing => 0,
+        MouseTracking::Press => 1,
+        MouseTracking::Click => 2,
+        MouseTracking::Drag => 3,
+        MouseTracking::Motion => 4,
     };
     if rank(want) < rank(least) {
         return false;
     }
     let mut code = base;
-    if want != MouseWant::Press {
+    if want != MouseTracking::Press {
         for (m, bit) in [(Mods::SHIFT, 4), (Mods::ALT, 8), (Mods::CTRL, 16)] {
             if event.mods.contains(m) {
                 code += bit;
@@ -50,7 +49,7 @@ pub fn encode_mouse(event: &MouseEvent, want: MouseWant, encoding: MouseEncoding
         }
     }
     let (x, y) = (u32::from(event.col) + 1, u32::from(event.row) + 1);
-    // Only SGR tells which button was released.
+    // Only SGR identifies the released button.
     let anonymous = if release { code - base + NONE } else { code };
     match encoding {
         MouseEncoding::Sgr => {
@@ -83,7 +82,7 @@ pub fn encode_mouse(event: &MouseEvent, want: MouseWant, encoding: MouseEncoding
 mod tests {
     use super::*;
 
-    fn enc(kind: MouseKind, col: u16, want: MouseWant, e: MouseEncoding) -> Option<Vec<u8>> {
+    fn enc(kind: MouseKind, col: u16, want: MouseTracking, e: MouseEncoding) -> Option<Vec<u8>> {
         let mut out = Vec::new();
         let ok = encode_mouse(
             &MouseEvent {
@@ -105,27 +104,30 @@ mod tests {
         use MouseKind::{Drag, Move, Press, Release, WheelUp};
         let left = MouseButton::Left;
         let (sgr, x10) = (MouseEncoding::Sgr, MouseEncoding::X10);
-        assert_eq!(enc(Press(left), 9, MouseWant::Click, sgr).unwrap(), b"\x1b[<16;10;5M");
         assert_eq!(
-            enc(Release(MouseButton::Right), 9, MouseWant::Click, sgr).unwrap(),
+            enc(Press(left), 9, MouseTracking::Click, sgr).unwrap(),
+            b"\x1b[<16;10;5M"
+        );
+        assert_eq!(
+            enc(Release(MouseButton::Right), 9, MouseTracking::Click, sgr).unwrap(),
             b"\x1b[<18;10;5m"
         );
         assert_eq!(
-            enc(Release(left), 9, MouseWant::Click, x10).unwrap(),
+            enc(Release(left), 9, MouseTracking::Click, x10).unwrap(),
             b"\x1b[M\x33\x2a\x25"
         );
         assert_eq!(
-            enc(Press(left), 9, MouseWant::Press, x10).unwrap(),
+            enc(Press(left), 9, MouseTracking::Press, x10).unwrap(),
             b"\x1b[M\x20\x2a\x25"
         );
-        assert_eq!(enc(WheelUp, 9, MouseWant::Click, sgr).unwrap(), b"\x1b[<80;10;5M");
-        assert_eq!(enc(Drag(left), 9, MouseWant::Drag, sgr).unwrap(), b"\x1b[<48;10;5M");
+        assert_eq!(enc(WheelUp, 9, MouseTracking::Click, sgr).unwrap(), b"\x1b[<80;10;5M");
+        assert_eq!(enc(Drag(left), 9, MouseTracking::Drag, sgr).unwrap(), b"\x1b[<48;10;5M");
         assert_eq!(
-            enc(Move, 9, MouseWant::Motion, MouseEncoding::Urxvt).unwrap(),
+            enc(Move, 9, MouseTracking::Motion, MouseEncoding::Urxvt).unwrap(),
             b"\x1b[83;10;5M"
         );
         assert_eq!(
-            enc(Press(left), 299, MouseWant::Click, MouseEncoding::Utf8).unwrap(),
+            enc(Press(left), 299, MouseTracking::Click, MouseEncoding::Utf8).unwrap(),
             "\x1b[M0\u{14c}%".as_bytes()
         );
     }
@@ -135,11 +137,11 @@ mod tests {
         use MouseKind::{Drag, Move, Press, Release, WheelUp};
         let left = MouseButton::Left;
         let sgr = MouseEncoding::Sgr;
-        assert!(enc(Press(left), 1, MouseWant::Nothing, sgr).is_none());
-        assert!(enc(Release(left), 1, MouseWant::Press, sgr).is_none());
-        assert!(enc(WheelUp, 1, MouseWant::Press, sgr).is_none());
-        assert!(enc(Drag(left), 1, MouseWant::Click, sgr).is_none());
-        assert!(enc(Move, 1, MouseWant::Drag, sgr).is_none());
-        assert!(enc(Press(left), 300, MouseWant::Click, MouseEncoding::X10).is_none());
+        assert!(enc(Press(left), 1, MouseTracking::Nothing, sgr).is_none());
+        assert!(enc(Release(left), 1, MouseTracking::Press, sgr).is_none());
+        assert!(enc(WheelUp, 1, MouseTracking::Press, sgr).is_none());
+        assert!(enc(Drag(left), 1, MouseTracking::Click, sgr).is_none());
+        assert!(enc(Move, 1, MouseTracking::Drag, sgr).is_none());
+        assert!(enc(Press(left), 300, MouseTracking::Click, MouseEncoding::X10).is_none());
     }
 }

@@ -1,5 +1,4 @@
-//! What surrounds a child: its environment, its directory, and whether its program can be run at all. Looks at the file
-//! system, changes nothing.
+//! Prepares a child's environment and working directory, and checks that its program is executable.
 
 use std::{
     ffi::OsString,
@@ -12,8 +11,8 @@ use portable_pty::CommandBuilder;
 
 use crate::{SpawnSpec, TerminalError};
 
-/// Variables of other terminals, which would make programs take this one for them.
-const FOREIGN: &[&str] = &[
+/// Variables set by other terminals, which would make programs misidentify this one.
+const FOREIGN_VARIABLES: &[&str] = &[
     "ALACRITTY_WINDOW_ID",
     "COLUMNS",
     "ITERM_SESSION_ID",
@@ -36,9 +35,8 @@ const FOREIGN: &[&str] = &[
     "ZELLIJ_SESSION_NAME",
 ];
 
-/// Sets what a program of a terminal finds in its environment.
 pub(crate) fn environment(command: &mut CommandBuilder, spec: &SpawnSpec) {
-    for name in FOREIGN
+    for name in FOREIGN_VARIABLES
         .iter()
         .copied()
         .chain(spec.env_remove.iter().map(String::as_str))
@@ -60,7 +58,7 @@ pub(crate) fn environment(command: &mut CommandBuilder, spec: &SpawnSpec) {
     }
 }
 
-/// The first of the wanted directory, the home and the root that can be entered.
+/// Returns the first accessible directory of `wanted`, `home` and `/`.
 pub(crate) fn directory(wanted: Option<&Path>, home: Option<&Path>) -> PathBuf {
     let usable = |p: &&Path| p.is_dir() && rustix::fs::access(*p, rustix::fs::Access::EXEC_OK).is_ok();
     wanted
@@ -71,14 +69,14 @@ pub(crate) fn directory(wanted: Option<&Path>, home: Option<&Path>) -> PathBuf {
         .to_path_buf()
 }
 
-/// Makes sure that the program can be run, to say so in a sentence when it cannot.
+/// Checks the program before spawning it, to produce a clear error message.
 pub(crate) fn check_program(program: &str, cwd: &Path, path: Option<&std::ffi::OsStr>) -> Result<(), TerminalError> {
     let fail = |reason: &str| TerminalError::Program {
         program: program.to_owned(),
         reason: reason.to_owned(),
     };
     if program.contains('\0') {
-        return Err(fail("its name has a zero byte"));
+        return Err(fail("the name contains a NUL byte"));
     }
     let runnable = |p: &Path| {
         p.metadata()
@@ -88,8 +86,8 @@ pub(crate) fn check_program(program: &str, cwd: &Path, path: Option<&std::ffi::O
         let full = cwd.join(program);
         return match full.metadata() {
             Err(e) => Err(fail(&match e.kind() {
-                io::ErrorKind::NotFound => "there is no such file".to_owned(),
-                io::ErrorKind::PermissionDenied => "its directory may not be entered".to_owned(),
+                io::ErrorKind::NotFound => "no such file".to_owned(),
+                io::ErrorKind::PermissionDenied => "permission denied on its directory".to_owned(),
                 _ => e.to_string(),
             })),
             Ok(m) if m.is_dir() => Err(fail("it is a directory")),
@@ -101,7 +99,7 @@ pub(crate) fn check_program(program: &str, cwd: &Path, path: Option<&std::ffi::O
     if std::env::split_paths(&path).any(|dir| runnable(&cwd.join(dir).join(program))) {
         Ok(())
     } else {
-        Err(fail("no such program is in $PATH"))
+        Err(fail("not found in $PATH"))
     }
 }
 

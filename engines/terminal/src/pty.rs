@@ -1,5 +1,5 @@
-//! A child on a pseudo-terminal and its emulator. It owns the master's descriptor, the child and what waits to be written
-//! to it; all of it is non-blocking and driven by the caller's poll. It never waits, sleeps or starts a thread.
+//! A child process on a pseudo-terminal, with its emulator and input queue. All I/O is non-blocking and driven by the
+//! caller's poll loop.
 
 use std::{
     cell::RefCell,
@@ -24,17 +24,17 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     CHECKPOINT_FORM, Checkpoint, ScrollbackLimits, TerminalError, Vt, VtEvent,
-    holder::{Adopted, Link},
+    holder::{InheritedTerminal, Link},
     program::{check_program, directory, environment},
     split_blocks,
-    store::{Answered, Left, Step, Store},
+    store::{RecoveredState, ReplyState, Step, Store},
 };
 
-/// How many bytes wait for the child, at the most; what comes beyond is dropped and counted.
+/// Maximum bytes queued for the child. Any excess is dropped and counted.
 pub const WRITE_QUEUE_MAX: usize = 16 << 20;
 
-/// A terminal whose program printed no more than this since the last checkpoint is left as it is.
-const SETTLED: u64 = 64 * 1024;
+/// An idle terminal is checkpointed only if it has more than this many bytes of output since the last checkpoint.
+const IDLE_CHECKPOINT_BYTES: u64 = 64 * 1024;
 
 /// Children that outlived their terminal and are still to be reaped.
 static ORPHANS: Mutex<Vec<Pid>> = Mutex::new(Vec::new());
@@ -42,40 +42,40 @@ static ORPHANS: Mutex<Vec<Pid>> = Mutex::new(Vec::new());
 thread_local! {
     /// One read buffer for all terminals of a thread: a pane must cost nothing while it is idle.
     static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
-    /// The same for checkpoints, and the blocks of the scrollback that go with them.
+    /// Shared buffers for checkpoints and their scrollback blocks.
     static CHECKPOINT: RefCell<(Vec<u8>, Vec<u8>)> = const { RefCell::new((Vec::new(), Vec::new())) };
 }
 const BUFFER_SIZE: usize = 64 * 1024;
 const CHECKPOINT_SIZE: usize = 256 * 1024;
 
-/// What to start.
+/// The parameters for starting a terminal.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct SpawnSpec {
     /// The program and its arguments.
     pub command: Vec<String>,
-    /// Where; when missing or gone, `$HOME`, then `/`.
+    /// The working directory. If it is unset or missing, `$HOME` is used, then `/`.
     pub cwd: Option<PathBuf>,
-    /// Variables to set, over those inherited and those a terminal sets.
+    /// Variables to set. They override inherited ones and the terminal's own.
     pub env: Vec<(String, String)>,
     /// Variables not to pass on.
     pub env_remove: Vec<String>,
     /// The size.
     pub size: Size,
-    /// How much scrollback to keep.
+    /// The scrollback limits.
     pub scrollback: ScrollbackLimits,
 }
 
-/// How a child ended.
+/// The exit status of a child.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExitStatus {
-    /// Its exit status, where it exited.
+    /// The exit code, if it exited normally.
     pub code: Option<i32>,
-    /// The signal that ended it, where one did.
+    /// The signal that killed it, if any.
     pub signal: Option<i32>,
 }
 
 impl ExitStatus {
-    /// Whether it ended well.
+    /// Returns whether the exit code is 0.
     #[must_use]
     pub fn success(&self) -> bool {
         self.code == Some(0)
@@ -89,27 +89,27 @@ impl ExitStatus {
     }
 }
 
-/// Whether there is more to read.
+/// The reason a read stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum More {
-    /// No: poll.
+pub enum ReadStatus {
+    /// No more data for now. Poll before reading again.
     Drained,
-    /// The budget is used up: come again.
+    /// The budget is used up. Read again.
     Pending,
-    /// Never again: all have closed the other side.
+    /// Every process has closed the slave side.
     Eof,
 }
 
-/// What one turn of reading did.
+/// The result of [`Terminal::read_turn`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Turn {
+pub struct ReadOutcome {
     /// Bytes read and parsed.
     pub bytes: usize,
-    /// Whether there is more.
-    pub more: More,
+    /// The reason reading stopped.
+    pub more: ReadStatus,
 }
 
-/// Focus, as told to a program.
+/// A focus change reported to the program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Focus {
     /// Gained.
@@ -122,14 +122,14 @@ fn size_of(spec: &SpawnSpec) -> Size {
     Size::new(spec.size.cols.max(1), spec.size.rows.max(1))
 }
 
-fn kept(source: io::Error) -> TerminalError {
+fn store_error(source: io::Error) -> TerminalError {
     TerminalError::Io {
-        doing: "keeping what it prints",
+        doing: "storing its output",
         source,
     }
 }
 
-/// Starts a child on a new pty: the master, which does not block, and the child.
+/// Starts a child on a new PTY. Returns the non-blocking master and the PID.
 pub(crate) fn open(spec: &SpawnSpec) -> Result<(OwnedFd, Option<Pid>), TerminalError> {
     let program = spec
         .command
@@ -155,7 +155,7 @@ pub(crate) fn open(spec: &SpawnSpec) -> Result<(OwnedFd, Option<Pid>), TerminalE
     let raw = pair
         .master
         .as_raw_fd()
-        .ok_or_else(|| TerminalError::OpenPty("it has no descriptor".to_owned()))?;
+        .ok_or_else(|| TerminalError::OpenPty("no file descriptor".to_owned()))?;
     #[allow(unsafe_code)]
     // SAFETY: `pair.master` owns the descriptor and outlives this borrow, which ends with the duplication.
     let borrowed = unsafe { BorrowedFd::borrow_raw(raw) };
@@ -171,28 +171,28 @@ pub(crate) fn open(spec: &SpawnSpec) -> Result<(OwnedFd, Option<Pid>), TerminalE
         cwd: cwd.clone(),
         reason: e.root_cause().to_string(),
     })?;
-    // Dropping the child's handle neither ends nor reaps it: its number is all that is needed.
+    // Dropping the handle neither kills nor reaps the child. Only the PID is needed.
     let pid = child.process_id().and_then(|p| Pid::from_raw(i32::try_from(p).ok()?));
     Ok((master, pid))
 }
 
-/// Whether what a terminal left is looked at when it is taken over.
+/// Whether to restore a terminal's saved screen when adopting it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Look {
-    /// It is: the screen is as it was.
+pub enum RestoreMode {
+    /// Restores the screen and scrollback.
     Everything,
-    /// It is not: the screen is empty. For when looking at it ended the process.
+    /// Starts with an empty screen. Used when restoring crashed earlier servers.
     Nothing,
 }
 
-/// What a terminal that is held has besides.
-struct Held {
+/// Additional state of a terminal that the holder owns.
+struct HolderSlot {
     link: Link,
     key: u64,
     store: Store,
 }
 
-/// Hears what a program prints, as it is read. It must not wait.
+/// A callback that receives program output as it is read. It must not block.
 pub type Tap = Box<dyn FnMut(&[u8]) + Send>;
 
 /// A child on a pty, with its emulator.
@@ -205,29 +205,30 @@ pub struct Terminal {
     queue: VecDeque<u8>,
     dropped: u64,
     scratch: Vec<u8>,
-    held: Option<Held>,
+    held: Option<HolderSlot>,
 }
 
 impl Terminal {
-    /// Starts a child on a new pty. It leads its own session, with the pty as its terminal.
+    /// Starts a child on a new PTY, as a session leader with the PTY as its controlling terminal.
     ///
     /// # Errors
-    /// When there is no pty, or the program cannot be run.
+    /// Fails if no PTY is available or the program cannot be run.
     pub fn spawn(spec: &SpawnSpec) -> Result<Self, TerminalError> {
         let (master, pid) = open(spec)?;
         Ok(Self::new(Vt::new(size_of(spec), spec.scrollback), master, pid))
     }
 
-    /// The same, by a holder: the child and what it prints outlive this process. `meta` is what [`crate::Adopted`] calls it.
+    /// Like [`Terminal::spawn`], but through the holder, so that the child and its output outlive this process. `meta`
+    /// is returned later in [`crate::InheritedTerminal`].
     ///
     /// # Errors
-    /// When there is no pty, the program cannot be run, or the holder is gone.
+    /// Fails if no PTY is available, the program cannot be run, or the holder is gone.
     pub fn spawn_held(link: &Link, meta: u32, spec: &SpawnSpec) -> Result<Self, TerminalError> {
         let (key, pid, master, store) = link.spawn(meta, spec)?;
         let size = size_of(spec);
-        let store = Store::new(store, size).map_err(kept)?;
+        let store = Store::new(store, size).map_err(store_error)?;
         let mut term = Self::new(Vt::new(size, spec.scrollback), master, Pid::from_raw(pid));
-        term.held = Some(Held {
+        term.held = Some(HolderSlot {
             link: link.clone(),
             key,
             store,
@@ -235,18 +236,18 @@ impl Terminal {
         Ok(term)
     }
 
-    /// Takes over a terminal that another process left.
+    /// Takes over a terminal from a previous server.
     ///
     /// # Errors
-    /// When what it left cannot be read; the terminal is let go of then.
-    pub fn adopt(link: &Link, adopted: Adopted, look: Look) -> Result<Self, TerminalError> {
+    /// Fails if its store cannot be opened.
+    pub fn adopt(link: &Link, adopted: InheritedTerminal, look: RestoreMode) -> Result<Self, TerminalError> {
         let size = size_of(&adopted.spec);
         let limits = adopted.spec.scrollback;
         let (store, left) = match look {
-            Look::Everything => Store::open(adopted.store).map_err(kept)?,
-            Look::Nothing => {
-                let store = Store::new(adopted.store, size).map_err(kept)?;
-                let left = Left {
+            RestoreMode::Everything => Store::open(adopted.store).map_err(store_error)?,
+            RestoreMode::Nothing => {
+                let store = Store::new(adopted.store, size).map_err(store_error)?;
+                let left = RecoveredState {
                     checkpoint: None,
                     steps: Vec::new(),
                 };
@@ -255,12 +256,12 @@ impl Terminal {
         };
         let mut vt = match left.checkpoint {
             None => Vt::new(size, limits),
-            // A screen that cannot be read is no reason to lose the program that drew it.
+            // An unreadable checkpoint must not cost the user the running program.
             Some((state, blocks)) => match Vt::restore(&state, split_blocks(&blocks), limits) {
                 Ok(restored) => restored.vt,
                 Err(e) => {
                     let mut vt = Vt::new(size, limits);
-                    vt.feed(format!("[what was here is lost: {e}]\r\n").as_bytes());
+                    vt.feed(format!("[cannot restore the screen: {e}]\r\n").as_bytes());
                     vt
                 }
             },
@@ -271,7 +272,7 @@ impl Terminal {
                 Step::Resized(size) => vt.resize(size),
                 Step::Printed(bytes, answered) => {
                     vt.feed(&bytes);
-                    if answered == Answered::Yes {
+                    if answered == ReplyState::Yes {
                         replies.clear();
                         vt.take_replies(&mut replies);
                     }
@@ -279,7 +280,7 @@ impl Terminal {
             }
         }
         let mut term = Self::new(vt, adopted.master, Pid::from_raw(adopted.pid));
-        term.held = Some(Held {
+        term.held = Some(HolderSlot {
             link: link.clone(),
             key: adopted.key,
             store,
@@ -306,47 +307,50 @@ impl Terminal {
         }
     }
 
-    /// The child's process id; `None` once it is reaped.
+    /// Returns the child's process id, or `None` once it is reaped.
     #[must_use]
     pub fn pid(&self) -> Option<u32> {
         self.pid.and_then(|p| u32::try_from(p.as_raw_nonzero().get()).ok())
     }
 
-    /// The descriptor to poll; `None` once all have closed the other side.
+    /// Returns the descriptor to poll, or `None` after EOF.
     #[must_use]
     pub fn fd(&self) -> Option<BorrowedFd<'_>> {
         self.master.as_ref().map(AsFd::as_fd)
     }
 
-    /// Reads and parses until the pty is drained or `budget` bytes are read. Replies to the program's questions are
-    /// queued and sent.
+    /// Reads and parses output until the PTY is drained or `budget` bytes are read. Sends the replies to any queries.
     ///
     /// # Errors
-    /// When reading fails otherwise than by the end of the stream.
-    pub fn read_turn(&mut self, budget: usize) -> Result<Turn, TerminalError> {
+    /// Fails on a read error other than EOF.
+    pub fn read_turn(&mut self, budget: usize) -> Result<ReadOutcome, TerminalError> {
         self.read_turn_with(budget, &mut |_| {})
     }
 
-    /// The same, and `heard` gets what was read, after the emulator has.
+    /// Like [`Terminal::read_turn`], but also passes the output to `on_output` after the emulator has processed it.
     ///
     /// # Errors
-    /// When reading fails otherwise than by the end of the stream.
-    pub fn read_turn_with(&mut self, budget: usize, heard: &mut dyn FnMut(&[u8])) -> Result<Turn, TerminalError> {
+    /// Fails on a read error other than EOF.
+    pub fn read_turn_with(
+        &mut self,
+        budget: usize,
+        on_output: &mut dyn FnMut(&[u8]),
+    ) -> Result<ReadOutcome, TerminalError> {
         let Some(master) = self.master.as_ref() else {
-            return Ok(Turn {
+            return Ok(ReadOutcome {
                 bytes: 0,
-                more: More::Eof,
+                more: ReadStatus::Eof,
             });
         };
-        let mut hear = |bytes: &[u8]| {
+        let mut on_read = |bytes: &[u8]| {
             if !bytes.is_empty() {
-                heard(bytes);
+                on_output(bytes);
                 self.tap.iter_mut().for_each(|tap| tap(bytes));
             }
         };
         let read = match &mut self.held {
-            None => read_plain(master, &mut self.vt, &mut hear, budget),
-            Some(held) => read_held(master, &mut self.vt, &mut hear, held, budget),
+            None => read_plain(master, &mut self.vt, &mut on_read, budget),
+            Some(held) => read_held(master, &mut self.vt, &mut on_read, held, budget),
         };
         let (bytes, more) = match read {
             Ok(read) => read,
@@ -368,13 +372,13 @@ impl Terminal {
                 self.checkpoint();
             }
         }
-        if more == More::Eof {
+        if more == ReadStatus::Eof {
             self.close();
         }
-        Ok(Turn { bytes, more })
+        Ok(ReadOutcome { bytes, more })
     }
 
-    /// Writes down the emulator's state, so that what was printed until now need not be kept.
+    /// Saves the emulator's state, so that the output so far can be discarded.
     fn checkpoint(&mut self) {
         let Some(held) = &mut self.held else { return };
         CHECKPOINT.with_borrow_mut(|(state, blocks)| {
@@ -382,16 +386,16 @@ impl Terminal {
             blocks.clear();
             let made = self.vt.checkpoint(state, blocks);
             if held.store.checkpoint(state, blocks, &made).is_err() {
-                self.vt.hand_out_again();
+                self.vt.reexport_blocks();
                 held.store.skip();
             }
-            // A large one leaves no large buffer behind.
+            // Release the memory of an unusually large checkpoint.
             state.shrink_to(CHECKPOINT_SIZE);
             blocks.shrink_to(CHECKPOINT_SIZE);
         });
     }
 
-    /// Shows text as if the program had printed it; questions in it are not answered.
+    /// Displays text as if the program had printed it. Queries in it get no reply.
     pub fn show(&mut self, text: &[u8]) {
         self.vt.feed(text);
         self.vt.take_events();
@@ -399,8 +403,8 @@ impl Terminal {
         self.checkpoint();
     }
 
-    /// Leaves the terminal to a server of another build, which reads checkpoints of this form, or of an unknown one. What
-    /// is printed from now on is left as well.
+    /// Saves the terminal for a server of another build. `form` is the checkpoint version that it reads, if known.
+    /// Later output is passed on as well.
     pub fn hand_over(&mut self, form: Option<u8>) {
         if form == Some(CHECKPOINT_FORM) {
             return self.checkpoint();
@@ -413,12 +417,12 @@ impl Terminal {
         }
     }
 
-    /// Lets somebody hear what the program prints from now on, or nobody.
+    /// Sets or removes the output callback.
     pub fn set_tap(&mut self, tap: Option<Tap>) {
         self.tap = tap;
     }
 
-    /// What its holder knows it by.
+    /// Returns the holder's key for this terminal.
     #[must_use]
     pub fn holder_key(&self) -> Option<u64> {
         self.held.as_ref().map(|h| h.key)
@@ -427,10 +431,12 @@ impl Terminal {
     /// Whether [`Terminal::settle`] has something to do.
     #[must_use]
     pub fn unsettled(&self) -> bool {
-        self.held.as_ref().is_some_and(|h| h.store.pending() > SETTLED)
+        self.held
+            .as_ref()
+            .is_some_and(|h| h.store.pending() > IDLE_CHECKPOINT_BYTES)
     }
 
-    /// Gives memory back that only a lively program needs. For when nothing was printed for a while.
+    /// Releases the memory that only a busy terminal needs. Call it after a period without output.
     pub fn settle(&mut self) {
         if self.unsettled() {
             self.checkpoint();
@@ -445,7 +451,7 @@ impl Terminal {
         self.queue = VecDeque::new();
     }
 
-    /// Sends bytes to the child, now or as it takes them.
+    /// Writes bytes to the child, queueing what it cannot take yet.
     pub fn write(&mut self, bytes: &[u8]) {
         let Some(master) = self.master.as_ref() else { return };
         let mut rest = bytes;
@@ -453,7 +459,7 @@ impl Terminal {
             match rustix::io::write(master, rest) {
                 Ok(n) => rest = rest.get(n..).unwrap_or_default(),
                 Err(Errno::INTR) => {}
-                // A broken pty shows itself when it is read.
+                // The next read reports a broken PTY.
                 Err(_) => break,
             }
         }
@@ -462,16 +468,16 @@ impl Terminal {
         self.queue.extend(&rest[..fits]);
     }
 
-    /// Whether bytes wait for the child.
+    /// Returns whether input is queued for the child.
     #[must_use]
     pub fn wants_write(&self) -> bool {
         !self.queue.is_empty()
     }
 
-    /// Writes what waits, as far as the child takes it.
+    /// Writes as much queued input as the child accepts.
     ///
     /// # Errors
-    /// When the pty fails; what waited is dropped then.
+    /// Fails on a write error, which also discards the queue.
     pub fn flush(&mut self) -> io::Result<()> {
         let Some(master) = self.master.as_ref() else {
             return Ok(());
@@ -493,13 +499,13 @@ impl Terminal {
         Ok(())
     }
 
-    /// How many bytes wait.
+    /// Returns the number of queued input bytes.
     #[must_use]
     pub fn queued(&self) -> usize {
         self.queue.len()
     }
 
-    /// How many bytes were dropped because too many waited.
+    /// Returns the number of input bytes dropped because the queue was full.
     #[must_use]
     pub fn dropped(&self) -> u64 {
         self.dropped
@@ -514,28 +520,28 @@ impl Terminal {
         self.scratch = out;
     }
 
-    /// Sends a key, as the program's modes ask.
+    /// Sends a key, encoded for the program's current modes.
     pub fn key(&mut self, key: &KeyEvent) {
         self.send(|vt, out| vt.encode_key(key, out));
     }
 
-    /// Sends a mouse event (0-based, relative to the pane); false when the program does not want it. On the alternate
-    /// screen the wheel becomes arrow keys where mode 1007 says so.
+    /// Sends a mouse event (0-based, relative to the pane). Returns false if the program has not enabled it. On the
+    /// alternate screen, mode 1007 turns the wheel into arrow keys.
     pub fn mouse(&mut self, event: &MouseEvent) -> bool {
         let mut wanted = false;
         self.send(|vt, out| wanted = vt.encode_pointer(event, out));
         wanted
     }
 
-    /// Sends a paste, in brackets where the program asked for them. Control characters are left out, line ends become
-    /// what Enter sends.
+    /// Sends a paste, bracketed if the program enabled that. Removes control characters and converts line ends to
+    /// Enter.
     pub fn paste(&mut self, bytes: &[u8]) {
         self.send(|vt, out| vt.encode_paste(bytes, out));
-        // A large paste leaves no large buffer behind.
+        // Release the memory of an unusually large paste.
         self.scratch.shrink_to(BUFFER_SIZE);
     }
 
-    /// Tells the focus, where the program asked for it (mode 1004).
+    /// Reports a focus change if the program enabled mode 1004.
     pub fn focus(&mut self, focus: Focus) {
         if self.vt.modes().focus_events {
             self.write(match focus {
@@ -545,7 +551,7 @@ impl Terminal {
         }
     }
 
-    /// Changes the size of emulator and pty; the program hears of it by SIGWINCH.
+    /// Resizes the emulator and the PTY. The program receives SIGWINCH.
     pub fn resize(&mut self, size: Size) {
         let size = Size::new(size.cols.max(1), size.rows.max(1));
         if size == self.vt.size() {
@@ -564,12 +570,12 @@ impl Terminal {
                 ws_xpixel: 0,
                 ws_ypixel: 0,
             };
-            // It fails only for a dead pty, which reading finds out.
+            // This fails only on a dead PTY, which the next read detects.
             let _ = rustix::termios::tcsetwinsize(master, w);
         }
     }
 
-    /// The exit status, once the child has ended; the first such call reaps it. Never waits.
+    /// Returns the exit status, once the child has ended; the first such call reaps it. Never waits.
     pub fn try_wait(&mut self) -> Option<ExitStatus> {
         if let Some(held) = &self.held {
             if let Some(pid) = self.pid
@@ -588,7 +594,7 @@ impl Terminal {
                     self.exit = Some(ExitStatus::of(status));
                     self.pid = None;
                 }
-                // Someone else reaped it: how it ended is lost.
+                // The child was reaped elsewhere, so its status is lost.
                 Err(Errno::CHILD) => {
                     self.exit = Some(ExitStatus {
                         code: None,
@@ -603,7 +609,7 @@ impl Terminal {
     }
 
     fn signal(&self, signal: Signal) {
-        // An ended child that was not reaped still holds its number, so nobody else is hit.
+        // An unreaped child keeps its PID, so this cannot signal an unrelated process.
         if let Some(pid) = self.pid {
             let _ = rustix::process::kill_process_group(pid, signal);
             if let Some(front) = self.foreground().filter(|g| *g != pid) {
@@ -616,51 +622,51 @@ impl Terminal {
         self.master.as_ref().and_then(|m| rustix::termios::tcgetpgrp(m).ok())
     }
 
-    /// Ends the child, and what runs in the foreground, with SIGKILL.
+    /// Sends SIGKILL to the child's and the foreground process groups.
     pub fn kill(&mut self) {
         self.signal(Signal::KILL);
     }
 
-    /// Asks the child, and what runs in the foreground, to end, as a terminal that is closed does (SIGHUP).
+    /// Sends SIGHUP to the child's and the foreground process groups, as closing a terminal does.
     pub fn hangup(&mut self) {
         self.signal(Signal::HUP);
-        // One that is stopped hears of it only when it runs again.
+        // A stopped process handles the signal only once it is resumed.
         self.signal(Signal::CONT);
     }
 
-    /// The process group in the foreground of the pty.
+    /// Returns the process group in the foreground of the pty.
     #[must_use]
     pub fn foreground_group(&self) -> Option<u32> {
         u32::try_from(self.foreground()?.as_raw_nonzero().get()).ok()
     }
 
-    /// The present directory of what runs in the foreground, or else of the child, from the system.
+    /// Returns the working directory of the foreground process, or else of the child, from `/proc`.
     #[must_use]
     pub fn cwd(&self) -> Option<PathBuf> {
         let of = |pid: u32| std::fs::read_link(format!("/proc/{pid}/cwd")).ok();
         self.foreground_group().and_then(of).or_else(|| self.pid().and_then(of))
     }
 
-    /// The emulator.
+    /// Returns the emulator.
     #[must_use]
     pub fn vt(&self) -> &Vt {
         &self.vt
     }
 
-    /// The emulator, to scroll, search and configure. Replies it makes by that are sent with the next turn or
-    /// [`Terminal::send_replies`].
+    /// Returns the emulator, for scrolling, searching and configuration. Replies that this causes are sent by the next
+    /// read or by [`Terminal::send_replies`].
     pub fn vt_mut(&mut self) -> &mut Vt {
         &mut self.vt
     }
 
-    /// Sends what the emulator answered outside a turn: clipboard, dark or light.
+    /// Sends replies generated outside a read, such as clipboard contents or a colour scheme change.
     pub fn send_replies(&mut self) {
         let mut out = Vec::new();
         self.vt.take_replies(&mut out);
         self.write(&out);
     }
 
-    /// The events since the last call.
+    /// Returns the events since the last call.
     pub fn take_events(&mut self) -> Vec<VtEvent> {
         self.vt.take_events()
     }
@@ -672,7 +678,7 @@ impl Drop for Terminal {
             if self.exit.is_none() {
                 self.hangup();
             }
-            // The holder goes on from here: it kills what does not mind, and reaps.
+            // The holder kills the child if it ignores the hangup, and reaps it.
             self.master = None;
             held.link.release(held.key);
             return;
@@ -689,20 +695,19 @@ impl Drop for Terminal {
     }
 }
 
-/// What a read from a PTY gave.
-enum Got {
+enum PtyRead {
     Bytes(usize),
-    End(More),
+    End(ReadStatus),
 }
 
-fn read(master: &OwnedFd, buffer: &mut [u8]) -> Result<Got, TerminalError> {
+fn read(master: &OwnedFd, buffer: &mut [u8]) -> Result<PtyRead, TerminalError> {
     loop {
         return match rustix::io::read(master, &mut *buffer) {
-            // The kernel says EIO when the last one has closed the other side.
-            Ok(0) | Err(Errno::IO) => Ok(Got::End(More::Eof)),
-            Ok(n) => Ok(Got::Bytes(n)),
+            // The kernel returns EIO once every process has closed the slave side.
+            Ok(0) | Err(Errno::IO) => Ok(PtyRead::End(ReadStatus::Eof)),
+            Ok(n) => Ok(PtyRead::Bytes(n)),
             Err(Errno::INTR) => continue,
-            Err(Errno::AGAIN) => Ok(Got::End(More::Drained)),
+            Err(Errno::AGAIN) => Ok(PtyRead::End(ReadStatus::Drained)),
             Err(e) => Err(TerminalError::Io {
                 doing: "reading",
                 source: e.into(),
@@ -711,36 +716,36 @@ fn read(master: &OwnedFd, buffer: &mut [u8]) -> Result<Got, TerminalError> {
     }
 }
 
-/// Reads and parses, by way of a buffer.
+/// Reads into the thread's buffer and parses from there.
 fn read_plain(
     master: &OwnedFd,
     vt: &mut Vt,
-    hear: &mut dyn FnMut(&[u8]),
+    on_read: &mut dyn FnMut(&[u8]),
     budget: usize,
-) -> Result<(usize, More), TerminalError> {
+) -> Result<(usize, ReadStatus), TerminalError> {
     let mut bytes = 0;
     BUFFER.with_borrow_mut(|buffer| {
         buffer.resize(BUFFER_SIZE, 0);
         while bytes < budget {
-            // The kernel gives 4 KB at a time; the emulator likes them together.
+            // The kernel returns 4 KB at a time, and the emulator is faster with larger chunks.
             let want = BUFFER_SIZE.min(budget - bytes);
             let mut got = 0;
             let mut end = None;
             while got < want && end.is_none() {
                 match read(master, &mut buffer[got..want]) {
-                    Ok(Got::Bytes(n)) => got += n,
-                    Ok(Got::End(more)) => end = Some(Ok((bytes + got, more))),
+                    Ok(PtyRead::Bytes(n)) => got += n,
+                    Ok(PtyRead::End(more)) => end = Some(Ok((bytes + got, more))),
                     Err(e) => end = Some(Err(e)),
                 }
             }
             bytes += got;
             vt.feed(&buffer[..got]);
-            hear(&buffer[..got]);
+            on_read(&buffer[..got]);
             if let Some(end) = end {
                 return end;
             }
         }
-        Ok((bytes, More::Pending))
+        Ok((bytes, ReadStatus::Pending))
     })
 }
 
@@ -748,10 +753,10 @@ fn read_plain(
 fn read_held(
     master: &OwnedFd,
     vt: &mut Vt,
-    hear: &mut dyn FnMut(&[u8]),
-    held: &mut Held,
+    on_read: &mut dyn FnMut(&[u8]),
+    held: &mut HolderSlot,
     budget: usize,
-) -> Result<(usize, More), TerminalError> {
+) -> Result<(usize, ReadStatus), TerminalError> {
     let mut bytes = 0;
     while bytes < budget {
         let want = BUFFER_SIZE.min(budget - bytes);
@@ -761,29 +766,29 @@ fn read_held(
             let Some(room) = held.store.room(want - got) else { break };
             let piece = room.len();
             match read(master, room) {
-                Ok(Got::Bytes(n)) => {
+                Ok(PtyRead::Bytes(n)) => {
                     held.store.advance(n);
                     got += n;
-                    // The ring's end: what follows is elsewhere.
+                    // The ring wraps here, so the next bytes are not contiguous.
                     if n == piece && held.store.at_seam() {
                         break;
                     }
                 }
-                Ok(Got::End(more)) => end = Some(Ok((bytes + got, more))),
+                Ok(PtyRead::End(more)) => end = Some(Ok((bytes + got, more))),
                 Err(e) => end = Some(Err(e)),
             }
         }
         bytes += got;
         vt.feed(held.store.last(got));
-        hear(held.store.last(got));
+        on_read(held.store.last(got));
         if let Some(end) = end {
             return end;
         }
         if held.store.is_full() {
-            return Ok((bytes, More::Pending));
+            return Ok((bytes, ReadStatus::Pending));
         }
     }
-    Ok((bytes, More::Pending))
+    Ok((bytes, ReadStatus::Pending))
 }
 
 /// Reaps children that outlived their terminal; call it on SIGCHLD, or now and then. Returns how many still live.
@@ -793,7 +798,7 @@ pub fn reap_orphans() -> usize {
     orphans.len()
 }
 
-/// Ends children that outlived their terminal and did not mind the hangup, with SIGKILL.
+/// Sends SIGKILL to children that outlived their terminal and ignored the hangup.
 pub fn kill_orphans() {
     for pid in ORPHANS.lock().unwrap_or_else(PoisonError::into_inner).iter() {
         let _ = rustix::process::kill_process_group(*pid, Signal::KILL);

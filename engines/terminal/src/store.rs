@@ -1,17 +1,16 @@
-//! What a terminal leaves behind: a file in memory that another process keeps open, with what the program printed lately
-//! and the newest checkpoint of the emulator. From it a terminal is made again after its server was killed at any moment.
+//! A terminal's crash-recovery store: a memory file, kept open by the holder, with recent output and the latest
+//! emulator checkpoint. It allows the terminal to be rebuilt whenever the server is killed.
 //!
-//! The program's output is read straight into a ring in that file, so there is no moment at which bytes have left the PTY
-//! and are nowhere else: what was read is in the ring, and what the head does not yet count is found by being there, since
-//! the ring ahead of the head is zero (a NUL means nothing to a terminal). Nothing is overwritten before a checkpoint
-//! covers it.
+//! Output is read from the PTY directly into a ring in the file, so no bytes exist only in the server's memory. The
+//! ring is zeroed ahead of the head and terminals ignore NUL, so recovery also finds bytes that were read but not yet
+//! counted. Output is never overwritten before a checkpoint covers it.
 //!
-//! | at | what |
+//! | Offset | Contents |
 //! | --- | --- |
 //! | 0 | magic, head, answered, clean, sizes |
 //! | 4 KiB | the ring |
-//! | 16 MiB, 144 MiB | two checkpoints, written in turn: length, position, number, the blocks' place, then the bytes |
-//! | 272 MiB | closed blocks of the scrollback, one after the other |
+//! | 16 MiB, 144 MiB | two alternating checkpoint slots: length, position, number, block range, then the data |
+//! | 272 MiB | closed scrollback blocks, concatenated |
 
 use std::{
     collections::VecDeque,
@@ -32,20 +31,20 @@ use rustix::{
 /// Bytes of the ring.
 const RING: u64 = 1 << 20;
 const PAGE: usize = 4096;
-/// What one call reads at the most, and how far the ring is zero ahead of the head.
+/// Maximum size of one read, and the distance for which the ring is zeroed ahead of the head.
 pub(crate) const READ_MAX: u64 = 64 * 1024;
-/// So much more is made zero when it has to be, to do it seldom.
-const LUMP: u64 = 32 * 1024;
+/// Extra bytes zeroed each time, to amortize the cost.
+const ZEROING_STEP: u64 = 32 * 1024;
 const MAGIC: u64 = 0x7164_7374_6f72_6531;
 const SLOTS: [u64; 2] = [16 << 20, 144 << 20];
 const SLOT_HEAD: u64 = 64;
-/// The most a checkpoint may have.
+/// Maximum size of a checkpoint.
 const SLOT_MAX: u64 = (128 << 20) - SLOT_HEAD;
 const BLOCKS: u64 = 272 << 20;
-/// The most of them that is read.
+/// Maximum bytes of blocks that are read back.
 const BLOCKS_MAX: u64 = 1 << 30;
-/// Sizes that are noted between two checkpoints.
-const SIZES: usize = 200;
+/// Maximum resizes recorded between two checkpoints.
+const MAX_RESIZES: usize = 200;
 
 const AT_MAGIC: usize = 0;
 const AT_HEAD: usize = 8;
@@ -68,8 +67,8 @@ unsafe impl Send for Map {}
 impl Map {
     #[allow(unsafe_code)]
     fn new(fd: &OwnedFd, len: usize) -> io::Result<Self> {
-        // SAFETY: a new mapping at an address that the kernel chooses touches nothing that is there. The file is sealed
-        // against becoming shorter, so its pages stay.
+        // SAFETY: a new mapping at an address chosen by the kernel overlaps no existing memory. The file is sealed
+        // against shrinking, so its pages stay valid.
         let at = unsafe {
             rustix::mm::mmap(
                 std::ptr::null_mut(),
@@ -96,12 +95,11 @@ impl Map {
     #[allow(unsafe_code)]
     fn ring(&self, from: usize, len: usize) -> &[u8] {
         assert!(from + len <= self.len - PAGE, "it is in the ring");
-        // SAFETY: it is inside the mapping and behind the header. Nobody writes while it is borrowed: this process only by
-        // `ring_mut`, which borrows the mapping alone, and other processes not at all.
+        // SAFETY: the range is inside the mapping and after the header. Nothing writes to it during the borrow: this
+        // process writes only through `ring_mut`, which borrows exclusively, and other processes never write.
         unsafe { std::slice::from_raw_parts(self.at.as_ptr().add(PAGE + from), len) }
     }
 
-    /// The same, to be written.
     #[allow(unsafe_code)]
     fn ring_mut(&mut self, from: usize, len: usize) -> &mut [u8] {
         assert!(from + len <= self.len - PAGE, "it is in the ring");
@@ -118,48 +116,48 @@ impl Drop for Map {
     }
 }
 
-/// What a terminal leaves behind.
+/// A terminal's recent output and latest checkpoint.
 pub(crate) struct Store {
     fd: OwnedFd,
     map: Map,
     /// Bytes ever read.
     head: u64,
-    /// Up to there, and no further than a ring after `base`, the ring is zero.
+    /// The ring is zeroed from the head to this position, which is at most one ring length past `base`.
     clean: u64,
-    /// Up to there a checkpoint covers it.
+    /// The position up to which the latest checkpoint covers the output.
     base: u64,
     /// The number of the newest checkpoint; 0 is none.
     number: u64,
-    /// Where the next closed block is written.
+    /// File offset for the next closed block.
     blocks_end: u64,
-    /// The blocks from the oldest that is needed on: number and offset.
+    /// Number and offset of each block, starting with the oldest one still needed.
     blocks: VecDeque<(u64, u64)>,
 }
 
-/// One step on the way from the checkpoint to the last moment.
+/// An event to replay after restoring the checkpoint.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// The program printed this; what is asked in it was answered or not.
-    Printed(Vec<u8>, Answered),
+    /// Program output, and whether its queries were already answered.
+    Printed(Vec<u8>, ReplyState),
     /// The size was changed.
     Resized(Size),
 }
 
-/// Whether questions in some output were answered before.
+/// Whether the queries in some output already got their replies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Answered {
+pub(crate) enum ReplyState {
     /// They were.
     Yes,
     /// They were not.
     No,
 }
 
-/// What was found in a store.
+/// The state recovered from a store.
 #[derive(Debug)]
-pub(crate) struct Left {
-    /// The newest checkpoint and its blocks; `None` when there was none, and the steps begin with an empty screen.
+pub(crate) struct RecoveredState {
+    /// The latest checkpoint and its blocks. Without one, the replay starts from an empty screen.
     pub(crate) checkpoint: Option<(Vec<u8>, Vec<u8>)>,
-    /// What came after it.
+    /// The events after the checkpoint.
     pub(crate) steps: Vec<Step>,
 }
 
@@ -171,10 +169,7 @@ pub fn can_be_held() -> bool {
         .is_none_or(|limit| limit >= BLOCKS)
 }
 
-/// A new file for a store, which nobody can make shorter.
-///
-/// # Errors
-/// When the system gives none.
+/// Creates a memory file for a store, sealed against shrinking.
 pub(crate) fn file() -> io::Result<OwnedFd> {
     let fd = rustix::fs::memfd_create("quarterdeck-pane", MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING)?;
     rustix::fs::ftruncate(&fd, BLOCKS)?;
@@ -191,7 +186,7 @@ fn number(n: u64) -> usize {
 }
 
 impl Store {
-    /// A store in a new file.
+    /// Creates a store in a new file.
     pub(crate) fn new(fd: OwnedFd, size: Size) -> io::Result<Self> {
         let map = Map::new(&fd, PAGE + number(RING))?;
         map.word(AT_CLEAN).store(RING, Ordering::Release);
@@ -210,14 +205,12 @@ impl Store {
         Ok(store)
     }
 
-    /// A store that another process left, and what is in it.
-    ///
-    /// # Errors
-    /// When it cannot be mapped, or is none.
-    pub(crate) fn open(fd: OwnedFd) -> io::Result<(Self, Left)> {
+    /// Opens the store of a previous server and recovers its contents. Fails if the file cannot be mapped or is
+    /// invalid.
+    pub(crate) fn open(fd: OwnedFd) -> io::Result<(Self, RecoveredState)> {
         let map = Map::new(&fd, PAGE + number(RING))?;
         if map.word(AT_MAGIC).load(Ordering::Acquire) != MAGIC {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "it is no terminal's store"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "invalid terminal store"));
         }
         let newest = SLOTS
             .iter()
@@ -248,21 +241,21 @@ impl Store {
             checkpoint = Some((state, blocks));
         }
         let steps = store.recover();
-        Ok((store, Left { checkpoint, steps }))
+        Ok((store, RecoveredState { checkpoint, steps }))
     }
 
-    /// What was printed after the checkpoint, with what the head does not count yet.
+    /// Returns the events after the checkpoint, including output that the head does not count yet.
     fn recover(&mut self) -> Vec<Step> {
         let head = self.map.word(AT_HEAD).load(Ordering::Acquire);
         let head = head.clamp(self.base, self.base + RING);
         let clean = self.map.word(AT_CLEAN).load(Ordering::Acquire);
-        // Further than that nothing was read to, and what is there is old.
+        // No read went further than this. Anything beyond is stale.
         let left = (RING - head % RING).min(READ_MAX).min(clean.saturating_sub(head));
         let left = left.min(self.base + RING - head);
         let ahead = self.map.ring(offset(head), number(left));
         let more = ahead.iter().rposition(|b| *b != 0).map_or(0, |i| i + 1);
         self.head = head + more as u64;
-        // What is ahead may be of a read that was cut short; it is made zero again before it is used.
+        // An interrupted read may have left bytes ahead of the head, so zero that area again before use.
         self.set_clean(self.head);
         self.map.word(AT_HEAD).store(self.head, Ordering::Release);
         let answered = self.map.word(AT_ANSWERED).load(Ordering::Acquire);
@@ -274,7 +267,11 @@ impl Store {
         let (mut steps, mut at) = (Vec::new(), self.base);
         for (to, size) in cuts {
             if to > at {
-                let known = if to <= answered { Answered::Yes } else { Answered::No };
+                let known = if to <= answered {
+                    ReplyState::Yes
+                } else {
+                    ReplyState::No
+                };
                 steps.push(Step::Printed(self.printed(at, to), known));
                 at = to;
             }
@@ -289,9 +286,9 @@ impl Store {
         [self.map.ring(offset(from), first), self.map.ring(0, len - first)].concat()
     }
 
-    /// The sizes noted since the newest checkpoint.
+    /// Returns the sizes noted since the newest checkpoint.
     fn sizes(&self) -> impl Iterator<Item = (u64, Size)> {
-        let n = number(self.map.word(AT_SIZES).load(Ordering::Acquire)).min(SIZES);
+        let n = number(self.map.word(AT_SIZES).load(Ordering::Acquire)).min(MAX_RESIZES);
         (0..n).filter_map(|i| {
             let at = self.map.word(AT_FIRST + 16 * i).load(Ordering::Acquire);
             let word = self.map.word(AT_FIRST + 16 * i + 8).load(Ordering::Acquire);
@@ -301,10 +298,10 @@ impl Store {
         })
     }
 
-    /// Notes that the size was changed here. False when there is no room for it: a checkpoint is due.
+    /// Records a resize at the current position. Returns false if the table is full and a checkpoint is needed.
     pub(crate) fn note_size(&mut self, size: Size) -> bool {
         let n = number(self.map.word(AT_SIZES).load(Ordering::Acquire));
-        if n >= SIZES {
+        if n >= MAX_RESIZES {
             return false;
         }
         let word = (self.number & 0xffff_ffff) << 32 | u64::from(size.cols) << 16 | u64::from(size.rows);
@@ -314,12 +311,13 @@ impl Store {
         true
     }
 
-    /// Where to read to: at most `most` bytes and [`READ_MAX`]. `None` when a checkpoint is due before.
+    /// Returns the buffer for the next read, of at most `most` and [`READ_MAX`] bytes, or `None` if a checkpoint is
+    /// needed first.
     pub(crate) fn room(&mut self, most: usize) -> Option<&mut [u8]> {
         let end = self.base + RING;
         let left = RING - self.head % RING;
         let window = left.min(READ_MAX).min(end - self.head);
-        // Reads that are cut short at the end of the ring are not; those before a checkpoint are.
+        // A small window is fine at the end of the ring, but not when a pending checkpoint causes it.
         if window == 0 || (window < 4096 && window == end - self.head) {
             return None;
         }
@@ -328,12 +326,12 @@ impl Store {
         Some(self.map.ring_mut(offset(self.head), len))
     }
 
-    /// Makes the ring zero up to a place, and somewhat further.
+    /// Zeroes the ring up to `to` and somewhat further.
     fn wipe(&mut self, to: u64, end: u64) {
         if self.clean >= to {
             return;
         }
-        let to = (to + LUMP).min(end);
+        let to = (to + ZEROING_STEP).min(end);
         let mut at = self.clean.max(self.head);
         while at < to {
             let n = (to - at).min(RING - at % RING);
@@ -348,23 +346,23 @@ impl Store {
         self.map.word(AT_CLEAN).store(to, Ordering::Release);
     }
 
-    /// Counts what was read into [`Store::room`].
+    /// Advances the head over `n` bytes read into [`Store::room`].
     pub(crate) fn advance(&mut self, n: usize) {
         self.head += n as u64;
         self.map.word(AT_HEAD).store(self.head, Ordering::Release);
     }
 
-    /// The last `n` bytes that were read, which are not cut by the ring's end.
+    /// Returns the last `n` bytes read, which must be contiguous in the ring.
     pub(crate) fn last(&self, n: usize) -> &[u8] {
         self.map.ring(offset(self.head - n as u64), n)
     }
 
-    /// Notes that what was asked until now was answered.
+    /// Records that all queries so far have been answered.
     pub(crate) fn answered(&self) {
         self.map.word(AT_ANSWERED).store(self.head, Ordering::Release);
     }
 
-    /// Whether the next bytes are elsewhere than behind the last ones.
+    /// Returns whether the head is at the ring's wrap point.
     pub(crate) fn at_seam(&self) -> bool {
         self.head.is_multiple_of(RING)
     }
@@ -379,21 +377,21 @@ impl Store {
         self.pending() + READ_MAX > RING
     }
 
-    /// Gives up what was printed until now: the emulator could not be written down.
+    /// Discards the output so far, after a checkpoint has failed.
     pub(crate) fn skip(&mut self) {
         self.base = self.head;
     }
 
-    /// Writes a checkpoint of the emulator as it is after everything that was read: the blocks that were closed since the
-    /// last, the state, and then lets go of the blocks that it does not need.
+    /// Writes a checkpoint that covers all output read so far: first the newly closed blocks, then the state. Then
+    /// frees the blocks that are no longer needed.
     ///
     /// # Errors
-    /// When there is no memory for it; the one before stays, and the blocks are to be given again.
+    /// Fails if there is no memory for it. The previous checkpoint stays valid, and the blocks must be exported again.
     pub(crate) fn checkpoint(&mut self, state: &[u8], blocks: &[u8], made: &Checkpoint) -> io::Result<()> {
         if state.len() as u64 > SLOT_MAX {
             return Err(io::Error::new(
                 io::ErrorKind::FileTooLarge,
-                "the emulator's state is too large to be kept",
+                "the terminal state is too large to checkpoint",
             ));
         }
         write_all_at(&self.fd, blocks, self.blocks_end)?;
@@ -421,7 +419,7 @@ impl Store {
         Ok(())
     }
 
-    /// Gives the ring's memory back, right after a checkpoint, when nothing was printed for a while.
+    /// Releases the ring's memory. Has an effect only directly after a checkpoint.
     pub(crate) fn shrink(&mut self) {
         if self.base != self.head {
             return;
@@ -494,8 +492,8 @@ mod tests {
 
     use super::*;
 
-    /// What the steps say was printed, and which sizes at which byte.
-    fn told(steps: &[Step]) -> (Vec<u8>, Vec<(usize, Size)>) {
+    /// Returns the output in `steps`, and each resize with its byte offset.
+    fn summarize(steps: &[Step]) -> (Vec<u8>, Vec<(usize, Size)>) {
         let (mut bytes, mut sizes) = (Vec::new(), Vec::new());
         for s in steps {
             match s {
@@ -506,11 +504,11 @@ mod tests {
         (bytes, sizes)
     }
 
-    fn again(store: &Store) -> (Store, Left) {
+    fn again(store: &Store) -> (Store, RecoveredState) {
         Store::open(store.fd.try_clone().unwrap()).unwrap()
     }
 
-    /// Reads `bytes` as from a PTY, without a checkpoint; gives how many there was room for.
+    /// Stores `bytes` as if read from a PTY, without a checkpoint. Returns how many fit.
     fn read(store: &mut Store, mut bytes: &[u8]) -> usize {
         let all = bytes.len();
         while !bytes.is_empty() {
@@ -530,7 +528,7 @@ mod tests {
         // The process ends between the system call and the count.
         store.room(100).unwrap()[..9].copy_from_slice(b" and more");
         let (again, left) = again(&store);
-        let (bytes, sizes) = told(&left.steps);
+        let (bytes, sizes) = summarize(&left.steps);
         assert_eq!(bytes, b"counted and more");
         assert_eq!(sizes, [(0, Size::new(80, 24))]);
         assert_eq!(again.head, 16);
@@ -544,8 +542,8 @@ mod tests {
         store.answered();
         read(&mut store, b"again");
         let steps = again(&store).1.steps;
-        assert_eq!(steps[1], Step::Printed(b"asked".to_vec(), Answered::Yes));
-        assert_eq!(steps[2], Step::Printed(b"again".to_vec(), Answered::No));
+        assert_eq!(steps[1], Step::Printed(b"asked".to_vec(), ReplyState::Yes));
+        assert_eq!(steps[2], Step::Printed(b"again".to_vec(), ReplyState::No));
     }
 
     #[test]
@@ -557,7 +555,8 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(24))]
 
-        /// Whatever is read, resized, checkpointed, given back and lost: what comes after the newest checkpoint is there.
+        /// After any sequence of reads, resizes, checkpoints, shrinks and crashes, all events since the last checkpoint
+        /// are recovered.
         #[test]
         fn nothing_after_the_checkpoint_is_lost(
             steps in prop::collection::vec((0..6_u8, 1..300_000_usize, any::<u8>()), 1..40),
@@ -584,7 +583,7 @@ mod tests {
                         vt.feed("line\r\n".repeat(n / 40).as_bytes());
                         let mut out = Vec::new();
                         let real = vt.checkpoint(&mut Vec::new(), &mut out);
-                        // Numbers of their own for every round, and the last two rounds are kept.
+                        // Each round has its own block numbers, and the last two rounds are kept.
                         let number = i as u64 * 1000;
                         let first = real.closed.first().map(|c| out[c.at.clone()].to_vec());
                         let mut joined = Vec::new();
@@ -611,7 +610,7 @@ mod tests {
                     }
                 }
                 let left = again(&store).1;
-                let (bytes, seen) = told(&left.steps);
+                let (bytes, seen) = summarize(&left.steps);
                 prop_assert!(bytes == since, "{} bytes of {}", bytes.len(), since.len());
                 prop_assert_eq!(&seen, &sizes);
                 if let (Some((kept, found)), Some(state)) = (left.checkpoint, &state) {

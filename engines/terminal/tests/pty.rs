@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use qd_terminal::{Focus, More, ScrollbackLimits, SpawnSpec, Terminal, TerminalError, WRITE_QUEUE_MAX};
+use qd_terminal::{Focus, ReadStatus, ScrollbackLimits, SpawnSpec, Terminal, TerminalError, WRITE_QUEUE_MAX};
 use qd_tty::{Key, KeyEvent, Mods, MouseEvent, MouseKind, Size};
 use rustix::event::{PollFd, PollFlags, poll};
 
@@ -25,7 +25,7 @@ fn sh(script: &str) -> Terminal {
     Terminal::spawn(&spec(&["sh", "-c", script])).unwrap()
 }
 
-/// Gives turns until `done`, or fails after a long while.
+/// Reads until `done` returns true, or fails after a timeout.
 fn until(t: &mut Terminal, mut done: impl FnMut(&mut Terminal) -> bool) {
     let give_up = Instant::now() + Duration::from_secs(30);
     while !done(t) {
@@ -75,11 +75,11 @@ fn output_and_exit_status() {
     let s = t.try_wait().unwrap();
     assert_eq!((s.code, s.signal), (Some(3), None));
     assert_eq!(t.pid(), None);
-    assert_eq!(t.read_turn(1).unwrap().more, More::Eof);
+    assert_eq!(t.read_turn(1).unwrap().more, ReadStatus::Eof);
 }
 
 #[test]
-fn a_signal_is_told() {
+fn a_fatal_signal_is_reported() {
     let mut t = sh("kill -TERM $$");
     until(&mut t, |t| t.try_wait().is_some());
     let s = t.try_wait().unwrap();
@@ -174,11 +174,11 @@ fn a_flood_is_read_in_turns() {
     let timeout = rustix::time::Timespec { tv_sec: 30, tv_nsec: 0 };
     poll(&mut [PollFd::new(&t.fd().unwrap(), PollFlags::IN)], Some(&timeout)).unwrap();
     let first = t.read_turn(1).unwrap();
-    assert_eq!((first.bytes, first.more), (1, More::Pending));
+    assert_eq!((first.bytes, first.more), (1, ReadStatus::Pending));
     until(&mut t, |t| {
         let turn = t.read_turn(8192).unwrap();
         assert!(turn.bytes <= 8192);
-        turn.more == More::Eof
+        turn.more == ReadStatus::Eof
     });
     assert!(screen(&t).trim_end().ends_with("200000"));
     assert_eq!(t.vt().screen_top_line(), 200_001 - 24);
@@ -197,10 +197,10 @@ fn a_missing_directory_and_a_missing_program() {
     let e = fail(&["no-such-program-here"]);
     assert_eq!(
         e.to_string(),
-        "cannot run \u{201c}no-such-program-here\u{201d}: no such program is in $PATH"
+        "cannot run \u{201c}no-such-program-here\u{201d}: not found in $PATH"
     );
     assert!(fail(&["/etc/passwd"]).to_string().ends_with("it is not executable"));
-    assert!(fail(&["/no/such"]).to_string().ends_with("there is no such file"));
+    assert!(fail(&["/no/such"]).to_string().ends_with(": no such file"));
     assert!(fail(&["/usr/bin"]).to_string().ends_with("it is a directory"));
 }
 

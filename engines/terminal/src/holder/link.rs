@@ -1,4 +1,4 @@
-//! The server's end: asking for terminals, taking over those that are there, hearing how they end.
+//! The server's side of the holder connection: spawning terminals, adopting existing ones, and receiving exit statuses.
 
 use std::{
     collections::HashMap,
@@ -8,79 +8,79 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use super::wire::{FromHolder, Got, ToHolder, Wait, receive, send};
+use super::wire::{FromHolder, RecvOutcome, ToHolder, Wait, receive, send};
 use crate::{ExitStatus, SpawnSpec};
 
-/// What can go wrong between a server and its holder.
+/// An error on the connection to the holder.
 #[derive(Debug, thiserror::Error)]
 pub enum LinkError {
     /// The socket failed.
-    #[error("the process that keeps the session's terminals could not be spoken to: {0}")]
+    #[error("cannot communicate with the terminal holder process: {0}")]
     Io(#[from] io::Error),
-    /// It is gone.
-    #[error("the process that keeps the session's terminals is gone: shells would not outlive this server")]
+    /// The holder has exited.
+    #[error("the terminal holder process has exited: shells will not survive a server restart")]
     Gone,
-    /// It said something else than what it has to say here.
-    #[error("the process that keeps the session's terminals said something unexpected: {0}")]
+    /// The holder sent an unexpected message.
+    #[error("unexpected message from the terminal holder process: {0}")]
     Strange(String),
-    /// It could not start a program.
+    /// The holder could not start a program.
     #[error("{0}")]
     Failed(String),
 }
 
-/// What there was before this server.
+/// Information about the previous servers of this session.
 #[derive(Debug, Clone)]
-pub struct Was {
-    /// How often a server was started before this one.
+pub struct InheritedState {
+    /// Number of server restarts so far.
     pub restarts: u32,
-    /// How the last one ended.
+    /// Exit status of the previous server.
     pub before: Option<ExitStatus>,
-    /// Servers that looked at what was left ended at once, so it is not to be looked at.
+    /// Whether to ignore the saved state, because servers that loaded it failed to start.
     pub blank: bool,
-    /// It was ended on purpose, for this one to take its place.
+    /// Whether the previous server exited for an upgrade.
     pub upgraded: bool,
-    /// A program that was to take over and did not begin to serve.
+    /// The executable of a failed upgrade, which never became ready.
     pub refused: Option<PathBuf>,
 }
 
-/// A terminal that was there before.
+/// A terminal inherited from a previous server.
 #[derive(Debug)]
-pub struct Adopted {
+pub struct InheritedTerminal {
     pub(crate) key: u64,
-    /// What the server that asked for it called it.
+    /// The ID that the server passed when spawning it.
     pub meta: u32,
     pub(crate) pid: i32,
     pub(crate) exit: Option<ExitStatus>,
-    /// What was started.
+    /// The original spawn parameters.
     pub spec: SpawnSpec,
     pub(crate) master: OwnedFd,
     pub(crate) store: OwnedFd,
 }
 
-impl Adopted {
-    /// What the holder knows it by.
+impl InheritedTerminal {
+    /// Returns the holder's key for this terminal.
     #[must_use]
     pub fn key(&self) -> u64 {
         self.key
     }
 }
 
-/// What is received when a holder greets.
+/// The result of the handshake with the holder.
 #[derive(Debug)]
-pub struct Greeting {
+pub struct Handshake {
     /// The session's listening socket.
     pub listener: OwnedFd,
     /// The session's lock.
     pub lock: OwnedFd,
-    /// Where the session's own state is kept.
+    /// The memory file that stores the session's state.
     pub state: OwnedFd,
-    /// What there was before.
-    pub was: Was,
-    /// The terminals that were there before.
-    pub held: Vec<Adopted>,
+    /// Information about previous servers.
+    pub was: InheritedState,
+    /// The inherited terminals.
+    pub held: Vec<InheritedTerminal>,
 }
 
-/// The connection of a server to its holder; clones are the same connection.
+/// A server's connection to its holder. Clones share the connection.
 #[derive(Debug, Clone)]
 pub struct Link {
     inner: Arc<Inner>,
@@ -99,14 +99,14 @@ struct Exits {
 }
 
 impl Link {
-    /// Takes the holder's greeting on the socket that it gave this process.
+    /// Performs the handshake on the socket inherited from the holder.
     ///
     /// # Errors
-    /// When the other end is no holder, or goes away.
-    pub fn greet(socket: OwnedFd) -> Result<(Self, Greeting), LinkError> {
+    /// Fails if the peer is not a holder or disconnects.
+    pub fn greet(socket: OwnedFd) -> Result<(Self, Handshake), LinkError> {
         let strange = |what: &str| LinkError::Strange(what.to_owned());
         let (held, was, fds) = match receive(&socket, Wait::Yes)? {
-            Got::Message(
+            RecvOutcome::Message(
                 FromHolder::Hello {
                     held,
                     restarts,
@@ -117,7 +117,7 @@ impl Link {
                 },
                 fds,
             ) => {
-                let was = Was {
+                let was = InheritedState {
                     restarts,
                     before,
                     blank,
@@ -126,17 +126,17 @@ impl Link {
                 };
                 (held, was, fds)
             }
-            Got::Message(other, _) => return Err(LinkError::Strange(format!("{other:?}"))),
-            Got::Nothing | Got::Gone => return Err(LinkError::Gone),
+            RecvOutcome::Message(other, _) => return Err(LinkError::Strange(format!("{other:?}"))),
+            RecvOutcome::Nothing | RecvOutcome::Gone => return Err(LinkError::Gone),
         };
         let [listener, lock, state]: [OwnedFd; 3] = fds
             .try_into()
-            .map_err(|_| strange("a greeting without its descriptors"))?;
+            .map_err(|_| strange("a handshake without file descriptors"))?;
         let mut list = Vec::new();
         let mut exits = Exits::default();
         while list.len() < held {
             match receive(&socket, Wait::Yes)? {
-                Got::Message(
+                RecvOutcome::Message(
                     FromHolder::Held {
                         key,
                         meta,
@@ -148,8 +148,8 @@ impl Link {
                 ) => {
                     let [master, store]: [OwnedFd; 2] = fds
                         .try_into()
-                        .map_err(|_| strange("a terminal without its descriptors"))?;
-                    list.push(Adopted {
+                        .map_err(|_| strange("a terminal without file descriptors"))?;
+                    list.push(InheritedTerminal {
                         key,
                         meta,
                         pid,
@@ -159,14 +159,14 @@ impl Link {
                         store,
                     });
                 }
-                Got::Message(FromHolder::Exited { key, status }, _) => {
+                RecvOutcome::Message(FromHolder::Exited { key, status }, _) => {
                     exits.ended.insert(key, status);
                 }
-                Got::Message(other, _) => return Err(LinkError::Strange(format!("{other:?}"))),
-                Got::Nothing | Got::Gone => return Err(LinkError::Gone),
+                RecvOutcome::Message(other, _) => return Err(LinkError::Strange(format!("{other:?}"))),
+                RecvOutcome::Nothing | RecvOutcome::Gone => return Err(LinkError::Gone),
             }
         }
-        let greeting = Greeting {
+        let greeting = Handshake {
             listener,
             lock,
             state,
@@ -184,33 +184,34 @@ impl Link {
         self.inner.exits.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The descriptor to poll: it is readable when [`Link::hear`] has something to hear.
+    /// Returns the descriptor to poll. Call [`Link::process_messages`] when it is readable.
     #[must_use]
     pub fn fd(&self) -> BorrowedFd<'_> {
         self.inner.socket.as_fd()
     }
 
-    /// Takes in what the holder said. False when it is gone: terminals live on, but would not outlive this process.
-    pub fn hear(&self) -> bool {
+    /// Processes pending messages. Returns false if the holder is gone: terminals keep working, but will not outlive
+    /// this process.
+    pub fn process_messages(&self) -> bool {
         let mut exits = self.exits();
         while !exits.gone {
             match receive(&self.inner.socket, Wait::No) {
-                Ok(Got::Message(FromHolder::Exited { key, status }, _)) => {
+                Ok(RecvOutcome::Message(FromHolder::Exited { key, status }, _)) => {
                     exits.ended.insert(key, status);
                 }
-                Ok(Got::Message(..)) => {}
-                Ok(Got::Nothing) => break,
-                Ok(Got::Gone) | Err(_) => exits.gone = true,
+                Ok(RecvOutcome::Message(..)) => {}
+                Ok(RecvOutcome::Nothing) => break,
+                Ok(RecvOutcome::Gone) | Err(_) => exits.gone = true,
             }
         }
         !exits.gone
     }
 
-    /// How a child ended, if it has. `over` says that its terminal is at its end.
+    /// Returns a child's exit status, if it has exited. `over` means that its PTY has reached EOF.
     pub(crate) fn exit(&self, key: u64, pid: i32, over: bool) -> Option<ExitStatus> {
-        let here = self.hear();
+        let here = self.process_messages();
         let known = self.exits().ended.get(&key).copied();
-        // Without the holder nobody can say how it ended; that it did can be seen.
+        // Without the holder the status is unknown, but the exit itself can be detected.
         known.or_else(|| {
             let lost = ExitStatus {
                 code: None,
@@ -221,7 +222,7 @@ impl Link {
         })
     }
 
-    /// Starts a program on a new PTY: the key, the child, the master, the store.
+    /// Starts a program on a new PTY. Returns the key, the PID, the master and the store.
     pub(crate) fn spawn(&self, meta: u32, spec: &SpawnSpec) -> Result<(u64, i32, OwnedFd, OwnedFd), LinkError> {
         let mut exits = self.exits();
         if exits.gone {
@@ -231,22 +232,22 @@ impl Link {
         send(&self.inner.socket, &ToHolder::Spawn { meta, spec }, &[])?;
         loop {
             match receive(&self.inner.socket, Wait::Yes)? {
-                Got::Message(FromHolder::Spawned { key, pid }, fds) => {
-                    // The kernel drops the descriptors that this process has no room for.
+                RecvOutcome::Message(FromHolder::Spawned { key, pid }, fds) => {
+                    // The kernel drops descriptors that exceed this process's limit.
                     let Ok([master, store]) = <[OwnedFd; 2]>::try_from(fds) else {
-                        self.tell(&ToHolder::Release { key });
+                        self.notify(&ToHolder::Release { key });
                         return Err(LinkError::Failed(
                             "cannot open a terminal: too many open files".to_owned(),
                         ));
                     };
                     return Ok((key, pid, master, store));
                 }
-                Got::Message(FromHolder::Failed { why }, _) => return Err(LinkError::Failed(why)),
-                Got::Message(FromHolder::Exited { key, status }, _) => {
+                RecvOutcome::Message(FromHolder::Failed { why }, _) => return Err(LinkError::Failed(why)),
+                RecvOutcome::Message(FromHolder::Exited { key, status }, _) => {
                     exits.ended.insert(key, status);
                 }
-                Got::Message(other, _) => return Err(LinkError::Strange(format!("{other:?}"))),
-                Got::Nothing | Got::Gone => {
+                RecvOutcome::Message(other, _) => return Err(LinkError::Strange(format!("{other:?}"))),
+                RecvOutcome::Nothing | RecvOutcome::Gone => {
                     exits.gone = true;
                     return Err(LinkError::Gone);
                 }
@@ -254,36 +255,35 @@ impl Link {
         }
     }
 
-    fn tell(&self, message: &ToHolder) {
-        // A holder that is gone is noticed where it is heard.
+    fn notify(&self, message: &ToHolder) {
+        // A closed connection is detected on the next receive.
         let _ = send(&self.inner.socket, message, &[]);
     }
 
-    /// Lets go of a terminal.
     pub(crate) fn release(&self, key: u64) {
         self.exits().ended.remove(&key);
-        self.tell(&ToHolder::Release { key });
+        self.notify(&ToHolder::Release { key });
     }
 
-    /// Lets go of a terminal that nobody takes over.
-    pub fn refuse(&self, adopted: Adopted) {
+    /// Releases an inherited terminal that will not be adopted.
+    pub fn refuse(&self, adopted: InheritedTerminal) {
         let key = adopted.key;
         drop(adopted);
         self.release(key);
     }
 
-    /// The session is served: a server that ends from now on without [`Link::bye`] is started again.
+    /// Reports that the server is ready. From now on, exiting without [`Link::bye`] causes a restart.
     pub fn ready(&self) {
-        self.tell(&ToHolder::Ready);
+        self.notify(&ToHolder::Ready);
     }
 
-    /// The next server is of this program; if that does not get so far as to serve, the one before is started again.
+    /// Sets the executable of the next server. If that never becomes ready, the holder falls back to the previous one.
     pub fn upgrade(&self, exe: &Path) {
-        self.tell(&ToHolder::Upgrade { exe: exe.to_owned() });
+        self.notify(&ToHolder::Upgrade { exe: exe.to_owned() });
     }
 
-    /// The session ends.
+    /// Reports that the session is ending.
     pub fn bye(&self) {
-        self.tell(&ToHolder::Bye);
+        self.notify(&ToHolder::Bye);
     }
 }

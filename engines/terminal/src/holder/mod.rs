@@ -1,14 +1,13 @@
-//! A small process that keeps what must outlive a session's server: the masters of the PTYs, the children, and what each
-//! terminal leaves behind. It parses nothing that a program prints. It starts the server, and starts it again when it ends
-//! without having said goodbye; the new one is handed everything and goes on.
+//! The holder: a small process that owns the PTY masters, child processes and terminal stores, so that they outlive the
+//! session's server. It never parses program output. It starts the server, restarts it after an unannounced exit, and
+//! passes everything to the new one.
 //!
-//! The two speak over a socket of packets: one JSON object each, with descriptors beside it where the message says so. The
-//! holder may be older than the server it starts: fields and messages are only ever added, and what is not known is
-//! passed over.
+//! The two exchange JSON objects over a packet socket, with descriptors attached. The holder may be older than the
+//! server, so fields and messages are only ever added, and unknown ones are ignored.
 
-mod keep;
 mod link;
+mod process;
 mod wire;
 
-pub use keep::{Keep, Kept, hold};
-pub use link::{Adopted, Greeting, Link, LinkError, Was};
+pub use link::{Handshake, InheritedState, InheritedTerminal, Link, LinkError};
+pub use process::{HoldOutcome, SessionFds, hold};

@@ -1,4 +1,4 @@
-//! The messages between holder and server, and how they and their descriptors cross the socket.
+//! The messages between holder and server, and their transport with descriptors.
 
 use std::{
     io::{self, IoSlice, IoSliceMut},
@@ -18,48 +18,46 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{ExitStatus, SpawnSpec};
 
-/// The most bytes of a message.
-const LONGEST: usize = 256 << 10;
-/// The most descriptors beside a message.
-const FDS: usize = 4;
+const MAX_MESSAGE_BYTES: usize = 256 << 10;
+const MAX_FDS: usize = 4;
 
-/// What a server says.
+/// A message from the server.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum ToHolder {
-    /// Start this, for the pane `meta`.
+    /// Spawns a terminal for the pane `meta`.
     Spawn { meta: u32, spec: SpawnSpec },
-    /// Let go of this terminal: it is hung up, and killed when it does not mind.
+    /// Closes a terminal. Its child is killed if it ignores the hangup.
     Release { key: u64 },
-    /// The session is served: from now on a server that ends is started again.
+    /// The server is ready. From now on it is restarted if it exits.
     Ready,
-    /// The session ends: what is still held is hung up.
+    /// The session is ending. All remaining terminals are hung up.
     Bye,
-    /// The next server is of this program.
+    /// Sets the executable of the next server.
     Upgrade { exe: PathBuf },
 }
 
-/// What the holder says.
+/// A message from the holder.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum FromHolder {
-    /// The first word, with the listening socket, the lock and the session's state beside it.
+    /// The handshake. The listening socket, the lock and the session state are attached.
     Hello {
-        /// How many terminals follow.
+        /// Number of `Held` messages that follow.
         held: usize,
-        /// How often a server was started before.
+        /// Number of server restarts so far.
         restarts: u32,
-        /// How the server before ended.
+        /// Exit status of the previous server.
         before: Option<ExitStatus>,
-        /// What was left is not to be looked at: servers that did so ended at once.
+        /// Whether to ignore the saved state, because servers that loaded it failed to start.
         #[serde(default)]
         blank: bool,
-        /// The server before was ended for this one.
+        /// Whether the previous server exited for an upgrade.
         #[serde(default)]
         upgraded: bool,
-        /// A program that was to take over and did not begin to serve.
+        /// The executable of a failed upgrade.
         #[serde(default)]
         refused: Option<PathBuf>,
     },
-    /// A terminal, with its master and its store beside it.
+    /// An existing terminal. Its master and store are attached.
     Held {
         key: u64,
         meta: u32,
@@ -67,32 +65,30 @@ pub(super) enum FromHolder {
         exit: Option<ExitStatus>,
         spec: SpawnSpec,
     },
-    /// What was asked for is started; its master and its store are beside it.
+    /// The spawn succeeded. The master and store are attached.
     Spawned { key: u64, pid: i32 },
-    /// What was asked for could not be started.
+    /// The spawn failed.
     Failed { why: String },
     /// A child ended.
     Exited { key: u64, status: ExitStatus },
 }
 
-/// A pair of ends.
 pub(super) fn pair() -> io::Result<(OwnedFd, OwnedFd)> {
     use rustix::net::{AddressFamily, SocketFlags, SocketType, socketpair};
     let pair = socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
     for end in [&pair.0, &pair.1] {
-        // The longest message has to fit; the system may refuse, and then the long ones fail.
-        let _ = rustix::net::sockopt::set_socket_send_buffer_size(end, 2 * LONGEST);
+        // The largest message must fit. If the system refuses, only large messages fail.
+        let _ = rustix::net::sockopt::set_socket_send_buffer_size(end, 2 * MAX_MESSAGE_BYTES);
     }
     Ok(pair)
 }
 
-/// Sends a message.
 pub(super) fn send(to: impl AsFd, message: &impl Serialize, fds: &[BorrowedFd<'_>]) -> io::Result<()> {
     let bytes = serde_json::to_vec(message)?;
-    if bytes.len() > LONGEST {
+    if bytes.len() > MAX_MESSAGE_BYTES {
         return Err(Errno::MSGSIZE.into());
     }
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(FDS))];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX_FDS))];
     let mut control = SendAncillaryBuffer::new(&mut space);
     if !fds.is_empty() && !control.push(SendAncillaryMessage::ScmRights(fds)) {
         return Err(io::ErrorKind::InvalidInput.into());
@@ -115,31 +111,30 @@ pub(super) enum Wait {
     No,
 }
 
-/// What was received.
-pub(super) enum Got<T> {
-    /// A message, with what came beside it.
+pub(super) enum RecvOutcome<T> {
+    /// A message and its descriptors.
     Message(T, Vec<OwnedFd>),
-    /// There is none now.
+    /// No message is pending.
     Nothing,
     /// The other end is gone.
     Gone,
 }
 
-/// Receives a message; one that is not understood is passed over.
-pub(super) fn receive<T: DeserializeOwned>(from: impl AsFd, wait: Wait) -> io::Result<Got<T>> {
-    let mut bytes = vec![0; LONGEST];
+/// Receives a message, skipping any that cannot be decoded.
+pub(super) fn receive<T: DeserializeOwned>(from: impl AsFd, wait: Wait) -> io::Result<RecvOutcome<T>> {
+    let mut bytes = vec![0; MAX_MESSAGE_BYTES];
     let flags = match wait {
         Wait::Yes => RecvFlags::CMSG_CLOEXEC,
         Wait::No => RecvFlags::CMSG_CLOEXEC | RecvFlags::DONTWAIT,
     };
     loop {
-        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(FDS))];
+        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX_FDS))];
         let mut control = RecvAncillaryBuffer::new(&mut space);
         let got = match rustix::net::recvmsg(&from, &mut [IoSliceMut::new(&mut bytes)], &mut control, flags) {
             Ok(got) => got,
             Err(Errno::INTR) => continue,
-            Err(Errno::AGAIN) => return Ok(Got::Nothing),
-            Err(Errno::CONNRESET) => return Ok(Got::Gone),
+            Err(Errno::AGAIN) => return Ok(RecvOutcome::Nothing),
+            Err(Errno::CONNRESET) => return Ok(RecvOutcome::Gone),
             Err(e) => return Err(e.into()),
         };
         let mut fds = Vec::new();
@@ -149,13 +144,13 @@ pub(super) fn receive<T: DeserializeOwned>(from: impl AsFd, wait: Wait) -> io::R
             }
         }
         if got.bytes == 0 {
-            return Ok(Got::Gone);
+            return Ok(RecvOutcome::Gone);
         }
         if got.flags.contains(ReturnFlags::TRUNC) {
             continue;
         }
         if let Ok(message) = serde_json::from_slice(bytes.get(..got.bytes).unwrap_or_default()) {
-            return Ok(Got::Message(message, fds));
+            return Ok(RecvOutcome::Message(message, fds));
         }
     }
 }

@@ -1,5 +1,4 @@
-//! A block of the cold scrollback: pieces of logical lines, one after the other, and where their rows begin at the
-//! present width. It knows nothing of budgets, and of numbers only its own first.
+//! A block of the cold scrollback: consecutive pieces of logical lines, and their row positions at the current width.
 
 use super::{
     row::{RowView, Run, Style, glyphs},
@@ -10,9 +9,9 @@ use super::{
 const BLOCK_TEXT: usize = 48 * 1024;
 /// …or this many pieces.
 const BLOCK_PIECES: usize = 1024;
-/// It never has more: a row may turn out to begin a piece when it is too late for another block.
+/// Hard limit on pieces. A row may turn out to start a new piece after it is too late to start a new block.
 pub(super) const PIECES_MAX: usize = 2 * BLOCK_PIECES;
-/// …or so many runs, or so many styles: what is open is written into every checkpoint.
+/// A block is also closed at this many runs or styles, because the open block is written into every checkpoint.
 const BLOCK_RUNS: usize = 8192;
 const BLOCK_STYLES: usize = 2048;
 
@@ -22,19 +21,18 @@ const CELLS: u32 = ASCII - 1;
 /// The piece has no wide characters.
 pub(super) const NARROW: u32 = u32::MAX;
 
-/// A logical line, or a part of one that is too long to be kept in one part. How it is cut into rows follows from the
-/// width alone, and is not stored.
+/// A logical line, or part of a very long one. Its row breaks follow from the width and are not stored.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Piece {
-    /// Where its text ends in the block.
+    /// End offset of its text in the block.
     pub(super) text_end: u32,
-    /// Where its runs end. They may cover less than the cells: the rest is in the default style.
+    /// End index of its runs. Cells that the runs do not cover have the default style.
     pub(super) run_end: u32,
-    /// How many rows the block has up to its end.
+    /// Rows in the block up to and including this piece.
     pub(super) rows_end: u32,
-    /// Where its bits begin that say in which cells wide characters begin, or [`NARROW`].
+    /// Start of its bitmap of cells in which a wide character begins, or [`NARROW`].
     pub(super) wide: u32,
-    /// Its cells, and the flags.
+    /// The cell count and flags.
     bits: u32,
 }
 
@@ -55,7 +53,7 @@ impl Piece {
         self.bits & CELLS
     }
 
-    /// Whether the logical line goes on in the next piece.
+    /// Returns whether the logical line continues in the next piece.
     pub(super) const fn open(self) -> bool {
         self.bits & OPEN != 0
     }
@@ -65,10 +63,10 @@ impl Piece {
     }
 }
 
-/// A place in a block: where a row of a piece begins.
+/// The position in a block at which a row starts.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Walk {
-    /// The number of the piece, counted from the first ever.
+pub(super) struct RowCursor {
+    /// The absolute index of the piece.
     pub(super) piece: u64,
     row: u32,
     cell: u32,
@@ -77,8 +75,8 @@ pub(super) struct Walk {
     skip: u16,
 }
 
-impl Walk {
-    /// A place that no piece has.
+impl RowCursor {
+    /// A position that matches no piece.
     pub(super) const NOWHERE: Self = Self {
         piece: u64::MAX,
         row: 0,
@@ -91,17 +89,17 @@ impl Walk {
 
 #[derive(Debug, Default)]
 pub(super) struct Block {
-    /// What it is called outside; another one when it is changed after it was closed.
+    /// The block's ID. It gets a new one if it is modified after being closed.
     pub(super) number: u64,
-    /// The checksum of what was handed out of it, once it is closed and was handed out.
-    pub(super) handed: Option<u32>,
-    /// The number of its first row that is kept, as long as no piece is gone.
+    /// The checksum of the block as exported, once it has been.
+    pub(super) exported: Option<u32>,
+    /// The number of its first retained row.
     pub(super) first: u64,
-    /// The number of its first piece, counted from the first ever.
+    /// The absolute index of its first piece.
     pub(super) piece: u64,
-    /// How many pieces at its front are gone.
+    /// Number of leading pieces that have been evicted.
     pub(super) gone: usize,
-    /// The rows have to be counted anew.
+    /// Whether the rows must be recounted.
     pub(super) stale: bool,
     /// The cells of its longest piece.
     pub(super) widest: u32,
@@ -115,7 +113,7 @@ pub(super) struct Block {
 impl Block {
     pub(super) fn clear(&mut self, number: u64, first: u64, piece: u64) {
         self.number = number;
-        self.handed = None;
+        self.exported = None;
         self.first = first;
         self.piece = piece;
         self.gone = 0;
@@ -151,17 +149,16 @@ impl Block {
             + self.wide.capacity() * size_of::<u64>()
     }
 
-    /// How many rows it has.
     pub(super) fn rows(&self) -> u32 {
         self.pieces.last().map_or(0, |p| p.rows_end)
     }
 
-    /// The number after its last row.
+    /// Returns the number after its last row.
     pub(super) fn end(&self) -> u64 {
         self.first + u64::from(self.rows())
     }
 
-    /// How many rows there are before a piece.
+    /// Returns the number of rows before piece `i`.
     pub(super) fn rows_before(&self, i: usize) -> u32 {
         i.checked_sub(1)
             .and_then(|j| self.pieces.get(j))
@@ -169,7 +166,7 @@ impl Block {
     }
 
     pub(super) fn style(&mut self, s: Style) -> u16 {
-        // Programs use few styles at a time: the newest are looked at first, and not many of them.
+        // Programs use few styles at a time, so only search the most recent ones.
         let from = self.styles.len().saturating_sub(16);
         if let Some(i) = self.styles[from..].iter().rposition(|x| *x == s) {
             return u16::try_from(from + i).unwrap_or(0);
@@ -178,7 +175,7 @@ impl Block {
         u16::try_from(self.styles.len() - 1).unwrap_or(0)
     }
 
-    /// Notes that a wide character begins in a cell of the piece whose bits begin at `from`, the block's last.
+    /// Marks a wide character at `cell` of the block's last piece, whose bitmap starts at `from`.
     pub(super) fn set_wide(&mut self, from: u32, cell: u32) {
         let word = (from + cell / 64) as usize;
         if self.wide.len() <= word {
@@ -192,7 +189,7 @@ impl Block {
         word >> (cell % 64) & 1 != 0
     }
 
-    /// Where the row ends that begins at a cell of a piece. A wide character is not cut in two.
+    /// Returns the end of the row that starts at `cell`. A wide character is never split.
     fn row_end(&self, p: Piece, cell: u32, cols: u32) -> u32 {
         let end = cell + cols;
         if end >= p.cells() {
@@ -204,7 +201,7 @@ impl Block {
         }
     }
 
-    /// The row of a piece that a cell is in, and where it begins.
+    /// Returns the index and first cell of the row that contains `cell`.
     pub(super) fn row_of(&self, p: Piece, cell: u32, cols: u32) -> (u32, u32) {
         let cell = cell.min(p.cells().saturating_sub(1));
         if p.wide == NARROW {
@@ -221,7 +218,7 @@ impl Block {
         }
     }
 
-    /// The cell where row `k` of a piece begins.
+    /// Returns the cell where row `k` of a piece begins.
     pub(super) fn row_start(&self, i: usize, k: u32, cols: u32) -> u32 {
         let Some(&p) = self.pieces.get(i) else { return 0 };
         if p.wide == NARROW {
@@ -230,12 +227,11 @@ impl Block {
         (0..k).fold(0, |cell, _| self.row_end(p, cell, cols))
     }
 
-    /// How many rows a piece makes.
+    /// Returns the number of rows in a piece.
     pub(super) fn count(&self, p: Piece, cols: u32) -> u32 {
         self.row_of(p, u32::MAX, cols).0 + 1
     }
 
-    /// Counts all rows anew.
     pub(super) fn recount(&mut self, cols: u32) {
         let mut rows = 0;
         for i in 0..self.pieces.len() {
@@ -247,7 +243,7 @@ impl Block {
         self.stale = false;
     }
 
-    /// Where the text and the runs of a piece begin.
+    /// Returns the start offsets of a piece's text and runs.
     pub(super) fn begin(&self, i: usize) -> (u32, u32) {
         i.checked_sub(1)
             .and_then(|j| self.pieces.get(j))
@@ -258,8 +254,8 @@ impl Block {
         self.text.get(from as usize..to as usize).unwrap_or_default()
     }
 
-    /// Goes on to a later cell of the piece.
-    fn advance(&self, p: Piece, at: &mut Walk, cell: u32) {
+    /// Advances `at` to a later cell of the piece.
+    fn advance(&self, p: Piece, at: &mut RowCursor, cell: u32) {
         let mut left = cell.saturating_sub(at.cell);
         if p.ascii() {
             at.text += left;
@@ -291,17 +287,17 @@ impl Block {
         at.cell = cell;
     }
 
-    /// Row `k` of a piece. `near` is where the last reading ended, and is moved on: rows are mostly read in order.
-    pub(super) fn row(&self, i: usize, k: u32, cols: u32, near: &mut Walk) -> Option<RowView<'_>> {
+    /// Returns row `k` of a piece. `near` caches the end of the last read, since rows are mostly read in order.
+    pub(super) fn row(&self, i: usize, k: u32, cols: u32, near: &mut RowCursor) -> Option<RowView<'_>> {
         let p = *self.pieces.get(i)?;
         let piece = self.piece + i as u64;
         if near.piece != piece || near.row > k {
             let (text, run) = self.begin(i);
-            *near = Walk {
+            *near = RowCursor {
                 piece,
                 text,
                 run,
-                ..Walk::NOWHERE
+                ..RowCursor::NOWHERE
             };
         }
         let mut at = *near;
@@ -334,7 +330,7 @@ impl Block {
         })
     }
 
-    /// Makes one piece of two neighbours, of which the first is open. The rows have to be counted afterwards.
+    /// Merges the open piece `i` with the next. The rows must be recounted afterwards.
     pub(super) fn merge(&mut self, i: usize) {
         let (Some(&a), Some(&b)) = (self.pieces.get(i), self.pieces.get(i + 1)) else {
             return;
@@ -364,7 +360,7 @@ impl Block {
         self.stale = true;
     }
 
-    /// Notes anew where the wide characters of a piece are.
+    /// Rebuilds the wide-character bitmap of a piece.
     pub(super) fn note_wide(&mut self, i: usize) {
         let Some(&p) = self.pieces.get(i) else { return };
         let from = u32::try_from(self.wide.len()).unwrap_or(NARROW);

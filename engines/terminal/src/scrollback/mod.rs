@@ -1,10 +1,9 @@
-//! Cold scrollback: lines that left the emulator's grid, packed as UTF-8 text with runs of styles, in blocks that are
-//! recycled. It owns the lines' numbering and the budgets; it knows nothing of the emulator that the lines come from.
+//! Cold scrollback: lines that have left the emulator's grid, packed into recycled blocks as UTF-8 text with style
+//! runs. This module owns line numbering and the size limits.
 //!
-//! What is stored are logical lines, in pieces of a bounded length; how they are cut into rows follows from the width,
-//! so that another width costs a division for each piece and no text is moved. A *row* is what fits into the width; one
-//! that is `wrapped` goes on in the next. The budget in lines counts pieces: a narrow screen costs no history, and a
-//! line that never ends is as many lines as it has pieces.
+//! Logical lines are stored in *pieces* of bounded length. A *row* is the part that fits the width, and a `wrapped` row
+//! continues in the next. Row breaks follow from the width, so a resize costs one division per piece and moves no text.
+//! The line limit counts pieces: a narrow screen loses no history, and an endless line counts once per piece.
 
 mod block;
 mod row;
@@ -16,7 +15,7 @@ use std::{cell::Cell, collections::VecDeque, sync::Arc};
 
 pub use self::save::{ClosedBlock, block_number, split_blocks};
 use self::{
-    block::{Block, NARROW, Walk},
+    block::{Block, NARROW, RowCursor},
     write::{PIECE_CELLS, Tail},
 };
 pub(crate) use self::{
@@ -25,7 +24,6 @@ pub(crate) use self::{
     write::RowWriter,
 };
 
-/// The store.
 #[derive(Debug)]
 pub(crate) struct Scrollback {
     blocks: VecDeque<Block>,
@@ -44,15 +42,15 @@ pub(crate) struct Scrollback {
     bytes: usize,
     max_lines: usize,
     max_bytes: usize,
-    /// No piece has more cells.
+    /// Upper bound on the cells in any piece.
     widest: u32,
     tail: Tail,
     /// The rows of the last piece.
     tail_rows: u32,
-    /// Pieces that are one line with the next, and were cut only because the width changed between them.
+    /// Pieces that were split from the next one only because the width changed between them.
     seams: Vec<u64>,
-    /// Where the last reading ended.
-    near: Cell<Walk>,
+    /// The position at which the last read ended.
+    near: Cell<RowCursor>,
 }
 
 impl Scrollback {
@@ -72,7 +70,7 @@ impl Scrollback {
             tail: Tail::new(0),
             tail_rows: 0,
             seams: Vec::new(),
-            near: Cell::new(Walk::NOWHERE),
+            near: Cell::new(RowCursor::NOWHERE),
         }
     }
 
@@ -94,7 +92,7 @@ impl Scrollback {
         self.blocks.iter().chain(&self.spare).map(Block::memory).sum()
     }
 
-    /// Forgets everything; `skip` more numbers are used up (rows that were never stored).
+    /// Removes all lines and skips `skip` further row numbers, for rows that were never stored.
     pub(crate) fn clear(&mut self, skip: u64) {
         *self = Self {
             cols: self.cols,
@@ -128,7 +126,7 @@ impl Scrollback {
             let several = self.blocks.len() > 1;
             let Some(front) = self.blocks.front_mut() else { break };
             if over_bytes && several {
-                // Bytes come back only with a whole block.
+                // Memory is only freed a whole block at a time.
                 self.kept -= front.pieces.len() - front.gone;
                 self.first = front.end();
                 front.gone = front.pieces.len();
@@ -142,7 +140,7 @@ impl Scrollback {
             {
                 if self.blocks.is_empty() {
                     self.tail = Tail::new(0);
-                    self.near.set(Walk::NOWHERE);
+                    self.near.set(RowCursor::NOWHERE);
                     self.seams.clear();
                     self.bytes = 0;
                 } else {
@@ -153,7 +151,7 @@ impl Scrollback {
         }
     }
 
-    /// Where a row is kept: its block, its piece in that, and which of the piece's rows it is.
+    /// Returns the block, piece and row within the piece for a row number.
     fn locate(&self, line: u64) -> Option<(usize, usize, u32)> {
         if line < self.first || line >= self.next {
             return None;
@@ -165,7 +163,6 @@ impl Scrollback {
         Some((b, i, at - block.rows_before(i)))
     }
 
-    /// The row of a number.
     pub(crate) fn row(&self, line: u64) -> Option<RowView<'_>> {
         let (b, i, k) = self.locate(line)?;
         let mut near = self.near.get();
@@ -174,7 +171,7 @@ impl Scrollback {
         row
     }
 
-    /// Whether the row of a number goes on in the next.
+    /// Returns whether a row continues in the next.
     pub(crate) fn wrapped(&self, line: u64) -> bool {
         let Some((b, i, k)) = self.locate(line) else {
             return false;
@@ -185,7 +182,7 @@ impl Scrollback {
         p.open() || block.rows_before(i) + k + 1 < p.rows_end
     }
 
-    /// The pieces from the one that has row `from` on, as they are kept. The text of closed blocks is shared, not copied.
+    /// Returns the pieces starting with the one that contains row `from`. The text of closed blocks is shared.
     pub(crate) fn copy(&mut self, from: u64) -> Vec<Part> {
         let begin = self.blocks.partition_point(|b| b.end() <= from);
         let open = self.blocks.len().saturating_sub(1);
@@ -212,15 +209,15 @@ impl Scrollback {
         parts.collect()
     }
 
-    /// Another width: all rows are numbered anew, beginning with the first one's number. The numbers in `lines` are
-    /// changed to those of the rows where the same text is now; those after the last row stay so far behind it.
+    /// Changes the width and renumbers all rows, starting from the first row's number. Updates `lines` to point at the
+    /// same text. Numbers past the last row keep their distance from it.
     pub(crate) fn rewrap(&mut self, cols: usize, lines: &mut [u64]) {
         let (old, new) = (self.cols, u32::try_from(cols).unwrap_or(u32::MAX >> 2).max(2));
         if old == new {
             return;
         }
         self.cols = new;
-        self.near.set(Walk::NOWHERE);
+        self.near.set(RowCursor::NOWHERE);
         if self.seams.is_empty() && self.widest <= old.min(new) {
             return;
         }
@@ -266,7 +263,7 @@ impl Scrollback {
         }
     }
 
-    /// Joins the pieces of a line that came at different widths.
+    /// Joins the pieces of a line that were written at different widths.
     fn merge_seams(&mut self, marks: &mut [Mark]) {
         let seams = std::mem::take(&mut self.seams);
         let last = self.blocks.len().saturating_sub(1);
@@ -289,7 +286,7 @@ impl Scrollback {
             self.kept -= 1;
             if block < last {
                 b.number = self.next_block;
-                b.handed = None;
+                b.exported = None;
                 self.next_block += 1;
                 self.bytes = (self.bytes + b.bytes()).saturating_sub(before);
             }
@@ -321,17 +318,17 @@ impl Scrollback {
     }
 }
 
-/// What a block keeps, without its styles.
+/// The text of a block, without styles.
 #[derive(Debug)]
 pub(crate) struct Part {
     text: Arc<Vec<u8>>,
-    /// Where in it the text of the first piece begins.
+    /// Offset of the first piece's text.
     skip: usize,
     pub(crate) pieces: Box<[PartPiece]>,
 }
 
 impl Part {
-    /// The text of its pieces, one behind the other.
+    /// Returns the concatenated text of its pieces.
     pub(crate) fn text(&self) -> &[u8] {
         self.text.get(self.skip..).unwrap_or_default()
     }
@@ -342,15 +339,15 @@ impl Part {
 pub(crate) struct PartPiece {
     /// The number of its first row.
     pub(crate) first: u64,
-    /// Where its text ends.
+    /// End offset of its text.
     pub(crate) text_end: u32,
-    /// The line goes on in the next piece.
+    /// Whether the line continues in the next piece.
     pub(crate) open: bool,
 }
 
-/// A place that is to be found again at another width.
+/// A position to track across a change of width.
 struct Mark {
-    /// Which of the lines asked for.
+    /// Index into the caller's list of lines.
     which: usize,
     block: usize,
     piece: usize,

@@ -1,9 +1,9 @@
-//! How a row of the cold scrollback is read: its text, its graphemes, its cells.
+//! Read access to a cold scrollback row as text, graphemes or cells.
 
 use qd_tty::{Attrs, Cell, Color, LinkId, Sym};
 use unicode_width::UnicodeWidthChar;
 
-/// How a run of cells looks.
+/// The style of a run of cells.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Style {
     pub(crate) fg: Color,
@@ -35,7 +35,7 @@ impl Style {
     }
 }
 
-/// So many cells in a row look the same.
+/// Consecutive cells with the same style.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Run {
     pub(super) cells: u16,
@@ -49,10 +49,10 @@ pub(crate) struct RowView<'a> {
     /// Columns it takes.
     pub(super) cells: u32,
     pub(super) runs: &'a [Run],
-    /// How much of the first run belongs to rows before this one.
+    /// Cells of the first run that belong to earlier rows.
     pub(super) skip: u16,
     pub(super) styles: &'a [Style],
-    /// It goes on in the next row.
+    /// Whether the line continues in the next row.
     pub(crate) wrapped: bool,
     pub(super) ascii: bool,
 }
@@ -82,12 +82,12 @@ pub(super) fn glyphs(text: &str) -> impl Iterator<Item = Glyph<'_>> {
 }
 
 impl<'a> RowView<'a> {
-    /// The row's text, as long as it was written.
+    /// Returns the row's text, without padding.
     pub(crate) fn text(&self) -> &'a str {
         std::str::from_utf8(self.text).unwrap_or_default()
     }
 
-    /// The row's graphemes.
+    /// Returns the row's graphemes.
     pub(crate) fn glyphs(&self) -> impl Iterator<Item = Glyph<'a>> {
         glyphs(self.text())
     }
@@ -104,7 +104,7 @@ impl<'a> RowView<'a> {
         })
     }
 
-    /// Writes the row's cells; what it does not reach is blank.
+    /// Writes the row's cells to `out`, padding with blanks.
     pub(crate) fn fill(&self, out: &mut [Cell]) {
         let mut x = 0;
         if self.ascii {
@@ -153,7 +153,7 @@ impl<'a> RowView<'a> {
     }
 }
 
-/// The symbol of a grapheme as the emulator has it.
+/// Returns the symbol of a grapheme as the emulator has it.
 pub(crate) fn sym_of(text: &str) -> Sym {
     let mut it = text.chars();
     match (it.next(), it.next()) {
@@ -167,7 +167,7 @@ pub(crate) fn unsure(text: &str) -> bool {
     text.chars().any(unsure_char)
 }
 
-/// Whether terminals disagree about the width of what this character makes or is part of.
+/// Returns whether terminals disagree about the width of a grapheme that contains `c`.
 pub(crate) const fn unsure_char(c: char) -> bool {
     matches!(c, '\u{fe0e}' | '\u{fe0f}' | '\u{200d}' | '\u{1f3fb}'..='\u{1f3ff}' | '\u{1f1e6}'..='\u{1f1ff}' | '\u{20e3}')
 }

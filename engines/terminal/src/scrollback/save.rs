@@ -1,6 +1,6 @@
-//! The cold scrollback in checkpoints. Closed blocks are written once each and never change under their number; what
-//! changes goes into every checkpoint: which blocks there are, the open one, and what joins the next row to the last.
-//! Where rows begin follows from the width, and is not written.
+//! Checkpoint encoding of the cold scrollback. Each closed block is written once and is immutable under its number.
+//! Every checkpoint contains the list of blocks, the open block, and the state needed to append the next row. Row
+//! breaks follow from the width and are not written.
 
 use std::{collections::HashMap, ops::Range};
 
@@ -8,7 +8,7 @@ use qd_tty::{Attrs, Color, LinkId, link_uri};
 
 use super::{
     Scrollback,
-    block::{Block, NARROW, PIECES_MAX, Piece, Walk},
+    block::{Block, NARROW, PIECES_MAX, Piece, RowCursor},
     row::{Run, Style},
     text::Text,
     write::{PIECE_CELLS, Tail, may_grow},
@@ -18,28 +18,28 @@ use crate::{
     codec::{Reader, put, put_bytes, put_len, sum},
 };
 
-/// What a block begins with; the last byte is the form it is written in.
+/// The last byte is the format version.
 const MAGIC: [u8; 5] = *b"qdsb\x01";
 /// The magic, the number, the body's length and its checksum.
 const HEAD: usize = 5 + 8 + 4 + 4;
-/// No piece has more cells than a whole one and a row.
+/// A piece can exceed its nominal size by at most one row.
 const CELLS_MAX: u64 = PIECE_CELLS as u64 + u16::MAX as u64 + 1;
 /// More lines than any terminal prints.
 pub(crate) const NUMBER_MAX: u64 = 1 << 60;
-/// Nothing in a block is longer.
+/// Maximum size of a block's body.
 const BODY_MAX: usize = 64 << 20;
 
 /// A block of the scrollback that was closed since the last checkpoint.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClosedBlock {
-    /// Its number. No other block of the terminal has it, and what has it never changes.
+    /// The block's ID. It is unique within the terminal, and its contents never change.
     pub number: u64,
-    /// Where its bytes are in the buffer that was given.
+    /// The block's byte range in the caller's buffer.
     pub at: Range<usize>,
 }
 
-/// Splits what [`crate::Vt::checkpoint`] wrote of closed blocks, one behind the other, into the blocks. It ends at the first
-/// that is cut off or that does not begin as a block does. Checksums are looked at when the blocks are used.
+/// Splits the concatenated blocks written by [`crate::Vt::checkpoint`]. Stops at the first truncated block or invalid
+/// header. Checksums are verified later, when the blocks are used.
 pub fn split_blocks(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut rest = bytes;
     std::iter::from_fn(move || {
@@ -50,13 +50,13 @@ pub fn split_blocks(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// The number of a block, as [`ClosedBlock::number`]; `None` when it does not begin as a block does.
+/// Returns a block's [`ClosedBlock::number`], or `None` if its header is invalid.
 #[must_use]
 pub fn block_number(block: &[u8]) -> Option<u64> {
     head(block).map(|h| h.0)
 }
 
-/// Makes the checksums of blocks fit: for the fuzzer, which would not get further else.
+/// Fixes up block checksums, so that the fuzzer gets past them.
 pub(crate) fn seal_blocks(mut blocks: &mut [u8]) {
     while let Some((_, _, body)) = head(blocks)
         && let Some((block, rest)) = std::mem::take(&mut blocks).split_at_mut_checked(HEAD + body)
@@ -67,7 +67,7 @@ pub(crate) fn seal_blocks(mut blocks: &mut [u8]) {
     }
 }
 
-/// The number, the checksum and the length of the body.
+/// Returns the number, the checksum and the length of the body.
 fn head(block: &[u8]) -> Option<(u64, u32, usize)> {
     let rest = block.strip_prefix(&MAGIC)?;
     let (number, rest) = rest.split_first_chunk::<8>()?;
@@ -98,7 +98,7 @@ fn color(r: &mut Reader<'_>) -> Result<Color, RestoreError> {
 }
 
 impl Block {
-    /// Appends what it holds.
+    /// Serializes the block.
     fn save(&self, out: &mut Vec<u8>) {
         out.reserve(self.text.len() + self.runs.len() * 4 + self.pieces.len() * 4 + self.styles.len() * 8);
         let mut links: Vec<LinkId> = Vec::new();
@@ -117,7 +117,7 @@ impl Block {
         for s in &self.styles {
             let link = index.get(&s.link.number()).copied().unwrap_or(0);
             let bits = s.attrs.bits();
-            // Most have no colour of the underline and no link.
+            // Most styles have no underline colour and no link.
             let more = !s.ul.is_default() || link != 0;
             put(out, u64::from(bits) << 1 | u64::from(more));
             put_color(out, s.fg);
@@ -258,8 +258,8 @@ fn word(b: &[u8]) -> u64 {
     b.first_chunk::<8>().map_or(0, |b| u64::from_le_bytes(*b))
 }
 
-/// How many pieces and rows a checkpoint says that a closed block has, and its checksum.
-struct Listed {
+/// A checkpoint's entry for a closed block.
+struct BlockEntry {
     number: u64,
     sum: u32,
     pieces: u64,
@@ -267,11 +267,11 @@ struct Listed {
 }
 
 impl Scrollback {
-    /// Appends the blocks that were closed and not handed out yet to `out`.
-    pub(crate) fn hand_out(&mut self, out: &mut Vec<u8>) -> Vec<ClosedBlock> {
+    /// Appends the closed blocks that have not been exported yet to `out`.
+    pub(crate) fn export_blocks(&mut self, out: &mut Vec<u8>) -> Vec<ClosedBlock> {
         let mut closed = Vec::new();
         let open = self.blocks.len().saturating_sub(1);
-        for b in self.blocks.iter_mut().take(open).filter(|b| b.handed.is_none()) {
+        for b in self.blocks.iter_mut().take(open).filter(|b| b.exported.is_none()) {
             let from = out.len();
             out.extend_from_slice(&MAGIC);
             out.extend_from_slice(&b.number.to_le_bytes());
@@ -282,7 +282,7 @@ impl Scrollback {
             let len = u32::try_from(out.len() - body).unwrap_or(u32::MAX);
             out[body - 8..body - 4].copy_from_slice(&len.to_le_bytes());
             out[body - 4..body].copy_from_slice(&sum.to_le_bytes());
-            b.handed = Some(sum);
+            b.exported = Some(sum);
             closed.push(ClosedBlock {
                 number: b.number,
                 at: from..out.len(),
@@ -291,14 +291,14 @@ impl Scrollback {
         closed
     }
 
-    /// Hands all closed blocks out anew.
-    pub(crate) fn hand_out_again(&mut self) {
+    /// Marks all closed blocks as not yet exported.
+    pub(crate) fn reexport_blocks(&mut self) {
         for b in &mut self.blocks {
-            b.handed = None;
+            b.exported = None;
         }
     }
 
-    /// The numbers of the closed blocks, from the oldest to the newest.
+    /// Returns the numbers of the closed blocks, from the oldest to the newest.
     pub(crate) fn closed(&self) -> Vec<Range<u64>> {
         let mut out: Vec<Range<u64>> = Vec::new();
         for b in self.blocks.iter().take(self.blocks.len().saturating_sub(1)) {
@@ -310,7 +310,7 @@ impl Scrollback {
         out
     }
 
-    /// Appends all but the closed blocks, which must be handed out.
+    /// Serializes everything except the closed blocks, which must already be exported.
     pub(crate) fn save(&self, out: &mut Vec<u8>) {
         put(out, self.first);
         put(out, u64::from(self.widest));
@@ -323,13 +323,13 @@ impl Scrollback {
         put_len(out, front.gone);
         for b in self.blocks.iter().take(self.blocks.len() - 1) {
             put(out, b.number);
-            out.extend_from_slice(&b.handed.unwrap_or(0).to_le_bytes());
+            out.extend_from_slice(&b.exported.unwrap_or(0).to_le_bytes());
             put_len(out, b.pieces.len());
             put(out, u64::from(b.rows() - b.rows_before(b.gone)));
         }
         put(out, back.number);
         back.save(out);
-        // The rest of what is known of the last piece is in the piece.
+        // The rest of the tail state can be derived from the last piece.
         out.push(u8::from(self.tail.open));
         put_len(out, self.seams.len());
         for s in &self.seams {
@@ -337,8 +337,8 @@ impl Scrollback {
         }
     }
 
-    /// Reads what [`Scrollback::save`] wrote, with the closed blocks beside it; `self` is an empty store of the width. When
-    /// one is missing or damaged, it is forgotten with all that is older. The number of those that are forgotten.
+    /// Loads the output of [`Scrollback::save`] and its closed blocks into an empty store of the same width. A missing
+    /// or corrupt block is dropped along with all older ones. Returns the number of dropped blocks.
     pub(crate) fn load<'a>(
         &mut self,
         r: &mut Reader<'_>,
@@ -356,7 +356,7 @@ impl Scrollback {
         let mut gone = r.len(PIECES_MAX)?;
         let mut listed = Vec::with_capacity(closed);
         for _ in 0..closed {
-            listed.push(Listed {
+            listed.push(BlockEntry {
                 number: r.number()?,
                 sum: u32::from_le_bytes(r.array()?),
                 pieces: r.at_most(PIECES_MAX as u64)?,
@@ -417,7 +417,7 @@ impl Scrollback {
             self.tail.open &= grows;
         }
         self.blocks.push_back(open);
-        self.near.set(Walk::NOWHERE);
+        self.near.set(RowCursor::NOWHERE);
         let n = r.count(64)?;
         for _ in 0..n {
             self.seams.push(r.at_most(2 * NUMBER_MAX)?);
@@ -426,24 +426,24 @@ impl Scrollback {
         Ok(lost)
     }
 
-    /// A closed block, when it is what the checkpoint says.
-    fn load_closed(&self, body: &[u8], l: &Listed, gone: usize) -> Option<Block> {
+    /// Loads a closed block if it matches the checkpoint's entry.
+    fn load_closed(&self, body: &[u8], l: &BlockEntry, gone: usize) -> Option<Block> {
         if sum(body) != l.sum {
             return None;
         }
-        let mut r = Reader::new(body, "a block of the scrollback");
+        let mut r = Reader::new(body, "a scrollback block");
         let mut b = Block::load(&mut r).ok()?;
         if r.left() > 0 || b.pieces.len() as u64 != l.pieces || gone > b.pieces.len() {
             return None;
         }
         b.number = l.number;
-        b.handed = Some(l.sum);
+        b.exported = Some(l.sum);
         b.gone = gone;
         b.recount(self.cols);
         (u64::from(b.rows()) == l.rows).then_some(b)
     }
 
-    /// What is known of the last piece while rows may be added to it.
+    /// Reconstructs the tail state from the open block.
     fn tail_of(&self, open: &Block) -> Option<(Tail, u32)> {
         let i = open.pieces.len().checked_sub(1)?;
         let p = *open.pieces.get(i)?;

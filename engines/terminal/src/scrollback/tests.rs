@@ -123,7 +123,7 @@ fn push_styled(s: &mut Scrollback, row: &Line, wrapped: bool) {
     w.finish(wrapped);
 }
 
-/// What the store has, line by line: each grapheme with its style.
+/// Reads back all lines as graphemes with their styles.
 fn read(s: &Scrollback) -> Vec<Line> {
     let mut out = vec![Vec::new()];
     for n in s.first()..s.next() {
@@ -150,8 +150,8 @@ fn read(s: &Scrollback) -> Vec<Line> {
 proptest::proptest! {
     #![proptest_config(proptest::prelude::ProptestConfig { cases: 300, ..Default::default() })]
 
-    /// Rows that come in at one width are read at another: the same text in the same styles, whatever the widths were,
-    /// and at one width row by row as they came. Lines are found again where they were.
+    /// Text and styles survive any sequence of widths, rows are unchanged at a constant width, and tracked lines are
+    /// found again.
     #[test]
     fn any_widths(
         steps in proptest::collection::vec((2..40usize, proptest::collection::vec("[a-c]{0,90}|[a\u{e9}\u{6f22}]{0,60}|\u{6f22}{0,40}", 0..8)), 1..8),
@@ -186,7 +186,7 @@ proptest::proptest! {
                 let cut = wrap(&line, cols);
                 let last = cut.len() - 1;
                 for (j, row) in cut.into_iter().enumerate() {
-                    // A line that goes on at another width.
+                    // A line that continues at another width.
                     let goes_on = j < last || (i + 1 == count && !ends && !row.is_empty());
                     if j == last { open = goes_on; }
                     rows.push((row, goes_on));
@@ -233,7 +233,7 @@ fn a_line_that_never_ends_keeps_to_the_budget_and_its_pieces_are_one_line() {
     assert_eq!(line[1], s.next());
     let text: String = (0..4).map(|i| s.row(line[0] + i).unwrap().text().to_owned()).collect();
     assert!(text.contains(&format!("{:050}", 29_000)), "{text}");
-    // In lines it counts by its pieces.
+    // The line limit counts its pieces.
     s.set_limits(10, usize::MAX);
     assert!((s.next() - s.first()) * 30 < 10 * u64::from(2 * PIECE_CELLS));
 }

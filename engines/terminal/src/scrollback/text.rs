@@ -1,5 +1,5 @@
-//! The text of a block: the block's own while it grows, and shared with those who search it once it is closed, so that to
-//! search a terminal costs its thread next to nothing.
+//! The text of a block. It is owned while it grows and shared once closed, so that a search costs the terminal's thread
+//! almost nothing.
 
 use std::{ops::Deref, sync::Arc};
 
@@ -10,7 +10,7 @@ pub(super) enum Text {
 }
 
 impl Text {
-    /// The text as others may keep it.
+    /// Returns a shared reference to the text.
     pub(super) fn share(&mut self) -> Arc<Vec<u8>> {
         let text = match std::mem::take(self) {
             Self::Own(text) => Arc::new(text),
@@ -20,7 +20,7 @@ impl Text {
         text
     }
 
-    /// The text, to be written to.
+    /// Returns the text for writing.
     #[inline]
     pub(super) fn own(&mut self) -> &mut Vec<u8> {
         match self {
@@ -29,7 +29,7 @@ impl Text {
         }
     }
 
-    /// Forgets the text; its memory is used again, if nobody else has it.
+    /// Clears the text, reusing its allocation unless it is shared.
     pub(super) fn clear(&mut self) {
         if let Self::Shared(text) = self {
             *self = Self::Own(Arc::try_unwrap(std::mem::take(text)).unwrap_or_default());

@@ -1,22 +1,22 @@
-//! How rows get into the cold scrollback: a row that goes on where the last one was cut becomes one piece with it.
+//! Appends rows to the cold scrollback. A row that continues a wrapped one joins its piece.
 
 use super::{
     Scrollback,
-    block::{Block, NARROW, PIECES_MAX, Piece, Walk},
+    block::{Block, NARROW, PIECES_MAX, Piece, RowCursor},
     row::{Run, Style},
 };
 
-/// A piece that has so many cells takes no further row…
+/// A piece accepts no more rows once it has this many cells…
 pub(super) const PIECE_CELLS: u32 = 8192;
-/// …nor one with so many bytes of text.
+/// …or this many bytes of text.
 const PIECE_TEXT: u32 = 32 * 1024;
-/// So many places are remembered where a logical line was cut between two widths.
+/// Maximum number of remembered splits caused by a change of width.
 const SEAMS_MAX: usize = 64;
 
 /// The last piece, while rows may be added to it.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Tail {
-    /// It goes on, and may become longer.
+    /// Whether the line continues, so that the piece may grow.
     pub(super) open: bool,
     /// Its cells.
     pub(super) cells: u32,
@@ -24,10 +24,10 @@ pub(super) struct Tail {
     pub(super) covered: u32,
     /// The cells of its last row.
     pub(super) last: u32,
-    /// Where its bits for wide characters begin, or [`NARROW`].
+    /// Start of its wide-character bitmap, or [`NARROW`].
     pub(super) wide: u32,
     pub(super) ascii: bool,
-    /// Where its text begins in the block.
+    /// Start offset of its text in the block.
     pub(super) text: usize,
 }
 
@@ -45,7 +45,7 @@ impl Tail {
     }
 }
 
-/// Whether more rows may be added to piece `i` of a block, which has so many cells and bytes of text.
+/// Returns whether piece `i`, with the given cell count and text length, accepts more rows.
 pub(super) fn may_grow(cells: u32, text: u32, i: usize) -> bool {
     cells < PIECE_CELLS && text < PIECE_TEXT && i + 2 < PIECES_MAX
 }
@@ -55,7 +55,7 @@ pub(super) fn may_grow(cells: u32, text: u32, i: usize) -> bool {
 enum Join {
     Yes,
     No,
-    /// When it begins with a wide character: the row before has one column left, where that did not fit.
+    /// Only if it starts with a wide character, which did not fit the one column left in the previous row.
     IfWide,
 }
 
@@ -64,7 +64,7 @@ pub(crate) struct RowWriter<'a> {
     store: &'a mut Scrollback,
     tail: Tail,
     join: Join,
-    /// Where the row's text begins.
+    /// Start offset of the row's text.
     text: usize,
     cells: u32,
     styled: bool,
@@ -119,13 +119,13 @@ impl Scrollback {
 }
 
 impl RowWriter<'_> {
-    /// Where the row's text goes: only for text that is pushed with [`RowWriter::ascii`] beside it.
+    /// Returns the text buffer. Bytes appended to it must be reported with [`RowWriter::ascii`].
     #[inline]
     pub(crate) fn buffer(&mut self) -> Option<&mut Vec<u8>> {
         self.store.blocks.back_mut().map(|b| b.text.own())
     }
 
-    /// Says what the row begins with, which may decide where it belongs.
+    /// Decides from the width of the first character whether the row joins the previous piece.
     #[inline]
     fn begins(&mut self, wide: bool) {
         if self.join == Join::IfWide {
@@ -206,11 +206,11 @@ impl RowWriter<'_> {
     pub(crate) fn finish(mut self, wrapped: bool) {
         self.begins(false);
         if self.cells == 0 && self.join == Join::Yes {
-            // A row without cells is one only by itself.
+            // An empty row is a piece of its own.
             self.join = Join::IfWide;
             self.begins(false);
         }
-        // A default run at the end says nothing.
+        // A trailing run in the default style is redundant.
         if self.styled && self.run_style != Style::DEFAULT {
             self.flush_run();
         }
@@ -241,7 +241,7 @@ impl RowWriter<'_> {
         let mut old = 0;
         if joins {
             old = store.tail_rows;
-            store.near.set(Walk::NOWHERE);
+            store.near.set(RowCursor::NOWHERE);
         }
         let rows = if self.cells <= store.cols {
             old + 1

@@ -1,5 +1,5 @@
-//! From the emulator's cells to the house's, and to packed scrollback rows. Pure functions. Both ways see a row in the
-//! same light: half of a wide character is a blank, a tab is a blank, and a row ends after its last cell that shows.
+//! Converts alacritty's cells to `qd_tty` cells and to packed scrollback rows. In both, a tab or half of a wide
+//! character is a blank, and a row ends after its last visible cell.
 
 use alacritty_terminal::{
     term::cell::{Cell as Src, Flags},
@@ -13,13 +13,13 @@ pub(super) const DEFAULT_FG: SrcColor = SrcColor::Named(NamedColor::Foreground);
 pub(super) const DEFAULT_BG: SrcColor = SrcColor::Named(NamedColor::Background);
 
 /// Flags that change how a blank looks, or what it means.
-const SHOWS: Flags = Flags::INVERSE
+const VISIBLE_FLAGS: Flags = Flags::INVERSE
     .union(Flags::ALL_UNDERLINES)
     .union(Flags::STRIKEOUT)
     .union(Flags::WIDE_CHAR)
     .union(Flags::WIDE_CHAR_SPACER);
 
-/// A colour; the named ones that are not of the sixteen mean the default.
+/// Converts a colour. Named colours other than the sixteen ANSI ones become the default.
 #[inline]
 pub(super) fn color(c: SrcColor) -> Color {
     match c {
@@ -88,26 +88,26 @@ fn style(c: &Src) -> Style {
     s
 }
 
-/// Whether the cell is one that was never written, or written as such.
+/// Returns whether the cell is indistinguishable from one that was never written.
 #[inline]
 fn blank(c: &Src) -> bool {
-    (c.c == ' ' || c.c == '\t') && c.extra.is_none() && !c.flags.intersects(SHOWS) && c.bg == DEFAULT_BG
+    (c.c == ' ' || c.c == '\t') && c.extra.is_none() && !c.flags.intersects(VISIBLE_FLAGS) && c.bg == DEFAULT_BG
 }
 
-/// How many cells of a row there are up to the last that shows; `hint` is known to be enough.
+/// Returns the number of cells up to the last visible one. `hint` is an upper bound.
 #[inline]
 pub(super) fn used(cells: &[Src], hint: usize) -> usize {
     let cells = cells.get(..hint).unwrap_or(cells);
     cells.iter().rposition(|c| !blank(c)).map_or(0, |i| i + 1)
 }
 
-/// Whether the row goes on in the next.
+/// Returns whether the row continues in the next.
 #[inline]
 pub(super) fn wraps(cells: &[Src]) -> bool {
     cells.last().is_some_and(|c| c.flags.contains(Flags::WRAPLINE))
 }
 
-/// The text of a cell: its character and what is attached to it.
+/// Returns the text of a cell: its character and what is attached to it.
 fn text<'a>(c: &Src, buf: &'a mut String) -> &'a str {
     buf.clear();
     buf.push(if c.c.is_control() { ' ' } else { c.c });
@@ -117,7 +117,7 @@ fn text<'a>(c: &Src, buf: &'a mut String) -> &'a str {
     buf
 }
 
-/// What a place in a row is.
+/// The role of a cell in its row.
 enum Kind {
     Narrow,
     Wide,
@@ -142,7 +142,7 @@ fn kind(cells: &[Src], i: usize) -> Kind {
     }
 }
 
-/// Writes a row as the house's cells.
+/// Converts a row to `qd_tty` cells.
 pub(super) fn convert(cells: &[Src], out: &mut [Cell]) {
     let n = cells.len().min(out.len());
     let mut buf = String::new();
@@ -169,7 +169,7 @@ pub(super) fn convert(cells: &[Src], out: &mut [Cell]) {
         let s = style(src);
         match kind(cells, i) {
             Kind::Broken => out[i] = s.cell(Sym::SPACE),
-            // Nothing was ever written there, and nothing of it is kept once the row is packed.
+            // The gap was never written, and packing the row drops it.
             Kind::Gap => out[i] = Cell::BLANK,
             k => {
                 let wide = matches!(k, Kind::Wide);
@@ -203,11 +203,11 @@ pub(super) fn convert(cells: &[Src], out: &mut [Cell]) {
     }
 }
 
-/// What is known of a row without looking at its cells.
+/// Cached facts about a row that avoid scanning its cells.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Hint(pub(super) u16);
+pub(super) struct RowHint(pub(super) u16);
 
-impl Hint {
+impl RowHint {
     /// Nothing is known.
     pub(super) const UNKNOWN: Self = Self(u16::MAX);
     /// All its cells are blanks in the default style.
@@ -229,13 +229,13 @@ impl Hint {
         };
     }
 
-    /// Whether it is true of a row.
+    /// Returns whether the hint is correct for `cells`.
     pub(super) fn holds(self, cells: &[Src]) -> bool {
         let n = self.width().min(cells.len());
         (!self.plain() || cells[..n].iter().all(is_plain)) && cells[n..].iter().all(blank)
     }
 
-    /// How many cells there are before none but blanks follow.
+    /// Returns the column from which all cells are blank.
     pub(super) fn width(self) -> usize {
         if self == Self::UNKNOWN {
             usize::MAX
@@ -251,7 +251,7 @@ impl Hint {
 }
 
 /// Packs a row into the scrollback.
-pub(super) fn pack(cells: &[Src], hint: Hint, store: &mut Scrollback) {
+pub(super) fn pack(cells: &[Src], hint: RowHint, store: &mut Scrollback) {
     let wrapped = hint.width() >= cells.len() && wraps(cells);
     let mut w = store.push();
     if hint.plain() {
@@ -285,12 +285,12 @@ pub(super) fn default_style(c: &Src) -> bool {
     c.fg == DEFAULT_FG && c.bg == DEFAULT_BG && c.flags.is_empty() && c.extra.is_none()
 }
 
-/// Packs the plain ASCII at the start; the number of cells taken.
+/// Packs the leading plain ASCII and returns the number of cells consumed.
 #[inline]
 fn pack_plain(cells: &[Src], w: &mut RowWriter<'_>) -> usize {
     let Some(buf) = w.buffer() else { return 0 };
     let before = buf.len();
-    // By the chunk, without a branch for each cell.
+    // Work in chunks to avoid a branch per cell.
     for chunk in cells.chunks(CHUNK) {
         let mut bytes = [0; CHUNK];
         let mut plain = true;
@@ -332,7 +332,7 @@ fn pack_rest(cells: &[Src], from: usize, to: usize, w: &mut RowWriter<'_>) {
     while i < to {
         let c = &cells[i];
         let look = c.flags.difference(Flags::WRAPLINE);
-        // Neighbours mostly look the same.
+        // Adjacent cells usually have the same style.
         let s = match last {
             Some((fg, bg, flags, s)) if c.extra.is_none() && fg == c.fg && bg == c.bg && flags == look => s,
             _ => {
@@ -354,7 +354,7 @@ fn pack_rest(cells: &[Src], from: usize, to: usize, w: &mut RowWriter<'_>) {
     }
 }
 
-/// Appends the text of columns `from..to` of a row; the column where each byte stands goes to `cols`, when given.
+/// Appends the text of columns `from..to`. If `cols` is given, it receives the column of each byte.
 pub(super) fn push_text(cells: &[Src], from: usize, to: usize, out: &mut String, mut cols: Option<&mut Vec<u16>>) {
     let mut buf = String::new();
     let mut i = 0;

@@ -1,5 +1,5 @@
-//! The commands that were typed at prompts. The marks of OSC 133 tell what is typed (between `B` and `C`) apart from the
-//! prompt and from what a command prints; some shells say the command itself with `C`.
+//! History of the commands typed at prompts. OSC 133 marks delimit the input (between `B` and `C`). Some shells also
+//! send the command itself with `C`.
 
 use std::collections::VecDeque;
 
@@ -11,19 +11,19 @@ use super::{
     types::{Pos, Shape},
 };
 
-/// Commands that are remembered: the newest.
+/// Number of recent commands retained.
 pub(super) const COMMANDS_MAX: usize = 1000;
-/// Longer ones are not, in bytes.
+/// Commands longer than this many bytes are ignored.
 pub(super) const COMMAND_MAX: usize = 4096;
-/// Nor are those that take more rows.
+/// Commands that span more rows are ignored.
 const ROWS_MAX: u64 = 100;
-/// So many blanks stand between what is typed and a prompt at the right edge.
+/// Minimum gap between the input and a right-aligned prompt.
 const GAP: &str = "    ";
 
-/// What was typed at the prompts of a terminal.
+/// A terminal's command history.
 #[derive(Debug, Default)]
 pub(super) struct Commands {
-    /// Where on the main screen the command begins that is being typed.
+    /// Start of the command being typed, on the main screen.
     pub(super) from: Option<Pos>,
     /// Those that were run, oldest first.
     pub(super) all: VecDeque<String>,
@@ -32,7 +32,7 @@ pub(super) struct Commands {
 impl Commands {
     fn remember(&mut self, command: &str) {
         let command = command.trim_end();
-        // As with shells, a blank in front keeps a command out, and one that is repeated is one.
+        // As in shells, skip repeated commands and those with a leading space.
         let keep = !command.is_empty()
             && !command.starts_with(' ')
             && command.len() <= COMMAND_MAX
@@ -47,7 +47,7 @@ impl Commands {
 }
 
 impl Core {
-    /// The prompt is over: what is typed begins here.
+    /// Records the cursor position as the start of the input.
     pub(super) fn typing_begins(&mut self) {
         let cursor = &self.term.grid().cursor;
         let at = Pos {
@@ -62,12 +62,12 @@ impl Core {
         self.commands.from = (!self.alt()).then_some(from);
     }
 
-    /// What was typed is run. `told` is what the shell says with it, as `name=value` with semicolons between.
-    pub(super) fn typing_ends(&mut self, told: Option<&[u8]>) {
+    /// Records the submitted command. `params` holds the shell's `name=value` parameters, separated by semicolons.
+    pub(super) fn typing_ends(&mut self, params: Option<&[u8]>) {
         let from = self.commands.from.take();
-        let said = told.and_then(|t| t.split(|b| *b == b';').find_map(|p| p.strip_prefix(b"cmdline_url=")));
-        if let Some(said) = said {
-            let command = String::from_utf8_lossy(&percent_decode(said)).into_owned();
+        let reported = params.and_then(|t| t.split(|b| *b == b';').find_map(|p| p.strip_prefix(b"cmdline_url=")));
+        if let Some(reported) = reported {
+            let command = String::from_utf8_lossy(&percent_decode(reported)).into_owned();
             let plain = |c: &char| !c.is_control() || matches!(c, '\n' | '\t');
             self.commands
                 .remember(&command.chars().filter(plain).collect::<String>());
@@ -80,7 +80,7 @@ impl Core {
         }
     }
 
-    /// The text between a place and the cursor, which mostly is in the first column below it.
+    /// Returns the text from `from` to the cursor, which is usually at the start of the next line.
     fn typed(&self, from: Pos) -> Option<String> {
         let line = self.cursor_line();
         let col = u16::try_from(self.term.grid().cursor.point.column.0).unwrap_or(u16::MAX);
@@ -96,7 +96,7 @@ impl Core {
         }
         let text = self.text_range(from, to, Shape::Stream);
         let (first, rest) = text.split_at(text.find('\n').unwrap_or(text.len()));
-        // What reaches the right edge behind a gap is a prompt that stands there.
+        // Text that follows a gap and reaches the right edge is a right-aligned prompt.
         let reaches = usize::from(from.col) + first.width() + 2 >= self.dims.cols;
         let own = match first.rfind(GAP).filter(|_| reaches && !self.wrapped(from.line)) {
             Some(gap) => first[..gap].trim_end(),

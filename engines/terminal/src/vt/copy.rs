@@ -1,16 +1,16 @@
-//! A terminal's lines at one moment: taken where the terminal lives, which costs little, and made into text elsewhere.
+//! Snapshots of a terminal's lines. They are cheap to take, and can be converted to text on another thread.
 
 use crate::scrollback::Part;
 
-/// The lines of a terminal at one moment.
+/// A snapshot of a terminal's lines.
 #[derive(Debug)]
 pub struct LinesCopy {
     cold: Vec<Part>,
-    /// What follows the cold store: the rows of the grid.
+    /// The text of the grid rows, which follow the cold store.
     hot: String,
     /// The numbers of the rows in which the lines of `hot` begin.
     numbers: Vec<u64>,
-    /// Whether the last row goes on.
+    /// Whether the last row is wrapped.
     open: bool,
 }
 
@@ -35,7 +35,7 @@ impl LinesCopy {
         }
     }
 
-    /// The text, and the number of the row that each line begins in. Rows that were only wrapped are one line.
+    /// Returns the text and the first row number of each line. Wrapped rows are joined.
     #[must_use]
     pub fn text(self) -> (Vec<u8>, Vec<u64>) {
         let size = |p: &Part| p.text().len() + p.pieces.len();

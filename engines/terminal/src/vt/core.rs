@@ -1,6 +1,6 @@
-//! The emulator proper: it takes what the parser finds and applies it to alacritty's `Term`, which serves as the model of
-//! the screen, and keeps the state that `Term` lacks or hides. It owns both, the cold store and the pending replies and
-//! events; it never blocks, reads a clock or grows without bound.
+//! The core of the emulator. It applies parser actions to alacritty's `Term`, the screen model, and keeps the state
+//! that `Term` lacks or hides, the cold store, and pending replies and events. It never blocks, reads a clock or grows
+//! without bound.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -18,7 +18,7 @@ use qd_tty::{CursorShape, Size};
 use unicode_width::UnicodeWidthChar;
 
 use super::{
-    cells::{self, Hint},
+    cells::{self, RowHint},
     commands::Commands,
     grid::{Dims, Tabs, new_term},
     parser::{Params, Perform, Terminator},
@@ -26,14 +26,14 @@ use super::{
 };
 use crate::{ModifyOtherKeys, Palette, Rgb, VtEvent, scrollback::Scrollback};
 
-/// How many zero-width characters a cell takes.
+/// Maximum zero-width characters per cell.
 const ZERO_WIDTH_MAX: usize = 16;
-/// How many events wait, at the most; later ones are dropped.
+/// Maximum pending events. Later ones are dropped.
 const EVENTS_MAX: usize = 1024;
-/// How many bytes of replies wait, at the most; later ones are dropped.
+/// Maximum bytes of pending replies. Later ones are dropped.
 const REPLIES_MAX: usize = 1 << 20;
 
-/// Whether plain text takes the short way. The other one is for tests that compare the two.
+/// Whether plain text takes the fast path. Tests use the slow path for comparison.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Path {
     Fast,
@@ -43,7 +43,7 @@ pub(super) enum Path {
 
 /// The modes that `Term` does not know.
 #[derive(Debug, Clone, Default)]
-pub(super) struct MoreModes {
+pub(super) struct ExtraModes {
     pub(super) mouse_x10: bool,
     pub(super) urxvt_mouse: bool,
     pub(super) backarrow: bool,
@@ -56,32 +56,32 @@ pub(super) struct MoreModes {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Sync {
     Closed,
-    /// Open; the caller has not asked about the time yet.
+    /// Open, but the timeout has not been checked yet.
     Open,
-    /// Open since the caller first asked.
+    /// Open, with the time of the first timeout check.
     Since(Instant),
 }
 
-/// What begins at a mark of the shell's (OSC 133).
+/// The kind of a shell mark (OSC 133).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Begins {
+pub(super) enum MarkKind {
     Prompt,
     Output,
 }
 
-/// A place that the shell marked.
+/// A position marked by the shell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Mark {
     pub(super) at: Pos,
-    pub(super) begins: Begins,
+    pub(super) begins: MarkKind,
 }
 
 /// The emulator's state.
 pub(super) struct Core {
     pub(super) term: Term<VoidListener>,
     pub(super) dims: Dims,
-    /// The size that programs are told, which may be smaller than the grid's least.
-    pub(super) told: Size,
+    /// The size reported to programs, which may be below the grid's minimum.
+    pub(super) reported_size: Size,
     pub(super) path: Path,
     /// The scroll region, as `Term` has it.
     pub(super) region: Range<usize>,
@@ -95,20 +95,20 @@ pub(super) struct Core {
     pub(super) hot_behind: usize,
     /// The alternate screen was shown since the last full reset.
     pub(super) alt_used: bool,
-    /// The main grid has room for all rows it may take.
+    /// Whether the main grid has allocated all the rows it may need.
     pub(super) roomy: bool,
-    /// What is known of each row above the main screen.
-    pub(super) widths: VecDeque<Hint>,
-    /// The same for the rows of the screen; void while `touched`.
-    pub(super) screen_widths: VecDeque<Hint>,
+    /// Hints for the rows above the main screen.
+    pub(super) widths: VecDeque<RowHint>,
+    /// Hints for the screen's rows. Invalid while `touched` is set.
+    pub(super) screen_widths: VecDeque<RowHint>,
     pub(super) touched: bool,
     /// The view's top line, when it is scrolled back.
     pub(super) view: Option<u64>,
-    /// Where the shell said that prompts and outputs begin, in the order of the text.
+    /// The shell's prompt and output marks, in text order.
     pub(super) marks: VecDeque<Mark>,
     pub(super) commands: Commands,
-    pub(super) more: MoreModes,
-    /// The kitty keyboard flags of the main and of the alternate screen: a stack each, the last is in force.
+    pub(super) more: ExtraModes,
+    /// Stacks of kitty keyboard flags for the main and alternate screens. The last entry is active.
     pub(super) kitty: [Vec<u8>; 2],
     pub(super) sync: Sync,
     pub(super) cursor_shape: CursorShape,
@@ -117,7 +117,7 @@ pub(super) struct Core {
     pub(super) palette: Palette,
     /// Colours that the program changed: 0 to 255, then foreground, background, cursor.
     pub(super) colors: BTreeMap<u16, Rgb>,
-    /// Pieces of kitty notifications (OSC 99), by id.
+    /// Partial kitty notifications (OSC 99), by ID.
     pub(super) notes: VecDeque<(String, String, String)>,
     pub(super) replies: Vec<u8>,
     pub(super) events: Vec<VtEvent>,
@@ -131,7 +131,7 @@ impl Core {
         Self {
             term: new_term(dims),
             dims,
-            told: size,
+            reported_size: size,
             path: Path::Fast,
             region: 0..dims.rows,
             charset: CharsetIndex::G0,
@@ -147,7 +147,7 @@ impl Core {
             view: None,
             marks: VecDeque::new(),
             commands: Commands::default(),
-            more: MoreModes::default(),
+            more: ExtraModes::default(),
             kitty: [Vec::new(), Vec::new()],
             sync: Sync::Closed,
             cursor_shape: CursorShape::Default,
@@ -175,7 +175,7 @@ impl Core {
             VtEvent::Bell if self.events.contains(&e) => return,
             // They may be large, and only the newest counts.
             VtEvent::Clipboard(_) => self.events.retain(|x| !same(x)),
-            // Only the newest of what comes in a row matters.
+            // Only the last of consecutive updates matters.
             VtEvent::Title(_) | VtEvent::Progress(_) | VtEvent::CursorShape(_) | VtEvent::Cwd(_)
                 if self.events.last().is_some_and(same) =>
             {
@@ -188,17 +188,16 @@ impl Core {
         }
     }
 
-    /// The number of the screen's top line.
+    /// Returns the number of the screen's top line.
     pub(super) fn screen_top(&self) -> u64 {
         self.store.next() + self.hot() as u64
     }
 
-    /// The number of the line that the cursor stands on.
     pub(super) fn cursor_line(&self) -> u64 {
         self.screen_top() + u64::try_from(self.term.grid().cursor.point.line.0).unwrap_or(0)
     }
 
-    /// Where the next character is written: behind the last column, when a line is full.
+    /// Returns the position of the next character, which is past the last column if the line is full.
     pub(super) fn cursor_place(&self) -> Pos {
         let cursor = &self.term.grid().cursor;
         Pos {
@@ -217,7 +216,7 @@ impl Core {
         }
     }
 
-    /// Attaches a zero-width character to the cell before the cursor, where it has not too many already.
+    /// Attaches a zero-width character to the cell before the cursor, up to the limit.
     fn attach(&mut self, c: char) {
         let cursor = &self.term.grid().cursor;
         let mut col = cursor.point.column.0;
@@ -250,7 +249,7 @@ impl Core {
         if self.touched {
             self.touched = false;
             self.screen_widths.clear();
-            self.screen_widths.resize(self.dims.rows, Hint::UNKNOWN);
+            self.screen_widths.resize(self.dims.rows, RowHint::UNKNOWN);
         }
     }
 
@@ -346,11 +345,11 @@ impl Core {
                 if !self.alt() {
                     self.sync_widths();
                     self.widths_ready();
-                    let gone = self.screen_widths.pop_front().unwrap_or(Hint::UNKNOWN);
+                    let gone = self.screen_widths.pop_front().unwrap_or(RowHint::UNKNOWN);
                     self.widths.push_back(gone);
                     let plain = cells::color(self.term.grid().cursor.template.bg).is_default();
                     self.screen_widths
-                        .push_back(if plain { Hint::BLANK } else { Hint::UNKNOWN });
+                        .push_back(if plain { RowHint::BLANK } else { RowHint::UNKNOWN });
                 }
                 self.term.grid_mut().scroll_up(&(Line(0)..bottom), 1);
             } else {

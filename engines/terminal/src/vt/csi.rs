@@ -1,5 +1,5 @@
-//! Control and escape sequences: which they are, what they do to the screen, and what they are answered.
-//! Facts from xterm's ctlseqs (<https://invisible-island.net/xterm/ctlseqs/ctlseqs.html>) and the kitty keyboard protocol
+//! Handlers for control and escape sequences. Based on xterm's ctlseqs
+//! (<https://invisible-island.net/xterm/ctlseqs/ctlseqs.html>) and the kitty keyboard protocol
 //! (<https://sw.kovidgoyal.net/kitty/keyboard-protocol/>).
 
 use alacritty_terminal::{
@@ -19,9 +19,9 @@ use super::{
 };
 use crate::{ModifyOtherKeys, Scheme, VtEvent};
 
-/// The size of a cell that is told to programs which ask in pixels: what most fonts have, about.
+/// The cell size in pixels reported to programs. Typical of most fonts.
 const CELL_PIXELS: (usize, usize) = (8, 16);
-/// How deep the stacks of titles and of keyboard flags are.
+/// Maximum depth of the title and keyboard flag stacks.
 pub(super) const STACK_MAX: usize = 32;
 
 fn private(mode: u16) -> Option<NamedPrivateMode> {
@@ -154,7 +154,7 @@ impl Core {
         }
     }
 
-    /// Notes a tab stop in the cursor's column, or none.
+    /// Sets or clears the tab stop in the cursor's column.
     fn set_tab(&mut self, on: bool) {
         let col = self.term.grid().cursor.point.column.0;
         if let Some(t) = self.tabs.0.get_mut(col) {
@@ -239,8 +239,8 @@ impl Core {
         self.marks.retain(|m| m.at.line >= top);
     }
 
-    /// DECRQCRA: conformance suites read the screen by it, a cell at a time. The sum of the characters, negated as xterm
-    /// does.
+    /// DECRQCRA, which conformance suites use to read the screen cell by cell. Replies with the sum of the characters,
+    /// negated as in xterm.
     fn rectangle_checksum(&mut self, p: &Params) {
         let (id, rows, cols) = (p.get(0, 0), self.dims.rows, self.dims.cols);
         let origin = if self.term.mode().contains(TermMode::ORIGIN) {
@@ -344,7 +344,7 @@ impl Core {
             }
             b'>' => {
                 if stack.is_empty() {
-                    // Popping it brings back what was in force before.
+                    // Popping restores the previous flags.
                     stack.push(0);
                 }
                 if stack.len() >= STACK_MAX {
@@ -359,7 +359,7 @@ impl Core {
         }
     }
 
-    /// The kitty keyboard flags in force.
+    /// Returns the active kitty keyboard flags.
     pub(super) fn kitty_flags(&self) -> u8 {
         self.kitty[usize::from(self.alt())].last().copied().unwrap_or(0)
     }
@@ -408,9 +408,12 @@ impl Core {
         });
     }
 
-    /// Window operations: the questions are answered, the orders are not obeyed.
+    /// Window operations. Queries are answered, and commands are ignored.
     fn window(&mut self, p: &Params) {
-        let (rows, cols) = (usize::from(self.told.rows), usize::from(self.told.cols));
+        let (rows, cols) = (
+            usize::from(self.reported_size.rows),
+            usize::from(self.reported_size.cols),
+        );
         let (w, h) = CELL_PIXELS;
         let text = match p.get(0, 0) {
             11 => "\x1b[1t".to_owned(),
@@ -420,7 +423,7 @@ impl Core {
             16 => format!("\x1b[6;{h};{w}t"),
             18 => format!("\x1b[8;{rows};{cols}t"),
             19 => format!("\x1b[9;{rows};{cols}t"),
-            // A title comes from anywhere; sent back it would be typed into the shell.
+            // The title is untrusted, and reporting it would inject it into the shell's input.
             20 => "\x1b]L\x1b\\".to_owned(),
             21 => "\x1b]l\x1b\\".to_owned(),
             22 if p.get(1, 0) != 1 => {

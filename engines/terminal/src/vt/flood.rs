@@ -1,5 +1,5 @@
-//! The short cut for floods: of many plain lines that come at once, those that would scroll through the screen and the
-//! grid's history go straight to the cold store. What is left behind is what the long way leaves behind.
+//! The fast path for floods of plain lines. Lines that would scroll through the screen and the grid's history go
+//! straight to the cold store. The final state is the same as on the normal path.
 
 use alacritty_terminal::{
     grid::Dimensions,
@@ -8,23 +8,23 @@ use alacritty_terminal::{
 };
 
 use super::{
-    cells::{self, Hint},
+    cells::{self, RowHint},
     core::{Core, Path},
     parser::ascii_prefix,
 };
 
 /// A flood is at least this many bytes.
-pub(super) const FLOOD: usize = 8 * 1024;
+pub(super) const MIN_FLOOD_BYTES: usize = 8 * 1024;
 
 impl Core {
-    /// Takes lines from the start of `bytes`, which must be at the start of a line in the ground state; the number of
-    /// bytes taken, 0 when it is no flood.
+    /// Consumes lines from `bytes`, which must start a line in the ground state. Returns the bytes consumed, or 0 if
+    /// this is not a flood.
     pub(super) fn skip_lines(&mut self, bytes: &[u8]) -> usize {
         if !self.floodable() {
             return 0;
         }
         let (rows, cols) = (self.dims.rows, self.dims.cols);
-        // So many lines are written to the grid after all: they are its screen and its history.
+        // The last lines still go to the grid, to fill its screen and history.
         let stay = self.dims.keep() + rows;
         let mut ends = Vec::with_capacity(bytes.len() / 32);
         let mut at = 0;
@@ -43,7 +43,7 @@ impl Core {
         self.drain(0);
         for y in 0..rows - 1 {
             let row = &self.term.grid()[Line(i32::try_from(y).unwrap_or(0))];
-            let hint = self.screen_widths.get(y).copied().unwrap_or(Hint::UNKNOWN);
+            let hint = self.screen_widths.get(y).copied().unwrap_or(RowHint::UNKNOWN);
             cells::pack(&row[Column(0)..Column(cols)], hint, &mut self.store);
         }
         let mut start = 0;
@@ -60,12 +60,12 @@ impl Core {
         self.term.grid_mut().reset_region(..);
         self.term.grid_mut().cursor.point.line = Line(0);
         for w in &mut self.screen_widths {
-            *w = Hint::BLANK;
+            *w = RowHint::BLANK;
         }
         start
     }
 
-    /// Whether the cursor stands at the start of a blank last line, and text is as plain as it can be.
+    /// Returns whether the cursor is at the start of a blank last line, with default style and modes.
     fn floodable(&mut self) -> bool {
         if self.alt() || self.path != Path::Fast || self.region != (0..self.dims.rows) || self.touched || !self.plain()
         {
@@ -79,7 +79,7 @@ impl Core {
             && cursor.point.column == Column(0)
             && !cursor.input_needs_wrap
             && cells::default_style(&cursor.template)
-            && self.screen_widths.back() == Some(&Hint::BLANK)
+            && self.screen_widths.back() == Some(&RowHint::BLANK)
             && self.term.grid().columns() == self.dims.cols
     }
 }

@@ -1,5 +1,5 @@
-//! The care of alacritty's grids: room for what scrolls off, draining it into the cold store before any is lost, sizes,
-//! and the way to the grid that is not shown. Nothing here looks at the bytes of the program.
+//! Management of alacritty's grids: history capacity, draining to the cold store, resizing, and access to the inactive
+//! grid.
 
 use alacritty_terminal::{
     Grid,
@@ -11,11 +11,11 @@ use alacritty_terminal::{
 use qd_tty::Size;
 
 use super::{
-    cells::{self, Hint},
+    cells::{self, RowHint},
     core::Core,
 };
 
-/// A grid's size, with room to spare: alacritty wants two columns and one line.
+/// A grid's size. Alacritty requires at least two columns and one line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Dims {
     pub(super) cols: usize,
@@ -30,12 +30,12 @@ impl Dims {
         }
     }
 
-    /// Rows that stay in the grid above the screen, for when the screen grows or is wrapped anew.
+    /// Returns the number of history rows that stay in the grid, for when the screen grows or reflows.
     pub(super) const fn keep(self) -> usize {
         if self.rows > 64 { self.rows } else { 64 }
     }
 
-    /// Rows above the screen at the most.
+    /// Returns the maximum number of history rows in the grid.
     pub(super) const fn cap(self) -> usize {
         self.keep() + self.rows + 32
     }
@@ -53,7 +53,7 @@ impl Dimensions for Dims {
     }
 }
 
-/// The columns with a tab stop: `Term` has them too, but does not show them.
+/// The columns with a tab stop. `Term` has them too, but does not expose them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Tabs(pub(super) Vec<bool>);
 
@@ -85,7 +85,7 @@ fn line(i: usize) -> Line {
     Line(i32::try_from(i).unwrap_or(i32::MAX))
 }
 
-/// A blank grid with so many rows above the screen, and room for `spare` more.
+/// Creates a blank grid with `history` rows above the screen and capacity for `spare` more.
 pub(super) fn blank(dims: Dims, history: usize, spare: usize, history_max: usize) -> Grid<Cell> {
     let Dims { cols, rows } = dims;
     let mut new: Grid<Cell> = Grid::new(rows + history + spare, cols, history_max);
@@ -97,8 +97,8 @@ pub(super) fn blank(dims: Dims, history: usize, spare: usize, history_max: usize
     new
 }
 
-/// Says of every row that all of its cells may have been written. A grid clears only what was written to a row, and
-/// loses count of it when it changes its width.
+/// Marks every cell of every row as written. A grid clears only the written part of a row, and loses track of it when
+/// its width changes.
 fn touch_rows(grid: &mut Grid<Cell>) {
     for i in 0..grid.total_lines() {
         let at = line(i) - grid.history_size();
@@ -106,7 +106,7 @@ fn touch_rows(grid: &mut Grid<Cell>) {
     }
 }
 
-/// Gives `grid` exactly `spare` rows of room beyond those in use: left to itself it takes a thousand.
+/// Reserves exactly `spare` unused rows. By default the grid would reserve a thousand.
 fn make_room(grid: &mut Grid<Cell>, spare: usize, history_max: usize) {
     let (rows, cols, history) = (grid.screen_lines(), grid.columns(), grid.history_size());
     let mut new = blank(Dims { cols, rows }, history, spare, history_max);
@@ -148,10 +148,10 @@ impl Core {
         out
     }
 
-    /// Works on the alternate screen's grid while the main one is shown. Of what is in it only the saved cursor counts: the
-    /// rest is made anew when it is shown.
+    /// Runs `f` on the alternate grid while the main one is shown. Only its saved cursor matters, since the rest is
+    /// reset when it is shown.
     pub(super) fn with_hidden<R>(&mut self, f: impl FnOnce(&mut Grid<Cell>) -> R) -> R {
-        // Swapping changes the saved cursor of the grid that goes, so a stand-in goes.
+        // Swapping changes the outgoing grid's saved cursor, so swap out a placeholder.
         let main = std::mem::replace(self.term.grid_mut(), Grid::new(1, 2, 0));
         self.term.swap_alt();
         let out = f(self.term.grid_mut());
@@ -188,7 +188,7 @@ impl Core {
     pub(super) fn sync_widths(&mut self) {
         let history = self.term.grid().history_size();
         if self.widths.len() != history {
-            self.widths.resize(history, Hint::UNKNOWN);
+            self.widths.resize(history, RowHint::UNKNOWN);
         }
     }
 
@@ -202,7 +202,7 @@ impl Core {
         let grid = self.term.grid();
         for i in (keep..history).rev() {
             let row = &grid[Line(-1) - i];
-            let hint = self.widths.pop_front().unwrap_or(Hint::UNKNOWN);
+            let hint = self.widths.pop_front().unwrap_or(RowHint::UNKNOWN);
             let all = &row[Column(0)..Column(row.len())];
             cells::pack(all, hint, &mut self.store);
         }
@@ -233,8 +233,8 @@ impl Core {
         let mut anchors = self.anchors();
         let alt = self.alt();
         let grow = dims.rows.saturating_sub(old.rows);
-        // The grid forgets rows beyond its limit while it wraps: the limit goes out of the way.
-        // A wide character may leave the last column of every row blank.
+        // The grid drops rows beyond its limit during reflow, so raise the limit to the worst case. A wide character
+        // may leave the last column of every row blank.
         let worst = (old.cap() + old.rows) * (old.cols.div_ceil(dims.cols.saturating_sub(1).max(1)) + 1) + dims.rows;
         if grow > 0 {
             if alt {
@@ -244,15 +244,15 @@ impl Core {
             }
         }
         self.with_main(|c| {
-            // What may stay is decided by the sizes alone, not by when the grid was drained last.
+            // Make the result depend only on the sizes, not on when the grid was last drained.
             c.drain(c.rows_of_whole_lines(old.keep()));
             if dims.rows != old.rows {
                 make_room(c.term.grid_mut(), 2 * dims.rows.abs_diff(old.rows), worst);
             }
             c.term.grid_mut().update_history(worst);
         });
-        // Of a row that is cut into many, alacritty copies all the rest for each, and keeps room for it: one step to a
-        // hundredth of the width is fifty copies of everything, a step to a quarter is two.
+        // When alacritty splits a row, it copies and keeps capacity for the whole remainder at each split. Shrinking to
+        // a hundredth of the width copies everything fifty times, but to a quarter only twice.
         let mut cols = old.cols;
         while cols / 16 > dims.cols {
             cols /= 4;

@@ -1,6 +1,6 @@
-//! The emulator: bytes in; cells, replies and events out. [`Vt`] is its whole interface; the work is done by the parser
-//! (`parser`), by `core` with its sequences (`csi`, `osc`) on alacritty's `Term`, and by `grid`, `cells`, `view` and
-//! `search`. It has no clock, no descriptor and no thread, and no input may make it panic or grow without bound.
+//! The terminal emulator. [`Vt`] is its whole interface. `parser` splits the stream, and `core`, `csi` and `osc` apply
+//! it to alacritty's `Term`. The emulator has no clock, descriptor or thread, and no input may make it panic or grow
+//! without bound.
 
 mod cells;
 mod checkpoint;
@@ -10,6 +10,7 @@ mod core;
 mod csi;
 mod flood;
 mod grid;
+mod input;
 mod osc;
 mod parser;
 mod reset;
@@ -17,7 +18,6 @@ mod search;
 mod sgr;
 #[cfg(test)]
 mod tests;
-mod typed;
 mod types;
 mod view;
 
@@ -27,18 +27,18 @@ use alacritty_terminal::{grid::Dimensions, term::TermMode};
 use qd_tty::{Cell, CursorShape, KeyEvent, MouseEvent, Size};
 
 pub(crate) use self::checkpoint::seal_checkpoint;
-pub use self::checkpoint::{CELLS_MAX, CHECKPOINT_FORM, Checkpoint, Restored};
+pub use self::checkpoint::{CELLS_MAX, CHECKPOINT_FORM, Checkpoint, RestoredVt};
 pub use self::copy::LinesCopy;
 pub use self::types::{
-    Case, Direction, Match, MatchCount, Pos, Query, QueryKind, SYNC_TIMEOUT, ScrollbackLimits, Shape, Words,
+    Case, Direction, Match, MatchCount, Pos, Query, QueryKind, SYNC_TIMEOUT, ScrollbackLimits, Shape, WordMatch,
 };
 use self::{
-    core::{Begins, Core, Sync},
+    core::{Core, MarkKind, Sync},
     grid::Dims,
     parser::Parser,
 };
 use crate::{
-    KeyModes, Modes, MouseEncoding, MouseWant, Palette, Scheme, SearchError, VtEvent, encode_key, encode_mouse,
+    KeyModes, Modes, MouseEncoding, MouseTracking, Palette, Scheme, SearchError, VtEvent, encode_key, encode_mouse,
     scrollback::Scrollback,
 };
 
@@ -49,7 +49,7 @@ pub struct Vt {
 }
 
 impl Vt {
-    /// An empty screen of `size`, of at least one cell.
+    /// Creates an empty screen of `size`, of at least one cell.
     #[must_use]
     pub fn new(size: Size, limits: ScrollbackLimits) -> Self {
         let store = Scrollback::new(usize::try_from(limits.lines).unwrap_or(usize::MAX), limits.bytes);
@@ -60,13 +60,13 @@ impl Vt {
         }
     }
 
-    /// Parses what the program printed. May be cut anywhere.
+    /// Parses program output. The stream may be split at any byte.
     pub fn feed(&mut self, bytes: &[u8]) {
         if !bytes.is_empty() {
             self.core.generation += 1;
             let mut rest = bytes;
-            if bytes.len() >= flood::FLOOD {
-                // Only at the start of a line can it be seen whether a flood of plain lines follows.
+            if bytes.len() >= flood::MIN_FLOOD_BYTES {
+                // A flood of plain lines can only be detected at the start of a line.
                 let line = memchr::memchr(b'\n', bytes).map_or(0, |i| i + 1);
                 self.parser.advance(&mut self.core, &bytes[..line]);
                 rest = &bytes[line..];
@@ -89,40 +89,40 @@ impl Vt {
         !self.core.replies.is_empty()
     }
 
-    /// The events since the last call.
+    /// Returns the events since the last call.
     pub fn take_events(&mut self) -> Vec<VtEvent> {
         std::mem::take(&mut self.core.events)
     }
 
-    /// Changes the size; the main screen's text and the scrollback are wrapped anew, so that line numbers change when the
-    /// width does. Prompts and a scrolled view keep their place.
+    /// Resizes the screen and reflows the main screen and scrollback, so a new width changes line numbers. Prompt marks
+    /// and a scrolled view keep their position in the text.
     pub fn resize(&mut self, size: Size) {
         let size = Size::new(size.cols.max(1), size.rows.max(1));
-        if size != self.core.told {
+        if size != self.core.reported_size {
             self.core.generation += 1;
-            // A shell draws its prompt anew then, and says again where typing begins.
+            // The shell redraws its prompt after a resize and marks the start of input again.
             self.core.commands.from = None;
-            self.core.told = size;
+            self.core.reported_size = size;
             self.core.set_dims(Dims::of(size));
         }
     }
 
-    /// The present size.
+    /// Returns the current size.
     #[must_use]
     pub fn size(&self) -> Size {
-        self.core.told
+        self.core.reported_size
     }
 
-    /// Writes the visible row `y` at the present scroll offset to `out`; blanks where there is no such row or column.
+    /// Writes visible row `y`, at the current scroll offset, to `out`. Cells outside the screen are blank.
     pub fn row(&self, y: u16, out: &mut [Cell]) {
         let line = self.core.view_top() + u64::from(y);
         match self.core.line(line) {
-            Some(row) if y < self.core.told.rows => row.fill(out),
+            Some(row) if y < self.core.reported_size.rows => row.fill(out),
             _ => out.fill(Cell::BLANK),
         }
     }
 
-    /// Writes the line of a number to `out`; blanks where there is none.
+    /// Writes line number `line` to `out`, or blanks if it does not exist.
     pub fn line_cells(&self, line: u64, out: &mut [Cell]) {
         match self.core.line(line) {
             Some(row) => row.fill(out),
@@ -130,7 +130,7 @@ impl Vt {
         }
     }
 
-    /// Where the cursor stands (column, row), and its shape; `None` when it is hidden or scrolled away.
+    /// Returns the cursor's column, row and shape, or `None` if it is hidden or scrolled out of view.
     #[must_use]
     pub fn cursor(&self) -> Option<(u16, u16, CursorShape)> {
         if !self.core.term.mode().contains(TermMode::SHOW_CURSOR) {
@@ -138,21 +138,26 @@ impl Vt {
         }
         let (x, y) = self.cursor_cell();
         let row = self.core.screen_top() + u64::from(y) - self.core.view_top();
-        let row = u16::try_from(row).ok().filter(|r| *r < self.core.told.rows)?;
+        let row = u16::try_from(row).ok().filter(|r| *r < self.core.reported_size.rows)?;
         Some((x, row, self.core.cursor_shape))
     }
 
-    /// Where the cursor stands on the live screen (column, row), hidden or not.
+    /// Returns the cursor's column and row on the live screen, even if it is hidden.
     #[must_use]
     pub fn cursor_cell(&self) -> (u16, u16) {
         let at = self.core.term.grid().cursor.point;
         let x = u16::try_from(at.column.0)
             .unwrap_or(u16::MAX)
-            .min(self.core.told.cols - 1);
-        (x, u16::try_from(at.line.0).unwrap_or(0).min(self.core.told.rows - 1))
+            .min(self.core.reported_size.cols - 1);
+        (
+            x,
+            u16::try_from(at.line.0)
+                .unwrap_or(0)
+                .min(self.core.reported_size.rows - 1),
+        )
     }
 
-    /// The modes the program has set.
+    /// Returns the modes the program has set.
     #[must_use]
     pub fn modes(&self) -> Modes {
         let m = *self.core.term.mode();
@@ -167,15 +172,15 @@ impl Vt {
             scheme_events: more.scheme_events,
             reverse_screen: more.reverse_screen,
             mouse: if m.contains(TermMode::MOUSE_MOTION) {
-                MouseWant::Motion
+                MouseTracking::Motion
             } else if m.contains(TermMode::MOUSE_DRAG) {
-                MouseWant::Drag
+                MouseTracking::Drag
             } else if m.contains(TermMode::MOUSE_REPORT_CLICK) {
-                MouseWant::Click
+                MouseTracking::Click
             } else if more.mouse_x10 {
-                MouseWant::Press
+                MouseTracking::Press
             } else {
-                MouseWant::Nothing
+                MouseTracking::Nothing
             },
             mouse_encoding: if m.contains(TermMode::SGR_MOUSE) {
                 MouseEncoding::Sgr
@@ -189,7 +194,7 @@ impl Vt {
         }
     }
 
-    /// What decides how keys are written.
+    /// Returns the modes that affect key encoding.
     #[must_use]
     pub fn key_modes(&self) -> KeyModes {
         let m = *self.core.term.mode();
@@ -208,7 +213,7 @@ impl Vt {
         encode_key(key, &self.key_modes(), out);
     }
 
-    /// Appends what a mouse event sends to the program; false when it does not want it.
+    /// Appends the report for a mouse event. Returns false if the program has not enabled it.
     pub fn encode_mouse(&self, event: &MouseEvent, out: &mut Vec<u8>) -> bool {
         let modes = self.modes();
         encode_mouse(event, modes.mouse, modes.mouse_encoding, out)
@@ -220,8 +225,8 @@ impl Vt {
         self.core.sync != Sync::Closed
     }
 
-    /// Whether the screen may be drawn: no synchronized update is open, or it is for longer than [`SYNC_TIMEOUT`] since
-    /// this was first asked, and is closed now.
+    /// Returns whether the screen may be drawn, which is when no synchronized update is open. An update is closed once
+    /// [`SYNC_TIMEOUT`] has passed since the first call that saw it.
     pub fn sync_expired(&mut self, now: Instant) -> bool {
         match self.core.sync {
             Sync::Closed => return true,
@@ -253,10 +258,10 @@ impl Vt {
         self.core.set_view(u64::MAX);
     }
 
-    /// Scrolls the view the least that shows `line`.
+    /// Scrolls just far enough to show `line`.
     pub fn scroll_to_line(&mut self, line: u64) {
         let top = self.core.view_top();
-        let rows = u64::from(self.core.told.rows);
+        let rows = u64::from(self.core.reported_size.rows);
         if line < top {
             self.core.set_view(line);
         } else if line >= top + rows {
@@ -264,44 +269,44 @@ impl Vt {
         }
     }
 
-    /// How many lines the view is scrolled back; 0 is live. It grows while output arrives below a scrolled view.
+    /// Returns the number of lines scrolled back, or 0 if live. It grows as output arrives below a scrolled view.
     #[must_use]
     pub fn scroll_offset(&self) -> u64 {
         self.core.screen_top() - self.core.view_top()
     }
 
-    /// How many lines there are above the screen; none above the alternate one.
+    /// Returns the number of lines above the screen, which is 0 on the alternate screen.
     #[must_use]
     pub fn history_len(&self) -> u64 {
         self.core.screen_top() - self.core.first_line()
     }
 
-    /// The number of the oldest line that can be reached.
+    /// Returns the number of the oldest line that can be reached.
     #[must_use]
     pub fn first_line(&self) -> u64 {
         self.core.first_line()
     }
 
-    /// The number of the live screen's top line.
+    /// Returns the number of the live screen's top line.
     #[must_use]
     pub fn screen_top_line(&self) -> u64 {
         self.core.screen_top()
     }
 
-    /// The number of the view's top line.
+    /// Returns the number of the view's top line.
     #[must_use]
     pub fn view_top_line(&self) -> u64 {
         self.core.view_top()
     }
 
-    /// The text between two places, both included, in either order. Lines that were only wrapped are joined, trailing
-    /// blanks go; whole lines end with a line feed.
+    /// Returns the text between two positions, inclusive and in either order. Wrapped lines are joined and trailing
+    /// blanks removed. Whole lines end with a line feed.
     #[must_use]
     pub fn text_range(&self, start: Pos, end: Pos, shape: Shape) -> String {
         self.core.text_range(start, end, shape)
     }
 
-    /// The text of a line, without trailing blanks unless it goes on; `None` when there is no such line.
+    /// Returns the text of a line, if it exists. Trailing blanks are removed unless it is wrapped.
     #[must_use]
     pub fn line_text(&self, line: u64) -> Option<String> {
         let row = self.core.line(line)?;
@@ -310,11 +315,11 @@ impl Vt {
         Some(out)
     }
 
-    /// A copy of the newest lines of the scrollback and the screen: of so many rows, and of the beginning of the first one's
-    /// line as far as it is kept in one piece. It is cheap to take; [`LinesCopy::text`] does the work.
+    /// Snapshots the newest `most` rows of scrollback and screen, extended back to the start of the first row's stored
+    /// piece. This is cheap: [`LinesCopy::text`] does the work.
     #[must_use]
     pub fn copy_lines(&mut self, most: u64) -> LinesCopy {
-        let end = self.core.screen_top() + u64::from(self.core.told.rows);
+        let end = self.core.screen_top() + u64::from(self.core.reported_size.rows);
         let first = self.core.first_line().max(end.saturating_sub(most));
         let cold = if first < self.core.cold_end() {
             self.core.copy_cold(first)
@@ -332,38 +337,37 @@ impl Vt {
         copy
     }
 
-    /// Whether a line goes on in the next.
+    /// Returns whether a line continues in the next.
     #[must_use]
     pub fn line_wrapped(&self, line: u64) -> bool {
         self.core.wrapped(line)
     }
 
-    /// The first match that begins at `from` or after it, or the last that begins at `from` or before it. It does not
-    /// wrap around.
+    /// Returns the first match that starts at or after `from`, or the last at or before it. Does not wrap around.
     ///
     /// # Errors
-    /// When the query is empty or not a regular expression.
+    /// Fails if the query is empty or an invalid regular expression.
     pub fn search(&self, query: &Query, from: Pos, dir: Direction) -> Result<Option<Match>, SearchError> {
         self.core.search(query, from, dir)
     }
 
-    /// How many matches there are, counted up to `cap`.
+    /// Counts the matches, up to `cap`.
     ///
     /// # Errors
-    /// When the query is empty or not a regular expression.
+    /// Fails if the query is empty or an invalid regular expression.
     pub fn count_matches(&self, query: &Query, cap: usize) -> Result<MatchCount, SearchError> {
         self.core.count_matches(query, cap)
     }
 
-    /// The matches that touch a range of lines, for highlighting.
+    /// Returns the matches that overlap a range of lines, for highlighting.
     ///
     /// # Errors
-    /// When the query is empty or not a regular expression.
+    /// Fails if the query is empty or an invalid regular expression.
     pub fn matches_in(&self, query: &Query, lines: std::ops::Range<u64>) -> Result<Vec<Match>, SearchError> {
         self.core.matches_in(query, lines)
     }
 
-    /// Forgets the scrollback and the commands; the screen stays.
+    /// Clears the scrollback and command history, but not the screen.
     pub fn clear_scrollback(&mut self) {
         self.core.generation += 1;
         self.core.clear_history();
@@ -388,7 +392,7 @@ impl Vt {
         self.set_scheme(scheme);
     }
 
-    /// Sets dark or light, and tells the program of a change where it asked (mode 2031).
+    /// Sets the colour scheme, and notifies the program of a change if it enabled mode 2031.
     pub fn set_scheme(&mut self, scheme: Scheme) {
         if self.core.palette.scheme != scheme {
             self.core.palette.scheme = scheme;
@@ -398,17 +402,17 @@ impl Vt {
         }
     }
 
-    /// The lines where prompts begin (OSC 133;A), oldest first.
+    /// Returns the lines where prompts begin (OSC 133;A), oldest first.
     #[must_use]
     pub fn prompts(&self) -> Vec<u64> {
         let first = self.core.store.first();
-        let marks = self.core.marks.iter().filter(|m| m.begins == Begins::Prompt);
+        let marks = self.core.marks.iter().filter(|m| m.begins == MarkKind::Prompt);
         marks.map(|m| m.at.line).filter(|p| *p >= first).collect()
     }
 
-    /// Where the output begins and where it has ended (the place after its last character) of the newest command that
-    /// printed from line `line` or above on, or of the one that runs now; the two are the same when it printed nothing.
-    /// `None` when the shell marks no output (OSC 133;C).
+    /// Returns the start and exclusive end of the output of the last command whose output starts at or above `line`,
+    /// which may still be running. They are equal if it printed nothing. Returns `None` if the shell does not mark
+    /// output (OSC 133;C).
     #[must_use]
     pub fn output(&self, line: u64) -> Option<(Pos, Pos)> {
         if self.core.alt() {
@@ -417,7 +421,7 @@ impl Vt {
         let first = self.core.store.first();
         let mut end = self.core.cursor_place();
         for m in self.core.marks.iter().rev() {
-            if m.begins == Begins::Output && m.at.line <= line {
+            if m.begins == MarkKind::Output && m.at.line <= line {
                 return (m.at.line >= first).then_some((m.at, end.max(m.at)));
             }
             end = m.at;
@@ -425,12 +429,12 @@ impl Vt {
         None
     }
 
-    /// The commands that were run at prompts, oldest first, where the shell marks them (OSC 133): the newest thousand.
+    /// Returns the last 1,000 commands run at prompts, oldest first. Requires OSC 133 marks.
     pub fn commands(&self) -> impl Iterator<Item = &str> {
         self.core.commands.all.iter().map(String::as_str)
     }
 
-    /// The title; empty when there is none.
+    /// Returns the title; empty when there is none.
     #[must_use]
     pub fn title(&self) -> &str {
         &self.core.title
@@ -441,7 +445,7 @@ impl Vt {
         self.core.answer_clipboard(data);
     }
 
-    /// The bytes it holds, about.
+    /// Returns the approximate memory use in bytes.
     #[must_use]
     pub fn memory(&self) -> usize {
         let grid = self.core.term.grid();

@@ -1,5 +1,5 @@
-//! Operating system commands and device control strings: titles, directories, colours, links, the clipboard, prompts,
-//! notifications and progress. What is not known is dropped without a word.
+//! OSC and DCS handlers: titles, directories, colours, links, the clipboard, prompts, notifications and progress.
+//! Unknown strings are ignored.
 
 use std::path::PathBuf;
 
@@ -7,7 +7,7 @@ use alacritty_terminal::vte::ansi::{Color, Handler, Hyperlink};
 use base64::{Engine, engine::general_purpose::STANDARD as BASE64};
 
 use super::{
-    core::{Begins, Core, Mark},
+    core::{Core, Mark, MarkKind},
     parser::{Params, Terminator},
 };
 use crate::{Progress, Rgb, VtEvent};
@@ -17,7 +17,7 @@ const NOTE_MAX: usize = 2048;
 pub(super) const MARKS_MAX: usize = 8192;
 pub(super) const LINK_MAX: usize = 2083;
 
-/// Text without control characters (also not the 8-bit ones, nor those that turn the direction of writing), bounded.
+/// Removes C0, C1 and bidirectional control characters, and limits the length.
 fn clean(bytes: &[u8], max: usize) -> String {
     let bad = |c: &char| c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{fffd}');
     String::from_utf8_lossy(bytes)
@@ -31,7 +31,7 @@ fn number(b: &[u8]) -> Option<u32> {
     std::str::from_utf8(b).ok()?.parse().ok()
 }
 
-/// The first piece up to a `;`, and the rest behind it.
+/// Splits at the first `;`.
 fn split(data: &[u8]) -> (&[u8], Option<&[u8]>) {
     match memchr::memchr(b';', data) {
         Some(i) => (&data[..i], Some(&data[i + 1..])),
@@ -186,7 +186,7 @@ impl Core {
                     self.event(VtEvent::Cwd(path));
                 }
             }
-            // The other numbers are commands that a terminal of this kind has no use for.
+            // The other numbers are ConEmu commands that do not apply here.
             (n, Some(_)) if number(n).is_some_and(|n| n <= 12) => {}
             _ => self.event(VtEvent::Notify {
                 title: String::new(),
@@ -195,7 +195,7 @@ impl Core {
         }
     }
 
-    /// OSC 99: notifications that may come in pieces.
+    /// OSC 99: kitty notifications, which may arrive in chunks.
     fn kitty_note(&mut self, body: &[u8]) {
         let (meta, Some(payload)) = split(body) else { return };
         let key = |k: &[u8]| {
@@ -247,7 +247,7 @@ impl Core {
         let (kind, rest) = split(body);
         match kind {
             b"A" | b"N" => {
-                self.mark(Begins::Prompt);
+                self.mark(MarkKind::Prompt);
                 self.event(VtEvent::PromptStart);
             }
             b"B" => {
@@ -256,7 +256,7 @@ impl Core {
             }
             b"C" => {
                 self.typing_ends(rest);
-                self.mark(Begins::Output);
+                self.mark(MarkKind::Output);
                 self.event(VtEvent::CommandStart);
             }
             b"D" => {
@@ -267,8 +267,8 @@ impl Core {
         }
     }
 
-    /// Notes what begins at the cursor. What was marked there and below is written over.
-    fn mark(&mut self, begins: Begins) {
+    /// Adds a mark at the cursor, replacing any marks there and below.
+    fn mark(&mut self, begins: MarkKind) {
         if self.alt() {
             return;
         }
@@ -352,13 +352,13 @@ impl Core {
                 };
                 self.reply(format!("\x1bP1$r{text}\x1b\\").as_bytes());
             }
-            // XTGETTCAP: terminfo says it all; a plain no lets nobody wait.
+            // XTGETTCAP: terminfo has everything, so reply with a failure to keep the program from waiting.
             ([b'+'], b'q') => self.reply(b"\x1bP0+r\x1b\\"),
             _ => {}
         }
     }
 
-    /// The present attributes as SGR parameters.
+    /// Returns the current attributes as SGR parameters.
     pub(super) fn sgr_report(&self) -> String {
         use alacritty_terminal::term::cell::Flags;
         let t = &self.term.grid().cursor.template;

@@ -1,15 +1,15 @@
-//! The state machine that splits a byte stream into text, controls and sequences, after Paul Williams' diagram
-//! (<https://vt100.net/emu/dec_ansi_parser>) with UTF-8 text. It owns the unfinished sequence and nothing else, bounds
-//! what it keeps of a string however long, and never looks at the meaning of what it found.
+//! The state machine that splits a byte stream into text, controls and sequences. It follows Paul Williams' diagram
+//! (<https://vt100.net/emu/dec_ansi_parser>), with UTF-8 text. It buffers only the unfinished sequence, up to a limit,
+//! and does not interpret anything.
 
-/// What is kept of an OSC string; a longer one is swallowed whole.
+/// Maximum length of an OSC string. A longer one is discarded.
 pub(super) const OSC_MAX: usize = 1 << 20;
-/// What is kept of a DCS string; a longer one is swallowed whole.
+/// Maximum length of a DCS string. A longer one is discarded.
 const DCS_MAX: usize = 4096;
-/// How many numeric parameters a sequence may have.
+/// Maximum numeric parameters in a sequence.
 pub(super) const PARAMS_MAX: usize = 32;
 
-/// How an OSC string ended: a reply ends in the same way.
+/// The terminator of an OSC string. Its reply uses the same one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Terminator {
     /// BEL.
@@ -18,7 +18,7 @@ pub(super) enum Terminator {
     String,
 }
 
-/// What the parser calls.
+/// The parser's callbacks.
 pub(super) trait Perform {
     /// A run of printable ASCII.
     fn ascii(&mut self, text: &[u8]);
@@ -62,13 +62,12 @@ impl Params {
         }
     }
 
-    /// The parameters, each with its sub-parameters.
+    /// Returns the parameters, each with its sub-parameters.
     pub(super) fn iter(&self) -> ParamsIter<'_> {
         ParamsIter { params: self, at: 0 }
     }
 }
 
-/// Walks over parameters.
 pub(super) struct ParamsIter<'a> {
     params: &'a Params,
     at: usize,
@@ -108,7 +107,6 @@ pub(super) enum State {
     Swallow,
 }
 
-/// The parser.
 #[derive(Debug)]
 pub(super) struct Parser {
     pub(super) state: State,
@@ -145,17 +143,16 @@ impl Parser {
         }
     }
 
-    /// The bytes it holds.
+    /// Returns the buffer's capacity in bytes.
     pub(super) fn memory(&self) -> usize {
         self.text.capacity()
     }
 
-    /// Whether it stands between two characters of plain text.
+    /// Returns whether the parser is in the ground state, between two characters.
     pub(super) fn at_rest(&self) -> bool {
         self.state == State::Ground && self.utf8_len == 0
     }
 
-    /// Parses `bytes`.
     pub(super) fn advance<P: Perform>(&mut self, p: &mut P, bytes: &[u8]) {
         let mut rest = bytes;
         while !rest.is_empty() {
@@ -168,7 +165,7 @@ impl Parser {
         }
     }
 
-    /// Takes from the ground state; the number of bytes used, at least 1.
+    /// Parses in the ground state. Returns the bytes consumed, at least 1.
     #[inline]
     fn ground<P: Perform>(&mut self, p: &mut P, bytes: &[u8]) -> usize {
         if self.utf8_len > 0 {
@@ -219,7 +216,7 @@ impl Parser {
         match error {
             None => end,
             Some(Some(len)) => {
-                // A lone C1 byte is a control nobody uses in UTF-8; anything else shows that something was lost.
+                // Ignore a lone C1 byte, which is unused in UTF-8. Other invalid bytes become a replacement character.
                 if len > 1 || run[valid.len()] > 0x9f {
                     p.print('\u{fffd}');
                 }
@@ -238,7 +235,7 @@ impl Parser {
         }
     }
 
-    /// Goes on with a character that the last chunk cut.
+    /// Completes a character that was split across chunks.
     fn finish_utf8<P: Perform>(&mut self, p: &mut P, bytes: &[u8]) -> usize {
         for (i, b) in bytes.iter().enumerate() {
             self.utf8[self.utf8_len] = *b;
@@ -254,7 +251,7 @@ impl Parser {
                 Err(_) => {
                     self.utf8_len = 0;
                     p.print('\u{fffd}');
-                    // The byte that broke it is looked at again, from the ground state.
+                    // Reprocess the offending byte from the ground state.
                     return i + if i == 0 { self.ground(p, bytes) } else { 0 };
                 }
             }
@@ -276,7 +273,7 @@ impl Parser {
     fn begin_text(&mut self, state: State) {
         self.state = state;
         self.text.clear();
-        // A long clipboard is rare: its room is not kept.
+        // Large clipboard strings are rare, so release the buffer.
         if self.text.capacity() > 4 * DCS_MAX {
             self.text = Vec::new();
         }
@@ -322,10 +319,10 @@ impl Parser {
         }
     }
 
-    /// Takes bytes inside a sequence; the number of bytes used, at least 1.
+    /// Parses inside a sequence. Returns the bytes consumed, at least 1.
     fn sequence<P: Perform>(&mut self, p: &mut P, bytes: &[u8]) -> usize {
         let b = bytes[0];
-        // What ends a sequence from anywhere.
+        // These bytes end a sequence in any state.
         match (b, self.state) {
             (0x18 | 0x1a, _) => {
                 self.state = State::Ground;
@@ -415,7 +412,7 @@ impl Parser {
         }
     }
 
-    /// Reads a control sequence to its end, as far as it is here.
+    /// Parses as much of a control sequence as is available.
     fn csi<P: Perform>(&mut self, p: &mut P, bytes: &[u8]) -> usize {
         for (i, b) in bytes.iter().enumerate() {
             match *b {
@@ -436,7 +433,7 @@ impl Parser {
                     self.state = State::CsiInter;
                     return i + 1;
                 }
-                // A private marker stands first or makes the sequence meaningless.
+                // A private marker is only valid in the first position.
                 0x3c..=0x3f => {
                     if self.params.len == 0 && self.param == 0 && self.inter_len == 0 && self.last == 0 {
                         self.collect(*b);
@@ -445,7 +442,7 @@ impl Parser {
                         return i + 1;
                     }
                 }
-                // The caller deals with what ends a sequence from anywhere, and has looked at the first byte.
+                // The caller handles the bytes that end any sequence, and has already checked the first byte.
                 0x18 | 0x1a | 0x1b => return i,
                 0..=0x1f => p.execute(*b),
                 _ => {}
@@ -468,7 +465,7 @@ impl Parser {
         self.begin_text(if self.overfull { State::Swallow } else { State::DcsBody });
     }
 
-    /// Takes the body of a string up to what may end it.
+    /// Consumes the body of a string up to a possible terminator.
     fn string<P: Perform>(&mut self, p: &mut P, bytes: &[u8]) -> usize {
         let end = match self.state {
             State::Osc => memchr::memchr3(0x1b, 0x07, 0x18, bytes),
@@ -476,7 +473,7 @@ impl Parser {
         };
         let end = end.unwrap_or(bytes.len());
         let body = &bytes[..end];
-        // SUB is the one byte that ends a string and has no place in memchr's three.
+        // SUB also ends a string, but memchr searches for at most three bytes.
         let end = memchr::memchr(0x1a, body).unwrap_or(end);
         let body = &bytes[..end];
         let max = match self.state {
@@ -514,7 +511,7 @@ impl Parser {
     }
 }
 
-/// How many bytes at the start are printable ASCII.
+/// Returns the length of the printable ASCII prefix.
 #[inline]
 pub(super) fn ascii_prefix(bytes: &[u8]) -> usize {
     const ONES: u64 = 0x0101_0101_0101_0101;

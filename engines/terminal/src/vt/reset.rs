@@ -1,9 +1,9 @@
-//! The two resets: DECSTR, which leaves the text, and RIS, which leaves nothing but sizes, budgets and the palette.
+//! Soft reset (DECSTR), which keeps the text, and full reset (RIS), which keeps only the size, limits and palette.
 
 use alacritty_terminal::vte::ansi::{Attr, CharsetIndex, Handler, NamedPrivateMode, PrivateMode, StandardCharset};
 
 use super::{
-    core::{Core, MoreModes, Sync},
+    core::{Core, ExtraModes, Sync},
     grid::Tabs,
 };
 use crate::{ModifyOtherKeys, VtEvent};
@@ -47,7 +47,7 @@ impl Core {
         self.tabs = Tabs::new(self.dims.cols);
         self.alt_used = false;
         self.last_char = None;
-        self.more = MoreModes::default();
+        self.more = ExtraModes::default();
         self.kitty = [Vec::new(), Vec::new()];
         self.sync = Sync::Closed;
         self.titles.clear();

@@ -1,5 +1,5 @@
-//! Search over scrollback and screen, logical line by logical line, so that a match may lie across a wrap. It owns
-//! nothing; the work of one call is bounded by the scrollback's budget.
+//! Searches the scrollback and screen by logical line, so that a match may span a wrap. The scrollback limits bound the
+//! work of one call.
 
 use std::ops::Range;
 
@@ -7,12 +7,12 @@ use regex::{Regex, RegexBuilder};
 
 use super::{
     core::Core,
-    types::{Case, Direction, Match, MatchCount, Pos, Query, QueryKind, Words},
+    types::{Case, Direction, Match, MatchCount, Pos, Query, QueryKind, WordMatch},
     view::LOGICAL_MAX,
 };
 use crate::SearchError;
 
-/// How large a compiled pattern may be, in bytes.
+/// Size limit in bytes for a compiled pattern.
 const PATTERN_MAX: usize = 4 << 20;
 
 pub(super) fn compile(query: &Query) -> Result<Regex, SearchError> {
@@ -24,8 +24,8 @@ pub(super) fn compile(query: &Query) -> Result<Regex, SearchError> {
         QueryKind::Regex => query.text.clone(),
     };
     let pattern = match query.words {
-        Words::Part => pattern,
-        Words::Whole => format!(r"\b{{start-half}}(?:{pattern})\b{{end-half}}"),
+        WordMatch::Part => pattern,
+        WordMatch::Whole => format!(r"\b{{start-half}}(?:{pattern})\b{{end-half}}"),
     };
     let insensitive = match query.case {
         Case::Sensitive => false,
@@ -44,18 +44,18 @@ pub(super) fn compile(query: &Query) -> Result<Regex, SearchError> {
         })
 }
 
-/// One logical line, with the place of each byte.
+/// A logical line, with the column of each byte.
 #[derive(Default)]
-struct Logical {
+struct LogicalLine {
     text: String,
     cols: Vec<u16>,
-    /// Where in the text each row begins.
+    /// Start offset of each row in the text.
     rows: Vec<usize>,
     first: u64,
 }
 
-impl Logical {
-    /// Reads the logical line that begins at `line`; the number of the line after it.
+impl LogicalLine {
+    /// Reads the logical line that starts at `line` and returns the number of the line after it.
     fn read(&mut self, core: &Core, line: u64) -> u64 {
         self.text.clear();
         self.cols.clear();
@@ -93,7 +93,7 @@ impl Core {
     pub(super) fn search(&self, query: &Query, from: Pos, dir: Direction) -> Result<Option<Match>, SearchError> {
         let re = compile(query)?;
         let (first, end) = (self.first_line(), self.end_line());
-        let mut logical = Logical::default();
+        let mut logical = LogicalLine::default();
         match dir {
             Direction::Forward => {
                 if from.line >= end {
@@ -130,7 +130,7 @@ impl Core {
 
     pub(super) fn count_matches(&self, query: &Query, cap: usize) -> Result<MatchCount, SearchError> {
         let re = compile(query)?;
-        let mut logical = Logical::default();
+        let mut logical = LogicalLine::default();
         let (mut n, end) = (self.first_line(), self.end_line());
         let mut count = 0;
         while n < end {
@@ -145,7 +145,7 @@ impl Core {
 
     pub(super) fn matches_in(&self, query: &Query, lines: Range<u64>) -> Result<Vec<Match>, SearchError> {
         let re = compile(query)?;
-        let mut logical = Logical::default();
+        let mut logical = LogicalLine::default();
         let mut out = Vec::new();
         let mut n = self.logical_start(lines.start.max(self.first_line()));
         let end = lines.end.min(self.end_line());

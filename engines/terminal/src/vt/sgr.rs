@@ -1,5 +1,4 @@
-//! Select graphic rendition: colours and attributes of the text to come. It owns nothing and never fails: what it does
-//! not know it passes over.
+//! Select Graphic Rendition: text colours and attributes. Unknown parameters are ignored.
 
 use alacritty_terminal::vte::ansi::{Attr, Color, Handler, NamedColor, Rgb as VteRgb};
 

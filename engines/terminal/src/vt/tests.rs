@@ -149,7 +149,7 @@ fn a_flood_takes_the_short_cut() {
     ] {
         assert_eq!(v.line_text(line).unwrap(), text);
     }
-    // Too few lines, a line that is too long, or colours: the long way.
+    // Too few lines, an overlong line or colours force the slow path.
     for odd in [
         lines[..1000].to_owned(),
         format!("{}\r\n{lines}", "y".repeat(81)),
@@ -313,7 +313,7 @@ fn text_of_ranges() {
     assert_eq!(v.text_range(pos(2, 2), pos(0, 1), Shape::Stream), "bc\n0123456789ABC");
     assert_eq!(v.text_range(pos(0, 2), pos(1, 0), Shape::Line), "abc\n0123456789\n");
     assert_eq!(v.text_range(pos(0, 1), pos(2, 2), Shape::Block), "bc\n12\nBC");
-    // Half of a wide character is all of it.
+    // Selecting half of a wide character selects all of it.
     assert_eq!(v.text_range(pos(3, 1), pos(3, 2), Shape::Stream), "\u{4e16}\u{754c}");
     assert_eq!(
         v.text_range(pos(3, 5), pos(3, 9), Shape::Stream),
@@ -437,7 +437,7 @@ fn a_copy_stays_as_it_was_taken() {
     print(&mut vt, 0, 4000);
     let (one, two) = (vt.copy_lines(u64::MAX), vt.copy_lines(u64::MAX));
     let before = one.text();
-    // The blocks it has are let go, used again and wrapped anew meanwhile.
+    // Meanwhile its blocks are released, reused and reflowed.
     print(&mut vt, 4000, 8000);
     vt.resize(Size::new(33, 5));
     print(&mut vt, 8000, 20_000);
@@ -447,22 +447,22 @@ fn a_copy_stays_as_it_was_taken() {
 }
 
 #[test]
-fn commands_are_told_from_prompts_and_output() {
+fn commands_are_separated_from_prompts_and_output() {
     let mut v = vt(20, 6);
     let ask = "\x1b]133;A\x07~ $ \x1b]133;B\x07";
-    let mut run = |typed: &str, told: &str| {
-        v.feed(format!("{ask}{typed}\r\n\x1b]133;C{told}\x07output\r\n\x1b]133;D;0\x07").as_bytes());
+    let mut run = |typed: &str, reported_size: &str| {
+        v.feed(format!("{ask}{typed}\r\n\x1b]133;C{reported_size}\x07output\r\n\x1b]133;D;0\x07").as_bytes());
     };
     run("ls -l", "");
     run("ls -l", "");
     run(" secret", "");
     run("", "");
-    // Wrapped; with something at the right edge; on two lines; as the shell says it.
+    // Wrapped, with a right-aligned prompt, on two lines, and reported by the shell.
     run("a command that is longer than the screen", "");
     run("make      12:30 ", "");
     run("for i in 1\r\n> do :; done", "");
     run("x", ";cmdline_url=echo%20%27a%3bb%27%1b;more=1");
-    // Given up, and drawn anew at another place.
+    // Cancelled, then redrawn at another position.
     v.feed(format!("{ask}gone^C\r\n{ask}half\x1b[H\x1b[2J{ask}whole\r\n\x1b]133;C\x07").as_bytes());
     let all: Vec<&str> = v.commands().collect();
     assert_eq!(
@@ -682,7 +682,7 @@ fn a_soft_reset_leaves_the_text() {
 }
 
 #[test]
-fn the_palette_answers_and_the_scheme_is_told() {
+fn the_palette_and_scheme_are_reported() {
     let mut v = fed(80, 24, "\x1b[?2031h");
     let palette = Palette {
         background: Rgb::new(1, 2, 3),

@@ -1,16 +1,16 @@
-//! The small words of the emulator's interface: places, shapes, queries and limits. Data only.
+//! Data types of the emulator's interface: positions, selections, queries and limits.
 
 use std::time::Duration;
 
-/// How long a synchronized update (mode 2026) may hold back the screen.
+/// Maximum time that a synchronized update (mode 2026) may delay drawing.
 pub const SYNC_TIMEOUT: Duration = Duration::from_millis(150);
 
-/// How much scrollback a terminal keeps.
+/// Limits on a terminal's scrollback.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct ScrollbackLimits {
-    /// Lines, at the most.
+    /// Maximum number of lines.
     pub lines: u32,
-    /// Bytes of packed text and styles, at the most.
+    /// Maximum bytes of packed text and styles.
     pub bytes: usize,
 }
 
@@ -23,10 +23,10 @@ impl Default for ScrollbackLimits {
     }
 }
 
-/// A place in the scrollback or on the screen.
+/// A position in the scrollback or on the screen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Pos {
-    /// Line, counted from the first line ever; it stays the same while output arrives.
+    /// The absolute line number, which new output does not change.
     pub line: u64,
     /// Column, 0-based.
     pub col: u16,
@@ -35,7 +35,7 @@ pub struct Pos {
 /// The shape of a selection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Shape {
-    /// From one place to the other, as text runs.
+    /// From one position to the other, in reading order.
     #[default]
     Stream,
     /// Whole lines.
@@ -44,7 +44,7 @@ pub enum Shape {
     Block,
 }
 
-/// How letters compare in a search.
+/// Case sensitivity of a search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Case {
     /// Case matters when the query has a capital letter.
@@ -56,37 +56,37 @@ pub enum Case {
     Insensitive,
 }
 
-/// What the text of a query is.
+/// The syntax of a query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum QueryKind {
-    /// Text as it stands.
+    /// Literal text.
     #[default]
     Literal,
     /// A regular expression.
     Regex,
 }
 
-/// Whether a match may be a part of a word.
+/// Whether a search matches only whole words.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Words {
-    /// It may.
+pub enum WordMatch {
+    /// Parts of words also match.
     #[default]
     Part,
     /// Only whole words match.
     Whole,
 }
 
-/// A search.
+/// A search query.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Query {
-    /// What to look for.
+    /// The text or pattern.
     pub text: String,
-    /// How letters compare.
+    /// Case sensitivity.
     pub case: Case,
-    /// What the text is.
+    /// The syntax of `text`.
     pub kind: QueryKind,
-    /// Whether a match may be a part of a word.
-    pub words: Words,
+    /// Whole-word matching.
+    pub words: WordMatch,
 }
 
 /// The direction of a search.
@@ -98,7 +98,7 @@ pub enum Direction {
     Backward,
 }
 
-/// A match: its first and its last cell, both inside it.
+/// A match, as an inclusive range of cells.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Match {
     /// The first cell.
@@ -107,11 +107,11 @@ pub struct Match {
     pub end: Pos,
 }
 
-/// How many matches there are.
+/// The number of matches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MatchCount {
-    /// Exactly so many.
+    /// The exact count.
     Exact(usize),
-    /// At least so many: counting stopped there.
+    /// A lower bound, because counting stopped at the cap.
     AtLeast(usize),
 }

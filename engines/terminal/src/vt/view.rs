@@ -1,5 +1,5 @@
-//! Lines by their number, wherever they are kept: cold store, grid above the screen, screen. Text of ranges, and what
-//! must find its place again when lines are wrapped anew.
+//! Access to lines by number across the cold store, the grid's history and the screen. Also extracts text ranges and
+//! tracks positions across a reflow.
 
 use alacritty_terminal::{
     grid::Dimensions,
@@ -15,9 +15,9 @@ use super::{
 };
 use crate::scrollback::{Part, RowView};
 
-/// How many rows of one logical line are looked at together, at the most.
+/// Maximum rows of one logical line that are processed together.
 pub(super) const LOGICAL_MAX: u64 = 4096;
-/// How much text a range gives, at the most.
+/// Maximum bytes of text returned for a range.
 const TEXT_MAX: usize = 256 << 20;
 
 /// A row, wherever it is kept.
@@ -41,8 +41,8 @@ impl RowRef<'_> {
         }
     }
 
-    /// Appends the text of columns `from..to`; a character is in when any column of it is. Where each byte stands goes
-    /// to `cols`.
+    /// Appends the text of columns `from..to`, including characters that only partly overlap. `cols` receives the
+    /// column of each byte.
     pub(super) fn push_text(&self, from: usize, to: usize, out: &mut String, mut cols: Option<&mut Vec<u16>>) {
         match self {
             Self::Grid(cells) => {
@@ -82,18 +82,18 @@ pub(super) enum Anchor {
     Grid(u64),
 }
 
-/// The marks and the view, on their way through a change of size.
+/// The marks and the view position, saved across a resize.
 #[derive(Debug)]
 pub(super) struct Anchors {
     base: u64,
-    /// The logical lines that the marks are in, and how many cells behind its beginning each is.
+    /// The logical line of each mark, and the mark's offset in cells from its start.
     marks: Vec<Anchor>,
     offsets: Vec<u64>,
     view: Option<Anchor>,
 }
 
 impl Core {
-    /// The number of the first line that can be reached now.
+    /// Returns the number of the first line that can be reached now.
     pub(super) fn first_line(&self) -> u64 {
         if self.alt() {
             self.screen_top()
@@ -102,17 +102,17 @@ impl Core {
         }
     }
 
-    /// The number after the last line.
+    /// Returns the number after the last line.
     pub(super) fn end_line(&self) -> u64 {
         self.screen_top() + self.dims.rows as u64
     }
 
-    /// The number after the last line of the cold store.
+    /// Returns the number after the last line of the cold store.
     pub(super) fn cold_end(&self) -> u64 {
         self.store.next()
     }
 
-    /// The cold store from a line on.
+    /// Returns the cold store from a line on.
     pub(super) fn copy_cold(&mut self, from: u64) -> Vec<Part> {
         self.store.copy(from)
     }
@@ -127,7 +127,7 @@ impl Core {
         Some(&row[Column(0)..Column(row.len())])
     }
 
-    /// The row of a line.
+    /// Returns the row of a line.
     pub(super) fn line(&self, line: u64) -> Option<RowRef<'_>> {
         if line < self.first_line() {
             return None;
@@ -139,7 +139,7 @@ impl Core {
         self.grid_row(rel).map(RowRef::Grid)
     }
 
-    /// Whether a line goes on in the next.
+    /// Returns whether a line continues in the next.
     pub(super) fn wrapped(&self, line: u64) -> bool {
         if line >= self.first_line() && line < self.store.next() {
             self.store.wrapped(line)
@@ -148,7 +148,7 @@ impl Core {
         }
     }
 
-    /// The view's top line.
+    /// Returns the view's top line.
     pub(super) fn view_top(&self) -> u64 {
         let top = self.screen_top();
         match self.view {
@@ -163,7 +163,7 @@ impl Core {
         self.generation += 1;
     }
 
-    /// The first row of the logical line that `line` is part of.
+    /// Returns the first row of the logical line that `line` is part of.
     pub(super) fn logical_start(&self, line: u64) -> u64 {
         let first = self.first_line().max(line.saturating_sub(LOGICAL_MAX));
         let mut at = line;
@@ -173,7 +173,7 @@ impl Core {
         at
     }
 
-    /// The text between two places, both included.
+    /// Returns the text between two positions, inclusive.
     pub(super) fn text_range(&self, a: Pos, b: Pos, shape: Shape) -> String {
         let (start, end) = if a <= b { (a, b) } else { (b, a) };
         let (left, right) = (usize::from(a.col.min(b.col)), usize::from(a.col.max(b.col)) + 1);
@@ -197,7 +197,7 @@ impl Core {
             };
             row.push_text(lo, hi, &mut out, None);
             let last = n == to;
-            // Blanks are a line's end, unless more stands behind what was chosen of it.
+            // Trim trailing blanks unless the line has more text after the selection.
             let within = shape == Shape::Stream && n == end.line && {
                 let mut behind = String::new();
                 row.push_text(hi, usize::MAX, &mut behind, None);
@@ -223,7 +223,7 @@ impl Core {
         out
     }
 
-    /// Notes where marks and view are, before the width changes.
+    /// Saves the positions of the marks and the view before the width changes.
     pub(super) fn anchors(&mut self) -> Anchors {
         let base = self.store.next();
         let marks: Vec<Pos> = self.marks.iter().map(|m| m.at).collect();
@@ -261,8 +261,7 @@ impl Core {
             .collect()
     }
 
-    /// Finds the place of those in the cold store again, which is given its new width with it. Nothing may have left the
-    /// grid yet that has the new width.
+    /// Reflows the cold store and updates the anchors in it. No row of the new width may have left the grid yet.
     pub(super) fn rewrap(&mut self, a: &mut Anchors, cols: usize) {
         let mut lines = vec![a.base];
         let cold = || a.marks.iter().chain(&a.view);
@@ -280,7 +279,7 @@ impl Core {
         }
     }
 
-    /// Finds the others again; the grid has its new width.
+    /// Resolves the remaining anchors once the grid has its new width.
     pub(super) fn restore_anchors(&mut self, a: &Anchors) {
         let resolve = |c: &Self, anchor: &Anchor| match anchor {
             Anchor::Cold(line) => *line,

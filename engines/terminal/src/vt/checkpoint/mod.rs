@@ -1,6 +1,5 @@
-//! Checkpoints: the whole of an emulator as bytes, made often and read seldom. What the cold scrollback has closed is
-//! written once, by blocks; all else is written anew each time, and is little. It owns the form, which has a number: a
-//! program reads the checkpoints of its own form only.
+//! Checkpoints: the serialized state of an emulator, written often and read rarely. Closed scrollback blocks are
+//! written once, and the small remainder every time. A build reads only its own format version.
 
 mod parser;
 mod portable;
@@ -20,7 +19,7 @@ use qd_tty::Size;
 use self::rows::{CellReader, CellWriter};
 use super::{
     Vt,
-    cells::Hint,
+    cells::RowHint,
     core::Core,
     grid::{self, Dims},
     types::ScrollbackLimits,
@@ -32,40 +31,39 @@ use crate::{
 };
 
 const MAGIC: [u8; 4] = *b"qdvt";
-/// The form that is written and read; another one for every change of it.
+/// The checkpoint format version. Increment it for every change of the format.
 pub const CHECKPOINT_FORM: u8 = 3;
-/// The magic, the form, the body's length and its checksum.
+/// The magic, the version, the body's length and its checksum.
 const HEAD: usize = 4 + 1 + 4 + 4;
 
-/// How many cells a screen may have at the most, its rows multiplied by its columns, to be restored.
+/// Maximum screen size (rows × columns) that can be restored.
 pub const CELLS_MAX: usize = 1 << 22;
 
-/// What a checkpoint needs besides its own bytes: the closed blocks of the scrollback.
+/// The closed scrollback blocks that a checkpoint depends on.
 ///
-/// A keeper does with it, in this order: it stores the bytes of [`Checkpoint::closed`], each under its number; it puts the
-/// checkpoint in the place of the one before; it drops the blocks whose numbers are not in [`Checkpoint::kept`]. When it
-/// is killed in between, the older checkpoint still finds all of its blocks.
+/// The caller must first store the blocks in [`Checkpoint::closed`] by number, then replace the previous checkpoint,
+/// and then drop the blocks that are not in [`Checkpoint::kept`]. If it is killed in between, the previous checkpoint
+/// still has all its blocks.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Checkpoint {
-    /// The blocks that were closed since the last checkpoint and are still kept, with the places of their bytes in the
-    /// buffer that was given for them.
+    /// The retained blocks that were closed since the last checkpoint, with their ranges in the caller's buffer.
     pub closed: Vec<ClosedBlock>,
-    /// The numbers of all closed blocks that this checkpoint needs. Numbers are not used twice; a block that changes (lines
-    /// of it were joined when the width changed) gets a new one, which then stands among older ones.
+    /// The numbers of all closed blocks that this checkpoint needs. Numbers are never reused. A block that changes,
+    /// because a resize joined its lines, gets a new number, so the list may be out of order.
     pub kept: Vec<Range<u64>>,
 }
 
 /// A restored emulator.
 #[derive(Debug)]
-pub struct Restored {
+pub struct RestoredVt {
     /// The emulator.
     pub vt: Vt,
-    /// How many blocks of the scrollback were forgotten because one of them, the newest of these, was not given or was
-    /// damaged. The lines that are left keep their numbers.
+    /// Number of scrollback blocks dropped because the newest of them was missing or corrupt. The remaining lines keep
+    /// their numbers.
     pub lost_blocks: usize,
 }
 
-/// Makes the length and the checksum fit: for the fuzzer, which would not get further else.
+/// Fixes up the length and checksum, so that the fuzzer gets past them.
 pub(crate) fn seal_checkpoint(state: &mut [u8]) {
     if let Some((head, body)) = state.split_at_mut_checked(HEAD) {
         head[..4].copy_from_slice(&MAGIC);
@@ -78,7 +76,7 @@ pub(crate) fn seal_checkpoint(state: &mut [u8]) {
 impl std::fmt::Debug for Vt {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Vt")
-            .field("size", &self.core.told)
+            .field("size", &self.core.reported_size)
             .field("first_line", &self.core.first_line())
             .field("screen_top", &self.core.screen_top())
             .finish_non_exhaustive()
@@ -86,22 +84,19 @@ impl std::fmt::Debug for Vt {
 }
 
 impl Vt {
-    /// Writes the whole state down: `state` gets the checkpoint at its end, `blocks` the blocks of the scrollback that were
-    /// closed since the last call. Neither is cleared before.
+    /// Appends a checkpoint to `state`, and the scrollback blocks closed since the last call to `blocks`.
     ///
-    /// The checkpoint is of the place in the stream up to which bytes were fed; fed with what comes after it, the restored
-    /// emulator does what this one does. That goes also for replies and events: those that wait are in the checkpoint,
-    /// and those of the bytes that are fed again come again. Who does not want them twice takes them
-    /// ([`Vt::take_replies`], [`Vt::take_events`]) before the checkpoint, and after feeding again throws away what this
-    /// emulator is known to have been asked for already.
+    /// Fed the rest of the stream, a restored emulator behaves exactly like this one. That includes replies and events:
+    /// pending ones are saved, and replayed output generates its own again. To avoid duplicates, take them before the
+    /// checkpoint ([`Vt::take_replies`], [`Vt::take_events`]), and after a replay discard those already handled.
     ///
-    /// An open synchronized update is in the checkpoint, the time that it is open is not: [`Vt::sync_expired`] counts anew.
+    /// An open synchronized update is saved, but its timeout restarts (see [`Vt::sync_expired`]).
     ///
-    /// It is made for floods: about as fast as a memory copy of the text of the screen, of as many lines above it and of
-    /// the block that is open, which has up to some 50 KB of text. A closed block costs a copy of its bytes, once.
+    /// This is cheap enough to call during heavy output. It costs about a memory copy of the screen's text, as many
+    /// lines above it, and the open block (up to about 50 KB of text). Each closed block is copied once.
     pub fn checkpoint(&mut self, state: &mut Vec<u8>, blocks: &mut Vec<u8>) -> Checkpoint {
         self.core.with_main(|c| c.drain(c.dims.keep()));
-        let closed = self.core.store.hand_out(blocks);
+        let closed = self.core.store.export_blocks(blocks);
         let from = state.len();
         state.extend_from_slice(&MAGIC);
         state.push(CHECKPOINT_FORM);
@@ -118,29 +113,29 @@ impl Vt {
         }
     }
 
-    /// The next checkpoint hands out all closed blocks once more, under the same numbers and with the same bytes: for when
-    /// what was handed out could not be stored, or is stored in a new place.
-    pub fn hand_out_again(&mut self) {
-        self.core.store.hand_out_again();
+    /// Makes the next checkpoint export all closed blocks again, with the same numbers and bytes. Use it after storing
+    /// them failed, or when switching to a new store.
+    pub fn reexport_blocks(&mut self) {
+        self.core.store.reexport_blocks();
     }
 
-    /// The emulator of a checkpoint, of which `state` is the beginning. `blocks` are the blocks that were handed out with
-    /// it and before it, each a slice, in any order; those that it does not need are passed over
-    /// ([`crate::split_blocks`] takes them apart where they were stored one behind the other). They count as handed out.
+    /// Restores an emulator from the checkpoint at the start of `state`. `blocks` are the blocks exported with it and
+    /// before it, in any order (see [`crate::split_blocks`]). Unneeded ones are ignored, and the rest count as
+    /// exported.
     ///
-    /// The scrollback has `limits`; when they are smaller than those before, the oldest lines go.
+    /// If `limits` is smaller than before, the oldest lines are dropped.
     ///
     /// # Errors
-    /// When it is no checkpoint and not from [`Vt::portable`], of another form, cut off or damaged, or of a screen with more
-    /// than [`CELLS_MAX`] cells.
-    /// Missing or damaged blocks are no error: see [`Restored::lost_blocks`].
+    /// Fails if `state` is neither a checkpoint nor the output of [`Vt::portable`], has another version, is truncated
+    /// or corrupt, or has more than [`CELLS_MAX`] cells. Missing or corrupt blocks only show in
+    /// [`RestoredVt::lost_blocks`].
     pub fn restore<'a>(
         state: &[u8],
         blocks: impl IntoIterator<Item = &'a [u8]>,
         limits: ScrollbackLimits,
-    ) -> Result<Restored, RestoreError> {
+    ) -> Result<RestoredVt, RestoreError> {
         if state.starts_with(&portable::MAGIC) {
-            return Self::from_portable(state, limits).map(|vt| Restored { vt, lost_blocks: 0 });
+            return Self::from_portable(state, limits).map(|vt| RestoredVt { vt, lost_blocks: 0 });
         }
         let head = state.first_chunk::<HEAD>().ok_or(RestoreError::Torn {
             have: state.len(),
@@ -168,7 +163,7 @@ impl Vt {
     }
 
     fn save(&mut self, out: &mut Vec<u8>) {
-        let size = self.core.told;
+        let size = self.core.reported_size;
         put(out, u64::from(size.cols));
         put(out, u64::from(size.rows));
         parser::save(&self.parser, out);
@@ -177,7 +172,7 @@ impl Vt {
         let mut w = CellWriter::default();
         let core = &mut self.core;
         let alt = core.alt();
-        // What is known of the screen's rows counts for the main screen only.
+        // Row hints are only valid for the main screen.
         let hints = !alt && !core.touched;
         out.push(u8::from(alt) | u8::from(core.alt_used) << 1 | u8::from(core.roomy) << 2 | u8::from(hints) << 3);
         core.with_main(|c| {
@@ -187,7 +182,7 @@ impl Vt {
                 put(out, u64::from(h.0));
             }
             if hints {
-                c.screen_widths.resize(c.dims.rows, Hint::UNKNOWN);
+                c.screen_widths.resize(c.dims.rows, RowHint::UNKNOWN);
                 for h in &c.screen_widths {
                     put(out, u64::from(h.0));
                 }
@@ -206,7 +201,7 @@ impl Vt {
         r: &mut Reader<'_>,
         blocks: impl IntoIterator<Item = &'a [u8]>,
         limits: ScrollbackLimits,
-    ) -> Result<Restored, RestoreError> {
+    ) -> Result<RestoredVt, RestoreError> {
         let (cols, rows) = (r.u16()?, r.u16()?);
         r.check(cols > 0 && rows > 0)?;
         let size = Size::new(cols, rows);
@@ -214,7 +209,7 @@ impl Vt {
         if dims.cols * dims.rows > CELLS_MAX {
             return Err(RestoreError::TooLarge { cols, rows });
         }
-        r.part("the sequence that was cut");
+        r.part("the unfinished sequence");
         let parser = parser::load(r)?;
         let lines = usize::try_from(limits.lines).unwrap_or(usize::MAX);
         let mut core = Core::new(size, Scrollback::new(lines, limits.bytes));
@@ -223,12 +218,12 @@ impl Vt {
         let lost_blocks = core.store.load(r, blocks)?;
         load_grids(&mut core, r)?;
         r.check(r.left() == 0)?;
-        // What is said of lines that are not there would be looked for in vain, and for long.
+        // Drop references to lines that do not exist, since searching for them would be slow.
         let (top, end) = (core.screen_top(), core.end_line());
         core.view = core.view.map(|v| v.min(top));
         // Marks may lie past the end: the main screen is longer than the alternate one, and a screen may have shrunk.
         core.marks.retain(|m| m.at.line < end + u64::from(u16::MAX));
-        Ok(Restored {
+        Ok(RestoredVt {
             vt: Self { parser, core },
             lost_blocks,
         })
@@ -236,11 +231,16 @@ impl Vt {
 }
 
 /// Appends the cursors and the rows, with those above the screen.
-fn save_grid<'h>(w: &mut CellWriter, grid: &Grid<Cell>, mut known: impl Iterator<Item = &'h Hint>, out: &mut Vec<u8>) {
+fn save_grid<'h>(
+    w: &mut CellWriter,
+    grid: &Grid<Cell>,
+    mut known: impl Iterator<Item = &'h RowHint>,
+    out: &mut Vec<u8>,
+) {
     w.cursor(&grid.cursor, out);
     w.cursor(&grid.saved_cursor, out);
     for row in rows_of(grid) {
-        let hint = known.next().copied().unwrap_or(Hint::UNKNOWN);
+        let hint = known.next().copied().unwrap_or(RowHint::UNKNOWN);
         let row = &grid[row];
         w.row(&row[Column(0)..Column(row.len())], hint, out);
     }
@@ -252,7 +252,7 @@ fn rows_of(grid: &Grid<Cell>) -> impl Iterator<Item = Line> + use<> {
     (-number(grid.history_size())..number(grid.screen_lines())).map(Line)
 }
 
-/// Reads what [`save_grid`] wrote into a blank grid.
+/// Loads the output of [`save_grid`] into a blank grid.
 fn load_grid(
     cells: &mut CellReader,
     r: &mut Reader<'_>,
@@ -282,15 +282,15 @@ fn load_grids(core: &mut Core, r: &mut Reader<'_>) -> Result<(), RestoreError> {
     let spare = if core.roomy { dims.cap() - history } else { 0 };
     let mut known = Vec::new();
     for _ in 0..history + if hints { dims.rows } else { 0 } {
-        known.push(Hint(r.u16()?));
+        known.push(RowHint(r.u16()?));
     }
     let mut cells = CellReader::default();
     let mut main = grid::blank(dims, history, spare, dims.cap());
     load_grid(&mut cells, r, dims, &mut main)?;
     for (hint, row) in known.iter_mut().zip(rows_of(&main)) {
         let row = &main[row];
-        if *hint != Hint::UNKNOWN && !hint.holds(&row[Column(0)..Column(row.len())]) {
-            *hint = Hint::UNKNOWN;
+        if *hint != RowHint::UNKNOWN && !hint.holds(&row[Column(0)..Column(row.len())]) {
+            *hint = RowHint::UNKNOWN;
         }
     }
     if hints {

@@ -1,4 +1,4 @@
-//! The parser in checkpoints: where in a sequence, or in a character, the stream was cut.
+//! Checkpoint encoding of the parser, including an unfinished sequence or character.
 
 use crate::{
     RestoreError,
@@ -41,7 +41,7 @@ pub(super) fn save(p: &Parser, out: &mut Vec<u8>) {
     }
 }
 
-/// Appends the bytes that bring a new parser to where this one stands. An unfinished DCS (a query or an image) or an
+/// Appends the bytes that bring a new parser into this one's state. An unfinished DCS (a query or an image) or an
 /// oversized sequence becomes one that is read to its end and dropped.
 pub(super) fn write_unfinished(p: &Parser, out: &mut Vec<u8>) {
     let inter = &p.inter[..p.inter_len];
@@ -71,7 +71,7 @@ pub(super) fn write_unfinished(p: &Parser, out: &mut Vec<u8>) {
 pub(super) fn load(r: &mut Reader<'_>) -> Result<Parser, RestoreError> {
     let mut p = Parser::new();
     let utf8 = r.bytes(3)?;
-    // What is kept is the beginning of a character, and more must come.
+    // The buffered bytes must be an incomplete UTF-8 character.
     let cut = |e: std::str::Utf8Error| e.valid_up_to() == 0 && e.error_len().is_none();
     r.check(utf8.is_empty() || std::str::from_utf8(utf8).is_err_and(cut))?;
     p.utf8[..utf8.len()].copy_from_slice(utf8);

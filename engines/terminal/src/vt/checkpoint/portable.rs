@@ -1,6 +1,6 @@
-//! The form that every build reads: an emulator as the stream that draws it anew. It is for the moment when another build
-//! takes over that knows another form of checkpoints. The text with its looks and links, the shell's marks, the cursor, the
-//! modes, the title, the colours and an unfinished sequence or character are in it; tab stops and the saved cursor are not.
+//! The portable checkpoint format: the escape sequences that redraw the terminal. Every build reads it, so it is used
+//! to upgrade to a build with another checkpoint version. It covers text with styles and links, shell marks, the
+//! cursor, modes, title, colours and an unfinished sequence or character. It omits tab stops and the saved cursor.
 
 use std::ops::Range;
 
@@ -10,18 +10,18 @@ use qd_tty::{Attrs, Cell, Color, LinkId, Size, link_uri};
 use super::state::PRIVATE;
 use crate::{
     ModifyOtherKeys, RestoreError, ScrollbackLimits, Vt,
-    vt::core::{Begins, Core},
+    vt::core::{Core, MarkKind},
 };
 
-/// The first bytes, where a checkpoint has its own.
+/// Distinguishes this format from a regular checkpoint.
 pub(super) const MAGIC: [u8; 4] = *b"qdtx";
 /// The magic, columns and rows.
 const HEAD: usize = 8;
 
 impl Vt {
-    /// Appends the state in the form that every build reads ([`Vt::restore`]), the scrollback included.
+    /// Appends the state, including scrollback, in the portable format that [`Vt::restore`] reads in every build.
     pub fn portable(&mut self, out: &mut Vec<u8>) {
-        let size = self.core.told;
+        let size = self.core.reported_size;
         out.extend_from_slice(&MAGIC);
         out.extend_from_slice(&size.cols.to_le_bytes());
         out.extend_from_slice(&size.rows.to_le_bytes());
@@ -31,7 +31,7 @@ impl Vt {
     /// Appends the output that draws the screen on an empty terminal of its size, with at most `history` lines of the scrollback
     /// before it, and leaves that terminal in the same modes.
     pub fn redraw(&mut self, history: u64, out: &mut Vec<u8>) {
-        let wanted = history.saturating_add(self.core.told.rows.into());
+        let wanted = history.saturating_add(self.core.reported_size.rows.into());
         let core = &mut self.core;
         let alt = core.alt();
         core.with_main(|c| {
@@ -53,26 +53,26 @@ impl Vt {
         super::parser::write_unfinished(&self.parser, out);
     }
 
-    /// Whether the output so far ends within an escape sequence, which [`Vt::redraw`] would leave cut.
+    /// Returns whether the output so far ends inside an escape sequence, which [`Vt::redraw`] does not reproduce.
     #[must_use]
     pub fn is_within_sequence(&self) -> bool {
         self.parser.state != crate::vt::parser::State::Ground
     }
 
-    /// Appends the output that makes row `y` (from 0) of a terminal these cells.
+    /// Appends the output that draws `cells` on row `y` (0-based).
     pub fn draw_row(y: u16, cells: &[Cell], out: &mut Vec<u8>) {
         put(out, format!("\x1b[{}H\x1b[2K", u32::from(y) + 1));
         let used = cells.iter().rposition(|c| *c != Cell::BLANK).map_or(0, |x| x + 1);
         let mut now = Cell::BLANK;
         for cell in cells[..used].iter().filter(|c| !c.attrs.contains(Attrs::WIDE_TAIL)) {
-            write_look(&now, cell, out);
+            write_style(&now, cell, out);
             now = *cell;
             cell.sym.push_bytes(out);
         }
-        write_look(&now, &Cell::BLANK, out);
+        write_style(&now, &Cell::BLANK, out);
     }
 
-    /// The lines from one number up to another with their looks, as they are printed on an empty terminal.
+    /// Returns the output that prints these lines, with their styles, on an empty terminal.
     #[must_use]
     pub fn styled_lines(&self, lines: Range<u64>) -> Vec<u8> {
         let mut out = Vec::new();
@@ -91,7 +91,7 @@ impl Vt {
         let size = Size::new(u16::from_le_bytes([c0, c1]), u16::from_le_bytes([r0, r1]));
         let mut vt = Self::new(size, limits);
         vt.feed(state.get(HEAD..).unwrap_or_default());
-        // What is said in it was heard before.
+        // These events and replies were already handled.
         vt.take_events();
         vt.core.replies.clear();
         Ok(vt)
@@ -102,7 +102,7 @@ fn put(out: &mut Vec<u8>, text: impl AsRef<str>) {
     out.extend_from_slice(text.as_ref().as_bytes());
 }
 
-/// Lines as they are printed: those that go on in the next fill their row, the last has no end.
+/// Prints lines. Wrapped ones fill their row, and the last has no line ending.
 fn write_lines(core: &Core, lines: Range<u64>, out: &mut Vec<u8>) {
     let mut row = vec![Cell::BLANK; core.dims.cols];
     let mut marks = core
@@ -122,7 +122,7 @@ fn write_lines(core: &Core, lines: Range<u64>, out: &mut Vec<u8>) {
             while let Some(m) = marks.next_if(|m| m.at.line == n && usize::from(m.at.col) <= x) {
                 put(
                     out,
-                    if m.begins == Begins::Prompt {
+                    if m.begins == MarkKind::Prompt {
                         "\x1b]133;A\x07"
                     } else {
                         "\x1b]133;C\x07"
@@ -136,21 +136,21 @@ fn write_lines(core: &Core, lines: Range<u64>, out: &mut Vec<u8>) {
             if cell.attrs.contains(Attrs::WIDE_TAIL) {
                 continue;
             }
-            write_look(&now, cell, out);
+            write_style(&now, cell, out);
             now = *cell;
             cell.sym.push_bytes(out);
         }
         if n + 1 < lines.end && !wrapped {
-            // The ground of the next line is not to have this one's colour.
-            write_look(&now, &Cell::BLANK, out);
+            // Reset the style so that the next line does not inherit this background.
+            write_style(&now, &Cell::BLANK, out);
             now = Cell::BLANK;
             put(out, "\r\n");
         }
     }
-    write_look(&now, &Cell::BLANK, out);
+    write_style(&now, &Cell::BLANK, out);
 }
 
-fn write_look(old: &Cell, new: &Cell, out: &mut Vec<u8>) {
+fn write_style(old: &Cell, new: &Cell, out: &mut Vec<u8>) {
     if old.link != new.link {
         let uri = Some(new.link).filter(|l| *l != LinkId::NONE).and_then(link_uri);
         put(out, format!("\x1b]8;;{}\x1b\\", uri.unwrap_or_default()));
@@ -233,7 +233,7 @@ fn write_modes(core: &Core, out: &mut Vec<u8>) {
     }
 }
 
-/// The cursor and the look of what is printed next.
+/// Writes the cursor position and the current style.
 fn write_cursor(core: &Core, out: &mut Vec<u8>) {
     let at = core.term.grid().cursor.point;
     let origin = core.term.mode().contains(TermMode::ORIGIN);
@@ -252,9 +252,9 @@ fn write_cursor(core: &Core, out: &mut Vec<u8>) {
             .rfind(|(_, c)| !c.attrs.contains(Attrs::WIDE_TAIL))
         {
             put(out, format!("\x1b[{};{}H\x1b[m", row + 1, x + 1));
-            write_look(&Cell::BLANK, last, out);
+            write_style(&Cell::BLANK, last, out);
             last.sym.push_bytes(out);
-            write_look(last, &Cell::BLANK, out);
+            write_style(last, &Cell::BLANK, out);
         }
     }
     put(out, format!("\x1b[{look}m"));

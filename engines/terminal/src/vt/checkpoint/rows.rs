@@ -1,6 +1,6 @@
-//! Rows, cells and cursors of the emulator's grids in checkpoints: text and runs of cells that look the same, each run
-//! told by what differs from the one before. What few cells have (links, combining characters, colours of underlines) is
-//! written once, however many cells share it, and is shared again when it is read.
+//! Checkpoint encoding of grid rows, cells and cursors. A row is text plus style runs, each encoded as its difference
+//! from the previous run. Rare attributes (links, combining characters, underline colours) are written once, and are
+//! shared again after loading.
 
 use std::{
     collections::HashMap,
@@ -21,7 +21,7 @@ use crate::{
     RestoreError,
     codec::{Reader, put, put_bytes, put_len},
     vt::{
-        cells::{DEFAULT_BG, DEFAULT_FG, Hint},
+        cells::{DEFAULT_BG, DEFAULT_FG, RowHint},
         grid::Dims,
         osc::LINK_MAX,
         sgr::named,
@@ -43,11 +43,11 @@ const ZERO_WIDTH_MAX: usize = 64;
 
 const CHARSETS: [CharsetIndex; 4] = [CharsetIndex::G0, CharsetIndex::G1, CharsetIndex::G2, CharsetIndex::G3];
 
-/// Addresses are as good as random.
+/// A cheap hasher for pointer addresses, which are already well distributed.
 #[derive(Default)]
-struct Address(u64);
+struct AddressHasher(u64);
 
-impl Hasher for Address {
+impl Hasher for AddressHasher {
     fn finish(&self) -> u64 {
         self.0
     }
@@ -61,10 +61,10 @@ impl Hasher for Address {
     }
 }
 
-/// Writes cells; it remembers what they share.
+/// Encodes cells, deduplicating their shared attributes.
 #[derive(Default)]
 pub(super) struct CellWriter {
-    extras: HashMap<usize, u64, BuildHasherDefault<Address>>,
+    extras: HashMap<usize, u64, BuildHasherDefault<AddressHasher>>,
     last_extra: Option<(usize, u64)>,
     links: HashMap<Hyperlink, u64>,
     last_link: Option<(Hyperlink, u64)>,
@@ -98,7 +98,7 @@ fn address(extra: Option<&Arc<CellExtra>>) -> usize {
     extra.map_or(0, |e| Arc::as_ptr(e).addr())
 }
 
-/// The flags of the halves of wide characters go with the characters: else every one would begin a run, and end it.
+/// Wide-character flags are stored with the characters. Otherwise each wide character would start and end a run.
 const WIDE: Flags = Flags::WIDE_CHAR.union(Flags::WIDE_CHAR_SPACER);
 const WIDE_SHIFT: u32 = Flags::WIDE_CHAR.bits().trailing_zeros();
 
@@ -108,13 +108,13 @@ fn same_look(a: &Cell, b: &Cell) -> bool {
     flags && a.fg == b.fg && a.bg == b.bg && address(a.extra.as_ref()) == address(b.extra.as_ref())
 }
 
-/// Whether a cell is as clearing leaves it, but for its background.
+/// Returns whether a cell is in the cleared state, ignoring its background.
 #[inline]
 fn cleared(c: &Cell) -> bool {
     (c.c == ' ') & (c.fg == DEFAULT_FG) & c.flags.is_empty() & c.extra.is_none()
 }
 
-/// How many cells there are up to the last that is not `cleared`: looked for by the chunk, without a branch for each.
+/// Returns the number of cells up to the last that is not `cleared`. Scans in chunks to avoid a branch per cell.
 #[inline]
 fn written(cells: &[Cell], cleared: impl Fn(&Cell) -> bool) -> usize {
     let mut n = cells.len();
@@ -129,8 +129,8 @@ fn written(cells: &[Cell], cleared: impl Fn(&Cell) -> bool) -> usize {
 }
 
 impl CellWriter {
-    /// Appends a row; what `hint` says of it must hold.
-    pub(super) fn row(&mut self, cells: &[Cell], hint: Hint, out: &mut Vec<u8>) {
+    /// Appends a row. `hint` must be correct for it.
+    pub(super) fn row(&mut self, cells: &[Cell], hint: RowHint, out: &mut Vec<u8>) {
         let wrapped = cells.last().is_some_and(|c| c.flags.contains(Flags::WRAPLINE));
         if hint.plain() && (!wrapped || hint.width() >= cells.len()) {
             let cells = cells.get(..hint.width()).unwrap_or(cells);
@@ -141,7 +141,7 @@ impl CellWriter {
             return;
         }
         let Some(last) = cells.last() else { return };
-        // Mostly a row ends with cells that were cleared together, and often it is known how many.
+        // Most rows end in cells that were cleared together, and the hint often gives their count.
         let known = cells.get(..hint.width());
         let bg = known.map_or(last.bg, |_| DEFAULT_BG);
         let n = if bg == DEFAULT_BG {
@@ -182,7 +182,7 @@ impl CellWriter {
         }
     }
 
-    /// Appends what `n` cells have that look like `cell`, as far as it differs from the look before.
+    /// Appends a run of `n` cells styled like `cell`, as a difference from `before`.
     fn look(&mut self, cell: &Cell, before: &Cell, n: usize, out: &mut Vec<u8>) {
         let mut tag = 0;
         if cell.fg != before.fg {
@@ -274,7 +274,7 @@ impl CellWriter {
     }
 }
 
-/// Reads cells; it remembers what they share.
+/// Decodes cells, restoring their shared attributes.
 #[derive(Default)]
 pub(super) struct CellReader {
     extras: Vec<Option<Arc<CellExtra>>>,
@@ -282,7 +282,7 @@ pub(super) struct CellReader {
 }
 
 impl CellReader {
-    /// Reads a row into cells that are all in their first state.
+    /// Reads a row into default-initialized cells.
     pub(super) fn row(
         &mut self,
         r: &mut Reader<'_>,
@@ -340,7 +340,7 @@ impl CellReader {
         Ok(())
     }
 
-    /// Changes `cell` to the next look; the number of cells that have it.
+    /// Applies the next run's style to `cell` and returns the run's length.
     fn look(&mut self, r: &mut Reader<'_>, cell: &mut Cell) -> Result<usize, RestoreError> {
         let tag = r.number()?;
         if tag & FG != 0 {
@@ -365,7 +365,7 @@ impl CellReader {
             n => return Ok(self.extras.get(n - 2).cloned().flatten()),
         }
         let mut cell = Cell::default();
-        // This makes it have something at all, be it nothing in particular.
+        // This forces the cell to allocate its extra attributes, even if they stay empty.
         cell.push_zerowidth('\u{200d}');
         cell.clear_wide();
         let n = r.count(ZERO_WIDTH_MAX)?;
@@ -391,7 +391,7 @@ impl CellReader {
 
     pub(super) fn cursor(&mut self, r: &mut Reader<'_>, dims: Dims) -> Result<Cursor<Cell>, RestoreError> {
         let mut c = Cursor::default();
-        // A saved cursor may be outside; it is brought in when it is restored, and nothing shows it before.
+        // A saved cursor may be off screen. Clamping it now is harmless, since restoring it would clamp it too.
         let line = r.len(1 << 20)?.min(dims.rows - 1);
         c.point.line = Line(i32::try_from(line).unwrap_or(0));
         c.point.column = Column(r.len(1 << 20)?.min(dims.cols - 1));

@@ -1,5 +1,4 @@
-//! What the emulator knows besides cells, in checkpoints: modes, margins, tab stops, titles, colours, what waits to be
-//! told to the program and to the session.
+//! Checkpoint encoding of modes, margins, tab stops, titles, colours, and pending replies and events.
 
 use std::{ffi::OsString, os::unix::ffi::OsStringExt, path::PathBuf};
 
@@ -16,16 +15,16 @@ use crate::{
     scrollback::NUMBER_MAX,
     vt::{
         commands::{COMMAND_MAX, COMMANDS_MAX},
-        core::{Begins, Core, Mark, MoreModes, Sync},
+        core::{Core, ExtraModes, Mark, MarkKind, Sync},
         csi::STACK_MAX,
         grid::Tabs,
         types::Pos,
     },
 };
 
-/// More than any text of these is long.
+/// Upper bound on the length of any string here.
 const TEXT_MAX: usize = 1 << 20;
-/// No event is longer: a clipboard, from a string of the parser's longest.
+/// Upper bound on an event's size. The largest is a clipboard write from the longest OSC string.
 const EVENT_MAX: usize = 4 << 20;
 
 /// The modes that are set one by one, with their numbers.
@@ -43,7 +42,7 @@ pub(super) const PRIVATE: [(TermMode, u16); 14] = [
     (TermMode::ALTERNATE_SCROLL, 1007),
     (TermMode::URGENCY_HINTS, 1042),
     (TermMode::BRACKETED_PASTE, 2004),
-    // Last, because it has another way.
+    // Last, because it is set by a different sequence.
     (TermMode::APP_KEYPAD, 66),
 ];
 
@@ -122,7 +121,7 @@ pub(super) fn save(c: &Core, out: &mut Vec<u8>) {
     for m in &c.marks {
         put(out, m.at.line.wrapping_sub(last));
         last = m.at.line;
-        put(out, u64::from(m.at.col) << 1 | u64::from(m.begins == Begins::Output));
+        put(out, u64::from(m.at.col) << 1 | u64::from(m.begins == MarkKind::Output));
     }
     put(out, c.commands.from.map_or(0, |p| p.line + 1));
     put(out, c.commands.from.map_or(0, |p| u64::from(p.col)));
@@ -137,13 +136,13 @@ pub(super) fn save(c: &Core, out: &mut Vec<u8>) {
     }
 }
 
-/// Reads what [`save`] wrote into a core of the size that has no history yet. The view and the marks are not looked at:
-/// that needs the lines.
+/// Loads the output of [`save`] into a core of the same size without history. The view and the marks are validated
+/// later, once the lines exist.
 pub(super) fn load(c: &mut Core, r: &mut Reader<'_>) -> Result<(), RestoreError> {
     r.part("the modes");
     let bits = r.at_most((1 << (PRIVATE.len() + 9)) - 1)?;
     let on = |i: usize| bits >> i & 1 != 0;
-    // Some of them exclude each other: what is on is set after what is off.
+    // Some modes are mutually exclusive, so reset before setting.
     for want in [false, true] {
         for (i, (_, number)) in PRIVATE.iter().enumerate().filter(|(i, _)| on(*i) == want) {
             if *number != 66 {
@@ -157,7 +156,7 @@ pub(super) fn load(c: &mut Core, r: &mut Reader<'_>) -> Result<(), RestoreError>
     c.set_mode(4, more(0));
     c.set_mode(20, more(1));
     let pick = |r: &mut Reader<'_>, n: usize| -> Result<usize, RestoreError> { r.len(n - 1) };
-    c.more = MoreModes {
+    c.more = ExtraModes {
         mouse_x10: more(2),
         urxvt_mouse: more(3),
         backarrow: more(4),
@@ -239,7 +238,11 @@ pub(super) fn load(c: &mut Core, r: &mut Reader<'_>) -> Result<(), RestoreError>
             line: last,
             col: u16::try_from(rest >> 1).unwrap_or(u16::MAX),
         };
-        let begins = if rest & 1 == 0 { Begins::Prompt } else { Begins::Output };
+        let begins = if rest & 1 == 0 {
+            MarkKind::Prompt
+        } else {
+            MarkKind::Output
+        };
         c.marks.push_back(Mark { at, begins });
     }
     r.part("the commands");

@@ -1,4 +1,4 @@
-//! Properties of checkpoints: wherever a stream is cut, what is restored goes on as if nothing had happened.
+//! Property tests: a restored emulator behaves like the original, wherever the stream is split.
 
 use std::collections::BTreeMap;
 
@@ -11,14 +11,14 @@ use super::{
 };
 use crate::{Checkpoint, RestoreError, block_number, split_blocks};
 
-/// Keeps what is handed out, as a keeper would.
+/// Takes a checkpoint and stores its blocks, as the store does.
 #[derive(Default)]
-struct Keeper {
+struct CheckpointStore {
     state: Vec<u8>,
     blocks: BTreeMap<u64, Vec<u8>>,
 }
 
-impl Keeper {
+impl CheckpointStore {
     fn take(&mut self, vt: &mut Vt) -> Checkpoint {
         self.state.clear();
         let mut blocks = Vec::new();
@@ -56,7 +56,7 @@ fn grid_rows(vt: &Vt) -> Vec<Vec<Src>> {
     (-history..rows).map(|l| grid[Line(l)][..].to_vec()).collect()
 }
 
-/// All that can be seen of two emulators, and what cannot.
+/// Compares the visible and internal state of two emulators.
 fn assert_equal(a: &mut Vt, b: &mut Vt) {
     assert_eq!(a.size(), b.size());
     assert_eq!(a.generation(), b.generation());
@@ -120,7 +120,6 @@ fn assert_equal(a: &mut Vt, b: &mut Vt) {
     );
 }
 
-/// What is done to an emulator.
 #[derive(Debug, Clone)]
 enum Step {
     Feed(Vec<u8>),
@@ -140,7 +139,7 @@ impl Step {
     }
 }
 
-/// What the other generators leave out: what is kept between sequences.
+/// Generates sequences that change persistent state, which the other generators omit.
 fn state_token() -> impl Strategy<Value = Vec<u8>> {
     prop::sample::select(vec![
         "\x1b[?1h",
@@ -244,7 +243,7 @@ fn lines() -> impl Strategy<Value = Vec<u8>> {
     })
 }
 
-/// A full-screen program, about.
+/// Approximates the output of a full-screen program.
 fn redraw() -> impl Strategy<Value = Vec<u8>> {
     (any::<bool>(), 3..24usize, 10..90usize, any::<u8>()).prop_map(|(alt, rows, cols, seed)| {
         let mut out = String::new();
@@ -310,18 +309,18 @@ fn cases(n: u32) -> ProptestConfig {
 proptest! {
     #![proptest_config(cases(250))]
 
-    /// The rest of a stream does the same to the restored emulator as to the one that was never killed, and so does a
-    /// second checkpoint, byte by byte.
+    /// The restored emulator processes the rest of the stream like the original, and their next checkpoints are
+    /// identical.
     #[test]
-    fn what_is_restored_goes_on(
+    fn a_restored_emulator_matches_the_original(
         before in steps(), cut in any::<prop::sample::Index>(), after in steps(), again in any::<prop::sample::Index>(),
         cols in 1..100u16, rows in 1..30u16, limits in limits(), events: bool,
     ) {
         let mut vt = Vt::new(Size::new(cols, rows), limits);
-        let mut keeper = Keeper::default();
+        let mut keeper = CheckpointStore::default();
         let early = again.index(before.len() + 1);
         for (i, s) in before.iter().enumerate() {
-            // One in between, so that blocks are handed out in parts.
+            // An intermediate checkpoint, so that blocks are exported in several batches.
             if i == early {
                 keeper.take(&mut vt);
             }
@@ -345,7 +344,7 @@ proptest! {
         let second = again.index(after.len() + 1);
         for (i, s) in after.iter().enumerate() {
             if i == second {
-                let mut theirs = Keeper { blocks: keeper.blocks.clone(), ..Keeper::default() };
+                let mut theirs = CheckpointStore { blocks: keeper.blocks.clone(), ..CheckpointStore::default() };
                 let (a, b) = (keeper.take(&mut vt), theirs.take(&mut new));
                 prop_assert_eq!(a, b);
                 prop_assert!(keeper.state == theirs.state);
@@ -355,7 +354,7 @@ proptest! {
             s.apply(&mut new);
         }
         assert_equal(&mut vt, &mut new);
-        let mut theirs = Keeper { blocks: keeper.blocks.clone(), ..Keeper::default() };
+        let mut theirs = CheckpointStore { blocks: keeper.blocks.clone(), ..CheckpointStore::default() };
         let (a, b) = (keeper.take(&mut vt), theirs.take(&mut new));
         prop_assert_eq!(a, b);
         prop_assert!(keeper.state == theirs.state);
@@ -366,7 +365,7 @@ proptest! {
     }
 }
 
-/// An emulator with something of everything, and what it hands out.
+/// Returns an emulator that uses every feature, with its checkpoint.
 fn sample() -> (Vt, Vec<u8>, Vec<u8>, Checkpoint) {
     let mut v = Vt::new(Size::new(60, 12), LIMITS);
     for i in 0..6000 {
@@ -392,7 +391,7 @@ fn a_cut_or_damaged_checkpoint_is_an_error_that_names_the_place() {
     let (_, state, blocks, _) = sample();
     let restore = |state: &[u8]| Vt::restore(state, split_blocks(&blocks), LIMITS);
     assert_eq!(restore(&state).unwrap().lost_blocks, 0);
-    // What stands behind it is not looked at.
+    // Trailing bytes are ignored.
     assert!(restore(&[&state[..], b"more"].concat()).is_ok());
     for n in 0..state.len() {
         assert!(matches!(restore(&state[..n]), Err(RestoreError::Torn { .. })), "{n}");
@@ -412,7 +411,7 @@ fn a_cut_or_damaged_checkpoint_is_an_error_that_names_the_place() {
         }
     );
     assert_eq!(restore(b"not a checkpoint").unwrap_err(), RestoreError::Foreign);
-    // Cut where the checksum is right: the error says in what.
+    // Truncated, but with a valid checksum: the error names the section.
     let mut short = state[..state.len() / 2].to_vec();
     crate::vt::seal_checkpoint(&mut short);
     let e = restore(&short).unwrap_err();
@@ -472,11 +471,11 @@ fn closed_blocks_are_handed_out_once_or_again_when_asked() {
     state.clear();
     assert_eq!(v.checkpoint(&mut state, &mut none).closed, []);
     assert!(none.is_empty());
-    v.hand_out_again();
+    v.reexport_blocks();
     let c = v.checkpoint(&mut state, &mut again);
     assert_eq!((c.closed, c.kept), (first.closed, first.kept.clone()));
     assert!(again == blocks);
-    // What is gone is needed no more.
+    // Cleared blocks are no longer needed.
     v.clear_scrollback();
     assert_eq!(v.checkpoint(&mut state, &mut again).kept, []);
     v.feed(&b"\x18\x1b[?1049l\x1b[r"[..]);

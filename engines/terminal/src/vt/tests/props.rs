@@ -1,4 +1,5 @@
-//! Properties: the fast path and the flood are the slow path, our parser is alacritty's, sizes may change anywhere.
+//! Property tests: the fast and flood paths match the slow path, the parser matches alacritty's, and resizing is always
+//! safe.
 
 use alacritty_terminal::{
     event::VoidListener,
@@ -84,7 +85,7 @@ proptest! {
         prop_assert_eq!(fast.take_events(), slow.take_events());
     }
 
-    /// Floods in large pieces take a short cut, to the same end.
+    /// The flood path produces the same state as the slow path.
     #[test]
     fn floods_are_the_slow_path(
         before in prop::collection::vec(any_token(), 0..6),
@@ -117,7 +118,6 @@ proptest! {
         }
     }
 
-    /// What alacritty's own parser makes of a stream is what ours makes of it.
     #[test]
     fn our_parser_agrees_with_alacritty(tokens in prop::collection::vec(common_token(), 0..120), cols in 2..90u16, rows in 3..25u16) {
         let stream = tokens.concat();

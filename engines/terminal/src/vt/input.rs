@@ -1,23 +1,22 @@
-//! What a person does, as the bytes that a program expects of its terminal: the wheel and pastes, by the program's modes.
-//! Keys alone are `keys`, the mouse alone is `mouse`.
+//! Encodes wheel events and pastes for the program's current modes. See also `keys` and `mouse`.
 
 use qd_tty::{Key, KeyEvent, Mods, MouseEvent, MouseKind};
 
 use super::Vt;
-use crate::MouseWant;
+use crate::MouseTracking;
 
-/// How many lines a turn of the wheel is on the alternate screen (mode 1007).
+/// Lines per wheel step on the alternate screen (mode 1007).
 const WHEEL_LINES: usize = 3;
 
 impl Vt {
-    /// Appends what a mouse event (0-based, relative to the screen) sends; false when the program does not want it. On the
-    /// alternate screen the wheel becomes arrow keys where mode 1007 says so.
+    /// Appends the input for a mouse event (0-based, relative to the screen). Returns false if the program has not
+    /// enabled it. On the alternate screen, mode 1007 turns the wheel into arrow keys.
     pub fn encode_pointer(&self, event: &MouseEvent, out: &mut Vec<u8>) -> bool {
         if self.encode_mouse(event, out) {
             return true;
         }
         let modes = self.modes();
-        if !modes.alt_screen || !modes.alternate_scroll || modes.mouse != MouseWant::Nothing {
+        if !modes.alt_screen || !modes.alternate_scroll || modes.mouse != MouseTracking::Nothing {
             return false;
         }
         let key = match event.kind {
@@ -31,8 +30,8 @@ impl Vt {
         true
     }
 
-    /// Appends what a paste sends, in brackets where the program asked for them. Control characters are left out, line ends
-    /// become what Enter sends.
+    /// Appends a paste, bracketed if the program enabled that. Removes control characters and converts line ends to
+    /// Enter.
     pub fn encode_paste(&self, bytes: &[u8], out: &mut Vec<u8>) {
         let bracketed = self.modes().bracketed_paste;
         if bracketed {
@@ -45,8 +44,7 @@ impl Vt {
     }
 }
 
-/// Appends a paste without what could act on the terminal or the program: control characters, and with them any way to
-/// end the brackets from inside.
+/// Appends a paste without control characters, so that it cannot act on the program or close the brackets early.
 fn clean_paste(bytes: &[u8], out: &mut Vec<u8>) {
     let mut i = 0;
     while let Some(b) = bytes.get(i) {

@@ -1,4 +1,4 @@
-//! The process itself: one thread around one poll.
+//! The holder process: one thread with one poll loop.
 
 use std::{
     collections::BTreeMap,
@@ -19,44 +19,43 @@ use rustix::{
 };
 use signal_hook::consts::SIGCHLD;
 
-use super::wire::{FromHolder, Got, ToHolder, Wait, pair, receive, send};
+use super::wire::{FromHolder, RecvOutcome, ToHolder, Wait, pair, receive, send};
 use crate::{ExitStatus, SpawnSpec, pty, store};
 
-/// How long a child may take to end after its terminal is gone.
-const GRACE: Duration = Duration::from_secs(3);
-/// A server that ends sooner than this after it began is counted; after some in a row the next one has to wait…
-const SOON: Duration = Duration::from_millis(100);
-/// …so long at the most when the last one had served.
-const LONGEST_SERVED: Duration = Duration::from_secs(1);
-/// After so many servers that ended before they served, what was left is not looked at any more.
-const TRIES: u32 = 3;
-/// The longest wait before another server is started, when the last one did not get so far as to serve.
-const LONGEST: Duration = Duration::from_secs(30);
+/// Time a child gets to exit after its terminal is closed.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(3);
+/// A server that exits sooner than this counts as a quick exit. Repeated quick exits trigger backoff.
+const QUICK_EXIT: Duration = Duration::from_millis(100);
+/// Maximum restart delay if the last server became ready.
+const MAX_RESTART_DELAY: Duration = Duration::from_secs(1);
+/// After this many consecutive failed starts, the next server ignores the saved state.
+const MAX_FAILED_STARTS: u32 = 3;
+/// Maximum restart delay if the last server never became ready.
+const MAX_FAILED_START_DELAY: Duration = Duration::from_secs(30);
 /// Pause after a failed system call, so that a lasting error does not become a busy loop.
 const ERROR_BACKOFF: Duration = Duration::from_millis(50);
 /// Descriptors that starting a server needs, kept free of terminals.
 const RESERVED_DESCRIPTORS: usize = 6;
 
-/// What a holder keeps from its start on.
+/// The descriptors that a holder keeps open for the whole session.
 #[derive(Debug)]
-pub struct Keep {
+pub struct SessionFds {
     /// The session's listening socket.
     pub listener: OwnedFd,
     /// The session's lock.
     pub lock: OwnedFd,
 }
 
-/// How holding ended.
+/// The reason [`hold`] returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kept {
+pub enum HoldOutcome {
     /// The session ended.
     Ended,
-    /// The first server never served; this is how it ended.
+    /// The first server exited with this status before it became ready.
     Never(ExitStatus),
 }
 
-/// A terminal.
-struct Held {
+struct HeldTerminal {
     meta: u32,
     pid: Pid,
     spec: SpawnSpec,
@@ -65,7 +64,7 @@ struct Held {
     exit: Option<ExitStatus>,
 }
 
-/// The server that runs, and its socket.
+/// The running server and its socket.
 struct Server {
     child: Child,
     link: OwnedFd,
@@ -74,19 +73,19 @@ struct Server {
 }
 
 struct Holder {
-    keep: Keep,
+    keep: SessionFds,
     state: OwnedFd,
-    held: BTreeMap<u64, Held>,
-    /// Children whose terminal is gone, and when they are killed.
+    held: BTreeMap<u64, HeldTerminal>,
+    /// Children whose terminal is closed, with the time at which to kill them.
     orphans: Vec<(Pid, Instant)>,
     next: u64,
     exe: Option<PathBuf>,
-    /// What served before an upgrade, and a program that was to and did not.
+    /// The executable used before an upgrade, and one whose upgrade failed.
     exe_before: Option<PathBuf>,
     refused: Option<PathBuf>,
     restarts: u32,
     before: Option<ExitStatus>,
-    /// Servers in a row that ended before they served, and that ended soon.
+    /// Counts of consecutive failed starts and quick exits.
     failed: u32,
     soon: u32,
     served: bool,
@@ -94,12 +93,15 @@ struct Holder {
     bye: bool,
 }
 
-/// Holds a session's terminals until it ends. `start` starts a server: of this program or of the one it is given, with the
-/// descriptor as its standard input.
+/// Holds a session's terminals until the session ends. `start` launches a server from the given executable (or the
+/// current one), with the descriptor as its standard input.
 ///
 /// # Errors
-/// When the first server cannot be started, or the holder cannot be set up. No later error ends it.
-pub fn hold(keep: Keep, start: &mut dyn FnMut(Option<&Path>, OwnedFd) -> io::Result<Child>) -> io::Result<Kept> {
+/// Fails if the holder cannot be set up or the first server cannot be started. Later errors are not fatal.
+pub fn hold(
+    keep: SessionFds,
+    start: &mut dyn FnMut(Option<&Path>, OwnedFd) -> io::Result<Child>,
+) -> io::Result<HoldOutcome> {
     let (mut children, write) = UnixStream::pair()?;
     children.set_nonblocking(true)?;
     write.set_nonblocking(true)?;
@@ -138,11 +140,11 @@ pub fn hold(keep: Keep, start: &mut dyn FnMut(Option<&Path>, OwnedFd) -> io::Res
         let mut buf = [0; 64];
         while matches!(children.read(&mut buf), Ok(n) if n > 0) {}
         if let Some(s) = &mut server {
-            let gone = holder.hear(s);
+            let gone = holder.handle_messages(s);
             holder.reap(Some(&s.link));
             if let Some(status) = ended(&mut s.child, gone) {
-                // Its last words may have come in between.
-                holder.hear(s);
+                // Its final messages may have arrived in the meantime.
+                holder.handle_messages(s);
                 if holder.bye {
                     break;
                 }
@@ -150,7 +152,7 @@ pub fn hold(keep: Keep, start: &mut dyn FnMut(Option<&Path>, OwnedFd) -> io::Res
                 let lived = s.since.elapsed();
                 server = None;
                 if !holder.served {
-                    return Ok(Kept::Never(status));
+                    return Ok(HoldOutcome::Never(status));
                 }
                 again = Some(Instant::now() + holder.pause(status, was_ready, lived));
             }
@@ -163,15 +165,15 @@ pub fn hold(keep: Keep, start: &mut dyn FnMut(Option<&Path>, OwnedFd) -> io::Res
             reserve.release_all();
             match holder.start(start) {
                 Ok(s) => server = Some(s),
-                Err(_) => again = Some(Instant::now() + LONGEST_SERVED),
+                Err(_) => again = Some(Instant::now() + MAX_RESTART_DELAY),
             }
         }
     }
     holder.end(&children);
-    Ok(Kept::Ended)
+    Ok(HoldOutcome::Ended)
 }
 
-/// How a server ended; one that closed its socket is not waited for longer than it takes to exit.
+/// Returns the server's exit status. Blocks only if the server has closed its socket and so is exiting.
 fn ended(child: &mut Child, gone: bool) -> Option<ExitStatus> {
     let status = if gone {
         child.wait().ok()
@@ -187,7 +189,7 @@ fn ended(child: &mut Child, gone: bool) -> Option<ExitStatus> {
 impl Holder {
     fn start(&self, start: &mut dyn FnMut(Option<&Path>, OwnedFd) -> io::Result<Child>) -> io::Result<Server> {
         let (ours, theirs) = pair()?;
-        // A program that cannot be started is given up for the one that runs here.
+        // Fall back to the current executable if the new one cannot be started.
         let theirs_too = theirs.try_clone()?;
         let child = match start(self.exe.as_deref(), theirs) {
             Err(_) if self.exe.is_some() => start(None, theirs_too)?,
@@ -203,11 +205,11 @@ impl Holder {
             held: self.held.len(),
             restarts: self.restarts,
             before: self.before,
-            blank: self.failed >= TRIES,
+            blank: self.failed >= MAX_FAILED_STARTS,
             upgraded: self.upgraded,
             refused: self.refused.clone(),
         };
-        // Whatever goes wrong with a server's socket shows when it ends.
+        // Send errors are ignored: they surface when the server exits.
         let keep = [self.keep.listener.as_fd(), self.keep.lock.as_fd(), self.state.as_fd()];
         let mut sent = send(&server.link, &hello, &keep);
         for (key, h) in &self.held {
@@ -223,7 +225,7 @@ impl Holder {
         Ok(server)
     }
 
-    /// Waits until something is to be done.
+    /// Blocks until there is a message, a SIGCHLD or an expired deadline.
     fn wait(&self, server: Option<&Server>, children: &UnixStream, again: Option<Instant>) -> io::Result<()> {
         let due = self.orphans.iter().map(|(_, t)| *t).chain(again).min();
         let left = due.map(|t| t.saturating_duration_since(Instant::now()));
@@ -239,13 +241,13 @@ impl Holder {
         }
     }
 
-    /// Does what the server asks; true when it is gone.
-    fn hear(&mut self, server: &mut Server) -> bool {
+    /// Handles the server's pending messages. Returns true if it has disconnected.
+    fn handle_messages(&mut self, server: &mut Server) -> bool {
         loop {
             let message = match receive(&server.link, Wait::No) {
-                Ok(Got::Message(m, _)) => m,
-                Ok(Got::Nothing) => return false,
-                Ok(Got::Gone) => return true,
+                Ok(RecvOutcome::Message(m, _)) => m,
+                Ok(RecvOutcome::Nothing) => return false,
+                Ok(RecvOutcome::Gone) => return true,
                 Err(_) => {
                     std::thread::sleep(ERROR_BACKOFF);
                     return false;
@@ -275,8 +277,8 @@ impl Holder {
             .map_err(|e| e.to_string())
             .and_then(|(master, pid)| match (store::file(), pid) {
                 (Ok(store), Some(pid)) => Ok((master, store, pid)),
-                (Err(e), _) => Err(format!("there is no memory for its output: {e}")),
-                (_, None) => Err("the program that was started has no number".to_owned()),
+                (Err(e), _) => Err(format!("cannot allocate the terminal's output buffer: {e}")),
+                (_, None) => Err("cannot get the PID of the started program".to_owned()),
             });
         let (master, store, pid) = match made {
             Ok(made) => made,
@@ -292,7 +294,7 @@ impl Holder {
             pid: pid.as_raw_nonzero().get(),
         };
         let _ = send(link, &message, &[master.as_fd(), store.as_fd()]);
-        let held = Held {
+        let held = HeldTerminal {
             meta,
             pid,
             spec,
@@ -305,11 +307,11 @@ impl Holder {
 
     fn release(&mut self, key: u64) {
         if let Some(h) = self.held.remove(&key) {
-            self.orphans.push((h.pid, Instant::now() + GRACE));
+            self.orphans.push((h.pid, Instant::now() + EXIT_TIMEOUT));
         }
     }
 
-    /// Looks which children ended. Those whose terminal is there stay unreaped, so that their number is not another's.
+    /// Checks for exited children. Those with an open terminal stay unreaped, so that their PID is not reused.
     fn reap(&mut self, link: Option<&OwnedFd>) {
         let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
         for (key, h) in self.held.iter_mut().filter(|(_, h)| h.exit.is_none()) {
@@ -333,13 +335,13 @@ impl Holder {
         self.orphans.retain_mut(|(pid, due)| {
             if *due <= now {
                 let _ = rustix::process::kill_process_group(*pid, Signal::KILL);
-                *due = now + GRACE;
+                *due = now + EXIT_TIMEOUT;
             }
             matches!(rustix::process::waitpid(Some(*pid), WaitOptions::NOHANG), Ok(None))
         });
     }
 
-    /// How long to wait before the next server, after one that ended like this.
+    /// Records a server's exit and returns the delay before the next start.
     fn pause(&mut self, status: ExitStatus, ready: bool, lived: Duration) -> Duration {
         self.before = Some(status);
         if self.upgraded && !ready {
@@ -348,19 +350,23 @@ impl Holder {
             return Duration::ZERO;
         }
         self.failed = if ready { 0 } else { self.failed + 1 };
-        self.soon = if lived < SOON { self.soon + 1 } else { 0 };
+        self.soon = if lived < QUICK_EXIT { self.soon + 1 } else { 0 };
         let doubled = self.soon.saturating_sub(8).min(10);
         if doubled == 0 {
             Duration::ZERO
         } else {
-            let longest = if ready { LONGEST_SERVED } else { LONGEST };
+            let longest = if ready {
+                MAX_RESTART_DELAY
+            } else {
+                MAX_FAILED_START_DELAY
+            };
             (Duration::from_millis(50) * 2_u32.pow(doubled)).min(longest)
         }
     }
 
-    /// Hangs everything up and waits until it has ended, or kills it.
+    /// Sends SIGHUP to all children, waits for them, and kills those that remain.
     fn end(mut self, children: &UnixStream) {
-        let due = Instant::now() + GRACE;
+        let due = Instant::now() + EXIT_TIMEOUT;
         for (_, h) in std::mem::take(&mut self.held) {
             if h.exit.is_none() {
                 let _ = rustix::process::kill_process_group(h.pid, Signal::HUP);
