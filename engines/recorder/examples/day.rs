@@ -1,12 +1,12 @@
-//! A day of 2,000 records a second through a recorder with the default limits, on a simulated clock, and queries over it.
+//! Records a simulated day of 2,000 records per second with the default limits, then times queries over it.
 //!
-//! `day FILE [HOURS]` writes the recording unless it is there, and then asks.
+//! `day FILE [HOURS]` reuses the recording if it exists.
 #![allow(clippy::print_stdout, reason = "a measurement prints its figures")]
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use qd_core::{Bytes, Filter, Mono, Now, Record, Schema, Severity, SourceId, Timestamp};
+use qd_core::{Bytes, Filter, Mono, Record, Schema, Severity, SourceId, TimeContext, Timestamp};
 use qd_recorder::{Query, Reader, Recorder, Settings};
 
 const RATE: u64 = 2000;
@@ -99,7 +99,7 @@ fn main() -> Result<(), Failure> {
         "/\\d{9}/",
     ];
     for text in filters {
-        let filter = Filter::new(text, &Schema::records(), &Now::utc(last)).map_err(|_| text)?;
+        let filter = Filter::new(text, &Schema::records(), &TimeContext::utc(last)).map_err(|_| text)?;
         let mut query = Query {
             filter,
             limit: 100,

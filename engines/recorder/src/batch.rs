@@ -5,28 +5,28 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use qd_core::{Clock as _, RealClock, Record, Severity, Timestamp, courtesy::giving_way};
+use qd_core::{Clock as _, RealClock, Record, Severity, Timestamp, input_priority::yielding};
 
 use crate::{
     RecordRedactor, RecorderError, Settings, Track,
-    sieve::Index,
-    store::{self, Changes, RECORDS, Store, StoredPack, TALLY},
-    tape::{Tape, pieces},
+    store::{self, Changes, FINE_INTERVAL, RECORDS, Store, StoredPack},
+    tape::{Tape, entries},
     tape_redactor::TapeRedactor,
+    trigram_index::Index,
 };
 
 /// Free space that recording needs before it resumes, so that it does not start and stop on a nearly full disk.
 const RESUME_SPACE: usize = 256 << 10;
-/// Bytes after which a pack of records ends.
-const RECORD_PACK: usize = 512 << 10;
-/// As many small packs are made one at the latest.
-const SMALL: usize = 128;
+/// Uncompressed size in bytes at which a pack of records is closed.
+const RECORD_PACK_BYTES: usize = 512 << 10;
+/// Number of small packs that forces a merge.
+const MAX_SMALL_PACKS: usize = 128;
 
-/// Small packs that will be one. What is in them is read again then, and not kept.
+/// Small packs awaiting a merge. Their contents are reread for the merge, not kept in memory.
 #[derive(Default)]
-struct Open {
+struct OpenPack {
     small: Vec<i64>,
-    /// Bytes in them before they were compressed.
+    /// Their total uncompressed size.
     raw: usize,
     index: Option<Index>,
 }
@@ -36,9 +36,9 @@ pub(crate) struct Writer {
     path: PathBuf,
     store: Option<Store>,
     pub(crate) settings: Settings,
-    records: Open,
+    records: OpenPack,
     record_redactor: RecordRedactor,
-    tapes: BTreeMap<Track, (Open, TapeRedactor)>,
+    tapes: BTreeMap<Track, (OpenPack, TapeRedactor)>,
     /// Data was lost since the last commit.
     is_interrupted: bool,
     /// The number of times that storing resumed after a loss.
@@ -60,7 +60,7 @@ pub(crate) struct TapeBatch {
     pub(crate) tape: Tape,
     pub(crate) name: Option<String>,
     pub(crate) ended: bool,
-    /// The end of each stretch of output that was left out, by the index of the picture that follows it.
+    /// The tail of each skipped range of output, with the index of the keyframe that follows it.
     pub(crate) skipped: Vec<(usize, Vec<u8>)>,
     /// Secrets that the caller masked itself.
     pub(crate) redacted: u64,
@@ -111,7 +111,7 @@ impl Writer {
         for (track, _) in batch.tapes.iter().filter(|(_, tape)| tape.ended) {
             self.tapes.remove(track);
         }
-        giving_way(batch.records).for_each(drop);
+        yielding(batch.records).for_each(drop);
         let Err(error) = written else {
             self.gaps += u64::from(std::mem::take(&mut self.is_interrupted));
             return written;
@@ -120,7 +120,7 @@ impl Writer {
         if let RecorderError::Database { source, .. } = &error {
             probe_space(&self.path)?;
             if store::is_damage(source) {
-                // If this fails, the next batch meets the damage again.
+                // If this fails, the next batch hits the same corruption.
                 let _ = store::set_aside(&self.path, "damaged");
             }
         }
@@ -135,9 +135,9 @@ impl Writer {
 
     /// Closes the file and drops all state that refers to its packs. Committed packs stay as they are.
     fn interrupt(&mut self) {
-        (self.store, self.records, self.is_interrupted) = (None, Open::default(), true);
+        (self.store, self.records, self.is_interrupted) = (None, OpenPack::default(), true);
         for (open, redactor) in self.tapes.values_mut() {
-            *open = Open::default();
+            *open = OpenPack::default();
             redactor.stream.mark_gap();
             redactor.revised_tail.clear();
             redactor.counts.clear();
@@ -147,7 +147,7 @@ impl Writer {
     fn redact(&mut self, track: Track, batch: &mut TapeBatch) {
         let rules = self.settings.redaction.redactor();
         let (_, redactor) = self.tapes.entry(track).or_default();
-        let mut all: Vec<_> = pieces(batch.tape.first, &batch.tape.raw).collect();
+        let mut all: Vec<_> = entries(batch.tape.first, &batch.tape.raw).collect();
         let mut next = 0;
         for (picture, skipped) in batch.skipped.drain(..) {
             redactor.mask(rules, &mut all[..picture], next);
@@ -158,7 +158,7 @@ impl Writer {
         redactor
             .counts
             .extend((batch.redacted > 0).then_some((batch.tape.last, batch.redacted)));
-        batch.tape = Tape::from_pieces(&all);
+        batch.tape = Tape::from_entries(&all);
     }
 
     fn commit(&mut self, batch: &Batch) -> Result<u64, RecorderError> {
@@ -171,13 +171,13 @@ impl Writer {
             .iter()
             .map(Record::wall)
             .chain(batch.tapes.iter().map(|(_, s)| s.tape.last));
-        // A record that claims to be of the future must not age all others.
+        // A record with a future timestamp must not expire all others.
         let now = times.max().unwrap_or_default().min(RealClock::new().now().wall);
-        let written = store.together(|changes| {
+        let written = store.transaction(|changes| {
             if self.is_interrupted {
                 changes.touch()?;
             }
-            // Before old packs are put together with new ones.
+            // Expire old packs before they are merged with new ones.
             changes.keep_within(self.settings.limits, now)?;
             let count = self.write_records(changes, &batch.records)?;
             if batch.closing {
@@ -188,7 +188,7 @@ impl Writer {
             }
             Ok(count)
         })?;
-        store.tidy();
+        store.vacuum();
         self.needs_purge = self.needs_purge && !store.purge_log();
         self.store = Some(store);
         Ok(written)
@@ -197,23 +197,27 @@ impl Writer {
     fn write_records(&mut self, changes: &mut Changes<'_>, records: &[Record]) -> rusqlite::Result<u64> {
         let mut tally: BTreeMap<(i64, Severity, &str), u64> = BTreeMap::new();
         let (open, mut new) = (&mut self.records, Tape::default());
-        for told in giving_way(records) {
-            let record = self.record_redactor.redact(&self.settings.redaction, told);
+        for original in yielding(records) {
+            let record = self.record_redactor.redact(&self.settings.redaction, original);
             if !new.record(&record) {
                 continue;
             }
             open.index.get_or_insert_default().add(&record);
             *tally
-                .entry((told.wall().0 / TALLY, told.severity(), told.source().as_str()))
+                .entry((
+                    original.wall().0 / FINE_INTERVAL,
+                    original.severity(),
+                    original.source().as_str(),
+                ))
                 .or_default() += 1;
-            if open.raw + new.raw.len() >= RECORD_PACK || open.small.len() >= SMALL {
+            if open.raw + new.raw.len() >= RECORD_PACK_BYTES || open.small.len() >= MAX_SMALL_PACKS {
                 open.merge(changes, RECORDS, std::mem::take(&mut new))?;
-                *open = Open::default();
+                *open = OpenPack::default();
             }
         }
         open.put(changes, RECORDS, &new, None)?;
         for ((second, severity, source), count) in &tally {
-            changes.count(Timestamp(second * TALLY), source, *severity as u8, *count)?;
+            changes.count(Timestamp(second * FINE_INTERVAL), source, *severity as u8, *count)?;
         }
         Ok(tally.values().sum())
     }
@@ -234,14 +238,14 @@ impl Writer {
             }
             open.put(changes, track.0, &part, None)?;
         }
-        if open.small.len() >= SMALL || slot.ended {
+        if open.small.len() >= MAX_SMALL_PACKS || slot.ended {
             open.merge(changes, track.0, Tape::default())?;
         }
         Ok(())
     }
 }
 
-impl Open {
+impl OpenPack {
     fn put(
         &mut self,
         changes: &mut Changes<'_>,
@@ -256,7 +260,7 @@ impl Open {
         Ok(())
     }
 
-    /// Makes one pack of the small ones and the records in `more`, which then counts as one of them.
+    /// Merges the small packs and the records in `more` into one pack, which stays open for later merges.
     fn merge(&mut self, changes: &mut Changes<'_>, track: i64, more: Tape) -> rusqlite::Result<()> {
         if self.small.len() < 2 && self.index.is_none() {
             return Ok(());
@@ -280,7 +284,7 @@ impl Open {
         self.put(changes, track, &all, index.as_deref())
     }
 
-    /// The same, and what comes next begins another.
+    /// Merges the small packs and starts a new pack.
     fn finish(&mut self, changes: &mut Changes<'_>, track: i64) -> rusqlite::Result<()> {
         self.merge(changes, track, Tape::default())?;
         *self = Self::default();

@@ -1,40 +1,42 @@
-//! Incident bundles: a stretch of a recording in a file of its own, with what is needed to understand it elsewhere.
+//! Incident bundles: a time range of a recording in its own file, with the context needed to read it elsewhere.
 //!
-//! A bundle is a recording; [`Reader`] opens it. It is written beside its place and renamed, so there is never half of one.
+//! A bundle has the format of a recording, so [`Reader`] opens it. It is written to a temporary file and then renamed.
 
+#[allow(deprecated)]
+pub use crate::compat::Extra;
 use std::path::Path;
 
 use qd_core::Timestamp;
 use rusqlite::types::ToSqlOutput;
 use rusqlite::{Connection, params};
 
-use crate::sieve::Index;
 use crate::store::{self, Changes, RECORDS, StoredPack};
 use crate::tape::Tape;
-use crate::{Piece, Reader, RecordRedactor, RecorderError, Redaction, TrackInfo, integrity, pack};
+use crate::trigram_index::Index;
+use crate::{Reader, RecordRedactor, RecorderError, Redaction, TapeEntry, TrackInfo, integrity, pack};
 
-/// Bytes after which a pack of a tape ends even without a picture.
+/// Size in bytes at which a tape pack is closed even without a keyframe.
 const MAX_TAPE_PACK: usize = 1 << 20;
 
-/// What a bundle carries besides the recording.
+/// Additional contents of a bundle.
 #[derive(Debug, Clone, Default)]
-pub struct Extra<'a> {
-    /// Facts about it, beside its times, the host and the versions of this program and the kernel, which it has anyway.
+pub struct Attachments<'a> {
+    /// Key-value metadata. The time range, host name, and program and kernel versions are always added.
     pub about: &'a [(&'a str, String)],
-    /// Files, by name: the configuration, the layout.
+    /// Named files, such as the configuration and the layout.
     pub files: &'a [(&'a str, Vec<u8>)],
 }
 
-/// Writes what happened between `from` and `to` into a new file; an old one of this name is replaced.
+/// Writes the range `from..=to` as a bundle, replacing any file at `path`.
 ///
 /// # Errors
-/// When the recording cannot be read or the file cannot be written; the old file is untouched then. Also when
-/// the recording is damaged, after its readable parts were written.
+/// Fails, leaving the old file untouched, if the recording cannot be read or the bundle cannot be written. Also fails
+/// if the recording is damaged, after writing its readable parts.
 pub fn write(
     recording: &Reader,
     from: Timestamp,
     to: Timestamp,
-    extra: &Extra<'_>,
+    extra: &Attachments<'_>,
     path: &Path,
 ) -> Result<(), RecorderError> {
     write_redacted(recording, from, to, extra, &Redaction::default(), path)?;
@@ -50,7 +52,7 @@ pub fn write_redacted(
     recording: &Reader,
     from: Timestamp,
     to: Timestamp,
-    extra: &Extra<'_>,
+    extra: &Attachments<'_>,
     rules: &Redaction,
     path: &Path,
 ) -> Result<u64, RecorderError> {
@@ -84,7 +86,7 @@ pub fn write_redacted(
             redacted: 0,
             written: Ok(()),
         };
-        // One state of a recording that is being written.
+        // Read a consistent snapshot, since the recording may be growing.
         let _snapshot = recording
             .db()
             .unchecked_transaction()
@@ -104,8 +106,8 @@ pub fn write_redacted(
     attempt().inspect_err(|_| drop(std::fs::remove_file(&new)))
 }
 
-/// Puts the rows of a query into a table, as they are.
-fn pour(
+/// Copies the rows of a query into a table of another database.
+fn copy_rows(
     source: &Connection,
     query: &str,
     of: impl rusqlite::Params,
@@ -125,7 +127,6 @@ fn pour(
     Ok(())
 }
 
-/// A bundle that is being written.
 struct Builder<'a> {
     source: &'a Reader,
     into: Changes<'a>,
@@ -133,7 +134,7 @@ struct Builder<'a> {
     to: Timestamp,
     rules: &'a Redaction,
     redacted: u64,
-    /// The first failure to write. It is kept apart from failures to read, which name the other file.
+    /// The first write error. It is kept apart from read errors, which name the other file.
     written: rusqlite::Result<()>,
 }
 
@@ -151,7 +152,7 @@ impl Builder<'_> {
             .map(drop)
     }
 
-    fn describe(&mut self, extra: &Extra<'_>) -> rusqlite::Result<()> {
+    fn describe(&mut self, extra: &Attachments<'_>) -> rusqlite::Result<()> {
         for (name, value) in extra.about {
             self.put_about(name, value)?;
         }
@@ -169,7 +170,7 @@ impl Builder<'_> {
                 .execute("INSERT OR REPLACE INTO file VALUES(?,?)", params![name, data])?;
         }
         let tally = "SELECT span, at, source, severity, count FROM tally WHERE at + span > ?1 AND at <= ?2";
-        pour(
+        copy_rows(
             self.source.db(),
             tally,
             [self.from.0, self.to.0],
@@ -213,15 +214,15 @@ impl Builder<'_> {
         })
     }
 
-    /// Copies a tape from the picture that precedes the bundle's first moment.
+    /// Copies a tape, starting at the last keyframe before the bundle's start time.
     fn copy_tape(&mut self, info: &TrackInfo) -> Result<(), RecorderError> {
         let (source, rules, track) = (self.source, self.rules, info.track);
         let mut tape = Tape::default();
-        let counts = source.redacted_tape(rules.redactor(), track, self.from, self.to, |at, piece| {
-            if matches!(piece, Piece::Picture(_)) || tape.raw.len() >= MAX_TAPE_PACK {
+        let counts = source.redacted_tape(rules.redactor(), track, self.from, self.to, |at, entry| {
+            if matches!(entry, TapeEntry::Picture(_)) || tape.raw.len() >= MAX_TAPE_PACK {
                 self.put(&StoredPack::new(track.0, &std::mem::take(&mut tape)), None);
             }
-            tape.push(at, &piece);
+            tape.push(at, &entry);
         })?;
         self.put(&StoredPack::new(track.0, &tape), None);
         self.redacted += counts.iter().map(|(_, count)| count).sum::<u64>();

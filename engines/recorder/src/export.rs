@@ -1,5 +1,5 @@
-//! A recording in forms that other programs read: records as JSON lines, a tape as asciicast v2
-//! (<https://docs.asciinema.org/manual/asciicast/v2/>), and all of it as plain text to be searched.
+//! Exports a recording: records as JSON lines, a tape as asciicast v2
+//! (<https://docs.asciinema.org/manual/asciicast/v2/>), or both as plain text for searching.
 
 use std::collections::VecDeque;
 use std::io::{self, Write};
@@ -7,7 +7,7 @@ use std::io::{self, Write};
 use qd_core::{Record, Timestamp, Value};
 use serde_json::json;
 
-use crate::{Lines, Piece, Query, Reader, RecordRedactor, RecorderError, Redaction, Track, picture_size};
+use crate::{Lines, Query, Reader, RecordRedactor, RecorderError, Redaction, TapeEntry, Track, parse_keyframe};
 
 /// A record as `{time, level, source, message, fields}`; durations are in seconds, sizes in bytes.
 #[must_use]
@@ -36,10 +36,10 @@ pub fn json(record: &Record) -> serde_json::Value {
     })
 }
 
-/// Writes the records that match, one JSON object a line, the oldest first.
+/// Writes the matching records as JSON lines, oldest first.
 ///
 /// # Errors
-/// When the recording cannot be read or `out` cannot be written.
+/// Fails if the recording cannot be read or `out` cannot be written.
 pub fn json_lines(reader: &Reader, query: &Query, out: &mut impl Write) -> io::Result<()> {
     redacted_json_lines(reader, query, &Redaction::default(), out)?;
     reader.check_damage().map_err(io::Error::other)
@@ -67,10 +67,10 @@ pub fn redacted_json_lines(reader: &Reader, query: &Query, rules: &Redaction, ou
     read.map_err(io::Error::other).and(written).map(|()| count)
 }
 
-/// Writes a tape from `from` to `to` as asciicast v2. What leads up to the first moment is played at time 0.
+/// Writes a tape from `from` to `to` as asciicast v2. The output leading up to `from` is played at time 0.
 ///
 /// # Errors
-/// When there is nothing of the tape in that stretch, the recording cannot be read, or `out` cannot be written.
+/// Fails if the tape has no data in that range, the recording cannot be read, or `out` cannot be written.
 pub fn asciicast(
     reader: &Reader,
     track: Track,
@@ -82,10 +82,11 @@ pub fn asciicast(
     reader.check_damage().map_err(io::Error::other)
 }
 
-/// Like [`asciicast`], with custom rules. Returns the number of redacted secrets, and leaves damage to [`Reader::damage`].
+/// Like [`asciicast`], with custom rules. Returns the number of redacted secrets, and leaves damage to
+/// [`Reader::damage`].
 ///
 /// # Errors
-/// When there is nothing of the tape in that stretch, the recording cannot be read, or `out` cannot be written.
+/// Fails if the tape has no data in that range, the recording cannot be read, or `out` cannot be written.
 pub fn redacted_asciicast(
     reader: &Reader,
     track: Track,
@@ -100,41 +101,43 @@ pub fn redacted_asciicast(
         unfinished: Vec::new(),
     };
     let mut written = Ok(());
-    let read = reader.redacted_tape(rules.redactor(), track, from, to, |at, piece| {
+    let read = reader.redacted_tape(rules.redactor(), track, from, to, |at, entry| {
         if written.is_ok() {
-            written = cast.write(at, &piece, out);
+            written = cast.write(at, &entry, out);
         }
     });
     let counts = read.map_err(io::Error::other)?;
     written?;
     if cast.size.is_none() {
         reader.check_damage().map_err(io::Error::other)?;
-        return Err(io::Error::other("nothing of this pane was recorded in that time"));
+        return Err(io::Error::other(
+            "no output was recorded for this pane in that time range",
+        ));
     }
     Ok(counts.iter().map(|(_, count)| count).sum())
 }
 
 struct Cast {
     from: Timestamp,
-    /// Known from the first picture on.
+    /// Known after the first keyframe.
     size: Option<(u16, u16)>,
-    /// The first bytes of a character whose others come with the next piece: JSON holds whole ones only.
+    /// An incomplete UTF-8 character, held back because a JSON string cannot contain it.
     unfinished: Vec<u8>,
 }
 
 impl Cast {
-    fn write(&mut self, at: Timestamp, piece: &Piece, out: &mut impl Write) -> io::Result<()> {
-        let (size, bytes) = match (piece, self.size) {
-            (Piece::Picture(picture), _) => {
-                let Some((cols, rows, bytes)) = picture_size(picture) else {
+    fn write(&mut self, at: Timestamp, entry: &TapeEntry, out: &mut impl Write) -> io::Result<()> {
+        let (size, bytes) = match (entry, self.size) {
+            (TapeEntry::Picture(picture), _) => {
+                let Some((cols, rows, bytes)) = parse_keyframe(picture) else {
                     return Ok(());
                 };
                 self.unfinished = b"\x1bc".to_vec();
                 ((cols, rows), bytes)
             }
             (_, None) => return Ok(()),
-            (Piece::Output(bytes), Some(size)) => (size, bytes.as_slice()),
-            (Piece::Size { cols, rows }, _) => ((*cols, *rows), &[][..]),
+            (TapeEntry::Output(bytes), Some(size)) => (size, bytes.as_slice()),
+            (TapeEntry::Size { cols, rows }, _) => ((*cols, *rows), &[][..]),
         };
         if self.size.is_none() {
             self.from = self.from.max(at);
@@ -163,11 +166,11 @@ impl Cast {
     }
 }
 
-/// The newest lines of a recording, each with its moment and its source in front, the oldest first: about `most`
-/// bytes of the records before `to`, and as many of what the tapes that `wanted` names printed.
+/// Returns the newest lines of a recording, oldest first, each with its timestamp and prefixed by its source. Includes
+/// about `most` bytes of the records before `to`, and as many bytes of the tapes that `wanted` selects.
 ///
 /// # Errors
-/// When the recording cannot be read.
+/// Fails if the recording cannot be read.
 pub fn text(
     reader: &Reader,
     to: Timestamp,
@@ -190,11 +193,11 @@ pub fn text(
     for info in &tracks {
         let (mut lines, mut kept, mut bytes) = (Lines::default(), VecDeque::new(), 0);
         let from = reader.recent(info.track, most / tracks.len())?.unwrap_or(info.first);
-        reader.tape(info.track, from, info.last, |at, piece| {
-            // The first picture holds what was printed before the tape began; later ones repeat what is known.
-            let output = match piece {
-                Piece::Picture(output) if at <= info.first => output,
-                Piece::Output(output) => output,
+        reader.tape(info.track, from, info.last, |at, entry| {
+            // The first keyframe holds the output from before the tape started. Later ones only repeat known output.
+            let output = match entry {
+                TapeEntry::Picture(output) if at <= info.first => output,
+                TapeEntry::Output(output) => output,
                 _ => return,
             };
             lines.feed(&output, |line| {

@@ -10,7 +10,7 @@ use rusqlite::{Connection, OptionalExtension as _, types::ValueRef};
 use crate::{
     Reader, RecorderError, pack, salvage,
     store::{self, RECORDS, StoredPack},
-    tape::{Tape, pieces},
+    tape::{Tape, entries},
 };
 
 /// Maximum number of damaged parts that a report names.
@@ -119,7 +119,7 @@ impl Reader {
             (_, RECORDS) => pack::records(&tape.raw)
                 .filter(|r| (tape.first..=tape.last).contains(&r.wall()))
                 .count() as u64,
-            _ => pieces(tape.first, &tape.raw).count() as u64,
+            _ => entries(tape.first, &tape.raw).count() as u64,
         };
         let is_complete = decoded == tape.count;
         if !is_complete {
@@ -190,7 +190,7 @@ impl Reader {
             if self.checked_pack(id)?.is_some_and(|pack| pack.is_intact.is_none()) {
                 self.unpack(id)?;
             }
-            if self.with_index(id, crate::sieve::is_decodable)? == Some(false) {
+            if self.with_index(id, crate::trigram_index::is_decodable)? == Some(false) {
                 self.note_damage(format!("index of pack {id}: cannot be decoded"));
             }
         }

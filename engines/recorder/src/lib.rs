@@ -1,15 +1,15 @@
-//! The flight recorder: what happened in a session's last hours, on disk, bounded in size and age.
+//! The flight recorder: a session's recent history on disk, bounded in size and age.
 //!
-//! Two things are kept. *Records* are what engines say. A *tape* is what a terminal was given to show: pieces of output with
-//! their times, between pictures of the whole screen, so that the screen of any moment can be made again by whoever has the
-//! emulator. Both are gathered for 400 ms, packed, and committed; a process that is killed loses no more than that.
+//! It stores engine *records* and *tapes*. A tape is a terminal's timestamped output between *keyframes* of the whole
+//! screen, from which an emulator can rebuild the screen at any time. Both are committed in batches of 400 ms, which is
+//! all that a killed process loses.
 //!
-//! [`Recorder`] takes what happens and never waits: what is too much is left out and counted. [`Reader`] reads a recorder's
-//! file while it is written, or an incident bundle ([`bundle`]), which has the same form. Nothing here knows a screen, an
-//! emulator or an engine.
+//! [`Recorder`] never blocks its callers: it drops and counts what it cannot keep up with. [`Reader`] reads a live
+//! recording or an incident [`bundle`]. The crate depends on no emulator or engine. See `README.md` for the design.
 
 mod batch;
 pub mod bundle;
+mod compat;
 pub mod export;
 mod integrity;
 mod pack;
@@ -17,30 +17,32 @@ mod printable;
 mod read;
 mod redact;
 mod salvage;
-mod sieve;
 mod store;
 mod summary;
 mod tape;
 mod tape_redactor;
+mod trigram_index;
 mod words;
 mod write;
 
+#[allow(deprecated)]
+pub use crate::compat::{Moment, Piece, Tally, Wants, picture_header, picture_size, place};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 pub use printable::Lines;
-pub use read::{Page, Query, Reader, Tally, TrackInfo};
+pub use read::{HistogramBucket, Page, Query, Reader, TrackInfo};
 pub use redact::{RecordRedactor, Redaction, RuleError};
-pub use tape::{Moment, Piece, picture_header, picture_size};
-pub use write::{Recorder, Settings, Stats, Wants};
+pub use tape::{ScreenReplay, TapeEntry, keyframe_header, parse_keyframe};
+pub use write::{CaptureHint, Recorder, Settings, Stats};
 
-/// Where the recording of a session is, below the directory of states.
+/// Returns the path of a session's recording under the state directory.
 #[must_use]
-pub fn place(state: &Path, session: &str) -> PathBuf {
+pub fn recording_path(state: &Path, session: &str) -> PathBuf {
     state.join("recordings").join(format!("{session}.db"))
 }
 
-/// The sessions that have a recording below the directory of states, with when each was last written; the newest first.
+/// Lists the sessions with a recording under the state directory and their last write times, newest first.
 #[must_use]
 pub fn sessions(state: &Path) -> Vec<(String, SystemTime)> {
     let entries = std::fs::read_dir(state.join("recordings"))
@@ -50,7 +52,7 @@ pub fn sessions(state: &Path) -> Vec<(String, SystemTime)> {
     let mut found: Vec<_> = entries
         .filter_map(|entry| {
             let name = entry.file_name().to_str()?.strip_suffix(".db")?.to_owned();
-            // A reader leaves an empty log behind, which is no sign of life.
+            // Readers leave an empty write-ahead log behind, which does not count as a write.
             let written = |file: &PathBuf| file.metadata().ok().filter(|m| m.len() > 0)?.modified().ok();
             Some((name, store::files(&entry.path())[..2].iter().filter_map(written).max()?))
         })
@@ -59,7 +61,7 @@ pub fn sessions(state: &Path) -> Vec<(String, SystemTime)> {
     found
 }
 
-/// Gives a closed recording another path, unless there is one: neither of the two is lost.
+/// Renames a closed recording. Does nothing if `to` exists.
 pub fn rename(from: &Path, to: &Path) {
     if !to.exists() {
         for (old, new) in store::files(from).iter().zip(store::files(to)) {
@@ -68,28 +70,28 @@ pub fn rename(from: &Path, to: &Path) {
     }
 }
 
-/// Deletes the recordings in which everything is older than `age`, but for those of the sessions in `running`: a session
-/// that has ended has no writer to hold its age limit.
+/// Deletes the recordings last written more than `age` ago, except those of the `running` sessions. A finished session
+/// has no writer to enforce its age limit.
 pub fn sweep(state: &Path, age: Duration, running: &[String]) {
     for (name, written) in sessions(state) {
         if !running.contains(&name) && written.elapsed().is_ok_and(|idle| idle > age) {
-            for file in store::files(&place(state, &name)) {
+            for file in store::files(&recording_path(state, &name)) {
                 let _ = std::fs::remove_file(file);
             }
         }
     }
 }
 
-/// The tape of one screen. The number is not negative, and no other screen of the recording has had it.
+/// The ID of one screen's tape. It is non-negative and never reused within a recording.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Track(pub i64);
 
-/// What is kept at the most; whatever is reached first counts.
+/// Retention limits. Data is dropped when either one is reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
     /// Bytes on disk, the write-ahead log included.
     pub bytes: u64,
-    /// Time since it happened.
+    /// Maximum age of the data.
     pub age: Duration,
 }
 
@@ -103,36 +105,36 @@ impl Default for Limits {
     }
 }
 
-/// Why a recording cannot be written or read.
+/// An error while writing or reading a recording.
 #[derive(Debug, thiserror::Error)]
 pub enum RecorderError {
-    /// The database said no.
+    /// A SQLite error.
     #[error("{path}{}: {source}", if store::is_damage(source) { " is damaged or not a recording" } else { "" })]
     Database {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: rusqlite::Error,
     },
     /// Another program's file.
-    #[error("{0} is no recording of this program")]
+    #[error("{0} is not a Quarterdeck recording")]
     Foreign(PathBuf),
-    /// A recording of another form.
-    #[error("{path} is a recording of form {found}; this program reads form {known}")]
+    /// The format version is unsupported.
+    #[error("{path}: unsupported recording format version {found}; this build reads version {known}")]
     Form {
         /// The file.
         path: PathBuf,
-        /// Its form.
+        /// The file's version.
         found: i64,
-        /// What can be read here.
+        /// The supported version.
         known: i64,
     },
-    /// A file or a directory.
+    /// An I/O error.
     #[error("{path}: {source}")]
     Io {
-        /// Which.
+        /// The file or directory.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: std::io::Error,
     },
 }

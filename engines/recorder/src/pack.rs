@@ -1,24 +1,24 @@
-//! Records as bytes: one behind the other, each with its length, the whole compressed.
+//! The encoding of a pack of records: length-prefixed postcard values, compressed together with zstd.
 
 use std::io::{Read as _, Write as _};
 
 use memchr::memmem;
 use qd_core::Record;
-use qd_core::courtesy::giving_way;
+use qd_core::input_priority::yielding;
 
-/// What a pack may have uncompressed: more is never written, and not believed when read.
-pub(crate) const MOST: usize = 32 << 20;
+/// Maximum uncompressed size of a pack. Readers do not trust a larger declared size.
+pub(crate) const MAX_PACK_BYTES: usize = 32 << 20;
 
-/// A record of more bytes than this is left out.
-pub(crate) const RECORD_MOST: usize = 1 << 20;
+/// Larger records are dropped.
+pub(crate) const MAX_RECORD_BYTES: usize = 1 << 20;
 
-/// Puts a record behind those that are there; says whether it was small enough.
+/// Appends a record. Returns false if it is too large.
 pub(crate) fn push(raw: &mut Vec<u8>, record: &Record) -> bool {
     let start = raw.len();
     raw.extend_from_slice(&[0; 4]);
     let written = postcard::to_io(record, &mut *raw).is_ok();
     let len = raw.len() - start - 4;
-    if !written || len > RECORD_MOST {
+    if !written || len > MAX_RECORD_BYTES {
         raw.truncate(start);
         return false;
     }
@@ -26,16 +26,17 @@ pub(crate) fn push(raw: &mut Vec<u8>, record: &Record) -> bool {
     true
 }
 
-/// The records of uncompressed bytes; it ends where they make no sense any more.
+/// Decodes the records of an uncompressed pack, stopping at the first invalid one.
 pub(crate) fn records(raw: &[u8]) -> impl Iterator<Item = Record> + '_ {
     records_with(raw, "")
 }
 
-/// The same without most of those that do not have a piece of lower-case ASCII, in either case: they are not decoded.
+/// Like [`records`], but skips without decoding most records that lack `clue`, which is lower-case ASCII and matched
+/// case-insensitively.
 pub(crate) fn records_with<'a>(raw: &'a [u8], clue: &str) -> impl Iterator<Item = Record> + use<'a> {
     let hits = (!clue.is_empty()).then(|| {
         let lower = raw.to_ascii_lowercase();
-        // The long s and the Kelvin sign are cases of letters of ASCII.
+        // The long s and the Kelvin sign case-fold to ASCII letters.
         let mut ends: Vec<usize> = [clue, "\u{17f}", "\u{212a}"]
             .into_iter()
             .flat_map(|needle| memmem::find_iter(&lower, needle).map(|at| at + needle.len()))
@@ -60,26 +61,26 @@ pub(crate) fn records_with<'a>(raw: &'a [u8], clue: &str) -> impl Iterator<Item 
         .map_while(|span| postcard::from_bytes(raw.get(span)?).ok())
 }
 
-/// Compresses: quickly, since most of what is written is never read.
-pub(crate) fn squeeze(raw: &[u8]) -> Vec<u8> {
+/// Compresses at a fast level, since most data is never read.
+pub(crate) fn compress(raw: &[u8]) -> Vec<u8> {
     const STEP: usize = 64 << 10;
     let write = || {
         let mut encoder = zstd::Encoder::new(Vec::new(), 1)?;
         encoder.include_checksum(true)?;
         encoder.set_pledged_src_size(Some(raw.len() as u64))?;
-        giving_way(raw.chunks(STEP)).try_for_each(|part| encoder.write_all(part))?;
+        yielding(raw.chunks(STEP)).try_for_each(|part| encoder.write_all(part))?;
         encoder.finish()
     };
-    // Writing to memory fails only without memory.
+    // Writing to a `Vec` only fails when out of memory.
     write().unwrap_or_default()
 }
 
-/// Uncompresses, at most [`MOST`] bytes; what is damaged gives what comes before the damage.
-pub(crate) fn unsqueeze(packed: &[u8]) -> Vec<u8> {
+/// Decompresses at most [`MAX_PACK_BYTES`] bytes. For corrupt input without a checksum, returns the part before the corruption.
+pub(crate) fn decompress(packed: &[u8]) -> Vec<u8> {
     let size = zstd::zstd_safe::get_frame_content_size(packed)
         .ok()
         .flatten()
-        .filter(|size| *size <= MOST as u64);
+        .filter(|size| *size <= MAX_PACK_BYTES as u64);
     if let Some(raw) = size.and_then(|size| zstd::bulk::decompress(packed, size as usize).ok()) {
         return raw;
     }
@@ -89,7 +90,7 @@ pub(crate) fn unsqueeze(packed: &[u8]) -> Vec<u8> {
     if !(has_checksum && size.is_some())
         && let Ok(d) = zstd::stream::read::Decoder::new(packed)
     {
-        let _ = d.take(MOST as u64).read_to_end(&mut raw);
+        let _ = d.take(MAX_PACK_BYTES as u64).read_to_end(&mut raw);
     }
     raw
 }
@@ -112,16 +113,16 @@ mod tests {
             })
             .collect();
         assert!(made.iter().all(|r| push(&mut raw, r)));
-        let back = unsqueeze(&squeeze(&raw));
+        let back = decompress(&compress(&raw));
         assert_eq!(records(&back).collect::<Vec<_>>(), made);
         assert_eq!(records(&back[..back.len() - 1]).count(), 49);
     }
 
     proptest! {
         #[test]
-        fn bytes_of_a_stranger_do_no_harm(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
+        fn arbitrary_bytes_do_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
             let _ = records(&bytes).count();
-            let _ = records(&unsqueeze(&bytes)).count();
+            let _ = records(&decompress(&bytes)).count();
         }
     }
 }

@@ -1,5 +1,4 @@
-//! Reading a recording, while it is written or later: records by filter and time, how many there were when, and what makes
-//! the screen of a terminal at any moment.
+//! Reads a live or finished recording: records by filter and time, their histogram, and terminal screens at any time.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -9,12 +8,12 @@ use std::time::{Duration, Instant};
 use qd_core::{Filter, Record, Schema, Timestamp};
 use rusqlite::{Connection, OpenFlags, OptionalExtension as _, params};
 
-use crate::sieve::Need;
-use crate::store::{self, COARSE, RECORDS, TALLY};
-use crate::tape::{Moment, Piece, pieces};
+use crate::store::{self, COARSE_INTERVAL, FINE_INTERVAL, RECORDS};
+use crate::tape::{ScreenReplay, TapeEntry, entries};
+use crate::trigram_index::Requirement;
 use crate::{RecorderError, Track, pack, salvage};
 
-/// A recording, open for reading. One for each thread.
+/// An open recording. Use one per thread.
 #[derive(Debug)]
 pub struct Reader {
     db: Connection,
@@ -24,27 +23,27 @@ pub struct Reader {
     pub(crate) is_salvaged: Cell<bool>,
 }
 
-/// Which records are looked for.
+/// A query for records.
 #[derive(Debug, Clone)]
 pub struct Query {
-    /// What must match; its `since:` and `until:` count as well as the times here.
+    /// The filter. Its `since:` and `until:` apply in addition to `from` and `to`.
     pub filter: Filter,
-    /// What the filter was compiled with.
+    /// The schema that the filter was compiled against.
     pub schema: Schema,
-    /// The first moment, included.
+    /// The inclusive start time.
     pub from: Timestamp,
-    /// The last moment, included.
+    /// The inclusive end time.
     pub to: Timestamp,
-    /// As many at the most; the newest of those that match.
+    /// The number of matches after which a page ends. The newest come first.
     pub limit: usize,
-    /// Packs from this one on are left out: the [`Page::next`] of the page before.
+    /// Only packs with a lower ID are read. Set it to [`Page::next`] of the previous page.
     pub before: Option<i64>,
-    /// How long may be looked, at the most; one pack is always read.
+    /// The time budget. At least one pack is always read.
     pub within: Duration,
 }
 
 impl Default for Query {
-    /// The newest thousand records, looked for as long as 100 ms.
+    /// The newest 1,000 records, with a time budget of 100 ms.
     fn default() -> Self {
         Self {
             filter: Filter::default(),
@@ -59,7 +58,7 @@ impl Default for Query {
 }
 
 impl Query {
-    /// The condition that the records of one source meet, in the filter language.
+    /// Returns the filter term that matches one source.
     #[must_use]
     pub fn source_term(source: &str) -> String {
         if source.chars().all(|c| c.is_alphanumeric() || c == '-') {
@@ -68,13 +67,13 @@ impl Query {
         format!("source:\"{}\"", source.replace('\\', "\\\\").replace('"', "\\\""))
     }
 
-    /// The records of one source.
+    /// Creates a query for the records of one source.
     #[must_use]
-    pub fn of_source(source: &str) -> Self {
+    pub fn for_source(source: &str) -> Self {
         let filter = Filter::new(
             &Self::source_term(source),
             &Schema::records(),
-            &qd_core::Now::utc(Timestamp(0)),
+            &qd_core::TimeContext::utc(Timestamp(0)),
         );
         Self {
             filter: filter.unwrap_or_default(),
@@ -83,34 +82,34 @@ impl Query {
     }
 }
 
-/// Records that were found.
+/// A page of query results.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Page {
-    /// The oldest first. They may be somewhat more than were asked for, since packs are taken whole.
+    /// The matches, oldest first. There may be more than the limit, since packs are read whole.
     pub records: Vec<Record>,
-    /// Where to go on towards older ones; `None` at the beginning of the recording.
+    /// The cursor for the next, older page. `None` at the start of the recording.
     pub next: Option<i64>,
 }
 
-/// How many records there were in a stretch of time, by severity, from trace to fatal.
+/// The record counts of one time interval.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Tally {
-    /// Where the stretch begins.
+pub struct HistogramBucket {
+    /// The start of the interval.
     pub at: Timestamp,
-    /// How many.
+    /// Counts by severity, from trace to fatal.
     pub counts: [u64; 6],
 }
 
 /// A terminal that was recorded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TrackInfo {
-    /// Which.
+    /// The tape's ID.
     pub track: Track,
-    /// What it was called; may be empty.
+    /// The terminal's name, possibly empty.
     pub name: String,
-    /// The first moment of it that is there.
+    /// The earliest timestamp retained.
     pub first: Timestamp,
-    /// The last.
+    /// The latest timestamp.
     pub last: Timestamp,
 }
 
@@ -118,7 +117,7 @@ impl Reader {
     /// Opens a recording or a bundle.
     ///
     /// # Errors
-    /// When there is none, or it cannot be read here.
+    /// Fails if the file is missing, unreadable or in an unsupported format.
     pub fn open(path: &Path) -> Result<Self, RecorderError> {
         let failed = |source| RecorderError::Database {
             path: path.to_owned(),
@@ -127,7 +126,7 @@ impl Reader {
         let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
         let db = Connection::open_with_flags(path, flags).map_err(failed)?;
         db.busy_timeout(Duration::from_secs(2)).map_err(failed)?;
-        // A bundle may come from anyone, and a view can run without end.
+        // A bundle is untrusted, and a view could run forever.
         db.set_db_config(rusqlite::config::DbConfig::SQLITE_DBCONFIG_ENABLE_VIEW, false)
             .map_err(failed)?;
         let is_malformed = store::has_check_tables(&db).is_err_and(|e| store::is_damage(&e));
@@ -140,7 +139,7 @@ impl Reader {
             db.pragma_query_value(None, name, |r| r.get::<_, i64>(0))
                 .map_err(failed)
         };
-        if number("application_id")? != store::APPLICATION {
+        if number("application_id")? != store::APPLICATION_ID {
             return Err(RecorderError::Foreign(path.to_owned()));
         }
         store::prepare(&db, path)?;
@@ -176,7 +175,7 @@ impl Reader {
         &self.db
     }
 
-    /// The newest records that match, a page of them.
+    /// Returns a page of the newest matching records.
     ///
     /// # Errors
     /// When the file cannot be read.
@@ -186,7 +185,7 @@ impl Reader {
 
     fn page(&self, query: &Query) -> rusqlite::Result<Page> {
         let began = Instant::now();
-        let need = Need::of(&query.filter.query().expr, &query.schema);
+        let need = Requirement::from_expr(&query.filter.query().expr, &query.schema);
         let (since, until) = query.filter.window();
         let from = since.map_or(query.from, |s| s.max(query.from));
         let to = until.map_or(query.to, |u| u.min(query.to));
@@ -194,14 +193,15 @@ impl Reader {
             .db
             .prepare_cached("SELECT id FROM pack WHERE track=? AND id<? AND last>=? AND first<=? ORDER BY id DESC")?;
         let mut rows = packs.query(params![RECORDS, query.before.unwrap_or(i64::MAX), from.0, to.0])?;
-        // Packs come from the newest to the oldest, records within them the other way.
+        // Packs are read newest first, but the records in a pack are oldest first.
         let mut found: Vec<Vec<Record>> = Vec::new();
         let mut count = 0;
         let mut next = None;
         while let Some(row) = rows.next()? {
             let id: i64 = row.get(0)?;
             let indexed = self.with_index(id, |index| need.clue(index))?;
-            // A page never ends before a small pack, which has no index: by the next page it may be part of a newer one.
+            // Never end a page before a small pack (one without an index): it may be merged into a newer pack before
+            // the next page is read.
             if indexed.is_some() && next.is_some() && (count >= query.limit || began.elapsed() >= query.within) {
                 let records = found.into_iter().rev().flatten().collect();
                 return Ok(Page { records, next });
@@ -220,21 +220,30 @@ impl Reader {
         Ok(Page { records, next: None })
     }
 
-    /// How many records there were in each of `stretches` stretches of `length` from `from` on. Counts are kept by the second,
-    /// and for stretches of a minute or more by the minute: each goes to the stretch in which it begins.
+    /// Returns record counts for `stretches` buckets of `length`, starting at `from`. Counts are stored per second, and
+    /// per minute for buckets of a minute or more. Each stored count goes to the bucket in which it starts.
     ///
     /// # Errors
     /// When the file cannot be read.
-    pub fn tally(&self, from: Timestamp, length: Duration, stretches: u32) -> Result<Vec<Tally>, RecorderError> {
+    pub fn tally(
+        &self,
+        from: Timestamp,
+        length: Duration,
+        stretches: u32,
+    ) -> Result<Vec<HistogramBucket>, RecorderError> {
         let at = |n: u32| from.after(length.saturating_mul(n));
-        let mut all: Vec<Tally> = (0..stretches)
-            .map(|n| Tally {
+        let mut all: Vec<HistogramBucket> = (0..stretches)
+            .map(|n| HistogramBucket {
                 at: at(n),
                 counts: [0; 6],
             })
             .collect();
         let length = i64::try_from(length.as_nanos()).unwrap_or(i64::MAX).max(1);
-        let span = if length >= COARSE { COARSE } else { TALLY };
+        let span = if length >= COARSE_INTERVAL {
+            COARSE_INTERVAL
+        } else {
+            FINE_INTERVAL
+        };
         let read = || -> rusqlite::Result<()> {
             all.iter_mut().for_each(|tally| tally.counts = [0; 6]);
             let mut rows = self.db.prepare_cached(
@@ -256,7 +265,7 @@ impl Reader {
         Ok(all)
     }
 
-    /// The names of all who made records.
+    /// Returns the names of all record sources.
     ///
     /// # Errors
     /// When the file cannot be read.
@@ -265,13 +274,13 @@ impl Reader {
         let read = || -> rusqlite::Result<_> {
             self.db
                 .prepare_cached(query)?
-                .query_map([COARSE], |r| r.get(0))?
+                .query_map([COARSE_INTERVAL], |r| r.get(0))?
                 .collect()
         };
         self.recovering(read)
     }
 
-    /// The first and the last moment of which there is something; `None` when it is empty.
+    /// Returns the earliest and latest timestamps, or `None` if the recording is empty.
     ///
     /// # Errors
     /// When the file cannot be read.
@@ -281,14 +290,14 @@ impl Reader {
         Ok(found.map(|(first, last)| (Timestamp(first), Timestamp(last))))
     }
 
-    /// Gives every record that matches to `each`, the oldest first, until it says `false`; one pack is in memory at a time. The
-    /// query's limit of number does not count; when its time is up, the rest is left out.
+    /// Calls `each` with every matching record, oldest first, until it returns false or the time budget runs out.
+    /// Ignores the query's `limit`, and holds one pack in memory at a time.
     ///
     /// # Errors
     /// When the file cannot be read.
     pub fn scan(&self, query: &Query, mut each: impl FnMut(Record) -> bool) -> Result<(), RecorderError> {
         let began = Instant::now();
-        let need = Need::of(&query.filter.query().expr, &query.schema);
+        let need = Requirement::from_expr(&query.filter.query().expr, &query.schema);
         self.each_pack(RECORDS, 0, query.from, query.to, |id| {
             let Some(clue) = self.with_index(id, |index| need.clue(index))?.unwrap_or(Some("")) else {
                 return Ok(true);
@@ -324,8 +333,8 @@ impl Reader {
         })
     }
 
-    /// What explains a moment: of each source its last `each` records up to `at` and its first within a second after it, the
-    /// oldest first. A source that has long been silent is there too, since a cause may be much older than its effect.
+    /// Returns the context of `at` for each source: its last `each` records up to `at` and its first within the next
+    /// second, oldest first. Long-idle sources are included, since a cause may be much older than its effect.
     ///
     /// # Errors
     /// When the file cannot be read.
@@ -335,7 +344,7 @@ impl Reader {
             let mut query = Query {
                 to: at,
                 limit: each,
-                ..Query::of_source(&source)
+                ..Query::for_source(&source)
             };
             let mut group = self.records(&query)?.records;
             group.sort_by_key(Record::wall);
@@ -350,7 +359,7 @@ impl Reader {
         Ok(groups)
     }
 
-    /// The terminals of which there is something.
+    /// Lists the recorded terminals.
     ///
     /// # Errors
     /// When the file cannot be read.
@@ -374,24 +383,24 @@ impl Reader {
         self.recovering(read)
     }
 
-    /// What makes a terminal's screen at a moment; `None` before the recording of it begins.
+    /// Returns the data to rebuild a terminal's screen at `at`, or `None` if its tape starts later.
     ///
     /// # Errors
     /// When the file cannot be read.
-    pub fn moment(&self, track: Track, at: Timestamp) -> Result<Option<Moment>, RecorderError> {
-        let Some(start) = self.picture_before(track, at)? else {
+    pub fn moment(&self, track: Track, at: Timestamp) -> Result<Option<ScreenReplay>, RecorderError> {
+        let Some(start) = self.keyframe_before(track, at)? else {
             return Ok(None);
         };
-        let mut moment: Option<Moment> = None;
-        let is_complete = self.pieces(track, start, at, |when, piece| match (&mut moment, piece) {
-            (_, Piece::Picture(picture)) => {
-                moment = Some(Moment {
+        let mut moment: Option<ScreenReplay> = None;
+        let is_complete = self.entries(track, start, at, |when, entry| match (&mut moment, entry) {
+            (_, TapeEntry::Picture(picture)) => {
+                moment = Some(ScreenReplay {
                     taken: when,
                     picture,
                     after: Vec::new(),
                 })
             }
-            (Some(moment), piece) => moment.after.push((when, piece)),
+            (Some(moment), entry) => moment.after.push((when, entry)),
             (None, _) => {}
         })?;
         if !is_complete {
@@ -400,8 +409,8 @@ impl Reader {
         Ok(moment)
     }
 
-    /// Returns the ID of the last pack that starts with a picture at or before a time.
-    fn picture_before(&self, track: Track, at: Timestamp) -> Result<Option<i64>, RecorderError> {
+    /// Returns the ID of the last pack that starts with a keyframe at or before `at`.
+    fn keyframe_before(&self, track: Track, at: Timestamp) -> Result<Option<i64>, RecorderError> {
         self.recovering(|| {
             self.db
                 .prepare_cached("SELECT id FROM pack WHERE track=? AND first<=? AND whole ORDER BY id DESC LIMIT 1")?
@@ -410,7 +419,7 @@ impl Reader {
         })
     }
 
-    /// Everything of a terminal from the picture before `from` until `to`, in order.
+    /// Visits a tape's entries in order, from the last keyframe before `from` until `to`.
     ///
     /// # Errors
     /// When the file cannot be read.
@@ -419,13 +428,14 @@ impl Reader {
         track: Track,
         from: Timestamp,
         to: Timestamp,
-        each: impl FnMut(Timestamp, Piece),
+        each: impl FnMut(Timestamp, TapeEntry),
     ) -> Result<(), RecorderError> {
-        self.pieces(track, self.picture_before(track, from)?.unwrap_or(0), to, each)
+        self.entries(track, self.keyframe_before(track, from)?.unwrap_or(0), to, each)
             .map(drop)
     }
 
-    /// From when on a tape has about `bytes` of output; `None` when all of it has less. Output is taken to shrink to an eighth.
+    /// Returns the time since which a tape has about `bytes` of output, or `None` if it has less in total. Assumes 8:1
+    /// compression.
     pub(crate) fn recent(&self, track: Track, bytes: usize) -> Result<Option<Timestamp>, RecorderError> {
         let query =
             "SELECT first FROM (SELECT first, sum(size) OVER (ORDER BY id DESC) AS newer FROM pack WHERE track=?)
@@ -439,21 +449,21 @@ impl Reader {
     }
 
     /// Returns whether all packs up to `to` were readable.
-    fn pieces(
+    fn entries(
         &self,
         track: Track,
         start: i64,
         to: Timestamp,
-        mut each: impl FnMut(Timestamp, Piece),
+        mut each: impl FnMut(Timestamp, TapeEntry),
     ) -> Result<bool, RecorderError> {
         let mut all_complete = true;
         self.each_pack(track.0, start, Timestamp(i64::MIN), to, |id| {
             let (tape, is_complete) = self.unpack(id)?;
-            for (when, piece) in pieces(tape.first, &tape.raw) {
+            for (when, entry) in entries(tape.first, &tape.raw) {
                 if when > to {
                     return Ok(false);
                 }
-                each(when, piece);
+                each(when, entry);
             }
             all_complete &= is_complete;
             Ok(true)
@@ -461,7 +471,7 @@ impl Reader {
         Ok(all_complete)
     }
 
-    /// What a bundle says about itself, by name.
+    /// Returns a bundle's metadata as name-value pairs.
     ///
     /// # Errors
     /// When the file cannot be read.
@@ -475,7 +485,7 @@ impl Reader {
         self.recovering(read)
     }
 
-    /// A file that a bundle carries.
+    /// Returns a file attached to a bundle.
     ///
     /// # Errors
     /// When the bundle cannot be read.

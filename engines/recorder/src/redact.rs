@@ -8,13 +8,13 @@ use qd_redact::{KeyLines, MARKER, Redactor, is_secret_field, is_secret_name, rep
 /// Maximum number of sources that are tracked as being inside a PEM block.
 const MAX_OPEN_BLOCKS: usize = 256;
 
-/// A rule that cannot be read.
+/// The error for an invalid redaction rule.
 #[derive(Debug, thiserror::Error)]
-#[error("the redaction rule `{rule}` is no regular expression: {source}")]
+#[error("invalid regular expression in redaction rule `{rule}`: {source}")]
 pub struct RuleError {
     /// The rule.
     pub rule: String,
-    /// Why.
+    /// The cause.
     pub source: Box<regex::Error>,
 }
 
@@ -25,10 +25,11 @@ pub struct Redaction {
 }
 
 impl Redaction {
-    /// The usual rules and these: whatever matches one is covered; with groups, only what the groups match.
+    /// Adds regular expressions to the built-in rules. A rule redacts its whole match, or only its groups if it has
+    /// any.
     ///
     /// # Errors
-    /// For the first rule that is no regular expression.
+    /// Fails on the first invalid regular expression.
     pub fn with<'a>(rules: impl IntoIterator<Item = &'a str>) -> Result<Self, RuleError> {
         let mut all = Self::default();
         for rule in rules {
@@ -150,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn secrets_beside_their_names_are_covered() {
+    fn secrets_beside_their_names_are_redacted() {
         let usual = Redaction::default();
 
         assert_eq!(
@@ -169,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_are_covered_by_their_names() {
+    fn fields_are_redacted_by_name() {
         let r = Record::build(&SourceId::new("t"), Instant::default(), Severity::Warn)
             .field("header.Authorization", "Basic eA==")
             .field("url", "/?api_key=1")
@@ -185,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn own_rules_cover_a_match_or_its_groups() {
+    fn custom_rules_redact_a_match_or_its_groups() {
         let own = Redaction::with([r"\b\d{16}\b", r"ssn (\d+)-(\d+)"]).unwrap();
         assert_eq!(
             body(&own, "card 1234567812345678, ssn 12-34."),

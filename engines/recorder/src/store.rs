@@ -1,8 +1,7 @@
-//! The file of a recording, as its writer sees it: packs of records and of tapes, and how many records there were when.
+//! The writer's side of the SQLite file: packs of records and tapes, and the record histogram.
 //!
-//! A pack is written small, twice a second, and once more with its neighbours when together they are worth it; then the
-//! small ones go. Whatever is deleted leaves room that is used again, so the file stays within its limit.
-//! It is SQLite with a write-ahead log: what was committed is there after a process was killed.
+//! Each batch writes a small pack, and small packs are later merged into one. Freed pages are reused, so the file stays
+//! within its limit. The write-ahead log makes commits survive a killed process.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -11,20 +10,20 @@ use std::time::Duration;
 use qd_core::Timestamp;
 use rusqlite::{Connection, OptionalExtension as _, params};
 
-use crate::pack::{squeeze, unsqueeze};
-use crate::tape::{Tape, pieces};
+use crate::pack::{compress, decompress};
+use crate::tape::{Tape, entries};
 use crate::tape_redactor::overwrite_end;
 use crate::{Limits, RecorderError, Track};
 
 /// Marks the file as ours: "qdfr".
-pub(crate) const APPLICATION: i64 = 0x7164_6672;
-/// The form of the tables; another one for every change of it.
-pub(crate) const FORM: i64 = 2;
-/// How long a row of the tally is, in nanoseconds.
-pub(crate) const TALLY: i64 = 1_000_000_000;
-/// The same of the coarse tally, which long stretches are read from.
-pub(crate) const COARSE: i64 = 60 * TALLY;
-/// Room that is left for the write-ahead log and for one batch, within the limit.
+pub(crate) const APPLICATION_ID: i64 = 0x7164_6672;
+/// The schema version. Increment it for every incompatible change.
+pub(crate) const FORMAT_VERSION: i64 = 2;
+/// Interval of the fine histogram, in nanoseconds.
+pub(crate) const FINE_INTERVAL: i64 = 1_000_000_000;
+/// Interval of the coarse histogram, which serves long time ranges.
+pub(crate) const COARSE_INTERVAL: i64 = 60 * FINE_INTERVAL;
+/// The part of the size limit reserved for the write-ahead log and one batch.
 const RESERVE: u64 = 8 << 20;
 /// How long the writer waits for a lock.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -45,7 +44,7 @@ pub(crate) const TABLES: &str = "
     CREATE TABLE file(name TEXT PRIMARY KEY, data BLOB NOT NULL);
 ";
 
-/// Tables that older files of the same form lack. Older programs ignore them.
+/// Tables that older files of the same version lack. Older builds ignore them.
 pub(crate) const CHECK_TABLES: &str = "
     CREATE TABLE checksum(pack INTEGER PRIMARY KEY, data_crc INTEGER NOT NULL, index_crc INTEGER);
     CREATE TABLE manifest(part TEXT PRIMARY KEY, crc INTEGER NOT NULL) WITHOUT ROWID;
@@ -61,19 +60,19 @@ pub(crate) fn has_check_tables(db: &Connection) -> rusqlite::Result<bool> {
     )
 }
 
-/// SQLite's whole numbers have a sign; ours are counts, which never come near it.
+/// Converts a count to SQLite's signed integer type.
 pub(crate) fn signed(n: u64) -> i64 {
     i64::try_from(n).unwrap_or(i64::MAX)
 }
 
-/// A count as SQLite has it; a negative one is damage, and none.
+/// Converts a stored count. A negative one is corrupt and counts as zero.
 pub(crate) fn counted(n: i64) -> u64 {
     u64::try_from(n).unwrap_or(0)
 }
 
 /// A row of the table `pack`.
 pub(crate) struct StoredPack {
-    /// [`RECORDS`] or a terminal's number.
+    /// [`RECORDS`] or a tape's ID.
     pub(crate) track: i64,
     pub(crate) first: Timestamp,
     pub(crate) last: Timestamp,
@@ -93,7 +92,7 @@ impl StoredPack {
             last: tape.last,
             count: tape.count,
             whole: track == RECORDS || tape.is_whole(),
-            data: squeeze(&tape.raw),
+            data: compress(&tape.raw),
             is_intact: None,
         }
     }
@@ -133,7 +132,7 @@ impl StoredPack {
             first: self.first,
             last: self.last,
             count: self.count,
-            raw: unsqueeze(&self.data),
+            raw: decompress(&self.data),
         }
     }
 }
@@ -158,7 +157,7 @@ pub(crate) fn set_aside(path: &Path, extension: &str) -> std::io::Result<()> {
     Ok(())
 }
 
-/// The files that a database is: itself, its write-ahead log, and the log's index.
+/// Returns the paths of the database, its write-ahead log and the log's index.
 pub(crate) fn files(path: &Path) -> [PathBuf; 3] {
     ["", "-wal", "-shm"].map(|end| {
         let mut name = path.as_os_str().to_owned();
@@ -167,9 +166,9 @@ pub(crate) fn files(path: &Path) -> [PathBuf; 3] {
     })
 }
 
-/// Makes a file that only its owner can read, unless it is there.
+/// Creates a file that only its owner can read, unless it exists.
 pub(crate) fn create_private(path: &Path) -> Result<(), RecorderError> {
-    // One that is there is not opened: closing it again would let go of the locks that SQLite has on it.
+    // Do not open an existing file: closing it would release SQLite's locks on it.
     match qd_os::private::options().write(true).create_new(true).open(path) {
         Err(source) if source.kind() != std::io::ErrorKind::AlreadyExists => Err(RecorderError::Io {
             path: path.to_owned(),
@@ -185,7 +184,7 @@ fn used(db: &Connection) -> rusqlite::Result<u64> {
     Ok(number("page_count")?.saturating_sub(number("freelist_count")?) * number("page_size")?)
 }
 
-/// Makes the tables of an empty file, or checks that they are ours.
+/// Creates the tables in an empty file, or checks the application ID and version.
 pub(crate) fn prepare(db: &Connection, path: &Path) -> Result<(), RecorderError> {
     let failed = |source| RecorderError::Database {
         path: path.to_owned(),
@@ -199,27 +198,27 @@ pub(crate) fn prepare(db: &Connection, path: &Path) -> Result<(), RecorderError>
         .query_row("SELECT count(*) FROM sqlite_master", [], |r| r.get(0))
         .map_err(failed)?;
     if tables == 0 {
-        // Together, so that a process which is killed here leaves no half of a recording.
-        let marks = format!("PRAGMA application_id={APPLICATION}; PRAGMA user_version={FORM};");
+        // Use one transaction, so that a killed process leaves no partial schema.
+        let marks = format!("PRAGMA application_id={APPLICATION_ID}; PRAGMA user_version={FORMAT_VERSION};");
         return db
             .execute_batch(&format!("BEGIN; {marks} {TABLES} {CHECK_TABLES} COMMIT;"))
             .map_err(failed);
     }
-    if number("application_id")? != APPLICATION {
+    if number("application_id")? != APPLICATION_ID {
         return Err(RecorderError::Foreign(path.to_owned()));
     }
     match number("user_version")? {
-        FORM => Ok(()),
+        FORMAT_VERSION => Ok(()),
         found => Err(RecorderError::Form {
             path: path.to_owned(),
             found,
-            known: FORM,
+            known: FORMAT_VERSION,
         }),
     }
 }
 
 impl Store {
-    /// Opens a recording or begins one. A file that is damaged or of another form is put aside under another name.
+    /// Opens or creates a recording. A corrupt file, or one of another version, is renamed first.
     pub(crate) fn open(path: &Path) -> Result<Self, RecorderError> {
         let io = |source| RecorderError::Io {
             path: path.to_owned(),
@@ -282,8 +281,8 @@ impl Store {
         used(&self.db).unwrap_or(0)
     }
 
-    /// Does several things or none of them.
-    pub(crate) fn together<T>(
+    /// Runs `work` in a transaction.
+    pub(crate) fn transaction<T>(
         &mut self,
         work: impl FnOnce(&mut Changes<'_>) -> rusqlite::Result<T>,
     ) -> Result<T, RecorderError> {
@@ -300,15 +299,15 @@ impl Store {
         Ok(done)
     }
 
-    /// Gives pages that were not used for long back to the file system.
-    pub(crate) fn tidy(&self) {
+    /// Returns free pages to the file system once there are many.
+    pub(crate) fn vacuum(&self) {
         let count = |name| {
             self.db
                 .pragma_query_value(None, name, |r| r.get::<_, i64>(0))
                 .unwrap_or(0)
         };
         if count("freelist_count") > count("page_count") / 4 + 256 {
-            // It frees one page for each row that is asked of it.
+            // The pragma frees one page per result row that is read.
             let _ = self.db.pragma(None, "incremental_vacuum", 512, |_| Ok(()));
         }
     }
@@ -324,7 +323,6 @@ pub(crate) fn is_damage(e: &rusqlite::Error) -> bool {
         )
 }
 
-/// Changes within one transaction.
 pub(crate) struct Changes<'a> {
     pub(crate) db: &'a Connection,
 }
@@ -365,9 +363,9 @@ impl Changes<'_> {
             && let Some(id) = previous.query_row([track.0, before], |r| r.get(0))?
             && let Some(mut pack) = StoredPack::read(self.db, id)?.filter(|pack| pack.is_intact == Some(true))
         {
-            let mut all: Vec<_> = pieces(pack.first, &pack.unpack().raw).collect();
+            let mut all: Vec<_> = entries(pack.first, &pack.unpack().raw).collect();
             tail = overwrite_end(&mut all, tail);
-            pack.data = squeeze(&Tape::from_pieces(&all).raw);
+            pack.data = compress(&Tape::from_entries(&all).raw);
             self.db.execute(
                 "UPDATE pack SET data=?1, size=length(?1) WHERE id=?2",
                 params![pack.data, id],
@@ -395,7 +393,7 @@ impl Changes<'_> {
 
     /// Rewrites the file's header, so that even an empty transaction fails if nothing can be written.
     pub(crate) fn touch(&mut self) -> rusqlite::Result<()> {
-        self.db.pragma_update(None, "user_version", FORM)
+        self.db.pragma_update(None, "user_version", FORMAT_VERSION)
     }
 
     pub(crate) fn drop(&mut self, pack: i64) -> rusqlite::Result<()> {
@@ -413,7 +411,7 @@ impl Changes<'_> {
         let mut add = self.db.prepare_cached(
             "INSERT INTO tally VALUES(?,?,?,?,?) ON CONFLICT DO UPDATE SET count = count + excluded.count",
         )?;
-        for span in [TALLY, COARSE] {
+        for span in [FINE_INTERVAL, COARSE_INTERVAL] {
             add.execute(params![
                 span,
                 at.0.saturating_sub(at.0.rem_euclid(span)),
@@ -432,7 +430,7 @@ impl Changes<'_> {
         Ok(())
     }
 
-    /// Drops what is too old, and the oldest of what is too much.
+    /// Drops expired packs, then the oldest ones until the size limit is met.
     pub(crate) fn keep_within(&mut self, limits: Limits, now: Timestamp) -> rusqlite::Result<()> {
         let mut oldest = now.before(limits.age);
         let (too_old, room) = (oldest.0, limits.bytes - RESERVE.min(limits.bytes / 2));
@@ -450,12 +448,13 @@ impl Changes<'_> {
                 Some(_) | None => break,
             }
         }
-        // The coarse counts outlive the records that made room for others, so the histogram covers the whole age.
+        // Coarse counts outlive records that were dropped for space, so the histogram covers the whole retention
+        // period.
         let mut forget = self
             .db
             .prepare_cached("DELETE FROM tally WHERE span = ?1 AND at < ?2 - ?1")?;
-        forget.execute([TALLY, oldest.0])?;
-        forget.execute([COARSE, too_old])?;
+        forget.execute([FINE_INTERVAL, oldest.0])?;
+        forget.execute([COARSE_INTERVAL, too_old])?;
         self.db
             .prepare_cached("DELETE FROM redaction WHERE at < ?")?
             .execute([too_old])?;

@@ -1,26 +1,26 @@
-//! Which values the fields of a pack have, so that a condition on a field passes over packs without reading them: the values
-//! themselves while they are few, then the least and the greatest (a zone map). A condition is put to these values by the
-//! filter language itself, so the two cannot disagree about what it means.
+//! A per-pack summary of field values, which lets field conditions skip packs. It lists the values while they are few,
+//! and otherwise keeps the minimum and maximum (a zone map). Conditions are evaluated by the filter engine itself, so
+//! the index cannot disagree with it.
 
 use std::cmp::Ordering;
 
 use qd_core::{Fields, Filter, Record, Severity, Value, ValueRef};
 use serde::{Deserialize, Serialize};
 
-/// The most fields that are kept apart.
-const FIELDS: usize = 64;
-/// The most values that are listed for one, and the most bytes of each.
-const VALUES: usize = 16;
-const LONGEST: usize = 64;
+/// Maximum number of fields summarized.
+const MAX_FIELDS: usize = 64;
+/// Maximum values listed per field, and maximum bytes in each.
+const MAX_VALUES: usize = 16;
+const MAX_VALUE_BYTES: usize = 64;
 
-/// What is known of one field's values.
+/// The summary of one field's values.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 enum Values {
-    /// They are these.
+    /// The exact set of values.
     Few(Vec<Value>),
-    /// They are of one type, from the first to the second.
+    /// The minimum and maximum of values of one type.
     Between(Value, Value),
-    /// They are texts or empty, so the pack's sieve knows them.
+    /// Only strings and nulls, which the trigram bitmap covers.
     Texts,
     Unknown,
 }
@@ -40,14 +40,14 @@ impl Values {
     fn add(&mut self, value: &Value) {
         let text = matches!(value, Value::Str(_) | Value::Null);
         let listed = match value {
-            Value::Str(text) => text.len() <= LONGEST,
-            // What a time is compared with depends on when the filter was typed.
+            Value::Str(text) => text.len() <= MAX_VALUE_BYTES,
+            // The operand of a time comparison depends on when the filter was compiled.
             Value::Blob(_) | Value::Time(_) => false,
             _ => true,
         };
         match self {
             Self::Few(all) if all.contains(value) => {}
-            Self::Few(all) if listed && all.len() < VALUES => all.push(value.clone()),
+            Self::Few(all) if listed && all.len() < MAX_VALUES => all.push(value.clone()),
             Self::Few(all) => {
                 let all = std::mem::take(all);
                 *self = if text {
@@ -73,7 +73,7 @@ impl Values {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Summary {
     fields: Vec<(String, Values)>,
-    /// There are fields beside these.
+    /// Whether the pack has further fields.
     more: bool,
     sources: Vec<String>,
     levels: Vec<Severity>,
@@ -85,16 +85,16 @@ pub(crate) struct Probe {
     pub(crate) name: String,
     /// The condition alone.
     pub(crate) filter: Filter,
-    /// Conditions with one open end, all of which a matching number meets.
+    /// One-sided conditions that every matching number satisfies.
     pub(crate) bounds: Vec<Filter>,
-    /// It asks for one whole number, written as numbers are shown: the words of the pack know of it.
+    /// Whether it tests for one integer in canonical form, which the word filter can look up.
     pub(crate) integer: bool,
 }
 
-/// Something whose every field has this value.
-struct Only<'a>(ValueRef<'a>);
+/// An item whose fields all have this value.
+struct SingleValue<'a>(ValueRef<'a>);
 
-impl Fields for Only<'_> {
+impl Fields for SingleValue<'_> {
     fn field(&self, _name: &str) -> Option<ValueRef<'_>> {
         Some(self.0)
     }
@@ -118,7 +118,7 @@ impl Summary {
                 .iter()
                 .position(|(known, _)| known == name)
                 .unwrap_or(self.fields.len());
-            if at == self.fields.len() && at < FIELDS {
+            if at == self.fields.len() && at < MAX_FIELDS {
                 self.fields.push((name.to_string(), Values::Few(Vec::new())));
             }
             match self.fields.get_mut(at) {
@@ -128,7 +128,7 @@ impl Summary {
         }
     }
 
-    /// Whether a field is a text wherever a record of the pack has it.
+    /// Returns whether every value of the field in this pack is a string.
     pub(crate) fn is_text(&self, name: &str) -> bool {
         !matches!(name, "level" | "severity" | "time")
             && match self.values(name) {
@@ -145,9 +145,9 @@ impl Summary {
             .map(|(_, values)| values)
     }
 
-    /// Whether a record of the pack can meet a condition; `in_texts` says whether one of its texts can.
+    /// Returns whether a record of the pack may match. `in_texts` returns whether one of its texts may.
     pub(crate) fn admits(&self, probe: &Probe, in_texts: impl Fn() -> bool) -> bool {
-        let holds = |value| probe.filter.matches(&Only(value));
+        let holds = |value| probe.filter.matches(&SingleValue(value));
         let built_in = match probe.name.as_str() {
             "source" => self.sources.iter().any(|s| holds(ValueRef::Str(s))),
             "level" | "severity" => self.levels.iter().any(|l| holds(ValueRef::Severity(*l))),
@@ -163,7 +163,7 @@ impl Summary {
                 Some(Values::Between(low, high)) => probe
                     .bounds
                     .iter()
-                    .all(|b| b.matches(&Only(low.as_ref())) || b.matches(&Only(high.as_ref()))),
+                    .all(|b| b.matches(&SingleValue(low.as_ref())) || b.matches(&SingleValue(high.as_ref()))),
                 Some(Values::Texts) => in_texts(),
                 Some(Values::Unknown) => true,
             }

@@ -1,20 +1,20 @@
-//! A terminal's output as it is kept: pieces with their times, one behind the other in a buffer.
+//! The encoding of a tape: a sequence of timestamped entries.
 //!
-//! A piece is a tag, the microseconds since the piece before, and what it carries; numbers are written seven bits a byte, the
-//! lowest first. Reading believes nothing: a buffer that ends in the middle of a piece ends with the piece before it.
+//! An entry is a tag, the microseconds since the previous entry, and a payload. Numbers are varints (seven bits per
+//! byte, least significant first). Decoding stops at the first truncated or invalid entry.
 
 use std::time::Duration;
 
 use qd_core::Timestamp;
 
-/// One thing that happened to a terminal.
+/// An entry of a tape.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Piece {
-    /// Its whole screen at this time: [`picture_header`], then the output that draws it on an empty terminal.
+pub enum TapeEntry {
+    /// A keyframe: [`keyframe_header`], then the output that draws the whole screen on an empty terminal.
     Picture(Vec<u8>),
-    /// What its program printed.
+    /// Program output.
     Output(Vec<u8>),
-    /// It has another size from here on.
+    /// A resize.
     Size {
         /// Columns.
         cols: u16,
@@ -23,40 +23,40 @@ pub enum Piece {
     },
 }
 
-/// What makes the screen of a moment: a picture, and what came after it until then.
+/// The data to rebuild a screen at some time: a keyframe and the entries after it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Moment {
-    /// When the picture was taken.
+pub struct ScreenReplay {
+    /// The time of the keyframe.
     pub taken: Timestamp,
-    /// The state of the emulator.
+    /// The keyframe.
     pub picture: Vec<u8>,
-    /// What came after it, in order.
-    pub after: Vec<(Timestamp, Piece)>,
+    /// The entries after the keyframe, in order.
+    pub after: Vec<(Timestamp, TapeEntry)>,
 }
 
-/// How a picture begins: with its size, as xterm is asked for one (`CSI 8 ; rows ; columns t`).
+/// Returns the header of a keyframe, which is xterm's resize sequence (`CSI 8 ; rows ; columns t`).
 #[must_use]
-pub fn picture_header(cols: u16, rows: u16) -> Vec<u8> {
+pub fn keyframe_header(cols: u16, rows: u16) -> Vec<u8> {
     format!("\x1b[8;{rows};{cols}t").into_bytes()
 }
 
-/// Columns and rows of a picture, and the output that draws it; `None` for a damaged one.
+/// Splits a keyframe into columns, rows and drawing output. Returns `None` if its header is invalid.
 #[must_use]
-pub fn picture_size(picture: &[u8]) -> Option<(u16, u16, &[u8])> {
+pub fn parse_keyframe(picture: &[u8]) -> Option<(u16, u16, &[u8])> {
     let rest = picture.strip_prefix(b"\x1b[8;")?;
     let end = rest.iter().position(|b| *b == b't')?;
     let (rows, cols) = std::str::from_utf8(&rest[..end]).ok()?.split_once(';')?;
     Some((cols.parse().ok()?, rows.parse().ok()?, &rest[end + 1..]))
 }
 
-const PICTURE: u8 = 0;
+const KEYFRAME: u8 = 0;
 const OUTPUT: u8 = 1;
 const SIZE: u8 = 2;
 
-/// Pieces in one buffer.
+/// A buffer of encoded tape entries or records.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Tape {
-    /// The time of the first piece.
+    /// The time of the first entry.
     pub(crate) first: Timestamp,
     /// The time of the last.
     pub(crate) last: Timestamp,
@@ -97,7 +97,7 @@ impl Tape {
         if self.count == 0 {
             (self.first, self.last) = (at, at);
         }
-        // A clock that was set back does not turn a tape around.
+        // Keep the timestamps monotonic if the clock is set back.
         let at = at.max(self.last);
         let after = u64::try_from(at.0.saturating_sub(self.last.0)).unwrap_or(0) / 1000;
         self.last = Timestamp(self.last.0.saturating_add_unsigned(after * 1000));
@@ -106,8 +106,8 @@ impl Tape {
         put(&mut self.raw, after);
     }
 
-    pub(crate) fn picture(&mut self, at: Timestamp, state: &[u8]) {
-        self.start(PICTURE, at);
+    pub(crate) fn keyframe(&mut self, at: Timestamp, state: &[u8]) {
+        self.start(KEYFRAME, at);
         put(&mut self.raw, state.len() as u64);
         self.raw.extend_from_slice(state);
     }
@@ -124,7 +124,7 @@ impl Tape {
         put(&mut self.raw, u64::from(rows));
     }
 
-    /// Adds a record, to a buffer of records; says whether it was small enough.
+    /// Appends a record to a buffer of records. Returns false if it is too large.
     pub(crate) fn record(&mut self, record: &qd_core::Record) -> bool {
         let fits = crate::pack::push(&mut self.raw, record);
         if fits {
@@ -139,26 +139,26 @@ impl Tape {
         fits
     }
 
-    pub(crate) fn push(&mut self, at: Timestamp, piece: &Piece) {
-        match piece {
-            Piece::Picture(state) => self.picture(at, state),
-            Piece::Output(bytes) => self.output(at, bytes),
-            Piece::Size { cols, rows } => self.size(at, *cols, *rows),
+    pub(crate) fn push(&mut self, at: Timestamp, entry: &TapeEntry) {
+        match entry {
+            TapeEntry::Picture(state) => self.keyframe(at, state),
+            TapeEntry::Output(bytes) => self.output(at, bytes),
+            TapeEntry::Size { cols, rows } => self.size(at, *cols, *rows),
         }
     }
 
-    pub(crate) fn from_pieces(pieces: &[(Timestamp, Piece)]) -> Self {
+    pub(crate) fn from_entries(entries: &[(Timestamp, TapeEntry)]) -> Self {
         let mut tape = Self::default();
-        pieces.iter().for_each(|(at, piece)| tape.push(*at, piece));
+        entries.iter().for_each(|(at, entry)| tape.push(*at, entry));
         tape
     }
 
-    /// Whether it begins with a picture.
+    /// Returns whether the tape starts with a keyframe.
     pub(crate) fn is_whole(&self) -> bool {
-        self.raw.first() == Some(&PICTURE)
+        self.raw.first() == Some(&KEYFRAME)
     }
 
-    /// Puts another tape behind this one.
+    /// Appends another tape.
     pub(crate) fn append(&mut self, other: &Tape) {
         if self.count == 0 {
             self.clone_from(other);
@@ -170,7 +170,7 @@ impl Tape {
         if take(&mut from).is_none() {
             return;
         }
-        // The first piece of the other has no time before it; here it has.
+        // Re-encode the time delta of the other tape's first entry.
         self.start(tag, other.first);
         let behind = self.last.0 - other.first.0;
         self.raw.extend_from_slice(from);
@@ -178,7 +178,7 @@ impl Tape {
         self.count += other.count - 1;
     }
 
-    /// Puts bytes that have times of their own behind these.
+    /// Appends a buffer of records, which have their own timestamps.
     pub(crate) fn join(&mut self, other: Tape) {
         if self.count == 0 {
             *self = other;
@@ -193,7 +193,7 @@ impl Tape {
         self.count == 0
     }
 
-    /// Takes it apart so that every picture begins a part; says which parts begin with one.
+    /// Splits the tape before each keyframe. The flag marks the parts that start with one.
     pub(crate) fn parts(&self) -> Vec<(bool, Tape)> {
         let mut parts: Vec<(bool, Tape)> = Vec::new();
         let mut from = self.raw.as_slice();
@@ -210,8 +210,8 @@ impl Tape {
             if !whole {
                 break;
             }
-            if tag == PICTURE || parts.is_empty() {
-                parts.push((tag == PICTURE, Tape::default()));
+            if tag == KEYFRAME || parts.is_empty() {
+                parts.push((tag == KEYFRAME, Tape::default()));
             }
             if let Some((_, part)) = parts.last_mut() {
                 part.start(tag, at);
@@ -222,8 +222,8 @@ impl Tape {
     }
 }
 
-/// The pieces of a buffer whose first piece is of the time `first`.
-pub(crate) fn pieces(first: Timestamp, raw: &[u8]) -> impl Iterator<Item = (Timestamp, Piece)> + '_ {
+/// Decodes the entries of a buffer that starts at the time `first`.
+pub(crate) fn entries(first: Timestamp, raw: &[u8]) -> impl Iterator<Item = (Timestamp, TapeEntry)> + '_ {
     let mut from = raw;
     let mut at = first;
     std::iter::from_fn(move || {
@@ -231,16 +231,16 @@ pub(crate) fn pieces(first: Timestamp, raw: &[u8]) -> impl Iterator<Item = (Time
         from = rest;
         let after = take(&mut from)?;
         at = at.after(Duration::from_micros(after));
-        let piece = match tag {
-            PICTURE => Piece::Picture(take_bytes(&mut from)?.to_vec()),
-            OUTPUT => Piece::Output(take_bytes(&mut from)?.to_vec()),
-            SIZE => Piece::Size {
+        let entry = match tag {
+            KEYFRAME => TapeEntry::Picture(take_bytes(&mut from)?.to_vec()),
+            OUTPUT => TapeEntry::Output(take_bytes(&mut from)?.to_vec()),
+            SIZE => TapeEntry::Size {
                 cols: u16::try_from(take(&mut from)?).ok()?,
                 rows: u16::try_from(take(&mut from)?).ok()?,
             },
             _ => return None,
         };
-        Some((at, piece))
+        Some((at, entry))
     })
 }
 
@@ -249,31 +249,31 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn piece() -> impl Strategy<Value = Piece> {
+    fn entry() -> impl Strategy<Value = TapeEntry> {
         prop_oneof![
-            prop::collection::vec(any::<u8>(), 0..40).prop_map(Piece::Output),
-            prop::collection::vec(any::<u8>(), 0..40).prop_map(Piece::Picture),
-            any::<(u16, u16)>().prop_map(|(cols, rows)| Piece::Size { cols, rows }),
+            prop::collection::vec(any::<u8>(), 0..40).prop_map(TapeEntry::Output),
+            prop::collection::vec(any::<u8>(), 0..40).prop_map(TapeEntry::Picture),
+            any::<(u16, u16)>().prop_map(|(cols, rows)| TapeEntry::Size { cols, rows }),
         ]
     }
 
     proptest! {
         #[test]
-        fn what_goes_in_comes_out(list in prop::collection::vec((0u32..5_000_000, piece()), 1..20), cut in 0usize..20) {
+        fn what_goes_in_comes_out(list in prop::collection::vec((0u32..5_000_000, entry()), 1..20), cut in 0usize..20) {
             let cut = cut.min(list.len());
             let (mut one, mut two, mut at, mut want) = (Tape::default(), Tape::default(), Timestamp(1_000), Vec::new());
-            for (i, (after, piece)) in list.iter().enumerate() {
+            for (i, (after, entry)) in list.iter().enumerate() {
                 at = Timestamp(at.0 + i64::from(*after) * 1000);
-                Tape::push(if i < cut { &mut one } else { &mut two }, at, piece);
-                want.push((at, piece.clone()));
+                Tape::push(if i < cut { &mut one } else { &mut two }, at, entry);
+                want.push((at, entry.clone()));
             }
             one.append(&two);
             prop_assert_eq!((one.first, one.last, one.count), (want[0].0, at, want.len() as u64));
-            prop_assert_eq!(pieces(one.first, &one.raw).collect::<Vec<_>>(), want);
+            prop_assert_eq!(entries(one.first, &one.raw).collect::<Vec<_>>(), want);
         }
 
         #[test]
-        fn parts_begin_with_pictures(list in prop::collection::vec(piece(), 0..20)) {
+        fn parts_start_with_keyframes(list in prop::collection::vec(entry(), 0..20)) {
             let mut tape = Tape::default();
             for (i, p) in list.iter().enumerate() {
                 tape.push(Timestamp(i as i64 * 1_000_000), p);
@@ -281,18 +281,18 @@ mod tests {
             let parts = tape.parts();
             let mut back = Vec::new();
             for (i, (whole, part)) in parts.iter().enumerate() {
-                let of_part: Vec<_> = pieces(part.first, &part.raw).collect();
-                let pictures = of_part.iter().filter(|(_, p)| matches!(p, Piece::Picture(_))).count();
+                let of_part: Vec<_> = entries(part.first, &part.raw).collect();
+                let pictures = of_part.iter().filter(|(_, p)| matches!(p, TapeEntry::Picture(_))).count();
                 prop_assert_eq!(pictures, usize::from(*whole));
-                prop_assert!(*whole == matches!(of_part[0].1, Piece::Picture(_)) && (*whole || i == 0));
+                prop_assert!(*whole == matches!(of_part[0].1, TapeEntry::Picture(_)) && (*whole || i == 0));
                 back.extend(of_part);
             }
-            prop_assert_eq!(back, pieces(tape.first, &tape.raw).collect::<Vec<_>>());
+            prop_assert_eq!(back, entries(tape.first, &tape.raw).collect::<Vec<_>>());
         }
 
         #[test]
-        fn bytes_of_a_stranger_do_no_harm(raw in prop::collection::vec(any::<u8>(), 0..200)) {
-            prop_assert!(pieces(Timestamp(i64::MAX), &raw).count() <= raw.len());
+        fn arbitrary_bytes_do_not_panic(raw in prop::collection::vec(any::<u8>(), 0..200)) {
+            prop_assert!(entries(Timestamp(i64::MAX), &raw).count() <= raw.len());
         }
     }
 }

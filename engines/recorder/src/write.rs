@@ -1,8 +1,8 @@
-//! Taking what happens, and writing it down on a thread of its own.
+//! The recorder's front end and writer thread.
 //!
-//! Whoever tells something puts it into an inbox that is bounded, and goes on. The writer sleeps until there is something,
-//! gathers for a moment, packs and commits; when nothing happens it does nothing. It opens the file too, so that a session
-//! waits for no disk when it starts, and tries again with every batch while it cannot.
+//! Callers add data to a bounded inbox and return. The writer sleeps until there is data, collects a batch and commits
+//! it. It also opens the file, so that a session never waits for the disk at startup, and retries with each batch if
+//! that fails.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -16,68 +16,68 @@ use qd_core::{Record, Timestamp};
 use crate::batch::{Batch, TapeBatch, Writer};
 use crate::{Limits, RecorderError, Redaction, Track};
 
-/// How long is gathered before it is written: what a killed process loses.
-const GATHER: Duration = Duration::from_millis(400);
-/// Records that wait to be written, at the most, and bytes of their texts.
-const RECORDS_WAIT: usize = 50_000;
-const TEXT_WAIT: usize = 32 << 20;
-/// Bytes of one terminal that are gathered at the most; beyond, the next picture says what came of it.
-const TAPE_WAIT: usize = 128 << 10;
-/// Bytes after which a terminal's pack ends, and another begins with a picture.
-const TAPE_PACK: usize = 128 << 10;
-/// The same as a time, so that the picture which a moment rests on is not dropped long before the moment.
-const TAPE_AGE: Duration = Duration::from_secs(300);
-/// Bytes at the end of a flood that are kept in memory, as context for redacting the next picture.
+/// Time for which a batch is collected. A killed process loses this much data.
+const BATCH_INTERVAL: Duration = Duration::from_millis(400);
+/// Maximum pending records, and maximum bytes of their text.
+const MAX_PENDING_RECORDS: usize = 50_000;
+const MAX_PENDING_TEXT: usize = 32 << 20;
+/// Maximum pending bytes per terminal. Further output is skipped until the next keyframe.
+const MAX_PENDING_OUTPUT: usize = 128 << 10;
+/// Bytes of output after which a new keyframe, and with it a new pack, is requested.
+const KEYFRAME_BYTES: usize = 128 << 10;
+/// Time after which a new keyframe is requested, so that output does not expire early with an old keyframe.
+const KEYFRAME_INTERVAL: Duration = Duration::from_secs(300);
+/// Bytes at the end of a flood that are kept in memory, as context for redacting the next keyframe.
 const SKIPPED_CONTEXT: usize = 16 << 10;
 /// Maximum number of such contexts that wait for the writer, per terminal.
 const MAX_SKIPPED: usize = 64;
 /// The pause between attempts to store while storing fails and nothing new arrives.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How a recorder works.
+/// The configuration of a recorder.
 #[derive(Debug, Clone, Default)]
 pub struct Settings {
-    /// What it keeps.
+    /// The retention limits.
     pub limits: Limits,
-    /// What it covers.
+    /// The redaction rules.
     pub redaction: Redaction,
 }
 
-/// What a recorder would like to have next of a terminal.
+/// The recorder's request for a terminal's next data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[must_use]
-pub enum Wants {
-    /// Nothing but what comes.
+pub enum CaptureHint {
+    /// Continue with output.
     Output,
-    /// A [`Recorder::picture`], when it suits: the last one is far back. Nothing is lost meanwhile.
+    /// A [`Recorder::keyframe`] is due when convenient. No output is lost meanwhile.
     Keyframe,
-    /// A [`Recorder::picture`]: until then the terminal's output is left out.
+    /// A [`Recorder::keyframe`] is required. Output is skipped until then.
     Picture,
 }
 
-/// What a recorder says of itself.
+/// The statistics of a recorder.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// Bytes that the recording has.
+    /// The size of the recording in bytes.
     pub size: u64,
     /// Records written since it was opened.
     pub records: u64,
-    /// Records left out, because they came faster than they could be written, or could not be.
+    /// Records dropped because the inbox was full or writing them failed.
     pub records_lost: u64,
-    /// Bytes of terminals left out; pictures stand for them.
+    /// Bytes of terminal output that were skipped and replaced by keyframes.
     pub output_skipped: u64,
-    /// Why nothing is written at the moment, if that is so.
+    /// The current write error, if any.
     pub trouble: Option<String>,
 }
 
 #[derive(Default)]
 struct Slot {
     batch: TapeBatch,
-    /// The end of the output that was left out since the last picture.
+    /// The tail of the output skipped since the last keyframe.
     skipped: Vec<u8>,
-    /// When the last picture was taken, and the bytes since; none while output is left out.
+    /// The time of the last keyframe and the bytes since. `None` while output is being skipped.
     since: Option<(Timestamp, usize)>,
-    /// Bytes of output that wait.
+    /// Pending bytes of output.
     waiting: usize,
 }
 
@@ -88,10 +88,10 @@ struct Inbox {
     tapes: BTreeMap<Track, Slot>,
     settings: Option<Settings>,
     fresh: bool,
-    /// Somebody waits for the next batch.
+    /// Whether a caller is waiting for the next batch.
     urgent: bool,
     closing: bool,
-    /// Batches that the writer has taken, and that it is done with.
+    /// Counts of the batches that the writer has taken and finished.
     taken: u64,
     done: u64,
     stats: Stats,
@@ -106,7 +106,7 @@ struct Shared {
     written: Condvar,
 }
 
-/// A recording that is being made.
+/// A handle for writing a recording.
 pub struct Recorder {
     shared: Arc<Shared>,
     thread: Mutex<Option<JoinHandle<()>>>,
@@ -119,11 +119,11 @@ impl std::fmt::Debug for Recorder {
 }
 
 impl Recorder {
-    /// Goes on with the recording at `path`, or begins one that only its owner can read. What is wrong with the file is told
+    /// Continues the recording at `path`, or creates one that only its owner can read. File errors are reported later,
     /// by [`Recorder::stats`] and [`Recorder::flush`].
     ///
     /// # Errors
-    /// When no thread can be had.
+    /// Fails if the writer thread cannot be started.
     pub fn open(path: &Path, settings: Settings) -> Result<Self, RecorderError> {
         let shared = Arc::<Shared>::default();
         let writer = Writer::new(path, settings);
@@ -142,7 +142,7 @@ impl Recorder {
         })
     }
 
-    fn tell<T>(&self, change: impl FnOnce(&mut Inbox) -> T) -> T {
+    fn update_inbox<T>(&self, change: impl FnOnce(&mut Inbox) -> T) -> T {
         let mut inbox = self.shared.inbox.lock();
         let done = change(&mut inbox);
         if !std::mem::replace(&mut inbox.fresh, true) {
@@ -151,15 +151,15 @@ impl Recorder {
         done
     }
 
-    /// Works by other settings from the next batch on.
+    /// Changes the settings, starting with the next batch.
     pub fn configure(&self, settings: Settings) {
-        self.tell(|inbox| inbox.settings = Some(settings));
+        self.update_inbox(|inbox| inbox.settings = Some(settings));
     }
 
-    /// Something that an engine said.
+    /// Queues a record, or drops and counts it if the inbox is full.
     pub fn record(&self, record: Record) {
-        self.tell(|inbox| {
-            if inbox.records.len() < RECORDS_WAIT && inbox.text < TEXT_WAIT {
+        self.update_inbox(|inbox| {
+            if inbox.records.len() < MAX_PENDING_RECORDS && inbox.text < MAX_PENDING_TEXT {
                 inbox.text += record.body().len();
                 inbox.records.push(record);
             } else {
@@ -168,39 +168,43 @@ impl Recorder {
         });
     }
 
-    /// What a terminal's program printed, told after its emulator has taken it.
-    pub fn output(&self, track: Track, at: Timestamp, bytes: &[u8]) -> Wants {
-        self.tell(|inbox| {
+    /// Queues terminal output. Call it after the emulator has processed the bytes.
+    pub fn output(&self, track: Track, at: Timestamp, bytes: &[u8]) -> CaptureHint {
+        self.update_inbox(|inbox| {
             let slot = inbox.tapes.entry(track).or_default();
-            let Some((taken, since)) = slot.since.as_mut().filter(|_| slot.waiting + bytes.len() <= TAPE_WAIT) else {
+            let Some((taken, since)) = slot
+                .since
+                .as_mut()
+                .filter(|_| slot.waiting + bytes.len() <= MAX_PENDING_OUTPUT)
+            else {
                 slot.since = None;
                 let end = &bytes[bytes.len().saturating_sub(SKIPPED_CONTEXT)..];
                 slot.skipped
                     .drain(..(slot.skipped.len() + end.len()).saturating_sub(SKIPPED_CONTEXT));
                 slot.skipped.extend_from_slice(end);
                 inbox.stats.output_skipped += bytes.len() as u64;
-                return Wants::Picture;
+                return CaptureHint::Picture;
             };
             *since += bytes.len();
             slot.waiting += bytes.len();
             slot.batch.tape.output(at, bytes);
-            match *since / TAPE_PACK {
-                0 if at < taken.after(TAPE_AGE) => Wants::Output,
-                0..8 => Wants::Keyframe,
+            match *since / KEYFRAME_BYTES {
+                0 if at < taken.after(KEYFRAME_INTERVAL) => CaptureHint::Output,
+                0..8 => CaptureHint::Keyframe,
                 _ => {
                     slot.since = None;
-                    Wants::Picture
+                    CaptureHint::Picture
                 }
             }
         })
     }
 
-    /// The whole screen of a terminal, see [`crate::Piece::Picture`].
-    pub fn picture(&self, track: Track, at: Timestamp, state: &[u8]) {
-        self.tell(|inbox| {
+    /// Queues a keyframe (see [`crate::TapeEntry::Picture`]).
+    pub fn keyframe(&self, track: Track, at: Timestamp, state: &[u8]) {
+        self.update_inbox(|inbox| {
             let slot = inbox.tapes.entry(track).or_default();
-            // The disk stands still: the newest picture stands for all that waited.
-            if slot.batch.tape.raw.len() > 32 * TAPE_WAIT || slot.batch.skipped.len() >= MAX_SKIPPED {
+            // The disk is stalled, so the new keyframe replaces everything pending.
+            if slot.batch.tape.raw.len() > 32 * MAX_PENDING_OUTPUT || slot.batch.skipped.len() >= MAX_SKIPPED {
                 slot.batch.skipped.clear();
                 inbox.stats.output_skipped += std::mem::take(&mut slot.batch.tape).raw.len() as u64;
             }
@@ -210,13 +214,13 @@ impl Recorder {
                     .push((slot.batch.tape.count as usize, std::mem::take(&mut slot.skipped)));
             }
             slot.since = Some((at, 0));
-            slot.batch.tape.picture(at, state);
+            slot.batch.tape.keyframe(at, state);
         });
     }
 
-    /// A terminal has another size.
+    /// Records a resize of a terminal.
     pub fn resized(&self, track: Track, at: Timestamp, cols: u16, rows: u16) {
-        self.tell(|inbox| {
+        self.update_inbox(|inbox| {
             let slot = inbox.tapes.entry(track).or_default();
             if slot.since.is_some() {
                 slot.batch.tape.size(at, cols, rows);
@@ -224,17 +228,17 @@ impl Recorder {
         });
     }
 
-    /// What a terminal is called.
+    /// Sets the name of a terminal.
     pub fn name(&self, track: Track, name: &str) {
-        self.tell(|inbox| inbox.tapes.entry(track).or_default().batch.name = Some(name.to_owned()));
+        self.update_inbox(|inbox| inbox.tapes.entry(track).or_default().batch.name = Some(name.to_owned()));
     }
 
-    /// A terminal is gone; nothing of it is kept in memory once its tape is written.
+    /// Ends a terminal's tape. Its memory is released once the tape is written.
     pub fn end(&self, track: Track) {
-        self.tell(|inbox| inbox.tapes.entry(track).or_default().batch.ended = true);
+        self.update_inbox(|inbox| inbox.tapes.entry(track).or_default().batch.ended = true);
     }
 
-    /// Counts secrets that the caller has masked in the output or picture it is about to pass.
+    /// Counts secrets that the caller has masked in the output or keyframe it is about to pass.
     pub fn count_redacted(&self, track: Track, count: u64) {
         self.shared.inbox.lock().tapes.entry(track).or_default().batch.redacted += count;
     }
@@ -244,22 +248,22 @@ impl Recorder {
         self.shared.inbox.lock().on_change = Some(notify);
     }
 
-    /// Returns how often storing resumed after a failure or the removal of the file. Each tape then needs a picture.
+    /// Returns how often storing resumed after a failure or the removal of the file. Each tape then needs a keyframe.
     #[must_use]
     pub fn gaps(&self) -> u64 {
         self.shared.inbox.lock().gaps
     }
 
-    /// What it says of itself.
+    /// Returns the current statistics.
     #[must_use]
     pub fn stats(&self) -> Stats {
         self.shared.inbox.lock().stats.clone()
     }
 
-    /// Waits until what was told is committed: readers see it, and it outlives this process.
+    /// Waits until all queued data is committed, so that readers see it and it survives this process.
     ///
     /// # Errors
-    /// Why it could not be written, in a sentence.
+    /// Returns the message of the write error.
     pub fn flush(&self) -> Result<(), String> {
         let mut inbox = self.shared.inbox.lock();
         let wanted = inbox.taken + u64::from(inbox.fresh);
@@ -271,9 +275,9 @@ impl Recorder {
         inbox.stats.trouble.clone().map_or(Ok(()), Err)
     }
 
-    /// Writes what was told, and ends.
+    /// Writes the queued data and stops the writer thread.
     pub fn close(&self) {
-        self.tell(|inbox| (inbox.closing, inbox.urgent) = (true, true));
+        self.update_inbox(|inbox| (inbox.closing, inbox.urgent) = (true, true));
         self.shared.more.notify_one();
         if let Some(thread) = self.thread.lock().take() {
             let _ = thread.join();
@@ -324,7 +328,7 @@ fn run(shared: &Shared, mut writer: Writer) {
                 break;
             }
         }
-        let until = std::time::Instant::now() + GATHER;
+        let until = std::time::Instant::now() + BATCH_INTERVAL;
         while !inbox.urgent && !shared.more.wait_until(&mut inbox, until).timed_out() {}
         let batch = inbox.take();
         if let Some(settings) = inbox.settings.take() {
@@ -332,7 +336,7 @@ fn run(shared: &Shared, mut writer: Writer) {
         }
         drop(inbox);
 
-        let (told, closing) = (batch.records.len() as u64, batch.closing);
+        let (queued, closing) = (batch.records.len() as u64, batch.closing);
         // Callers of `flush` wait for this thread, so it must outlive a bug.
         let write = std::panic::AssertUnwindSafe(|| writer.write(batch).map_err(|e| e.to_string()));
         let written = std::panic::catch_unwind(write).unwrap_or_else(|_| {
@@ -345,12 +349,12 @@ fn run(shared: &Shared, mut writer: Writer) {
         let count = *written.as_ref().unwrap_or(&0);
         inbox.stats.size = size;
         inbox.stats.records += count;
-        inbox.stats.records_lost += told - count;
+        inbox.stats.records_lost += queued - count;
         let trouble = written.err();
         let is_changed = trouble != inbox.stats.trouble || writer.gaps != inbox.gaps;
         (inbox.stats.trouble, inbox.gaps) = (trouble, writer.gaps);
         if inbox.stats.trouble.is_some() {
-            // What was lost of a terminal is made up for by a picture.
+            // Output was lost, so every tape needs a new keyframe.
             inbox.tapes.values_mut().for_each(|s| s.since = None);
         }
         inbox.done = if closing { u64::MAX } else { inbox.taken };

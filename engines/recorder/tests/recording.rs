@@ -1,4 +1,4 @@
-//! A recording as its users have it: written, killed, read while it is written, bounded, and carried away.
+//! Tests of recordings: writing, crashes, concurrent reads, limits and exports.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
@@ -12,8 +12,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use qd_core::filter::Schema;
-use qd_core::{Filter, Mono, Now, Record, Severity, SourceId, Timestamp};
-use qd_recorder::{Limits, Piece, Query, Reader, Recorder, Settings, Track, Wants, bundle};
+use qd_core::{Filter, Mono, Record, Severity, SourceId, TimeContext, Timestamp};
+use qd_recorder::{CaptureHint, Limits, Query, Reader, Recorder, Settings, TapeEntry, Track, bundle};
 
 const SECOND: i64 = 1_000_000_000;
 const T0: i64 = 1_700_000_000 * SECOND;
@@ -42,7 +42,7 @@ fn ages() -> Limits {
 }
 
 fn find(reader: &Reader, filter: &str) -> Vec<String> {
-    let filter = Filter::new(filter, &Schema::records(), &Now::utc(Timestamp(T0))).unwrap();
+    let filter = Filter::new(filter, &Schema::records(), &TimeContext::utc(Timestamp(T0))).unwrap();
     let mut query = Query {
         filter,
         ..Query::default()
@@ -58,7 +58,7 @@ fn find(reader: &Reader, filter: &str) -> Vec<String> {
     }
 }
 
-/// Waits for what the writer does by itself.
+/// Waits until the writer thread makes `done` true.
 fn until(what: &str, mut done: impl FnMut() -> bool) {
     let limit = Instant::now() + Duration::from_secs(60);
     while !done() {
@@ -68,7 +68,7 @@ fn until(what: &str, mut done: impl FnMut() -> bool) {
 }
 
 #[test]
-fn records_are_found_while_it_goes_on_and_after_it_was_closed() {
+fn records_are_found_in_live_and_closed_recordings() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("r.db");
     let recorder = open(&path, ages());
@@ -90,7 +90,7 @@ fn records_are_found_while_it_goes_on_and_after_it_was_closed() {
 }
 
 #[test]
-fn it_goes_on_where_a_killed_one_ended() {
+fn recording_resumes_after_a_kill() {
     let dir = tempfile::tempdir().unwrap();
     let (path, copy) = (dir.path().join("r.db"), dir.path().join("copy.db"));
     let recorder = open(&path, ages());
@@ -115,7 +115,7 @@ fn it_keeps_within_its_limits() {
     };
     let recorder = open(&path, limits);
     let mut noise = 1u64;
-    let mut told = 0;
+    let mut sent = 0;
     for round in 0..12 {
         for n in 0..4_000 {
             noise = noise.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
@@ -125,8 +125,8 @@ fn it_keeps_within_its_limits() {
                 &format!("{noise:016x}{:016x} {n}", noise.rotate_left(7)),
             ));
         }
-        told += 4_000;
-        until("written", || recorder.stats().records == told);
+        sent += 4_000;
+        until("written", || recorder.stats().records == sent);
         assert!(
             recorder.stats().size <= limits.bytes + (600 << 10),
             "{:?}",
@@ -142,22 +142,22 @@ fn it_keeps_within_its_limits() {
 fn text(reader: &Reader, track: Track, second: i64) -> Option<String> {
     let moment = reader.moment(track, Timestamp(T0 + second * SECOND)).unwrap()?;
     let mut text = String::from_utf8(moment.picture).unwrap();
-    for (_, piece) in moment.after {
-        match piece {
-            Piece::Output(bytes) => text.push_str(std::str::from_utf8(&bytes).unwrap()),
-            Piece::Size { cols, rows } => text.push_str(&format!("<{cols}x{rows}>")),
-            Piece::Picture(_) => panic!("a picture after the picture"),
+    for (_, entry) in moment.after {
+        match entry {
+            TapeEntry::Output(bytes) => text.push_str(std::str::from_utf8(&bytes).unwrap()),
+            TapeEntry::Size { cols, rows } => text.push_str(&format!("<{cols}x{rows}>")),
+            TapeEntry::Picture(_) => panic!("a picture after the picture"),
         }
     }
     Some(text)
 }
 
-/// An emulator whose state is all it was ever given.
+/// Simulates an emulator whose state is its entire input.
 fn feed(recorder: &Recorder, track: Track, second: i64, state: &mut String, more: &str) {
     state.push_str(more);
     let at = Timestamp(T0 + second * SECOND);
-    if recorder.output(track, at, more.as_bytes()) != Wants::Output {
-        recorder.picture(track, at, state.as_bytes());
+    if recorder.output(track, at, more.as_bytes()) != CaptureHint::Output {
+        recorder.keyframe(track, at, state.as_bytes());
     }
 }
 
@@ -197,15 +197,18 @@ fn a_terminal_is_shown_as_it_was_at_any_moment() {
 }
 
 #[test]
-fn a_flood_is_left_out_and_a_picture_is_asked_for() {
+fn a_flood_is_skipped_and_a_keyframe_is_requested() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("r.db");
     let recorder = open(&path, ages());
     let track = Track(7);
-    recorder.picture(track, Timestamp(T0), b"");
-    assert_eq!(recorder.output(track, Timestamp(T0), &[b'y'; 200_000]), Wants::Picture);
-    assert_eq!(recorder.output(track, Timestamp(T0), b"y"), Wants::Picture);
-    recorder.picture(track, Timestamp(T0 + 2 * SECOND), b"the end of it");
+    recorder.keyframe(track, Timestamp(T0), b"");
+    assert_eq!(
+        recorder.output(track, Timestamp(T0), &[b'y'; 200_000]),
+        CaptureHint::Picture
+    );
+    assert_eq!(recorder.output(track, Timestamp(T0), b"y"), CaptureHint::Picture);
+    recorder.keyframe(track, Timestamp(T0 + 2 * SECOND), b"the end of it");
     assert_eq!(recorder.stats().output_skipped, 200_001);
     recorder.close();
     let reader = Reader::open(&path).unwrap();
@@ -213,7 +216,7 @@ fn a_flood_is_left_out_and_a_picture_is_asked_for() {
 }
 
 #[test]
-fn a_bundle_has_its_stretch_and_what_it_rests_on() {
+fn a_bundle_has_its_time_range_and_the_preceding_keyframe() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("r.db");
     let recorder = open(&path, ages());
@@ -225,7 +228,7 @@ fn a_bundle_has_its_stretch_and_what_it_rests_on() {
     recorder.close();
     let reader = Reader::open(&path).unwrap();
     let out = dir.path().join("incident.qdb");
-    let extra = bundle::Extra {
+    let extra = bundle::Attachments {
         about: &[("note", "what we saw".to_owned())],
         files: &[("config.kdl", b"theme \"nord\"".to_vec())],
     };
@@ -262,7 +265,7 @@ fn files_that_are_no_recordings_are_refused_or_put_aside() {
 }
 
 #[test]
-fn a_secret_is_covered_on_a_tape_however_it_is_cut() {
+fn a_secret_on_a_tape_is_masked_however_it_is_split() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("r.db");
     let redaction = qd_recorder::Redaction::with([r"card (\d+)"]).unwrap();
@@ -274,7 +277,7 @@ fn a_secret_is_covered_on_a_tape_however_it_is_cut() {
         },
     )
     .unwrap();
-    recorder.picture(Track(1), Timestamp(T0), b"token: abc|\r\n");
+    recorder.keyframe(Track(1), Timestamp(T0), b"token: abc|\r\n");
     for byte in "DB_PASSWORD=\x1b[1mhu\x1b[mn\u{e9} card 42 ok\r\nPassword: \r\nnext".bytes() {
         let _ = recorder.output(Track(1), Timestamp(T0), &[byte]);
         recorder.flush().unwrap();
@@ -291,7 +294,7 @@ fn the_index_never_hides_what_a_filter_matches() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("r.db");
     let mut all = Vec::new();
-    // Each life of the recorder ends a pack: of few values, of many, and of several types.
+    // Each run of the recorder closes a pack: with few values, with many, and with mixed types.
     for (pack, values) in [1_u64, 3, 40, 40, 200, 40].into_iter().enumerate() {
         let recorder = open(&path, ages());
         for n in (0..values).map(|n| n + 100 * pack as u64) {
@@ -321,7 +324,7 @@ fn the_index_never_hides_what_a_filter_matches() {
             .split(',')
         {
             let text = form.replace('#', &n.to_string());
-            let filter = Filter::new(&text, &Schema::records(), &Now::utc(Timestamp(T0))).unwrap();
+            let filter = Filter::new(&text, &Schema::records(), &TimeContext::utc(Timestamp(T0))).unwrap();
             let want: Vec<&str> = all.iter().filter(|r| filter.matches(*r)).map(Record::body).collect();
             assert_eq!(find(&reader, &text), want, "{text}");
             found += want.len();
@@ -335,10 +338,10 @@ fn a_tape_leaves_as_asciicast() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("r.db");
     let (recorder, at) = (open(&path, ages()), |second| Timestamp(T0 + second * SECOND));
-    recorder.picture(
+    recorder.keyframe(
         Track(1),
         at(0),
-        &[qd_recorder::picture_header(80, 24), b"$ ".to_vec()].concat(),
+        &[qd_recorder::keyframe_header(80, 24), b"$ ".to_vec()].concat(),
     );
     let _ = recorder.output(Track(1), at(2), b"caf\xc3");
     let _ = recorder.output(Track(1), at(3), b"\xa9");
@@ -359,7 +362,7 @@ fn a_tape_leaves_as_asciicast() {
 }
 
 #[test]
-fn a_place_that_cannot_be_written_is_told_and_tried_again() {
+fn an_unwritable_path_is_reported_and_retried() {
     let dir = tempfile::tempdir().unwrap();
     let (blocked, path) = (dir.path().join("d"), dir.path().join("d/r.db"));
     std::fs::write(&blocked, "a file where the directory should be").unwrap();

@@ -17,9 +17,9 @@ fn sample_bundle(dir: &Path) -> PathBuf {
             recorder.record(record(1, Severity::Info, &format!("request {id:x}")));
         }
         recorder.name(Track(1), "shell");
-        recorder.picture(Track(1), Timestamp(T0), b"screen");
+        recorder.keyframe(Track(1), Timestamp(T0), b"screen");
     }
-    let extra = bundle::Extra {
+    let extra = bundle::Attachments {
         about: &[],
         files: &[("layout.kdl", b"layout".to_vec())],
     };
@@ -73,7 +73,7 @@ fn each_damaged_part_is_named_and_the_rest_is_read() {
             &reader,
             Timestamp(0),
             Timestamp(i64::MAX),
-            &bundle::Extra::default(),
+            &bundle::Attachments::default(),
             &again,
         );
         assert_eq!(written.is_ok(), named.is_empty());

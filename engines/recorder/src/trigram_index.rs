@@ -1,42 +1,42 @@
-//! Which packs can hold a text: for each pack a set of the three-byte pieces of all its texts, as bits.
+//! The per-pack index that lets a query skip packs: a trigram bitmap of all text, a field summary and a word filter.
 //!
-//! It may say yes where there is nothing, and never no where there is something. Case does not count, so that both ways of
-//! looking (exact, and in either case) can ask it.
+//! It may give false positives but never false negatives. It is case-folded, so it serves both case-sensitive and
+//! case-insensitive searches.
 
 use qd_core::filter::{Expr, FieldType, Glob, Op, Query, Rx, Term, TermKind, Test};
-use qd_core::{Fields as _, Filter, Now, Record, Schema, Timestamp};
+use qd_core::{Fields as _, Filter, Record, Schema, TimeContext, Timestamp};
 use regex_syntax::hir::{Hir, HirKind};
 
 use crate::summary::{Probe, Summary};
-use crate::words::{self, EDGE, Words};
+use crate::words::{self, EDGE, WordFilter};
 
-/// Bytes of a sieve. A pack has some ten thousand pieces; with 2^16 bits a seventh of them is set.
-pub(crate) const BYTES: usize = 8192;
+/// Size of the trigram bitmap. A pack has about ten thousand trigrams, which set a seventh of the 2^16 bits.
+pub(crate) const BITMAP_BYTES: usize = 8192;
 
-/// What is known of one pack without reading it.
+/// The index of one pack.
 pub(crate) struct Index {
-    sieve: Vec<u8>,
+    trigrams: Vec<u8>,
     summary: Summary,
-    words: Words,
+    words: WordFilter,
 }
 
 impl Default for Index {
     fn default() -> Self {
         Self {
-            sieve: vec![0; BYTES],
+            trigrams: vec![0; BITMAP_BYTES],
             summary: Summary::default(),
-            words: Words::default(),
+            words: WordFilter::default(),
         }
     }
 }
 
-fn place(gram: &[u8]) -> usize {
+fn bit_index(gram: &[u8]) -> usize {
     let n = u32::from_le_bytes([gram[0], gram[1], gram[2], 0]);
-    // Fibonacci hashing: the upper bits of the product depend on all bits of the piece.
+    // Fibonacci hashing: the upper bits of the product depend on all bits of the trigram.
     (n.wrapping_mul(0x9e37_79b1) >> 16) as usize
 }
 
-/// What a letter is when case does not count. Two letters outside of ASCII are the other case of one inside of it.
+/// Folds case, including the two non-ASCII letters that fold to ASCII ones.
 fn fold(c: char) -> char {
     match c {
         '\u{17f}' => 's',
@@ -46,7 +46,7 @@ fn fold(c: char) -> char {
 }
 
 impl Index {
-    /// Adds a record's fields, and every text of it that a filter's words are looked for in.
+    /// Indexes a record's fields and all its searchable text.
     pub(crate) fn add(&mut self, record: &Record) {
         self.summary.add(record);
         let mut folded = Vec::with_capacity(256);
@@ -58,8 +58,8 @@ impl Index {
             } else {
                 folded.extend(text.chars().map(fold).collect::<String>().bytes());
             }
-            for at in folded[1..].windows(3).map(place) {
-                self.sieve[at / 8] |= 1 << (at % 8);
+            for at in folded[1..].windows(3).map(bit_index) {
+                self.trigrams[at / 8] |= 1 << (at % 8);
             }
             folded.push(EDGE);
             self.words.add(&folded);
@@ -67,102 +67,108 @@ impl Index {
         });
     }
 
-    /// As it is stored: the sieve, the summary, the words.
+    /// Serializes the bitmap, the summary and the word filter, in that order.
     pub(crate) fn encode(&mut self) -> Option<Vec<u8>> {
-        let mut bytes = postcard::to_extend(&self.summary, self.sieve.clone()).ok()?;
+        let mut bytes = postcard::to_extend(&self.summary, self.trigrams.clone()).ok()?;
         bytes.extend(self.words.filter());
         Some(bytes)
     }
 }
 
-/// An [`Index`] that was read back.
-struct Stored<'a> {
-    sieve: &'a [u8],
+/// A decoded [`Index`].
+struct StoredIndex<'a> {
+    trigrams: &'a [u8],
     summary: Summary,
     words: &'a [u8],
 }
 
-impl<'a> Stored<'a> {
+impl<'a> StoredIndex<'a> {
     fn decode(index: &'a [u8]) -> Option<Self> {
-        let (sieve, rest) = index.split_at_checked(BYTES)?;
+        let (trigrams, rest) = index.split_at_checked(BITMAP_BYTES)?;
         let (summary, words) = postcard::take_from_bytes(rest).ok()?;
-        Some(Self { sieve, summary, words })
+        Some(Self {
+            trigrams,
+            summary,
+            words,
+        })
     }
 }
 
 /// Returns whether stored bytes have the form of an index.
 pub(crate) fn is_decodable(index: &[u8]) -> bool {
-    Stored::decode(index).is_some()
+    StoredIndex::decode(index).is_some()
 }
 
-/// A piece of ASCII that a text must have, in either case.
+/// An ASCII string that a text must contain, ignoring case.
 #[derive(Debug, Clone)]
 pub(crate) struct Literal {
     text: String,
-    places: Vec<usize>,
+    bit_indexes: Vec<usize>,
     words: Vec<u32>,
     blocks: Vec<Vec<u32>>,
 }
 
 impl Literal {
-    /// `run` has an [`EDGE`] where it is known to begin or to end the text.
+    /// `run` has an [`EDGE`] where it is anchored to the start or end of the text.
     fn new(run: &str) -> Self {
         let run = run.to_ascii_lowercase();
         let text = run.trim_matches(char::from(EDGE)).to_owned();
         Self {
-            places: text.as_bytes().windows(3).map(place).collect(),
+            bit_indexes: text.as_bytes().windows(3).map(bit_index).collect(),
             words: words::whole(run.as_bytes()).collect(),
             blocks: words::blocks(run.as_bytes()),
             text,
         }
     }
 
-    fn met_by(&self, index: &Stored<'_>) -> bool {
+    fn met_by(&self, index: &StoredIndex<'_>) -> bool {
         let has_all = |keys: &Vec<u32>| keys.iter().all(|key| words::has(index.words, *key));
-        self.places.iter().all(|at| index.sieve[at / 8] & (1 << (at % 8)) != 0)
+        self.bit_indexes
+            .iter()
+            .all(|at| index.trigrams[at / 8] & (1 << (at % 8)) != 0)
             && has_all(&self.words)
             && (self.blocks.is_empty() || self.blocks.iter().any(has_all))
     }
 
-    /// Whether a number or a flag can be shown with it: those are not stored as they are shown.
+    /// Returns whether the literal could match a formatted number or boolean, which are not stored as text.
     fn may_be_rendered(&self) -> bool {
         "true false nan -inf".contains(&self.text)
             || self.text.bytes().all(|b| b.is_ascii_digit() || b".-".contains(&b))
     }
 }
 
-/// What a pack must have for a filter to find anything in it.
+/// A necessary condition for a pack to contain a match.
 #[derive(Debug, Clone)]
-pub(crate) enum Need {
-    /// Nothing that can be told.
+pub(crate) enum Requirement {
+    /// No constraint is known.
     Nothing,
-    /// This in one of its texts.
+    /// Some text contains this literal.
     Text(Literal),
     /// All of these.
-    All(Vec<Need>),
+    All(Vec<Requirement>),
     /// One of these.
-    Any(Vec<Need>),
-    /// A value of a field; where its values are many texts, those pieces.
-    Field(Probe, Box<Need>),
+    Any(Vec<Requirement>),
+    /// A condition on a field, and the literals to check if the field has too many strings to list.
+    Field(Probe, Box<Requirement>),
 }
 
-impl Need {
-    /// What a condition needs, which was compiled with this schema.
-    pub(crate) fn of(expr: &Expr, schema: &Schema) -> Need {
-        let each = |list: &[Expr]| list.iter().map(|e| Need::of(e, schema)).collect();
+impl Requirement {
+    /// Derives the requirement of an expression that was compiled against `schema`.
+    pub(crate) fn from_expr(expr: &Expr, schema: &Schema) -> Requirement {
+        let each = |list: &[Expr]| list.iter().map(|e| Requirement::from_expr(e, schema)).collect();
         match expr {
-            Expr::All | Expr::Not(_) => Need::Nothing,
-            Expr::And(list) => Need::All(each(list)),
-            Expr::Or(list) => Need::Any(each(list)),
+            Expr::All | Expr::Not(_) => Requirement::Nothing,
+            Expr::And(list) => Requirement::All(each(list)),
+            Expr::Or(list) => Requirement::Any(each(list)),
             Expr::Term(term) => match &term.kind {
-                TermKind::Text(glob) => Need::glob(glob, ""),
-                TermKind::Regex(rx) => Need::regex(rx),
-                _ => Need::field(term, schema).unwrap_or(Need::Nothing),
+                TermKind::Text(glob) => Requirement::glob(glob, ""),
+                TermKind::Regex(rx) => Requirement::regex(rx),
+                _ => Requirement::field(term, schema).unwrap_or(Requirement::Nothing),
             },
         }
     }
 
-    fn field(term: &Term, schema: &Schema) -> Option<Need> {
+    fn field(term: &Term, schema: &Schema) -> Option<Requirement> {
         let TermKind::Field { name, test, value } = &term.kind else {
             return None;
         };
@@ -176,14 +182,14 @@ impl Need {
                 expr: Expr::Term(Term { kind, ..term.clone() }),
                 ..Query::default()
             };
-            Filter::compile(query, schema, &Now::utc(Timestamp(0))).ok()
+            Filter::compile(query, schema, &TimeContext::utc(Timestamp(0))).ok()
         };
         let texts = match (schema.get(name).map_or(FieldType::Any, |f| f.kind), test) {
             (FieldType::Time, _) => return None,
-            (FieldType::Any | FieldType::Keyword, Test::Is(glob)) => Need::glob(glob, char::from(EDGE)),
-            (FieldType::Text, Test::Is(glob)) => Need::glob(glob, ""),
-            (_, Test::Regex(rx)) => Need::regex(rx),
-            _ => Need::Nothing,
+            (FieldType::Any | FieldType::Keyword, Test::Is(glob)) => Requirement::glob(glob, char::from(EDGE)),
+            (FieldType::Text, Test::Is(glob)) => Requirement::glob(glob, ""),
+            (_, Test::Regex(rx)) => Requirement::regex(rx),
+            _ => Requirement::Nothing,
         };
         let (low, high) = match test {
             Test::Is(glob) => (glob.as_literal(), glob.as_literal()),
@@ -200,43 +206,43 @@ impl Need {
             integer: low == high && low.is_some_and(|n| n.parse::<i64>().is_ok_and(|read| read.to_string() == n)),
             bounds: [(Op::Ge, low), (Op::Le, high)].into_iter().filter_map(bound).collect(),
         };
-        Some(Need::Field(probe, Box::new(texts)))
+        Some(Requirement::Field(probe, Box::new(texts)))
     }
 
-    fn text(text: &str) -> Need {
-        // Letters outside of ASCII have other cases; what stands between them is enough.
-        Need::All(
+    fn text(text: &str) -> Requirement {
+        // Non-ASCII letters have other case forms, so only require the ASCII runs between them.
+        Requirement::All(
             text.split(|c: char| !c.is_ascii())
-                .map(|run| Need::Text(Literal::new(run)))
+                .map(|run| Requirement::Text(Literal::new(run)))
                 .collect(),
         )
     }
 
-    fn glob(glob: &Glob, edge: impl std::fmt::Display) -> Need {
-        // Any letter outside of ASCII ends a run, as a star must.
-        Need::text(&format!("{edge}{}{edge}", glob.parts().join("\u{fffd}")))
+    fn glob(glob: &Glob, edge: impl std::fmt::Display) -> Requirement {
+        // Replace each wildcard with a non-ASCII character, which ends a run.
+        Requirement::text(&format!("{edge}{}{edge}", glob.parts().join("\u{fffd}")))
     }
 
-    fn regex(rx: &Rx) -> Need {
-        regex_syntax::parse(&rx.pattern).map_or(Need::Nothing, |hir| Need::hir(&hir))
+    fn regex(rx: &Rx) -> Requirement {
+        regex_syntax::parse(&rx.pattern).map_or(Requirement::Nothing, |hir| Requirement::hir(&hir))
     }
 
-    /// The literals without which an expression cannot match.
-    fn hir(hir: &Hir) -> Need {
+    /// Derives the literals that every match of a regular expression contains.
+    fn hir(hir: &Hir) -> Requirement {
         match hir.kind() {
-            HirKind::Literal(literal) => Need::text(&String::from_utf8_lossy(&literal.0)),
-            HirKind::Capture(group) => Need::hir(&group.sub),
-            HirKind::Repetition(repeated) if repeated.min > 0 => Need::hir(&repeated.sub),
-            HirKind::Concat(all) => Need::All(all.iter().map(Need::hir).collect()),
-            HirKind::Alternation(all) => Need::Any(all.iter().map(Need::hir).collect()),
-            _ => Need::Nothing,
+            HirKind::Literal(literal) => Requirement::text(&String::from_utf8_lossy(&literal.0)),
+            HirKind::Capture(group) => Requirement::hir(&group.sub),
+            HirKind::Repetition(repeated) if repeated.min > 0 => Requirement::hir(&repeated.sub),
+            HirKind::Concat(all) => Requirement::All(all.iter().map(Requirement::hir).collect()),
+            HirKind::Alternation(all) => Requirement::Any(all.iter().map(Requirement::hir).collect()),
+            _ => Requirement::Nothing,
         }
     }
 
-    /// `None` if a pack with this index cannot hold what is needed. Otherwise a text, perhaps empty, that the bytes of every
-    /// matching record have, for [`crate::pack::records_with`]. A pack whose index is damaged is looked at.
+    /// Returns `None` if the index rules the pack out. Otherwise returns a string, possibly empty, that every matching
+    /// record's bytes contain, for [`crate::pack::records_with`]. A corrupt index rules nothing out.
     pub(crate) fn clue(&self, index: &[u8]) -> Option<&str> {
-        let Some(index) = Stored::decode(index) else {
+        let Some(index) = StoredIndex::decode(index) else {
             return Some("");
         };
         self.met_by(&index).then(|| self.longest(&index.summary))
@@ -244,24 +250,24 @@ impl Need {
 
     fn longest(&self, summary: &Summary) -> &str {
         match self {
-            Need::Text(literal) if !literal.may_be_rendered() => &literal.text,
-            Need::All(list) => list
+            Requirement::Text(literal) if !literal.may_be_rendered() => &literal.text,
+            Requirement::All(list) => list
                 .iter()
                 .map(|need| need.longest(summary))
                 .max_by_key(|text| text.len())
                 .unwrap_or(""),
-            Need::Field(probe, texts) if summary.is_text(&probe.name) => texts.longest(summary),
+            Requirement::Field(probe, texts) if summary.is_text(&probe.name) => texts.longest(summary),
             _ => "",
         }
     }
 
-    fn met_by(&self, index: &Stored<'_>) -> bool {
+    fn met_by(&self, index: &StoredIndex<'_>) -> bool {
         match self {
-            Need::Nothing => true,
-            Need::Text(literal) => literal.met_by(index),
-            Need::All(list) => list.iter().all(|need| need.met_by(index)),
-            Need::Any(list) => list.iter().any(|need| need.met_by(index)),
-            Need::Field(probe, texts) => index.summary.admits(probe, || texts.met_by(index)),
+            Requirement::Nothing => true,
+            Requirement::Text(literal) => literal.met_by(index),
+            Requirement::All(list) => list.iter().all(|need| need.met_by(index)),
+            Requirement::Any(list) => list.iter().any(|need| need.met_by(index)),
+            Requirement::Field(probe, texts) => index.summary.admits(probe, || texts.met_by(index)),
         }
     }
 }
@@ -282,15 +288,15 @@ mod tests {
             .finish()
     }
 
-    /// The records that are decoded for a filter, if the pack is read; all that match are among them.
+    /// Returns how many records a filter decodes, or `None` if the pack is skipped. Asserts that no match is missed.
     fn decoded(records: &[Record], text: &str) -> Option<usize> {
-        let filter = Filter::new(text, &Schema::records(), &Now::utc(Timestamp(0))).ok()?;
+        let filter = Filter::new(text, &Schema::records(), &TimeContext::utc(Timestamp(0))).ok()?;
         let (mut index, mut raw) = (Index::default(), Vec::new());
         for record in records {
             index.add(record);
             pack::push(&mut raw, record);
         }
-        let need = Need::of(&filter.query().expr, &Schema::records());
+        let need = Requirement::from_expr(&filter.query().expr, &Schema::records());
         let found: Option<Vec<_>> = need
             .clue(&index.encode().unwrap())
             .map(|clue| pack::records_with(&raw, clue).collect());
@@ -334,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn identifiers_are_told_apart_where_all_their_pieces_are_there() {
+    fn identifiers_with_common_trigrams_are_ruled_out() {
         let id = |n: u128| format!("{:032x}", n.wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835));
         let all: Vec<_> = (0..4000).map(|n| record(&id(2 * n), &format!("u/{}", 2 * n))).collect();
         for (n, expected) in [(4242, Some(1)), (4243, None)] {
@@ -364,8 +370,8 @@ mod tests {
         ) {
             let mut all: Vec<_> = (0..20).map(|n| record("", &n.to_string())).collect();
             all.extend([record(&text, ""), record("", &text)]);
-            let piece: String = text.chars().skip(skip).take(take).collect();
-            for needle in [piece.chars().map(fold).collect(), piece, text] {
+            let entry: String = text.chars().skip(skip).take(take).collect();
+            for needle in [entry.chars().map(fold).collect(), entry, text] {
                 for value in [format!("\"{needle}\""), needle.replace(&star, "*"), format!("/{}/i", needle.replace(&star, ".+"))] {
                     for field in ["", "user:", "body:"] {
                         decoded(&all, &format!("{field}{value}"));
