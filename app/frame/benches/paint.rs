@@ -1,4 +1,4 @@
-//! What a paint costs at 200×60.
+//! Benchmarks painting at 200×60.
 
 use criterion::{Criterion, criterion_group, criterion_main};
 use qd_frame::{Caps, Frame, Painter, Style};

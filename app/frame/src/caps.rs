@@ -1,5 +1,4 @@
-//! What the outer terminal can do, and how colours are brought down to what it shows. Pure arithmetic: it owns no
-//! state, and it never decides which capabilities a terminal has.
+//! Capabilities of the outer terminal, and colour reduction to its depth. Detection is done by the client.
 
 use qd_tty::Color;
 use serde::{Deserialize, Serialize};
@@ -18,10 +17,10 @@ pub enum ColorDepth {
     Mono,
 }
 
-/// What the painter may use. The default suits anything that calls itself `xterm-256color`.
+/// Terminal features that the painter may use. The default is safe for any `xterm-256color`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Caps {
-    /// Colours.
+    /// Colour depth.
     pub depth: ColorDepth,
     /// Synchronized updates (DEC private mode 2026).
     pub sync: bool,
@@ -127,7 +126,7 @@ fn to_16(c: (u8, u8, u8)) -> u8 {
         .map_or(7, |(i, _)| i)
 }
 
-/// `c` as a terminal of this depth can show it.
+/// Reduces `c` to a colour that a terminal of this depth can show.
 pub(crate) fn degrade(c: Color, depth: ColorDepth) -> Color {
     match depth {
         ColorDepth::True => c,

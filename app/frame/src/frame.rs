@@ -1,5 +1,4 @@
-//! The grid of cells that one screen is made of. It owns the cells and the cursor, clips everything that is drawn
-//! outside of it, and keeps wide characters whole; it never knows what is on a terminal.
+//! One screen's grid of cells and its cursor. Drawing is clipped to the grid and never splits a wide character.
 
 use qd_tty::{Attrs, Cell, Color, CursorShape, LinkId, Rect, Size, Sym};
 use unicode_segmentation::UnicodeSegmentation;
@@ -7,7 +6,7 @@ use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
 use crate::glyph;
 
-/// How text looks.
+/// Colours, attributes and hyperlink of text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Style {
     /// Foreground.
@@ -23,7 +22,7 @@ pub struct Style {
 }
 
 impl Style {
-    /// A cell of this style with a narrow symbol in it.
+    /// Returns a cell with this style and a narrow symbol.
     #[must_use]
     pub fn cell(self, sym: Sym) -> Cell {
         Cell {
@@ -36,7 +35,7 @@ impl Style {
         }
     }
 
-    /// The style of a cell.
+    /// Returns the style of a cell.
     #[must_use]
     pub fn of(cell: &Cell) -> Self {
         Self {
@@ -59,7 +58,7 @@ pub struct Frame {
 
 const WIDTH: Attrs = Attrs::WIDE.union(Attrs::WIDE_TAIL).union(Attrs::UNSURE_WIDTH);
 
-/// The cell with nothing in it, in the same style.
+/// Returns a blank cell with the same style.
 fn emptied(c: Cell) -> Cell {
     Cell {
         sym: Sym::SPACE,
@@ -68,7 +67,7 @@ fn emptied(c: Cell) -> Cell {
     }
 }
 
-/// The right half that belongs to a wide head.
+/// Returns the right half of a wide character.
 fn tail_of(head: Cell) -> Cell {
     Cell {
         sym: Sym::SPACE,
@@ -77,8 +76,8 @@ fn tail_of(head: Cell) -> Cell {
     }
 }
 
-/// Copies `from` to `to` with every wide symbol whole: halves without the other half become blanks, and a right half
-/// has the style of its left one.
+/// Copies `from` to `to`, repairing wide characters: orphaned halves become blanks, and a right half gets the style of
+/// its left half.
 pub(crate) fn normalise(from: &[Cell], to: &mut Vec<Cell>) {
     to.clear();
     let mut it = from.iter().peekable();
@@ -98,7 +97,7 @@ pub(crate) fn normalise(from: &[Cell], to: &mut Vec<Cell>) {
 }
 
 impl Frame {
-    /// A blank frame without a cursor.
+    /// Creates a blank frame without a cursor.
     #[must_use]
     pub fn new(size: Size) -> Self {
         Self {
@@ -108,26 +107,26 @@ impl Frame {
         }
     }
 
-    /// Its size.
+    /// Returns the size in cells.
     #[must_use]
     pub const fn size(&self) -> Size {
         self.size
     }
 
-    /// The rectangle of the whole frame.
+    /// Returns the rectangle that covers the whole frame.
     #[must_use]
     pub const fn area(&self) -> Rect {
         Rect::new(0, 0, self.size.cols, self.size.rows)
     }
 
-    /// Gives it another size; all cells become blank and the cursor goes.
+    /// Resizes and clears the frame.
     pub fn resize(&mut self, size: Size) {
         self.size = size;
         self.cells.resize(size.area(), Cell::BLANK);
         self.clear();
     }
 
-    /// Makes all cells blank and takes the cursor away.
+    /// Blanks all cells and hides the cursor.
     pub fn clear(&mut self) {
         self.cells.fill(Cell::BLANK);
         self.cursor = None;
@@ -142,27 +141,26 @@ impl Frame {
         start..start + n
     }
 
-    /// The cells of a row; empty below the last one.
+    /// Returns the cells of a row, or an empty slice if `y` is out of range.
     #[must_use]
     pub fn row(&self, y: u16) -> &[Cell] {
         self.cells.get(self.range(y)).unwrap_or_default()
     }
 
-    /// The cells of a row, to be written directly. Who cuts a wide character this way leaves a half, which is drawn as
-    /// a blank.
+    /// Returns a row for direct writing. If this splits a wide character, the remaining half is drawn as a blank.
     pub fn row_mut(&mut self, y: u16) -> &mut [Cell] {
         let r = self.range(y);
         self.cells.get_mut(r).unwrap_or_default()
     }
 
-    /// A cell.
+    /// Returns a cell, or `None` outside the frame.
     #[must_use]
     pub fn cell(&self, x: u16, y: u16) -> Option<&Cell> {
         self.row(y).get(usize::from(x))
     }
 
-    /// Puts a cell in its place; a wide one takes the next column too, and becomes a blank in the last one. The other
-    /// halves of wide characters it covers become blanks. Outside of the frame nothing happens.
+    /// Sets a cell; does nothing outside the frame. A wide cell also takes the next column, or becomes a blank in the
+    /// last column. The other half of any wide character that it overwrites is blanked.
     pub fn set(&mut self, x: u16, y: u16, cell: Cell) {
         let x = usize::from(x);
         let row = self.row_mut(y);
@@ -183,8 +181,8 @@ impl Frame {
         }
     }
 
-    /// Writes text from `x`, `y` on, in at most `max_w` columns, and returns how many it took. Characters that would
-    /// cross the end are left out, control characters and lone combining marks show as nothing.
+    /// Writes text at `x`, `y`, clipped to `max_w` columns, and returns the columns used. Control characters and lone
+    /// combining marks are skipped.
     pub fn put_str(&mut self, x: u16, y: u16, max_w: u16, text: &str, style: Style) -> u16 {
         let end = x.saturating_add(max_w).min(self.size.cols);
         if y >= self.size.rows {
@@ -218,7 +216,7 @@ impl Frame {
             if w == 2 {
                 cell.attrs |= Attrs::WIDE;
             }
-            if !single && glyph::disputed(g, w) {
+            if !single && glyph::has_ambiguous_width(g, w) {
                 cell.attrs |= Attrs::UNSURE_WIDTH;
             }
             self.set(at, y, cell);
@@ -248,7 +246,7 @@ impl Frame {
         }
     }
 
-    /// Changes every cell of a rectangle.
+    /// Applies `change` to every cell of a rectangle.
     pub fn restyle(&mut self, rect: Rect, change: impl Fn(&mut Cell)) {
         let r = rect.intersect(self.area());
         for y in r.y..r.bottom() {
@@ -259,18 +257,18 @@ impl Frame {
         }
     }
 
-    /// The cursor's column, row and shape; `None` where it is hidden.
+    /// Returns the cursor's column, row and shape, or `None` if it is hidden.
     #[must_use]
     pub const fn cursor(&self) -> Option<(u16, u16, CursorShape)> {
         self.cursor
     }
 
-    /// Places or hides the cursor. A place outside of the frame hides it.
+    /// Moves or hides the cursor. A position outside the frame hides it.
     pub fn set_cursor(&mut self, cursor: Option<(u16, u16, CursorShape)>) {
         self.cursor = cursor.filter(|(x, y, _)| *x < self.size.cols && *y < self.size.rows);
     }
 
-    /// The text of a row, without the blanks at its end.
+    /// Returns the text of a row without trailing blanks.
     #[must_use]
     pub fn text(&self, y: u16) -> String {
         let mut s = String::new();
@@ -283,7 +281,7 @@ impl Frame {
         s
     }
 
-    /// The text of all rows, each ended by a newline.
+    /// Returns the text of all rows, each followed by a newline.
     #[must_use]
     pub fn to_text(&self) -> String {
         let mut s = String::new();

@@ -1,5 +1,4 @@
-//! What a cell's symbol becomes on the wire: which bytes, how many columns they may take, and whether terminals agree
-//! about that. It owns the rule that no control character leaves a cell.
+//! Converts a cell's symbol to output bytes and bounds its width. Never lets a control character through.
 
 use qd_tty::{Attrs, Cell};
 use unicode_segmentation::UnicodeSegmentation;
@@ -10,9 +9,9 @@ use unicode_width::UnicodeWidthChar;
 pub(crate) enum Glyph {
     /// One printable ASCII character.
     Ascii(u8),
-    /// Nothing that could be shown: blanks in its place.
+    /// Not printable; drawn as blanks.
     Blank,
-    /// Text in the scratch string, of a width nobody disputes.
+    /// Text in the scratch string, whose width is the same on all terminals.
     Sure,
     /// Text in the scratch string that may take up to `most` columns; `first` is the byte length of its first
     /// character, which takes `first_columns`.
@@ -26,19 +25,19 @@ pub(crate) enum Glyph {
     },
 }
 
-/// The letters of flags: one column each or two, as terminals please.
+/// Regional indicators (flags), which take one or two columns depending on the terminal.
 const FLAG_A: char = '\u{1f1e6}';
 const FLAG_Z: char = '\u{1f1ff}';
 
-/// Characters that change the width of what is before them on some terminals only.
+/// Whether `c` changes the width of the preceding character on some terminals only.
 const fn joins(c: char) -> bool {
     matches!(c,
         '\u{200d}' | '\u{fe0e}' | '\u{fe0f}' | '\u{1f3fb}'..='\u{1f3ff}' | '\u{e0020}'..='\u{e007f}' | FLAG_A..=FLAG_Z)
 }
 
-/// Characters that every terminal gives the same columns: what has stood in Unicode for long, is no emoji and needs no
-/// shaping. Of others the tables differ by their age, and some terminals drop what they do not know.
-const fn agreed(c: char) -> bool {
+/// Whether all terminals give `c` the same width: it is old in Unicode, is not an emoji and needs no shaping. For other
+/// characters, width tables vary with their version, and some terminals drop unknown ones.
+const fn has_stable_width(c: char) -> bool {
     matches!(c,
         ' '..='~'
         | '\u{a1}'..='\u{ac}' | '\u{ae}'..='\u{377}' | '\u{384}'..='\u{38a}' | '\u{38e}'..='\u{3a1}' | '\u{3a3}'..='\u{482}'
@@ -47,7 +46,7 @@ const fn agreed(c: char) -> bool {
         // Arrows, mathematics, technical signs, frames, blocks and shapes, without those that became emoji.
         | '\u{2190}'..='\u{2319}' | '\u{2320}'..='\u{2328}' | '\u{232b}'..='\u{23db}' | '\u{2460}'..='\u{25fc}'
         | '\u{2713}' | '\u{2717}' | '\u{2800}'..='\u{28ff}'
-        // The signs of Powerline.
+        // Powerline symbols.
         | '\u{e0a0}'..='\u{e0a2}' | '\u{e0b0}'..='\u{e0b3}'
         // Two columns each.
         | '\u{3041}'..='\u{3096}' | '\u{309d}'..='\u{30ff}' | '\u{3001}'..='\u{3029}' | '\u{4e00}'..='\u{9fa5}'
@@ -60,14 +59,16 @@ fn columns(c: char) -> usize {
 }
 
 /// Whether terminals may give the cluster another width than `width`.
-pub(crate) fn disputed(cluster: &str, width: u16) -> bool {
+pub(crate) fn has_ambiguous_width(cluster: &str, width: u16) -> bool {
     cluster.chars().any(joins) || cluster.chars().map(columns).sum::<usize>() != usize::from(width)
 }
 
 /// Whether a cell may continue the grapheme cluster of the cell before it.
 #[inline]
 fn may_continue(cell: &Cell) -> bool {
-    cell.sym.as_char().is_none_or(|c| c >= '\u{900}' && !agreed(c))
+    cell.sym
+        .as_char()
+        .is_none_or(|c| c >= '\u{900}' && !has_stable_width(c))
 }
 
 /// Whether a row has a grapheme cluster of several cells.
@@ -135,7 +136,7 @@ pub(crate) fn resolve(cell: &Cell, text: &mut String) -> Glyph {
         return Glyph::Blank;
     }
     let natural: usize = text.chars().map(columns).sum();
-    if !flagged && natural == 1 + usize::from(wide) && text.chars().all(agreed) {
+    if !flagged && natural == 1 + usize::from(wide) && text.chars().all(has_stable_width) {
         return Glyph::Sure;
     }
     Glyph::Unsure {

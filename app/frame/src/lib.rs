@@ -1,6 +1,5 @@
-//! The screen as a grid of cells, and the writer that turns the difference of two such grids into the fewest bytes a
-//! terminal needs. It owns the frame, the shadow of what a terminal shows, and the knowledge of what escape sequences
-//! cost. It never reads or writes a file descriptor, knows no clock, and never lets a control character out of a cell.
+//! The screen as a grid of cells, and a painter that turns the difference between two grids into minimal terminal
+//! output. This crate does no I/O, reads no clock, and never emits a control character from a cell.
 
 mod caps;
 mod frame;

@@ -1,6 +1,5 @@
-//! One terminal's writer: compares a frame with the shadow of what that terminal shows and appends the bytes that make
-//! up the difference. It owns the shadow; it never writes anywhere but into the buffer it is given, and allocates
-//! nothing once its buffers have grown.
+//! Compares a frame with a shadow copy of the terminal's contents and emits the difference. Writes only to the caller's
+//! buffer, and stops allocating once its own buffers have grown.
 
 use qd_tty::{Attrs, Cell, Color, CursorShape, LinkId, Size, same_cells};
 
@@ -8,19 +7,19 @@ use crate::{
     caps::Caps,
     frame::{Frame, normalise},
     glyph::has_long_cluster,
-    pen::bare,
-    scroll::{self, Print},
-    writer::{Place, Writer},
+    pen::is_plain_blank,
+    scroll::{self, Fingerprint},
+    writer::{CursorPosition, Writer},
 };
 
-/// A paint of more bytes than this is worth a synchronized update, or hiding the cursor.
-const LARGE: usize = 64;
-/// Fewer changed rows than this are never looked at for scrolling.
-const SCROLL_ROWS: usize = 3;
+/// Output longer than this many bytes is wrapped in a synchronized update, or hides the cursor.
+const LARGE_PAINT_BYTES: usize = 64;
+/// Minimum number of changed rows for scroll detection.
+const MIN_SCROLL_ROWS: usize = 3;
 
-/// What is known about the terminal's cursor.
+/// Last known visibility of the terminal's cursor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Shown {
+enum CursorVisibility {
     Unknown,
     Hidden,
     Visible,
@@ -30,29 +29,29 @@ enum Shown {
 #[derive(Debug)]
 pub struct Painter {
     size: Size,
-    /// What the terminal shows; wide characters are whole in it.
+    /// The terminal's contents. Never holds half of a wide character.
     shadow: Vec<Cell>,
     /// Fingerprints of the shadow's rows, where they are known.
-    prints: Vec<Option<Print>>,
-    /// Fingerprints of old and new rows while a scroll is looked for.
-    before: Vec<Print>,
-    fresh: Vec<Print>,
+    prints: Vec<Option<Fingerprint>>,
+    /// Fingerprints of the old and new rows during scroll detection.
+    before: Vec<Fingerprint>,
+    fresh: Vec<Fingerprint>,
     line: Vec<Cell>,
-    known: Known,
-    shown: Shown,
+    known: ShadowValidity,
+    shown: CursorVisibility,
     shape: Option<CursorShape>,
     w: Writer,
 }
 
 /// Whether the shadow can be trusted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Known {
+enum ShadowValidity {
     Yes,
     No,
 }
 
 impl Painter {
-    /// A painter for a terminal of which nothing is known but what it can do.
+    /// Creates a painter for a terminal whose contents are unknown.
     #[must_use]
     pub fn new(caps: Caps) -> Self {
         Self {
@@ -62,20 +61,20 @@ impl Painter {
             before: Vec::new(),
             fresh: Vec::new(),
             line: Vec::new(),
-            known: Known::No,
-            shown: Shown::Unknown,
+            known: ShadowValidity::No,
+            shown: CursorVisibility::Unknown,
             shape: None,
             w: Writer::new(caps),
         }
     }
 
-    /// What the terminal can do.
+    /// Returns the terminal's capabilities.
     #[must_use]
     pub const fn caps(&self) -> &Caps {
         &self.w.caps
     }
 
-    /// More is known about the terminal. Where that changes how cells look, everything is drawn anew.
+    /// Updates the capabilities. A change that affects how cells are drawn forces a full repaint.
     pub fn set_caps(&mut self, caps: Caps) {
         let old = std::mem::replace(&mut self.w.caps, caps);
         let looks = |c: &Caps| (c.depth, c.styled_underline, c.hyperlinks);
@@ -84,24 +83,24 @@ impl Painter {
         }
     }
 
-    /// Forgets what the terminal shows: the next paint draws everything.
+    /// Forces the next paint to draw everything.
     pub fn invalidate(&mut self) {
-        self.known = Known::No;
+        self.known = ShadowValidity::No;
     }
 
-    /// What the terminal shows after the last paint, row by row; empty where that is not known.
+    /// Returns the terminal's contents after the last paint, row by row. Empty if they are unknown.
     #[must_use]
     pub fn shadow(&self) -> &[Cell] {
         match self.known {
-            Known::Yes => &self.shadow,
-            Known::No => &[],
+            ShadowValidity::Yes => &self.shadow,
+            ShadowValidity::No => &[],
         }
     }
 
-    /// Appends to `out` what turns the terminal's picture into `frame`, and says whether that was anything.
+    /// Appends to `out` the bytes that make the terminal show `frame`. Returns whether there were any.
     pub fn paint(&mut self, frame: &Frame, out: &mut Vec<u8>) -> bool {
         self.w.buf.clear();
-        let full = self.known == Known::No || self.size != frame.size();
+        let full = self.known == ShadowValidity::No || self.size != frame.size();
         if full {
             self.start_over(frame);
         } else {
@@ -141,13 +140,13 @@ impl Painter {
         self.finish(frame, out)
     }
 
-    /// The first of the rows at the end that hold nothing but default background.
+    /// Returns the first of the trailing rows that have only the default background.
     fn blank_rows(&self, frame: &Frame) -> u16 {
         let empty = |y: &u16| {
             frame
                 .row(*y)
                 .iter()
-                .all(|c| bare(c) && self.w.background(c).is_default())
+                .all(|c| is_plain_blank(c) && self.w.background(c).is_default())
         };
         let n = (0..self.size.rows).rev().take_while(empty).count();
         self.size.rows.saturating_sub(n as u16)
@@ -159,14 +158,14 @@ impl Painter {
         self.shadow.resize(self.size.area(), Cell::BLANK);
         self.prints.clear();
         self.prints.resize(usize::from(self.size.rows), None);
-        self.known = Known::Yes;
-        self.shown = Shown::Unknown;
+        self.known = ShadowValidity::Yes;
+        self.shown = CursorVisibility::Unknown;
         self.shape = None;
         self.w.forget();
         self.w.cols = self.size.cols;
-        // A region that somebody left would stop the cursor on its way down.
+        // A leftover scroll region would limit cursor movement.
         self.w.raw(b"\x1b[m\x1b[r\x1b[H");
-        self.w.place = Place::At(0, 0);
+        self.w.place = CursorPosition::At(0, 0);
     }
 
     /// Scrolls a region of the terminal and of the shadow, when that saves bytes.
@@ -178,17 +177,17 @@ impl Painter {
         let rows = || (0..self.size.rows).zip(self.shadow.chunks_exact(cols));
         if rows()
             .filter(|(y, old)| !same_cells(old, frame.row(*y)))
-            .take(SCROLL_ROWS)
+            .take(MIN_SCROLL_ROWS)
             .count()
-            < SCROLL_ROWS
+            < MIN_SCROLL_ROWS
         {
             return;
         }
         self.fresh.clear();
         self.before.clear();
         for (p, (y, old)) in self.prints.iter_mut().zip(rows()) {
-            self.before.push(*p.get_or_insert_with(|| Print::of(old)));
-            self.fresh.push(Print::of(frame.row(y)));
+            self.before.push(*p.get_or_insert_with(|| Fingerprint::of(old)));
+            self.fresh.push(Fingerprint::of(frame.row(y)));
         }
         let Some(s) = scroll::find(&self.before, &self.fresh) else {
             return;
@@ -202,7 +201,7 @@ impl Painter {
         self.w.csi(n as u16, if s.up > 0 { b'S' } else { b'T' });
         if !whole {
             self.w.raw(b"\x1b[r");
-            self.w.place = Place::At(0, 0);
+            self.w.place = CursorPosition::At(0, 0);
         }
         let Some(cells) = self.shadow.get_mut(top * cols..bottom * cols) else {
             return;
@@ -230,7 +229,7 @@ impl Painter {
 
     /// Places the cursor and moves everything to `out`.
     fn finish(&mut self, frame: &Frame, out: &mut Vec<u8>) -> bool {
-        let large = self.w.buf.len() > LARGE;
+        let large = self.w.buf.len() > LARGE_PAINT_BYTES;
         let cursor = frame.cursor();
         if let Some((x, y, shape)) = cursor {
             if self.shape != Some(shape) {
@@ -240,9 +239,9 @@ impl Painter {
             self.w.move_to(x, y, frame.row(y));
         }
         let sync = large && self.w.caps.sync;
-        // A synchronized update shows no cursor on its way; otherwise it would be seen jumping about.
-        let hide = self.shown != Shown::Hidden && (cursor.is_none() || (large && !sync));
-        let show = cursor.is_some() && (hide || self.shown != Shown::Visible);
+        // Without a synchronized update, the cursor would visibly jump during the paint.
+        let hide = self.shown != CursorVisibility::Hidden && (cursor.is_none() || (large && !sync));
+        let show = cursor.is_some() && (hide || self.shown != CursorVisibility::Visible);
         if self.w.buf.is_empty() && !hide && !show {
             return false;
         }
@@ -260,9 +259,9 @@ impl Painter {
             out.extend_from_slice(b"\x1b[?2026l");
         }
         self.shown = if cursor.is_some() {
-            Shown::Visible
+            CursorVisibility::Visible
         } else {
-            Shown::Hidden
+            CursorVisibility::Hidden
         };
         true
     }
@@ -278,10 +277,10 @@ fn follows(before: &Cell, c: &Cell, next: &Cell) -> bool {
     shown
         && !c.attrs.intersects(Attrs::WIDE | Attrs::WIDE_TAIL | Attrs::UNSURE_WIDTH)
         && (c.fg, c.bg, c.ul, c.attrs, c.link) == (before.fg, before.bg, before.ul, before.attrs, before.link)
-        && !bare(before)
+        && !is_plain_blank(before)
 }
 
-/// Draws the difference of a row; says whether there was one. `old` is `None` where the terminal's row is not known.
+/// Draws the changes in a row and returns whether there were any. `old` is `None` if the terminal's row is unknown.
 fn paint_row(w: &mut Writer, y: u16, old: Option<&[Cell]>, new: &[Cell]) -> bool {
     // Overwriting a part of a joined cluster erases all of it on some terminals, so such a row is drawn in full.
     let has_clusters = has_long_cluster(new);
@@ -301,7 +300,7 @@ fn paint_row(w: &mut Writer, y: u16, old: Option<&[Cell]>, new: &[Cell]) -> bool
         end = from;
     }
     let mut x = first;
-    // Up to here the terminal's cells cannot be trusted, whatever the shadow says.
+    // Cells before this column may differ from the shadow.
     let mut touched = 0;
     while x < end.max(touched).min(new.len()) {
         let Some(cell) = new.get(x) else { break };
@@ -327,7 +326,7 @@ fn paint_row(w: &mut Writer, y: u16, old: Option<&[Cell]>, new: &[Cell]) -> bool
         if reach > x {
             touched = touched.max(reach);
         } else if width == 1 {
-            // Mostly text of the same look follows.
+            // Fast path: usually more text in the same style follows.
             let more = new
                 .get(x..end)
                 .unwrap_or_default()
@@ -349,7 +348,7 @@ fn paint_row(w: &mut Writer, y: u16, old: Option<&[Cell]>, new: &[Cell]) -> bool
     true
 }
 
-/// Where the empty end of the row begins that EL can make.
+/// Returns the start of the blank end of the row that EL can erase.
 fn tail(w: &Writer, row: &[Cell]) -> Option<usize> {
     let bg = w.background(row.last()?);
     if !w.can_erase(bg) {
@@ -358,12 +357,12 @@ fn tail(w: &Writer, row: &[Cell]) -> Option<usize> {
     let n = row
         .iter()
         .rev()
-        .take_while(|c| bare(c) && w.background(c) == bg)
+        .take_while(|c| is_plain_blank(c) && w.background(c) == bg)
         .count();
     (n > 0).then_some(row.len() - n)
 }
 
-/// The number of cells from `x` on that one ECH should make, if that is cheaper than blanks.
+/// Returns how many cells from `x` to erase with ECH, if that is shorter than writing blanks.
 fn blank_run(w: &Writer, row: &[Cell], x: usize, end: usize, same: &impl Fn(usize) -> bool) -> Option<usize> {
     if !w.caps.erase_chars {
         return None;
@@ -375,9 +374,9 @@ fn blank_run(w: &Writer, row: &[Cell], x: usize, end: usize, same: &impl Fn(usiz
     let run = row
         .get(x..end)?
         .iter()
-        .take_while(|c| bare(c) && w.background(c) == bg)
+        .take_while(|c| is_plain_blank(c) && w.background(c) == bg)
         .count();
-    // Blanks that are there already are left out at the end.
+    // Skip trailing cells that are already blank.
     let n = (x..x + run).rev().find(|i| !same(*i)).map_or(0, |i| i + 1 - x);
     let more = x + n < end;
     // `CSI n X`, and `CSI n C` if something follows.

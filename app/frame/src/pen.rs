@@ -1,5 +1,4 @@
-//! The graphic state of a terminal, and the shortest SGR sequence from one state to another. It owns no buffer and
-//! never knows where the cursor is.
+//! The terminal's graphic state, and the shortest SGR sequence between two states.
 
 use qd_tty::{Attrs, Cell, Color, Underline};
 
@@ -13,7 +12,7 @@ const SEEN_ON_BLANKS: Attrs = Attrs::REVERSE
     .union(Attrs::UL1)
     .union(Attrs::UL2);
 
-/// The colours and attributes in force.
+/// The active colours and attributes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Pen {
     pub(crate) fg: Color,
@@ -23,7 +22,7 @@ pub(crate) struct Pen {
 }
 
 /// Whether a cell is empty, and only its background can be seen.
-pub(crate) fn bare(c: &Cell) -> bool {
+pub(crate) fn is_plain_blank(c: &Cell) -> bool {
     c.sym == qd_tty::Sym::SPACE
         && c.link == qd_tty::LinkId::NONE
         && !c
@@ -32,10 +31,10 @@ pub(crate) fn bare(c: &Cell) -> bool {
 }
 
 impl Pen {
-    /// The pen a cell wants on a terminal with these capabilities.
+    /// Returns the pen for a cell on a terminal with these capabilities.
     pub(crate) fn of(c: &Cell, caps: &Caps) -> Self {
         let mut attrs = c.attrs & Attrs::STYLE;
-        // Two of the eight kinds do not exist.
+        // Normalizes the two unused values of the three underline bits.
         attrs = attrs.with_underline(attrs.underline());
         let mut ul = Color::DEFAULT;
         match attrs.underline() {
@@ -164,7 +163,7 @@ impl Params {
         }
     }
 
-    /// The parameters that lead from one pen to the other.
+    /// Appends the parameters that change `from` into `to`.
     fn step(&mut self, from: Pen, to: Pen) {
         let gone = from.attrs - to.attrs;
         let mut new = to.attrs - from.attrs;

@@ -1,5 +1,5 @@
-//! Finds out whether a new picture is the old one, scrolled. It owns the fingerprints of rows; it never decides what is
-//! drawn afterwards, so that a wrong guess costs bytes and nothing else.
+//! Detects scrolling between two frames from row fingerprints. A wrong guess only costs bytes, because the painter
+//! diffs afterwards.
 
 use std::hash::{Hash, Hasher};
 
@@ -7,14 +7,14 @@ use qd_tty::{Cell, Sym};
 
 /// A row's fingerprint and how many cells of it are not empty.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Print {
+pub(crate) struct Fingerprint {
     hash: u64,
     weight: u32,
 }
 
-struct Mix(u64);
+struct RowHasher(u64);
 
-impl Hasher for Mix {
+impl Hasher for RowHasher {
     fn finish(&self) -> u64 {
         self.0
     }
@@ -30,10 +30,10 @@ impl Hasher for Mix {
     }
 }
 
-impl Print {
-    /// The fingerprint of a row's symbols.
+impl Fingerprint {
+    /// Hashes a row's symbols.
     pub(crate) fn of(row: &[Cell]) -> Self {
-        let mut h = Mix(0);
+        let mut h = RowHasher(0);
         let mut weight = 0;
         for c in row {
             c.sym.hash(&mut h);
@@ -54,11 +54,11 @@ pub(crate) struct Scroll {
     pub(crate) up: isize,
 }
 
-/// What a scroll costs in bytes, roughly, with its region set and reset.
-const COST: i64 = 24;
+/// Approximate bytes for a scroll, including setting and resetting the region.
+const SCROLL_COST: i64 = 24;
 
-/// The scroll that saves most, if one saves anything.
-pub(crate) fn find(old: &[Print], new: &[Print]) -> Option<Scroll> {
+/// Returns the scroll that saves the most bytes, if any does.
+pub(crate) fn find(old: &[Fingerprint], new: &[Fingerprint]) -> Option<Scroll> {
     let n = old.len().min(new.len());
     let mut best: Option<(i64, Scroll)> = None;
     for k in 1..n {
@@ -88,7 +88,7 @@ pub(crate) fn find(old: &[Print], new: &[Print]) -> Option<Scroll> {
                     .filter_map(|r| new.get(r))
                     .map(|p| i64::from(p.weight))
                     .sum();
-                let gain = saved - lost - COST;
+                let gain = saved - lost - SCROLL_COST;
                 if gain > best.map_or(0, |b| b.0) {
                     best = Some((gain, Scroll { top, bottom, up }));
                 }
@@ -102,7 +102,7 @@ pub(crate) fn find(old: &[Print], new: &[Print]) -> Option<Scroll> {
 mod tests {
     use super::*;
 
-    fn rows(text: &[&str]) -> Vec<Print> {
+    fn rows(text: &[&str]) -> Vec<Fingerprint> {
         let row = |t: &&str| {
             t.chars()
                 .map(|c| Cell {
@@ -111,7 +111,7 @@ mod tests {
                 })
                 .collect::<Vec<_>>()
         };
-        text.iter().map(|t| Print::of(&row(t))).collect()
+        text.iter().map(|t| Fingerprint::of(&row(t))).collect()
     }
 
     #[test]

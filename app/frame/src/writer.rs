@@ -1,31 +1,30 @@
-//! The bytes on their way to a terminal, with what is known about it: where its cursor is, which pen and which link
-//! are in force. It owns the choice of the cheapest movement; it never decides what should be drawn.
+//! The output buffer. Tracks the terminal's cursor, pen and hyperlink, and picks the shortest cursor movement.
 
 use qd_tty::{Attrs, Cell, Color, LinkId, link_uri};
 
 use crate::{
     caps::{Caps, ColorDepth, degrade},
     glyph::{self, Glyph},
-    pen::{Pen, bare},
+    pen::{Pen, is_plain_blank},
 };
 
-/// What is known of the cursor's place.
+/// The cursor's position, as far as it is known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Place {
-    /// Nothing; also after a character in the last column.
+pub(crate) enum CursorPosition {
+    /// Unknown, for example after writing to the last column.
     Unknown,
-    /// The row only: a symbol of disputed width was written.
+    /// Only the row is known, after writing a symbol of ambiguous width.
     Row(u16),
     /// Column and row.
     At(u16, u16),
 }
 
-/// The output buffer and the state of the terminal behind it.
+/// The output buffer and the terminal state that it results in.
 #[derive(Debug)]
 pub(crate) struct Writer {
     pub(crate) buf: Vec<u8>,
     pub(crate) caps: Caps,
-    pub(crate) place: Place,
+    pub(crate) place: CursorPosition,
     pub(crate) cols: u16,
     pub(crate) pen: Pen,
     link: LinkId,
@@ -49,9 +48,9 @@ const fn csi_len(n: u16) -> usize {
     if n == 1 { 3 } else { 3 + digits(n) }
 }
 
-/// A way to another column of the same row.
+/// A cursor movement within a row.
 #[derive(Clone, Copy)]
-enum Across {
+enum ColumnMove {
     Stay,
     Return,
     Back(u16),
@@ -66,7 +65,7 @@ impl Writer {
         Self {
             buf: Vec::new(),
             caps,
-            place: Place::Unknown,
+            place: CursorPosition::Unknown,
             cols: 0,
             pen: Pen::default(),
             link: LinkId::NONE,
@@ -116,12 +115,12 @@ impl Writer {
         self.buf.push(last);
     }
 
-    /// A sequence that moves nothing, word for word.
+    /// Appends a sequence verbatim. It must not move the cursor.
     pub(crate) fn raw(&mut self, s: &[u8]) {
         self.buf.extend_from_slice(s);
     }
 
-    /// Sets the scroll region to the rows `top` to `bottom` (exclusive), which brings the cursor home.
+    /// Sets the scroll region to rows `top..bottom`, which homes the cursor.
     pub(crate) fn region(&mut self, top: u16, bottom: u16) {
         self.buf.extend_from_slice(b"\x1b[");
         if top > 0 {
@@ -130,7 +129,7 @@ impl Writer {
         self.buf.push(b';');
         self.number(bottom);
         self.buf.push(b'r');
-        self.place = Place::At(0, 0);
+        self.place = CursorPosition::At(0, 0);
     }
 
     fn pen_of(&mut self, c: &Cell) -> Pen {
@@ -152,15 +151,14 @@ impl Writer {
         }
     }
 
-    /// Sets the pen.
     pub(crate) fn set_pen(&mut self, to: Pen) {
         self.pen.change(to, &mut self.buf);
         self.pen = to;
     }
 
-    /// The pen to draw this cell with: a bare blank needs no more than its background.
+    /// Returns the pen for a cell. A plain blank needs only its background.
     fn wanted(&mut self, c: &Cell) -> Pen {
-        if bare(c) {
+        if is_plain_blank(c) {
             let bg = self.background(c);
             return self.pen.blanking(bg);
         }
@@ -204,8 +202,8 @@ impl Writer {
         self.buf.extend_from_slice(b"\x1b\\");
     }
 
-    /// The bytes it takes to write the cells of `row` from `from` to `to` with the pen in force; `None` where that
-    /// would not give the same picture, or costs `limit` or more.
+    /// Returns the bytes needed to rewrite `row[from..to]` with the active pen, or `None` if that would change the
+    /// screen or cost at least `limit`.
     fn rewrite_cost(&mut self, row: &[Cell], from: u16, to: u16, limit: usize) -> Option<usize> {
         let cells = row.get(usize::from(from)..usize::from(to))?;
         let mut cost = 0;
@@ -223,9 +221,9 @@ impl Writer {
         Some(cost)
     }
 
-    /// Brings the cursor to column `x` of row `y`, whose cells are `row`.
+    /// Moves the cursor to column `x` of row `y`, whose cells are `row`.
     pub(crate) fn move_to(&mut self, x: u16, y: u16, row: &[Cell]) {
-        if self.place == Place::At(x, y) {
+        if self.place == CursorPosition::At(x, y) {
             return;
         }
         let absolute = match (x, y) {
@@ -235,30 +233,30 @@ impl Writer {
             _ => 4 + digits(x + 1) + digits(y + 1),
         };
         let mut best = (absolute, None);
-        let mut offer = |cost: usize, how: Across| {
+        let mut offer = |cost: usize, how: ColumnMove| {
             if cost < best.0 {
                 best = (cost, Some(how));
             }
         };
         let from = match self.place {
-            Place::Unknown => None,
-            Place::Row(cy) => Some((None, cy)),
-            Place::At(cx, cy) => Some((Some(cx), cy)),
+            CursorPosition::Unknown => None,
+            CursorPosition::Row(cy) => Some((None, cy)),
+            CursorPosition::At(cx, cy) => Some((Some(cx), cy)),
         };
         if let Some((cx, cy)) = from {
             let down = if cy == y { 0 } else { csi_len(cy.abs_diff(y)) };
             if x == 0 {
-                offer(down + 1, Across::Return);
+                offer(down + 1, ColumnMove::Return);
             }
-            offer(down + csi_len(x + 1), Across::Column(x + 1));
+            offer(down + csi_len(x + 1), ColumnMove::Column(x + 1));
             match cx {
-                Some(cx) if cx == x => offer(down, Across::Stay),
+                Some(cx) if cx == x => offer(down, ColumnMove::Stay),
                 Some(cx) if x < cx => {
-                    offer(down + usize::from(cx - x), Across::Back(cx - x));
-                    offer(down + csi_len(cx - x), Across::Left(cx - x));
+                    offer(down + usize::from(cx - x), ColumnMove::Back(cx - x));
+                    offer(down + csi_len(cx - x), ColumnMove::Left(cx - x));
                 }
                 Some(cx) => {
-                    offer(down + csi_len(x - cx), Across::Right(x - cx));
+                    offer(down + csi_len(x - cx), ColumnMove::Right(x - cx));
                 }
                 None => {}
             }
@@ -266,14 +264,14 @@ impl Writer {
                 && usize::from(x - cx) < best.0
                 && let Some(cost) = self.rewrite_cost(row, cx, x, best.0)
             {
-                best = (cost, Some(Across::Rewrite(cx)));
+                best = (cost, Some(ColumnMove::Rewrite(cx)));
             }
             if let Some(how) = best.1 {
                 if cy != y {
                     self.csi(cy.abs_diff(y), if y > cy { b'B' } else { b'A' });
                 }
                 self.across(how, x, row);
-                self.place = Place::At(x, y);
+                self.place = CursorPosition::At(x, y);
                 return;
             }
         }
@@ -286,18 +284,18 @@ impl Writer {
             self.number(x + 1);
         }
         self.buf.push(b'H');
-        self.place = Place::At(x, y);
+        self.place = CursorPosition::At(x, y);
     }
 
-    fn across(&mut self, how: Across, x: u16, row: &[Cell]) {
+    fn across(&mut self, how: ColumnMove, x: u16, row: &[Cell]) {
         match how {
-            Across::Stay => {}
-            Across::Return => self.buf.push(b'\r'),
-            Across::Back(n) => self.buf.extend(std::iter::repeat_n(8u8, usize::from(n))),
-            Across::Left(n) => self.csi(n, b'D'),
-            Across::Right(n) => self.csi(n, b'C'),
-            Across::Column(n) => self.csi(n, b'G'),
-            Across::Rewrite(from) => {
+            ColumnMove::Stay => {}
+            ColumnMove::Return => self.buf.push(b'\r'),
+            ColumnMove::Back(n) => self.buf.extend(std::iter::repeat_n(8u8, usize::from(n))),
+            ColumnMove::Left(n) => self.csi(n, b'D'),
+            ColumnMove::Right(n) => self.csi(n, b'C'),
+            ColumnMove::Column(n) => self.csi(n, b'G'),
+            ColumnMove::Rewrite(from) => {
                 for c in row.get(usize::from(from)..usize::from(x)).unwrap_or_default() {
                     c.sym.push_bytes(&mut self.buf);
                 }
@@ -323,15 +321,17 @@ impl Writer {
     fn advance(&mut self, x: u16, y: u16, by: u16) {
         let to = x.saturating_add(by);
         self.place = if to >= self.cols {
-            Place::Unknown
+            CursorPosition::Unknown
         } else {
-            Place::At(to, y)
+            CursorPosition::At(to, y)
         };
     }
 
-    /// Writes narrow ASCII cells of the look in force, which do not reach the last column. Returns how many.
+    /// Writes narrow ASCII cells in the active style and returns their count. They must not reach the last column.
     pub(crate) fn text(&mut self, y: u16, cells: &[Cell]) -> usize {
-        let Place::At(x, cy) = self.place else { return 0 };
+        let CursorPosition::At(x, cy) = self.place else {
+            return 0;
+        };
         if cy != y {
             return 0;
         }
@@ -357,9 +357,9 @@ impl Writer {
         self.move_to(x, y, row);
         self.buf.extend_from_slice(self.scratch.as_bytes());
         self.place = if columns == cells.len() {
-            Place::Unknown
+            CursorPosition::Unknown
         } else {
-            Place::Row(y)
+            CursorPosition::Row(y)
         };
         Some(columns)
     }
@@ -385,7 +385,7 @@ impl Writer {
             } => {
                 let room = usize::from(self.cols.saturating_sub(x));
                 if w == 2 {
-                    // A terminal that thinks it narrow must not leave something old in its right half.
+                    // A terminal that treats it as narrow must not keep old text in the right half.
                     self.spaces(2);
                     self.advance(x, y, 2);
                     self.move_to(x, y, row);
@@ -401,9 +401,9 @@ impl Writer {
                     self.spaces(w);
                 }
                 self.place = if touched >= self.cols {
-                    Place::Unknown
+                    CursorPosition::Unknown
                 } else {
-                    Place::Row(y)
+                    CursorPosition::Row(y)
                 };
                 self.scratch = text;
                 return touched;

@@ -1,4 +1,4 @@
-//! How few bytes a change costs.
+//! Tests the size of the output for small changes.
 
 use qd_frame::{Caps, ColorDepth, Frame, Painter, Style};
 use qd_tty::{Cell, Color, CursorShape, Rect, Size, Sym};

@@ -1,4 +1,4 @@
-//! What the painter writes, applied to two independent terminal emulators, must give the frame.
+//! Feeds the painter's output to two independent terminal emulators, which must both show the frame.
 
 use alacritty_terminal::{
     Term,
@@ -32,7 +32,7 @@ struct Both {
     parser: Processor,
 }
 
-/// What somebody else may have left on the terminal. No line of it wraps: vt100 panics when one does in a single row.
+/// Leftovers of an earlier program. No line wraps, because vt100 panics on that with a single row.
 const GARBAGE: &[u8] = b"\x1b[H\x1b[42mA\x1b[3;2HB\x1b[9;1H\x1b[41;4;7mC\x1b[5;9HD\x1b[?25l\x1b[2;4r";
 
 const PIECES: &[&str] = &[
@@ -176,8 +176,8 @@ impl Both {
         }
     }
 
-    /// Another size. The emulators are made anew, for one of them cannot reflow wide characters into one column; what
-    /// a terminal makes of its content is not ours to know anyway.
+    /// Recreates the emulators at a new size. One of them cannot reflow wide characters into one column, and the
+    /// contents after a resize are unspecified anyway.
     fn resize(&mut self, s: Size) {
         *self = Self::new(s);
         self.feed(GARBAGE);
@@ -451,9 +451,8 @@ proptest! {
     }
 }
 
-/// What keeps screens with replacement characters from being compared in vt100: it draws none, where every terminal has
-/// one column of it. That it knows no way to turn automatic wrapping off does no harm, for nothing is written past the
-/// last column.
+/// Shows why replacement characters are not compared in vt100: it drops them, while real terminals give them one
+/// column. Its lack of a no-wrap mode is harmless, since nothing is written past the last column.
 #[test]
 fn vt100_leaves_replacement_characters_out() {
     let mut b = Both::new(Size::new(10, 2));
