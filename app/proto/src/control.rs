@@ -1,46 +1,45 @@
-//! What any build can ask of any other's server: one line of text, and one in answer. Its layout never changes, so that a
-//! new build can take over from an old one whatever became of the messages in between.
+//! A version-independent control protocol: one request line, one response line. The format never changes, so a new
+//! build can take over from any old one.
 //!
-//! | asked | answered |
+//! | Request | Response |
 //! | --- | --- |
-//! | `QD! who` | `ok PID PROTOCOL BUILD`, and `refused` when the last build that was to take over did not begin |
-//! | `QD! upgrade FORM PATH` | `ok`, and then the server of `PATH` takes over; FORM is that of its checkpoints, or `-` |
-//! | `QD! force upgrade FORM PATH` | the same, even if panes would lose something (not in the first release) |
-//! | `QD! losses` | `ok` and what the last upgrade has lost (not in the first release) |
+//! | `QD! who` | `ok PID PROTOCOL BUILD`, plus `refused` if the last upgrade's build failed to start |
+//! | `QD! upgrade FORM PATH` | `ok`, then the server at `PATH` takes over; FORM is its checkpoint format, or `-` |
+//! | `QD! force upgrade FORM PATH` | the same, even if panes would lose state (not in the first release) |
+//! | `QD! losses` | `ok` and what the last upgrade lost (not in the first release) |
 //!
-//! Anything else, or what cannot be done, is answered with `no` and a sentence. The server's greeting comes first, as on
-//! every connection.
+//! An unknown or failed request gets `no` and a message. The server sends its handshake first, as on every connection.
 
-const BEGIN: &[u8] = b"QD! ";
-/// More than any line has.
+const PREFIX: &[u8] = b"QD! ";
+/// Maximum length of a request, in bytes.
 const LINE_MAX: usize = 8192;
 
-/// What is asked.
+/// A control request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Control {
-    /// Who serves the session.
+    /// Identify the server.
     Who,
-    /// Let the program at a path take over.
+    /// Hand the session over to another executable.
     Upgrade {
-        /// The form of checkpoints that it reads, where that is known.
+        /// The checkpoint format that it reads, if known.
         form: Option<u8>,
-        /// The program.
+        /// Path of the executable.
         exe: String,
     },
-    /// Something that this build does not know.
+    /// Any other request line.
     Unknown(String),
 }
 
 impl Control {
-    /// Reads a question from the front of a connection's bytes, with its length. `None` when they are something else;
-    /// `Some(None)` while the line is not whole.
+    /// Parses a request at the start of `buf` and returns it with its length. Returns `None` if the bytes are not a
+    /// control request, and `Some(None)` if the line is incomplete.
     #[must_use]
     pub fn parse(buf: &[u8]) -> Option<Option<(Self, usize)>> {
-        let n = buf.len().min(BEGIN.len());
-        if buf[..n] != BEGIN[..n] {
+        let n = buf.len().min(PREFIX.len());
+        if buf[..n] != PREFIX[..n] {
             return None;
         }
-        if n < BEGIN.len() {
+        if n < PREFIX.len() {
             return Some(None);
         }
         let Some(end) = buf.iter().position(|b| *b == b'\n') else {
@@ -70,7 +69,7 @@ impl Control {
     pub fn forced(&self) -> Self {
         Self::Unknown(format!(
             "force {}",
-            self.to_line()[BEGIN.len()..].trim_end_matches('\n')
+            self.to_line()[PREFIX.len()..].trim_end_matches('\n')
         ))
     }
 
@@ -81,7 +80,7 @@ impl Control {
         Some(Self::parse(format!("QD! {}\n", line.strip_prefix("force ")?).as_bytes())??.0)
     }
 
-    /// The line that asks this.
+    /// Formats the request as a line.
     #[must_use]
     pub fn to_line(&self) -> String {
         match self {
@@ -122,6 +121,6 @@ mod tests {
             assert_eq!(Control::parse(line.as_bytes()), Some(Some((c, line.len()))));
         }
         assert_eq!(Control::parse(&crate::Hello::ours().to_bytes()), None);
-        assert_eq!(Control::parse(&[BEGIN, &[b'x'; LINE_MAX]].concat()), None, "too long");
+        assert_eq!(Control::parse(&[PREFIX, &[b'x'; LINE_MAX]].concat()), None, "too long");
     }
 }

@@ -1,19 +1,21 @@
-//! The protocol between a client and the session's server: a handshake that any two versions can read, then
-//! length-delimited frames of serde-encoded messages. It owns the wire format and nothing else; it never decides what a
-//! message means.
+//! The wire protocol between a client and a session's server: a version-independent handshake, then length-delimited
+//! messages.
 //!
-//! Wire format: each side first writes a [`Hello`] in a fixed layout (magic `QDCK`, protocol number as u16 LE, length of
-//! the build's name as u8, the name). After that every frame is a u32 LE length (at most [`MAX_FRAME`]) and that many
-//! bytes of `postcard`.
+//! Each side first writes a [`Hello`] in a fixed layout (magic `QDCK`, protocol version as u16 LE, length of the
+//! build's name as u8, the name). After that every frame is a u32 LE length (at most [`MAX_FRAME`]) and that many bytes
+//! of `postcard`.
 
+mod compat;
 mod control;
 mod message;
 mod wire;
 
+#[allow(deprecated)]
+pub use compat::Make;
 pub use control::Control;
 pub use message::{
-    ActionReply, ActionRequest, Attach, AttachMode, Capabilities, ClientMsg, Make, Purpose, ServerMsg, SessionInfo,
-    Subscribe, Tty,
+    ActionReply, ActionRequest, Attach, AttachMode, Capabilities, ClientMsg, CreateMode, Purpose, ServerMsg,
+    SessionInfo, Subscribe, Tty,
 };
 pub use wire::{FrameBuf, Hello, MAX_FRAME, PROTOCOL, ProtoError, encode, protocol, read_hello, read_msg, write_msg};
 

@@ -1,60 +1,60 @@
-//! The messages themselves.
+//! Message types.
 
 use qd_tty::{InputEvent, Size};
 use serde::{Deserialize, Serialize};
 
-/// What the outer terminal can do, as the client found out.
+/// Capabilities of the outer terminal, as detected by the client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Capabilities {
-    /// What may be written to it.
+    /// Supported output features.
     pub paint: qd_frame::Caps,
     /// The kitty keyboard protocol.
     pub kitty_keyboard: bool,
-    /// Only ASCII may be drawn by the chrome (`--ascii`, or a locale that is not UTF-8).
+    /// The UI must draw only ASCII (`--ascii`, or a locale that is not UTF-8).
     pub ascii: bool,
-    /// The terminal's background is light, where it told.
+    /// Whether the terminal's background is light, if known.
     pub light: Option<bool>,
 }
 
-/// Why a client connects.
+/// The purpose of a connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Purpose {
-    /// To show the session and type into it.
+    /// Show the session and send input to it.
     Attach(Attach),
-    /// To run one action and go.
+    /// Run one action and disconnect.
     Action(ActionRequest),
-    /// To learn about the session.
+    /// Query the session's status.
     Info,
-    /// To end the session.
+    /// End the session.
     Kill,
-    /// To bring variables of a connection, as [`Attach::env`] does.
+    /// Update environment variables, as [`Attach::env`] does.
     Environment(Vec<(String, Option<String>)>),
-    /// To hear what happens in it.
+    /// Stream session events.
     Subscribe(Subscribe),
-    /// To tell those who listen something: [`ClientMsg::Pipe`] follows, and [`ClientMsg::Detach`] at the end.
+    /// Publish messages to subscribers: [`ClientMsg::Pipe`] follows, and [`ClientMsg::Detach`] at the end.
     Pipe {
-        /// What it is called.
+        /// The pipe's name.
         name: String,
-        /// The pane the caller runs in, where it runs in one.
+        /// The pane that the caller runs in, if any.
         from_pane: Option<u32>,
     },
 }
 
-/// What a listener wants to hear.
+/// A subscription to session events.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Subscribe {
-    /// The events by their names; none is all.
+    /// Event names. Empty means all events.
     pub events: Vec<String>,
-    /// The panes whose screens are told whenever they change.
+    /// Panes whose screens are sent whenever they change.
     pub panes: Vec<u32>,
 }
 
-/// What an attached client may do.
+/// Permissions of an attached client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AttachMode {
-    /// Everything.
+    /// Full access.
     Interactive,
-    /// Look only.
+    /// View only.
     ReadOnly,
 }
 
@@ -63,18 +63,17 @@ pub enum AttachMode {
 pub struct Attach {
     /// The size of its terminal.
     pub size: Size,
-    /// What its terminal can do.
+    /// Its terminal's capabilities.
     pub caps: Capabilities,
-    /// What it may do.
+    /// Its permissions.
     pub mode: AttachMode,
-    /// Variables of its environment that the session refreshes at attach (`SSH_AUTH_SOCK`, `DISPLAY`, …); `None` is
-    /// one that is not set.
+    /// Environment variables that the session refreshes on attach (`SSH_AUTH_SOCK`, `DISPLAY`, …). `None` means unset.
     pub env: Vec<(String, Option<String>)>,
     /// The path of its terminal, for listings.
     pub tty: Option<String>,
     /// Detach every other client.
     pub exclusive: bool,
-    /// It is on another machine, behind a link whose round trip is worth showing.
+    /// The client is on another machine, so its round-trip time is displayed.
     pub remote: bool,
 }
 
@@ -85,50 +84,50 @@ pub struct ActionRequest {
     pub words: Vec<String>,
     /// The working directory of the caller.
     pub cwd: Option<String>,
-    /// The pane the caller runs in (`QD_PANE_ID`), where it runs in one.
+    /// The pane that the caller runs in (`QD_PANE_ID`), if any.
     pub from_pane: Option<u32>,
 }
 
-/// What became of an action.
+/// The result of an action.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ActionReply {
-    /// 0 done, 1 it could not be done, 2 there is no such action or its arguments are wrong.
+    /// Exit status: 0 success, 1 failure, 2 unknown action or invalid arguments.
     pub status: u8,
-    /// What goes to standard output.
+    /// Text for standard output.
     pub output: String,
-    /// What goes to standard error.
+    /// Text for standard error.
     pub error: String,
 }
 
 /// A session, for listings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionInfo {
-    /// Its name.
+    /// The session's name.
     pub name: String,
     /// The server's process id.
     pub pid: u32,
-    /// When it was made, seconds since 1970.
+    /// Creation time, in seconds since the Unix epoch.
     pub created: u64,
-    /// Attached clients.
+    /// Number of attached clients.
     pub clients: u32,
-    /// Tabs.
+    /// Number of tabs.
     pub tabs: u32,
-    /// Panes.
+    /// Number of panes.
     pub panes: u32,
-    /// The build that serves it.
+    /// The server's build.
     pub build: String,
 }
 
-/// A terminal by its path, and by what tells whether another process finds the same one there.
+/// A terminal's path, with the IDs that let another process verify that it opened the same device.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tty {
-    /// Its path.
+    /// Path of the device file.
     pub path: String,
-    /// The file system that the path is on (each container's `/dev/pts` is one of its own).
+    /// ID of the file system (each container has its own `/dev/pts`).
     pub dev: u64,
-    /// Its inode there.
+    /// Inode number.
     pub ino: u64,
-    /// The device.
+    /// Device number.
     pub rdev: u64,
 }
 
@@ -137,86 +136,87 @@ pub struct Tty {
 pub enum ClientMsg {
     /// The first message.
     Open(Purpose),
-    /// What the person did, in order.
+    /// User input, in order.
     Input(Vec<InputEvent>),
     /// The terminal has a new size.
     Resize(Size),
-    /// More is known of the terminal.
+    /// Updated terminal capabilities.
     Caps(Capabilities),
     /// The frame with this number has been written to the terminal.
     Ack(u64),
-    /// The terminal's content is lost (it was stopped and continued): draw everything.
+    /// Request a full repaint, for example after the client was stopped and continued.
     Repaint,
-    /// The client leaves.
+    /// The client is detaching.
     Detach,
     /// One message of a pipe.
     Pipe(String),
-    /// The server may write to this terminal by itself from now on; the client writes nothing more to it before the
-    /// server has let go of it, which it has when it says good-bye or closes the connection.
+    /// Lets the server write to this terminal directly. The client does not write to it again until the server releases
+    /// it, by sending a final message or closing the connection.
     Direct(Tty),
-    /// The client's own bytes for its terminal: they come back before the next frame, wherever the frames go.
+    /// Bytes that the client needs written to its terminal. The server sends them before the next frame, by the same
+    /// path.
     Own(#[serde(with = "bytes")] Vec<u8>),
 }
 
-/// What to do with a session that does not run.
+/// Whether and how to create a session that is not running.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub enum Make {
-    /// Nothing.
+pub enum CreateMode {
+    /// Do not create it.
     #[default]
     No,
-    /// Make it.
+    /// Create a new session.
     New,
-    /// Make it as it was.
+    /// Restore it from its saved state.
     Past,
 }
 
 /// From the server to a client.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ServerMsg {
-    /// Bytes for the terminal; the client answers `Ack(number)` when they are written.
+    /// Bytes for the terminal. The client sends `Ack(number)` once they are written.
     Frame {
-        /// The frame's number, growing.
+        /// Increasing sequence number.
         number: u64,
-        /// The bytes.
+        /// Terminal output.
         #[serde(with = "bytes")]
         bytes: Vec<u8>,
     },
-    /// The client has been detached; the session goes on.
+    /// The client was detached. The session keeps running.
     Detached {
-        /// Why, in a sentence.
+        /// Message for the user.
         reason: String,
     },
     /// The session has ended.
     Ended {
-        /// How, in a sentence.
+        /// Message for the user.
         reason: String,
     },
     /// The client should attach to another session.
     Switch {
-        /// That session's name.
+        /// The session's name.
         session: String,
-        /// What to do when it is not there.
-        make: Make,
+        /// Whether to create it if it is not running.
+        make: CreateMode,
     },
-    /// Another build serves the session from now on: the client should go on as that program.
+    /// The session was upgraded. The client should re-execute as the new build.
     Upgraded {
-        /// The program.
+        /// Path of the new executable.
         exe: String,
     },
-    /// Something happened, as a line of JSON.
+    /// A session event, as a line of JSON.
     Event(String),
-    /// The answer to an action.
+    /// The response to an action.
     Action(ActionReply),
-    /// The answer to `Info`.
+    /// The response to `Info`.
     Info(SessionInfo),
-    /// The request cannot be served.
+    /// The request was rejected.
     Refused {
-        /// Why, in a sentence.
+        /// Message for the user.
         reason: String,
     },
 }
 
-/// Byte strings in one piece, not as a sequence of numbers.
+/// Serializes bytes as one byte string rather than a sequence of numbers.
 mod bytes {
     use serde::{Deserializer, Serializer, de::Visitor};
 

@@ -7,63 +7,63 @@ use std::{
 
 use serde::{Serialize, de::DeserializeOwned};
 
-/// The protocol's number. It grows with every change of a message.
+/// The protocol version. Increment it whenever a message changes.
 pub const PROTOCOL: u16 = 3;
-/// The longest frame, in bytes. A longer one is refused before anything is allocated.
+/// Maximum frame length, in bytes. A longer frame is rejected before any allocation.
 pub const MAX_FRAME: usize = 32 << 20;
 const MAGIC: [u8; 4] = *b"QDCK";
 
-/// What went wrong on the wire.
+/// A handshake, framing or socket error.
 #[derive(Debug, thiserror::Error)]
 pub enum ProtoError {
-    /// The other side is not Quarterdeck.
-    #[error("the other side of the socket does not speak Quarterdeck's protocol")]
+    /// The peer is not Quarterdeck.
+    #[error("invalid handshake: the peer does not use the Quarterdeck protocol")]
     NotOurs,
-    /// The other side speaks another version.
+    /// The peer uses another protocol version.
     #[error(
-        "this is qd {ours} (protocol {}), the session is served by qd {theirs} (protocol {number}): \
-         qd upgrade lets this build take over, and its shells go on",
+        "version mismatch: this is qd {ours} (protocol {}), the session runs qd {theirs} (protocol {number}): \
+         run qd upgrade to switch it to this build; its shells keep running",
         protocol()
     )]
     Version {
-        /// The build on this side.
+        /// The local build.
         ours: String,
-        /// The build on the other side.
+        /// The peer's build.
         theirs: String,
-        /// The other side's protocol.
+        /// The peer's protocol version.
         number: u16,
     },
-    /// A frame over the bound.
-    #[error("a frame of {0} bytes is over the limit of {MAX_FRAME}")]
+    /// A frame exceeds [`MAX_FRAME`].
+    #[error("frame of {0} bytes exceeds the limit of {MAX_FRAME}")]
     TooLong(usize),
-    /// A frame that is no message.
-    #[error("a frame could not be decoded: {0}")]
+    /// A frame is not a valid message.
+    #[error("cannot decode frame: {0}")]
     Decode(#[from] postcard::Error),
     /// The socket failed.
     #[error(transparent)]
     Io(#[from] io::Error),
 }
 
-/// The first bytes of each side; its layout never changes.
+/// The handshake that each side sends first. Its layout never changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hello {
-    /// The protocol's number.
+    /// The protocol version.
     pub protocol: u16,
     /// The build's name and version, at most 255 bytes.
     pub build: String,
 }
 
-/// The number that is spoken: [`PROTOCOL`], unless a test of upgrades says that this is another build.
+/// Returns [`PROTOCOL`], unless an upgrade test overrides it with `QD_TEST_PROTOCOL`.
 pub fn protocol() -> u16 {
-    static SPOKEN: LazyLock<u16> = LazyLock::new(|| {
+    static VERSION: LazyLock<u16> = LazyLock::new(|| {
         let asked = std::env::var("QD_TEST_PROTOCOL").ok();
         asked.and_then(|n| n.parse().ok()).unwrap_or(PROTOCOL)
     });
-    *SPOKEN
+    *VERSION
 }
 
 impl Hello {
-    /// This build's greeting.
+    /// Returns this build's handshake.
     #[must_use]
     pub fn ours() -> Self {
         Self {
@@ -72,7 +72,7 @@ impl Hello {
         }
     }
 
-    /// The greeting as bytes.
+    /// Encodes the handshake.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         let name = &self.build.as_bytes()[..self.build.len().min(255)];
@@ -83,10 +83,10 @@ impl Hello {
         out
     }
 
-    /// Reads a greeting from the front of `buf`: `None` while it is incomplete, else it and its length.
+    /// Parses a handshake at the start of `buf`. Returns it with its length, or `None` if it is incomplete.
     ///
     /// # Errors
-    /// [`ProtoError::NotOurs`] when the bytes cannot be a greeting.
+    /// [`ProtoError::NotOurs`] if the magic is wrong.
     pub fn parse(buf: &[u8]) -> Result<Option<(Self, usize)>, ProtoError> {
         let n = buf.len().min(4);
         if buf[..n] != MAGIC[..n] {
@@ -110,10 +110,10 @@ impl Hello {
         )))
     }
 
-    /// Whether the other side's greeting fits ours.
+    /// Checks that the peer's protocol version equals ours.
     ///
     /// # Errors
-    /// [`ProtoError::Version`] with both versions when it does not.
+    /// [`ProtoError::Version`], with both versions, if it does not.
     pub fn check(&self) -> Result<(), ProtoError> {
         if self.protocol == protocol() {
             return Ok(());
@@ -126,10 +126,10 @@ impl Hello {
     }
 }
 
-/// Reads the other side's greeting from a blocking stream and checks it.
+/// Reads and checks the peer's handshake on a blocking stream.
 ///
 /// # Errors
-/// When the stream fails or the greeting does not fit.
+/// Fails on an I/O error or an incompatible handshake.
 pub fn read_hello(r: &mut impl Read) -> Result<Hello, ProtoError> {
     let mut head = [0; 7];
     r.read_exact(&mut head)?;
@@ -176,10 +176,10 @@ pub fn write_msg<T: Serialize>(w: &mut impl Write, msg: &T) -> Result<(), ProtoE
     Ok(w.flush()?)
 }
 
-/// Reads one message from a blocking stream; `None` at its end.
+/// Reads one message from a blocking stream. Returns `None` at end of stream.
 ///
 /// # Errors
-/// When the stream fails or the bytes are no message.
+/// Fails on an I/O error or an invalid message.
 pub fn read_msg<T: DeserializeOwned>(r: &mut impl Read) -> Result<Option<T>, ProtoError> {
     let mut head = [0; 4];
     match r.read_exact(&mut head) {
@@ -198,7 +198,7 @@ pub fn read_msg<T: DeserializeOwned>(r: &mut impl Read) -> Result<Option<T>, Pro
     Ok(Some(postcard::from_bytes(&body)?))
 }
 
-/// Collects bytes of a non-blocking stream and takes messages off their front.
+/// A buffer that reassembles messages from a non-blocking stream.
 #[derive(Debug, Default)]
 pub struct FrameBuf {
     buf: Vec<u8>,
@@ -206,7 +206,7 @@ pub struct FrameBuf {
 }
 
 impl FrameBuf {
-    /// An empty buffer.
+    /// Creates an empty buffer.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -221,7 +221,7 @@ impl FrameBuf {
         self.buf.extend_from_slice(data);
     }
 
-    /// The bytes that were not taken yet.
+    /// Returns the unconsumed bytes.
     #[must_use]
     pub fn rest(&self) -> &[u8] {
         &self.buf[self.at..]
@@ -232,10 +232,10 @@ impl FrameBuf {
         self.at = (self.at + n).min(self.buf.len());
     }
 
-    /// The next whole message, if there is one.
+    /// Removes and returns the next complete message, if any.
     ///
     /// # Errors
-    /// When the bytes are no message, or a frame is over [`MAX_FRAME`]; the stream cannot be read on after that.
+    /// Fails on an invalid message or a frame over [`MAX_FRAME`]. The stream is unusable afterwards.
     pub fn take_msg<T: DeserializeOwned>(&mut self) -> Result<Option<T>, ProtoError> {
         let rest = self.rest();
         let Some(head) = rest.first_chunk::<4>() else {
