@@ -1,7 +1,5 @@
-//! Actions: one value for each thing a person can do, whether by a key, the palette, the `:` line, the mouse or
-//! `qd action`. They are data; the model applies them, the registry documents them. Every action has a text form
-//! ([`Action::words`]) that reads back as itself, and the match that makes it is exhaustive, so that a new action
-//! cannot be forgotten.
+//! Actions: one value for each thing a user can do by key, palette, `:` line, mouse or `qd action`. The model applies
+//! them and the registry documents them. Every action has a text form ([`Action::words`]) that parses back to it.
 
 use qd_tty::Chord;
 use serde::{Deserialize, Serialize};
@@ -15,7 +13,7 @@ use crate::{
     spec::{OnExit, PaneSpec},
 };
 
-/// Greater or smaller.
+/// Whether a resize grows or shrinks a pane.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Change {
     /// The pane grows.
@@ -24,25 +22,25 @@ pub enum Change {
     Decrease,
 }
 
-/// How output is written.
+/// The output format of a listing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub enum Format {
-    /// For people.
+    /// Text with the main columns.
     #[default]
     Text,
-    /// For people, with everything there is.
+    /// Text with all columns.
     Wide,
-    /// For programs.
+    /// JSON.
     Json,
 }
 
-/// How much of a pane.
+/// The part of a pane to dump.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub enum Extent {
-    /// What is on the screen.
+    /// The visible screen.
     #[default]
     Screen,
-    /// The scrollback too.
+    /// The screen and the scrollback.
     Full,
 }
 
@@ -56,26 +54,26 @@ pub enum Styling {
     Ansi,
 }
 
-/// Whose manners the copy mode has: where its cursor stands, and what is between it and the mark.
+/// The key style of copy mode, which also decides whether a selection includes the cursor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum CopyKeys {
-    /// The cursor is on a character, which is selected with it.
+    /// The selection includes the character under the cursor.
     #[default]
     Vi,
-    /// The point is before the character that the cursor is on.
+    /// The point is before the character under the cursor.
     Emacs,
 }
 
 macro_rules! copy_ops {
     ($($variant:ident $name:literal $doc:literal;)*) => {
-        /// What can be done in the scrollback of a pane.
+        /// A copy mode operation.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
         pub enum CopyOp {
             $(#[doc = $doc] $variant,)*
         }
 
         impl CopyOp {
-            /// All of them.
+            /// All operations.
             pub const ALL: &'static [Self] = &[$(Self::$variant,)*];
 
             /// The action's name: `copy-left`, `copy-word-right`, ….
@@ -84,7 +82,7 @@ macro_rules! copy_ops {
                 match self { $(Self::$variant => $name,)* }
             }
 
-            /// One sentence on what it does.
+            /// Returns the one-sentence help text.
             #[must_use]
             pub const fn doc(self) -> &'static str {
                 match self { $(Self::$variant => $doc,)* }
@@ -98,24 +96,24 @@ copy_ops! {
     Right "copy-right" "Move the copy cursor one character to the right.";
     Up "copy-up" "Move the copy cursor one line up.";
     Down "copy-down" "Move the copy cursor one line down.";
-    WordLeft "copy-word-left" "Move the copy cursor to the start of the word before.";
+    WordLeft "copy-word-left" "Move the copy cursor to the start of the previous word.";
     WordRight "copy-word-right" "Move the copy cursor to the start of the next word.";
     WordEnd "copy-word-end" "Move the copy cursor to the end of the word.";
-    BigWordLeft "copy-big-word-left" "Move the copy cursor to what the blank before stands in front of.";
-    BigWordRight "copy-big-word-right" "Move the copy cursor behind the next blank.";
-    BigWordEnd "copy-big-word-end" "Move the copy cursor to what stands before the next blank.";
+    BigWordLeft "copy-big-word-left" "Move the copy cursor to the start of the previous space-delimited word.";
+    BigWordRight "copy-big-word-right" "Move the copy cursor to the start of the next space-delimited word.";
+    BigWordEnd "copy-big-word-end" "Move the copy cursor to the end of the space-delimited word.";
     LineStart "copy-line-start" "Move the copy cursor to the start of the line.";
-    FirstCharacter "copy-first-character" "Move the copy cursor to the first character of the line that is not blank.";
+    FirstCharacter "copy-first-character" "Move the copy cursor to the first non-blank character of the line.";
     LineEnd "copy-line-end" "Move the copy cursor to the end of the line.";
     ParagraphUp "copy-paragraph-up" "Move the copy cursor to the blank line before the text above.";
     ParagraphDown "copy-paragraph-down" "Move the copy cursor to the blank line after the text below.";
-    Bracket "copy-matching-bracket" "Move the copy cursor to the bracket that belongs to this one.";
-    FindRight "copy-find-right" "Move the copy cursor to the character that is typed next, to the right in the line.";
-    FindLeft "copy-find-left" "Move the copy cursor to the character that is typed next, to the left in the line.";
-    TillRight "copy-till-right" "Move the copy cursor before the character that is typed next, to the right.";
-    TillLeft "copy-till-left" "Move the copy cursor behind the character that is typed next, to the left.";
-    FindAgain "copy-find-again" "Find the same character in the line again.";
-    FindAgainBack "copy-find-again-back" "Find the same character in the line again, the other way.";
+    Bracket "copy-matching-bracket" "Move the copy cursor to the matching bracket.";
+    FindRight "copy-find-right" "Move the copy cursor right to the character you type next.";
+    FindLeft "copy-find-left" "Move the copy cursor left to the character you type next.";
+    TillRight "copy-till-right" "Move the copy cursor right to just before the character you type next.";
+    TillLeft "copy-till-left" "Move the copy cursor left to just after the character you type next.";
+    FindAgain "copy-find-again" "Repeat the last character search.";
+    FindAgainBack "copy-find-again-back" "Repeat the last character search in the opposite direction.";
     Top "copy-top" "Move the copy cursor to the oldest line.";
     Bottom "copy-bottom" "Move the copy cursor to the newest line.";
     ScreenTop "copy-screen-top" "Move the copy cursor to the first line on the screen.";
@@ -125,51 +123,48 @@ copy_ops! {
     HalfPageDown "copy-half-page-down" "Move the copy cursor half a page down.";
     PageUp "copy-page-up" "Move the copy cursor a page up.";
     PageDown "copy-page-down" "Move the copy cursor a page down.";
-    ScrollUp "copy-scroll-up" "Show one older line; the copy cursor stays on the screen.";
-    ScrollDown "copy-scroll-down" "Show one newer line; the copy cursor stays on the screen.";
-    SetMark "copy-set-mark" "Mark the place of the copy cursor with the letter that is typed next.";
-    GoToMark "copy-go-to-mark" "Go to the mark of the letter that is typed next; ' is where the last jump began.";
-    ToggleSelection "copy-toggle-selection" "Begin to select by characters, or stop.";
-    ToggleWordSelection "copy-toggle-word-selection" "Begin to select by words, or stop.";
-    ToggleLineSelection "copy-toggle-line-selection" "Begin to select by whole lines, or stop.";
-    ToggleRectangle "copy-toggle-rectangle" "Begin to select a rectangle, or stop.";
+    ScrollUp "copy-scroll-up" "Scroll up one line; the copy cursor stays on the screen.";
+    ScrollDown "copy-scroll-down" "Scroll down one line; the copy cursor stays on the screen.";
+    SetMark "copy-set-mark" "Set a mark at the copy cursor, named by the letter you type next.";
+    GoToMark "copy-go-to-mark" "Go to the mark named by the letter you type next; ' is where the last jump began.";
+    ToggleSelection "copy-toggle-selection" "Start or stop selecting by character.";
+    ToggleWordSelection "copy-toggle-word-selection" "Start or stop selecting by word.";
+    ToggleLineSelection "copy-toggle-line-selection" "Start or stop selecting by line.";
+    ToggleRectangle "copy-toggle-rectangle" "Start or stop selecting a rectangle.";
     SwapEnds "copy-swap-ends" "Move the copy cursor to the other end of the selection.";
-    Yank "copy-yank" "Copy the selection and leave the copy mode.";
-    YankAppend "copy-yank-append" "Add the selection to what was copied before and leave the copy mode.";
-    YankLine "copy-yank-line" "Copy the line and leave the copy mode.";
-    YankLineEnd "copy-yank-line-end" "Copy what is left of the line and leave the copy mode.";
-    YankOutput "copy-last-output" "Copy what the last command printed, where the shell marks its prompts (OSC 133).";
-    SelectOutput "copy-select-output" "Select what the command here printed.";
-    Hints "copy-hints" "Show a letter at every link and path on the screen: it opens it, with Shift it copies it.";
-    SearchPrompt "copy-search-prompt" "Ask for a text and search it towards newer lines.";
-    SearchBackPrompt "copy-search-back-prompt" "Ask for a text and search it towards older lines.";
+    Yank "copy-yank" "Copy the selection and leave copy mode.";
+    YankAppend "copy-yank-append" "Append the selection to the copied text and leave copy mode.";
+    YankLine "copy-yank-line" "Copy the line and leave copy mode.";
+    YankLineEnd "copy-yank-line-end" "Copy the rest of the line and leave copy mode.";
+    YankOutput "copy-last-output" "Copy the last command's output (needs OSC 133 prompt marks from the shell).";
+    SelectOutput "copy-select-output" "Select the output of the command under the copy cursor.";
+    Hints "copy-hints" "Label each visible link and path with a letter; type it to open, or with Shift to copy.";
+    SearchPrompt "copy-search-prompt" "Prompt for text and search forward.";
+    SearchBackPrompt "copy-search-back-prompt" "Prompt for text and search backward.";
     SearchNext "copy-search-next" "Go to the next match.";
-    SearchPrevious "copy-search-previous" "Go to the match before.";
-    ToggleCase "copy-toggle-case" "Let the search heed upper and lower case, or not.";
-    ToggleRegex "copy-toggle-regex" "Let the search read its text as a regular expression, or not.";
-    ToggleWords "copy-toggle-words" "Let the search find whole words only, or not.";
-    ToggleWrap "copy-toggle-wrap" "Let the search go on at the other end, or not.";
-    SearchWord "copy-search-word" "Search the word under the copy cursor towards newer lines.";
-    SearchWordBack "copy-search-word-back" "Search the word under the copy cursor towards older lines.";
-    PreviousPrompt "copy-previous-prompt" "Go to the shell prompt before.";
+    SearchPrevious "copy-search-previous" "Go to the previous match.";
+    ToggleCase "copy-toggle-case" "Toggle case-sensitive search.";
+    ToggleRegex "copy-toggle-regex" "Toggle regular expression search.";
+    ToggleWords "copy-toggle-words" "Toggle whole-word search.";
+    ToggleWrap "copy-toggle-wrap" "Toggle search wrap-around.";
+    SearchWord "copy-search-word" "Search forward for the word under the copy cursor.";
+    SearchWordBack "copy-search-word-back" "Search backward for the word under the copy cursor.";
+    PreviousPrompt "copy-previous-prompt" "Go to the previous shell prompt.";
     NextPrompt "copy-next-prompt" "Go to the next shell prompt.";
-    Cancel "copy-cancel" "Drop the selection and leave the copy mode.";
+    Cancel "copy-cancel" "Clear the selection and leave copy mode.";
 }
 
-/// One thing a person can do. What each does is said once, in the registry ([`crate::command`]).
+/// A user action. Each is documented in the registry ([`crate::command`]).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(
-    missing_docs,
-    reason = "the registry documents each by name, and a test sees to it that it does"
-)]
+#[expect(missing_docs, reason = "the registry documents each by name, which a test checks")]
 pub enum Action {
     NewPane {
         spec: PaneSpec,
         direction: Option<Direction>,
     },
-    /// How panes lie, without arguments.
+    /// A layout action without arguments.
     Op(PaneOp),
-    /// How panes lie, with arguments.
+    /// A layout action with arguments.
     Arrange(Arrange),
     ClosePane,
     RerunPane,
@@ -236,7 +231,7 @@ pub enum Action {
     Detach,
     Quit,
     Session(SessionOp),
-    /// Something of time, the recording, pipes or alerts.
+    /// An action on the time cursor, the recording, pipes or alerts.
     Console(ConsoleOp),
     Palette,
     CommandLine,
@@ -257,7 +252,7 @@ pub enum Action {
     RenameTabPrompt,
 }
 
-/// What an action is meant for; `None` is the focused pane, the active tab.
+/// The pane or tab that an action applies to. `None` means the focused pane or the active tab.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct Target {
     /// The pane.
@@ -266,12 +261,12 @@ pub struct Target {
     pub tab: Option<TabId>,
 }
 
-/// An action and what it is meant for.
+/// An action and its target.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Invocation {
     /// The action.
     pub action: Action,
-    /// What it is meant for.
+    /// The pane or tab that it applies to.
     pub target: Target,
 }
 
@@ -284,10 +279,10 @@ impl From<Action> for Invocation {
     }
 }
 
-/// Collects the words of an action.
-pub(crate) struct Spelling(Vec<String>);
+/// Builds the command-line arguments of an action.
+pub(crate) struct ArgWriter(Vec<String>);
 
-impl Spelling {
+impl ArgWriter {
     pub(crate) fn flag(&mut self, name: &str, value: Option<&str>) {
         if let Some(v) = value {
             self.0.push(format!("--{name}={v}"));
@@ -298,7 +293,7 @@ impl Spelling {
         self.0.push(w.to_string());
     }
 
-    /// Text that may look like a flag.
+    /// Appends text, after `--` if it looks like a flag.
     pub(crate) fn text(&mut self, w: &str) {
         if w.len() > 1 && w.starts_with('-') {
             self.word("--");
@@ -314,7 +309,7 @@ impl Spelling {
         }
     }
 
-    /// Everything of a pane's description but what the caller spells itself.
+    /// Appends the flags for a pane spec, except its name and command.
     pub(crate) fn spec(&mut self, s: &PaneSpec) {
         if s.kind != PaneSpec::TERMINAL {
             self.flag("kind", Some(&s.kind));
@@ -348,7 +343,8 @@ impl Spelling {
 }
 
 impl Action {
-    /// Its name in the registry, on the command line and in keymaps: kebab-case, zellij's where zellij has one.
+    /// Returns the kebab-case name used in the registry, on the command line and in keymaps. It matches zellij's if
+    /// there is one.
     #[must_use]
     pub const fn name(&self) -> &'static str {
         match self {
@@ -430,15 +426,15 @@ impl Action {
         }
     }
 
-    /// Its name and arguments, such that [`Action::parse`] gives the same action back.
+    /// Returns the name and arguments, which [`Action::parse`] turns back into this action.
     #[must_use]
     pub fn words(&self) -> Vec<String> {
-        let mut out = Spelling(vec![self.name().to_owned()]);
-        self.spell_arguments(&mut out);
+        let mut out = ArgWriter(vec![self.name().to_owned()]);
+        self.write_args(&mut out);
         out.0
     }
 
-    fn spell_arguments(&self, out: &mut Spelling) {
+    fn write_args(&self, out: &mut ArgWriter) {
         match self {
             Self::NewPane { spec, direction } => {
                 out.flag("direction", direction.map(Direction::word));
@@ -457,7 +453,7 @@ impl Action {
                     out.flag("cwd", cwd.as_deref());
                 }
             }
-            Self::Arrange(a) => a.spell(out),
+            Self::Arrange(a) => a.write_args(out),
             Self::RenamePane(s)
             | Self::RenameTab(s)
             | Self::GoToTabName(s)
@@ -465,8 +461,8 @@ impl Action {
             | Self::Paste(s)
             | Self::SearchScrollback(s)
             | Self::SetTheme(s) => out.text(s),
-            Self::Session(op) => op.spell(out),
-            Self::Console(op) => op.spell(out),
+            Self::Session(op) => op.write_args(out),
+            Self::Console(op) => op.write_args(out),
             Self::MoveFocus(d) | Self::MoveFocusOrTab(d) => out.word(d),
             Self::FocusPane(id) => out.word(id),
             Self::Resize { change, direction } => {
@@ -545,7 +541,7 @@ impl Action {
 }
 
 impl Invocation {
-    /// The words of the whole line: the action's name, its target, its arguments.
+    /// Returns the whole command line: name, target flags and arguments.
     #[must_use]
     pub fn words(&self) -> Vec<String> {
         let mut words = self.action.words();

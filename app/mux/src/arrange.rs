@@ -1,28 +1,27 @@
-//! Actions on how panes lie: floating, stacked, in place of each other, in groups, arranged by layouts. Those without
-//! arguments are a list with their names and sentences, as the copy operations are; the others are [`Arrange`]. Data only:
-//! the model applies them.
+//! Layout actions: floating, stacking, replacing, grouping and arranging panes. [`PaneOp`] lists those without
+//! arguments and [`Arrange`] the others. The model applies them.
 
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    action::{Format, Spelling},
+    action::{ArgWriter, Format},
     ids::{Direction, PaneId, TabId},
     model::Frames,
-    place::{Coordinates, Follow, Rgb, Spot, Until},
+    place::{Coordinates, FocusPolicy, PanePosition, Rgb, WaitCondition},
     registry::Category,
     spec::PaneSpec,
 };
 
 macro_rules! pane_ops {
     ($($category:ident $variant:ident $name:literal $doc:literal;)*) => {
-        /// What can be done to panes and their arrangement without saying more.
+        /// A layout action without arguments.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
         pub enum PaneOp {
             $(#[doc = $doc] $variant,)*
         }
 
         impl PaneOp {
-            /// All of them.
+            /// All operations.
             pub const ALL: &'static [Self] = &[$(Self::$variant,)*];
 
             /// The action's name: `toggle-floating-panes`, ….
@@ -31,13 +30,13 @@ macro_rules! pane_ops {
                 match self { $(Self::$variant => $name,)* }
             }
 
-            /// One sentence on what it does.
+            /// Returns the one-sentence help text.
             #[must_use]
             pub const fn doc(self) -> &'static str {
                 match self { $(Self::$variant => $doc,)* }
             }
 
-            /// Where it stands in menus and manuals.
+            /// Returns its section in menus and the manual.
             #[must_use]
             pub const fn category(self) -> Category {
                 match self { $(Self::$variant => Category::$category,)* }
@@ -47,84 +46,81 @@ macro_rules! pane_ops {
 }
 
 pane_ops! {
-    Floating ToggleFloatingPanes "toggle-floating-panes" "Show the floating panes of a tab, or hide them; where there is none, open one.";
+    Floating ToggleFloatingPanes "toggle-floating-panes" "Show or hide the tab's floating panes; open one if there are none.";
     Floating ShowFloatingPanes "show-floating-panes" "Show the floating panes of a tab.";
-    Floating HideFloatingPanes "hide-floating-panes" "Hide the floating panes of a tab, but for those that are pinned.";
-    Floating ToggleFloating "toggle-pane-embed-or-floating" "Let a pane float over the others, or put it back among them.";
-    Floating TogglePinned "toggle-pane-pinned" "Keep a floating pane in sight when the others are hidden, or not.";
-    Panes MoveBackwards "move-pane-backwards" "Swap a pane with the one before it.";
-    Panes ToggleInGroup "toggle-pane-in-group" "Mark a pane, so that what is done to one of the marked is done to all; or take its mark away.";
-    Panes ToggleMarking "toggle-group-marking" "Mark every pane that gets the focus, or stop and take all marks away.";
-    Panes UndoRenamePane "undo-rename-pane" "Take a pane's name away.";
-    Panes ToggleSync "toggle-active-sync-tab" "Type into all panes of a tab at once, or into the focused one alone.";
-    Layout ToggleStack "toggle-stack" "Stack a pane with those beside it, or lay its stack out again.";
-    Layout ToggleBorderless "toggle-pane-borderless" "Take a pane's frame away, or give it back.";
-    Layout ToggleWholeScreen "toggle-no-ui-fullscreen" "Let a pane fill the whole screen, the bars too, or put it back.";
-    Layout NextLayout "next-swap-layout" "Arrange the panes of a tab by its next layout.";
-    Layout PreviousLayout "previous-swap-layout" "Arrange the panes of a tab by its layout before.";
-    Tabs UndoRenameTab "undo-rename-tab" "Take a tab's name away.";
+    Floating HideFloatingPanes "hide-floating-panes" "Hide the tab's floating panes, except pinned ones.";
+    Floating ToggleFloating "toggle-pane-embed-or-floating" "Switch a pane between floating and tiled.";
+    Floating TogglePinned "toggle-pane-pinned" "Pin or unpin a floating pane; a pinned pane is always visible.";
+    Panes MoveBackwards "move-pane-backwards" "Swap a pane with the previous one.";
+    Panes ToggleInGroup "toggle-pane-in-group" "Mark or unmark a pane; actions on a marked pane apply to all marked panes.";
+    Panes ToggleMarking "toggle-group-marking" "Mark every pane that gets the focus, or stop and clear all marks.";
+    Panes UndoRenamePane "undo-rename-pane" "Reset a pane's name.";
+    Panes ToggleSync "toggle-active-sync-tab" "Toggle sending input to all panes of the tab.";
+    Layout ToggleStack "toggle-stack" "Stack a pane with its neighbours, or unstack them.";
+    Layout ToggleBorderless "toggle-pane-borderless" "Show or hide a pane's frame.";
+    Layout ToggleWholeScreen "toggle-no-ui-fullscreen" "Toggle fullscreen for a pane, covering the bars too.";
+    Layout NextLayout "next-swap-layout" "Switch the tab to the next layout.";
+    Layout PreviousLayout "previous-swap-layout" "Switch the tab to the previous layout.";
+    Tabs UndoRenameTab "undo-rename-tab" "Reset a tab's name.";
     Scroll EditScrollback "edit-scrollback" "Open a pane's text in your editor, in place of the pane until it closes.";
-    Settings SetDarkTheme "set-dark-theme" "Change to the dark theme of the configuration.";
-    Settings SetLightTheme "set-light-theme" "Change to the light theme of the configuration.";
-    Settings ToggleTheme "toggle-theme" "Change between the dark and the light theme of the configuration.";
-    Session SaveSession "save-session" "Write the session to disk now, for resurrection.";
-    Inspect AreFloatingPanesVisible "are-floating-panes-visible" "Write true or false; the exit status is 1 when they are not.";
-    Inspect QueryTabNames "query-tab-names" "Write the names of the tabs, one a line.";
+    Settings SetDarkTheme "set-dark-theme" "Switch to the configured dark theme.";
+    Settings SetLightTheme "set-light-theme" "Switch to the configured light theme.";
+    Settings ToggleTheme "toggle-theme" "Switch between the configured dark and light themes.";
+    Session SaveSession "save-session" "Save the session to disk now, so that it can be restored.";
+    Inspect AreFloatingPanesVisible "are-floating-panes-visible" "Print whether floating panes are visible (true or false); exit with 1 if not.";
+    Inspect QueryTabNames "query-tab-names" "Print the tab names, one per line.";
 }
 
-/// A new pane, with where it goes.
+/// A request to open a pane.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Opening {
-    /// What it runs.
+pub struct OpenRequest {
+    /// The program or engine to run.
     pub spec: PaneSpec,
-    /// Where it goes.
-    pub spot: Spot,
-    /// Whether the focus goes there.
-    pub follow: Follow,
-    /// Until when the command line waits for it.
-    pub until: Option<Until>,
+    /// Its position.
+    pub spot: PanePosition,
+    /// Whether it gets the focus.
+    pub follow: FocusPolicy,
+    /// The event that the command line waits for, if any.
+    pub until: Option<WaitCondition>,
 }
 
-/// Where a layout comes from.
+/// The source of a layout.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LayoutSource {
-    /// The one the session began with.
+    /// The session's initial layout.
     Usual,
     /// A layout's name, or a file.
     Named(String),
-    /// Its text.
+    /// KDL text.
     Text(String),
 }
 
-/// Which tabs a layout is laid over.
+/// The tabs that `override-layout` changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Scope {
-    /// All: the first over the first, and so on; further ones open new tabs.
+    /// All tabs, matched in order. The layout's extra tabs are opened.
     Session,
-    /// The active one, by the layout's first tab.
+    /// The active tab, using the layout's first tab.
     ActiveTab,
 }
 
-/// What becomes of panes that a layout has no place for.
+/// The policy for panes that do not fit into a layout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Surplus {
-    /// They are closed.
+pub enum SurplusPolicy {
+    /// Close them.
     Close,
-    /// They are put beside the others.
+    /// Keep them beside the others.
     Keep,
 }
 
-/// What can be done to panes and their arrangement, with arguments. The registry documents each by name.
+/// A layout action with arguments. Each is documented in the registry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(
-    missing_docs,
-    reason = "the registry documents each by name, and a test sees to it that it does"
-)]
+#[expect(missing_docs, reason = "the registry documents each by name, which a test checks")]
 pub enum Arrange {
-    /// `new-pane`, when it says more than [`crate::Action::NewPane`] can.
-    Open(Opening),
-    /// The same with a file in the person's editor, as [`PaneSpec::EDIT`] says.
-    Edit(Opening),
+    /// `new-pane` with options that [`crate::Action::NewPane`] cannot express.
+    Open(OpenRequest),
+    /// Opens the file in [`PaneSpec::EDIT`] in the user's editor.
+    Edit(OpenRequest),
     Coordinates {
         at: Coordinates,
         pinned: Option<bool>,
@@ -132,17 +128,17 @@ pub enum Arrange {
     },
     Borderless(bool),
     FrameStyle(Frames),
-    /// Without any colour, the pane's own are taken away.
+    /// With neither colour set, resets the pane's colours.
     Color {
         fg: Option<Rgb>,
         bg: Option<Rgb>,
     },
-    /// Without any pane, those that are marked.
+    /// An empty list means the marked panes.
     Stack(Vec<PaneId>),
     SelectLayout(String),
     OverrideLayout {
         from: LayoutSource,
-        surplus: Surplus,
+        surplus: SurplusPolicy,
         scope: Scope,
     },
     Join {
@@ -166,7 +162,7 @@ pub enum Arrange {
 }
 
 impl Arrange {
-    /// Its name in the registry.
+    /// Returns its name in the registry.
     #[must_use]
     pub const fn name(&self) -> &'static str {
         match self {
@@ -191,7 +187,7 @@ impl Arrange {
         }
     }
 
-    pub(crate) fn spell(&self, out: &mut Spelling) {
+    pub(crate) fn write_args(&self, out: &mut ArgWriter) {
         match self {
             Self::Open(o) => {
                 out.opening(o);
@@ -229,7 +225,7 @@ impl Arrange {
             Self::Stack(panes) => panes.iter().for_each(|p| out.word(p)),
             Self::SelectLayout(name) => out.text(name),
             Self::OverrideLayout { from, surplus, scope } => {
-                if *surplus == Surplus::Keep {
+                if *surplus == SurplusPolicy::Keep {
                     out.word("--retain-existing-terminal-panes");
                 }
                 if *scope == Scope::ActiveTab {
@@ -270,32 +266,32 @@ impl Arrange {
     }
 }
 
-impl Spelling {
-    /// What is said of a new pane's place.
-    fn opening(&mut self, o: &Opening) {
+impl ArgWriter {
+    /// Appends the flags for a new pane's position, focus and blocking.
+    fn opening(&mut self, o: &OpenRequest) {
         match &o.spot {
-            Spot::Tiled(side) => self.flag("direction", side.map(Direction::word)),
-            Spot::Floating { at, pinned } => {
+            PanePosition::Tiled(side) => self.flag("direction", side.map(Direction::word)),
+            PanePosition::Floating { at, pinned } => {
                 self.word("--floating");
                 self.coordinates(at);
                 self.switch_value("pinned", Some(true).filter(|_| *pinned));
             }
-            Spot::InPlace { close_replaced } => {
+            PanePosition::InPlace { close_replaced } => {
                 self.word("--in-place");
                 if *close_replaced {
                     self.word("--close-replaced-pane");
                 }
             }
-            Spot::Stacked => self.word("--stacked"),
+            PanePosition::Stacked => self.word("--stacked"),
         }
-        if o.follow == Follow::No {
+        if o.follow == FocusPolicy::No {
             self.word("--no-focus");
         }
         match o.until {
-            Some(Until::Closed) => self.word("--blocking"),
-            Some(Until::Exit) => self.word("--block-until-exit"),
-            Some(Until::Success) => self.word("--block-until-exit-success"),
-            Some(Until::Failure) => self.word("--block-until-exit-failure"),
+            Some(WaitCondition::Closed) => self.word("--blocking"),
+            Some(WaitCondition::Exit) => self.word("--block-until-exit"),
+            Some(WaitCondition::Success) => self.word("--block-until-exit-success"),
+            Some(WaitCondition::Failure) => self.word("--block-until-exit-failure"),
             None => {}
         }
     }

@@ -1,13 +1,13 @@
-//! Arrangements: descriptions of a tab given exactly as many places as there are panes, the presets, and which pane takes
-//! which place. Pure functions on descriptions; nothing here knows sizes or the screen.
+//! Arrangements: the layout presets, fitting a layout to a number of panes, and assigning panes to its slots. These are
+//! pure functions on specs and do not depend on the screen size.
 
 use crate::{
     ids::{Axis, PaneId},
     place::{Coordinates, Measure},
-    spec::{Dim, Fit, Node, PaneSpec, SwapLayout},
+    spec::{Dim, Node, PaneCountRange, PaneSpec, SwapLayout},
 };
 
-/// The names of the presets for tiled panes, in the order in which they are gone through: tmux's five, and zellij's stack.
+/// Presets for tiled panes, in cycling order: tmux's five, and zellij's stack.
 pub(crate) const TILED: [&str; 6] = [
     "even-horizontal",
     "even-vertical",
@@ -28,7 +28,7 @@ fn split(axis: Axis, children: Vec<Node>) -> Node {
     }
 }
 
-/// Rows and columns for so many panes, as square as they can be.
+/// Returns the rows and columns of the most nearly square grid for `count` panes.
 fn grid(count: usize) -> (usize, usize) {
     let mut rows = 1;
     let mut cols = 1;
@@ -41,7 +41,7 @@ fn grid(count: usize) -> (usize, usize) {
     (rows, cols)
 }
 
-/// A preset's form for so many tiled panes.
+/// Builds a preset for `count` tiled panes.
 pub(crate) fn tiled(name: &str, count: usize) -> Option<Node> {
     let main = || Node::default().sized(Some(Dim::Percent(60.0)));
     Some(match name {
@@ -66,7 +66,7 @@ pub(crate) fn tiled(name: &str, count: usize) -> Option<Node> {
     })
 }
 
-/// A preset's form for so many floating panes.
+/// Builds a preset for `count` floating panes.
 pub(crate) fn floating(name: &str, count: usize) -> Option<Vec<Coordinates>> {
     let percent = |part: usize, of: usize| Some(Measure::Percent(u8::try_from(part * 100 / of.max(1)).unwrap_or(100)));
     let at = |i: usize| match name {
@@ -91,7 +91,8 @@ pub(crate) fn floating(name: &str, count: usize) -> Option<Vec<Coordinates>> {
     (0..count).map(at).collect()
 }
 
-/// The arrangement of this name for so many panes: one of the session's own first, then a preset.
+/// Looks up an arrangement among the session's own, then the presets. Returns `Some(None)` if it exists but not for
+/// `count` panes.
 pub(crate) fn named<T: Clone>(
     name: &str,
     count: usize,
@@ -104,16 +105,16 @@ pub(crate) fn named<T: Clone>(
     }
 }
 
-/// The names that there are for so many panes, in order: the session's own, or the presets where it has none.
+/// Returns the session's arrangements for `count` panes, in order, or the presets if it defines none.
 pub(crate) fn names<'a, T>(own: &'a [SwapLayout<T>], presets: &'a [&'a str], count: usize) -> Vec<&'a str> {
     if own.is_empty() {
         return presets.to_vec();
     }
-    let fits = |l: &&SwapLayout<T>| l.forms.iter().any(|(fit, _): &(Fit, T)| fit.holds(count));
+    let fits = |l: &&SwapLayout<T>| l.forms.iter().any(|(fit, _): &(PaneCountRange, T)| fit.holds(count));
     own.iter().filter(fits).map(|l| l.name.as_str()).collect()
 }
 
-/// What the places of a description say of their panes, in order.
+/// Returns the pane spec of each slot, in order.
 pub(crate) fn places(node: &Node) -> Vec<&PaneSpec> {
     match node {
         Node::Pane { spec, .. } => vec![spec],
@@ -130,12 +131,12 @@ fn has_rest(node: &Node) -> bool {
     }
 }
 
-/// A description with exactly `count` places: what is over goes where it says so, or at the end; places that nobody would
-/// take are left out from the end.
+/// Fits a layout to exactly `count` slots. Extra slots go at its [`Node::Rest`], or at the end. Unneeded slots are
+/// removed from the end.
 pub(crate) fn with_places(root: &Node, count: usize) -> Node {
     let fixed = places(root).len();
     let rest = if has_rest(root) {
-        // Where the others go there is always one, as there is in zellij.
+        // As in zellij, `Rest` always gets at least one pane.
         count.saturating_sub(fixed).max(1)
     } else {
         0
@@ -187,12 +188,12 @@ fn grow(node: &Node, rest: usize, left: &mut usize) -> Vec<Node> {
     }
 }
 
-/// Whether a description names what runs there.
+/// Whether a spec names a command, an engine or a file to edit.
 pub(crate) fn is_named(s: &PaneSpec) -> bool {
     s.kind != PaneSpec::TERMINAL || s.command.is_some() || s.args.contains_key(PaneSpec::EDIT)
 }
 
-/// Whether two descriptions name the same program or engine, wherever it runs and whatever it is called.
+/// Whether two specs run the same program or engine, ignoring directory and name.
 fn same(a: &PaneSpec, b: &PaneSpec) -> bool {
     let args = |s: &PaneSpec| {
         let mut args = s.args.clone();
@@ -202,10 +203,14 @@ fn same(a: &PaneSpec, b: &PaneSpec) -> bool {
     a.kind == b.kind && a.command == b.command && args(a) == args(b)
 }
 
-/// A description without the places that name something which none of these panes runs; `None` when nothing is left.
-pub(crate) fn without_strangers(node: &Node, panes: &mut Vec<&PaneSpec>) -> Option<Node> {
-    let mut through =
-        |children: &[Node]| -> Vec<Node> { children.iter().filter_map(|c| without_strangers(c, panes)).collect() };
+/// Removes the slots that name something none of `panes` runs. Returns `None` if no slot is left.
+pub(crate) fn without_unmatched_slots(node: &Node, panes: &mut Vec<&PaneSpec>) -> Option<Node> {
+    let mut through = |children: &[Node]| -> Vec<Node> {
+        children
+            .iter()
+            .filter_map(|c| without_unmatched_slots(c, panes))
+            .collect()
+    };
     match node {
         Node::Pane { spec, .. } if is_named(spec) => {
             let at = panes.iter().position(|s| same(spec, s))?;
@@ -232,8 +237,8 @@ pub(crate) fn without_strangers(node: &Node, panes: &mut Vec<&PaneSpec>) -> Opti
     }
 }
 
-/// Which pane takes which place: a place that names a program or an engine takes the pane that runs it, and the others are
-/// taken in order by panes that may have `any` place. Gives a pane for each place, or `None`, and the panes that are left.
+/// Assigns panes to slots. A slot that names a program or engine gets the pane that runs it. The other slots are filled
+/// in order with panes for which `any` holds. Returns each slot's pane and the unassigned panes.
 pub(crate) fn assign(
     places: &[&PaneSpec],
     panes: &[(PaneId, &PaneSpec)],

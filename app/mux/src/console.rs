@@ -1,17 +1,16 @@
-//! Actions on what the panes have in common (the time cursor, the recording, pipes, alerts), and pipes and alerts as they are
-//! declared. The model keeps the declarations, so that they are dumped and outlive a server with the layout; what they mean is
-//! the session's business.
+//! Actions on the time cursor, the recording, pipes and alerts. The model stores pipe and alert declarations so that
+//! they are saved with the layout. The session interprets them.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    action::{Action, Spelling},
+    action::{Action, ArgWriter},
     registry::Arg,
 };
 
-/// What a rule declares.
+/// The kind of a [`Rule`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RuleKind {
     /// A pipe.
@@ -21,7 +20,7 @@ pub enum RuleKind {
 }
 
 impl RuleKind {
-    /// Its node in a layout.
+    /// Returns its node name in a layout.
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
@@ -30,7 +29,7 @@ impl RuleKind {
         }
     }
 
-    /// Its settings, the same in a layout and in an action; the first must be there.
+    /// Returns its settings, which layouts and actions share. The first is required.
     #[must_use]
     pub const fn settings(self) -> &'static [Arg] {
         match self {
@@ -43,65 +42,65 @@ impl RuleKind {
 /// A pipe or an alert.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rule {
-    /// Which.
+    /// Pipe or alert.
     pub kind: RuleKind,
-    /// By the names of [`RuleKind::settings`].
+    /// Values, keyed by the names in [`RuleKind::settings`].
     pub settings: BTreeMap<String, String>,
 }
 
-/// What can be done with the panes together.
+/// An action that spans panes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConsoleOp {
     /// Show what every pane did around the time cursor.
     Around,
     /// Open the time menu.
     TimeMenu,
-    /// Ask for a time to move all panes to.
+    /// Prompt for a time to move all panes to.
     TimePrompt,
     /// Go back to the pane and the time before the last jump.
     Back,
     /// Show the record behind the newest alert, and what happened around it.
     GoToAlert,
-    /// Ask for a note.
+    /// Prompt for a note.
     NotePrompt,
     /// Show pipes, alerts and the recorder, with their counts.
     Pipes,
     /// Choose where to pipe the pane's records.
     PipePicker,
-    /// Leave the pane out of the recording, or take it in again.
+    /// Toggle recording of the pane.
     ToggleRecording,
     /// Choose a saved filter for the pane.
     ViewPicker,
-    /// Show the next hint of the tour, or begin it.
+    /// Start the tour, or show its next hint.
     TourNext,
     /// End the tour.
     TourSkip,
-    /// Write pipes, alerts, the recorder and the time cursor as JSON.
+    /// Print pipes, alerts, the recorder and the time cursor as JSON.
     Status,
     /// Open the timeline of all records.
     Timeline(String),
     /// Move the time cursor of all panes.
     Time(String),
-    /// Put a note into the recording, at this moment.
+    /// Add a note to the recording at the current time.
     Note(String),
     /// Set the pane's filter.
     Filter(String),
     /// Save the pane's filter under a name, for every pane and --view.
     SaveView(String),
-    /// Take a pipe away.
+    /// Remove a pipe.
     RemovePipe(String),
-    /// Take an alert away.
+    /// Remove an alert.
     RemoveAlert(String),
 
     /// Declare a pipe or an alert.
     Add(Rule),
-    /// Write a stretch of the recording to a file, in the form that its name says.
+    /// Export a time range of the recording. The file's extension selects the format.
     Export {
         /// The file.
         path: String,
-        /// Where the stretch begins.
+        /// Start of the range.
         from: Option<String>,
-        /// Where it ends.
+        /// End of the range.
         to: Option<String>,
     },
 }
@@ -140,7 +139,7 @@ impl ConsoleOp {
         }
     }
 
-    pub(crate) fn spell(&self, out: &mut Spelling) {
+    pub(crate) fn write_args(&self, out: &mut ArgWriter) {
         match self {
             Self::Timeline(text) | Self::Filter(text) if text.is_empty() => {}
             Self::Timeline(text)

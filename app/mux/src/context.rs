@@ -1,24 +1,23 @@
-//! What can be done now, and why not. A [`Context`] is a small picture of the session; [`enabled`] judges an action's
-//! name by it, for menus and the palette, which show what cannot be done with the reason. It decides nothing: whether an
-//! action is carried out is the model's own check.
+//! Action availability for menus and the palette, which show why an action is disabled. This is advisory: the model
+//! checks again when the action runs.
 
 use crate::mode::Mode;
 
-/// What there is, as far as it decides what can be done. The model fills in what it knows; `scrolled`, `has_selection`,
-/// `has_search` and `clients` are the session's to set.
+/// The session state that decides which actions are available. The session sets `scrolled`, `has_selection` and
+/// `has_search`, and the model sets the rest.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Context {
     /// Panes in the active tab.
     pub panes: usize,
-    /// Panes among which the focus goes round: the floating ones while one of them has it, else the tiled ones.
+    /// Panes in the focused layer, floating or tiled.
     pub layer: usize,
-    /// Panes that float.
+    /// Number of floating panes.
     pub floats: usize,
     /// The focused pane floats.
     pub floating: bool,
-    /// Panes that are marked.
+    /// Number of marked panes.
     pub marked: usize,
-    /// Tabs.
+    /// Number of tabs.
     pub tabs: usize,
     /// The kind of the focused pane.
     pub focused_kind: Option<String>,
@@ -40,7 +39,7 @@ pub struct Context {
     pub has_search: bool,
 }
 
-/// Whether an action can be done now, or the reason why not. A name that is no action is not judged.
+/// Checks whether an action is available. Unknown names are accepted.
 ///
 /// # Errors
 /// The reason, as a clause that can follow “cannot: ”.
@@ -54,7 +53,7 @@ pub fn enabled(action_name: &str, context: &Context) -> Result<(), &'static str>
         }
         "write" | "write-chars" | "send-keys" | "paste" | "send-leader" => {
             no_pane()?;
-            deny(context.focused_dead, "the pane's program has ended")
+            deny(context.focused_dead, "the pane's program has exited")
         }
         "move-focus"
         | "focus-next-pane"
@@ -73,7 +72,10 @@ pub fn enabled(action_name: &str, context: &Context) -> Result<(), &'static str>
             no_pane()?;
             let alone = context.layer < 2 && !context.floating;
             deny(alone, "there is only one pane in this tab")?;
-            deny(action_name == "toggle-stack" && context.floating, "the pane floats")
+            deny(
+                action_name == "toggle-stack" && context.floating,
+                "the pane is floating",
+            )
         }
         "next-swap-layout" | "previous-swap-layout" | "select-layout" => {
             no_pane()?;
@@ -83,23 +85,23 @@ pub fn enabled(action_name: &str, context: &Context) -> Result<(), &'static str>
         "toggle-pane-embed-or-floating" => {
             no_pane()?;
             let alone = context.layer < 2 && !context.floating;
-            deny(alone, "it is the only pane of this tab that does not float")
+            deny(alone, "this is the tab's only tiled pane")
         }
         "toggle-pane-pinned" | "change-floating-pane-coordinates" => {
             no_pane()?;
-            deny(!context.floating, "the pane does not float")
+            deny(!context.floating, "the pane is not floating")
         }
         "show-floating-panes" | "hide-floating-panes" => {
             deny(context.tabs == 0, "there is no tab")?;
             deny(context.floats == 0, "there are no floating panes")?;
             match action_name {
-                "show-floating-panes" => deny(context.floating, "the floating panes are shown already"),
-                _ => deny(!context.floating, "no floating pane is shown"),
+                "show-floating-panes" => deny(context.floating, "the floating panes are already visible"),
+                _ => deny(!context.floating, "no floating pane is visible"),
             }
         }
         "stack-panes" => {
             no_pane()?;
-            let few = "fewer than two panes are marked; toggle-pane-in-group marks one";
+            let few = "fewer than two panes are marked; mark panes with toggle-pane-in-group";
             deny(context.marked < 2, few)
         }
         "focus-last-pane" => {
@@ -151,23 +153,23 @@ pub fn enabled(action_name: &str, context: &Context) -> Result<(), &'static str>
         | "go-to-line" => no_pane(),
         "scroll-down" | "page-scroll-down" | "half-page-scroll-down" | "scroll-to-bottom" => {
             no_pane()?;
-            deny(!context.scrolled, "the pane shows its newest lines already")
+            deny(!context.scrolled, "already at the bottom")
         }
         "scroll-up" | "page-scroll-up" | "half-page-scroll-up" | "scroll-to-top" => no_pane(),
         "copy-yank" | "copy-swap-ends" => {
             no_pane()?;
-            deny(context.mode != Mode::Copy, "only in the copy mode")?;
+            deny(context.mode != Mode::Copy, "only in copy mode")?;
             deny(!context.has_selection, "nothing is selected")
         }
         "copy-search-next" | "copy-search-previous" => {
             no_pane()?;
-            deny(context.mode != Mode::Copy, "only in the copy mode")?;
-            deny(!context.has_search, "nothing has been searched for")
+            deny(context.mode != Mode::Copy, "only in copy mode")?;
+            deny(!context.has_search, "no active search")
         }
         "copy-hints" | "copy-last-output" => no_pane(),
         name if name.starts_with("copy-") => {
             no_pane()?;
-            deny(context.mode != Mode::Copy, "only in the copy mode")
+            deny(context.mode != Mode::Copy, "only in copy mode")
         }
         _ => Ok(()),
     }

@@ -1,5 +1,4 @@
-//! What can go wrong, as sentences a person can act on. Two families: words that are no action ([`ActionError`],
-//! [`WordsError`]), and actions that cannot be done as things stand ([`Refusal`]).
+//! Errors from parsing an action ([`ActionError`], [`WordsError`]) and from applying one ([`ApplyError`]).
 
 use crate::ids::{Direction, PaneId, TabId};
 
@@ -9,32 +8,32 @@ fn hint(closest: Option<&str>) -> String {
         .unwrap_or_default()
 }
 
-/// Why words are no action.
+/// An error in an action's name or arguments.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ActionError {
     /// The line is empty.
-    #[error("an action's name is missing; \u{201c}list-commands\u{201d} shows them all")]
+    #[error("missing action name; \u{201c}list-commands\u{201d} lists all actions")]
     Empty,
     /// No action has this name.
-    #[error("there is no action \u{201c}{name}\u{201d}{}", hint(*closest))]
+    #[error("unknown action \u{201c}{name}\u{201d}{}", hint(*closest))]
     Unknown {
         /// The name as given.
         name: String,
-        /// The name that is most like it.
+        /// The most similar known name.
         closest: Option<&'static str>,
     },
     /// An argument is missing.
-    #[error("{action} needs {argument}: {usage}")]
+    #[error("{action}: missing {argument}; usage: {usage}")]
     Missing {
         /// The action.
         action: &'static str,
-        /// What is missing.
+        /// The missing argument.
         argument: String,
-        /// How the action is written.
+        /// The action's usage line.
         usage: String,
     },
-    /// A value is not what the argument takes.
-    #[error("{action}: {argument} cannot be \u{201c}{value}\u{201d}: {expected}")]
+    /// An argument has an invalid value.
+    #[error("{action}: invalid {argument} \u{201c}{value}\u{201d}: {expected}")]
     Value {
         /// The action.
         action: &'static str,
@@ -42,41 +41,41 @@ pub enum ActionError {
         argument: String,
         /// The value as given.
         value: String,
-        /// What it takes.
+        /// A description of the valid values.
         expected: String,
     },
     /// The action has no such flag.
-    #[error("{action} has no flag \u{201c}{flag}\u{201d}{}", hint(closest.as_deref()))]
+    #[error("{action}: unknown flag \u{201c}{flag}\u{201d}{}", hint(closest.as_deref()))]
     Flag {
         /// The action.
         action: &'static str,
         /// The flag as given.
         flag: String,
-        /// The flag that is most like it.
+        /// The most similar known flag.
         closest: Option<String>,
     },
-    /// A word too many.
-    #[error("{action} does not take \u{201c}{word}\u{201d}: {usage}")]
+    /// An unexpected argument.
+    #[error("{action}: unexpected argument \u{201c}{word}\u{201d}; usage: {usage}")]
     Extra {
         /// The action.
         action: &'static str,
-        /// The word.
+        /// The argument as given.
         word: String,
-        /// How the action is written.
+        /// The action's usage line.
         usage: String,
     },
-    /// Two flags that say different things.
-    #[error("{action}: {one} and {other} cannot go together")]
+    /// Two flags conflict.
+    #[error("{action}: {one} and {other} cannot be used together")]
     Conflict {
         /// The action.
         action: &'static str,
-        /// One of them.
+        /// The first flag.
         one: &'static str,
-        /// The other.
+        /// The second flag.
         other: &'static str,
     },
     /// A target is not an id.
-    #[error("{flag} needs a number, as {list} shows it, not \u{201c}{value}\u{201d}")]
+    #[error("invalid {flag} \u{201c}{value}\u{201d}: expected an ID from {list}")]
     Target {
         /// `--pane-id` or `--tab-id`.
         flag: &'static str,
@@ -87,10 +86,10 @@ pub enum ActionError {
     },
 }
 
-/// Why a line cannot be split into words.
+/// An error in splitting a command line into arguments.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WordsError {
-    /// A quote has no end.
+    /// A quote is not closed.
     #[error("the {quote} opened at column {} is never closed", at + 1)]
     Unclosed {
         /// The quote's character.
@@ -106,9 +105,9 @@ pub enum WordsError {
     },
 }
 
-/// Why an action cannot be done as things stand. Nothing has changed when one is given.
+/// The reason why an action cannot be applied in the current state. The model is left unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum ApplyError {
     /// The session has no pane.
     #[error("there is no pane")]
     NoPane,
@@ -116,25 +115,25 @@ pub enum Refusal {
     #[error("there is no tab")]
     NoTab,
     /// No pane has this id.
-    #[error("there is no pane {0}")]
+    #[error("pane {0} not found")]
     UnknownPane(PaneId),
     /// No tab has this id.
-    #[error("there is no tab with the id {0}")]
+    #[error("tab with ID {0} not found")]
     UnknownTab(TabId),
-    /// No tab stands at this place.
-    #[error("there is no tab {index}: the tabs are numbered 1 to {count}")]
+    /// The tab index is out of range.
+    #[error("tab {index} not found: tabs are numbered 1 to {count}")]
     NoTabAt {
-        /// The place, from 1.
+        /// The index, from 1.
         index: u32,
         /// How many tabs there are.
         count: usize,
     },
     /// No tab has this name.
-    #[error("there is no tab \u{201c}{name}\u{201d}{}", hint(closest.as_deref()))]
+    #[error("tab \u{201c}{name}\u{201d} not found{}", hint(closest.as_deref()))]
     NoTabNamed {
         /// The name.
         name: String,
-        /// The tab's name that is most like it.
+        /// The most similar tab name.
         closest: Option<String>,
     },
     /// The focus cannot move that way.
@@ -151,35 +150,35 @@ pub enum Refusal {
     /// The session has one tab.
     #[error("there is only one tab")]
     OnlyTab,
-    /// All other panes of the tab float.
-    #[error("it is the only pane of this tab that does not float")]
+    /// The pane is the tab's only tiled pane.
+    #[error("this is the tab's only tiled pane")]
     OnlyTile,
     /// The pane does not float.
-    #[error("the pane does not float")]
+    #[error("the pane is not floating")]
     NotFloating,
     /// The pane floats.
-    #[error("the pane floats")]
+    #[error("the pane is floating")]
     Floats,
     /// The tab has no floating pane.
     #[error("there are no floating panes")]
     NoFloating,
     /// The floating panes are shown.
-    #[error("the floating panes are shown already")]
+    #[error("the floating panes are already visible")]
     FloatingShown,
     /// The floating panes are hidden.
-    #[error("no floating pane is shown")]
+    #[error("no floating pane is visible")]
     FloatingHidden,
     /// Fewer than two panes are marked.
-    #[error("fewer than two panes are marked; toggle-pane-in-group marks one")]
+    #[error("fewer than two panes are marked; mark panes with toggle-pane-in-group")]
     NoGroup,
     /// A floating pane cannot go further.
-    #[error("the pane is at the edge already")]
+    #[error("the pane is already at the edge")]
     AtEdge,
-    /// A pane and itself.
-    #[error("that is the same pane")]
+    /// Both operands are the same pane.
+    #[error("source and target are the same pane")]
     SamePane,
-    /// The pane lies under another one that took its place.
-    #[error("pane {pane} waits under pane {by}, which took its place")]
+    /// The pane is hidden by one that was opened in its place.
+    #[error("pane {pane} is hidden by pane {by}, which was opened in its place")]
     Covered {
         /// The pane.
         pane: PaneId,
@@ -187,25 +186,25 @@ pub enum Refusal {
         by: PaneId,
     },
     /// No arrangement has this name.
-    #[error("there is no layout \u{201c}{name}\u{201d} to arrange panes by{}", hint(closest.as_deref()))]
+    #[error("no layout named \u{201c}{name}\u{201d}{}", hint(closest.as_deref()))]
     NoLayout {
         /// The name.
         name: String,
-        /// The name that is most like it.
+        /// The most similar known name.
         closest: Option<String>,
     },
-    /// None of the layout file's arrangements is for so many panes.
-    #[error("no layout of the session is for {count} panes")]
+    /// None of the layout file's arrangements fits the number of panes.
+    #[error("none of the session's layouts fits {count} panes")]
     NoArrangement {
-        /// How many there are.
+        /// The number of panes.
         count: usize,
     },
     /// The arrangement is for another number of panes.
-    #[error("the layout \u{201c}{name}\u{201d} is not for {count} panes")]
+    #[error("the layout \u{201c}{name}\u{201d} does not fit {count} panes")]
     NoForm {
         /// Its name.
         name: String,
-        /// How many there are.
+        /// The number of panes.
         count: usize,
     },
     /// No other pane had the focus before.

@@ -1,16 +1,15 @@
-//! Identities and directions. Small copyable values with a text form; this module owns no state and hands out no ids
-//! (the model does, from 1 up, and never gives one out twice).
+//! IDs and directions, with their text forms. The model allocates IDs from 1 and never reuses one.
 
 use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
-/// A pane's identity, for as long as the session lives.
+/// A pane's ID, unique for the life of the session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct PaneId(pub u32);
 
-/// A tab's identity, for as long as the session lives; not its place in the tab bar.
+/// A tab's ID, unique for the life of the session. Not its position in the tab bar.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct TabId(pub u32);
@@ -27,29 +26,29 @@ impl fmt::Display for TabId {
     }
 }
 
-/// A word that is none of those that are known.
+/// An error in parsing a keyword or value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("\u{201c}{value}\u{201d} is not {what}: {expected}")]
+#[error("\u{201c}{value}\u{201d} is not {what}: expected {expected}")]
 pub struct ParseWordError {
-    /// The word.
+    /// The input.
     pub value: String,
-    /// What it should have been, with its article.
+    /// The expected type, with its article: "a direction".
     pub what: &'static str,
-    /// The words that would do.
+    /// A description of the valid values.
     pub expected: String,
 }
 
-/// A way on the screen.
+/// A direction on the screen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Direction {
-    /// To smaller columns.
+    /// Towards the first column.
     Left,
-    /// To greater columns.
+    /// Towards the last column.
     Right,
-    /// To smaller rows.
+    /// Towards the first row.
     Up,
-    /// To greater rows.
+    /// Towards the last row.
     Down,
 }
 
@@ -57,7 +56,7 @@ impl Direction {
     /// All four.
     pub const ALL: [Self; 4] = [Self::Left, Self::Right, Self::Up, Self::Down];
 
-    /// Its word: `left`, `right`, `up`, `down`.
+    /// Returns `left`, `right`, `up` or `down`.
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
@@ -68,7 +67,7 @@ impl Direction {
         }
     }
 
-    /// The way back.
+    /// Returns the opposite direction.
     #[must_use]
     pub const fn opposite(self) -> Self {
         match self {
@@ -79,7 +78,7 @@ impl Direction {
         }
     }
 
-    /// The axis it runs along.
+    /// Returns the axis that it runs along.
     #[must_use]
     pub const fn axis(self) -> Axis {
         match self {
@@ -127,7 +126,7 @@ pub enum Side {
 }
 
 impl Side {
-    /// Its word: `left`, `right`.
+    /// Returns `left` or `right`.
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
@@ -158,7 +157,7 @@ impl FromStr for Side {
     }
 }
 
-/// How a split lays out its children.
+/// The axis along which a split lays out its children.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Axis {
@@ -169,7 +168,7 @@ pub enum Axis {
 }
 
 impl Axis {
-    /// The other one.
+    /// Returns the perpendicular axis.
     #[must_use]
     pub const fn other(self) -> Self {
         match self {

@@ -1,5 +1,4 @@
-//! The keymap as data: for each mode, which chord runs which actions, in the order of the file it came from. It owns the
-//! bindings and the leader, and knows nothing of when a mode is entered or left; that is [`crate::Model::key`].
+//! The leader and each mode's key bindings, in file order. Mode changes are handled by [`crate::Model::key`].
 
 use std::collections::VecDeque;
 
@@ -7,7 +6,7 @@ use qd_tty::Chord;
 
 use crate::{action::Action, mode::Mode};
 
-/// What a chord does.
+/// The actions bound to a chord.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Binding {
     /// The actions, run in order.
@@ -25,7 +24,7 @@ pub struct Keymap {
 }
 
 impl Keymap {
-    /// An empty keymap with this leader; `None` has no leader at all.
+    /// Creates an empty keymap with an optional leader.
     #[must_use]
     pub fn new(leader: Option<Chord>) -> Self {
         Self {
@@ -70,11 +69,11 @@ impl Keymap {
     }
 
     fn list_mut(&mut self, mode: Mode) -> &mut Vec<(Chord, Binding)> {
-        // `Mode` has as many values as the array has places, so the modulus changes nothing.
+        // The modulus is a no-op: the array has one entry per `Mode`.
         &mut self.modes[mode as usize % Mode::ALL.len()]
     }
 
-    /// Binds a chord in a mode and gives back what it did before; a chord that was bound keeps its place in the order.
+    /// Binds a chord in a mode and returns its previous binding. A rebound chord keeps its position.
     pub fn bind(&mut self, mode: Mode, chord: Chord, binding: Binding) -> Option<Binding> {
         let list = self.list_mut(mode);
         match list.iter_mut().find(|(c, _)| *c == chord) {
@@ -86,19 +85,19 @@ impl Keymap {
         }
     }
 
-    /// Takes a chord's binding away and gives it back.
+    /// Removes and returns a chord's binding.
     pub fn unbind(&mut self, mode: Mode, chord: &Chord) -> Option<Binding> {
         let list = self.list_mut(mode);
         let at = list.iter().position(|(c, _)| c == chord)?;
         Some(list.remove(at).1)
     }
 
-    /// Takes every binding of a mode away.
+    /// Removes all bindings of a mode.
     pub fn clear(&mut self, mode: Mode) {
         self.list_mut(mode).clear();
     }
 
-    /// What a chord does in a mode.
+    /// Returns a chord's binding in a mode.
     #[must_use]
     pub fn get(&self, mode: Mode, chord: &Chord) -> Option<&Binding> {
         self.list(mode).iter().find(|(c, _)| c == chord).map(|(_, b)| b)
@@ -111,7 +110,7 @@ impl Keymap {
 
     fn find(&self, wanted: impl Fn(&Action) -> bool) -> Vec<(Mode, Chord)> {
         let does = |b: &Binding| {
-            // A binding that does something and then switches the mode is known by what it does.
+            // Ignore mode switches, unless the binding has no other action.
             let mut main = b.actions.iter().filter(|a| !matches!(a, Action::SwitchMode(_)));
             match (main.next(), main.next()) {
                 (Some(a), None) => wanted(a),
@@ -123,19 +122,19 @@ impl Keymap {
         Mode::ALL.into_iter().flat_map(in_mode).collect()
     }
 
-    /// Where an action is bound, alone or with a switch of the mode.
+    /// Returns the keys bound to an action, alone or with a mode switch.
     #[must_use]
     pub fn keys_for(&self, action: &Action) -> Vec<(Mode, Chord)> {
         self.find(|a| a == action)
     }
 
-    /// Where an action of this name is bound, whatever its arguments.
+    /// Returns the keys bound to an action of this name, with any arguments.
     #[must_use]
     pub fn chords_for_name(&self, name: &str) -> Vec<(Mode, Chord)> {
         self.find(|a| a.name() == name)
     }
 
-    /// The shortest row of chords that leads from [`Mode::Raw`] into a mode; `None` when none does.
+    /// Returns the shortest key sequence from [`Mode::Raw`] to `mode`, if there is one.
     #[must_use]
     pub fn route(&self, mode: Mode) -> Option<Vec<Chord>> {
         let mut seen = vec![Mode::Raw];

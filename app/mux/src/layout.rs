@@ -1,9 +1,9 @@
-//! The layout of a tab: a tree of splits with panes as its leaves. It owns shares and fixed sizes, never cells on the
-//! screen: those are computed from the area each time ([`Layout::solve`]), so that shrinking and growing the screen
-//! loses nothing. Every change is refused or done whole; no operation panics at any size.
+//! A tab's layout: a tree of splits with panes as leaves. It stores weights and fixed sizes, and computes rectangles on
+//! demand ([`Layout::solve`]), so resizing the screen loses nothing. Changes are atomic, and nothing panics at any
+//! size.
 //!
-//! Sizes along a split: fixed parts get their cells, the rest is shared by weight. Borders are the rounded partial sums
-//! of the exact sizes, so parts always cover the split without gap or overlap.
+//! In a split, fixed parts get their cells and the rest is shared by weight. Borders are the rounded partial sums of
+//! the exact sizes, so the parts always cover the split without gap or overlap.
 
 use qd_tty::{Rect, Size};
 use smallvec::SmallVec;
@@ -15,7 +15,7 @@ mod change;
 mod near;
 mod stack;
 
-/// How much of a split a part gets.
+/// The size of one part of a split.
 #[derive(Debug, Clone, Copy, PartialEq, serde::Serialize, serde::Deserialize)]
 pub(crate) enum Basis {
     /// A share of what the fixed parts leave; finite and above zero.
@@ -31,23 +31,23 @@ pub(crate) struct Slot {
     tree: Tree,
 }
 
-/// A pane, parts in a line, or panes in one place; a split and a stack have at least two.
+/// A pane, a split or a stack. Splits and stacks have at least two children.
 #[derive(Debug, Clone, PartialEq, serde::Serialize, serde::Deserialize)]
 pub(crate) enum Tree {
     Pane(PaneId),
     Split(Axis, Vec<Slot>),
-    /// The panes from the top, and which of them is open; the others show their titles.
+    /// The panes from the top, and the index of the expanded one. The others show only their titles.
     Stack(Vec<PaneId>, usize),
 }
 
-/// Where a pane lies.
+/// A pane's computed position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Tile {
     pub(crate) pane: PaneId,
     pub(crate) rect: Rect,
-    /// Of a pane that shows its title only, the room that the open one of its stack has.
+    /// For a collapsed pane, the area of its stack's expanded pane.
     pub(crate) folded: Option<Rect>,
-    /// The room of the whole stack, or its own.
+    /// The area of the whole stack, or of the pane if it is not stacked.
     pub(crate) leaf: Rect,
 }
 
@@ -57,21 +57,21 @@ pub(crate) struct Layout {
     root: Tree,
 }
 
-/// A border between two parts of a tab, or the frame of a floating pane, found by [`crate::Model::border_at`] and moved
-/// while the mouse is held. One that outlived a change of the layout moves nothing or its successor; it is never an error.
+/// A handle for dragging a split border or a floating pane's frame, from [`crate::Model::border_at`]. If the layout
+/// changes meanwhile, it moves nothing or the border that replaced it, and never fails.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Border {
     pub(crate) tab: TabId,
-    pub(crate) held: Held,
+    pub(crate) held: DragTarget,
 }
 
-/// What the mouse holds.
+/// The object being dragged.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Held {
-    /// A border between tiles, and how far the mouse was beyond its cell when it took hold.
-    Tiles(Place, i32),
-    /// A floating pane that was at `was` when the mouse took hold at `from`; `sides` go along, or all of it when there are
-    /// none.
+pub(crate) enum DragTarget {
+    /// A border between tiles, and the mouse's offset from it when the drag started.
+    Tiles(BorderPath, i32),
+    /// A floating pane that was at `was` when the drag started at `from`. `sides` move, or the whole pane if it is
+    /// empty.
     Float {
         pane: PaneId,
         was: Rect,
@@ -80,10 +80,10 @@ pub(crate) enum Held {
     },
 }
 
-/// Where a border is in the tree.
+/// A border's location in the tree.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Place {
-    /// The way from the root to the split.
+pub(crate) struct BorderPath {
+    /// Child indices from the root to the split.
     path: SmallVec<[usize; 8]>,
     /// The part before the border.
     index: usize,
@@ -103,7 +103,7 @@ fn exact(slots: &[Slot], total: u16) -> SmallVec<[f64; 8]> {
         }
     }
     let rest = (total - cells).max(0.0);
-    // Fixed parts that do not fit, or that nothing else fills up for, become shares of the whole.
+    // Scale the fixed parts if they overflow, or if no weighted part fills the rest.
     let stretch = if shares > 0.0 && cells <= total {
         1.0
     } else {
@@ -124,7 +124,7 @@ fn edges(slots: &[Slot], total: u16) -> Edges {
     let (mut sum, mut last) = (0.0, 0);
     for size in exact(slots, total) {
         sum += size;
-        // The little more keeps noise in the sum from moving a border that lies on a half.
+        // The epsilon stops rounding noise from moving a border that falls on half a cell.
         last = ((sum + 0.5 + 1e-6) as u16).clamp(last, total);
         out.push(last);
     }
@@ -211,19 +211,19 @@ impl Tree {
 }
 
 impl Layout {
-    /// One pane.
+    /// Creates a layout with one pane.
     pub(crate) const fn new(pane: PaneId) -> Self {
         Self { root: Tree::Pane(pane) }
     }
 
-    /// Where each pane lies, in order; the rectangles cover `area` exactly.
+    /// Returns each pane's position, in order. The rectangles cover `area` exactly.
     pub(crate) fn tiles(&self, area: Rect) -> Vec<Tile> {
         let mut out = Vec::new();
         self.root.solve(area, &mut out);
         out
     }
 
-    /// The same without what is folded.
+    /// Like [`Layout::tiles`], but returns only the rectangles.
     pub(crate) fn solve(&self, area: Rect) -> Vec<(PaneId, Rect)> {
         self.tiles(area).into_iter().map(|t| (t.pane, t.rect)).collect()
     }
@@ -235,24 +235,23 @@ impl Layout {
         out
     }
 
-    /// Whether a pane is in it.
     pub(crate) fn contains(&self, pane: PaneId) -> bool {
         self.root.contains(pane)
     }
 
-    /// The room that one pane has, or would have if it were the open one of its stack.
+    /// Returns a pane's area. For a collapsed pane, this is its area when expanded.
     pub(crate) fn rect(&self, pane: PaneId, area: Rect) -> Option<Rect> {
         let tile = self.tiles(area).into_iter().find(|t| t.pane == pane)?;
         Some(tile.folded.unwrap_or(tile.rect))
     }
 
-    /// Checks what must always hold of the tree.
+    /// Checks the tree's invariants.
     pub(crate) fn check(&self) -> Result<(), String> {
         self.root.check()
     }
 
     /// The innermost border of a pane on a side.
-    pub(crate) fn border_of(&self, pane: PaneId, side: Direction) -> Option<Place> {
+    pub(crate) fn border_of(&self, pane: PaneId, side: Direction) -> Option<BorderPath> {
         let mut found = None;
         let mut path = SmallVec::new();
         let mut tree = &self.root;
@@ -265,7 +264,7 @@ impl Layout {
                     at.checked_sub(1)
                 };
                 if let Some(index) = index {
-                    found = Some(Place {
+                    found = Some(BorderPath {
                         path: path.clone(),
                         index,
                         axis: *axis,
@@ -278,10 +277,10 @@ impl Layout {
         found
     }
 
-    /// The border next to a cell, and how far the cell is beyond it; of several the innermost, and rather one that
-    /// `wanted` moves.
-    pub(crate) fn border_at(&self, area: Rect, x: u16, y: u16, wanted: Option<Axis>) -> Option<(Place, i32)> {
-        let mut found: Option<(Place, i32)> = None;
+    /// Returns the border next to a cell, and the cell's offset from it. Prefers a border on the `wanted` axis, then
+    /// the innermost.
+    pub(crate) fn border_at(&self, area: Rect, x: u16, y: u16, wanted: Option<Axis>) -> Option<(BorderPath, i32)> {
+        let mut found: Option<(BorderPath, i32)> = None;
         let mut path: SmallVec<[usize; 8]> = SmallVec::new();
         let (mut tree, mut rect) = (&self.root, area);
         while let Tree::Split(axis, slots) = tree {
@@ -297,7 +296,7 @@ impl Layout {
                 let better = found.as_ref().is_none_or(|(f, _)| Some(f.axis) != wanted);
                 if matches!(grip, -1 | 0) && better {
                     found = Some((
-                        Place {
+                        BorderPath {
                             path: path.clone(),
                             index,
                             axis: *axis,
@@ -314,8 +313,8 @@ impl Layout {
         found
     }
 
-    /// Where a border is now: the column or row of the first cell beyond it.
-    pub(crate) fn position(&self, area: Rect, place: &Place) -> Option<u16> {
+    /// Returns the column or row of the first cell after a border.
+    pub(crate) fn position(&self, area: Rect, place: &BorderPath) -> Option<u16> {
         let (mut tree, mut rect) = (&self.root, area);
         for step in &place.path {
             let Tree::Split(axis, slots) = tree else { return None };

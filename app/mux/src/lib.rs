@@ -1,13 +1,12 @@
-//! The multiplexer as a pure model: which tabs and panes there are, how the panes of a tab share the screen, where the
-//! focus is, which mode the keys are in, and what every action is called and does.
+//! The multiplexer as a pure model: tabs, panes, the layout tree, focus, key modes and the command registry.
 //!
-//! It owns the layout tree, the tabs, the modes and the command registry. It must never touch the world: no I/O, no
-//! clock, no process. What an action needs of the world comes out as a list of [`Effect`]s, which the session carries
-//! out. The same values in give the same values out, which is what the property tests lean on.
+//! This crate does no I/O, reads no clock and starts no process. Actions return [`Effect`]s for the session to carry
+//! out. The property tests rely on it being deterministic.
 
 mod action;
 mod arrange;
 mod arrangement;
+mod compat;
 mod console;
 mod context;
 mod error;
@@ -26,19 +25,23 @@ mod verbs;
 mod words;
 
 pub use action::{Action, Change, CopyKeys, CopyOp, Extent, Format, Invocation, Styling, Target};
-pub use arrange::{Arrange, LayoutSource, Opening, PaneOp, Scope, Surplus};
+pub use arrange::{Arrange, LayoutSource, OpenRequest, PaneOp, Scope, SurplusPolicy};
+#[allow(deprecated)]
+pub use compat::*;
 pub use console::{ConsoleOp, Rule, RuleKind};
 pub use context::{Context, enabled};
-pub use error::{ActionError, Refusal, WordsError};
+pub use error::{ActionError, ApplyError, WordsError};
 pub use ids::{Axis, Direction, PaneId, ParseWordError, Side, TabId};
 pub use keymap::{Binding, Keymap};
 pub use layout::Border;
 pub use mode::Mode;
 pub use model::{Edge, Effect, Frames, KeyOutcome, Model, PaneInfo, PaneState, Part, Placement, Tab, View};
-pub use place::{Coordinates, Follow, Measure, PaneLook, Rgb, Spot, Until};
+pub use place::{Coordinates, FocusPolicy, Measure, PanePosition, PaneStyle, Rgb, WaitCondition};
 pub use registry::{Arg, ArgForm, ArgKind, Category, Command, Danger, Required, closest, command, registry};
 pub use sessions::SessionOp;
-pub use spec::{Dim, Fit, FloatSpec, LayoutSpec, Node, OnExit, PaneSpec, Sight, SwapLayout, TabSpec};
+pub use spec::{
+    Dim, FloatSpec, FloatVisibility, LayoutSpec, Node, OnExit, PaneCountRange, PaneSpec, SwapLayout, TabSpec,
+};
 pub use verbs::{VERBS, Verb};
 pub use words::{join_words, split_words};
 

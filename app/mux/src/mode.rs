@@ -1,5 +1,4 @@
-//! The modes the keys can be in. A closed list with their words; which key does what in a mode is the keymap's business,
-//! and when a mode is left is the model's.
+//! Key modes and their names. The keymap holds their bindings, and the model switches between them.
 
 use std::{fmt, str::FromStr};
 
@@ -7,18 +6,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::ParseWordError;
 
-/// What the keys mean now. The mode is always on the screen, as its word.
+/// The key mode, which is always shown on the screen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Mode {
-    /// The program in the pane has the keys; only the leader is ours.
+    /// Keys go to the pane's program, except the leader.
     #[default]
     Raw,
-    /// One of our own views has the keys.
+    /// Keys go to a built-in view.
     Nav,
-    /// A prompt has the keys.
+    /// Keys go to a prompt.
     Input,
-    /// The leader was pressed: the next key chooses.
+    /// The leader was pressed, and the next key selects from its menu.
     Leader,
     /// The window menu: split, zoom, break out, swap.
     Window,
@@ -28,18 +27,18 @@ pub enum Mode {
     New,
     /// The scrollback: move, search, select, copy.
     Copy,
-    /// Borders move with each key, until left.
+    /// Keys resize the pane.
     Resize,
-    /// Panes move with each key, until left.
+    /// Keys move the pane.
     Move,
     /// The session menu.
     Session,
-    /// Even the leader passes, until it is pressed twice.
+    /// All keys go to the program, even the leader. Pressing the leader twice unlocks.
     Lock,
 }
 
 impl Mode {
-    /// All of them.
+    /// All modes.
     pub const ALL: [Self; 12] = [
         Self::Raw,
         Self::Nav,
@@ -55,7 +54,7 @@ impl Mode {
         Self::Lock,
     ];
 
-    /// The word on the screen: `RAW`, `LEADER`, ….
+    /// Returns the on-screen label: `RAW`, `LEADER`, ….
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
@@ -93,13 +92,13 @@ impl Mode {
         }
     }
 
-    /// Whether it stays after a key that is bound in it, unlike a menu.
+    /// Whether the mode stays active after a bound key, unlike a menu.
     #[must_use]
     pub const fn sticky(self) -> bool {
         !self.is_menu()
     }
 
-    /// Whether it is a menu: one key chooses, and the menu is left.
+    /// Whether the mode is a menu, which closes after one key.
     #[must_use]
     pub const fn is_menu(self) -> bool {
         matches!(
@@ -108,7 +107,7 @@ impl Mode {
         )
     }
 
-    /// Whether keys that are not bound belong to what the pane or prompt shows.
+    /// Whether unbound keys go to the pane or prompt.
     #[must_use]
     pub const fn is_base(self) -> bool {
         matches!(self, Self::Raw | Self::Nav | Self::Input)
@@ -124,7 +123,7 @@ impl fmt::Display for Mode {
 impl FromStr for Mode {
     type Err = ParseWordError;
 
-    /// Its name, or the one that zellij has for it.
+    /// Parses a mode's name, or zellij's name for it.
     fn from_str(s: &str) -> Result<Self, Self::Err> {
         let s = match s.to_ascii_lowercase().as_str() {
             "normal" => "raw",

@@ -1,6 +1,5 @@
-//! The session's model: tabs, panes, focus, mode, size. The only thing that changes it is a call of one of its methods;
-//! what the world has to do about a change is returned as effects, never done here. An action that cannot be done is
-//! refused with a sentence and changes nothing.
+//! The session's model: tabs, panes, focus, mode and size. Methods return effects instead of performing them. An action
+//! that fails changes nothing.
 
 use std::collections::BTreeMap;
 
@@ -8,12 +7,12 @@ use qd_tty::Size;
 
 use crate::{
     context::Context,
-    error::Refusal,
+    error::ApplyError,
     ids::{PaneId, TabId},
     layout::Layout,
     mode::Mode,
     place::Coordinates,
-    spec::{FloatSpec, LayoutSpec, Node, PaneSpec, Sight, SwapLayout, TabSpec},
+    spec::{FloatSpec, FloatVisibility, LayoutSpec, Node, PaneSpec, SwapLayout, TabSpec},
 };
 
 mod actions;
@@ -32,28 +31,27 @@ pub use tab::Tab;
 pub use types::{Edge, Effect, Frames, KeyOutcome, PaneInfo, PaneState, Part, Placement};
 pub use view::View;
 
-/// The most characters a title or name keeps.
+/// Maximum characters in a title or name.
 const TITLE_LIMIT: usize = 256;
 
-/// Makes a title safe to show: bounded, on one line, without control characters or marks that turn the direction of the
-/// text around it.
+/// Makes a title safe to display: truncates it and strips control characters and bidirectional overrides.
 fn clean(text: &str) -> String {
     let hostile = |c: char| c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     text.chars().filter(|c| !hostile(*c)).take(TITLE_LIMIT).collect()
 }
 
-/// A name a person gave; an empty one is none.
+/// Sanitizes a user-given name. Returns `None` if it is blank.
 fn clean_name(text: Option<&str>) -> Option<String> {
     text.map(clean).filter(|s| !s.trim().is_empty())
 }
 
-/// The session's model. It can be written down and read again; what was read is to be [`Model::check`]ed.
+/// The session's model. Call [`Model::check`] after deserializing one.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub struct Model {
     name: String,
     size: Size,
     mode: Mode,
-    /// The lock mode holds a leader back.
+    /// Lock mode has buffered one press of the leader.
     leader_held: bool,
     #[serde(skip)]
     navigates_like_zellij: bool,
@@ -64,13 +62,13 @@ pub struct Model {
     panes: BTreeMap<PaneId, PaneInfo>,
     next_pane: u32,
     next_tab: u32,
-    /// Panes that are marked: what is done to one of them is done to all.
+    /// Marked panes. An action on one applies to all.
     #[serde(default)]
     group: Vec<PaneId>,
     /// Every pane that gets the focus is marked.
     #[serde(default)]
     marking: bool,
-    /// What tabs that are opened later begin with.
+    /// The template for new tabs.
     #[serde(default)]
     new_tab: Option<TabSpec>,
     #[serde(default)]
@@ -81,8 +79,8 @@ pub struct Model {
     rules: Vec<crate::Rule>,
 }
 
-/// What is compared to find out what a change changed.
-struct Before {
+/// State captured before a change, from which its effects are derived.
+struct PriorState {
     focused: Option<PaneId>,
     active: Option<TabId>,
     tabs: Vec<TabId>,
@@ -90,7 +88,7 @@ struct Before {
 }
 
 impl Model {
-    /// A session of this name on a screen of this size, without tabs.
+    /// Creates a session without tabs.
     #[must_use]
     pub fn new(name: &str, size: Size) -> Self {
         Self {
@@ -152,8 +150,8 @@ impl Model {
         self.mode = mode;
     }
 
-    /// Chooses zellij's rules for moving the focus: among panes that never had it the newest wins, and moving to another
-    /// tab enters it at the near edge.
+    /// Enables zellij's focus rules: among panes that never had the focus the newest wins, and moving to another tab
+    /// enters it at the near edge.
     pub const fn set_zellij_navigation(&mut self, is_on: bool) {
         self.navigates_like_zellij = is_on;
     }
@@ -164,7 +162,7 @@ impl Model {
         self.frames
     }
 
-    /// Gives panes frames, or takes them away.
+    /// Turns pane frames on or off.
     pub fn set_frames(&mut self, frames: Frames) -> Vec<Effect> {
         if frames == self.frames {
             return Vec::new();
@@ -179,13 +177,13 @@ impl Model {
         &self.tabs
     }
 
-    /// A tab.
+    /// Looks up a tab by ID.
     #[must_use]
     pub fn tab(&self, tab: TabId) -> Option<&Tab> {
         self.tabs.iter().find(|t| t.id == tab)
     }
 
-    /// The active tab's place in the tab bar, from 0.
+    /// Returns the active tab's index in the tab bar, from 0.
     #[must_use]
     pub fn active_index(&self) -> Option<usize> {
         let active = self.recent_tabs.last()?;
@@ -204,7 +202,7 @@ impl Model {
         self.active_tab().map(|t| t.focused)
     }
 
-    /// A pane.
+    /// Looks up a pane by ID.
     #[must_use]
     pub fn pane(&self, pane: PaneId) -> Option<&PaneInfo> {
         self.panes.get(&pane)
@@ -237,29 +235,29 @@ impl Model {
         self.tabs.get(self.tab_index_of(pane)?).map(|t| t.id)
     }
 
-    /// Sets the title a pane's program gave itself; an empty one puts the command back.
+    /// Sets the title that a pane's program requested. An empty title restores the default.
     pub fn set_title(&mut self, pane: PaneId, title: String) {
         if let Some(p) = self.panes.get_mut(&pane) {
             p.title = clean_name(Some(&title)).unwrap_or_else(|| clean(&p.spec.fallback_title()));
         }
     }
 
-    /// Takes another description of what a pane runs, for when the session is written down.
+    /// Replaces a pane's spec, which is used when the session is saved.
     pub fn describe(&mut self, pane: PaneId, spec: PaneSpec) {
         if let Some(p) = self.panes.get_mut(&pane) {
             p.spec = spec;
         }
     }
 
-    /// Tells whether a pane's program runs.
+    /// Records whether a pane's program is running.
     pub fn set_pane_state(&mut self, pane: PaneId, state: PaneState) {
         if let Some(p) = self.panes.get_mut(&pane) {
             p.state = state;
         }
     }
 
-    /// Sets the mode that the keys are in when this pane has the focus and nothing else is going on.
-    pub fn set_home(&mut self, pane: PaneId, mode: Mode) {
+    /// Sets the base mode that applies while this pane has the focus.
+    pub fn set_base_mode(&mut self, pane: PaneId, mode: Mode) {
         if let Some(p) = self.panes.get_mut(&pane) {
             p.home = mode;
             if self.focused() == Some(pane) && matches!(self.mode, Mode::Raw | Mode::Nav) {
@@ -268,12 +266,12 @@ impl Model {
         }
     }
 
-    /// Adds the tabs of a layout after the last, and goes to the one that has the layout's focus, or the first of them.
+    /// Appends the tabs of a layout, and activates its focused tab or else its first.
     pub fn open(&mut self, layout: &LayoutSpec) -> Vec<Effect> {
         let before = self.before();
         let mut effects = Vec::new();
         let mut goal = None;
-        self.learn(layout);
+        self.adopt_layout_settings(layout);
         for spec in &layout.tabs {
             let id = self.open_tab(spec, &mut effects);
             goal = goal.or(Some(id)).filter(|_| !spec.focus).or(Some(id));
@@ -285,9 +283,8 @@ impl Model {
         self.finish(before, effects)
     }
 
-    /// Removes a pane that went away by itself. As when it is closed, [`Effect::Close`] is among the effects, so that
-    /// there is one place where what belongs to it is freed; the last pane of a tab takes the tab with it, and the last
-    /// tab ends the session.
+    /// Removes a pane that ended by itself. As for `close-pane`, the effects include [`Effect::Close`], so resources
+    /// are freed in one place. Removing the last pane closes the tab, and closing the last tab ends the session.
     pub fn remove_pane(&mut self, pane: PaneId) -> Vec<Effect> {
         let before = self.before();
         let mut effects = Vec::new();
@@ -297,13 +294,13 @@ impl Model {
         self.finish(before, effects)
     }
 
-    /// The session as a layout that opens as the same tabs and panes.
+    /// Returns a layout that recreates the session's tabs and panes.
     #[must_use]
     pub fn dump_layout(&self) -> LayoutSpec {
         let active = self.active_tab().map(|t| t.id);
         let dump = |tab: &Tab| {
             let describe = |pane| {
-                // What waits under another pane comes back; that one is not for long.
+                // A pane opened in place is temporary, so dump the one that it covers.
                 let lowest = std::iter::successors(self.panes.get(&pane), |p| self.panes.get(&p.covers?)).last();
                 let spec = lowest
                     .map(|p| PaneSpec {
@@ -329,9 +326,9 @@ impl Model {
                 root: tab.layout.dump(&describe),
                 floats: tab.floats.iter().map(float).collect(),
                 sight: if tab.floats.is_empty() || tab.shows_floating() {
-                    Sight::Shown
+                    FloatVisibility::Shown
                 } else {
-                    Sight::Hidden
+                    FloatVisibility::Hidden
                 },
             }
         };
@@ -350,12 +347,12 @@ impl Model {
         &self.rules
     }
 
-    /// The same, to be changed.
+    /// Returns the pipes and alerts for editing.
     pub fn rules_mut(&mut self) -> &mut Vec<crate::Rule> {
         &mut self.rules
     }
 
-    /// What there is, to judge what can be done; what the model does not know is as in the default.
+    /// Returns the state for [`crate::enabled`]. Fields that the model does not track have their defaults.
     #[must_use]
     pub fn context(&self) -> Context {
         let tab = self.active_tab();
@@ -377,8 +374,8 @@ impl Model {
         }
     }
 
-    fn before(&self) -> Before {
-        Before {
+    fn before(&self) -> PriorState {
+        PriorState {
             focused: self.focused(),
             active: self.recent_tabs.last().copied(),
             tabs: self.tabs.iter().map(|t| t.id).collect(),
@@ -386,8 +383,8 @@ impl Model {
         }
     }
 
-    /// Adds the effects that follow from comparing with how it was, and lets the mode follow the focus.
-    fn finish(&mut self, before: Before, mut effects: Vec<Effect>) -> Vec<Effect> {
+    /// Adds the effects of everything that changed since `before`, and updates the mode to match the focus.
+    fn finish(&mut self, before: PriorState, mut effects: Vec<Effect>) -> Vec<Effect> {
         let tabs: Vec<TabId> = self.tabs.iter().map(|t| t.id).collect();
         let known = effects.contains(&Effect::TabChanged);
         if !known && (tabs != before.tabs || self.recent_tabs.last().copied() != before.active) {
@@ -398,7 +395,7 @@ impl Model {
             if let Some(pane) = focused.filter(|p| self.marking && !self.group.contains(p)) {
                 self.group.push(pane);
             }
-            // A pane in a stack opens when it gets the focus, and another one folds.
+            // A stacked pane expands when it gets the focus, and another collapses.
             let stacked = |t: &Tab| t.layout.stack_of(t.focused).is_some();
             if self.active_tab().is_some_and(stacked) && !effects.contains(&Effect::Relayout) {
                 effects.push(Effect::Relayout);
@@ -409,7 +406,7 @@ impl Model {
             });
             // The copy mode belongs to a pane, and each pane has a base mode of its own.
             if self.mode == before.mode && matches!(self.mode, Mode::Raw | Mode::Nav | Mode::Copy) {
-                self.set_mode(self.home());
+                self.set_mode(self.base_mode());
             }
         }
         if self.mode != before.mode {
@@ -421,11 +418,11 @@ impl Model {
         effects
     }
 
-    /// Makes a pane that is in no tab yet.
+    /// Creates a pane that is not yet in a tab.
     fn make_pane(&mut self, spec: &PaneSpec) -> PaneId {
         let id = PaneId(self.next_pane);
         self.next_pane = self.next_pane.saturating_add(1);
-        // A command without words is none.
+        // Treat an empty command as no command.
         let command = spec.command.clone().filter(|argv| !argv.is_empty());
         let spec = PaneSpec {
             command,
@@ -451,7 +448,7 @@ impl Model {
         id
     }
 
-    /// Adds a tab after the last; a description without panes gets a shell.
+    /// Appends a tab. A spec without panes gets a shell.
     fn open_tab(&mut self, spec: &TabSpec, effects: &mut Vec<Effect>) -> TabId {
         let mut made = Vec::new();
         let mut focused = None;
@@ -488,7 +485,7 @@ impl Model {
         if let Some(t) = self.tabs.last_mut() {
             t.focus(
                 shown
-                    .filter(|_| spec.sight == Sight::Shown)
+                    .filter(|_| spec.sight == FloatVisibility::Shown)
                     .map_or(focused, |(id, _)| id),
             );
         }
@@ -523,7 +520,7 @@ impl Model {
         }
     }
 
-    /// Closes a pane of a tab, and the tab with its last pane. What waited under it comes back.
+    /// Closes a pane and restores the one that it covered. Closing the last pane closes the tab.
     fn close_pane(&mut self, index: usize, pane: PaneId, effects: &mut Vec<Effect>) {
         let under = self.panes.get(&pane).and_then(|p| p.covers);
         if let Some(over) = self.cover_of(pane).and_then(|p| self.panes.get_mut(&p)) {
@@ -537,14 +534,14 @@ impl Model {
         effects.push(Effect::Relayout);
     }
 
-    /// A pane that is in no tab any more is no more.
+    /// Drops a pane that has been removed from its tab.
     fn forget_pane(&mut self, pane: PaneId, effects: &mut Vec<Effect>) {
         self.panes.remove(&pane);
         self.group.retain(|p| *p != pane);
         effects.push(Effect::Close { pane });
     }
 
-    /// Takes a pane out of its tab, and closes the tab when it was the last.
+    /// Removes a pane from its tab, and closes the tab if it was the last.
     fn detach(&mut self, index: usize, pane: PaneId) {
         match self.tabs.get_mut(index) {
             Some(tab) if tab.panes().len() > 1 => {
@@ -556,8 +553,8 @@ impl Model {
         }
     }
 
-    /// The active tab's place, or the refusal of an action that needs one.
-    fn need_active(&self) -> Result<usize, Refusal> {
-        self.active_index().ok_or(Refusal::NoTab)
+    /// Returns the active tab's index.
+    fn need_active(&self) -> Result<usize, ApplyError> {
+        self.active_index().ok_or(ApplyError::NoTab)
     }
 }

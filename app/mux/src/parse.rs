@@ -1,6 +1,5 @@
-//! Words into actions. The general part sorts words by the registry's description of the arguments (so every action has
-//! the same grammar and the same errors); the [`read`] functions make the action out of what was given. Nothing here
-//! looks at the session: whether a pane exists is the model's question.
+//! Parses command lines into actions. Arguments are matched against the registry, so all actions share one grammar and
+//! one set of errors. The [`read`] functions then build the action. The model checks later whether its target exists.
 
 use std::{collections::BTreeMap, fmt::Display, str::FromStr};
 
@@ -10,15 +9,15 @@ use crate::{
     action::{Action, Change, Extent, Format, Invocation, Target},
     error::ActionError,
     ids::{PaneId, TabId},
-    place::PaneLook,
+    place::PaneStyle,
     registry::{Arg, ArgForm, ArgKind, Command, Reader, Required, closest, closest_of, command},
     spec::{OnExit, PaneSpec},
 };
 
 pub(crate) mod arranging;
 
-/// What was given to a command, sorted by its arguments.
-pub(crate) struct Given<'a> {
+/// A command's arguments, matched against its registry entry.
+pub(crate) struct ParsedArgs<'a> {
     command: &'static Command,
     /// Flags with their values and switches with none, in order.
     flags: Vec<(&'static str, &'a str)>,
@@ -26,7 +25,7 @@ pub(crate) struct Given<'a> {
     trailing: Option<&'a [String]>,
 }
 
-impl<'a> Given<'a> {
+impl<'a> ParsedArgs<'a> {
     fn sort(command: &'static Command, words: &'a [String]) -> Result<Self, ActionError> {
         let mut given = Self {
             command,
@@ -124,7 +123,7 @@ impl<'a> Given<'a> {
 
     fn missing(&self, arg: &Arg) -> ActionError {
         let argument = match arg.form {
-            ArgForm::Flag | ArgForm::RepeatedFlag => format!("a value for --{}", arg.name),
+            ArgForm::Flag | ArgForm::RepeatedFlag => format!("value for --{}", arg.name),
             _ => arg.name.to_uppercase(),
         };
         ActionError::Missing {
@@ -148,35 +147,34 @@ impl<'a> Given<'a> {
         self.flags.iter().rev().find(|(n, _)| *n == name).map(|(_, v)| *v)
     }
 
-    /// Reads a word by its type, with the argument's own words in the error.
+    /// Parses a value. The error describes what `argument` accepts.
     fn value<T: FromStr>(&self, argument: &str, word: &str) -> Result<T, ActionError> {
         let arg = self.command.args.iter().find(|a| a.name == argument);
         word.parse().map_err(|_| {
             let expected = match arg.map(|a| a.kind) {
-                Some(ArgKind::OneOf(words)) => format!("it is one of {}", words.join(", ")),
-                Some(ArgKind::Byte) => "it is a byte, 0 to 255".to_owned(),
-                Some(ArgKind::Chord) => "it is a key, like a, Enter, Ctrl-c, Alt-x or F12".to_owned(),
-                Some(ArgKind::Pane) => "it is a pane's id, as list-panes shows it".to_owned(),
-                Some(ArgKind::Measure) => "it is a number of cells, or a part such as 50%".to_owned(),
-                Some(ArgKind::Color) => "it is a colour, like #1e1e2e".to_owned(),
-                _ => "it is a whole number".to_owned(),
+                Some(ArgKind::OneOf(words)) => format!("expected one of {}", words.join(", ")),
+                Some(ArgKind::Byte) => "expected a byte, 0 to 255".to_owned(),
+                Some(ArgKind::Chord) => "expected a key such as a, Enter, Ctrl-c, Alt-x or F12".to_owned(),
+                Some(ArgKind::Pane) => "expected a pane ID from list-panes".to_owned(),
+                Some(ArgKind::Measure) => "expected a number of cells, or a percentage such as 50%".to_owned(),
+                Some(ArgKind::Color) => "expected a colour such as #1e1e2e".to_owned(),
+                _ => "expected a whole number".to_owned(),
             };
             self.bad(argument, word, expected)
         })
     }
 
-    /// The value of a flag, by its type.
     fn flag_value<T: FromStr>(&self, name: &str) -> Result<Option<T>, ActionError> {
         self.flag(name).map(|w| self.value(name, w)).transpose()
     }
 
-    /// The argument at a place, by its type.
+    /// Parses the positional argument at index `at`.
     pub(crate) fn optional<T: FromStr>(&self, at: usize, name: &str) -> Result<Option<T>, ActionError> {
         self.positional.get(at).map(|w| self.value(name, w)).transpose()
     }
 
     fn required<T: FromStr>(&self, at: usize, name: &str) -> Result<T, ActionError> {
-        // Whether it is there was checked before.
+        // `check_positional` has verified that it is present.
         self.value(name, self.positional.get(at).copied().unwrap_or_default())
     }
 
@@ -197,13 +195,13 @@ impl<'a> Given<'a> {
         }
     }
 
-    /// What a pane shall run, its name aside.
+    /// Builds the pane spec, without its name.
     fn spec(&self) -> Result<PaneSpec, ActionError> {
         let mut args = BTreeMap::new();
         for (_, pair) in self.flags.iter().filter(|(n, _)| *n == "arg") {
             let (k, v) = pair
                 .split_once('=')
-                .ok_or_else(|| self.bad("arg", pair, "it is written KEY=VALUE"))?;
+                .ok_or_else(|| self.bad("arg", pair, "expected KEY=VALUE"))?;
             args.insert(k.to_owned(), v.to_owned());
         }
         if self.flag("start-suspended").is_some() {
@@ -214,7 +212,7 @@ impl<'a> Given<'a> {
             cwd: self.flag("cwd").map(str::to_owned),
             command: self.trailing.filter(|t| !t.is_empty()).map(<[String]>::to_vec),
             args,
-            look: PaneLook {
+            look: PaneStyle {
                 borderless: self.flag_value("borderless")?.unwrap_or_default(),
                 fg: self.flag_value("fg")?,
                 bg: self.flag_value("bg")?,
@@ -223,7 +221,7 @@ impl<'a> Given<'a> {
             ..PaneSpec::default()
         };
         if spec.kind.is_empty() {
-            return Err(self.bad("kind", "", "it is a kind of pane, like terminal"));
+            return Err(self.bad("kind", "", "expected a pane kind such as terminal"));
         }
         spec.on_exit = match self.flags.iter().rev().find(|(n, _)| n.ends_with("-on-exit")) {
             Some(("close-on-exit", _)) => OnExit::Close,
@@ -247,10 +245,10 @@ fn is_called(arg: &Arg, word: &str) -> bool {
 }
 
 impl Action {
-    /// Reads an action from its name and arguments.
+    /// Parses an action from its name and arguments.
     ///
     /// # Errors
-    /// A sentence that names the closest action, the flag or the values that would do.
+    /// The error suggests the closest action or flag, or lists the valid values.
     pub fn parse(name: &str, args: &[String]) -> Result<Self, ActionError> {
         if name.is_empty() {
             return Err(ActionError::Empty);
@@ -260,7 +258,7 @@ impl Action {
             closest: closest(name),
         };
         let command = command(name).ok_or_else(unknown)?;
-        let mut given = Given::sort(command, args)?;
+        let mut given = ParsedArgs::sort(command, args)?;
         match &command.reader {
             Reader::Plain(action) => Ok(action.clone()),
             Reader::With(read) => read(&mut given),
@@ -269,11 +267,11 @@ impl Action {
 }
 
 impl Invocation {
-    /// Reads a whole line: an action's name, its arguments, and among them, before any `--`, `--pane-id N` and
-    /// `--tab-id N`. Ids may also be written as zellij does, `terminal_3`.
+    /// Parses a whole command line. `--pane-id N` and `--tab-id N` may appear anywhere before `--`. IDs may also use
+    /// zellij's form, `terminal_3`.
     ///
     /// # Errors
-    /// As [`Action::parse`], and when an id is not a number.
+    /// As [`Action::parse`], and if an ID is not a number.
     pub fn parse<S: AsRef<str>>(words: &[S]) -> Result<Self, ActionError> {
         let mut target = Target::default();
         let mut kept: Vec<String> = Vec::with_capacity(words.len());
@@ -285,7 +283,7 @@ impl Invocation {
                 break;
             }
             let (name, inline) = word.split_once('=').map_or((word, None), |(n, v)| (n, Some(v)));
-            // One letter does, where the action has no flag of that letter.
+            // Accept `-p` and `-t` unless the action uses them itself.
             let free = |c: char| {
                 let args = kept.first().and_then(|n| command(n)).map_or(&[][..], |c| c.args);
                 !kept.is_empty() && args.iter().all(|a| a.short != Some(c))
@@ -323,13 +321,13 @@ fn read_id(flag: &'static str, list: &'static str, value: &str) -> Result<u32, A
 pub(crate) mod read {
     use crate::{action::Styling, arrange::Arrange};
 
-    use super::{Action, ActionError, Change, Chord, Extent, Given, PaneId, PaneSpec, read_id};
+    use super::{Action, ActionError, Change, Chord, Extent, PaneId, PaneSpec, ParsedArgs, read_id};
 
     type Read = Result<Action, ActionError>;
 
     pub(crate) use super::arranging::new_pane;
 
-    pub(crate) fn new_tab(g: &mut Given<'_>) -> Read {
+    pub(crate) fn new_tab(g: &mut ParsedArgs<'_>) -> Read {
         if let Some(from_layout) = super::arranging::new_tab(g) {
             return Ok(from_layout);
         }
@@ -344,11 +342,11 @@ pub(crate) mod read {
         })
     }
 
-    pub(crate) fn resize(g: &mut Given<'_>) -> Read {
+    pub(crate) fn resize(g: &mut ParsedArgs<'_>) -> Read {
         let change = match g.positional.first().copied().unwrap_or_default() {
             "increase" | "+" => Change::Increase,
             "decrease" | "-" => Change::Decrease,
-            other => return Err(g.bad("change", other, "it is increase or decrease")),
+            other => return Err(g.bad("change", other, "expected increase or decrease")),
         };
         Ok(Action::Resize {
             change,
@@ -356,39 +354,39 @@ pub(crate) mod read {
         })
     }
 
-    pub(crate) fn focus_pane(g: &mut Given<'_>) -> Read {
+    pub(crate) fn focus_pane(g: &mut ParsedArgs<'_>) -> Read {
         let word = g.positional.first().copied().unwrap_or_default();
-        let id = read_id("", "", word).map_err(|_| g.bad("pane", word, "it is a pane's id, as list-panes shows it"))?;
+        let id = read_id("", "", word).map_err(|_| g.bad("pane", word, "expected a pane ID from list-panes"))?;
         Ok(Action::FocusPane(PaneId(id)))
     }
 
-    pub(crate) fn go_to_tab(g: &mut Given<'_>) -> Read {
+    pub(crate) fn go_to_tab(g: &mut ParsedArgs<'_>) -> Read {
         match g.required(0, "index")? {
             0 => Err(g.bad("index", "0", "tabs are numbered from 1")),
             n => Ok(Action::GoToTab(n)),
         }
     }
 
-    pub(crate) fn go_to_line(g: &mut Given<'_>) -> Read {
+    pub(crate) fn go_to_line(g: &mut ParsedArgs<'_>) -> Read {
         match g.required(0, "line")? {
             0 => Err(g.bad("line", "0", "lines are numbered from 1")),
             n => Ok(Action::GoToLine(n)),
         }
     }
 
-    pub(crate) fn search(g: &mut Given<'_>) -> Read {
+    pub(crate) fn search(g: &mut ParsedArgs<'_>) -> Read {
         let text = g.text();
         if text.is_empty() {
-            return Err(g.bad("text", "", "it is the text to search for"));
+            return Err(g.bad("text", "", "expected text to search for"));
         }
         Ok(Action::SearchScrollback(text))
     }
 
-    pub(crate) fn send_keys(g: &mut Given<'_>) -> Read {
+    pub(crate) fn send_keys(g: &mut ParsedArgs<'_>) -> Read {
         Ok(Action::SendKeys(g.all::<Chord>("key")?))
     }
 
-    pub(crate) fn dump_screen(g: &mut Given<'_>) -> Read {
+    pub(crate) fn dump_screen(g: &mut ParsedArgs<'_>) -> Read {
         let full = if g.flag("full").is_some() {
             Extent::Full
         } else {
@@ -401,7 +399,7 @@ pub(crate) mod read {
         })
     }
 
-    pub(crate) fn go_to_tab_name(g: &mut Given<'_>) -> Read {
+    pub(crate) fn go_to_tab_name(g: &mut ParsedArgs<'_>) -> Read {
         let name = g.text();
         Ok(match g.flag("create") {
             Some(_) => Action::Arrange(Arrange::GoToOrMakeTab(name)),
@@ -411,7 +409,7 @@ pub(crate) mod read {
 
     macro_rules! readers {
         ($($name:ident = |$g:ident| $action:expr;)*) => {
-            $(pub(crate) fn $name($g: &mut Given<'_>) -> Read { Ok($action) })*
+            $(pub(crate) fn $name($g: &mut ParsedArgs<'_>) -> Read { Ok($action) })*
         };
     }
 

@@ -1,5 +1,5 @@
-//! Places of panes that do not simply lie beside others: measures, the coordinates of floating panes, and where a new pane
-//! goes. Values only, with the text forms that the command line and layout files share.
+//! Lengths, floating pane coordinates, colours and options for new panes, with the text forms that the command line and
+//! layout files share.
 
 use std::{fmt, str::FromStr};
 
@@ -8,17 +8,17 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{Direction, ParseWordError};
 
-/// A length along one side of the room that panes have.
+/// A length along one side of a tab's area.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Measure {
-    /// So many cells.
+    /// A number of cells.
     Cells(u16),
-    /// A part of it, 0 to 100.
+    /// A percentage of the side, 0 to 100.
     Percent(u8),
 }
 
 impl Measure {
-    /// In cells, of `total`.
+    /// Returns the length in cells, on a side of `total` cells.
     #[must_use]
     pub fn of(self, total: u16) -> u16 {
         match self {
@@ -47,30 +47,30 @@ impl FromStr for Measure {
         };
         found.ok_or_else(|| ParseWordError {
             value: s.to_owned(),
-            what: "a measure",
-            expected: "a number of cells, or a part such as 50%".to_owned(),
+            what: "a length",
+            expected: "a number of cells, or a percentage such as 50%".to_owned(),
         })
     }
 }
 
-/// Where a floating pane lies within the room of its tab. What is not said is chosen: half of the room, in the middle.
+/// A floating pane's position and size within its tab. The default is centred, at half the tab's size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct Coordinates {
     /// Its first column.
     pub x: Option<Measure>,
     /// Its first row.
     pub y: Option<Measure>,
-    /// Its columns, with the frame.
+    /// Its width, including the frame.
     pub width: Option<Measure>,
-    /// Its rows, with the frame.
+    /// Its height, including the frame.
     pub height: Option<Measure>,
 }
 
-/// The least size of a floating pane that was not given one.
-const USUAL: (u16, u16) = (40, 10);
+/// The minimum default size of a floating pane.
+const MIN_DEFAULT_SIZE: (u16, u16) = (40, 10);
 
 impl Coordinates {
-    /// A rectangle within `area`, in cells.
+    /// Converts a rectangle within `area` to coordinates in cells.
     #[must_use]
     pub const fn exactly(rect: Rect, area: Rect) -> Self {
         Self {
@@ -81,7 +81,7 @@ impl Coordinates {
         }
     }
 
-    /// What `newer` says, and the rest as it was.
+    /// Overrides the fields that are set in `newer`.
     #[must_use]
     pub fn with(self, newer: Self) -> Self {
         Self {
@@ -92,16 +92,16 @@ impl Coordinates {
         }
     }
 
-    /// The rectangle within `area`; `step` moves what has no place of its own, so that panes do not cover each other.
-    /// Always inside of it, and empty only when it is.
+    /// Computes the rectangle, which is always inside `area` and empty only if `area` is. `step` cascades panes that
+    /// have no explicit position.
     #[must_use]
     pub fn solve(self, area: Rect, step: u16) -> Rect {
         let length = |given: Option<Measure>, total: u16, least: u16| {
             let n = given.map_or_else(|| (total / 2).max(least), |m| m.of(total));
             n.clamp(total.min(1), total)
         };
-        let w = length(self.width, area.w, USUAL.0);
-        let h = length(self.height, area.h, USUAL.1);
+        let w = length(self.width, area.w, MIN_DEFAULT_SIZE.0);
+        let h = length(self.height, area.h, MIN_DEFAULT_SIZE.1);
         let start = |given: Option<Measure>, total: u16, len: u16, by: u16| {
             let free = total - len;
             match given {
@@ -116,21 +116,21 @@ impl Coordinates {
     }
 }
 
-/// Where a new pane goes.
+/// The position of a new pane.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Spot {
-    /// Beside the focused pane, along its longer side unless said.
+pub enum PanePosition {
+    /// Beside the focused pane. By default, splits its longer side.
     Tiled(Option<Direction>),
-    /// Over the others.
+    /// Floating over the others.
     Floating {
-        /// Where.
+        /// Position and size.
         at: Coordinates,
-        /// Whether it stays in sight when the floating panes are hidden.
+        /// Whether it stays visible when the floating panes are hidden.
         pinned: bool,
     },
     /// In the focused pane's place, until it closes.
     InPlace {
-        /// Whether that pane closes, so that it does not come back.
+        /// Close the replaced pane instead of restoring it later.
         close_replaced: bool,
     },
     /// On the focused pane's stack.
@@ -139,28 +139,28 @@ pub enum Spot {
 
 /// Whether the focus goes to a new pane.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
-pub enum Follow {
-    /// It does.
+pub enum FocusPolicy {
+    /// Focus the new pane.
     #[default]
     Yes,
-    /// It stays where it is.
+    /// Keep the current focus.
     No,
 }
 
-/// Until when the command line waits for a new pane.
+/// The event that a blocking `new-pane` waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Until {
-    /// Until it is closed.
+pub enum WaitCondition {
+    /// The pane closes.
     Closed,
-    /// Until its program ends, or it is closed.
+    /// The program exits, or the pane closes.
     Exit,
-    /// Until its program ends well, or it is closed.
+    /// The program exits with status 0, or the pane closes.
     Success,
-    /// Until its program fails, or it is closed.
+    /// The program fails, or the pane closes.
     Failure,
 }
 
-/// A colour by its red, green and blue.
+/// A 24-bit colour.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Rgb(pub u8, pub u8, pub u8);
 
@@ -173,7 +173,7 @@ impl fmt::Display for Rgb {
 impl FromStr for Rgb {
     type Err = ParseWordError;
 
-    /// `#rrggbb`, `#rgb`, or as X11 has it, `rgb:rr/gg/bb`.
+    /// Parses `#rrggbb`, `#rgb` or X11's `rgb:rr/gg/bb`.
     fn from_str(s: &str) -> Result<Self, Self::Err> {
         let byte = |h: &str| u8::from_str_radix(h, 16).ok();
         let hex = |h: &str| {
@@ -198,20 +198,20 @@ impl FromStr for Rgb {
         found.ok_or_else(|| ParseWordError {
             value: s.to_owned(),
             what: "a colour",
-            expected: "write it like #1e1e2e".to_owned(),
+            expected: "a colour such as #1e1e2e".to_owned(),
         })
     }
 }
 
-/// What a pane keeps of its own in a tab: its frame, its colours, and whether it hears what is typed into all.
+/// Per-pane settings: frame, default colours and input synchronization.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
-pub struct PaneLook {
-    /// It has no frame.
+pub struct PaneStyle {
+    /// Draw no frame.
     pub borderless: bool,
-    /// The colour of text that has none.
+    /// Default foreground colour.
     pub fg: Option<Rgb>,
-    /// The colour of the ground where there is none.
+    /// Default background colour.
     pub bg: Option<Rgb>,
-    /// What is typed into all panes of its tab does not reach it.
+    /// Exclude the pane from synchronized input.
     pub unsynced: bool,
 }

@@ -1,18 +1,18 @@
-//! The command registry: the one table from which the `:` line, the palette, `?`, menus, `qd action`, the man page and
-//! the completions take every action's name, documentation, category, arguments and danger, and by which words are read
-//! into actions. It is constant data; whether something can be done now is [`crate::enabled`]'s question.
+//! The command registry: every action's name, help text, category, arguments and confirmation level. It drives parsing,
+//! the `:` line, the palette, `?`, menus, `qd action`, the man page and completions. It is constant; see
+//! [`crate::enabled`] for availability.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-use crate::{action::Action, error::ActionError, parse::Given};
+use crate::{action::Action, error::ActionError, parse::ParsedArgs};
 
 mod arranging;
 pub(crate) mod console;
 mod sessions;
 mod table;
 
-/// Where an action stands in menus and manuals.
+/// An action's section in menus and the manual.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Category {
     /// Opening, closing, naming and moving panes.
@@ -25,28 +25,28 @@ pub enum Category {
     Layout,
     /// Tabs.
     Tabs,
-    /// Giving input to programs.
+    /// Sending input to programs.
     Input,
-    /// Looking at the scrollback.
+    /// Scrolling.
     Scroll,
     /// The copy mode.
     Copy,
-    /// Modes of the keys.
+    /// Key modes.
     Modes,
-    /// Lists to choose from, prompts, help.
+    /// Pickers, prompts and help.
     Pickers,
     /// The session as a whole.
     Session,
     /// Time, the recording, pipes and alerts.
     Console,
-    /// Looks and configuration.
+    /// Appearance and configuration.
     Settings,
     /// Output for scripts.
     Inspect,
 }
 
 impl Category {
-    /// Its heading.
+    /// Returns the section's heading.
     #[must_use]
     pub const fn title(self) -> &'static str {
         match self {
@@ -68,36 +68,36 @@ impl Category {
     }
 }
 
-/// How much an action can destroy, and so how it is confirmed when a person starts it from a key or the palette.
+/// The confirmation that an action needs when started from a key or the palette.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Danger {
-    /// Nothing.
+    /// No confirmation.
     None,
-    /// Running work: yes or no is asked.
+    /// Stops running work, so the user must confirm.
     Confirm,
-    /// Much: the name must be typed.
+    /// Highly destructive, so the user must type the name.
     TypeName,
 }
 
-/// Whether an argument must be there.
+/// Whether an argument is required.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Required {
-    /// It must.
+    /// Required.
     Yes,
-    /// It need not.
+    /// Optional.
     No,
 }
 
-/// How an argument is written.
+/// The syntax of an argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ArgForm {
-    /// By its place.
+    /// One positional value.
     Positional,
-    /// By its place, as many as there are.
+    /// Any number of positional values.
     Repeated,
     /// `--name VALUE` or `--name=VALUE`.
     Flag,
-    /// `--name VALUE`, as often as wanted.
+    /// `--name VALUE`, repeatable.
     RepeatedFlag,
     /// `--name` alone.
     Switch,
@@ -105,12 +105,12 @@ pub enum ArgForm {
     Trailing,
 }
 
-/// What an argument takes.
+/// The type of an argument's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ArgKind {
     /// Nothing (a switch).
     Nothing,
-    /// Any text; by its place, several words are joined with blanks.
+    /// Any text. Several positional words are joined with spaces.
     Text,
     /// One of these words.
     OneOf(&'static [&'static str]),
@@ -126,7 +126,7 @@ pub enum ArgKind {
     TabName,
     /// A tab's id.
     Tab,
-    /// A number of cells, or a part in percent.
+    /// A number of cells, or a percentage.
     Measure,
     /// A colour, like `#1e1e2e`.
     Color,
@@ -147,37 +147,37 @@ pub enum ArgKind {
 pub struct Arg {
     /// Its name, without dashes.
     pub name: &'static str,
-    /// One sentence on it.
+    /// One-sentence help text.
     pub doc: &'static str,
-    /// Whether it must be there.
+    /// Whether it is required.
     pub required: Required,
-    /// What it takes.
+    /// The type of its value.
     pub kind: ArgKind,
-    /// How it is written.
+    /// Its syntax.
     pub form: ArgForm,
     /// A one-letter form, `-d` for `--direction`.
     pub short: Option<char>,
 }
 
-/// How the words of an action become the action.
+/// Builds an action from its arguments.
 pub(crate) enum Reader {
-    /// It takes no arguments.
+    /// An action without arguments.
     Plain(Action),
-    /// It takes some.
-    With(fn(&mut Given<'_>) -> Result<Action, ActionError>),
+    /// A parser for an action with arguments.
+    With(fn(&mut ParsedArgs<'_>) -> Result<Action, ActionError>),
 }
 
 /// An entry of the registry.
 pub struct Command {
     /// The action's name.
     pub name: &'static str,
-    /// One sentence on what it does.
+    /// One-sentence help text.
     pub doc: &'static str,
-    /// Where it stands in menus and manuals.
+    /// Its section in menus and the manual.
     pub category: Category,
     /// Its arguments.
     pub args: &'static [Arg],
-    /// How much it can destroy.
+    /// The confirmation that it needs.
     pub danger: Danger,
     pub(crate) reader: Reader,
 }
@@ -215,7 +215,7 @@ impl Command {
         text
     }
 
-    /// How it is written: `resize <CHANGE> [DIRECTION]`.
+    /// Returns the usage line: `resize <CHANGE> [DIRECTION]`.
     #[must_use]
     pub fn usage(&self) -> String {
         let mut out = self.name.to_owned();
@@ -248,13 +248,13 @@ impl Command {
     }
 }
 
-/// Every action there is, in the order of the manual.
+/// Returns all actions, in the order of the manual.
 #[must_use]
 pub fn registry() -> &'static [Command] {
     &table::ALL
 }
 
-/// The entry of a name.
+/// Looks up an action by name.
 #[must_use]
 pub fn command(name: &str) -> Option<&'static Command> {
     static BY_NAME: LazyLock<HashMap<&'static str, &'static Command>> =
@@ -262,13 +262,13 @@ pub fn command(name: &str) -> Option<&'static Command> {
     BY_NAME.get(name).copied()
 }
 
-/// The name that is most like the one given, if any is like it at all.
+/// Returns the most similar action name, if any is close.
 #[must_use]
 pub fn closest(name: &str) -> Option<&'static str> {
     closest_of(name, registry().iter().map(|c| c.name))
 }
 
-/// The one of `known` that is most like `word`: begins with it or is a few letters off.
+/// Returns the entry of `known` closest to `word`, by prefix and edit distance.
 pub(crate) fn closest_of<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let word = word.to_lowercase().replace('_', "-");
     let likeness = |k: &str| {

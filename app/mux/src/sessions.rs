@@ -1,17 +1,17 @@
-//! Actions on whole sessions: to rename this one, to go to another one. A part of the actions, apart for its subject.
+//! Actions on sessions and paste buffers.
 
 use serde::{Deserialize, Serialize};
 
-use crate::action::{Action, Spelling};
+use crate::action::{Action, ArgWriter};
 
-/// What can be done with sessions.
+/// An action on sessions or paste buffers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SessionOp {
-    /// Give this session another name.
+    /// Rename this session.
     Rename(String),
-    /// Ask for one.
+    /// Prompt for a new session name.
     RenamePrompt,
-    /// Go to the session of this name; make it when it is not there.
+    /// Switch to the named session, creating it if needed.
     Switch(String),
     /// Paste a paste buffer; 0 is the newest.
     PasteBuffer(usize),
@@ -35,7 +35,7 @@ impl SessionOp {
         }
     }
 
-    pub(crate) fn spell(&self, out: &mut Spelling) {
+    pub(crate) fn write_args(&self, out: &mut ArgWriter) {
         match self {
             Self::Rename(name) | Self::Switch(name) => out.text(name),
             Self::RenamePrompt | Self::PasteBuffer(0) | Self::BufferPicker | Self::ListBuffers => {}

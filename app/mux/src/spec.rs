@@ -1,5 +1,5 @@
-//! Descriptions: what a pane should run, and how the panes of a tab should lie when a layout is opened. Plain data that
-//! the layout files are read into and dumped from; nothing here has an identity or a size in cells of its own.
+//! Specs for panes, tabs and layouts: the plain data that layout files are parsed into and dumped from. They have no
+//! IDs and no screen positions.
 
 use std::collections::BTreeMap;
 
@@ -7,54 +7,54 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     ids::Axis,
-    place::{Coordinates, PaneLook},
+    place::{Coordinates, PaneStyle},
 };
 
-/// What happens to a pane when its program ends.
+/// The policy for a pane whose program exits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum OnExit {
-    /// It closes.
+    /// Close the pane.
     #[default]
     Close,
-    /// It stays, shows the exit status, and can be run again.
+    /// Keep the pane open, show the exit status and allow a rerun.
     Hold,
 }
 
-/// What a pane runs.
+/// The program or engine that a pane runs, and its settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PaneSpec {
     /// `terminal`, or an engine's kind of pane.
     pub kind: String,
-    /// The name a person gave it.
+    /// The user-given name.
     pub name: Option<String>,
-    /// The program and its arguments; `None` is the person's shell.
+    /// The program and its arguments. `None` runs the user's shell.
     pub command: Option<Vec<String>>,
-    /// The working directory; `None` is the session's choice.
+    /// The working directory. `None` uses the session's default.
     pub cwd: Option<String>,
-    /// What happens when the program ends.
+    /// Whether to close the pane when the program exits.
     pub on_exit: OnExit,
-    /// The configuration of an engine's pane; of a terminal [`PaneSpec::SUSPENDED`], [`PaneSpec::EDIT`] and
+    /// Settings for an engine pane. A terminal accepts [`PaneSpec::SUSPENDED`], [`PaneSpec::EDIT`] and
     /// [`PaneSpec::LINE`].
     pub args: BTreeMap<String, String>,
-    /// How it looks.
+    /// Frame, colours and input synchronization.
     #[serde(default)]
-    pub look: PaneLook,
+    pub look: PaneStyle,
 }
 
 impl PaneSpec {
-    /// The kind of a pane with a program in it.
+    /// The kind of a terminal pane.
     pub const TERMINAL: &'static str = "terminal";
     /// The argument of a pane that runs nothing until Enter is pressed; its value is `true`.
     pub const SUSPENDED: &'static str = "start_suspended";
     /// The argument of a pane that is left out of the recording; its value is `false`.
     pub const RECORD: &'static str = "record";
-    /// The argument of a terminal that opens a file in the person's editor.
+    /// The argument that names a file to open in the user's editor.
     pub const EDIT: &'static str = "edit";
-    /// The line at which it does.
+    /// The argument that gives the line to open that file at.
     pub const LINE: &'static str = "line";
 
-    /// A pane that runs a program; it holds when the program ends.
+    /// Returns a spec that runs a command and stays open when it exits.
     #[must_use]
     pub fn command(argv: Vec<String>) -> Self {
         Self {
@@ -64,7 +64,7 @@ impl PaneSpec {
         }
     }
 
-    /// What `on_exit` is when nothing is said: a shell's pane closes, a command's holds.
+    /// Returns the default for `on_exit`: close for a shell, hold for a command.
     #[must_use]
     pub fn usual_on_exit(&self) -> OnExit {
         if self.command.is_some() {
@@ -74,7 +74,7 @@ impl PaneSpec {
         }
     }
 
-    /// What to call it when neither a person nor the program gave a name: the command's words, `shell`, or the kind.
+    /// Returns the default title: the command line, the edited file, `shell` or the kind.
     #[must_use]
     pub fn fallback_title(&self) -> String {
         match &self.command {
@@ -87,7 +87,7 @@ impl PaneSpec {
 }
 
 impl Default for PaneSpec {
-    /// The person's shell.
+    /// Runs the user's shell.
     fn default() -> Self {
         Self {
             kind: Self::TERMINAL.to_owned(),
@@ -96,7 +96,7 @@ impl Default for PaneSpec {
             cwd: None,
             on_exit: OnExit::Close,
             args: BTreeMap::new(),
-            look: PaneLook::default(),
+            look: PaneStyle::default(),
         }
     }
 }
@@ -104,43 +104,43 @@ impl Default for PaneSpec {
 /// A size along the axis of the split that holds it.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub enum Dim {
-    /// A part of the split, in percent.
+    /// A percentage of the split.
     Percent(f32),
     /// A fixed number of cells, the pane's frame included.
     Cells(u16),
 }
 
-/// A part of a tab.
+/// A node of a tab's layout.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Node {
     /// One pane.
     Pane {
-        /// What it runs.
+        /// The program or engine to run.
         spec: PaneSpec,
         /// Its size within the split; `None` shares what is left.
         size: Option<Dim>,
-        /// It gets the tab's focus.
+        /// Whether it gets the tab's focus.
         focus: bool,
     },
-    /// Several parts in a line.
+    /// Several nodes in a row or column.
     Split {
-        /// How they lie.
+        /// The direction of the split.
         axis: Axis,
         /// The split's size within the split that holds it; `None` shares what is left.
         size: Option<Dim>,
         /// The parts, in order.
         children: Vec<Node>,
     },
-    /// Panes in one place, of which one is open and the others show their titles.
+    /// A stack: one pane is expanded, and the others show their titles.
     Stack {
         /// The stack's size within the split that holds it; `None` shares what is left.
         size: Option<Dim>,
-        /// Which of them is open, from 0; one with the focus is anyway.
+        /// Index of the expanded pane, from 0. A focused pane takes precedence.
         open: usize,
         /// The panes, from the top.
         children: Vec<Node>,
     },
-    /// Where panes go that have no place of their own; opens none itself.
+    /// A placeholder for panes without a slot of their own. Opens no pane itself.
     Rest,
 }
 
@@ -154,7 +154,7 @@ impl Node {
         }
     }
 
-    /// The same at another size.
+    /// Returns this node with another size.
     #[must_use]
     pub fn sized(mut self, wanted: Option<Dim>) -> Self {
         match &mut self {
@@ -179,45 +179,45 @@ impl Default for Node {
 /// A floating pane to open.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct FloatSpec {
-    /// What it runs.
+    /// The program or engine to run.
     pub spec: PaneSpec,
-    /// Where it lies.
+    /// Position and size.
     pub at: Coordinates,
-    /// It stays in sight when the floating panes are hidden.
+    /// Whether it stays visible when the floating panes are hidden.
     pub pinned: bool,
-    /// It gets the tab's focus.
+    /// Whether it gets the tab's focus.
     pub focus: bool,
 }
 
-/// Whether the floating panes of a new tab are seen.
+/// The initial visibility of a tab's floating panes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub enum Sight {
-    /// They are.
+pub enum FloatVisibility {
+    /// Visible.
     #[default]
     Shown,
-    /// They are not, but for those that are pinned.
+    /// Hidden, except pinned panes.
     Hidden,
 }
 
 /// A tab to open.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct TabSpec {
-    /// Its name; `None` numbers it.
+    /// The tab's name. `None` gives it a numbered one.
     pub name: Option<String>,
-    /// It becomes the active tab.
+    /// Whether it becomes the active tab.
     pub focus: bool,
-    /// Its panes.
+    /// The tiled panes.
     pub root: Node,
-    /// The panes that float over them, the lowest first.
+    /// The floating panes, lowest first.
     #[serde(default)]
     pub floats: Vec<FloatSpec>,
-    /// Whether those are seen.
+    /// Whether the floating panes are visible.
     #[serde(default)]
-    pub sight: Sight,
+    pub sight: FloatVisibility,
 }
 
 impl TabSpec {
-    /// Gives this directory to all panes that name none.
+    /// Sets the working directory of all panes that have none.
     pub fn set_cwd(&mut self, cwd: Option<&String>) {
         fn within(node: &mut Node, cwd: Option<&String>) {
             match node {
@@ -235,52 +235,52 @@ impl TabSpec {
     }
 }
 
-/// Which numbers of panes an arrangement is for.
+/// The range of pane counts that an arrangement supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Fit {
-    /// The fewest.
+pub struct PaneCountRange {
+    /// Minimum, inclusive.
     pub least: usize,
-    /// The most.
+    /// Maximum, inclusive.
     pub most: usize,
 }
 
-impl Fit {
+impl PaneCountRange {
     /// Any number.
     pub const ANY: Self = Self {
         least: 0,
         most: usize::MAX,
     };
 
-    /// Whether so many panes are among them.
+    /// Whether `count` is in the range.
     #[must_use]
     pub const fn holds(self, count: usize) -> bool {
         self.least <= count && count <= self.most
     }
 }
 
-/// An arrangement of the panes of a tab that can be taken while it runs, with a form for each number of panes.
+/// An arrangement that an open tab can switch to, with variants for different pane counts.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SwapLayout<T> {
     /// Its name.
     pub name: String,
-    /// Its forms; the first that fits counts.
-    pub forms: Vec<(Fit, T)>,
+    /// The variants. The first that fits is used.
+    pub forms: Vec<(PaneCountRange, T)>,
 }
 
 impl<T> SwapLayout<T> {
-    /// The form for so many panes.
+    /// Returns the variant for `count` panes.
     #[must_use]
     pub fn form(&self, count: usize) -> Option<&T> {
         self.forms.iter().find(|(fit, _)| fit.holds(count)).map(|(_, t)| t)
     }
 }
 
-/// Tabs to open.
+/// A parsed layout file.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct LayoutSpec {
     /// In the order of the tab bar.
     pub tabs: Vec<TabSpec>,
-    /// What tabs that are opened later begin with.
+    /// The template for new tabs.
     #[serde(default)]
     pub new_tab: Option<TabSpec>,
     /// Arrangements of tiled panes.
@@ -295,7 +295,7 @@ pub struct LayoutSpec {
 }
 
 impl LayoutSpec {
-    /// Gives this directory to all panes that name none.
+    /// Sets the working directory of all panes that have none.
     pub fn set_cwd(&mut self, cwd: Option<&String>) {
         for tab in &mut self.tabs {
             tab.set_cwd(cwd);

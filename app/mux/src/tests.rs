@@ -2,7 +2,7 @@
 
 use qd_tty::Size;
 
-use crate::{Action, Effect, Frames, Invocation, LayoutSpec, Model, PaneSpec, Refusal, split_words};
+use crate::{Action, ApplyError, Effect, Frames, Invocation, LayoutSpec, Model, PaneSpec, split_words};
 
 mod actions;
 mod arranging;
@@ -26,7 +26,7 @@ fn bare(cols: u16, rows: u16) -> Model {
     m
 }
 
-fn try_run(m: &mut Model, line: &str) -> Result<Vec<Effect>, Refusal> {
+fn try_run(m: &mut Model, line: &str) -> Result<Vec<Effect>, ApplyError> {
     let invocation = Invocation::parse(&split_words(line).unwrap()).unwrap();
     let done = m.apply(&invocation);
     m.check().unwrap();

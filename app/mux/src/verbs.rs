@@ -1,14 +1,15 @@
-//! The verbs of NAV mode: keys that mean the same in every pane. A pane gives such a key this meaning or leaves it alone; what
-//! it leaves, the session does or declines by name. Panes' own keys are those that are not here.
+//! NAV mode keys that mean the same in every pane. A pane either implements this meaning or ignores the key. The
+//! session then runs the fallback action, or reports the verb as unsupported. Panes may bind only other keys to their
+//! own actions.
 
-/// One verb.
+/// A NAV mode key and its meaning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Verb {
-    /// Its key, as chords are written.
+    /// The key, in chord syntax.
     pub key: &'static str,
-    /// What it means.
+    /// The label in hints.
     pub name: &'static str,
-    /// The action that does it where the pane does not.
+    /// The fallback action for panes that ignore the key.
     pub action: Option<&'static str>,
 }
 
@@ -28,7 +29,7 @@ const fn shared(key: &'static str, name: &'static str, action: &'static str) -> 
     }
 }
 
-/// All of them.
+/// All verbs.
 pub const VERBS: &[Verb] = &[
     verb("j", "down"),
     verb("k", "up"),
@@ -78,7 +79,7 @@ pub const VERBS: &[Verb] = &[
 ];
 
 impl Verb {
-    /// The verb of a key, if it is one.
+    /// Looks up the verb for a key.
     #[must_use]
     pub fn of(chord: &qd_tty::Chord) -> Option<&'static Self> {
         let key = chord.to_string();

@@ -1,5 +1,5 @@
-//! Lines into words and back, as a shell would: blanks separate, quotes join, a backslash takes the next character as it
-//! is. It knows no variables, globs or comments, and must never grow them.
+//! Splits and joins command lines with shell-like quoting and backslash escapes. Variables, globs and comments are
+//! deliberately unsupported.
 
 use crate::error::WordsError;
 

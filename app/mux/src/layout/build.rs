@@ -1,10 +1,9 @@
-//! Between the tree and the description of a layout: building one from the other, and back.
+//! Conversion between the layout tree and layout specs.
 
 use super::{Axis, Basis, Layout, PaneId, Slot, Tree};
 use crate::spec::{Dim, Node, PaneSpec};
 
-/// Makes sense of the sizes of a split's parts: percents are shares of a hundred, and parts without a size share evenly
-/// what is left of it. Sizes that make no sense count as none.
+/// Resolves the sizes of a split's parts. Parts without a valid size evenly share what the percentages leave of 100.
 fn bases(children: &[Option<Dim>]) -> Vec<Basis> {
     let percent = |d: &Option<Dim>| match d {
         Some(Dim::Percent(p)) if p.is_finite() && *p > 0.0 => Some(f64::from(*p).clamp(0.01, 100.0)),
@@ -102,17 +101,17 @@ fn dump(tree: &Tree, size: Option<Dim>, describe: &dyn Fn(PaneId) -> (PaneSpec, 
 }
 
 impl Layout {
-    /// Builds a tree; `make` gives each pane an identity, in order. `None` when the description has no pane.
+    /// Builds a tree, calling `make` for each pane's ID in order. Returns `None` if the spec has no pane.
     pub(crate) fn build(node: &Node, make: &mut dyn FnMut(&PaneSpec, bool) -> PaneId) -> Option<Self> {
         build(node, make).map(|root| Self { root })
     }
 
-    /// Describes the tree; `describe` tells what a pane runs and whether it has the focus.
+    /// Converts the tree to a spec. `describe` returns a pane's spec and whether it is focused.
     pub(crate) fn dump(&self, describe: &dyn Fn(PaneId) -> (PaneSpec, bool)) -> Node {
         dump(&self.root, None, describe)
     }
 
-    /// The axis that splits a rectangle across its longer side, as it looks: a cell is about twice as high as wide.
+    /// Returns the axis of a rectangle's visually longer side. A cell is about twice as high as wide.
     pub(crate) const fn longer(w: u16, h: u16) -> Axis {
         if w as u32 >= 2 * h as u32 {
             Axis::Row

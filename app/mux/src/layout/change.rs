@@ -1,9 +1,8 @@
 //! Changes to the tree: splitting, removing, swapping, moving borders, equal shares. Each leaves a valid tree.
 
-use super::{Axis, Basis, Direction, Layout, PaneId, Place, Rect, Size, Slot, Tree, along, exact, parts};
+use super::{Axis, Basis, BorderPath, Direction, Layout, PaneId, Rect, Size, Slot, Tree, along, exact, parts};
 
-/// Puts a pane beside another: as a part of the split that holds it, where that lies along the direction, else in a new
-/// split in its place.
+/// Inserts a pane beside `target`: into the parent split if its axis matches, otherwise into a new split.
 fn insert(tree: &mut Tree, target: PaneId, new: PaneId, side: Direction) -> bool {
     match tree {
         Tree::Pane(id) if *id == target => {
@@ -64,7 +63,7 @@ fn insert(tree: &mut Tree, target: PaneId, new: PaneId, side: Direction) -> bool
     }
 }
 
-/// Gives what a part had to its neighbour, where both are of a kind; else the shares of the others take it anyway.
+/// Adds a removed part's size to its neighbour if both use the same unit. Otherwise the weighted parts absorb it.
 fn give(to: &mut Slot, basis: Basis) {
     match (&mut to.basis, basis) {
         (Basis::Share(a), Basis::Share(b)) => *a += b,
@@ -77,7 +76,7 @@ fn remove(tree: &mut Tree, target: PaneId) {
     if let Tree::Stack(panes, open) = tree {
         if let Some(at) = panes.iter().position(|p| *p == target) {
             panes.remove(at);
-            // What is open keeps its pane; when that goes, the one after it opens, or the last.
+            // The expanded pane stays expanded. If it was removed, the next one expands, or the last.
             if at < *open || *open >= panes.len() {
                 *open = open.saturating_sub(1);
             }
@@ -107,7 +106,7 @@ fn remove(tree: &mut Tree, target: PaneId) {
     }
 }
 
-/// Takes the parts of a split into the split that holds it, when both lie alike and all its parts are shares.
+/// Merges a child split into its parent if they have the same axis and the child has no fixed sizes.
 fn flatten(axis: Axis, slots: &mut Vec<Slot>, at: usize) {
     let Some(Slot {
         basis: Basis::Share(whole),
@@ -152,7 +151,7 @@ fn swap(tree: &mut Tree, a: PaneId, b: PaneId) {
     }
 }
 
-/// How many panes stand in a line along an axis.
+/// Counts the panes along an axis.
 fn span(tree: &Tree, axis: Axis) -> u32 {
     match tree {
         Tree::Pane(_) | Tree::Stack(..) => 1,
@@ -207,27 +206,27 @@ fn shift(slots: &mut [Slot], index: usize, by: i32, total: u16) -> bool {
 }
 
 impl Layout {
-    /// Puts `new` beside `target`, which gives half of its room.
+    /// Puts `new` beside `target`, which gives up half of its area.
     pub(crate) fn split(&mut self, target: PaneId, new: PaneId, side: Direction) -> bool {
         insert(&mut self.root, target, new, side)
     }
 
-    /// Takes a pane out; what it had goes to its sibling. The last pane stays.
+    /// Removes a pane and gives its area to its sibling. The last pane is never removed.
     pub(crate) fn remove(&mut self, pane: PaneId) {
         remove(&mut self.root, pane);
     }
 
-    /// Lets two panes trade places; one that is not here takes the other's.
+    /// Swaps two panes. If only one is in the tree, the other replaces it.
     pub(crate) fn swap(&mut self, a: PaneId, b: PaneId) {
         swap(&mut self.root, a, b);
     }
 
-    /// Gives all panes equal shares, as far as they stand in lines; fixed sizes stay.
+    /// Gives the panes along each axis equal sizes. Fixed sizes are kept.
     pub(crate) fn equalize(&mut self) {
         equalize(&mut self.root);
     }
 
-    fn shifted(&self, area: Rect, place: &Place, by: i32) -> Option<Self> {
+    fn shifted(&self, area: Rect, place: &BorderPath, by: i32) -> Option<Self> {
         let mut out = self.clone();
         let (mut tree, mut rect) = (&mut out.root, area);
         for step in &place.path {
@@ -240,8 +239,8 @@ impl Layout {
         (fits && shift(slots, place.index, by, along(rect, *axis))).then_some(out)
     }
 
-    /// Moves a border by as many of `by` cells as leave every pane at least `need`; gives back by how many.
-    pub(crate) fn move_border(&mut self, area: Rect, place: &Place, by: i32, need: Size) -> i32 {
+    /// Moves a border by up to `by` cells, keeping every pane at least `need`. Returns the distance moved.
+    pub(crate) fn move_border(&mut self, area: Rect, place: &BorderPath, by: i32, need: Size) -> i32 {
         let before = self.solve(area);
         for cells in (1..=by.unsigned_abs().min(u32::from(u16::MAX))).rev() {
             let step = by.signum() * cells.cast_signed();

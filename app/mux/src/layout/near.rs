@@ -1,4 +1,4 @@
-//! Which pane lies beside another.
+//! Finds a pane's neighbours.
 
 use super::{Axis, Direction, Layout, PaneId, Rect};
 
@@ -15,10 +15,10 @@ const fn span(r: Rect, axis: Axis) -> (u16, u16) {
 }
 
 impl Layout {
-    /// The pane that touches `from` on a side: of those that share some of its border the one in `recent` (oldest
-    /// first) that had the focus last, else the one that shares most of it, else the first.
+    /// Returns the pane adjacent to `from` on `side`. Prefers the latest in `recent` (oldest first), then the longest
+    /// shared border, then the first.
     ///
-    /// It looks at the panes as they would lie on a large screen when this one is too small to show them all.
+    /// If `area` is too small to show all panes, the layout is solved for a large screen instead.
     pub(crate) fn neighbour(&self, from: PaneId, side: Direction, area: Rect, recent: &[PaneId]) -> Option<PaneId> {
         let mut solved = self.solve(area);
         if solved.iter().any(|(_, r)| r.is_empty()) {

@@ -1,15 +1,15 @@
-//! Stacks: panes in one place, of which one is open and the others show their titles above and below it. A stack is one
-//! part of its split; what is put beside one of its panes lies beside the stack.
+//! Stacks: one pane is expanded, and the others show only their titles above and below it. A stack is a single part of
+//! its split, so splitting one of its panes splits the whole stack.
 
 use super::{Axis, Basis, Layout, PaneId, Rect, Slot, Tile, Tree};
 
-/// The open pane keeps so many rows before the others get one for their titles.
-const LEAST_OPEN: u16 = 4;
+/// Rows reserved for the expanded pane before the others get title rows.
+const MIN_EXPANDED_ROWS: u16 = 4;
 
-/// Which panes of a stack get a row: as many as there is room for, those nearest to the open one first.
+/// Returns each pane's height. Title rows go first to the panes nearest to the expanded one.
 fn rows(count: usize, open: usize, total: u16) -> Vec<u16> {
     let titles = total
-        .saturating_sub(LEAST_OPEN)
+        .saturating_sub(MIN_EXPANDED_ROWS)
         .min(u16::try_from(count.saturating_sub(1)).unwrap_or(u16::MAX));
     let mut near: Vec<usize> = (0..count).filter(|i| *i != open).collect();
     near.sort_by_key(|i| (i.abs_diff(open), *i));
@@ -19,7 +19,7 @@ fn rows(count: usize, open: usize, total: u16) -> Vec<u16> {
     rows
 }
 
-/// Where the panes of a stack lie in `rect`, which they cover exactly.
+/// Computes tiles for a stack. They cover `rect` exactly.
 pub(super) fn solve(panes: &[PaneId], open: usize, rect: Rect, out: &mut Vec<Tile>) {
     let rows = rows(panes.len(), open, rect.h);
     let above: u16 = rows[..open].iter().sum();
@@ -36,7 +36,7 @@ pub(super) fn solve(panes: &[PaneId], open: usize, rect: Rect, out: &mut Vec<Til
     }
 }
 
-/// The smallest part of the tree that `wanted` holds of and that has `pane` in it.
+/// Returns the smallest subtree that contains `pane` and satisfies `wanted`.
 fn find<'t>(tree: &'t mut Tree, pane: PaneId, wanted: &dyn Fn(&Tree) -> bool) -> Option<&'t mut Tree> {
     if !tree.contains(pane) {
         return None;
@@ -72,7 +72,7 @@ impl Layout {
         }
     }
 
-    /// Opens a pane that is in a stack.
+    /// Expands a stacked pane.
     pub(crate) fn unfold(&mut self, pane: PaneId) {
         if let Some(Tree::Stack(panes, open)) = find(&mut self.root, pane, &|t| matches!(t, Tree::Stack(..)))
             && let Some(at) = panes.iter().position(|p| *p == pane)
@@ -81,7 +81,7 @@ impl Layout {
         }
     }
 
-    /// Puts a pane on the stack of another, after it; makes a stack of both where there is none.
+    /// Stacks `new` after `on`, creating a stack if needed.
     pub(crate) fn pile(&mut self, on: PaneId, new: PaneId) {
         match find(&mut self.root, on, &|t| !matches!(t, Tree::Split(..))) {
             Some(Tree::Stack(panes, _)) => {
@@ -94,7 +94,7 @@ impl Layout {
         self.unfold(new);
     }
 
-    /// Makes a stack of all panes of the split that a pane is in; `None` when it is in none.
+    /// Turns the split that contains `pane` into a stack. Returns `None` if there is no such split.
     pub(crate) fn fold(&mut self, pane: PaneId) -> Option<()> {
         let tree = find(&mut self.root, pane, &|t| matches!(t, Tree::Split(..)))?;
         let mut panes = Vec::new();

@@ -1,44 +1,43 @@
-//! Actions applied to the model. Each first finds out whether it can be done and only then changes anything, so a refusal
-//! leaves the model as it was.
+//! Applies actions to the model. Each checks its preconditions first, so a failure changes nothing.
 
 use std::borrow::Cow;
 
 use super::{Effect, Frames, Model, Tab, clean_name};
 use crate::{
     action::{Action, Change, Invocation, Target},
-    arrange::Opening,
-    error::Refusal,
+    arrange::OpenRequest,
+    error::ApplyError,
     ids::{Direction, PaneId, Side, TabId},
     layout::Layout,
     mode::Mode,
-    place::{Follow, Spot},
+    place::{FocusPolicy, PanePosition},
     registry::closest_of,
 };
 
 type Effects<'a> = &'a mut Vec<Effect>;
-type Outcome = Result<(), Refusal>;
+type Outcome = Result<(), ApplyError>;
 
 impl Model {
-    /// Does an action. What is not the model's business comes back as [`Effect::Delegate`], after its target was
-    /// checked.
+    /// Applies an action. One that the model does not handle is returned as [`Effect::Delegate`], after its target has
+    /// been checked.
     ///
     /// # Errors
-    /// When it cannot be done as things stand; nothing has changed then.
-    pub fn apply(&mut self, invocation: &Invocation) -> Result<Vec<Effect>, Refusal> {
+    /// Fails, changing nothing, if the action is not possible in the current state.
+    pub fn apply(&mut self, invocation: &Invocation) -> Result<Vec<Effect>, ApplyError> {
         let target = invocation.target;
         if let Some(pane) = target.pane.filter(|p| !self.panes.contains_key(p)) {
-            return Err(Refusal::UnknownPane(pane));
+            return Err(ApplyError::UnknownPane(pane));
         }
         if let Some(tab) = target.tab.filter(|t| self.tab(*t).is_none()) {
-            return Err(Refusal::UnknownTab(tab));
+            return Err(ApplyError::UnknownTab(tab));
         }
         let before = self.before();
         let mut effects = Vec::new();
-        let meant = self.meant(invocation);
-        if meant.is_empty() {
+        let group_targets = self.group_targets(invocation);
+        if group_targets.is_empty() {
             self.act(&invocation.action, target, &mut effects)?;
         } else {
-            self.act_on_all(&invocation.action, &meant, &mut effects)?;
+            self.act_on_all(&invocation.action, &group_targets, &mut effects)?;
         }
         Ok(self.finish(before, effects))
     }
@@ -46,10 +45,10 @@ impl Model {
     pub(super) fn act(&mut self, action: &Action, target: Target, fx: Effects<'_>) -> Outcome {
         match action {
             Action::NewPane { spec, direction } => {
-                let opening = Opening {
+                let opening = OpenRequest {
                     spec: spec.clone(),
-                    spot: Spot::Tiled(*direction),
-                    follow: Follow::Yes,
+                    spot: PanePosition::Tiled(*direction),
+                    follow: FocusPolicy::Yes,
                     until: None,
                 };
                 self.open_pane(target, &opening, fx)
@@ -76,12 +75,12 @@ impl Model {
                 let only = self.tabs[tab].panes().len() < 2;
                 let last = self.tabs[tab]
                     .last()
-                    .ok_or(if only { Refusal::OnlyPane } else { Refusal::NoLastPane })?;
+                    .ok_or(if only { ApplyError::OnlyPane } else { ApplyError::NoLastPane })?;
                 self.tabs[tab].focus(last);
                 Ok(())
             }
             Action::FocusPane(pane) => {
-                let tab = self.seen(*pane)?;
+                let tab = self.uncovered_tab_index(*pane)?;
                 self.tabs[tab].focus(*pane);
                 self.activate(self.tabs[tab].id);
                 Ok(())
@@ -126,7 +125,7 @@ impl Model {
             Action::CloseTab => {
                 let tab = self.target_tab(target)?;
                 for pane in self.tabs[tab].panes() {
-                    self.forget_pile(pane, fx);
+                    self.forget_with_covered(pane, fx);
                 }
                 self.forget_tab(tab);
                 fx.push(Effect::Relayout);
@@ -151,16 +150,16 @@ impl Model {
             Action::MoveTab(side) => self.move_tab(target, *side),
             Action::SwitchMode(mode) => {
                 if *mode == Mode::Copy && self.focused().is_none() {
-                    return Err(Refusal::NoPane);
+                    return Err(ApplyError::NoPane);
                 }
-                self.set_mode(if *mode == Mode::Raw { self.home() } else { *mode });
+                self.set_mode(if *mode == Mode::Raw { self.base_mode() } else { *mode });
                 Ok(())
             }
             Action::Quit => {
                 fx.push(Effect::Quit);
                 Ok(())
             }
-            // What works on a pane needs one.
+            // These need a pane.
             Action::RerunPane
             | Action::SendLeader
             | Action::Write(_)
@@ -178,7 +177,7 @@ impl Model {
             | Action::SearchScrollback(_)
             | Action::GoToLine(_)
             | Action::ClearScrollback
-            // Whether the copy mode is left by it, the pane knows.
+            // The pane decides whether the operation leaves copy mode.
             | Action::Copy(_)
             | Action::PaneMenu
             | Action::DumpScreen { .. }
@@ -220,33 +219,37 @@ impl Model {
         }
     }
 
-    /// The tab an action is meant for, by its place.
-    pub(super) fn target_tab(&self, target: Target) -> Result<usize, Refusal> {
+    /// Returns the target tab's index.
+    pub(super) fn target_tab(&self, target: Target) -> Result<usize, ApplyError> {
         match target {
-            Target { tab: Some(id), .. } => self.tabs.iter().position(|t| t.id == id).ok_or(Refusal::UnknownTab(id)),
-            Target { pane: Some(id), .. } => self.tab_index_of(id).ok_or(Refusal::UnknownPane(id)),
+            Target { tab: Some(id), .. } => self
+                .tabs
+                .iter()
+                .position(|t| t.id == id)
+                .ok_or(ApplyError::UnknownTab(id)),
+            Target { pane: Some(id), .. } => self.tab_index_of(id).ok_or(ApplyError::UnknownPane(id)),
             _ => self.need_active(),
         }
     }
 
-    /// The pane an action is meant for, with its tab's place; not one that waits under another.
-    pub(super) fn target_pane(&self, target: Target) -> Result<(usize, PaneId), Refusal> {
+    /// Returns the target pane and its tab's index. Fails for a covered pane.
+    pub(super) fn target_pane(&self, target: Target) -> Result<(usize, PaneId), ApplyError> {
         let (_, pane) = self.any_pane(target)?;
-        Ok((self.seen(pane)?, pane))
+        Ok((self.uncovered_tab_index(pane)?, pane))
     }
 
-    /// The same, wherever it is.
-    pub(super) fn any_pane(&self, target: Target) -> Result<(usize, PaneId), Refusal> {
+    /// Like `target_pane`, but accepts a covered pane.
+    pub(super) fn any_pane(&self, target: Target) -> Result<(usize, PaneId), ApplyError> {
         if let Some(id) = target.pane {
-            return Ok((self.tab_index_of(id).ok_or(Refusal::UnknownPane(id))?, id));
+            return Ok((self.tab_index_of(id).ok_or(ApplyError::UnknownPane(id))?, id));
         }
         let tab = self
             .target_tab(target)
-            .map_err(|e| if e == Refusal::NoTab { Refusal::NoPane } else { e })?;
+            .map_err(|e| if e == ApplyError::NoTab { ApplyError::NoPane } else { e })?;
         Ok((tab, self.tabs[tab].focused))
     }
 
-    /// A tab's layout has changed: nothing fills it any more.
+    /// Leaves fullscreen after a layout change.
     fn laid_out(&mut self, tab: usize, fx: Effects<'_>) {
         self.tabs[tab].fullscreen = false;
         self.tabs[tab].whole_screen = false;
@@ -271,14 +274,14 @@ impl Model {
 
     fn move_focus(&mut self, target: Target, side: Direction) -> Outcome {
         let (tab, pane) = self.target_pane(target)?;
-        let next = self.neighbour(tab, pane, side).ok_or(Refusal::NoNeighbour(side))?;
+        let next = self.neighbour(tab, pane, side).ok_or(ApplyError::NoNeighbour(side))?;
         self.tabs[tab].focus(next);
         Ok(())
     }
 
     fn move_focus_or_tab(&mut self, target: Target, side: Direction) -> Outcome {
         let refusal = match self.move_focus(target, side) {
-            Err(refusal @ Refusal::NoNeighbour(_)) => refusal,
+            Err(refusal @ ApplyError::NoNeighbour(_)) => refusal,
             done => return done,
         };
         let step = match side {
@@ -311,7 +314,7 @@ impl Model {
 
     fn focus_step(&mut self, target: Target, step: isize) -> Outcome {
         let (tab, pane) = self.target_pane(target)?;
-        let next = beside(&self.tabs[tab].layer(pane), pane, step).ok_or(Refusal::OnlyPane)?;
+        let next = beside(&self.tabs[tab].layer(pane), pane, step).ok_or(ApplyError::OnlyPane)?;
         self.tabs[tab].focus(next);
         Ok(())
     }
@@ -322,10 +325,10 @@ impl Model {
             fx.extend(self.resize_float(tab, pane, change, side)?);
             return Ok(());
         }
-        let (area, need) = (self.area_of(&self.tabs[tab]), self.least());
+        let (area, need) = (self.area_of(&self.tabs[tab]), self.min_pane_size());
         let layout = &mut self.tabs[tab].layout;
         let grow = if change == Change::Increase { 1 } else { -1 };
-        // Where the pane has no border on that side, the opposite one moves the same way, as zellij and tmux have it.
+        // Without a border on that side, the opposite one moves the same way, as in zellij and tmux.
         let borders: Vec<(Direction, i32)> = match side {
             None => Direction::ALL.map(|d| (d, grow)).to_vec(),
             Some(d) if layout.border_of(pane, d).is_some() => vec![(d, grow)],
@@ -342,8 +345,8 @@ impl Model {
             moved |= layout.move_border(area, &border, by, need) != 0;
         }
         match (found, moved) {
-            (false, _) => Err(Refusal::NoBorder(side)),
-            (true, false) => Err(Refusal::NoRoomToResize {
+            (false, _) => Err(ApplyError::NoBorder(side)),
+            (true, false) => Err(ApplyError::NoRoomToResize {
                 need_cols: need.cols,
                 need_rows: need.rows,
             }),
@@ -362,10 +365,10 @@ impl Model {
                 fx.extend(self.step_float(tab, pane, side)?);
                 return Ok(());
             }
-            Some(side) => self.neighbour(tab, pane, side).ok_or(Refusal::NoNeighbour(side))?,
-            None => beside(&self.tabs[tab].layer(pane), pane, 1).ok_or(Refusal::OnlyPane)?,
+            Some(side) => self.neighbour(tab, pane, side).ok_or(ApplyError::NoNeighbour(side))?,
+            None => beside(&self.tabs[tab].layer(pane), pane, 1).ok_or(ApplyError::OnlyPane)?,
         };
-        self.trade(pane, other)?;
+        self.swap_panes(pane, other)?;
         self.laid_out(tab, fx);
         Ok(())
     }
@@ -373,7 +376,7 @@ impl Model {
     fn break_pane(&mut self, target: Target, fx: Effects<'_>) -> Outcome {
         let (from, pane) = self.target_pane(target)?;
         if self.tabs[from].panes().len() < 2 {
-            return Err(Refusal::OnlyPane);
+            return Err(ApplyError::OnlyPane);
         }
         self.detach(from, pane);
         let tab = self.make_tab(None, pane, Layout::new(pane));
@@ -392,27 +395,27 @@ impl Model {
         let (from, pane) = self.target_pane(target)?;
         let to = self
             .tab_beside(from, if side == Side::Left { -1 } else { 1 })
-            .ok_or(Refusal::OnlyTab)?;
+            .ok_or(ApplyError::OnlyTab)?;
         let id = self.tabs[to].id;
-        self.bring(pane, self.tabs[to].focused, None)?;
+        self.join_pane(pane, self.tabs[to].focused, None)?;
         self.activate(id);
         fx.push(Effect::Relayout);
         Ok(())
     }
 
-    /// The place of the tab so many places on, round the ends; `None` when there is no other.
+    /// Returns the index `step` tabs away, wrapping around, or `None` if there is no other tab.
     fn tab_beside(&self, index: usize, step: isize) -> Option<usize> {
         let places: Vec<usize> = (0..self.tabs.len()).collect();
         beside(&places, index, step)
     }
 
-    fn tab_to_go_to(&self, action: &Action) -> Result<TabId, Refusal> {
+    fn tab_to_go_to(&self, action: &Action) -> Result<TabId, ApplyError> {
         let active = self.need_active()?;
         let at = |index: usize| self.tabs.get(index).map(|t| t.id);
         match action {
             Action::GoToTab(n) => {
                 let index = usize::try_from(*n).unwrap_or(usize::MAX).checked_sub(1);
-                index.and_then(at).ok_or(Refusal::NoTabAt {
+                index.and_then(at).ok_or(ApplyError::NoTabAt {
                     index: *n,
                     count: self.tabs.len(),
                 })
@@ -422,19 +425,19 @@ impl Model {
                 found.ok_or_else(|| {
                     let names: Vec<Cow<'_, str>> = self.tabs.iter().map(|t| Cow::from(&t.name)).collect();
                     let closest = closest_of(name, names.iter().map(AsRef::as_ref)).map(str::to_owned);
-                    Refusal::NoTabNamed {
+                    ApplyError::NoTabNamed {
                         name: name.clone(),
                         closest,
                     }
                 })
             }
-            Action::GoToPreviousTab => self.tab_beside(active, -1).and_then(at).ok_or(Refusal::OnlyTab),
-            Action::GoToNextTab => self.tab_beside(active, 1).and_then(at).ok_or(Refusal::OnlyTab),
+            Action::GoToPreviousTab => self.tab_beside(active, -1).and_then(at).ok_or(ApplyError::OnlyTab),
+            Action::GoToNextTab => self.tab_beside(active, 1).and_then(at).ok_or(ApplyError::OnlyTab),
             _ => {
                 let refusal = if self.tabs.len() < 2 {
-                    Refusal::OnlyTab
+                    ApplyError::OnlyTab
                 } else {
-                    Refusal::NoLastTab
+                    ApplyError::NoLastTab
                 };
                 self.recent_tabs.iter().rev().nth(1).copied().ok_or(refusal)
             }
@@ -445,14 +448,14 @@ impl Model {
         let from = self.target_tab(target)?;
         let to = self
             .tab_beside(from, if side == Side::Left { -1 } else { 1 })
-            .ok_or(Refusal::OnlyTab)?;
+            .ok_or(ApplyError::OnlyTab)?;
         let tab = self.tabs.remove(from);
         self.tabs.insert(to, tab);
         Ok(())
     }
 }
 
-/// The value so many places after another, round the ends; `None` when there is no other.
+/// Returns the value `step` positions after `of`, wrapping around, or `None` if there is no other.
 pub(super) fn beside<T: Copy + PartialEq>(all: &[T], of: T, step: isize) -> Option<T> {
     let at = all.iter().position(|x| *x == of)?;
     let len = all.len().cast_signed();

@@ -1,26 +1,26 @@
-//! Actions on how panes lie, and the arrangements that a tab keeps until a person changes it by hand: while it is in one,
-//! panes that come and go are arranged anew.
+//! Applies layout actions. A tab keeps its arrangement, and reapplies it as panes open and close, until the user
+//! changes the layout by hand.
 
 use super::{Effect, Model, Tab, clean_name};
 use crate::{
     action::{Action, Invocation, Target},
     arrange::{Arrange, PaneOp},
     arrangement,
-    error::Refusal,
+    error::ApplyError,
     ids::PaneId,
     layout::Layout,
-    place::{Coordinates, Follow, Spot},
+    place::{Coordinates, FocusPolicy, PanePosition},
     registry::closest_of,
     spec::{LayoutSpec, PaneSpec},
 };
 
 type Effects<'a> = &'a mut Vec<Effect>;
-type Outcome = Result<(), Refusal>;
+type Outcome = Result<(), ApplyError>;
 
 impl Model {
-    /// The marked panes that an action is meant for: those of the group, when the focused one is among them and the action
-    /// names no other.
-    pub(super) fn meant(&self, i: &Invocation) -> Vec<PaneId> {
+    /// Returns the marked panes if the action applies to the group: the focused pane is marked, and there is no
+    /// explicit target.
+    pub(super) fn group_targets(&self, i: &Invocation) -> Vec<PaneId> {
         let together = matches!(
             i.action,
             Action::ClosePane
@@ -37,7 +37,7 @@ impl Model {
         }
     }
 
-    /// Does an action to several panes, or to none.
+    /// Applies an action to all of `panes` atomically.
     pub(super) fn act_on_all(&mut self, action: &Action, panes: &[PaneId], fx: Effects<'_>) -> Outcome {
         let mut next = self.clone();
         let mut first = None;
@@ -48,10 +48,10 @@ impl Model {
             };
             match (action, first) {
                 // They go to one new tab together.
-                (Action::BreakPane, Some(first)) => next.bring(*pane, first, None)?,
+                (Action::BreakPane, Some(first)) => next.join_pane(*pane, first, None)?,
                 (Action::Op(PaneOp::ToggleFloating), Some(_)) => match next.act(action, target, fx) {
-                    // One of them stays below the others.
-                    Err(Refusal::OnlyTile) => {}
+                    // One pane has to stay tiled.
+                    Err(ApplyError::OnlyTile) => {}
                     other => other?,
                 },
                 _ => next.act(action, target, fx)?,
@@ -75,13 +75,13 @@ impl Model {
                 if self.tabs[tab].floating() > 0 {
                     return self.show_layer(tab, true);
                 }
-                let opening = crate::arrange::Opening {
+                let opening = crate::arrange::OpenRequest {
                     spec: PaneSpec::default(),
-                    spot: Spot::Floating {
+                    spot: PanePosition::Floating {
                         at: Coordinates::default(),
                         pinned: false,
                     },
-                    follow: Follow::Yes,
+                    follow: FocusPolicy::Yes,
                     until: None,
                 };
                 return self.open_pane(target, &opening, fx);
@@ -90,11 +90,11 @@ impl Model {
                 let tab = self.target_tab(target)?;
                 let (shown, wanted) = (self.tabs[tab].shows_floating(), op == PaneOp::ShowFloatingPanes);
                 if self.tabs[tab].floating() == 0 {
-                    return Err(Refusal::NoFloating);
+                    return Err(ApplyError::NoFloating);
                 }
                 return match (shown, wanted) {
-                    (true, true) => Err(Refusal::FloatingShown),
-                    (false, false) => Err(Refusal::FloatingHidden),
+                    (true, true) => Err(ApplyError::FloatingShown),
+                    (false, false) => Err(ApplyError::FloatingHidden),
                     _ => self.show_layer(tab, wanted),
                 };
             }
@@ -105,7 +105,7 @@ impl Model {
             PaneOp::TogglePinned => {
                 let (tab, pane) = self.target_pane(target)?;
                 let mut floats = self.tabs[tab].floats.iter_mut();
-                let float = floats.find(|f| f.pane == pane).ok_or(Refusal::NotFloating)?;
+                let float = floats.find(|f| f.pane == pane).ok_or(ApplyError::NotFloating)?;
                 float.pinned = !float.pinned;
             }
             PaneOp::ToggleInGroup => {
@@ -142,8 +142,8 @@ impl Model {
             PaneOp::MoveBackwards => {
                 let (tab, pane) = self.target_pane(target)?;
                 let all = self.tabs[tab].layer(pane);
-                let other = super::actions::beside(&all, pane, -1).ok_or(Refusal::OnlyPane)?;
-                self.trade(pane, other)?;
+                let other = super::actions::beside(&all, pane, -1).ok_or(ApplyError::OnlyPane)?;
+                self.swap_panes(pane, other)?;
                 self.tabs[tab].arranged = None;
             }
             PaneOp::NextLayout => self.step_layout(target, 1)?,
@@ -185,7 +185,7 @@ impl Model {
             Arrange::Coordinates { at, pinned, borderless } => {
                 let (tab, pane) = self.target_pane(target)?;
                 let mut floats = self.tabs[tab].floats.iter_mut();
-                let float = floats.find(|f| f.pane == pane).ok_or(Refusal::NotFloating)?;
+                let float = floats.find(|f| f.pane == pane).ok_or(ApplyError::NotFloating)?;
                 float.at = float.at.with(*at);
                 float.pinned = pinned.unwrap_or(float.pinned);
                 self.tabs[tab].floats_arranged = None;
@@ -211,7 +211,7 @@ impl Model {
                 let marked = panes.is_empty();
                 let panes = if marked { self.group.clone() } else { panes.clone() };
                 if marked && panes.len() < 2 {
-                    return Err(Refusal::NoGroup);
+                    return Err(ApplyError::NoGroup);
                 }
                 self.stack(&panes)?;
                 if marked {
@@ -225,11 +225,11 @@ impl Model {
             }
             Arrange::Join { pane, direction } => {
                 let (_, beside) = self.target_pane(target)?;
-                self.bring(*pane, beside, *direction)?;
+                self.join_pane(*pane, beside, *direction)?;
             }
             Arrange::Swap(other) => {
                 let (_, pane) = self.target_pane(target)?;
-                self.trade(pane, *other)?;
+                self.swap_panes(pane, *other)?;
             }
             Arrange::GoToOrMakeTab(name) => match self.tabs.iter().find(|t| t.name == *name).map(|t| t.id) {
                 Some(tab) => self.activate(tab),
@@ -255,21 +255,21 @@ impl Model {
         Ok(())
     }
 
-    fn change_look(&mut self, pane: PaneId, change: impl FnOnce(&mut crate::place::PaneLook)) {
+    fn change_look(&mut self, pane: PaneId, change: impl FnOnce(&mut crate::place::PaneStyle)) {
         if let Some(p) = self.panes.get_mut(&pane) {
             change(&mut p.spec.look);
         }
     }
 
-    /// Gives the focus to the floating panes, which shows them, or back to the tiled ones.
+    /// Focuses the floating layer, which shows it, or the tiled layer.
     fn show_layer(&mut self, tab: usize, floating: bool) -> Outcome {
-        let pane = self.tabs[tab].latest(floating).ok_or(Refusal::NoFloating)?;
+        let pane = self.tabs[tab].latest(floating).ok_or(ApplyError::NoFloating)?;
         self.tabs[tab].focus(pane);
         Ok(())
     }
 
-    /// Takes what a layout file says beside its tabs.
-    pub(super) fn learn(&mut self, layout: &LayoutSpec) {
+    /// Adopts a layout's rules, swap layouts and new-tab template.
+    pub(super) fn adopt_layout_settings(&mut self, layout: &LayoutSpec) {
         for rule in &layout.rules {
             if !self.rules.contains(rule) {
                 self.rules.push(rule.clone());
@@ -286,14 +286,14 @@ impl Model {
         }
     }
 
-    /// Goes through the arrangements of the layer that has the focus.
+    /// Cycles through the arrangements of the focused layer.
     fn step_layout(&mut self, target: Target, step: isize) -> Outcome {
         let index = self.target_tab(target)?;
         let tab = &self.tabs[index];
         let floating = tab.shows_floating();
         let count = tab.layer(tab.focused).len();
         if !floating && count < 2 {
-            return Err(Refusal::OnlyPane);
+            return Err(ApplyError::OnlyPane);
         }
         let (names, now) = if floating {
             let names = arrangement::names(&self.swap_floating, &arrangement::FLOATING, count);
@@ -305,7 +305,7 @@ impl Model {
         let at = now.as_ref().and_then(|n| names.iter().position(|x| x == n));
         let len = names.len().cast_signed();
         let next = match (at, step) {
-            _ if len == 0 => return Err(Refusal::NoArrangement { count }),
+            _ if len == 0 => return Err(ApplyError::NoArrangement { count }),
             (Some(at), _) => (at.cast_signed() + step).rem_euclid(len),
             (None, 1) => 0,
             (None, _) => len - 1,
@@ -316,13 +316,13 @@ impl Model {
 
     /// Arranges the layer of a tab that has the focus.
     fn arrange_by(&mut self, index: usize, name: &str) -> Outcome {
-        let unknown = |names: Vec<&str>| Refusal::NoLayout {
+        let unknown = |names: Vec<&str>| ApplyError::NoLayout {
             name: name.to_owned(),
             closest: closest_of(name, names.into_iter()).map(str::to_owned),
         };
         let tab = &self.tabs[index];
         let count = tab.layer(tab.focused).len();
-        let form = Refusal::NoForm {
+        let form = ApplyError::NoForm {
             name: name.to_owned(),
             count,
         };
@@ -342,7 +342,7 @@ impl Model {
             return Ok(());
         }
         if count < 2 {
-            return Err(Refusal::OnlyPane);
+            return Err(ApplyError::OnlyPane);
         }
         let layout = self.arranged(tab, name).ok_or_else(|| {
             let own = self.swap_tiled.iter().map(|l| l.name.as_str());
@@ -367,12 +367,12 @@ impl Model {
             .collect();
         let form = arrangement::named(name, panes.len(), &self.swap_tiled, arrangement::tiled)??;
         let mut known: Vec<&PaneSpec> = specs.iter().map(|(_, s)| *s).collect();
-        let form = arrangement::without_strangers(&form, &mut known)?;
+        let form = arrangement::without_unmatched_slots(&form, &mut known)?;
         let form = arrangement::with_places(&form, panes.len());
         let (taken, left) = arrangement::assign(&arrangement::places(&form), &specs, |_| true);
         let mut left = left.into_iter();
         let mut order = taken.into_iter().filter_map(|p| p.or_else(|| left.next()));
-        // A description has as many places as there are panes; without that the layout stays.
+        // The spec should have one slot per pane. If not, keep the current layout.
         let layout = Layout::build(&form, &mut |_, _| order.next().unwrap_or(PaneId(0)))?;
         let mut now = layout.panes();
         let mut before = panes;
@@ -381,13 +381,13 @@ impl Model {
         (now == before).then_some(layout)
     }
 
-    /// Panes came or went: a tab that is in an arrangement is arranged anew, as far as that is for so many panes.
+    /// Reapplies a tab's arrangement after panes opened or closed, if it still fits.
     pub(super) fn rearrange(&mut self, index: usize) {
         let Some(tab) = self.tabs.get(index) else { return };
         let Some(name) = tab.arranged.clone().filter(|_| tab.layout.panes().len() > 1) else {
             return;
         };
-        let (area, need) = (self.between(), self.least());
+        let (area, need) = (self.area_between_bars(), self.min_pane_size());
         let fits = |layout: &Layout| {
             let mut layout = layout.clone();
             layout.unfold(tab.focused);
@@ -410,7 +410,6 @@ impl Model {
         }
     }
 
-    /// The name of a tab's pane or of the tab, cleaned.
     pub(super) fn name_pane(&mut self, pane: PaneId, name: &str) {
         if let Some(p) = self.panes.get_mut(&pane) {
             p.name = clean_name(Some(name));

@@ -1,4 +1,4 @@
-//! What must always hold of a model, for tests to check after every step.
+//! The model's invariants, which tests check after every step.
 
 use std::collections::BTreeSet;
 
@@ -9,11 +9,11 @@ fn ensure(holds: bool, what: impl FnOnce() -> String) -> Result<(), String> {
 }
 
 impl Model {
-    /// Checks what must always hold: panes cover their tab's area exactly and without overlap, ids are unique and
-    /// known, every focus is on a pane that is there, names are bounded.
+    /// Checks the invariants: panes cover their tab's area exactly and without overlap, IDs are unique and known, every
+    /// focused pane exists, and names are bounded.
     ///
     /// # Errors
-    /// What does not hold.
+    /// Describes the first violation.
     pub fn check(&self) -> Result<(), String> {
         let mut seen = BTreeSet::new();
         for tab in &self.tabs {
@@ -21,23 +21,25 @@ impl Model {
             let known = &self.panes;
             let pile = move |p: PaneId| std::iter::successors(Some(p), move |p| known.get(p)?.covers);
             for pane in tab.panes().into_iter().flat_map(pile).take(known.len() + 1) {
-                ensure(seen.insert(pane), || format!("pane {pane} is there twice"))?;
+                ensure(seen.insert(pane), || format!("duplicate pane {pane}"))?;
             }
         }
         let known: BTreeSet<PaneId> = self.panes.keys().copied().collect();
-        ensure(seen == known, || format!("tabs hold {seen:?}, known are {known:?}"))?;
+        ensure(seen == known, || {
+            format!("panes in tabs {seen:?} differ from known panes {known:?}")
+        })?;
         ensure(
             self.panes.iter().all(|(id, p)| *id == p.id && id.0 < self.next_pane),
-            || "a pane's id is wrong".into(),
+            || "invalid pane ID".into(),
         )?;
         let marked: BTreeSet<PaneId> = self.group.iter().copied().collect();
         ensure(marked.len() == self.group.len() && marked.is_subset(&known), || {
             format!("panes {known:?}, marked {:?}", self.group)
         })?;
         let ids: BTreeSet<_> = self.tabs.iter().map(|t| t.id).collect();
-        ensure(ids.len() == self.tabs.len(), || "a tab's id is there twice".into())?;
+        ensure(ids.len() == self.tabs.len(), || "duplicate tab ID".into())?;
         ensure(ids.iter().all(|t| t.0 < self.next_tab), || {
-            "a tab's id is from the future".into()
+            "a tab ID has not been allocated".into()
         })?;
         let recent: BTreeSet<_> = self.recent_tabs.iter().copied().collect();
         ensure(recent.len() == self.recent_tabs.len() && recent.is_subset(&ids), || {
@@ -49,7 +51,7 @@ impl Model {
         let long = |s: &str| s.chars().count() > TITLE_LIMIT || s.chars().any(char::is_control);
         let names = self.panes.values().flat_map(|p| p.name.iter().chain([&p.title]));
         ensure(!names.chain(self.tabs.iter().map(|t| &t.name)).any(|s| long(s)), || {
-            "a title is not bounded".into()
+            "a title is too long or has control characters".into()
         })
     }
 
@@ -75,14 +77,14 @@ impl Model {
             format!("the focus of tab {} is on {}", tab.id, tab.focused)
         })?;
         ensure(tab.recent.last() == Some(&tab.focused), || {
-            "the focus is not the latest focus".into()
+            "the focused pane is not last in the focus history".into()
         })?;
         let recent: BTreeSet<_> = tab.recent.iter().collect();
         ensure(recent.len() == tab.recent.len(), || {
-            "a focus is remembered twice".into()
+            "duplicate pane in the focus history".into()
         })?;
         ensure(tab.recent.iter().all(|p| panes.contains(p)), || {
-            "a focus that is gone is remembered".into()
+            "closed pane in the focus history".into()
         })?;
         for f in &tab.floats {
             let r = f.at.solve(area, f.step);
@@ -97,7 +99,7 @@ impl Model {
         let placed = self.placements_of(tab.id);
         let held = |p: &Placement| p.inner.is_empty() || p.inner.intersect(p.outer) == p.inner;
         ensure(placed.len() == panes.len() && placed.iter().all(held), || {
-            format!("placements are wrong: {placed:?}")
+            format!("invalid placements: {placed:?}")
         })
     }
 }

@@ -1,18 +1,18 @@
-//! Floating panes on the screen: moving and resizing them by steps and by the mouse, and which of them lies on a side of
-//! another. Coordinates of a pane are kept as they were given until it is moved; then they are cells.
+//! Moving, resizing and navigating floating panes. A pane keeps its coordinates as given until it is moved, which
+//! converts them to cells.
 
 use qd_tty::{Rect, Size};
 
 use super::{Effect, Model, Tab};
 use crate::{
     action::Change,
-    error::Refusal,
+    error::ApplyError,
     ids::{Axis, Direction, PaneId},
     place::Coordinates,
 };
 
-/// A rectangle with some of its sides moved, or all of it when none are given; inside of `area`, and not smaller than
-/// `least` or than it was.
+/// Moves `sides` of a rectangle, or all of it if `sides` is empty. The result stays inside `area` and does not shrink
+/// below `least`.
 pub(super) fn dragged(was: Rect, sides: &[Direction], by: (i32, i32), area: Rect, least: Size) -> Rect {
     let (x0, x1) = (i32::from(area.x), i32::from(area.right()));
     let (y0, y1) = (i32::from(area.y), i32::from(area.bottom()));
@@ -37,19 +37,19 @@ pub(super) fn dragged(was: Rect, sides: &[Direction], by: (i32, i32), area: Rect
     Rect::new(cells(left), cells(top), cells(right - left), cells(bottom - top))
 }
 
-/// How far one press of a key moves something.
+/// Returns the cells moved by one key press.
 pub(super) fn step(area: Rect, axis: Axis) -> i32 {
     let length = if axis == Axis::Row { area.w } else { area.h };
     i32::from(length.saturating_add(10) / 20).max(1)
 }
 
-/// Twice the middle of a rectangle.
+/// Returns a rectangle's centre, doubled to stay integral.
 fn middle(r: Rect) -> (i32, i32) {
     (i32::from(r.x) * 2 + i32::from(r.w), i32::from(r.y) * 2 + i32::from(r.h))
 }
 
 impl Model {
-    /// The floating pane that lies on a side of another, by their middles: the nearest, rather straight on than aslant.
+    /// Returns the nearest floating pane on `side`, by centre distance. Sideways offset counts double.
     pub(super) fn float_beside(&self, tab: &Tab, pane: PaneId, side: Direction) -> Option<PaneId> {
         let area = self.area_of(tab);
         let at = |p| tab.float_rect(p, area).map(middle);
@@ -72,7 +72,7 @@ impl Model {
             .map(|(_, p)| p)
     }
 
-    /// Puts a floating pane at a place in cells.
+    /// Moves a floating pane to `rect`.
     pub(super) fn put_float(&mut self, index: usize, pane: PaneId, rect: Rect) -> Vec<Effect> {
         let area = self.area_of(&self.tabs[index]);
         let tab = &mut self.tabs[index];
@@ -86,14 +86,19 @@ impl Model {
     }
 
     /// Moves a floating pane one step.
-    pub(super) fn step_float(&mut self, index: usize, pane: PaneId, side: Direction) -> Result<Vec<Effect>, Refusal> {
+    pub(super) fn step_float(
+        &mut self,
+        index: usize,
+        pane: PaneId,
+        side: Direction,
+    ) -> Result<Vec<Effect>, ApplyError> {
         let area = self.area_of(&self.tabs[index]);
-        let was = self.tabs[index].float_rect(pane, area).ok_or(Refusal::NotFloating)?;
+        let was = self.tabs[index].float_rect(pane, area).ok_or(ApplyError::NotFloating)?;
         let by = step(area, side.axis()) * if side.is_forward() { 1 } else { -1 };
         let by = if side.axis() == Axis::Row { (by, 0) } else { (0, by) };
-        let moved = self.put_float(index, pane, dragged(was, &[], by, area, self.least()));
+        let moved = self.put_float(index, pane, dragged(was, &[], by, area, self.min_pane_size()));
         if moved.is_empty() {
-            Err(Refusal::AtEdge)
+            Err(ApplyError::AtEdge)
         } else {
             Ok(moved)
         }
@@ -106,9 +111,9 @@ impl Model {
         pane: PaneId,
         change: Change,
         side: Option<Direction>,
-    ) -> Result<Vec<Effect>, Refusal> {
-        let (area, least) = (self.area_of(&self.tabs[index]), self.least());
-        let was = self.tabs[index].float_rect(pane, area).ok_or(Refusal::NotFloating)?;
+    ) -> Result<Vec<Effect>, ApplyError> {
+        let (area, least) = (self.area_of(&self.tabs[index]), self.min_pane_size());
+        let was = self.tabs[index].float_rect(pane, area).ok_or(ApplyError::NotFloating)?;
         let outward = if change == Change::Increase { 1 } else { -1 };
         let mut rect = was;
         for side in side.map_or(Direction::ALL.to_vec(), |s| vec![s]) {
@@ -118,7 +123,7 @@ impl Model {
         }
         let resized = self.put_float(index, pane, rect);
         if resized.is_empty() {
-            return Err(Refusal::NoRoomToResize {
+            return Err(ApplyError::NoRoomToResize {
                 need_cols: least.cols,
                 need_rows: least.rows,
             });

@@ -1,5 +1,4 @@
-//! Keys through the modes: what a chord means now, and which mode comes after it. It changes the mode and nothing else;
-//! the actions it finds are applied by the caller.
+//! Resolves a key in the current mode. Only the mode changes here; the caller applies the actions.
 
 use qd_tty::{Chord, Key, Mods};
 
@@ -11,17 +10,17 @@ use crate::{
 };
 
 impl Model {
-    /// Takes a chord through the modes.
+    /// Resolves a chord in the current mode.
     ///
-    /// - In the base modes the leader opens the leader menu, bound chords run, and all others belong to the pane.
-    /// - A menu runs one binding and is left; the leader in the leader menu sends itself; `Esc` leaves; a chord that is
-    ///   not bound leaves and says so.
-    /// - A sticky mode runs bindings until `Esc`, `Enter` or a binding leaves it, and swallows what is not bound.
-    /// - The lock holds the leader back once; twice it opens, anything else sends both on.
+    /// - In base modes, the leader opens its menu, bound chords run, and all others go to the pane.
+    /// - A menu runs one binding and closes. `Esc` closes it, and so does an unbound chord, which is reported. In the
+    ///   leader menu, the leader sends itself.
+    /// - A sticky mode runs bindings until `Esc`, `Enter` or a binding leaves it, and ignores unbound chords.
+    /// - Lock mode buffers the leader. A second press unlocks; any other key sends both to the pane.
     ///
     /// With a [sticky](Keymap::is_sticky) keymap, bindings come first and menus are sticky too.
     ///
-    /// The mode may have changed afterwards; there is no effect for it, compare [`Model::mode`].
+    /// A mode change produces no effect, so compare [`Model::mode`] before and after.
     pub fn key(&mut self, chord: &Chord, keymap: &Keymap) -> KeyOutcome {
         let is_leader = keymap.leader() == Some(*chord);
         let bound = || keymap.get(self.mode, chord).map(|b| b.actions.clone());
@@ -41,17 +40,17 @@ impl Model {
                 None => KeyOutcome::Forward,
             },
             Mode::Leader if is_leader => {
-                self.set_mode(self.home());
+                self.set_mode(self.base_mode());
                 KeyOutcome::Run(vec![Action::SendLeader])
             }
             Mode::Leader | Mode::Window | Mode::Tab | Mode::New | Mode::Session => match bound() {
                 Some(actions) => {
-                    self.set_mode(self.home());
+                    self.set_mode(self.base_mode());
                     KeyOutcome::Run(actions)
                 }
                 None if is_leader => self.enter(Mode::Leader),
                 None => {
-                    self.set_mode(self.home());
+                    self.set_mode(self.base_mode());
                     if is(chord, Key::Esc) {
                         KeyOutcome::Swallow
                     } else {
@@ -71,7 +70,7 @@ impl Model {
                 }
                 None => {
                     if is(chord, Key::Esc) || is(chord, Key::Enter) {
-                        self.set_mode(self.home());
+                        self.set_mode(self.base_mode());
                     }
                     KeyOutcome::Swallow
                 }
@@ -87,7 +86,7 @@ impl Model {
     fn locked_key(&mut self, chord: &Chord, keymap: &Keymap, is_leader: bool) -> KeyOutcome {
         let held = std::mem::take(&mut self.leader_held);
         match (is_leader, held) {
-            (true, true) => self.enter(self.home()),
+            (true, true) => self.enter(self.base_mode()),
             (true, false) => {
                 self.leader_held = true;
                 KeyOutcome::Swallow
@@ -106,9 +105,9 @@ impl Model {
         }
     }
 
-    /// The mode to go back to: the focused pane's own.
+    /// Returns the focused pane's base mode.
     #[must_use]
-    pub fn home(&self) -> Mode {
+    pub fn base_mode(&self) -> Mode {
         self.focused().and_then(|p| self.pane(p)).map_or(Mode::Raw, |p| p.home)
     }
 }

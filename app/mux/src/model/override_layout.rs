@@ -1,21 +1,21 @@
-//! Laying a layout over tabs that are open: panes that run what a place asks for go there and go on, places without a pane
-//! get a new one, and panes without a place are closed or kept beside the others.
+//! Applies a layout to open tabs. Matching panes move to their slots and keep running, empty slots get new panes, and
+//! the remaining panes are closed or kept.
 
 use super::{Effect, Layout, Model, clean_name};
 use crate::{
-    arrange::{Scope, Surplus},
+    arrange::{Scope, SurplusPolicy},
     arrangement,
     ids::PaneId,
-    spec::{LayoutSpec, PaneSpec, Sight, TabSpec},
+    spec::{FloatVisibility, LayoutSpec, PaneSpec, TabSpec},
 };
 
 impl Model {
-    /// Lays a layout over the tabs that are open. Tabs beyond those of the layout stay as they are; those of the layout
-    /// beyond them are opened.
-    pub fn override_layout(&mut self, layout: &LayoutSpec, surplus: Surplus, scope: Scope) -> Vec<Effect> {
+    /// Applies a layout to the open tabs, in order. Extra open tabs are unchanged, and the layout's extra tabs are
+    /// opened.
+    pub fn override_layout(&mut self, layout: &LayoutSpec, surplus: SurplusPolicy, scope: Scope) -> Vec<Effect> {
         let before = self.before();
         let mut effects = Vec::new();
-        self.learn(layout);
+        self.adopt_layout_settings(layout);
         match (scope, self.active_index(), layout.tabs.first()) {
             (Scope::ActiveTab, Some(active), Some(first)) => self.lay_over(active, first, surplus, &mut effects),
             _ => {
@@ -41,7 +41,7 @@ impl Model {
         self.finish(before, effects)
     }
 
-    fn lay_over(&mut self, index: usize, spec: &TabSpec, surplus: Surplus, fx: &mut Vec<Effect>) {
+    fn lay_over(&mut self, index: usize, spec: &TabSpec, surplus: SurplusPolicy, fx: &mut Vec<Effect>) {
         let there = self.tabs[index].panes();
         let specs: Vec<(PaneId, PaneSpec)> = there
             .iter()
@@ -59,7 +59,7 @@ impl Model {
         }
         let (mut taken, mut left) = arrangement::assign(&places, &panes, |s| !arrangement::is_named(s));
         let mut root = spec.root.clone();
-        if surplus == Surplus::Keep && !left.is_empty() {
+        if surplus == SurplusPolicy::Keep && !left.is_empty() {
             root = arrangement::with_places(&root, arrangement::places(&root).len() + left.len());
             places = all_places(&root);
             (taken, left) = arrangement::assign(&places, &panes, |_| true);
@@ -92,13 +92,13 @@ impl Model {
         tab.floats.clear();
         for (f, id) in spec.floats.iter().zip(order) {
             tab.add_float(id, f.at, f.pinned);
-            if f.focus && spec.sight == Sight::Shown {
+            if f.focus && spec.sight == FloatVisibility::Shown {
                 focused = Some(id);
             }
         }
         match layout {
             Some(layout) => tab.layout = layout,
-            // Floating panes alone: the first of them is not.
+            // With only floating panes, the first becomes tiled.
             None => {
                 if let Some(first) = ids.first() {
                     tab.floats.retain(|f| f.pane != *first);
@@ -120,13 +120,13 @@ impl Model {
             tab.name = name;
         }
         for pane in left {
-            self.forget_pile(pane, fx);
+            self.forget_with_covered(pane, fx);
         }
         fx.extend(new.into_iter().filter_map(|p| self.spawn(p)));
     }
 
-    /// A pane and all that wait under it are no more.
-    pub(super) fn forget_pile(&mut self, pane: PaneId, fx: &mut Vec<Effect>) {
+    /// Drops a pane and all the panes that it covers.
+    pub(super) fn forget_with_covered(&mut self, pane: PaneId, fx: &mut Vec<Effect>) {
         let mut next = Some(pane);
         while let Some(pane) = next {
             next = self.panes.get(&pane).and_then(|p| p.covers);

@@ -1,28 +1,27 @@
-//! Putting panes somewhere: new ones at their spot, those that are there into the air and back, onto stacks, beside others
-//! in any tab. Each finds out first whether there is room, and only then changes anything.
+//! Opens panes and moves them between splits, stacks, the floating layer and tabs. Each operation checks for space
+//! before changing anything.
 
 use super::{Effect, Model};
 use crate::{
     action::Target,
-    arrange::Opening,
-    error::Refusal,
+    arrange::OpenRequest,
+    error::ApplyError,
     ids::{Axis, Direction, PaneId},
     layout::Layout,
-    place::{Coordinates, Follow, Spot},
+    place::{Coordinates, FocusPolicy, PanePosition},
     spec::PaneSpec,
 };
 
-type Outcome = Result<(), Refusal>;
+type Outcome = Result<(), ApplyError>;
 
 impl Model {
-    /// The pane that took the place of another.
+    /// Returns the pane that was opened in place of `pane`.
     pub(super) fn cover_of(&self, pane: PaneId) -> Option<PaneId> {
         self.panes.values().find(|p| p.covers == Some(pane)).map(|p| p.id)
     }
 
-    /// Opens a pane at its spot.
-    pub(super) fn open_pane(&mut self, target: Target, opening: &Opening, fx: &mut Vec<Effect>) -> Outcome {
-        let Opening { spec, spot, follow, .. } = opening;
+    pub(super) fn open_pane(&mut self, target: Target, opening: &OpenRequest, fx: &mut Vec<Effect>) -> Outcome {
+        let OpenRequest { spec, spot, follow, .. } = opening;
         if self.tabs.is_empty() {
             self.new_tab(None, spec.clone(), fx);
             return Ok(());
@@ -30,18 +29,18 @@ impl Model {
         let (index, beside) = self.target_pane(target)?;
         let floats = self.tabs[index].is_floating(beside);
         let spot = match spot {
-            // Where one works among floating panes, a new one is one of them.
-            Spot::Tiled(None) if floats => Spot::Floating {
+            // While a floating pane has the focus, new panes float too.
+            PanePosition::Tiled(None) if floats => PanePosition::Floating {
                 at: Coordinates::default(),
                 pinned: false,
             },
-            Spot::Stacked if floats => return Err(Refusal::Floats),
+            PanePosition::Stacked if floats => return Err(ApplyError::Floats),
             other => *other,
         };
         let new = PaneId(self.next_pane);
         let tile = self.tabs[index].tile(beside);
         match spot {
-            Spot::Tiled(side) => {
+            PanePosition::Tiled(side) => {
                 let layout = self.split(index, tile, new, side)?;
                 self.make_pane(spec);
                 self.tabs[index].layout = layout;
@@ -49,18 +48,18 @@ impl Model {
                     self.tabs[index].arranged = None;
                 }
             }
-            Spot::Floating { at, pinned } => {
+            PanePosition::Floating { at, pinned } => {
                 self.make_pane(spec);
                 self.tabs[index].add_float(new, at, pinned);
             }
-            Spot::Stacked => {
+            PanePosition::Stacked => {
                 let mut layout = self.tabs[index].layout.clone();
                 layout.pile(tile, new);
                 self.make_pane(spec);
                 self.tabs[index].layout = layout;
                 self.tabs[index].arranged = None;
             }
-            Spot::InPlace { close_replaced } => {
+            PanePosition::InPlace { close_replaced } => {
                 self.make_pane(spec);
                 self.tabs[index].replace(beside, new);
                 if close_replaced {
@@ -76,7 +75,7 @@ impl Model {
             pane: Some(new),
             tab: None,
         });
-        if *follow == Follow::Yes {
+        if *follow == FocusPolicy::Yes {
             self.tabs[index].focus(new);
         } else {
             let focused = self.tabs[index].focused;
@@ -94,13 +93,13 @@ impl Model {
         }
     }
 
-    /// Lets a tiled pane float, or puts a floating one back beside the tiled one that had the focus last.
+    /// Floats a tiled pane, or tiles a floating one beside the last focused tiled pane.
     pub(super) fn toggle_floating(&mut self, index: usize, pane: PaneId) -> Outcome {
         if self.tabs[index].is_floating(pane) {
             self.embed(index, pane)?;
         } else {
             if self.tabs[index].layout.panes().len() < 2 {
-                return Err(Refusal::OnlyTile);
+                return Err(ApplyError::OnlyTile);
             }
             self.tabs[index].layout.remove(pane);
             self.tabs[index].add_float(pane, Coordinates::default(), false);
@@ -111,7 +110,7 @@ impl Model {
     }
 
     fn embed(&mut self, index: usize, pane: PaneId) -> Outcome {
-        let beside = self.tabs[index].latest(false).ok_or(Refusal::NoPane)?;
+        let beside = self.tabs[index].latest(false).ok_or(ApplyError::NoPane)?;
         let layout = self.split(index, beside, pane, None)?;
         let tab = &mut self.tabs[index];
         tab.layout = layout;
@@ -119,17 +118,17 @@ impl Model {
         Ok(())
     }
 
-    /// Brings a pane from wherever it is beside another, and gives it the focus of that tab.
-    pub(super) fn bring(&mut self, pane: PaneId, beside: PaneId, side: Option<Direction>) -> Outcome {
+    /// Moves a pane from any tab to beside another, and focuses it there.
+    pub(super) fn join_pane(&mut self, pane: PaneId, beside: PaneId, side: Option<Direction>) -> Outcome {
         if pane == beside {
-            return Err(Refusal::SamePane);
+            return Err(ApplyError::SamePane);
         }
-        let (from, to) = (self.seen(pane)?, self.seen(beside)?);
+        let (from, to) = (self.uncovered_tab_index(pane)?, self.uncovered_tab_index(beside)?);
         if from == to {
             let mut tab = self.tabs[from].clone();
             let last_tile = !tab.is_floating(pane) && tab.layout.panes().len() < 2;
             if last_tile {
-                return Err(Refusal::OnlyTile);
+                return Err(ApplyError::OnlyTile);
             }
             tab.remove(pane);
             let layout = self.split_in(&tab.layout, self.area_of(&tab), tab.tile(beside), pane, side)?;
@@ -153,17 +152,17 @@ impl Model {
         Ok(())
     }
 
-    /// Lets two panes trade places, in one tab or two. In one the focus goes along, in two it stays where it is.
-    pub(super) fn trade(&mut self, a: PaneId, b: PaneId) -> Outcome {
+    /// Swaps two panes. Within a tab the focus follows the pane; across tabs it stays in position.
+    pub(super) fn swap_panes(&mut self, a: PaneId, b: PaneId) -> Outcome {
         if a == b {
-            return Err(Refusal::SamePane);
+            return Err(ApplyError::SamePane);
         }
-        let (one, two) = (self.seen(a)?, self.seen(b)?);
+        let (one, two) = (self.uncovered_tab_index(a)?, self.uncovered_tab_index(b)?);
         // No pane has this id.
-        let nobody = PaneId(u32::MAX);
-        self.tabs[one].replace(a, nobody);
+        let placeholder = PaneId(u32::MAX);
+        self.tabs[one].replace(a, placeholder);
         self.tabs[two].replace(b, a);
-        self.tabs[one].replace(nobody, b);
+        self.tabs[one].replace(placeholder, b);
         for tab in [one, two] {
             let focused = self.tabs[tab].focused;
             self.tabs[tab].layout.unfold(focused);
@@ -179,41 +178,41 @@ impl Model {
         Ok(())
     }
 
-    /// Puts panes on one stack in the place of the first.
+    /// Stacks panes at the position of the first.
     pub(super) fn stack(&mut self, panes: &[PaneId]) -> Outcome {
         let mut next = self.clone();
-        let (first, rest) = panes.split_first().ok_or(Refusal::NoGroup)?;
+        let (first, rest) = panes.split_first().ok_or(ApplyError::NoGroup)?;
         let mut on = *first;
-        let home = next.seen(on)?;
+        let home = next.uncovered_tab_index(on)?;
         if next.tabs[home].is_floating(on) {
             next.embed(home, on)?;
         }
         for pane in rest {
             if *pane == on || *pane == *first {
-                return Err(Refusal::SamePane);
+                return Err(ApplyError::SamePane);
             }
-            let from = next.seen(*pane)?;
+            let from = next.uncovered_tab_index(*pane)?;
             next.detach(from, *pane);
-            let home = next.seen(on)?;
+            let home = next.uncovered_tab_index(on)?;
             next.tabs[home].layout.pile(on, *pane);
             on = *pane;
         }
-        let home = next.seen(*first)?;
+        let home = next.uncovered_tab_index(*first)?;
         next.tabs[home].arranged = None;
         next.tabs[home].focus(*first);
         *self = next;
         Ok(())
     }
 
-    /// Makes a stack of the split that a pane is in, or lays its stack out again.
+    /// Turns a pane's split into a stack, or its stack into a split.
     pub(super) fn toggle_stack(&mut self, index: usize, pane: PaneId) -> Outcome {
         let tab = &self.tabs[index];
         if tab.is_floating(pane) {
-            return Err(Refusal::Floats);
+            return Err(ApplyError::Floats);
         }
         let mut next = tab.layout.clone();
         if tab.layout.stack_of(pane).is_some() {
-            let (area, need) = (self.area_of(tab), self.least());
+            let (area, need) = (self.area_of(tab), self.min_pane_size());
             let laid = [Axis::Column, Axis::Row].into_iter().find_map(|axis| {
                 let mut next = tab.layout.clone();
                 next.spread(pane, axis);
@@ -225,7 +224,7 @@ impl Model {
             });
             next = laid.ok_or_else(|| {
                 let room = tab.layout.rect(pane, area).unwrap_or_default();
-                Refusal::NoRoom {
+                ApplyError::NoRoom {
                     cols: room.w,
                     rows: room.h,
                     need_cols: need.cols,
@@ -233,7 +232,7 @@ impl Model {
                 }
             })?;
         } else {
-            next.fold(pane).ok_or(Refusal::OnlyPane)?;
+            next.fold(pane).ok_or(ApplyError::OnlyPane)?;
         }
         let tab = &mut self.tabs[index];
         tab.layout = next;
@@ -242,28 +241,28 @@ impl Model {
         Ok(())
     }
 
-    /// The place of the tab in which a pane can be seen: not one that waits under another.
-    pub(super) fn seen(&self, pane: PaneId) -> Result<usize, Refusal> {
+    /// Returns the index of a pane's tab. Fails for a covered pane.
+    pub(super) fn uncovered_tab_index(&self, pane: PaneId) -> Result<usize, ApplyError> {
         if let Some(at) = self.tabs.iter().position(|t| t.contains(pane)) {
             return Ok(at);
         }
         match self.cover_of(pane) {
-            Some(by) => Err(Refusal::Covered { pane, by }),
-            None => Err(Refusal::UnknownPane(pane)),
+            Some(by) => Err(ApplyError::Covered { pane, by }),
+            None => Err(ApplyError::UnknownPane(pane)),
         }
     }
 
-    /// A tab's layout with `new` beside `pane`, where there is room for it.
+    /// Returns a tab's layout with `new` beside `pane`, if there is space.
     pub(super) fn split(
         &self,
         tab: usize,
         pane: PaneId,
         new: PaneId,
         side: Option<Direction>,
-    ) -> Result<Layout, Refusal> {
+    ) -> Result<Layout, ApplyError> {
         let tab = &self.tabs[tab];
         // A split ends a zoom, which brings the bars back.
-        self.split_in(&tab.layout, self.between(), pane, new, side)
+        self.split_in(&tab.layout, self.area_between_bars(), pane, new, side)
     }
 
     fn split_in(
@@ -273,9 +272,9 @@ impl Model {
         pane: PaneId,
         new: PaneId,
         side: Option<Direction>,
-    ) -> Result<Layout, Refusal> {
+    ) -> Result<Layout, ApplyError> {
         let room = layout.rect(pane, area).unwrap_or_default();
-        let need = self.least();
+        let need = self.min_pane_size();
         let longer = match Layout::longer(room.w, room.h) {
             Axis::Row => [Direction::Right, Direction::Down],
             Axis::Column => [Direction::Down, Direction::Right],
@@ -289,7 +288,7 @@ impl Model {
                 return Ok(next);
             }
         }
-        Err(Refusal::NoRoom {
+        Err(ApplyError::NoRoom {
             cols: room.w,
             rows: room.h,
             need_cols: need.cols,
@@ -297,7 +296,7 @@ impl Model {
         })
     }
 
-    /// A new tab: as the session's layout begins them when nothing else is asked for, else with this one pane.
+    /// Opens a tab with one pane, or from the new-tab template if `spec` is a plain shell.
     pub(super) fn new_tab(&mut self, name: Option<String>, spec: PaneSpec, fx: &mut Vec<Effect>) {
         use crate::spec::{Node, TabSpec};
         let plain = PaneSpec {

@@ -1,16 +1,15 @@
-//! The model on the screen: where the bars, the panes and their frames lie, what is under the mouse, and borders that
-//! follow it.
+//! Screen geometry: positions of bars, panes and frames, hit testing, and border dragging.
 
 use qd_tty::{Rect, Size};
 
 use super::{Edge, Effect, Frames, Model, Part, Placement, Tab};
 use crate::{
     ids::{Axis, Direction, PaneId, TabId},
-    layout::{Border, Held, Tile},
+    layout::{Border, DragTarget, Tile},
 };
 
-/// Below these a pane has no frame.
-const LEAST_FRAMED: Size = Size::new(3, 3);
+/// The smallest pane that gets a frame.
+const MIN_FRAMED_SIZE: Size = Size::new(3, 3);
 
 impl Model {
     /// Whether the focused pane of a tab covers the bars.
@@ -38,8 +37,8 @@ impl Model {
         Self::tab_bar_at(self.size).filter(|_| !self.active_tab().is_some_and(Self::covers_bars))
     }
 
-    /// The row of the hint bar: the last, on screens of at least three rows. Where a pane covers it, it is there while a
-    /// menu is open, and lies over the pane.
+    /// The row of the hint bar: the last, on screens of at least three rows. If a pane covers it, it appears only while
+    /// a menu is open.
     #[must_use]
     pub fn bottom_bar(&self) -> Option<Rect> {
         let covered = self.mode.is_base() && self.active_tab().is_some_and(Self::covers_bars);
@@ -49,11 +48,12 @@ impl Model {
     /// The rows that the panes of the active tab share: those between the bars, or all.
     #[must_use]
     pub fn area(&self) -> Rect {
-        self.active_tab().map_or_else(|| self.between(), |t| self.area_of(t))
+        self.active_tab()
+            .map_or_else(|| self.area_between_bars(), |t| self.area_of(t))
     }
 
     /// The rows between the bars.
-    pub(super) const fn between(&self) -> Rect {
+    pub(super) const fn area_between_bars(&self) -> Rect {
         let top = Self::tab_bar_at(self.size).is_some() as u16;
         let bottom = Self::bottom_bar_at(self.size).is_some() as u16;
         Rect::new(0, top, self.size.cols, self.size.rows - top - bottom)
@@ -64,12 +64,12 @@ impl Model {
         if Self::covers_bars(tab) {
             Rect::new(0, 0, self.size.cols, self.size.rows)
         } else {
-            self.between()
+            self.area_between_bars()
         }
     }
 
-    /// The least size of a pane with its frame, for splits and resizes: 4x2 inside.
-    pub(super) const fn least(&self) -> Size {
+    /// Returns the minimum pane size for splits and resizes, which leaves 4x2 inside the frame.
+    pub(super) const fn min_pane_size(&self) -> Size {
         match self.frames {
             Frames::On => Size::new(6, 4),
             Frames::Off => Size::new(5, 3),
@@ -81,14 +81,14 @@ impl Model {
         let floating = tab.is_floating(tile.pane);
         let whole = tab.fullscreen && tile.pane == tab.focused && Self::covers_bars(tab);
         let borderless = whole || self.panes.get(&tile.pane).is_some_and(|p| p.spec.look.borderless);
-        // What floats would not be told from what lies below it without a frame.
+        // A floating pane needs a frame to stand out from the panes below.
         let wanted = (self.frames == Frames::On || floating) && !borderless;
-        let frame = |r: Rect| wanted && r.w >= LEAST_FRAMED.cols && r.h >= LEAST_FRAMED.rows;
+        let frame = |r: Rect| wanted && r.w >= MIN_FRAMED_SIZE.cols && r.h >= MIN_FRAMED_SIZE.rows;
         let inside = |r: Rect| {
             if frame(r) {
                 r.shrink(1)
             } else if self.frames == Frames::Off && !floating && !borderless {
-                // A blank column or row parts a pane from the ones right of and below it.
+                // A blank column or row separates a pane from its right and lower neighbours.
                 let area = self.area_of(tab);
                 let gap = |end: u16, area_end: u16, size: u16| u16::from(end < area_end && size > 1);
                 let w = r.w - gap(tile.leaf.right(), area.right(), r.w);
@@ -126,18 +126,18 @@ impl Model {
         self.place(tab, tile)
     }
 
-    /// The panes of the active tab that can be seen, back to front; in fullscreen the focused one alone.
+    /// Returns the active tab's visible panes, back to front. In fullscreen, that is only the focused pane.
     #[must_use]
     pub fn placements(&self) -> Vec<Placement> {
         match self.active_tab() {
             Some(tab) if tab.fullscreen => vec![self.filling(tab)],
-            Some(tab) => self.lying(tab, false),
+            Some(tab) => self.layer_placements(tab, false),
             None => Vec::new(),
         }
     }
 
-    /// The tiled panes of a tab and the floating ones over them, those that are seen or all.
-    fn lying(&self, tab: &Tab, all: bool) -> Vec<Placement> {
+    /// Returns a tab's tiled panes, then its floating ones. `all` includes hidden floating panes.
+    fn layer_placements(&self, tab: &Tab, all: bool) -> Vec<Placement> {
         let area = self.area_of(tab);
         let tiles = tab.layout.tiles(area).into_iter();
         let floats = tab.floats(all).map(|f| {
@@ -152,14 +152,14 @@ impl Model {
         tiles.chain(floats).map(|t| self.place(tab, t)).collect()
     }
 
-    /// All panes of a tab, hidden ones too: one that fills the tab comes last, over the others where they lie without
-    /// it. Panes that wait under others are not among them.
+    /// Returns all panes of a tab, including hidden but not covered ones. A fullscreen pane comes last, and the others
+    /// have their normal positions.
     #[must_use]
     pub fn placements_of(&self, tab: TabId) -> Vec<Placement> {
         let Some(tab) = self.tabs.iter().find(|t| t.id == tab) else {
             return Vec::new();
         };
-        let mut out = self.lying(tab, true);
+        let mut out = self.layer_placements(tab, true);
         if tab.fullscreen {
             out.retain(|p| p.pane != tab.focused);
             out.push(self.filling(tab));
@@ -197,7 +197,7 @@ impl Model {
         let area = self.area_of(tab);
         let top = self.placements().into_iter().rev().find(|p| p.outer.contains(x, y))?;
         let held = if top.floating {
-            // The title moves the pane, the other sides move themselves.
+            // Dragging the title moves the pane, and dragging another side resizes it.
             let r = top.outer;
             let mut sides = smallvec::SmallVec::new();
             if y != r.y {
@@ -205,7 +205,7 @@ impl Model {
                 sides.extend((x + 1 == r.right()).then_some(Direction::Right));
                 sides.extend((y + 1 == r.bottom()).then_some(Direction::Down));
             }
-            Held::Float {
+            DragTarget::Float {
                 pane: top.pane,
                 was: r,
                 from: (x, y),
@@ -213,20 +213,20 @@ impl Model {
             }
         } else {
             let (place, grip) = tab.layout.border_at(area, x, y, wanted)?;
-            Held::Tiles(place, grip)
+            DragTarget::Tiles(place, grip)
         };
         Some(Border { tab: tab.id, held })
     }
 
-    /// Moves a border to the mouse, as far as there is room.
+    /// Moves a border to the mouse position, as far as space allows.
     pub fn move_border(&mut self, border: &Border, to: (u16, u16)) -> Vec<Effect> {
         let Some(index) = self.tabs.iter().position(|t| t.id == border.tab && !t.fullscreen) else {
             return Vec::new();
         };
-        let (area, least) = (self.area_of(&self.tabs[index]), self.least());
+        let (area, least) = (self.area_of(&self.tabs[index]), self.min_pane_size());
         let (place, grip) = match &border.held {
-            Held::Tiles(place, grip) => (place, *grip),
-            Held::Float { pane, was, from, sides } => {
+            DragTarget::Tiles(place, grip) => (place, *grip),
+            DragTarget::Float { pane, was, from, sides } => {
                 let by = (i32::from(to.0) - i32::from(from.0), i32::from(to.1) - i32::from(from.1));
                 let rect = super::floating::dragged(*was, sides, by, area, least);
                 return self.put_float(index, *pane, rect);
@@ -247,8 +247,8 @@ impl Model {
         }
     }
 
-    /// Moves the border at `from` by the way to `to`, as far as there is room; where two borders meet, the one that the
-    /// longer way moves. A drag in many steps rather holds the border: [`Model::border_at`].
+    /// Drags the border at `from` to `to`, as far as space allows. Where two borders meet, the drag's main axis selects
+    /// one. For a drag in several steps, use [`Model::border_at`].
     pub fn drag(&mut self, from: (u16, u16), to: (u16, u16)) -> Vec<Effect> {
         let wide = from.0.abs_diff(to.0) >= from.1.abs_diff(to.1);
         let wanted = if wide { Axis::Row } else { Axis::Column };

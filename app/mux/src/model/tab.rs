@@ -1,5 +1,5 @@
-//! A tab: tiled panes, floating panes over them, a focus, and the memory of where the focus was. The floating panes are
-//! seen exactly while one of them has the focus; those that are pinned always are.
+//! A tab: tiled panes, floating panes and the focus history. Floating panes are visible exactly while one of them has
+//! the focus. Pinned ones are always visible.
 
 use qd_tty::Rect;
 
@@ -11,16 +11,16 @@ use crate::{ids::TabId, layout::Layout, place::Coordinates};
 pub(crate) struct Float {
     pub(crate) pane: PaneId,
     pub(crate) at: Coordinates,
-    /// It is seen when the others are hidden.
+    /// Stays visible when the others are hidden.
     pub(crate) pinned: bool,
-    /// Where it lies among those that were given no place.
+    /// Cascade offset, used if it has no explicit position.
     pub(crate) step: u16,
 }
 
 /// A tab: a name, and panes that share the screen.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub struct Tab {
-    /// Its identity.
+    /// The tab's ID.
     pub id: TabId,
     /// Its name; bounded like a pane's title.
     pub name: String,
@@ -28,22 +28,22 @@ pub struct Tab {
     pub focused: PaneId,
     /// The focused pane fills the tab.
     pub fullscreen: bool,
-    /// What fills the tab covers the bars too.
+    /// The fullscreen pane also covers the bars.
     #[serde(default)]
     pub whole_screen: bool,
-    /// What is typed goes to all its panes.
+    /// Input goes to all panes of the tab.
     #[serde(default)]
     pub synced: bool,
     pub(super) layout: Layout,
     /// The panes that had the focus, oldest first, the focused one last.
     pub(super) recent: Vec<PaneId>,
-    /// The lowest first.
+    /// In z-order, lowest first.
     #[serde(default)]
     pub(super) floats: Vec<Float>,
-    /// The arrangement that its tiled panes are in, until one is changed by hand.
+    /// The arrangement of the tiled panes. Cleared by a manual change.
     #[serde(default)]
     pub(super) arranged: Option<String>,
-    /// The same of its floating panes.
+    /// The arrangement of the floating panes.
     #[serde(default)]
     pub(super) floats_arranged: Option<String>,
 }
@@ -66,13 +66,12 @@ impl Tab {
         }
     }
 
-    /// The name of a tab nobody named.
+    /// Returns a tab's default name.
     pub(super) fn numbered(id: TabId) -> String {
         format!("Tab #{id}")
     }
 
-    /// Its panes: the tiled ones in the order of the layout, then the floating ones, the lowest first. Panes that wait
-    /// under others are not among them.
+    /// Returns the tiled panes in layout order, then the floating ones from the lowest. Covered panes are excluded.
     #[must_use]
     pub fn panes(&self) -> Vec<PaneId> {
         let mut all = self.layout.panes();
@@ -80,31 +79,31 @@ impl Tab {
         all
     }
 
-    /// Its arrangement's name, while it is in one.
+    /// Returns the name of the active arrangement, if any.
     #[must_use]
     pub fn arrangement(&self) -> Option<&str> {
         self.arranged.as_deref()
     }
 
-    /// Whether a pane is one of its floating ones.
+    /// Whether `pane` is floating in this tab.
     #[must_use]
     pub fn is_floating(&self, pane: PaneId) -> bool {
         self.floats.iter().any(|f| f.pane == pane)
     }
 
-    /// Whether a pane floats and stays in sight when the others are hidden.
+    /// Whether `pane` is floating and pinned.
     #[must_use]
     pub fn is_pinned(&self, pane: PaneId) -> bool {
         self.floats.iter().any(|f| f.pane == pane && f.pinned)
     }
 
-    /// How many panes float.
+    /// Returns the number of floating panes.
     #[must_use]
     pub fn floating(&self) -> usize {
         self.floats.len()
     }
 
-    /// Whether the floating panes are seen.
+    /// Whether the floating panes are visible.
     #[must_use]
     pub fn shows_floating(&self) -> bool {
         self.is_floating(self.focused)
@@ -114,21 +113,19 @@ impl Tab {
         self.layout.contains(pane) || self.is_floating(pane)
     }
 
-    /// The floating panes that are seen, back to front, or all of them.
+    /// Returns the visible floating panes, back to front, or all of them.
     pub(super) fn floats(&self, all: bool) -> impl Iterator<Item = &Float> {
         let shown = all || self.shows_floating();
         let order = |pinned| self.floats.iter().filter(move |f| f.pinned == pinned);
         order(false).filter(move |_| shown).chain(order(true))
     }
 
-    /// Where a floating pane lies.
     pub(super) fn float_rect(&self, pane: PaneId, area: Rect) -> Option<Rect> {
         let f = self.floats.iter().find(|f| f.pane == pane)?;
         Some(f.at.solve(area, f.step))
     }
 
-    /// The panes among which the focus goes round: the floating ones in the order in which they were opened, or the tiled
-    /// ones.
+    /// Returns the panes in `pane`'s layer, in focus-cycling order. For floating panes, that is creation order.
     pub(super) fn layer(&self, pane: PaneId) -> Vec<PaneId> {
         if !self.is_floating(pane) {
             return self.layout.panes();
@@ -138,7 +135,7 @@ impl Tab {
         all
     }
 
-    /// The latest focus among the floating panes, or among the tiled ones; without any, the last or the first of them.
+    /// Returns a layer's last focused pane, or else the top floating or first tiled pane.
     pub(super) fn latest(&self, floating: bool) -> Option<PaneId> {
         let mut had = self.recent.iter().rev().copied();
         had.find(|p| self.is_floating(*p) == floating).or_else(|| {
@@ -150,14 +147,13 @@ impl Tab {
         })
     }
 
-    /// The tiled pane that stands for a pane when something is put beside it: itself, or the last one that had the focus.
+    /// Returns the tiled pane to split for `pane`: itself, or the last focused tiled pane.
     pub(super) fn tile(&self, pane: PaneId) -> PaneId {
         let itself = Some(pane).filter(|p| self.layout.contains(*p));
         itself.or_else(|| self.latest(false)).unwrap_or(pane)
     }
 
-    /// Gives a pane the focus; a pane that fills the tab makes room when another one gets it, a floating one comes to the
-    /// front, and one in a stack opens.
+    /// Focuses a pane, raising it if it floats and expanding it if it is stacked. A change of focus ends fullscreen.
     pub(super) fn focus(&mut self, pane: PaneId) {
         if self.focused != pane {
             self.fullscreen = false;
@@ -175,7 +171,6 @@ impl Tab {
         }
     }
 
-    /// Lets a pane float.
     pub(super) fn add_float(&mut self, pane: PaneId, at: Coordinates, pinned: bool) {
         let step = (0..).find(|s| self.floats.iter().all(|f| f.step != *s)).unwrap_or(0);
         self.floats.push(Float { pane, at, pinned, step });
@@ -186,7 +181,7 @@ impl Tab {
         self.recent.iter().rev().nth(1).copied()
     }
 
-    /// Puts a pane that is nowhere in the place of another, with its focus.
+    /// Replaces `old` with `new`, which inherits its focus and must not be in the tab.
     pub(super) fn replace(&mut self, old: PaneId, new: PaneId) {
         self.layout.swap(old, new);
         let all = self
@@ -198,15 +193,15 @@ impl Tab {
             .for_each(|p| *p = new);
     }
 
-    /// The floating pane that takes the place of the last tiled one: the latest, but rather none that has the focus.
+    /// Picks the floating pane to replace the last tiled one, preferably not the focused one.
     fn heir(&self, gone: PaneId) -> Option<PaneId> {
         let mut others = self.floats.iter().map(|f| f.pane).filter(|p| *p != self.focused);
         let other = others.next().filter(|_| self.focused != gone);
         other.or_else(|| self.latest(true))
     }
 
-    /// Takes out a pane that is not the only one; the focus goes to the pane that had it before, of its own kind where
-    /// there is one. When the last tiled pane goes, a floating one takes its place.
+    /// Removes a pane, which must not be the only one. The focus returns to the previous pane, preferably in the same
+    /// layer. If it was the last tiled pane, a floating one replaces it.
     pub(super) fn remove(&mut self, pane: PaneId) {
         let floated = self.is_floating(pane);
         let order = self.layer(pane);
@@ -222,7 +217,7 @@ impl Tab {
         if self.focused == pane {
             self.fullscreen = false;
             self.whole_screen = false;
-            // A layout may have panes that never had the focus: then the one beside, in order.
+            // Panes from a layout may never have had the focus, so fall back to the adjacent one.
             let at = order.iter().position(|p| *p == pane).unwrap_or_default();
             let beside = order.get(at.wrapping_sub(1)).or_else(|| order.get(at + 1)).copied();
             let alike = |p: &&PaneId| self.is_floating(**p) == floated;

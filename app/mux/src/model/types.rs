@@ -1,5 +1,4 @@
-//! What the model shows and tells: panes, placements on the screen, effects. Values only; how they come about is told by
-//! the modules beside this one.
+//! Values that the model exposes: pane information, screen placements and effects.
 
 use qd_tty::{Rect, Size};
 
@@ -16,67 +15,66 @@ pub enum Frames {
     /// Each pane has a box of its own.
     #[default]
     On,
-    /// Panes have no box; one blank column or row parts neighbours.
+    /// Panes have no box. One blank column or row separates neighbours.
     Off,
 }
 
-/// Whether a pane's program runs.
+/// The state of a pane's program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, serde::Serialize, serde::Deserialize)]
 pub enum PaneState {
-    /// It runs.
+    /// The program is running.
     #[default]
     Running,
-    /// It has ended, and the pane is held.
+    /// The program has exited, and the pane is held open.
     Exited,
 }
 
-/// What is known of a pane.
+/// The model's record of a pane.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct PaneInfo {
-    /// Its identity.
+    /// The pane's ID.
     pub id: PaneId,
-    /// What it runs.
+    /// The program or engine that it runs.
     pub spec: PaneSpec,
     /// The title the program set, or else the command; at most 256 characters and free of control characters.
     pub title: String,
-    /// The name a person gave it; bounded like the title.
+    /// The user-given name, bounded like the title.
     pub name: Option<String>,
-    /// Whether its program runs.
+    /// Whether its program is running.
     pub state: PaneState,
-    /// The mode the keys are in when it has the focus and nothing else is going on: [`Mode::Raw`] for programs,
-    /// [`Mode::Nav`] for our own views.
+    /// The base mode while it has the focus: [`Mode::Raw`] for programs, [`Mode::Nav`] for built-in views.
     pub home: Mode,
-    /// The pane that waits in its place until it closes.
+    /// The pane that it replaced, which returns when it closes.
     #[serde(default)]
     pub covers: Option<PaneId>,
 }
 
 impl PaneInfo {
-    /// What to show as its title: the person's name for it, else the program's title.
+    /// Returns the title to display: the user-given name, or else the program's title.
     #[must_use]
     pub fn label(&self) -> &str {
         self.name.as_deref().unwrap_or(&self.title)
     }
 }
 
-/// Where a pane lies on the screen.
+/// A pane's position on the screen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Placement {
     /// The pane.
     pub pane: PaneId,
-    /// All of it, with its frame.
+    /// The area including the frame.
     pub outer: Rect,
-    /// Its content; may be empty.
+    /// The content area, which may be empty.
     pub inner: Rect,
-    /// It has its tab's focus.
+    /// Whether it has its tab's focus.
     pub focused: bool,
-    /// It has a frame: `inner` is `outer` without its outermost ring.
+    /// Whether it has a frame. If so, `inner` is `outer` shrunk by one cell on each side.
     pub framed: bool,
-    /// It floats over others.
+    /// Whether it is floating.
     pub floating: bool,
-    /// It is in a stack and shows its title only.
+    /// Whether it is collapsed to its title in a stack.
     pub folded: bool,
-    /// The size of its content as its program knows it: that of `inner`, or of a folded pane what it has when it is open.
+    /// The size reported to its program: that of `inner`, or the expanded size for a collapsed pane.
     pub content: Size,
 }
 
@@ -98,21 +96,21 @@ pub enum Edge {
 pub enum Part {
     /// Its content.
     Inner,
-    /// Its frame, or the blank that parts it from its neighbour.
+    /// Its frame, or the gap to its neighbour.
     Frame(Edge),
 }
 
-/// What the session has to do, in order.
+/// A side effect for the session to carry out. Effects are applied in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
-    /// Start what the pane runs.
+    /// Start the pane's program or engine.
     Spawn {
         /// The pane.
         pane: PaneId,
-        /// What it runs.
+        /// The program or engine to start.
         spec: PaneSpec,
     },
-    /// The pane is no more: end its program, free what belongs to it.
+    /// The pane was closed: stop its program and free its resources.
     Close {
         /// The pane.
         pane: PaneId,
@@ -128,17 +126,17 @@ pub enum Effect {
         /// The pane that has it.
         to: Option<PaneId>,
     },
-    /// Tabs came, went, moved, were renamed, or another one is active.
+    /// A tab was opened, closed, moved, renamed or activated.
     TabChanged,
-    /// The keys are in another mode.
+    /// The key mode changed.
     ModeChanged(Mode),
-    /// A pane has other colours of its own.
+    /// A pane's default colours changed.
     Recolored(PaneId),
     /// The session ends.
     Quit,
-    /// The action is not the model's business: the session carries it out, on the target of the invocation.
+    /// The model does not handle this action. The session runs it on the invocation's target.
     Delegate(Action),
-    /// New things got these ids.
+    /// The IDs of a newly created pane or tab.
     Created {
         /// The new pane.
         pane: Option<PaneId>,
@@ -147,17 +145,17 @@ pub enum Effect {
     },
 }
 
-/// What a key did.
+/// The result of resolving a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeyOutcome {
-    /// It belongs to the pane.
+    /// Send the key to the pane.
     Forward,
     /// Apply these actions in order.
     Run(Vec<Action>),
     /// Apply these actions in order, then give the key to the pane.
     RunThenForward(Vec<Action>),
-    /// It was ours and there is no more to do, but to draw the mode.
+    /// The key was consumed. Only the mode needs redrawing.
     Swallow,
-    /// It is not bound, and cancelled the menu.
+    /// The key is not bound, and closed the menu.
     Unbound,
 }

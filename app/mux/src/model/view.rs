@@ -1,5 +1,5 @@
-//! What one person looks at: the active tab, the focus in each tab, the mode of the keys. The model has one view at a time;
-//! a session with several clients puts each one's in while that client is served. Nothing else of the model is anybody's own.
+//! Per-client state: the active tab, each tab's focus and the key mode. The model holds one view at a time, and the
+//! session swaps in the view of the client that it is serving. All other state is shared.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,7 +9,7 @@ use crate::{
     mode::Mode,
 };
 
-/// One person's view of the session.
+/// One client's view of the session.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct View {
     mode: Mode,
@@ -20,7 +20,7 @@ pub struct View {
 }
 
 impl View {
-    /// The tabs that were active, the active one first; some may be closed since.
+    /// Returns the recently active tabs, the active one first. Some may have been closed.
     pub fn tabs(&self) -> impl Iterator<Item = TabId> {
         self.recent_tabs.iter().rev().copied()
     }
@@ -35,7 +35,7 @@ impl View {
         self.focused.iter().find(|(t, _)| *t == tab).map(|(_, p)| p)
     }
 
-    /// The same view with the keys in the mode that a fresh client has.
+    /// Returns this view with another key mode.
     #[must_use]
     pub fn with_mode(mut self, mode: Mode) -> Self {
         self.mode = mode;
@@ -45,7 +45,7 @@ impl View {
 }
 
 impl Model {
-    /// The view that is in force.
+    /// Returns the active view.
     #[must_use]
     pub fn view(&self) -> View {
         View {
@@ -56,9 +56,9 @@ impl Model {
         }
     }
 
-    /// Puts a view in force. Tabs and panes that are gone since are passed over. A pane that fills its tab does so for
-    /// everybody, and so has everybody's focus there.
-    pub fn look(&mut self, view: &View) {
+    /// Activates a view, skipping tabs and panes that have been closed. Fullscreen is shared, so a fullscreen pane has
+    /// every client's focus in its tab.
+    pub fn set_view(&mut self, view: &View) {
         self.mode = view.mode;
         self.leader_held = view.leader_held;
         let there = |t: &TabId| self.tabs.iter().any(|x| x.id == *t);

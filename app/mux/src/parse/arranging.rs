@@ -1,18 +1,18 @@
-//! The words of the actions on how panes lie: which flags say where a new pane goes, and which of them cannot go together.
+//! Parses the arguments of layout actions.
 
 use std::collections::BTreeMap;
 
-use super::{Action, ActionError, Given, PaneId, TabId, read_id};
+use super::{Action, ActionError, PaneId, ParsedArgs, TabId, read_id};
 use crate::{
-    arrange::{Arrange, LayoutSource, Opening, Scope, Surplus},
+    arrange::{Arrange, LayoutSource, OpenRequest, Scope, SurplusPolicy},
     model::Frames,
-    place::{Coordinates, Follow, Spot, Until},
+    place::{Coordinates, FocusPolicy, PanePosition, WaitCondition},
     spec::PaneSpec,
 };
 
 type Read = Result<Action, ActionError>;
 
-impl Given<'_> {
+impl ParsedArgs<'_> {
     fn has(&self, name: &str) -> bool {
         self.flag(name).is_some()
     }
@@ -26,8 +26,8 @@ impl Given<'_> {
         })
     }
 
-    /// Where a new pane goes; flags that contradict each other are an error.
-    fn opening(&self, spec: PaneSpec) -> Result<Opening, ActionError> {
+    /// Parses a new pane's position, focus and blocking flags. Conflicting positions are an error.
+    fn opening(&self, spec: PaneSpec) -> Result<OpenRequest, ActionError> {
         let at = self.coordinates()?;
         let pinned: Option<bool> = self.flag_value("pinned")?;
         let floating = self.has("floating") || pinned.is_some() || at != Coordinates::default();
@@ -37,45 +37,49 @@ impl Given<'_> {
             ("--in-place", self.has("in-place") || self.has("close-replaced-pane")),
             ("--stacked", self.has("stacked")),
         ];
-        let said: Vec<&'static str> = ways.iter().filter(|w| w.1).map(|w| w.0).collect();
-        if let [one, other, ..] = said[..] {
+        let given: Vec<&'static str> = ways.iter().filter(|w| w.1).map(|w| w.0).collect();
+        if let [one, other, ..] = given[..] {
             return Err(ActionError::Conflict {
                 action: self.command.name,
                 one,
                 other,
             });
         }
-        let spot = match said.first() {
-            Some(&"--floating") => Spot::Floating {
+        let spot = match given.first() {
+            Some(&"--floating") => PanePosition::Floating {
                 at,
                 pinned: pinned.unwrap_or_default(),
             },
-            Some(&"--in-place") => Spot::InPlace {
+            Some(&"--in-place") => PanePosition::InPlace {
                 close_replaced: self.has("close-replaced-pane"),
             },
-            Some(&"--stacked") => Spot::Stacked,
-            _ => Spot::Tiled(self.flag_value("direction")?),
+            Some(&"--stacked") => PanePosition::Stacked,
+            _ => PanePosition::Tiled(self.flag_value("direction")?),
         };
         let waits = [
-            ("blocking", Until::Closed),
-            ("block-until-exit", Until::Exit),
-            ("block-until-exit-success", Until::Success),
-            ("block-until-exit-failure", Until::Failure),
+            ("blocking", WaitCondition::Closed),
+            ("block-until-exit", WaitCondition::Exit),
+            ("block-until-exit-success", WaitCondition::Success),
+            ("block-until-exit-failure", WaitCondition::Failure),
         ];
-        Ok(Opening {
+        Ok(OpenRequest {
             spec,
             spot,
-            follow: if self.has("no-focus") { Follow::No } else { Follow::Yes },
+            follow: if self.has("no-focus") {
+                FocusPolicy::No
+            } else {
+                FocusPolicy::Yes
+            },
             until: waits.into_iter().find(|(name, _)| self.has(name)).map(|(_, u)| u),
         })
     }
 
-    /// The pane ids by their places.
+    /// Parses the positional arguments as pane IDs.
     fn panes(&self) -> Result<Vec<PaneId>, ActionError> {
         let id = |w: &&str| {
             read_id("", "", w)
                 .map(PaneId)
-                .map_err(|_| self.bad("pane", w, "it is a pane's id, as list-panes shows it"))
+                .map_err(|_| self.bad("pane", w, "expected a pane ID from list-panes"))
         };
         self.positional.iter().map(id).collect()
     }
@@ -88,27 +92,27 @@ impl Given<'_> {
         let word = self.positional.first().copied().unwrap_or_default();
         read_id("", "", word)
             .map(TabId)
-            .map_err(|_| self.bad("id", word, "it is a tab's id, as list-tabs shows it"))
+            .map_err(|_| self.bad("id", word, "expected a tab ID from list-tabs"))
     }
 }
 
-pub(crate) fn new_pane(g: &mut Given<'_>) -> Read {
+pub(crate) fn new_pane(g: &mut ParsedArgs<'_>) -> Read {
     let spec = PaneSpec {
         name: g.flag("name").map(str::to_owned),
         ..g.spec()?
     };
     Ok(match g.opening(spec)? {
-        Opening {
+        OpenRequest {
             spec,
-            spot: Spot::Tiled(direction),
-            follow: Follow::Yes,
+            spot: PanePosition::Tiled(direction),
+            follow: FocusPolicy::Yes,
             until: None,
         } => Action::NewPane { spec, direction },
         other => Action::Arrange(Arrange::Open(other)),
     })
 }
 
-pub(crate) fn edit(g: &mut Given<'_>) -> Read {
+pub(crate) fn edit(g: &mut ParsedArgs<'_>) -> Read {
     let mut args = BTreeMap::new();
     let file = g.positional.first().copied().unwrap_or_default();
     args.insert(PaneSpec::EDIT.to_owned(), file.to_owned());
@@ -123,7 +127,7 @@ pub(crate) fn edit(g: &mut Given<'_>) -> Read {
     Ok(Action::Arrange(Arrange::Edit(g.opening(spec)?)))
 }
 
-pub(crate) fn coordinates(g: &mut Given<'_>) -> Read {
+pub(crate) fn coordinates(g: &mut ParsedArgs<'_>) -> Read {
     Ok(Action::Arrange(Arrange::Coordinates {
         at: g.coordinates()?,
         pinned: g.flag_value("pinned")?,
@@ -131,7 +135,7 @@ pub(crate) fn coordinates(g: &mut Given<'_>) -> Read {
     }))
 }
 
-pub(crate) fn color(g: &mut Given<'_>) -> Read {
+pub(crate) fn color(g: &mut ParsedArgs<'_>) -> Read {
     let own = |name| if g.has("reset") { Ok(None) } else { g.flag_value(name) };
     Ok(Action::Arrange(Arrange::Color {
         fg: own("fg")?,
@@ -139,28 +143,28 @@ pub(crate) fn color(g: &mut Given<'_>) -> Read {
     }))
 }
 
-pub(crate) fn frame_style(g: &mut Given<'_>) -> Read {
+pub(crate) fn frame_style(g: &mut ParsedArgs<'_>) -> Read {
     let frames = match g.text().as_str() {
         "full" => Frames::On,
         "none" => Frames::Off,
-        other => return Err(g.bad("style", other, "it is full or none")),
+        other => return Err(g.bad("style", other, "expected full or none")),
     };
     Ok(Action::Arrange(Arrange::FrameStyle(frames)))
 }
 
-/// Where a layout is said to come from; `named` is its name or file.
-fn source(g: &Given<'_>, named: Option<&str>) -> Option<LayoutSource> {
+/// Returns the layout from `--layout-string`, or else `named`, a layout name or path.
+fn source(g: &ParsedArgs<'_>, named: Option<&str>) -> Option<LayoutSource> {
     let text = g.flag("layout-string").map(|t| LayoutSource::Text(t.to_owned()));
     text.or_else(|| named.map(|n| LayoutSource::Named(n.to_owned())))
 }
 
-pub(crate) fn override_layout(g: &mut Given<'_>) -> Read {
+pub(crate) fn override_layout(g: &mut ParsedArgs<'_>) -> Read {
     Ok(Action::Arrange(Arrange::OverrideLayout {
         from: source(g, g.positional.first().copied()).unwrap_or(LayoutSource::Usual),
         surplus: if g.has("retain-existing-terminal-panes") {
-            Surplus::Keep
+            SurplusPolicy::Keep
         } else {
-            Surplus::Close
+            SurplusPolicy::Close
         },
         scope: if g.has("apply-only-to-active-tab") {
             Scope::ActiveTab
@@ -171,7 +175,7 @@ pub(crate) fn override_layout(g: &mut Given<'_>) -> Read {
 }
 
 /// A tab from a layout; `None` when none is named.
-pub(super) fn new_tab(g: &Given<'_>) -> Option<Action> {
+pub(super) fn new_tab(g: &ParsedArgs<'_>) -> Option<Action> {
     Some(Action::Arrange(Arrange::NewTab {
         name: g.flag("name").map(str::to_owned),
         cwd: g.flag("cwd").map(str::to_owned),
@@ -179,25 +183,25 @@ pub(super) fn new_tab(g: &Given<'_>) -> Option<Action> {
     }))
 }
 
-pub(crate) fn join(g: &mut Given<'_>) -> Read {
+pub(crate) fn join(g: &mut ParsedArgs<'_>) -> Read {
     Ok(Action::Arrange(Arrange::Join {
         pane: g.one_pane()?,
         direction: g.flag_value("direction")?,
     }))
 }
 
-pub(crate) fn rename_tab(g: &mut Given<'_>) -> Read {
+pub(crate) fn rename_tab(g: &mut ParsedArgs<'_>) -> Read {
     let name = g.positional.get(1..).unwrap_or_default().join(" ");
     Ok(Action::Arrange(Arrange::RenameTabId(g.tab()?, name)))
 }
 
-pub(crate) fn pipe(g: &mut Given<'_>) -> Read {
+pub(crate) fn pipe(g: &mut ParsedArgs<'_>) -> Read {
     Ok(Action::Arrange(Arrange::Pipe(Some(g.text()).filter(|t| !t.is_empty()))))
 }
 
 macro_rules! readers {
     ($($name:ident = |$g:ident| $arrange:expr;)*) => {
-        $(pub(crate) fn $name($g: &mut Given<'_>) -> Read { Ok(Action::Arrange($arrange)) })*
+        $(pub(crate) fn $name($g: &mut ParsedArgs<'_>) -> Read { Ok(Action::Arrange($arrange)) })*
     };
 }
 

@@ -1,11 +1,10 @@
-//! The registry's entries on how panes lie: floating, stacked, in groups, arranged by layouts. A part of the table, apart
-//! for its size.
+//! Registry entries for layout actions.
 
 use super::{
     Arg, ArgForm, ArgKind, Category, Command, Required,
     table::{
-        CLOSE, COMMAND, CWD, DIRECTIONS, HOLD, JSON, KIND, NAME, PAIRS, arg, confirm, flag, may, must, plain, switch,
-        with,
+        CLOSE, COMMAND, CWD, DIRECTIONS, HOLD, JSON, KIND, NAME, PAIRS, arg, confirm, flag, optional_arg, plain,
+        required_arg, switch, with,
     },
 };
 use crate::{action::Action, arrange::PaneOp, parse::arranging as read};
@@ -15,38 +14,29 @@ const SWITCH: ArgKind = ArgKind::OneOf(&["true", "false"]);
 pub(super) const SUSPENDED: Arg = switch(
     "start-suspended",
     Some('s'),
-    "Run the command only when Enter is pressed in its pane.",
+    "Wait for Enter in the pane before running the command.",
 );
 pub(super) const LAYOUT: Arg = flag(
     "layout",
     Some('l'),
     ArgKind::Path,
-    "A layout's name or file, to open its panes.",
+    "Name or path of the layout to open.",
 );
-pub(super) const LAYOUT_STRING: Arg = flag(
-    "layout-string",
-    None,
-    ArgKind::Text,
-    "A layout's text, to open its panes.",
-);
+pub(super) const LAYOUT_STRING: Arg = flag("layout-string", None, ArgKind::Text, "Layout to open, as KDL text.");
 const SIDE: Arg = flag(
     "direction",
     Some('d'),
     DIRECTIONS,
-    "On which side of the focused pane; along its longer side unless said.",
+    "Side of the focused pane (default: split its longer side).",
 );
-const FLOATING: Arg = switch("floating", Some('f'), "Let it float over the others.");
+const FLOATING: Arg = switch("floating", Some('f'), "Open as a floating pane.");
 const IN_PLACE: Arg = switch(
     "in-place",
     Some('i'),
-    "Put it in the focused pane's place until it closes.",
+    "Replace the focused pane until the new pane closes.",
 );
-const CLOSE_REPLACED: Arg = switch(
-    "close-replaced-pane",
-    None,
-    "With --in-place: close the pane that was there.",
-);
-const STACKED: Arg = switch("stacked", None, "Put it on the focused pane's stack.");
+const CLOSE_REPLACED: Arg = switch("close-replaced-pane", None, "With --in-place: close the replaced pane.");
+const STACKED: Arg = switch("stacked", None, "Stack with the focused pane.");
 const X: Arg = flag(
     "x",
     Some('x'),
@@ -75,25 +65,34 @@ const PINNED: Arg = flag(
     "pinned",
     None,
     SWITCH,
-    "Whether a floating pane stays in sight when the others are hidden.",
+    "Whether a floating pane stays visible when the others are hidden.",
 );
-const BORDERLESS: Arg = flag("borderless", None, SWITCH, "Whether it goes without a frame.");
-const FG: Arg = flag("fg", None, ArgKind::Color, "The colour of its text, like #cdd6f4.");
-const BG: Arg = flag("bg", None, ArgKind::Color, "The colour of its ground, like #1e1e2e.");
-const UNSYNCED: Arg = switch(
-    "exclude-from-sync",
+const BORDERLESS: Arg = flag("borderless", None, SWITCH, "Whether to hide the pane's frame.");
+const FG: Arg = flag("fg", None, ArgKind::Color, "Default text colour, such as #cdd6f4.");
+const BG: Arg = flag(
+    "bg",
     None,
-    "Leave it out when all panes of the tab are typed into.",
+    ArgKind::Color,
+    "Default background colour, such as #1e1e2e.",
 );
-const NO_FOCUS: Arg = switch("no-focus", None, "Leave the focus where it is.");
+const UNSYNCED: Arg = switch("exclude-from-sync", None, "Exclude the pane from synchronized input.");
+const NO_FOCUS: Arg = switch("no-focus", None, "Do not focus the new pane.");
 const BLOCKING: Arg = switch("blocking", Some('b'), "Wait until the pane is closed.");
 const UNTIL_EXIT: Arg = switch(
     "block-until-exit",
     None,
-    "Wait until its program ends, and end with its status.",
+    "Wait until the program exits, and exit with its status.",
 );
-const UNTIL_SUCCESS: Arg = switch("block-until-exit-success", None, "Wait until its program ends well.");
-const UNTIL_FAILURE: Arg = switch("block-until-exit-failure", None, "Wait until its program fails.");
+const UNTIL_SUCCESS: Arg = switch(
+    "block-until-exit-success",
+    None,
+    "Wait until the program exits with status 0.",
+);
+const UNTIL_FAILURE: Arg = switch(
+    "block-until-exit-failure",
+    None,
+    "Wait until the program exits with a non-zero status.",
+);
 
 pub(super) const NEW_PANE: &[Arg] = &[
     SIDE,
@@ -127,7 +126,7 @@ pub(super) const NEW_PANE: &[Arg] = &[
 
 const EDIT: &[Arg] = &[
     SIDE,
-    flag("line-number", Some('l'), ArgKind::Number, "The line to open it at."),
+    flag("line-number", Some('l'), ArgKind::Number, "Line to open the file at."),
     CWD,
     FLOATING,
     IN_PLACE,
@@ -143,11 +142,11 @@ const EDIT: &[Arg] = &[
     UNTIL_EXIT,
     UNTIL_SUCCESS,
     UNTIL_FAILURE,
-    must("file", ArgKind::Path, "The file."),
+    required_arg("file", ArgKind::Path, "File to edit."),
 ];
 
-const TAB: Arg = must("id", ArgKind::Tab, "The tab's id, as list-tabs shows it.");
-const PANE: Arg = must("pane", ArgKind::Pane, "The pane's id, as list-panes shows it.");
+const TAB: Arg = required_arg("id", ArgKind::Tab, "Tab ID, from list-tabs.");
+const PANE: Arg = required_arg("pane", ArgKind::Pane, "Pane ID, from list-panes.");
 
 /// The entries, those without arguments first.
 pub(super) fn commands() -> Vec<Command> {
@@ -175,25 +174,19 @@ fn placing() -> Vec<Command> {
             "change-floating-pane-coordinates",
             &[X, Y, WIDTH, HEIGHT, PINNED, BORDERLESS],
             read::coordinates,
-            "Put a floating pane elsewhere, or give it another size.",
+            "Move or resize a floating pane.",
         ),
         with(
             Layout,
             "set-pane-borderless",
-            const {
-                &[switch(
-                    "borderless",
-                    Some('b'),
-                    "Without a frame; with one unless said.",
-                )]
-            },
+            const { &[switch("borderless", Some('b'), "Hide the frame (default: show it).")] },
             read::borderless,
-            "Give a pane a frame, or take it away.",
+            "Set whether a pane has a frame.",
         ),
         with(
             Layout,
             "set-pane-frame-style",
-            const { &[must("style", ArgKind::OneOf(&["full", "none"]), "The style.")] },
+            const { &[required_arg("style", ArgKind::OneOf(&["full", "none"]), "Frame style.")] },
             read::frame_style,
             "Draw all panes with frames, or without.",
         ),
@@ -204,11 +197,11 @@ fn placing() -> Vec<Command> {
                 &[
                     FG,
                     BG,
-                    switch("reset", None, "Take its own colours away, as without any."),
+                    switch("reset", None, "Reset the colours (default if neither is given)."),
                 ]
             },
             read::color,
-            "Give a pane colours of its own for text and ground that have none.",
+            "Set a pane's default text and background colours.",
         ),
         with(
             Layout,
@@ -219,38 +212,38 @@ fn placing() -> Vec<Command> {
                     ArgKind::Pane,
                     Required::No,
                     ArgForm::Repeated,
-                    "A pane's id; those that are marked unless said.",
+                    "Pane IDs (default: the marked panes).",
                 )]
             },
             read::stack,
-            "Put panes on one stack, in the place of the first.",
+            "Stack panes at the position of the first.",
         ),
         with(
             Panes,
             "join-pane",
             const { &[SIDE, PANE] },
             read::join,
-            "Bring a pane from wherever it is beside the focused one.",
+            "Move a pane from any tab to beside the focused pane.",
         ),
         with(
             Panes,
             "swap-pane",
             &[PANE],
             read::swap,
-            "Let a pane trade places with another one, of any tab.",
+            "Swap a pane with another in any tab.",
         ),
         with(
             Panes,
             "pipe-pane",
             const {
-                &[may(
+                &[optional_arg(
                     "command",
                     ArgKind::Text,
-                    "The shell's line that reads it; without one the pipe ends.",
+                    "Shell command that receives the output; omit it to stop piping.",
                 )]
             },
             read::pipe,
-            "Give what a pane's program prints from now on to a command as well.",
+            "Copy a pane's future output to a command.",
         ),
     ]
 }
@@ -262,10 +255,10 @@ fn layouts() -> Vec<Command> {
             Layout,
             "select-layout",
             const {
-                &[must(
+                &[required_arg(
                     "name",
                     ArgKind::Text,
-                    "even-horizontal, even-vertical, main-horizontal, main-vertical, tiled, stacked, or one of the layout file.",
+                    "even-horizontal, even-vertical, main-horizontal, main-vertical, tiled, stacked, or a swap layout's name.",
                 )]
             },
             read::select,
@@ -280,50 +273,44 @@ fn layouts() -> Vec<Command> {
                     switch(
                         "retain-existing-terminal-panes",
                         None,
-                        "Keep panes that the layout has no place for; they are closed unless said.",
+                        "Keep panes that do not fit the layout (default: close them).",
                     ),
                     switch(
                         "apply-only-to-active-tab",
                         None,
-                        "Lay its first tab over the active one, and leave the others alone.",
+                        "Apply only the layout's first tab, to the active tab.",
                     ),
-                    may(
+                    optional_arg(
                         "layout",
                         ArgKind::Path,
-                        "Its name or file; the session's own unless said.",
+                        "Layout name or path (default: the session's initial layout).",
                     ),
                 ]
             },
             read::override_layout,
-            "Lay a layout over the tabs that are open; panes that fit it go on.",
+            "Apply a layout to the open tabs; matching panes keep running.",
         )),
-        with(
-            Tabs,
-            "go-to-tab-by-id",
-            &[TAB],
-            read::go_to_tab,
-            "Go to the tab with this id.",
-        ),
+        with(Tabs, "go-to-tab-by-id", &[TAB], read::go_to_tab, "Go to a tab by ID."),
         with(
             Tabs,
             "close-tab-by-id",
             &[TAB],
             read::close_tab,
-            "Close the tab with this id and end the programs in it.",
+            "Close a tab by ID and stop its programs.",
         ),
         with(
             Tabs,
             "rename-tab-by-id",
             const { &[TAB, NAME] },
             read::rename_tab,
-            "Name the tab with this id.",
+            "Rename a tab by ID.",
         ),
         with(
             Inspect,
             "current-tab-info",
             &[JSON],
             read::current_tab,
-            "Write the active tab's name and id.",
+            "Print the active tab's name and ID.",
         ),
     ]
 }

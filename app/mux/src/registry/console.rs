@@ -1,13 +1,13 @@
-//! The registry's entries on time, the recording, pipes and alerts.
+//! Registry entries for the time cursor, the recording, pipes and alerts.
 
 use super::{
     Arg, ArgKind, Category, Command,
-    table::{flag, may, must, plain, with},
+    table::{flag, optional_arg, plain, required_arg, with},
 };
 use crate::{
     action::Action,
     console::{ConsoleOp, Rule, RuleKind},
-    parse::Given,
+    parse::ParsedArgs,
 };
 
 const fn setting(name: &'static str, doc: &'static str) -> Arg {
@@ -15,35 +15,48 @@ const fn setting(name: &'static str, doc: &'static str) -> Arg {
 }
 
 pub(crate) const PIPE: &[Arg] = &[
-    must("to", ArgKind::Text, "A pane's name, file:PATH or exec:COMMAND."),
-    setting("from", "A pane's name; the focused pane unless said."),
-    setting("filter", "Only records that match this."),
-    setting("key", "The key to write, with {field} for a record's field."),
-    setting("value", "The value or line to write, in the same way."),
-    setting("prefix", "The keys whose values are a proxy's endpoints."),
-    setting("cluster", "The proxy's cluster that gets them."),
+    required_arg(
+        "to",
+        ArgKind::Text,
+        "Destination: a pane name, file:PATH or exec:COMMAND.",
+    ),
+    setting("from", "Name of the source pane (default: the focused pane)."),
+    setting("filter", "Include only records that match this filter."),
+    setting(
+        "key",
+        "Template for the key to write; {field} inserts a record's field.",
+    ),
+    setting(
+        "value",
+        "Template for the value or line to write; {field} inserts a record's field.",
+    ),
+    setting("prefix", "Prefix of the keys whose values are proxy endpoints."),
+    setting("cluster", "Proxy cluster that receives the endpoints."),
 ];
 
 pub(crate) const ALERT: &[Arg] = &[
-    must("name", ArgKind::Text, "What it is called."),
-    setting("filter", "Which records count."),
-    setting("above", "It fires above this: 5, 10/s or 5%."),
-    setting("below", "It fires below this."),
-    setting("of", "Which records a share is of."),
-    setting("within", "The window; 1m unless said."),
+    required_arg("name", ArgKind::Text, "Name of the alert."),
+    setting("filter", "Filter for the records to count."),
+    setting("above", "Fire above this threshold, such as 5, 10/s or 5%."),
+    setting("below", "Fire below this threshold."),
+    setting("of", "Filter for the total that a percentage refers to."),
+    setting("within", "Time window (default: 1m)."),
 ];
 
 const EXPORT: &[Arg] = &[
-    must(
+    required_arg(
         "file",
         ArgKind::Path,
         "NAME.qdb for the session; .cast, .jsonl or .har for the pane.",
     ),
-    setting("from", "Where it begins: the time cursor's range, else an hour ago."),
-    setting("to", "Where it ends: the time cursor's range, else now."),
+    setting(
+        "from",
+        "Start time (default: start of the time cursor's range, else an hour ago).",
+    ),
+    setting("to", "End time (default: end of the time cursor's range, else now)."),
 ];
 
-fn rule(kind: RuleKind, given: &Given<'_>) -> Action {
+fn rule(kind: RuleKind, given: &ParsedArgs<'_>) -> Action {
     let all = kind.settings();
     let flags = all
         .iter()
@@ -52,7 +65,7 @@ fn rule(kind: RuleKind, given: &Given<'_>) -> Action {
     ConsoleOp::Add(Rule { kind, settings }).into()
 }
 
-fn export(given: &Given<'_>) -> Action {
+fn export(given: &ParsedArgs<'_>) -> Action {
     let [from, to] = ["from", "to"].map(|name| given.flag(name).map(str::to_owned));
     ConsoleOp::Export {
         path: given.text(),
@@ -70,33 +83,34 @@ pub(super) fn console() -> Vec<Command> {
             "add-pipe",
             PIPE,
             |g| Ok(rule(RuleKind::Pipe, g)),
-            "Pipe a pane's records or keys somewhere.",
+            "Pipe a pane's records or keys to a pane, file or command.",
         ),
-        given(
-            "add-alert",
-            ALERT,
-            |g| Ok(rule(RuleKind::Alert, g)),
-            "Declare an alert.",
-        ),
+        given("add-alert", ALERT, |g| Ok(rule(RuleKind::Alert, g)), "Add an alert."),
         given(
             "export",
             EXPORT,
             |g| Ok(export(g)),
-            "Write an incident bundle, or a pane as asciicast, JSON lines or HAR.",
+            "Export an incident bundle, or a pane as asciicast, JSON lines or HAR.",
         ),
         given(
             "timeline",
-            const { &[may("filter", ArgKind::Text, "Only records that match this.")] },
+            const {
+                &[optional_arg(
+                    "filter",
+                    ArgKind::Text,
+                    "Include only records that match this filter.",
+                )]
+            },
             |g| Ok(ConsoleOp::Timeline(g.text()).into()),
             "Open the timeline of all records.",
         ),
         given(
             "time",
             const {
-                &[must(
+                &[required_arg(
                     "time",
                     ArgKind::Text,
-                    "A time such as 12:03:41 or 5m (ago), two joined by .., or live.",
+                    "A time such as 12:03:41 or 5m (ago), a range FROM..TO, or live.",
                 )]
             },
             |g| Ok(ConsoleOp::Time(g.text()).into()),
@@ -104,37 +118,49 @@ pub(super) fn console() -> Vec<Command> {
         ),
         given(
             "note",
-            const { &[must("text", ArgKind::Text, "The note.")] },
+            const { &[required_arg("text", ArgKind::Text, "The note.")] },
             |g| Ok(ConsoleOp::Note(g.text()).into()),
-            "Put a note into the recording, at this moment.",
+            "Add a note to the recording at the current time.",
         ),
         given(
             "filter",
-            const { &[may("filter", ArgKind::Text, "The filter; none takes it away.")] },
+            const {
+                &[optional_arg(
+                    "filter",
+                    ArgKind::Text,
+                    "Filter expression; omit it to clear the filter.",
+                )]
+            },
             |g| Ok(ConsoleOp::Filter(g.text()).into()),
             "Set the pane's filter.",
         ),
         given(
             "save-view",
-            const { &[must("name", ArgKind::Text, "The name.")] },
+            const { &[required_arg("name", ArgKind::Text, "Name of the view.")] },
             |g| Ok(ConsoleOp::SaveView(g.text()).into()),
             "Save the pane's filter under a name, for every pane and --view.",
         ),
         given(
             "remove-pipe",
-            const { &[must("number", ArgKind::Text, "Its number, as pipes shows it.")] },
+            const {
+                &[required_arg(
+                    "number",
+                    ArgKind::Text,
+                    "Pipe number, as shown by the pipes action.",
+                )]
+            },
             |g| Ok(ConsoleOp::RemovePipe(g.text()).into()),
-            "Take a pipe away.",
+            "Remove a pipe.",
         ),
         given(
             "remove-alert",
-            const { &[must("name", ArgKind::Text, "Its name.")] },
+            const { &[required_arg("name", ArgKind::Text, "Name of the alert.")] },
             |g| Ok(ConsoleOp::RemoveAlert(g.text()).into()),
-            "Take an alert away.",
+            "Remove an alert.",
         ),
         bare(ConsoleOp::Around, "Show what every pane did around the time cursor."),
         bare(ConsoleOp::TimeMenu, "Open the time menu."),
-        bare(ConsoleOp::TimePrompt, "Ask for a time to move all panes to."),
+        bare(ConsoleOp::TimePrompt, "Prompt for a time to move all panes to."),
         bare(
             ConsoleOp::Back,
             "Go back to the pane and the time before the last jump.",
@@ -143,22 +169,19 @@ pub(super) fn console() -> Vec<Command> {
             ConsoleOp::GoToAlert,
             "Show the record behind the newest alert, and what happened around it.",
         ),
-        bare(ConsoleOp::NotePrompt, "Ask for a note."),
+        bare(ConsoleOp::NotePrompt, "Prompt for a note."),
         bare(
             ConsoleOp::Pipes,
             "Show pipes, alerts and the recorder, with their counts.",
         ),
         bare(ConsoleOp::PipePicker, "Choose where to pipe the pane's records."),
-        bare(
-            ConsoleOp::ToggleRecording,
-            "Leave the pane out of the recording, or take it in again.",
-        ),
+        bare(ConsoleOp::ToggleRecording, "Stop or resume recording the pane."),
         bare(ConsoleOp::ViewPicker, "Choose a saved filter for the pane."),
-        bare(ConsoleOp::TourNext, "Show the next hint of the tour, or begin it."),
+        bare(ConsoleOp::TourNext, "Start the tour, or show its next hint."),
         bare(ConsoleOp::TourSkip, "End the tour."),
         bare(
             ConsoleOp::Status,
-            "Write pipes, alerts, the recorder and the time cursor as JSON.",
+            "Print pipes, alerts, the recorder and the time cursor as JSON.",
         ),
     ]
 }

@@ -1,22 +1,22 @@
-//! The registry's entries on whole sessions.
+//! Registry entries for sessions and paste buffers.
 
 use super::{
     Arg, ArgKind, Category, Command,
-    table::{may, must, plain, with},
+    table::{optional_arg, plain, required_arg, with},
 };
-use crate::{action::Action, parse::Given, sessions::SessionOp};
+use crate::{action::Action, parse::ParsedArgs, sessions::SessionOp};
 
-const SESSION: Arg = must("name", ArgKind::Text, "The session's name.");
-const BUFFER: Arg = may(
+const SESSION: Arg = required_arg("name", ArgKind::Text, "The session's name.");
+const BUFFER: Arg = optional_arg(
     "index",
     ArgKind::Number,
-    "The buffer, as list-buffers numbers it; the default is 0, the newest.",
+    "Buffer index, from list-buffers (default: 0, the newest).",
 );
 
 pub(super) fn sessions() -> Vec<Command> {
-    let rename = |g: &mut Given<'_>| Ok(Action::Session(SessionOp::Rename(g.text())));
-    let switch = |g: &mut Given<'_>| Ok(Action::Session(SessionOp::Switch(g.text())));
-    let paste = |g: &mut Given<'_>| Ok(SessionOp::PasteBuffer(g.optional(0, "index")?.unwrap_or(0)).into());
+    let rename = |g: &mut ParsedArgs<'_>| Ok(Action::Session(SessionOp::Rename(g.text())));
+    let switch = |g: &mut ParsedArgs<'_>| Ok(Action::Session(SessionOp::Switch(g.text())));
+    let paste = |g: &mut ParsedArgs<'_>| Ok(SessionOp::PasteBuffer(g.optional(0, "index")?.unwrap_or(0)).into());
     vec![
         with(Category::Input, "paste-buffer", &[BUFFER], paste, "Paste copied text."),
         plain(
@@ -36,20 +36,20 @@ pub(super) fn sessions() -> Vec<Command> {
             "rename-session",
             &[SESSION],
             rename,
-            "Give the session another name.",
+            "Rename the session.",
         ),
         plain(
             Category::Pickers,
             "rename-session-prompt",
             Action::Session(SessionOp::RenamePrompt),
-            "Ask for the session's name.",
+            "Prompt for a new session name.",
         ),
         with(
             Category::Session,
             "switch-session",
             &[SESSION],
             switch,
-            "Go to another session; make it when it is not there.",
+            "Switch to another session, creating it if needed.",
         ),
     ]
 }

@@ -1,5 +1,4 @@
-//! The registry's table itself. An entry is a name, a sentence, a category, arguments and danger, and the function that
-//! makes the action out of what was given. Order is the manual's.
+//! The registry's table, in the order of the manual.
 
 use std::sync::LazyLock;
 
@@ -7,7 +6,7 @@ use super::{Arg, ArgForm, ArgKind, Category, Command, Danger, Reader, Required};
 use crate::{
     action::{Action, CopyOp},
     error::ActionError,
-    parse::{Given, read},
+    parse::{ParsedArgs, read},
 };
 
 pub(super) const DIRECTIONS: ArgKind = ArgKind::OneOf(&["left", "right", "up", "down"]);
@@ -34,15 +33,15 @@ pub(super) const fn arg(
     }
 }
 
-pub(super) const fn must(name: &'static str, kind: ArgKind, doc: &'static str) -> Arg {
+pub(super) const fn required_arg(name: &'static str, kind: ArgKind, doc: &'static str) -> Arg {
     arg(name, kind, Required::Yes, ArgForm::Positional, doc)
 }
 
-pub(super) const fn may(name: &'static str, kind: ArgKind, doc: &'static str) -> Arg {
+pub(super) const fn optional_arg(name: &'static str, kind: ArgKind, doc: &'static str) -> Arg {
     arg(name, kind, Required::No, ArgForm::Positional, doc)
 }
 
-pub(super) const fn many(name: &'static str, kind: ArgKind, doc: &'static str) -> Arg {
+pub(super) const fn repeated_arg(name: &'static str, kind: ArgKind, doc: &'static str) -> Arg {
     arg(name, kind, Required::Yes, ArgForm::Repeated, doc)
 }
 
@@ -60,29 +59,24 @@ pub(super) const fn switch(name: &'static str, short: Option<char>, doc: &'stati
     }
 }
 
-pub(super) const KIND: Arg = flag(
-    "kind",
-    None,
-    ArgKind::PaneKind,
-    "The kind of the pane; terminal unless said.",
-);
+pub(super) const KIND: Arg = flag("kind", None, ArgKind::PaneKind, "Pane kind (default: terminal).");
 pub(super) const CWD: Arg = flag("cwd", None, ArgKind::Path, "The directory to start in.");
 pub(super) const CLOSE: Arg = switch(
     "close-on-exit",
     Some('c'),
-    "Close the pane when its program ends; a shell's pane does anyway.",
+    "Close the pane when its program exits (default for shells).",
 );
 pub(super) const HOLD: Arg = switch(
     "hold-on-exit",
     None,
-    "Keep the pane when its program ends; a command's pane does anyway.",
+    "Keep the pane open when its program exits (default for commands).",
 );
 pub(super) const PAIRS: Arg = arg(
     "arg",
     ArgKind::Pair,
     Required::No,
     ArgForm::RepeatedFlag,
-    "A setting of an engine's pane, as KEY=VALUE.",
+    "Setting for the pane's kind, as KEY=VALUE.",
 );
 pub(super) const COMMAND: Arg = arg(
     "command",
@@ -91,19 +85,19 @@ pub(super) const COMMAND: Arg = arg(
     ArgForm::Trailing,
     "The program to run instead of the shell.",
 );
-pub(super) const JSON: Arg = switch("json", Some('j'), "Write JSON.");
-const ALL_COLUMNS: Arg = switch("all", Some('a'), "Show everything there is; JSON always has it.");
+pub(super) const JSON: Arg = switch("json", Some('j'), "Print JSON.");
+const ALL_COLUMNS: Arg = switch("all", Some('a'), "Show all columns; JSON always includes them.");
 /// One of zellij's switches for a group of columns.
 const fn columns(name: &'static str) -> Arg {
     switch(name, None, "The same as --all.")
 }
-const DIRECTION: Arg = must("direction", DIRECTIONS, "Which way.");
-pub(super) const TEXT: Arg = must("text", ArgKind::Text, "The text.");
-pub(super) const NAME: Arg = must("name", ArgKind::Text, "The name; an empty one takes the name away.");
+const DIRECTION: Arg = required_arg("direction", DIRECTIONS, "Direction.");
+pub(super) const TEXT: Arg = required_arg("text", ArgKind::Text, "The text.");
+pub(super) const NAME: Arg = required_arg("name", ArgKind::Text, "New name; an empty one resets it.");
 
 const NEW_TAB: &[Arg] = &[
     flag("name", Some('n'), ArgKind::Text, "The tab's name."),
-    flag("pane-name", None, ArgKind::Text, "The name of its pane."),
+    flag("pane-name", None, ArgKind::Text, "Name of the tab's pane."),
     KIND,
     CWD,
     CLOSE,
@@ -115,7 +109,7 @@ const NEW_TAB: &[Arg] = &[
     COMMAND,
 ];
 
-type Read = fn(&mut Given<'_>) -> Result<Action, ActionError>;
+type Read = fn(&mut ParsedArgs<'_>) -> Result<Action, ActionError>;
 
 pub(super) const fn plain(category: Category, name: &'static str, action: Action, doc: &'static str) -> Command {
     Command {
@@ -152,7 +146,7 @@ pub(super) fn confirm(command: Command) -> Command {
     }
 }
 
-/// The table. `Copy…` entries come from the list of copy operations, which carries their names and sentences.
+/// All entries. Those for copy mode are generated from [`CopyOp`].
 pub(super) static ALL: LazyLock<Vec<Command>> = LazyLock::new(|| {
     let mut all = panes();
     all.extend(tabs());
@@ -183,34 +177,29 @@ fn panes() -> Vec<Command> {
             Panes,
             "close-pane",
             Action::ClosePane,
-            "Close a pane and end its program.",
+            "Close a pane and stop its program.",
         )),
         plain(
             Panes,
             "rerun-pane",
             Action::RerunPane,
-            "Run a held pane's command again.",
+            "Rerun the command of a pane that has exited.",
         ),
-        with(Panes, "rename-pane", &[NAME], read::rename_pane, "Name a pane."),
+        with(Panes, "rename-pane", &[NAME], read::rename_pane, "Rename a pane."),
         with(
             Panes,
             "move-pane",
             const {
-                &[may(
+                &[optional_arg(
                     "direction",
                     DIRECTIONS,
-                    "Which way; with the next pane unless said.",
+                    "Direction (default: swap with the next pane).",
                 )]
             },
             read::move_pane,
             "Swap a pane with its neighbour.",
         ),
-        plain(
-            Panes,
-            "break-pane",
-            Action::BreakPane,
-            "Move a pane to a tab of its own.",
-        ),
+        plain(Panes, "break-pane", Action::BreakPane, "Move a pane to a new tab."),
         plain(
             Panes,
             "break-pane-left",
@@ -235,7 +224,7 @@ fn panes() -> Vec<Command> {
             "move-focus-or-tab",
             &[DIRECTION],
             read::move_focus_or_tab,
-            "Move the focus to the pane on that side, or at the screen's side to the next tab.",
+            "Move the focus to the pane on that side, or to the adjacent tab at the screen's edge.",
         ),
         plain(
             Focus,
@@ -253,44 +242,44 @@ fn panes() -> Vec<Command> {
             Focus,
             "focus-last-pane",
             Action::FocusLastPane,
-            "Move the focus to the pane that had it before.",
+            "Move the focus to the previously focused pane.",
         ),
         with(
             Focus,
             "focus-pane-id",
-            const { &[must("pane", ArgKind::Pane, "The pane's id.")] },
+            const { &[required_arg("pane", ArgKind::Pane, "Pane ID, from list-panes.")] },
             read::focus_pane,
-            "Move the focus to a pane, in whichever tab it is.",
+            "Focus a pane in any tab by ID.",
         ),
         with(
             Layout,
             "resize",
             const {
                 &[
-                    must("change", CHANGES, "Whether the pane grows or shrinks."),
-                    may("direction", DIRECTIONS, "Which of its borders moves; all unless said."),
+                    required_arg("change", CHANGES, "Whether the pane grows or shrinks."),
+                    optional_arg("direction", DIRECTIONS, "Border to move (default: all)."),
                 ]
             },
             read::resize,
-            "Move a pane's borders.",
+            "Resize a pane.",
         ),
         plain(
             Layout,
             "equalize-panes",
             Action::EqualizePanes,
-            "Give all panes of a tab equal shares.",
+            "Give all panes of a tab equal sizes.",
         ),
         plain(
             Layout,
             "toggle-fullscreen",
             Action::ToggleFullscreen,
-            "Let a pane fill the tab, or put it back.",
+            "Toggle fullscreen (zoom) for a pane.",
         ),
         plain(
             Layout,
             "toggle-pane-frames",
             Action::TogglePaneFrames,
-            "Show the frames of panes, or hide them.",
+            "Show or hide pane frames.",
         ),
     ]
 }
@@ -303,33 +292,39 @@ fn tabs() -> Vec<Command> {
             "new-tab",
             NEW_TAB,
             read::new_tab,
-            "Open a tab after the last, with a shell, a command or an engine's view.",
+            "Open a new tab with a shell, a command or an engine's view.",
         ),
         confirm(plain(
             Tabs,
             "close-tab",
             Action::CloseTab,
-            "Close a tab and end the programs in it.",
+            "Close a tab and stop its programs.",
         )),
-        with(Tabs, "rename-tab", &[NAME], read::rename_tab, "Name a tab."),
+        with(Tabs, "rename-tab", &[NAME], read::rename_tab, "Rename a tab."),
         with(
             Tabs,
             "go-to-tab",
-            const { &[must("index", ArgKind::Number, "Its place in the tab bar, from 1.")] },
+            const {
+                &[required_arg(
+                    "index",
+                    ArgKind::Number,
+                    "Position in the tab bar, from 1.",
+                )]
+            },
             read::go_to_tab,
-            "Go to the tab at this place.",
+            "Go to a tab by position.",
         ),
         with(
             Tabs,
             "go-to-tab-name",
             const {
                 &[
-                    switch("create", Some('c'), "Open it where there is none."),
-                    must("name", ArgKind::TabName, "Its name."),
+                    switch("create", Some('c'), "Create the tab if it does not exist."),
+                    required_arg("name", ArgKind::TabName, "The tab's name."),
                 ]
             },
             read::go_to_tab_name,
-            "Go to the tab of this name.",
+            "Go to a tab by name.",
         ),
         plain(
             Tabs,
@@ -347,14 +342,14 @@ fn tabs() -> Vec<Command> {
             Tabs,
             "toggle-tab",
             Action::ToggleTab,
-            "Go to the tab that was active before.",
+            "Go to the previously active tab.",
         ),
         with(
             Tabs,
             "move-tab",
-            const { &[must("side", SIDES, "Which way.")] },
+            const { &[required_arg("side", SIDES, "Direction.")] },
             read::move_tab,
-            "Move a tab one place along the tab bar, or round its end.",
+            "Move a tab left or right, wrapping around.",
         ),
     ]
 }
@@ -365,9 +360,9 @@ fn input() -> Vec<Command> {
         with(
             Modes,
             "switch-mode",
-            const { &[must("mode", MODES, "The mode.")] },
+            const { &[required_arg("mode", MODES, "The mode.")] },
             read::switch_mode,
-            "Put the keys in another mode.",
+            "Switch to another key mode.",
         ),
         plain(
             Input,
@@ -378,7 +373,7 @@ fn input() -> Vec<Command> {
         with(
             Input,
             "write",
-            const { &[many("byte", ArgKind::Byte, "A byte, 0 to 255.")] },
+            const { &[repeated_arg("byte", ArgKind::Byte, "A byte, 0 to 255.")] },
             read::write,
             "Send bytes to the pane.",
         ),
@@ -387,21 +382,27 @@ fn input() -> Vec<Command> {
             "write-chars",
             &[TEXT],
             read::write_chars,
-            "Send text to the pane, as it is.",
+            "Send text to the pane verbatim.",
         ),
         with(
             Input,
             "send-keys",
-            const { &[many("key", ArgKind::Chord, "A key, like a, Enter or Ctrl-c.")] },
+            const {
+                &[repeated_arg(
+                    "key",
+                    ArgKind::Chord,
+                    "A key, such as a, Enter or Ctrl-c.",
+                )]
+            },
             read::send_keys,
-            "Send keys to the pane, in the form its program asked for.",
+            "Send keys to the pane, in the encoding that its program enabled.",
         ),
         with(
             Input,
             "paste",
             &[TEXT],
             read::paste,
-            "Paste text into the pane, in brackets if its program asked for them.",
+            "Paste text into the pane, using bracketed paste if its program enabled it.",
         ),
         plain(Scroll, "scroll-up", Action::ScrollUp, "Scroll one line back."),
         plain(Scroll, "scroll-down", Action::ScrollDown, "Scroll one line forward."),
@@ -436,25 +437,19 @@ fn input() -> Vec<Command> {
             Action::ScrollToBottom,
             "Scroll to the newest line.",
         ),
-        with(
-            Scroll,
-            "search",
-            &[TEXT],
-            read::search,
-            "Search the pane's scrollback for a text.",
-        ),
+        with(Scroll, "search", &[TEXT], read::search, "Search the pane's scrollback."),
         with(
             Scroll,
             "go-to-line",
             const {
-                &[must(
+                &[required_arg(
                     "line",
                     ArgKind::Number,
-                    "Its number, from 1: in a terminal of all lines it ever had, in logs of those shown.",
+                    "Line number, from 1; terminals count all lines ever printed, logs the lines shown.",
                 )]
             },
             read::go_to_line,
-            "Bring a line of the pane into view and put the cursor there.",
+            "Scroll to a line and move the cursor there.",
         ),
         plain(
             Scroll,
@@ -466,7 +461,7 @@ fn input() -> Vec<Command> {
             Input,
             "pane-menu",
             Action::PaneMenu,
-            "Open the pane's own menu: what can be done with a machine, a flow, a log.",
+            "Open the pane's action menu, such as for a VM, flow or log.",
         ),
     ]
 }
@@ -477,8 +472,8 @@ fn session() -> Vec<Command> {
         plain(Pickers, "palette", Action::Palette, "Choose a command."),
         plain(Pickers, "command-line", Action::CommandLine, "Type a command."),
         plain(Pickers, "help", Action::Help, "Show all keys and commands."),
-        plain(Pickers, "messages", Action::Messages, "Show what has been reported."),
-        plain(Pickers, "pane-picker", Action::PanePicker, "Choose a pane of any tab."),
+        plain(Pickers, "messages", Action::Messages, "Show recent messages."),
+        plain(Pickers, "pane-picker", Action::PanePicker, "Choose a pane in any tab."),
         plain(Pickers, "tab-picker", Action::TabPicker, "Choose a tab."),
         plain(Pickers, "session-picker", Action::SessionPicker, "Choose a session."),
         plain(Pickers, "theme-picker", Action::ThemePicker, "Choose a theme."),
@@ -498,7 +493,7 @@ fn session() -> Vec<Command> {
             Pickers,
             "last-picker",
             Action::LastPicker,
-            "Open the last list again, as it was left.",
+            "Reopen the last picker where you left it.",
         ),
         plain(
             Pickers,
@@ -510,15 +505,20 @@ fn session() -> Vec<Command> {
             Pickers,
             "rename-pane-prompt",
             Action::RenamePanePrompt,
-            "Ask for a pane's name.",
+            "Prompt for a new pane name.",
         ),
         plain(
             Pickers,
             "rename-tab-prompt",
             Action::RenameTabPrompt,
-            "Ask for a tab's name.",
+            "Prompt for a new tab name.",
         ),
-        plain(Session, "detach", Action::Detach, "Leave the session; it goes on."),
+        plain(
+            Session,
+            "detach",
+            Action::Detach,
+            "Detach, leaving the session running.",
+        ),
         confirm(plain(
             Session,
             "quit",
@@ -528,7 +528,7 @@ fn session() -> Vec<Command> {
         with(
             Settings,
             "set-theme",
-            const { &[must("theme", ArgKind::Theme, "The theme's name.")] },
+            const { &[required_arg("theme", ArgKind::Theme, "The theme's name.")] },
             read::set_theme,
             "Change the theme.",
         ),
@@ -536,33 +536,33 @@ fn session() -> Vec<Command> {
             Settings,
             "cycle-hints",
             Action::CycleHints,
-            "Show all hints, short ones, or none.",
+            "Cycle the hint bar through full, short and off.",
         ),
         plain(
             Settings,
             "reload-config",
             Action::ReloadConfig,
-            "Read the configuration again.",
+            "Reload the configuration.",
         ),
         with(
             Inspect,
             "dump-screen",
             const {
                 &[
-                    switch("full", Some('f'), "The scrollback too."),
+                    switch("full", Some('f'), "Include the scrollback."),
                     switch("ansi", Some('a'), "Keep a terminal's colours and attributes."),
                     flag("path", None, ArgKind::Path, "The same as FILE."),
-                    may("file", ArgKind::Path, "The file to write; standard output unless said."),
+                    optional_arg("file", ArgKind::Path, "Output file (default: standard output)."),
                 ]
             },
             read::dump_screen,
-            "Write a pane's text.",
+            "Print or save a pane's text.",
         ),
         plain(
             Inspect,
             "dump-layout",
             Action::DumpLayout,
-            "Write the session as a layout.",
+            "Print the session as a layout.",
         ),
         with(
             Inspect,

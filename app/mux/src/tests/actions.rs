@@ -1,4 +1,4 @@
-//! The registry, and words into actions and back.
+//! Tests of the registry and of parsing and formatting actions.
 
 use std::collections::BTreeSet;
 
@@ -7,8 +7,8 @@ use qd_tty::{Chord, Key, Mods};
 
 use super::parse;
 use crate::{
-    Action, ArgKind, Change, CopyOp, Danger, Direction, Extent, Format, Invocation, Mode, OnExit, PaneId, PaneLook,
-    PaneOp, PaneSpec, Required, SessionOp, Side, Styling, TabId, Target, closest, command, join_words, registry,
+    Action, ArgKind, Change, CopyOp, Danger, Direction, Extent, Format, Invocation, Mode, OnExit, PaneId, PaneOp,
+    PaneSpec, PaneStyle, Required, SessionOp, Side, Styling, TabId, Target, closest, command, join_words, registry,
     split_words,
 };
 
@@ -39,7 +39,7 @@ fn spec() -> BoxedStrategy<PaneSpec> {
             cwd,
             on_exit,
             args,
-            look: PaneLook::default(),
+            look: PaneStyle::default(),
         })
         .boxed()
 }
@@ -80,7 +80,7 @@ pub(super) fn any_of(name: &'static str) -> BoxedStrategy<Action> {
             proptest::option::of(spec()),
         )
             .prop_map(|(name, cwd, spec)| {
-                // The directory stands beside the description, and a description of a plain shell says nothing.
+                // The directory is stored outside the spec, and a plain shell has no spec.
                 let spec = spec
                     .map(|s| PaneSpec { cwd: None, ..s })
                     .filter(|s| *s != PaneSpec::default());
@@ -336,7 +336,7 @@ fn every_command_is_documented_once_and_well() {
 }
 
 #[test]
-fn words_mean_what_a_person_means() {
+fn command_lines_parse_as_expected() {
     let shell = PaneSpec::default();
     let new = |spec, direction| Ok(Action::NewPane { spec, direction });
     assert_eq!(parse("new-pane"), new(shell.clone(), None));
@@ -392,56 +392,59 @@ fn words_mean_what_a_person_means() {
 #[test]
 fn errors_name_what_would_do() {
     for (line, want) in [
-        ("", "an action's name is missing; “list-commands” shows them all"),
-        ("new-pan", "there is no action “new-pan”; did you mean “new-pane”?"),
+        ("", "missing action name; “list-commands” lists all actions"),
+        ("new-pan", "unknown action “new-pan”; did you mean “new-pane”?"),
         (
             "toggle_fullscreen",
-            "there is no action “toggle_fullscreen”; did you mean “toggle-fullscreen”?",
+            "unknown action “toggle_fullscreen”; did you mean “toggle-fullscreen”?",
         ),
-        ("xyzzy", "there is no action “xyzzy”"),
-        ("move-focus", "move-focus needs DIRECTION: move-focus <DIRECTION>"),
+        ("xyzzy", "unknown action “xyzzy”"),
+        (
+            "move-focus",
+            "move-focus: missing DIRECTION; usage: move-focus <DIRECTION>",
+        ),
         (
             "move-focus sideways",
-            "move-focus: DIRECTION cannot be “sideways”: it is one of left, right, up, down",
+            "move-focus: invalid DIRECTION “sideways”: expected one of left, right, up, down",
         ),
         (
             "move-focus left left",
-            "move-focus does not take “left”: move-focus <DIRECTION>",
+            "move-focus: unexpected argument “left”; usage: move-focus <DIRECTION>",
         ),
-        ("close-pane now", "close-pane does not take “now”: close-pane"),
+        (
+            "close-pane now",
+            "close-pane: unexpected argument “now”; usage: close-pane",
+        ),
         (
             "new-pane --directon left",
-            "new-pane has no flag “--directon”; did you mean “--direction”?",
+            "new-pane: unknown flag “--directon”; did you mean “--direction”?",
         ),
         (
             "new-pane --direction",
-            "new-pane needs a value for --direction: new-pane [--direction DIRECTION] [--name NAME] [--kind KIND] [--cwd CWD] [--floating] [--in-place] [--close-replaced-pane] [--stacked] [--x X] [--y Y] [--width WIDTH] [--height HEIGHT] [--pinned PINNED] [--borderless BORDERLESS] [--fg FG] [--bg BG] [--exclude-from-sync] [--close-on-exit] [--hold-on-exit] [--start-suspended] [--no-focus] [--blocking] [--block-until-exit] [--block-until-exit-success] [--block-until-exit-failure] [--arg KEY=VALUE…] [-- COMMAND…]",
+            "new-pane: missing value for --direction; usage: new-pane [--direction DIRECTION] [--name NAME] [--kind KIND] [--cwd CWD] [--floating] [--in-place] [--close-replaced-pane] [--stacked] [--x X] [--y Y] [--width WIDTH] [--height HEIGHT] [--pinned PINNED] [--borderless BORDERLESS] [--fg FG] [--bg BG] [--exclude-from-sync] [--close-on-exit] [--hold-on-exit] [--start-suspended] [--no-focus] [--blocking] [--block-until-exit] [--block-until-exit-success] [--block-until-exit-failure] [--arg KEY=VALUE…] [-- COMMAND…]",
         ),
         (
             "list-panes --json=yes",
-            "list-panes has no flag “--json=yes”; did you mean “--json”?",
+            "list-panes: unknown flag “--json=yes”; did you mean “--json”?",
         ),
         (
             "resize bigger",
-            "resize: CHANGE cannot be “bigger”: it is increase or decrease",
+            "resize: invalid CHANGE “bigger”: expected increase or decrease",
         ),
-        ("write 256", "write: BYTE cannot be “256”: it is a byte, 0 to 255"),
-        (
-            "go-to-tab 0",
-            "go-to-tab: INDEX cannot be “0”: tabs are numbered from 1",
-        ),
-        ("go-to-tab -1", "go-to-tab: INDEX cannot be “-1”: it is a whole number"),
+        ("write 256", "write: invalid BYTE “256”: expected a byte, 0 to 255"),
+        ("go-to-tab 0", "go-to-tab: invalid INDEX “0”: tabs are numbered from 1"),
+        ("go-to-tab -1", "go-to-tab: invalid INDEX “-1”: expected a whole number"),
         (
             "send-keys Ctrl-",
-            "send-keys: KEY cannot be “Ctrl-”: it is a key, like a, Enter, Ctrl-c, Alt-x or F12",
+            "send-keys: invalid KEY “Ctrl-”: expected a key such as a, Enter, Ctrl-c, Alt-x or F12",
         ),
         (
             "close-pane --pane-id x",
-            "--pane-id needs a number, as list-panes shows it, not “x”",
+            "invalid --pane-id “x”: expected an ID from list-panes",
         ),
         (
             "close-tab --tab-id",
-            "--tab-id needs a number, as list-tabs shows it, not “”",
+            "invalid --tab-id “”: expected an ID from list-tabs",
         ),
         ("rename-tab 'a", "the ' opened at column 12 is never closed"),
         ("x \\", "the line ends in a backslash; write \\\\ for one"),

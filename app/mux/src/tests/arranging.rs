@@ -4,8 +4,9 @@ use proptest::prelude::*;
 
 use super::{bare, draw, parse, refused, run, session};
 use crate::{
-    Action, Arrange, Coordinates, Effect, Fit, Follow, Format, LayoutSource, LayoutSpec, Measure, Model, Node, Opening,
-    PaneId, PaneSpec, Rgb, Scope, Spot, Surplus, SwapLayout, TabId, Until,
+    Action, Arrange, Coordinates, Effect, FocusPolicy, Format, LayoutSource, LayoutSpec, Measure, Model, Node,
+    OpenRequest, PaneCountRange, PaneId, PanePosition, PaneSpec, Rgb, Scope, SurplusPolicy, SwapLayout, TabId,
+    WaitCondition,
 };
 
 fn measure() -> BoxedStrategy<Option<Measure>> {
@@ -23,21 +24,21 @@ pub(super) fn coordinates() -> BoxedStrategy<Coordinates> {
 }
 
 /// A new pane that is not simply beside another.
-pub(super) fn opening() -> BoxedStrategy<Opening> {
+pub(super) fn opening() -> BoxedStrategy<OpenRequest> {
     let spot = prop_oneof![
-        2 => (coordinates(), any::<bool>()).prop_map(|(at, pinned)| Spot::Floating { at, pinned }),
-        1 => any::<bool>().prop_map(|close_replaced| Spot::InPlace { close_replaced }),
-        1 => Just(Spot::Stacked),
+        2 => (coordinates(), any::<bool>()).prop_map(|(at, pinned)| PanePosition::Floating { at, pinned }),
+        1 => any::<bool>().prop_map(|close_replaced| PanePosition::InPlace { close_replaced }),
+        1 => Just(PanePosition::Stacked),
     ];
     let until = proptest::option::of(proptest::sample::select(vec![
-        Until::Closed,
-        Until::Exit,
-        Until::Success,
-        Until::Failure,
+        WaitCondition::Closed,
+        WaitCondition::Exit,
+        WaitCondition::Success,
+        WaitCondition::Failure,
     ]));
-    let follow = prop_oneof![2 => Just(Follow::Yes), 1 => Just(Follow::No)];
+    let follow = prop_oneof![2 => Just(FocusPolicy::Yes), 1 => Just(FocusPolicy::No)];
     (spot, follow, until)
-        .prop_map(|(spot, follow, until)| Opening {
+        .prop_map(|(spot, follow, until)| OpenRequest {
             spec: PaneSpec::default(),
             spot,
             follow,
@@ -87,7 +88,11 @@ pub(super) fn any_of(name: &str) -> Option<BoxedStrategy<Action>> {
         )
             .prop_map(|(from, keep, all)| Arrange::OverrideLayout {
                 from,
-                surplus: if keep { Surplus::Keep } else { Surplus::Close },
+                surplus: if keep {
+                    SurplusPolicy::Keep
+                } else {
+                    SurplusPolicy::Close
+                },
                 scope: if all { Scope::Session } else { Scope::ActiveTab },
             })
             .boxed(),
@@ -149,14 +154,14 @@ fn floating_panes_lie_over_the_others_and_hide_with_their_focus() {
     assert_eq!((draw(&m).as_str(), focused(&m)), (over, 2));
     run(&mut m, "hide-floating-panes");
     assert_eq!((draw(&m), focused(&m)), ("111111111111\n".repeat(6), 1));
-    assert_eq!(refused(&mut m, "hide-floating-panes"), "no floating pane is shown");
+    assert_eq!(refused(&mut m, "hide-floating-panes"), "no floating pane is visible");
     run(&mut m, "toggle-floating-panes");
     assert_eq!(draw(&m), over);
     // A pinned one stays in sight.
     run(&mut m, "toggle-pane-pinned");
     run(&mut m, "toggle-floating-panes");
     assert_eq!((draw(&m).as_str(), focused(&m)), (over, 1));
-    assert_eq!(refused(&mut m, "toggle-pane-pinned"), "the pane does not float");
+    assert_eq!(refused(&mut m, "toggle-pane-pinned"), "the pane is not floating");
     run(&mut m, "close-pane --pane-id 2");
     assert_eq!(refused(&mut m, "show-floating-panes"), "there are no floating panes");
     // Where there is none, one is opened.
@@ -188,7 +193,7 @@ fn floating_panes_move_and_grow_by_keys_and_by_the_mouse() {
     // It stays on the screen, and is where it was when a small screen grows again.
     m.drag((30, 4), (0, 0));
     assert_eq!(at(&m), r(0, 1, 50, 11));
-    assert_eq!(refused(&mut m, "move-pane left"), "the pane is at the edge already");
+    assert_eq!(refused(&mut m, "move-pane left"), "the pane is already at the edge");
     m.resize(qd_tty::Size::new(20, 8));
     m.check().unwrap();
     m.resize(qd_tty::Size::new(100, 42));
@@ -200,7 +205,7 @@ fn floating_panes_move_and_grow_by_keys_and_by_the_mouse() {
 #[test]
 fn a_pane_floats_and_comes_back() {
     let mut m = session(80, 24);
-    let only = "it is the only pane of this tab that does not float";
+    let only = "this is the tab's only tiled pane";
     assert_eq!(refused(&mut m, "toggle-pane-embed-or-floating"), only);
     run(&mut m, "new-pane -d right");
     run(&mut m, "toggle-pane-embed-or-floating");
@@ -290,7 +295,7 @@ fn what_was_covered_comes_back() {
     run(&mut m, "new-pane --in-place -- less");
     assert_eq!((focused(&m), m.placements().len(), m.panes().count()), (3, 2, 3));
     assert_eq!(m.pane_tab(PaneId(2)), m.pane_tab(PaneId(3)));
-    let waits = "pane 2 waits under pane 3, which took its place";
+    let waits = "pane 2 is hidden by pane 3, which was opened in its place";
     assert_eq!(refused(&mut m, "focus-pane-id 2"), waits);
     // It can be written to and named, and what is dumped is what comes back.
     run(&mut m, "rename-pane --pane-id 2 under");
@@ -334,7 +339,7 @@ fn panes_trade_places_and_join_across_tabs() {
         (m.tabs()[0].panes(), m.tabs()[1].panes()),
         (vec![PaneId(3)], [2, 1].map(PaneId).to_vec())
     );
-    assert_eq!(refused(&mut m, "swap-pane 1"), "that is the same pane");
+    assert_eq!(refused(&mut m, "swap-pane 1"), "source and target are the same pane");
     run(&mut m, "join-pane --direction left 3");
     assert_eq!(
         (m.tabs().len(), m.tabs()[0].panes()),
@@ -361,7 +366,7 @@ fn presets_arrange_and_keep_arranging() {
     run(&mut m, "close-pane --pane-id 2");
     let three = "111111111111113333333333\n".repeat(6) + &"111111111111114444444444\n".repeat(6);
     assert_eq!(draw(&m), three);
-    // By hand it is nobody's arrangement any more.
+    // A manual resize clears the arrangement.
     run(&mut m, "resize increase right --pane-id 1");
     assert_eq!(m.tabs()[0].arrangement(), None);
     run(&mut m, "next-swap-layout");
@@ -370,7 +375,7 @@ fn presets_arrange_and_keep_arranging() {
     assert_eq!(m.tabs()[0].arrangement(), Some("stacked"));
     assert_eq!(
         refused(&mut m, "select-layout tilde"),
-        "there is no layout “tilde” to arrange panes by; did you mean “tiled”?"
+        "no layout named “tilde”; did you mean “tiled”?"
     );
 }
 
@@ -389,11 +394,11 @@ fn a_layouts_own_arrangements_are_gone_through() {
     // Two columns: up to three panes the others at the right, then four at the right.
     let forms = vec![
         (
-            Fit { least: 0, most: 3 },
+            PaneCountRange { least: 0, most: 3 },
             row(vec![Node::default(), column(vec![Node::Rest])]),
         ),
         (
-            Fit { least: 0, most: 6 },
+            PaneCountRange { least: 0, most: 6 },
             row(vec![column(vec![Node::Rest]), column(vec![Node::default(); 4])]),
         ),
     ];
@@ -445,12 +450,12 @@ fn a_layout_is_laid_over_panes_that_run() {
     let mut layout = LayoutSpec::single(PaneSpec::default());
     layout.tabs[0].root = root;
     let mut kept = m.clone();
-    let effects = m.override_layout(&layout, Surplus::Close, Scope::Session);
+    let effects = m.override_layout(&layout, SurplusPolicy::Close, Scope::Session);
     m.check().unwrap();
     // top goes first, htop is new, one shell stays and one goes.
     assert_eq!(m.tabs()[0].panes(), [2, 4, 1].map(PaneId));
     assert!(effects.contains(&Effect::Close { pane: PaneId(3) }));
-    kept.override_layout(&layout, Surplus::Keep, Scope::ActiveTab);
+    kept.override_layout(&layout, SurplusPolicy::Keep, Scope::ActiveTab);
     kept.check().unwrap();
     assert!(kept.pane(PaneId(3)).is_some());
 }
@@ -476,23 +481,23 @@ fn one_pane_can_fill_the_whole_screen() {
 }
 
 #[test]
-fn flags_that_contradict_each_other_are_told() {
-    let said = |line| parse(line).unwrap_err();
+fn conflicting_flags_are_reported() {
+    let given = |line| parse(line).unwrap_err();
     assert_eq!(
-        said("new-pane --floating --in-place"),
-        "new-pane: --floating and --in-place cannot go together"
+        given("new-pane --floating --in-place"),
+        "new-pane: --floating and --in-place cannot be used together"
     );
     assert_eq!(
-        said("new-pane -d left --stacked"),
-        "new-pane: --direction and --stacked cannot go together"
+        given("new-pane -d left --stacked"),
+        "new-pane: --direction and --stacked cannot be used together"
     );
     assert_eq!(
-        said("new-pane -x 101%"),
-        "new-pane: X cannot be “101%”: it is a number of cells, or a part such as 50%"
+        given("new-pane -x 101%"),
+        "new-pane: invalid X “101%”: expected a number of cells, or a percentage such as 50%"
     );
     assert_eq!(
-        said("set-pane-color --fg red"),
-        "set-pane-color: FG cannot be “red”: it is a colour, like #1e1e2e"
+        given("set-pane-color --fg red"),
+        "set-pane-color: invalid FG “red”: expected a colour such as #1e1e2e"
     );
     assert_eq!("rgb:00/1a/3a".parse(), Ok(Rgb(0, 0x1a, 0x3a)));
     assert_eq!("#fa0".parse(), Ok(Rgb(0xff, 0xaa, 0)));

@@ -1,4 +1,4 @@
-//! The key law by example: what keys do in each mode.
+//! Tests of key handling in each mode.
 
 use qd_tty::{Chord, Size};
 
@@ -106,7 +106,7 @@ fn resize_stays_until_it_is_left() {
 }
 
 #[test]
-fn the_copy_mode_is_left_when_the_pane_says_so_and_with_the_pane() {
+fn copy_mode_ends_on_request_or_with_the_pane() {
     let (mut m, k) = (session(80, 24), keymap());
     assert_eq!(press(&mut m, &k, "Ctrl-Space [ q"), KeyOutcome::Swallow);
     assert_eq!(m.mode(), Mode::Copy);
@@ -115,7 +115,7 @@ fn the_copy_mode_is_left_when_the_pane_says_so_and_with_the_pane() {
         KeyOutcome::Run(vec![Action::Copy(CopyOp::Cancel)])
     );
     assert_eq!(m.mode(), Mode::Copy, "it may have dropped a selection only");
-    m.set_mode(m.home());
+    m.set_mode(m.base_mode());
     run(&mut m, "new-pane");
     press(&mut m, &k, "Ctrl-Space [");
     let effects = run(&mut m, "focus-next-pane");
@@ -173,7 +173,7 @@ fn without_a_leader_bindings_open_the_lock() {
 fn a_view_of_our_own_gets_its_own_base_mode_back() {
     let (mut m, k) = (session(80, 24), keymap());
     run(&mut m, "new-pane --kind logs");
-    m.set_home(PaneId(2), Mode::Nav);
+    m.set_base_mode(PaneId(2), Mode::Nav);
     assert_eq!(m.mode(), Mode::Nav);
     press(&mut m, &k, "Ctrl-Space Esc");
     assert_eq!(m.mode(), Mode::Nav);

@@ -88,7 +88,7 @@ fn the_focus_runs_through_panes_in_order_and_back_to_the_last() {
     let mut m = session(80, 24);
     assert_eq!(refused(&mut m, "focus-next-pane"), "there is only one pane in this tab");
     assert_eq!(refused(&mut m, "focus-last-pane"), "there is only one pane in this tab");
-    assert_eq!(refused(&mut m, "focus-pane-id 9"), "there is no pane 9");
+    assert_eq!(refused(&mut m, "focus-pane-id 9"), "pane 9 not found");
 }
 
 #[test]
@@ -233,17 +233,17 @@ fn tabs_open_after_the_last_and_close_to_the_one_before() {
     assert_eq!(tabs(&m), [1, 2]);
     assert_eq!(
         refused(&mut m, "go-to-tab 7"),
-        "there is no tab 7: the tabs are numbered 1 to 2"
+        "tab 7 not found: tabs are numbered 1 to 2"
     );
     assert_eq!(
         refused(&mut m, "go-to-tab-name twoo"),
-        "there is no tab “twoo”; did you mean “two”?"
+        "tab “twoo” not found; did you mean “two”?"
     );
     run(&mut m, "close-tab --tab-id 2");
     for line in ["go-to-next-tab", "move-tab left", "toggle-tab"] {
         assert_eq!(refused(&mut m, line), "there is only one tab");
     }
-    assert_eq!(refused(&mut m, "close-tab --tab-id 2"), "there is no tab with the id 2");
+    assert_eq!(refused(&mut m, "close-tab --tab-id 2"), "tab with ID 2 not found");
 }
 
 #[test]
@@ -264,7 +264,7 @@ fn targets_work_from_afar_and_leave_the_active_tab_alone() {
     assert_eq!((focused(&m), m.tabs()[0].focused), (2, PaneId(3)));
     run(&mut m, "rename-tab --pane-id 3 first");
     assert_eq!(m.tabs()[0].name, "first");
-    assert_eq!(refused(&mut m, "write-chars --pane-id 9 x"), "there is no pane 9");
+    assert_eq!(refused(&mut m, "write-chars --pane-id 9 x"), "pane 9 not found");
 }
 
 #[test]
@@ -309,17 +309,17 @@ fn what_is_not_the_models_business_is_handed_back() {
 }
 
 #[test]
-fn what_cannot_be_done_says_why() {
+fn disabled_actions_have_a_reason() {
     let mut m = session(80, 24);
     let why = |m: &Model, name: &str| enabled(name, &m.context());
     assert_eq!(why(&m, "go-to-next-tab"), Err("there is only one tab"));
     assert_eq!(why(&m, "rerun-pane"), Err("the pane is still running"));
     assert_eq!(why(&m, "move-focus"), Err("there is only one pane in this tab"));
-    assert_eq!(why(&m, "copy-yank"), Err("only in the copy mode"));
+    assert_eq!(why(&m, "copy-yank"), Err("only in copy mode"));
     assert_eq!(why(&m, "new-pane"), Ok(()));
     m.set_pane_state(PaneId(1), PaneState::Exited);
     assert_eq!(why(&m, "rerun-pane"), Ok(()));
-    assert_eq!(why(&m, "paste"), Err("the pane's program has ended"));
+    assert_eq!(why(&m, "paste"), Err("the pane's program has exited"));
     run(&mut m, "new-tab");
     assert_eq!(why(&m, "go-to-next-tab"), Ok(()));
     assert_eq!(why(&m, "toggle-tab"), Ok(()));
@@ -343,7 +343,7 @@ fn what_cannot_be_done_says_why() {
 
 #[test]
 fn what_is_enabled_is_not_refused_for_the_reason_that_was_judged() {
-    // Every bare action in a few situations: what the judge denies for want of panes and tabs, the model refuses too.
+    // The model must reject every action that `enabled` denies for lack of panes or tabs.
     for setup in [
         &[][..],
         &["new-pane -d right"],

@@ -17,7 +17,7 @@ enum Step {
     Drag((u16, u16), (u16, u16)),
     Key(Chord),
     Open(LayoutSpec),
-    Override(LayoutSpec, crate::Surplus, crate::Scope),
+    Override(LayoutSpec, crate::SurplusPolicy, crate::Scope),
 }
 
 fn size() -> BoxedStrategy<(u16, u16)> {
@@ -136,7 +136,7 @@ fn step() -> BoxedStrategy<Step> {
         3 => proptest::sample::select(keys.to_vec()).prop_map(Step::Key),
         1 => layout().prop_map(Step::Open),
         1 => (layout(), any::<bool>(), any::<bool>()).prop_map(|(l, keep, all)| {
-            let surplus = if keep { crate::Surplus::Keep } else { crate::Surplus::Close };
+            let surplus = if keep { crate::SurplusPolicy::Keep } else { crate::SurplusPolicy::Close };
             Step::Override(l, surplus, if all { crate::Scope::Session } else { crate::Scope::ActiveTab })
         }),
     ]
@@ -179,7 +179,7 @@ fn check_effects(m: &Model, before: (Option<PaneId>, Mode, usize), effects: &[Ef
     prop_assert_eq!(
         told_focus.unwrap_or(focus),
         m.focused(),
-        "the focus moved untold: {:?}",
+        "the focus moved without an effect: {:?}",
         effects
     );
     let told_mode = effects.iter().rev().find_map(|e| match e {
@@ -189,7 +189,7 @@ fn check_effects(m: &Model, before: (Option<PaneId>, Mode, usize), effects: &[Ef
     prop_assert_eq!(
         told_mode.unwrap_or(mode),
         m.mode(),
-        "the mode changed untold: {:?}",
+        "the mode changed without an effect: {:?}",
         effects
     );
     let spawned = effects.iter().filter(|e| matches!(e, Effect::Spawn { .. })).count();
