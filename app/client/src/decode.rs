@@ -1,6 +1,6 @@
-//! Bytes from a terminal become events and replies. It owns the bytes of a sequence that has not ended yet, never more
-//! than a few kilobytes of them besides the paste that is being received, and gives the same events wherever the stream
-//! is cut. It knows no clock: who owns one calls [`Decoder::flush`] when [`Decoder::patience`] has run out.
+//! Decodes terminal input into events and replies, with the same result however the stream is split. It buffers a few
+//! kilobytes of an incomplete sequence at most, plus any paste in progress. It has no clock: the caller calls
+//! [`Decoder::flush`] once [`Decoder::flush_timeout`] has elapsed.
 
 use std::time::Duration;
 
@@ -8,12 +8,15 @@ use qd_tty::{InputEvent, Key, KeyEvent, Mods, MouseButton};
 
 use crate::keys::{self, Csi};
 
-/// What came out of the stream.
+#[allow(deprecated)]
+pub use crate::compat::Decoded;
+
+/// One item decoded from the stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Decoded {
-    /// The person did something.
+pub enum DecodedInput {
+    /// User input.
     Event(InputEvent),
-    /// The terminal answered.
+    /// The terminal's reply to a query.
     Reply(Reply),
 }
 
@@ -26,7 +29,7 @@ pub enum Scheme {
     Light,
 }
 
-/// An answer of the terminal.
+/// A terminal's reply to a query.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
     /// DA1.
@@ -35,7 +38,7 @@ pub enum Reply {
     SecondaryAttributes(Vec<u16>),
     /// XTVERSION: name and version.
     Version(String),
-    /// The keyboard protocol's flags in force.
+    /// The active flags of the kitty keyboard protocol.
     Kitty(u8),
     /// DECRPM: the state of a private mode.
     Mode {
@@ -64,36 +67,36 @@ pub enum Reply {
     },
     /// The colour scheme the desktop prefers.
     ColorScheme(Scheme),
-    /// The cursor's place, 1-based.
+    /// The cursor's position, 1-based.
     CursorPosition {
         /// Row.
         row: u16,
         /// Column.
         col: u16,
     },
-    /// An answer to something nobody here asks.
+    /// Any other reply.
     Other(Vec<u8>),
 }
 
-/// The longest control sequence that is waited for.
+/// Maximum length of a control sequence, in bytes.
 const MAX_CSI: usize = 256;
-/// The longest control string that is kept; of a longer one the rest is dropped.
+/// Maximum length of a control string, in bytes. A longer one is dropped.
 const MAX_STRING: usize = 4096;
-/// The longest paste in one event. What is beyond comes in further events.
+/// Maximum bytes in one paste event. A longer paste is split.
 const MAX_PASTE: usize = 16 << 20;
-/// How long the rest of a sequence that cannot be a key may take.
-const SLOW: Duration = Duration::from_secs(1);
+/// Timeout for the rest of a sequence that cannot be a key.
+const SEQUENCE_TIMEOUT: Duration = Duration::from_secs(1);
 const PASTE_END: &[u8] = b"\x1b[201~";
 
-/// What the bytes at the front of the buffer are.
-enum Front {
-    /// So many bytes are dealt with. None are when only the state has changed.
-    Taken(usize),
-    /// Nothing can be said before more bytes come.
+/// The result of decoding at the start of the buffer.
+enum Progress {
+    /// The number of bytes consumed. Zero if only the state changed.
+    Consumed(usize),
+    /// More bytes are needed.
     Wait,
 }
 
-/// The decoder.
+/// A streaming decoder for terminal input.
 #[derive(Debug)]
 pub struct Decoder {
     buf: Vec<u8>,
@@ -117,12 +120,12 @@ impl Default for Decoder {
     }
 }
 
-fn press(out: &mut Vec<Decoded>, key: Key, mods: Mods) {
-    out.push(Decoded::Event(InputEvent::Key(KeyEvent::new(key, mods))));
+fn press(out: &mut Vec<DecodedInput>, key: Key, mods: Mods) {
+    out.push(DecodedInput::Event(InputEvent::Key(KeyEvent::new(key, mods))));
 }
 
-fn unknown(out: &mut Vec<Decoded>, bytes: &[u8]) {
-    out.push(Decoded::Event(InputEvent::Unknown(bytes.to_vec())));
+fn unknown(out: &mut Vec<DecodedInput>, bytes: &[u8]) {
+    out.push(DecodedInput::Event(InputEvent::Unknown(bytes.to_vec())));
 }
 
 /// One character at the front of `s`: itself, `Err(true)` when it is not complete, `Err(false)` when it is not UTF-8.
@@ -143,7 +146,7 @@ fn utf8(s: &[u8]) -> Result<char, bool> {
 }
 
 impl Decoder {
-    /// A decoder at the start of a stream.
+    /// Creates a decoder at the start of a stream.
     #[must_use]
     pub fn new() -> Self {
         Self {
@@ -155,43 +158,43 @@ impl Decoder {
         }
     }
 
-    /// Takes bytes in and appends what they mean to `out`.
-    pub fn push(&mut self, bytes: &[u8], out: &mut Vec<Decoded>) {
+    /// Decodes `bytes` and appends the complete items to `out`.
+    pub fn push(&mut self, bytes: &[u8], out: &mut Vec<DecodedInput>) {
         let mut buf = std::mem::take(&mut self.buf);
         buf.extend_from_slice(bytes);
         let mut at = 0;
         while let Some(rest) = buf.get(at..).filter(|r| !r.is_empty()) {
             match self.front(rest, out) {
-                Front::Taken(n) => at += n,
-                Front::Wait => break,
+                Progress::Consumed(n) => at += n,
+                Progress::Wait => break,
             }
         }
         buf.drain(..at.min(buf.len()));
         self.buf = buf;
     }
 
-    /// Whether an incomplete sequence is kept back.
+    /// Whether an incomplete sequence is buffered.
     #[must_use]
     pub fn pending(&self) -> bool {
-        self.patience(SLOW).is_some()
+        self.flush_timeout(SEQUENCE_TIMEOUT).is_some()
     }
 
-    /// How long to wait for the rest of what is kept back, before [`Decoder::flush`]: `escape` where it may be a key
-    /// that was pressed, longer where it can only be the start of something. `None` when nothing is kept back.
+    /// Returns how long to wait for more bytes before [`Decoder::flush`]: `escape` if the buffer could be a key press,
+    /// and longer otherwise. Returns `None` if nothing is buffered.
     #[must_use]
-    pub fn patience(&self, escape: Duration) -> Option<Duration> {
+    pub fn flush_timeout(&self, escape: Duration) -> Option<Duration> {
         if self.paste.is_some() {
             return None;
         }
         if self.buf.is_empty() {
-            return (self.dropping == Dropping::Yes).then_some(SLOW);
+            return (self.dropping == Dropping::Yes).then_some(SEQUENCE_TIMEOUT);
         }
         let key = self.buf.first() == Some(&0x1b) && self.buf.len() <= 2 && self.dropping == Dropping::No;
-        Some(if key { escape } else { SLOW })
+        Some(if key { escape } else { SEQUENCE_TIMEOUT })
     }
 
-    /// Nothing followed: what is kept back is what it looks like (a lone Escape, Alt with a key), or unknown.
-    pub fn flush(&mut self, out: &mut Vec<Decoded>) {
+    /// Decodes the buffer after a timeout, as a lone Escape, Alt with a key, or unknown input.
+    pub fn flush(&mut self, out: &mut Vec<DecodedInput>) {
         if self.paste.is_some() {
             return;
         }
@@ -209,7 +212,7 @@ impl Decoder {
         }
     }
 
-    fn front(&mut self, s: &[u8], out: &mut Vec<Decoded>) -> Front {
+    fn front(&mut self, s: &[u8], out: &mut Vec<DecodedInput>) -> Progress {
         if self.paste.is_some() {
             return self.pasting(s, out);
         }
@@ -222,18 +225,18 @@ impl Decoder {
         }
     }
 
-    fn pasting(&mut self, s: &[u8], out: &mut Vec<Decoded>) -> Front {
+    fn pasting(&mut self, s: &[u8], out: &mut Vec<DecodedInput>) -> Progress {
         let limit = self.paste_limit;
         let Some(paste) = self.paste.as_mut() else {
-            return Front::Taken(0);
+            return Progress::Consumed(0);
         };
         if s.starts_with(PASTE_END) {
             let all = self.paste.take().unwrap_or_default();
-            out.push(Decoded::Event(InputEvent::Paste(all)));
-            return Front::Taken(PASTE_END.len());
+            out.push(DecodedInput::Event(InputEvent::Paste(all)));
+            return Progress::Consumed(PASTE_END.len());
         }
         if PASTE_END.starts_with(s) {
-            return Front::Wait;
+            return Progress::Wait;
         }
         let n = s.iter().skip(1).position(|b| *b == 0x1b).map_or(s.len(), |n| n + 1);
         let n = n.min(limit - paste.len().min(limit)).max(1);
@@ -249,28 +252,28 @@ impl Decoder {
             let tail = paste.get(paste.len() - lead..).unwrap_or_default();
             let keep = if lead > 0 && utf8(tail) == Err(true) { lead } else { 0 };
             let rest = paste.split_off(paste.len() - keep);
-            out.push(Decoded::Event(InputEvent::Paste(std::mem::replace(paste, rest))));
+            out.push(DecodedInput::Event(InputEvent::Paste(std::mem::replace(paste, rest))));
         }
-        Front::Taken(n)
+        Progress::Consumed(n)
     }
 
-    fn drop_string(&mut self, s: &[u8]) -> Front {
+    fn drop_string(&mut self, s: &[u8]) -> Progress {
         match s {
-            [0x1b] => Front::Wait,
+            [0x1b] => Progress::Wait,
             [0x1b, b'\\', ..] => {
                 self.dropping = Dropping::No;
-                Front::Taken(2)
+                Progress::Consumed(2)
             }
             [0x1b, ..] => {
                 self.dropping = Dropping::No;
                 // The escape starts something else; look again.
-                Front::Taken(0)
+                Progress::Consumed(0)
             }
             [7 | 0x18 | 0x1a, ..] => {
                 self.dropping = Dropping::No;
-                Front::Taken(1)
+                Progress::Consumed(1)
             }
-            _ => Front::Taken(
+            _ => Progress::Consumed(
                 s.iter()
                     .position(|b| matches!(b, 7 | 0x18 | 0x1a | 0x1b))
                     .unwrap_or(s.len()),
@@ -278,69 +281,69 @@ impl Decoder {
         }
     }
 
-    fn escape(&mut self, s: &[u8], out: &mut Vec<Decoded>) -> Front {
+    fn escape(&mut self, s: &[u8], out: &mut Vec<DecodedInput>) -> Progress {
         match s.get(1..).unwrap_or_default() {
-            [] => Front::Wait,
-            [0x1b] => Front::Wait,
+            [] => Progress::Wait,
+            [0x1b] => Progress::Wait,
             [0x1b, b'[' | b'O', ..] => {
                 let inner = s.get(1..).unwrap_or_default();
                 let from = out.len();
                 match self.sequence(inner, out) {
-                    Front::Wait => Front::Wait,
-                    Front::Taken(n) => {
+                    Progress::Wait => Progress::Wait,
+                    Progress::Consumed(n) => {
                         match out.get_mut(from..) {
                             // Alt with a key that has a sequence of its own.
-                            Some([Decoded::Event(InputEvent::Key(k))]) if n > 2 => k.mods |= Mods::ALT,
+                            Some([DecodedInput::Event(InputEvent::Key(k))]) if n > 2 => k.mods |= Mods::ALT,
                             _ => out.insert(
                                 from.min(out.len()),
-                                Decoded::Event(InputEvent::Key(KeyEvent::new(Key::Esc, Mods::empty()))),
+                                DecodedInput::Event(InputEvent::Key(KeyEvent::new(Key::Esc, Mods::empty()))),
                             ),
                         }
-                        Front::Taken(n + 1)
+                        Progress::Consumed(n + 1)
                     }
                 }
             }
             [0x1b, ..] => {
                 press(out, Key::Esc, Mods::empty());
-                Front::Taken(1)
+                Progress::Consumed(1)
             }
             [b'[' | b'O', ..] => self.sequence(s, out),
-            [b']' | b'P' | b'_'] => Front::Wait,
+            [b']' | b'P' | b'_'] => Progress::Wait,
             [b']', b'0'..=b'9', ..] | [b'P', b'0'..=b'9' | b'>' | b'!' | b'$' | b'+', ..] | [b'_', b'G', ..] => {
                 self.string(s, out)
             }
             rest => match text(rest, Mods::ALT, out) {
-                Front::Taken(n) => Front::Taken(n + 1),
-                Front::Wait => Front::Wait,
+                Progress::Consumed(n) => Progress::Consumed(n + 1),
+                Progress::Wait => Progress::Wait,
             },
         }
     }
 
     /// CSI and SS3; `s` starts with the escape and `[` or `O`.
-    fn sequence(&mut self, s: &[u8], out: &mut Vec<Decoded>) -> Front {
+    fn sequence(&mut self, s: &[u8], out: &mut Vec<DecodedInput>) -> Progress {
         let body = s.get(2..).unwrap_or_default();
         if s.get(1) == Some(&b'O') {
             let digits = body.iter().take_while(|b| b.is_ascii_digit()).take(3).count();
             let Some(last) = body.get(digits) else {
-                return Front::Wait;
+                return Progress::Wait;
             };
             let n = body
                 .get(..digits)
                 .and_then(|d| std::str::from_utf8(d).ok())
                 .and_then(|d| d.parse().ok());
             if let Some(k) = keys::ss3(*last, n.unwrap_or(1)) {
-                out.push(Decoded::Event(InputEvent::Key(k)));
-                return Front::Taken(3 + digits);
+                out.push(DecodedInput::Event(InputEvent::Key(k)));
+                return Progress::Consumed(3 + digits);
             }
             press(out, Key::Char('O'), Mods::ALT);
-            return Front::Taken(2);
+            return Progress::Consumed(2);
         }
         match body {
-            [] => return Front::Wait,
-            // The mouse of the first xterms: three bytes, any value.
+            [] => return Progress::Wait,
+            // The X10 mouse encoding: three bytes of any value.
             [b'M', rest @ ..] => {
                 let Some(&[b, x, y]) = rest.first_chunk::<3>() else {
-                    return Front::Wait;
+                    return Progress::Wait;
                 };
                 let at = |v: u8| u16::from(v.saturating_sub(33));
                 let m = keys::mouse(
@@ -351,23 +354,23 @@ impl Decoder {
                     &mut self.held,
                 );
                 match m {
-                    Some(m) => out.push(Decoded::Event(InputEvent::Mouse(m))),
+                    Some(m) => out.push(DecodedInput::Event(InputEvent::Mouse(m))),
                     None => unknown(out, s.get(..6).unwrap_or_default()),
                 }
-                return Front::Taken(6);
+                return Progress::Consumed(6);
             }
             // Function keys of the Linux console.
-            [b'['] => return Front::Wait,
+            [b'['] => return Progress::Wait,
             [b'[', c @ b'A'..=b'E', ..] => {
                 press(out, Key::F(c - b'A' + 1), Mods::empty());
-                return Front::Taken(4);
+                return Progress::Consumed(4);
             }
             _ => {}
         }
         let params = body.iter().take_while(|b| matches!(b, 0x30..0x40)).count();
         let between = body.iter().skip(params).take_while(|b| matches!(b, 0x20..0x30)).count();
         let end = params + between;
-        // Shifted keys of rxvt end with what is no final byte.
+        // rxvt's shifted keys end with `$`, which is not a valid final byte.
         let first = body.get(..params).unwrap_or_default();
         if (1..=2).contains(&params) && first.iter().all(u8::is_ascii_digit) && body.get(params) == Some(&b'$') {
             let csi = Csi {
@@ -380,14 +383,14 @@ impl Decoder {
                 Some(d) => out.push(d),
                 None => unknown(out, s.get(..n).unwrap_or_default()),
             }
-            return Front::Taken(n);
+            return Progress::Consumed(n);
         }
         if end + 2 >= MAX_CSI {
             unknown(out, s.get(..MAX_CSI).unwrap_or(s));
-            return Front::Taken(MAX_CSI.min(s.len()));
+            return Progress::Consumed(MAX_CSI.min(s.len()));
         }
         match body.get(end) {
-            None => Front::Wait,
+            None => Progress::Wait,
             Some(last @ 0x40..0x7f) => {
                 let n = 3 + end;
                 let csi = Csi {
@@ -401,26 +404,28 @@ impl Decoder {
                     match keys::csi(&csi, &mut self.held) {
                         Some(d) => out.push(d),
                         None if csi.is_reply() => {
-                            out.push(Decoded::Reply(Reply::Other(s.get(..n).unwrap_or_default().to_vec())));
+                            out.push(DecodedInput::Reply(Reply::Other(
+                                s.get(..n).unwrap_or_default().to_vec(),
+                            )));
                         }
                         None => unknown(out, s.get(..n).unwrap_or_default()),
                     }
                 }
-                Front::Taken(n)
+                Progress::Consumed(n)
             }
             Some(_) if end == 0 => {
                 press(out, Key::Char('['), Mods::ALT);
-                Front::Taken(2)
+                Progress::Consumed(2)
             }
             Some(_) => {
                 unknown(out, s.get(..2 + end).unwrap_or_default());
-                Front::Taken(2 + end)
+                Progress::Consumed(2 + end)
             }
         }
     }
 
     /// OSC, DCS and APC, to their end.
-    fn string(&mut self, s: &[u8], out: &mut Vec<Decoded>) -> Front {
+    fn string(&mut self, s: &[u8], out: &mut Vec<DecodedInput>) -> Progress {
         let window = s.get(..s.len().min(MAX_STRING)).unwrap_or_default();
         let stop = window
             .iter()
@@ -430,38 +435,38 @@ impl Decoder {
         let Some(stop) = stop else {
             if s.len() >= MAX_STRING {
                 self.dropping = Dropping::Yes;
-                return Front::Taken(MAX_STRING);
+                return Progress::Consumed(MAX_STRING);
             }
-            return Front::Wait;
+            return Progress::Wait;
         };
         let body = s.get(1..stop).unwrap_or_default();
         match (s.get(stop), s.get(stop + 1)) {
             (Some(7), _) => {
-                out.push(Decoded::Reply(keys::string(body)));
-                Front::Taken(stop + 1)
+                out.push(DecodedInput::Reply(keys::string(body)));
+                Progress::Consumed(stop + 1)
             }
-            (Some(0x1b), None) => Front::Wait,
+            (Some(0x1b), None) => Progress::Wait,
             (Some(0x1b), Some(b'\\')) => {
-                out.push(Decoded::Reply(keys::string(body)));
-                Front::Taken(stop + 2)
+                out.push(DecodedInput::Reply(keys::string(body)));
+                Progress::Consumed(stop + 2)
             }
             (Some(0x1b), _) => {
                 unknown(out, s.get(..stop).unwrap_or_default());
-                Front::Taken(stop)
+                Progress::Consumed(stop)
             }
             _ => {
                 unknown(out, s.get(..=stop).unwrap_or_default());
-                Front::Taken(stop + 1)
+                Progress::Consumed(stop + 1)
             }
         }
     }
 }
 
 /// A character or a control character.
-fn text(s: &[u8], mods: Mods, out: &mut Vec<Decoded>) -> Front {
+fn text(s: &[u8], mods: Mods, out: &mut Vec<DecodedInput>) -> Progress {
     let c = match utf8(s) {
         Ok(c) => c,
-        Err(true) => return Front::Wait,
+        Err(true) => return Progress::Wait,
         Err(false) => {
             let n = if mods.contains(Mods::ALT) {
                 press(out, Key::Esc, Mods::empty());
@@ -470,12 +475,12 @@ fn text(s: &[u8], mods: Mods, out: &mut Vec<Decoded>) -> Front {
                 unknown(out, s.get(..1).unwrap_or_default());
                 1
             };
-            return Front::Taken(n);
+            return Progress::Consumed(n);
         }
     };
     let (key, more) = keys::typed(c);
     press(out, key, mods | more);
-    Front::Taken(c.len_utf8())
+    Progress::Consumed(c.len_utf8())
 }
 
 #[cfg(test)]

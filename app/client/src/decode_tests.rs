@@ -7,7 +7,7 @@ use qd_tty::{Chord, InputEvent, Key, KeyEvent, KeyKind, Mods, MouseButton, Mouse
 
 use super::*;
 
-fn all(bytes: &[u8]) -> Vec<Decoded> {
+fn all(bytes: &[u8]) -> Vec<DecodedInput> {
     let mut out = Vec::new();
     let mut d = Decoder::new();
     d.push(bytes, &mut out);
@@ -17,14 +17,14 @@ fn all(bytes: &[u8]) -> Vec<Decoded> {
 
 /// The chords of the keys in `bytes`; anything else is shown as it is.
 fn chords(bytes: &[u8]) -> String {
-    let show = |d: Decoded| match d {
-        Decoded::Event(InputEvent::Key(k)) => Chord::new(k.key, k.mods).to_string(),
+    let show = |d: DecodedInput| match d {
+        DecodedInput::Event(InputEvent::Key(k)) => Chord::new(k.key, k.mods).to_string(),
         other => format!("{other:?}"),
     };
     all(bytes).into_iter().map(show).collect::<Vec<_>>().join(" ")
 }
 
-fn one(bytes: &[u8]) -> Decoded {
+fn one(bytes: &[u8]) -> DecodedInput {
     let v = all(bytes);
     assert_eq!(v.len(), 1, "{v:?}");
     v[0].clone()
@@ -32,14 +32,14 @@ fn one(bytes: &[u8]) -> Decoded {
 
 fn reply(bytes: &[u8]) -> Reply {
     match one(bytes) {
-        Decoded::Reply(r) => r,
+        DecodedInput::Reply(r) => r,
         other => panic!("{other:?}"),
     }
 }
 
 fn mouse_of(bytes: &[u8]) -> (MouseKind, u16, u16, Mods) {
     match one(bytes) {
-        Decoded::Event(InputEvent::Mouse(MouseEvent { kind, col, row, mods })) => (kind, col, row, mods),
+        DecodedInput::Event(InputEvent::Mouse(MouseEvent { kind, col, row, mods })) => (kind, col, row, mods),
         other => panic!("{other:?}"),
     }
 }
@@ -102,7 +102,7 @@ fn kitty_keys() {
     assert_eq!(chords("\x1b[97:65;2u\x1b[57399;5u".as_bytes()), "A Ctrl-0");
     assert_eq!(chords(b"\x1b[97;69u"), "Ctrl-a", "caps lock is no modifier");
     let k = |kind| {
-        Decoded::Event(InputEvent::Key(KeyEvent {
+        DecodedInput::Event(InputEvent::Key(KeyEvent {
             key: Key::Up,
             mods: Mods::SHIFT,
             kind,
@@ -110,7 +110,10 @@ fn kitty_keys() {
     };
     assert_eq!(one(b"\x1b[1;2:3A"), k(KeyKind::Release));
     assert_eq!(one(b"\x1b[1;2:2A"), k(KeyKind::Repeat));
-    assert!(matches!(one(b"\x1b[57441;2u"), Decoded::Event(InputEvent::Unknown(_))));
+    assert!(matches!(
+        one(b"\x1b[57441;2u"),
+        DecodedInput::Event(InputEvent::Unknown(_))
+    ));
 }
 
 #[test]
@@ -129,17 +132,20 @@ fn the_mouse() {
     let v = all(b"\x1b[M\"!!\x1b[M#!!");
     assert!(matches!(
         v[1],
-        Decoded::Event(InputEvent::Mouse(MouseEvent {
+        DecodedInput::Event(InputEvent::Mouse(MouseEvent {
             kind: MouseKind::Release(Right),
             ..
         }))
     ));
-    assert!(matches!(one(b"\x1b[<128;3;4M"), Decoded::Event(InputEvent::Unknown(_))));
+    assert!(matches!(
+        one(b"\x1b[<128;3;4M"),
+        DecodedInput::Event(InputEvent::Unknown(_))
+    ));
 }
 
 #[test]
 fn pastes_are_whole_and_bounded() {
-    let paste = |b: &[u8]| Decoded::Event(InputEvent::Paste(b.to_vec()));
+    let paste = |b: &[u8]| DecodedInput::Event(InputEvent::Paste(b.to_vec()));
     assert_eq!(
         one(b"\x1b[200~a\x1b[31m\r\n\x1b[20\x1b[201~"),
         paste(b"a\x1b[31m\r\n\x1b[20")
@@ -149,7 +155,7 @@ fn pastes_are_whole_and_bounded() {
     d.paste_limit = 8;
     let mut out = Vec::new();
     d.push("\x1b[200~1234567äbcdefgh12\x1b[201~x".as_bytes(), &mut out);
-    let key = Decoded::Event(InputEvent::Key(KeyEvent::new(Key::Char('x'), Mods::empty())));
+    let key = DecodedInput::Event(InputEvent::Key(KeyEvent::new(Key::Char('x'), Mods::empty())));
     assert_eq!(
         out,
         [paste(b"1234567"), paste("äbcdefg".as_bytes()), paste(b"h12"), key][..]
@@ -159,7 +165,11 @@ fn pastes_are_whole_and_bounded() {
     let mut d = Decoder::new();
     out.clear();
     d.push(b"\x1b[200~abc\x1b", &mut out);
-    assert_eq!(d.patience(Duration::from_millis(1)), None, "a paste has no time limit");
+    assert_eq!(
+        d.flush_timeout(Duration::from_millis(1)),
+        None,
+        "a paste has no time limit"
+    );
     d.flush(&mut out);
     d.push(b"[201~", &mut out);
     assert_eq!(out, vec![paste(b"abc")]);
@@ -171,7 +181,7 @@ fn pastes_are_whole_and_bounded() {
     let lens: Vec<usize> = out
         .iter()
         .map(|d| {
-            if let Decoded::Event(InputEvent::Paste(p)) = d {
+            if let DecodedInput::Event(InputEvent::Paste(p)) = d {
                 p.len()
             } else {
                 0
@@ -183,8 +193,8 @@ fn pastes_are_whole_and_bounded() {
 
 #[test]
 fn focus_and_replies() {
-    assert_eq!(one(b"\x1b[I"), Decoded::Event(InputEvent::FocusGained));
-    assert_eq!(one(b"\x1b[O"), Decoded::Event(InputEvent::FocusLost));
+    assert_eq!(one(b"\x1b[I"), DecodedInput::Event(InputEvent::FocusGained));
+    assert_eq!(one(b"\x1b[O"), DecodedInput::Event(InputEvent::FocusLost));
     assert_eq!(reply(b"\x1b[?62;22c"), Reply::PrimaryAttributes(vec![62, 22]));
     assert_eq!(reply(b"\x1b[>41;380;0c"), Reply::SecondaryAttributes(vec![41, 380, 0]));
     assert_eq!(
@@ -207,7 +217,7 @@ fn focus_and_replies() {
 
 #[test]
 fn what_is_not_known_is_kept_and_what_is_too_long_is_cut() {
-    let unknown = |b: &[u8]| Decoded::Event(InputEvent::Unknown(b.to_vec()));
+    let unknown = |b: &[u8]| DecodedInput::Event(InputEvent::Unknown(b.to_vec()));
     assert_eq!(one(b"\x1b[99;7z"), unknown(b"\x1b[99;7z"));
     assert_eq!(all(b"\xffa\xc3(").len(), 4);
     assert_eq!(one(b"\xe6\xbc"), unknown(b"\xe6\xbc"));
@@ -228,19 +238,19 @@ fn a_lone_escape_waits_for_a_short_time_and_the_rest_for_a_long_one() {
     let escape = Duration::from_millis(25);
     let mut d = Decoder::new();
     let mut out = Vec::new();
-    let patience = |d: &mut Decoder, b: &[u8], out: &mut Vec<Decoded>| {
+    let flush_timeout = |d: &mut Decoder, b: &[u8], out: &mut Vec<DecodedInput>| {
         d.push(b, out);
-        d.patience(escape)
+        d.flush_timeout(escape)
     };
-    assert_eq!(patience(&mut d, b"a", &mut out), None);
-    assert_eq!(patience(&mut d, b"\x1b", &mut out), Some(escape));
-    assert_eq!(patience(&mut d, b"[", &mut out), Some(escape));
-    assert_eq!(patience(&mut d, b"1", &mut out), Some(SLOW));
+    assert_eq!(flush_timeout(&mut d, b"a", &mut out), None);
+    assert_eq!(flush_timeout(&mut d, b"\x1b", &mut out), Some(escape));
+    assert_eq!(flush_timeout(&mut d, b"[", &mut out), Some(escape));
+    assert_eq!(flush_timeout(&mut d, b"1", &mut out), Some(SEQUENCE_TIMEOUT));
     assert!(d.pending());
-    assert_eq!(patience(&mut d, b"A", &mut out), None);
+    assert_eq!(flush_timeout(&mut d, b"A", &mut out), None);
 }
 
-/// Pieces that streams are made of.
+/// Generates fragments of input.
 fn piece() -> impl Strategy<Value = Vec<u8>> {
     let known: Vec<&[u8]> = vec![
         b"\x1b",

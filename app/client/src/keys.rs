@@ -1,9 +1,8 @@
-//! What complete sequences mean: keys in all the encodings terminals use, the mouse, and replies. Tables and pure
-//! functions; it never buffers anything.
+//! Maps complete sequences to keys, mouse events and replies, in all common terminal encodings.
 
 use qd_tty::{InputEvent, Key, KeyEvent, KeyKind, Mods, MouseButton, MouseEvent, MouseKind};
 
-use crate::decode::{Decoded, Reply, Scheme};
+use crate::decode::{DecodedInput, Reply, Scheme};
 
 /// A control sequence without its introducer.
 #[derive(Debug, Clone, Copy)]
@@ -16,19 +15,19 @@ pub(crate) struct Csi<'a> {
     pub(crate) last: u8,
 }
 
-/// How a mouse protocol tells that a button went up.
+/// The way a mouse report encodes a button release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Up {
-    /// It did not.
+    /// Not a release.
     No,
-    /// It did, and is named.
+    /// A release that names the button.
     Named,
-    /// Button 3 stands for any of them.
+    /// Button 3 means that any button was released.
     Unnamed,
 }
 
 impl<'a> Csi<'a> {
-    /// Whether only a terminal that was asked sends such a thing.
+    /// Whether terminals send this sequence only in reply to a query.
     pub(crate) fn is_reply(&self) -> bool {
         matches!(self.params.first(), Some(b'?' | b'>' | b'=')) || matches!(self.last, b'n' | b't' | b'y' | b'c')
     }
@@ -193,7 +192,7 @@ fn code_point(code: u32, shifted: Option<u32>, base: Option<u32>, m: Mods) -> Op
     if m.intersects(Mods::CTRL | Mods::ALT | Mods::SUPER)
         && let Some(b) = base.filter(|_| !c.is_ascii())
     {
-        // A chord is meant by its place on the keyboard where the layout is not Latin.
+        // On non-Latin layouts, chords use the key's base layout position.
         return Some(Key::Char(if m.contains(Mods::SHIFT) {
             b.to_ascii_uppercase()
         } else {
@@ -256,25 +255,25 @@ pub(crate) fn mouse(code: u16, col: u16, row: u16, up: Up, held: &mut MouseButto
     })
 }
 
-fn key(k: Key, m: Mods, kind: KeyKind) -> Option<Decoded> {
-    Some(Decoded::Event(InputEvent::Key(KeyEvent { key: k, mods: m, kind })))
+fn key(k: Key, m: Mods, kind: KeyKind) -> Option<DecodedInput> {
+    Some(DecodedInput::Event(InputEvent::Key(KeyEvent { key: k, mods: m, kind })))
 }
 
-/// What a control sequence means.
-pub(crate) fn csi(s: &Csi<'_>, held: &mut MouseButton) -> Option<Decoded> {
-    let reply = |r| Some(Decoded::Reply(r));
+/// Decodes a control sequence.
+pub(crate) fn csi(s: &Csi<'_>, held: &mut MouseButton) -> Option<DecodedInput> {
+    let reply = |r| Some(DecodedInput::Reply(r));
     let small = |n: Option<u32>| n.and_then(|n| u16::try_from(n).ok());
     match (s.prefix(), s.between, s.last) {
         (Some(b'<'), b"", b'M' | b'm') => {
             let up = if s.last == b'm' { Up::Named } else { Up::No };
             let at = |i| Some(s.number(i)?.clamp(1, 65_535) as u16 - 1);
             let m = mouse(small(s.number(0))?, at(1)?, at(2)?, up, held)?;
-            return Some(Decoded::Event(InputEvent::Mouse(m)));
+            return Some(DecodedInput::Event(InputEvent::Mouse(m)));
         }
         (None, b"", b'M') => {
             let at = |i| Some(s.number(i)?.clamp(1, 65_535) as u16 - 1);
             let m = mouse(small(s.number(0))?.checked_sub(32)?, at(1)?, at(2)?, Up::Unnamed, held)?;
-            return Some(Decoded::Event(InputEvent::Mouse(m)));
+            return Some(DecodedInput::Event(InputEvent::Mouse(m)));
         }
         (Some(b'?'), b"", b'c') => return reply(Reply::PrimaryAttributes(s.numbers())),
         (Some(b'>'), b"", b'c') => return reply(Reply::SecondaryAttributes(s.numbers())),
@@ -306,8 +305,8 @@ pub(crate) fn csi(s: &Csi<'_>, held: &mut MouseButton) -> Option<Decoded> {
         _ => KeyKind::Press,
     };
     match s.last {
-        b'I' if s.params.is_empty() => Some(Decoded::Event(InputEvent::FocusGained)),
-        b'O' if s.params.is_empty() => Some(Decoded::Event(InputEvent::FocusLost)),
+        b'I' if s.params.is_empty() => Some(DecodedInput::Event(InputEvent::FocusGained)),
+        b'O' if s.params.is_empty() => Some(DecodedInput::Event(InputEvent::FocusLost)),
         b'Z' => key(Key::Tab, m | Mods::SHIFT, kind),
         b'R' if s.number(0).is_some_and(|n| n != 1) || s.number(1).is_some_and(|n| n > 64) => {
             reply(Reply::CursorPosition {
@@ -360,7 +359,7 @@ fn channel(s: &str) -> Option<u8> {
     Some((u32::from_str_radix(s, 16).ok()? * 255 / max) as u8)
 }
 
-/// A control string without its first escape and without its end.
+/// Decodes a control string, given without its leading escape and its terminator.
 pub(crate) fn string(body: &[u8]) -> Reply {
     let other = || Reply::Other(body.to_vec());
     if let Some(v) = body.strip_prefix(b"P>|") {

@@ -1,7 +1,8 @@
-//! The thin client: it takes the terminal raw, finds out what it can do, turns its bytes into input events for the
-//! server and lends it the terminal to write to, or writes the frames itself where that cannot be. It owns the terminal
-//! while it runs and gives it back on every path; it holds no session state and never draws anything itself.
+//! The thin client. It puts the terminal in raw mode, detects its capabilities and sends input events to the server.
+//! The server writes frames to the terminal directly if it can, and through the client otherwise. The client holds no
+//! session state and restores the terminal on every exit path.
 
+mod compat;
 pub mod decode;
 mod keys;
 pub mod modes;

@@ -1,6 +1,5 @@
-//! The modes a terminal is put in while we have it, and the way back. It owns these two strings of bytes and nothing
-//! else. What crossterm has a command for is written by crossterm; the rest are sequences of xterm's ctlseqs and of the
-//! kitty keyboard protocol.
+//! The sequences that set up and restore the terminal's modes. Those that crossterm lacks come from xterm's ctlseqs and
+//! the kitty keyboard protocol.
 
 use crossterm::{
     Command, cursor,
@@ -9,7 +8,7 @@ use crossterm::{
     terminal::{Clear, ClearType, DisableLineWrap, EnableLineWrap, EnterAlternateScreen, LeaveAlternateScreen},
 };
 
-/// Appends a command of crossterm's as it is written to a terminal.
+/// Appends a crossterm command's escape sequence.
 fn put(out: &mut Vec<u8>, command: impl Command) {
     let mut text = String::new();
     // Writing to a string cannot fail.
@@ -17,18 +16,18 @@ fn put(out: &mut Vec<u8>, command: impl Command) {
     out.extend_from_slice(text.as_bytes());
 }
 
-/// Whether the mouse is asked for.
+/// Whether to capture the mouse.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Mouse {
-    /// Clicks, drags and the wheel come to us; Shift gives them back to the terminal.
+    /// Capture clicks, drags and the wheel. Shift bypasses this.
     #[default]
     On,
     /// The terminal keeps the mouse.
     Off,
 }
 
-/// The bytes that take the terminal: title kept, alternate screen, plain keyboard modes, no automatic wrap, bracketed
-/// paste, focus reports and, if wanted, the mouse.
+/// Appends the setup sequence: saved title, alternate screen, normal keyboard modes, no auto-wrap, bracketed paste,
+/// focus reports and optionally the mouse.
 pub fn enter(mouse: Mouse, out: &mut Vec<u8>) {
     out.extend_from_slice(b"\x1b[22;0t");
     put(out, EnterAlternateScreen);
@@ -47,13 +46,13 @@ pub fn enter(mouse: Mouse, out: &mut Vec<u8>) {
     }
 }
 
-/// The bytes that ask for the kitty keyboard protocol: unambiguous keys, with their shifted and base forms.
+/// Enables the kitty keyboard protocol: unambiguous keys, with their shifted and base forms.
 pub const PUSH_KEYBOARD: &[u8] = b"\x1b[>5u";
-/// The bytes that end it.
+/// Disables the kitty keyboard protocol.
 pub const POP_KEYBOARD: &[u8] = b"\x1b[<u";
 
-/// The bytes that give the terminal back, whatever it was in the middle of: an open string and a synchronized update
-/// are ended first. [`POP_KEYBOARD`] goes before them where the protocol had been asked for.
+/// Appends the sequence that restores the terminal, first ending any open string or synchronized update. If the kitty
+/// keyboard protocol is enabled, write [`POP_KEYBOARD`] before it.
 pub fn leave(out: &mut Vec<u8>) {
     out.extend_from_slice(b"\x1b\\\x1b[?2026l\x1b[>4m\x1b[m\x1b[r\x1b[?2031l\x1b[?1006l\x1b[?1002l");
     put(out, DisableFocusChange);

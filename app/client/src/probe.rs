@@ -1,14 +1,16 @@
-//! What the outer terminal can do: first from the environment, so that nothing waits at the start, then from what it
-//! answers. Pure functions; nothing here reads the environment or a terminal by itself.
+//! Detects the terminal's capabilities: first from the environment, so that startup does not wait, then from its
+//! replies to queries. These functions do no I/O.
 
 use qd_frame::{Caps, ColorDepth};
 use qd_proto::Capabilities;
 
 use crate::decode::{Reply, Scheme};
 
-/// Terminals that draw everything the painter knows, by the start of what they call themselves in XTVERSION or in
-/// `TERM_PROGRAM`.
-const RICH: &[&str] = &[
+#[allow(deprecated)]
+pub use crate::compat::may_ask;
+
+/// Terminals that support all painter features, by prefix of their XTVERSION reply or `TERM_PROGRAM`.
+const FULL_FEATURED_TERMINALS: &[&str] = &[
     "kitty",
     "foot",
     "wezterm",
@@ -24,10 +26,10 @@ const RICH: &[&str] = &[
 
 fn rich(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
-    RICH.iter().any(|r| name.starts_with(r))
+    FULL_FEATURED_TERMINALS.iter().any(|r| name.starts_with(r))
 }
 
-/// The capabilities that the environment speaks for.
+/// Infers capabilities from environment variables.
 #[must_use]
 pub fn from_env(lookup: &dyn Fn(&str) -> Option<String>) -> Capabilities {
     let var = |name: &str| lookup(name).filter(|v| !v.is_empty());
@@ -38,7 +40,7 @@ pub fn from_env(lookup: &dyn Fn(&str) -> Option<String>) -> Capabilities {
     let starts = |names: &[&str]| names.iter().any(|n| term.starts_with(n));
     let dumb = term.is_empty() || term == "dumb";
     let console = term == "linux";
-    // Inside of another multiplexer the variables of the terminal around it say nothing.
+    // Inside another multiplexer, the outer terminal's variables do not apply.
     let nested = var("TMUX").is_some() || var("STY").is_some() || starts(&["tmux", "screen"]);
     let named = !nested
         && (rich(&program)
@@ -92,29 +94,29 @@ pub fn from_env(lookup: &dyn Fn(&str) -> Option<String>) -> Capabilities {
     }
 }
 
-/// Whether the terminal may be asked questions: some print them instead.
+/// Whether it is safe to query the terminal. Some print queries instead of replying.
 #[must_use]
-pub fn may_ask(lookup: &dyn Fn(&str) -> Option<String>) -> bool {
+pub fn can_query(lookup: &dyn Fn(&str) -> Option<String>) -> bool {
     lookup("TERM").is_some_and(|t| !matches!(t.as_str(), "" | "dumb" | "linux" | "cons25" | "vt52"))
 }
 
 /// Asks whether an RGB colour reads back, since SSH does not forward `COLORTERM`. It goes before [`queries`].
 pub(crate) const TRUE_COLOR_QUERY: &[u8] = b"\x1b[48;2;1;2;3m\x1bP$qm\x1b\\\x1b[m";
 
-/// The questions: XTVERSION, synchronized updates, the keyboard protocol, the background, and DA1 at the end, which
-/// every terminal answers, so that its answer closes the list. Reports of a changed colour scheme are asked for too.
+/// Returns the queries: XTVERSION, synchronized updates, keyboard protocol, background, and finally DA1. Every terminal
+/// replies to DA1, which marks the end. Also enables colour scheme change reports.
 #[must_use]
 pub const fn queries() -> &'static [u8] {
     b"\x1b[>q\x1b[?2026$p\x1b[?u\x1b]11;?\x1b\\\x1b[?2031h\x1b[c"
 }
 
-/// Whether this answer is the last one.
+/// Whether this is the last reply to [`queries`].
 #[must_use]
 pub const fn is_fence(reply: &Reply) -> bool {
     matches!(reply, Reply::PrimaryAttributes(_))
 }
 
-/// Learns from an answer; says whether anything changed.
+/// Updates `caps` from a reply. Returns whether anything changed.
 pub fn apply(caps: &mut Capabilities, reply: &Reply) -> bool {
     let before = *caps;
     match reply {

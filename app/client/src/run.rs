@@ -1,9 +1,9 @@
-//! A session on this terminal, from taking it to giving it back. Two threads: the caller's waits for keys and signals
-//! and talks to the server, the other one hears the server: frames that it sends are written to the terminal, and each is
-//! acknowledged when it has been. A terminal that takes no bytes stops the second thread only. Where it can, the server
-//! writes to the terminal itself; the client offers that when its own setup is written, and what it has to write later
-//! goes by way of the server, so that nothing comes in the middle of a frame. This module owns the socket and both
-//! threads; it never draws and never interprets a key.
+//! Runs an attached session on two threads. The calling thread waits for keys and signals and sends them to the server.
+//! The other receives frames, writes them to the terminal and acknowledges them, so a blocked terminal stalls only that
+//! thread.
+//!
+//! After writing its setup, the client offers the terminal to the server for direct writes. From then on, its own
+//! output goes through the server, so that it cannot land in the middle of a frame.
 
 use std::{
     io::{self, Read, Write},
@@ -16,7 +16,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use qd_proto::{Attach, Capabilities, ClientMsg, FrameBuf, Hello, Make, ProtoError, Purpose, ServerMsg};
+use qd_proto::{Attach, Capabilities, ClientMsg, CreateMode, FrameBuf, Hello, ProtoError, Purpose, ServerMsg};
 use qd_tty::Size;
 use rustix::{
     event::{PollFd, PollFlags, poll},
@@ -27,42 +27,42 @@ use rustix::{
 
 pub use crate::modes::Mouse;
 use crate::{
-    decode::{Decoded, Decoder, Reply},
+    decode::{DecodedInput, Decoder, Reply},
     modes, probe,
     signals::Signals,
     tty::{self, Guard, terminal_size, timespec},
 };
 
-/// Whether the terminal is asked what it can do.
+/// Whether to query the terminal for its capabilities.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Probe {
-    /// Yes, see [`probe::queries`].
+    /// Send [`probe::queries`].
     #[default]
     Ask,
-    /// No: what the environment says is all.
+    /// Use only the environment.
     Trust,
 }
 
-/// Who writes frames to the terminal.
+/// The process that writes frames to the terminal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Writer {
-    /// The server, where it can open the terminal by itself; else the client.
+    /// The server if it can open the terminal, otherwise the client.
     #[default]
     Server,
     /// The client.
     Client,
 }
 
-/// What a person can choose.
+/// Client settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Options {
     /// How long a lone Escape waits for the rest of a sequence.
     pub escape: Duration,
-    /// The mouse.
+    /// Whether to capture the mouse.
     pub mouse: Mouse,
-    /// Questions to the terminal.
+    /// Whether to query the terminal.
     pub probe: Probe,
-    /// Who writes frames.
+    /// The process that writes frames.
     pub writer: Writer,
 }
 
@@ -77,53 +77,52 @@ impl Default for Options {
     }
 }
 
-/// How it ended.
+/// The reason why the client stopped.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Exit {
-    /// The session goes on without this terminal; the server's reason.
+    /// Detached, with the server's reason. The session keeps running.
     Detached(String),
     /// The session has ended; the server's reason.
     Ended(String),
-    /// Attach to the session of this name, and make it as it is said.
-    SwitchTo(String, Make),
-    /// The session is served by another build now: go on as this program.
+    /// Attach to the named session, creating it as specified.
+    SwitchTo(String, CreateMode),
+    /// The session was upgraded. Re-execute as this program.
     Upgraded(String),
-    /// The server closed the connection without a word.
+    /// The server closed the connection unexpectedly.
     ServerGone,
-    /// The terminal went away, or we were asked to by a signal.
+    /// The terminal hung up, or SIGHUP or SIGTERM arrived.
     Hangup,
-    /// The server refused, or what it sent could not be understood.
+    /// The server rejected the client or sent an invalid message.
     Failed(String),
 }
 
-/// Why a session could not be shown.
+/// An error in attaching to a session.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// The terminal failed.
-    #[error("the terminal cannot be used: {0}")]
+    #[error("cannot use the terminal: {0}")]
     Terminal(#[source] io::Error),
     /// Signals or threads could not be set up.
-    #[error("the client could not be set up: {0}")]
+    #[error("cannot start the client: {0}")]
     Setup(#[source] io::Error),
-    /// The server could not be spoken with.
+    /// Communication with the server failed.
     #[error(transparent)]
     Server(#[from] ProtoError),
 }
 
-/// More than this many bytes that the server has not taken stop the reading of keys.
-const BACKLOG: usize = 1 << 20;
-/// How long the server's greeting may take.
-const GREETING: Duration = Duration::from_secs(5);
-/// While answers are awaited, a sequence cut by a slow link is not taken for a key before this.
-const CUT: Duration = Duration::from_millis(100);
-/// After this nobody believes any more that answers will come.
-const ANSWERS: Duration = Duration::from_secs(2);
-/// How long leaving waits for answers that are on their way, which the shell would otherwise read as keys.
-const STRAY: Duration = Duration::from_millis(150);
-/// How long leaving waits for the thread that writes frames.
-const LAST_WRITE: Duration = Duration::from_millis(300);
+/// Input is not read while more than this many bytes are queued for the server.
+const MAX_BACKLOG: usize = 1 << 20;
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Minimum escape timeout while replies are pending, so that one split by a slow link is not taken for a key.
+const PROBE_ESCAPE_TIMEOUT: Duration = Duration::from_millis(100);
+/// Replies to queries are no longer expected after this.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time to wait on exit for pending replies, which the shell would otherwise read as keys.
+const REPLY_DRAIN_TIMEOUT: Duration = Duration::from_millis(150);
+/// Time to wait on exit for the thread that writes frames.
+const LAST_WRITE_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// What both threads use.
+/// State shared by both threads.
 struct Shared {
     stream: UnixStream,
     /// Bytes for the server that the socket did not take yet.
@@ -134,9 +133,8 @@ struct Shared {
 }
 
 impl Shared {
-    /// Sends a message, or keeps what the socket does not take. Never blocks; a broken socket is for the reader to
-    /// find.
-    fn tell(&self, msg: &ClientMsg) {
+    /// Sends a message without blocking, queueing what does not fit. The reading thread detects a broken socket.
+    fn send_msg(&self, msg: &ClientMsg) {
         let mut q = self.backlog.lock().unwrap_or_else(PoisonError::into_inner);
         if qd_proto::encode(msg, &mut q).is_ok() {
             self.push_out(&mut q);
@@ -162,7 +160,7 @@ impl Shared {
             }
         }
         q.drain(..done);
-        if q.capacity() > BACKLOG && q.len() < 4096 {
+        if q.capacity() > MAX_BACKLOG && q.len() < 4096 {
             q.shrink_to(4096);
         }
     }
@@ -181,12 +179,11 @@ impl Shared {
     }
 }
 
-/// Shows the session behind `stream` on the terminal of standard input and output until one of them ends. Sends the
-/// greeting and `attach` itself; the terminal is taken only when the server has answered, and is given back on every
-/// path.
+/// Attaches the terminal on standard input and output to the session on `stream`, until either ends. The terminal is
+/// set up only after the handshake, and is restored on every exit path.
 ///
 /// # Errors
-/// When the server cannot be spoken with, or the terminal cannot be taken.
+/// Fails if the handshake or the terminal setup fails.
 pub fn run(stream: UnixStream, attach: Attach, options: Options) -> Result<Exit, ClientError> {
     let own = |fd: BorrowedFd<'_>| fd.try_clone_to_owned().map_err(ClientError::Terminal);
     run_on(
@@ -213,7 +210,9 @@ pub fn run_on(
     let mut hello = Hello::ours().to_bytes();
     qd_proto::encode(&ClientMsg::Open(Purpose::Attach(attach)), &mut hello)?;
     stream.write_all(&hello).map_err(ProtoError::Io)?;
-    stream.set_read_timeout(Some(GREETING)).map_err(ProtoError::Io)?;
+    stream
+        .set_read_timeout(Some(HANDSHAKE_TIMEOUT))
+        .map_err(ProtoError::Io)?;
     qd_proto::read_hello(&mut stream)?;
     stream.set_read_timeout(None).map_err(ProtoError::Io)?;
 
@@ -242,7 +241,7 @@ pub fn run_on(
         return Ok(Exit::Hangup);
     }
 
-    let frames = Frames {
+    let frames = FrameThread {
         shared: shared.clone(),
         stopped,
         output: dup(&output)?,
@@ -252,7 +251,7 @@ pub fn run_on(
         .spawn(move || frames.run())
         .map_err(ClientError::Setup)?;
 
-    let mut keys = Keys {
+    let mut keys = InputThread {
         shared: &shared,
         guard: &guard,
         input: &input,
@@ -269,59 +268,59 @@ pub fn run_on(
     let exit = keys.run();
 
     if !matches!(exit, Exit::Hangup | Exit::Failed(_)) {
-        // The server has said that it is through, or is no more.
+        // The server has released the terminal or exited.
         guard.lend(None);
     }
     if exit == Exit::Hangup {
-        shared.tell(&ClientMsg::Detach);
+        shared.send_msg(&ClientMsg::Detach);
     }
     drop(stop);
-    let end = Instant::now() + LAST_WRITE;
+    let end = Instant::now() + LAST_WRITE_TIMEOUT;
     while !thread.is_finished() {
         std::thread::sleep(Duration::from_millis(1));
-        if Instant::now() > end + LAST_WRITE {
+        if Instant::now() > end + LAST_WRITE_TIMEOUT {
             break;
         }
         if Instant::now() > end {
-            // The terminal takes nothing: throw away what it was to get, or it would come after we left.
+            // The terminal is blocked. Discard pending output, which would otherwise appear after we exit.
             let _ = tcflush(&output, QueueSelector::OFlush);
         }
     }
     if exit != Exit::Hangup {
-        keys.swallow_answers();
+        keys.drain_replies();
     }
     drop(guard);
     let _ = shared.stream.shutdown(Shutdown::Both);
     Ok(exit)
 }
 
-/// The thread that hears the server and writes frames.
-struct Frames {
+/// The thread that receives and writes frames.
+struct FrameThread {
     shared: Arc<Shared>,
-    /// At its end when the other thread wants this one to end.
+    /// Reaches end of file when this thread should stop.
     stopped: UnixStream,
     output: OwnedFd,
 }
 
-/// Tells the other thread when this one ends, however it ends.
-struct Farewell(Arc<Shared>);
+/// Notifies the input thread when the frame thread ends, even by panic.
+struct ExitGuard(Arc<Shared>);
 
-impl Drop for Farewell {
+impl Drop for ExitGuard {
     fn drop(&mut self) {
         self.0
-            .end(Exit::Failed("the thread that writes to the terminal ended".into()));
+            .end(Exit::Failed("the terminal output thread exited unexpectedly".into()));
     }
 }
 
-impl Frames {
+impl FrameThread {
     fn run(self) {
-        let _farewell = Farewell(self.shared.clone());
+        let _exit_guard = ExitGuard(self.shared.clone());
         if let Some(exit) = self.frames() {
             self.shared.end(exit);
         }
     }
 
-    /// Until the end; `None` when the other thread asked for it.
+    /// Handles messages until the session ends. Returns `None` if the input thread stopped it.
     fn frames(&self) -> Option<Exit> {
         let mut frames = FrameBuf::new();
         let mut buf = vec![0; 64 << 10];
@@ -369,7 +368,7 @@ impl Frames {
                 if tty::write_all(self.output.as_fd(), &bytes).is_err() {
                     return Some(Exit::Hangup);
                 }
-                self.shared.tell(&ClientMsg::Ack(number));
+                self.shared.send_msg(&ClientMsg::Ack(number));
                 if self.shared.waiting() > 0 {
                     // The socket is full; the other thread waits for it to drain.
                     self.shared.wake();
@@ -387,7 +386,7 @@ impl Frames {
 }
 
 /// The thread that waits for keys.
-struct Keys<'a> {
+struct InputThread<'a> {
     shared: &'a Shared,
     guard: &'a Guard,
     input: &'a OwnedFd,
@@ -398,26 +397,26 @@ struct Keys<'a> {
     decoder: Decoder,
     size: Size,
     caps: Capabilities,
-    /// When the terminal was asked, while the last answer has not come.
+    /// The time of the queries, until the last reply arrives.
     fence: Option<Instant>,
 }
 
-/// What poll said.
+/// The result of `poll`.
 #[derive(Clone, Copy)]
 struct Ready {
     input: bool,
     nothing: bool,
 }
 
-impl Keys<'_> {
+impl InputThread<'_> {
     fn run(&mut self) -> Exit {
         let mut buf = vec![0; 64 << 10];
         let mut decoded = Vec::new();
-        let mut heard = Instant::now();
-        // The size may have changed since it was told.
+        let mut last_input = Instant::now();
+        // The size may have changed since the handshake.
         self.check_size();
         loop {
-            let deadline = self.patience().map(|p| heard + p);
+            let deadline = self.flush_timeout().map(|p| last_input + p);
             let Some(ready) = self.wait(deadline) else { continue };
             if let Some(exit) = self.shared.exit.lock().unwrap_or_else(PoisonError::into_inner).take() {
                 return exit;
@@ -426,18 +425,18 @@ impl Keys<'_> {
                 return Exit::Hangup;
             }
             if self.signals.cont.swap(false, Ordering::SeqCst) {
-                self.come_back();
+                self.resume();
             }
             if self.signals.size.swap(false, Ordering::SeqCst) && !self.check_size() {
-                // It changed and changed back: what the terminal lost in between is drawn anew.
-                self.shared.tell(&ClientMsg::Repaint);
+                // The size changed and changed back, so the terminal may have lost content.
+                self.shared.send_msg(&ClientMsg::Repaint);
             }
             self.shared.flush();
             if ready.input {
                 match rustix::io::read(self.input, buf.as_mut_slice()) {
                     Ok(0) => return Exit::Hangup,
                     Ok(n) => {
-                        heard = Instant::now();
+                        last_input = Instant::now();
                         self.decoder.push(buf.get(..n).unwrap_or_default(), &mut decoded);
                     }
                     Err(Errno::INTR | Errno::AGAIN) => {}
@@ -450,10 +449,10 @@ impl Keys<'_> {
         }
     }
 
-    fn patience(&self) -> Option<Duration> {
-        let asked = self.fence.is_some_and(|f| f.elapsed() < ANSWERS);
-        self.decoder.patience(if asked {
-            self.options.escape.max(CUT)
+    fn flush_timeout(&self) -> Option<Duration> {
+        let asked = self.fence.is_some_and(|f| f.elapsed() < PROBE_TIMEOUT);
+        self.decoder.flush_timeout(if asked {
+            self.options.escape.max(PROBE_ESCAPE_TIMEOUT)
         } else {
             self.options.escape
         })
@@ -462,7 +461,7 @@ impl Keys<'_> {
     /// Waits for something to do; `None` when a signal came in between.
     fn wait(&self, deadline: Option<Instant>) -> Option<Ready> {
         let waiting = self.shared.waiting();
-        let keys = if waiting > BACKLOG {
+        let keys = if waiting > MAX_BACKLOG {
             PollFlags::empty()
         } else {
             PollFlags::IN
@@ -493,19 +492,19 @@ impl Keys<'_> {
         Some(Ready { input, nothing: n == 0 })
     }
 
-    /// Tells the terminal's size, if it is another one than was told; says whether it is.
+    /// Sends the terminal's size if it changed, and returns whether it did.
     fn check_size(&mut self) -> bool {
         let size = terminal_size(self.output.as_fd());
         let other = size != self.size;
         if other {
             self.size = size;
-            self.shared.tell(&ClientMsg::Resize(size));
+            self.shared.send_msg(&ClientMsg::Resize(size));
         }
         other
     }
 
-    /// We were stopped, and the shell had the terminal.
-    fn come_back(&mut self) {
+    /// Sets the terminal up again after SIGCONT.
+    fn resume(&mut self) {
         if self.guard.retake().is_err() {
             return;
         }
@@ -514,9 +513,9 @@ impl Keys<'_> {
         if self.guard.keyboard.load(Ordering::SeqCst) {
             bytes.extend_from_slice(modes::PUSH_KEYBOARD);
         }
-        self.shared.tell(&ClientMsg::Own(bytes));
+        self.shared.send_msg(&ClientMsg::Own(bytes));
         self.check_size();
-        self.shared.tell(&ClientMsg::Repaint);
+        self.shared.send_msg(&ClientMsg::Repaint);
         self.lend();
     }
 
@@ -527,42 +526,42 @@ impl Keys<'_> {
             && let Ok(server) = self.shared.stream.try_clone()
         {
             self.guard.lend(Some(server));
-            self.shared.tell(&ClientMsg::Direct(tty));
+            self.shared.send_msg(&ClientMsg::Direct(tty));
         }
     }
 
-    fn deliver(&mut self, decoded: &mut Vec<Decoded>) {
+    fn deliver(&mut self, decoded: &mut Vec<DecodedInput>) {
         let mut events = Vec::new();
         let mut learnt = false;
         for d in decoded.drain(..) {
             match d {
-                Decoded::Event(e) => events.push(e),
-                Decoded::Reply(r) => {
+                DecodedInput::Event(e) => events.push(e),
+                DecodedInput::Reply(r) => {
                     learnt |= probe::apply(&mut self.caps, &r);
                     if probe::is_fence(&r) {
                         self.fence = None;
                     }
                     if matches!(r, Reply::Kitty(_)) && !self.guard.keyboard.swap(true, Ordering::SeqCst) {
-                        self.shared.tell(&ClientMsg::Own(modes::PUSH_KEYBOARD.to_vec()));
+                        self.shared.send_msg(&ClientMsg::Own(modes::PUSH_KEYBOARD.to_vec()));
                     }
                 }
             }
         }
         if learnt {
-            self.shared.tell(&ClientMsg::Caps(self.caps));
+            self.shared.send_msg(&ClientMsg::Caps(self.caps));
         }
         if !events.is_empty() {
-            self.shared.tell(&ClientMsg::Input(events));
+            self.shared.send_msg(&ClientMsg::Input(events));
         }
     }
 
-    /// Reads the answers that are still to come, so that the shell does not take them for keys.
-    fn swallow_answers(&mut self) {
+    /// Discards pending replies, so that the shell does not read them as keys.
+    fn drain_replies(&mut self) {
         let Some(asked) = self.fence else { return };
-        if asked.elapsed() >= ANSWERS {
+        if asked.elapsed() >= PROBE_TIMEOUT {
             return;
         }
-        let end = Instant::now() + STRAY;
+        let end = Instant::now() + REPLY_DRAIN_TIMEOUT;
         let mut buf = [0; 4096];
         let mut decoded = Vec::new();
         while self.fence.is_some() {
@@ -579,7 +578,7 @@ impl Keys<'_> {
             self.decoder.push(buf.get(..n).unwrap_or_default(), &mut decoded);
             if decoded
                 .drain(..)
-                .any(|d| matches!(&d, Decoded::Reply(r) if probe::is_fence(r)))
+                .any(|d| matches!(&d, DecodedInput::Reply(r) if probe::is_fence(r)))
             {
                 self.fence = None;
             }

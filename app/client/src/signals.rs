@@ -1,5 +1,4 @@
-//! The signals a client lives with: a new size, being continued after a stop, and being asked to go. It owns their
-//! registration; while nobody shows a session they do what they always do.
+//! Handles SIGWINCH, SIGCONT, SIGHUP and SIGTERM while attached. At other times they have their default behaviour.
 
 use std::{
     io,
@@ -16,7 +15,7 @@ use signal_hook::{
     low_level,
 };
 
-/// The signals that concern us, caught while this lives.
+/// Signal handlers, unregistered on drop.
 pub(crate) struct Signals {
     pub(crate) pipe: UnixStream,
     pub(crate) size: Arc<AtomicBool>,
@@ -25,7 +24,7 @@ pub(crate) struct Signals {
     ids: Vec<SigId>,
 }
 
-/// True while nobody waits for SIGHUP and SIGTERM, which then do what they always do.
+/// True while not attached, which gives SIGHUP and SIGTERM their default behaviour.
 static IDLE: OnceLock<Arc<AtomicBool>> = OnceLock::new();
 
 fn idle() -> io::Result<&'static Arc<AtomicBool>> {

@@ -1,6 +1,5 @@
-//! The terminal's file descriptors: raw mode, size, writing, and giving everything back as it was, also when something
-//! panics. It owns the saved state of the one terminal that is taken; it never sets `O_NONBLOCK`, which the shell that
-//! started us would inherit. While the terminal is lent to the server, it is given back only after the server has let go.
+//! Raw mode, size, writing, and restoring the terminal, also after a panic. `O_NONBLOCK` is never set, since the parent
+//! shell would inherit it. If the server writes to the terminal directly, restoring waits for it to stop.
 
 use std::{
     io,
@@ -26,13 +25,13 @@ use rustix::{
 
 use crate::modes;
 
-/// How long leaving waits for a terminal that takes no bytes.
-const PATIENCE: Duration = Duration::from_millis(500);
-/// How long leaving waits for a server that writes to the terminal itself.
-const LETTING_GO: Duration = Duration::from_millis(300);
+/// Time to wait on exit for a blocked terminal.
+const RESTORE_TIMEOUT: Duration = Duration::from_millis(500);
+/// Time to wait on exit for the server to release the terminal.
+const RELEASE_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// What is needed to give the terminal back.
-struct Taken {
+/// The state needed to restore the terminal.
+struct SavedTerminal {
     input: OwnedFd,
     output: OwnedFd,
     before: Termios,
@@ -41,16 +40,16 @@ struct Taken {
     lent: Option<UnixStream>,
 }
 
-static TAKEN: Mutex<Option<Taken>> = Mutex::new(None);
+static SAVED_TERMINAL: Mutex<Option<SavedTerminal>> = Mutex::new(None);
 
-/// A terminal that is taken; dropping it gives it back.
+/// Restores the terminal on drop.
 #[derive(Debug)]
 pub(crate) struct Guard {
-    /// Set when the keyboard protocol has been asked for, so that it is ended too.
+    /// Set once the kitty keyboard protocol is enabled, so that it is disabled on exit.
     pub(crate) keyboard: Arc<AtomicBool>,
 }
 
-/// The size of the terminal behind a descriptor, 80×24 where it does not tell.
+/// Returns the terminal's size, or 80×24 if it is unknown.
 #[must_use]
 pub fn terminal_size(fd: BorrowedFd<'_>) -> Size {
     match termios::tcgetwinsize(fd) {
@@ -66,7 +65,7 @@ pub(crate) fn timespec(d: Duration) -> Timespec {
     }
 }
 
-/// Waits until `fd` can be written to, or the time is over.
+/// Waits until `fd` is writable. Returns false on timeout.
 fn writable(fd: BorrowedFd<'_>, wait: Option<Duration>) -> bool {
     let end = wait.map(|w| Instant::now() + w);
     loop {
@@ -88,7 +87,7 @@ pub(crate) fn write_all(fd: BorrowedFd<'_>, mut bytes: &[u8]) -> io::Result<()> 
             Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
             Ok(n) => bytes = bytes.get(n..).unwrap_or_default(),
             Err(Errno::INTR) => {}
-            // Someone who shares the terminal made it non-blocking.
+            // Another process that shares the terminal made it non-blocking.
             Err(Errno::AGAIN) => {
                 writable(fd, None);
             }
@@ -110,11 +109,11 @@ fn make_raw(input: BorrowedFd<'_>, before: &Termios) -> io::Result<()> {
     }
 }
 
-fn with_taken<T>(f: impl FnOnce(&mut Option<Taken>) -> T) -> T {
-    f(&mut TAKEN.lock().unwrap_or_else(PoisonError::into_inner))
+fn with_taken<T>(f: impl FnOnce(&mut Option<SavedTerminal>) -> T) -> T {
+    f(&mut SAVED_TERMINAL.lock().unwrap_or_else(PoisonError::into_inner))
 }
 
-/// Where a descriptor's terminal is found by another process; `None` where it is none, or has no name.
+/// Returns the terminal's path and IDs, or `None` if `fd` is not a terminal with a path.
 pub(crate) fn identity(fd: BorrowedFd<'_>) -> Option<Tty> {
     let path = termios::ttyname(fd, Vec::new()).ok()?.into_string().ok()?;
     let stat = rustix::fs::fstat(fd).ok()?;
@@ -126,12 +125,12 @@ pub(crate) fn identity(fd: BorrowedFd<'_>) -> Option<Tty> {
     })
 }
 
-/// Tells the server that we go, and waits until it has closed the connection: it writes nothing after that.
-fn part(server: &UnixStream) {
+/// Half-closes the connection and waits for the server to close it, after which it writes nothing.
+fn disconnect(server: &UnixStream) {
     if server.shutdown(Shutdown::Write).is_err() {
         return;
     }
-    let end = Instant::now() + LETTING_GO;
+    let end = Instant::now() + RELEASE_TIMEOUT;
     loop {
         let left = timespec(end.saturating_duration_since(Instant::now()));
         let mut fds = [PollFd::from_borrowed_fd(server.as_fd(), PollFlags::empty())];
@@ -141,19 +140,19 @@ fn part(server: &UnixStream) {
     }
 }
 
-/// Gives the terminal back, if it is taken.
-fn give_back(taken: &mut Option<Taken>) {
+/// Restores the terminal, if it was set up.
+fn restore(taken: &mut Option<SavedTerminal>) {
     let Some(t) = taken.take() else { return };
     if let Some(server) = &t.lent {
-        part(server);
+        disconnect(server);
     }
     let mut bytes = Vec::new();
     if t.keyboard.load(Ordering::SeqCst) {
         bytes.extend_from_slice(modes::POP_KEYBOARD);
     }
     modes::leave(&mut bytes);
-    if !writable(t.output.as_fd(), Some(PATIENCE)) {
-        // It is stopped or dead: what waits in the kernel would come after us.
+    if !writable(t.output.as_fd(), Some(RESTORE_TIMEOUT)) {
+        // The terminal is stopped or dead. Discard queued output, which would appear after we exit.
         let _ = termios::tcflush(&t.output, QueueSelector::OFlush);
     }
     if writable(t.output.as_fd(), Some(Duration::ZERO)) {
@@ -167,9 +166,9 @@ fn install_panic_hook() {
     ONCE.call_once(|| {
         let previous = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |info| {
-            // The lock may be held by the thread that panics; then its guard is what gives the terminal back.
-            if let Ok(mut taken) = TAKEN.try_lock() {
-                give_back(&mut taken);
+            // The panicking thread may hold the lock. Its guard then restores the terminal.
+            if let Ok(mut taken) = SAVED_TERMINAL.try_lock() {
+                restore(&mut taken);
             }
             previous(info);
         }));
@@ -184,8 +183,8 @@ impl Guard {
         make_raw(input.as_fd(), &before)?;
         let keyboard = Arc::new(AtomicBool::new(false));
         with_taken(|t| {
-            give_back(t);
-            *t = Some(Taken {
+            restore(t);
+            *t = Some(SavedTerminal {
                 input,
                 output,
                 before,
@@ -196,7 +195,7 @@ impl Guard {
         Ok(Self { keyboard })
     }
 
-    /// From now on the server behind this connection may write to the terminal; `None` when it does no longer.
+    /// Records the server that may write to the terminal, or `None` once it has stopped.
     pub(crate) fn lend(&self, server: Option<UnixStream>) {
         with_taken(|t| {
             if let Some(t) = t {
@@ -205,7 +204,7 @@ impl Guard {
         });
     }
 
-    /// Makes it raw again after a shell had it in between.
+    /// Re-enters raw mode after the process was stopped and continued.
     pub(crate) fn retake(&self) -> io::Result<()> {
         with_taken(|t| t.as_ref().map_or(Ok(()), |t| make_raw(t.input.as_fd(), &t.before)))
     }
@@ -213,7 +212,7 @@ impl Guard {
 
 impl Drop for Guard {
     fn drop(&mut self) {
-        with_taken(give_back);
+        with_taken(restore);
     }
 }
 

@@ -1,4 +1,4 @@
-//! The client on a real pty, against a server that this test plays.
+//! Tests the client on a real pty against a fake server.
 #![allow(clippy::unwrap_used, clippy::panic)] // The helpers are tests as well.
 
 use std::{
@@ -33,7 +33,7 @@ struct Scene {
     slave: OwnedFd,
     before: Termios,
     server: UnixStream,
-    /// What the terminal shows, piece by piece.
+    /// The terminal's output, in chunks.
     shown: Receiver<Vec<u8>>,
     seen: Vec<u8>,
     client: Option<JoinHandle<Result<Exit, String>>>,
@@ -121,7 +121,7 @@ impl Scene {
         read_msg(&mut self.server).unwrap().unwrap()
     }
 
-    fn tell(&mut self, msg: &ServerMsg) {
+    fn send_msg(&mut self, msg: &ServerMsg) {
         write_msg(&mut self.server, msg).unwrap();
     }
 
@@ -168,14 +168,14 @@ fn keys_go_in_and_frames_come_out() {
         ClientMsg::Input(vec![InputEvent::Key(KeyEvent::new(Key::Esc, Mods::empty()))])
     );
     for number in 1..=3 {
-        s.tell(&ServerMsg::Frame {
+        s.send_msg(&ServerMsg::Frame {
             number,
             bytes: format!("frame {number}").into_bytes(),
         });
         s.wait_for(format!("frame {number}").as_bytes());
         assert_eq!(s.next(), ClientMsg::Ack(number));
     }
-    s.tell(&ServerMsg::Detached {
+    s.send_msg(&ServerMsg::Detached {
         reason: "gone for tea".into(),
     });
     assert_eq!(s.end(), Exit::Detached("gone for tea".into()));
@@ -204,7 +204,7 @@ fn answers_become_capabilities_and_keys_in_between_are_kept() {
     assert_eq!(own, b"\x1b[>5u", "what the client writes goes by way of the server");
     let caps = caps.unwrap();
     assert!(caps.paint.sync && caps.paint.hyperlinks);
-    s.tell(&ServerMsg::Ended { reason: "over".into() });
+    s.send_msg(&ServerMsg::Ended { reason: "over".into() });
     assert_eq!(s.end(), Exit::Ended("over".into()));
     s.wait_for(b"\x1b[<u");
 }
@@ -216,7 +216,7 @@ fn a_slow_terminal_delays_frames_and_nothing_else() {
     s.wait_for(b"\x1b[?1006h");
     // Output is stopped, as Ctrl-S does it.
     rustix::termios::tcflow(&s.slave, rustix::termios::Action::OOff).unwrap();
-    s.tell(&ServerMsg::Frame {
+    s.send_msg(&ServerMsg::Frame {
         number: 1,
         bytes: vec![b'x'; 1 << 20],
     });
@@ -239,7 +239,7 @@ fn a_stopped_terminal_does_not_keep_the_client() {
     let mut s = Scene::new(trust());
     s.wait_for(b"\x1b[?1006h");
     rustix::termios::tcflow(&s.slave, rustix::termios::Action::OOff).unwrap();
-    s.tell(&ServerMsg::Frame {
+    s.send_msg(&ServerMsg::Frame {
         number: 1,
         bytes: vec![b'x'; 1 << 20],
     });
@@ -275,7 +275,7 @@ fn signals_resize_repaint_and_end() {
     assert_eq!(s.end(), Exit::Hangup);
 }
 
-/// The next message that is no request to repaint.
+/// The next message other than `Repaint`.
 fn after_repaints(s: &mut Scene) -> ClientMsg {
     loop {
         let next = s.next();
@@ -296,7 +296,7 @@ fn a_terminal_that_is_lent_is_given_back_when_the_server_has_let_go() {
     let ClientMsg::Direct(_) = s.next() else { panic!() };
     kill_process(getpid(), Signal::TERM).unwrap();
     assert_eq!(s.next(), ClientMsg::Detach);
-    // It has said that it goes, and the server still writes.
+    // The client has started to detach, and the server is still writing.
     assert_eq!(read_msg::<ClientMsg>(&mut s.server).unwrap(), None);
     rustix::io::write(&s.slave, b"the last frame").unwrap();
     s.server.shutdown(std::net::Shutdown::Both).unwrap();
