@@ -1,5 +1,5 @@
-# What a pipeline pane runs when its layout names no configuration: what is written to the machine's own log files from now
-# on, judged by its words. What looks like a problem goes to the channel `problems`, which log panes can follow.
+# The default configuration of a pipeline pane. It follows new lines in the machine's log files and classifies them by
+# keyword. Likely problems go to the channel `problems`, which log panes can follow.
 sources:
   files:
     type: file

@@ -1,4 +1,4 @@
-//! What a configuration costs at the start of a session: the defaults, the commented default file, another preset.
+//! Benchmarks loading the defaults, the commented default file and another preset.
 
 use criterion::{Criterion, criterion_group, criterion_main};
 use qd_config::{default_text, parse};

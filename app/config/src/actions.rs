@@ -1,27 +1,27 @@
-//! The words of an action in a `bind` block: ours (`new-pane direction="right"`) and zellij's (`NewPane "Right"`), turned
-//! into the words that the action registry reads. Decides nothing about what an action does.
+//! Translates an action node in a `bind` block, in our syntax (`new-pane direction="right"`) or zellij's (`NewPane
+//! "Right"`), into a command line for the registry.
 
 use crate::{
-    options::{Toggle, Wrong, switch},
+    options::{NodeError, Toggle, switch},
     tree::{Entry, Node, Value},
 };
 
-/// What an action node stands for.
+/// The translation of an action node.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Translated {
-    /// The words of one action: its name and arguments.
+pub(crate) enum Translation {
+    /// An action's name and arguments.
     Words(Vec<String>),
-    /// It has nothing to do here, on purpose (another action or the prompt does it).
+    /// Deliberately ignored, because another action or the prompt covers it.
     Nothing,
-    /// Another program's action that does not exist here yet; the words name the part that is missing.
+    /// An unsupported zellij action. The string names the unsupported part.
     Missing(String),
 }
 
-/// The words of the action that `node` names.
+/// Translates an action node.
 ///
 /// # Errors
-/// When a value has no form as a word.
-pub(crate) fn translate(node: &Node) -> Result<Translated, Wrong> {
+/// Fails if a value is null.
+pub(crate) fn translate(node: &Node) -> Result<Translation, NodeError> {
     if node.name.starts_with(|c: char| c.is_ascii_uppercase()) {
         return zellij(node);
     }
@@ -38,18 +38,18 @@ pub(crate) fn translate(node: &Node) -> Result<Translated, Wrong> {
     for entry in node.args() {
         words.push(word(entry)?);
     }
-    Ok(Translated::Words(words))
+    Ok(Translation::Words(words))
 }
 
-fn word(entry: &Entry) -> Result<String, Wrong> {
+fn word(entry: &Entry) -> Result<String, NodeError> {
     match &entry.value {
-        Value::Null => Err(Wrong::new(&entry.span, "an action takes no null")),
+        Value::Null => Err(NodeError::new(&entry.span, "an action's argument must not be null")),
         value => Ok(value.word()),
     }
 }
 
 /// `key=value` as `--key value`, a switch as `--key` or nothing.
-fn flag(words: &mut Vec<String>, key: &str, entry: &Entry) -> Result<(), Wrong> {
+fn flag(words: &mut Vec<String>, key: &str, entry: &Entry) -> Result<(), NodeError> {
     match entry.value {
         Value::Bool(false) => {}
         Value::Bool(true) => words.push(format!("--{}", dashed(key))),
@@ -62,7 +62,7 @@ fn dashed(key: &str) -> String {
     key.replace('_', "-")
 }
 
-/// zellij's names whose arguments need no more than lower case.
+/// zellij actions whose arguments only need lower-casing.
 const RENAMED: &[(&str, &str)] = &[
     ("BreakPane", "break-pane"),
     ("BreakPaneLeft", "break-pane-left"),
@@ -121,7 +121,7 @@ const RENAMED: &[(&str, &str)] = &[
     ("Write", "write"),
 ];
 
-/// zellij's names whose arguments stay as they are.
+/// zellij actions whose arguments are kept verbatim.
 const TEXT: &[(&str, &str)] = &[
     ("DumpScreen", "dump-screen"),
     ("OverrideLayout", "override-layout"),
@@ -130,7 +130,7 @@ const TEXT: &[(&str, &str)] = &[
     ("WriteChars", "write-chars"),
 ];
 
-/// zellij's names for what its prompts do key by key; our prompts do it themselves.
+/// zellij actions that edit its prompts key by key. Our prompts handle that themselves.
 const PROMPTS: &[&str] = &[
     "PaneNameInput",
     "TabNameInput",
@@ -140,8 +140,8 @@ const PROMPTS: &[&str] = &[
     "NoOp",
 ];
 
-/// zellij's actions that do not exist here yet.
-const MISSING: &[&str] = &[
+/// Unsupported zellij actions.
+const UNSUPPORTED: &[&str] = &[
     "FocusGuestSession",
     "FocusHostSession",
     "LaunchPlugin",
@@ -151,7 +151,7 @@ const MISSING: &[&str] = &[
     "ToggleMouseMode",
 ];
 
-/// Every name of zellij's that is understood, for suggestions.
+/// Returns all supported zellij action names, for suggestions.
 pub(crate) fn zellij_names() -> impl Iterator<Item = &'static str> {
     let special = [
         "SwitchToMode",
@@ -169,7 +169,7 @@ pub(crate) fn zellij_names() -> impl Iterator<Item = &'static str> {
     RENAMED.iter().chain(TEXT).map(|(name, _)| *name).chain(special)
 }
 
-fn zellij(node: &Node) -> Result<Translated, Wrong> {
+fn zellij(node: &Node) -> Result<Translation, NodeError> {
     let mut args = Vec::new();
     for entry in node.args() {
         args.push(word(entry)?);
@@ -178,11 +178,11 @@ fn zellij(node: &Node) -> Result<Translated, Wrong> {
     let first = lower().next().unwrap_or_default();
     let name = node.name.as_str();
     let words = |name: &str, rest: &mut dyn Iterator<Item = String>| {
-        Ok(Translated::Words(
+        Ok(Translation::Words(
             std::iter::once(name.to_owned()).chain(rest).collect(),
         ))
     };
-    let missing = |what: String| Ok(Translated::Missing(what));
+    let missing = |what: String| Ok(Translation::Missing(what));
     if let Some((_, ours)) = RENAMED.iter().find(|(theirs, _)| *theirs == name) {
         return words(ours, &mut lower());
     }
@@ -190,9 +190,9 @@ fn zellij(node: &Node) -> Result<Translated, Wrong> {
         return words(ours, &mut args.iter().cloned());
     }
     if PROMPTS.contains(&name) {
-        return Ok(Translated::Nothing);
+        return Ok(Translation::Nothing);
     }
-    if MISSING.contains(&name) {
+    if UNSUPPORTED.contains(&name) {
         return missing(name.to_owned());
     }
     match name {
@@ -213,16 +213,16 @@ fn zellij(node: &Node) -> Result<Translated, Wrong> {
             if !first.is_empty() {
                 out.push(format!("--direction={first}"));
             }
-            Ok(Translated::Words(out))
+            Ok(Translation::Words(out))
         }
         "NewTab" => with_block(node, "new-tab", &["name", "cwd", "layout"], Vec::new()),
-        "Run" => with_block(node, "new-pane", OF_RUN, args),
+        "Run" => with_block(node, "new-pane", RUN_SETTINGS, args),
         "EditFile" => {
-            let made = with_block(node, "edit", OF_RUN, Vec::new())?;
+            let made = with_block(node, "edit", RUN_SETTINGS, Vec::new())?;
             Ok(match made {
-                Translated::Words(mut out) => {
+                Translation::Words(mut out) => {
                     out.extend(args);
-                    Translated::Words(out)
+                    Translation::Words(out)
                 }
                 other => other,
             })
@@ -236,7 +236,7 @@ fn zellij(node: &Node) -> Result<Translated, Wrong> {
         "SetPaneFrameStyle" => words("set-pane-frame-style", &mut lower()),
         "SwitchSession" => Ok(match with_block(node, "switch-session", &["name"], Vec::new())? {
             // Here the name is positional.
-            Translated::Words(out) => Translated::Words(out.iter().map(|w| w.replacen("--name=", "", 1)).collect()),
+            Translation::Words(out) => Translation::Words(out.iter().map(|w| w.replacen("--name=", "", 1)).collect()),
             other => other,
         }),
         "SearchToggleOption" => missing(format!("SearchToggleOption \"{}\"", args.join(" "))),
@@ -248,8 +248,8 @@ fn zellij(node: &Node) -> Result<Translated, Wrong> {
     }
 }
 
-/// What the block of `Run` may say; the same words as flags.
-const OF_RUN: &[&str] = &[
+/// Settings allowed in a `Run` block. Each maps to the flag of the same name.
+const RUN_SETTINGS: &[&str] = &[
     "direction",
     "cwd",
     "name",
@@ -267,18 +267,18 @@ const OF_RUN: &[&str] = &[
     "line_number",
 ];
 
-fn switch_to_mode(mode: &str) -> Translated {
+fn switch_to_mode(mode: &str) -> Translation {
     let word = match mode {
-        "renamepane" => return Translated::Words(vec!["rename-pane-prompt".to_owned()]),
-        "renametab" => return Translated::Words(vec!["rename-tab-prompt".to_owned()]),
-        "entersearch" => return Translated::Words(vec!["copy-search-prompt".to_owned()]),
-        "prompt" => return Translated::Missing("SwitchToMode \"Prompt\"".to_owned()),
+        "renamepane" => return Translation::Words(vec!["rename-pane-prompt".to_owned()]),
+        "renametab" => return Translation::Words(vec!["rename-tab-prompt".to_owned()]),
+        "entersearch" => return Translation::Words(vec!["copy-search-prompt".to_owned()]),
+        "prompt" => return Translation::Missing("SwitchToMode \"Prompt\"".to_owned()),
         other => mode_word(other),
     };
-    Translated::Words(vec!["switch-mode".to_owned(), word.to_owned()])
+    Translation::Words(vec!["switch-mode".to_owned(), word.to_owned()])
 }
 
-/// Our name for a mode that zellij calls otherwise; ours stay.
+/// Maps a zellij mode name to ours. Other names are unchanged.
 pub(crate) fn mode_word(name: &str) -> &str {
     match name {
         "normal" => "raw",
@@ -291,7 +291,7 @@ pub(crate) fn mode_word(name: &str) -> &str {
 }
 
 /// An action whose block holds `known` flags, followed by a command.
-fn with_block(node: &Node, name: &str, known: &[&str], command: Vec<String>) -> Result<Translated, Wrong> {
+fn with_block(node: &Node, name: &str, known: &[&str], command: Vec<String>) -> Result<Translation, NodeError> {
     let mut words = vec![name.to_owned()];
     let blocks = node
         .children
@@ -305,14 +305,14 @@ fn with_block(node: &Node, name: &str, known: &[&str], command: Vec<String>) -> 
                 _ => flag(&mut words, key, entry)?,
             }
         } else if switch(entry).is_none_or(Toggle::is_on) {
-            return Ok(Translated::Missing(format!("“{key}” of {}", node.name)));
+            return Ok(Translation::Missing(format!("“{key}” of {}", node.name)));
         }
     }
     if !command.is_empty() {
         words.push("--".to_owned());
         words.extend(command);
     }
-    Ok(Translated::Words(words))
+    Ok(Translation::Words(words))
 }
 
 #[cfg(test)]
@@ -320,7 +320,7 @@ mod tests {
     use super::*;
     use crate::{diagnostic::Report, tree};
 
-    fn one(text: &str) -> Translated {
+    fn one(text: &str) -> Translation {
         let mut report = Report::new("t", text);
         let nodes = tree::parse(text, &mut report);
         assert!(report.finish().is_empty(), "{text}");
@@ -329,7 +329,7 @@ mod tests {
 
     fn words(text: &str) -> String {
         match one(text) {
-            Translated::Words(words) => words.join(" "),
+            Translation::Words(words) => words.join(" "),
             other => panic!("{text}: {other:?}"),
         }
     }
@@ -395,12 +395,12 @@ mod tests {
     fn what_is_missing_is_named() {
         assert_eq!(
             one("ToggleMouseMode"),
-            Translated::Missing("ToggleMouseMode".to_owned())
+            Translation::Missing("ToggleMouseMode".to_owned())
         );
         assert_eq!(
             one("Run \"x\" { skip_cache true; }"),
-            Translated::Missing("“skip_cache” of Run".to_owned())
+            Translation::Missing("“skip_cache” of Run".to_owned())
         );
-        assert_eq!(one("TabNameInput 0"), Translated::Nothing);
+        assert_eq!(one("TabNameInput 0"), Translation::Nothing);
     }
 }

@@ -1,5 +1,4 @@
-//! What is wrong with a file, where, and what to write instead. Owns the position arithmetic (bytes to lines and columns)
-//! and the plain-text rendering; must never decide what a file means.
+//! Errors and warnings with source positions, and their plain-text rendering.
 
 use std::{fmt, ops::Range};
 
@@ -9,12 +8,12 @@ use unicode_width::UnicodeWidthChar;
 /// The widest part of a source line that is shown; longer lines are cut around the span.
 const SHOWN_COLUMNS: usize = 100;
 
-/// How bad it is.
+/// The severity of a diagnostic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Severity {
-    /// Understood, but it does nothing here (another program's option, a feature that does not exist yet).
+    /// Valid but ignored, such as an unsupported zellij option.
     Warning,
-    /// Not understood; the default stands in its place.
+    /// Invalid. The default is used instead.
     Error,
 }
 
@@ -27,22 +26,22 @@ impl fmt::Display for Severity {
     }
 }
 
-/// One finding in a file. `Display` gives one line: `config.kdl:3:7: message (help)`.
+/// An error or warning in a file. `Display` gives one line: `config.kdl:3:7: message (help)`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Diagnostic {
-    /// The file as the person knows it: a path, or a word such as `default preset`.
+    /// The file's display name: a path, or a label such as `default preset`.
     pub file: String,
     /// Line, from 1.
     pub line: usize,
     /// Column in characters, from 1.
     pub column: usize,
-    /// The bytes concerned, in the file's text.
+    /// The byte range in the file.
     pub span: Range<usize>,
-    /// One sentence without a full stop: what is wrong.
+    /// The problem, as one sentence without a full stop.
     pub message: String,
-    /// What to write instead.
+    /// A suggested fix.
     pub help: Option<String>,
-    /// How bad it is.
+    /// Error or warning.
     pub severity: Severity,
 }
 
@@ -57,8 +56,8 @@ impl fmt::Display for Diagnostic {
 }
 
 impl Diagnostic {
-    /// Several lines of plain text: the severity and message, `file:line:column`, the source line and carets under the
-    /// span, and the help. `source` is the text that was parsed; control characters in it are made harmless.
+    /// Renders the message, position, source line with carets, and help as plain text. `source` is the parsed text.
+    /// Control characters in it are replaced.
     #[must_use]
     pub fn render(&self, source: &str) -> String {
         let line = source
@@ -67,7 +66,7 @@ impl Diagnostic {
             .unwrap_or("")
             .trim_end_matches('\r');
         let line_start = self.span.start.saturating_sub(byte_of_column(line, self.column));
-        let shown = Shown::cut(
+        let shown = Excerpt::cut(
             line,
             self.span.start - line_start,
             self.span.end.saturating_sub(line_start),
@@ -96,17 +95,17 @@ fn byte_of_column(line: &str, column: usize) -> usize {
 }
 
 /// A source line ready for the screen.
-struct Shown {
+struct Excerpt {
     /// Printable text, at most [`SHOWN_COLUMNS`] and two ellipses wide.
     text: String,
     /// The columns under which carets go.
     carets: Range<usize>,
 }
 
-impl Shown {
-    /// Makes the bytes `from..to` of `line` visible with as much around them as fits.
+impl Excerpt {
+    /// Cuts `line` to the bytes `from..to` and as much context as fits.
     fn cut(line: &str, from: usize, to: usize) -> Self {
-        // Cells: what stands for each character, how wide, and the byte it comes from.
+        // Each character's byte offset, display text and width.
         let cells: Vec<(usize, String, usize)> = line
             .char_indices()
             .map(|(i, c)| match c {
@@ -154,7 +153,7 @@ impl Shown {
     }
 }
 
-/// Collects the findings of one file, and turns byte spans into lines and columns.
+/// Collects one file's diagnostics, converting byte spans to lines and columns.
 #[derive(Debug)]
 pub(crate) struct Report<'a> {
     file: &'a str,
@@ -164,8 +163,8 @@ pub(crate) struct Report<'a> {
     dropped: usize,
 }
 
-/// More findings than this in one file help nobody.
-const MAX_FOUND: usize = 100;
+/// Maximum diagnostics per file. Further ones are only counted.
+const MAX_DIAGNOSTICS: usize = 100;
 
 impl<'a> Report<'a> {
     pub(crate) fn new(file: &'a str, text: &'a str) -> Self {
@@ -192,7 +191,7 @@ impl<'a> Report<'a> {
     }
 
     fn push(&mut self, severity: Severity, span: Range<usize>, message: String, help: Option<String>) {
-        if self.found.len() >= MAX_FOUND {
+        if self.found.len() >= MAX_DIAGNOSTICS {
             self.dropped += 1;
             return;
         }
@@ -209,7 +208,7 @@ impl<'a> Report<'a> {
         });
     }
 
-    /// Moves both ends inside the text and onto characters' borders.
+    /// Clamps a span to the text and to character boundaries.
     fn clamp(&self, span: Range<usize>) -> Range<usize> {
         let floor = |mut i: usize| {
             i = i.min(self.text.len());
@@ -237,12 +236,12 @@ impl<'a> Report<'a> {
         (line, self.text.get(start..at).map_or(0, |s| s.chars().count()) + 1)
     }
 
-    /// The findings, in the order of the file.
+    /// Returns the diagnostics in file order.
     pub(crate) fn finish(mut self) -> Vec<Diagnostic> {
         if self.dropped > 0
             && let Some(last) = self.found.last_mut()
         {
-            last.help = Some(format!("and {} more findings in this file", self.dropped));
+            last.help = Some(format!("and {} more problems in this file", self.dropped));
         }
         self.found.sort_by_key(|d| d.span.start);
         self.found
@@ -267,7 +266,7 @@ pub(crate) fn closest<'k>(word: &str, known: impl IntoIterator<Item = &'k str>) 
         let distance = strsim::damerau_levenshtein(&folded, &k_folded);
         (distance <= allowed).then_some((distance, k))
     };
-    // A word of many hundred letters is nobody's typing slip.
+    // A word this long is not a typo.
     if folded.len() > 80 {
         return None;
     }

@@ -1,19 +1,19 @@
-//! Prints a configuration as a complete file: every option with its value, every key of every mode. What is printed reads
-//! back as the same configuration and keymap, whatever the presets of a later version say.
+//! Prints a complete configuration file, with every option and key binding. It parses back to the same configuration
+//! and keymap, even if a later version changes the presets.
 
 use qd_mux::{Action, Binding, CopyKeys, Keymap, Mode};
 
 use crate::{
     Config,
-    options::DEFS,
+    options::OPTION_DEFS,
     write::{name, quote},
 };
 
-/// The whole configuration in force as KDL text that reads back as the same values.
+/// Formats the effective configuration as KDL that parses back to the same values.
 #[must_use]
 pub fn dump(config: &Config, keymap: &Keymap) -> String {
     let mut out = String::new();
-    for def in DEFS {
+    for def in OPTION_DEFS {
         out.push_str(&format!("// {}\n{} {}\n", def.doc, def.name, (def.show)(config)));
     }
     out.push_str(&crate::themes::show(&config.themes));

@@ -1,4 +1,4 @@
-//! Entry points for fuzzing: any bytes in, no panic and no long wait, and the promises that hold for any input.
+//! Entry points for fuzzing. No input may panic, hang or fail to round-trip.
 
 use crate::{dump, layout, parse_bytes};
 

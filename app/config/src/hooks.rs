@@ -1,4 +1,4 @@
-//! The option `hooks`: what is run or said when something happens in the session.
+//! The `hooks` option: commands and notifications triggered by session events.
 //!
 //! ```kdl
 //! hooks {
@@ -9,12 +9,12 @@
 
 use crate::{
     diagnostic::did_you_mean,
-    options::Wrong,
+    options::{NodeError, SECONDS, duration},
     tree::{Node, Value},
     write::quote,
 };
 
-/// The events that there are, with what each has to tell besides `event`, `time_ms` and `session`.
+/// All events, each with its fields besides `event`, `time_ms` and `session`.
 pub const EVENTS: &[(&str, &str)] = &[
     ("alert-fired", "name value text"),
     ("alert-resolved", "name value text"),
@@ -40,24 +40,26 @@ pub const EVENTS: &[(&str, &str)] = &[
     ("tab-focused", "tab name client"),
 ];
 
-/// What is done when something happens.
+/// A reaction to a session event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hook {
     /// The event's name, one of [`EVENTS`].
     pub event: String,
-    /// A line for the shell. The event's fields are in its environment (`QD_TITLE`), all of it is on standard input as JSON.
+    /// A shell command. It gets the event's fields as environment variables (`QD_TITLE`), and the event as JSON on
+    /// standard input.
     pub run: Option<String>,
-    /// A text that is shown, and handed to the person's terminal; `{title}` is that field, and an empty one says the event.
+    /// A notification, also sent to the user's terminal. `{title}` inserts that field. If empty, the event itself is
+    /// shown.
     pub notify: Option<String>,
-    /// Only for what took at least so many seconds.
+    /// Minimum duration of the event, in seconds.
     pub longer: u32,
 }
 
-pub(crate) fn read(node: &Node, into: &mut Vec<Hook>) -> Result<(), Wrong> {
+pub(crate) fn read(node: &Node, into: &mut Vec<Hook>) -> Result<(), NodeError> {
     into.clear();
     if let Some(entry) = node.entries.first() {
         let help = "write them in a block: hooks { on \"bell\" notify=\"\"; }";
-        return Err(Wrong::new(&entry.span, "“hooks” takes no values of its own").help(help));
+        return Err(NodeError::new(&entry.span, "“hooks” takes no arguments").help(help));
     }
     let mut wrong = Vec::new();
     for child in &node.children {
@@ -66,27 +68,27 @@ pub(crate) fn read(node: &Node, into: &mut Vec<Hook>) -> Result<(), Wrong> {
             Err(e) => wrong.push(e),
         }
     }
-    Wrong::all(wrong)
+    NodeError::all(wrong)
 }
 
-fn hook(node: &Node) -> Result<Hook, Wrong> {
+fn hook(node: &Node) -> Result<Hook, NodeError> {
     if node.name != "on" {
-        let wrong = Wrong::new(&node.name_span, format!("there is no “{}” in “hooks”", node.name));
+        let wrong = NodeError::new(&node.name_span, format!("unknown node “{}” in “hooks”", node.name));
         return Err(wrong.help("write on \"event\" run=\"command\""));
     }
     let mut args = node.args();
     let entry = args
         .next()
-        .ok_or_else(|| Wrong::new(&node.name_span, "“on” names no event"))?;
+        .ok_or_else(|| NodeError::new(&node.name_span, "“on” needs an event name"))?;
     let event = entry.value.word();
     if !EVENTS.iter().any(|(name, _)| *name == event) {
-        let wrong = Wrong::new(&entry.span, format!("there is no event “{event}”"));
+        let wrong = NodeError::new(&entry.span, format!("unknown event “{event}”"));
         let names = || EVENTS.iter().map(|(name, _)| *name);
-        let help = did_you_mean(&event, names()).unwrap_or_else(|| "qd subscribe --list names them".to_owned());
+        let help = did_you_mean(&event, names()).unwrap_or_else(|| "qd subscribe --list shows all events".to_owned());
         return Err(wrong.help(help));
     }
     if let Some(extra) = args.next() {
-        return Err(Wrong::new(&extra.span, "“on” takes one event"));
+        return Err(NodeError::new(&extra.span, "“on” takes one event"));
     }
     let mut hook = Hook {
         event,
@@ -98,19 +100,16 @@ fn hook(node: &Node) -> Result<Hook, Wrong> {
         match (key, &entry.value) {
             ("run", Value::Text(s)) if !s.trim().is_empty() => hook.run = Some(s.clone()),
             ("notify", Value::Text(s)) => hook.notify = Some(s.clone()),
-            ("longer", Value::Integer(n)) if u32::try_from(*n).is_ok() => {
-                hook.longer = u32::try_from(*n).unwrap_or(0);
-            }
-            ("run" | "notify", _) => return Err(Wrong::new(&entry.span, format!("“{key}” must be text"))),
-            ("longer", _) => return Err(Wrong::new(&entry.span, "“longer” must be a number of seconds")),
+            ("longer", _) => hook.longer = duration(key, entry, SECONDS, 0..=u32::MAX.into())?,
+            ("run" | "notify", _) => return Err(NodeError::new(&entry.span, format!("“{key}” must be text"))),
             _ => {
-                let wrong = Wrong::new(&entry.span, format!("“on” has no property “{key}”"));
-                return Err(wrong.help("there are “run”, “notify” and “longer”"));
+                let wrong = NodeError::new(&entry.span, format!("“on” has no property “{key}”"));
+                return Err(wrong.help("expected “run”, “notify” or “longer”"));
             }
         }
     }
     if hook.run.is_none() && hook.notify.is_none() {
-        return Err(Wrong::new(&node.span, "this hook does nothing").help("add run=\"command\" or notify=\"text\""));
+        return Err(NodeError::new(&node.span, "this hook does nothing").help("add run=\"command\" or notify=\"text\""));
     }
     Ok(hook)
 }

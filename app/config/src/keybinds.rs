@@ -1,12 +1,11 @@
-//! The `keybinds` block: which preset it builds on, the leader, and bindings laid over it. zellij's grammar (modes,
-//! `shared_except`, `unbind`, `clear-defaults`) with our modes and actions beside its own names. Owns no key of its own;
-//! those are in the preset files.
+//! Parses the `keybinds` block: the preset, the leader and bindings that override the preset. The grammar is zellij's
+//! (modes, `shared_except`, `unbind`, `clear-defaults`), and both its names and ours are accepted.
 
 use qd_mux::{Action, Binding, CopyKeys, Keymap, Mode};
 use qd_tty::Chord;
 
 use crate::{
-    actions::{self, Translated},
+    actions::{self, Translation},
     diagnostic::{Report, did_you_mean, list_of},
     options::{Toggle, switch},
     presets,
@@ -16,7 +15,7 @@ use crate::{
 /// zellij's modes for text prompts. Ours have fixed readline keys.
 const PROMPT_MODES: &[&str] = &["entersearch", "renametab", "renamepane", "prompt"];
 
-/// Whose rules a `keybinds` block follows.
+/// The precedence rules of a `keybinds` block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Dialect {
     /// Later bindings replace earlier ones.
@@ -38,19 +37,19 @@ pub(crate) fn preset(node: &Node, report: &mut Report<'_>) -> Option<&'static st
     if found.is_none() {
         let help = did_you_mean(&word, presets::NAMES.iter().copied())
             .unwrap_or_else(|| format!("write {}", list_of(presets::NAMES.iter().copied())));
-        report.error(entry.span.clone(), format!("there is no preset “{word}”"), Some(help));
+        report.error(entry.span.clone(), format!("unknown preset “{word}”"), Some(help));
     }
     found.copied()
 }
 
-/// Whose keys the copy mode has, if a `keybinds` node says it.
+/// Returns the copy mode key style, if a `keybinds` node sets one.
 pub(crate) fn copy_keys(node: &Node, report: &mut Report<'_>) -> Option<CopyKeys> {
     let (_, entry) = node.props().find(|(key, _)| *key == "copy")?;
     match entry.value.word().as_str() {
         "vi" => Some(CopyKeys::Vi),
         "emacs" => Some(CopyKeys::Emacs),
         word => {
-            let message = format!("“copy” cannot be “{word}”");
+            let message = format!("invalid value “{word}” for “copy”");
             let help = Some("write “vi” or “emacs”".to_owned());
             report.error(entry.span.clone(), message, help);
             None
@@ -58,10 +57,10 @@ pub(crate) fn copy_keys(node: &Node, report: &mut Report<'_>) -> Option<CopyKeys
     }
 }
 
-/// Lays the bindings of a `keybinds` node over `keymap`.
+/// Applies the bindings of a `keybinds` node to `keymap`.
 pub(crate) fn read(node: &Node, dialect: Dialect, keymap: &mut Keymap, report: &mut Report<'_>) {
     if let Some(extra) = node.args().next() {
-        report.error(extra.span.clone(), "“keybinds” takes no values of its own", None);
+        report.error(extra.span.clone(), "“keybinds” takes no arguments", None);
     }
     let mut reader = Reader {
         dialect,
@@ -111,7 +110,7 @@ impl Reader<'_, '_> {
         if value.is_none() {
             let help = Some("write #true or #false".to_owned());
             self.report
-                .error(entry.span.clone(), format!("“{key}” is a switch"), help);
+                .error(entry.span.clone(), format!("“{key}” must be a boolean"), help);
         }
         value.is_some_and(Toggle::is_on)
     }
@@ -152,9 +151,9 @@ impl Reader<'_, '_> {
     fn chord(&mut self, entry: &Entry) -> Option<Chord> {
         let chord = match &entry.value {
             Value::Text(s) => s.parse::<Chord>().map_err(|e| e.to_string()),
-            // A digit key may stand without quotes.
+            // A digit key may be unquoted.
             Value::Integer(i) if (0..=9).contains(i) => i.to_string().parse::<Chord>().map_err(|e| e.to_string()),
-            _ => Err("a key is text, such as \"Ctrl-Space\"".to_owned()),
+            _ => Err("a key must be text, such as \"Ctrl-Space\"".to_owned()),
         };
         chord
             .map_err(|message| self.report.error(entry.span.clone(), message, None))
@@ -167,7 +166,7 @@ impl Reader<'_, '_> {
             "bind" => {
                 let help = Some("put it in the block of a mode, such as raw { … }".to_owned());
                 self.report
-                    .error(block.name_span.clone(), "“bind” stands outside any mode", help);
+                    .error(block.name_span.clone(), "“bind” must be inside a mode", help);
             }
             "shared" => self.bindings(block, &shared_modes().collect::<Vec<_>>()),
             "shared_except" => {
@@ -193,11 +192,9 @@ impl Reader<'_, '_> {
                         match entry.key.as_deref() {
                             Some(key @ "clear-defaults") if !self.is_on(key, entry) => {}
                             Some("clear-defaults") => modes.iter().for_each(|mode| self.keymap.clear(*mode)),
-                            _ => self.report.error(
-                                entry.span.clone(),
-                                format!("“{name}” takes no values of its own"),
-                                None,
-                            ),
+                            _ => self
+                                .report
+                                .error(entry.span.clone(), format!("“{name}” takes no arguments"), None),
                         }
                     }
                     self.bindings(block, &modes);
@@ -206,11 +203,8 @@ impl Reader<'_, '_> {
                     let others = ["shared", "shared_except", "shared_among", "unbind"];
                     let known = Mode::ALL.iter().map(|m| m.name()).chain(others);
                     let help = did_you_mean(name, known.clone()).unwrap_or_else(|| format!("write {}", list_of(known)));
-                    self.report.error(
-                        block.name_span.clone(),
-                        format!("there is no mode “{name}”"),
-                        Some(help),
-                    );
+                    self.report
+                        .error(block.name_span.clone(), format!("unknown mode “{name}”"), Some(help));
                 }
             },
         }
@@ -226,7 +220,7 @@ impl Reader<'_, '_> {
                 None => {
                     let help = did_you_mean(&word, Mode::ALL.iter().map(|m| m.name()));
                     self.report
-                        .error(entry.span.clone(), format!("there is no mode “{word}”"), help);
+                        .error(entry.span.clone(), format!("unknown mode “{word}”"), help);
                 }
             }
         }
@@ -241,7 +235,7 @@ impl Reader<'_, '_> {
                 name => {
                     let help = did_you_mean(name, ["bind", "unbind"])
                         .unwrap_or_else(|| "write bind \"key\" { action; } or unbind \"key\"".to_owned());
-                    let message = format!("“{name}” is neither “bind” nor “unbind”");
+                    let message = format!("unknown node “{name}”: expected “bind” or “unbind”");
                     self.report.error(node.name_span.clone(), message, Some(help));
                 }
             }
@@ -273,7 +267,7 @@ impl Reader<'_, '_> {
         if node.args().next().is_none() {
             self.report.error(
                 node.name_span.clone(),
-                "“bind” names no key",
+                "“bind” needs a key",
                 Some("bind \"key\" { action; }".to_owned()),
             );
         }
@@ -300,30 +294,30 @@ impl Reader<'_, '_> {
         }
     }
 
-    /// The actions of a `bind` block; `None` when one of them cannot be used, since half a binding would surprise.
+    /// Parses the actions of a `bind` block. Returns `None` if any is unusable, to avoid a partial binding.
     fn actions(&mut self, node: &Node) -> Option<Vec<Action>> {
         let mut actions = Vec::new();
         let mut whole = true;
         for child in &node.children {
             match actions::translate(child) {
-                Ok(Translated::Words(words)) => match self.action(child, &words) {
+                Ok(Translation::Words(words)) => match self.action(child, &words) {
                     Some(action) => actions.push(action),
                     None => whole = false,
                 },
-                Ok(Translated::Nothing) => {}
+                Ok(Translation::Nothing) => {}
                 // A plugin call is usually an addition to a binding, such as one that unlocks the keys.
-                Ok(Translated::Missing(what))
+                Ok(Translation::Missing(what))
                     if self.dialect != Dialect::Own && child.name.contains("Plugin") && node.children.len() > 1 =>
                 {
                     let help = Some("the key runs its other actions".to_owned());
                     self.report
-                        .warning(child.span.clone(), format!("{what} does not exist here yet"), help);
+                        .warning(child.span.clone(), format!("{what} is not supported"), help);
                 }
-                Ok(Translated::Missing(what)) => {
+                Ok(Translation::Missing(what)) => {
                     whole = false;
-                    let message = format!("{what} does not exist here yet");
+                    let message = format!("{what} is not supported");
                     self.report
-                        .warning(child.span.clone(), message, Some("the key stays as it was".to_owned()));
+                        .warning(child.span.clone(), message, Some("this binding is ignored".to_owned()));
                 }
                 Err(wrong) => {
                     whole = false;
@@ -346,7 +340,7 @@ impl Reader<'_, '_> {
                 .map(|k| format!("did you mean “{k}”?"))
                 .or_else(|| did_you_mean(name, actions::zellij_names()));
             self.report
-                .error(node.name_span.clone(), format!("there is no action “{name}”"), help);
+                .error(node.name_span.clone(), format!("unknown action “{name}”"), help);
             return None;
         }
         Action::parse(name, args)
@@ -360,7 +354,7 @@ pub(crate) fn mode(name: &str) -> Option<Mode> {
     actions::mode_word(&name.to_ascii_lowercase()).parse().ok()
 }
 
-/// What the hint bar says of a binding without a label: the first action's words.
+/// Derives a hint bar label from a binding's first action.
 fn default_label(actions: &[Action]) -> String {
     let Some(first) = actions.first() else {
         return "nothing".to_owned();

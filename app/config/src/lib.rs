@@ -1,8 +1,9 @@
-//! Configuration: KDL files into options, keymaps and layouts, and back. Every finding carries file, line, column and span;
-//! what is wrong keeps its default and the rest counts, so that no file can keep a session from starting. Depends on the
-//! model's types only; it reads the files it is told to and writes none.
+//! Parses and prints KDL options, keymaps and layouts. Every diagnostic has a file, line, column and span. An invalid
+//! setting keeps its default and the others still apply, so no file can stop a session from starting. This crate writes
+//! no files.
 
 mod actions;
+mod compat;
 mod diagnostic;
 mod dump;
 mod hooks;
@@ -24,6 +25,8 @@ use std::path::Path;
 
 use qd_mux::{CopyKeys, Keymap};
 
+#[allow(deprecated)]
+pub use compat::Loaded;
 pub use diagnostic::{Diagnostic, Severity};
 pub use dump::dump;
 pub use hooks::{EVENTS, Hook};
@@ -38,21 +41,21 @@ pub use write::option_line;
 
 use diagnostic::{Report, did_you_mean};
 
-/// What came of a configuration file.
+/// The result of loading a configuration file.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Loaded {
-    /// The options in force.
+pub struct LoadedConfig {
+    /// The effective options.
     pub config: Config,
-    /// The keys in force.
+    /// The effective key bindings.
     pub keymap: Keymap,
-    /// What is wrong with the file, in its order.
+    /// Errors and warnings, in file order.
     pub diagnostics: Vec<Diagnostic>,
     /// The file's text, for [`Diagnostic::render`]; empty when there is no file.
     pub source: String,
 }
 
-impl Loaded {
-    /// Whether a finding is an error.
+impl LoadedConfig {
+    /// Whether any diagnostic is an error.
     #[must_use]
     pub fn has_errors(&self) -> bool {
         self.diagnostics.iter().any(|d| d.severity == Severity::Error)
@@ -61,7 +64,7 @@ impl Loaded {
     /// Applies the options in `text` over those of the file.
     ///
     /// # Errors
-    /// The findings in `text`, including options that have no effect. The valid options still apply.
+    /// The diagnostics for `text`, including options that have no effect. The valid options still apply.
     pub fn override_options(&mut self, text: &str) -> Result<(), Vec<Diagnostic>> {
         let mut report = Report::new("options", text);
         for node in tree::parse(text, &mut report) {
@@ -71,7 +74,7 @@ impl Loaded {
         if findings.is_empty() { Ok(()) } else { Err(findings) }
     }
 
-    /// All findings as [`Diagnostic::render`] shows them, with empty lines between; empty when there are none.
+    /// Renders all diagnostics with [`Diagnostic::render`], separated by empty lines.
     #[must_use]
     pub fn render(&self) -> String {
         let shown: Vec<String> = self.diagnostics.iter().map(|d| d.render(&self.source)).collect();
@@ -79,42 +82,42 @@ impl Loaded {
     }
 }
 
-/// Reads a configuration file. A missing file means the defaults; one that cannot be read means the defaults and a finding.
+/// Loads a configuration file. A missing file gives the defaults, and an unreadable one also gives a diagnostic.
 #[must_use]
-pub fn load(path: &Path) -> Loaded {
+pub fn load(path: &Path) -> LoadedConfig {
     let file = path.display().to_string();
     let unreadable = |error: String| {
         let mut report = Report::new(&file, "");
-        report.error(0..0, error, Some("the defaults are in force".to_owned()));
-        Loaded {
+        report.error(0..0, error, Some("using the defaults".to_owned()));
+        LoadedConfig {
             diagnostics: report.finish(),
             ..parse("", &file)
         }
     };
-    // One byte more than is allowed tells a large file from one that just fits, and a device that never ends does no harm.
+    // Read one byte past the limit, to detect an oversized file without reading an endless device.
     let limit = u64::try_from(scan::MAX_BYTES).map_or(u64::MAX, |max| max + 1);
     let mut bytes = Vec::new();
     let read = std::fs::File::open(path)
         .and_then(|f| std::io::Read::read_to_end(&mut std::io::Read::take(f, limit), &mut bytes));
     match read {
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => parse("", &file),
-        Err(e) => unreadable(format!("cannot be read: {e}")),
+        Err(e) => unreadable(format!("cannot read the file: {e}")),
         Ok(_) => parse_bytes(&bytes, &file),
     }
 }
 
-/// Reads configuration text as it came from a file; `file` is its name in findings.
+/// Parses a configuration from bytes, which must be UTF-8. `file` is its name in diagnostics.
 #[must_use]
-pub fn parse_bytes(bytes: &[u8], file: &str) -> Loaded {
+pub fn parse_bytes(bytes: &[u8], file: &str) -> LoadedConfig {
     match std::str::from_utf8(bytes) {
         Ok(text) => parse(text, file),
         Err(e) => {
             let text = String::from_utf8_lossy(bytes);
             let at = e.valid_up_to();
             let mut report = Report::new(file, &text);
-            let message = "the file is not UTF-8 text from here on";
-            report.error(at..at + 1, message, Some("the defaults are in force".to_owned()));
-            Loaded {
+            let message = "invalid UTF-8";
+            report.error(at..at + 1, message, Some("using the defaults".to_owned()));
+            LoadedConfig {
                 diagnostics: report.finish(),
                 source: text.into_owned(),
                 ..parse("", file)
@@ -123,13 +126,13 @@ pub fn parse_bytes(bytes: &[u8], file: &str) -> Loaded {
     }
 }
 
-/// Reads configuration text; `file` is its name in findings.
+/// Parses a configuration. `file` is its name in diagnostics.
 #[must_use]
-pub fn parse(text: &str, file: &str) -> Loaded {
+pub fn parse(text: &str, file: &str) -> LoadedConfig {
     let mut report = Report::new(file, text);
     let nodes = tree::parse(text, &mut report);
     let mut config = Config::default();
-    // Bindings are laid over the preset wherever in the file it is named.
+    // Find the preset first, since bindings override it wherever it is named.
     for node in nodes.iter().filter(|n| n.name == "keybinds") {
         if let Some(preset) = keybinds::preset(node, &mut report) {
             config.preset = preset.to_owned();
@@ -147,7 +150,7 @@ pub fn parse(text: &str, file: &str) -> Loaded {
         if seen.contains(&node.name.as_str()) {
             report.warning(
                 node.name_span.clone(),
-                format!("“{}” is set twice; this one counts", node.name),
+                format!("“{}” is set twice; the last value is used", node.name),
                 None,
             );
         }
@@ -169,7 +172,7 @@ pub fn parse(text: &str, file: &str) -> Loaded {
         zellij::put_shared_keys_last(&mut keymap);
     }
     config.leader = keymap.leader();
-    Loaded {
+    LoadedConfig {
         config,
         keymap,
         diagnostics: report.finish(),
@@ -178,25 +181,24 @@ pub fn parse(text: &str, file: &str) -> Loaded {
 }
 
 fn option(node: &tree::Node, config: &mut Config, report: &mut Report<'_>) {
-    if let Some(def) = options::DEFS.iter().find(|d| d.name == node.name) {
+    if let Some(def) = options::OPTION_DEFS.iter().find(|d| d.name == node.name) {
         let mut wrong = (def.read)(config, node).err().into_iter().collect::<Vec<_>>();
         while let Some(mut w) = wrong.pop() {
             wrong.append(&mut w.more);
             report.error(w.span, w.message, w.help);
         }
-    } else if options::is_elsewhere(&node.name) {
-        let message = format!("the option “{}” of zellij has no effect here", node.name);
+    } else if options::is_zellij_only(&node.name) {
+        let message = format!("the zellij option “{}” has no effect", node.name);
         report.warning(node.name_span.clone(), message, None);
     } else {
         let help = did_you_mean(
             &node.name,
-            options::DEFS.iter().map(|d| d.name).chain(["keybinds", "themes"]),
+            options::OPTION_DEFS
+                .iter()
+                .map(|d| d.name)
+                .chain(["keybinds", "themes"]),
         );
-        report.error(
-            node.name_span.clone(),
-            format!("there is no option “{}”", node.name),
-            help,
-        );
+        report.error(node.name_span.clone(), format!("unknown option “{}”", node.name), help);
     }
 }
 

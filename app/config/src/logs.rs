@@ -4,7 +4,7 @@
 
 use crate::{
     diagnostic::did_you_mean,
-    options::Wrong,
+    options::NodeError,
     tree::{Node, Value},
     write::quote,
 };
@@ -12,7 +12,7 @@ use crate::{
 const FORMAT_KEYS: [&str; 2] = ["pattern", "time_format"];
 const SOURCE_KEYS: [&str; 4] = ["timezone", "date_order", "encoding", "format"];
 
-/// How logs are read.
+/// Settings for parsing logs.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LogConfig {
     /// Formats, which are tried before the built-in ones.
@@ -42,25 +42,25 @@ pub struct LogSource {
 }
 
 /// Returns a node's only argument and its properties, all of which must be text.
-fn parts(node: &Node, keys: &[&str]) -> Result<(String, Vec<(String, String)>), Wrong> {
+fn parts(node: &Node, keys: &[&str]) -> Result<(String, Vec<(String, String)>), NodeError> {
     let mut args = node.args();
     let (Some(argument), None, true) = (args.next(), args.next(), node.children.is_empty()) else {
-        let wrong = Wrong::new(&node.span, format!("“{}” takes one value and properties", node.name));
+        let wrong = NodeError::new(&node.span, format!("“{}” takes one value and properties", node.name));
         return Err(wrong.help(format!("write {} \"…\" {}=\"…\"", node.name, keys[0])));
     };
     let properties = node.props().map(|(key, entry)| match &entry.value {
         _ if !keys.contains(&key) => {
             let help =
                 did_you_mean(key, keys.iter().copied()).unwrap_or_else(|| format!("expected {}", keys.join(", ")));
-            Err(Wrong::new(&entry.span, format!("“{}” has no property “{key}”", node.name)).help(help))
+            Err(NodeError::new(&entry.span, format!("“{}” has no property “{key}”", node.name)).help(help))
         }
         Value::Text(text) => Ok((key.to_owned(), text.clone())),
-        _ => Err(Wrong::new(&entry.span, format!("“{key}” must be text"))),
+        _ => Err(NodeError::new(&entry.span, format!("“{key}” must be text"))),
     });
     Ok((argument.value.word(), properties.collect::<Result<_, _>>()?))
 }
 
-fn read_child(node: &Node, into: &mut LogConfig) -> Result<(), Wrong> {
+fn read_child(node: &Node, into: &mut LogConfig) -> Result<(), NodeError> {
     match node.name.as_str() {
         "format" => {
             let (name, properties) = parts(node, &FORMAT_KEYS)?;
@@ -70,7 +70,7 @@ fn read_child(node: &Node, into: &mut LogConfig) -> Result<(), Wrong> {
                     .rfind(|(k, _)| k == key)
                     .map(|(_, value)| value.clone())
             });
-            let pattern = pattern.ok_or_else(|| Wrong::new(&node.span, "“format” needs a pattern"))?;
+            let pattern = pattern.ok_or_else(|| NodeError::new(&node.span, "“format” needs a pattern"))?;
             into.formats.push(LogFormat {
                 name,
                 pattern,
@@ -82,20 +82,20 @@ fn read_child(node: &Node, into: &mut LogConfig) -> Result<(), Wrong> {
             into.sources.push(LogSource { glob, settings });
         }
         other => {
-            let wrong = Wrong::new(&node.name_span, format!("there is no “{other}” in “logs”"));
+            let wrong = NodeError::new(&node.name_span, format!("unknown node “{other}” in “logs”"));
             return Err(wrong.help("expected “format” or “source”"));
         }
     }
     Ok(())
 }
 
-pub(crate) fn read(node: &Node, into: &mut LogConfig) -> Result<(), Wrong> {
+pub(crate) fn read(node: &Node, into: &mut LogConfig) -> Result<(), NodeError> {
     *into = LogConfig::default();
     if let Some(entry) = node.entries.first() {
         let help = "write them in a block: logs { source \"app.log\" timezone=\"UTC\"; }";
-        return Err(Wrong::new(&entry.span, "“logs” takes no values of its own").help(help));
+        return Err(NodeError::new(&entry.span, "“logs” takes no arguments").help(help));
     }
-    Wrong::all(
+    NodeError::all(
         node.children
             .iter()
             .filter_map(|child| read_child(child, into).err())

@@ -1,8 +1,12 @@
-//! The options: what each is called, what it means, how its value is read and printed. One table serves the reader, the
-//! dump and the documentation, so that they cannot disagree. Must know nothing of keys (see `keybinds`) and do no I/O.
+//! The table of options, which drives parsing, dumping and documentation. Key bindings are in `keybinds`.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::{
+    collections::BTreeMap,
+    ops::{Range, RangeInclusive},
+    time::Duration,
+};
 
+use qd_core::units::{Bytes, parse_duration};
 use qd_mux::{CopyKeys, Mode};
 use qd_tty::Chord;
 
@@ -14,7 +18,7 @@ use crate::{
     write::quote,
 };
 
-/// A switch.
+/// A boolean option.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Toggle {
     /// On: `#true` (or `true`, `on`).
@@ -31,7 +35,7 @@ impl Toggle {
     }
 }
 
-/// How much the hint bar says.
+/// The hint bar's level of detail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Hints {
     /// The mode and as many keys as fit.
@@ -42,7 +46,7 @@ pub enum Hints {
     Off,
 }
 
-/// Everything a person can set but keys, which are in the keymap.
+/// All user settings except key bindings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Config {
     /// Name of the theme.
@@ -51,9 +55,9 @@ pub struct Config {
     pub theme_light: Option<String>,
     /// The theme on a terminal with a dark background; `None` = `theme`.
     pub theme_dark: Option<String>,
-    /// The keymap that one's own bindings build on, one of [`crate::presets`].
+    /// The preset that the user's bindings extend, one of [`crate::presets`].
     pub preset: String,
-    /// The leader in force (the preset's, or one's own); `None` = there is none. Always the keymap's leader.
+    /// The effective leader, if any. Always equal to the keymap's.
     pub leader: Option<Chord>,
     /// The mode a session starts in.
     pub default_mode: Mode,
@@ -65,21 +69,21 @@ pub struct Config {
     pub default_layout: Option<String>,
     /// Lines of scrollback a pane keeps.
     pub scrollback_lines: u32,
-    /// Bytes of scrollback a pane keeps, whichever limit is met first.
+    /// Bytes of scrollback per pane. The first limit reached applies.
     pub scrollback_bytes: usize,
-    /// Whether the mouse is taken from the terminal.
+    /// Whether to capture the mouse.
     pub mouse: Toggle,
     /// Whether panes have frames.
     pub pane_frames: Toggle,
-    /// How much the hint bar says.
+    /// The hint bar's level of detail.
     pub hints: Hints,
     /// Whether to draw with ASCII only.
     pub ascii: Toggle,
     /// Program that receives copied text on its standard input, run by the shell; `None` = by OSC 52 only.
     pub copy_command: Option<String>,
-    /// Program that opens URLs, run by the shell with the URL behind it; `None` = `xdg-open` where there is a desktop.
+    /// Shell command that opens URLs, with the URL appended; `None` = `xdg-open` on a desktop.
     pub open_command: Option<String>,
-    /// Whose keys the copy mode has.
+    /// The key style of copy mode.
     pub copy_keys: CopyKeys,
     /// Whether text selected with the mouse is copied at once.
     pub copy_on_select: Toggle,
@@ -89,29 +93,29 @@ pub struct Config {
     pub escape_time_ms: u16,
     /// Whether pasting several lines into a shell without bracketed paste asks first.
     pub paste_guard: Toggle,
-    /// Frames a second at most, 1 to 240.
+    /// Maximum frames per second, 1 to 240.
     pub frame_rate: u16,
     /// Variables set in every new pane.
     pub env: BTreeMap<String, String>,
-    /// Variables taken anew from each client that attaches.
+    /// Variables refreshed from each client that attaches.
     pub update_environment: Vec<String>,
-    /// Whether all clients of a session look at the same tab and pane.
+    /// Whether all clients of a session share the active tab and pane.
     pub mirror: Toggle,
-    /// Whether the session is kept on the disk, to be opened again after the machine went down.
+    /// Whether the session is saved to disk, to be restored after a crash or reboot.
     pub serialize: Toggle,
-    /// Lines of each terminal that are kept with it; 0 keeps none.
+    /// Lines of each terminal to save with the session; 0 saves none.
     pub serialize_lines: u32,
-    /// Seconds after which a pane that has printed is marked as silent; 0 marks none.
+    /// Seconds without output after which a pane is marked as silent; 0 disables this.
     pub monitor_silence: u32,
-    /// What is run or said when something happens.
+    /// Commands and notifications triggered by events.
     pub hooks: Vec<Hook>,
     /// Whether the flight recorder runs.
     pub recorder: Toggle,
-    /// Bytes that a session's recording takes on the disk at most, 16 MiB or more.
+    /// Maximum disk usage of a session's recording, in bytes. At least 16 MiB.
     pub recorder_bytes: usize,
-    /// Hours after which what was recorded is dropped, 1 to 8760.
+    /// Retention of the recording, in hours, 1 to 8760.
     pub recorder_hours: u32,
-    /// Regular expressions for secrets that are covered in the recording, beside the built-in ones.
+    /// Regular expressions for secrets to redact from the recording, besides the built-in ones.
     pub redact: Vec<String>,
     /// The user's log formats, and settings for particular logs.
     pub logs: LogConfig,
@@ -179,17 +183,17 @@ impl Default for Config {
     }
 }
 
-/// A part of a node that cannot be used.
+/// An error in part of a node.
 #[derive(Debug)]
-pub(crate) struct Wrong {
+pub(crate) struct NodeError {
     pub(crate) span: Range<usize>,
     pub(crate) message: String,
     pub(crate) help: Option<String>,
-    /// Further wrong parts of the same node; its other parts were used.
-    pub(crate) more: Vec<Wrong>,
+    /// More errors in the same node. Its valid parts were applied.
+    pub(crate) more: Vec<NodeError>,
 }
 
-impl Wrong {
+impl NodeError {
     pub(crate) fn new(span: &Range<usize>, message: impl Into<String>) -> Self {
         Self {
             span: span.clone(),
@@ -199,7 +203,7 @@ impl Wrong {
         }
     }
 
-    /// All of `found` as one, if there are any.
+    /// Combines `found` into one error, if it is not empty.
     pub(crate) fn all(mut found: Vec<Self>) -> Result<(), Self> {
         let Some(mut last) = found.pop() else { return Ok(()) };
         last.more = found;
@@ -213,65 +217,65 @@ impl Wrong {
 }
 
 /// One option.
-pub(crate) struct Def {
+pub(crate) struct OptionDef {
     pub(crate) name: &'static str,
     pub(crate) doc: &'static str,
-    pub(crate) read: fn(&mut Config, &Node) -> Result<(), Wrong>,
+    pub(crate) read: fn(&mut Config, &Node) -> Result<(), NodeError>,
     /// The node's arguments (and block) as KDL.
     pub(crate) show: fn(&Config) -> String,
 }
 
-/// The options in the order of the documentation; `keybinds` is apart.
-pub(crate) const DEFS: &[Def] = &[
-    Def {
+/// The options in documentation order, except `keybinds`.
+pub(crate) const OPTION_DEFS: &[OptionDef] = &[
+    OptionDef {
         name: "theme",
         doc: "Name of the theme.",
         read: |c, n| text(n).map(|v| c.theme = v),
         show: |c| quote(&c.theme),
     },
-    Def {
+    OptionDef {
         name: "theme_light",
         doc: "Theme on a terminal with a light background; unset means \"theme\".",
         read: |c, n| optional(n).map(|v| c.theme_light = v),
         show: |c| shown_optional(c.theme_light.as_deref()),
     },
-    Def {
+    OptionDef {
         name: "theme_dark",
         doc: "Theme on a terminal with a dark background; unset means \"theme\".",
         read: |c, n| optional(n).map(|v| c.theme_dark = v),
         show: |c| shown_optional(c.theme_dark.as_deref()),
     },
-    Def {
+    OptionDef {
         name: "default_shell",
         doc: "Shell of new panes; unset means $SHELL.",
         read: |c, n| optional(n).map(|v| c.shell = v),
         show: |c| shown_optional(c.shell.as_deref()),
     },
-    Def {
+    OptionDef {
         name: "default_cwd",
         doc: "Directory new panes start in; unset means where the session was started.",
         read: |c, n| optional(n).map(|v| c.default_cwd = v),
         show: |c| shown_optional(c.default_cwd.as_deref()),
     },
-    Def {
+    OptionDef {
         name: "default_layout",
         doc: "Layout of a new session: a name or a path; unset means the built-in \"default\".",
         read: |c, n| optional(n).map(|v| c.default_layout = v),
         show: |c| shown_optional(c.default_layout.as_deref()),
     },
-    Def {
+    OptionDef {
         name: "layout_dir",
         doc: "Directory of your layouts; unset means layouts/ in the configuration directory.",
         read: |c, n| optional(n).map(|v| c.layout_dir = v),
         show: |c| shown_optional(c.layout_dir.as_deref()),
     },
-    Def {
+    OptionDef {
         name: "theme_dir",
         doc: "Directory of your themes; unset means themes/ in the configuration directory.",
         read: |c, n| optional(n).map(|v| c.theme_dir = v),
         show: |c| shown_optional(c.theme_dir.as_deref()),
     },
-    Def {
+    OptionDef {
         name: "default_mode",
         doc: "Mode a session starts in: \"raw\" or \"lock\".",
         read: |c, n| {
@@ -288,33 +292,33 @@ pub(crate) const DEFS: &[Def] = &[
         },
         show: |c| quote(c.default_mode.name()),
     },
-    Def {
+    OptionDef {
         name: "scroll_buffer_size",
         doc: "Lines of scrollback a pane keeps.",
         read: |c, n| number(n, 0, 10_000_000).map(|v| c.scrollback_lines = v),
         show: |c| c.scrollback_lines.to_string(),
     },
-    Def {
+    OptionDef {
         name: "scroll_buffer_bytes",
-        doc: "Memory for a pane's scrollback, in bytes or like \"8MiB\"; the limit met first counts.",
+        doc: "Memory for a pane's scrollback, in bytes or like \"8MiB\"; the first limit reached applies.",
         read: |c, n| bytes(n).map(|v| c.scrollback_bytes = v),
         show: |c| shown_bytes(c.scrollback_bytes),
     },
-    Def {
+    OptionDef {
         name: "mouse_mode",
         doc: "Whether the mouse focuses, resizes, scrolls and selects. Shift bypasses it.",
         read: |c, n| toggle(n).map(|v| c.mouse = v),
         show: |c| shown(c.mouse),
     },
-    Def {
+    OptionDef {
         name: "pane_frames",
         doc: "Whether panes have frames with their titles.",
         read: |c, n| toggle(n).map(|v| c.pane_frames = v),
         show: |c| shown(c.pane_frames),
     },
-    Def {
+    OptionDef {
         name: "hints",
-        doc: "How much the bottom line says: \"full\", \"short\" or \"off\".",
+        doc: "Detail of the hint bar: \"full\", \"short\" or \"off\".",
         read: |c, n| choice(n, HINTS).map(|v| c.hints = v),
         show: |c| {
             HINTS
@@ -323,57 +327,57 @@ pub(crate) const DEFS: &[Def] = &[
                 .map_or_else(String::new, |(name, _)| quote(name))
         },
     },
-    Def {
+    OptionDef {
         name: "ascii",
         doc: "Whether to draw with plain ASCII only.",
         read: |c, n| toggle(n).map(|v| c.ascii = v),
         show: |c| shown(c.ascii),
     },
-    Def {
+    OptionDef {
         name: "copy_command",
         doc: "Command that receives copied text, such as \"wl-copy\"; unset means OSC 52 only.",
         read: |c, n| optional(n).map(|v| c.copy_command = v),
         show: |c| shown_optional(c.copy_command.as_deref()),
     },
-    Def {
+    OptionDef {
         name: "open_command",
         doc: "Command that opens URLs, such as \"firefox\"; unset means xdg-open, where there is a desktop.",
         read: |c, n| optional(n).map(|v| c.open_command = v),
         show: |c| shown_optional(c.open_command.as_deref()),
     },
-    Def {
+    OptionDef {
         name: "copy_on_select",
         doc: "Whether selecting with the mouse copies at once.",
         read: |c, n| toggle(n).map(|v| c.copy_on_select = v),
         show: |c| shown(c.copy_on_select),
     },
-    Def {
+    OptionDef {
         name: "osc52_read",
         doc: "Whether programs may read the clipboard (OSC 52). They may always write it.",
         read: |c, n| toggle(n).map(|v| c.osc52_read = v),
         show: |c| shown(c.osc52_read),
     },
-    Def {
+    OptionDef {
         name: "escape_time",
         doc: "Milliseconds after which a lone escape byte is the Esc key, 0 to 1000.",
-        read: |c, n| number(n, 0, 1000).map(|v| c.escape_time_ms = v),
+        read: |c, n| duration(&n.name, single(n)?, MILLISECONDS, 0..=1000).map(|v| c.escape_time_ms = v),
         show: |c| c.escape_time_ms.to_string(),
     },
-    Def {
+    OptionDef {
         name: "paste_guard",
-        doc: "Whether pasting several lines into a shell that takes them for commands asks first.",
+        doc: "Whether to confirm before pasting several lines into a shell that would run them.",
         read: |c, n| toggle(n).map(|v| c.paste_guard = v),
         show: |c| shown(c.paste_guard),
     },
-    Def {
+    OptionDef {
         name: "frame_rate",
-        doc: "Frames a second at most, 1 to 240. The first change after a pause is always drawn at once.",
+        doc: "Maximum frames per second, 1 to 240. The first change after a pause is always drawn at once.",
         read: |c, n| number(n, 1, 240).map(|v| c.frame_rate = v),
         show: |c| c.frame_rate.to_string(),
     },
-    Def {
+    OptionDef {
         name: "update_environment",
-        doc: "Variables that new panes get from whoever attached last, so that agents and displays keep working.",
+        doc: "Variables that new panes inherit from the last client to attach, so that agents and displays keep working.",
         read: |c, n| names(n, &mut c.update_environment),
         show: |c| {
             c.update_environment
@@ -383,78 +387,78 @@ pub(crate) const DEFS: &[Def] = &[
                 .join(" ")
         },
     },
-    Def {
+    OptionDef {
         name: "env",
         doc: "Variables set in every new pane.",
         read: |c, n| variables(n, &mut c.env),
         show: |c| shown_variables(&c.env),
     },
-    Def {
+    OptionDef {
         name: "mirror_session",
-        doc: "Whether all clients of a session look at the same tab and pane, or each where it wants.",
+        doc: "Whether all clients of a session share the active tab and pane.",
         read: |c, n| toggle(n).map(|v| c.mirror = v),
         show: |c| shown(c.mirror),
     },
-    Def {
+    OptionDef {
         name: "session_serialization",
-        doc: "Whether tabs, panes, directories and commands are kept on the disk, for after a crash of the machine.",
+        doc: "Whether tabs, panes, directories and commands are saved to disk, to be restored after a crash or reboot.",
         read: |c, n| toggle(n).map(|v| c.serialize = v),
         show: |c| shown(c.serialize),
     },
-    Def {
+    OptionDef {
         name: "scrollback_lines_to_serialize",
-        doc: "Lines of each terminal's text that are kept on the disk with them; 0 keeps none.",
+        doc: "Lines of each terminal's text to save with the session; 0 saves none.",
         read: |c, n| number(n, 0, 100_000).map(|v| c.serialize_lines = v),
         show: |c| c.serialize_lines.to_string(),
     },
-    Def {
+    OptionDef {
         name: "monitor_silence",
-        doc: "Seconds after which a pane that fell silent marks its tab; 0 marks none.",
-        read: |c, n| number(n, 0, 86_400).map(|v| c.monitor_silence = v),
+        doc: "Time without output after which a pane marks its tab, in seconds or like \"5m\"; 0 disables this.",
+        read: |c, n| duration(&n.name, single(n)?, SECONDS, 0..=86_400).map(|v| c.monitor_silence = v),
         show: |c| c.monitor_silence.to_string(),
     },
-    Def {
+    OptionDef {
         name: "recorder",
-        doc: "Whether the records and screens of all panes are kept on the disk; record=#false leaves a pane out.",
+        doc: "Whether the records and screens of all panes are recorded to disk; record=#false excludes a pane.",
         read: |c, n| toggle(n).map(|v| c.recorder = v),
         show: |c| shown(c.recorder),
     },
-    Def {
+    OptionDef {
         name: "recorder_size",
-        doc: "Room on the disk for a session's recording, 16MiB or more; the oldest goes first.",
+        doc: "Maximum disk usage of a session's recording, 16MiB or more; the oldest data is deleted first.",
         read: |c, n| match bytes(n)? {
             size @ 0x100_0000.. => {
                 c.recorder_bytes = size;
                 Ok(())
             }
-            _ => Err(Wrong::new(&n.span, "“recorder_size” must be 16MiB or more")),
+            _ => Err(NodeError::new(&n.span, "“recorder_size” must be 16MiB or more")),
         },
         show: |c| shown_bytes(c.recorder_bytes),
     },
-    Def {
+    OptionDef {
         name: "recorder_hours",
-        doc: "Hours after which what was recorded is dropped.",
-        read: |c, n| number(n, 1, 8760).map(|v| c.recorder_hours = v),
+        doc: "Retention of the recording, in hours or like \"7d\".",
+        read: |c, n| duration(&n.name, single(n)?, HOURS, 1..=8760).map(|v| c.recorder_hours = v),
         show: |c| c.recorder_hours.to_string(),
     },
-    Def {
+    OptionDef {
         name: "redact",
-        doc: "Regular expressions for secrets to cover in the recording, beside values of password, token and the like.",
+        doc: "Regular expressions for secrets to redact from the recording, besides values of password, token and the like.",
         read: |c, n| {
             c.redact = n.args().map(|e| e.value.word()).collect();
             Ok(())
         },
         show: |c| c.redact.iter().map(|r| quote(r)).collect::<Vec<_>>().join(" "),
     },
-    Def {
+    OptionDef {
         name: "logs",
         doc: "Your own log formats, and the time zone, date order, encoding or format of particular logs.",
         read: |c, n| logs::read(n, &mut c.logs),
         show: |c| logs::show(&c.logs),
     },
-    Def {
+    OptionDef {
         name: "hooks",
-        doc: "What is run or said on events: on \"command-ended\" longer=10 notify=\"{title} ended\"",
+        doc: "Commands and notifications for events: on \"command-ended\" longer=10 notify=\"{title} ended\"",
         read: |c, n| hooks::read(n, &mut c.hooks),
         show: |c| hooks::show(&c.hooks),
     },
@@ -462,8 +466,8 @@ pub(crate) const DEFS: &[Def] = &[
 
 const HINTS: &[(&str, Hints)] = &[("full", Hints::Full), ("short", Hints::Short), ("off", Hints::Off)];
 
-/// Options of zellij that mean nothing here or not yet: accepted with a warning, so that its files load.
-const ELSEWHERE: &[&str] = &[
+/// Unsupported zellij options. They only get a warning, so that zellij's files load.
+const ZELLIJ_ONLY_OPTIONS: &[&str] = &[
     "simplified_ui",
     "auto_layout",
     "serialize_pane_viewport",
@@ -500,64 +504,64 @@ const ELSEWHERE: &[&str] = &[
     "load_plugins",
 ];
 
-/// Whether `name` is an option of zellij that has no meaning here.
-pub(crate) fn is_elsewhere(name: &str) -> bool {
-    ELSEWHERE.contains(&name)
+pub(crate) fn is_zellij_only(name: &str) -> bool {
+    ZELLIJ_ONLY_OPTIONS.contains(&name)
 }
 
 /// The options' names and one-line descriptions, in the order of the documentation.
 pub fn options() -> impl Iterator<Item = (&'static str, &'static str)> {
-    DEFS.iter().map(|d| (d.name, d.doc))
+    OPTION_DEFS.iter().map(|d| (d.name, d.doc))
 }
 
 /// The only argument of a node that has no block and no properties.
-fn single(node: &Node) -> Result<&Entry, Wrong> {
+fn single(node: &Node) -> Result<&Entry, NodeError> {
     if let Some((key, entry)) = node.props().next() {
-        return Err(Wrong::new(
+        return Err(NodeError::new(
             &entry.span,
             format!("“{}” has no property “{key}”", node.name),
         ));
     }
     if let Some(child) = node.children.first() {
-        return Err(Wrong::new(&child.span, format!("“{}” takes no block", node.name)));
+        return Err(NodeError::new(&child.span, format!("“{}” takes no block", node.name)));
     }
     let mut args = node.args();
     let first = args
         .next()
-        .ok_or_else(|| Wrong::new(&node.name_span, format!("“{}” needs a value", node.name)))?;
+        .ok_or_else(|| NodeError::new(&node.name_span, format!("“{}” needs a value", node.name)))?;
     match args.next() {
-        Some(extra) => Err(Wrong::new(&extra.span, format!("“{}” takes one value", node.name))),
+        Some(extra) => Err(NodeError::new(&extra.span, format!("“{}” takes one value", node.name))),
         None => Ok(first),
     }
 }
 
-fn text(node: &Node) -> Result<String, Wrong> {
+fn text(node: &Node) -> Result<String, NodeError> {
     let entry = single(node)?;
     match &entry.value {
         Value::Text(s) if s.is_empty() => {
             let help = "write text, or leave the option out";
-            Err(Wrong::new(&entry.span, format!("“{}” must not be empty", node.name)).help(help))
+            Err(NodeError::new(&entry.span, format!("“{}” must not be empty", node.name)).help(help))
         }
         Value::Text(s) => Ok(s.clone()),
-        _ => Err(Wrong::new(&entry.span, format!("“{}” must be text", node.name)).help("put it in double quotes")),
+        _ => Err(NodeError::new(&entry.span, format!("“{}” must be text", node.name)).help("put it in double quotes")),
     }
 }
 
 /// Text, or `#null` for unset.
-fn optional(node: &Node) -> Result<Option<String>, Wrong> {
+fn optional(node: &Node) -> Result<Option<String>, NodeError> {
     match single(node)?.value {
         Value::Null => Ok(None),
         _ => text(node).map(Some),
     }
 }
 
-fn toggle(node: &Node) -> Result<Toggle, Wrong> {
+fn toggle(node: &Node) -> Result<Toggle, NodeError> {
     let entry = single(node)?;
-    switch(entry)
-        .ok_or_else(|| Wrong::new(&entry.span, format!("“{}” is a switch", node.name)).help("write #true or #false"))
+    switch(entry).ok_or_else(|| {
+        NodeError::new(&entry.span, format!("“{}” must be a boolean", node.name)).help("write #true or #false")
+    })
 }
 
-/// A value as a switch, if it is one.
+/// Parses a boolean.
 pub(crate) fn switch(entry: &Entry) -> Option<Toggle> {
     match &entry.value {
         Value::Bool(true) => Some(Toggle::On),
@@ -568,10 +572,10 @@ pub(crate) fn switch(entry: &Entry) -> Option<Toggle> {
     }
 }
 
-fn number<N: TryFrom<i128>>(node: &Node, min: i128, max: i128) -> Result<N, Wrong> {
+fn number<N: TryFrom<i128>>(node: &Node, min: i128, max: i128) -> Result<N, NodeError> {
     let entry = single(node)?;
     let wrong = || {
-        Wrong::new(
+        NodeError::new(
             &entry.span,
             format!("“{}” must be a whole number from {min} to {max}", node.name),
         )
@@ -582,13 +586,13 @@ fn number<N: TryFrom<i128>>(node: &Node, min: i128, max: i128) -> Result<N, Wron
     }
 }
 
-fn choice<T: Copy>(node: &Node, known: &[(&str, T)]) -> Result<T, Wrong> {
+fn choice<T: Copy>(node: &Node, known: &[(&str, T)]) -> Result<T, NodeError> {
     let entry = single(node)?;
     let word = entry.value.word();
     let found = known.iter().find(|(name, _)| name.eq_ignore_ascii_case(&word));
     found.map(|(_, value)| *value).ok_or_else(|| {
         let names = || known.iter().map(|(name, _)| *name);
-        let wrong = Wrong::new(&entry.span, format!("“{}” cannot be “{word}”", node.name));
+        let wrong = NodeError::new(&entry.span, format!("invalid value “{word}” for “{}”", node.name));
         match closest(&word, names()) {
             Some(near) => wrong.help(format!("did you mean “{near}”?")),
             None => wrong.help(format!("write {}", list_of(names()))),
@@ -596,79 +600,91 @@ fn choice<T: Copy>(node: &Node, known: &[(&str, T)]) -> Result<T, Wrong> {
     })
 }
 
-/// Units of memory, largest first.
-const UNITS: &[(&str, usize)] = &[
-    ("GiB", 1 << 30),
-    ("MiB", 1 << 20),
-    ("KiB", 1 << 10),
-    ("GB", 1_000_000_000),
-    ("MB", 1_000_000),
-    ("KB", 1000),
-    ("B", 1),
-];
-
-fn bytes(node: &Node) -> Result<usize, Wrong> {
+/// Parses a number of bytes, or text such as `"1.5GiB"`.
+fn bytes(node: &Node) -> Result<usize, NodeError> {
     let entry = single(node)?;
-    let read = match &entry.value {
+    let size = match &entry.value {
         Value::Integer(i) => usize::try_from(*i).ok(),
-        Value::Text(s) => {
-            let digits = s.trim_end_matches(|c: char| !c.is_ascii_digit());
-            let unit = s[digits.len()..].trim();
-            let factor = UNITS
-                .iter()
-                .find(|(name, _)| name.eq_ignore_ascii_case(unit))
-                .map(|(_, f)| *f);
-            factor.and_then(|f| digits.parse::<usize>().ok()?.checked_mul(f))
+        Value::Text(text) => {
+            // Existing files may have a leading `+` or trailing spaces.
+            let size = text.strip_prefix('+').unwrap_or(text).trim_end().parse::<Bytes>();
+            size.ok().and_then(|size| usize::try_from(size.0).ok())
         }
         _ => None,
     };
-    read.ok_or_else(|| {
-        Wrong::new(&entry.span, format!("“{}” must be a size", node.name)).help("write bytes, or text such as \"8MiB\"")
+    size.ok_or_else(|| {
+        NodeError::new(&entry.span, format!("“{}” must be a size", node.name))
+            .help("write bytes, or text such as \"8MiB\"")
     })
 }
 
-fn names(node: &Node, into: &mut Vec<String>) -> Result<(), Wrong> {
-    let mut wrong: Vec<Wrong> = Vec::new();
+/// Parses a duration as a whole number of `unit`s in `range`: a bare number of them, or text such as `"1h30m"`.
+pub(crate) fn duration<N: TryFrom<u128>>(
+    name: &str,
+    entry: &Entry,
+    (unit, unit_name): (Duration, &str),
+    range: RangeInclusive<u128>,
+) -> Result<N, NodeError> {
+    let count = match &entry.value {
+        Value::Integer(i) => u128::try_from(*i).ok(),
+        Value::Text(text) => {
+            let invalid = |e| NodeError::new(&entry.span, format!("invalid duration for “{name}”: {e}"));
+            let nanos = parse_duration(text).map_err(invalid)?.as_nanos();
+            nanos.is_multiple_of(unit.as_nanos()).then(|| nanos / unit.as_nanos())
+        }
+        _ => None,
+    };
+    let count = count.filter(|n| range.contains(n)).and_then(|n| N::try_from(n).ok());
+    count.ok_or_else(|| {
+        let (min, max) = range.into_inner();
+        let message = format!("“{name}” must be a whole number of {unit_name} from {min} to {max}");
+        NodeError::new(&entry.span, message)
+    })
+}
+
+const MILLISECONDS: (Duration, &str) = (Duration::from_millis(1), "milliseconds");
+pub(crate) const SECONDS: (Duration, &str) = (Duration::from_secs(1), "seconds");
+const HOURS: (Duration, &str) = (Duration::from_secs(3600), "hours");
+
+fn names(node: &Node, into: &mut Vec<String>) -> Result<(), NodeError> {
+    let mut wrong: Vec<NodeError> = Vec::new();
     for (key, entry) in node.props() {
-        wrong.push(Wrong::new(
+        wrong.push(NodeError::new(
             &entry.span,
             format!("“{}” has no property “{key}”", node.name),
         ));
     }
     if let Some(child) = node.children.first() {
-        wrong.push(Wrong::new(&child.span, format!("“{}” takes no block", node.name)));
+        wrong.push(NodeError::new(&child.span, format!("“{}” takes no block", node.name)));
     }
     into.clear();
     for entry in node.args() {
         match &entry.value {
             Value::Text(s) if is_variable(s) => into.push(s.clone()),
-            _ => wrong.push(Wrong::new(&entry.span, "this is no name of an environment variable")),
+            _ => wrong.push(NodeError::new(&entry.span, "invalid environment variable name")),
         }
     }
-    Wrong::all(wrong)
+    NodeError::all(wrong)
 }
 
 fn is_variable(name: &str) -> bool {
     !name.is_empty() && !name.contains(['=', '\0'])
 }
 
-fn variables(node: &Node, into: &mut BTreeMap<String, String>) -> Result<(), Wrong> {
-    let mut wrong: Vec<Wrong> = Vec::new();
+fn variables(node: &Node, into: &mut BTreeMap<String, String>) -> Result<(), NodeError> {
+    let mut wrong: Vec<NodeError> = Vec::new();
     if let Some(entry) = node.entries.first() {
         let help = "write them in a block: env { NAME \"value\"; }";
-        wrong.push(Wrong::new(&entry.span, "“env” takes no values of its own").help(help));
+        wrong.push(NodeError::new(&entry.span, "“env” takes no arguments").help(help));
     }
     for child in &node.children {
         if !is_variable(&child.name) {
-            wrong.push(Wrong::new(
-                &child.name_span,
-                "this is no name of an environment variable",
-            ));
+            wrong.push(NodeError::new(&child.name_span, "invalid environment variable name"));
             continue;
         }
         match single(child) {
             Ok(entry) if entry.value.word().contains('\0') => {
-                wrong.push(Wrong::new(
+                wrong.push(NodeError::new(
                     &entry.span,
                     "the value of a variable must not contain a NUL byte",
                 ));
@@ -677,7 +693,7 @@ fn variables(node: &Node, into: &mut BTreeMap<String, String>) -> Result<(), Wro
             Err(e) => wrong.push(e),
         }
     }
-    Wrong::all(wrong)
+    NodeError::all(wrong)
 }
 
 fn shown(toggle: Toggle) -> String {
@@ -688,10 +704,10 @@ fn shown_optional(value: Option<&str>) -> String {
     value.map_or_else(|| "#null".to_owned(), quote)
 }
 
+/// Formats a size exactly, unlike the rounded `Display` of [`Bytes`].
 fn shown_bytes(bytes: usize) -> String {
-    let binary = UNITS
-        .iter()
-        .take(3)
+    let binary = [("GiB", 1usize << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)]
+        .into_iter()
         .find(|(_, f)| bytes >= *f && bytes.is_multiple_of(*f));
     match binary {
         Some((name, f)) => quote(&format!("{}{name}", bytes / f)),

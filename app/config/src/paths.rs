@@ -1,5 +1,5 @@
-//! Where files live: configuration, state, sockets. Reads the environment through a function so that tests need not touch
-//! the process's own; creates nothing and checks no permission (the server does, when it opens its sockets).
+//! The directories for configuration, state and sockets. The environment is read through a function, so tests can
+//! replace it. Nothing is created here; the server checks permissions when it opens its sockets.
 
 use std::path::PathBuf;
 
@@ -25,7 +25,7 @@ pub fn account_home() -> Option<PathBuf> {
         .filter(|path| path.is_absolute())
 }
 
-/// The directories of one person.
+/// One user's directories.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Paths {
     /// `$XDG_CONFIG_HOME/quarterdeck`: configuration, layouts, themes.
@@ -36,27 +36,27 @@ pub struct Paths {
     pub runtime_dir: PathBuf,
 }
 
-/// Why the directories are not known.
+/// An error in locating the directories.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PathsError {
-    /// Neither the XDG variable nor `HOME` says.
+    /// Neither the XDG variable nor `HOME` is an absolute path.
     #[error(
-        "cannot tell where {what} belongs: neither {variable} nor HOME is set to an absolute path; set one of them"
+        "cannot locate the {what} directory: neither {variable} nor HOME is set to an absolute path; set one of them"
     )]
     NoHome {
-        /// What was looked for: `configuration` or `state`.
+        /// The directory: `configuration` or `state`.
         what: &'static str,
-        /// The XDG variable that would say.
+        /// Its XDG variable.
         variable: &'static str,
     },
 }
 
 impl Paths {
-    /// Reads `XDG_CONFIG_HOME`, `XDG_STATE_HOME`, `XDG_RUNTIME_DIR` and `HOME` by `lookup`. As the XDG base directory
-    /// specification asks, values that are empty or not absolute count as unset.
+    /// Reads `XDG_CONFIG_HOME`, `XDG_STATE_HOME`, `XDG_RUNTIME_DIR` and `HOME` with `lookup`. Empty and relative values
+    /// count as unset, as the XDG specification requires.
     ///
     /// # Errors
-    /// When configuration or state have no place, see [`PathsError`].
+    /// Fails if the configuration or state directory cannot be determined.
     pub fn from_env(lookup: &dyn Fn(&str) -> Option<String>) -> Result<Self, PathsError> {
         for (variable, what) in [("XDG_CONFIG_HOME", "configuration"), ("XDG_STATE_HOME", "state")] {
             if absolute(lookup, variable).is_none() && absolute(lookup, "HOME").is_none() {
@@ -94,13 +94,13 @@ impl Paths {
         self.config_dir.join("config.kdl")
     }
 
-    /// A person's own layouts, `<name>.kdl` each.
+    /// The directory of the user's layouts (`<name>.kdl`).
     #[must_use]
     pub fn layout_dir(&self) -> PathBuf {
         self.config_dir.join("layouts")
     }
 
-    /// A person's own themes, `<name>.toml` each.
+    /// The directory of the user's themes (`<name>.toml`).
     #[must_use]
     pub fn theme_dir(&self) -> PathBuf {
         self.config_dir.join("themes")
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn no_home_is_said_with_what_to_set() {
+    fn missing_home_names_the_variable_to_set() {
         let e = from(&[("XDG_CONFIG_HOME", "/c")]).unwrap_err();
         assert!(e.to_string().contains("XDG_STATE_HOME"), "{e}");
         assert!(from(&[("XDG_CONFIG_HOME", "/c"), ("XDG_STATE_HOME", "/s")]).is_ok());

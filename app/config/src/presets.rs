@@ -1,6 +1,6 @@
-//! The preset keymaps. Each is a file under `assets/keymaps`, in the same words as a person's own `keybinds`. Because
-//! reading KDL costs milliseconds and every session start needs a keymap, the files' content also lies in the modules below
-//! as plain words; a test holds the two together (run it with `QD_BLESS=1` after editing a file).
+//! The preset keymaps, defined in `assets/keymaps` in the `keybinds` syntax. Parsing KDL would add milliseconds to
+//! every session start, so the submodules hold generated tables. A test checks that they match the files; run it with
+//! `QD_BLESS=1` after editing one.
 
 mod copy_emacs;
 mod copy_vi;
@@ -12,19 +12,19 @@ mod zellij;
 use qd_mux::{Action, Binding, CopyKeys, Keymap, Mode};
 use qd_tty::Chord;
 
-/// The preset in force when none is named.
+/// The preset used when none is configured.
 pub(crate) const DEFAULT: &str = "default";
 /// All presets' names.
 pub(crate) const NAMES: &[&str] = &["default", "zellij", "tmux", "unlock-first"];
 
-/// One key's binding as plain words.
+/// One binding in a generated table.
 pub(crate) struct Row {
     pub(crate) chords: &'static str,
     pub(crate) label: &'static str,
     pub(crate) actions: &'static [&'static [&'static str]],
 }
 
-/// A preset as plain words.
+/// A preset's generated table.
 pub(crate) struct Table {
     pub(crate) leader: Option<&'static str>,
     pub(crate) modes: &'static [(&'static str, &'static [Row])],
@@ -59,8 +59,8 @@ pub(crate) fn text(name: &str) -> Option<&'static str> {
     }
 }
 
-/// The keymap of a preset; of an unknown one, no key at all. The copy mode has vi's keys, over which the preset lays its
-/// own, or emacs' alone.
+/// Builds a preset's keymap, which is empty for an unknown name. Copy mode gets vi's keys plus the preset's, or only
+/// emacs' keys.
 pub(crate) fn keymap(name: &str, copy: CopyKeys) -> Keymap {
     let Some(preset) = table(name) else {
         return Keymap::new(None);
@@ -68,7 +68,7 @@ pub(crate) fn keymap(name: &str, copy: CopyKeys) -> Keymap {
     let mut keymap = Keymap::new(preset.leader.and_then(|l| l.parse().ok()));
     if copy == CopyKeys::Vi {
         lay(&copy_vi::TABLE, &mut keymap);
-        // The leader opens the menu there too; what it would do is on other keys as well. emacs' mark is on one only.
+        // Let the leader open its menu in copy mode too. Its vi binding has other keys, unlike emacs' mark.
         if let Some(leader) = keymap.leader() {
             keymap.unbind(Mode::Copy, &leader);
         }
@@ -81,13 +81,13 @@ pub(crate) fn keymap(name: &str, copy: CopyKeys) -> Keymap {
     keymap
 }
 
-/// Lays the keys of a table over a keymap.
+/// Adds a table's bindings to a keymap.
 fn lay(table: &Table, keymap: &mut Keymap) {
     for (mode, rows) in table.modes {
         let Ok(mode) = mode.parse::<Mode>() else { continue };
         for row in *rows {
             let Some(actions) = actions(row.actions) else { continue };
-            // A blank divides the keys; the space key is written out.
+            // Keys are separated by spaces, and the space key is `Space`.
             for chord in row.chords.split(' ').filter_map(|c| c.parse::<Chord>().ok()) {
                 keymap.bind(
                     mode,

@@ -1,25 +1,25 @@
-//! A linear first look at KDL text: cuts it into its top-level statements, so that a slip in one of them costs only that
-//! one, comments cost nothing, and the parser proper never sees nesting that could exhaust the stack or its patience. Knows
-//! strings, raw strings and comments of KDL v1 and v2, and nothing else of the grammar.
+//! A linear pre-scan that splits KDL text into top-level statements. This confines a syntax error to its statement,
+//! skips comments cheaply, and keeps nesting that could exhaust the stack or take too long away from the parser. It
+//! understands only the strings, raw strings and comments of KDL v1 and v2.
 
 use std::ops::Range;
 
 use crate::diagnostic::Report;
 
-/// The largest text that is read.
+/// Maximum file size, in bytes.
 pub(crate) const MAX_BYTES: usize = 1 << 20;
-/// The largest statement that is read; the parser's appetite for stack grows with it.
+/// Maximum statement size, in bytes. The parser's stack use grows with it.
 const MAX_STATEMENT: usize = 64 << 10;
-/// The deepest nesting of `/* */` in one another that is read.
+/// Maximum nesting of `/* */`.
 const MAX_COMMENT_DEPTH: usize = 16;
-/// The deepest nesting of braces that is read.
+/// Maximum nesting of braces.
 const MAX_DEPTH: usize = 24;
 /// The deepest nesting of `/-` before a block.
 const MAX_DROPPED_DEPTH: usize = 3;
 /// The most opening brackets in one statement.
 const MAX_PARENS: usize = 64;
 
-/// Reads on from one place; all positions are bytes.
+/// A tokenizer. All positions are byte offsets.
 pub(crate) struct Scanner<'a> {
     text: &'a str,
     /// Where the next token is looked for.
@@ -28,7 +28,7 @@ pub(crate) struct Scanner<'a> {
     from: usize,
 }
 
-/// What stands at the scanner's place.
+/// The kind of a token.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Token {
     End,
@@ -40,7 +40,7 @@ pub(crate) enum Token {
     Dropped,
     /// A string, number, word or sign.
     Other,
-    /// A string or comment that nothing ends.
+    /// An unterminated string or comment.
     Unclosed(&'static str),
 }
 
@@ -124,7 +124,7 @@ impl<'a> Scanner<'a> {
         Token::Unclosed(what)
     }
 
-    /// After a backslash: the line break that follows is no end.
+    /// Skips the line break after a backslash.
     fn continue_line(&mut self) {
         let rest = self.rest();
         let blank = rest
@@ -154,7 +154,7 @@ fn ends_word(c: char) -> bool {
     c.is_whitespace() || is_newline(c) || matches!(c, '{' | '}' | ';' | '(' | ')' | '"' | '/' | '\\' | '=' | '#')
 }
 
-/// The length of the nested `/* */` at the start of `rest`; `None` when it does not end, or nests too deep to be meant.
+/// Returns the length of the nested `/* */` at the start of `rest`, or `None` if it is unterminated or too deep.
 fn block_comment(rest: &str) -> Option<usize> {
     let bytes = rest.as_bytes();
     let (mut depth, mut i) = (0usize, 0usize);
@@ -174,7 +174,7 @@ fn block_comment(rest: &str) -> Option<usize> {
     None
 }
 
-/// If a string stands at the start of `rest`: its length, or `None` within when it does not end.
+/// If `rest` starts with a string, returns its length, or `Some(None)` if it is unterminated.
 fn quoted(rest: &str) -> Option<Option<usize>> {
     let (old_raw, body) = rest.strip_prefix('r').map_or((false, rest), |b| (true, b));
     let hashes = body.bytes().take_while(|b| *b == b'#').count();
@@ -200,36 +200,36 @@ fn quoted(rest: &str) -> Option<Option<usize>> {
     Some(None)
 }
 
-/// Where the braces of the present statement stand.
+/// The nesting state of the current statement.
 #[derive(Default)]
-struct Nest {
+struct Nesting {
     /// For each open brace, its byte and how many `/-` blocks it lies in.
     open: Vec<(usize, usize)>,
     parens: usize,
-    /// A `/-` stands right before.
+    /// The previous token was `/-`.
     dropping: bool,
-    trouble: Option<(Range<usize>, String)>,
+    error: Option<(Range<usize>, String)>,
 }
 
-impl Nest {
+impl Nesting {
     fn open(&mut self, at: usize) {
         let outer = self.open.last().map_or(0, |(_, dropped)| *dropped);
         let dropped = outer + usize::from(self.dropping);
         self.open.push((at, dropped));
         if self.open.len() > MAX_DEPTH {
             let message = format!("blocks nest deeper than {MAX_DEPTH} levels");
-            self.trouble.get_or_insert((at..at + 1, message));
+            self.error.get_or_insert((at..at + 1, message));
         }
         if dropped > MAX_DROPPED_DEPTH {
             let message = format!("blocks commented out by “/-” nest deeper than {MAX_DROPPED_DEPTH} levels");
-            self.trouble.get_or_insert((at..at + 1, message));
+            self.error.get_or_insert((at..at + 1, message));
         }
     }
 
     fn paren(&mut self, at: usize) {
         self.parens += 1;
         if self.parens > MAX_PARENS {
-            self.trouble.get_or_insert((
+            self.error.get_or_insert((
                 at..at + 1,
                 format!("too many brackets in one statement: the limit is {MAX_PARENS}"),
             ));
@@ -237,12 +237,12 @@ impl Nest {
     }
 }
 
-/// The top-level statements of `text` that are fit to be parsed, in order. What is not is reported and left out.
+/// Returns the top-level statements that are safe to parse, in order. The others are reported and skipped.
 pub(crate) fn statements(text: &str, report: &mut Report<'_>) -> Vec<Range<usize>> {
     let mut found = Vec::new();
     let mut scanner = Scanner::new(text, 0..text.len());
     let mut start: Option<usize> = None;
-    let mut nest = Nest::default();
+    let mut nest = Nesting::default();
     loop {
         let token = scanner.next();
         let (here, end) = (scanner.from, scanner.at);
@@ -250,7 +250,7 @@ pub(crate) fn statements(text: &str, report: &mut Report<'_>) -> Vec<Range<usize
             Token::End => true,
             Token::Newline | Token::Semicolon => nest.open.is_empty() && !nest.dropping,
             Token::Close if nest.open.is_empty() => {
-                report.error(here..end, "this “}” closes nothing", None);
+                report.error(here..end, "unmatched “}”", None);
                 true
             }
             _ => false,
@@ -264,7 +264,8 @@ pub(crate) fn statements(text: &str, report: &mut Report<'_>) -> Vec<Range<usize
         }
         match token {
             Token::Unclosed(what) => {
-                let help = (what == "comment").then(|| format!("end it with “*/”; at most {MAX_COMMENT_DEPTH} nest"));
+                let help = (what == "comment")
+                    .then(|| format!("end it with “*/”; comments nest at most {MAX_COMMENT_DEPTH} deep"));
                 report.error(here..here + 1, format!("this {what} is never closed"), help);
                 return found;
             }
@@ -273,7 +274,7 @@ pub(crate) fn statements(text: &str, report: &mut Report<'_>) -> Vec<Range<usize
             Token::Paren => nest.paren(here),
             // The parser would try every way to pair them off.
             Token::Dropped if nest.dropping => {
-                nest.trouble.get_or_insert((here..end, "two “/-” in a row".to_owned()));
+                nest.error.get_or_insert((here..end, "two “/-” in a row".to_owned()));
             }
             _ => {}
         }
@@ -284,10 +285,10 @@ pub(crate) fn statements(text: &str, report: &mut Report<'_>) -> Vec<Range<usize
     }
 }
 
-fn finish(start: Option<usize>, end: usize, nest: Nest, found: &mut Vec<Range<usize>>, report: &mut Report<'_>) {
+fn finish(start: Option<usize>, end: usize, nest: Nesting, found: &mut Vec<Range<usize>>, report: &mut Report<'_>) {
     let Some(start) = start else { return };
-    if let Some((span, message)) = nest.trouble {
-        report.error(span, message, Some("the whole statement is left out".to_owned()));
+    if let Some((span, message)) = nest.error {
+        report.error(span, message, Some("the whole statement is ignored".to_owned()));
     } else if let Some((at, _)) = nest.open.first() {
         report.error(
             *at..*at + 1,
@@ -295,7 +296,7 @@ fn finish(start: Option<usize>, end: usize, nest: Nest, found: &mut Vec<Range<us
             Some("add the missing “}”".to_owned()),
         );
     } else if end - start > MAX_STATEMENT {
-        let message = format!("this statement is longer than {MAX_STATEMENT} bytes; it is not read");
+        let message = format!("this statement is longer than {MAX_STATEMENT} bytes and is ignored");
         report.error(start..start + 1, message, None);
     } else {
         found.push(start..end);

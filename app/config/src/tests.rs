@@ -1,4 +1,4 @@
-//! The promises of the whole crate: defaults, presets, dumps, findings as a person sees them.
+//! Tests of defaults, presets, dumps and rendered diagnostics.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use qd_tty::{Chord, Key, Mods};
 
 use crate::*;
 
-fn clean(text: &str) -> Loaded {
+fn clean(text: &str) -> LoadedConfig {
     let loaded = parse(text, "config.kdl");
     assert!(loaded.diagnostics.is_empty(), "{}", loaded.render());
     loaded
@@ -45,16 +45,63 @@ fn the_uncommented_default_is_every_option_with_its_default() {
         assert!(said.contains(&name), "{name} is not in config.kdl");
         let first = doc.split([';', ':', '.']).next().unwrap();
         let first = first.split(',').next().unwrap();
-        assert!(
-            default_text().contains(first),
-            "{name}: config.kdl does not say “{first}”"
-        );
+        assert!(default_text().contains(first), "{name}: config.kdl lacks “{first}”");
     }
     assert_eq!(
         said.len(),
         options().count() + 1,
         "every line is an option, and keybinds"
     );
+}
+
+#[test]
+fn sizes_accept_the_same_units_as_filters() {
+    for (text, bytes) in [
+        ("512MiB", 512 << 20),
+        ("1G", 1 << 30),
+        ("1.5GiB", 3 << 29),
+        ("4k", 4096),
+        ("4096", 4096),
+        ("7B", 7),
+        ("2KB", 2000),
+        ("2kib", 2048),
+        ("2 mb", 2_000_000),
+        ("1GB", 1_000_000_000),
+        ("+8MiB", 8 << 20),
+        ("8 MiB ", 8 << 20),
+    ] {
+        let config = clean(&format!("scroll_buffer_bytes \"{text}\"")).config;
+        assert_eq!(config.scrollback_bytes, bytes, "{text}");
+    }
+    assert_eq!(clean("recorder_size \"1.5GiB\"").config.recorder_bytes, 3 << 29);
+}
+
+#[test]
+fn durations_accept_units() {
+    let with_units = r#"escape_time "0.5s"; monitor_silence "1m30s"; recorder_hours "2d"
+        hooks { on "bell" longer="2m" run="x"; }"#;
+    let bare = r#"escape_time 500; monitor_silence 90; recorder_hours 48
+        hooks { on "bell" longer=120 run="x"; }"#;
+    assert_eq!(clean(with_units).config, clean(bare).config);
+    assert_eq!(clean(bare).config.recorder_hours, 48);
+}
+
+#[test]
+fn invalid_sizes_and_durations_keep_the_default() {
+    for (text, expected) in [
+        ("scroll_buffer_bytes \"8 bananas\"", "must be a size"),
+        ("scroll_buffer_bytes \"-1M\"", "must be a size"),
+        ("scroll_buffer_bytes \"99EiB\"", "must be a size"),
+        ("recorder_size \"1M\"", "16MiB or more"),
+        ("escape_time \"2s\"", "milliseconds from 0 to 1000"),
+        ("escape_time -1", "milliseconds from 0 to 1000"),
+        ("recorder_hours \"90m\"", "whole number of hours"),
+        ("monitor_silence \"soon\"", "invalid duration"),
+    ] {
+        let loaded = parse(text, "config.kdl");
+        assert!(loaded.render().contains(expected), "{text}: {}", loaded.render());
+        assert_eq!(loaded.config, Config::default(), "{text}");
+    }
 }
 
 #[test]
@@ -146,15 +193,15 @@ fn hook(event: &str, run: Option<&str>, notify: Option<&str>, longer: u32) -> Ho
 }
 
 #[test]
-fn a_hook_that_cannot_be_is_named() {
+fn invalid_hooks_are_reported() {
     for (text, why) in [
         ("hooks { on \"bel\" run=\"x\"; }", "did you mean “bell”"),
         ("hooks { on \"bell\"; }", "does nothing"),
         ("hooks { on \"bell\" ring=1; }", "no property “ring”"),
         ("logs { format \"f\"; }", "needs a pattern"),
         ("logs { source \"a\" time_zone=\"UTC\"; }", "did you mean “timezone”"),
-        ("logs { file \"a\"; }", "no “file”"),
-        ("hooks { bell; }", "no “bell”"),
+        ("logs { file \"a\"; }", "unknown node “file”"),
+        ("hooks { bell; }", "unknown node “bell”"),
     ] {
         let said = parse(text, "config.kdl").render();
         assert!(said.contains(why), "{text}: {said}");
@@ -234,7 +281,7 @@ fn hostile_text_is_refused_in_words() {
         (&format!("{}{}", "/*".repeat(30_000), "*/".repeat(30_000)), "comment"),
         ("/* x", "never closed"),
         ("theme #\"x\"", "never closed"),
-        ("}", "closes nothing"),
+        ("}", "unmatched “}”"),
     ] {
         let loaded = parse(text, "f");
         assert_eq!(loaded.config, Config::default());
@@ -255,7 +302,7 @@ fn files_that_cannot_be_read_mean_the_defaults() {
     let folder = load(dir.path());
     assert_eq!(folder.config, Config::default());
     assert!(
-        folder.diagnostics[0].message.contains("cannot be read"),
+        folder.diagnostics[0].message.contains("cannot read the file"),
         "{}",
         folder.render()
     );

@@ -95,7 +95,7 @@ impl KdlTheme {
     }
 }
 
-/// Reads the themes of a theme file; `file` is its name in findings.
+/// Parses a theme file. `file` is its name in diagnostics.
 #[must_use]
 pub fn load_themes(text: &str, file: &str) -> (Vec<KdlTheme>, Vec<Diagnostic>) {
     let mut report = Report::new(file, text);

@@ -1,6 +1,5 @@
-//! KDL text as a plain tree of nodes with byte spans, whichever version of KDL each node is written in (v2 is tried
-//! first, then v1, so that files made for zellij read unchanged). Owns the boundary to the `kdl` crate; nothing above it
-//! knows that crate, and no text makes it panic or run out of stack.
+//! Parses KDL into a tree of nodes with byte spans. Each node is tried as v2, then v1, so zellij's files load
+//! unchanged. This is the only module that uses the `kdl` crate, and no input makes it panic or overflow the stack.
 
 use std::{
     ops::Range,
@@ -14,7 +13,7 @@ use crate::{
     scan::{MAX_BYTES, Scanner, Token, statements},
 };
 
-/// More syntax findings than this for one statement are noise.
+/// Maximum syntax errors reported per statement.
 const MAX_SYNTAX_FINDINGS: usize = 2;
 
 /// No further statement is read after this many nodes.
@@ -40,7 +39,7 @@ pub(crate) enum Value {
 }
 
 impl Value {
-    /// The value as a word on a command line would spell it.
+    /// Formats the value as a command-line argument.
     pub(crate) fn word(&self) -> String {
         match self {
             Self::Text(s) => s.clone(),
@@ -64,7 +63,7 @@ pub(crate) struct Entry {
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Node {
     pub(crate) name: String,
-    /// Where the name stands.
+    /// The span of the name.
     pub(crate) name_span: Range<usize>,
     pub(crate) entries: Vec<Entry>,
     pub(crate) children: Vec<Node>,
@@ -87,7 +86,7 @@ impl Node {
 /// Reads `text`; every statement that cannot be read is reported and left out.
 pub(crate) fn parse(text: &str, report: &mut Report<'_>) -> Vec<Node> {
     if text.len() > MAX_BYTES {
-        let message = format!("the file is larger than {MAX_BYTES} bytes; it is not read");
+        let message = format!("the file is larger than {MAX_BYTES} bytes and is ignored");
         report.error(0..0, message, None);
         return Vec::new();
     }
@@ -123,7 +122,7 @@ fn count_nodes(nodes: &[Node]) -> usize {
 ///
 /// The `kdl` crate is given one node at a time, without its children: across blocks, its backtracking and error
 /// recovery take exponential time.
-fn parse_block(text: &str, scanner: &mut Scanner<'_>) -> Result<Vec<Node>, Vec<Failure>> {
+fn parse_block(text: &str, scanner: &mut Scanner<'_>) -> Result<Vec<Node>, Vec<SyntaxError>> {
     let mut nodes = Vec::new();
     let mut token = next_token(scanner);
     loop {
@@ -157,7 +156,11 @@ fn next_token(scanner: &mut Scanner<'_>) -> MarkedToken {
 }
 
 /// Parses the node that starts at the scanner's last token. Also returns the token that ends it.
-fn parse_node(text: &str, scanner: &mut Scanner<'_>, is_commented: bool) -> Result<(Node, MarkedToken), Vec<Failure>> {
+fn parse_node(
+    text: &str,
+    scanner: &mut Scanner<'_>,
+    is_commented: bool,
+) -> Result<(Node, MarkedToken), Vec<SyntaxError>> {
     let start = scanner.span().start;
     let mut token = next_token(scanner);
     let mut commented = 0;
@@ -207,7 +210,7 @@ fn parse_node(text: &str, scanner: &mut Scanner<'_>, is_commented: bool) -> Resu
 }
 
 /// Parses the name and entries of a node.
-fn parse_head(text: &str, start: usize, head: &str) -> Result<Node, Vec<Failure>> {
+fn parse_head(text: &str, start: usize, head: &str) -> Result<Node, Vec<SyntaxError>> {
     let span = start..start + head.len();
     if head.split(|c| c != '#').any(|run| run.len() > MAX_HASHES) {
         return Err(syntax_error(span, &format!("more than {MAX_HASHES} “#” in a row")));
@@ -220,27 +223,27 @@ fn parse_head(text: &str, start: usize, head: &str) -> Result<Node, Vec<Failure>
         failures
     })?;
     match document.nodes() {
-        [node] if node.children().is_none() => Ok(Convert { text, base: span.start }.node(node)),
+        [node] if node.children().is_none() => Ok(NodeConverter { text, base: span.start }.node(node)),
         _ => Err(syntax_error(span, "expected one node")),
     }
 }
 
-fn syntax_error(at: Range<usize>, message: &str) -> Vec<Failure> {
-    vec![Failure {
+fn syntax_error(at: Range<usize>, message: &str) -> Vec<SyntaxError> {
+    vec![SyntaxError {
         at,
         message: format!("not valid KDL: {message}"),
         help: None,
     }]
 }
 
-/// What the parser says about a statement.
-struct Failure {
+/// A syntax error in a statement.
+struct SyntaxError {
     at: Range<usize>,
     message: String,
     help: Option<String>,
 }
 
-fn parse_chunk(chunk: &str) -> Result<KdlDocument, Vec<Failure>> {
+fn parse_chunk(chunk: &str) -> Result<KdlDocument, Vec<SyntaxError>> {
     let parse = || {
         let v2 = match parse_v2(chunk) {
             Ok(document) => return Ok(document),
@@ -253,13 +256,13 @@ fn parse_chunk(chunk: &str) -> Result<KdlDocument, Vec<Failure>> {
         }
     };
     let whole = |message: &str| {
-        vec![Failure {
+        vec![SyntaxError {
             at: 0..chunk.len(),
             message: message.to_owned(),
             help: None,
         }]
     };
-    match with_roomy_stack(chunk.len(), parse) {
+    match with_large_stack(chunk.len(), parse) {
         Some(Ok(document)) => Ok(document),
         Some(Err(error)) if error.diagnostics.is_empty() => Err(whole("this is not valid KDL")),
         Some(Err(error)) => Err(error.diagnostics.into_iter().map(failure).collect()),
@@ -292,39 +295,39 @@ fn parse_v2(head: &str) -> Result<KdlDocument, kdl::KdlError> {
     KdlDocument::parse_v2(head)
 }
 
-/// Statements up to this many bytes are parsed where we are.
-const IN_PLACE: usize = 512;
-/// Stack for each byte of a longer statement: the parser goes a level deeper at every slip it recovers from, measured at
-/// up to 0.8 KiB a byte. The pages are touched only when they are needed.
-const STACK_A_BYTE: usize = 2048;
+/// Statements up to this many bytes are parsed on the current thread.
+const MAX_INLINE_BYTES: usize = 512;
+/// Stack reserved per byte of a longer statement. The parser recurses at each error that it recovers from, measured at
+/// up to 0.8 KiB per byte. Pages are touched only when needed.
+const STACK_PER_BYTE: usize = 2048;
 
-/// Runs a parser where it cannot exhaust the stack; `None` should it panic, or when there is no memory for a stack.
-fn with_roomy_stack<T: Send>(bytes: usize, parse: impl FnOnce() -> T + Send) -> Option<T> {
-    if bytes <= IN_PLACE {
+/// Runs a parser with enough stack. Returns `None` if it panics or the stack cannot be allocated.
+fn with_large_stack<T: Send>(bytes: usize, parse: impl FnOnce() -> T + Send) -> Option<T> {
+    if bytes <= MAX_INLINE_BYTES {
         return catch_unwind(AssertUnwindSafe(parse)).ok();
     }
     std::thread::scope(|scope| {
-        let thread = std::thread::Builder::new().stack_size(bytes * STACK_A_BYTE);
+        let thread = std::thread::Builder::new().stack_size(bytes * STACK_PER_BYTE);
         thread.spawn_scoped(scope, parse).ok()?.join().ok()
     })
 }
 
-/// Words that only v1 allows bare; a statement with one was meant as v1, and v1's complaint is the useful one.
+/// Whether a statement has bare keywords that only v1 allows, in which case v1's error is the useful one.
 fn looks_like_v1(chunk: &str) -> bool {
     [" true", " false", " null", "=true", "=false", "=null"]
         .iter()
         .any(|w| chunk.contains(w))
 }
 
-fn failure(d: kdl::KdlDiagnostic) -> Failure {
+fn failure(d: kdl::KdlDiagnostic) -> SyntaxError {
     let at = d.span.offset()..d.span.offset().saturating_add(d.span.len());
-    let said = d.message.unwrap_or_else(|| "syntax error".to_owned());
-    let said = said.trim_end_matches('.');
-    let mut letters = said.chars();
+    let message = d.message.unwrap_or_else(|| "syntax error".to_owned());
+    let message = message.trim_end_matches('.');
+    let mut letters = message.chars();
     let lowered = letters
         .next()
         .map_or_else(String::new, |c| c.to_lowercase().chain(letters).collect());
-    Failure {
+    SyntaxError {
         at,
         message: format!("not valid KDL: {lowered}"),
         help: d.help,
@@ -332,12 +335,12 @@ fn failure(d: kdl::KdlDiagnostic) -> Failure {
 }
 
 /// Turns the crate's nodes into ours, with spans in the whole text.
-struct Convert<'a> {
+struct NodeConverter<'a> {
     text: &'a str,
     base: usize,
 }
 
-impl Convert<'_> {
+impl NodeConverter<'_> {
     fn node(&self, node: &KdlNode) -> Node {
         let name_span = self.span(node.name().span().offset(), node.name().span().len());
         let end = self

@@ -1,4 +1,4 @@
-//! KDL as we print it: strings and words that KDL v1 and v2 both read back as they were.
+//! Quotes strings and names so that both KDL v1 and v2 parse them back unchanged.
 
 /// `text` as a quoted KDL string.
 pub(crate) fn quote(text: &str) -> String {

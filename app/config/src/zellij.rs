@@ -55,7 +55,7 @@ pub(crate) fn is_zellij_config(nodes: &[Node]) -> bool {
         || !names_mode(OWN_MODES)
             && (has_zellij_action
                 || keys.any(|key| key.value.word().contains(' '))
-                || nodes.iter().any(|node| options::is_elsewhere(&node.name)))
+                || nodes.iter().any(|node| options::is_zellij_only(&node.name)))
 }
 
 /// The keys that remain after `clear-defaults`: the leader's menus and the copy mode, which zellij has no keys for.
@@ -107,7 +107,7 @@ pub(crate) fn default_keymap(copy: CopyKeys) -> Keymap {
     keymap
 }
 
-/// Moves the keys that several modes share behind each mode's own, since the hint bar shows the first ones.
+/// Moves the keys that several modes share after each mode's own, since the hint bar shows the first ones.
 pub(crate) fn put_shared_keys_last(keymap: &mut Keymap) {
     let modes = [
         Mode::Window,

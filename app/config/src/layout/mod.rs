@@ -1,5 +1,5 @@
-//! Layouts: zellij's KDL grammar, extended by `pane kind="…"`. Reading expands templates and resolves directories; writing
-//! prints what reading gives back unchanged. Opens no pane and checks no command.
+//! Layout files: zellij's KDL grammar, extended by `pane kind="…"`. Parsing expands templates and resolves directories,
+//! but does not check commands. Written layouts parse back unchanged.
 
 mod pane;
 mod read;
@@ -12,7 +12,7 @@ use crate::diagnostic::{Diagnostic, Report};
 
 pub use write::write_layout;
 
-/// What came of a layout file.
+/// The result of parsing a layout file.
 #[derive(Debug, Clone, PartialEq)]
 pub struct LoadedLayout {
     /// The layout; `None` when there was an error.
@@ -21,8 +21,8 @@ pub struct LoadedLayout {
     pub diagnostics: Vec<Diagnostic>,
 }
 
-/// Reads a layout; `file` is its name in findings. Half a layout is no use, so that any error leaves none; parts that are
-/// understood but not supported yet are left out with a warning.
+/// Parses a layout. `file` is its name in diagnostics. Any error rejects the whole layout; unsupported parts are
+/// skipped with a warning.
 #[must_use]
 pub fn load_layout(text: &str, file: &str) -> LoadedLayout {
     let mut report = Report::new(file, text);
@@ -33,17 +33,16 @@ pub fn load_layout(text: &str, file: &str) -> LoadedLayout {
     }
 }
 
-/// Reads a layout, see [`load_layout`], and drops the warnings.
+/// Like [`load_layout`], but drops the warnings on success.
 ///
 /// # Errors
-/// The findings, when one of them is an error.
+/// All diagnostics, if any is an error.
 pub fn parse_layout(text: &str, file: &str) -> Result<LayoutSpec, Vec<Diagnostic>> {
     let loaded = load_layout(text, file);
     loaded.layout.ok_or(loaded.diagnostics)
 }
 
-/// Reads the arrangements that zellij keeps in a file of their own beside a layout (`NAME.swap.kdl`): a layout that has
-/// nothing else, see [`load_layout`].
+/// Like [`load_layout`], for zellij's swap layout files (`NAME.swap.kdl`). The result has only arrangements.
 #[must_use]
 pub fn load_arrangements(text: &str, file: &str) -> LoadedLayout {
     let mut report = Report::new(file, text);

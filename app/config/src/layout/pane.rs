@@ -1,7 +1,6 @@
-//! Reads panes of a layout: what they run, how they share their room, stacks, floating ones, and bars of zellij's, which
-//! are built in here. Knows nothing of tabs and templates.
+//! Parses a layout's panes: commands, sizes, stacks, floating panes and zellij's bar plugins.
 
-use qd_mux::{Axis, Coordinates, Dim, FloatSpec, Node as Part, OnExit, PaneLook, PaneSpec, ParseWordError};
+use qd_mux::{Axis, Coordinates, Dim, FloatSpec, Node as Part, OnExit, PaneSpec, PaneStyle, ParseWordError};
 
 use crate::{
     diagnostic::{Report, did_you_mean},
@@ -13,17 +12,17 @@ use crate::{
     tree::{Node, Value},
 };
 
-/// Bars of zellij's that are built in here.
+/// zellij's bar plugins, which the built-in bars replace.
 const BARS: &[&str] = &["tab-bar", "status-bar", "compact-bar"];
 /// A plugin pane of at most this size is a bar.
 const MAX_BAR_ROWS: u16 = 2;
 
-/// What a `children` that nothing was put into stands for.
+/// The meaning of an unfilled `children` node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Leftover {
-    /// Nothing.
+    /// Ignored.
     Dropped,
-    /// The place for panes that have none.
+    /// Receives the panes that have no slot.
     Rest,
 }
 
@@ -33,7 +32,7 @@ pub(super) struct PaneReader<'a, 'r> {
     pub(super) leftover: Leftover,
     /// The floating panes that were found among the parts.
     pub(super) floats: Vec<FloatSpec>,
-    /// The bars of zellij's that were left out, being built in here.
+    /// The number of bar plugins skipped.
     pub(super) bars: usize,
 }
 
@@ -56,7 +55,7 @@ impl PaneReader<'_, '_> {
             match child.name.as_str() {
                 "pane" => children.extend(self.pane(child, cwd)),
                 "plugin" => children.extend(self.plugin(child, None)),
-                // A template's place for panes, where nothing put any.
+                // An unfilled template placeholder.
                 "children" if self.leftover == Leftover::Dropped => {}
                 "children" => children.push(Part::Rest),
                 "floating_panes" => {
@@ -67,13 +66,13 @@ impl PaneReader<'_, '_> {
                     let help = did_you_mean(name, SETTINGS.iter().copied().chain(["pane", "children"]));
                     self.report.error(
                         child.name_span.clone(),
-                        format!("there is no “{name}” in a pane or tab"),
+                        format!("unknown node “{name}” in a pane or tab"),
                         help,
                     );
                 }
             }
         }
-        // A place for others is a group of its own, however many come.
+        // The placeholder keeps its own split, however many panes it receives.
         if children.len() < 2 && children != [Part::Rest] {
             return children.pop().map(|only| only.sized(size));
         }
@@ -104,7 +103,7 @@ impl PaneReader<'_, '_> {
         })
     }
 
-    /// A stack: the open pane is the one that says so, or the last.
+    /// Parses a stack. The pane marked `expanded` or `focus` is expanded, or else the last.
     fn stack(&mut self, node: &Node, size: Option<Dim>, cwd: Option<&str>) -> Option<Part> {
         let parts = node.children.iter().filter(|c| is_part(c));
         let open = parts.clone().position(|c| {
@@ -132,7 +131,7 @@ impl PaneReader<'_, '_> {
         for child in &node.children {
             if child.name != "pane" {
                 let help = did_you_mean(&child.name, ["pane"]);
-                let message = format!("there is no “{}” among floating panes", child.name);
+                let message = format!("unknown node “{}” in floating_panes", child.name);
                 self.report.error(child.name_span.clone(), message, help);
                 continue;
             }
@@ -168,14 +167,15 @@ impl PaneReader<'_, '_> {
         }
     }
 
-    /// A setting that is written as a word of its own kind.
+    /// Parses a setting with `FromStr`.
     fn worded<T: std::str::FromStr<Err = ParseWordError>>(&mut self, node: &Node, name: &str) -> Option<T> {
         let entry = setting(node, name)?;
         match entry.value.word().parse() {
             Ok(v) => Some(v),
             Err(e) => {
-                let message = format!("“{name}” cannot be “{}”", e.value);
-                self.report.error(entry.span.clone(), message, Some(e.expected));
+                let message = format!("invalid value “{}” for “{name}”", e.value);
+                let help = format!("expected {}", e.expected);
+                self.report.error(entry.span.clone(), message, Some(help));
                 None
             }
         }
@@ -218,13 +218,13 @@ impl PaneReader<'_, '_> {
         spec
     }
 
-    /// The block of an engine's pane: whatever is no setting is the engine's.
+    /// Passes the nodes that are not pane settings to the engine as arguments.
     fn engine_args(&mut self, node: &Node, spec: &mut PaneSpec) {
         for child in node.children.iter().filter(|c| is_part(c)) {
             let mut values = child.args();
             match (values.next(), values.next(), child.children.is_empty()) {
                 (Some(value), None, true) => {
-                    // What is said several times, such as drives, is a list with one on each line.
+                    // A repeated setting, such as drives, becomes a newline-separated list.
                     let word = value.value.word();
                     let joined = match spec.args.remove(&child.name) {
                         Some(before) => format!("{before}\n{word}"),
@@ -240,7 +240,7 @@ impl PaneReader<'_, '_> {
         }
     }
 
-    /// What any pane may say of itself.
+    /// Parses the settings common to all kinds of pane.
     fn rest(&mut self, node: &Node, spec: &mut PaneSpec) {
         if setting(node, PaneSpec::RECORD).is_some() && !self.flag(node, PaneSpec::RECORD) {
             spec.args.insert(PaneSpec::RECORD.to_owned(), "false".to_owned());
@@ -251,7 +251,7 @@ impl PaneReader<'_, '_> {
         if let Some(file) = self.text(node, "edit").filter(|_| spec.kind == PaneSpec::TERMINAL) {
             spec.args.insert(PaneSpec::EDIT.to_owned(), file);
         }
-        spec.look = PaneLook {
+        spec.look = PaneStyle {
             borderless: self.flag(node, "borderless"),
             fg: self.worded(node, "default_fg"),
             bg: self.worded(node, "default_bg"),
@@ -259,7 +259,7 @@ impl PaneReader<'_, '_> {
         };
     }
 
-    /// A plugin: the bars are ours, of others a pane says what is missing.
+    /// Drops a bar plugin, and replaces any other plugin with a placeholder pane.
     fn plugin(&mut self, node: &Node, size: Option<Dim>) -> Option<Part> {
         let location = setting(node, "location").map(|e| e.value.word()).unwrap_or_default();
         let name = location.strip_prefix("zellij:").unwrap_or(&location).to_owned();
@@ -270,19 +270,13 @@ impl PaneReader<'_, '_> {
         if matches!(size, Some(Dim::Cells(..=MAX_BAR_ROWS))) {
             self.bars += 1;
             let help = Some("the built-in bars take its place".to_owned());
-            self.report.warning(
-                node.span.clone(),
-                format!("the plugin “{name}” does not exist here"),
-                help,
-            );
+            self.report
+                .warning(node.span.clone(), format!("the plugin “{name}” is not supported"), help);
             return None;
         }
         let help = Some("an empty pane takes its place".to_owned());
-        self.report.warning(
-            node.span.clone(),
-            format!("the plugin “{name}” does not exist here"),
-            help,
-        );
+        self.report
+            .warning(node.span.clone(), format!("the plugin “{name}” is not supported"), help);
         let args = [("location".to_owned(), location)].into();
         let spec = PaneSpec {
             kind: "plugin".to_owned(),
@@ -307,8 +301,11 @@ impl PaneReader<'_, '_> {
             word => {
                 let help = did_you_mean(word, ["vertical", "horizontal"])
                     .unwrap_or_else(|| "write \"vertical\" (side by side) or \"horizontal\"".to_owned());
-                self.report
-                    .error(entry.span.clone(), format!("a split cannot be “{word}”"), Some(help));
+                self.report.error(
+                    entry.span.clone(),
+                    format!("invalid split direction “{word}”"),
+                    Some(help),
+                );
                 Axis::Column
             }
         }
@@ -330,8 +327,8 @@ impl PaneReader<'_, '_> {
             _ => None,
         };
         if dim.is_none() {
-            let help = Some("write a number of cells, or a part such as \"50%\"".to_owned());
-            self.report.error(entry.span.clone(), "this is no size", help);
+            let help = Some("write a number of cells, or a percentage such as \"50%\"".to_owned());
+            self.report.error(entry.span.clone(), "invalid size", help);
         }
         dim
     }
@@ -355,7 +352,7 @@ impl PaneReader<'_, '_> {
         if value.is_none() {
             let help = Some("write #true or #false".to_owned());
             self.report
-                .error(entry.span.clone(), format!("“{name}” is a switch"), help);
+                .error(entry.span.clone(), format!("“{name}” must be a boolean"), help);
         }
         value.is_some_and(|t| t.is_on())
     }

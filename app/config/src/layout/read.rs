@@ -1,7 +1,10 @@
-//! Reads a layout from its tree. What a pane may say is listed once, in [`is_setting`]; a setting may stand as a property
-//! or in the block, as zellij allows.
+//! Converts a KDL tree to a layout. [`is_setting`] defines the pane settings. As in zellij, each can be a property or a
+//! child node.
 
-use qd_mux::{Coordinates, Fit, LayoutSpec, Node as Part, PaneSpec, Rule, RuleKind, Sight, SwapLayout, TabSpec};
+use qd_mux::{
+    Coordinates, FloatVisibility, LayoutSpec, Node as Part, PaneCountRange, PaneSpec, Rule, RuleKind, SwapLayout,
+    TabSpec,
+};
 
 use crate::{
     diagnostic::{Report, did_you_mean},
@@ -39,11 +42,11 @@ pub(super) const SETTINGS: &[&str] = &[
 /// Settings of floating panes alone.
 pub(super) const FLOATING: &[&str] = &["x", "y", "width", "height", "pinned"];
 
-/// For how many panes an arrangement is.
+/// Properties that limit an arrangement's pane count.
 const COUNTS: &[&str] = &["min_panes", "max_panes", "exact_panes"];
 
 /// Parts of a layout that are not tabs or panes.
-const BESIDE: &[&str] = &[
+const LAYOUT_NODES: &[&str] = &[
     "cwd",
     "default_tab_template",
     "pane_template",
@@ -56,7 +59,7 @@ const BESIDE: &[&str] = &[
     "alert",
 ];
 
-/// The most tabs and the most panes a layout may open.
+/// Maximum tabs in a layout.
 const MAX_TABS: usize = 256;
 
 pub(super) fn is_setting(name: &str) -> bool {
@@ -71,7 +74,7 @@ pub(super) fn layout(text: &str, report: &mut Report<'_>) -> Option<LayoutSpec> 
         if node.name != "layout" {
             beside_layout(node, report);
         } else if found.is_some() {
-            report.error(node.name_span.clone(), "a file holds one layout", None);
+            report.error(node.name_span.clone(), "a file may contain only one layout", None);
         } else {
             found = Some(node);
         }
@@ -100,17 +103,21 @@ pub(super) fn swaps(text: &str, report: &mut Report<'_>) -> LayoutSpec {
     layout
 }
 
-/// What may stand beside a layout in zellij's files: options, which are not the layout's business.
+/// Reports a top-level node other than `layout`. zellij allows options there, so those only get a warning.
 fn beside_layout(node: &Node, report: &mut Report<'_>) {
     let is_option = crate::options::options().any(|(name, _)| name == node.name)
-        || crate::options::is_elsewhere(&node.name)
+        || crate::options::is_zellij_only(&node.name)
         || node.name == "keybinds";
     if is_option {
         let message = format!("“{}” in a layout has no effect", node.name);
         report.warning(node.name_span.clone(), message, Some("put it in config.kdl".to_owned()));
     } else {
         let help = did_you_mean(&node.name, ["layout"]);
-        report.error(node.name_span.clone(), format!("“{}” is no layout", node.name), help);
+        report.error(
+            node.name_span.clone(),
+            format!("unknown node “{}”: expected “layout”", node.name),
+            help,
+        );
     }
 }
 
@@ -128,7 +135,7 @@ fn tabs(node: &Node, report: &mut Report<'_>) -> LayoutSpec {
             loose.push(child.clone());
         } else {
             match name {
-                // Those of a layout without tabs belong to the one that its panes share.
+                // Without tabs, they belong to the implicit tab.
                 "floating_panes" => loose.push(child.clone()),
                 _ => beside_tabs(child, &templates, &mut layout, report),
             }
@@ -137,10 +144,14 @@ fn tabs(node: &Node, report: &mut Report<'_>) -> LayoutSpec {
     layout.new_tab = new_tab(node, &templates, cwd.as_deref(), report);
     if let (Some(first), false) = (loose.first(), layout.tabs.is_empty()) {
         let help = Some("put it in one of the tabs".to_owned());
-        report.error(first.name_span.clone(), "a pane cannot stand beside tabs", help);
+        report.error(
+            first.name_span.clone(),
+            "a layout with tabs cannot have top-level panes",
+            help,
+        );
     }
     if layout.tabs.is_empty() {
-        // Panes without a tab share one; its direction may be said on the layout.
+        // Panes without a tab share an implicit one, which takes the layout's split direction.
         let entries = node
             .entries
             .iter()
@@ -166,7 +177,7 @@ fn tabs(node: &Node, report: &mut Report<'_>) -> LayoutSpec {
     layout
 }
 
-/// What tabs that are opened later begin with, when that is more than a shell.
+/// Returns the template for new tabs, unless it is just a shell.
 fn new_tab(layout: &Node, templates: &Templates, cwd: Option<&str>, report: &mut Report<'_>) -> Option<TabSpec> {
     let empty = Node {
         name: "tab".to_owned(),
@@ -195,7 +206,7 @@ fn beside_tabs(node: &Node, templates: &Templates, layout: &mut LayoutSpec, repo
             for child in &node.children {
                 let known = child.name == "tab" || templates.tab_names().any(|t| t == child.name);
                 if !known {
-                    let message = format!("there is no “{}” in a swap_tiled_layout", child.name);
+                    let message = format!("unknown node “{}” in a swap_tiled_layout", child.name);
                     let help = did_you_mean(&child.name, templates.tab_names().chain(["tab"]));
                     report.error(child.name_span.clone(), message, help);
                     continue;
@@ -210,7 +221,7 @@ fn beside_tabs(node: &Node, templates: &Templates, layout: &mut LayoutSpec, repo
         "swap_floating_layout" => {
             let forms = node.children.iter().filter_map(|child| {
                 if child.name != "floating_panes" {
-                    let message = format!("there is no “{}” in a swap_floating_layout", child.name);
+                    let message = format!("unknown node “{}” in a swap_floating_layout", child.name);
                     let help = did_you_mean(&child.name, ["floating_panes"]);
                     report.error(child.name_span.clone(), message, help);
                     return None;
@@ -224,11 +235,15 @@ fn beside_tabs(node: &Node, templates: &Templates, layout: &mut LayoutSpec, repo
         }
         "pipe" => layout.rules.push(rule(RuleKind::Pipe, node, report)),
         "alert" => layout.rules.push(rule(RuleKind::Alert, node, report)),
-        name if BESIDE.contains(&name) => {}
+        name if LAYOUT_NODES.contains(&name) => {}
         name => {
-            let known = BESIDE.iter().copied().chain(["tab", "pane"]);
+            let known = LAYOUT_NODES.iter().copied().chain(["tab", "pane"]);
             let help = did_you_mean(name, known.chain(templates.pane_names()).chain(templates.tab_names()));
-            report.error(node.name_span.clone(), format!("a layout has no “{name}”"), help);
+            report.error(
+                node.name_span.clone(),
+                format!("unknown node “{name}” in a layout"),
+                help,
+            );
         }
     }
 }
@@ -236,7 +251,7 @@ fn beside_tabs(node: &Node, templates: &Templates, layout: &mut LayoutSpec, repo
 /// A pipe or an alert. What its settings' values mean is checked by the session, which knows the engines.
 fn rule(kind: RuleKind, node: &Node, report: &mut Report<'_>) -> Rule {
     let known: Vec<&str> = kind.settings().iter().map(|a| a.name).collect();
-    check_settings(node, &known, &format!("rule “{}”", kind.word()), report);
+    check_settings(node, &known, kind.word(), report);
     if let Some(child) = node.children.first() {
         report.error(child.span.clone(), format!("“{}” takes no block", kind.word()), None);
     }
@@ -258,8 +273,8 @@ fn swap_name(node: &Node, at: usize) -> String {
     setting(node, "name").map_or_else(|| format!("layout {}", at + 1), |e| e.value.word())
 }
 
-/// For how many panes an arrangement is; `bars` of them are built in here.
-fn fit(node: &Node, bars: usize, report: &mut Report<'_>) -> Fit {
+/// Parses an arrangement's pane count range, subtracting `bars`, which zellij counts as panes.
+fn fit(node: &Node, bars: usize, report: &mut Report<'_>) -> PaneCountRange {
     let mut count = |name: &str| {
         let (_, entry) = node.props().find(|(k, _)| *k == name)?;
         let found = match entry.value {
@@ -272,13 +287,13 @@ fn fit(node: &Node, bars: usize, report: &mut Report<'_>) -> Fit {
         found.map(|n| n.saturating_sub(bars))
     };
     let exact = count("exact_panes");
-    Fit {
+    PaneCountRange {
         least: exact.or_else(|| count("min_panes")).unwrap_or(0),
         most: exact.or_else(|| count("max_panes")).unwrap_or(usize::MAX),
     }
 }
 
-fn tiled_form(node: &Node, templates: &Templates, report: &mut Report<'_>) -> (Fit, Part) {
+fn tiled_form(node: &Node, templates: &Templates, report: &mut Report<'_>) -> (PaneCountRange, Part) {
     let mut plain = node.clone();
     plain
         .entries
@@ -287,20 +302,20 @@ fn tiled_form(node: &Node, templates: &Templates, report: &mut Report<'_>) -> (F
     check_settings(&expanded, &["name", "split_direction"], "arrangement", report);
     let mut reader = PaneReader::new(report, Leftover::Rest);
     let axis = reader.axis(&expanded);
-    // One that says nothing puts them in a line.
+    // An empty arrangement puts all panes in one split.
     let root = reader.group(&expanded, axis, None, None).unwrap_or(Part::Rest);
     let bars = reader.bars;
     (fit(node, bars, report), root)
 }
 
-fn floating_form(node: &Node, report: &mut Report<'_>) -> (Fit, Vec<Coordinates>) {
+fn floating_form(node: &Node, report: &mut Report<'_>) -> (PaneCountRange, Vec<Coordinates>) {
     let fit = fit(node, 0, report);
     let mut reader = PaneReader::new(report, Leftover::Dropped);
     let panes = node.children.iter().map(|child| reader.coordinates(child));
     (fit, panes.collect())
 }
 
-/// What a node says of `name`, as a property or in its block; the property wins.
+/// Returns the setting `name`, from a property or else a child node.
 pub(super) fn setting<'n>(node: &'n Node, name: &str) -> Option<&'n Entry> {
     let property = node.props().find(|(key, _)| *key == name).map(|(_, e)| e);
     property.or_else(|| {
@@ -312,7 +327,7 @@ pub(super) fn setting<'n>(node: &'n Node, name: &str) -> Option<&'n Entry> {
 }
 
 fn tab(node: &Node, cwd: Option<&str>, report: &mut Report<'_>) -> TabSpec {
-    const OF_TABS: &[&str] = &["name", "focus", "cwd", "split_direction", "hide_floating_panes"];
+    const TAB_SETTINGS: &[&str] = &["name", "focus", "cwd", "split_direction", "hide_floating_panes"];
     let mut checked = node.clone();
     if let Some(at) = checked
         .entries
@@ -325,7 +340,7 @@ fn tab(node: &Node, cwd: Option<&str>, report: &mut Report<'_>) -> TabSpec {
             None,
         );
     }
-    check_settings(&checked, OF_TABS, "tab", report);
+    check_settings(&checked, TAB_SETTINGS, "tab", report);
     let mut reader = PaneReader::new(report, Leftover::Dropped);
     let cwd = joined(cwd, setting(node, "cwd").map(|e| e.value.word()));
     let axis = reader.axis(node);
@@ -335,7 +350,11 @@ fn tab(node: &Node, cwd: Option<&str>, report: &mut Report<'_>) -> TabSpec {
         name: reader.text(node, "name"),
         focus: reader.flag(node, "focus"),
         root: root.unwrap_or_else(|| shell(cwd)),
-        sight: if hidden { Sight::Hidden } else { Sight::Shown },
+        sight: if hidden {
+            FloatVisibility::Hidden
+        } else {
+            FloatVisibility::Shown
+        },
         floats: reader.floats,
     }
 }
@@ -351,7 +370,7 @@ fn shell(cwd: Option<String>) -> Part {
     }
 }
 
-/// `inner` seen from `outer`: a relative directory continues the one around it.
+/// Resolves the directory `inner` relative to `outer`.
 pub(super) fn joined(outer: Option<&str>, inner: Option<String>) -> Option<String> {
     match (outer, inner) {
         (Some(outer), Some(inner)) if !inner.starts_with(['/', '~', '$']) => {
@@ -365,13 +384,13 @@ pub(super) fn check_settings(node: &Node, known: &[&str], what: &str, report: &m
     for (key, entry) in node.props() {
         if !known.contains(&key) {
             let help = did_you_mean(key, known.iter().copied());
-            report.error(entry.span.clone(), format!("a {what} has no “{key}”"), help);
+            report.error(entry.span.clone(), format!("unknown {what} setting “{key}”"), help);
         }
     }
     if let Some(extra) = node.args().next() {
         report.error(
             extra.span.clone(),
-            format!("a {what} takes no value without a name"),
+            format!("unexpected {what} argument: expected name=value"),
             None,
         );
     }
@@ -382,7 +401,7 @@ pub(super) fn check_settings(node: &Node, known: &[&str], what: &str, report: &m
     for child in misplaced {
         report.error(
             child.name_span.clone(),
-            format!("a {what} has no “{}”", child.name),
+            format!("unknown {what} setting “{}”", child.name),
             None,
         );
     }

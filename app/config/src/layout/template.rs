@@ -1,5 +1,5 @@
-//! Templates of a layout: `pane_template`, `tab_template` and `default_tab_template`, expanded as text trees before anything
-//! is read from them. Expansion is bounded, since a template may use another.
+//! Expands `pane_template`, `tab_template` and `default_tab_template` on the KDL tree, before it is interpreted.
+//! Expansion is bounded, since templates can use each other.
 
 use std::{cell::Cell, collections::BTreeMap};
 
@@ -50,12 +50,12 @@ impl Templates {
         found
     }
 
-    /// The names that may stand in place of `pane`.
+    /// Returns the names usable in place of `pane`.
     pub(super) fn pane_names(&self) -> impl Iterator<Item = &str> {
         self.panes.keys().map(String::as_str)
     }
 
-    /// The names that may stand in place of `tab`.
+    /// Returns the names usable in place of `tab`.
     pub(super) fn tab_names(&self) -> impl Iterator<Item = &str> {
         self.tabs.keys().map(String::as_str)
     }
@@ -65,12 +65,12 @@ impl Templates {
         self.default_tab.is_some()
     }
 
-    /// A tab with a template of its own laid under it, and every pane template in it expanded.
+    /// Expands a tab with the given template, including its pane templates.
     pub(super) fn over(&self, template: &Node, node: &Node, report: &mut Report<'_>) -> Node {
         self.build_tab(Some(template), node, report)
     }
 
-    /// A tab with its template laid under it and every pane template in it expanded.
+    /// Expands a tab with its named or the default template, including its pane templates.
     pub(super) fn tab(&self, node: &Node, report: &mut Report<'_>) -> Node {
         self.build_tab(self.tabs.get(&node.name).or(self.default_tab.as_ref()), node, report)
     }
@@ -137,16 +137,16 @@ fn too_large(node: &Node, report: &mut Report<'_>) {
     report.error(node.name_span.clone(), message, None);
 }
 
-/// `use_site` with what `template` says where it says nothing itself; its panes go where the template says `children`.
+/// Merges `template` into `use_site`, whose own settings win. Its panes replace the template's `children` node.
 fn overlay(template: &Node, use_site: &Node, name: &str) -> Node {
     let (panes, settings): (Vec<Node>, Vec<Node>) = use_site.children.iter().cloned().partition(is_part);
-    let said = |key: &str| {
+    let is_set = |key: &str| {
         settings.iter().any(|s| s.name == key) || use_site.entries.iter().any(|e| e.key.as_deref() == Some(key))
     };
     let mut node = use_site.clone();
     node.name = name.to_owned();
     for entry in &template.entries {
-        if entry.key.as_deref().is_none_or(|k| !said(k)) {
+        if entry.key.as_deref().is_none_or(|k| !is_set(k)) {
             node.entries.push(entry.clone());
         }
     }
@@ -154,7 +154,7 @@ fn overlay(template: &Node, use_site: &Node, name: &str) -> Node {
     let mut body: Vec<Node> = template
         .children
         .iter()
-        .filter(|c| is_part(c) || !said(&c.name))
+        .filter(|c| is_part(c) || !is_set(&c.name))
         .cloned()
         .collect();
     let split = use_site
@@ -162,7 +162,7 @@ fn overlay(template: &Node, use_site: &Node, name: &str) -> Node {
         .find(|(k, _)| *k == "split_direction")
         .map(|(_, e)| e.clone());
     if place(&mut body, &panes, split.as_ref(), use_site) {
-        // The direction of the panes is that of their own group now, not of the template around it.
+        // The use site's direction now applies to the inner split, so restore the template's.
         if split.is_some() {
             node.entries.retain(|e| e.key.as_deref() != Some("split_direction"));
             node.entries.extend(
@@ -180,7 +180,7 @@ fn overlay(template: &Node, use_site: &Node, name: &str) -> Node {
     node
 }
 
-/// Whether a node is a part of the screen, not a setting of the node it stands in.
+/// Whether a node is a child pane rather than a setting.
 pub(super) fn is_part(node: &Node) -> bool {
     !super::read::is_setting(&node.name)
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 use qd_mux::{
-    Axis, Coordinates, Dim, Fit, FloatSpec, LayoutSpec, Measure, Node, OnExit, PaneLook, PaneSpec, Rgb, Sight,
-    SwapLayout, TabSpec,
+    Axis, Coordinates, Dim, FloatSpec, FloatVisibility, LayoutSpec, Measure, Node, OnExit, PaneCountRange, PaneSpec,
+    PaneStyle, Rgb, SwapLayout, TabSpec,
 };
 
 use super::*;
@@ -169,7 +169,7 @@ fn built_in_layouts_read_clean_and_have_a_shell() {
     }
     let only = TabSpec::default();
     assert_eq!(read(builtin_layout("single").unwrap()).tabs, [only]);
-    // Without its engine a pane says so; the shell is always there, and has the focus.
+    // Engine panes may be unavailable, but the shell always exists and has the focus.
     let default = read(builtin_layout("default").unwrap());
     let names: Vec<_> = default.tabs.iter().map(|t| t.name.as_deref().unwrap()).collect();
     assert_eq!(names, ["console", "traffic", "cluster", "vm"]);
@@ -211,7 +211,7 @@ layout {
     assert!(
         loaded.diagnostics[0]
             .message
-            .contains("“welcome-screen” does not exist here")
+            .contains("“welcome-screen” is not supported")
     );
 }
 
@@ -314,10 +314,10 @@ fn arrangements_are_for_numbers_of_panes_without_the_bars() {
         name: "vertical".to_owned(),
         forms: vec![
             (
-                Fit { least: 0, most: 3 },
+                PaneCountRange { least: 0, most: 3 },
                 split(Axis::Row, vec![pane(PaneSpec::default()), rest]),
             ),
-            (Fit { least: 4, most: 4 }, stack),
+            (PaneCountRange { least: 4, most: 4 }, stack),
         ],
     };
     assert_eq!(layout.swap_tiled, [vertical]);
@@ -327,7 +327,10 @@ fn arrangements_are_for_numbers_of_panes_without_the_bars() {
         width: Some(Measure::Percent(90)),
         height: Some(Measure::Percent(90)),
     };
-    assert_eq!(layout.swap_floating[0].forms, [(Fit { least: 0, most: 2 }, vec![wide])]);
+    assert_eq!(
+        layout.swap_floating[0].forms,
+        [(PaneCountRange { least: 0, most: 2 }, vec![wide])]
+    );
     assert_eq!(layout.swap_floating[1].name, "layout 2");
     let wrong =
         "swap_tiled_layout { pane; }\nswap_floating_layout { tab; }\nswap_tiled_layout { tab max_panes=\"x\"; }";
@@ -361,14 +364,14 @@ layout {
         unreachable!()
     };
     assert_eq!(spec.args[PaneSpec::EDIT], "README.md");
-    let look = PaneLook {
+    let look = PaneStyle {
         borderless: true,
         bg: Some(Rgb(0, 0x1a, 0x3a)),
         fg: None,
         unsynced: true,
     };
     assert_eq!(spec.look, look);
-    assert_eq!((tab.floats.len(), tab.sight), (2, Sight::Hidden));
+    assert_eq!((tab.floats.len(), tab.sight), (2, FloatVisibility::Hidden));
     assert_eq!(tab.floats[0].at.width, Some(Measure::Cells(20)));
     assert!(tab.floats[0].pinned && tab.floats[0].spec.command.is_some());
     let new = layout.new_tab.unwrap();
@@ -450,10 +453,10 @@ fn any_spec() -> impl Strategy<Value = PaneSpec> {
             cwd,
             on_exit: if close { OnExit::Close } else { OnExit::Hold },
             args,
-            look: PaneLook {
+            look: PaneStyle {
                 borderless: close,
                 fg: Some(Rgb(1, 2, 255)).filter(|_| close),
-                ..PaneLook::default()
+                ..PaneStyle::default()
             },
         })
 }
@@ -495,7 +498,7 @@ fn any_tab() -> impl Strategy<Value = TabSpec> {
         focus,
     });
     let floats = prop_oneof![2 => Just(Vec::new()), 1 => prop::collection::vec(float, 1..3)];
-    let sight = prop::sample::select(vec![Sight::Shown, Sight::Hidden]);
+    let sight = prop::sample::select(vec![FloatVisibility::Shown, FloatVisibility::Hidden]);
     (prop::option::of("\\PC{0,6}"), any::<bool>(), any_node(), floats, sight).prop_map(
         |(name, focus, root, floats, sight)| TabSpec {
             name,

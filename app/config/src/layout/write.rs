@@ -1,6 +1,6 @@
 //! Prints a layout so that reading it gives the same layout back.
 
-use qd_mux::{Axis, Coordinates, Dim, Fit, LayoutSpec, Node, OnExit, PaneSpec, Sight, TabSpec};
+use qd_mux::{Axis, Coordinates, Dim, FloatVisibility, LayoutSpec, Node, OnExit, PaneCountRange, PaneSpec, TabSpec};
 
 use crate::{
     layout::read::is_setting,
@@ -57,7 +57,7 @@ pub fn write_layout(layout: &LayoutSpec) -> String {
     out
 }
 
-fn counts(fit: Fit, out: &mut String) {
+fn counts(fit: PaneCountRange, out: &mut String) {
     if fit.least > 0 {
         out.push_str(&format!(" min_panes={}", fit.least));
     }
@@ -83,7 +83,7 @@ fn write_tab(word: &str, tab: &TabSpec, out: &mut String) {
     if tab.focus {
         out.push_str(" focus=#true");
     }
-    if tab.sight == Sight::Hidden {
+    if tab.sight == FloatVisibility::Hidden {
         out.push_str(" hide_floating_panes=#true");
     }
     write_root(&tab.root, 1, out);
@@ -105,7 +105,7 @@ fn write_tab(word: &str, tab: &TabSpec, out: &mut String) {
     out.push_str("    }\n");
 }
 
-/// The rest of a tab's line, and its panes; the block stays open.
+/// Writes the rest of a tab's line and its panes, leaving the block open.
 fn write_root(root: &Node, depth: usize, out: &mut String) {
     match root {
         Node::Split { axis, children, .. } => {

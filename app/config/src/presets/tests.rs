@@ -1,9 +1,9 @@
-//! The preset files against the law of the keys and against their plain tables.
+//! Checks the preset files against the key binding rules and their generated tables.
 
 use super::*;
 use crate::{diagnostic::Report, tree};
 
-/// A preset's file read as a person's file would be, laid over nothing.
+/// Parses a preset's file into an empty keymap.
 fn from_file(name: &str) -> Keymap {
     let mut report = Report::new(name, text(name).unwrap());
     let nodes = tree::parse(text(name).unwrap(), &mut report);
@@ -21,7 +21,7 @@ fn from_file(name: &str) -> Keymap {
     keymap
 }
 
-/// The module of a preset's table.
+/// Generates the source of a preset's table.
 fn spell(name: &str, keymap: &Keymap) -> String {
     let mut out = format!(
         "//! The keys of the preset `{name}` as plain words. Written by the test `tables_hold_what_the_files_say` with\n\
@@ -196,6 +196,6 @@ fn the_default_leader_menu_is_the_documented_one() {
         let binding = keymap.get(Mode::Leader, &chord.parse().unwrap()).unwrap();
         assert_eq!(binding.actions[0].words().join(" "), action, "{chord}");
     }
-    // A key that is promised to later work stays free.
+    // This key is reserved.
     assert!(keymap.get(Mode::Leader, &"f".parse().unwrap()).is_none());
 }
