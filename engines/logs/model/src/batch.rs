@@ -1,4 +1,4 @@
-//! Batches: what flows.
+//! Batches, the unit of data flow in a pipeline.
 
 use std::{ops::Range, sync::Arc};
 
@@ -8,12 +8,12 @@ use vrl::path::OwnedValuePath;
 
 use crate::{Docs, Finalizers, LogEvent, MetricBatch, Value};
 
-/// Events in a batch, at the most.
+/// The maximum number of events in a batch.
 pub const MAX_BATCH_EVENTS: usize = 1000;
 /// Bytes in a batch beyond which a source starts a new one (a single event may be larger).
 pub const MAX_BATCH_BYTES: usize = 256 * 1024;
 
-/// What kind of event a batch holds, or a port carries.
+/// The kind of event that a batch holds or a port carries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum EventKind {
     /// Log events.
@@ -24,7 +24,7 @@ pub enum EventKind {
     Trace,
 }
 
-/// Events that flow together.
+/// A batch of events of one kind.
 #[derive(Debug, Clone)]
 pub enum Batch {
     /// Log events, or traces.
@@ -34,7 +34,7 @@ pub enum Batch {
 }
 
 impl Batch {
-    /// How many events.
+    /// Returns the number of events.
     pub fn len(&self) -> usize {
         match self {
             Batch::Logs(b) => b.len(),
@@ -42,12 +42,12 @@ impl Batch {
         }
     }
 
-    /// Whether there are none.
+    /// Returns whether the batch has no events.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// What kind they are.
+    /// Returns the kind of the events.
     pub fn kind(&self) -> EventKind {
         match self {
             Batch::Logs(b) => b.kind,
@@ -55,7 +55,7 @@ impl Batch {
         }
     }
 
-    /// About how many bytes of memory they hold: what byte credits count.
+    /// Estimates the memory used in bytes, as counted against byte limits.
     pub fn size(&self) -> usize {
         match self {
             Batch::Logs(b) => b.size(),
@@ -63,7 +63,7 @@ impl Batch {
         }
     }
 
-    /// Who waits to hear of them.
+    /// Returns the acknowledgement tokens.
     pub fn finalizers(&self) -> &Finalizers {
         match self {
             Batch::Logs(b) => &b.finalizers,
@@ -71,7 +71,7 @@ impl Batch {
         }
     }
 
-    /// Who waits to hear of them, to add to or take from.
+    /// Returns the acknowledgement tokens mutably.
     pub fn finalizers_mut(&mut self) -> &mut Finalizers {
         match self {
             Batch::Logs(b) => &mut b.finalizers,
@@ -80,20 +80,20 @@ impl Batch {
     }
 }
 
-/// What all lines of a batch have in common: what a source adds to each event.
+/// The fields that a source adds to every event of a batch.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Origin {
     /// The id of the source component.
     pub source: Arc<str>,
     /// The source's `type`, as in the event's `source_type`.
     pub source_type: &'static str,
-    /// Where the line's text goes (`log_schema.message_key`, `.message`).
+    /// The path of the line's text (`log_schema.message_key`, `.message`).
     pub message: OwnedValuePath,
-    /// Where the time of reading goes; `None` for sources that add none.
+    /// The path of the read timestamp; `None` for sources that add none.
     pub timestamp: Option<OwnedValuePath>,
-    /// Where the line's offset goes (`offset_key`).
+    /// The path of the line's offset (`offset_key`).
     pub offset: Option<OwnedValuePath>,
-    /// What else each event gets, such as `file`, `host`, `source_type`: paths and values, added in this order.
+    /// Other fields, such as `file`, `host` and `source_type`, inserted in this order.
     pub fields: Vec<(OwnedValuePath, Value)>,
 }
 
@@ -113,11 +113,11 @@ pub struct Line {
 pub struct Lines {
     /// The bytes.
     pub block: Bytes,
-    /// Where the lines are.
+    /// The positions of the lines in `block`.
     pub lines: Vec<Line>,
-    /// When they were read.
+    /// The time at which the block was read.
     pub read_at: DateTime<Utc>,
-    /// What they have in common.
+    /// The fields shared by all lines.
     pub origin: Arc<Origin>,
 }
 
@@ -130,7 +130,7 @@ impl Lines {
             .unwrap_or_default()
     }
 
-    /// Line `i` as the event the source would have made of it.
+    /// Builds the event for line `i`.
     pub fn value(&self, i: usize) -> Value {
         let o = &self.origin;
         let mut value = Value::Object(Default::default());
@@ -157,25 +157,25 @@ impl Lines {
     }
 }
 
-/// The events of a batch in the cheapest form that says the same.
+/// The events of a batch, in the cheapest equivalent representation.
 #[derive(Debug, Clone)]
 pub enum Rows {
-    /// As they were read.
+    /// Raw lines.
     Lines(Lines),
-    /// Text with a table of fields.
+    /// JSON text with a field index.
     Docs(Docs),
-    /// As values.
+    /// VRL values.
     Events(Vec<LogEvent>),
 }
 
-/// Log events that flow together.
+/// A batch of log events or traces.
 #[derive(Debug, Clone)]
 pub struct LogBatch {
     /// The events.
     pub rows: Rows,
     /// [`EventKind::Log`] or [`EventKind::Trace`].
     pub kind: EventKind,
-    /// Who waits to hear of them.
+    /// The acknowledgement tokens.
     pub finalizers: Finalizers,
 }
 
@@ -198,7 +198,7 @@ impl LogBatch {
         }
     }
 
-    /// How many events.
+    /// Returns the number of events.
     pub fn len(&self) -> usize {
         match &self.rows {
             Rows::Lines(l) => l.lines.len(),
@@ -207,12 +207,12 @@ impl LogBatch {
         }
     }
 
-    /// Whether there are none.
+    /// Returns whether the batch has no events.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// About how many bytes of memory they hold.
+    /// Estimates the memory used in bytes.
     pub fn size(&self) -> usize {
         match &self.rows {
             Rows::Lines(l) => {
@@ -227,7 +227,7 @@ impl LogBatch {
         }
     }
 
-    /// The events as values, made if they are not there yet.
+    /// Converts the rows to values if necessary, and returns them.
     pub fn to_events(&mut self) -> &mut Vec<LogEvent> {
         let made = match &self.rows {
             Rows::Events(_) => None,
@@ -243,7 +243,7 @@ impl LogBatch {
         }
     }
 
-    /// The events as values, and who waits for them.
+    /// Converts the batch into values and its acknowledgement tokens.
     pub fn into_events(mut self) -> (Vec<LogEvent>, Finalizers) {
         let events = std::mem::take(self.to_events());
         (events, self.finalizers)
@@ -270,7 +270,7 @@ impl LogBatch {
         }
     }
 
-    /// A part of the events with everybody who waits for the whole.
+    /// Copies a range of the events, with clones of all acknowledgement tokens.
     pub fn slice(&self, range: Range<usize>) -> LogBatch {
         let rows = match &self.rows {
             Rows::Lines(l) => Rows::Lines(Lines {
@@ -292,7 +292,7 @@ impl LogBatch {
     }
 }
 
-/// About how many bytes of memory a value holds.
+/// Estimates the memory used by a value in bytes.
 pub fn value_size(value: &Value) -> usize {
     size_of::<Value>()
         + match value {

@@ -1,11 +1,10 @@
-//! The catalogue: which components there are, by the name of their `type`.
+//! The registry of component types, by `type` name.
 
 use qd_logs_config::{ConfigError, Node};
 
 use crate::{SinkConfig, SourceConfig, TransformConfig};
 
-/// Reads the configuration of one kind of component. The node is the component's table without `type`, `inputs` and the
-/// keys the pipeline itself reads.
+/// Parses a component's table, from which `type`, `inputs` and the other pipeline-level keys have been removed.
 pub type Parse<T> = fn(&Node) -> Result<Box<T>, ConfigError>;
 
 /// A kind of component.
@@ -13,7 +12,7 @@ pub type Parse<T> = fn(&Node) -> Result<Box<T>, ConfigError>;
 pub struct Entry<T: ?Sized> {
     /// The name of its `type`.
     pub name: &'static str,
-    /// What it does, in a line.
+    /// A one-line description.
     pub about: &'static str,
     /// Reads its configuration.
     pub parse: Parse<T>,
@@ -31,7 +30,7 @@ pub struct Catalog {
 }
 
 impl Catalog {
-    /// Adds all of another one.
+    /// Adds all entries of another catalog.
     pub fn extend(&mut self, other: Catalog) {
         self.sources.extend(other.sources);
         self.transforms.extend(other.transforms);

@@ -1,4 +1,4 @@
-//! What a component is, and the ends by which the pipeline holds it.
+//! The component traits, and the handles that connect components to the pipeline.
 
 use std::{
     fmt::Debug,
@@ -16,21 +16,24 @@ use vrl::path::OwnedValuePath;
 
 use crate::{Batch, DeadLetter, EventKind, Finalizers, InternalLog, Telemetry};
 
+#[doc(hidden)]
+pub use crate::compat::Closed;
+
 /// A boxed future.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// A component that could not be made from its configuration.
+/// A failure to build a component from its configuration.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct BuildError {
-    /// What was tried, on what, and what to do.
+    /// The operation, the cause and the fix.
     pub message: String,
-    /// The path of keys to the culprit within the component, outermost first; empty for the whole.
+    /// The path of the offending key, outermost first; empty if the whole component is at fault.
     pub path: Vec<String>,
 }
 
 impl BuildError {
-    /// A failure of the whole component.
+    /// Creates an error about the whole component.
     pub fn new(message: impl Into<String>) -> BuildError {
         BuildError {
             message: message.into(),
@@ -38,8 +41,8 @@ impl BuildError {
         }
     }
 
-    /// A failure of one key: `encoding.codec`.
-    pub fn of(key: &str, message: impl Into<String>) -> BuildError {
+    /// Creates an error about one dotted key, such as `encoding.codec`.
+    pub fn at(key: &str, message: impl Into<String>) -> BuildError {
         BuildError {
             message: message.into(),
             path: key.split('.').map(str::to_owned).collect(),
@@ -47,29 +50,29 @@ impl BuildError {
     }
 }
 
-/// A running component that can't go on.
+/// A fatal error in a running component.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct ComponentError(pub String);
 
 impl ComponentError {
-    /// What happened, and what to do.
+    /// Creates an error. The message should give the cause and the fix.
     pub fn new(message: impl Into<String>) -> ComponentError {
         ComponentError(message.into())
     }
 }
 
-/// Whoever should have taken the events is gone: the pipeline stops.
+/// The error returned by a send while the pipeline is stopping.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the pipeline is stopping")]
-pub struct Closed;
+pub struct PipelineClosed;
 
-/// Where Vector's common fields go in an event.
+/// The paths of Vector's standard event fields.
 #[derive(Debug, Clone, PartialEq)]
 pub struct LogSchema {
     /// The text, `.message`.
     pub message_key: OwnedValuePath,
-    /// The time, `.timestamp`; `None` when it was set to nothing.
+    /// The timestamp, `.timestamp`; `None` if disabled.
     pub timestamp_key: Option<OwnedValuePath>,
     /// The host, `.host`.
     pub host_key: Option<OwnedValuePath>,
@@ -92,18 +95,18 @@ impl Default for LogSchema {
     }
 }
 
-/// What all components of a pipeline share.
+/// Settings shared by all components of a pipeline.
 #[derive(Debug, Clone)]
 pub struct Globals {
-    /// Where checkpoints and disk buffers live; each component uses the folder of its id in it.
+    /// The directory for checkpoints and disk buffers. Each component uses a subdirectory named after its ID.
     pub data_dir: PathBuf,
-    /// The zone of times without one; `None` is the machine's.
+    /// The time zone for timestamps that have none; `None` is the local zone.
     pub timezone: Option<String>,
-    /// Where the common fields go.
+    /// The paths of the standard fields.
     pub log_schema: LogSchema,
     /// The machine's name, for `host`.
     pub hostname: Arc<str>,
-    /// Proxies by default: `http_proxy` and such, as the configuration gave them.
+    /// The configured proxy settings.
     pub proxy: Arc<ProxySettings>,
 }
 
@@ -120,29 +123,29 @@ pub struct ProxySettings {
     pub no_proxy: Vec<String>,
 }
 
-/// What a component is given when it is made.
+/// The environment in which a component is built.
 #[derive(Debug, Clone)]
 pub struct Context {
     /// Its id.
     pub id: Arc<str>,
-    /// What all share.
+    /// The pipeline-wide settings.
     pub globals: Arc<Globals>,
-    /// Its counters.
+    /// Its metrics.
     pub telemetry: Telemetry,
-    /// Where it says what happened.
+    /// Its internal log.
     pub log: InternalLog,
-    /// True once the pipeline gave up on events that are still on their way; for [`crate::Token::abort_flag`].
+    /// Set when the pipeline abandons events in flight; for [`crate::Token::abort_flag`].
     pub aborted: Arc<AtomicBool>,
-    /// Whether acknowledgements end to end were asked for, for sources that answer their sender.
+    /// Whether end-to-end acknowledgements are enabled, for sources that reply to their sender.
     pub acknowledgements: bool,
 }
 
-/// A way out of a component.
+/// An output of a component.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OutputPort {
     /// Its name; `None` is the default one, named as the component.
     pub name: Option<String>,
-    /// What comes out; empty means: what went in.
+    /// The event kinds it produces; empty means the same as the input.
     pub kinds: Vec<EventKind>,
 }
 
@@ -164,7 +167,7 @@ impl OutputPort {
     }
 }
 
-/// The kinds of events a transform or sink takes.
+/// The event kinds that a transform or sink accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct InputKinds {
     /// Log events.
@@ -195,7 +198,7 @@ impl InputKinds {
         traces: false,
     };
 
-    /// Whether it takes this kind.
+    /// Returns whether this kind is accepted.
     pub fn takes(self, kind: EventKind) -> bool {
         match kind {
             EventKind::Log => self.logs,
@@ -205,7 +208,7 @@ impl InputKinds {
     }
 }
 
-/// Something only one component can hold.
+/// A resource that only one component can hold.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Resource {
     /// A TCP address, as `host:port`.
@@ -218,70 +221,70 @@ pub enum Resource {
     Fd(u32),
 }
 
-/// Says when a source must end, and how a component may notice.
+/// The signal for a source to stop.
 #[derive(Debug, Clone)]
 pub struct Shutdown(watch::Receiver<bool>);
 
 impl Shutdown {
-    /// A signal that becomes true.
+    /// Wraps a channel that becomes true on shutdown.
     pub fn new(signal: watch::Receiver<bool>) -> Shutdown {
         Shutdown(signal)
     }
 
-    /// Whether it is time to end.
+    /// Returns whether shutdown was requested.
     pub fn is_set(&self) -> bool {
         *self.0.borrow()
     }
 
-    /// Resolves when it is time to end (also when the pipeline is gone).
+    /// Waits until shutdown is requested or the pipeline is dropped.
     pub async fn wait(&mut self) {
         let _gone = self.0.wait_for(|set| *set).await;
     }
 }
 
-/// The pipeline behind a source: takes batches, and lets wait while it is full.
+/// The pipeline as a source sees it: accepts batches and applies backpressure.
 pub trait Outlet: Send + Sync {
-    /// Takes a batch out of port `port` (an index into the source's `outputs()`); resolves when there is room again.
-    fn send<'a>(&'a self, port: usize, batch: Batch) -> BoxFuture<'a, Result<(), Closed>>;
+    /// Accepts a batch from `port`, an index into the source's `outputs()`. Waits while the buffers are full.
+    fn send<'a>(&'a self, port: usize, batch: Batch) -> BoxFuture<'a, Result<(), PipelineClosed>>;
 
     /// Ends the source's output while the source still runs.
     fn finish(&self) {}
 }
 
-/// A source's way into the pipeline. It counts what it sends; clones share everything.
+/// A source's handle for sending into the pipeline. Sent events are counted, and clones share all state.
 #[derive(Clone)]
 pub struct SourceOut(Arc<dyn Outlet>);
 
 impl SourceOut {
-    /// A way to this pipeline.
+    /// Wraps an outlet.
     pub fn new(outlet: Arc<dyn Outlet>) -> SourceOut {
         SourceOut(outlet)
     }
 
-    /// Sends a batch by the default (first) port. Transforms up to the next buffer run within this call.
+    /// Sends a batch on the default (first) port. Transforms up to the next buffer run within this call.
     ///
     /// # Errors
-    /// [`Closed`] when the pipeline stops: the source ends.
-    pub async fn send(&self, batch: Batch) -> Result<(), Closed> {
+    /// [`PipelineClosed`] if the pipeline is stopping. The source should return.
+    pub async fn send(&self, batch: Batch) -> Result<(), PipelineClosed> {
         self.send_to(0, batch).await
     }
 
-    /// Sends a batch by port `port`, an index into the source's outputs.
+    /// Sends a batch on `port`, an index into the source's outputs.
     ///
     /// # Errors
-    /// [`Closed`] when the pipeline stops: the source ends.
-    pub async fn send_to(&self, port: usize, batch: Batch) -> Result<(), Closed> {
+    /// [`PipelineClosed`] if the pipeline is stopping. The source should return.
+    pub async fn send_to(&self, port: usize, batch: Batch) -> Result<(), PipelineClosed> {
         if batch.is_empty() {
             return Ok(());
         }
         self.0.send(port, batch).await
     }
 
-    /// Sends from a thread of its own (never from a task): blocks while the pipeline is full.
+    /// Sends a batch, blocking while the pipeline is full. Call this from a dedicated thread, never from a task.
     ///
     /// # Errors
-    /// [`Closed`] when the pipeline stops: the source ends.
-    pub fn send_blocking(&self, batch: Batch) -> Result<(), Closed> {
+    /// [`PipelineClosed`] if the pipeline is stopping. The source should return.
+    pub fn send_blocking(&self, batch: Batch) -> Result<(), PipelineClosed> {
         futures::executor::block_on(self.send(batch))
     }
 
@@ -299,51 +302,51 @@ impl Debug for SourceOut {
 
 /// The configuration of a source.
 pub trait SourceConfig: Debug + Send + Sync {
-    /// Its ways out, the default one first.
+    /// Returns the outputs, the default one first.
     fn outputs(&self) -> Vec<OutputPort>;
 
-    /// What only it can hold.
+    /// Returns the resources that the source needs exclusively.
     fn resources(&self) -> Vec<Resource> {
         Vec::new()
     }
 
-    /// Makes the source: binds its sockets, compiles its patterns. Nothing flows yet.
+    /// Builds the source, binding sockets and compiling patterns. No events flow yet.
     fn build(&self, cx: Context) -> BoxFuture<'_, Result<Box<dyn Source>, BuildError>>;
 }
 
-/// A source: brings events in.
+/// A component that produces events.
 pub trait Source: Send {
-    /// Runs until the input ends, `shutdown` is set, or it can't go on. On shutdown it stops reading, sends what it has,
-    /// and returns. Work that blocks goes to a thread of its own (`spawn_blocking`, [`SourceOut::send_blocking`]).
+    /// Runs until the input ends, `shutdown` is set, or a fatal error occurs. On shutdown it stops reading, sends what
+    /// it holds, and returns. Blocking work needs its own thread (`spawn_blocking`, [`SourceOut::send_blocking`]).
     fn run(self: Box<Self>, out: SourceOut, shutdown: Shutdown) -> BoxFuture<'static, Result<(), ComponentError>>;
 }
 
 /// The configuration of a transform.
 pub trait TransformConfig: Debug + Send + Sync {
-    /// What it takes.
+    /// Returns the accepted event kinds.
     fn input(&self) -> InputKinds;
 
-    /// Its ways out, the default one first if it has one.
+    /// Returns the outputs, the default one first if there is one.
     fn outputs(&self) -> Vec<OutputPort>;
 
-    /// Makes the transform.
+    /// Builds the transform.
     ///
     /// # Errors
-    /// What is wrong with a program or pattern, with the key that holds it.
+    /// An invalid program or pattern, with its key.
     fn build(&self, cx: Context) -> Result<Box<dyn Transform>, BuildError>;
 }
 
-/// What a transform puts out: batches with the index of their port.
+/// A transform's output: batches with their port indexes.
 #[derive(Debug, Default)]
 pub struct TransformOut(pub Vec<(usize, Batch)>);
 
 impl TransformOut {
-    /// Puts a batch out by the first port; an empty one is let go.
+    /// Emits a batch on the first port. An empty batch is dropped.
     pub fn push(&mut self, batch: Batch) {
         self.push_to(0, batch);
     }
 
-    /// Puts a batch out by port `port`, an index into the transform's outputs; an empty one is let go.
+    /// Emits a batch on `port`, an index into the transform's outputs. An empty batch is dropped.
     pub fn push_to(&mut self, port: usize, batch: Batch) {
         if !batch.is_empty() {
             self.0.push((port, batch));
@@ -351,25 +354,25 @@ impl TransformOut {
     }
 }
 
-/// A transform: turns events into others. Called by one thread at a time; must not block.
+/// A component that modifies events. Called by one thread at a time; must not block.
 pub trait Transform: Send {
-    /// Works on one batch. Finalizers of the input must go on with the output, or be kept with what is held back;
-    /// events dropped on purpose just let theirs go.
+    /// Processes one batch. The input's finalizers must move to the output, or stay with any events held back. For
+    /// events dropped on purpose, drop the finalizers.
     fn transform(&mut self, batch: Batch, out: &mut TransformOut);
 
-    /// How often [`Transform::tick`] is to be called; `None` for never.
+    /// Returns the interval of [`Transform::tick`]; `None` for never.
     fn tick_every(&self) -> Option<Duration> {
         None
     }
 
-    /// Time has passed.
+    /// Handles a timer tick.
     fn tick(&mut self, _now: Instant, _out: &mut TransformOut) {}
 
-    /// The input has ended: what is held back comes out now.
+    /// Flushes held events at the end of the input.
     fn finish(&mut self, _out: &mut TransformOut) {}
 }
 
-/// The pipeline before a sink.
+/// The pipeline as a sink sees it.
 pub trait Inlet: Send {
     /// The next batch; `None` when there will be no more.
     fn recv(&mut self) -> BoxFuture<'_, Option<Batch>>;
@@ -379,13 +382,13 @@ pub trait Inlet: Send {
 pub struct SinkInput(Box<dyn Inlet>);
 
 impl SinkInput {
-    /// What comes from this pipeline.
+    /// Wraps an inlet.
     pub fn new(inlet: Box<dyn Inlet>) -> SinkInput {
         SinkInput(inlet)
     }
 
-    /// The next batch; `None` when the pipeline has ended and the buffer is empty: the sink sends what it has and
-    /// returns. Safe to cancel: a batch is not lost when the future is dropped.
+    /// Receives the next batch. Cancel-safe. Returns `None` once the pipeline has ended and the buffer is empty, and
+    /// the sink should then flush and return.
     pub async fn recv(&mut self) -> Option<Batch> {
         self.0.recv().await
     }
@@ -397,21 +400,21 @@ impl Debug for SinkInput {
     }
 }
 
-/// A sink with its health check, both not started.
+/// A sink and its health check, neither started yet.
 pub struct BuiltSink {
     /// The sink.
     pub sink: Box<dyn Sink>,
-    /// Asks once whether the receiver is there; the error says why not.
+    /// Checks once whether the destination is reachable.
     pub healthcheck: BoxFuture<'static, Result<(), String>>,
 }
 
-/// The configuration of a sink. `buffer`, `healthcheck.enabled` and `acknowledgements` are the pipeline's business and
-/// are taken out of the node before it is decoded.
+/// The configuration of a sink. The pipeline handles `buffer`, `healthcheck.enabled` and `acknowledgements`, and
+/// removes them before the node is decoded.
 pub trait SinkConfig: Debug + Send + Sync {
-    /// What it takes.
+    /// Returns the accepted event kinds.
     fn input(&self) -> InputKinds;
 
-    /// What only it can hold.
+    /// Returns the resources that the sink needs exclusively.
     fn resources(&self) -> Vec<Resource> {
         Vec::new()
     }
@@ -419,14 +422,13 @@ pub trait SinkConfig: Debug + Send + Sync {
     /// Sets the address of the health check. Most types of sink have their own and ignore it.
     fn set_healthcheck_uri(&mut self, _uri: &str) {}
 
-    /// Makes the sink.
+    /// Builds the sink.
     fn build(&self, cx: Context) -> BoxFuture<'_, Result<BuiltSink, BuildError>>;
 }
 
-/// A sink: sends events out. It reports to each batch's finalizers what became of it, before it drops them.
+/// A component that delivers events. It must report the outcome to each batch's finalizers before dropping them.
 pub trait Sink: Send {
-    /// Runs until the input ends, then sends what it has and returns. Dropped in the middle when the deadline of the
-    /// shutdown passes.
+    /// Runs until the input ends, then flushes and returns. The future is dropped if the shutdown deadline passes.
     fn run(self: Box<Self>, input: SinkInput) -> BoxFuture<'static, Result<(), ComponentError>>;
 
     /// Sends dead letters again, and reports the outcome to `finalizers`. Those that are rejected again are stored again.

@@ -1,8 +1,8 @@
 //! Dead letters: events that a receiver rejected, stored so that they can be inspected and replayed.
 //!
-//! A sink appends them to `dead_letters/ID.jsonl` in `data_dir`, one JSON object a line. A full file becomes `ID.1.jsonl`.
-//! When that is full too, nothing more is stored and the sink waits. A replay renames the files to `ID.replay-N.jsonl` and
-//! deletes them when it has finished, so one that is interrupted loses nothing.
+//! A sink appends them to `dead_letters/ID.jsonl` in `data_dir`, one JSON object per line. A full file becomes
+//! `ID.1.jsonl`. When that is full too, nothing more is stored and the sink waits. A replay renames the files to
+//! `ID.replay-N.jsonl` and deletes them when it has finished, so one that is interrupted loses nothing.
 
 use std::{
     fs::{self, File},
@@ -26,13 +26,13 @@ pub const FOLDER: &str = "dead_letters";
 /// A rejected event.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct DeadLetter {
-    /// Why it was rejected.
+    /// The reason for the rejection.
     pub reason: String,
     /// The event as it was sent, or as JSON if it is not encoded.
     pub event: Vec<u8>,
     /// Whether it failed before it was encoded.
     pub is_unencoded: bool,
-    /// What the sink needs besides the event to send it again, such as a table or labels.
+    /// Routing data needed to resend the event, such as a table or labels.
     pub destination: Option<serde_json::Value>,
 }
 
@@ -49,7 +49,7 @@ impl DeadLetter {
         }
     }
 
-    /// Reverses [`DeadLetter::unencoded`]. Of the event's timestamps, only that at `timestamp_key` becomes one again.
+    /// Reverses [`DeadLetter::unencoded`]. Only the timestamp at `timestamp_key` regains its type.
     pub fn to_event(&self, timestamp_key: Option<&OwnedValuePath>) -> Option<LogEvent> {
         let json = serde_json::from_slice::<serde_json::Value>(&self.event).ok();
         let mut value = Value::from(json.filter(|_| self.is_unencoded)?);
@@ -64,7 +64,7 @@ impl DeadLetter {
 
 /// A line of a file.
 #[derive(Serialize, Deserialize)]
-struct Stored {
+struct StoredLetter {
     time: String,
     component: String,
     reason: String,
@@ -79,7 +79,7 @@ struct Stored {
     destination: Option<serde_json::Value>,
 }
 
-impl Stored {
+impl StoredLetter {
     fn into_letter(self) -> Option<DeadLetter> {
         let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
         let event = match self.event {
@@ -105,7 +105,7 @@ struct Shared {
     log: InternalLog,
 }
 
-/// Where a sink puts what is refused. Clones write to the same file; nothing is opened before the first letter.
+/// A sink's store of rejected events. Clones share one file, which is opened on the first write.
 #[derive(Debug, Clone)]
 pub struct DeadLetters(Arc<Shared>);
 
@@ -129,13 +129,13 @@ impl ClaimedLetters {
 }
 
 impl DeadLetters {
-    /// The dead letters of a component.
-    pub fn of(cx: &Context) -> DeadLetters {
+    /// Returns the store of a component.
+    pub fn new(cx: &Context) -> DeadLetters {
         DeadLetters::bounded(cx, MAX_BYTES)
     }
 
     fn bounded(cx: &Context, max: u64) -> DeadLetters {
-        // Ids may hold anything; a file's name here is letters, digits, `_`, `-` and `%XX`.
+        // IDs may contain anything, so percent-encode all but letters, digits, `_` and `-`.
         let plain = |b: u8| b.is_ascii_alphanumeric() || b == b'_' || b == b'-';
         let name = cx.id.bytes().fold(String::new(), |mut name, b| {
             if plain(b) {
@@ -194,7 +194,7 @@ impl DeadLetters {
                 letters.len(),
                 self.0.dir.display()
             );
-            self.0.log.say(Severity::Error, message, Vec::new());
+            self.0.log.emit(Severity::Error, message, Vec::new());
         }
     }
 
@@ -210,7 +210,7 @@ impl DeadLetters {
         let mut text = Vec::new();
         for letter in letters {
             let event = String::from_utf8(letter.event.clone()).ok();
-            let stored = Stored {
+            let stored = StoredLetter {
                 time: time.clone(),
                 component: self.0.id.to_string(),
                 reason: letter.reason.clone(),
@@ -236,7 +236,10 @@ impl DeadLetters {
         let mut len = fs::metadata(&path).map_or(0, |meta| meta.len());
         if len > 0 && len + text.len() as u64 > self.0.max {
             if previous.exists() {
-                return Err(io::Error::new(io::ErrorKind::StorageFull, "the dead letters are full"));
+                return Err(io::Error::new(
+                    io::ErrorKind::StorageFull,
+                    "dead letter storage is full",
+                ));
             }
             fs::rename(&path, previous)?;
             len = 0;
@@ -296,7 +299,7 @@ impl DeadLetters {
                 if line.trim_ascii().is_empty() {
                     continue;
                 }
-                let letter = serde_json::from_slice(&line).ok().and_then(Stored::into_letter);
+                let letter = serde_json::from_slice(&line).ok().and_then(StoredLetter::into_letter);
                 let invalid = || {
                     io::Error::other(format!(
                         "{}:{}: invalid dead letter: correct or delete the line",
@@ -376,7 +379,7 @@ mod tests {
     #[test]
     fn a_letter_of_the_first_format_is_read_and_damage_is_named() {
         let dir = tempfile::tempdir().unwrap();
-        let dead = DeadLetters::of(&cx(dir.path()));
+        let dead = DeadLetters::new(&cx(dir.path()));
         let line = r#"{"time":"2026-01-01T00:00:00.000Z","component":"a","reason":"400","bytes":"ff00"}"#;
         fs::create_dir(dead.directory()).unwrap();
         fs::write(dead.path("jsonl"), format!("{line}\n")).unwrap();

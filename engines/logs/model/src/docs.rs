@@ -1,10 +1,10 @@
-//! Documents as text: JSON objects whose fields can be looked up, replaced and written again without making values.
+//! JSON documents kept as text, whose fields can be read, replaced and serialized without building values.
 //!
-//! A document is a row of fields sorted by key, each the text `"key":value` as Vector's `json` encoding writes it: no
-//! white space, objects sorted, numbers and escapes in one form. The text lies in the block of bytes the lines came in
-//! where it stood there in that form already, else in an arena of its own, so that writing a document is copying spans.
-//! [`DocsBuilder`] makes documents. What it can't represent exactly (a root that is no object, bytes that are not UTF-8,
-//! anything that `parse_json` refuses) it declines, and the caller goes the way over values.
+//! A document is a row of fields sorted by key. Each field is the text `"key":value` in the canonical form of Vector's
+//! `json` encoding: no whitespace, sorted objects, normalized numbers and escapes. Text that was already canonical
+//! stays in the input block, and the rest goes into an arena, so serializing only copies spans. [`DocsBuilder`] rejects
+//! what it cannot represent exactly (a non-object root, invalid UTF-8, anything that `parse_json` rejects), and the
+//! caller falls back to values.
 
 mod scan;
 mod value;
@@ -14,19 +14,22 @@ use vrl::value::ObjectMap;
 
 use crate::Value;
 
-/// Offsets from here on lie in the documents' own arena.
-const OWN: u32 = 1 << 31;
+#[doc(hidden)]
+pub use crate::compat::Declined;
 
-/// What a field's text stands for.
+/// Offsets from this value up refer to the arena instead of the input block.
+const ARENA_BASE: u32 = 1 << 31;
+
+/// The type that a field's text represents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FieldKind {
     /// The JSON value.
     Json,
-    /// A time, written as text; its value is a timestamp.
+    /// A timestamp, written as a string.
     Time,
 }
 
-/// `"key":value` somewhere.
+/// The location of one `"key":value`.
 #[derive(Debug, Clone, Copy)]
 struct Field {
     at: u32,
@@ -42,14 +45,14 @@ struct Doc {
     count: u32,
 }
 
-/// A field of a document as it lies in memory.
+/// The raw text of a document's field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FieldSpan<'a> {
     /// `"key":value`, canonical.
     pub text: &'a [u8],
     /// Bytes of the key at the front, with its quotes.
     pub key: u16,
-    /// What the value stands for.
+    /// The type that the value represents.
     pub kind: FieldKind,
 }
 
@@ -63,17 +66,17 @@ pub struct Docs {
 }
 
 impl Docs {
-    /// How many documents.
+    /// Returns the number of documents.
     pub fn len(&self) -> usize {
         self.docs.len()
     }
 
-    /// Whether there are none.
+    /// Returns whether there are no documents.
     pub fn is_empty(&self) -> bool {
         self.docs.is_empty()
     }
 
-    /// About how many bytes of memory they hold.
+    /// Estimates the memory used in bytes.
     pub fn size(&self) -> usize {
         let text: usize = self
             .docs
@@ -98,23 +101,22 @@ impl Docs {
         let mut object = ObjectMap::new();
         for f in self.row(*d) {
             let text = text_of(&self.block, &self.own, f);
-            object.insert(value::key(key_of(text, f)), value::of(value_of(text, f), f.kind));
+            object.insert(value::key(key_of(text, f)), value::parse(value_of(text, f), f.kind));
         }
         Value::Object(object)
     }
 
-    /// The canonical JSON text of a top-level field and what it stands for; `key` is unescaped. `None` if document `i` has
-    /// no such field.
+    /// Returns the canonical JSON text and kind of a top-level field of document `i`. `key` is unescaped.
     pub fn get(&self, i: usize, key: &str) -> Option<(&[u8], FieldKind)> {
         find(&self.block, &self.own, self.row(*self.docs.get(i)?), key)
     }
 
     /// The top-level field of document `i` as a value.
     pub fn field(&self, i: usize, key: &str) -> Option<Value> {
-        self.get(i, key).map(|(text, kind)| value::of(text, kind))
+        self.get(i, key).map(|(text, kind)| value::parse(text, kind))
     }
 
-    /// The fields of document `i` as they lie in memory, sorted by key; none beyond the end.
+    /// Returns the raw fields of document `i`, sorted by key; empty if `i` is out of range.
     pub fn spans(&self, i: usize) -> impl ExactSizeIterator<Item = FieldSpan<'_>> {
         let row = self.docs.get(i).map(|d| self.row(*d)).unwrap_or_default();
         row.iter().map(|f| FieldSpan {
@@ -147,7 +149,7 @@ impl Docs {
         out.push(b'}');
     }
 
-    /// A builder for documents with the text of these at hand, to change them row by row with [`DocsBuilder::load`].
+    /// Returns a builder that shares this text, for editing rows loaded with [`DocsBuilder::load`].
     pub fn edit(&self) -> DocsBuilder {
         DocsBuilder {
             kept: self.own.len(),
@@ -163,10 +165,10 @@ impl Docs {
 }
 
 fn text_of<'a>(block: &'a [u8], own: &'a [u8], f: &Field) -> &'a [u8] {
-    let (arena, at) = if f.at < OWN {
+    let (arena, at) = if f.at < ARENA_BASE {
         (block, f.at as usize)
     } else {
-        (own, (f.at - OWN) as usize)
+        (own, (f.at - ARENA_BASE) as usize)
     };
     arena.get(at..at + f.len as usize).unwrap_or_default()
 }
@@ -186,48 +188,48 @@ fn find<'a>(block: &'a [u8], own: &'a [u8], row: &[Field], key: &str) -> Option<
     Some((value_of(text_of(block, own, f), f), f.kind))
 }
 
-/// Keys in rows never need escapes, so that the order of their text is that of the keys.
+/// Keys never contain escapes, so their text sorts as the keys do.
 fn position(block: &[u8], own: &[u8], row: &[Field], key: &str) -> Result<usize, usize> {
     row.binary_search_by(|f| key_of(text_of(block, own, f), f).cmp(key.as_bytes()))
 }
 
-/// Why a document was declined: the caller must go the way over values, which knows what to say.
+/// Input that the text representation cannot hold. The caller must fall back to values, which report any error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Declined;
+pub struct NeedsValues;
 
-/// The order of the keys of the document before this one. Events of a source mostly look alike, so that keys are
-/// compared instead of searched and their order is known.
+/// The key order of the previous document. Events of one source usually have the same keys, which can then be compared
+/// in place and need no sorting.
 #[derive(Debug, Clone, Default)]
 struct Shape {
     /// `"key":` one after another, in the order of the text.
     keys: Vec<u8>,
-    /// Where each ends in `keys`.
+    /// The end offset of each key in `keys`.
     ends: Vec<u32>,
-    /// Which field of the text comes when sorted.
+    /// The field indexes in sorted order.
     order: Vec<u16>,
 }
 
-/// Makes documents, one row at a time.
+/// Builds documents one row at a time.
 #[derive(Debug, Clone, Default)]
 pub struct DocsBuilder {
     docs: Docs,
-    /// The row being made, sorted.
+    /// The current row, sorted.
     row: Vec<Field>,
     /// Fields in the order of the text.
     found: Vec<Field>,
     /// Text that was rewritten while the row was scanned.
     made: Vec<u8>,
-    /// How much of the arena rows yet to be made refer to.
+    /// The length of the arena prefix that future rows may refer to.
     kept: usize,
     shape: Shape,
 }
 
-/// A row put aside with [`DocsBuilder::save`].
+/// A row saved with [`DocsBuilder::save`].
 #[derive(Debug, Clone, Default)]
 pub struct Row(Vec<Field>);
 
 impl DocsBuilder {
-    /// A builder over the bytes the documents' text lies in.
+    /// Creates a builder over the input block.
     pub fn new(block: Bytes) -> DocsBuilder {
         DocsBuilder {
             docs: Docs {
@@ -238,17 +240,17 @@ impl DocsBuilder {
         }
     }
 
-    /// How many documents were made since the start or [`DocsBuilder::take`].
+    /// Returns the number of documents committed since the last [`DocsBuilder::take`].
     pub fn len(&self) -> usize {
         self.docs.docs.len()
     }
 
-    /// Whether none were.
+    /// Returns whether no documents are committed.
     pub fn is_empty(&self) -> bool {
         self.docs.docs.is_empty()
     }
 
-    /// The documents made so far; the builder goes on with the same block.
+    /// Takes the committed documents. The builder continues with the same block.
     pub fn take(&mut self) -> Docs {
         let next = Docs {
             block: self.docs.block.clone(),
@@ -263,42 +265,42 @@ impl DocsBuilder {
         self.row.clear();
     }
 
-    /// Adds a field to the end of the row, whose text lies in the block from byte `at` on, `len` bytes long, the first
-    /// `key` of them the key with its quotes: what [`Docs::spans`] gave, in that order.
+    /// Appends the field at `at..at + len` of the block, whose first `key` bytes are the quoted key. Fields must be
+    /// pushed as [`Docs::spans`] returned them, in the same order.
     ///
     /// # Errors
-    /// [`Declined`] when the block does not hold such a text, or the key does not come after the one before it.
-    pub fn push(&mut self, at: u32, len: u32, key: u16, kind: FieldKind) -> Result<(), Declined> {
+    /// [`NeedsValues`] if the block has no such field, or the keys are out of order.
+    pub fn push(&mut self, at: u32, len: u32, key: u16, kind: FieldKind) -> Result<(), NeedsValues> {
         let field = Field { at, len, key, kind };
         let block = &self.docs.block;
-        let end = at.checked_add(len).filter(|end| *end < OWN).ok_or(Declined)?;
-        let text = block.get(at as usize..end as usize).ok_or(Declined)?;
-        let (name, value) = text.split_at_checked(key as usize).ok_or(Declined)?;
+        let end = at.checked_add(len).filter(|end| *end < ARENA_BASE).ok_or(NeedsValues)?;
+        let text = block.get(at as usize..end as usize).ok_or(NeedsValues)?;
+        let (name, value) = text.split_at_checked(key as usize).ok_or(NeedsValues)?;
         let quoted = matches!(name, [b'"', .., b'"']);
         let sorted = self
             .row
             .last()
             .is_none_or(|f| key_of(text_of(block, &self.docs.own, f), f) < key_of(text, &field));
         if !quoted || !sorted || value.len() < 2 || value.first() != Some(&b':') {
-            return Err(Declined);
+            return Err(NeedsValues);
         }
         self.row.push(field);
         Ok(())
     }
 
-    /// Puts the row aside, to start others from it.
+    /// Saves the row as a template for later rows.
     pub fn save(&mut self) -> Row {
         self.kept = self.docs.own.len();
         Row(self.row.clone())
     }
 
-    /// Starts a row as the one that was put aside.
+    /// Starts a row from a saved one.
     pub fn restore(&mut self, row: &Row) {
         self.row.clear();
         self.row.extend_from_slice(&row.0);
     }
 
-    /// Starts a row as document `i` of the documents this builder was made from with [`Docs::edit`].
+    /// Starts a row from document `i`. The builder must come from [`Docs::edit`] on `from`.
     pub fn load(&mut self, from: &Docs, i: usize) {
         self.row.clear();
         if let Some(d) = from.docs.get(i) {
@@ -306,57 +308,57 @@ impl DocsBuilder {
         }
     }
 
-    /// Starts a row with the fields of the JSON object that is the block's text from `start` to `end`.
+    /// Starts a row from the JSON object at `start..end` of the block.
     ///
     /// # Errors
-    /// [`Declined`] when that is no object in valid JSON, or one the text form can't hold; the row is empty then.
-    pub fn parse(&mut self, start: u32, end: u32) -> Result<(), Declined> {
+    /// [`NeedsValues`] if the text is not a JSON object or cannot be represented. The row is then empty.
+    pub fn parse(&mut self, start: u32, end: u32) -> Result<(), NeedsValues> {
         self.row.clear();
-        if self.docs.block.len() >= OWN as usize {
-            return Err(Declined);
+        if self.docs.block.len() >= ARENA_BASE as usize {
+            return Err(NeedsValues);
         }
-        let text = self.docs.block.get(start as usize..end as usize).ok_or(Declined)?;
+        let text = self.docs.block.get(start as usize..end as usize).ok_or(NeedsValues)?;
         let mut scanner = scan::Scanner {
             text,
             base: start,
             found: &mut self.found,
             made: &mut self.made,
         };
-        let same_shape = scanner.run(&self.shape).ok_or(Declined)?;
+        let same_shape = scanner.run(&self.shape).ok_or(NeedsValues)?;
         self.settle(same_shape)
     }
 
-    /// Starts a row with the fields of the JSON object that is the string in field `key` of the row before.
+    /// Replaces the row with the JSON object held in its string field `key`.
     ///
     /// # Errors
-    /// [`Declined`] as [`DocsBuilder::parse`], and when the field is not there or no string.
-    pub fn parse_field(&mut self, key: &str) -> Result<(), Declined> {
-        let (text, kind) = self.get(key).ok_or(Declined)?;
+    /// As [`DocsBuilder::parse`], and if the field is missing or not a string.
+    pub fn parse_field(&mut self, key: &str) -> Result<(), NeedsValues> {
+        let (text, kind) = self.get(key).ok_or(NeedsValues)?;
         if kind != FieldKind::Json || text.first() != Some(&b'"') {
-            return Err(Declined);
+            return Err(NeedsValues);
         }
         let decoded = value::string(text).into_owned();
         let at = self.docs.own.len();
         self.room(decoded.len())?;
         self.docs.own.extend_from_slice(decoded.as_bytes());
         self.row.clear();
-        // The scanner reads the arena, so what it makes is kept apart until it is done.
+        // The scanner borrows the arena, so rewritten text goes to a separate buffer until it finishes.
         let text = self.docs.own.get(at..).unwrap_or_default();
         let mut scanner = scan::Scanner {
             text,
-            base: OWN + u32::try_from(at).map_err(|_| Declined)?,
+            base: ARENA_BASE + u32::try_from(at).map_err(|_| NeedsValues)?,
             found: &mut self.found,
             made: &mut self.made,
         };
-        let same_shape = scanner.run(&self.shape).ok_or(Declined)?;
+        let same_shape = scanner.run(&self.shape).ok_or(NeedsValues)?;
         self.settle(same_shape)
     }
 
-    /// Adds the fields of the JSON object from `start` to `end` of the block to the row; those of the object win.
+    /// Merges the JSON object at `start..end` of the block into the row, overwriting existing fields.
     ///
     /// # Errors
-    /// [`Declined`] as [`DocsBuilder::parse`].
-    pub fn merge(&mut self, start: u32, end: u32) -> Result<(), Declined> {
+    /// As [`DocsBuilder::parse`].
+    pub fn merge(&mut self, start: u32, end: u32) -> Result<(), NeedsValues> {
         let before = std::mem::take(&mut self.row);
         self.parse(start, end)?;
         self.add_missing(&before);
@@ -366,8 +368,8 @@ impl DocsBuilder {
     /// As [`DocsBuilder::merge`], with the object in the string of field `key`.
     ///
     /// # Errors
-    /// [`Declined`] as [`DocsBuilder::parse_field`].
-    pub fn merge_field(&mut self, key: &str) -> Result<(), Declined> {
+    /// [`NeedsValues`] as [`DocsBuilder::parse_field`].
+    pub fn merge_field(&mut self, key: &str) -> Result<(), NeedsValues> {
         let before = self.row.clone();
         self.parse_field(key)?;
         self.add_missing(&before);
@@ -387,24 +389,24 @@ impl DocsBuilder {
         }
     }
 
-    /// Whether so many more bytes fit into the arena.
-    fn room(&self, more: usize) -> Result<(), Declined> {
-        if self.docs.own.len() + more < (scan::MADE - OWN) as usize {
+    /// Checks that `more` bytes fit into the arena.
+    fn room(&self, more: usize) -> Result<(), NeedsValues> {
+        if self.docs.own.len() + more < (scan::SCRATCH_BASE - ARENA_BASE) as usize {
             Ok(())
         } else {
-            Err(Declined)
+            Err(NeedsValues)
         }
     }
 
     /// Sorts what the scanner found into the row.
-    fn settle(&mut self, same_shape: bool) -> Result<(), Declined> {
+    fn settle(&mut self, same_shape: bool) -> Result<(), NeedsValues> {
         if !self.made.is_empty() {
             self.room(self.made.len())?;
-            let base = OWN + u32::try_from(self.docs.own.len()).map_err(|_| Declined)?;
+            let base = ARENA_BASE + u32::try_from(self.docs.own.len()).map_err(|_| NeedsValues)?;
             self.docs.own.append(&mut self.made);
             for f in &mut self.found {
-                if f.at >= scan::MADE {
-                    f.at = base + (f.at - scan::MADE);
+                if f.at >= scan::SCRATCH_BASE {
+                    f.at = base + (f.at - scan::SCRATCH_BASE);
                 }
             }
         }
@@ -415,12 +417,12 @@ impl DocsBuilder {
         }
         let (block, own) = (&self.docs.block, &self.docs.own);
         let key = |f: &Field| key_of(text_of(block, own, f), f);
-        let mut order: Vec<u16> = (0..u16::try_from(self.found.len()).map_err(|_| Declined)?).collect();
+        let mut order: Vec<u16> = (0..u16::try_from(self.found.len()).map_err(|_| NeedsValues)?).collect();
         let field = |i: &u16| self.found.get(*i as usize).map(key).unwrap_or_default();
         order.sort_by(|a, b| field(a).cmp(field(b)));
         self.row
             .extend(order.iter().filter_map(|i| self.found.get(*i as usize)));
-        // Of a repeated key the last one counts; the sort kept their order.
+        // The last of duplicate keys wins. The sort was stable.
         let repeated = |w: &[Field]| matches!(w, [a, b] if key(a) == key(b));
         if self.row.windows(2).any(repeated) {
             self.row.reverse();
@@ -437,18 +439,20 @@ impl DocsBuilder {
             shape
                 .keys
                 .extend_from_slice(text.get(..f.key as usize + 1).unwrap_or_default());
-            shape.ends.push(u32::try_from(shape.keys.len()).map_err(|_| Declined)?);
+            shape
+                .ends
+                .push(u32::try_from(shape.keys.len()).map_err(|_| NeedsValues)?);
         }
         shape.order = order;
         Ok(())
     }
 
-    /// A field of the row: its canonical JSON text and what it stands for; `key` is unescaped.
+    /// Returns the canonical JSON text and kind of a field of the row. `key` is unescaped.
     pub fn get(&self, key: &str) -> Option<(&[u8], FieldKind)> {
         find(&self.docs.block, &self.docs.own, &self.row, key)
     }
 
-    /// As [`DocsBuilder::get`], looking first at the place in the row where the field was the last time.
+    /// As [`DocsBuilder::get`], trying index `hint` first and updating it.
     pub fn get_near(&self, key: &str, hint: &mut usize) -> Option<(&[u8], FieldKind)> {
         let (block, own) = (&self.docs.block, &self.docs.own);
         if let Some(f) = self.row.get(*hint) {
@@ -465,11 +469,11 @@ impl DocsBuilder {
     /// a [`Value`]; `key` is unescaped.
     ///
     /// # Errors
-    /// [`Declined`] for a key that needs escapes or is longer than 65,000 bytes, and when the arena is full.
-    pub fn set(&mut self, key: &str, value: &[u8], kind: FieldKind) -> Result<(), Declined> {
+    /// [`NeedsValues`] for a key that needs escapes or is longer than 65,000 bytes, and when the arena is full.
+    pub fn set(&mut self, key: &str, value: &[u8], kind: FieldKind) -> Result<(), NeedsValues> {
         let plain = |b: &u8| *b >= 0x20 && *b != b'"' && *b != b'\\';
         if key.len() > 65_000 || !key.as_bytes().iter().all(plain) {
-            return Err(Declined);
+            return Err(NeedsValues);
         }
         self.room(key.len() + value.len() + 3)?;
         let own = &mut self.docs.own;
@@ -479,9 +483,9 @@ impl DocsBuilder {
         own.extend_from_slice(b"\":");
         own.extend_from_slice(value);
         let field = Field {
-            at: OWN + u32::try_from(at).map_err(|_| Declined)?,
-            len: u32::try_from(own.len() - at).map_err(|_| Declined)?,
-            key: u16::try_from(key.len() + 2).map_err(|_| Declined)?,
+            at: ARENA_BASE + u32::try_from(at).map_err(|_| NeedsValues)?,
+            len: u32::try_from(own.len() - at).map_err(|_| NeedsValues)?,
+            key: u16::try_from(key.len() + 2).map_err(|_| NeedsValues)?,
             kind,
         };
         match position(&self.docs.block, &self.docs.own, &self.row, key) {
@@ -502,7 +506,7 @@ impl DocsBuilder {
         }
     }
 
-    /// Ends the row: it becomes the next document.
+    /// Appends the row as the next document.
     pub fn commit(&mut self) {
         let first = self.docs.fields.len();
         self.docs.fields.extend_from_slice(&self.row);

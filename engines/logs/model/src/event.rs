@@ -9,7 +9,7 @@ pub use vrl::value::Value;
 pub struct LogEvent {
     /// The event, nearly always an object.
     pub value: Value,
-    /// What is known of the event beside its content.
+    /// The event's metadata and secrets.
     pub metadata: Metadata,
 }
 
@@ -23,19 +23,19 @@ impl LogEvent {
     }
 }
 
-/// What is known of an event beside its content. Empty metadata take one word.
+/// An event's metadata and secrets. Takes one word of memory when empty.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct Metadata(Option<Box<Filled>>);
+pub struct Metadata(Option<Box<MetadataInner>>);
 
 #[derive(Debug, Clone, PartialEq)]
-struct Filled {
+struct MetadataInner {
     value: Value,
     secrets: BTreeMap<String, String>,
 }
 
-impl Default for Filled {
+impl Default for MetadataInner {
     fn default() -> Self {
-        Filled {
+        MetadataInner {
             value: Value::Object(BTreeMap::new()),
             secrets: BTreeMap::new(),
         }
@@ -43,7 +43,7 @@ impl Default for Filled {
 }
 
 impl Metadata {
-    /// Whether there are none.
+    /// Returns whether nothing has been set.
     pub fn is_empty(&self) -> bool {
         self.0.is_none()
     }
@@ -53,7 +53,7 @@ impl Metadata {
         self.0.as_ref().map(|f| &f.value)
     }
 
-    /// VRL's `%`, made if it is not there.
+    /// Returns VRL's `%`, creating it if necessary.
     pub fn value_mut(&mut self) -> &mut Value {
         &mut self.0.get_or_insert_default().value
     }
@@ -63,14 +63,14 @@ impl Metadata {
         self.0.as_ref()?.secrets.get(name).map(String::as_str)
     }
 
-    /// All secrets, with their names, sorted by these.
+    /// Returns all secrets with their names, sorted by name.
     pub fn secrets(&self) -> impl ExactSizeIterator<Item = (&str, &str)> {
         static NONE: BTreeMap<String, String> = BTreeMap::new();
         let all = self.0.as_ref().map_or(&NONE, |f| &f.secrets);
         all.iter().map(|(name, secret)| (name.as_str(), secret.as_str()))
     }
 
-    /// Keeps a secret.
+    /// Stores a secret.
     pub fn set_secret(&mut self, name: impl Into<String>, secret: impl Into<String>) {
         self.0
             .get_or_insert_default()
@@ -78,7 +78,7 @@ impl Metadata {
             .insert(name.into(), secret.into());
     }
 
-    /// Forgets a secret.
+    /// Removes a secret.
     pub fn remove_secret(&mut self, name: &str) {
         if let Some(f) = &mut self.0 {
             f.secrets.remove(name);

@@ -1,9 +1,9 @@
-//! Acknowledgement: who waits to hear what became of the events.
+//! End-to-end acknowledgements.
 //!
-//! A source that can resume puts a [`Token`] on each batch. Every copy and part of the batch carries a clone; when the
-//! last is gone the token calls back, with the worst [`Delivery`] that anybody reported. A batch that a transform drops on
-//! purpose is as good as delivered, so dropping without a word is delivery, except while a thread unwinds or the
-//! pipeline is aborted ([`Token::abort_flag`]): what is lost then must be read again.
+//! A source that can resume attaches a [`Token`] to each batch, and every copy or part of the batch carries a clone.
+//! Dropping the last clone runs a callback with the worst [`Delivery`] reported. Transforms drop events on purpose, so
+//! a drop without a report counts as delivered. The exceptions are a panic and an aborted pipeline
+//! ([`Token::abort_flag`]), after which the events must be read again.
 
 use std::sync::{
     Arc,
@@ -12,14 +12,14 @@ use std::sync::{
 
 use smallvec::SmallVec;
 
-/// What became of events.
+/// The delivery status of events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Delivery {
-    /// A sink's receiver or a disk buffer has them, or they were dropped on purpose.
+    /// Accepted by the destination or a disk buffer, or dropped on purpose.
     Delivered = 0,
-    /// They could not be delivered now; sending them again may help.
+    /// Not delivered. A retry may succeed.
     Errored = 1,
-    /// The receiver refused them for good.
+    /// Permanently rejected by the destination.
     Rejected = 2,
 }
 
@@ -50,13 +50,12 @@ impl Drop for Inner {
     }
 }
 
-/// One who waits to hear of a batch.
+/// A shared handle that reports a batch's delivery status when its last clone is dropped.
 #[derive(Clone)]
 pub struct Token(Arc<Inner>);
 
 impl Token {
-    /// A token that calls `done` once, when its last clone is gone, on the thread that drops it: `done` must be quick
-    /// and must not block.
+    /// Creates a token that calls `done` once, on the thread that drops the last clone. `done` must not block.
     pub fn new(done: impl FnOnce(Delivery) + Send + Sync + 'static) -> Token {
         Token(Arc::new(Inner {
             reported: AtomicU8::new(0),
@@ -65,7 +64,7 @@ impl Token {
         }))
     }
 
-    /// As [`Token::new`], but events still on their way when `aborted` is true are reported as [`Delivery::Errored`].
+    /// As [`Token::new`], but events still in flight once `aborted` is set are reported as [`Delivery::Errored`].
     pub fn abort_flag(aborted: Arc<AtomicBool>, done: impl FnOnce(Delivery) + Send + Sync + 'static) -> Token {
         Token(Arc::new(Inner {
             reported: AtomicU8::new(0),
@@ -81,27 +80,27 @@ impl std::fmt::Debug for Token {
     }
 }
 
-/// Everybody who waits to hear of some events.
+/// The acknowledgement tokens attached to some events.
 #[derive(Debug, Clone, Default)]
 pub struct Finalizers(SmallVec<[Token; 1]>);
 
 impl Finalizers {
-    /// Nobody waits.
+    /// Returns an empty set.
     pub fn none() -> Finalizers {
         Finalizers::default()
     }
 
-    /// One waits.
+    /// Returns a set with one token.
     pub fn one(token: Token) -> Finalizers {
         Finalizers(SmallVec::from_iter([token]))
     }
 
-    /// Whether nobody waits.
+    /// Returns whether there are no tokens.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Adds those of `other`; one that waits already is not added again.
+    /// Adds the tokens of `other`, skipping duplicates of recently added ones.
     pub fn merge(&mut self, other: Finalizers) {
         for t in other.0 {
             if !self.0.iter().rev().take(8).any(|o| Arc::ptr_eq(&o.0, &t.0)) {
@@ -110,15 +109,15 @@ impl Finalizers {
         }
     }
 
-    /// Reports what became of the events; `Errored` wins over `Rejected`, and both over `Delivered`.
-    /// To be called before the last clone is dropped.
+    /// Reports a status; call this before the last clone is dropped. `Errored` overrides `Rejected`, and both override
+    /// `Delivered`.
     pub fn report(&self, delivery: Delivery) {
         for t in &self.0 {
             t.0.reported.fetch_or(1 << delivery as u8, Ordering::AcqRel);
         }
     }
 
-    /// Takes them out: the events that stay behind are nobody's business any more.
+    /// Takes the tokens, leaving an empty set.
     pub fn take(&mut self) -> Finalizers {
         Finalizers(std::mem::take(&mut self.0))
     }

@@ -23,13 +23,13 @@ pub type Tags = BTreeMap<String, TagValue>;
 /// Whether a value replaces the one before it or adds to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum MetricKind {
-    /// A change since the value before.
+    /// A change since the previous value.
     Incremental,
-    /// The state itself.
+    /// The current value.
     Absolute,
 }
 
-/// How the samples of a distribution are to be summed up.
+/// The aggregation intended for a distribution's samples.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Statistic {
     /// As counts in buckets.
@@ -43,23 +43,23 @@ pub enum Statistic {
 pub struct Sample {
     /// The value.
     pub value: f64,
-    /// How often it was seen.
+    /// The number of observations.
     pub rate: u32,
 }
 
-/// A bucket of a histogram; its count is its own, not the running sum.
+/// A histogram bucket. Its count is not cumulative.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Bucket {
-    /// The greatest value that falls into it.
+    /// The inclusive upper bound.
     pub upper_limit: f64,
-    /// How many did.
+    /// The number of values in the bucket.
     pub count: u64,
 }
 
 /// A quantile of a summary.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Quantile {
-    /// Which, 0 to 1.
+    /// The quantile, 0 to 1.
     pub quantile: f64,
     /// Its value.
     pub value: f64,
@@ -68,33 +68,33 @@ pub struct Quantile {
 /// A metric's value.
 #[derive(Debug, Clone, PartialEq)]
 pub enum MetricValue {
-    /// Something that only grows.
+    /// A monotonic count.
     Counter {
         /// The count or the increment.
         value: f64,
     },
-    /// Something that goes up and down.
+    /// A value that can rise and fall.
     Gauge {
         /// The reading or the change.
         value: f64,
     },
-    /// Different strings.
+    /// A set of distinct strings.
     Set {
         /// The strings.
         values: BTreeSet<String>,
     },
-    /// Samples as they were seen.
+    /// Raw samples.
     Distribution {
         /// The samples.
         samples: Vec<Sample>,
-        /// What they are for.
+        /// The intended aggregation.
         statistic: Statistic,
     },
     /// Counts in buckets.
     AggregatedHistogram {
         /// The buckets, by rising limit.
         buckets: Vec<Bucket>,
-        /// How many values.
+        /// The number of values.
         count: u64,
         /// Their sum.
         sum: f64,
@@ -103,7 +103,7 @@ pub enum MetricValue {
     AggregatedSummary {
         /// The quantiles.
         quantiles: Vec<Quantile>,
-        /// How many values.
+        /// The number of values.
         count: u64,
         /// Their sum.
         sum: f64,
@@ -119,9 +119,9 @@ pub struct Metric {
     pub namespace: Option<String>,
     /// The tags.
     pub tags: Tags,
-    /// When it was measured.
+    /// The time of the measurement.
     pub timestamp: Option<DateTime<Utc>>,
-    /// Over how long it was measured, in milliseconds.
+    /// The measurement interval in milliseconds.
     pub interval_ms: Option<u32>,
     /// Absolute or incremental.
     pub kind: MetricKind,
@@ -129,11 +129,11 @@ pub struct Metric {
     pub value: MetricValue,
 }
 
-/// Metrics that flow together.
+/// A batch of metrics.
 #[derive(Debug, Clone, Default)]
 pub struct MetricBatch {
     /// The metrics.
     pub metrics: Vec<Metric>,
-    /// Who waits to hear of them.
+    /// The acknowledgement tokens.
     pub finalizers: Finalizers,
 }

@@ -1,9 +1,8 @@
-//! What components count and say: Vector's internal metrics and logs.
+//! Internal metrics and logs of components, compatible with Vector's.
 //!
-//! A component asks once for each [`Counter`], [`Gauge`] or [`Histogram`] and keeps it; adding to one is an atomic
-//! addition. Names and labels are Vector's (`component_received_events_total` with `component_id`, `component_kind`,
-//! `component_type`). All values of a pipeline are in one registry, from which `internal_metrics`, `top` and the pane
-//! read.
+//! A component looks up each [`Counter`], [`Gauge`] or [`Histogram`] once and keeps the handle, so that an increment is
+//! one atomic addition. Names and labels are Vector's (`component_received_events_total` with `component_id`,
+//! `component_kind`, `component_type`). Each pipeline has one registry, read by `internal_metrics`, `top` and the pane.
 
 use std::{
     collections::BTreeMap,
@@ -26,33 +25,33 @@ pub type Labels = BTreeMap<&'static str, String>;
 
 type Name = (&'static str, Labels);
 
-/// Something counted.
+/// A monotonic counter.
 #[derive(Debug, Clone, Default)]
 pub struct Counter(Arc<AtomicU64>);
 
 impl Counter {
-    /// Adds to it.
+    /// Increments the counter by `n`.
     pub fn add(&self, n: u64) {
         self.0.fetch_add(n, Ordering::Relaxed);
     }
 
-    /// What it stands at.
+    /// Returns the current value.
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 }
 
-/// Something that goes up and down, as a float.
+/// A floating-point gauge.
 #[derive(Debug, Clone, Default)]
 pub struct Gauge(Arc<AtomicU64>);
 
 impl Gauge {
-    /// Sets it.
+    /// Sets the value.
     pub fn set(&self, value: f64) {
         self.0.store(value.to_bits(), Ordering::Relaxed);
     }
 
-    /// What it stands at.
+    /// Returns the current value.
     pub fn get(&self) -> f64 {
         f64::from_bits(self.0.load(Ordering::Relaxed))
     }
@@ -67,12 +66,12 @@ pub const BUCKETS: [f64; 12] = [
 #[derive(Debug, Clone, Default)]
 pub struct Histogram(Arc<Mutex<HistogramState>>);
 
-/// What a histogram has seen.
+/// A snapshot of a histogram.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct HistogramState {
-    /// Counts by the limits of [`BUCKETS`] and one for what is greater; not running sums.
+    /// Non-cumulative counts for each of [`BUCKETS`], then one for larger values.
     pub counts: [u64; 13],
-    /// How many.
+    /// The number of observations.
     pub count: u64,
     /// Their sum, in seconds.
     pub sum: f64,
@@ -91,20 +90,20 @@ impl Histogram {
         h.sum += s;
     }
 
-    /// What it has seen.
+    /// Returns a snapshot.
     pub fn get(&self) -> HistogramState {
         *self.0.lock()
     }
 }
 
-/// One value as it stood when it was asked for.
+/// A snapshot of one metric.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Reading {
-    /// Of a counter.
+    /// A counter's value.
     Counter(u64),
-    /// Of a gauge.
+    /// A gauge's value.
     Gauge(f64),
-    /// Of a histogram.
+    /// A histogram's state.
     Histogram(HistogramState),
 }
 
@@ -113,10 +112,10 @@ struct Registry {
     counters: Mutex<BTreeMap<Name, Counter>>,
     gauges: Mutex<BTreeMap<Name, Gauge>>,
     histograms: Mutex<BTreeMap<Name, Histogram>>,
-    troubles: Mutex<BTreeMap<String, String>>,
+    active_errors: Mutex<BTreeMap<String, String>>,
 }
 
-/// A component's view on the pipeline's registry: what it asks for carries its labels.
+/// A handle to the pipeline's metric registry that adds its labels to every metric.
 #[derive(Debug, Clone, Default)]
 pub struct Telemetry {
     registry: Arc<Registry>,
@@ -124,7 +123,7 @@ pub struct Telemetry {
 }
 
 impl Telemetry {
-    /// A registry of its own, without labels.
+    /// Creates an empty registry without labels.
     pub fn new() -> Telemetry {
         Telemetry::default()
     }
@@ -170,7 +169,7 @@ impl Telemetry {
             .add(1);
     }
 
-    /// Counts events that go no further: `component_discarded_events_total` by `intentional`.
+    /// Counts discarded events in `component_discarded_events_total`, labelled by `intentional`.
     pub fn discarded(&self, count: u64, intentional: Intent) {
         let intentional = matches!(intentional, Intent::Intended);
         self.with([("intentional", intentional.to_string())])
@@ -178,13 +177,13 @@ impl Telemetry {
             .add(count);
     }
 
-    /// Says what keeps the component from its work at present, in one sentence (a disk that is full); `None` when nothing
-    /// does any more. Without the label `component_id` nobody is meant, and nothing happens.
-    pub fn trouble(&self, what: Option<String>) {
+    /// Sets or clears the error that currently blocks the component, such as a full disk. Does nothing without a
+    /// `component_id` label.
+    pub fn set_active_error(&self, what: Option<String>) {
         let Some(id) = self.labels.get("component_id") else {
             return;
         };
-        let mut all = self.registry.troubles.lock();
+        let mut all = self.registry.active_errors.lock();
         match what {
             Some(what) => {
                 all.insert(id.clone(), what);
@@ -195,9 +194,9 @@ impl Telemetry {
         }
     }
 
-    /// What keeps components from their work at present, by their ids.
-    pub fn troubles(&self) -> BTreeMap<String, String> {
-        self.registry.troubles.lock().clone()
+    /// Returns the errors that currently block components, by component ID.
+    pub fn active_errors(&self) -> BTreeMap<String, String> {
+        self.registry.active_errors.lock().clone()
     }
 
     /// Every value, by name and labels.
@@ -216,17 +215,17 @@ impl Telemetry {
         all
     }
 
-    /// Forgets the values of a component that is no more.
+    /// Removes the metrics of a removed component.
     pub fn forget(&self, component_id: &str) {
         let of_it = |l: &Labels| l.get("component_id").is_some_and(|id| id == component_id);
         self.registry.counters.lock().retain(|(_, l), _| !of_it(l));
         self.registry.gauges.lock().retain(|(_, l), _| !of_it(l));
         self.registry.histograms.lock().retain(|(_, l), _| !of_it(l));
-        self.registry.troubles.lock().remove(component_id);
+        self.registry.active_errors.lock().remove(component_id);
     }
 }
 
-/// Whether events were discarded because somebody asked for it.
+/// Whether events were discarded on purpose.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Intent {
     /// A filter, a sample, a full buffer with `drop_newest`.
@@ -235,22 +234,22 @@ pub enum Intent {
     Unintended,
 }
 
-/// Something a component has to say.
+/// A log message from a component.
 #[derive(Debug, Clone)]
 pub struct InternalEvent {
-    /// When.
+    /// The timestamp.
     pub time: DateTime<Utc>,
-    /// How grave.
+    /// The severity.
     pub severity: Severity,
-    /// A sentence.
+    /// The message.
     pub message: String,
-    /// Which component; empty for the pipeline itself.
+    /// The component ID; empty for the pipeline itself.
     pub component: Arc<str>,
-    /// What else there is to know.
+    /// Structured fields.
     pub fields: Vec<(&'static str, Value)>,
 }
 
-/// Where components say what happened; `internal_logs` and the pane listen. A slow listener misses the oldest.
+/// The pipeline's own log, read by `internal_logs` and the pane. A slow subscriber misses the oldest events.
 #[derive(Debug, Clone)]
 pub struct InternalLog {
     hub: broadcast::Sender<InternalEvent>,
@@ -264,18 +263,18 @@ impl Default for InternalLog {
 }
 
 impl InternalLog {
-    /// Events kept for a slow listener.
-    const KEPT: usize = 1024;
+    /// Events buffered for a slow subscriber.
+    const CAPACITY: usize = 1024;
 
-    /// A log of its own.
+    /// Creates a log without subscribers.
     pub fn new() -> InternalLog {
         InternalLog {
-            hub: broadcast::Sender::new(Self::KEPT),
+            hub: broadcast::Sender::new(Self::CAPACITY),
             component: Arc::from(""),
         }
     }
 
-    /// The same log, for what a component says.
+    /// Returns a handle that attributes events to a component.
     pub fn component(&self, id: &str) -> InternalLog {
         InternalLog {
             hub: self.hub.clone(),
@@ -283,8 +282,8 @@ impl InternalLog {
         }
     }
 
-    /// Says something. Also goes to `tracing` with target `qd_logs`.
-    pub fn say(&self, severity: Severity, message: impl Into<String>, fields: Vec<(&'static str, Value)>) {
+    /// Logs an event, and also sends it to `tracing` with target `qd_logs`.
+    pub fn emit(&self, severity: Severity, message: impl Into<String>, fields: Vec<(&'static str, Value)>) {
         let message = message.into();
         let component = &*self.component;
         match severity {
@@ -294,7 +293,7 @@ impl InternalLog {
             Severity::Warn => tracing::warn!(target: "qd_logs", component, "{message}"),
             Severity::Error | Severity::Fatal => tracing::error!(target: "qd_logs", component, "{message}"),
         }
-        let _nobody_listens = self.hub.send(InternalEvent {
+        let _no_subscribers = self.hub.send(InternalEvent {
             time: Utc::now(),
             severity,
             message,
@@ -303,8 +302,8 @@ impl InternalLog {
         });
     }
 
-    /// Listens from now on.
-    pub fn listen(&self) -> broadcast::Receiver<InternalEvent> {
+    /// Subscribes to future events.
+    pub fn subscribe(&self) -> broadcast::Receiver<InternalEvent> {
         self.hub.subscribe()
     }
 }

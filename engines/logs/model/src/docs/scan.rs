@@ -1,12 +1,12 @@
-//! Finds the fields of a JSON object in one pass, and brings into canonical form what is not.
+//! Finds the fields of a JSON object in one pass and rewrites those that are not canonical.
 
 use super::{Field, FieldKind, Shape};
 use crate::Value;
 
-/// Offsets from here on lie in the scanner's `made`; real arenas end before.
-pub(super) const MADE: u32 = 3 << 30;
+/// Offsets from this value up refer to the scanner's `made` buffer. Arena offsets stay below it.
+pub(super) const SCRATCH_BASE: u32 = 3 << 30;
 
-/// How deep objects and lists may lie in each other; `parse_json` takes a little more, so that it has the last word.
+/// The nesting limit. It is below that of `parse_json`, so that borderline input is left to VRL.
 const MAX_DEPTH: u32 = 100;
 
 pub(super) struct Scanner<'a> {
@@ -17,30 +17,30 @@ pub(super) struct Scanner<'a> {
     pub(super) made: &'a mut Vec<u8>,
 }
 
-/// What a look over all bytes says about a text.
-struct Look {
+/// Properties of a text, found in one pass over its bytes.
+struct TextSummary {
     ascii: bool,
-    /// There are control characters or backslashes, so that each string must be looked at.
+    /// Whether there are control characters or backslashes, so that each string needs checking.
     careful: bool,
 }
 
-fn look(text: &[u8]) -> Look {
+fn summarize(text: &[u8]) -> TextSummary {
     let (mut high, mut special) = (0u8, 0u8);
     for b in text {
         high |= *b;
         special |= u8::from(*b < 0x20) | u8::from(*b == b'\\');
     }
-    Look {
+    TextSummary {
         ascii: high < 0x80,
         careful: special != 0,
     }
 }
 
-/// The end of a number, literal or string that stands in canonical form at `from`, or why not.
+/// The end offset of a scanned value, and whether the value is canonical.
 enum Scan {
-    /// It ends here and is canonical.
+    /// The value is canonical.
     Canonical(usize),
-    /// It ends here (for values that could be measured) and must be rewritten.
+    /// The value must be rewritten. The offset is `usize::MAX` if unknown.
     Rewrite(usize),
 }
 
@@ -89,7 +89,7 @@ fn careful_string(text: &[u8], at: usize) -> Option<Scan> {
                 b'"' | b'\\' | b'b' | b'f' | b'n' | b'r' | b't' => i += 2,
                 b'u' => {
                     let hex = text.get(i + 2..i + 6)?;
-                    // Control characters without a short form are the only ones written so, in lower case.
+                    // Only control characters without a short escape are canonical as `\u`, in lower case.
                     let kept = matches!(
                         hex,
                         [b'0', b'0', b'0', b'0'..=b'7' | b'b' | b'e' | b'f'] | [b'0', b'0', b'1', b'0'..=b'9' | b'a'..=b'f']
@@ -137,10 +137,10 @@ fn number(text: &[u8], at: usize) -> Option<Scan> {
     if matches!(text.get(end), Some(b'e' | b'E')) {
         return Some(Scan::Rewrite(number_end(text, end)));
     }
-    // Up to 15 digits survive the way through a double, and are its shortest form if they don't end in zeros.
+    // Up to 15 digits round-trip through a double, and are its shortest form unless they end in zeros.
     let short = (whole - start) + fraction.len() <= 15;
     let ends_well = fraction == b"0" || fraction.last() != Some(&b'0');
-    // Small numbers are written with an exponent at some point.
+    // Very small numbers are written with an exponent.
     let plain = !zero || fraction == b"0" || fraction.iter().take(4).any(|d| *d != b'0');
     Some(if short && ends_well && plain {
         Scan::Canonical(end)
@@ -167,7 +167,7 @@ fn literal(text: &[u8], at: usize) -> Option<usize> {
     rest.starts_with(word).then_some(at + word.len())
 }
 
-/// Whether an object or list that begins at `at` is canonical, and where it ends. `None` if it is not, or no JSON.
+/// Returns the end of the object or array at `at`, or `None` if it is invalid or not canonical.
 fn canonical_nested(text: &[u8], at: usize, careful: bool, depth: u32) -> Option<usize> {
     if depth > MAX_DEPTH {
         return None;
@@ -242,13 +242,13 @@ fn depth(v: &Value) -> u32 {
 }
 
 impl Scanner<'_> {
-    /// Finds all fields; whether they came with the keys and in the order of `shape`. `None` to decline.
+    /// Finds all fields and returns whether their keys and order match `shape`. Returns `None` for unsupported input.
     pub(super) fn run(&mut self, shape: &Shape) -> Option<bool> {
         self.found.clear();
         self.made.clear();
         let text = self.text.trim_ascii_end();
-        let look = look(text);
-        if !look.ascii && std::str::from_utf8(text).is_err() {
+        let summary = summarize(text);
+        if !summary.ascii && std::str::from_utf8(text).is_err() {
             return None;
         }
         let mut i = skip_space(text, 0);
@@ -262,7 +262,7 @@ impl Scanner<'_> {
         let mut expected = Some(0usize);
         let mut from = 0usize;
         loop {
-            // The key: the one that came here last time, or any.
+            // Try the key that was at this position in the previous document first.
             let known = expected.and_then(|n| {
                 let end = *shape.ends.get(n)? as usize;
                 let key = shape.keys.get(from..end)?;
@@ -276,7 +276,7 @@ impl Scanner<'_> {
                 }
                 None => {
                     expected = None;
-                    let end = self.key(text, i, look.careful)?;
+                    let end = self.key(text, i, summary.careful)?;
                     let colon = skip_space(text, end);
                     if text.get(colon) != Some(&b':') {
                         return None;
@@ -288,10 +288,10 @@ impl Scanner<'_> {
             // Key and value are one span if nothing stands between them.
             let together = value == i + key_len + 1;
             let end = match *text.get(value)? {
-                b'"' if !look.careful => Scan::Canonical(quote(text, value + 1)? + 1),
+                b'"' if !summary.careful => Scan::Canonical(quote(text, value + 1)? + 1),
                 b'"' => careful_string(text, value)?,
                 b'-' | b'0'..=b'9' => number(text, value)?,
-                b'{' | b'[' => match canonical_nested(text, value, look.careful, 2) {
+                b'{' | b'[' => match canonical_nested(text, value, summary.careful, 2) {
                     Some(end) => Scan::Canonical(end),
                     None => Scan::Rewrite(usize::MAX),
                 },
@@ -332,7 +332,7 @@ impl Scanner<'_> {
         }
     }
 
-    /// The end of a key that begins at `at`. Keys with escapes are declined: their text does not sort as they do.
+    /// Returns the end of the key at `at`. Keys with escapes are unsupported, since their text sorts differently.
     fn key(&self, text: &[u8], at: usize, careful: bool) -> Option<usize> {
         if text.get(at) != Some(&b'"') {
             return None;
@@ -358,7 +358,7 @@ impl Scanner<'_> {
             return None;
         }
         self.found.push(Field {
-            at: MADE + u32::try_from(from).ok()?,
+            at: SCRATCH_BASE + u32::try_from(from).ok()?,
             len: u32::try_from(self.made.len() - from).ok()?,
             key: u16::try_from(key_len).ok()?,
             kind: FieldKind::Json,
@@ -366,7 +366,7 @@ impl Scanner<'_> {
         Some(())
     }
 
-    /// Writes the value from `at` in canonical form, the way `parse_json` reads it and `json` writes it; where it ends.
+    /// Canonicalizes the value at `at`, as `parse_json` and the `json` codec would. Returns its end offset.
     fn rewrite(&mut self, text: &[u8], at: usize, end: usize) -> Option<usize> {
         let (value, end) = if end == usize::MAX {
             let mut values = serde_json::Deserializer::from_slice(text.get(at..)?).into_iter::<Value>();

@@ -2,14 +2,14 @@ use proptest::prelude::*;
 
 use super::*;
 
-fn build(text: &[u8]) -> Result<Docs, Declined> {
+fn build(text: &[u8]) -> Result<Docs, NeedsValues> {
     let mut b = DocsBuilder::new(Bytes::copy_from_slice(text));
     b.parse(0, u32::try_from(text.len()).unwrap())?;
     b.commit();
     Ok(b.take())
 }
 
-/// The truth: what `parse_json` makes of a text, and how it is written.
+/// The reference result: the value from `parse_json`, and its serialization.
 fn truth(text: &str) -> Option<(Value, String)> {
     let v: Value = serde_json::from_str(text).ok()?;
     let s = serde_json::to_string(&v).unwrap();
@@ -20,7 +20,7 @@ fn agree(text: &str) {
     let mut out = Vec::new();
     if let Ok(d) = build(text.as_bytes()) {
         d.write_json(0, &mut out);
-        let (value, written) = truth(text).unwrap_or_else(|| panic!("accepted what is no JSON: {text}"));
+        let (value, written) = truth(text).unwrap_or_else(|| panic!("accepted invalid JSON: {text}"));
         assert_eq!(String::from_utf8(out).unwrap(), written, "of {text}");
         assert_eq!(d.value(0), value, "of {text}");
     }
@@ -52,7 +52,7 @@ fn common_documents() {
 }
 
 #[test]
-fn what_is_no_object_is_declined() {
+fn non_objects_need_values() {
     for t in [
         "",
         "[]",
@@ -79,7 +79,7 @@ fn what_is_no_object_is_declined() {
         "{\"a\":--1}",
         "{\"a\":1 2}",
     ] {
-        assert_eq!(build(t.as_bytes()).err(), Some(Declined), "{t}");
+        assert_eq!(build(t.as_bytes()).err(), Some(NeedsValues), "{t}");
     }
     assert!(build(b"{\"a\":\"\xff\"}").is_err());
     let deep = format!("{{\"a\":{}{}}}", "[".repeat(200), "]".repeat(200));

@@ -1,4 +1,4 @@
-//! Canonical JSON text to values. Nothing is checked that canonical text can't be.
+//! Converts canonical JSON text to values, without validating it.
 
 use std::borrow::Cow;
 
@@ -13,7 +13,7 @@ pub(super) fn key(text: &[u8]) -> KeyString {
     String::from_utf8_lossy(text).into_owned().into()
 }
 
-/// The text of a JSON string with its quotes, unescaped; nothing for what is no string.
+/// Unescapes a quoted JSON string. Returns an empty string for invalid input.
 pub(super) fn string(text: &[u8]) -> Cow<'_, str> {
     let inner = text.get(1..text.len().saturating_sub(1)).unwrap_or_default();
     if memchr::memchr(b'\\', inner).is_none() {
@@ -23,7 +23,7 @@ pub(super) fn string(text: &[u8]) -> Cow<'_, str> {
 }
 
 /// The value of a canonical text.
-pub(super) fn of(text: &[u8], kind: FieldKind) -> Value {
+pub(super) fn parse(text: &[u8], kind: FieldKind) -> Value {
     match kind {
         FieldKind::Json => Reader { text, at: 0 }.value(),
         FieldKind::Time => {
@@ -46,7 +46,7 @@ impl<'a> Reader<'a> {
         self.text.get(self.at).copied().unwrap_or_default()
     }
 
-    /// The string at hand, with its quotes.
+    /// Consumes the current string and returns it with its quotes.
     fn quoted(&mut self) -> &'a [u8] {
         let start = self.at;
         let mut i = start + 1;
@@ -107,7 +107,7 @@ impl<'a> Reader<'a> {
                 }
             }
             _ => {
-                // `null`, or the end of what is no JSON: always forward.
+                // `null`, or invalid input. Always advance, so that parsing terminates.
                 self.at += 4;
                 Value::Null
             }
