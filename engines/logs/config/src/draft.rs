@@ -1,4 +1,4 @@
-//! Several files to one configuration: merging, conflicts, and reading the result.
+//! Merges several files into one configuration and reports conflicts.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -51,7 +51,7 @@ const MAX_COMPONENTS: usize = 10_000;
 
 type Section = IndexMap<String, (Key, Node)>;
 
-/// A configuration that files are still added to.
+/// A configuration under construction.
 #[derive(Debug, Default)]
 pub(crate) struct Draft {
     globals: Vec<(Key, Node)>,
@@ -65,20 +65,20 @@ pub(crate) struct Draft {
 }
 
 impl Draft {
-    /// Adds the tree of a whole file: names must be new, and global options must not contradict.
+    /// Adds a parsed file. Names must be new, and global options must not conflict.
     pub(crate) fn append(&mut self, root: Node) {
         let span = root.span;
         let kind = root.kind();
         let NodeValue::Table(entries) = root.value else {
             self.errors
-                .push(ConfigError::new(format!("a configuration is a table, not {kind}")).at(span));
+                .push(ConfigError::new(format!("the configuration must be a table, found {kind}")).at(span));
             return;
         };
         for (key, node) in entries {
             if let Some(role) = ROLES.into_iter().find(|r| r.section() == key.name) {
                 for (id, spec) in self.table(&key, node) {
                     let section = self.sections.entry(role).or_default();
-                    insert(section, role.word(), id, spec, &mut self.errors);
+                    insert(section, role.as_str(), id, spec, &mut self.errors);
                 }
                 continue;
             }
@@ -99,7 +99,7 @@ impl Draft {
                 "provider" => self.errors.push({
                     let name = node.get("type").and_then(Node::as_str).unwrap_or("?").to_owned();
                     ConfigError::new(format!(
-                        "the configuration provider `{name}` is not supported here; name the files instead"
+                        "the configuration provider `{name}` is not supported; pass configuration files instead"
                     ))
                     .at(key.span)
                     .within("provider")
@@ -108,7 +108,7 @@ impl Draft {
                 // Further errors would not be shown.
                 _ if self.errors.len() > qd_tree::MAX_ERRORS => {}
                 name => {
-                    let error = ConfigError::new(format!("unknown key `{name}` at the top of a configuration"))
+                    let error = ConfigError::new(format!("unknown key `{name}` at the top level"))
                         .suggest(nearest(name, GLOBAL_KEYS.into_iter().chain(OTHER_KEYS)))
                         .at(key.span)
                         .within(name);
@@ -118,19 +118,19 @@ impl Draft {
         }
     }
 
-    /// Adds the components of a directory; one that has the name of another takes its place, with a warning.
+    /// Adds the components of a directory. A duplicate name overrides the earlier component, with a warning.
     pub(crate) fn extend(&mut self, role: Role, entries: Vec<(Key, Node)>) {
         let section = self.sections.entry(role).or_default();
         for (key, node) in entries {
             if let Some((first, _)) = section.get(&key.name) {
                 self.warnings.push(
                     ConfigError::new(format!(
-                        "the {} `{}` of this directory takes the place of another",
-                        role.word(),
+                        "{} `{}` in this directory overrides an earlier definition",
+                        role.as_str(),
                         key.name
                     ))
                     .at(key.span.or(node.span))
-                    .related("the other is here", first.span),
+                    .related("first defined here", first.span),
                 );
             }
             section.insert(key.name.clone(), (key, node));
@@ -143,10 +143,10 @@ impl Draft {
         let first = index.and_then(|at| self.tests.get(at));
         if let (Some(first), Some(name)) = (first, name) {
             self.errors.push(
-                ConfigError::new(format!("there are two tests with the name `{name}`"))
+                ConfigError::new(format!("duplicate test name `{name}`"))
                     .at(node.get("name").and_then(|n| n.span).or(node.span))
                     .related(
-                        "the first is here",
+                        "first defined here",
                         first.get("name").and_then(|n| n.span).or(first.span),
                     ),
             );
@@ -180,7 +180,7 @@ impl Draft {
         self.errors.extend(errors);
     }
 
-    /// The backends of secrets, for the files to be read again with the secrets in place.
+    /// Returns the secret backends, which are needed before the files are parsed again with secrets substituted.
     pub(crate) fn backends(&self) -> Result<Backends, Vec<ConfigError>> {
         let mut backends = IndexMap::new();
         let mut errors = Vec::new();
@@ -362,9 +362,9 @@ impl GlobalReader<'_> {
 fn insert(section: &mut Section, what: &str, key: Key, node: Node, errors: &mut Vec<ConfigError>) {
     match section.get(&key.name) {
         Some((first, _)) => errors.push(
-            ConfigError::new(format!("there are two of the {what} `{}`", key.name))
+            ConfigError::new(format!("duplicate {what} `{}`", key.name))
                 .at(key.span)
-                .related("the first is here", first.span)
+                .related("first defined here", first.span)
                 .within(key.name),
         ),
         None => {
@@ -436,7 +436,7 @@ fn merge_global(path: &str, mine_key: &Key, mine: &mut Node, key: &Key, other: N
                 "api.address" => Some("127.0.0.1:8686"),
                 _ => None,
             };
-            // As paths, so that a slash at the end makes no difference; that does no harm to an address.
+            // Compare as paths, so that a trailing slash is ignored. This is harmless for addresses.
             let path_of = |n: &Node| n.as_str().map(|s| Path::new(s).to_owned());
             let is_default = |n: &Node| {
                 matches!(n.value, NodeValue::Null)
@@ -449,7 +449,7 @@ fn merge_global(path: &str, mine_key: &Key, mine: &mut Node, key: &Key, other: N
                 *mine = other;
             } else if !is_default(&other) && !first_wins.contains(&path) && !alike(mine, &other) {
                 errors.push(
-                    ConfigError::new(format!("two files give `{path}` different values"))
+                    ConfigError::new(format!("conflicting values for `{path}` in two files"))
                         .at(other.span.or(key.span))
                         .related("the other value is here", span.or(mine_key.span)),
                 );
@@ -458,8 +458,7 @@ fn merge_global(path: &str, mine_key: &Key, mine: &mut Node, key: &Key, other: N
     }
 }
 
-/// Merges the tree of one file of a directory into that of another: tables by key, lists one after the other, and of
-/// two single values the later.
+/// Merges two files of a directory: tables merge by key, lists are concatenated, and the later scalar wins.
 pub(crate) fn merge_tree(path: &str, mine: &mut Node, other: Node) -> Result<(), ConfigError> {
     let (kind, span) = (mine.kind(), mine.span);
     match (&mut mine.value, other.value) {
@@ -484,7 +483,7 @@ pub(crate) fn merge_tree(path: &str, mine: &mut Node, other: Node) -> Result<(),
             };
             if other.kind() != kind {
                 return Err(ConfigError::new(format!(
-                    "two files of this directory differ at `{}`: {} and {kind}",
+                    "conflicting types for `{}` in two files of this directory: {} and {kind}",
                     path.trim_start_matches('.'),
                     other.kind()
                 ))

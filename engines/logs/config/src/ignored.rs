@@ -1,4 +1,4 @@
-//! Warnings for keys that are accepted, because Vector accepts them, and have no effect.
+//! Warnings for keys that are accepted for Vector compatibility but have no effect.
 
 use crate::{ConfigError, Key, Node, NodeValue, Role, nearest};
 
@@ -44,7 +44,7 @@ const PARTLY_IMPLEMENTED: &[(&str, &[&str])] = &[
     ("healthcheck.uri", &["axiom", "datadog_logs", "http", "loki"]),
 ];
 
-/// The tables of a sink in which an unknown key is no error, with their keys.
+/// Sink tables in which unknown keys only cause a warning, with their known keys.
 const LENIENT_TABLES: &[(&str, &[&str])] = &[
     ("acknowledgements", &["enabled"]),
     ("batch", &["aggregate", "max_bytes", "max_events", "timeout_secs"]),
@@ -66,7 +66,7 @@ const LENIENT_TABLES: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// Adds a warning if `value` is given and is not `false`, which asks for nothing.
+/// Adds a warning if `value` is set to anything but `false`.
 fn warn_given(path: &str, value: Option<&Node>, warnings: &mut Vec<ConfigError>) {
     if let Some(value) = value.filter(|value| !matches!(value.value, NodeValue::Bool(false))) {
         warnings.push(ConfigError::new(format!("`{path}` is not supported and has no effect")).at(value.span));

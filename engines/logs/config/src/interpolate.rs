@@ -1,31 +1,31 @@
 //! `$VARIABLES` and `SECRET[backend.key]` in the text of a file, before it is parsed.
 //!
-//! Replacement is textual, as in Vector: a number or a list may come out of a variable. A [`Mapped`] text remembers
-//! what stood where, so that places in the result become places in the file.
+//! Replacement is textual, as in Vector, so a variable may expand to a number or a list. [`MappedText`] maps spans in
+//! the result back to spans in the file.
 
 use std::collections::HashMap;
 
 use crate::{ConfigError, FileId, Key, Node, NodeValue, Span};
 
-/// Bytes that a text may have after replacement.
-const MAX_RESULT: usize = crate::MAX_FILE_BYTES;
+/// The size limit in bytes after replacement.
+const MAX_RESULT_BYTES: usize = crate::MAX_FILE_BYTES;
 
 /// A text with replacements and where they came from.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Mapped {
+pub(crate) struct MappedText {
     pub(crate) text: String,
     /// In order: the range in `text`, and the range that it replaces.
     pieces: Vec<(std::ops::Range<usize>, std::ops::Range<usize>)>,
-    /// The replacements before this one, the first first; their texts are gone.
-    earlier: Vec<Mapped>,
+    /// Earlier replacement passes, oldest first, without their texts.
+    earlier: Vec<MappedText>,
 }
 
-impl Mapped {
+impl MappedText {
     /// A text without replacements.
-    pub(crate) fn plain(text: &str) -> Mapped {
-        Mapped {
+    pub(crate) fn plain(text: &str) -> MappedText {
+        MappedText {
             text: text.to_owned(),
-            ..Mapped::default()
+            ..MappedText::default()
         }
     }
 
@@ -33,18 +33,18 @@ impl Mapped {
         self.pieces.is_empty() && self.earlier.iter().all(|m| m.pieces.is_empty())
     }
 
-    /// This text with a later replacement of it.
-    pub(crate) fn then(mut self, later: Mapped) -> Mapped {
+    /// Adds a later replacement pass.
+    pub(crate) fn then(mut self, later: MappedText) -> MappedText {
         let mut layers = std::mem::take(&mut self.earlier);
         self.text = String::new();
         layers.push(self);
-        Mapped {
+        MappedText {
             earlier: layers,
             ..later
         }
     }
 
-    /// The place in the original for one in the text; inside of a replacement its start or end.
+    /// Maps an offset to the original text. An offset inside a replacement maps to its start or end.
     fn origin(&self, at: usize, end: bool) -> usize {
         let next = self
             .pieces
@@ -116,8 +116,8 @@ fn replace<'a, T>(
     file: FileId,
     find: impl Fn(&'a str, usize) -> Option<Reference<'a, T>>,
     mut value: impl FnMut(T) -> Result<String, ConfigError>,
-) -> Result<Mapped, Vec<ConfigError>> {
-    let mut mapped = Mapped::default();
+) -> Result<MappedText, Vec<ConfigError>> {
+    let mut mapped = MappedText::default();
     let mut errors = Vec::new();
     let mut at = 0;
     while let Some(Reference { range, what, .. }) = find(text, at) {
@@ -133,8 +133,8 @@ fn replace<'a, T>(
         }
         mapped.pieces.push((out..mapped.text.len(), range.clone()));
         at = range.end;
-        if mapped.text.len() > MAX_RESULT {
-            errors.push(ConfigError::new("the text grows too large by its variables"));
+        if mapped.text.len() > MAX_RESULT_BYTES {
+            errors.push(ConfigError::new("the file is too large after interpolation"));
             return Err(errors);
         }
     }
@@ -221,16 +221,15 @@ pub(crate) fn warn_unexpanded(node: &Node, warnings: &mut Vec<ConfigError>) {
     }
 }
 
-/// Replaces variables by the values of an environment.
+/// Replaces variables with values from `environment`.
 ///
 /// # Errors
-/// A variable that is not set, unless it has a default; one that is empty where `:?` asks for more; one whose value has
-/// several lines, which could add keys to the configuration.
+/// An unset variable without a default, an empty one under `:?`, or a multi-line value, which could inject keys.
 pub(crate) fn variables(
     text: &str,
     file: FileId,
     environment: &HashMap<String, String>,
-) -> Result<Mapped, Vec<ConfigError>> {
+) -> Result<MappedText, Vec<ConfigError>> {
     replace(text, file, variable, |variable| {
         let Variable::Named(name, operator, word) = variable else {
             return Ok("$".to_owned());
@@ -238,7 +237,7 @@ pub(crate) fn variables(
         let value = environment.get(name).map(String::as_str);
         if value.is_some_and(|v| v.contains(['\n', '\r'])) {
             return Err(ConfigError::new(format!(
-                "the environment variable `{name}` has several lines, which is refused"
+                "the environment variable `{name}` must not contain a newline"
             )));
         }
         let reason = if word.is_empty() {
@@ -292,7 +291,7 @@ fn secret(text: &str, from: usize) -> Option<Reference<'_, SecretName<'_>>> {
     }
 }
 
-/// The secrets that a text asks for, and where.
+/// Returns the secret references in a text, with their ranges.
 pub(crate) fn secret_names(text: &str) -> Vec<(std::ops::Range<usize>, SecretName<'_>)> {
     let mut names = Vec::new();
     let mut at = 0;
@@ -307,12 +306,16 @@ pub(crate) fn secret_names(text: &str) -> Vec<(std::ops::Range<usize>, SecretNam
 ///
 /// # Errors
 /// A secret that was not retrieved.
-pub(crate) fn secrets(text: &str, file: FileId, values: &HashMap<String, String>) -> Result<Mapped, Vec<ConfigError>> {
+pub(crate) fn secrets(
+    text: &str,
+    file: FileId,
+    values: &HashMap<String, String>,
+) -> Result<MappedText, Vec<ConfigError>> {
     replace(text, file, secret, |SecretName { backend, key }| {
         values
             .get(&format!("{backend}.{key}"))
             .cloned()
-            .ok_or_else(|| ConfigError::new(format!("there is no secret `{key}` in the backend `{backend}`")))
+            .ok_or_else(|| ConfigError::new(format!("secret `{key}` not found in backend `{backend}`")))
     })
 }
 
@@ -379,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn places_survive_replacement() {
+    fn spans_survive_replacement() {
         let text = "a: $FOO # $FOO\nb: ${NOT:-x}\nc: 1";
         let mapped = variables(text, FileId(0), &environment()).unwrap();
         assert_eq!(mapped.text, "a: dogs # dogs\nb: x\nc: 1");

@@ -1,14 +1,14 @@
 //! Configuration of log pipelines: files to a tree with spans, and the tree to typed values.
 //!
-//! A [`Node`] is one value of a TOML, YAML or JSON file and knows where it stands. [`decode`] turns a node into any type
-//! that serde can read, and an error of that (an unknown key, a wrong type, a missing key) comes back as a
-//! [`ConfigError`] with the span of the culprit and the closest key that would have been right. This crate knows no
-//! component: what a source, transform or sink is lives in `qd-logs-model`.
+//! A [`Node`] is one value of a TOML, YAML or JSON file, with its span. [`decode`] deserializes a node into any serde
+//! type. Unknown keys, wrong types and missing keys become a [`ConfigError`] with a span and the closest valid key.
+//! This crate has no component types; those are defined in `qd-logs-model`.
 //!
-//! [`load`] reads files, patterns of files and directories as Vector 0.58 does into a [`Config`]; [`resolve`] connects
-//! its components to a [`Graph`]; [`Files::render`] shows a finding with its line.
+//! [`load`] reads files, globs and directories into a [`Config`] as Vector 0.58 does. [`resolve`] connects its
+//! components into a [`Graph`]. [`Files::render`] displays an error with its source line.
 
 pub mod common;
+mod compat;
 mod draft;
 mod ignored;
 mod interpolate;
@@ -18,8 +18,10 @@ mod resolve;
 mod schema;
 mod secrets;
 
+#[allow(deprecated)]
+pub use compat::{LoadFailed, Loaded};
 pub use load::{
-    ConfigPath, DEFAULT_DATA_DIR, DEFAULT_PATH, Interpolation, LoadFailed, LoadOptions, Loaded, load, load_text,
+    ConfigPath, DEFAULT_DATA_DIR, DEFAULT_PATH, Interpolation, LoadError, LoadOptions, LoadedConfig, load, load_text,
 };
 pub use qd_tree::{
     ConfigError, Diagnostic, FileId, Files, Format, Key, MAX_DEPTH, MAX_FILE_BYTES, MAX_NODES, Node, NodeValue,

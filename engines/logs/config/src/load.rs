@@ -1,8 +1,8 @@
-//! From paths to a configuration.
+//! Loads a configuration from files, globs and directories.
 //!
-//! A path is a file, a pattern of files, or a directory. In a directory the files at the top are merged into one tree;
-//! below `sources/`, `transforms/`, `sinks/`, `enrichment_tables/` and `tests/` each file is one component, named as the
-//! file without its extension. Other directories and files with other extensions are ignored.
+//! The top-level files of a directory are merged into one tree. Under `sources/`, `transforms/`, `sinks/`,
+//! `enrichment_tables/` and `tests/`, each file is one component named after the file's stem. Other directories and
+//! files with other extensions are ignored.
 
 use std::collections::HashMap;
 use std::fs;
@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use indexmap::IndexMap;
 
 use crate::draft::{Draft, merge_tree};
-use crate::interpolate::{self, Mapped};
+use crate::interpolate::{self, MappedText};
 use crate::schema::{Config, Role};
 use crate::{ConfigError, FileId, Files, Key, Node, NodeValue, secrets};
 use qd_tree::{Format, MAX_FILE_BYTES, limit_errors};
@@ -19,19 +19,19 @@ use qd_tree::{Format, MAX_FILE_BYTES, limit_errors};
 /// The file that is read when none is named.
 pub const DEFAULT_PATH: &str = "/etc/vector/vector.yaml";
 
-/// Where checkpoints and disk buffers are when nothing is said.
+/// The default directory for checkpoints and disk buffers.
 pub const DEFAULT_DATA_DIR: &str = "/var/lib/vector/";
 
-/// Files that one configuration may have.
+/// The limit on files in one configuration.
 const MAX_FILES: usize = 4096;
 
-/// How deep directories of transforms may nest.
+/// The nesting limit of transform directories.
 const MAX_DIRECTORIES: usize = 16;
 
-/// What to read.
+/// A location to load configuration from.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ConfigPath {
-    /// A file or a pattern of files, with the format if the extension shall not tell.
+    /// A file or glob, with an optional format that overrides the extension.
     File(PathBuf, Option<Format>),
     /// A directory or a pattern of directories.
     Dir(PathBuf),
@@ -39,19 +39,19 @@ pub enum ConfigPath {
 
 /// Whether `$VARIABLES` are replaced.
 ///
-/// Off unless `--dangerously-allow-env-var-interpolation` is given or
-/// `VECTOR_DANGEROUSLY_ALLOW_ENV_VAR_INTERPOLATION` is set: whoever sets a variable could otherwise change the pipeline.
+/// Off unless `--dangerously-allow-env-var-interpolation` or `VECTOR_DANGEROUSLY_ALLOW_ENV_VAR_INTERPOLATION` is set,
+/// because control of a variable would otherwise give control of the pipeline.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Interpolation {
-    /// They stay as they are, and so does `$$`.
+    /// Variables and `$$` are left unchanged.
     #[default]
     Off,
-    /// By the values of this environment.
+    /// Variables are replaced from this map.
     By(HashMap<String, String>),
 }
 
 impl Interpolation {
-    /// By this process's environment; `HOSTNAME` is the host's name if it is not set.
+    /// Uses this process's environment. `HOSTNAME` defaults to the host name.
     pub fn by_environment() -> Interpolation {
         let mut values: HashMap<String, String> = std::env::vars_os()
             .filter_map(|(k, v)| Some((k.into_string().ok()?, v.into_string().ok()?)))
@@ -65,38 +65,38 @@ impl Interpolation {
     }
 }
 
-/// How to read.
+/// Options for [`load`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LoadOptions {
     /// Whether variables are replaced.
     pub interpolation: Interpolation,
-    /// Whether a configuration without sources and sinks is one.
+    /// Whether a configuration without sources or sinks is valid.
     pub allow_empty: bool,
 }
 
-/// A configuration that was read.
+/// A successfully loaded configuration.
 #[derive(Debug, Clone)]
-pub struct Loaded {
+pub struct LoadedConfig {
     /// The configuration.
     pub config: Config,
-    /// The files, for the places of later findings.
+    /// The source files, for rendering later errors.
     pub files: Files,
-    /// What is odd but no mistake.
+    /// Warnings.
     pub warnings: Vec<ConfigError>,
 }
 
-/// A configuration that was not read.
+/// A failure to load a configuration.
 #[derive(Debug, Clone)]
-pub struct LoadFailed {
-    /// All that was found wrong; at least one.
+pub struct LoadError {
+    /// All errors; never empty.
     pub errors: Vec<ConfigError>,
-    /// The files, for the places.
+    /// The source files, for rendering the errors.
     pub files: Files,
-    /// What could be read all the same, for whoever knows more that may be wrong with it.
+    /// The part that could be read, so that callers can report further errors.
     pub config: Box<Config>,
 }
 
-impl std::fmt::Display for LoadFailed {
+impl std::fmt::Display for LoadError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         for (at, error) in self.errors.iter().enumerate() {
             if at > 0 {
@@ -108,13 +108,13 @@ impl std::fmt::Display for LoadFailed {
     }
 }
 
-impl std::error::Error for LoadFailed {}
+impl std::error::Error for LoadError {}
 
-/// Reads a configuration from paths: all of them, in the order of their names.
+/// Loads a configuration from all paths, sorted by name.
 ///
 /// # Errors
-/// Everything that is wrong with the files as a whole. What a component's own keys say is not looked at here.
-pub fn load(paths: &[ConfigPath], options: &LoadOptions) -> Result<Loaded, LoadFailed> {
+/// All errors in the files' structure. Component-specific keys are not validated here.
+pub fn load(paths: &[ConfigPath], options: &LoadOptions) -> Result<LoadedConfig, LoadError> {
     let mut loader = Loader::new(options);
     let default = [ConfigPath::File(PathBuf::from(DEFAULT_PATH), Some(Format::Yaml))];
     let paths = if paths.is_empty() { &default } else { paths };
@@ -138,7 +138,7 @@ pub fn load(paths: &[ConfigPath], options: &LoadOptions) -> Result<Loaded, LoadF
 ///
 /// # Errors
 /// As [`load`]'s.
-pub fn load_text(name: &str, text: &str, format: Format, options: &LoadOptions) -> Result<Loaded, LoadFailed> {
+pub fn load_text(name: &str, text: &str, format: Format, options: &LoadOptions) -> Result<LoadedConfig, LoadError> {
     let mut loader = Loader::new(options);
     if let Some(file) = loader.add(name.to_owned(), text.to_owned(), format) {
         loader.parts.push(Part::File(file));
@@ -146,17 +146,17 @@ pub fn load_text(name: &str, text: &str, format: Format, options: &LoadOptions) 
     loader.finish()
 }
 
-/// A text and what it takes to parse it.
+/// A source text and its format.
 struct Source {
     id: FileId,
     format: Format,
-    mapped: Mapped,
+    mapped: MappedText,
 }
 
 /// A component of a directory.
 struct Entry {
     name: String,
-    /// Its files: usually one; two if the same name has two extensions; none if it is a directory only.
+    /// Usually one file; several if the name has several extensions; none for a bare directory.
     sources: Vec<usize>,
     inner: Vec<Entry>,
 }
@@ -164,11 +164,11 @@ struct Entry {
 enum Part {
     File(usize),
     /// The files at the top of a directory, and its components.
-    Dir(Vec<usize>, Vec<(Place, Vec<Entry>)>),
+    Dir(Vec<usize>, Vec<(DirSection, Vec<Entry>)>),
 }
 
 #[derive(Clone, Copy)]
-enum Place {
+enum DirSection {
     Components(Role),
     Tests,
 }
@@ -199,21 +199,22 @@ impl<'a> Loader<'a> {
                 ConfigPath::File(p, format) => (p, &|p| ConfigPath::File(p, *format)),
                 ConfigPath::Dir(p) => (p, &|p| ConfigPath::Dir(p)),
             };
-            // A file whose name happens to be a pattern is itself.
+            // An existing file takes precedence over reading its name as a glob.
             if pattern.exists() {
                 found.push(make(pattern.to_owned()));
                 continue;
             }
             match glob::glob(&pattern.to_string_lossy()) {
-                Err(e) => self
-                    .errors
-                    .push(ConfigError::new(format!("`{}` is no pattern: {e}", pattern.display()))),
+                Err(e) => self.errors.push(ConfigError::new(format!(
+                    "invalid glob pattern `{}`: {e}",
+                    pattern.display()
+                ))),
                 Ok(matches) => {
                     let before = found.len();
                     found.extend(matches.filter_map(Result::ok).take(MAX_FILES).map(make));
                     if found.len() == before {
                         self.errors.push(ConfigError::new(format!(
-                            "there is no configuration at `{}`",
+                            "configuration not found: `{}`",
                             pattern.display()
                         )));
                     }
@@ -240,7 +241,7 @@ impl<'a> Loader<'a> {
         if self.sources.len() >= MAX_FILES {
             if self.sources.len() == MAX_FILES {
                 self.errors.push(ConfigError::new(format!(
-                    "a configuration has at most {MAX_FILES} files"
+                    "too many configuration files: the limit is {MAX_FILES}"
                 )));
             }
             return None;
@@ -259,7 +260,7 @@ impl<'a> Loader<'a> {
                     }
                 }
             }
-            _ => Mapped::plain(&text),
+            _ => MappedText::plain(&text),
         };
         self.sources.push(Source { id, format, mapped });
         Some(self.sources.len() - 1)
@@ -307,11 +308,11 @@ impl<'a> Loader<'a> {
         let top = files.iter().filter_map(|(p, f)| self.read(p, *f)).collect();
         let mut below = Vec::new();
         for (name, place) in [
-            ("sources", Place::Components(Role::Source)),
-            ("transforms", Place::Components(Role::Transform)),
-            ("sinks", Place::Components(Role::Sink)),
-            ("tests", Place::Tests),
-            ("enrichment_tables", Place::Components(Role::EnrichmentTable)),
+            ("sources", DirSection::Components(Role::Source)),
+            ("transforms", DirSection::Components(Role::Transform)),
+            ("sinks", DirSection::Components(Role::Sink)),
+            ("tests", DirSection::Tests),
+            ("enrichment_tables", DirSection::Components(Role::EnrichmentTable)),
         ] {
             let path = path.join(name);
             if path.is_dir() {
@@ -403,8 +404,8 @@ impl<'a> Loader<'a> {
                             .filter_map(|e| Self::entry(e, &tree, &mut draft))
                             .collect::<Vec<_>>();
                         match place {
-                            Place::Components(role) => draft.extend(*role, nodes),
-                            Place::Tests => nodes.into_iter().for_each(|(_, test)| draft.test(test)),
+                            DirSection::Components(role) => draft.extend(*role, nodes),
+                            DirSection::Tests => nodes.into_iter().for_each(|(_, test)| draft.test(test)),
                         }
                     }
                 }
@@ -437,10 +438,10 @@ impl<'a> Loader<'a> {
         Some((key, node))
     }
 
-    fn finish(mut self) -> Result<Loaded, LoadFailed> {
+    fn finish(mut self) -> Result<LoadedConfig, LoadError> {
         let mut errors = std::mem::take(&mut self.errors);
         let mut trees = self.parse(&mut errors);
-        // Before secrets are put in, whose values may look like variables.
+        // Check before substituting secrets, whose values may look like variables.
         let mut unexpanded = Vec::new();
         if matches!(self.options.interpolation, Interpolation::Off) {
             trees
@@ -448,7 +449,7 @@ impl<'a> Loader<'a> {
                 .flatten()
                 .for_each(|tree| interpolate::warn_unexpanded(tree, &mut unexpanded));
         }
-        let mut wanted: IndexMap<String, secrets::Wanted> = IndexMap::new();
+        let mut wanted: IndexMap<String, secrets::SecretRequest> = IndexMap::new();
         for source in &self.sources {
             for (range, name) in interpolate::secret_names(&source.mapped.text) {
                 let entry = wanted.entry(name.backend.to_owned()).or_default();
@@ -479,13 +480,13 @@ impl<'a> Loader<'a> {
         warnings.extend(unexpanded);
         errors.extend(found);
         if errors.is_empty() {
-            Ok(Loaded {
+            Ok(LoadedConfig {
                 config,
                 files: self.files,
                 warnings: limit_errors(warnings),
             })
         } else {
-            Err(LoadFailed {
+            Err(LoadError {
                 errors: limit_errors(errors),
                 files: self.files,
                 config: Box::new(config),

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use crate::{Config, ConfigError, Key, Node, NodeValue, Role};
 
-/// How a path is read, which decides how the directory is quoted in it.
+/// The syntax of a path, which determines how the directory is escaped in it.
 #[derive(Clone, Copy)]
 enum Syntax {
     Plain,

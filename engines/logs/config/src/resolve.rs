@@ -1,4 +1,4 @@
-//! How the components are connected, and whether they can be.
+//! Resolves and validates the connections between components.
 
 use std::collections::{HashMap, HashSet};
 
@@ -11,13 +11,13 @@ use crate::{ConfigError, nearest};
 /// The name that no output may have.
 const RESERVED_OUTPUT: &str = "_default";
 
-/// Patterns match only within this many outputs times inputs.
+/// The limit on connections, which patterns can multiply.
 const MAX_EDGES: usize = 1_000_000;
 
 /// An output of a source or transform.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct OutputId {
-    /// Whose it is.
+    /// The component.
     pub component: ComponentId,
     /// Its name; `None` for the unnamed one.
     pub port: Option<String>,
@@ -35,9 +35,9 @@ impl std::fmt::Display for OutputId {
 /// A connection.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Edge {
-    /// Where events come from.
+    /// The producing output.
     pub from: OutputId,
-    /// The transform, sink or enrichment table that they go to.
+    /// The consuming transform, sink or enrichment table.
     pub to: ComponentId,
 }
 
@@ -56,12 +56,12 @@ impl Graph {
         &self.edges
     }
 
-    /// Where a component's events come from.
+    /// Returns the outputs that feed a component.
     pub fn inputs_of(&self, id: &str) -> impl Iterator<Item = &OutputId> {
         self.edges.iter().filter(move |e| e.to.as_str() == id).map(|e| &e.from)
     }
 
-    /// Where the events of an output go.
+    /// Returns the components that consume an output.
     pub fn consumers_of(&self, output: &OutputId) -> impl Iterator<Item = &ComponentId> {
         self.edges.iter().filter(move |e| e.from == *output).map(|e| &e.to)
     }
@@ -76,27 +76,25 @@ impl Graph {
         self.outputs.values().flatten().find(|o| o.to_string() == text)
     }
 
-    /// Sources, transforms and sinks so that each comes after its inputs; empty if there is a cycle.
+    /// Returns sources, transforms and sinks in topological order; empty if there is a cycle.
     pub fn order(&self) -> &[ComponentId] {
         &self.order
     }
 
-    /// What is odd but no mistake: outputs that nobody reads, patterns that match nothing.
+    /// Returns warnings about outputs without consumers and patterns that match nothing.
     pub fn warnings(&self) -> &[ConfigError] {
         &self.warnings
     }
 }
 
-/// Tells the outputs of a source or transform: `None` is the unnamed one.
+/// A callback that returns the output names of a source or transform. `None` is the default output.
 pub type OutputsOf<'a> = dyn Fn(&ComponentSpec) -> Result<Vec<Option<String>>, ConfigError> + 'a;
 
-/// Connects the components of a configuration that shall run.
-///
-/// `outputs_of` tells the outputs of a source or transform: `None` is the unnamed one.
+/// Connects the components of a configuration that is to be run.
 ///
 /// # Errors
-/// Everything that is wrong: no sources or sinks, names with dots, names that stand twice, missing, unknown and doubled
-/// inputs, cycles, outputs of tests that do not exist, and what `outputs_of` says.
+/// All of: no sources or sinks, names with dots, duplicate names, missing, unknown or duplicate inputs, cycles, unknown
+/// outputs in tests, and errors from `outputs_of`.
 pub fn resolve(config: &Config, outputs_of: &OutputsOf<'_>) -> Result<Graph, Vec<ConfigError>> {
     let mut resolver = Resolver::new(config);
     resolver.check_names();
@@ -108,11 +106,10 @@ pub fn resolve(config: &Config, outputs_of: &OutputsOf<'_>) -> Result<Graph, Vec
     resolver.finish()
 }
 
-/// Connects the components of a configuration whose tests shall run: sources and sinks may be missing, and inputs that
-/// do not exist are left out.
+/// Connects components for unit tests. Sources and sinks are optional, and unknown inputs are ignored.
 ///
 /// # Errors
-/// Names with dots, names that stand twice, cycles, outputs of tests that do not exist, and what `outputs_of` says.
+/// Names with dots, duplicate names, cycles, unknown outputs in tests, and errors from `outputs_of`.
 pub fn resolve_for_tests(config: &Config, outputs_of: &OutputsOf<'_>) -> Result<Graph, Vec<ConfigError>> {
     let mut resolver = Resolver::new(config);
     resolver.check_names();
@@ -128,7 +125,7 @@ pub fn resolve_for_tests(config: &Config, outputs_of: &OutputsOf<'_>) -> Result<
 enum Strictness {
     /// Every input must exist.
     All,
-    /// Those that do not are left out.
+    /// Unknown inputs are ignored.
     Known,
 }
 
@@ -155,17 +152,17 @@ impl<'a> Resolver<'a> {
                 self.errors.push(about(
                     spec,
                     format!(
-                        "the name of the {} `{name}` must have no dot: dots separate outputs",
-                        spec.role.word()
+                        "invalid {} name `{name}`: a dot is reserved for naming outputs",
+                        spec.role.as_str()
                     ),
                 ));
             }
             if let Some(first) = used.insert(name, spec) {
-                let (one, two) = (first.role.word(), spec.role.word());
+                let (one, two) = (first.role.as_str(), spec.role.as_str());
                 self.errors.push(
                     about(
                         spec,
-                        format!("two components have the name `{name}`: a {one} and a {two}"),
+                        format!("duplicate component name `{name}`: used by a {one} and a {two}"),
                     )
                     .related(format!("the {one} is here"), first.key_span),
                 );
@@ -195,7 +192,7 @@ impl<'a> Resolver<'a> {
                             .within(spec.id.as_str())
                             .within(spec.role.section()),
                     );
-                    // Its consumers are not to blame.
+                    // Avoid follow-up errors in its consumers.
                     vec![None]
                 }
             };
@@ -204,7 +201,7 @@ impl<'a> Resolver<'a> {
                     spec,
                     format!(
                         "the {} `{}` has an output `{RESERVED_OUTPUT}`, but that name is reserved",
-                        spec.role.word(),
+                        spec.role.as_str(),
                         spec.id
                     ),
                 ));
@@ -238,7 +235,7 @@ impl<'a> Resolver<'a> {
             if spec.inputs.is_empty() && strictness == Strictness::All && spec.role != Role::EnrichmentTable {
                 self.errors.push(about(
                     spec,
-                    format!("the {} `{}` has no inputs", spec.role.word(), spec.id),
+                    format!("the {} `{}` has no inputs", spec.role.as_str(), spec.id),
                 ));
             }
             let mut taken: IndexSet<&str> = IndexSet::new();
@@ -265,7 +262,7 @@ impl<'a> Resolver<'a> {
                         if doubled.insert(name) && strictness == Strictness::All {
                             let what = format!(
                                 "the {} `{}` has the input `{name}` more than once",
-                                spec.role.word(),
+                                spec.role.as_str(),
                                 spec.id
                             );
                             self.errors.push(about(spec, what).moved(input.span));
@@ -319,13 +316,13 @@ impl<'a> Resolver<'a> {
             format!(
                 "the input `{}` of the {} `{}` {what}",
                 input.text,
-                spec.role.word(),
+                spec.role.as_str(),
                 spec.id
             ),
         )
         .moved(input.span);
         if let Some(component) = self.config.component(&input.text) {
-            // It does exist, but nothing comes out of it under that name.
+            // The component exists but has no output of that name.
             let own: Vec<_> = self
                 .graph
                 .outputs_of(component.id.as_str())
@@ -333,9 +330,7 @@ impl<'a> Resolver<'a> {
                 .map(ToString::to_string)
                 .collect();
             if component.role == Role::Sink {
-                error
-                    .message
-                    .push_str(": it is a sink, and nothing comes out of a sink");
+                error.message.push_str(": it is a sink, and sinks have no outputs");
             } else if !own.is_empty() {
                 error
                     .message
@@ -356,7 +351,7 @@ impl<'a> Resolver<'a> {
             if !read.contains(output)
                 && let Some(spec) = self.config.component(output.component.as_str())
             {
-                warnings.push(about(spec, format!("nothing reads the {} `{name}`", spec.role.word())));
+                warnings.push(about(spec, format!("{} `{name}` has no consumers", spec.role.as_str())));
             }
         }
         self.graph.warnings.extend(warnings);
@@ -374,7 +369,7 @@ impl<'a> Resolver<'a> {
                 let wrong = if !names.contains(name) {
                     "does not exist"
                 } else if key == "extract_from" && test.no_outputs_from.contains(name) {
-                    "stands under `no_outputs_from` too"
+                    "is also listed in `no_outputs_from`"
                 } else {
                     continue;
                 };
@@ -392,7 +387,7 @@ impl<'a> Resolver<'a> {
         self.errors.extend(errors);
     }
 
-    /// Sorts the components so that each comes after its inputs, and names a cycle if there is one.
+    /// Sorts the components topologically, or reports a cycle.
     fn order(&mut self) {
         let mut waits: IndexMap<&str, usize> = self.config.components().map(|c| (c.id.as_str(), 0)).collect();
         let mut next: HashMap<&str, Vec<&str>> = HashMap::new();
@@ -423,7 +418,7 @@ impl<'a> Resolver<'a> {
             self.graph.order = order;
             return;
         }
-        // Every component that still waits has an input that still waits: walking back must come around.
+        // Every unsorted component has an unsorted input, so walking backwards must reach a cycle.
         let waiting: HashSet<&str> = waits.iter().filter(|(_, n)| **n > 0).map(|(id, _)| *id).collect();
         let mut path: IndexSet<&str> = IndexSet::new();
         let mut here = waits.iter().find(|(_, n)| **n > 0).map(|(id, _)| *id);
@@ -435,7 +430,7 @@ impl<'a> Resolver<'a> {
                 let text = cycle.join(" -> ");
                 let spec = self.config.component(id);
                 self.errors.push(
-                    ConfigError::new(format!("the components form a circle: {text}"))
+                    ConfigError::new(format!("the components form a cycle: {text}"))
                         .at(spec.and_then(|s| s.key_span.or(s.span))),
                 );
                 return;

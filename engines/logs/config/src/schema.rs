@@ -1,4 +1,4 @@
-//! What a whole configuration holds: the globals, the components and the tests.
+//! The structure of a configuration: global options, components and tests.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -41,22 +41,22 @@ impl fmt::Display for ComponentId {
     }
 }
 
-/// Which kind of component it is.
+/// The kind of a component.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Role {
-    /// Events come from it.
+    /// Produces events.
     Source,
-    /// Events go through it.
+    /// Modifies events.
     Transform,
-    /// Events end in it.
+    /// Delivers events.
     Sink,
-    /// Programs look things up in it.
+    /// Provides lookup data to VRL programs.
     EnrichmentTable,
 }
 
 impl Role {
-    /// The word for messages.
-    pub fn word(self) -> &'static str {
+    /// Returns the name used in messages.
+    pub fn as_str(self) -> &'static str {
         match self {
             Role::Source => "source",
             Role::Transform => "transform",
@@ -65,7 +65,7 @@ impl Role {
         }
     }
 
-    /// The table of the configuration that holds them, and the directory below a `--config-dir`.
+    /// Returns the name of this role's configuration table, and of its directory under `--config-dir`.
     pub fn section(self) -> &'static str {
         match self {
             Role::Source => "sources",
@@ -81,57 +81,57 @@ impl Role {
 pub struct InputSpec {
     /// The text.
     pub text: String,
-    /// Where it stands.
+    /// The span of the text.
     pub span: Option<Span>,
 }
 
-/// A component as the configuration has it, its own keys not yet read.
+/// A configured component whose type-specific keys are not yet decoded.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ComponentSpec {
     /// Its name.
     pub id: ComponentId,
-    /// What it is.
+    /// Its role.
     pub role: Role,
     /// Its `type`.
     pub kind: String,
-    /// Where the `type` stands.
+    /// The span of the `type` value.
     pub kind_span: Option<Span>,
-    /// Where its events come from; empty for sources.
+    /// Its inputs; empty for sources.
     pub inputs: Vec<InputSpec>,
     /// Its own keys: all but those that other fields of this struct hold.
     pub node: Node,
-    /// Where its table stands.
+    /// The span of its table.
     pub span: Option<Span>,
-    /// Where its name stands.
+    /// The span of its name.
     pub key_span: Option<Span>,
-    /// Its proxies over the global ones; sources and sinks only.
+    /// Overrides of the global proxy settings; sources and sinks only.
     pub proxy: ProxyConfig,
-    /// What all sinks have.
+    /// Options common to all sinks.
     pub sink: Option<SinkOptions>,
-    /// How it is drawn.
+    /// Attributes for graph output.
     pub graph: GraphOptions,
     /// Whether a transform's CPU time is measured.
     pub measure_cpu_usage: bool,
 }
 
-/// What all sinks have.
+/// Options common to all sinks.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct SinkOptions {
-    /// What stands between the sink and its inputs.
+    /// The buffer in front of the sink.
     pub buffer: BufferConfig,
-    /// Whether the service is probed at the start.
+    /// The startup health check.
     pub healthcheck: Healthcheck,
-    /// Whether sources wait for this sink; over the global option.
+    /// Whether sources wait for this sink. Overrides the global option.
     pub acknowledgements: Acknowledgements,
 }
 
-/// Attributes of a component in a drawing of the pipeline, in Graphviz' words.
+/// Graphviz attributes of a component.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct GraphOptions {
-    /// Of its node.
+    /// Attributes of its node.
     pub node_attributes: IndexMap<String, String>,
-    /// Of the edges from its inputs, by input.
+    /// Attributes of its incoming edges, by input.
     pub edge_attributes: IndexMap<String, IndexMap<String, String>>,
 }
 
@@ -139,14 +139,14 @@ pub struct GraphOptions {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum WildcardMatching {
-    /// It must match something.
+    /// A pattern must match something.
     #[default]
     Strict,
-    /// It may match nothing.
+    /// A pattern may match nothing.
     Relaxed,
 }
 
-/// Where sources put what they know about an event.
+/// The names of the standard fields that sources set.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct LogSchema {
@@ -174,7 +174,7 @@ impl Default for LogSchema {
     }
 }
 
-/// Which tags the metrics of components have in addition.
+/// Extra tags on component metrics.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 #[serde(default)]
 pub struct Telemetry {
@@ -196,9 +196,9 @@ pub struct TelemetryTags {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct SchemaOptions {
-    /// Whether definitions of events are followed through the pipeline.
+    /// Whether event schemas are tracked through the pipeline.
     pub enabled: bool,
-    /// Whether they are checked.
+    /// Whether schemas are validated.
     pub validation: bool,
     /// Whether sources put their metadata beside the event (true) or into it (false, the default).
     pub log_namespace: Option<bool>,
@@ -208,9 +208,9 @@ pub struct SchemaOptions {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct Healthchecks {
-    /// Whether sinks are probed at all.
+    /// Whether sink health checks run.
     pub enabled: bool,
-    /// Whether a probe that fails ends the start.
+    /// Whether a failed check prevents startup.
     pub require_healthy: bool,
 }
 
@@ -227,9 +227,9 @@ impl Default for Healthchecks {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ApiOptions {
-    /// Whether the interface is served.
+    /// Whether the API is served.
     pub enabled: bool,
-    /// Where.
+    /// The listen address.
     pub address: Option<SocketAddr>,
 }
 
@@ -242,25 +242,25 @@ impl Default for ApiOptions {
     }
 }
 
-/// When the metrics of one set are forgotten.
+/// The expiry of a set of metrics.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 pub struct MetricSetExpiration {
-    /// Which names; all if `None`.
+    /// The name matcher; all names if `None`.
     #[serde(default)]
     pub name: Option<Node>,
-    /// Which labels; all if `None`.
+    /// The label matcher; all labels if `None`.
     #[serde(default)]
     pub labels: Option<Node>,
-    /// After how many seconds without a change.
+    /// Seconds without a change after which a metric expires.
     pub expire_secs: f64,
 }
 
 /// The options of the whole pipeline.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Globals {
-    /// Where checkpoints and disk buffers are.
+    /// The directory for checkpoints and disk buffers.
     pub data_dir: PathBuf,
-    /// The zone of times without one: a name of the IANA database, or `local`.
+    /// The time zone for timestamps that have none: an IANA name or `local`.
     pub timezone: Option<String>,
     /// Whether a pattern in `inputs` may match nothing.
     pub wildcard_matching: WildcardMatching,
@@ -272,21 +272,21 @@ pub struct Globals {
     pub proxy: ProxyConfig,
     /// Whether sources wait for sinks.
     pub acknowledgements: Acknowledgements,
-    /// After how many seconds without a change a metric is forgotten; `None` for 300 s, negative for never.
+    /// Seconds without a change after which a metric expires; `None` for 300 s, negative for never.
     pub expire_metrics_secs: Option<f64>,
-    /// The same for sets of metrics.
+    /// Expiry overrides for sets of metrics.
     pub expire_metrics_per_metric_set: Vec<MetricSetExpiration>,
     /// The half-life of the mean of a buffer's utilisation in seconds, above zero.
     pub buffer_utilization_ewma_half_life_seconds: Option<f64>,
     /// The weight of the past in the mean latency, between 0 and 1.
     pub latency_ewma_alpha: Option<f64>,
-    /// How often programs see new values of metrics, in seconds.
+    /// The refresh interval of the metrics visible to VRL programs, in seconds.
     pub metrics_storage_refresh_period: Option<f64>,
-    /// Events' definitions and metadata.
+    /// The `schema` table.
     pub schema: SchemaOptions,
-    /// The probing of sinks.
+    /// The `healthchecks` table.
     pub healthchecks: Healthchecks,
-    /// The interface for `top` and `tap`.
+    /// The API for `top` and `tap`.
     pub api: ApiOptions,
 }
 
@@ -312,14 +312,14 @@ impl Default for Globals {
     }
 }
 
-/// What a test feeds in.
+/// The type of a test input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TestInputKind {
     /// A line, from `value`.
     #[default]
     Raw,
-    /// What a program makes, from `source`.
+    /// The result of the VRL program in `source`.
     Vrl,
     /// A log event, from `log_fields`.
     Log,
@@ -331,9 +331,9 @@ pub enum TestInputKind {
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TestInput {
-    /// The transform that gets it.
+    /// The transform that receives the event.
     pub insert_at: String,
-    /// What it is.
+    /// The input type.
     #[serde(default, rename = "type")]
     pub kind: TestInputKind,
     /// The line.
@@ -346,15 +346,15 @@ pub struct TestInput {
     pub metric: Option<Node>,
 }
 
-/// What a test expects.
+/// An expected output of a test.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TestOutput {
-    /// The outputs that are looked at.
+    /// The outputs to check.
     pub extract_from: OneOrMany<String>,
-    /// What must hold: a program each, or a table with a `type`.
+    /// The conditions to meet, each a VRL program or a table with a `type`.
     pub conditions: Option<Vec<Node>>,
-    /// How many events there must be.
+    /// The exact number of events expected.
     pub expected_event_count: Option<usize>,
 }
 
@@ -364,30 +364,30 @@ pub struct TestOutput {
 pub struct TestSpec {
     /// Its name.
     pub name: String,
-    /// The only input, in the older way.
+    /// A single input, in the legacy syntax.
     pub input: Option<TestInput>,
     /// The inputs.
     #[serde(default)]
     pub inputs: Vec<TestInput>,
-    /// What is expected.
+    /// The expected outputs.
     #[serde(default)]
     pub outputs: Vec<TestOutput>,
-    /// Outputs that must stay silent.
+    /// Outputs that must produce no events.
     #[serde(default)]
     pub no_outputs_from: Vec<String>,
-    /// Where it stands.
+    /// The span of the test.
     #[serde(skip)]
     pub span: Option<Span>,
 }
 
 impl TestSpec {
-    /// All inputs, the older way's first.
+    /// Returns `input` followed by `inputs`.
     pub fn all_inputs(&self) -> impl Iterator<Item = &TestInput> {
         self.input.iter().chain(&self.inputs)
     }
 
-    /// What keeps the test from being run: no input, nothing expected, or an input without the key of its type. Only
-    /// those who run tests ask; a pipeline runs whatever its tests say.
+    /// Returns the reasons that the test cannot run: no input, no expectation, or an input without the key that its
+    /// type requires. An invalid test does not prevent the pipeline from running.
     pub fn check(&self) -> Vec<ConfigError> {
         let mut errors = Vec::new();
         if self.outputs.is_empty() && self.no_outputs_from.is_empty() {
@@ -412,7 +412,7 @@ impl TestSpec {
             };
             errors.push(
                 ConfigError::new(format!(
-                    "the test `{}` has an input at `{}` without the key `{missing}` that its type needs",
+                    "the test `{}` has an input at `{}` without `{missing}`, which its type requires",
                     self.name, input.insert_at
                 ))
                 .at(self.span),
@@ -427,15 +427,15 @@ impl TestSpec {
 pub struct Config {
     /// The options of the whole pipeline.
     pub globals: Globals,
-    /// Tables that programs look things up in.
+    /// The enrichment tables.
     pub enrichment_tables: IndexMap<ComponentId, ComponentSpec>,
-    /// Where events come from.
+    /// The sources.
     pub sources: IndexMap<ComponentId, ComponentSpec>,
-    /// What they go through.
+    /// The transforms.
     pub transforms: IndexMap<ComponentId, ComponentSpec>,
-    /// Where they end.
+    /// The sinks.
     pub sinks: IndexMap<ComponentId, ComponentSpec>,
-    /// Where secrets come from; all that the files asked for are in place already.
+    /// The secret backends. All referenced secrets are already substituted.
     pub secret: IndexMap<String, SecretBackend>,
     /// Unit tests.
     pub tests: Vec<TestSpec>,

@@ -1,4 +1,4 @@
-//! Where the values of `SECRET[backend.key]` come from.
+//! Backends that resolve `SECRET[backend.key]`.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs;
@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{ConfigError, Node, decode_all, nearest};
 
-/// Bytes that a backend may answer.
-const MAX_ANSWER: u64 = 4 * 1024 * 1024;
+/// The size limit of a backend's response.
+const MAX_RESPONSE_BYTES: u64 = 4 * 1024 * 1024;
 
 /// Bytes of a program's standard error that a message shows.
 const MAX_STDERR: u64 = 400;
@@ -26,23 +26,23 @@ const UNSUPPORTED: [&str; 2] = ["aws_secrets_manager", "test"];
 /// One entry of the table `secret`.
 #[derive(Debug, Clone, PartialEq)]
 pub enum SecretBackend {
-    /// A JSON file with an object of texts.
+    /// A JSON file with an object of strings.
     File {
         /// The file.
         path: PathBuf,
     },
-    /// A directory with one file a secret.
+    /// A directory with one file per secret.
     Directory {
         /// The directory.
         path: PathBuf,
-        /// Whether blanks at the end of a file are not part of the secret.
+        /// Whether to trim trailing whitespace from each file.
         remove_trailing_whitespace: bool,
     },
-    /// A program that is asked over its standard input and output.
+    /// A program that reads a request on stdin and writes the response to stdout.
     Exec {
         /// The program and its arguments.
         command: Vec<String>,
-        /// How long it may take.
+        /// The time limit of the program.
         timeout: Duration,
         /// For version 1.1 of the protocol: the type and the options that are passed on.
         options: Option<(String, serde_json::Value)>,
@@ -50,10 +50,10 @@ pub enum SecretBackend {
 }
 
 impl SecretBackend {
-    /// Reads a backend.
+    /// Parses a backend's configuration.
     ///
     /// # Errors
-    /// Backends of Vector that are not supported, by name; unknown ones; wrong options.
+    /// An unsupported or unknown backend type, or invalid options.
     pub fn read(node: &Node) -> Result<SecretBackend, Vec<ConfigError>> {
         #[derive(Deserialize)]
         struct FileOptions {
@@ -100,7 +100,7 @@ impl SecretBackend {
                 let o = decode_all::<ExecOptions>(node)?;
                 if o.command.is_empty() {
                     return Err(vec![
-                        ConfigError::new("`command` names no program")
+                        ConfigError::new("`command` must not be empty")
                             .at(node.get("command").and_then(|n| n.span))
                             .within("command"),
                     ]);
@@ -118,7 +118,7 @@ impl SecretBackend {
                 })
             }
             Some(name) if UNSUPPORTED.contains(&name) => {
-                Err(fail(format!("the secret backend `{name}` is not supported here")))
+                Err(fail(format!("the secret backend `{name}` is not supported")))
             }
             Some(name) => Err(vec![
                 ConfigError::new(format!(
@@ -135,13 +135,17 @@ impl SecretBackend {
     /// Fetches secrets by their keys.
     ///
     /// # Errors
-    /// A backend that cannot be read or asked, or that lacks one of the keys or has it empty.
+    /// The backend fails, or a secret is missing or empty.
     pub fn fetch(&self, keys: &BTreeSet<String>) -> Result<HashMap<String, String>, ConfigError> {
         match self {
             SecretBackend::File { path } => {
                 let text = read(path)?;
-                let all: HashMap<String, String> = serde_json::from_str(&text)
-                    .map_err(|e| ConfigError::new(format!("{} is no JSON object of texts: {e}", path.display())))?;
+                let all: HashMap<String, String> = serde_json::from_str(&text).map_err(|e| {
+                    ConfigError::new(format!(
+                        "invalid secrets file {}: expected a JSON object of strings: {e}",
+                        path.display()
+                    ))
+                })?;
                 keys.iter()
                     .map(|k| match all.get(k) {
                         Some(v) if !v.is_empty() => Ok((k.clone(), v.clone())),
@@ -162,7 +166,7 @@ impl SecretBackend {
                         .all(|c| matches!(c, Component::Normal(_) | Component::CurDir))
                     {
                         return Err(ConfigError::new(format!(
-                            "the secret `{k}` lies outside of its directory"
+                            "the secret `{k}` is outside the backend's directory"
                         )));
                     }
                     let text = read(&path.join(below))?;
@@ -181,7 +185,7 @@ impl SecretBackend {
                 command,
                 timeout,
                 options,
-            } => ask(command, *timeout, options.as_ref(), keys),
+            } => run_command(command, *timeout, options.as_ref(), keys),
         }
     }
 }
@@ -191,7 +195,7 @@ fn read(path: &Path) -> Result<String, ConfigError> {
     let mut text = String::new();
     fs::File::open(path)
         .map_err(fail)?
-        .take(MAX_ANSWER)
+        .take(MAX_RESPONSE_BYTES)
         .read_to_string(&mut text)
         .map_err(fail)?;
     Ok(text)
@@ -208,19 +212,19 @@ struct Query<'a> {
 }
 
 #[derive(Deserialize)]
-struct Answer {
+struct SecretResponse {
     value: Option<String>,
     error: Option<String>,
 }
 
-fn ask(
+fn run_command(
     command: &[String],
     timeout: Duration,
     options: Option<&(String, serde_json::Value)>,
     keys: &BTreeSet<String>,
 ) -> Result<HashMap<String, String>, ConfigError> {
     let Some((program, arguments)) = command.split_first() else {
-        return Err(ConfigError::new("`command` names no program"));
+        return Err(ConfigError::new("`command` must not be empty"));
     };
     let query = Query {
         version: if options.is_some() { "1.1" } else { "1.0" },
@@ -235,30 +239,27 @@ fn ask(
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
-        .map_err(|e| ConfigError::new(format!("cannot run `{program}` for secrets: {e}")))?;
-    let result = converse(&mut child, query, timeout);
-    // Whatever happened, the program does not outlive the question.
+        .map_err(|e| ConfigError::new(format!("cannot run secret command `{program}`: {e}")))?;
+    let result = exchange(&mut child, query, timeout);
+    // The program must not outlive the request, whatever the result.
     let _ = child.kill();
     let _ = child.wait();
-    let text = result.map_err(|what| ConfigError::new(format!("the program `{program}` for secrets {what}")))?;
-    let answers: BTreeMap<String, Answer> = serde_json::from_slice(&text).map_err(|e| {
-        ConfigError::new(format!(
-            "the program `{program}` for secrets gave no proper answer: {e}"
-        ))
-    })?;
+    let text = result.map_err(|what| ConfigError::new(format!("secret command `{program}` {what}")))?;
+    let answers: BTreeMap<String, SecretResponse> = serde_json::from_slice(&text)
+        .map_err(|e| ConfigError::new(format!("secret command `{program}` returned an invalid response: {e}")))?;
     keys.iter()
         .map(|k| match answers.get(k) {
-            Some(Answer { error: Some(e), .. }) => {
+            Some(SecretResponse { error: Some(e), .. }) => {
                 Err(ConfigError::new(format!("the secret `{k}` was not retrieved: {e}")))
             }
-            Some(Answer { value: Some(v), .. }) if !v.is_empty() => Ok((k.clone(), v.clone())),
+            Some(SecretResponse { value: Some(v), .. }) if !v.is_empty() => Ok((k.clone(), v.clone())),
             Some(_) => Err(ConfigError::new(format!("the secret `{k}` is empty"))),
             None => Err(ConfigError::new(format!("the secret `{k}` was not retrieved"))),
         })
         .collect()
 }
 
-fn converse(child: &mut Child, query: Vec<u8>, timeout: Duration) -> Result<Vec<u8>, String> {
+fn exchange(child: &mut Child, query: Vec<u8>, timeout: Duration) -> Result<Vec<u8>, String> {
     let (Some(mut input), Some(output), Some(errors)) = (child.stdin.take(), child.stdout.take(), child.stderr.take())
     else {
         return Err("has no standard streams".to_owned());
@@ -274,49 +275,49 @@ fn converse(child: &mut Child, query: Vec<u8>, timeout: Duration) -> Result<Vec<
         });
         receive
     };
-    let output = gather(Box::new(output), MAX_ANSWER);
+    let output = gather(Box::new(output), MAX_RESPONSE_BYTES);
     let errors = gather(Box::new(errors), MAX_STDERR);
     match output.recv_timeout(timeout) {
         Ok(Ok(text)) if text.is_empty() => {
-            let said = errors
+            let stderr = errors
                 .recv_timeout(Duration::from_millis(200))
                 .ok()
                 .and_then(Result::ok)
                 .unwrap_or_default();
-            let said = String::from_utf8_lossy(&said);
-            Err(format!("answered nothing; it said: {}", said.trim()))
+            let stderr = String::from_utf8_lossy(&stderr);
+            Err(format!("produced no output; stderr: {}", stderr.trim()))
         }
         Ok(Ok(text)) => Ok(text),
-        Ok(Err(e)) => Err(format!("could not be read: {e}")),
-        Err(_) => Err(format!("took longer than {} s", timeout.as_secs())),
+        Ok(Err(e)) => Err(format!("produced unreadable output: {e}")),
+        Err(_) => Err(format!("timed out after {} s", timeout.as_secs())),
     }
 }
 
-/// The backends by name, with the places of their names.
+/// The backends by name, with the spans of their names.
 pub(crate) type Backends = IndexMap<String, (Option<crate::Span>, SecretBackend)>;
 
-/// What is asked of a backend, and where first.
+/// The keys requested from one backend, and the span of the first reference.
 #[derive(Debug, Default)]
-pub(crate) struct Wanted {
+pub(crate) struct SecretRequest {
     pub(crate) keys: BTreeSet<String>,
     pub(crate) span: Option<crate::Span>,
 }
 
-/// Fetches what the files ask for, backend by backend; the result is keyed `backend.key`.
+/// Fetches all referenced secrets. The result is keyed by `backend.key`.
 pub(crate) fn fetch_all(
-    wanted: &IndexMap<String, Wanted>,
+    wanted: &IndexMap<String, SecretRequest>,
     backends: &Backends,
 ) -> Result<HashMap<String, String>, Vec<ConfigError>> {
     let mut values = HashMap::new();
     let mut errors = Vec::new();
-    for (name, Wanted { keys, span: place }) in wanted {
+    for (name, SecretRequest { keys, span: place }) in wanted {
         let found = match backends.get(name) {
-            None => Err(ConfigError::new(format!(
-                "the backend `{name}` of a secret is not configured under `secret`"
-            ))
-            .suggest(nearest(name, backends.keys().map(String::as_str)))),
+            None => Err(
+                ConfigError::new(format!("secret backend `{name}` is not configured under `secret`"))
+                    .suggest(nearest(name, backends.keys().map(String::as_str))),
+            ),
             Some((span, backend)) => backend.fetch(keys).map_err(|e| {
-                e.related("its backend is here", *span)
+                e.related("backend defined here", *span)
                     .within(name.clone())
                     .within("secret")
             }),

@@ -1,4 +1,4 @@
-//! How many events travel together.
+//! Batch limits of sinks.
 
 use std::fmt::Debug;
 use std::marker::PhantomData;
@@ -9,13 +9,13 @@ use serde::{Deserialize, Deserializer};
 
 use crate::{ConfigError, Node, NodeValue, carry, decode};
 
-/// A sink's own defaults; a bound that is `None` does not hold unless the configuration sets it.
+/// A sink's default batch limits. `None` means unlimited unless configured.
 pub trait BatchDefaults: Copy + Debug + PartialEq + 'static {
     /// Events in a batch.
     const MAX_EVENTS: Option<usize>;
     /// Bytes in a batch, before compression.
     const MAX_BYTES: Option<usize>;
-    /// The greatest age of a batch in seconds.
+    /// The maximum age of a batch in seconds.
     const TIMEOUT_SECS: f64;
 }
 
@@ -52,28 +52,28 @@ impl BatchDefaults for BulkBySize {
 /// The `batch` table of a sink with the defaults `D`.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct BatchConfig<D: BatchDefaults> {
-    /// Events in a batch at most; unbounded if `None`.
+    /// The maximum number of events; unlimited if `None`.
     pub max_events: Option<NonZeroUsize>,
-    /// Bytes in a batch at most, before compression; unbounded if `None`.
+    /// The maximum size in bytes before compression; unlimited if `None`.
     pub max_bytes: Option<NonZeroUsize>,
-    /// The age at which a batch leaves even if it is not full; greater than zero.
+    /// The age at which a partial batch is flushed; greater than zero.
     pub timeout: Duration,
     defaults: PhantomData<D>,
 }
 
-/// The bounds of a batch without the type of the defaults.
+/// Resolved batch limits, without the defaults type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BatchSettings {
-    /// Events at most.
+    /// The maximum number of events.
     pub max_events: usize,
-    /// Bytes at most, before compression.
+    /// The maximum size in bytes before compression.
     pub max_bytes: usize,
-    /// Age at most.
+    /// The maximum age.
     pub timeout: Duration,
 }
 
 impl<D: BatchDefaults> BatchConfig<D> {
-    /// The bounds with `usize::MAX` for "none".
+    /// Returns the limits, with `usize::MAX` for unlimited.
     pub fn settings(&self) -> BatchSettings {
         BatchSettings {
             max_events: self.max_events.map_or(usize::MAX, NonZeroUsize::get),
@@ -82,27 +82,27 @@ impl<D: BatchDefaults> BatchConfig<D> {
         }
     }
 
-    /// The same if `max_bytes` is at most `limit`.
+    /// Validates `max_bytes` against the receiving service's limit.
     ///
     /// # Errors
-    /// A `max_bytes` beyond the limit that the receiving service sets.
+    /// If it exceeds `limit`.
     pub fn limit_max_bytes(self, limit: usize) -> Result<Self, ConfigError> {
         match self.max_bytes {
             Some(n) if n.get() > limit => Err(ConfigError::new(format!(
-                "`batch.max_bytes` is {n}, but at most {limit} bytes are possible here"
+                "`batch.max_bytes` is {n}, but this sink allows at most {limit} bytes"
             ))),
             _ => Ok(self),
         }
     }
 
-    /// The same if `max_events` is at most `limit`.
+    /// Validates `max_events` against the receiving service's limit.
     ///
     /// # Errors
-    /// A `max_events` beyond the limit that the receiving service sets.
+    /// If it exceeds `limit`.
     pub fn limit_max_events(self, limit: usize) -> Result<Self, ConfigError> {
         match self.max_events {
             Some(n) if n.get() > limit => Err(ConfigError::new(format!(
-                "`batch.max_events` is {n}, but at most {limit} events are possible here"
+                "`batch.max_events` is {n}, but this sink allows at most {limit} events"
             ))),
             _ => Ok(self),
         }

@@ -1,4 +1,4 @@
-//! The buffer before a sink: one stage, or several of which each overflows into the next.
+//! A sink's buffer: one stage, or several that each overflow into the next.
 
 use std::num::{NonZeroU64, NonZeroUsize};
 
@@ -6,20 +6,20 @@ use serde::{Deserialize, Deserializer};
 
 use crate::{ConfigError, Node, NodeValue, carry, decode, nearest};
 
-/// Events that a memory buffer holds when nothing is said.
+/// The default capacity of a memory buffer, in events.
 pub const MEMORY_BUFFER_EVENTS: NonZeroUsize = match NonZeroUsize::new(500) {
     Some(n) => n,
     None => NonZeroUsize::MIN,
 };
 
-/// The least `max_size` of a disk buffer, in bytes: two data files of 128 MiB and a ledger of 32 bytes.
+/// The minimum `max_size` of a disk buffer in bytes: two data files of 128 MiB and a ledger of 32 bytes.
 pub const DISK_BUFFER_MINIMUM: u64 = 2 * 128 * 1024 * 1024 + 32;
 
-/// What happens to an event that finds its stage full.
+/// The behaviour of a full stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum WhenFull {
-    /// The sender waits; pressure reaches the source.
+    /// The sender waits, which applies backpressure to the source.
     #[default]
     Block,
     /// The event is dropped and counted.
@@ -28,12 +28,12 @@ pub enum WhenFull {
     Overflow,
 }
 
-/// What a memory stage is bounded by.
+/// The limit of a memory stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MemoryBound {
-    /// So many events.
+    /// A number of events.
     Events(NonZeroUsize),
-    /// So many bytes of event memory.
+    /// Bytes of event memory.
     Bytes(NonZeroUsize),
 }
 
@@ -42,22 +42,22 @@ pub enum MemoryBound {
 pub enum BufferStage {
     /// In memory: lost when the process ends.
     Memory {
-        /// Its bound.
+        /// The limit.
         bound: MemoryBound,
-        /// What happens when it is reached.
+        /// The behaviour when full.
         when_full: WhenFull,
     },
     /// On disk, below the data directory.
     Disk {
-        /// Its bound in bytes, at least [`DISK_BUFFER_MINIMUM`].
+        /// The limit in bytes, at least [`DISK_BUFFER_MINIMUM`].
         max_size: NonZeroU64,
-        /// What happens when it is reached.
+        /// The behaviour when full.
         when_full: WhenFull,
     },
 }
 
 impl BufferStage {
-    /// What happens when the stage is full.
+    /// Returns the behaviour when the stage is full.
     pub fn when_full(&self) -> WhenFull {
         match self {
             BufferStage::Memory { when_full, .. } | BufferStage::Disk { when_full, .. } => *when_full,
@@ -102,10 +102,10 @@ impl BufferStage {
             Kind::Memory => {
                 let bound = match (max_events, max_size) {
                     (Some(_), Some(_)) => {
-                        return Err(ConfigError::new(
-                            "a memory buffer is bounded by `max_events` or by `max_size`, not by both",
-                        )
-                        .at(place("max_events")));
+                        return Err(
+                            ConfigError::new("a memory buffer takes `max_events` or `max_size`, not both")
+                                .at(place("max_events")),
+                        );
                     }
                     (_, Some(size)) => MemoryBound::Bytes(NonZeroUsize::try_from(size).map_err(|_| {
                         ConfigError::new("`max_size` is more than this machine can address").at(place("max_size"))
@@ -117,19 +117,19 @@ impl BufferStage {
             Kind::Disk => {
                 if max_events.is_some() {
                     return Err(ConfigError::new(
-                        "a disk buffer is bounded by `max_size` in bytes and takes no `max_events`",
+                        "a disk buffer does not support `max_events`; use `max_size` (bytes)",
                     )
                     .at(place("max_events")));
                 }
                 let Some(max_size) = max_size else {
                     return Err(
-                        ConfigError::new("missing key `max_size`: a disk buffer needs its bound in bytes")
+                        ConfigError::new("missing key `max_size`: a disk buffer needs a size limit in bytes")
                             .at(node.span),
                     );
                 };
                 if max_size.get() < DISK_BUFFER_MINIMUM {
                     return Err(ConfigError::new(format!(
-                        "the `max_size` of a disk buffer is at least {DISK_BUFFER_MINIMUM} bytes (about 256 MiB), not {max_size}"
+                        "disk buffer `max_size` must be at least {DISK_BUFFER_MINIMUM} bytes (about 256 MiB), found {max_size}"
                     ))
                     .at(place("max_size")));
                 }
@@ -139,7 +139,7 @@ impl BufferStage {
     }
 }
 
-/// The stages of a sink's buffer: at least one, each but the last overflowing, the last not.
+/// The stages of a sink's buffer. There is at least one, and all but the last overflow.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BufferConfig {
     stages: Vec<BufferStage>,
@@ -187,7 +187,7 @@ impl BufferConfig {
             }
             if !last && stage.when_full() != WhenFull::Overflow {
                 return Err(ConfigError::new(format!(
-                    "stage {at} of the buffer never reaches the stage after it: its `when_full` must be `overflow`"
+                    "buffer stage {at} is followed by another stage, so its `when_full` must be `overflow`"
                 ))
                 .at(place));
             }
@@ -197,7 +197,7 @@ impl BufferConfig {
             return Err(ConfigError::new("a buffer needs at least one stage").at(node.span));
         }
         if stages.iter().filter(|s| matches!(s, BufferStage::Disk { .. })).count() > 1 {
-            return Err(ConfigError::new("a buffer has at most one disk stage").at(node.span));
+            return Err(ConfigError::new("a buffer can have at most one disk stage").at(node.span));
         }
         Ok(BufferConfig { stages })
     }

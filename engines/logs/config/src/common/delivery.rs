@@ -7,22 +7,22 @@ use serde::{Deserialize, Deserializer};
 use super::OneOrMany;
 use crate::{ConfigError, Node, NodeValue, carry};
 
-/// Whether a source's progress waits for the delivery to the sink: `true`, `false` or a table with `enabled`.
+/// Whether sources wait for delivery before they commit: `true`, `false` or a table with `enabled`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Acknowledgements {
-    /// What the configuration says; `None` if nothing.
+    /// The configured value, if any.
     pub enabled: Option<bool>,
 }
 
 impl Acknowledgements {
-    /// What the configuration says here, else there.
+    /// Falls back to `other` if unset.
     pub fn or(self, other: Acknowledgements) -> Acknowledgements {
         Acknowledgements {
             enabled: self.enabled.or(other.enabled),
         }
     }
 
-    /// Whether they are on; off if nothing is said.
+    /// Returns whether acknowledgements are enabled (default: false).
     pub fn is_enabled(self) -> bool {
         self.enabled == Some(true)
     }
@@ -55,14 +55,14 @@ impl<'de> Deserialize<'de> for Acknowledgements {
     }
 }
 
-/// Whether and how a sink is probed at the start: `true`, `false` or a table.
+/// A sink's startup health check: `true`, `false` or a table.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Healthcheck {
-    /// Whether it is probed; true if nothing is said.
+    /// Whether the check runs (default: true).
     pub enabled: bool,
     /// The address to probe instead of the sink's own.
     pub uri: Option<String>,
-    /// How long the probe may take; 10 s if nothing is said.
+    /// The timeout of the check (default: 10 s).
     pub timeout: Duration,
 }
 
@@ -119,20 +119,20 @@ fn seconds<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration
     Option::<f64>::deserialize(deserializer)?
         .map(|s| {
             Duration::try_from_secs_f64(s)
-                .map_err(|_| serde::de::Error::custom("expected seconds: a number that is zero or more"))
+                .map_err(|_| serde::de::Error::custom("expected a non-negative number of seconds"))
         })
         .transpose()
 }
 
-/// Through which proxies requests go.
+/// Proxy settings for outgoing requests.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ProxyConfig {
     /// Whether proxies are used at all.
     pub enabled: bool,
-    /// The proxy of plain requests.
+    /// The proxy for HTTP requests.
     pub http: Option<String>,
-    /// The proxy of requests over TLS.
+    /// The proxy for HTTPS requests.
     pub https: Option<String>,
     /// Hosts, `.domains`, addresses, CIDR ranges and `*` that are reached directly.
     #[serde(deserialize_with = "no_proxy")]
@@ -151,7 +151,7 @@ impl Default for ProxyConfig {
 }
 
 impl ProxyConfig {
-    /// This with what `inner` sets in its place: a component's over the global's, the global's over the environment's.
+    /// Applies `inner` as overrides. Component settings override global ones, which override the environment.
     pub fn with(&self, inner: &ProxyConfig) -> ProxyConfig {
         ProxyConfig {
             enabled: self.enabled && inner.enabled,
@@ -165,8 +165,7 @@ impl ProxyConfig {
         }
     }
 
-    /// The proxies that the variables `http_proxy`, `https_proxy` and `no_proxy` name, in lower case first; `lookup`
-    /// is the environment.
+    /// Reads `http_proxy`, `https_proxy` and `no_proxy` through `lookup`, trying lower case before upper case.
     pub fn from_environment(lookup: impl Fn(&str) -> Option<String>) -> ProxyConfig {
         let get = |name: &str| lookup(name).or_else(|| lookup(&name.to_uppercase()));
         ProxyConfig {
@@ -195,7 +194,7 @@ fn no_proxy<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D
             Ok(list.0.iter().flat_map(|s| split(s)).collect())
         }
         _ => Err(carry(
-            ConfigError::new(format!("expected text or a list of texts, found {}", node.kind())).at(node.span),
+            ConfigError::new(format!("expected a string or a list of strings, found {}", node.kind())).at(node.span),
         )),
     }
 }

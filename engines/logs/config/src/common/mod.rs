@@ -1,10 +1,8 @@
 //! Options that many components share: buffers, batches, requests, TLS, proxies, health checks, acknowledgements.
 //!
-//! Keys, defaults and refusals are those of Vector 0.58. Every type reads itself from a [`Node`](crate::Node) through
-//! serde, so a component's own struct simply has a field of the type; a value that cannot work is refused while
-//! reading, with the place of the culprit. Where Vector ignores unknown keys (`batch`, `request`, `healthcheck`,
-//! `acknowledgements`), so do these types; where it refuses them (`buffer`, `tls`, `proxy`,
-//! `adaptive_concurrency`), these refuse them too.
+//! Keys, defaults and validation follow Vector 0.58. Each type deserializes from a [`Node`](crate::Node) and reports
+//! invalid values with their span. As in Vector, unknown keys are ignored in `batch`, `request`, `healthcheck` and
+//! `acknowledgements`, and rejected in `buffer`, `tls`, `proxy` and `adaptive_concurrency`.
 
 mod batch;
 mod buffer;
@@ -42,10 +40,10 @@ impl<'de, T: serde::de::DeserializeOwned> Deserialize<'de> for OneOrMany<T> {
     }
 }
 
-/// Reads a type that may be written as `true`, `false` or a table, for `#[serde(deserialize_with)]`.
+/// Deserializes a type written as `true`, `false` or a table, for `#[serde(deserialize_with)]`.
 ///
 /// # Errors
-/// Those of the type, or that the value is neither.
+/// The type's own errors, or a value of any other form.
 pub fn bool_or_table<'de, T, D>(deserializer: D) -> Result<T, D::Error>
 where
     T: serde::de::DeserializeOwned + From<bool>,

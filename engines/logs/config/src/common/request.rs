@@ -1,4 +1,4 @@
-//! How requests to a service are limited, timed out and retried.
+//! Concurrency, rate limit, timeout and retry settings of requests.
 
 use std::fmt::Debug;
 use std::marker::PhantomData;
@@ -10,15 +10,15 @@ use serde::{Deserialize, Deserializer};
 
 use crate::{ConfigError, Node, NodeValue, carry};
 
-/// How many requests are under way at once.
+/// The limit on requests in flight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Concurrency {
     /// One at a time.
     None,
-    /// As many as the service takes without its answers getting slower.
+    /// Adapts to the service's latency.
     #[default]
     Adaptive,
-    /// At most so many.
+    /// A fixed limit.
     Fixed(NonZeroUsize),
 }
 
@@ -49,7 +49,7 @@ impl<'de> Deserialize<'de> for Concurrency {
             _ => None,
         }
         .ok_or_else(|| {
-            let mut error = ConfigError::new("expected \"adaptive\", \"none\" or a whole number above zero");
+            let mut error = ConfigError::new("expected \"adaptive\", \"none\" or a positive integer");
             if let Some(word) = node.as_str() {
                 error.suggestion = crate::nearest(word, ["adaptive", "none"]);
             }
@@ -58,7 +58,7 @@ impl<'de> Deserialize<'de> for Concurrency {
     }
 }
 
-/// How the delays between retries are spread.
+/// The jitter applied to retry delays.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
 pub enum JitterMode {
     /// Exactly the backoff.
@@ -68,14 +68,14 @@ pub enum JitterMode {
     Full,
 }
 
-/// The constants of adaptive concurrency.
+/// The parameters of adaptive concurrency.
 #[derive(Debug, Clone, Copy, PartialEq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct AdaptiveConcurrency {
     /// The limit at the start, at least 1.
     #[serde(deserialize_with = "at_least_one")]
     pub initial_concurrency: usize,
-    /// What the limit is multiplied with when it shrinks, 0 to 1.
+    /// The factor by which the limit shrinks, 0 to 1.
     #[serde(deserialize_with = "ratio")]
     pub decrease_ratio: f64,
     /// The weight of the newest round-trip time in the running mean, 0 to 1.
@@ -110,7 +110,7 @@ fn ratio<'de, D: Deserializer<'de>>(deserializer: D) -> Result<f64, D::Error> {
     if (0.0..=1.0).contains(&value) {
         Ok(value)
     } else {
-        Err(serde::de::Error::custom("must lie between 0 and 1"))
+        Err(serde::de::Error::custom("must be between 0 and 1"))
     }
 }
 
@@ -125,9 +125,9 @@ fn not_negative<'de, D: Deserializer<'de>>(deserializer: D) -> Result<f64, D::Er
 
 /// A sink's own defaults.
 pub trait RequestDefaults: Copy + Debug + PartialEq + 'static {
-    /// Requests at once.
+    /// The limit on requests in flight.
     const CONCURRENCY: Concurrency = Concurrency::Adaptive;
-    /// Seconds until a request is given up.
+    /// The request timeout in seconds.
     const TIMEOUT_SECS: u64 = 60;
     /// Requests in [`RATE_LIMIT_DURATION_SECS`](Self::RATE_LIMIT_DURATION_SECS).
     const RATE_LIMIT_NUM: u64 = i64::MAX as u64;
@@ -147,13 +147,13 @@ impl RequestDefaults for StandardRequest {}
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(bound = "")]
 pub struct RequestConfig<D: RequestDefaults = StandardRequest> {
-    /// Requests at once.
+    /// The limit on requests in flight.
     #[serde(default = "concurrency::<D>")]
     pub concurrency: Concurrency,
-    /// The constants behind [`Concurrency::Adaptive`].
+    /// The parameters of [`Concurrency::Adaptive`].
     #[serde(default)]
     pub adaptive_concurrency: AdaptiveConcurrency,
-    /// Seconds until a request is given up.
+    /// The request timeout in seconds.
     #[serde(default = "timeout_secs::<D>")]
     pub timeout_secs: u64,
     /// The window of the rate limit in seconds.
@@ -165,16 +165,16 @@ pub struct RequestConfig<D: RequestDefaults = StandardRequest> {
     /// Retries of one request; `isize::MAX` stands for "no limit".
     #[serde(default = "retry_attempts::<D>")]
     pub retry_attempts: usize,
-    /// The delay before the first retry in seconds; the next follow Fibonacci.
+    /// The delay before the first retry in seconds. Later delays follow the Fibonacci sequence.
     #[serde(default = "one")]
     pub retry_initial_backoff_secs: NonZeroU64,
     /// The longest delay between two retries in seconds.
     #[serde(default = "thirty")]
     pub retry_max_duration_secs: NonZeroU64,
-    /// How the delays are spread.
+    /// The jitter applied to retry delays.
     #[serde(default)]
     pub retry_jitter_mode: JitterMode,
-    /// Headers of every request, for the sinks that speak HTTP and take them (http, elasticsearch).
+    /// Extra request headers, for the HTTP sinks that support them (http, elasticsearch).
     #[serde(default)]
     pub headers: IndexMap<String, String>,
     #[serde(skip)]
@@ -182,7 +182,7 @@ pub struct RequestConfig<D: RequestDefaults = StandardRequest> {
 }
 
 impl<D: RequestDefaults> RequestConfig<D> {
-    /// The time until a request is given up.
+    /// Returns the request timeout.
     pub fn timeout(&self) -> Duration {
         Duration::from_secs(self.timeout_secs)
     }

@@ -4,32 +4,32 @@ use std::path::PathBuf;
 
 use serde::Deserialize;
 
-/// The `tls` table of a client or a server that is not always on.
+/// The `tls` table of a client or server.
 ///
-/// In a client, absent options mean: verify the certificate and the host name against the system's authorities.
+/// By default a client verifies the certificate against the system's CAs, and verifies the host name.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct TlsConfig {
-    /// Whether TLS is spoken at all where the scheme of an address does not decide it.
+    /// Whether to use TLS, where the address has no scheme that decides it.
     pub enabled: Option<bool>,
-    /// Whether the peer's certificate must be valid. In a server: whether clients must show one.
+    /// Whether the peer's certificate must be valid. In a server, whether clients must present one.
     pub verify_certificate: Option<bool>,
-    /// Whether the certificate must name the host that was asked for; clients only.
+    /// Whether the certificate must match the host name; clients only.
     pub verify_hostname: Option<bool>,
     /// The protocols offered, in order of preference: `h2`, `http/1.1`.
     pub alpn_protocols: Option<Vec<String>>,
-    /// A file of authorities' certificates (PEM or DER), or the PEM text itself.
+    /// A file of CA certificates (PEM or DER), or inline PEM.
     #[serde(alias = "ca_path")]
     pub ca_file: Option<PathBuf>,
-    /// A file with the own certificate chain (PEM, DER or PKCS #12), or the PEM text itself.
+    /// A file with this side's certificate chain (PEM or DER), or inline PEM.
     #[serde(alias = "crt_path")]
     pub crt_file: Option<PathBuf>,
-    /// A file with the private key (PEM or DER), or the PEM text itself.
+    /// A file with the private key (PEM or DER), or inline PEM.
     #[serde(alias = "key_path")]
     pub key_file: Option<PathBuf>,
-    /// What the key file is encrypted with.
+    /// The password of an encrypted key.
     pub key_pass: Option<String>,
-    /// The name sent for server name indication instead of the host's.
+    /// The server name (SNI) to use instead of the host name.
     pub server_name: Option<String>,
 }
 
@@ -40,11 +40,11 @@ impl TlsConfig {
     }
 }
 
-/// The `tls` table of sources that can tell events the client's certificate.
+/// The `tls` table of sources that can add client certificate metadata to events.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct TlsServerConfig {
-    /// The field that takes the metadata of the client's certificate.
+    /// The event field for the client certificate's metadata.
     pub client_metadata_key: Option<String>,
     /// See [`TlsConfig::enabled`].
     pub enabled: Option<bool>,
@@ -70,7 +70,7 @@ pub struct TlsServerConfig {
 }
 
 impl TlsServerConfig {
-    /// The options without the key of the client's metadata.
+    /// Returns the options without `client_metadata_key`.
     pub fn tls(&self) -> TlsConfig {
         TlsConfig {
             enabled: self.enabled,

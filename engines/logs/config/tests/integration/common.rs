@@ -1,4 +1,4 @@
-//! Options that components share: Vector's defaults, and its refusals with the place of the culprit.
+//! Shared component options: Vector's defaults, and validation errors with their spans.
 
 use std::num::{NonZeroU64, NonZeroUsize};
 use std::time::Duration;
@@ -103,12 +103,12 @@ fn buffers() {
         }]
     );
     for (text, place, part) in [
-        ("{buffer: {max_size: 100, max_events: 42}}", "42", "not by both"),
+        ("{buffer: {max_size: 100, max_events: 42}}", "42", "not both"),
         ("{buffer: {type: disk, max_size: 1024}}", "1024", "at least 268435488"),
         (
             "{buffer: {type: disk, max_size: 300000000, max_events: 3}}",
             "3",
-            "no `max_events`",
+            "does not support `max_events`",
         ),
         ("{buffer: {max_events: 0}}", "0", "nonzero"),
         ("{buffer: {max_events: -1}}", "-1", ""),

@@ -1,14 +1,14 @@
-//! Components are connected as Vector connects them, and what cannot be is refused by name and place.
+//! Components connect as in Vector, and invalid connections are reported with name and span.
 
 use qd_logs_config::{
-    ComponentSpec, ConfigError, Format, Graph, LoadOptions, Loaded, load_text, resolve, resolve_for_tests,
+    ComponentSpec, ConfigError, Format, Graph, LoadOptions, LoadedConfig, load_text, resolve, resolve_for_tests,
 };
 
-fn loaded(yaml: &str) -> Loaded {
+fn loaded(yaml: &str) -> LoadedConfig {
     load_text("v.yaml", yaml, Format::Yaml, &LoadOptions::default()).unwrap_or_else(|e| panic!("{e}"))
 }
 
-/// `route` has two named outputs, `odd` cannot tell its outputs, and everything else has the unnamed one.
+/// `route` has two named outputs, `odd` fails, and everything else has the default output.
 fn outputs(spec: &ComponentSpec) -> Result<Vec<Option<String>>, ConfigError> {
     match spec.kind.as_str() {
         "route" => Ok(vec![Some("a".into()), Some("_unmatched".into())]),
@@ -83,8 +83,8 @@ fn what_vector_refuses() {
     )
     .unwrap_err();
     for (part, line) in [
-        ("two components have the name `foo`: a source and a transform", 12),
-        ("`d.ot` must have no dot", 5),
+        ("duplicate component name `foo`: used by a source and a transform", 12),
+        ("name `d.ot`: a dot is reserved", 5),
         ("this one is odd", 4),
         ("the transform `sample` has no inputs", 7),
         ("the input `qwerty` of the transform `sample2` does not exist", 11),
@@ -121,19 +121,19 @@ fn nothing_to_run() {
 }
 
 #[test]
-fn circles_are_named() {
+fn cycles_are_named() {
     let errors = graph(
         "sources: {in: {type: x}}\ntransforms:\n  a: {type: x, inputs: [in, c]}\n  b: {type: x, inputs: [a]}\n  c: {type: x, inputs: [b]}\nsinks: {out: {type: x, inputs: [c]}}\n",
     )
     .unwrap_err();
     assert_eq!(errors.len(), 1, "{errors:?}");
-    assert!(errors[0].0.ends_with("circle: a -> b -> c -> a"), "{errors:?}");
+    assert!(errors[0].0.ends_with("cycle: a -> b -> c -> a"), "{errors:?}");
     assert_eq!(errors[0].1, 3);
     let errors = graph(
         "sources: {in: {type: x}}\ntransforms: {a: {type: x, inputs: [in, a]}}\nsinks: {out: {type: x, inputs: [a]}}\n",
     )
     .unwrap_err();
-    assert!(errors[0].0.ends_with("circle: a -> a"), "{errors:?}");
+    assert!(errors[0].0.ends_with("cycle: a -> a"), "{errors:?}");
     // A pattern does not match its own component.
     assert!(graph("sources: {in: {type: x}}\ntransforms: {a: {type: x, inputs: ['*']}}\nsinks: {out: {type: x, inputs: [a]}}\n").is_ok());
 }
@@ -145,8 +145,8 @@ fn relaxed_patterns_and_warnings() {
     let warnings: Vec<_> = resolved.warnings().iter().map(ToString::to_string).collect();
     for part in [
         "`z*` of `out` matches no component",
-        "the source `lonely`",
-        "the transform `r._unmatched`",
+        "source `lonely` has no consumers",
+        "transform `r._unmatched` has no consumers",
     ] {
         assert!(warnings.iter().any(|w| w.contains(part)), "{part}: {warnings:?}");
     }
@@ -165,7 +165,7 @@ fn tests_name_outputs_that_exist() {
     let errors = resolve_for_tests(&loaded.config, &outputs).unwrap_err();
     let errors: Vec<_> = errors.iter().map(ToString::to_string).collect();
     assert_eq!(errors.len(), 3, "{errors:?}");
-    assert!(errors[0].contains("`u` in `extract_from` of the test `one` stands under"));
+    assert!(errors[0].contains("`u` in `extract_from` of the test `one` is also listed"));
     assert!(errors[1].contains("`uu`") && errors[2].contains("`vv`"));
     let good = yaml.replace(", uu", "").replace("[u, vv]", "[t]");
     let graph = resolve_for_tests(&self::loaded(&good).config, &outputs).unwrap();

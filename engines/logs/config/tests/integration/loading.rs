@@ -1,4 +1,4 @@
-//! Files, directories, variables and secrets become one configuration, or findings with their lines.
+//! Loading from files, directories, variables and secrets, and the positions of errors.
 
 use std::fs;
 use std::path::Path;
@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use qd_logs_config::common::WhenFull;
 use qd_logs_config::{
-    ConfigPath, Format, Interpolation, LoadFailed, LoadOptions, Loaded, SecretBackend, TestInputKind, WildcardMatching,
-    load, load_text,
+    ConfigPath, Format, Interpolation, LoadError, LoadOptions, LoadedConfig, SecretBackend, TestInputKind,
+    WildcardMatching, load, load_text,
 };
 use tempfile::TempDir;
 
-fn text(text: &str) -> Result<Loaded, LoadFailed> {
+fn text(text: &str) -> Result<LoadedConfig, LoadError> {
     load_text("v.yaml", text, Format::Yaml, &LoadOptions::default())
 }
 
-fn refused(yaml: &str) -> LoadFailed {
+fn refused(yaml: &str) -> LoadError {
     match text(yaml) {
         Ok(_) => panic!("{yaml} was read"),
         Err(failed) => failed,
@@ -186,7 +186,7 @@ fn a_rendered_finding_shows_the_line_and_hides_escapes() {
     let shown = failed.files.render(&failed.errors[0]);
     assert_eq!(
         shown,
-        "unknown key `sinés` at the top of a configuration; did you mean `sinks`?\n --> v.yaml:2:1 (sinés)\n  |\n2 | sinés: \"\\u{1b}\" # 漢\n  | ^^^^^\n"
+        "unknown key `sinés` at the top level; did you mean `sinks`?\n --> v.yaml:2:1 (sinés)\n  |\n2 | sinés: \"\\u{1b}\" # 漢\n  | ^^^^^\n"
             .replace("\\u{1b}", "·[31m·")
     );
     let long = format!("a{}: 1\n", "x".repeat(500));
@@ -242,7 +242,7 @@ fn files_are_added_to_each_other() {
 }
 
 #[test]
-fn conflicts_between_files_have_both_places() {
+fn conflicts_between_files_have_both_spans() {
     let dir = files(&[
         (
             "a.yaml",
@@ -258,7 +258,7 @@ fn conflicts_between_files_have_both_places() {
     assert_eq!(rendered.len(), 4, "{failed}");
     for (text, word) in rendered
         .iter()
-        .zip(["timezone", "proxy.http", "source `in`", "tests with the name `t`"])
+        .zip(["timezone", "proxy.http", "source `in`", "duplicate test name `t`"])
     {
         assert!(
             text.contains(word) && text.contains("a.yaml:") && text.contains("b.yaml:"),
@@ -271,10 +271,10 @@ fn conflicts_between_files_have_both_places() {
 fn paths_that_are_not_there() {
     let dir = files(&[("bad.yaml", "a: [\n"), ("x.json", "{")]);
     for (path, part) in [
-        (file(&dir, "none.yaml"), "there is no configuration at"),
-        (file(&dir, "*.none"), "there is no configuration at"),
-        (ConfigPath::Dir(dir.path().join("none")), "there is no configuration at"),
-        (file(&dir, "a[.yaml"), "is no pattern"),
+        (file(&dir, "none.yaml"), "configuration not found"),
+        (file(&dir, "*.none"), "configuration not found"),
+        (ConfigPath::Dir(dir.path().join("none")), "configuration not found"),
+        (file(&dir, "a[.yaml"), "invalid glob pattern"),
         (file(&dir, "bad.yaml"), "bad.yaml:"),
     ] {
         let failed = load(&[path], &LoadOptions::default()).unwrap_err();
@@ -285,7 +285,7 @@ fn paths_that_are_not_there() {
     fs::write(dir.path().join("bin.yaml"), [0x61, 0xff]).unwrap();
     let failed = load(&[file(&dir, "bin.yaml")], &LoadOptions::default()).unwrap_err();
     assert!(failed.to_string().contains("not UTF-8: byte 1"), "{failed}");
-    // The format may be said, and without extension it is TOML.
+    // The format may be explicit. Without an extension it defaults to TOML.
     fs::write(dir.path().join("conf"), "[sources.in]\ntype='stdin'").unwrap();
     assert_eq!(
         load(&[file(&dir, "conf")], &LoadOptions::default())
@@ -362,7 +362,7 @@ fn a_directory_names_its_components() {
         1
     );
     assert_eq!((c.tests.len(), c.enrichment_tables.len()), (1, 1));
-    // Values of one kind: the later file's; of two kinds: refused with both places.
+    // For values of the same type the later file wins. Different types are an error with both spans.
     fs::write(dir.path().join("two.toml"), "timezone = 3\n").unwrap();
     let failed = load(&[ConfigPath::Dir(dir.path().to_owned())], &LoadOptions::default()).unwrap_err();
     assert!(
@@ -396,7 +396,7 @@ fn variables_are_replaced_only_when_asked() {
         .map(|e| failed.files.position(e.span.unwrap()).unwrap().line)
         .collect();
     assert_eq!(lines, [3, 6], "{failed}");
-    // Places after a replacement are those of the file.
+    // Spans after a replacement refer to the original file.
     let failed = load_text(
         "v",
         "# $LONG\nsources: {in: {type: \"$LONG\"}}\nsink: {}\n",
@@ -441,7 +441,7 @@ fn secrets_come_from_files_directories_and_programs() {
         ("timezone: SECRET[d.../s.json]", "outside"),
         ("timezone: SECRET[d.nope]", "cannot read"),
         ("timezone: SECRET[e.k1] SECRET[e.k2]", "locked"),
-        ("timezone: SECRET[e.k3]", "answered nothing"),
+        ("timezone: SECRET[e.k3]", "produced no output"),
         ("timezone: [\"SECRET[f.a]\"]", "invalid type"),
     ] {
         let failed = text(&yaml(extra)).map(|_| ()).expect_err(extra);
@@ -452,7 +452,7 @@ fn secrets_come_from_files_directories_and_programs() {
     fs::write(dir.path().join("ask.sh"), "exec sleep 1000").unwrap();
     let slow =
         format!("secret: {{e: {{type: exec, command: [sh, '{base}/ask.sh'], timeout: 0}}}}\ntimezone: SECRET[e.k]\n");
-    assert!(refused(&slow).to_string().contains("took longer than 0 s"));
+    assert!(refused(&slow).to_string().contains("timed out after 0 s"));
 }
 
 #[test]

@@ -2,13 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
-use qd_logs_config::{ConfigPath, Format, Interpolation, LoadOptions, Loaded, load, resolve};
+use qd_logs_config::{ConfigPath, Format, Interpolation, LoadOptions, LoadedConfig, load, resolve};
 
 fn repository() -> Option<PathBuf> {
     qd_test_support::external_files("QD_VECTOR_REPO", "a checkout of Vector 0.58")
 }
 
-fn read(paths: &[ConfigPath]) -> Loaded {
+fn read(paths: &[ConfigPath]) -> LoadedConfig {
     // Variables stay as they are, which is Vector's default.
     let options = LoadOptions {
         interpolation: Interpolation::Off,
@@ -37,7 +37,7 @@ fn generated_examples() {
     assert!(files.len() >= 252, "{}", files.len());
     for file in files {
         if std::fs::read_to_string(&file).unwrap().contains("SECRET[") {
-            // Those that name a secret name no backend: Vector refuses them as they stand, too.
+            // These use a secret without configuring a backend, so Vector rejects them too.
             let failed = load(&[ConfigPath::File(file, None)], &LoadOptions::default()).unwrap_err();
             assert_eq!(failed.errors.len(), 1);
             assert!(
@@ -106,7 +106,7 @@ fn behaviour_tests() {
     below(&repository.join("tests/data/cmd/config"), &mut files);
     assert!(files.len() >= 14, "{}", files.len());
     for file in files {
-        // The tests write `$` as they mean it.
+        // These files use `$` literally.
         let loaded = load(&[ConfigPath::File(file.clone(), None)], &LoadOptions::default());
         let config = loaded.unwrap_or_else(|e| panic!("{}: {e}", file.display())).config;
         for test in &config.tests {
