@@ -20,7 +20,7 @@ const MAX_SCALE: isize = 1024;
 const MAX_DEFLATE_RATIO: usize = 1032;
 const LZ4_FRAME_MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
 
-/// A check on one value. Values of an unexpected type pass, so that VRL reports them in its own words.
+/// A check on one value. Values of an unexpected type pass, so that VRL reports its own error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Check {
     /// No check: the guard only caches the expression's type.
