@@ -6,17 +6,17 @@ use flate2::write::{GzEncoder, ZlibEncoder};
 use qd_logs_config::{ConfigError, Node, NodeValue, carry, nearest};
 use serde::{Deserialize, Deserializer};
 
-/// How hard a compressor tries.
+/// The compression level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum CompressionLevel {
-    /// Not at all.
+    /// No compression.
     None,
     /// The algorithm's own default: 6 for gzip and zlib, 3 for zstd.
     #[default]
     Default,
-    /// As hard as it can.
+    /// The smallest output.
     Best,
-    /// As fast as it can.
+    /// The fastest compression.
     Fast,
     /// A number: 0 to 9 for gzip and zlib, 0 to 21 for zstd.
     Number(u32),
@@ -77,7 +77,7 @@ impl Compression {
         }
     }
 
-    /// What a file of logs is called: `log.gz`.
+    /// Returns the extension for a log file, such as `log.gz`.
     pub fn extension(self) -> &'static str {
         match self {
             Compression::None => "log",
@@ -88,7 +88,7 @@ impl Compression {
         }
     }
 
-    /// Whether it compresses.
+    /// Returns whether an algorithm is selected.
     pub fn is_compressed(self) -> bool {
         self != Compression::None
     }
@@ -96,7 +96,7 @@ impl Compression {
     /// Appends the compressed `body` to `out`.
     ///
     /// # Errors
-    /// What the compressor says; with memory at hand, nothing.
+    /// The compressor's error. None is expected unless memory runs out.
     pub fn compress(self, body: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
         match self {
             Compression::None => out.extend_from_slice(body),
@@ -141,7 +141,7 @@ impl<'de> Deserialize<'de> for CompressionLevel {
             },
             NodeValue::Int(i) => u32::try_from(*i)
                 .map(CompressionLevel::Number)
-                .map_err(|_| bad("expected a number that is zero or more".to_owned())),
+                .map_err(|_| bad("expected a non-negative number".to_owned())),
             _ => Err(bad(format!("expected a number or a name, found {}", node.kind()))),
         }
     }
@@ -183,7 +183,7 @@ impl<'de> Deserialize<'de> for Compression {
         match (max, table.level) {
             (None, Some(_)) => Err(bad(format!("unknown key `level`: `{}` has no levels", table.algorithm))),
             (Some(max), Some(CompressionLevel::Number(n))) if n > max => Err(bad(format!(
-                "the level {n} is too high; {} has 0 to {max}",
+                "compression level {n} is too high: {} supports 0 to {max}",
                 table.algorithm
             ))),
             _ => Ok(compression),
@@ -191,7 +191,7 @@ impl<'de> Deserialize<'de> for Compression {
     }
 }
 
-/// The compression of a file that grows.
+/// Compression for a file that is appended to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StreamCompression {
@@ -205,12 +205,12 @@ pub enum StreamCompression {
 }
 
 impl StreamCompression {
-    /// Appends `data` to `out` as the file should hold it: for gzip a whole member, for zstd a whole frame. Readers take
-    /// a file of many members as one text, and what a killed process leaves is cut at the end of a member by
-    /// [`crate::members::whole`]. Empty data are no member.
+    /// Appends `data` to `out` as one complete gzip member or zstd frame. Empty data appends nothing.
+    ///
+    /// Readers concatenate members. [`crate::members::valid_prefix`] finds the last complete one after a crash.
     ///
     /// # Errors
-    /// What the compressor says; with memory at hand, nothing.
+    /// The compressor's error. None is expected unless memory runs out.
     pub fn append(self, data: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
         if data.is_empty() {
             return Ok(());

@@ -1,7 +1,7 @@
-//! Confinement: what events fill into a template must not lead out of where its author pointed.
+//! Template confinement: event fields must not move a destination outside the template's literal prefix.
 //!
-//! [`Confinement`] is for keys, names and URIs; [`PathConfinement`] is for files, and also sees through symbolic links.
-//! The rules are those of Vector 0.58, which calls the way out `dangerously_allow_unconfined_template_resolution`.
+//! [`Confinement`] covers keys, names and URIs. [`PathConfinement`] covers files and also checks symbolic links. The
+//! rules are those of Vector 0.58, and `dangerously_allow_unconfined_template_resolution` disables them.
 
 use std::{
     io,
@@ -13,68 +13,64 @@ use crate::Template;
 /// The longest text that a confined template may render, in bytes.
 pub const MAX_RENDERED: usize = 1024;
 
-/// The key by which confinement is switched off.
+/// The configuration key that disables confinement.
 pub const OPT_OUT: &str = "dangerously_allow_unconfined_template_resolution";
 
 /// A template that cannot be confined.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfinementError {
-    /// It begins with a field.
-    #[error(
-        "the template `{0}` begins with a field, so events could lead it anywhere; let it begin with constant text, or \
-         set `{OPT_OUT}`"
-    )]
+    /// The template begins with a field.
+    #[error("cannot confine template `{0}`: it begins with a field; add a literal prefix or set `{OPT_OUT}`")]
     NoPrefix(String),
-    /// It begins with a field, and is a path.
+    /// The path has no literal absolute directory.
     #[error(
-        "the path `{0}` has no constant absolute folder to stay in; set `base_dir`, or `{OPT_OUT}` to let events choose \
-         any path"
+        "cannot confine path `{0}`: no literal absolute directory; set `base_dir`, or `{OPT_OUT}` to allow any path"
     )]
     NoFolder(String),
-    /// It begins with `/` and then comes a field.
-    #[error("the template `{0}` may lead anywhere below `/`; let it begin with more, or set `{OPT_OUT}`")]
+    /// The literal prefix is only `/`.
+    #[error("cannot confine template `{0}`: its prefix is only `/`; use a longer prefix or set `{OPT_OUT}`")]
     Root(String),
-    /// The folder is not absolute.
+    /// `base_dir` is not absolute.
     #[error("`base_dir` must be an absolute path, found `{0}`")]
     NotAbsolute(String),
-    /// A constant path that is not in its folder.
-    #[error("the path `{path}` is not below `base_dir` `{base}`")]
+    /// A literal path is outside `base_dir`.
+    #[error("path `{path}` is outside `base_dir` `{base}`")]
     Outside {
         /// The path.
         path: String,
-        /// The folder.
+        /// The base directory.
         base: String,
     },
-    /// A URI whose host is or ends with a field, or is odd.
-    #[error("the host of the URI `{0}` must be constant and be closed by a `/`; or set `{OPT_OUT}`")]
+    /// The URI's host is invalid, or is not entirely literal.
+    #[error("cannot confine URI `{0}`: the host must be literal and followed by `/`; fix it or set `{OPT_OUT}`")]
     Host(String),
     /// A URI with fields and a query or fragment.
-    #[error("the URI `{0}` has fields and a `?` or `#`, which cannot be confined; move the fields to the path")]
+    #[error("cannot confine URI `{0}`: it has both fields and a `?` or `#`; move the fields to the path")]
     Query(String),
     /// A URI with an escaped separator in its constant part.
-    #[error("the constant part of the URI `{0}` has an escaped `/`, `\\` or `%`; write them plainly")]
+    #[error("cannot confine URI `{0}`: its literal prefix contains an escaped `/`, `\\` or `%`; remove the escapes")]
     Escaped(String),
 }
 
-/// A rendered text that leads out.
+/// A rendered template that violates its confinement.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfineError {
-    /// It has a NUL.
-    #[error("the rendered text has a NUL byte")]
+    /// The text contains a NUL byte.
+    #[error("rendered template contains a NUL byte")]
     Nul,
-    /// It is longer than [`MAX_RENDERED`].
-    #[error("the rendered text is {0} bytes long, more than {MAX_RENDERED}")]
+    /// The text is longer than [`MAX_RENDERED`].
+    #[error("rendered template is too long: {0} bytes, limit {MAX_RENDERED}")]
     TooLong(usize),
-    /// It leads elsewhere. The text is cut to 32 bytes.
-    #[error("the rendered text `{rendered}` leads out of `{base}`")]
+    /// The text is outside the prefix.
+    #[error("rendered template `{rendered}` is outside `{base}`")]
     Outside {
-        /// How it begins.
+        /// The first 32 bytes of the text.
         rendered: String,
-        /// Where it should have stayed.
+        /// The required prefix.
         base: String,
     },
-    /// A symbolic link leads elsewhere, or the folder can't be looked at.
-    #[error("the folder `{0}` can't be used: {1}")]
+    /// A directory is a symbolic link or is inaccessible.
+    #[error("cannot use directory `{0}`: {1}")]
     Folder(String, String),
 }
 
@@ -86,26 +82,26 @@ fn preview(s: &str) -> String {
     s.get(..end).unwrap_or_default().escape_debug().to_string()
 }
 
-/// What a confined template's rendered texts must keep to.
+/// The constraint on a confined template's output.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Confinement {
-    /// They begin so, and have no segment `..`.
+    /// Output must start with this prefix and have no `..` segment.
     Prefix(String),
-    /// They are URIs of this origin, with paths that begin so.
+    /// Output must be a URI with this origin and path prefix.
     Uri {
         /// Scheme and authority in lower case: `https://api.example`.
         origin: String,
-        /// The path's beginning.
+        /// The path prefix.
         path: String,
     },
 }
 
 impl Confinement {
-    /// The confinement of a template; `None` for one without fields.
+    /// Derives the confinement of a template, or `None` if it has no fields.
     ///
     /// # Errors
-    /// [`ConfinementError`] if its constant beginning does not confine anything.
-    pub fn of(template: &Template) -> Result<Option<Confinement>, ConfinementError> {
+    /// [`ConfinementError`] if its literal prefix does not restrict the output.
+    pub fn from_template(template: &Template) -> Result<Option<Confinement>, ConfinementError> {
         if !template.has_fields() {
             return Ok(None);
         }
@@ -137,10 +133,10 @@ impl Confinement {
         }))
     }
 
-    /// Whether a rendered text keeps to it.
+    /// Checks a rendered template.
     ///
     /// # Errors
-    /// [`ConfineError`] if not.
+    /// [`ConfineError`] if it violates the confinement.
     pub fn check(&self, rendered: &str) -> Result<(), ConfineError> {
         if rendered.contains('\0') {
             return Err(ConfineError::Nul);
@@ -201,7 +197,7 @@ fn dots(segment: &str) -> bool {
     matches!(segment.to_ascii_lowercase().as_str(), ".." | "%2e%2e" | ".%2e" | "%2e.")
 }
 
-/// Keeps files in a folder.
+/// Confines file paths to a base directory.
 #[derive(Debug, Clone)]
 pub struct PathConfinement {
     base: PathBuf,
@@ -209,12 +205,15 @@ pub struct PathConfinement {
 }
 
 impl PathConfinement {
-    /// The confinement of a path template: to `base_dir`, else to the folder in its constant beginning. `None` for a
-    /// template without fields and without `base_dir`. Does not touch the file system.
+    /// Confines a path template to `base_dir`, or else to the directory of its literal prefix. Returns `None` if there
+    /// are no fields and no `base_dir`. Does not touch the file system.
     ///
     /// # Errors
-    /// [`ConfinementError`] if there is no such folder, or a constant path is not in it.
-    pub fn of(template: &Template, base_dir: Option<&Path>) -> Result<Option<PathConfinement>, ConfinementError> {
+    /// [`ConfinementError`] if there is no such directory, or a literal path is outside it.
+    pub fn from_template(
+        template: &Template,
+        base_dir: Option<&Path>,
+    ) -> Result<Option<PathConfinement>, ConfinementError> {
         let base = match base_dir {
             None if !template.has_fields() => return Ok(None),
             Some(dir) if !dir.is_absolute() => {
@@ -246,15 +245,15 @@ impl PathConfinement {
         Ok(Some(PathConfinement { base, canonical: None }))
     }
 
-    /// The folder.
+    /// Returns the base directory.
     pub fn base(&self) -> &Path {
         &self.base
     }
 
-    /// The rendered path without `.` and `..`, if it is in the folder. Does not touch the file system.
+    /// Normalizes a rendered path without touching the file system.
     ///
     /// # Errors
-    /// [`ConfineError`] if it leads out.
+    /// [`ConfineError`] if it is outside the base directory.
     pub fn check(&self, rendered: &str) -> Result<PathBuf, ConfineError> {
         if rendered.contains('\0') {
             return Err(ConfineError::Nul);
@@ -272,12 +271,11 @@ impl PathConfinement {
         }
     }
 
-    /// Makes the folders that `path` (as [`PathConfinement::check`] gave it) needs below the base, none of them through
-    /// a symbolic link, and gives the path by which to open it. The last component may still be a link: open it with
-    /// `O_NOFOLLOW`.
+    /// Creates the parent directories of a path from [`PathConfinement::check`], refusing symbolic links, and returns
+    /// the path to open. The last component may still be a link: open it with `O_NOFOLLOW`.
     ///
     /// # Errors
-    /// [`ConfineError::Folder`] if a folder can't be made or is a link.
+    /// [`ConfineError::Folder`] if a directory cannot be created or is a link.
     pub fn prepare(&mut self, path: &Path) -> Result<PathBuf, ConfineError> {
         let bad = |p: &Path, e: io::Error| ConfineError::Folder(p.display().to_string(), e.to_string());
         let canonical = match &self.canonical {
@@ -308,7 +306,7 @@ impl PathConfinement {
     }
 }
 
-/// A path without `.` and, as far as it can be told without the file system, without `..`.
+/// Removes `.` and `..` lexically, without touching the file system.
 pub fn normalize(path: &Path) -> PathBuf {
     let mut out = PathBuf::new();
     for c in path.components() {

@@ -1,11 +1,11 @@
 //! Framing, decoding, encoding and compression of events, and templates over their fields.
 //!
-//! Keys, defaults and refusals of every configuration type are those of Vector 0.58; fields of decoded events are those
-//! of its legacy namespace. A source turns bytes into batches by a [`Decoder`] (made from [`DecodingConfig`] and
-//! [`FramingConfig`]), a sink turns batches into bytes by an [`Encoder`] (made from [`EncodingConfig`] and
-//! [`FramingEncoderConfig`]). Both work on whole batches, and on the cheap forms of a batch where the result is the
-//! same. One bad event never spoils the others: it is reported and left out.
+//! Configuration keys, defaults and validation follow Vector 0.58, and decoded events use its legacy namespace. Sources
+//! use a [`Decoder`] (from [`DecodingConfig`] and [`FramingConfig`]) and sinks an [`Encoder`] (from [`EncodingConfig`]
+//! and [`FramingEncoderConfig`]). Both work on whole batches and avoid building values where the result is the same. An
+//! invalid event is reported and skipped without affecting the others.
 
+mod compat;
 pub mod compression;
 pub mod confine;
 pub mod decode;
@@ -16,16 +16,20 @@ pub mod multiline;
 pub mod native;
 pub mod template;
 
+#[allow(deprecated)]
+pub use compat::{Decoded, Encoded};
 pub use compression::{Compression, CompressionLevel, StreamCompression};
 pub use confine::{ConfineError, Confinement, ConfinementError, PathConfinement};
-pub use decode::{DecodeError, Decoded, Decoder, DecodingConfig, Deserializer, End, GelfValidation, ProtobufOptions};
+pub use decode::{
+    DecodeError, DecodeOutput, Decoder, DecodingConfig, Deserializer, End, GelfValidation, ProtobufOptions,
+};
 pub use encode::{
-    EncodeError, Encoded, Encoder, EncodingConfig, MetricTagValues, SinkType, TimestampFormat, Transformer,
+    EncodeError, EncodeReport, Encoder, EncodingConfig, MetricTagValues, SinkType, TimestampFormat, Transformer,
 };
 pub use framing::{Framer, FramingConfig, FramingEncoder, FramingEncoderConfig, FramingError};
 pub use template::{EventRef, RenderError, Template, TemplateError, UnsignedIntTemplate, timezone_offset};
 
-/// One ASCII character as Vector's configurations write it: a text of exactly one character.
+/// Deserializes a string of exactly one ASCII character, as in Vector's configuration.
 pub(crate) mod ascii_char {
     use serde::{Deserialize, Deserializer, de::Error};
 
@@ -38,15 +42,11 @@ pub(crate) mod ascii_char {
     }
 }
 
-/// Reads what stands beside a table's discriminating key as the type that the key asks for: serde's internal tags
-/// would lose the places of mistakes.
+/// Decodes tables that have a discriminator key. serde's internally tagged enums would lose error spans.
 pub(crate) mod tagged {
     use qd_logs_config::{ConfigError, Node, NodeValue};
 
-    /// The value of the key `tag` of a table.
-    ///
-    /// # Errors
-    /// If this is no table, or has no such key, or it is no text.
+    /// Returns the string value of the table's key `tag`.
     pub(crate) fn tag<'n>(node: &'n Node, tag: &'static str) -> Result<&'n str, ConfigError> {
         let Some(_) = node.entries() else {
             return Err(ConfigError::new(format!("expected a table, found {}", node.kind())).at(node.span));
@@ -61,7 +61,7 @@ pub(crate) mod tagged {
         })
     }
 
-    /// That the value of the key is none of the right ones.
+    /// Builds the error for an unknown tag value.
     pub(crate) fn unknown(node: &Node, tag: &'static str, found: &str, right: &[&str]) -> ConfigError {
         let list = right.iter().map(|e| format!("`{e}`")).collect::<Vec<_>>().join(", ");
         ConfigError::new(format!("unknown value `{found}`, expected one of {list}"))
@@ -70,17 +70,14 @@ pub(crate) mod tagged {
             .within(tag)
     }
 
-    /// That Vector knows this value, but it is not supported here.
+    /// Builds the error for a tag value that Vector supports and this crate does not.
     pub(crate) fn unsupported(node: &Node, tag: &'static str, found: &str) -> ConfigError {
         ConfigError::new(format!("the {tag} `{found}` is not supported"))
             .at(node.get(tag).and_then(|n| n.span))
             .within(tag)
     }
 
-    /// One entry of a table, or the default where there is none (or it is null).
-    ///
-    /// # Errors
-    /// What is wrong with the entry.
+    /// Decodes an optional entry, using the default if it is missing or null.
     pub(crate) fn entry<T: serde::de::DeserializeOwned + Default>(
         node: &Node,
         key: &'static str,
@@ -91,10 +88,7 @@ pub(crate) mod tagged {
         }
     }
 
-    /// One entry of a table that must be there.
-    ///
-    /// # Errors
-    /// What is wrong with the entry, or that it is missing.
+    /// Decodes a required entry.
     pub(crate) fn required<T: serde::de::DeserializeOwned>(node: &Node, key: &'static str) -> Result<T, ConfigError> {
         match node.get(key) {
             Some(n) => qd_logs_config::decode(n).map_err(|e| e.within(key)),

@@ -1,9 +1,8 @@
-//! Files of many gzip members or zstd frames: writing them, and finding where the last whole one ends.
+//! Files of concatenated gzip members or zstd frames, and their recovery after a crash.
 //!
-//! A process that is killed while it writes leaves a part of a member, after which no reader finds the next one. Before
-//! a file is continued, [`whole`] says how much of it is whole. Our own gzip members carry their length (an extra field
-//! `QD`, as RFC 1952 allows), zstd's frames carry those of their blocks, so that walking over them takes one small read
-//! a member; a gzip member of somebody else is decompressed to find its end.
+//! A killed writer leaves a partial member, which hides any later ones from readers. [`valid_prefix`] finds the last
+//! complete member before a file is appended to. Our gzip members store their length in an RFC 1952 extra field `QD`,
+//! and zstd frames store their block lengths, so both can be skipped cheaply. Other gzip members are decompressed.
 
 use std::{
     fs::File,
@@ -15,9 +14,11 @@ use flate2::{Compression, GzBuilder};
 
 use crate::StreamCompression;
 
-/// Bytes of a header of ours: ten fixed, two of the extra field's length, four of its name and length, four of the
-/// member's length.
-const HEADER: usize = 20;
+#[allow(deprecated)]
+pub use crate::compat::{Whole, whole};
+
+/// The size of our gzip header: 10 fixed bytes, 2 of extra length, 4 of subfield ID and length, 4 of member length.
+const HEADER_LEN: usize = 20;
 
 /// Appends `data` as one gzip member that carries its length.
 pub(crate) fn gzip(data: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
@@ -28,38 +29,38 @@ pub(crate) fn gzip(data: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
     e.write_all(data)?;
     e.finish()?;
     let len = u32::try_from(out.len() - start).map_err(|_| io::Error::other("a gzip member is too long"))?;
-    if let Some(slot) = out.get_mut(start + HEADER - 4..start + HEADER) {
+    if let Some(slot) = out.get_mut(start + HEADER_LEN - 4..start + HEADER_LEN) {
         slot.copy_from_slice(&len.to_le_bytes());
     }
     Ok(())
 }
 
-/// What there is in a file that is to be continued.
+/// The intact part of an existing compressed file.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Whole {
-    /// Up to here it is whole members.
+pub struct ValidPrefix {
+    /// The length in bytes of the complete members.
     pub len: u64,
-    /// What could be read of a broken member of somebody else after that; empty for one of ours, which nobody was told
-    /// to be written.
+    /// Data recovered from a partial member written by another program. Our own partial members were never
+    /// acknowledged, so they are not recovered.
     pub rescued: Vec<u8>,
 }
 
-/// The most that is rescued of a broken member, in bytes.
+/// The limit on bytes recovered from a partial member.
 const MAX_RESCUED: u64 = 64 * 1024 * 1024;
 
-/// How much of a file is whole members. A file without compression is whole.
+/// Finds the end of the last complete member. An uncompressed file is valid in full.
 ///
 /// # Errors
-/// The file can't be read, or it begins with something else than the format; such a file should not be continued.
-pub fn whole(file: &File, compression: StreamCompression) -> io::Result<Whole> {
+/// The file cannot be read or is in another format. Do not append to such a file.
+pub fn valid_prefix(file: &File, compression: StreamCompression) -> io::Result<ValidPrefix> {
     let end = file.metadata()?.len();
     match compression {
-        StreamCompression::None => Ok(Whole {
+        StreamCompression::None => Ok(ValidPrefix {
             len: end,
             rescued: Vec::new(),
         }),
-        StreamCompression::Gzip => gzip_whole(file, end),
-        StreamCompression::Zstd => zstd_whole(file, end),
+        StreamCompression::Gzip => gzip_prefix(file, end),
+        StreamCompression::Zstd => zstd_prefix(file, end),
     }
 }
 
@@ -76,34 +77,34 @@ fn read_at(file: &File, at: u64, buffer: &mut [u8]) -> io::Result<usize> {
     Ok(have)
 }
 
-fn alien(what: &str) -> io::Error {
+fn wrong_format(what: &str) -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidData,
-        format!("the file that is there holds no {what}"),
+        format!("the existing file is not in {what} format"),
     )
 }
 
-fn gzip_whole(file: &File, end: u64) -> io::Result<Whole> {
+fn gzip_prefix(file: &File, end: u64) -> io::Result<ValidPrefix> {
     let mut at = 0;
     while at < end {
-        let mut header = [0; HEADER];
+        let mut header = [0; HEADER_LEN];
         let n = read_at(file, at, &mut header)?;
         let magic = [0x1f, 0x8b];
         let begins = header.get(..n.min(2)).is_some_and(|h| magic.starts_with(h));
         if !begins {
             if at == 0 {
-                return Err(alien("gzip"));
+                return Err(wrong_format("gzip"));
             }
-            // After whole members anything else is rubbish, such as the zeros of a lost page.
+            // Anything else after complete members is garbage, such as the zeros of a lost page.
             break;
         }
         let ours = header.get(10..16) == Some(&[8, 0, b'Q', b'D', 4, 0]) && header.get(3) == Some(&4);
-        if n < HEADER || ours {
+        if n < HEADER_LEN || ours {
             let len = match header.get(16..) {
                 Some(&[a, b, c, d]) => u64::from(u32::from_le_bytes([a, b, c, d])),
                 _ => 0,
             };
-            if n == HEADER && len > HEADER as u64 && at + len <= end {
+            if n == HEADER_LEN && len > HEADER_LEN as u64 && at + len <= end {
                 at += len;
                 continue;
             }
@@ -122,20 +123,19 @@ fn gzip_whole(file: &File, end: u64) -> io::Result<Whole> {
                         rescued.extend_from_slice(buffer.get(..n).unwrap_or_default());
                     }
                 }
-                Err(_) => return Ok(Whole { len: at, rescued }),
+                Err(_) => return Ok(ValidPrefix { len: at, rescued }),
             }
         }
         at = member.into_inner().stream_position()?;
     }
-    Ok(Whole {
+    Ok(ValidPrefix {
         len: at,
         rescued: Vec::new(),
     })
 }
 
-/// RFC 8878: a magic number, a header whose length its first byte says, blocks with three bytes of header, the last of
-/// them marked, and perhaps a checksum.
-fn zstd_whole(file: &File, end: u64) -> io::Result<Whole> {
+/// Walks RFC 8878 frames: magic, a variable-length header, blocks with 3-byte headers, and an optional checksum.
+fn zstd_prefix(file: &File, end: u64) -> io::Result<ValidPrefix> {
     let mut at = 0;
     while at < end {
         match zstd_frame(file, at, end)? {
@@ -144,14 +144,14 @@ fn zstd_whole(file: &File, end: u64) -> io::Result<Whole> {
                 let mut magic = [0; 4];
                 let n = read_at(file, 0, &mut magic)?;
                 if !ZSTD_MAGIC.starts_with(magic.get(..n).unwrap_or_default()) {
-                    return Err(alien("zstd"));
+                    return Err(wrong_format("zstd"));
                 }
                 break;
             }
             None => break,
         }
     }
-    Ok(Whole {
+    Ok(ValidPrefix {
         len: at,
         rescued: Vec::new(),
     })

@@ -6,34 +6,34 @@ use qd_logs_model::BuildError;
 use regex::bytes::Regex;
 use serde::Deserialize;
 
-/// Bytes beyond which a group is sent although its end was not seen.
+/// The size in bytes at which a group is flushed even if it has not ended.
 const MAX_GROUP: usize = 4 << 20;
 
-/// How lines are joined.
+/// The `multiline` table.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MultilineConfig {
-    /// What a line that begins a group looks like.
+    /// The pattern of a line that starts a group.
     pub start_pattern: String,
-    /// What is asked of the lines after it.
+    /// The pattern tested against the following lines.
     pub condition_pattern: String,
-    /// What the answer means.
+    /// The meaning of a `condition_pattern` match.
     pub mode: Mode,
     /// Milliseconds without another line after which a group is sent.
     pub timeout_ms: u64,
 }
 
-/// What it means that a line matches `condition_pattern`.
+/// The meaning of a line that matches `condition_pattern`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Mode {
-    /// It belongs to the group.
+    /// The line belongs to the group.
     ContinueThrough,
-    /// It and the next line belong to the group.
+    /// The line and the next one belong to the group.
     ContinuePast,
-    /// It begins what comes after the group.
+    /// The line is the first after the group.
     HaltBefore,
-    /// It is the last of the group.
+    /// The line is the last of the group.
     HaltWith,
 }
 
@@ -53,7 +53,7 @@ pub struct Group<T> {
     pub text: Vec<u8>,
     /// The caller's description of the first line.
     pub first: T,
-    /// When the message is to be sent if no further line comes.
+    /// The time at which to flush if no further line arrives.
     pub deadline: Instant,
 }
 
@@ -65,7 +65,7 @@ impl Rules {
     pub fn new(config: &MultilineConfig) -> Result<Rules, BuildError> {
         let compile = |key: &str, pattern: &str| {
             Regex::new(pattern)
-                .map_err(|error| BuildError::of(key, format!("invalid regular expression `{pattern}`: {error}")))
+                .map_err(|error| BuildError::at(key, format!("invalid regular expression `{pattern}`: {error}")))
         };
         Ok(Rules {
             start: compile("multiline.start_pattern", &config.start_pattern)?,
@@ -141,7 +141,7 @@ mod tests {
     #[test]
     fn continue_through_takes_what_is_indented() {
         let lines = ["one", "two", " b", " c", "three", " d", "four"];
-        // "two" matches no start by itself: the first pattern says what begins a group.
+        // Only `start_pattern` begins a group, and "two" does not match it.
         assert_eq!(
             joined(r"^\S", r"^\s", Mode::ContinueThrough, &lines),
             ["one", "two\n b\n c", "three\n d", "four"]

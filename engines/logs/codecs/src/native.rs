@@ -10,7 +10,7 @@ use chrono::{DateTime, Utc};
 use qd_logs_model::{Bucket, Metric, MetricKind, MetricValue, Quantile, Sample, Statistic, TagValue, Tags};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _, ser::SerializeMap};
 
-/// A metric with tags of one value each: of many values the last, bare ones left out.
+/// Reduces each tag to its last value and drops bare tags.
 pub fn single_tags(metric: &Metric) -> Cow<'_, Metric> {
     if metric.tags.values().all(|v| matches!(v, TagValue::One(_))) {
         return Cow::Borrowed(metric);
@@ -197,14 +197,17 @@ impl Serialize for Limit {
 impl<'de> Deserialize<'de> for Limit {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         match serde_json::Value::deserialize(deserializer)? {
-            serde_json::Value::Number(n) => n.as_f64().map(Limit).ok_or_else(|| D::Error::custom("no number")),
+            serde_json::Value::Number(n) => n
+                .as_f64()
+                .map(Limit)
+                .ok_or_else(|| D::Error::custom("invalid bucket limit")),
             serde_json::Value::String(s) => match s.as_str() {
                 "inf" => Ok(Limit(f64::INFINITY)),
                 "-inf" => Ok(Limit(f64::NEG_INFINITY)),
                 "NaN" => Ok(Limit(f64::NAN)),
-                _ => Err(D::Error::custom("unknown limit")),
+                _ => Err(D::Error::custom("invalid bucket limit")),
             },
-            _ => Err(D::Error::custom("a limit is a number")),
+            _ => Err(D::Error::custom("bucket limit must be a number")),
         }
     }
 }
@@ -218,65 +221,65 @@ enum TagJson {
 }
 
 #[derive(Deserialize)]
-struct In {
+struct MetricInput {
     name: String,
     namespace: Option<String>,
     tags: Option<std::collections::BTreeMap<String, TagJson>>,
     timestamp: Option<DateTime<Utc>>,
     interval_ms: Option<std::num::NonZeroU32>,
-    kind: InKind,
-    counter: Option<InValue>,
-    gauge: Option<InValue>,
-    set: Option<InSet>,
-    distribution: Option<InDistribution>,
-    aggregated_histogram: Option<InHistogram>,
-    aggregated_summary: Option<InSummary>,
+    kind: KindInput,
+    counter: Option<ValueInput>,
+    gauge: Option<ValueInput>,
+    set: Option<SetInput>,
+    distribution: Option<DistributionInput>,
+    aggregated_histogram: Option<HistogramInput>,
+    aggregated_summary: Option<SummaryInput>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum InKind {
+enum KindInput {
     Incremental,
     Absolute,
 }
 
 #[derive(Deserialize)]
-struct InValue {
+struct ValueInput {
     value: f64,
 }
 
 #[derive(Deserialize)]
-struct InSet {
+struct SetInput {
     values: BTreeSet<String>,
 }
 
 #[derive(Deserialize)]
-struct InDistribution {
+struct DistributionInput {
     samples: Vec<SampleJson>,
     statistic: StatisticJson,
 }
 
 #[derive(Deserialize)]
-struct InHistogram {
+struct HistogramInput {
     buckets: Vec<BucketJson>,
     count: u64,
     sum: f64,
 }
 
 #[derive(Deserialize)]
-struct InSummary {
+struct SummaryInput {
     quantiles: Vec<QuantileJson>,
     count: u64,
     sum: f64,
 }
 
-/// Reads a metric from its JSON object, the inverse of [`MetricJson`]. Sketches are not supported.
+/// Parses a metric from its JSON object, the inverse of [`MetricJson`].
 ///
 /// # Errors
-/// What is wrong, in a sentence.
+/// An invalid object, or a sketch, which is not supported.
 pub fn metric_from_json(json: serde_json::Value) -> Result<Metric, String> {
     let sketch = json.get("sketch").is_some();
-    let m: In = serde_json::from_value(json).map_err(|e| e.to_string())?;
+    let m: MetricInput = serde_json::from_value(json).map_err(|e| e.to_string())?;
     let value = if let Some(v) = m.counter {
         MetricValue::Counter { value: v.value }
     } else if let Some(v) = m.gauge {
@@ -325,7 +328,7 @@ pub fn metric_from_json(json: serde_json::Value) -> Result<Metric, String> {
             sum: v.sum,
         }
     } else if sketch {
-        return Err("metrics of the kind `sketch` are not supported".to_owned());
+        return Err("`sketch` metrics are not supported".to_owned());
     } else {
         return Err("a metric has no value".to_owned());
     };
@@ -346,8 +349,8 @@ pub fn metric_from_json(json: serde_json::Value) -> Result<Metric, String> {
         timestamp: m.timestamp,
         interval_ms: m.interval_ms.map(Into::into),
         kind: match m.kind {
-            InKind::Incremental => MetricKind::Incremental,
-            InKind::Absolute => MetricKind::Absolute,
+            KindInput::Incremental => MetricKind::Incremental,
+            KindInput::Absolute => MetricKind::Absolute,
         },
         value,
     })

@@ -1,8 +1,7 @@
 //! Templates: text with references to an event's fields and with strftime specifiers.
 //!
-//! `{{ path }}` is replaced by the field's text, everything else goes through strftime with the event's time (the field
-//! at `log_schema.timestamp_key`; the present if the event has none). A metric's fields are `name`, `namespace` and
-//! `tags.<name>`.
+//! `{{ path }}` is replaced by the field's text. The rest goes through strftime with the event's timestamp
+//! (`log_schema.timestamp_key`, or the current time). A metric's fields are `name`, `namespace` and `tags.<name>`.
 
 use std::{borrow::Cow, fmt, sync::Arc};
 
@@ -20,35 +19,35 @@ use vrl::{
 
 use crate::confine::{Confinement, ConfinementError};
 
-/// A text that is no template.
+/// An invalid template.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TemplateError {
     /// A specifier strftime does not know.
     #[error("invalid strftime specifier in `{0}`")]
     Strftime(String),
-    /// A reference that is no path.
+    /// A field reference that is not a valid path.
     #[error("invalid field reference `{{{{ {0} }}}}`")]
     Path(String),
     /// A constant that should have been a number.
-    #[error("`{0}` is not a whole number that is zero or more")]
+    #[error("invalid number `{0}`: expected a non-negative integer")]
     Number(String),
 }
 
 /// A template that could not be rendered with an event.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RenderError {
-    /// The event has not all the fields.
+    /// The event lacks these fields.
     #[error("the event has no field {}", .0.iter().map(|f| format!("`{f}`")).collect::<Vec<_>>().join(", "))]
     Missing(Vec<String>),
-    /// The event's fields lead out of where the template may lead.
+    /// The output violates the template's confinement.
     #[error(transparent)]
     Confined(#[from] crate::confine::ConfineError),
     /// The rendered text should have been a number.
-    #[error("`{0}` is not a whole number that is zero or more")]
+    #[error("invalid number `{0}`: expected a non-negative integer")]
     Number(String),
 }
 
-/// An event, in whatever form it is.
+/// A reference to an event in any representation.
 #[derive(Debug, Clone, Copy)]
 pub enum EventRef<'a> {
     /// One event of a batch of logs or traces.
@@ -61,7 +60,7 @@ pub enum EventRef<'a> {
 
 impl<'a> EventRef<'a> {
     /// Event `i` of a batch; `None` beyond the end.
-    pub fn of(batch: &'a Batch, i: usize) -> Option<EventRef<'a>> {
+    pub fn from_batch(batch: &'a Batch, i: usize) -> Option<EventRef<'a>> {
         match batch {
             Batch::Logs(b) => (i < b.len()).then_some(EventRef::Row(b, i)),
             Batch::Metrics(b) => b.metrics.get(i).map(EventRef::Metric),
@@ -145,7 +144,7 @@ enum LineField<'a> {
     Unknown,
 }
 
-/// A field of a line without making its value. The origin's later paths overwrite its earlier ones.
+/// Looks up a field of a line without building its value. Later origin paths overwrite earlier ones.
 fn line_field<'a>(lines: &'a Lines, i: usize, path: &OwnedValuePath) -> LineField<'a> {
     let o = &lines.origin;
     let [segment] = path.segments.as_slice() else {
@@ -183,11 +182,11 @@ enum Part {
     Field(String, OwnedTargetPath),
 }
 
-/// A strftime format, and what it gave last: events that come together mostly share their second.
+/// A strftime format with its last output cached, since adjacent events usually share a second.
 #[derive(Clone)]
 struct Strftime {
     items: Arc<[Item<'static>]>,
-    /// Whether nothing finer than a second is in it.
+    /// Whether the format has no sub-second items.
     coarse: bool,
     last: Arc<Mutex<Option<(i64, String)>>>,
 }
@@ -205,7 +204,7 @@ impl Strftime {
         }
         let mut text = String::new();
         let zone = offset.unwrap_or_else(|| Utc.fix());
-        // Items that strftime cannot write have been refused when the template was read; a failure leaves them out.
+        // Invalid items were rejected when the template was parsed. A failure here omits them.
         let _written = write!(
             text,
             "{}",
@@ -216,7 +215,7 @@ impl Strftime {
     }
 }
 
-/// Text with fields and times in it.
+/// Text with field references and strftime specifiers.
 #[derive(Clone)]
 pub struct Template {
     source: String,
@@ -292,13 +291,13 @@ impl Template {
         })
     }
 
-    /// The same with the paths of this schema: where an event's time is.
+    /// Takes the path of the event's timestamp from `schema`.
     pub fn with_schema(mut self, schema: &LogSchema) -> Template {
         self.timestamp = schema.timestamp_key.clone().map(OwnedTargetPath::event);
         self
     }
 
-    /// The same with times shown at this offset from UTC, see [`timezone_offset`]; `None` is UTC.
+    /// Formats timestamps at this UTC offset (see [`timezone_offset`]). `None` is UTC.
     pub fn with_offset(mut self, offset: Option<FixedOffset>) -> Template {
         self.offset = offset;
         for part in &mut self.parts {
@@ -309,22 +308,22 @@ impl Template {
         self
     }
 
-    /// The same, but what it renders stays below its constant beginning: never another prefix, another host, or a way
-    /// up by `..`. A template without fields is not confined.
+    /// Confines the output to the literal prefix: no other prefix, no other host and no `..`. A template without fields
+    /// is not confined.
     ///
     /// # Errors
-    /// If there is no constant beginning to stay below.
+    /// If there is no usable literal prefix.
     pub fn confined(mut self) -> Result<Template, ConfinementError> {
-        self.confinement = Confinement::of(&self)?;
+        self.confinement = Confinement::from_template(&self)?;
         Ok(self)
     }
 
-    /// The text it was read from.
+    /// Returns the source text.
     pub fn source(&self) -> &str {
         &self.source
     }
 
-    /// Whether it always renders the same.
+    /// Returns whether the output is the same for every event.
     pub fn is_static(&self) -> bool {
         matches!(self.parts.as_slice(), [] | [Part::Literal(_)])
     }
@@ -342,27 +341,27 @@ impl Template {
         })
     }
 
-    /// What every rendered text begins with: all before the first reference or specifier.
+    /// Returns the text before the first field reference or specifier.
     pub fn literal_prefix(&self) -> &str {
         let s = &self.source;
         let end = [s.find("{{"), s.find('%')].into_iter().flatten().min();
         s.get(..end.unwrap_or(s.len())).unwrap_or_default()
     }
 
-    /// Renders it with an event.
+    /// Renders the template for an event.
     ///
     /// # Errors
-    /// [`RenderError`]: the fields that are missing, or where the rendered text would lead.
+    /// [`RenderError`]: missing fields, or a confinement violation.
     pub fn render(&self, event: EventRef<'_>) -> Result<String, RenderError> {
         let mut out = String::new();
         self.render_into(event, &mut out)?;
         Ok(out)
     }
 
-    /// Renders it with an event at the end of `out`, which on error may hold a part of it.
+    /// Appends the rendered template to `out`, which may hold partial output on error.
     ///
     /// # Errors
-    /// [`RenderError`]: the fields that are missing, or where the rendered text would lead.
+    /// [`RenderError`]: missing fields, or a confinement violation.
     pub fn render_into(&self, event: EventRef<'_>, out: &mut String) -> Result<(), RenderError> {
         if self.is_static() {
             out.push_str(&self.source);
@@ -400,7 +399,7 @@ impl Template {
     }
 }
 
-/// The first `{{ … }}`: where it begins, what is inside, where it ends. What is inside has no brace that closes.
+/// Returns the start, content and end of the first `{{ … }}`. The content has no closing brace.
 fn reference(s: &str) -> Option<(usize, &str, usize)> {
     let mut from = 0;
     loop {
@@ -417,7 +416,7 @@ fn reference(s: &str) -> Option<(usize, &str, usize)> {
 
 fn literal(s: &str) -> Result<Part, TemplateError> {
     let Ok(items) = StrftimeItems::new(s).parse_to_owned() else {
-        // In an address, `%20` is an escaped byte and no specifier.
+        // In a URL, `%20` is an escaped byte, not a specifier.
         let is_escape = |rest: &str| {
             rest.as_bytes()
                 .first_chunk::<2>()
@@ -478,8 +477,8 @@ fn metric_field<'a>(m: &'a Metric, name: &str) -> Option<Cow<'a, str>> {
     }
 }
 
-/// The offset from UTC that a time zone has now: `local` or a name of the IANA database. `None` for a name that is not
-/// known. (Vector takes the offset once, when a sink starts.)
+/// Returns the current UTC offset of `local` or an IANA time zone, or `None` for an unknown name. Vector also reads the
+/// offset only once, when a sink starts.
 pub fn timezone_offset(name: &str) -> Option<FixedOffset> {
     let now = Utc::now();
     Some(match qd_logs_model::zone::parse(Some(name))? {
@@ -488,20 +487,20 @@ pub fn timezone_offset(name: &str) -> Option<FixedOffset> {
     })
 }
 
-/// A template for a whole number, or the number itself.
+/// A non-negative integer, or a template that renders to one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum UnsignedIntTemplate {
-    /// Always this.
+    /// A constant.
     Number(u64),
-    /// What the template renders to.
+    /// A template.
     Template(Template),
 }
 
 impl UnsignedIntTemplate {
-    /// Reads one from text.
+    /// Parses a number or a template.
     ///
     /// # Errors
-    /// [`TemplateError`]: no template, or a constant that is no number.
+    /// [`TemplateError`]: an invalid template, or a constant that is not a number.
     pub fn parse(source: &str) -> Result<UnsignedIntTemplate, TemplateError> {
         let t = Template::parse(source)?;
         if t.is_static() {
@@ -513,10 +512,10 @@ impl UnsignedIntTemplate {
         Ok(UnsignedIntTemplate::Template(t))
     }
 
-    /// The number for an event.
+    /// Returns the number for an event.
     ///
     /// # Errors
-    /// [`RenderError`]: missing fields, or text that is no number.
+    /// [`RenderError`]: missing fields, or output that is not a number.
     pub fn render(&self, event: EventRef<'_>) -> Result<u64, RenderError> {
         match self {
             UnsignedIntTemplate::Number(n) => Ok(*n),
@@ -534,10 +533,10 @@ impl<'de> Deserialize<'de> for UnsignedIntTemplate {
         match &node.value {
             qd_logs_config::NodeValue::Int(i) => u64::try_from(*i)
                 .map(UnsignedIntTemplate::Number)
-                .map_err(|_| D::Error::custom("expected a whole number that is zero or more")),
+                .map_err(|_| D::Error::custom("expected a non-negative integer")),
             qd_logs_config::NodeValue::String(s) => UnsignedIntTemplate::parse(s).map_err(D::Error::custom),
             _ => Err(D::Error::custom(format!(
-                "expected a whole number or a template, found {}",
+                "expected an integer or a template, found {}",
                 node.kind()
             ))),
         }

@@ -8,14 +8,14 @@ use serde::{Deserialize, Deserializer};
 
 use crate::{FramingConfig, framing::CharacterDelimited, framing::OversizedAction, tagged};
 
-/// How strictly GELF is read.
+/// The strictness of GELF validation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum GelfValidation {
-    /// As the specification says.
+    /// Enforce the specification.
     #[default]
     Strict,
-    /// Any version, any names and values of additional fields.
+    /// Accept any version, and any names and values of additional fields.
     Relaxed,
 }
 
@@ -39,38 +39,38 @@ pub enum DecodingConfig {
     Bytes,
     /// An object, or a list of objects.
     Json {
-        /// Whether bytes that are no UTF-8 are replaced instead of refused.
+        /// Whether invalid UTF-8 is replaced instead of rejected.
         lossy: bool,
     },
     /// RFC 3164 and RFC 5424.
     Syslog {
-        /// Whether bytes that are no UTF-8 are replaced instead of refused.
+        /// Whether invalid UTF-8 is replaced instead of rejected.
         lossy: bool,
     },
     /// Vector's own JSON, which holds logs, metrics and traces.
     NativeJson {
-        /// Whether bytes that are no UTF-8 are replaced instead of refused.
+        /// Whether invalid UTF-8 is replaced instead of rejected.
         lossy: bool,
     },
     /// Graylog's extended log format 1.1.
     Gelf {
-        /// Whether bytes that are no UTF-8 are replaced instead of refused.
+        /// Whether invalid UTF-8 is replaced instead of rejected.
         lossy: bool,
-        /// How strictly it is read.
+        /// The validation mode.
         validation: GelfValidation,
     },
     /// Metrics in InfluxDB's line protocol.
     Influxdb {
-        /// Whether bytes that are no UTF-8 are replaced instead of refused.
+        /// Whether invalid UTF-8 is replaced instead of rejected.
         lossy: bool,
     },
     /// A protobuf message.
     Protobuf(ProtobufOptions),
-    /// Whatever a VRL program makes of the frame, which it finds as message.
+    /// The result of a VRL program, which receives the frame as the message.
     Vrl {
         /// The program.
         source: String,
-        /// The zone of times without one; the machine's if nothing is said.
+        /// The time zone for timestamps that have none (default: local).
         timezone: Option<String>,
     },
 }
@@ -177,7 +177,7 @@ impl DecodingConfig {
         }
     }
 
-    /// The kinds of events that come out.
+    /// Returns the event kinds that this codec produces.
     pub fn kinds(&self) -> Vec<EventKind> {
         match self {
             DecodingConfig::NativeJson { .. } => vec![EventKind::Log, EventKind::Metric, EventKind::Trace],

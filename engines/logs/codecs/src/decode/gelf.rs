@@ -1,4 +1,4 @@
-//! GELF 1.1. What the strict reading refuses, the relaxed one takes.
+//! GELF 1.1 decoding, with strict or relaxed validation.
 
 use std::collections::BTreeMap;
 
@@ -7,12 +7,12 @@ use qd_logs_model::{LogSchema, Value};
 use serde::Deserialize;
 use vrl::{path::OwnedValuePath, value::ObjectMap};
 
-use super::{GelfValidation, Parsed};
+use super::{GelfValidation, ParsedEvents};
 
-/// The version that the format's specification names.
+/// The version required by the specification.
 pub(crate) const VERSION: &str = "1.1";
 
-/// Whether an additional field may have this name: letters, digits, `_`, `.`, `-`, and `@`, which receivers take too.
+/// Checks an additional field's name: letters, digits, `_`, `.`, `-`, and `@`, which receivers also accept.
 pub(crate) fn valid_name(name: &str) -> bool {
     name.chars().all(|c| c.is_alphanumeric() || "_.-@".contains(c))
 }
@@ -37,7 +37,7 @@ pub(super) fn parse(
     lossy: bool,
     validation: GelfValidation,
     schema: &LogSchema,
-    out: &mut Parsed,
+    out: &mut ParsedEvents,
 ) -> Result<(), String> {
     let text = super::text(frame, lossy)?;
     let m: Message = serde_json::from_str(&text).map_err(|e| e.to_string())?;
@@ -46,7 +46,7 @@ pub(super) fn parse(
         return Err(format!("`version` is not {VERSION}"));
     }
     let time = match m.timestamp {
-        Some(seconds) => time(seconds).ok_or("`timestamp` is no time")?,
+        Some(seconds) => time(seconds).ok_or("invalid `timestamp`")?,
         None => Utc::now(),
     };
     let mut value = Value::Object(ObjectMap::new());
@@ -87,7 +87,7 @@ pub(super) fn parse(
             ));
         }
         if strict && !v.is_string() && !v.is_number() {
-            return Err(format!("the additional field `{name}` is neither text nor a number"));
+            return Err(format!("the additional field `{name}` must be a string or a number"));
         }
         set(&name, Value::from(v));
     }

@@ -6,9 +6,9 @@ use std::str::Chars;
 use chrono::{DateTime, Utc};
 use qd_logs_model::{Metric, MetricKind, MetricValue, TagValue, Tags};
 
-use super::Parsed;
+use super::ParsedEvents;
 
-pub(super) fn parse(frame: &[u8], lossy: bool, out: &mut Parsed) -> Result<(), String> {
+pub(super) fn parse(frame: &[u8], lossy: bool, out: &mut ParsedEvents) -> Result<(), String> {
     let text = super::text(frame, lossy)?;
     let mut metrics = Vec::new();
     let mut chars = text.chars().peekable();
@@ -24,8 +24,7 @@ pub(super) fn parse(frame: &[u8], lossy: bool, out: &mut Parsed) -> Result<(), S
     Ok(())
 }
 
-/// Text up to one of `ends`, which stays; a backslash before one of `ends`, a comma, a space or an equals sign escapes
-/// it.
+/// Reads up to, but not including, one of `ends`. A backslash escapes those, commas, spaces and equals signs.
 fn word(chars: &mut Peekable<Chars<'_>>, ends: &[char]) -> String {
     let mut word = String::new();
     while let Some(c) = chars.next_if(|c| !ends.contains(c) && *c != '\n') {
@@ -47,7 +46,7 @@ fn field(chars: &mut Peekable<Chars<'_>>) -> Result<Field, String> {
     if chars.next_if_eq(&'"').is_some() {
         loop {
             match chars.next() {
-                None => return Err("a field's text has no end".to_owned()),
+                None => return Err("unterminated string in a field value".to_owned()),
                 Some('"') => return Ok(Field::Other),
                 Some('\\') => {
                     chars.next_if(|c| matches!(c, '"' | '\\'));
@@ -68,19 +67,19 @@ fn field(chars: &mut Peekable<Chars<'_>>) -> Result<Field, String> {
     };
     number
         .map(Field::Number)
-        .ok_or_else(|| format!("`{}` is no field's value", text.escape_debug()))
+        .ok_or_else(|| format!("invalid field value `{}`", text.escape_debug()))
 }
 
 fn line(chars: &mut Peekable<Chars<'_>>, out: &mut Vec<Metric>) -> Result<(), String> {
     let measurement = word(chars, &[',', ' ']);
     if measurement.is_empty() {
-        return Err("a line has no measurement".to_owned());
+        return Err("missing measurement".to_owned());
     }
     let mut tags = Tags::new();
     while chars.next_if_eq(&',').is_some() {
         let name = word(chars, &[',', ' ', '=']);
         if name.is_empty() || chars.next_if_eq(&'=').is_none() {
-            return Err("a tag has no name or no value".to_owned());
+            return Err("invalid tag: expected name=value".to_owned());
         }
         tags.insert(name, TagValue::One(word(chars, &[',', ' ', '='])));
     }
@@ -89,7 +88,7 @@ fn line(chars: &mut Peekable<Chars<'_>>, out: &mut Vec<Metric>) -> Result<(), St
     loop {
         let name = word(chars, &[',', ' ', '=']);
         if name.is_empty() || chars.next_if_eq(&'=').is_none() {
-            return Err("a field has no name or no value".to_owned());
+            return Err("invalid field: expected name=value".to_owned());
         }
         if let Field::Number(n) = field(chars)? {
             fields.push((name, n));
@@ -105,12 +104,12 @@ fn line(chars: &mut Peekable<Chars<'_>>, out: &mut Vec<Metric>) -> Result<(), St
         t => Some(
             t.parse()
                 .map(DateTime::from_timestamp_nanos)
-                .map_err(|_| format!("`{}` is no time in nanoseconds", t.escape_debug()))?,
+                .map_err(|_| format!("invalid timestamp `{}`: expected nanoseconds", t.escape_debug()))?,
         ),
     };
     while chars.next_if(|c| matches!(c, ' ' | '\r')).is_some() {}
     if !matches!(chars.next(), None | Some('\n')) {
-        return Err("a line goes on after its time".to_owned());
+        return Err("unexpected text after the timestamp".to_owned());
     }
     out.extend(fields.into_iter().map(|(name, value)| Metric {
         name: format!("{measurement}_{name}"),

@@ -3,9 +3,9 @@
 use chrono::Utc;
 use qd_logs_model::{LogSchema, Value};
 
-use super::Parsed;
+use super::ParsedEvents;
 
-pub(super) fn parse(frame: &[u8], lossy: bool, schema: &LogSchema, out: &mut Parsed) -> Result<(), String> {
+pub(super) fn parse(frame: &[u8], lossy: bool, schema: &LogSchema, out: &mut ParsedEvents) -> Result<(), String> {
     if frame.is_empty() {
         return Ok(());
     }

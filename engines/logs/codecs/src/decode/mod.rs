@@ -1,7 +1,7 @@
 //! Decoding: from bytes to batches.
 //!
-//! [`Decoder::decode`] takes what a source has read, cuts it into frames and makes events of them, with what the source
-//! adds to each ([`Origin`]). For the `bytes` codec over lines, the events stay lines of the block that was read.
+//! [`Decoder::decode`] splits a source's input into frames, parses them into events and adds the [`Origin`] fields.
+//! With the `bytes` codec and line framing, events remain slices of the input block.
 
 mod config;
 pub(crate) mod gelf;
@@ -23,23 +23,25 @@ use qd_logs_model::{
     MAX_BATCH_EVENTS, Metric, MetricBatch, Origin, Rows, Value,
 };
 
+#[allow(deprecated)]
+pub use crate::compat::{Decoded, Parsed};
 pub use config::{DecodingConfig, GelfValidation, ProtobufOptions};
 pub use statsd::StatsdOptions;
 
 use crate::{Framer, FramingConfig, FramingError};
 
-/// What could not be decoded.
+/// A failure to decode input.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// The stream has no frames any more, or one frame is bad.
+    /// The stream or one frame is malformed.
     #[error(transparent)]
     Framing(#[from] FramingError),
-    /// A frame is not what the codec reads.
-    #[error("not valid as {codec}: {message}")]
+    /// The codec cannot parse a frame.
+    #[error("cannot decode as {codec}: {message}")]
     Parsing {
         /// The codec.
         codec: &'static str,
-        /// What is wrong.
+        /// The cause.
         message: String,
     },
 }
@@ -54,41 +56,41 @@ impl DecodeError {
     }
 }
 
-/// Whether more bytes will come.
+/// Whether the input has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum End {
-    /// More may come: what is no whole frame yet stays in the input.
+    /// More input may follow, so an incomplete frame stays in the buffer.
     No,
-    /// The stream or message has ended: what is left is the last frame.
+    /// The input has ended, so the remainder is the last frame.
     Yes,
 }
 
-/// Errors that [`Decoded`] keeps; more are only counted.
+/// The number of errors that [`DecodeOutput`] stores. Further ones are only counted.
 pub const MAX_ERRORS: usize = 16;
 
-/// What [`Decoder::decode`] found.
+/// The result of [`Decoder::decode`].
 #[derive(Debug, Default)]
-pub struct Decoded {
-    /// The events, in order within each kind, none of them empty.
+pub struct DecodeOutput {
+    /// Non-empty batches, in input order within each event kind.
     pub batches: Vec<Batch>,
-    /// How many frames were read, good or bad.
+    /// Frames read, valid or not.
     pub frames: u64,
-    /// How many bytes the frames had, without delimiters and lengths.
+    /// Bytes in the frames, excluding delimiters and length prefixes.
     pub bytes: u64,
-    /// How many frames were skipped because they were too long.
+    /// Oversized frames that were skipped.
     pub skipped: u64,
-    /// How many frames were cut because they were too long.
+    /// Oversized frames that were truncated.
     pub cut: u64,
-    /// How many frames could not be decoded.
+    /// Frames that could not be decoded.
     pub failed: u64,
-    /// The first errors; not more than [`MAX_ERRORS`].
+    /// The first [`MAX_ERRORS`] errors.
     pub errors: Vec<DecodeError>,
-    /// The stream can't be read further: the connection must be closed.
+    /// Whether framing was lost. The connection must then be closed.
     pub broken: bool,
 }
 
-impl Decoded {
-    /// How many events.
+impl DecodeOutput {
+    /// Returns the number of events.
     pub fn events(&self) -> usize {
         self.batches.iter().map(Batch::len).sum()
     }
@@ -102,9 +104,9 @@ impl Decoded {
     }
 }
 
-/// What one frame holds.
+/// The events parsed from one frame.
 #[derive(Debug, Default)]
-pub struct Parsed {
+pub struct ParsedEvents {
     /// Log events.
     pub logs: Vec<LogEvent>,
     /// Traces.
@@ -113,13 +115,13 @@ pub struct Parsed {
     pub metrics: Vec<Metric>,
 }
 
-impl Parsed {
+impl ParsedEvents {
     fn log(&mut self, value: Value) {
         self.logs.push(LogEvent::new(value));
     }
 }
 
-/// Makes events of frames.
+/// A parser that turns frames into events.
 #[derive(Debug, Clone)]
 pub struct Deserializer {
     codec: Codec,
@@ -148,11 +150,11 @@ impl Deserializer {
         }
     }
 
-    /// Makes one frame's events and adds them to `out`. A frame may hold none (empty JSON) or many (a JSON array).
+    /// Parses one frame into `out`. A frame may hold no events (empty JSON) or many (a JSON array).
     ///
     /// # Errors
-    /// [`DecodeError::Parsing`]; nothing is added then.
-    pub fn parse(&self, frame: Bytes, out: &mut Parsed) -> Result<(), DecodeError> {
+    /// [`DecodeError::Parsing`]; `out` is then unchanged.
+    pub fn parse(&self, frame: Bytes, out: &mut ParsedEvents) -> Result<(), DecodeError> {
         let (codec, result) = match &self.codec {
             Codec::Bytes => {
                 let mut value = Value::Object(Default::default());
@@ -167,7 +169,7 @@ impl Deserializer {
             Codec::Influxdb { lossy } => ("InfluxDB line protocol", influxdb::parse(&frame, *lossy, out)),
             Codec::Protobuf(p) => ("protobuf", p.parse(&frame, out)),
             Codec::Statsd(options) => ("StatsD", statsd::parse(&frame, *options, out)),
-            Codec::Vrl(p) => ("the VRL program reads it", p.run(frame, &self.schema, out)),
+            Codec::Vrl(p) => ("VRL", p.run(frame, &self.schema, out)),
         };
         result.map_err(|message| DecodeError::Parsing { codec, message })
     }
@@ -181,7 +183,7 @@ pub struct Decoder {
 }
 
 impl Decoder {
-    /// A decoder of frames cut as `framing` says. To be kept as a template, keep the [`Deserializer`].
+    /// Creates a decoder for one stream. To decode several streams, clone the [`Deserializer`].
     pub fn new(framing: &FramingConfig, deserializer: Deserializer) -> Decoder {
         Decoder {
             framer: Framer::new(framing),
@@ -189,16 +191,22 @@ impl Decoder {
         }
     }
 
-    /// Whether the events come as lines of the block that was read.
+    /// Returns whether events are produced as [`Lines`] of the input block.
     pub fn gives_lines(&self) -> bool {
         matches!(self.deserializer.codec, Codec::Bytes)
     }
 
-    /// Decodes all whole frames of `input` and takes them out of it. Each log event gets what `origin` adds: of the
-    /// `bytes` codec as [`Lines::value`] says; of the other codecs the time of reading and the fields where the event
-    /// has none of its own at their paths.
-    pub fn decode(&mut self, input: &mut BytesMut, end: End, origin: &Arc<Origin>, read_at: DateTime<Utc>) -> Decoded {
-        let mut out = Decoded::default();
+    /// Decodes and consumes all complete frames of `input`.
+    ///
+    /// Log events get the `origin` fields: as in [`Lines::value`] for the `bytes` codec, otherwise as in [`enrich`].
+    pub fn decode(
+        &mut self,
+        input: &mut BytesMut,
+        end: End,
+        origin: &Arc<Origin>,
+        read_at: DateTime<Utc>,
+    ) -> DecodeOutput {
+        let mut out = DecodeOutput::default();
         let (skipped, cut) = (self.framer.skipped(), self.framer.cut());
         let mut batches = Batches::new(origin, read_at);
         if matches!(self.deserializer.codec, Codec::Bytes) {
@@ -213,12 +221,12 @@ impl Decoder {
     }
 
     /// Decodes a whole message, such as a datagram or a request's body.
-    pub fn decode_message(&mut self, message: Bytes, origin: &Arc<Origin>, read_at: DateTime<Utc>) -> Decoded {
+    pub fn decode_message(&mut self, message: Bytes, origin: &Arc<Origin>, read_at: DateTime<Utc>) -> DecodeOutput {
         let mut input = BytesMut::from(message);
         self.decode(&mut input, End::Yes, origin, read_at)
     }
 
-    fn next(&mut self, input: &mut BytesMut, end: End, out: &mut Decoded) -> Option<Bytes> {
+    fn next(&mut self, input: &mut BytesMut, end: End, out: &mut DecodeOutput) -> Option<Bytes> {
         loop {
             let before = input.len();
             match self.framer.next(input, end == End::Yes) {
@@ -230,9 +238,9 @@ impl Decoder {
                 Ok(None) => return None,
                 Err(error) => {
                     out.frames += 1;
-                    let goes_on = error.can_continue() && input.len() < before && !input.is_empty();
+                    let can_continue = error.can_continue() && input.len() < before && !input.is_empty();
                     out.fail(error.into());
-                    if !goes_on {
+                    if !can_continue {
                         return None;
                     }
                 }
@@ -240,7 +248,7 @@ impl Decoder {
         }
     }
 
-    fn lines(&mut self, input: &mut BytesMut, end: End, batches: &mut Batches<'_>, out: &mut Decoded) {
+    fn lines(&mut self, input: &mut BytesMut, end: End, batches: &mut Batches<'_>, out: &mut DecodeOutput) {
         if let Some((delimiter, max)) = self.framer.delimiter()
             && let Some(last) = memrchr(delimiter, input)
         {
@@ -266,8 +274,8 @@ impl Decoder {
         }
     }
 
-    fn events(&mut self, input: &mut BytesMut, end: End, batches: &mut Batches<'_>, out: &mut Decoded) {
-        let mut parsed = Parsed::default();
+    fn events(&mut self, input: &mut BytesMut, end: End, batches: &mut Batches<'_>, out: &mut DecodeOutput) {
+        let mut parsed = ParsedEvents::default();
         while let Some(frame) = self.next(input, end, out) {
             if let Err(error) = self.deserializer.parse(frame, &mut parsed) {
                 out.fail(error);
@@ -332,7 +340,7 @@ impl<'a> Batches<'a> {
         })));
     }
 
-    fn take(&mut self, parsed: &mut Parsed) {
+    fn take(&mut self, parsed: &mut ParsedEvents) {
         let (origin, read_at) = (self.origin, self.read_at);
         let add = |mut e: LogEvent| {
             enrich(&mut e.value, origin, read_at);
@@ -372,7 +380,7 @@ impl<'a> Batches<'a> {
     }
 }
 
-/// Adds what a source adds to an event, where the event has nothing of its own.
+/// Adds the read timestamp and the origin's fields to an event, without overwriting existing fields.
 pub fn enrich(value: &mut Value, origin: &Origin, read_at: DateTime<Utc>) {
     if let Some(path) = &origin.timestamp
         && !value.contains(path)
@@ -397,10 +405,10 @@ fn text(frame: &[u8], lossy: bool) -> Result<std::borrow::Cow<'_, str>, String> 
 }
 
 impl DecodingConfig {
-    /// Makes the deserializer.
+    /// Builds the deserializer.
     ///
     /// # Errors
-    /// A file of descriptors that can't be read, a program that does not compile.
+    /// An unreadable descriptor file, or a program that does not compile.
     pub fn build(&self, schema: &LogSchema) -> Result<Deserializer, BuildError> {
         let codec = match self {
             DecodingConfig::Bytes => Codec::Bytes,
@@ -413,7 +421,7 @@ impl DecodingConfig {
             },
             DecodingConfig::Influxdb { lossy } => Codec::Influxdb { lossy: *lossy },
             DecodingConfig::Protobuf(options) => Codec::Protobuf(
-                protobuf::Protobuf::load(options).map_err(|e| BuildError::of("decoding.protobuf.desc_file", e))?,
+                protobuf::Protobuf::load(options).map_err(|e| BuildError::at("decoding.protobuf.desc_file", e))?,
             ),
             DecodingConfig::Vrl { source, timezone } => Codec::Vrl(vrl::Program::compile(source, timezone.as_deref())?),
         };

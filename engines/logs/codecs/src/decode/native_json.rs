@@ -2,10 +2,10 @@
 
 use qd_logs_model::{LogEvent, Value};
 
-use super::Parsed;
+use super::ParsedEvents;
 use crate::native;
 
-pub(super) fn parse(frame: &[u8], lossy: bool, out: &mut Parsed) -> Result<(), String> {
+pub(super) fn parse(frame: &[u8], lossy: bool, out: &mut ParsedEvents) -> Result<(), String> {
     if frame.is_empty() {
         return Ok(());
     }
@@ -15,7 +15,7 @@ pub(super) fn parse(frame: &[u8], lossy: bool, out: &mut Parsed) -> Result<(), S
         serde_json::Value::Array(events) => events,
         one => vec![one],
     };
-    let mut parsed = Parsed::default();
+    let mut parsed = ParsedEvents::default();
     for event in events {
         let serde_json::Value::Object(object) = event else {
             return Err("an event must be an object".to_owned());
@@ -34,7 +34,7 @@ pub(super) fn parse(frame: &[u8], lossy: bool, out: &mut Parsed) -> Result<(), S
                 }
             }
             "metric" => parsed.metrics.push(native::metric_from_json(body)?),
-            other => return Err(format!("unknown kind of event `{other}`")),
+            other => return Err(format!("unknown event type `{other}`")),
         }
     }
     out.logs.append(&mut parsed.logs);

@@ -1,4 +1,4 @@
-//! Protobuf messages of a type that a file of descriptors describes.
+//! Protobuf decoding, with the message type taken from a descriptor file.
 
 use prost_reflect::{DynamicMessage, MessageDescriptor};
 use vrl::protobuf::{
@@ -6,9 +6,8 @@ use vrl::protobuf::{
     parse::{Options, proto_to_value},
 };
 
-use super::{Parsed, config::ProtobufOptions};
+use super::{ParsedEvents, config::ProtobufOptions};
 
-/// One message type.
 #[derive(Debug, Clone)]
 pub(super) struct Protobuf {
     descriptor: MessageDescriptor,
@@ -16,7 +15,6 @@ pub(super) struct Protobuf {
 }
 
 impl Protobuf {
-    /// Reads the file of descriptors.
     pub(super) fn load(options: &ProtobufOptions) -> Result<Protobuf, String> {
         Ok(Protobuf {
             descriptor: get_message_descriptor(&options.desc_file, &options.message_type)?,
@@ -24,7 +22,7 @@ impl Protobuf {
         })
     }
 
-    pub(super) fn parse(&self, frame: &[u8], out: &mut Parsed) -> Result<(), String> {
+    pub(super) fn parse(&self, frame: &[u8], out: &mut ParsedEvents) -> Result<(), String> {
         let message = DynamicMessage::decode(self.descriptor.clone(), frame).map_err(|e| e.to_string())?;
         let value = proto_to_value(
             &prost_reflect::Value::Message(message),

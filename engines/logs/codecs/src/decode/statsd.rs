@@ -3,9 +3,9 @@
 use chrono::DateTime;
 use qd_logs_model::{Metric, MetricKind, MetricValue, Sample, Statistic, TagValue, Tags};
 
-use super::Parsed;
+use super::ParsedEvents;
 
-/// How StatsD lines become metrics.
+/// Options for converting StatsD lines to metrics.
 #[derive(Debug, Clone, Copy)]
 pub struct StatsdOptions {
     /// Whether names are reduced to letters, digits, `_`, `-` and `.`.
@@ -42,7 +42,7 @@ fn add_tag(tags: &mut Tags, tag: &str) {
     tags.insert(name.to_owned(), value);
 }
 
-pub(super) fn parse(frame: &[u8], options: StatsdOptions, out: &mut Parsed) -> Result<(), String> {
+pub(super) fn parse(frame: &[u8], options: StatsdOptions, out: &mut ParsedEvents) -> Result<(), String> {
     let line = std::str::from_utf8(frame)
         .map_err(|error| error.to_string())?
         .trim_end();
@@ -107,7 +107,7 @@ pub(super) fn parse(frame: &[u8], options: StatsdOptions, out: &mut Parsed) -> R
             ));
         }
     };
-    // One such value would spoil a total for good.
+    // A single such value would corrupt a running total permanently.
     if weight > f64::from(u32::MAX) || matches!(value, MetricValue::Counter { value } if !value.is_finite()) {
         return Err("the value or the sample rate is out of range".to_owned());
     }
@@ -146,7 +146,7 @@ mod tests {
                 sanitize: true,
                 timers_in_seconds: true,
             },
-            Parsed::default(),
+            ParsedEvents::default(),
         );
         parse(line.as_bytes(), options, &mut out).map(|()| out.metrics.remove(0))
     }

@@ -1,19 +1,19 @@
-//! Syslog, RFC 3164 and RFC 5424, told apart by the version number.
+//! Syslog decoding. The version number distinguishes RFC 5424 from RFC 3164.
 
 use chrono::{DateTime, Datelike, Utc};
 use qd_logs_model::{LogSchema, Value};
 use syslog_loose::{IncompleteDate, ProcId, Protocol, Variant};
 use vrl::{path::OwnedValuePath, value::ObjectMap};
 
-use super::Parsed;
+use super::ParsedEvents;
 
-pub(super) fn parse(frame: &[u8], lossy: bool, schema: &LogSchema, out: &mut Parsed) -> Result<(), String> {
+pub(super) fn parse(frame: &[u8], lossy: bool, schema: &LogSchema, out: &mut ParsedEvents) -> Result<(), String> {
     let text = super::text(frame, lossy)?;
     out.log(message(text.trim(), schema)?);
     Ok(())
 }
 
-/// December's messages that come in January are of the year before.
+/// Infers the year: a December message received in January belongs to the previous year.
 fn year((month, ..): IncompleteDate) -> i32 {
     let now = Utc::now();
     now.year() - i32::from(now.month() == 1 && month == 12)

@@ -1,4 +1,4 @@
-//! Decoding by a VRL program. It finds the frame as message; what `.` is at its end is the event, a list is many.
+//! Decoding with a VRL program. The frame is the message; the final `.` is the event, or an array of events.
 
 use std::sync::Arc;
 
@@ -9,9 +9,8 @@ use vrl::{
     value::{ObjectMap, Secrets},
 };
 
-use super::Parsed;
+use super::ParsedEvents;
 
-/// A compiled program.
 #[derive(Clone)]
 pub(super) struct Program {
     program: Arc<vrl::compiler::Program>,
@@ -25,24 +24,21 @@ impl std::fmt::Debug for Program {
 }
 
 impl Program {
-    /// Compiles it.
-    ///
-    /// # Errors
-    /// The compiler's findings, or an unknown time zone.
+    /// Compiles the program. Fails with the compiler's diagnostics, or on an unknown time zone.
     pub(super) fn compile(source: &str, timezone: Option<&str>) -> Result<Program, BuildError> {
         let zone = qd_logs_model::zone::parse(timezone).ok_or_else(|| {
             let name = timezone.unwrap_or_default();
-            BuildError::of("decoding.vrl.timezone", format!("unknown time zone `{name}`"))
+            BuildError::at("decoding.vrl.timezone", format!("unknown time zone `{name}`"))
         })?;
         let compiled = qd_logs_limits::compile(source, vrl::stdlib::all(), &Default::default(), &Default::default)
-            .map_err(|found| BuildError::of("decoding.vrl.source", found.to_string()))?;
+            .map_err(|found| BuildError::at("decoding.vrl.source", found.to_string()))?;
         Ok(Program {
             program: Arc::new(compiled.program),
             zone,
         })
     }
 
-    pub(super) fn run(&self, frame: Bytes, schema: &LogSchema, out: &mut Parsed) -> Result<(), String> {
+    pub(super) fn run(&self, frame: Bytes, schema: &LogSchema, out: &mut ParsedEvents) -> Result<(), String> {
         let mut value = Value::Object(ObjectMap::new());
         value.insert(&schema.message_key, Value::Bytes(frame));
         let mut target = TargetValue {

@@ -9,7 +9,7 @@ use crate::tagged;
 
 use crate::decode::ProtobufOptions;
 
-/// Whether a sink sends a stream of events, or messages of many.
+/// Whether a sink sends a stream of events or discrete multi-event messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SinkType {
     /// A stream: a file, a socket.
@@ -18,54 +18,54 @@ pub enum SinkType {
     Message,
 }
 
-/// How a metric's tags are written.
+/// The encoding of multi-valued metric tags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MetricTagValues {
-    /// One value each: of many the last.
+    /// Only the last value of each tag.
     #[default]
     Single,
     /// All values.
     Full,
 }
 
-/// When CSV's fields are quoted.
+/// The CSV quoting policy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum QuoteStyle {
     /// Always.
     Always,
-    /// When they hold a quote, a delimiter or the end of a line, or are a record's only field and empty.
+    /// Quote fields that contain a quote, delimiter or line break, and a record's only field if it is empty.
     #[default]
     Necessary,
-    /// When they are no number.
+    /// Quote fields that are not numbers.
     NonNumeric,
-    /// Never, even if they can't be read back then.
+    /// Never quote, even if the output becomes ambiguous.
     Never,
 }
 
 /// The `csv` table.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct CsvOptions {
-    /// Between fields.
+    /// The field delimiter.
     #[serde(default = "comma", deserialize_with = "crate::ascii_char::deserialize")]
     pub delimiter: u8,
-    /// Whether a quote in a field is doubled; else `escape` comes before it.
+    /// Whether quotes are escaped by doubling instead of with `escape`.
     #[serde(default = "yes")]
     pub double_quote: bool,
-    /// Before a quote in a field if it is not doubled.
+    /// The escape character, used unless `double_quote` is set.
     #[serde(default = "quote", deserialize_with = "crate::ascii_char::deserialize")]
     pub escape: u8,
-    /// Around a field.
+    /// The quote character.
     #[serde(default = "quote", deserialize_with = "crate::ascii_char::deserialize")]
     pub quote: u8,
-    /// When fields are quoted.
+    /// The quoting policy.
     #[serde(default)]
     pub quote_style: QuoteStyle,
-    /// Vector's size of an inner buffer; read and not used here.
+    /// Vector's internal buffer size. Accepted and ignored.
     #[serde(default)]
     pub capacity: Option<usize>,
-    /// The fields, in the order of the columns; one at least.
+    /// The fields in column order. Must not be empty.
     #[serde(deserialize_with = "paths")]
     pub fields: Vec<OwnedTargetPath>,
 }
@@ -85,7 +85,7 @@ fn yes() -> bool {
 fn paths<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<OwnedTargetPath>, D::Error> {
     Vec::<String>::deserialize(d)?
         .iter()
-        .map(|p| parse_target_path(p).map_err(|_| serde::de::Error::custom(format!("`{p}` is no path of a field"))))
+        .map(|p| parse_target_path(p).map_err(|_| serde::de::Error::custom(format!("invalid field path `{p}`"))))
         .collect()
 }
 
@@ -94,25 +94,25 @@ fn paths<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<OwnedTargetPath>, D::Err
 pub enum SerializerConfig {
     /// JSON, an object without white space.
     Json {
-        /// How a metric's tags are written.
+        /// The encoding of multi-valued metric tags.
         metric_tag_values: MetricTagValues,
-        /// Over many lines.
+        /// Whether to pretty-print.
         pretty: bool,
     },
     /// The message; a metric as a line of text.
     Text {
-        /// How a metric's tags are written.
+        /// The encoding of multi-valued metric tags.
         metric_tag_values: MetricTagValues,
     },
     /// The message.
     RawMessage,
     /// `key=value` pairs.
     Logfmt,
-    /// Some fields, separated.
+    /// Selected fields as CSV.
     Csv(CsvOptions),
     /// Graylog's extended log format.
     Gelf {
-        /// The longest datagram, where it is sent by such; 8,192 bytes if nothing is said.
+        /// The maximum datagram size in bytes (default: 8,192).
         max_chunk_size: usize,
     },
     /// Vector's own JSON.
@@ -126,9 +126,9 @@ pub enum SerializerConfig {
 pub struct EncodingConfig {
     /// The codec.
     pub codec: SerializerConfig,
-    /// What is done to events before.
+    /// Transformations applied before encoding.
     pub transformer: Transformer,
-    /// Keys that say nothing to this codec. Vector ignores them without a word; a sink should say so.
+    /// Keys that do not apply to this codec. Vector ignores them silently; a sink should log a warning.
     pub ignored: Vec<String>,
 }
 
@@ -223,7 +223,7 @@ fn read(node: &Node) -> Result<EncodingConfig, ConfigError> {
             let max_chunk_size = tagged::entry::<Gelf>(node, "gelf")?.max_chunk_size;
             if max_chunk_size < 13 {
                 return Err(
-                    ConfigError::new("`max_chunk_size` must be 13 at least: a chunk's header has 12 bytes")
+                    ConfigError::new("`max_chunk_size` must be at least 13: the chunk header takes 12 bytes")
                         .at(node.get("gelf").and_then(|n| n.span))
                         .within("gelf"),
                 );

@@ -1,4 +1,4 @@
-//! CSV: the text of some fields, in a fixed order. What is no scalar, and what is missing, is empty.
+//! CSV encoding of selected fields. Missing and non-scalar fields are empty.
 
 use csv_core::{WriteResult, Writer, WriterBuilder};
 use qd_logs_model::Value;
@@ -6,7 +6,7 @@ use vrl::path::{OwnedTargetPath, PathPrefix};
 
 use super::{CsvOptions, QuoteStyle};
 
-/// A writer of records without their ends.
+/// Writes records without a terminator.
 #[derive(Debug)]
 pub(super) struct Csv {
     writer: Writer,
@@ -14,13 +14,10 @@ pub(super) struct Csv {
 }
 
 impl Csv {
-    /// A writer as configured.
-    ///
-    /// # Errors
-    /// If there are no fields.
+    /// Fails if no fields are configured.
     pub(super) fn new(options: &CsvOptions) -> Result<Csv, String> {
         if options.fields.is_empty() {
-            return Err("a record needs one field at least".to_owned());
+            return Err("at least one CSV field is required".to_owned());
         }
         let style = match options.quote_style {
             QuoteStyle::Always => csv_core::QuoteStyle::Always,

@@ -1,18 +1,15 @@
-//! GELF 1.1: the fields that the format knows must be there and have its types, all others get a `_` before their name.
+//! GELF 1.1 encoding. Standard fields are validated, and all others get a `_` prefix.
 
 use qd_logs_model::{LogSchema, Value};
 use vrl::{path::OwnedValuePath, value::ObjectMap};
 
 use crate::decode::gelf::{VERSION, valid_name};
 
-/// The event as GELF has it.
-///
-/// # Errors
-/// Which field is missing, or has a name or a type that GELF does not allow.
+/// Converts an event to GELF. Fails if a field is missing, or has a name or type that GELF does not allow.
 pub(super) fn event(mut value: Value, schema: &LogSchema) -> Result<Value, String> {
     let short = OwnedValuePath::single_field("short_message");
     let Some(object) = value.as_object_mut() else {
-        return Err("the event is no object".to_owned());
+        return Err("the event is not an object".to_owned());
     };
     if !object.contains_key("version") {
         object.insert("version".into(), VERSION.into());
@@ -25,15 +22,16 @@ pub(super) fn event(mut value: Value, schema: &LogSchema) -> Result<Value, Strin
         value.insert(&short, message.ok_or("the field `short_message` is missing")?);
     }
     let Value::Object(object) = value else {
-        return Err("the event is no object".to_owned());
+        return Err("the event is not an object".to_owned());
     };
     let mut out = ObjectMap::new();
     for (name, mut v) in object {
-        let wrong = |wanted: &str, v: &Value| format!("the field `{name}` is {}, GELF wants {wanted}", v.kind_str());
+        let wrong =
+            |wanted: &str, v: &Value| format!("invalid field `{name}`: expected {wanted}, found {}", v.kind_str());
         match name.as_str() {
             "version" | "host" | "short_message" | "full_message" | "facility" | "file" => {
                 if !v.is_bytes() {
-                    return Err(wrong("text", &v));
+                    return Err(wrong("a string", &v));
                 }
             }
             "timestamp" => match &v {
@@ -45,11 +43,11 @@ pub(super) fn event(mut value: Value, schema: &LogSchema) -> Result<Value, Strin
                     };
                 }
                 Value::Integer(_) => {}
-                other => return Err(wrong("a time", other)),
+                other => return Err(wrong("a timestamp", other)),
             },
             "level" => {
                 if !v.is_integer() {
-                    return Err(wrong("a whole number", &v));
+                    return Err(wrong("an integer", &v));
                 }
             }
             "line" => {
@@ -64,7 +62,7 @@ pub(super) fn event(mut value: Value, schema: &LogSchema) -> Result<Value, Strin
                     ));
                 }
                 if !(v.is_integer() || v.is_float() || v.is_bytes()) {
-                    return Err(wrong("text or a number", &v));
+                    return Err(wrong("a string or a number", &v));
                 }
                 if !name.is_empty() && !name.starts_with('_') {
                     out.insert(format!("_{name}").into(), v);

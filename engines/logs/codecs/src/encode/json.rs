@@ -2,7 +2,7 @@
 
 use qd_logs_model::Value;
 
-/// What is written for a byte of a string: 0 itself, `u` as `\u00XX`, else a backslash and this.
+/// The escape for each byte: 0 for none, `u` for `\u00XX`, otherwise the character after the backslash.
 const ESCAPES: [u8; 256] = {
     let mut t = [0; 256];
     let mut i = 0;
@@ -23,21 +23,21 @@ const ESCAPES: [u8; 256] = {
 const HIGH: u64 = 0x8080_8080_8080_8080;
 const ONES: u64 = 0x0101_0101_0101_0101;
 
-/// Whether one of eight bytes needs an escape (it may say so of a byte that doesn't, never the other way around).
-fn suspicious(chunk: [u8; 8]) -> bool {
+/// Returns whether any of eight bytes may need escaping. False positives are possible, false negatives are not.
+fn may_need_escape(chunk: [u8; 8]) -> bool {
     let w = u64::from_ne_bytes(chunk);
     let zero = |x: u64| x.wrapping_sub(ONES) & !x;
     let control = w.wrapping_sub(ONES * 0x20) & !w;
     (control | zero(w ^ (ONES * 0x22)) | zero(w ^ (ONES * 0x5c))) & HIGH != 0
 }
 
-/// Appends UTF-8 text with what JSON does not allow escaped, without quotes.
+/// Appends UTF-8 text with JSON escapes, without quotes.
 fn escape(text: &[u8], out: &mut Vec<u8>) {
     let mut rest = text;
     let mut clean = 0;
     loop {
         while let Some(chunk) = rest.get(clean..clean + 8).and_then(|c| <[u8; 8]>::try_from(c).ok()) {
-            if suspicious(chunk) {
+            if may_need_escape(chunk) {
                 break;
             }
             clean += 8;
@@ -68,7 +68,7 @@ fn escape(text: &[u8], out: &mut Vec<u8>) {
     }
 }
 
-/// Appends text as a JSON string with its quotes. Bytes that are no UTF-8 become replacement characters.
+/// Appends text as a quoted JSON string. Invalid UTF-8 becomes replacement characters.
 pub fn write_string(text: &[u8], out: &mut Vec<u8>) {
     out.push(b'"');
     match std::str::from_utf8(text) {
@@ -92,7 +92,7 @@ pub(super) fn write_value(value: &Value, out: &mut Vec<u8>) {
         Value::String(s) => write_utf8(s.as_bytes(), out),
         Value::Integer(i) => out.extend_from_slice(itoa::Buffer::new().format(*i).as_bytes()),
         Value::Float(f) => {
-            // serde_json's digits are what everybody else writes; writing a number to memory does not fail.
+            // serde_json gives the conventional float format. Writing to memory cannot fail.
             let start = out.len();
             if serde_json::to_writer(&mut *out, &f.into_inner()).is_err() {
                 out.truncate(start);

@@ -1,11 +1,11 @@
-//! Lines as JSON without values: what all lines of a batch have in common is written once.
+//! Encodes lines as JSON without building values. Fields shared by the batch are serialized once.
 
 use qd_logs_model::{Line, Lines, Origin, Value};
 use vrl::path::{OwnedSegment, OwnedValuePath};
 
 use super::json;
 
-/// Whether the text of the origin's lines is what is found at this path, and nothing else is there.
+/// Returns whether `path` holds exactly the line's text.
 pub(super) fn is_message(origin: &Origin, path: &OwnedValuePath) -> bool {
     origin.message == *path
         && path.segments.len() == 1
@@ -41,28 +41,28 @@ fn single_fields(o: &Origin) -> Option<Vec<(&str, Source<'_>)>> {
     Some(fields)
 }
 
-enum Piece {
+enum Segment {
     Constant(Vec<u8>),
     Text,
     Offset,
 }
 
-/// A line's JSON, cut where lines differ.
-pub(super) struct Pieces {
-    pieces: Vec<Piece>,
-    /// Whether the whole block is UTF-8; then so are all lines that a line's end separates.
+/// A line's JSON, split into constant and per-line segments.
+pub(super) struct LineTemplate {
+    segments: Vec<Segment>,
+    /// Whether the block is valid UTF-8, which implies that each line is.
     utf8: bool,
 }
 
-impl Pieces {
-    /// The pieces for these lines; `None` if the fields overlap or are nested: then values are needed.
-    pub(super) fn new(lines: &Lines) -> Option<Pieces> {
+impl LineTemplate {
+    /// Returns `None` if the fields overlap or are nested, which requires building values.
+    pub(super) fn new(lines: &Lines) -> Option<LineTemplate> {
         let mut fields = single_fields(&lines.origin)?;
         fields.sort_by(|a, b| a.0.cmp(b.0));
         if fields.windows(2).any(|w| matches!(w, [a, b] if a.0 == b.0)) {
             return None;
         }
-        let mut pieces = Vec::new();
+        let mut segments = Vec::new();
         let mut constant = vec![b'{'];
         for (i, (name, source)) in fields.into_iter().enumerate() {
             if i > 0 {
@@ -71,8 +71,8 @@ impl Pieces {
             json::write_utf8(name.as_bytes(), &mut constant);
             constant.push(b':');
             let variable = match source {
-                Source::Text => Piece::Text,
-                Source::Offset => Piece::Offset,
+                Source::Text => Segment::Text,
+                Source::Offset => Segment::Offset,
                 Source::Time => {
                     json::write_value(&Value::Timestamp(lines.read_at), &mut constant);
                     continue;
@@ -82,26 +82,26 @@ impl Pieces {
                     continue;
                 }
             };
-            pieces.push(Piece::Constant(std::mem::take(&mut constant)));
-            pieces.push(variable);
+            segments.push(Segment::Constant(std::mem::take(&mut constant)));
+            segments.push(variable);
         }
         constant.push(b'}');
-        pieces.push(Piece::Constant(constant));
+        segments.push(Segment::Constant(constant));
         let whole = |l: &Line| lines.block.get(l.end as usize).is_none_or(|b| b.is_ascii());
-        Some(Pieces {
-            pieces,
+        Some(LineTemplate {
+            segments,
             utf8: std::str::from_utf8(&lines.block).is_ok() && lines.lines.iter().all(whole),
         })
     }
 
     /// Writes line `i`.
     pub(super) fn write(&self, lines: &Lines, i: usize, out: &mut Vec<u8>) {
-        for piece in &self.pieces {
-            match piece {
-                Piece::Constant(c) => out.extend_from_slice(c),
-                Piece::Text if self.utf8 => json::write_utf8(lines.text(i), out),
-                Piece::Text => json::write_string(lines.text(i), out),
-                Piece::Offset => {
+        for segment in &self.segments {
+            match segment {
+                Segment::Constant(c) => out.extend_from_slice(c),
+                Segment::Text if self.utf8 => json::write_utf8(lines.text(i), out),
+                Segment::Text => json::write_string(lines.text(i), out),
+                Segment::Offset => {
                     let offset = lines.lines.get(i).map_or(0, |l| l.offset);
                     let offset = i64::try_from(offset).unwrap_or(i64::MAX);
                     out.extend_from_slice(itoa::Buffer::new().format(offset).as_bytes());

@@ -1,8 +1,7 @@
 //! Encoding: from batches to bytes.
 //!
-//! [`Encoder::encode_batch`] is for streams: every event becomes a frame. Sinks of messages (requests, objects) encode
-//! events one after the other by [`Encoder::serialize_batch`] and join them by [`Encoder::join`], as brackets around
-//! JSON and delimiters only between events need it.
+//! Stream sinks use [`Encoder::encode_batch`], which frames every event. Message sinks (requests, objects) use
+//! [`Encoder::serialize_batch`] and then [`Encoder::join`], which adds JSON brackets and delimiters between events.
 
 mod config;
 mod csv;
@@ -16,6 +15,8 @@ use std::fmt::Write as _;
 
 use qd_logs_model::{Batch, BuildError, EventKind, InputKinds, LogBatch, LogSchema, Metric, Rows, Value};
 
+#[allow(deprecated)]
+pub use crate::compat::Encoded;
 pub use config::{CsvOptions, EncodingConfig, MetricTagValues, QuoteStyle, SerializerConfig, SinkType};
 pub use json::write_string;
 pub use transform::{TimestampFormat, Transformer};
@@ -29,28 +30,28 @@ use crate::{
 /// An event that could not be encoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EncodeError {
-    /// The codec can't say it.
-    #[error("the event can't be encoded as {codec}: {message}")]
+    /// The codec cannot represent the event.
+    #[error("cannot encode event as {codec}: {message}")]
     Serialize {
         /// The codec.
         codec: &'static str,
-        /// Why not.
+        /// The cause.
         message: String,
     },
-    /// The codec takes no events of this kind.
-    #[error("{0} takes no {1}")]
+    /// The codec does not support this event kind.
+    #[error("codec {0} does not support {1}")]
     Kind(&'static str, &'static str),
-    /// It is too long for its framing.
+    /// The event is too long for its framing.
     #[error(transparent)]
     Framing(#[from] FramingError),
 }
 
-/// What became of a batch.
+/// The result of encoding a batch.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Encoded {
-    /// How many events were written.
+pub struct EncodeReport {
+    /// The number of events written.
     pub events: usize,
-    /// The events that were left out and why.
+    /// The index and error of each skipped event.
     pub failed: Vec<(usize, EncodeError)>,
 }
 
@@ -91,7 +92,7 @@ impl Codec {
 }
 
 impl EncodingConfig {
-    /// What the codec takes.
+    /// Returns the event kinds that the codec accepts.
     pub fn input(&self) -> InputKinds {
         match &self.codec {
             SerializerConfig::Json { .. } | SerializerConfig::NativeJson => InputKinds::ALL,
@@ -108,7 +109,7 @@ impl EncodingConfig {
         }
     }
 
-    /// How events are framed if the configuration does not say.
+    /// Returns the framing used when none is configured.
     pub fn default_framing(&self, sink: SinkType) -> FramingEncoderConfig {
         match (&self.codec, sink) {
             (SerializerConfig::Json { .. }, SinkType::Message) => FramingEncoderConfig::CharacterDelimited(b','),
@@ -118,10 +119,10 @@ impl EncodingConfig {
         }
     }
 
-    /// Makes the encoder.
+    /// Builds the encoder.
     ///
     /// # Errors
-    /// CSV without fields, a file of descriptors that can't be read.
+    /// CSV without fields, or an unreadable descriptor file.
     pub fn build(
         &self,
         framing: Option<&FramingEncoderConfig>,
@@ -142,14 +143,14 @@ impl EncodingConfig {
             SerializerConfig::RawMessage => Codec::RawMessage,
             SerializerConfig::Logfmt => Codec::Logfmt,
             SerializerConfig::Csv(options) => Codec::Csv(Box::new(
-                csv::Csv::new(options).map_err(|e| BuildError::of("encoding.csv.fields", e))?,
+                csv::Csv::new(options).map_err(|e| BuildError::at("encoding.csv.fields", e))?,
             )),
             SerializerConfig::Gelf { max_chunk_size } => Codec::Gelf {
                 max_chunk_size: *max_chunk_size,
             },
             SerializerConfig::NativeJson => Codec::NativeJson,
             SerializerConfig::Protobuf(options) => Codec::Protobuf(Box::new(
-                protobuf::Protobuf::load(options).map_err(|e| BuildError::of("encoding.protobuf.desc_file", e))?,
+                protobuf::Protobuf::load(options).map_err(|e| BuildError::at("encoding.protobuf.desc_file", e))?,
             )),
         };
         Ok(Encoder {
@@ -162,7 +163,7 @@ impl EncodingConfig {
 }
 
 impl Encoder {
-    /// How it frames.
+    /// Returns the framing encoder.
     pub fn framing(&self) -> &FramingEncoder {
         &self.framing
     }
@@ -180,9 +181,9 @@ impl Encoder {
         }
     }
 
-    /// Writes all events of a batch as frames at the end of `out`. After each, `end` gets its index in the batch and the
-    /// length of `out`. An event that can't be written is left out.
-    pub fn encode_batch(&mut self, batch: &Batch, out: &mut Vec<u8>, end: impl FnMut(usize, usize)) -> Encoded {
+    /// Appends each event of a batch to `out` as a frame, skipping those that fail. After each event, `end` is called
+    /// with its index in the batch and the length of `out`.
+    pub fn encode_batch(&mut self, batch: &Batch, out: &mut Vec<u8>, end: impl FnMut(usize, usize)) -> EncodeReport {
         self.encode_some(batch, 0..batch.len(), true, out, end)
     }
 
@@ -193,12 +194,12 @@ impl Encoder {
         events: impl IntoIterator<Item = usize>,
         out: &mut Vec<u8>,
         end: impl FnMut(usize, usize),
-    ) -> Encoded {
+    ) -> EncodeReport {
         self.encode_some(batch, events, true, out, end)
     }
 
     /// As [`Encoder::encode_batch`], but without framing.
-    pub fn serialize_batch(&mut self, batch: &Batch, out: &mut Vec<u8>, end: impl FnMut(usize, usize)) -> Encoded {
+    pub fn serialize_batch(&mut self, batch: &Batch, out: &mut Vec<u8>, end: impl FnMut(usize, usize)) -> EncodeReport {
         self.encode_some(batch, 0..batch.len(), false, out, end)
     }
 
@@ -209,8 +210,8 @@ impl Encoder {
         framed: bool,
         out: &mut Vec<u8>,
         mut end: impl FnMut(usize, usize),
-    ) -> Encoded {
-        let mut encoded = Encoded::default();
+    ) -> EncodeReport {
+        let mut encoded = EncodeReport::default();
         let plan = match batch {
             Batch::Logs(logs) => self.plan(logs),
             Batch::Metrics(_) => Plan::Values,
@@ -251,11 +252,10 @@ impl Encoder {
         self.value(&value, kind, out)
     }
 
-    /// Joins events that were encoded without framing to one message: with what the framing puts between them, and
-    /// around them for lists of JSON.
+    /// Joins unframed events into one message, with delimiters between them and brackets around a JSON array.
     ///
     /// # Errors
-    /// An event that is too long for its framing; `out` is as before.
+    /// An event that is too long for its framing; `out` is then unchanged.
     pub fn join<'e>(&self, events: impl IntoIterator<Item = &'e [u8]>, out: &mut Vec<u8>) -> Result<(), FramingError> {
         let start = out.len();
         out.extend_from_slice(self.prefix());
@@ -283,12 +283,12 @@ impl Encoder {
             && *self.framing.config() == FramingEncoderConfig::CharacterDelimited(b',')
     }
 
-    /// What a message of many events begins with: `[` for lists of JSON.
+    /// Returns the prefix of a multi-event message: `[` for JSON arrays.
     pub fn prefix(&self) -> &'static [u8] {
         if self.is_json_list() { b"[" } else { b"" }
     }
 
-    /// What a message of many events ends with: `]` for lists of JSON, a newline after lines.
+    /// Returns the suffix of a multi-event message: `]` for JSON arrays, a newline after lines.
     pub fn suffix(&self, empty: bool) -> &'static [u8] {
         match self.framing.config() {
             _ if self.is_json_list() => b"]",
@@ -311,7 +311,7 @@ impl Encoder {
     }
 
     fn plan(&self, logs: &LogBatch) -> Plan {
-        if !self.transformer.is_nothing() || logs.kind != EventKind::Log {
+        if !self.transformer.is_identity() || logs.kind != EventKind::Log {
             return Plan::Values;
         }
         match (&logs.rows, &self.codec) {
@@ -321,7 +321,7 @@ impl Encoder {
                 None => Plan::Values,
             },
             (Rows::Lines(l), Codec::Json { pretty: false, .. }) => {
-                lines::Pieces::new(l).map_or(Plan::Values, Plan::JsonLines)
+                lines::LineTemplate::new(l).map_or(Plan::Values, Plan::JsonLines)
             }
             (Rows::Lines(l), Codec::Text { .. } | Codec::RawMessage)
                 if lines::is_message(&l.origin, &self.schema.message_key) =>
@@ -341,8 +341,8 @@ impl Encoder {
                 None => {}
             },
             (Rows::Lines(l), Plan::TextLines) => out.extend_from_slice(l.text(i)),
-            (Rows::Lines(l), Plan::JsonLines(pieces)) => pieces.write(l, i, out),
-            (Rows::Events(events), _) if self.transformer.is_nothing() => {
+            (Rows::Lines(l), Plan::JsonLines(segments)) => segments.write(l, i, out),
+            (Rows::Events(events), _) if self.transformer.is_identity() => {
                 let Some(event) = events.get(i) else { return Ok(()) };
                 return self.value(&event.value, logs.kind, out);
             }
@@ -440,16 +440,16 @@ impl Encoder {
     }
 }
 
-/// How the events of a batch are written.
+/// The encoding strategy for one batch.
 enum Plan {
-    /// Made values first, if they are none.
+    /// Convert rows to values first.
     Values,
-    /// As the documents' own text.
+    /// Copy the documents' JSON text.
     Docs,
-    /// As the documents' messages.
+    /// Copy the documents' message field.
     TextDocs(String),
-    /// As the lines' own text.
+    /// Copy the lines' text.
     TextLines,
-    /// As JSON around the lines' text.
-    JsonLines(lines::Pieces),
+    /// Wrap the lines' text in prebuilt JSON.
+    JsonLines(lines::LineTemplate),
 }

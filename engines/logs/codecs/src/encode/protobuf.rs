@@ -1,4 +1,4 @@
-//! Protobuf messages of a type that a file of descriptors describes.
+//! Protobuf encoding, with the message type taken from a descriptor file.
 
 use prost_reflect::{MessageDescriptor, prost::Message};
 use qd_logs_model::Value;
@@ -9,7 +9,6 @@ use vrl::protobuf::{
 
 use crate::decode::ProtobufOptions;
 
-/// One message type.
 #[derive(Debug)]
 pub(super) struct Protobuf {
     descriptor: MessageDescriptor,
@@ -17,7 +16,6 @@ pub(super) struct Protobuf {
 }
 
 impl Protobuf {
-    /// Reads the file of descriptors.
     pub(super) fn load(options: &ProtobufOptions) -> Result<Protobuf, String> {
         Ok(Protobuf {
             descriptor: get_message_descriptor(&options.desc_file, &options.message_type)?,

@@ -1,4 +1,4 @@
-//! What is done to log events before they are encoded.
+//! Transformations applied to log events before encoding.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use vrl::path::{OwnedValuePath, parse_value_path};
 
 use crate::tagged;
 
-/// How times are written.
+/// The output format of timestamps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TimestampFormat {
@@ -27,24 +27,24 @@ pub enum TimestampFormat {
     UnixFloat,
 }
 
-/// Keeps, removes and rewrites fields of log events. Metrics pass as they are.
+/// Filters and rewrites the fields of log events. Metrics are unchanged.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Transformer {
-    /// The only fields that stay.
+    /// If set, the only fields to keep.
     pub only_fields: Option<Vec<OwnedValuePath>>,
-    /// Fields that go.
+    /// Fields to remove.
     pub except_fields: Option<Vec<OwnedValuePath>>,
-    /// How times are written.
+    /// The output format of timestamps.
     pub timestamp_format: Option<TimestampFormat>,
 }
 
 impl Transformer {
     pub(super) const KEYS: [&'static str; 3] = ["only_fields", "except_fields", "timestamp_format"];
 
-    /// Reads the keys `only_fields`, `except_fields` and `timestamp_format` of a table; others are not looked at.
+    /// Reads `only_fields`, `except_fields` and `timestamp_format` from a table, ignoring other keys.
     ///
     /// # Errors
-    /// A path that is none, an unknown format, a field that is in both lists.
+    /// An invalid path, an unknown format, or a field that is in both lists.
     pub fn read(node: &Node) -> Result<Transformer, ConfigError> {
         let t = Transformer {
             only_fields: paths(node, "only_fields")?,
@@ -54,23 +54,23 @@ impl Transformer {
         if let (Some(only), Some(except)) = (&t.only_fields, &t.except_fields)
             && let Some(both) = except.iter().find(|p| only.contains(p))
         {
-            return Err(
-                ConfigError::new(format!("the field `{both}` is in `only_fields` and in `except_fields`"))
-                    .at(node.get("except_fields").and_then(|n| n.span))
-                    .within("except_fields"),
-            );
+            return Err(ConfigError::new(format!(
+                "the field `{both}` is in both `only_fields` and `except_fields`"
+            ))
+            .at(node.get("except_fields").and_then(|n| n.span))
+            .within("except_fields"));
         }
         Ok(t)
     }
 
-    /// Whether it changes nothing.
-    pub fn is_nothing(&self) -> bool {
+    /// Returns whether events pass through unchanged.
+    pub fn is_identity(&self) -> bool {
         self.only_fields.is_none()
             && self.except_fields.is_none()
             && matches!(self.timestamp_format, None | Some(TimestampFormat::Rfc3339))
     }
 
-    /// Applies it to an event.
+    /// Transforms an event in place.
     pub fn apply(&self, value: &mut Value) {
         for path in self.except_fields.iter().flatten() {
             value.remove(path, false);
@@ -100,7 +100,7 @@ fn times(value: &mut Value, format: TimestampFormat) {
                 TimestampFormat::Unix => Value::Integer(t.timestamp()),
                 TimestampFormat::UnixMs => Value::Integer(t.timestamp_millis()),
                 TimestampFormat::UnixUs => Value::Integer(t.timestamp_micros()),
-                // Beyond the years 1677 to 2262 nanoseconds do not fit; the nearest time that does.
+                // Nanoseconds overflow outside the years 1677 to 2262, so saturate.
                 TimestampFormat::UnixNs => Value::Integer(t.timestamp_nanos_opt().unwrap_or(match t.timestamp() < 0 {
                     true => i64::MIN,
                     false => i64::MAX,
@@ -125,7 +125,7 @@ fn paths(node: &Node, key: &'static str) -> Result<Option<Vec<OwnedValuePath>>, 
     let path = |n: &Node| {
         n.as_str()
             .and_then(|s| parse_value_path(s).ok())
-            .ok_or_else(|| ConfigError::new("expected the path of a field").at(n.span).within(key))
+            .ok_or_else(|| ConfigError::new("expected a field path").at(n.span).within(key))
     };
     items.iter().map(path).collect::<Result<_, _>>().map(Some)
 }

@@ -1,5 +1,5 @@
-//! GELF's chunks: a message in up to 128 datagrams, each with a header of twelve bytes (magic `1e 0f`, the message's id
-//! of eight bytes, the chunk's number, the number of chunks). See Graylog's "GELF via UDP".
+//! Chunked GELF: a message in up to 128 datagrams. Each has a 12-byte header: magic `1e 0f`, an 8-byte message ID, the
+//! chunk number and the chunk count. See Graylog's "GELF via UDP".
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -25,19 +25,19 @@ struct Pending {
     bytes: usize,
 }
 
-/// Puts messages together from datagrams. What stays incomplete for too long is dropped and counted.
+/// Reassembles messages from datagrams. Incomplete messages are dropped and counted after a timeout.
 #[derive(Debug)]
 pub struct ChunkedGelf {
     options: ChunkedGelfOptions,
     pending: HashMap<u64, Pending>,
-    /// Ids in the order they came in.
+    /// Message IDs in arrival order.
     order: VecDeque<(Instant, u64)>,
     bytes: usize,
     expired: u64,
 }
 
 impl ChunkedGelf {
-    /// Nothing pending.
+    /// Creates an empty reassembler.
     pub fn new(options: ChunkedGelfOptions) -> ChunkedGelf {
         ChunkedGelf {
             options,
@@ -48,15 +48,15 @@ impl ChunkedGelf {
         }
     }
 
-    /// How many messages were dropped because they stayed incomplete.
+    /// Returns the number of incomplete messages that timed out.
     pub fn expired(&self) -> u64 {
         self.expired
     }
 
-    /// Takes a datagram; gives the message that it is or completes.
+    /// Processes a datagram and returns the message if it is now complete.
     ///
     /// # Errors
-    /// [`FramingError::Frame`]: a bad chunk, a message that is too long, too many pending ones, bad compression.
+    /// [`FramingError::Frame`]: an invalid chunk, an oversized message, too many pending ones, or invalid compression.
     pub fn datagram(&mut self, datagram: Bytes) -> Result<Option<Bytes>, FramingError> {
         self.expire(Instant::now());
         if !datagram.starts_with(&MAGIC) {
@@ -97,17 +97,17 @@ impl ChunkedGelf {
             .map(u64::from_be_bytes)
             .zip(datagram.get(10..HEADER).and_then(|b| <&[u8; 2]>::try_from(b).ok()))
         else {
-            return bad(format!("a chunk has {} bytes, fewer than its header", datagram.len()));
+            return bad(format!("GELF chunk is too short: {} bytes", datagram.len()));
         };
         let (number, count) = (usize::from(number), usize::from(count));
         if count == 0 || count > MAX_CHUNKS || number >= count {
-            return bad(format!("a chunk says it is number {number} of {count}"));
+            return bad(format!("invalid GELF chunk number {number} of {count}"));
         }
         let data = datagram.slice(HEADER..);
         if !self.pending.contains_key(&id) {
             let limit = self.options.pending_messages_limit.unwrap_or(usize::MAX);
             if self.pending.len() >= limit || self.bytes + data.len() > HARD_LIMIT {
-                return bad(format!("too many messages are incomplete ({})", self.pending.len()));
+                return bad(format!("too many incomplete GELF messages ({})", self.pending.len()));
             }
             let since = Instant::now();
             self.order.push_back((since, id));
@@ -126,9 +126,7 @@ impl ChunkedGelf {
         };
         if p.chunks.len() != count {
             let before = p.chunks.len();
-            return bad(format!(
-                "a chunk says its message has {count} chunks, an earlier one said {before}"
-            ));
+            return bad(format!("GELF chunk count changed from {before} to {count}"));
         }
         match p.chunks.get_mut(number) {
             Some(slot @ None) => {
@@ -142,7 +140,7 @@ impl ChunkedGelf {
         let (have, bytes) = (p.have, p.bytes);
         if bytes > self.options.max_length.unwrap_or(HARD_LIMIT) || self.bytes > HARD_LIMIT {
             self.forget(id);
-            return bad(format!("a message has more than {bytes} bytes, which is too long"));
+            return bad(format!("GELF message is too long: at least {bytes} bytes"));
         }
         if have < count {
             return Ok(None);
@@ -183,20 +181,19 @@ impl ChunkedGelf {
             Decompression::Auto | Decompression::None => return Ok(message),
         };
         match read {
-            Err(e) => Err(FramingError::Frame(format!("a message can't be decompressed: {e}"))),
+            Err(e) => Err(FramingError::Frame(format!("cannot decompress GELF message: {e}"))),
             Ok(_) if out.len() > MAX_INFLATED => Err(FramingError::Frame(format!(
-                "a message has more than {MAX_INFLATED} bytes when it is decompressed"
+                "decompressed GELF message exceeds {MAX_INFLATED} bytes"
             ))),
             Ok(_) => Ok(out.into()),
         }
     }
 }
 
-/// Cuts a message into datagrams of at most `max` bytes, 13 at least; one that fits goes as it is. `id` should be
-/// random.
+/// Splits a message into datagrams of at most `max` bytes (13 or more), unless it fits in one. `id` should be random.
 ///
 /// # Errors
-/// [`FramingError::Frame`] if that takes more than 128.
+/// [`FramingError::Frame`] if more than 128 chunks are needed.
 pub fn gelf_chunks(message: &[u8], max: usize, id: u64) -> Result<Vec<Vec<u8>>, FramingError> {
     if message.len() <= max {
         return Ok(vec![message.to_vec()]);
@@ -205,7 +202,7 @@ pub fn gelf_chunks(message: &[u8], max: usize, id: u64) -> Result<Vec<Vec<u8>>, 
     let count = message.len().div_ceil(size);
     if count > MAX_CHUNKS {
         return Err(FramingError::Frame(format!(
-            "the message takes {count} chunks, more than {MAX_CHUNKS}"
+            "GELF message is too long: {count} chunks, limit {MAX_CHUNKS}"
         )));
     }
     Ok(message

@@ -5,14 +5,14 @@ use serde::{Deserialize, Deserializer};
 
 use crate::tagged;
 
-/// What becomes of a frame that is longer than `max_length`.
+/// The handling of frames longer than `max_length`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OversizedAction {
-    /// It is skipped.
+    /// Skip the frame.
     #[default]
     Drop,
-    /// Its beginning is kept.
+    /// Keep the first `max_length` bytes.
     Truncate,
 }
 
@@ -24,7 +24,7 @@ pub struct CharacterDelimited {
     pub delimiter: u8,
     /// The longest frame in bytes, without the delimiter.
     pub max_length: Option<usize>,
-    /// What becomes of longer ones.
+    /// The handling of longer frames.
     #[serde(default)]
     pub oversized_action: OversizedAction,
 }
@@ -34,7 +34,7 @@ pub struct CharacterDelimited {
 pub struct NewlineDelimited {
     /// The longest line in bytes, without the newline.
     pub max_length: Option<usize>,
-    /// What becomes of longer ones.
+    /// The handling of longer lines.
     #[serde(default)]
     pub oversized_action: OversizedAction,
 }
@@ -43,14 +43,14 @@ pub struct NewlineDelimited {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct LengthDelimited {
-    /// The longest frame in bytes: 8 MiB if nothing is said.
+    /// The longest frame in bytes (default: 8 MiB).
     pub max_frame_length: usize,
-    /// Bytes of the length field, 1 to 8: 4 if nothing is said.
+    /// The size of the length field in bytes, 1 to 8 (default: 4).
     #[serde(deserialize_with = "field_length")]
     pub length_field_length: usize,
-    /// Bytes before the length field: none if nothing is said.
+    /// Bytes before the length field (default: 0).
     pub length_field_offset: usize,
-    /// The order of its bytes; big-endian if nothing is said.
+    /// Whether the length field is big-endian (default: true).
     pub length_field_is_big_endian: bool,
 }
 
@@ -58,11 +58,11 @@ fn field_length<'de, D: Deserializer<'de>>(d: D) -> Result<usize, D::Error> {
     let n = usize::deserialize(d)?;
     match n {
         1..=8 => Ok(n),
-        _ => Err(serde::de::Error::custom("a length field has 1 to 8 bytes")),
+        _ => Err(serde::de::Error::custom("the length field must be 1 to 8 bytes")),
     }
 }
 
-/// The longest frame of the binary framings if nothing is said: 8 MiB.
+/// The default frame limit of the binary framings.
 pub(crate) const DEFAULT_MAX_FRAME: usize = 8 * 1024 * 1024;
 
 impl Default for LengthDelimited {
@@ -76,17 +76,17 @@ impl Default for LengthDelimited {
     }
 }
 
-/// How messages of chunked GELF are compressed.
+/// The compression of chunked GELF messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
 pub enum Decompression {
-    /// As their first bytes say.
+    /// Detect from the magic bytes.
     #[default]
     Auto,
-    /// By gzip.
+    /// Gzip.
     Gzip,
-    /// By zlib.
+    /// Zlib.
     Zlib,
-    /// Not.
+    /// Uncompressed.
     None,
 }
 
@@ -94,14 +94,13 @@ pub enum Decompression {
 #[derive(Debug, Clone, Copy, PartialEq, Deserialize)]
 #[serde(default)]
 pub struct ChunkedGelfOptions {
-    /// How long all chunks of a message may take, in seconds: 5 if nothing is said.
+    /// Seconds to wait for all chunks of a message (default: 5).
     pub timeout_secs: f64,
-    /// How many messages may be incomplete at a time. If nothing is said, as many as fit into
-    /// [`HARD_LIMIT`](super::HARD_LIMIT) bytes.
+    /// The limit on incomplete messages (default: as many as fit in [`HARD_LIMIT`](super::HARD_LIMIT) bytes).
     pub pending_messages_limit: Option<usize>,
     /// The longest message in bytes, before it is decompressed.
     pub max_length: Option<usize>,
-    /// How messages are compressed.
+    /// The compression of messages.
     pub decompression: Decompression,
 }
 
@@ -142,7 +141,7 @@ pub enum FramingConfig {
 }
 
 impl FramingConfig {
-    /// Lines of at most this many bytes.
+    /// Returns newline framing with this limit on the line length in bytes.
     pub fn lines(max_length: Option<usize>) -> FramingConfig {
         FramingConfig::NewlineDelimited(NewlineDelimited {
             max_length,
@@ -195,7 +194,7 @@ impl<'de> Deserialize<'de> for FramingConfig {
 /// The `framing` table of a sink.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FramingEncoderConfig {
-    /// Nothing.
+    /// No framing.
     Bytes,
     /// A character after each frame, as in [`CharacterDelimited`].
     CharacterDelimited(u8),

@@ -1,18 +1,18 @@
-//! Marking frames.
+//! Frame encoding.
 
 use super::{FramingEncoderConfig, FramingError, LengthDelimited};
 
-/// Marks where frames begin or end.
+/// Adds delimiters or length prefixes to frames.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FramingEncoder(FramingEncoderConfig);
 
 impl FramingEncoder {
-    /// Frames as this configuration has them.
+    /// Creates an encoder.
     pub fn new(config: FramingEncoderConfig) -> FramingEncoder {
         FramingEncoder(config)
     }
 
-    /// How it frames.
+    /// Returns the configuration.
     pub fn config(&self) -> &FramingEncoderConfig {
         &self.0
     }
@@ -26,7 +26,7 @@ impl FramingEncoder {
         }
     }
 
-    /// Whether a frame has something before it.
+    /// Returns whether frames have a length prefix.
     pub fn has_header(&self) -> bool {
         matches!(
             self.0,
@@ -34,10 +34,10 @@ impl FramingEncoder {
         )
     }
 
-    /// Makes what stands in `out` from `start` on a frame.
+    /// Frames the bytes in `out[start..]`.
     ///
     /// # Errors
-    /// [`FramingError::Frame`] if it is too long; `out` is as before.
+    /// [`FramingError::Frame`] if they are too long; `out` is then unchanged.
     pub fn frame(&self, out: &mut Vec<u8>, start: usize) -> Result<(), FramingError> {
         match &self.0 {
             FramingEncoderConfig::Bytes => {}
@@ -66,9 +66,7 @@ impl FramingEncoder {
 
 fn too_long(len: usize, max: usize) -> Result<(), FramingError> {
     match len > max {
-        true => Err(FramingError::Frame(format!(
-            "the frame has {len} bytes, more than {max}"
-        ))),
+        true => Err(FramingError::Frame(format!("frame too long: {len} bytes, limit {max}"))),
         false => Ok(()),
     }
 }
@@ -80,7 +78,7 @@ fn length_header(o: &LengthDelimited, len: usize) -> Result<Vec<u8>, FramingErro
     let len = len as u64;
     if n < 8 && len >> (8 * n) != 0 {
         return Err(FramingError::Frame(format!(
-            "the frame's length {len} does not fit {n} bytes"
+            "frame length {len} does not fit in {n} bytes"
         )));
     }
     let mut header = vec![0; o.length_field_offset];

@@ -1,14 +1,14 @@
-//! Cutting a stream into frames.
+//! Splitting a stream into frames.
 
 use bytes::{Buf, Bytes, BytesMut};
 use memchr::memchr;
 
 use super::{ChunkedGelf, FramingConfig, FramingError, LengthDelimited, OversizedAction};
 
-/// The longest frame where the configuration names no limit, in bytes (Vector has none then).
+/// The frame limit in bytes when none is configured. Vector has no limit in that case.
 pub const HARD_LIMIT: usize = 64 * 1024 * 1024;
 
-/// Cuts one stream into frames. A new stream needs a new one.
+/// Splits one stream into frames. Each stream needs its own.
 #[derive(Debug)]
 pub struct Framer {
     kind: Kind,
@@ -31,7 +31,7 @@ struct Delimited {
     delimiter: u8,
     max: usize,
     action: OversizedAction,
-    /// Within a frame that is too long, of which nothing more is wanted.
+    /// Whether the rest of an oversized frame is being discarded.
     skipping: bool,
     /// Bytes that are known to hold no delimiter.
     searched: usize,
@@ -45,7 +45,7 @@ enum Octets {
 }
 
 impl Framer {
-    /// Cuts frames as this configuration has them.
+    /// Creates a framer.
     pub fn new(config: &FramingConfig) -> Framer {
         let delimited = |delimiter, max: Option<usize>, action| {
             Kind::Delimited(Delimited {
@@ -78,17 +78,17 @@ impl Framer {
         }
     }
 
-    /// How many frames were skipped because they were too long.
+    /// Returns the number of oversized frames skipped.
     pub fn skipped(&self) -> u64 {
         self.skipped
     }
 
-    /// How many frames were cut because they were too long.
+    /// Returns the number of oversized frames truncated.
     pub fn cut(&self) -> u64 {
         self.cut
     }
 
-    /// The delimiter and the longest frame, if frames simply end with a character and the longer ones are skipped.
+    /// Returns the delimiter and frame limit, if frames are delimited and oversized ones are dropped.
     pub(crate) fn delimiter(&self) -> Option<(u8, usize)> {
         match &self.kind {
             Kind::Delimited(d) if d.action == OversizedAction::Drop && !d.skipping => Some((d.delimiter, d.max)),
@@ -100,18 +100,17 @@ impl Framer {
         self.skipped += n;
     }
 
-    /// All bytes that are there were looked at and hold no delimiter.
+    /// Records that the first `bytes` of the input contain no delimiter.
     pub(crate) fn searched(&mut self, bytes: usize) {
         if let Kind::Delimited(d) = &mut self.kind {
             d.searched = bytes;
         }
     }
 
-    /// Takes the next frame out of `input`; `None` if there is no whole one. With `ended`, what is left is the last
-    /// frame.
+    /// Removes and returns the next complete frame of `input`. With `ended`, the remainder is the last frame.
     ///
     /// # Errors
-    /// [`FramingError`]; the bad frame is taken out of `input`.
+    /// [`FramingError`]; the invalid frame is removed from `input`.
     pub fn next(&mut self, input: &mut BytesMut, ended: bool) -> Result<Option<Bytes>, FramingError> {
         match &mut self.kind {
             Kind::Bytes { ended: done, skipping } => {
@@ -211,7 +210,7 @@ fn length(o: &LengthDelimited, input: &mut BytesMut, ended: bool) -> Result<Opti
     let n = o.length_field_length.clamp(1, 8);
     let header = o.length_field_offset + n;
     let cut_short = |input: &mut BytesMut| match ended && !input.is_empty() {
-        true => Err(fatal(input, "the stream ends within a frame")),
+        true => Err(fatal(input, "stream ended inside a frame")),
         false => Ok(None),
     };
     let Some(field) = input.get(o.length_field_offset..header) else {
@@ -224,7 +223,7 @@ fn length(o: &LengthDelimited, input: &mut BytesMut, ended: bool) -> Result<Opti
     };
     let max = o.max_frame_length;
     let Some(len) = usize::try_from(len).ok().filter(|l| *l <= max) else {
-        return Err(fatal(input, format!("a frame has {len} bytes, more than {max}")));
+        return Err(fatal(input, format!("frame too long: {len} bytes, limit {max}")));
     };
     if input.len() < header + len {
         return cut_short(input);
@@ -245,19 +244,19 @@ fn varint(max: usize, input: &mut BytesMut, ended: bool) -> Result<Option<Bytes>
     }
     let Some(header) = header else {
         if input.len() >= 10 {
-            return Err(fatal(input, "a frame's length has more than ten bytes"));
+            return Err(fatal(input, "invalid frame length: more than 10 bytes"));
         }
         return match ended && !input.is_empty() {
-            true => Err(fatal(input, "the stream ends within a frame")),
+            true => Err(fatal(input, "stream ended inside a frame")),
             false => Ok(None),
         };
     };
     let Some(len) = usize::try_from(len).ok().filter(|l| *l <= max) else {
-        return Err(fatal(input, format!("a frame has {len} bytes, more than {max}")));
+        return Err(fatal(input, format!("frame too long: {len} bytes, limit {max}")));
     };
     if input.len() < header + len {
         return match ended {
-            true => Err(fatal(input, "the stream ends within a frame")),
+            true => Err(fatal(input, "stream ended inside a frame")),
             false => Ok(None),
         };
     }
@@ -320,15 +319,15 @@ fn octets(
                 }
                 let digits = input.iter().take_while(|b| b.is_ascii_digit()).count();
                 match input.get(digits) {
-                    None if digits > 20 => return Err(fatal(input, "a frame's length has more than 20 digits")),
-                    None if ended => return Err(fatal(input, "the stream ends within a frame's length")),
+                    None if digits > 20 => return Err(fatal(input, "invalid frame length: more than 20 digits")),
+                    None if ended => return Err(fatal(input, "stream ended inside a frame length")),
                     None => return Ok(None),
                     Some(b' ') => {}
-                    Some(_) => return Err(fatal(input, "a frame's length is no number")),
+                    Some(_) => return Err(fatal(input, "invalid frame length: not a number")),
                 }
                 let text = input.get(..digits).and_then(|d| std::str::from_utf8(d).ok());
                 let Some(len) = text.and_then(|d| d.parse::<usize>().ok()) else {
-                    return Err(fatal(input, "a frame's length is too large"));
+                    return Err(fatal(input, "invalid frame length: too large"));
                 };
                 if len > max {
                     *skipped += 1;
@@ -338,7 +337,7 @@ fn octets(
                 }
                 if input.len() < digits + 1 + len {
                     return match ended {
-                        true => Err(fatal(input, "the stream ends within a frame")),
+                        true => Err(fatal(input, "stream ended inside a frame")),
                         false => Ok(None),
                     };
                 }

@@ -1,7 +1,7 @@
 //! Framing: where one event's bytes end and the next one's begin.
 //!
-//! [`Framer`] cuts a stream into frames, [`FramingEncoder`] marks them. Frames that are too long are never kept in
-//! memory: they are skipped (or cut, where the configuration says so) and counted.
+//! [`Framer`] splits a stream into frames and [`FramingEncoder`] writes them. Oversized frames are never buffered: they
+//! are skipped or truncated, as configured, and counted.
 
 mod chunked_gelf;
 mod config;
@@ -16,13 +16,13 @@ pub use config::{
 pub use encode::FramingEncoder;
 pub use framer::{Framer, HARD_LIMIT};
 
-/// A stream that can't be cut into frames, or a frame that can't be marked.
+/// A failure to read or write a frame.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FramingError {
-    /// The stream can't be read further: nobody knows where the next frame begins.
-    #[error("{0}; the stream can't be read further")]
+    /// The start of the next frame is unknown, so the rest of the stream is unreadable.
+    #[error("{0}; cannot read the rest of the stream")]
     Fatal(String),
-    /// One frame is bad; the next ones can be read.
+    /// One frame is invalid. Later ones can still be read.
     #[error("{0}")]
     Frame(String),
 }

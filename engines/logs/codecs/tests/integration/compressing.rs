@@ -1,4 +1,4 @@
-//! Compression: that it comes back, also after a writer was killed anywhere.
+//! Compression round trips, including recovery from a writer killed at any byte.
 
 use std::io::{Read, Write};
 
@@ -50,7 +50,7 @@ fn names_and_levels_are_read() {
 }
 
 #[test]
-fn bodies_come_back() {
+fn bodies_round_trip() {
     let body = "some text, ".repeat(1000).into_bytes();
     let l = CompressionLevel::Number(1);
     for c in [
@@ -87,7 +87,7 @@ fn a_file_cut_anywhere_is_continued() {
         for cut in 0..=bytes.len() {
             let mut file = tempfile::tempfile().unwrap();
             file.write_all(&bytes[..cut]).unwrap();
-            let whole = members::whole(&file, c).unwrap();
+            let whole = members::valid_prefix(&file, c).unwrap();
             let n = ends.iter().rposition(|e| *e <= cut).unwrap();
             assert_eq!((whole.len, whole.rescued.len()), (ends[n] as u64, 0), "{c:?} {cut}");
             let mut all = bytes[..ends[n]].to_vec();
@@ -98,7 +98,7 @@ fn a_file_cut_anywhere_is_continued() {
 }
 
 #[test]
-fn files_of_others_are_walked_and_rescued() {
+fn foreign_files_are_scanned_and_recovered() {
     let mut file = tempfile::tempfile().unwrap();
     let member = |text: &[u8]| {
         let mut e = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
@@ -111,20 +111,20 @@ fn files_of_others_are_walked_and_rescued() {
     file.write_all(&whole).unwrap();
     StreamCompression::Gzip.append(b"ours\n", &mut Vec::new()).unwrap();
     file.write_all(&broken).unwrap();
-    let found = members::whole(&file, StreamCompression::Gzip).unwrap();
+    let found = members::valid_prefix(&file, StreamCompression::Gzip).unwrap();
     assert_eq!(found.len, whole.len() as u64);
     assert_eq!(found.rescued, b"second\n");
 
     let mut plain = tempfile::tempfile().unwrap();
     plain.write_all(b"plain text").unwrap();
-    assert!(members::whole(&plain, StreamCompression::Gzip).is_err());
-    assert!(members::whole(&plain, StreamCompression::Zstd).is_err());
-    assert_eq!(members::whole(&plain, StreamCompression::None).unwrap().len, 10);
+    assert!(members::valid_prefix(&plain, StreamCompression::Gzip).is_err());
+    assert!(members::valid_prefix(&plain, StreamCompression::Zstd).is_err());
+    assert_eq!(members::valid_prefix(&plain, StreamCompression::None).unwrap().len, 10);
 }
 
 proptest! {
     #[test]
-    fn no_file_harms_the_walk(bytes in proptest::collection::vec(any::<u8>(), 0..200), magic in 0..4, gzip in any::<bool>()) {
+    fn scanning_arbitrary_files_does_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200), magic in 0..4, gzip in any::<bool>()) {
         let mut all = match magic {
             0 => vec![0x1f, 0x8b, 8, 4, 0, 0, 0, 0, 0, 0, 8, 0, b'Q', b'D', 4, 0],
             1 => vec![0x28, 0xb5, 0x2f, 0xfd],
@@ -135,7 +135,7 @@ proptest! {
         let mut file = tempfile::tempfile().unwrap();
         file.write_all(&all).unwrap();
         let c = if gzip { StreamCompression::Gzip } else { StreamCompression::Zstd };
-        if let Ok(w) = members::whole(&file, c) {
+        if let Ok(w) = members::valid_prefix(&file, c) {
             prop_assert!(w.len <= all.len() as u64);
         }
     }

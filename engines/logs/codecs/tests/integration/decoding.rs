@@ -1,4 +1,4 @@
-//! Framing and decoding: what they accept, what they refuse, and that no input harms them.
+//! Framing and decoding of valid, invalid and arbitrary input.
 
 use crate::common::*;
 use bytes::{Bytes, BytesMut};
@@ -10,12 +10,12 @@ use serde_json::json;
 fn lines_of(framing: serde_json::Value, input: &[u8], step: usize) -> (Vec<String>, u64, u64, u64) {
     let mut d = decoder(json!({"codec": "bytes"}), Some(framing));
     let all = decode(&mut d, input, step);
-    let sum = |f: fn(&qd_logs_codecs::Decoded) -> u64| all.iter().map(f).sum();
+    let sum = |f: fn(&qd_logs_codecs::DecodeOutput) -> u64| all.iter().map(f).sum();
     (messages(&all), sum(|d| d.skipped), sum(|d| d.cut), sum(|d| d.failed))
 }
 
 #[test]
-fn lines_are_cut_alike_however_they_come() {
+fn line_framing_is_independent_of_chunking() {
     let input = b"one\ntwo\r\n\nthree";
     for step in [1, 2, 5, 100] {
         let (m, ..) = lines_of(json!({"method": "newline_delimited"}), input, step);
@@ -189,7 +189,7 @@ fn json_objects_are_events() {
 }
 
 #[test]
-fn what_an_event_has_stays() {
+fn existing_fields_are_not_overwritten() {
     let mut d = decoder(json!({"codec": "json"}), None);
     let v = values(&decode(&mut d, br#"{"source_type":"mine"}"#, 100));
     assert_eq!(v[0].get(&p("source_type")).unwrap().to_string_lossy(), "mine");
@@ -370,7 +370,7 @@ const CODECS: [&str; 6] = ["bytes", "json", "syslog", "native_json", "gelf", "in
 
 proptest! {
     #[test]
-    fn no_input_harms_a_decoder(
+    fn arbitrary_input_does_not_panic(
         input in proptest::collection::vec(prop_oneof![any::<u8>(), Just(b'\n'), Just(b'{'), Just(b'"'), Just(b'1'), Just(b' '), Just(b'<'), Just(0u8)], 0..300),
         step in 1usize..50,
         codec in 0usize..6,
@@ -404,7 +404,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_framed_is_cut_again(
+    fn framing_round_trips(
         frames in proptest::collection::vec(proptest::collection::vec(1u8..9, 1..40), 1..20),
         step in 1usize..50,
         method in 0usize..4,

@@ -1,4 +1,4 @@
-//! Golden bytes of each encoder, and that the fast ways write what the slow one does.
+//! Golden output of each encoder, and equivalence of the fast and slow paths.
 
 use std::sync::Arc;
 
@@ -353,7 +353,7 @@ proptest! {
     }
 
     #[test]
-    fn events_come_back_from_json(text in "\\PC{0,30}", n in any::<i64>()) {
+    fn events_round_trip_through_json(text in "\\PC{0,30}", n in any::<i64>()) {
         let v = value(json!({"message": text, "n": n, "timestamp": "t", "source_type": "x"}));
         let mut e = encoder(json!({"codec": "json"}), SinkType::Stream);
         let bytes = encode(&mut e, &events([v.clone()]));
@@ -394,7 +394,7 @@ proptest! {
         }
         let t = qd_logs_codecs::Template::parse("{{ message }} {{ a.n[0] }} {{ z }}").unwrap();
         for i in 0..texts.len() {
-            let of = |b| t.render(qd_logs_codecs::EventRef::of(b, i).unwrap());
+            let of = |b| t.render(qd_logs_codecs::EventRef::from_batch(b, i).unwrap());
             prop_assert_eq!(of(&batch), of(&slow));
         }
     }

@@ -53,7 +53,7 @@ fn times_are_the_events_in_the_zone_asked_for() {
     assert_eq!(at(t("%F %H").with_offset(plus3)), "2026-07-01 01");
     assert_eq!(at(t("100%%")), "100%%", "without a specifier the text is as it is");
     assert!(timezone_offset("Nowhere/Town").is_none());
-    // Nothing fine is cached within a second.
+    // Sub-second formats are not cached.
     let fine = t("%s.%f");
     assert_eq!(fine.render(EventRef::Value(&v)).unwrap(), "1782858605.123456789");
     v.insert(
@@ -99,23 +99,23 @@ fn lines_and_metrics_have_fields_without_values() {
     let batch = lines(&[b"one", b"two \xff"], origin());
     let t = Template::parse("{{ message }}|{{ source_type }}|{{ timestamp }}|%Y").unwrap();
     let all: Vec<String> = (0..2)
-        .map(|i| t.render(EventRef::of(&batch, i).unwrap()).unwrap())
+        .map(|i| t.render(EventRef::from_batch(&batch, i).unwrap()).unwrap())
         .collect();
     let same: Vec<String> = {
         let batch = as_events(&batch);
         (0..2)
-            .map(|i| t.render(EventRef::of(&batch, i).unwrap()).unwrap())
+            .map(|i| t.render(EventRef::from_batch(&batch, i).unwrap()).unwrap())
             .collect()
     };
     assert_eq!(all, same);
     assert_eq!(all[0], "one|test|2026-01-02T03:04:05.678Z|2026");
-    assert!(EventRef::of(&batch, 2).is_none());
+    assert!(EventRef::from_batch(&batch, 2).is_none());
 
     let batch = metrics([
         json!({"name": "n", "namespace": "s", "tags": {"a": "1", "b": ["2", "3"]}, "kind": "absolute",
         "gauge": {"value": 1.0}}),
     ]);
-    let m = EventRef::of(&batch, 0).unwrap();
+    let m = EventRef::from_batch(&batch, 0).unwrap();
     let t = Template::parse("{{ namespace }}.{{name}}.{{ tags.a }}{{ tags.b }}").unwrap();
     assert_eq!(t.render(m).unwrap(), "s.n.13");
     assert!(Template::parse("{{ message }}").unwrap().render(m).is_err());
@@ -159,7 +159,8 @@ fn confined_templates_stay_below_their_beginning() {
 
 #[test]
 fn paths_stay_in_their_folder() {
-    let of = |t: &str, base: Option<&str>| PathConfinement::of(&Template::parse(t).unwrap(), base.map(Path::new));
+    let of =
+        |t: &str, base: Option<&str>| PathConfinement::from_template(&Template::parse(t).unwrap(), base.map(Path::new));
     assert!(of("/var/%F.log", None).unwrap().is_none());
     assert!(matches!(of("{{ v }}.log", None), Err(ConfinementError::NoFolder(_))));
     assert!(matches!(of("/x-{{ v }}.log", None), Err(ConfinementError::Root(_))));
@@ -187,7 +188,7 @@ fn links_do_not_lead_out() {
     std::fs::create_dir_all(base.join("real")).unwrap();
     std::os::unix::fs::symlink("/tmp", base.join("link")).unwrap();
     let t = Template::parse(&format!("{}/{{{{ v }}}}/x.log", base.display())).unwrap();
-    let mut c = PathConfinement::of(&t, None).unwrap().unwrap();
+    let mut c = PathConfinement::from_template(&t, None).unwrap().unwrap();
     let path = c.check(base.join("real/new/x.log").to_str().unwrap()).unwrap();
     assert!(c.prepare(&path).unwrap().parent().unwrap().is_dir());
     let path = c.check(base.join("link/x.log").to_str().unwrap()).unwrap();
@@ -208,7 +209,7 @@ proptest! {
     #[test]
     fn no_field_leads_out_of_the_folder(v in "[a./\\x00~-]{0,30}") {
         let t = Template::parse("/base/dir/{{ v }}").unwrap();
-        let c = PathConfinement::of(&t, None).unwrap().unwrap();
+        let c = PathConfinement::from_template(&t, None).unwrap().unwrap();
         let rendered = t.render(EventRef::Value(&value(json!({ "v": v })))).unwrap();
         if let Ok(p) = c.check(&rendered) {
             prop_assert!(p.starts_with("/base/dir"));
@@ -225,8 +226,8 @@ proptest! {
         let text: Vec<u8> = text.into_iter().filter(|b| *b != b'\n').collect();
         let batch: Batch = lines(&[&text], origin());
         let t = Template::parse("{{ message }} {{ source_type }}").unwrap();
-        let a = t.render(EventRef::of(&batch, 0).unwrap());
-        let b = t.render(EventRef::of(&as_events(&batch), 0).unwrap());
+        let a = t.render(EventRef::from_batch(&batch, 0).unwrap());
+        let b = t.render(EventRef::from_batch(&as_events(&batch), 0).unwrap());
         prop_assert_eq!(a, b);
     }
 }

@@ -1,10 +1,10 @@
-//! What the tests share.
+//! Shared test helpers.
 
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use chrono::{DateTime, Utc};
-use qd_logs_codecs::{Decoded, Decoder, DecodingConfig, Encoder, EncodingConfig, End, FramingConfig, SinkType};
+use qd_logs_codecs::{DecodeOutput, Decoder, DecodingConfig, Encoder, EncodingConfig, End, FramingConfig, SinkType};
 use qd_logs_config::{ConfigError, Node};
 use qd_logs_model::{Batch, Line, Lines, LogBatch, LogEvent, LogSchema, MetricBatch, Origin, Rows, Value};
 use vrl::path::OwnedValuePath;
@@ -42,7 +42,7 @@ pub fn decoder(decoding: serde_json::Value, framing: Option<serde_json::Value>) 
 }
 
 /// Decodes `input` in pieces of `step` bytes.
-pub fn decode(decoder: &mut Decoder, input: &[u8], step: usize) -> Vec<Decoded> {
+pub fn decode(decoder: &mut Decoder, input: &[u8], step: usize) -> Vec<DecodeOutput> {
     let mut buffer = BytesMut::new();
     let mut all = Vec::new();
     for piece in input.chunks(step.max(1)) {
@@ -58,7 +58,7 @@ pub fn decode(decoder: &mut Decoder, input: &[u8], step: usize) -> Vec<Decoded> 
     all
 }
 
-pub fn values(decoded: &[Decoded]) -> Vec<Value> {
+pub fn values(decoded: &[DecodeOutput]) -> Vec<Value> {
     let mut all = Vec::new();
     for batch in decoded.iter().flat_map(|d| &d.batches) {
         if let Batch::Logs(b) = batch {
@@ -68,7 +68,7 @@ pub fn values(decoded: &[Decoded]) -> Vec<Value> {
     all
 }
 
-pub fn messages(decoded: &[Decoded]) -> Vec<String> {
+pub fn messages(decoded: &[DecodeOutput]) -> Vec<String> {
     values(decoded)
         .iter()
         .map(|v| {
