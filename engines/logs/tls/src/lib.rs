@@ -1,8 +1,8 @@
-//! TLS of the log pipeline's clients and servers by rustls, with Vector's options.
+//! rustls configuration for the log pipeline's clients and servers, from Vector's options.
 //!
-//! Keys may be encrypted (PKCS #8 with `key_pass`). Differences to Vector, which uses OpenSSL: PKCS #12 archives and
-//! OpenSSL's older encryption of PEM keys are refused by name, and a client that speaks HTTP sends the host's name in the
-//! handshake even where `server_name` says which name the certificate must have.
+//! Keys may be encrypted (PKCS #8 with `key_pass`). Unlike in Vector, which uses OpenSSL, PKCS #12 archives and legacy
+//! PEM encryption are unsupported. HTTP clients also send the host name as SNI even if `server_name` sets the name that
+//! the certificate must have.
 
 mod identity;
 mod pem;
@@ -31,12 +31,11 @@ pub fn install_default_provider() {
     let _already_installed = ring::default_provider().install_default();
 }
 
-/// What a client presents and checks. Without options it checks certificate and name against the system's authorities.
-/// `alpn` lists the protocols that are offered if the options do not.
+/// Builds a client configuration. By default it verifies the certificate against the system's CAs, and verifies the
+/// host name. `alpn` lists the protocols to offer unless the options override them.
 ///
 /// # Errors
-/// Files that can't be read or hold no certificate or key, keys that their password does not open, and no authority to
-/// trust; each names its option.
+/// An unreadable or invalid certificate or key, a wrong password, or no trusted CA. Each error names its option.
 pub fn client(options: Option<&TlsConfig>, alpn: &[&str]) -> Result<ClientConfig, BuildError> {
     let none = TlsConfig::default();
     let o = options.unwrap_or(&none);
@@ -45,7 +44,7 @@ pub fn client(options: Option<&TlsConfig>, alpn: &[&str]) -> Result<ClientConfig
         _ => Some(
             WebPkiServerVerifier::builder_with_provider(Arc::new(roots(o.ca_file.as_deref())?), provider())
                 .build()
-                .map_err(|e| BuildError::of("tls.ca_file", format!("there is no authority to trust: {e}")))?,
+                .map_err(|e| BuildError::at("tls.ca_file", format!("no trusted CA certificates: {e}")))?,
         ),
     };
     let name = o.server_name.as_deref().map(|name| named(name, "tls.server_name"));
@@ -57,23 +56,23 @@ pub fn client(options: Option<&TlsConfig>, alpn: &[&str]) -> Result<ClientConfig
     };
     let builder = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
-        .map_err(|e| BuildError::of("tls", e.to_string()))?
+        .map_err(|e| BuildError::at("tls", e.to_string()))?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
     let mut config = match identity::load(o)? {
         Some((chain, key)) => builder
             .with_client_auth_cert(chain, key)
-            .map_err(|e| BuildError::of("tls.crt_file", format!("certificate and key can't be used: {e}")))?,
+            .map_err(|e| BuildError::at("tls.crt_file", format!("invalid certificate or key: {e}")))?,
         None => builder.with_no_client_auth(),
     };
     config.alpn_protocols = protocols(o, alpn);
     Ok(config)
 }
 
-/// The name of the server that a client of these options connects to: `server_name`, or else the host's.
+/// Returns the server name for a client connection: `server_name` if set, otherwise `host`.
 ///
 /// # Errors
-/// A text that is no name and no IP address.
+/// The name is neither a DNS name nor an IP address.
 pub fn server_name(options: &TlsConfig, host: &str) -> Result<ServerName<'static>, BuildError> {
     match &options.server_name {
         Some(name) => named(name, "tls.server_name"),
@@ -82,11 +81,10 @@ pub fn server_name(options: &TlsConfig, host: &str) -> Result<ServerName<'static
 }
 
 fn named(name: &str, key: &str) -> Result<ServerName<'static>, BuildError> {
-    ServerName::try_from(name.to_owned())
-        .map_err(|e| BuildError::of(key, format!("`{name}` is no name of a server: {e}")))
+    ServerName::try_from(name.to_owned()).map_err(|e| BuildError::at(key, format!("invalid server name `{name}`: {e}")))
 }
 
-/// What a server presents and asks for; `None` if TLS is not enabled. `alpn` as in [`client`].
+/// Builds a server configuration, or `None` if TLS is not enabled. `alpn` is as in [`client`].
 ///
 /// # Errors
 /// As [`client`], and a missing certificate or key.
@@ -95,23 +93,23 @@ pub fn server(options: Option<&TlsConfig>, alpn: &[&str]) -> Result<Option<Arc<S
         return Ok(None);
     };
     let (chain, key) = identity::load(o)?
-        .ok_or_else(|| BuildError::of("tls", "a server with TLS needs `tls.crt_file` and `tls.key_file`"))?;
+        .ok_or_else(|| BuildError::at("tls", "a server with TLS needs `tls.crt_file` and `tls.key_file`"))?;
     let builder = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
-        .map_err(|e| BuildError::of("tls", e.to_string()))?;
+        .map_err(|e| BuildError::at("tls", e.to_string()))?;
     let builder = match o.verify_certificate {
         Some(true) => {
             let roots = Arc::new(roots(o.ca_file.as_deref())?);
             let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider())
                 .build()
-                .map_err(|e| BuildError::of("tls.ca_file", format!("there is no authority to trust: {e}")))?;
+                .map_err(|e| BuildError::at("tls.ca_file", format!("no trusted CA certificates: {e}")))?;
             builder.with_client_cert_verifier(verifier)
         }
         _ => builder.with_no_client_auth(),
     };
     let mut config = builder
         .with_single_cert(chain, key)
-        .map_err(|e| BuildError::of("tls.crt_file", format!("certificate and key can't be used: {e}")))?;
+        .map_err(|e| BuildError::at("tls.crt_file", format!("invalid certificate or key: {e}")))?;
     config.alpn_protocols = protocols(o, alpn);
     Ok(Some(Arc::new(config)))
 }
@@ -123,26 +121,25 @@ fn protocols(o: &TlsConfig, default: &[&str]) -> Vec<Vec<u8>> {
     }
 }
 
-/// Whether there is PEM in it.
 fn is_pem(bytes: &[u8]) -> bool {
     bytes.windows(11).any(|w| w == b"-----BEGIN ")
 }
 
-/// The bytes of a file, or the PEM text that stands in place of its name.
+/// Reads a file, or returns `path` itself if it is inline PEM.
 fn read(path: &Path, key: &str) -> Result<Vec<u8>, BuildError> {
     match path.to_str() {
         Some(text) if is_pem(text.as_bytes()) => Ok(text.as_bytes().to_vec()),
-        _ => std::fs::read(path).map_err(|e| BuildError::of(key, format!("`{}` can't be read: {e}", path.display()))),
+        _ => std::fs::read(path).map_err(|e| BuildError::at(key, format!("cannot read `{}`: {e}", path.display()))),
     }
 }
 
-/// The certificates of a file, of which there is one at least.
+/// Reads the certificates of a file. Fails if there are none.
 fn certificates(path: &Path, key: &str) -> Result<Vec<CertificateDer<'static>>, BuildError> {
     let bytes = read(path, key)?;
     if !is_pem(&bytes) {
         if identity::is_pkcs12(&bytes) {
-            let advice = "take it apart with `openssl pkcs12 -nodes` and name the result as `crt_file` and `key_file`";
-            return Err(BuildError::of(
+            let advice = "convert it with `openssl pkcs12 -nodes` and use the result as `crt_file` and `key_file`";
+            return Err(BuildError::at(
                 key,
                 format!("PKCS #12 archives are not supported; {advice}"),
             ));
@@ -152,8 +149,8 @@ fn certificates(path: &Path, key: &str) -> Result<Vec<CertificateDer<'static>>, 
     let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
     match all {
         Ok(all) if !all.is_empty() => Ok(all),
-        Ok(_) => Err(BuildError::of(key, "there is no certificate in it")),
-        Err(e) => Err(BuildError::of(key, format!("it is no certificate: {e}"))),
+        Ok(_) => Err(BuildError::at(key, "no certificate found")),
+        Err(e) => Err(BuildError::at(key, format!("invalid certificate: {e}"))),
     }
 }
 
@@ -164,7 +161,7 @@ fn roots(file: Option<&Path>) -> Result<RootCertStore, BuildError> {
             for c in certificates(path, "tls.ca_file")? {
                 roots
                     .add(c)
-                    .map_err(|e| BuildError::of("tls.ca_file", format!("it is no authority's certificate: {e}")))?;
+                    .map_err(|e| BuildError::at("tls.ca_file", format!("invalid CA certificate: {e}")))?;
             }
         }
         None => {

@@ -1,4 +1,4 @@
-//! Checking a server's certificate as far as the options want.
+//! Configurable verification of server certificates.
 
 use std::sync::Arc;
 
@@ -12,15 +12,14 @@ use tokio_rustls::rustls::{
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
 
-/// Checks less than it should where the options ask for it; that the server holds the key of the certificate it shows is
-/// always checked.
+/// Skips the checks that the options disable. The handshake signature is always verified.
 #[derive(Debug)]
 pub(super) struct Verifier {
-    /// `None` if any certificate will do.
+    /// `None` accepts any certificate.
     pub(super) strict: Option<Arc<WebPkiServerVerifier>>,
-    /// Whether it may be any host's.
+    /// Whether to skip host name verification.
     pub(super) any_name: bool,
-    /// Whose it must be instead of the host's.
+    /// The name to verify instead of the host name.
     pub(super) name: Option<ServerName<'static>>,
     pub(super) provider: Arc<CryptoProvider>,
 }
@@ -39,7 +38,7 @@ impl ServerCertVerifier for Verifier {
         };
         let name = self.name.as_ref().unwrap_or(server_name);
         match strict.verify_server_cert(end_entity, intermediates, name, ocsp_response, now) {
-            // The name is checked last: the chain was good.
+            // The name is checked last, so the chain was valid.
             Err(Error::InvalidCertificate(
                 CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
             )) if self.any_name => Ok(ServerCertVerified::assertion()),

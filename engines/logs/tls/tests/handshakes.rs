@@ -32,14 +32,14 @@ fn trusting(authority: &Authority) -> TlsConfig {
     }
 }
 
-fn said<T>(result: Result<T, qd_logs_model::BuildError>) -> String {
+fn error_text<T>(result: Result<T, qd_logs_model::BuildError>) -> String {
     match result {
         Ok(_) => panic!("it was taken"),
         Err(e) => format!("{}: {}", e.path.join("."), e.message),
     }
 }
 
-/// A handshake and a word each way; the protocol that was agreed on, or what each side says.
+/// Performs a handshake and one exchange. Returns the negotiated protocol, or the errors of both sides.
 async fn shake(server: &TlsConfig, client: &TlsConfig, host: &str) -> Result<Option<Vec<u8>>, String> {
     let acceptor = TlsAcceptor::from(qd_logs_tls::server(Some(server), &["h2", "http/1.1"]).unwrap().unwrap());
     let connector = TlsConnector::from(Arc::new(qd_logs_tls::client(Some(client), &["http/1.1"]).unwrap()));
@@ -70,7 +70,7 @@ async fn shake(server: &TlsConfig, client: &TlsConfig, host: &str) -> Result<Opt
 }
 
 #[tokio::test]
-async fn a_client_checks_authority_name_and_time() {
+async fn a_client_verifies_ca_name_and_expiry() {
     let (good, other) = (Authority::new("good"), Authority::new("other"));
     let names = ["logs.test", "127.0.0.1"];
     let leaf = good.leaf(&names);
@@ -114,7 +114,7 @@ async fn a_client_checks_authority_name_and_time() {
         if !error.contains(why) {
             refused.push(format!("{what}: {error}"));
         }
-        // Without any verification each of them passes; without that of the name only the name does not matter.
+        // Without verification all of them pass. Without host name verification only the name is ignored.
         let blind = TlsConfig {
             verify_certificate: Some(false),
             ..client.clone()
@@ -129,7 +129,7 @@ async fn a_client_checks_authority_name_and_time() {
             why == "NotValidForName",
             "{what}"
         );
-        // The name may be another than the host's.
+        // `server_name` may differ from the host name.
         let renamed = TlsConfig {
             server_name: Some("logs.test".to_owned()),
             ..client
@@ -154,7 +154,7 @@ async fn a_client_checks_authority_name_and_time() {
 }
 
 #[tokio::test]
-async fn a_server_checks_its_clients_if_it_is_told_to() {
+async fn a_server_verifies_clients_if_configured() {
     let (good, other) = (Authority::new("good"), Authority::new("other"));
     let leaf = good.leaf(&["logs.test"]);
     let strict = TlsConfig {
@@ -177,7 +177,7 @@ async fn a_server_checks_its_clients_if_it_is_told_to() {
     ] {
         let error = shake(&strict, &client, "logs.test").await.unwrap_err();
         assert!(error.contains(why), "{why}: {error}");
-        // Who is not asked may show anything.
+        // A client certificate is ignored if the server does not request one.
         shake(&serving(&leaf), &client, "logs.test").await.unwrap();
     }
 }
@@ -244,16 +244,16 @@ async fn encrypted_keys_open_with_their_password() {
         shake(&with(key.clone(), Some("open sesame")), &trusting(&good), "logs.test")
             .await
             .unwrap();
-        let none = said(qd_logs_tls::server(Some(&with(key.clone(), None)), &[]));
+        let none = error_text(qd_logs_tls::server(Some(&with(key.clone(), None)), &[]));
+        assert!(none.contains("key_pass") && none.contains("to its password"), "{none}");
+        let wrong = error_text(qd_logs_tls::server(Some(&with(key, Some("sesame"))), &[]));
         assert!(
-            none.contains("key_pass") && none.contains("must give its password"),
-            "{none}"
+            wrong.contains("key_pass") && wrong.contains("wrong password"),
+            "{wrong}"
         );
-        let wrong = said(qd_logs_tls::server(Some(&with(key, Some("sesame"))), &[]));
-        assert!(wrong.contains("key_pass") && wrong.contains("does not open"), "{wrong}");
-        assert!(!wrong.contains("sesame"), "the password is not said: {wrong}");
+        assert!(!wrong.contains("sesame"), "the password leaked: {wrong}");
     }
-    // A password that nothing needs does not matter, as with OpenSSL.
+    // An unneeded password is ignored, as with OpenSSL.
     shake(
         &with(inline(&leaf.key).unwrap(), Some("x")),
         &trusting(&good),
@@ -268,7 +268,7 @@ async fn encrypted_keys_open_with_their_password() {
             "-----BEGIN ENCRYPTED PRIVATE KEY-----\n-----END ENCRYPTED PRIVATE KEY-----",
         ),
     ] {
-        let error = said(qd_logs_tls::server(
+        let error = error_text(qd_logs_tls::server(
             Some(&with(file(name, broken.as_bytes()), Some("x"))),
             &[],
         ));
@@ -283,7 +283,7 @@ fn what_can_not_be_used_is_refused_by_its_option() {
     let server = |f: &dyn Fn(&mut TlsConfig)| {
         let mut o = serving(&one);
         f(&mut o);
-        said(qd_logs_tls::server(Some(&o), &[]))
+        error_text(qd_logs_tls::server(Some(&o), &[]))
     };
     let absent = PathBuf::from("/nowhere/at/all");
     for (error, wanted) in [
@@ -296,7 +296,7 @@ fn what_can_not_be_used_is_refused_by_its_option() {
         (server(&|o| o.crt_file = Some(absent.clone())), "/nowhere/at/all"),
         (server(&|o| o.key_file = inline(&two.key)), "tls.crt_file"),
         (server(&|o| o.key_file = inline(&one.crt)), "tls.key_file"),
-        (server(&|o| o.crt_file = inline(&one.key)), "no certificate in it"),
+        (server(&|o| o.crt_file = inline(&one.key)), "no certificate found"),
         (
             server(&|o| (o.verify_certificate, o.ca_file) = (Some(true), inline(&one.key))),
             "tls.ca_file",
@@ -304,7 +304,7 @@ fn what_can_not_be_used_is_refused_by_its_option() {
     ] {
         assert!(error.contains(wanted), "{wanted}: {error}");
     }
-    let client = |o: &TlsConfig| said(qd_logs_tls::client(Some(o), &[]));
+    let client = |o: &TlsConfig| error_text(qd_logs_tls::client(Some(o), &[]));
     let mut o = trusting(&good);
     o.server_name = Some("no name".to_owned());
     assert!(client(&o).contains("tls.server_name"));
@@ -312,7 +312,7 @@ fn what_can_not_be_used_is_refused_by_its_option() {
     assert!(qd_logs_tls::server(Some(&TlsConfig::default()), &[]).unwrap().is_none());
 }
 
-/// What OpenSSL itself writes.
+/// Uses keys written by OpenSSL itself.
 #[tokio::test]
 async fn keys_that_openssl_encrypts() {
     if !qd_test_support::installed("openssl") {
@@ -362,7 +362,7 @@ async fn keys_that_openssl_encrypts() {
     openssl("ec -in plain.pem -out sec1.pem");
     shake(&with("sec1.pem"), &trusting(&good), "logs.test").await.unwrap();
     openssl("ec -in plain.pem -out legacy.pem -aes256 -passout pass:p\u{e4}ss");
-    let legacy = said(qd_logs_tls::server(Some(&with("legacy.pem")), &[]));
+    let legacy = error_text(qd_logs_tls::server(Some(&with("legacy.pem")), &[]));
     assert!(legacy.contains("openssl pkcs8 -topk8"), "{legacy}");
     openssl("pkcs12 -export -in crt.pem -inkey plain.pem -out both.p12 -passout pass:p\u{e4}ss");
     let archive = TlsConfig {
@@ -370,7 +370,7 @@ async fn keys_that_openssl_encrypts() {
         key_file: None,
         ..with("plain.pem")
     };
-    let archive = said(qd_logs_tls::server(Some(&archive), &[]));
+    let archive = error_text(qd_logs_tls::server(Some(&archive), &[]));
     assert!(
         archive.contains("tls.crt_file") && archive.contains("PKCS #12 archives are not supported"),
         "{archive}"

@@ -1,10 +1,10 @@
-//! Authorities and certificates of a test's own, made when it runs.
+//! CAs and certificates generated at test time.
 
 #![allow(dead_code, unreachable_pub, clippy::unwrap_used, clippy::expect_used)]
 
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, date_time_ymd};
 
-/// Somebody who signs.
+/// A certificate authority.
 pub struct Authority {
     /// Its certificate, as PEM.
     pub pem: String,
@@ -46,7 +46,7 @@ impl Authority {
         self.sign(&params(names))
     }
 
-    /// A certificate whose time is over.
+    /// An expired certificate.
     pub fn expired(&self, names: &[&str]) -> Leaf {
         let mut params = params(names);
         params.not_before = date_time_ymd(2001, 1, 1);
