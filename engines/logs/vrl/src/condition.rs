@@ -1,4 +1,4 @@
-//! Conditions: programs that only read and say true or false, and the tests for the kind of an event.
+//! Conditions: read-only boolean VRL programs, and tests for an event's kind.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::{
     target::{MetricTarget, ReadTarget},
 };
 
-/// Something an event meets or not.
+/// A predicate on events.
 #[derive(Debug, Clone)]
 pub struct Condition(Arc<Kind>);
 
@@ -29,12 +29,11 @@ struct Vrl {
     native: Option<Test>,
 }
 
-/// Reads and compiles a condition: text is VRL; a table has `type` (`vrl` with `source`, `is_log`, `is_metric`,
-/// `is_trace`).
+/// Compiles a condition. A string is VRL; a table has a `type`: `vrl` (with `source`), `is_log`, `is_metric` or
+/// `is_trace`.
 ///
 /// # Errors
-/// Unknown types and keys, `datadog_search` (its language is not ours), VRL's diagnostics, and programs that don't
-/// return a boolean.
+/// Unknown types and keys, the unsupported `datadog_search`, VRL's diagnostics, and non-boolean programs.
 pub fn compile_condition(node: &Node, _globals: &Globals) -> Result<Condition, BuildError> {
     match &node.value {
         NodeValue::String(source) => Condition::vrl(source),
@@ -42,14 +41,14 @@ pub fn compile_condition(node: &Node, _globals: &Globals) -> Result<Condition, B
             let kind = node
                 .get("type")
                 .and_then(Node::as_str)
-                .ok_or_else(|| BuildError::of("type", "a condition's table needs a `type`, such as `vrl`"))?;
+                .ok_or_else(|| BuildError::at("type", "a condition table needs a `type`, such as `vrl`"))?;
             let only = |keys: &[&str]| match entries
                 .iter()
                 .find(|(k, _)| k.name != "type" && !keys.contains(&k.name.as_str()))
             {
-                Some((k, _)) => Err(BuildError::of(
+                Some((k, _)) => Err(BuildError::at(
                     &k.name,
-                    format!("unknown key `{}` of a condition", k.name),
+                    format!("unknown key `{}` in condition", k.name),
                 )),
                 None => Ok(()),
             };
@@ -57,26 +56,24 @@ pub fn compile_condition(node: &Node, _globals: &Globals) -> Result<Condition, B
                 "vrl" => {
                     only(&["source", "runtime"])?;
                     if node.get("runtime").is_some_and(|n| n.as_str() != Some("ast")) {
-                        return Err(BuildError::of("runtime", "the only runtime is `ast`"));
+                        return Err(BuildError::at("runtime", "the only runtime is `ast`"));
                     }
                     let source = node
                         .get("source")
                         .and_then(Node::as_str)
-                        .ok_or_else(|| BuildError::of("source", "a `vrl` condition needs its `source`"))?;
-                    Condition::vrl(source).map_err(|e| BuildError::of("source", e.message))
+                        .ok_or_else(|| BuildError::at("source", "a `vrl` condition needs a `source`"))?;
+                    Condition::vrl(source).map_err(|e| BuildError::at("source", e.message))
                 }
                 "is_log" => only(&[]).map(|()| Condition(Arc::new(Kind::IsLog))),
                 "is_metric" => only(&[]).map(|()| Condition(Arc::new(Kind::IsMetric))),
                 "is_trace" => only(&[]).map(|()| Condition(Arc::new(Kind::IsTrace))),
-                "datadog_search" => Err(BuildError::of(
+                "datadog_search" => Err(BuildError::at(
                     "type",
                     "conditions of type `datadog_search` are not supported; write the condition in VRL",
                 )),
-                other => Err(BuildError::of(
+                other => Err(BuildError::at(
                     "type",
-                    format!(
-                        "unknown type `{other}` of a condition, expected `vrl`, `is_log`, `is_metric` or `is_trace`"
-                    ),
+                    format!("unknown condition type `{other}`, expected `vrl`, `is_log`, `is_metric` or `is_trace`"),
                 )),
             }
         }
@@ -95,15 +92,15 @@ impl Condition {
         Ok(Condition(Arc::new(Kind::Vrl(Box::new(Vrl { program, native })))))
     }
 
-    /// Whether a log event meets it; one on which the program fails does not.
+    /// Returns whether a log event matches. A failing program does not match.
     pub fn check(&self, event: &LogEvent) -> bool {
         self.try_check(event, EventKind::Log).unwrap_or(false)
     }
 
-    /// Whether an event (of `kind` log or trace) meets it.
+    /// Returns whether a log event or trace matches.
     ///
     /// # Errors
-    /// Why the program came to no result.
+    /// The program's run-time error.
     pub fn try_check(&self, event: &LogEvent, kind: EventKind) -> Result<bool, RunError> {
         self.try_value(&event.value, &event.metadata, kind)
     }
@@ -120,16 +117,16 @@ impl Condition {
         }
     }
 
-    /// Whether a metric meets it.
+    /// Returns whether a metric matches.
     ///
     /// # Errors
-    /// Why the program came to no result.
+    /// The program's run-time error.
     pub fn try_check_metric(&self, metric: &Metric) -> Result<bool, RunError> {
         match &*self.0 {
             Kind::IsLog | Kind::IsTrace => Ok(false),
             Kind::IsMetric => Ok(true),
             Kind::Vrl(vrl) => {
-                // Conditions can't write, so the copy is only there to satisfy the target.
+                // Conditions cannot write. The copy only satisfies the target's mutable borrow.
                 let mut copy = metric.clone();
                 vrl.program
                     .resolve(
@@ -141,8 +138,8 @@ impl Condition {
         }
     }
 
-    /// Whether event `i` of a batch meets it, without changing the batch's form where the condition can be read off the
-    /// text. A failure counts as an error of processing, and as no.
+    /// Returns whether event `i` matches, without building values where the fast path applies. A failure is counted as
+    /// a processing error and does not match.
     pub fn check_row(&self, batch: &LogBatch, i: usize, telemetry: &Telemetry) -> bool {
         if let Kind::Vrl(vrl) = &*self.0
             && let Some(test) = &vrl.native
@@ -160,12 +157,12 @@ impl Condition {
         counted(result, telemetry)
     }
 
-    /// Whether a metric meets it; a failure counts as an error of processing, and as no.
+    /// Returns whether a metric matches. A failure is counted as a processing error and does not match.
     pub fn check_metric(&self, metric: &Metric, telemetry: &Telemetry) -> bool {
         counted(self.try_check_metric(metric), telemetry)
     }
 
-    /// Whether each event of a batch meets it, in order.
+    /// Returns whether each event of a batch matches, in order.
     pub fn check_batch(&self, batch: &Batch, telemetry: &Telemetry) -> Vec<bool> {
         match batch {
             Batch::Logs(b) => (0..b.len()).map(|i| self.check_row(b, i, telemetry)).collect(),

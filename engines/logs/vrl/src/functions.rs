@@ -15,8 +15,8 @@ pub(crate) fn all() -> Vec<Box<dyn Function>> {
     all
 }
 
-/// Every function, of those whose meaning changed the older one: before VRL 0.38 `to_unix_timestamp` could not fail in
-/// nanoseconds either, and programs were written without a word about its failure.
+/// Returns all functions, with the infallible `to_unix_timestamp` of VRL before 0.38. Older programs do not handle its
+/// error for nanoseconds.
 pub(crate) fn older() -> Vec<Box<dyn Function>> {
     let mut all = all();
     let name = ToUnixTimestamp.identifier();
@@ -25,7 +25,7 @@ pub(crate) fn older() -> Vec<Box<dyn Function>> {
     all
 }
 
-/// Whether a program may have another meaning with the older functions.
+/// Returns whether a program uses a function whose fallibility changed.
 pub(crate) fn may_be_older(source: &str) -> bool {
     source.contains(ToUnixTimestamp.identifier())
 }
@@ -64,7 +64,7 @@ impl Function for OlderUnixTimestamp {
     }
 }
 
-/// The call of the library. A time that has no such number ends the program, as every error does that it does not handle.
+/// Wraps the library call as infallible. An out-of-range timestamp ends the program, like any unhandled error.
 #[derive(Debug, Clone)]
 struct OlderUnixTimestampCall(Box<dyn Expression>);
 
@@ -87,7 +87,7 @@ impl Function for GetSecret {
     }
 
     fn usage(&self) -> &'static str {
-        "Gives the event's secret of this name, or null."
+        "Returns the named secret of the event, or null."
     }
 
     fn category(&self) -> &'static str {
@@ -139,7 +139,7 @@ impl Function for SetSecret {
     }
 
     fn usage(&self) -> &'static str {
-        "Keeps a secret with the event."
+        "Stores a secret in the event."
     }
 
     fn category(&self) -> &'static str {
@@ -201,7 +201,7 @@ impl Function for RemoveSecret {
     }
 
     fn usage(&self) -> &'static str {
-        "Forgets a secret of the event."
+        "Removes a secret from the event."
     }
 
     fn category(&self) -> &'static str {
@@ -245,8 +245,7 @@ impl FunctionExpression for RemoveSecretCall {
     }
 }
 
-/// Accepted as Vector accepts it. Meanings belong to Vector's schemas, which our pipeline does not have, so that nothing
-/// follows from it.
+/// Accepted for compatibility with Vector. Has no effect, since this pipeline has no schemas.
 #[derive(Debug, Clone, Copy)]
 struct SetSemanticMeaning;
 
@@ -256,7 +255,7 @@ impl Function for SetSemanticMeaning {
     }
 
     fn usage(&self) -> &'static str {
-        "Names what a field means. Has no effect when the program runs."
+        "Sets the semantic meaning of a field. Has no effect at run time."
     }
 
     fn category(&self) -> &'static str {
@@ -270,7 +269,7 @@ impl Function for SetSemanticMeaning {
     fn parameters(&self) -> &'static [Parameter] {
         const P: &[Parameter] = &[
             Parameter::required("target", kind::ANY, "The field."),
-            Parameter::required("meaning", kind::BYTES, "What it means."),
+            Parameter::required("meaning", kind::BYTES, "The semantic meaning."),
         ];
         P
     }
@@ -292,14 +291,14 @@ impl Function for SetSemanticMeaning {
                 notes: Vec::new(),
             }));
         }
-        Ok(Nothing.as_expr())
+        Ok(NoOp.as_expr())
     }
 }
 
 #[derive(Debug, Clone)]
-struct Nothing;
+struct NoOp;
 
-impl FunctionExpression for Nothing {
+impl FunctionExpression for NoOp {
     fn resolve(&self, _: &mut Context<'_>) -> Resolved {
         Ok(Value::Null)
     }

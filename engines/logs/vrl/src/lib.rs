@@ -1,10 +1,11 @@
 //! VRL and the transforms.
 //!
-//! A [`Program`] is VRL source compiled for our events; a [`Condition`] is a program that only reads and says true or
-//! false. Both know shapes that can be executed on the text of a batch without making values ([`fast`]); whatever is not
-//! of such a shape, or fails in it, is run by VRL itself, so that there is only one truth. [`transforms`] holds the
-//! components built on them; [`catalog`] lists them. This crate must never know how components are wired.
+//! A [`Program`] is compiled VRL, and a [`Condition`] is a read-only boolean program. Common forms of both run directly
+//! on a batch's text ([`fast`]). Everything else, and any event that fails there, runs in VRL itself, which defines the
+//! result. [`transforms`] holds the components and [`catalog`] lists them. This crate must not depend on how components
+//! are connected.
 
+mod compat;
 pub mod condition;
 pub mod enrichment;
 pub mod fast;

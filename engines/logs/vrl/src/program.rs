@@ -20,24 +20,24 @@ use crate::{
     target::{LogTarget, MetricTarget, ReadTarget, TagMode},
 };
 
-/// What is said of a program that only an older VRL takes.
-const OLDER: &str = "warning: since VRL 0.38 to_unix_timestamp can fail in nanoseconds, and this program does not handle that: \
-                     it ends there. to_unix_timestamp!(...) says the same without this warning.\n";
+/// The warning for a program that compiles only with the older functions.
+const OLD_VRL_WARNING: &str = "warning: since VRL 0.38 to_unix_timestamp can fail in nanoseconds, and this program does not handle that: \
+                     it stops on failure. Use to_unix_timestamp!(...) to keep this behaviour without the warning.\n";
 
 /// A program that does not compile. Displays as VRL's own diagnostics, with the lines they are about.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct CompileError(pub String);
 
-/// A program that did not come to its end.
+/// A program that aborted or failed at run time.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct RunError {
     /// Whether the program itself called `abort`; else something failed.
     pub aborted: bool,
-    /// VRL's words, with the place in the source.
+    /// VRL's error message, with its position in the source.
     pub message: String,
-    /// The message given to `abort`, or VRL's words: what Vector writes into rerouted events.
+    /// The message passed to `abort`, or else VRL's. Vector writes this into rerouted events.
     pub reason: String,
 }
 
@@ -63,20 +63,20 @@ fn user_message(error: &ExpressionError) -> Option<String> {
         .map(ToString::to_string)
 }
 
-/// What a program may do, and what it knows.
+/// Compilation options.
 #[derive(Debug, Clone, Default)]
 pub struct Options {
-    /// The zone of times without one; `None` is the machine's.
+    /// The time zone for timestamps that have none; `None` is the local zone.
     pub timezone: Option<String>,
-    /// Paths that can't be written; the flag says whether what is below them can't either.
+    /// Read-only paths, each with a flag that makes it recursive.
     pub read_only: Vec<(OwnedTargetPath, bool)>,
     /// Whether `.` is known to be an object, as it is in a pipeline; else it may be anything.
     pub object: bool,
 }
 
 impl Options {
-    /// What programs of a pipeline's transforms get.
-    pub fn of(globals: &Globals) -> Options {
+    /// Returns the options for a pipeline's transforms.
+    pub fn from_globals(globals: &Globals) -> Options {
         Options {
             timezone: globals.timezone.clone(),
             object: true,
@@ -99,14 +99,14 @@ fn render(source: &str, diagnostics: DiagnosticList) -> String {
     Formatter::new(source, diagnostics).to_string().trim().to_owned()
 }
 
-/// Reads a zone's name as VRL does: one of the tz database or `local`.
+/// Parses a time zone name as VRL does: a tz database name or `local`.
 ///
 /// # Errors
-/// A sentence for a name that is neither.
+/// An unknown name.
 pub fn timezone(name: Option<&str>) -> Result<TimeZone, String> {
     qd_logs_model::zone::parse(name).ok_or_else(|| {
         let name = name.unwrap_or_default();
-        format!("unknown time zone `{name}`; give a name of the tz database, or `local`")
+        format!("unknown time zone `{name}`: expected a tz database name or `local`")
     })
 }
 
@@ -153,8 +153,7 @@ impl Program {
         Ok(program)
     }
 
-    /// Compiles with a state of types, for the REPL and tests. A program that only an older VRL takes is taken as that did,
-    /// with a warning.
+    /// Compiles with an explicit type state. A program that only an older VRL accepts compiles with a warning.
     pub(crate) fn with(
         source: &str,
         zone: Option<&str>,
@@ -169,7 +168,7 @@ impl Program {
                 return Err(refused());
             }
             let compiled = compile(source, functions::older(), state, config).map_err(|_| refused())?;
-            remarks.push_str(OLDER);
+            remarks.push_str(OLD_VRL_WARNING);
             Ok(compiled)
         })?;
         if !compiled.warnings.is_empty() {
@@ -189,7 +188,7 @@ impl Program {
         &self.source
     }
 
-    /// What the compiler warns of, rendered like its errors.
+    /// Returns the rendered compiler warnings.
     pub fn warnings(&self) -> Option<&str> {
         self.warnings.as_deref()
     }
@@ -236,8 +235,8 @@ impl Program {
     }
 }
 
-/// Turns what a program left in `.` into events: an object is one, a list is one for each entry, anything else becomes
-/// the `message` of one.
+/// Converts the final `.` to events: one for an object, one per array element, and otherwise one with the value as its
+/// `message`.
 pub(crate) fn split_root(event: LogEvent, message: &vrl::path::OwnedValuePath, out: &mut Vec<LogEvent>) {
     let wrap = |v: Value| match v {
         v @ Value::Object(_) => v,
@@ -263,8 +262,7 @@ pub(crate) fn split_root(event: LogEvent, message: &vrl::path::OwnedValuePath, o
     }
 }
 
-/// Compiles a program and runs it on each event: the events it makes of each, or why not. For `qd logs vrl` without a
-/// person.
+/// Compiles a program and returns its output or error for each event. Used by non-interactive `qd logs vrl`.
 ///
 /// # Errors
 /// A program that does not compile.

@@ -5,7 +5,7 @@ use vrl::compiler::{CompileConfig, TypeState, runtime::Runtime};
 
 use crate::{CompileError, Program, functions, target::LogTarget};
 
-/// Evaluates lines of VRL; variables and `.` live from line to line.
+/// Evaluates lines of VRL. Variables and `.` persist between lines.
 pub struct Repl {
     event: LogEvent,
     runtime: Runtime,
@@ -20,7 +20,7 @@ impl Default for Repl {
 }
 
 impl Repl {
-    /// A loop with this value as `.`; `timezone` is that of times without one.
+    /// Creates a REPL with `object` as `.`. `timezone` applies to timestamps that have none.
     pub fn new(object: Value, timezone: Option<String>) -> Repl {
         Repl {
             event: LogEvent::new(object),
@@ -30,12 +30,12 @@ impl Repl {
         }
     }
 
-    /// What `.` is now.
+    /// Returns the current `.`.
     pub fn object(&self) -> &Value {
         &self.event.value
     }
 
-    /// The names of functions that begin so, for completion; all with an empty beginning.
+    /// Returns the sorted names of the functions with this prefix, for completion.
     pub fn functions(beginning: &str) -> Vec<&'static str> {
         let mut names: Vec<_> = functions::all()
             .iter()
@@ -46,8 +46,8 @@ impl Repl {
         names
     }
 
-    /// Evaluates one line (or several that belong together) and gives what to show: the value in VRL's notation, or the
-    /// compiler's or the program's error. An empty line gives nothing.
+    /// Evaluates one or more lines and returns the text to show: the value in VRL's notation, or the error. Empty input
+    /// returns an empty string.
     pub fn eval(&mut self, line: &str) -> String {
         match self.value(line) {
             Ok(None) => String::new(),
@@ -68,7 +68,7 @@ impl Repl {
         };
         let program = Program::with(line, self.zone.as_deref(), &self.state, &config).map_err(|CompileError(e)| e)?;
         let result = program.resolve(&mut self.runtime, &mut LogTarget(&mut self.event));
-        // What was assigned before an error is there, and is known to be.
+        // Assignments made before an error persist, so keep their types too.
         self.state = qd_logs_limits::with_compiler_stack(|| program.inner().final_type_info().state);
         result.map(Some).map_err(|e| e.message)
     }

@@ -1,4 +1,4 @@
-//! Our events as VRL's targets: what `.`, `%` and secrets mean.
+//! VRL targets for our events, which define `.`, `%` and secrets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use vrl::{
     prelude::VrlValueConvert,
 };
 
-/// What `%` is while nothing was written to it.
+/// The value of `%` before anything is written to it.
 static NO_METADATA: Value = Value::Object(BTreeMap::new());
 
 fn get_metadata<'a>(metadata: &'a Metadata, path: &OwnedValuePath) -> Option<&'a Value> {
@@ -84,7 +84,7 @@ pub(crate) struct ReadTarget<'a> {
     pub(crate) metadata: &'a Metadata,
 }
 
-const READ_ONLY: &str = "a condition can't change the event";
+const READ_ONLY: &str = "a condition cannot modify the event";
 
 impl Target for ReadTarget<'_> {
     fn target_insert(&mut self, _path: &OwnedTargetPath, _value: Value) -> Result<(), String> {
@@ -117,16 +117,16 @@ impl SecretTarget for ReadTarget<'_> {
     fn remove_secret(&mut self, _key: &str) {}
 }
 
-/// How a metric's tags look to a program (`metric_tag_values`).
+/// The representation of a metric's tags in VRL (`metric_tag_values`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TagMode {
-    /// As strings; of several values the last. What is written is one value.
+    /// Each tag is a string holding its last value. Writes set one value.
     #[default]
     Single,
-    /// As lists, also of one. What is written may be several values.
+    /// Each tag is an array. Writes may set several values.
     Full,
-    /// One value as a string, several as a list; what is written likewise.
+    /// A string for one value and an array for several, on both read and write.
     Auto,
 }
 
@@ -212,7 +212,7 @@ fn invalid(path: &OwnedValuePath, expected: &str) -> String {
 }
 
 impl<'a> MetricTarget<'a> {
-    /// The metric with its tags seen in this way.
+    /// Wraps a metric, presenting its tags according to `mode`.
     pub fn new(metric: &'a mut Metric, mode: TagMode) -> MetricTarget<'a> {
         MetricTarget {
             view: metric_value(metric, mode),
@@ -242,7 +242,7 @@ impl<'a> MetricTarget<'a> {
                 })
                 .collect();
             let mut all = Vec::with_capacity(set.len());
-            // The order of the first occurrence, each value once.
+            // Remove duplicates, keeping the order of first occurrence.
             for v in values {
                 let v = text(v).filter(|_| !v.is_null());
                 if set.contains(&v) && !all.contains(&v) {
@@ -289,7 +289,7 @@ impl<'a> MetricTarget<'a> {
                 let ms = value.clone().try_integer().map_err(|e| e.to_string())?;
                 let ms = u32::try_from(ms).map_err(|e| e.to_string())?;
                 if ms == 0 {
-                    return Err("interval_ms can't be zero".to_owned());
+                    return Err("interval_ms must not be zero".to_owned());
                 }
                 self.metric.interval_ms = Some(ms);
             }

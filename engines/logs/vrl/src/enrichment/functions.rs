@@ -35,8 +35,8 @@ impl Function for Search {
 
     fn usage(&self) -> &'static str {
         match self {
-            Search::One => "Gives the one record of an enrichment table that meets a condition.",
-            Search::All => "Gives the records of an enrichment table that meet a condition.",
+            Search::One => "Returns the single enrichment table record that matches a condition.",
+            Search::All => "Returns all enrichment table records that match a condition.",
         }
     }
 
@@ -59,9 +59,9 @@ impl Function for Search {
                 kind::OBJECT,
                 "The fields a record must have, with their values.",
             ),
-            Parameter::optional("select", kind::ARRAY, "The fields to give; all by default."),
-            Parameter::optional("case_sensitive", kind::BOOLEAN, "Whether the case of letters counts."),
-            Parameter::optional("wildcard", kind::BYTES, "A value in the table that equals any."),
+            Parameter::optional("select", kind::ARRAY, "The fields to return; all by default."),
+            Parameter::optional("case_sensitive", kind::BOOLEAN, "Whether matching is case-sensitive."),
+            Parameter::optional("wildcard", kind::BYTES, "A table value that matches anything."),
         ];
         P
     }
@@ -127,7 +127,7 @@ impl FunctionExpression for Call {
             ..Query::default()
         };
         for (name, e) in &self.condition {
-            q.filters.push((name.as_str(), Filter::of(e.resolve(ctx)?)?));
+            q.filters.push((name.as_str(), Filter::new(e.resolve(ctx)?)?));
         }
         if let Some(select) = &self.select {
             let names = select.resolve(ctx)?.try_array()?;

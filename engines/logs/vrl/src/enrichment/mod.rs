@@ -1,8 +1,7 @@
-//! Enrichment tables: what `get_enrichment_table_record` and `find_enrichment_table_records` search.
+//! Enrichment tables, searched by `get_enrichment_table_record` and `find_enrichment_table_records`.
 //!
-//! The pipeline loads the tables of its configuration into [`Tables`] and builds its components [`within`] them; a
-//! program keeps the tables it was compiled with. A `file` table is a CSV file in memory; a `memory` table holds pairs
-//! that something writes while the pipeline runs.
+//! The pipeline loads its tables into [`Tables`] and builds its components [`within`] them. A program keeps the tables
+//! it was compiled with. A `file` table is a CSV file in memory; a `memory` table holds pairs written at run time.
 
 pub(crate) mod functions;
 
@@ -21,7 +20,7 @@ use qd_logs_model::Value;
 use vrl::compiler::{TimeZone, conversion::Conversion};
 use vrl::value::ObjectMap;
 
-/// Rows of a CSV file at the most.
+/// The limit on rows in a CSV file.
 pub const MAX_ROWS: usize = 10_000_000;
 
 thread_local! {
@@ -33,16 +32,16 @@ pub(crate) fn current() -> Tables {
     CURRENT.with_borrow(Clone::clone)
 }
 
-/// Compiles what is compiled in `build` (on this thread) with these tables.
+/// Runs `build` with these tables available to programs compiled on this thread.
 pub fn within<T>(tables: &Tables, build: impl FnOnce() -> T) -> T {
-    struct Back(Tables);
-    impl Drop for Back {
+    struct RestoreGuard(Tables);
+    impl Drop for RestoreGuard {
         fn drop(&mut self) {
             let before = std::mem::take(&mut self.0);
             CURRENT.with_borrow_mut(|c| *c = before);
         }
     }
-    let _back = Back(CURRENT.with_borrow_mut(|c| std::mem::replace(c, tables.clone())));
+    let _back = RestoreGuard(CURRENT.with_borrow_mut(|c| std::mem::replace(c, tables.clone())));
     build()
 }
 
@@ -51,17 +50,17 @@ pub fn within<T>(tables: &Tables, build: impl FnOnce() -> T) -> T {
 pub struct Tables(Arc<BTreeMap<String, Arc<Table>>>);
 
 impl Tables {
-    /// These tables.
+    /// Creates a set from named tables.
     pub fn new(tables: impl IntoIterator<Item = (String, Table)>) -> Tables {
         Tables(Arc::new(tables.into_iter().map(|(n, t)| (n, Arc::new(t))).collect()))
     }
 
-    /// One by its name.
+    /// Looks up a table by name.
     pub fn get(&self, name: &str) -> Option<&Arc<Table>> {
         self.0.get(name)
     }
 
-    /// Their names.
+    /// Returns the table names.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.0.keys().map(String::as_str)
     }
@@ -71,15 +70,15 @@ impl Tables {
 #[derive(Debug, thiserror::Error)]
 pub enum TableError {
     /// The file can't be read as CSV.
-    #[error("can't read the enrichment table {path}: {source}")]
+    #[error("cannot read enrichment table {path}: {source}")]
     Csv {
         /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// The cause.
         source: csv::Error,
     },
     /// A cell is not of the type its column has.
-    #[error("in the enrichment table {path}, row {row}: can't read {value:?} of column {column} as {ty}")]
+    #[error("enrichment table {path}, row {row}: cannot parse {value:?} in column {column} as {ty}")]
     Cell {
         /// The file.
         path: PathBuf,
@@ -100,9 +99,9 @@ pub enum TableError {
 /// One table.
 #[derive(Debug)]
 pub enum Table {
-    /// Rows.
+    /// The rows of a CSV file.
     Rows(Rows),
-    /// Pairs that come and go.
+    /// Expiring key-value pairs.
     Memory(Memory),
 }
 
@@ -188,7 +187,7 @@ fn convert(cell: &str, ty: &str, zone: TimeZone) -> Option<Value> {
         .ok()
 }
 
-/// Pairs with an end of life.
+/// Key-value pairs with a time to live.
 #[derive(Debug)]
 pub struct Memory {
     ttl: Duration,
@@ -197,7 +196,7 @@ pub struct Memory {
 }
 
 impl Memory {
-    /// A table whose pairs live for `ttl`, with room for so many.
+    /// Creates a table of at most `max_entries` pairs that expire after `ttl`.
     pub fn new(ttl: Duration, max_entries: usize) -> Memory {
         Memory {
             ttl,
@@ -206,7 +205,7 @@ impl Memory {
         }
     }
 
-    /// Writes the pairs of an object; false when there was no room for all.
+    /// Inserts the pairs of an object. Returns false if some did not fit.
     pub fn write(&self, pairs: ObjectMap) -> bool {
         let now = Instant::now();
         let mut entries = self.entries.lock();
@@ -239,7 +238,7 @@ impl Memory {
     }
 }
 
-/// One thing a row must meet.
+/// A condition on one column.
 #[derive(Debug)]
 pub(crate) enum Filter {
     Equals(Value),
@@ -247,7 +246,7 @@ pub(crate) enum Filter {
 }
 
 impl Filter {
-    pub(crate) fn of(value: Value) -> Result<Filter, String> {
+    pub(crate) fn new(value: Value) -> Result<Filter, String> {
         let date = |map: &ObjectMap, key: &str| match map.get(key) {
             None => Ok(None),
             Some(Value::Timestamp(t)) => Ok(Some(*t)),
@@ -277,14 +276,14 @@ fn index_key(v: &Value, sensitive: bool) -> String {
     }
 }
 
-/// Which rows have a value in one column.
+/// Row indexes by the value of one column.
 #[derive(Debug)]
 pub(crate) struct Index {
     column: usize,
     rows: HashMap<String, Vec<usize>>,
 }
 
-/// How a call searches.
+/// The parameters of one search.
 #[derive(Debug, Default)]
 pub(crate) struct Query<'a> {
     pub(crate) filters: Vec<(&'a str, Filter)>,
@@ -294,10 +293,7 @@ pub(crate) struct Query<'a> {
 }
 
 impl Table {
-    /// An index over the first of these columns, if it is a table of rows.
-    ///
-    /// # Errors
-    /// Names that are no columns.
+    /// Indexes the first of these columns, for a CSV table. Fails if any column is unknown.
     pub(crate) fn index(&self, columns: &[&str], sensitive: bool) -> Result<Option<Index>, String> {
         let Table::Rows(t) = self else {
             return Ok(None);

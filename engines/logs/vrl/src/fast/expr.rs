@@ -1,4 +1,4 @@
-//! Expressions of known shapes, from the text of fields to the text of a value.
+//! Fast-path expressions, evaluated from field text to JSON text.
 
 use std::cell::Cell;
 
@@ -34,12 +34,12 @@ impl Constant {
         }
     }
 
-    /// Whether VRL's `==` holds with a value of this canonical text; `None` for what can't be judged.
+    /// Evaluates VRL's `==` against canonical JSON text. Returns `None` if the result is uncertain.
     pub(super) fn equals_json(&self, json: &[u8]) -> Option<bool> {
         Some(match (self, json.first()?) {
             (Constant::Text(s), b'"') => &*row::unquote(json)? == s.as_bytes(),
             (Constant::Int(_) | Constant::Float(_), b'-' | b'0'..=b'9') => {
-                // Numbers are compared as doubles, also whole ones.
+                // Numbers are compared as doubles, even integers.
                 let other: f64 = std::str::from_utf8(json).ok()?.parse().ok()?;
                 match self {
                     Constant::Int(i) => *i as f64 == other,
@@ -53,7 +53,7 @@ impl Constant {
         })
     }
 
-    /// The same with a value.
+    /// Evaluates VRL's `==` against a value.
     pub(super) fn equals_value(&self, value: &qd_logs_model::Value) -> Option<bool> {
         use qd_logs_model::Value;
         Some(match (self, value) {
@@ -76,9 +76,9 @@ impl Constant {
 /// An expression. Its functions are VRL's of the same names.
 #[derive(Debug, Clone)]
 pub(super) enum Value {
-    /// This text.
+    /// Constant JSON text.
     Constant(Vec<u8>),
-    /// A field, and where it was the last time.
+    /// A field, with its last index in the row as a hint.
     Field(String, Cell<usize>),
     Del(String),
     ToInt(Box<Value>),
@@ -90,26 +90,26 @@ pub(super) enum Value {
     Else(Box<Value>, Box<Value>),
 }
 
-/// Why there is no value.
+/// The reason that the fast path produced no value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fail {
+pub(super) enum EvalError {
     /// VRL raises an error here.
     Error,
-    /// It can't be said here what VRL does.
+    /// VRL's result is uncertain, so VRL must run.
     Unsure,
 }
 
-type Eval<T = ()> = Result<T, Fail>;
+type Eval<T = ()> = Result<T, EvalError>;
 
 fn utf8(text: &[u8]) -> Eval<&str> {
-    std::str::from_utf8(text).map_err(|_| Fail::Unsure)
+    std::str::from_utf8(text).map_err(|_| EvalError::Unsure)
 }
 
 fn write_float(f: f64, out: &mut Vec<u8>) -> Eval {
     if !f.is_finite() {
-        return Err(Fail::Unsure);
+        return Err(EvalError::Unsure);
     }
-    serde_json::to_writer(out, &f).map_err(|_| Fail::Unsure)
+    serde_json::to_writer(out, &f).map_err(|_| EvalError::Unsure)
 }
 
 fn write_int(i: i64, out: &mut Vec<u8>) {
@@ -170,17 +170,17 @@ impl Value {
             Value::AsString(v) => {
                 v.json(row, out)?;
                 if out.first() != Some(&b'"') {
-                    return Err(Fail::Error);
+                    return Err(EvalError::Error);
                 }
             }
             Value::AsInt(v) => {
                 v.json(row, out)?;
-                utf8(out)?.parse::<i64>().map_err(|_| Fail::Error)?;
+                utf8(out)?.parse::<i64>().map_err(|_| EvalError::Error)?;
             }
             Value::Else(a, b) => match a.eval(row, out) {
                 Ok(kind) => return Ok(kind),
-                Err(Fail::Unsure) => return Err(Fail::Unsure),
-                Err(Fail::Error) => {
+                Err(EvalError::Unsure) => return Err(EvalError::Unsure),
+                Err(EvalError::Error) => {
                     out.clear();
                     return b.eval(row, out);
                 }
@@ -192,58 +192,58 @@ impl Value {
     fn json(&self, row: &mut DocsBuilder, out: &mut Vec<u8>) -> Eval {
         match self.eval(row, out)? {
             FieldKind::Json => Ok(()),
-            FieldKind::Time => Err(Fail::Unsure),
+            FieldKind::Time => Err(EvalError::Unsure),
         }
     }
 }
 
 fn to_int(json: &[u8]) -> Eval<i64> {
-    match json.first().ok_or(Fail::Unsure)? {
+    match json.first().ok_or(EvalError::Unsure)? {
         b'"' => {
-            let text = row::unquote(json).ok_or(Fail::Unsure)?;
-            utf8(&text)?.parse().map_err(|_| Fail::Error)
+            let text = row::unquote(json).ok_or(EvalError::Unsure)?;
+            utf8(&text)?.parse().map_err(|_| EvalError::Error)
         }
         b'-' | b'0'..=b'9' => {
             let text = utf8(json)?;
             match text.parse::<i64>() {
                 Ok(i) => Ok(i),
-                Err(_) => text.parse::<f64>().map(|f| f as i64).map_err(|_| Fail::Unsure),
+                Err(_) => text.parse::<f64>().map(|f| f as i64).map_err(|_| EvalError::Unsure),
             }
         }
         b't' => Ok(1),
         b'f' | b'n' => Ok(0),
-        _ => Err(Fail::Error),
+        _ => Err(EvalError::Error),
     }
 }
 
 fn to_float(json: &[u8]) -> Eval<f64> {
-    match json.first().ok_or(Fail::Unsure)? {
+    match json.first().ok_or(EvalError::Unsure)? {
         b'"' => {
-            let text = row::unquote(json).ok_or(Fail::Unsure)?;
-            let f: f64 = utf8(&text)?.parse().map_err(|_| Fail::Error)?;
-            if f.is_nan() { Err(Fail::Error) } else { Ok(f) }
+            let text = row::unquote(json).ok_or(EvalError::Unsure)?;
+            let f: f64 = utf8(&text)?.parse().map_err(|_| EvalError::Error)?;
+            if f.is_nan() { Err(EvalError::Error) } else { Ok(f) }
         }
         b'-' | b'0'..=b'9' => {
             let text = utf8(json)?;
             match text.parse::<i64>() {
                 Ok(i) => Ok(i as f64),
-                Err(_) => text.parse().map_err(|_| Fail::Unsure),
+                Err(_) => text.parse().map_err(|_| EvalError::Unsure),
             }
         }
         b't' => Ok(1.0),
         b'f' | b'n' => Ok(0.0),
-        _ => Err(Fail::Error),
+        _ => Err(EvalError::Error),
     }
 }
 
 fn to_string(json: &mut Vec<u8>) -> Eval {
-    match json.first().ok_or(Fail::Unsure)? {
+    match json.first().ok_or(EvalError::Unsure)? {
         b'"' => {}
         b'-' | b'0'..=b'9' => {
             let text = utf8(json)?;
             let quoted = match text.parse::<i64>() {
                 Ok(i) => format!("\"{i}\""),
-                Err(_) => format!("\"{}\"", text.parse::<f64>().map_err(|_| Fail::Unsure)?),
+                Err(_) => format!("\"{}\"", text.parse::<f64>().map_err(|_| EvalError::Unsure)?),
             };
             *json = quoted.into_bytes();
         }
@@ -252,7 +252,7 @@ fn to_string(json: &mut Vec<u8>) -> Eval {
             json.push(b'"');
         }
         b'n' => *json = b"\"\"".to_vec(),
-        _ => return Err(Fail::Error),
+        _ => return Err(EvalError::Error),
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! From VRL's syntax tree to what can be executed here.
+//! Recognises fast-path forms in VRL's syntax tree.
 
 use vrl::{
     parser::{
@@ -19,7 +19,7 @@ use super::{
     test::{Compare, Test},
 };
 
-/// The statements of a program; `None` if one of them is of no known shape.
+/// Returns a program's statements, or `None` if any is unsupported.
 pub(super) fn program(source: &str) -> Option<Vec<Step>> {
     let ast = vrl::parser::parse(source).ok()?;
     let mut steps = Vec::new();
@@ -32,7 +32,7 @@ pub(super) fn program(source: &str) -> Option<Vec<Step>> {
     Some(steps)
 }
 
-/// The test a condition is; `None` if it is of no known shape.
+/// Returns the test for a condition, or `None` if it is unsupported.
 pub(super) fn condition(source: &str) -> Option<Test> {
     let ast = vrl::parser::parse(source).ok()?;
     match ast.0.as_slice() {
@@ -71,7 +71,7 @@ fn is_root(e: &Expr) -> bool {
     event_path(e).is_some_and(OwnedValuePath::is_root)
 }
 
-/// The arguments of a call by position, if none is named and there is no closure.
+/// Returns a call's arguments, if all are positional and there is no closure.
 fn call<'a>(e: &'a Expr, name: &str) -> Option<Vec<&'a Expr>> {
     match e {
         Expr::FunctionCall(c) => arguments(c.inner(), name),
@@ -89,7 +89,7 @@ fn arguments<'a>(c: &'a FunctionCall, name: &str) -> Option<Vec<&'a Expr>> {
         .collect()
 }
 
-/// `parse_json!(.f)` or with `string!` around the field: the field.
+/// Returns the field in `parse_json!(.f)` or `parse_json!(string!(.f))`.
 fn parsed_field(e: &Expr) -> Option<(String, Format)> {
     match call(e, "parse_json")?.as_slice() {
         [arg] => text(arg).map(|f| (f, Format::Json)),
@@ -97,7 +97,7 @@ fn parsed_field(e: &Expr) -> Option<(String, Format)> {
     }
 }
 
-/// `object!(parse_json!(.f))`, or a function that gives an object: the field.
+/// Returns the field in `object!(parse_json!(.f))`, or in a parser call that returns an object.
 fn parsed_object(e: &Expr) -> Option<(String, Format)> {
     let Expr::FunctionCall(c) = e else {
         return None;
@@ -338,7 +338,7 @@ fn test(e: &Expr) -> Option<Test> {
                     let Constant::Text(needle) = literal(b)? else {
                         return None;
                     };
-                    // What replaces broken characters could be part of it.
+                    // Such a needle could match the replacement of invalid UTF-8.
                     if needle.contains(char::REPLACEMENT_CHARACTER) {
                         return None;
                     }

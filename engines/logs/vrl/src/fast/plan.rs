@@ -1,15 +1,15 @@
-//! Whole programs of known shapes.
+//! Fast-path execution of whole programs.
 
 use bytes::Bytes;
 use chrono::SecondsFormat;
-use qd_logs_model::{Declined, Docs, DocsBuilder, FieldKind, Lines, Row, Rows, Value as Any};
+use qd_logs_model::{Docs, DocsBuilder, FieldKind, Lines, NeedsValues, Row, Rows, Value as Any};
 use vrl::path::{OwnedSegment, OwnedValuePath};
 
 use super::{
-    expr::{Fail, Value},
-    formats::{self, Format, Times},
+    expr::{EvalError, Value},
+    formats::{self, Format, TimeCache},
     parse,
-    row::{self, Fields, Found, LineRow},
+    row::{self, Fields, LineRow, Lookup},
     test::Test,
 };
 
@@ -31,28 +31,28 @@ pub struct Plan {
     steps: Vec<Step>,
 }
 
-/// What became of a part of a batch, in order.
+/// The result for a consecutive part of a batch.
 #[derive(Debug)]
 pub enum Part {
-    /// These events are done.
+    /// Events processed by the fast path.
     Done(Docs),
-    /// The event of this number is for VRL.
+    /// The index of an event that VRL must process.
     Left(usize),
 }
 
-/// What execution needs beside the row.
+/// Buffers reused between rows.
 #[derive(Default)]
-struct Work {
+struct Scratch {
     scratch: Vec<u8>,
-    times: Times,
+    times: TimeCache,
 }
 
-/// The field that holds a line's text, as long as it does, with the text's place in the block.
+/// The message field's name and its range in the block, while it still holds the original line.
 type Message<'a> = Option<(&'a str, &'a Bytes, (u32, u32))>;
 
-impl From<Declined> for Fail {
-    fn from(_: Declined) -> Fail {
-        Fail::Unsure
+impl From<NeedsValues> for EvalError {
+    fn from(_: NeedsValues) -> EvalError {
+        EvalError::Unsure
     }
 }
 
@@ -64,18 +64,18 @@ fn single(path: &OwnedValuePath) -> Option<&str> {
 }
 
 impl Plan {
-    /// The plan of a program; `None` if it has statements of no known shape. The source must be one that VRL compiles.
+    /// Returns a program's plan, or `None` if it has unsupported statements. The source must compile as VRL.
     pub fn recognise(source: &str) -> Option<Plan> {
         let steps = parse::program(source)?;
         (!steps.is_empty()).then_some(Plan { steps })
     }
 
-    /// Executes it on lines or documents; `None` for rows of values, which are VRL's business.
+    /// Runs the plan on lines or documents. Returns `None` for values, which VRL must process.
     pub fn run(&self, rows: &Rows, mut part: impl FnMut(Part)) -> Option<()> {
         match rows {
             Rows::Lines(l) => self.lines(l, &mut part),
             Rows::Docs(d) => {
-                let (mut b, mut work) = (d.edit(), Work::default());
+                let (mut b, mut work) = (d.edit(), Scratch::default());
                 for i in 0..d.len() {
                     b.load(d, i);
                     if run(&self.steps, &mut b, None, &mut work).is_ok() {
@@ -96,7 +96,7 @@ impl Plan {
         let mut b = DocsBuilder::new(lines.block.clone());
         // A program that begins by replacing the event needs nothing but the line's text.
         let replaces = match self.steps.first() {
-            Some(Step::Root(f, _)) if matches!(LineRow(lines, 0).field(f), Found::Text(_)) => Some(f.as_str()),
+            Some(Step::Root(f, _)) if matches!(LineRow(lines, 0).field(f), Lookup::Text(_)) => Some(f.as_str()),
             _ => None,
         };
         let prototype = if replaces.is_some() {
@@ -109,7 +109,7 @@ impl Plan {
             }
             made
         };
-        let mut work = Work::default();
+        let mut work = Scratch::default();
         for (i, line) in lines.lines.iter().enumerate() {
             let begun = match &prototype {
                 None => Ok(replaces.unwrap_or_default()),
@@ -143,8 +143,7 @@ fn last(b: &mut DocsBuilder, part: &mut impl FnMut(Part)) {
     }
 }
 
-/// The row of a line without its message and offset, and the name of the message's field. `None` if the lines' events
-/// are not flat.
+/// Builds the fields shared by all lines, and returns them with the message key. Returns `None` for nested fields.
 fn prototype(lines: &Lines, b: &mut DocsBuilder) -> Option<(Row, String)> {
     let o = &*lines.origin;
     let message = single(&o.message)?.to_owned();
@@ -175,14 +174,14 @@ fn prototype(lines: &Lines, b: &mut DocsBuilder) -> Option<(Row, String)> {
     Some((b.save(), message))
 }
 
-/// Adds to a row what is each line's own.
-fn begin(b: &mut DocsBuilder, lines: &Lines, i: usize, message: &str, scratch: &mut Vec<u8>) -> Result<(), Fail> {
+/// Adds a line's message and offset to the row.
+fn begin(b: &mut DocsBuilder, lines: &Lines, i: usize, message: &str, scratch: &mut Vec<u8>) -> Result<(), EvalError> {
     scratch.clear();
-    let text = std::str::from_utf8(lines.text(i)).map_err(|_| Fail::Unsure)?;
-    serde_json::to_writer(&mut *scratch, text).map_err(|_| Fail::Unsure)?;
+    let text = std::str::from_utf8(lines.text(i)).map_err(|_| EvalError::Unsure)?;
+    serde_json::to_writer(&mut *scratch, text).map_err(|_| EvalError::Unsure)?;
     b.set(message, scratch, FieldKind::Json)?;
     if let Some(path) = &lines.origin.offset {
-        let key = single(path).ok_or(Fail::Unsure)?;
+        let key = single(path).ok_or(EvalError::Unsure)?;
         let offset = lines.lines.get(i).map(|l| l.offset).unwrap_or_default();
         let offset = i64::try_from(offset).unwrap_or(i64::MAX);
         b.set(key, itoa::Buffer::new().format(offset).as_bytes(), FieldKind::Json)?;
@@ -191,24 +190,24 @@ fn begin(b: &mut DocsBuilder, lines: &Lines, i: usize, message: &str, scratch: &
 }
 
 /// Adds the fields of a text to the row, which is empty if it is to be replaced.
-fn read(format: Format, text: &[u8], row: &mut DocsBuilder, work: &mut Work) -> Result<(), Fail> {
+fn read(format: Format, text: &[u8], row: &mut DocsBuilder, work: &mut Scratch) -> Result<(), EvalError> {
     match format {
-        Format::Json => Err(Fail::Unsure),
+        Format::Json => Err(EvalError::Unsure),
         Format::Logfmt => formats::logfmt(text, row, &mut work.scratch),
         Format::Nginx => formats::nginx(text, row, &mut work.times, &mut work.scratch),
     }
 }
 
 /// The text of a string field, copied.
-fn text_of(row: &DocsBuilder, key: &str) -> Result<Vec<u8>, Fail> {
+fn text_of(row: &DocsBuilder, key: &str) -> Result<Vec<u8>, EvalError> {
     match row.get(key) {
-        Some((json, FieldKind::Json)) => row::unquote(json).map(|t| t.into_owned()).ok_or(Fail::Unsure),
-        _ => Err(Fail::Unsure),
+        Some((json, FieldKind::Json)) => row::unquote(json).map(|t| t.into_owned()).ok_or(EvalError::Unsure),
+        _ => Err(EvalError::Unsure),
     }
 }
 
 /// Executes statements on a row.
-fn run(steps: &[Step], row: &mut DocsBuilder, mut message: Message<'_>, work: &mut Work) -> Result<(), Fail> {
+fn run(steps: &[Step], row: &mut DocsBuilder, mut message: Message<'_>, work: &mut Scratch) -> Result<(), EvalError> {
     for step in steps {
         match step {
             Step::Root(f, Format::Json) => match message.take() {
@@ -223,7 +222,7 @@ fn run(steps: &[Step], row: &mut DocsBuilder, mut message: Message<'_>, work: &m
                 let replace = matches!(step, Step::Root(..));
                 match message.take() {
                     Some((m, block, (start, end))) if m == f => {
-                        let text = block.get(start as usize..end as usize).ok_or(Fail::Unsure)?;
+                        let text = block.get(start as usize..end as usize).ok_or(EvalError::Unsure)?;
                         if replace {
                             row.clear();
                         }
@@ -244,7 +243,7 @@ fn run(steps: &[Step], row: &mut DocsBuilder, mut message: Message<'_>, work: &m
                 let kind = value.eval(row, &mut scratch)?;
                 row.set(key, &scratch, kind)?;
                 work.scratch = scratch;
-                // Whatever was written to the message's field, or taken out of it, replaced the line.
+                // Writing or deleting the message field invalidates the original line.
                 message = message.filter(|(m, ..)| m != key && row.get(m).is_some());
             }
             Step::Del(key) => {
@@ -252,7 +251,7 @@ fn run(steps: &[Step], row: &mut DocsBuilder, mut message: Message<'_>, work: &m
                 message = message.filter(|(m, ..)| m != key);
             }
             Step::If(test, then, otherwise) => {
-                let steps = if test.ask(row).ok_or(Fail::Unsure)? {
+                let steps = if test.evaluate(row).ok_or(EvalError::Unsure)? {
                     then
                 } else {
                     otherwise

@@ -1,13 +1,13 @@
-//! A field of an event, in whatever form the event is.
+//! Field lookup across the representations of an event.
 
 use std::borrow::Cow;
 
 use qd_logs_model::{Docs, DocsBuilder, FieldKind, Lines, LogBatch, Rows, Value};
 use vrl::path::{OwnedSegment, OwnedValuePath};
 
-/// What a look for a field found.
-pub(super) enum Found<'a> {
-    /// There is none.
+/// The result of a field lookup.
+pub(super) enum Lookup<'a> {
+    /// The field is absent.
     Nothing,
     /// Canonical JSON.
     Json(&'a [u8]),
@@ -15,26 +15,25 @@ pub(super) enum Found<'a> {
     Text(&'a [u8]),
     /// A value.
     Value(&'a Value),
-    /// Something that can't be judged here.
+    /// The fast path cannot determine the field.
     Unsure,
 }
 
-/// Where fields can be looked for.
+/// An event whose top-level fields can be looked up.
 pub(super) trait Fields {
-    /// The field of this name.
-    fn field(&self, key: &str) -> Found<'_>;
+    fn field(&self, key: &str) -> Lookup<'_>;
 }
 
-fn found(of: Option<(&[u8], FieldKind)>) -> Found<'_> {
+fn found(of: Option<(&[u8], FieldKind)>) -> Lookup<'_> {
     match of {
-        None => Found::Nothing,
-        Some((text, FieldKind::Json)) => Found::Json(text),
-        Some((_, FieldKind::Time)) => Found::Unsure,
+        None => Lookup::Nothing,
+        Some((text, FieldKind::Json)) => Lookup::Json(text),
+        Some((_, FieldKind::Time)) => Lookup::Unsure,
     }
 }
 
 impl Fields for DocsBuilder {
-    fn field(&self, key: &str) -> Found<'_> {
+    fn field(&self, key: &str) -> Lookup<'_> {
         found(self.get(key))
     }
 }
@@ -42,48 +41,48 @@ impl Fields for DocsBuilder {
 pub(super) struct DocRow<'a>(pub(super) &'a Docs, pub(super) usize);
 
 impl Fields for DocRow<'_> {
-    fn field(&self, key: &str) -> Found<'_> {
+    fn field(&self, key: &str) -> Lookup<'_> {
         found(self.0.get(self.1, key))
     }
 }
 
-/// How the path stands to a field: the field itself, something in it, or something else.
-enum Reach {
+/// The relation of a path to a field: the field itself, inside it, or unrelated.
+enum PathRelation {
     Same,
     Within,
     Apart,
 }
 
-fn reach(path: &OwnedValuePath, key: &str) -> Reach {
+fn reach(path: &OwnedValuePath, key: &str) -> PathRelation {
     match path.segments.as_slice() {
-        [OwnedSegment::Field(f)] if f.as_str() == key => Reach::Same,
-        [OwnedSegment::Field(f), ..] if f.as_str() != key => Reach::Apart,
-        _ => Reach::Within,
+        [OwnedSegment::Field(f)] if f.as_str() == key => PathRelation::Same,
+        [OwnedSegment::Field(f), ..] if f.as_str() != key => PathRelation::Apart,
+        _ => PathRelation::Within,
     }
 }
 
 pub(super) struct LineRow<'a>(pub(super) &'a Lines, pub(super) usize);
 
 impl Fields for LineRow<'_> {
-    fn field(&self, key: &str) -> Found<'_> {
+    fn field(&self, key: &str) -> Lookup<'_> {
         let origin = &*self.0.origin;
-        // What was added last counts.
+        // Later fields overwrite earlier ones.
         for (path, value) in origin.fields.iter().rev() {
             match reach(path, key) {
-                Reach::Same => return Found::Value(value),
-                Reach::Within => return Found::Unsure,
-                Reach::Apart => {}
+                PathRelation::Same => return Lookup::Value(value),
+                PathRelation::Within => return Lookup::Unsure,
+                PathRelation::Apart => {}
             }
         }
         for path in [&origin.offset, &origin.timestamp].into_iter().flatten() {
-            if !matches!(reach(path, key), Reach::Apart) {
-                return Found::Unsure;
+            if !matches!(reach(path, key), PathRelation::Apart) {
+                return Lookup::Unsure;
             }
         }
         match reach(&origin.message, key) {
-            Reach::Same => Found::Text(self.0.text(self.1)),
-            Reach::Within => Found::Unsure,
-            Reach::Apart => Found::Nothing,
+            PathRelation::Same => Lookup::Text(self.0.text(self.1)),
+            PathRelation::Within => Lookup::Unsure,
+            PathRelation::Apart => Lookup::Nothing,
         }
     }
 }
@@ -91,15 +90,15 @@ impl Fields for LineRow<'_> {
 pub(super) struct ValueRow<'a>(pub(super) &'a Value);
 
 impl Fields for ValueRow<'_> {
-    fn field(&self, key: &str) -> Found<'_> {
+    fn field(&self, key: &str) -> Lookup<'_> {
         match self.0 {
-            Value::Object(o) => o.get(key).map_or(Found::Nothing, Found::Value),
-            _ => Found::Unsure,
+            Value::Object(o) => o.get(key).map_or(Lookup::Nothing, Lookup::Value),
+            _ => Lookup::Unsure,
         }
     }
 }
 
-/// Looks at row `i` of a batch; `None` beyond the end.
+/// Calls `look` with row `i` of a batch. Returns `None` if `i` is out of range.
 pub(super) fn with<T>(batch: &LogBatch, i: usize, look: impl FnOnce(&dyn Fields) -> T) -> Option<T> {
     match &batch.rows {
         Rows::Lines(l) if i < l.lines.len() => Some(look(&LineRow(l, i))),
@@ -109,7 +108,7 @@ pub(super) fn with<T>(batch: &LogBatch, i: usize, look: impl FnOnce(&dyn Fields)
     }
 }
 
-/// The value of a JSON string; `None` if the text is none.
+/// Unescapes a JSON string. Returns `None` for other JSON values.
 pub(super) fn unquote(json: &[u8]) -> Option<Cow<'_, [u8]>> {
     let inner = json.strip_prefix(b"\"")?.strip_suffix(b"\"")?;
     if memchr::memchr(b'\\', inner).is_none() {

@@ -1,4 +1,4 @@
-//! Tests of known shapes.
+//! Fast-path conditions.
 
 use std::borrow::Cow;
 
@@ -8,10 +8,9 @@ use qd_logs_model::{LogBatch, Value};
 use super::{
     expr::Constant,
     parse,
-    row::{self, Fields, Found},
+    row::{self, Fields, Lookup},
 };
 
-/// How two numbers are compared.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Compare {
     Less,
@@ -20,12 +19,12 @@ pub(super) enum Compare {
     GreaterOrEqual,
 }
 
-/// A test that can be made on the text of an event.
+/// A condition that can be evaluated on the text of an event.
 #[derive(Debug, Clone)]
 pub enum Test {
-    /// Always this answer.
+    /// A constant.
     Always(bool),
-    /// The opposite.
+    /// Negation.
     Not(Box<Test>),
     /// Both.
     And(Box<Test>, Box<Test>),
@@ -52,32 +51,31 @@ pub enum Test {
     Number {
         /// The field.
         field: String,
-        /// Whether it must be whole.
+        /// Whether the field must be an integer.
         int: bool,
-        /// How it is compared.
+        /// The operator.
         how: Compare,
-        /// With what.
+        /// The right operand.
         with: Constant,
     },
 }
 
-/// The text of a field that must be a string; `None` when it is none, or its bytes are not UTF-8.
+/// Returns the bytes of a string field, or `None` if the field is not a string.
 fn text<'a>(row: &'a dyn Fields, key: &str) -> Option<Cow<'a, [u8]>> {
     match row.field(key) {
-        Found::Text(t) => Some(Cow::Borrowed(t)),
-        Found::Json(j) => row::unquote(j),
-        Found::Value(Value::Bytes(b)) => Some(Cow::Borrowed(b)),
-        Found::Value(v @ Value::String(_)) => match v.to_str_lossy()? {
+        Lookup::Text(t) => Some(Cow::Borrowed(t)),
+        Lookup::Json(j) => row::unquote(j),
+        Lookup::Value(Value::Bytes(b)) => Some(Cow::Borrowed(b)),
+        Lookup::Value(v @ Value::String(_)) => match v.to_str_lossy()? {
             Cow::Borrowed(s) => Some(Cow::Borrowed(s.as_bytes())),
             Cow::Owned(s) => Some(Cow::Owned(s.into_bytes())),
         },
-        Found::Value(_) | Found::Nothing | Found::Unsure => None,
+        Lookup::Value(_) | Lookup::Nothing | Lookup::Unsure => None,
     }
 }
 
 impl Test {
-    /// The test that a condition's source is; `None` if its shape is not known. The source must be one that VRL compiles
-    /// as a condition.
+    /// Returns a condition's test, or `None` if it is unsupported. The source must compile as a VRL condition.
     pub fn recognise(source: &str) -> Option<Test> {
         parse::condition(source)
     }
@@ -86,51 +84,51 @@ impl Test {
         Test::Contains(field, Box::new(memmem::Finder::new(needle).into_owned()))
     }
 
-    /// The answer for event `i` of a batch; `None` to ask VRL.
+    /// Evaluates the test for event `i`. Returns `None` if VRL must decide.
     pub fn check(&self, batch: &LogBatch, i: usize) -> Option<bool> {
-        row::with(batch, i, |row| self.ask(row)).flatten()
+        row::with(batch, i, |row| self.evaluate(row)).flatten()
     }
 
-    pub(super) fn ask(&self, row: &dyn Fields) -> Option<bool> {
+    pub(super) fn evaluate(&self, row: &dyn Fields) -> Option<bool> {
         match self {
             Test::Always(b) => Some(*b),
-            Test::Not(t) => t.ask(row).map(|b| !b),
+            Test::Not(t) => t.evaluate(row).map(|b| !b),
             Test::And(a, b) => {
-                if a.ask(row)? {
-                    b.ask(row)
+                if a.evaluate(row)? {
+                    b.evaluate(row)
                 } else {
                     Some(false)
                 }
             }
             Test::Or(a, b) => {
-                if a.ask(row)? {
+                if a.evaluate(row)? {
                     Some(true)
                 } else {
-                    b.ask(row)
+                    b.evaluate(row)
                 }
             }
             Test::Equal(f, c) => match row.field(f) {
-                Found::Nothing => Some(matches!(c, Constant::Null)),
-                Found::Text(t) => Some(matches!(c, Constant::Text(s) if s.as_bytes() == t)),
-                Found::Json(j) => c.equals_json(j),
-                Found::Value(v) => c.equals_value(v),
-                Found::Unsure => None,
+                Lookup::Nothing => Some(matches!(c, Constant::Null)),
+                Lookup::Text(t) => Some(matches!(c, Constant::Text(s) if s.as_bytes() == t)),
+                Lookup::Json(j) => c.equals_json(j),
+                Lookup::Value(v) => c.equals_value(v),
+                Lookup::Unsure => None,
             },
             Test::Exists(f) => match row.field(f) {
-                Found::Nothing => Some(false),
-                Found::Unsure => None,
+                Lookup::Nothing => Some(false),
+                Lookup::Unsure => None,
                 _ => Some(true),
             },
             Test::IsNull(f) => match row.field(f) {
-                Found::Nothing => Some(true),
-                Found::Unsure => None,
-                Found::Text(_) => Some(false),
-                Found::Json(j) => Some(j == b"null"),
-                Found::Value(v) => Some(v.is_null()),
+                Lookup::Nothing => Some(true),
+                Lookup::Unsure => None,
+                Lookup::Text(_) => Some(false),
+                Lookup::Json(j) => Some(j == b"null"),
+                Lookup::Value(v) => Some(v.is_null()),
             },
             Test::Contains(f, needle) => text(row, f).map(|t| needle.find(&t).is_some()),
-            // A broken character at the edge is replaced before VRL looks, which changes nothing here: the replacement is
-            // in no needle, and whole characters never begin or end within a broken one.
+            // VRL replaces invalid UTF-8 first, which cannot change the result: no needle contains the replacement
+            // character, and valid characters never start or end inside an invalid sequence.
             Test::StartsWith(f, s) => text(row, f).map(|t| t.starts_with(s.as_bytes())),
             Test::EndsWith(f, s) => text(row, f).map(|t| t.ends_with(s.as_bytes())),
             Test::Matches(f, r) => {
@@ -138,7 +136,7 @@ impl Test {
                 std::str::from_utf8(&t).ok().map(|t| r.is_match(t))
             }
             Test::Number { field, int, how, with } => {
-                let Found::Json(j) = row.field(field) else {
+                let Lookup::Json(j) = row.field(field) else {
                     return None;
                 };
                 let number = std::str::from_utf8(j).ok()?;
@@ -148,7 +146,7 @@ impl Test {
                 }
                 let order = match (whole, with) {
                     (Some(n), Constant::Int(i)) => n.cmp(i),
-                    // Doubles between them are VRL's business: it has its own rules for large numbers.
+                    // Mixed integer and float comparisons are left to VRL, which has its own rules for large numbers.
                     (None, Constant::Float(x)) if matches!(j.first(), Some(b'-' | b'0'..=b'9')) => {
                         number.parse::<f64>().ok()?.partial_cmp(x)?
                     }

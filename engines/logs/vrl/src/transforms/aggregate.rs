@@ -1,4 +1,4 @@
-//! `aggregate`: one value a series and interval.
+//! `aggregate`: emits one value per series and interval.
 
 use std::{
     collections::HashMap,
@@ -52,7 +52,7 @@ impl TransformConfig for AggregateConfig {
 
     fn build(&self, cx: Context) -> Result<Box<dyn Transform>, BuildError> {
         if self.interval_ms == 0 {
-            return Err(BuildError::of("interval_ms", "`interval_ms` must be greater than zero"));
+            return Err(BuildError::at("interval_ms", "`interval_ms` must be greater than zero"));
         }
         Ok(Box::new(Aggregate {
             interval: Duration::from_millis(self.interval_ms),
@@ -66,7 +66,7 @@ impl TransformConfig for AggregateConfig {
     }
 }
 
-/// A metric's name, namespace and tags: what makes two values ones of the same thing.
+/// The identity of a series: name, namespace and tags.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Series {
     name: String,
@@ -78,7 +78,7 @@ impl Hash for Series {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.name.hash(state);
         self.namespace.hash(state);
-        // Values of tags are compared, and mostly differ in names already.
+        // Only single tag values are hashed. Equality still compares all of them.
         for (k, v) in &self.tags {
             k.hash(state);
             if let qd_logs_model::TagValue::One(v) = v {
@@ -137,10 +137,10 @@ fn add(old: &mut MetricValue, new: &MetricValue) -> bool {
     true
 }
 
-/// Takes `old` from a value of the same type; false if that can't be.
+/// Subtracts `old` from a value of the same type. Returns false if that is not possible.
 fn subtract(new: &mut MetricValue, old: &MetricValue) -> bool {
     match (new, old) {
-        // A counter that went back was reset: its value is the change.
+        // A counter that decreased was reset, so its value is the change.
         (MetricValue::Counter { value: a }, MetricValue::Counter { value: b }) if *a >= *b => *a -= b,
         (MetricValue::Counter { .. }, MetricValue::Counter { .. }) => return false,
         (MetricValue::Gauge { value: a }, MetricValue::Gauge { value: b }) => *a -= b,
@@ -155,7 +155,7 @@ fn subtract(new: &mut MetricValue, old: &MetricValue) -> bool {
                 statistic: y,
             },
         ) if x == y => {
-            // Each sample takes one like it away.
+            // Each old sample removes one equal sample.
             let mut gone: Vec<_> = b.clone();
             a.retain(|s| match gone.iter().position(|g| g == s) {
                 Some(i) => {
@@ -201,7 +201,7 @@ fn gauge(m: &Metric) -> Option<f64> {
 }
 
 impl Aggregate {
-    /// Takes a metric up, or gives it back when this mode is not for its kind.
+    /// Records a metric, or returns it if this mode does not apply to its kind.
     fn record(&mut self, metric: Metric) -> Option<Metric> {
         use MetricKind::{Absolute, Incremental};
         let series = Series {

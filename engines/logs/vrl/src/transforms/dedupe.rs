@@ -1,4 +1,4 @@
-//! `dedupe`: drops events whose fields were seen lately.
+//! `dedupe`: drops events whose fields match a recent event.
 
 use std::{
     collections::{HashMap, VecDeque, hash_map::RandomState},
@@ -86,7 +86,7 @@ impl TransformConfig for DedupeConfig {
         };
         Ok(Box::new(Dedupe {
             fields,
-            seen: Seen::new(self.cache.num_events.get()),
+            seen: FingerprintCache::new(self.cache.num_events.get()),
             time: self.time_settings.clone(),
             keys: (RandomState::new(), RandomState::new()),
             telemetry: cx.telemetry,
@@ -101,25 +101,25 @@ enum Fields {
 
 struct Dedupe {
     fields: Fields,
-    seen: Seen,
+    seen: FingerprintCache,
     time: Option<TimeConfig>,
     keys: (RandomState, RandomState),
     telemetry: Telemetry,
 }
 
-/// The fingerprints seen last, the most recent kept. A fingerprint has 128 bits and secret keys, so that two different
-/// events practically never share one, and an event's size does not matter.
-struct Seen {
+/// An LRU cache of event fingerprints. These are 128-bit keyed hashes, so collisions are negligible and event size does
+/// not affect memory use.
+struct FingerprintCache {
     room: usize,
     clock: u64,
     entries: HashMap<u128, (u64, Instant)>,
-    /// Uses in order of time; older uses of the same fingerprint are passed over.
+    /// Uses in time order. Superseded uses of a fingerprint are skipped.
     uses: VecDeque<(u128, u64)>,
 }
 
-impl Seen {
-    fn new(room: usize) -> Seen {
-        Seen {
+impl FingerprintCache {
+    fn new(room: usize) -> FingerprintCache {
+        FingerprintCache {
             room,
             clock: 0,
             entries: HashMap::new(),
@@ -157,9 +157,9 @@ impl Seen {
 }
 
 /// Writes into both hashers.
-struct Print(std::hash::DefaultHasher, std::hash::DefaultHasher);
+struct Fingerprinter(std::hash::DefaultHasher, std::hash::DefaultHasher);
 
-impl Print {
+impl Fingerprinter {
     fn bytes(&mut self, b: &[u8]) {
         for h in [&mut self.0, &mut self.1] {
             h.write_usize(b.len());
@@ -188,7 +188,7 @@ impl Print {
     }
 }
 
-/// Calls `leaf` for each value that is no object or list with something in it.
+/// Calls `leaf` for each scalar and each empty object or array.
 fn leaves(v: &Value, path: &mut Vec<OwnedSegment>, leaf: &mut impl FnMut(&[OwnedSegment], &Value)) {
     match v {
         Value::Object(o) if !o.is_empty() => {
@@ -210,8 +210,8 @@ fn leaves(v: &Value, path: &mut Vec<OwnedSegment>, leaf: &mut impl FnMut(&[Owned
 }
 
 impl Dedupe {
-    fn print(&self, batch: &LogBatch, i: usize) -> u128 {
-        let mut p = Print(self.keys.0.build_hasher(), self.keys.1.build_hasher());
+    fn fingerprint(&self, batch: &LogBatch, i: usize) -> u128 {
+        let mut p = Fingerprinter(self.keys.0.build_hasher(), self.keys.1.build_hasher());
         match &self.fields {
             Fields::Match(paths) => {
                 for path in paths {
@@ -274,7 +274,7 @@ impl Transform for Dedupe {
         };
         let flags: Vec<bool> = (0..b.len())
             .map(|i| {
-                let id = self.print(b, i);
+                let id = self.fingerprint(b, i);
                 self.is_new(id)
             })
             .collect();

@@ -35,13 +35,13 @@ impl TransformConfig for ExclusiveRouteConfig {
         let mut routes = Vec::with_capacity(self.routes.len());
         for (i, r) in self.routes.iter().enumerate() {
             if r.name == UNMATCHED {
-                return Err(BuildError::of(
+                return Err(BuildError::at(
                     &format!("routes.{i}.name"),
                     format!("Using reserved '{UNMATCHED}' name."),
                 ));
             }
             if self.routes.iter().take(i).any(|o| o.name == r.name) {
-                return Err(BuildError::of(
+                return Err(BuildError::at(
                     &format!("routes.{i}.name"),
                     format!("Found routes with duplicate names: {:?}", [&r.name]),
                 ));

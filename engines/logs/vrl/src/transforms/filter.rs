@@ -1,4 +1,4 @@
-//! `filter`: lets events through that meet a condition.
+//! `filter`: keeps events that match a condition.
 
 use qd_logs_config::Node;
 use qd_logs_model::{

@@ -1,4 +1,4 @@
-//! `log_to_metric`: makes metrics of log events.
+//! `log_to_metric`: converts log events to metrics.
 
 use chrono::Utc;
 use indexmap::IndexMap;
@@ -11,7 +11,7 @@ use qd_logs_model::{
 };
 use vrl::path::{OwnedTargetPath, OwnedValuePath, parse_value_path};
 
-use super::{Seldom, metrics, target_path, value_at};
+use super::{RateLimitedLog, metrics, target_path, value_at};
 
 /// The configuration of `log_to_metric`.
 #[derive(Debug, Clone, serde::Deserialize)]
@@ -68,19 +68,19 @@ impl TransformConfig for LogToMetricConfig {
         let wanted = wanted
             .iter()
             .enumerate()
-            .map(|(i, c)| Wanted::new(c, &format!("metrics.{i}"), schema))
+            .map(|(i, c)| MetricSpec::new(c, &format!("metrics.{i}"), schema))
             .collect::<Result<_, _>>()?;
         Ok(Box::new(LogToMetric {
             wanted,
             all: self.all_metrics.unwrap_or_default(),
             timestamp: schema.timestamp_key.clone().map(OwnedTargetPath::event),
-            say: Seldom::new(cx.log),
+            limited_log: RateLimitedLog::new(cx.log),
             telemetry: cx.telemetry,
         }))
     }
 }
 
-struct Wanted {
+struct MetricSpec {
     ty: Type,
     field: OwnedTargetPath,
     field_text: String,
@@ -91,12 +91,12 @@ struct Wanted {
     kind: MetricKind,
 }
 
-impl Wanted {
-    fn new(c: &MetricConfig, at: &str, schema: &LogSchema) -> Result<Wanted, BuildError> {
+impl MetricSpec {
+    fn new(c: &MetricConfig, at: &str, schema: &LogSchema) -> Result<MetricSpec, BuildError> {
         let template = |t: &str, key: &str| {
             Template::parse(t)
                 .map(|t| t.with_schema(schema))
-                .map_err(|e| BuildError::of(&format!("{at}.{key}"), e.to_string()))
+                .map_err(|e| BuildError::at(&format!("{at}.{key}"), e.to_string()))
         };
         let mut tags = Vec::new();
         for (name, node) in c.tags.iter().flatten() {
@@ -106,7 +106,7 @@ impl Wanted {
                     NodeValue::Null => None,
                     NodeValue::String(s) => Some(template(s, &key)?),
                     _ => {
-                        return Err(BuildError::of(
+                        return Err(BuildError::at(
                             &format!("{at}.{key}"),
                             format!("expected text, null or a list of them, found {}", n.kind()),
                         ));
@@ -120,7 +120,7 @@ impl Wanted {
                 _ => one(node)?,
             }
         }
-        Ok(Wanted {
+        Ok(MetricSpec {
             ty: c.ty,
             field: target_path(&c.field, &format!("{at}.field"))?,
             field_text: c.field.clone(),
@@ -136,8 +136,8 @@ impl Wanted {
     }
 }
 
-/// Why there is no metric.
-enum Fail {
+/// A failure to convert an event to a metric.
+enum ConvertError {
     Missing(String),
     Null(String),
     Number(String),
@@ -147,10 +147,10 @@ enum Fail {
 }
 
 struct LogToMetric {
-    wanted: Vec<Wanted>,
+    wanted: Vec<MetricSpec>,
     all: bool,
     timestamp: Option<OwnedTargetPath>,
-    say: Seldom,
+    limited_log: RateLimitedLog,
     telemetry: Telemetry,
 }
 
@@ -179,14 +179,14 @@ fn push_tag(tags: &mut Tags, name: String, value: Option<String>) {
     }
 }
 
-/// A key as a tag's name: lower case, with `_` for what is no letter, digit or `_`.
+/// Converts a key to a tag name: lower case, with `_` for anything but letters and digits.
 fn slug(name: &str) -> String {
     let plain = |c: char| if c.is_ascii_alphanumeric() || c == '_' { c } else { '_' };
     name.chars().map(plain).collect::<String>().to_lowercase()
 }
 
-impl Wanted {
-    fn tags(&self, row: EventRef<'_>, telemetry: &Telemetry) -> Result<Tags, Fail> {
+impl MetricSpec {
+    fn tags(&self, row: EventRef<'_>, telemetry: &Telemetry) -> Result<Tags, ConvertError> {
         let mut tags = Tags::new();
         for (name, value) in &self.tags {
             let render = |t: &Template| {
@@ -208,9 +208,9 @@ impl Wanted {
                 push_tag(&mut tags, name, Some(value));
                 continue;
             };
-            // `prefix_*` with an object makes a tag of each of its fields.
-            let fields: serde_json::Map<String, serde_json::Value> =
-                serde_json::from_str(&value).map_err(|e| Fail::Tags(format!("can't expand the tag `{name}`: {e}")))?;
+            // `prefix_*` expands an object into one tag per field.
+            let fields: serde_json::Map<String, serde_json::Value> = serde_json::from_str(&value)
+                .map_err(|e| ConvertError::Tags(format!("cannot expand tag `{name}`: {e}")))?;
             for (k, v) in fields {
                 if !v.is_null() {
                     let text = Value::from(v).to_string_lossy().into_owned();
@@ -221,21 +221,21 @@ impl Wanted {
         Ok(tags)
     }
 
-    fn metric(&self, b: &LogBatch, i: usize, telemetry: &Telemetry) -> Result<Metric, Fail> {
+    fn metric(&self, b: &LogBatch, i: usize, telemetry: &Telemetry) -> Result<Metric, ConvertError> {
         let value = match value_at(b, i, &self.field) {
-            None => return Err(Fail::Missing(self.field_text.clone())),
-            Some(Value::Null) => return Err(Fail::Null(self.field_text.clone())),
+            None => return Err(ConvertError::Missing(self.field_text.clone())),
+            Some(Value::Null) => return Err(ConvertError::Null(self.field_text.clone())),
             Some(v) => v,
         };
         let row = EventRef::Row(b, i);
-        let render = |t: &Template| t.render(row).map_err(|e| Fail::Template(e.to_string()));
+        let render = |t: &Template| t.render(row).map_err(|e| ConvertError::Template(e.to_string()));
         let name = render(&self.name)?;
         let namespace = self.namespace.as_ref().map(render).transpose()?;
         let tags = self.tags(row, telemetry)?;
         let number = || {
             let text = value.to_string_lossy();
             text.parse::<f64>()
-                .map_err(|e| Fail::Number(format!("{} of `{}`: {e}", text, self.field_text)))
+                .map_err(|e| ConvertError::Number(format!("{} of `{}`: {e}", text, self.field_text)))
         };
         let samples = |statistic| {
             let value = number()?;
@@ -275,40 +275,48 @@ impl Wanted {
 struct Native<'a>(&'a Value);
 
 impl Native<'_> {
-    fn get(&self, path: &str) -> Result<&Value, Fail> {
-        let parsed = parse_value_path(path).map_err(|_| Fail::Missing(path.to_owned()))?;
-        self.0.get(&parsed).ok_or_else(|| Fail::Missing(path.to_owned()))
+    fn get(&self, path: &str) -> Result<&Value, ConvertError> {
+        let parsed = parse_value_path(path).map_err(|_| ConvertError::Missing(path.to_owned()))?;
+        self.0
+            .get(&parsed)
+            .ok_or_else(|| ConvertError::Missing(path.to_owned()))
     }
 
-    fn text(&self, path: &str) -> Result<String, Fail> {
+    fn text(&self, path: &str) -> Result<String, ConvertError> {
         let text = self.get(path)?.to_str_lossy().map(|s| s.into_owned());
-        text.ok_or_else(|| Fail::Missing(path.to_owned()))
+        text.ok_or_else(|| ConvertError::Missing(path.to_owned()))
     }
 
-    fn float(&self, path: &str) -> Result<f64, Fail> {
+    fn float(&self, path: &str) -> Result<f64, ConvertError> {
         match self.get(path)? {
             Value::Float(f) => Ok(f.into_inner()),
-            _ => Err(Fail::Invalid(format!("`{path}` is no float"))),
+            _ => Err(ConvertError::Invalid(format!("`{path}` must be a float"))),
         }
     }
 
-    fn count(&self, path: &str) -> Result<u64, Fail> {
+    fn count(&self, path: &str) -> Result<u64, ConvertError> {
         match self.get(path)? {
             Value::Integer(i) if *i >= 0 => Ok(i.unsigned_abs()),
-            _ => Err(Fail::Invalid(format!("`{path}` is no whole number from 0 on"))),
+            _ => Err(ConvertError::Invalid(format!(
+                "`{path}` must be a non-negative integer"
+            ))),
         }
     }
 
-    fn list<T>(&self, path: &str, each: impl Fn(Native<'_>) -> Result<T, Fail>) -> Result<Vec<T>, Fail> {
+    fn list<T>(
+        &self,
+        path: &str,
+        each: impl Fn(Native<'_>) -> Result<T, ConvertError>,
+    ) -> Result<Vec<T>, ConvertError> {
         match self.get(path)? {
             Value::Array(a) => a.iter().map(|v| each(Native(v))).collect(),
-            _ => Err(Fail::Invalid(format!("`{path}` is no list"))),
+            _ => Err(ConvertError::Invalid(format!("`{path}` must be an array"))),
         }
     }
 
-    fn value(&self) -> Result<MetricValue, Fail> {
+    fn value(&self) -> Result<MetricValue, ConvertError> {
         let Value::Object(fields) = self.0 else {
-            return Err(Fail::Missing("name".to_owned()));
+            return Err(ConvertError::Missing("name".to_owned()));
         };
         for key in fields.keys() {
             return Ok(match key.as_str() {
@@ -323,7 +331,7 @@ impl Native<'_> {
                         .list("set.values", |v| {
                             let text = v.0.to_str_lossy().map(|s| s.into_owned());
                             text.ok_or_else(|| {
-                                Fail::Invalid("`set.values` holds something else than strings".to_owned())
+                                ConvertError::Invalid("`set.values` must contain only strings".to_owned())
                             })
                         })?
                         .into_iter()
@@ -334,13 +342,17 @@ impl Native<'_> {
                         Ok(Sample {
                             value: s.float("value")?,
                             rate: u32::try_from(s.count("rate")?)
-                                .map_err(|_| Fail::Invalid("`rate` is too large".to_owned()))?,
+                                .map_err(|_| ConvertError::Invalid("`rate` is too large".to_owned()))?,
                         })
                     })?,
                     statistic: match self.text("distribution.statistic")?.as_str() {
                         "histogram" => Statistic::Histogram,
                         "summary" => Statistic::Summary,
-                        other => return Err(Fail::Invalid(format!("`distribution.statistic` is `{other}`"))),
+                        other => {
+                            return Err(ConvertError::Invalid(format!(
+                                "invalid `distribution.statistic` `{other}`"
+                            )));
+                        }
                     },
                 },
                 "aggregated_histogram" => MetricValue::AggregatedHistogram {
@@ -366,10 +378,10 @@ impl Native<'_> {
                 _ => continue,
             });
         }
-        Err(Fail::Invalid("the event has no metric's value in it".to_owned()))
+        Err(ConvertError::Invalid("the event has no metric value".to_owned()))
     }
 
-    fn metric(&self) -> Result<Metric, Fail> {
+    fn metric(&self) -> Result<Metric, ConvertError> {
         let name = self.text("name")?;
         let mut tags = Tags::new();
         if let Some(Value::Object(o)) = self.0.get(&OwnedValuePath::single_field("tags")) {
@@ -380,7 +392,7 @@ impl Native<'_> {
         let kind = match self.text("kind")?.as_str() {
             "absolute" => MetricKind::Absolute,
             "incremental" => MetricKind::Incremental,
-            other => return Err(Fail::Invalid(format!("`kind` is `{other}`"))),
+            other => return Err(ConvertError::Invalid(format!("invalid `kind` `{other}`"))),
         };
         Ok(Metric {
             name,
@@ -395,7 +407,7 @@ impl Native<'_> {
 }
 
 impl LogToMetric {
-    fn one(&self, b: &LogBatch, i: usize, out: &mut Vec<Metric>) -> Result<(), Fail> {
+    fn one(&self, b: &LogBatch, i: usize, out: &mut Vec<Metric>) -> Result<(), ConvertError> {
         let time = self.timestamp.as_ref().and_then(|p| value_at(b, i, p));
         let time = match time {
             Some(Value::Timestamp(t)) => t,
@@ -432,16 +444,16 @@ impl Transform for LogToMetric {
                 continue;
             };
             let (ty, message) = match e {
-                Fail::Missing(field) => ("condition_failed", format!("Field does not exist: {field}")),
-                Fail::Null(field) => ("condition_failed", format!("Unable to convert null value: {field}")),
-                Fail::Number(m) => ("parser_failed", format!("Failed to parse field as float: {m}")),
-                Fail::Invalid(m) => ("parser_failed", m),
-                Fail::Template(m) => ("template_failed", m),
-                Fail::Tags(m) => ("parser_failed", m),
+                ConvertError::Missing(field) => ("condition_failed", format!("Field does not exist: {field}")),
+                ConvertError::Null(field) => ("condition_failed", format!("Unable to convert null value: {field}")),
+                ConvertError::Number(m) => ("parser_failed", format!("Failed to parse field as float: {m}")),
+                ConvertError::Invalid(m) => ("parser_failed", m),
+                ConvertError::Template(m) => ("template_failed", m),
+                ConvertError::Tags(m) => ("parser_failed", m),
             };
             self.telemetry.error(ty, "processing");
             self.telemetry.discarded(1, Intent::Unintended);
-            self.say.error(|| message);
+            self.limited_log.error(|| message);
         }
         out.push(metrics(made, b.finalizers));
     }

@@ -23,7 +23,7 @@ use vrl::path::{OwnedSegment, OwnedTargetPath, OwnedValuePath, PathPrefix, parse
 
 use crate::{Condition, compile_condition};
 
-/// The port of events that no route took.
+/// The port for events that match no route.
 pub(crate) const UNMATCHED: &str = "_unmatched";
 
 fn parse<C: TransformConfig + DeserializeOwned + 'static>(
@@ -39,48 +39,48 @@ pub fn catalog() -> Catalog {
         transforms: vec![
             entry(
                 "aggregate",
-                "Sums metrics up over an interval.",
+                "Aggregates metrics over an interval.",
                 parse::<aggregate::AggregateConfig>,
             ),
             entry(
                 "dedupe",
-                "Drops events that were seen lately.",
+                "Drops duplicates of recent events.",
                 parse::<dedupe::DedupeConfig>,
             ),
             entry(
                 "exclusive_route",
-                "Sends each event to the first route it meets.",
+                "Sends each event to the first matching route.",
                 parse::<exclusive_route::ExclusiveRouteConfig>,
             ),
             entry(
                 "filter",
-                "Lets events through that meet a condition.",
+                "Keeps events that match a condition.",
                 parse::<filter::FilterConfig>,
             ),
             entry(
                 "log_to_metric",
-                "Makes metrics of log events.",
+                "Converts log events to metrics.",
                 parse::<log_to_metric::LogToMetricConfig>,
             ),
             entry(
                 "reduce",
-                "Merges log events that belong together.",
+                "Merges related log events into one.",
                 parse::<reduce::ReduceConfig>,
             ),
-            entry("remap", "Changes events by a VRL program.", parse::<remap::RemapConfig>),
+            entry(
+                "remap",
+                "Modifies events with a VRL program.",
+                parse::<remap::RemapConfig>,
+            ),
             entry(
                 "route",
-                "Sends each event to every route it meets.",
+                "Sends each event to every matching route.",
                 parse::<route::RouteConfig>,
             ),
-            entry(
-                "sample",
-                "Lets a part of the events through.",
-                parse::<sample::SampleConfig>,
-            ),
+            entry("sample", "Keeps a sample of the events.", parse::<sample::SampleConfig>),
             entry(
                 "throttle",
-                "Lets so many events through in a time.",
+                "Limits the rate of events.",
                 parse::<throttle::ThrottleConfig>,
             ),
         ],
@@ -88,7 +88,7 @@ pub fn catalog() -> Catalog {
     }
 }
 
-/// Compiles the condition of a key, so that its errors say which.
+/// Compiles the condition at `key`, and adds the key to any error.
 pub(crate) fn condition(node: &Node, key: &str, cx: &Context) -> Result<Condition, BuildError> {
     compile_condition(node, &cx.globals).map_err(|mut e| {
         e.path.splice(0..0, key.split('.').map(str::to_owned));
@@ -98,10 +98,10 @@ pub(crate) fn condition(node: &Node, key: &str, cx: &Context) -> Result<Conditio
 
 /// Reads a path as Vector's configuration has it: `a.b`, `.a.b`, `%a.b`.
 pub(crate) fn target_path(text: &str, key: &str) -> Result<OwnedTargetPath, BuildError> {
-    parse_target_path(text).map_err(|_| BuildError::of(key, format!("`{text}` is no path of a field")))
+    parse_target_path(text).map_err(|_| BuildError::at(key, format!("invalid field path `{text}`")))
 }
 
-/// The value at a path of event `i`, without making the event a value where that can be helped.
+/// Returns a field of event `i`, without building the whole event where possible.
 pub(crate) fn value_at(batch: &LogBatch, i: usize, path: &OwnedTargetPath) -> Option<Value> {
     match (&batch.rows, path.prefix) {
         (Rows::Events(e), PathPrefix::Event) => e.get(i)?.value.get(&path.path).cloned(),
@@ -151,46 +151,46 @@ pub(crate) fn metrics(metrics: Vec<qd_logs_model::Metric>, finalizers: Finalizer
     Batch::Metrics(MetricBatch { metrics, finalizers })
 }
 
-/// Says the same thing at most every ten seconds, with how often it was not said.
+/// Logs at most one message every ten seconds, with a count of those suppressed.
 #[derive(Debug)]
-pub(crate) struct Seldom {
+pub(crate) struct RateLimitedLog {
     log: InternalLog,
     last: Option<Instant>,
-    unsaid: u64,
+    suppressed: u64,
 }
 
-impl Seldom {
-    const EVERY: Duration = Duration::from_secs(10);
+impl RateLimitedLog {
+    const INTERVAL: Duration = Duration::from_secs(10);
 
-    pub(crate) fn new(log: InternalLog) -> Seldom {
-        Seldom {
+    pub(crate) fn new(log: InternalLog) -> RateLimitedLog {
+        RateLimitedLog {
             log,
             last: None,
-            unsaid: 0,
+            suppressed: 0,
         }
     }
 
     pub(crate) fn error(&mut self, message: impl FnOnce() -> String) {
-        self.say(qd_core::Severity::Error, message);
+        self.emit(qd_core::Severity::Error, message);
     }
 
     pub(crate) fn warn(&mut self, message: impl FnOnce() -> String) {
-        self.say(qd_core::Severity::Warn, message);
+        self.emit(qd_core::Severity::Warn, message);
     }
 
-    fn say(&mut self, severity: qd_core::Severity, message: impl FnOnce() -> String) {
+    fn emit(&mut self, severity: qd_core::Severity, message: impl FnOnce() -> String) {
         let now = Instant::now();
-        if self.last.is_some_and(|l| now.duration_since(l) < Self::EVERY) {
-            self.unsaid += 1;
+        if self.last.is_some_and(|l| now.duration_since(l) < Self::INTERVAL) {
+            self.suppressed += 1;
             return;
         }
         self.last = Some(now);
         let mut text = message();
-        if self.unsaid > 0 {
-            text.push_str(&format!(" (and {} like it since the last time)", self.unsaid));
-            self.unsaid = 0;
+        if self.suppressed > 0 {
+            text.push_str(&format!(" ({} similar messages suppressed)", self.suppressed));
+            self.suppressed = 0;
         }
-        self.log.say(severity, text, Vec::new());
+        self.log.emit(severity, text, Vec::new());
     }
 }
 
@@ -203,7 +203,7 @@ pub(crate) fn millis<'de, D: serde::Deserializer<'de>>(d: D) -> Result<Duration,
     <u64 as serde::Deserialize>::deserialize(d).map(Duration::from_millis)
 }
 
-/// The same for keys that may be absent.
+/// As [`millis`], for optional keys.
 pub(crate) fn some_millis<'de, D: serde::Deserializer<'de>>(d: D) -> Result<Option<Duration>, D::Error> {
     Ok(<Option<u64> as serde::Deserialize>::deserialize(d)?.map(Duration::from_millis))
 }

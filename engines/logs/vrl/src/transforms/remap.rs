@@ -1,4 +1,4 @@
-//! `remap`: changes events by a VRL program.
+//! `remap`: modifies events with a VRL program.
 
 use std::{path::PathBuf, sync::Arc};
 
@@ -8,7 +8,7 @@ use qd_logs_model::{
 };
 use vrl::value::ObjectMap;
 
-use super::{Seldom, events, metrics, yes};
+use super::{RateLimitedLog, events, metrics, yes};
 use crate::{
     Program, RunError, TagMode,
     fast::{Part, Plan},
@@ -47,7 +47,7 @@ impl RemapConfig {
     fn program(&self) -> Result<(String, &'static str), BuildError> {
         let read = |path: &PathBuf, key| {
             qd_os::input::read_text(path, qd_logs_config::MAX_FILE_BYTES)
-                .map_err(|e| BuildError::of(key, format!("can't read the VRL program {}: {e}", path.display())))
+                .map_err(|e| BuildError::at(key, format!("cannot read VRL program {}: {e}", path.display())))
         };
         match (&self.source, &self.file, &self.files) {
             (Some(source), None, None) => Ok((source.clone(), "source")),
@@ -83,14 +83,14 @@ impl TransformConfig for RemapConfig {
 
     fn build(&self, cx: Context) -> Result<Box<dyn Transform>, BuildError> {
         let (source, key) = self.program()?;
-        let mut options = Options::of(&cx.globals);
+        let mut options = Options::from_globals(&cx.globals);
         if let Some(zone) = &self.timezone {
-            crate::program::timezone(Some(zone)).map_err(|e| BuildError::of("timezone", e))?;
+            crate::program::timezone(Some(zone)).map_err(|e| BuildError::at("timezone", e))?;
             options.timezone = Some(zone.clone());
         }
-        let program = Program::compile(&source, &options).map_err(|e| BuildError::of(key, e.0))?;
+        let program = Program::compile(&source, &options).map_err(|e| BuildError::at(key, e.0))?;
         if let Some(w) = program.warnings() {
-            cx.log.say(
+            cx.log.emit(
                 qd_core::Severity::Warn,
                 format!("VRL compilation warning: {w}"),
                 Vec::new(),
@@ -106,7 +106,7 @@ impl TransformConfig for RemapConfig {
                 tags: self.metric_tag_values,
                 schema: cx.globals.log_schema.clone(),
                 id: cx.id,
-                say: Seldom::new(cx.log),
+                limited_log: RateLimitedLog::new(cx.log),
                 telemetry: cx.telemetry,
             },
         }))
@@ -126,15 +126,15 @@ struct Vrl {
     tags: TagMode,
     schema: LogSchema,
     id: Arc<str>,
-    say: Seldom,
+    limited_log: RateLimitedLog,
     telemetry: Telemetry,
 }
 
-/// What becomes of an event on which the program failed.
-enum Fate {
-    /// It goes on as it was.
+/// The handling of an event on which the program failed.
+enum Disposition {
+    /// Forwarded unchanged.
     Kept,
-    /// It goes to the port of dropped events.
+    /// Sent to the `dropped` port.
     Rerouted,
     Dropped,
 }
@@ -203,8 +203,8 @@ impl Vrl {
             Ok(_) => split_root(event, &self.schema.message_key, done),
             // An infallible program can still exceed a limit. Its event continues as the program left it.
             Err(e) => match (self.failed(&e), original.unwrap_or(event)) {
-                (Fate::Kept, original) => done.push(original),
-                (Fate::Rerouted, mut original) => {
+                (Disposition::Kept, original) => done.push(original),
+                (Disposition::Rerouted, mut original) => {
                     if let Some(key) = &self.schema.metadata_key {
                         let why = self.why(&e);
                         let key = match kind {
@@ -215,7 +215,7 @@ impl Vrl {
                     }
                     dropped.push(original);
                 }
-                (Fate::Dropped, _) => {}
+                (Disposition::Dropped, _) => {}
             },
         }
     }
@@ -227,13 +227,13 @@ impl Vrl {
             match self.program.run_metric(&mut metric, self.tags) {
                 Ok(_) => done.push(metric),
                 Err(e) => match self.failed(&e) {
-                    Fate::Kept => done.push(original),
-                    Fate::Rerouted => {
+                    Disposition::Kept => done.push(original),
+                    Disposition::Rerouted => {
                         let mut original = original;
                         self.annotate(&mut original, &e);
                         dropped.push(original);
                     }
-                    Fate::Dropped => {}
+                    Disposition::Dropped => {}
                 },
             }
         }
@@ -270,8 +270,8 @@ impl Vrl {
         ]))
     }
 
-    /// Counts and tells a failure, and says what becomes of the event.
-    fn failed(&mut self, e: &RunError) -> Fate {
+    /// Counts and logs a failure, and decides how the event is handled.
+    fn failed(&mut self, e: &RunError) -> Disposition {
         let drop = if e.aborted {
             self.drop_on_abort
         } else {
@@ -280,7 +280,8 @@ impl Vrl {
         if !self.reroute_dropped {
             if !e.aborted {
                 self.telemetry.error("conversion_failed", "processing");
-                self.say.error(|| format!("Mapping failed with event: {}", e.message));
+                self.limited_log
+                    .error(|| format!("Mapping failed with event: {}", e.message));
             }
             if drop {
                 let intent = if e.aborted {
@@ -292,9 +293,9 @@ impl Vrl {
             }
         }
         match (drop, self.reroute_dropped) {
-            (false, _) => Fate::Kept,
-            (true, true) => Fate::Rerouted,
-            (true, false) => Fate::Dropped,
+            (false, _) => Disposition::Kept,
+            (true, true) => Disposition::Rerouted,
+            (true, false) => Disposition::Dropped,
         }
     }
 }

@@ -43,7 +43,7 @@ impl TransformConfig for RouteConfig {
 
     fn build(&self, cx: Context) -> Result<Box<dyn Transform>, BuildError> {
         if self.route.contains_key(UNMATCHED) {
-            return Err(BuildError::of(
+            return Err(BuildError::at(
                 "route",
                 format!("cannot have a named output with reserved name: `{UNMATCHED}`"),
             ));

@@ -1,4 +1,4 @@
-//! `sample`: lets a part of the events through.
+//! `sample`: keeps a fraction of the events.
 
 use std::{collections::HashMap, num::NonZeroU64};
 
@@ -14,7 +14,7 @@ use vrl::path::{OwnedTargetPath, OwnedValuePath};
 use super::{condition, events, keep, target_path, value_at};
 use crate::Condition;
 
-/// Groups that are told apart at the most; beyond, all start anew.
+/// The limit on tracked groups. Above it, all groups are reset.
 const MAX_GROUPS: usize = 100_000;
 
 /// The configuration of `sample`.
@@ -40,20 +40,20 @@ fn sample_rate() -> Option<String> {
 impl SampleConfig {
     fn mode(&self) -> Result<Mode, BuildError> {
         if self.ratio_field.is_some() && self.rate_field.is_some() {
-            return Err(BuildError::of(
+            return Err(BuildError::at(
                 "rate_field",
                 "Only one value can be provided for either 'ratio_field' or 'rate_field', but not both",
             ));
         }
         if self.key_field.is_some() && (self.ratio_field.is_some() || self.rate_field.is_some()) {
-            return Err(BuildError::of(
+            return Err(BuildError::at(
                 "key_field",
                 "'key_field' cannot be combined with 'ratio_field' or 'rate_field' because dynamic values can vary per event \
                  and break key-based coherence",
             ));
         }
         match (self.rate, self.ratio) {
-            (Some(_), Some(_)) => Err(BuildError::of(
+            (Some(_), Some(_)) => Err(BuildError::at(
                 "ratio",
                 "Only one value can be provided for either 'rate' or 'ratio', but not both",
             )),
@@ -62,9 +62,9 @@ impl SampleConfig {
             )),
             (Some(rate), None) => NonZeroU64::new(rate)
                 .map(Mode::Rate)
-                .ok_or_else(|| BuildError::of("rate", "Only non-zero numbers are allowed values for `rate`")),
+                .ok_or_else(|| BuildError::at("rate", "Only non-zero numbers are allowed values for `rate`")),
             (None, Some(ratio)) if ratio > 0.0 && ratio <= 1.0 => Ok(Mode::Ratio(ratio)),
-            (None, Some(ratio)) => Err(BuildError::of(
+            (None, Some(ratio)) => Err(BuildError::at(
                 "ratio",
                 format!("Only positive, non-zero numbers are allowed values for `ratio`, value: {ratio}"),
             )),
@@ -94,7 +94,7 @@ impl TransformConfig for SampleConfig {
             None | Some("") => None,
             Some(p) => Some(
                 parse_value_path(p)
-                    .map_err(|e| BuildError::of("sample_rate_key", format!("`{p}` is no path of a field: {e}")))?,
+                    .map_err(|e| BuildError::at("sample_rate_key", format!("invalid field path `{p}`: {e}")))?,
             ),
         };
         let group_by = self
@@ -102,7 +102,7 @@ impl TransformConfig for SampleConfig {
             .as_deref()
             .map(|t| Template::parse(t).map(|t| t.with_schema(&cx.globals.log_schema)))
             .transpose()
-            .map_err(|e| BuildError::of("group_by", e.to_string()))?;
+            .map_err(|e| BuildError::at("group_by", e.to_string()))?;
         Ok(Box::new(Sample {
             mode: self.mode()?,
             ratio_field: path(&self.ratio_field, "ratio_field")?,
@@ -136,19 +136,19 @@ impl std::fmt::Display for Mode {
     }
 }
 
-/// The part of all hashes that is this part of the events.
+/// Returns the hash value below which this fraction of events falls.
 fn threshold(ratio: f64) -> u64 {
     (ratio * u64::MAX as f64) as u64
 }
 
-/// How far a group is.
+/// The sampling state of a group.
 #[derive(Debug)]
 struct Group {
     /// Events so far.
     count: u64,
     /// Events so far with a rate of their own.
     dynamic: u64,
-    /// What a ratio has saved up.
+    /// The accumulated ratio. An event is kept when it reaches 1.
     value: f64,
 }
 
@@ -183,7 +183,7 @@ impl Sample {
             .map(Mode::Rate)
     }
 
-    /// Whether event `i` goes through, and at what rate.
+    /// Returns whether event `i` is kept, and the rate that applied.
     fn takes(&mut self, batch: &LogBatch, i: usize) -> (bool, Mode) {
         let key = self.group_by.as_ref().and_then(|t| {
             let rendered = t.render(EventRef::Row(batch, i));

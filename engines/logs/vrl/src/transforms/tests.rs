@@ -143,7 +143,7 @@ fn remap_of_lines_keeps_order_and_errors() {
             (0, json!({"message":"nonsense","host":"web"})),
             (0, json!({"message":"{\"a\":\"x\"}","host":"web"})),
             (0, json!({"a":7})),
-            // A field of a list is null, and writing one makes an object of it: VRL says so.
+            // In VRL, a field of an array reads as null, and writing one turns the array into an object.
             (0, json!({"a":0})),
         ]
     );
@@ -298,7 +298,7 @@ fn routes() {
             (2, json!({"a":3}))
         ]
     );
-    // What comes out by `_unmatched` is not discarded; what comes out nowhere is.
+    // Events sent to `_unmatched` do not count as discarded; those sent nowhere do.
     assert_eq!(count(&cx, "component_discarded_events_total"), 0);
     let c = json!({"route": {"one": ".a == 1"}, "reroute_unmatched": false});
     let (mut t, cx) = build("route", c);
@@ -435,7 +435,7 @@ fn reduce_starts_and_counts() {
 }
 
 #[test]
-fn reduce_keeps_those_who_wait() {
+fn reduce_keeps_finalizers() {
     let (mut t, _) = build("reduce", json!({"max_events": 2}));
     let (tx, rx) = std::sync::mpsc::channel();
     for _ in 0..2 {
@@ -447,7 +447,7 @@ fn reduce_keeps_those_who_wait() {
         let out = run(&mut t, batch);
         assert!(
             rx.try_recv().is_err(),
-            "nobody may hear before the merged event is through"
+            "no acknowledgement before the merged event is delivered"
         );
         for (_, b) in out {
             b.finalizers().report(Delivery::Rejected);

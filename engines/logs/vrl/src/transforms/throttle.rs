@@ -1,8 +1,7 @@
-//! `throttle`: lets `threshold` events through in `window_secs`, for each key.
+//! `throttle`: passes at most `threshold` events per `window_secs` for each key.
 //!
-//! Each key has a bucket of `threshold` that refills evenly over the window (the generic cell rate algorithm). Buckets
-//! that are full again are forgotten, and of more than [`MAX_KEYS`] the ones that are nearest to full, so that memory is
-//! bounded.
+//! Each key has a bucket of `threshold` tokens that refills evenly over the window (the generic cell rate algorithm).
+//! To bound memory, full buckets are removed, and above [`MAX_KEYS`] so are those closest to full.
 
 use std::{
     collections::HashMap,
@@ -19,9 +18,9 @@ use qd_logs_model::{
 use super::{condition, keep};
 use crate::Condition;
 
-/// Keys that are told apart at the most.
+/// The limit on tracked keys.
 pub const MAX_KEYS: usize = 100_000;
-/// Keys that get a counter of their own at the most.
+/// The limit on keys with their own counter.
 const MAX_KEY_COUNTERS: usize = 1000;
 
 /// The configuration of `throttle`.
@@ -54,14 +53,14 @@ impl TransformConfig for ThrottleConfig {
 
     fn build(&self, cx: Context) -> Result<Box<dyn Transform>, BuildError> {
         let window = Duration::try_from_secs_f64(self.window_secs)
-            .map_err(|e| BuildError::of("window_secs", format!("{}: {e}", self.window_secs)))?;
+            .map_err(|e| BuildError::at("window_secs", format!("{}: {e}", self.window_secs)))?;
         if self.threshold == 0 || window.is_zero() {
             return Err(BuildError::new("`threshold`, and `window_secs` must be non-zero"));
         }
         let interval = window / self.threshold;
         if interval.is_zero() {
             return Err(BuildError::new(
-                "`threshold` events in `window_secs` are more than one a nanosecond",
+                "`threshold` per `window_secs` must not exceed one event per nanosecond",
             ));
         }
         Ok(Box::new(Throttle {
@@ -72,7 +71,7 @@ impl TransformConfig for ThrottleConfig {
                 .as_deref()
                 .map(|t| Template::parse(t).map(|t| t.with_schema(&cx.globals.log_schema)))
                 .transpose()
-                .map_err(|e| BuildError::of("key_field", e.to_string()))?,
+                .map_err(|e| BuildError::at("key_field", e.to_string()))?,
             exclude: self
                 .exclude
                 .as_ref()
@@ -93,7 +92,7 @@ struct Throttle {
     exclude: Option<Condition>,
     per_key: bool,
     counted_keys: usize,
-    /// When each key's bucket is full again.
+    /// The time at which each key's bucket is full again.
     full_at: HashMap<Option<String>, Instant>,
     telemetry: Telemetry,
 }
@@ -105,7 +104,7 @@ impl Throttle {
             None => now,
         };
         let next = full + self.interval;
-        // The interval was rounded; half of one is less than a whole event.
+        // Allow half an interval for rounding, which is less than one event.
         if next > now + self.window + self.interval / 2 {
             return false;
         }
@@ -121,7 +120,7 @@ impl Throttle {
         true
     }
 
-    /// Makes room: buckets that are full, and if these are not enough the half that is nearest to it.
+    /// Removes full buckets and, if that is not enough, the half that is closest to full.
     fn forget(&mut self, now: Instant) {
         self.full_at.retain(|_, t| *t > now);
         if self.full_at.len() >= MAX_KEYS {

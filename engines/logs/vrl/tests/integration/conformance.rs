@@ -7,7 +7,7 @@ use qd_logs_model::{LogEvent, Value};
 use qd_logs_vrl::{Program, program::Options};
 use vrl::path::{OwnedTargetPath, parse_value_path};
 
-/// What a file asks for: comments at its head name the object, the result and paths that can't be written.
+/// Parses a test file, whose leading comments give the object, the result and the read-only paths.
 #[derive(Default)]
 struct Case {
     source: String,
@@ -121,7 +121,7 @@ fn run(text: &str) -> Result<(), String> {
     }
     let object: Value = match case.object.as_str() {
         "" => Value::Object(Default::default()),
-        o => serde_json::from_str(o).map_err(|e| format!("the object is no JSON: {e}"))?,
+        o => serde_json::from_str(o).map_err(|e| format!("the object is not valid JSON: {e}"))?,
     };
     let mut event = LogEvent::new(object);
     let want = wanted(case.result.trim());
@@ -138,7 +138,7 @@ fn run(text: &str) -> Result<(), String> {
     }
 }
 
-/// The complaint that VRL alone, without our engine, gives rise to.
+/// Returns the error from VRL alone, without our engine.
 fn plain_vrl(text: &str) -> Option<String> {
     use vrl::compiler::{
         CompileConfig, TargetValueRef, TimeZone, compile_with_external, runtime::Runtime, state::ExternalEnv,
@@ -212,7 +212,7 @@ fn vrl_s_programs() {
         let Err(e) = run(&text) else {
             continue;
         };
-        // The programs may be of another version than the library; what counts then is what the library says.
+        // The programs may target another VRL version. The linked library is then the reference.
         if plain_vrl(&text) == Some(e.clone()) {
             eprintln!("{}: VRL itself disagrees with its program: {e}", path.display());
             other += 1;

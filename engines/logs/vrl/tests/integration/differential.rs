@@ -1,5 +1,4 @@
-//! Programs of known shapes give what VRL gives: the same events with the same values, written the same, and what they
-//! leave to VRL is left untouched.
+//! The fast path produces the same events and serialization as VRL, and leaves unsupported events untouched.
 
 use std::sync::Arc;
 
@@ -280,7 +279,7 @@ fn common_lines_never_need_vrl() {
     }
 }
 
-/// How many cases each property is tried on: `PROPTEST_CASES`, else enough for every day.
+/// Returns the number of cases per property: `PROPTEST_CASES`, or a small default.
 fn cases() -> u32 {
     std::env::var("PROPTEST_CASES").map_or(1500, |n| n.parse().unwrap())
 }
@@ -328,7 +327,7 @@ proptest! {
             .filter(Value::is_object)
             .collect();
         if let (Some(plan), Some(docs)) = (Plan::recognise(&source), docs_of(&values)) {
-            // Values as they are after a way through text: floats may lose their last digit when text is read.
+            // Compare values after a round trip through text, since parsing may lose a float's last digit.
             let values: Vec<Value> = (0..docs.len()).map(|i| docs.value(i)).collect();
             compare(&source, &compiled(&source), &plan, &Rows::Docs(docs), &values);
         }

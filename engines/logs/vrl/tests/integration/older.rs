@@ -1,4 +1,4 @@
-//! Programs that an older VRL took.
+//! Programs that only an older VRL accepts.
 
 use qd_logs_model::{LogEvent, Value};
 use qd_logs_vrl::{Program, program::Options};
@@ -34,7 +34,7 @@ fn a_time_without_such_a_number_ends_the_program() {
 }
 
 #[test]
-fn what_this_vrl_takes_is_taken_as_it_says() {
+fn current_vrl_programs_are_unchanged() {
     for source in [
         r#".nanos = to_unix_timestamp!(parse_timestamp!(.time, "%+"), unit: "nanoseconds")"#,
         r#".nanos, .err = to_unix_timestamp(parse_timestamp!(.time, "%+"), unit: "nanoseconds")"#,
@@ -42,7 +42,7 @@ fn what_this_vrl_takes_is_taken_as_it_says() {
     ] {
         assert_eq!(compiled(source).warnings(), None, "{source}");
     }
-    // Other faults are told as they are.
+    // Other errors are reported unchanged.
     let fault = Program::compile(".x = to_unix_timestamp(.time) + nosuch()", &Options::default()).unwrap_err();
     assert!(fault.to_string().contains("nosuch"), "{fault}");
 }

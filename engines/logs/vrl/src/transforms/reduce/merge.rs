@@ -1,4 +1,4 @@
-//! How values of one field become one.
+//! Merge strategies for the values of one field.
 
 use std::collections::HashSet;
 
@@ -27,7 +27,7 @@ pub(super) enum Strategy {
     FlatUnique,
 }
 
-/// What values of one field have become so far.
+/// The merge state of one field.
 #[derive(Debug, Clone)]
 pub(super) enum Merger {
     First(Value),
@@ -94,7 +94,7 @@ fn insert_flat(v: Value, list: &mut Vec<Value>, known: &mut HashSet<Value>) {
 }
 
 impl Strategy {
-    /// The merger of a field whose first value this is.
+    /// Creates a merger from a field's first value.
     pub(super) fn begin(self, v: Value) -> Result<Merger, String> {
         let array = |v: Value| match v {
             Value::Array(a) => Ok(a),
@@ -133,8 +133,7 @@ impl Strategy {
 }
 
 impl Merger {
-    /// The merger of a field without a strategy: numbers are added, of times the first and the last are kept, of
-    /// anything else the first.
+    /// Creates the default merger: numbers are summed, timestamps keep the first and last, and others keep the first.
     pub(super) fn by_type(v: Value) -> Merger {
         match v {
             Value::Integer(_) | Value::Float(_) => Merger::Sum(v),
@@ -201,7 +200,7 @@ impl Merger {
         Ok(())
     }
 
-    /// Writes what the values have become; times give two fields, the second with `_end` after its name.
+    /// Inserts the merged value. Timestamps produce a second field with the suffix `_end`.
     pub(super) fn insert_into(self, path: &OwnedValuePath, root: &mut Value) {
         let value = match self {
             Merger::First(v) | Merger::LastNotNull(v) | Merger::Sum(v) | Merger::Max(v) | Merger::Min(v) => v,

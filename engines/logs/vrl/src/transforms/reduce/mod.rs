@@ -1,4 +1,4 @@
-//! `reduce`: merges log events that belong together.
+//! `reduce`: merges related log events into one.
 
 mod merge;
 
@@ -13,12 +13,12 @@ use qd_logs_model::{
 use vrl::path::{OwnedSegment, OwnedTargetPath, OwnedValuePath, PathPrefix};
 
 use self::merge::{Merger, Strategy};
-use super::{Seldom, condition, events, target_path};
+use super::{RateLimitedLog, condition, events, target_path};
 use crate::Condition;
 
-/// Groups that are open at the most; beyond, the older half is let out early.
+/// The limit on open groups. Above it, the older half is flushed early.
 const MAX_GROUPS: usize = 100_000;
-/// Bytes that open groups hold at the most, about; beyond, the older half is let out early.
+/// The limit on the estimated bytes in open groups. Above it, the older half is flushed early.
 const MAX_BYTES: usize = 256 << 20;
 
 /// The configuration of `reduce`.
@@ -59,13 +59,13 @@ impl TransformConfig for ReduceConfig {
 
     fn build(&self, cx: Context) -> Result<Box<dyn Transform>, BuildError> {
         if self.ends_when.is_some() && self.starts_when.is_some() {
-            return Err(BuildError::of(
+            return Err(BuildError::at(
                 "starts_when",
                 "only one of `ends_when` and `starts_when` can be provided",
             ));
         }
         if self.flush_period_ms.is_zero() {
-            return Err(BuildError::of(
+            return Err(BuildError::at(
                 "flush_period_ms",
                 "`flush_period_ms` must be greater than zero",
             ));
@@ -74,9 +74,9 @@ impl TransformConfig for ReduceConfig {
         for (text, s) in &self.merge_strategies {
             let key = "merge_strategies";
             let path =
-                target_path(text, key).map_err(|_| BuildError::of(key, format!("Could not parse path: `{text}`")))?;
+                target_path(text, key).map_err(|_| BuildError::at(key, format!("Could not parse path: `{text}`")))?;
             if path.path.segments.iter().any(|s| matches!(s, OwnedSegment::Index(_))) {
-                return Err(BuildError::of(
+                return Err(BuildError::at(
                     key,
                     format!("Merge strategies with indexes are currently not supported. Path: `{text}`"),
                 ));
@@ -99,7 +99,7 @@ impl TransformConfig for ReduceConfig {
             starts_when: when(&self.starts_when, "starts_when")?,
             groups: IndexMap::new(),
             bytes: 0,
-            say: Seldom::new(cx.log),
+            limited_log: RateLimitedLog::new(cx.log),
             telemetry: cx.telemetry,
         }))
     }
@@ -158,11 +158,11 @@ struct Reduce {
     starts_when: Option<Condition>,
     groups: IndexMap<Key, Group>,
     bytes: usize,
-    say: Seldom,
+    limited_log: RateLimitedLog,
     telemetry: Telemetry,
 }
 
-/// Values that are no objects with something in them, with their paths; lists are whole.
+/// Calls `leaf` for each value that is not a non-empty object. Arrays are not entered.
 fn leaves(v: &Value, path: &mut Vec<OwnedSegment>, leaf: &mut impl FnMut(&[OwnedSegment], &Value)) {
     match v {
         Value::Object(o) if !o.is_empty() || path.is_empty() => {
@@ -231,7 +231,7 @@ impl Reduce {
         group.finalizers.merge(finalizers.clone());
         for e in failures {
             self.telemetry.error("reduce_failed", "processing");
-            self.say.warn(|| format!("Failed to merge value. {e}"));
+            self.limited_log.warn(|| format!("Failed to merge value. {e}"));
         }
     }
 
@@ -268,7 +268,7 @@ impl Reduce {
         }
     }
 
-    /// Lets the older half out when too much is held.
+    /// Flushes the older half of the groups if a limit is exceeded.
     fn bound(&mut self, out: &mut TransformOut) {
         if self.groups.len() <= MAX_GROUPS && self.bytes <= MAX_BYTES {
             return;
@@ -278,8 +278,8 @@ impl Reduce {
         let (_, median, _) = times.select_nth_unstable(middle);
         let median = *median;
         self.telemetry.counter("reduce_early_flushes_total").add(1);
-        self.say
-            .warn(|| "too much is waiting to be merged; the older half of the groups was let out early".to_owned());
+        self.limited_log
+            .warn(|| "too many pending groups or bytes; flushed the older half of the groups early".to_owned());
         self.flush(out, |g| g.touched <= median);
     }
 

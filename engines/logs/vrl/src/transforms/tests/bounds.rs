@@ -1,9 +1,9 @@
-//! Transforms that remember keep within their bounds, however many keys come.
+//! Stateful transforms stay within their limits for any number of keys.
 
 use super::*;
 
-/// As many different keys as these transforms remember at the most.
-const MANY: usize = 100_000;
+/// The key limit of these transforms.
+const KEY_LIMIT: usize = 100_000;
 
 fn keys(range: std::ops::Range<usize>) -> Vec<Batch> {
     let numbers: Vec<usize> = range.collect();
@@ -23,29 +23,33 @@ fn throttle_forgets_the_oldest_of_too_many_keys() {
     let config = json!({"threshold": 1, "window_secs": 100_000, "key_field": "{{ k }}",
         "internal_metrics": {"emit_events_discarded_per_key": true}});
     let (mut t, cx) = build("throttle", config);
-    assert_eq!(passed(&mut t, keys(0..MANY)), MANY);
+    assert_eq!(passed(&mut t, keys(0..KEY_LIMIT)), KEY_LIMIT);
     assert_eq!(
         passed(&mut t, keys(0..2000)),
         0,
         "all are remembered while they are not too many"
     );
-    // Each that is discarded has a counter of its own, but no more than a thousand have.
+    // Each throttled key gets its own counter, up to 1,000.
     let counters = cx.telemetry.read();
     let counters = counters.iter().filter(|(n, ..)| *n == "events_discarded_total").count();
     assert!(counters <= 1000, "{counters}");
-    assert_eq!(passed(&mut t, keys(MANY..MANY + 1000)), 1000);
+    assert_eq!(passed(&mut t, keys(KEY_LIMIT..KEY_LIMIT + 1000)), 1000);
     assert_eq!(passed(&mut t, keys(0..1000)), 1000, "the oldest are forgotten");
-    assert_eq!(passed(&mut t, keys(MANY..MANY + 1000)), 0, "the newest are not");
+    assert_eq!(
+        passed(&mut t, keys(KEY_LIMIT..KEY_LIMIT + 1000)),
+        0,
+        "the newest are not"
+    );
 }
 
 #[test]
 fn reduce_lets_the_older_groups_out_when_they_are_too_many() {
     let (mut t, cx) = build("reduce", json!({"group_by": ["k"], "expire_after_ms": 100_000_000}));
-    assert_eq!(passed(&mut t, keys(0..MANY)), 0);
-    let early = passed(&mut t, keys(MANY..MANY + 1000));
-    assert!(early >= MANY / 3, "{early}");
+    assert_eq!(passed(&mut t, keys(0..KEY_LIMIT)), 0);
+    let early = passed(&mut t, keys(KEY_LIMIT..KEY_LIMIT + 1000));
+    assert!(early >= KEY_LIMIT / 3, "{early}");
     assert_eq!(count(&cx, "reduce_early_flushes_total"), 1);
-    assert_eq!(early + ended(&mut t).len(), MANY + 1000, "none is lost");
+    assert_eq!(early + ended(&mut t).len(), KEY_LIMIT + 1000, "none is lost");
 }
 
 #[test]
@@ -63,7 +67,7 @@ fn reduce_is_bounded_by_bytes_too() {
 }
 
 #[test]
-fn dedupe_remembers_as_many_as_it_was_told() {
+fn dedupe_respects_its_cache_size() {
     let (mut t, _) = build(
         "dedupe",
         json!({"fields": {"match": ["k"]}, "cache": {"num_events": 1000}}),
@@ -76,9 +80,9 @@ fn dedupe_remembers_as_many_as_it_was_told() {
 #[test]
 fn sample_counts_a_bounded_number_of_groups() {
     let (mut t, _) = build("sample", json!({"rate": 2, "group_by": "{{ k }}"}));
-    // The first of each group passes, the second does not; of more groups than it counts all are new again.
-    let first = passed(&mut t, keys(0..MANY));
+    // The first event of each group passes and the second does not. Exceeding the group limit resets all groups.
+    let first = passed(&mut t, keys(0..KEY_LIMIT));
     let again = passed(&mut t, keys(0..1000));
-    assert_eq!((first, again), (MANY, 0));
-    assert_eq!(passed(&mut t, keys(MANY..MANY + 1000)), 1000);
+    assert_eq!((first, again), (KEY_LIMIT, 0));
+    assert_eq!(passed(&mut t, keys(KEY_LIMIT..KEY_LIMIT + 1000)), 1000);
 }
