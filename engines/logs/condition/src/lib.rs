@@ -1,12 +1,12 @@
-//! Filters of logs as they are typed: in the shared language, or in VRL after `vrl:`.
+//! Compiles log filters, written in the shared filter language or in VRL after `vrl:`.
 //!
-//! A condition in VRL sees the fields of an entry by their names, and `.message`, `.timestamp`, `.level`, `.line` (all of its
-//! text) and `.file` where the log has no such fields itself. Where it fails on an entry, the entry does not match.
+//! A VRL condition sees an entry's fields by name. It also sees `.message`, `.timestamp`, `.level`, `.line` (the full
+//! text) and `.file`, unless the log has its own fields of those names. If it fails on an entry, that does not match.
 
 use std::sync::Arc;
 
 use qd_core::{
-    Now,
+    TimeContext,
     filter::{Diagnostic, Filter, Level, Span},
 };
 use qd_logs_model::{LogEvent, Value};
@@ -14,21 +14,21 @@ use qd_logs_view::{Entry, Predicate, SharedPredicate, field_json, from_filter, s
 use qd_logs_vrl::Condition;
 use serde_json::{Map, Value as Json};
 
-/// What a filter in VRL begins with.
+/// The prefix of a VRL filter.
 pub const VRL: &str = "vrl:";
 
-/// The program in a filter's text, when it is one, and the byte at which it begins.
+/// Returns the byte offset and source of the program if the filter is VRL.
 pub fn program(text: &str) -> Option<(usize, &str)> {
     let blanks = text.len() - text.trim_start().len();
     let rest = text.get(blanks..)?.strip_prefix(VRL)?;
     Some((blanks + VRL.len(), rest))
 }
 
-/// A filter of a text, and what is to be said about it all the same.
+/// Compiles a filter and returns it with any warnings.
 ///
 /// # Errors
-/// What is wrong with the text, with the places.
-pub fn compile(text: &str, now: &Now) -> Result<(SharedPredicate, Vec<Diagnostic>), Vec<Diagnostic>> {
+/// Diagnostics with their spans.
+pub fn compile(text: &str, now: &TimeContext) -> Result<(SharedPredicate, Vec<Diagnostic>), Vec<Diagnostic>> {
     if let Some((at, source)) = program(text) {
         return match condition(source) {
             Ok(found) => Ok((Arc::new(Vrl(found)), Vec::new())),
@@ -40,18 +40,18 @@ pub fn compile(text: &str, now: &Now) -> Result<(SharedPredicate, Vec<Diagnostic
     Ok((from_filter(filter), warnings))
 }
 
-/// The same for where there is no place to show.
+/// Compiles a filter for callers that cannot display spans.
 ///
 /// # Errors
-/// What is wrong with the text, in one sentence.
-pub fn predicate(text: &str, now: &Now) -> Result<SharedPredicate, String> {
+/// The first diagnostic as a message.
+pub fn predicate(text: &str, now: &TimeContext) -> Result<SharedPredicate, String> {
     compile(text, now).map(|(found, _)| found).map_err(|faults| {
         let first = faults.first().map(ToString::to_string).unwrap_or_default();
-        format!("bad filter: {first}")
+        format!("invalid filter: {first}")
     })
 }
 
-/// Compiles a condition. One that can fail (what is compared may be missing, or of another type) is not met where it does.
+/// Compiles a condition. A fallible one, such as a comparison with a missing field, is false where it fails.
 fn condition(source: &str) -> Result<Condition, String> {
     Condition::vrl(source).or_else(|first| {
         let careful = format!("({source}) ?? false");
@@ -62,7 +62,7 @@ fn condition(source: &str) -> Result<Condition, String> {
     })
 }
 
-/// VRL's words about a program as one sentence, with the place in the whole text, where the program begins at byte `at`.
+/// Converts VRL's rendered error to a one-line diagnostic. The program starts at byte `at` of `text`.
 fn located(words: &str, text: &str, at: usize) -> Diagnostic {
     let mut lines = words.lines();
     let head = lines.next().unwrap_or_default();
@@ -73,7 +73,7 @@ fn located(words: &str, text: &str, at: usize) -> Diagnostic {
     };
     let place = lines.by_ref().find_map(|line| line.split_once("\u{250c}\u{2500} :"));
     if let Some((row, column)) = place.and_then(|(_, p)| p.split_once(':')) {
-        // A filter is one line; of another, only its beginning is marked.
+        // Filters are normally one line. For errors on later lines, mark the start of the program.
         let column: usize = column.trim().parse().unwrap_or(1);
         let program = text.get(at..).unwrap_or_default();
         let inside = program.char_indices().nth(column.saturating_sub(1));
@@ -87,7 +87,7 @@ fn located(words: &str, text: &str, at: usize) -> Diagnostic {
         let marked = text.get(span.start..).unwrap_or_default().chars();
         let width: usize = marked.take(rest.len() - label.len()).map(char::len_utf8).sum();
         span.end = span.start + width;
-        // What is wrong there stands beside the carets, or below them.
+        // The label is beside or below the carets.
         let bare = |l: &str| {
             l.trim_matches(|c: char| c.is_whitespace() || c == '\u{2502}')
                 .to_owned()
@@ -107,8 +107,7 @@ fn located(words: &str, text: &str, at: usize) -> Diagnostic {
     }
 }
 
-/// A condition in VRL over the entries of a log: the fields by their names, and `.message`, `.timestamp`, `.level`, `.line`
-/// (all of its text) and `.file` where the log has no such fields itself.
+/// A VRL condition over log entries. The crate docs list the fields it sees.
 struct Vrl(Condition);
 
 impl Predicate for Vrl {
@@ -143,7 +142,7 @@ fn event(entry: &Entry<'_>) -> Value {
     event
 }
 
-/// Puts a field in its place: dots in its name are objects in objects. A name that would nest too deep stays whole.
+/// Inserts a field, nesting it at the dots in its name unless that would exceed the depth limit.
 fn insert(object: &mut Map<String, Json>, name: &str, value: Json) {
     if let Some((first, rest)) = name.split_once('.')
         && !first.is_empty()
@@ -161,8 +160,8 @@ mod tests {
     use super::*;
     use qd_core::Timestamp;
 
-    fn now() -> Now {
-        Now::utc(Timestamp(0))
+    fn now() -> TimeContext {
+        TimeContext::utc(Timestamp(0))
     }
 
     fn faults(text: &str) -> Vec<Diagnostic> {
@@ -182,14 +181,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_told_with_its_place() {
+    fn errors_have_spans() {
         let text = "vrl: .status >= ";
         let fault = faults(text).remove(0);
         assert_eq!(fault.span.start, text.trim_end().len(), "{fault:?}");
         assert!(fault.message.contains("unexpected end"), "{}", fault.message);
         let fault = faults("vrl: .a == nosuch(.b)").remove(0);
         assert_eq!((fault.span.start, fault.span.end), (11, 17), "{fault:?}");
-        // What is true or false is wanted, and nothing is written.
+        // A condition must return a boolean and must not write.
         assert!(faults("vrl: .status")[0].message.contains("boolean"));
         assert!(!faults("vrl: .a = 1; true").is_empty());
         assert!(!faults("vrl:").is_empty());
