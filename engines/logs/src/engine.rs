@@ -1,8 +1,7 @@
-//! The pipeline as an engine of the session: supervised, restarted when it fails, watched by panes.
+//! The pipeline as a supervised session engine, restarted on failure and displayed by panes.
 //!
-//! One life reads the configuration, starts the pipeline and lives until that ends or the session stops it. What its
-//! components have to say goes out as records; a configuration that changes is taken over while it runs, and one that
-//! cannot work leaves the old pipeline as it was and is told in the snapshot.
+//! Each run loads the configuration and runs the pipeline until it ends or is stopped. Component logs become records. A
+//! changed configuration is reloaded. If it is invalid, the old one stays active and the snapshot has the error.
 
 use std::{
     path::{Path, PathBuf},
@@ -21,33 +20,33 @@ use qd_logs_model::{InternalEvent, LogSchema};
 use tokio::{sync::broadcast::error::RecvError, task::JoinHandle, time::MissedTickBehavior};
 
 use crate::{
-    Changes, Error, Options, Pipeline, Plan, Snapshot, State, Tap, TapRequest, Tapped,
-    facade::{explain, full_catalog, refusals},
+    Changes, Error, Options, Pipeline, Plan, Snapshot, State, Tap, TapEvent, TapRequest,
+    facade::{explain, full_catalog, load_errors},
 };
 
-/// How often the snapshot of a pipeline with a pane is taken.
-const PACE: Duration = Duration::from_secs(1);
-/// How often the files of a configuration are looked at.
-const WATCH: Duration = Duration::from_secs(1);
+/// The interval between snapshots.
+const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval at which configuration files are checked for changes.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Where a configuration comes from.
+/// The source of a configuration.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Origin {
-    /// Files, directories and patterns, as `qd logs run` takes them. They are watched: a change is a reload.
+    /// Files, directories and globs, as for `qd logs run`. A change triggers a reload.
     Files(Vec<ConfigPath>),
-    /// A text of the program's own.
+    /// A built-in configuration.
     Text {
         /// Its name in messages.
         name: String,
         /// The text.
         text: String,
-        /// Its language.
+        /// Its format.
         format: Format,
     },
 }
 
 impl Origin {
-    /// What it is called in a title.
+    /// Returns the name to show in titles.
     pub fn name(&self) -> String {
         match self {
             Origin::Files(paths) => {
@@ -60,7 +59,7 @@ impl Origin {
         }
     }
 
-    /// When each file was changed last; of a directory, every file in it.
+    /// Returns the modification time and size of each file, including those in directories.
     fn stamps(&self) -> Vec<(PathBuf, Option<SystemTime>, u64)> {
         fn stamp(path: &Path, depth: usize, out: &mut Vec<(PathBuf, Option<SystemTime>, u64)>) {
             let meta = std::fs::metadata(path).ok();
@@ -86,7 +85,7 @@ impl Origin {
         out
     }
 
-    fn plan(&self, options: &LoadOptions, directory: Option<&Path>) -> Result<Read, Error> {
+    fn plan(&self, options: &LoadOptions, directory: Option<&Path>) -> Result<LoadedPlan, Error> {
         let loaded = match self {
             Origin::Files(paths) => load(paths, options),
             Origin::Text { name, text, format } => load_text(name, text, *format, options),
@@ -96,7 +95,7 @@ impl Origin {
             Error::Config(vec![ConfigError::new(places.join("\n"))])
         };
         let catalog = full_catalog();
-        let mut loaded = loaded.map_err(|e| refused(&e.files, &refusals(&e, &catalog)))?;
+        let mut loaded = loaded.map_err(|e| refused(&e.files, &load_errors(&e, &catalog)))?;
         if let Some(directory) = directory {
             loaded
                 .config
@@ -105,7 +104,7 @@ impl Origin {
         }
         let plan = Plan::new(&loaded.config, &catalog).map_err(|e| refused(&loaded.files, &e))?;
         let odd = loaded.warnings.iter().chain(&plan.warnings);
-        Ok(Read {
+        Ok(LoadedPlan {
             odd: odd.map(|w| loaded.files.render(w)).collect(),
             plan,
             files: loaded.files,
@@ -113,16 +112,15 @@ impl Origin {
     }
 }
 
-/// A configuration that was read.
-struct Read {
+struct LoadedPlan {
     plan: Plan,
-    /// What is odd about it.
+    /// Rendered warnings.
     odd: Vec<String>,
-    /// For the places of what goes wrong later.
+    /// The source files, for rendering later errors.
     files: Files,
 }
 
-impl Read {
+impl LoadedPlan {
     fn explained(plan: &Plan, files: &Files, error: &Error) -> Error {
         Error::Config(vec![ConfigError::new(
             explain(error, plan, files).trim_end().to_owned(),
@@ -130,47 +128,47 @@ impl Read {
     }
 }
 
-/// What the engine is started with.
+/// The engine's startup settings.
 #[derive(Debug, Clone)]
 pub struct EngineConfig {
-    /// Where the configuration comes from.
+    /// The source of the configuration.
     pub origin: Origin,
-    /// How it is read.
+    /// The options for loading it.
     pub load: LoadOptions,
-    /// How long a stop waits for sinks; what is left then is counted as lost.
+    /// The shutdown timeout. Events that sinks still hold afterwards are counted as lost.
     pub deadline: Duration,
 }
 
-/// What the engine can be asked.
+/// A command to the engine.
 #[derive(Debug)]
 pub enum Command {
-    /// Read the configuration again and take over what has changed.
+    /// Reload the configuration.
     Reload,
-    /// Look at events as they pass.
+    /// Open a tap on passing events.
     Tap(TapRequest),
 }
 
-/// What it answers.
+/// The reply to a [`Command`].
 #[derive(Debug)]
 pub enum Reply {
-    /// What a reload changed, or why it did not; the old pipeline runs on then.
+    /// The changes of a reload, or its error. After an error the old configuration stays active.
     Reloaded(Result<Changes, String>),
-    /// The look that was asked for.
+    /// The requested tap.
     Tap(Tap),
 }
 
-/// What panes see.
+/// The engine state that panes display.
 #[derive(Debug, Clone, Default)]
 pub struct EngineView {
-    /// The pipeline's numbers.
+    /// The pipeline's metrics.
     pub pipeline: Arc<Snapshot>,
-    /// What is odd about the configuration, with places.
+    /// Configuration warnings, with source locations.
     pub warnings: Vec<String>,
-    /// Why the newest configuration was not taken over.
+    /// The error of the last reload, if it failed.
     pub problem: Option<String>,
-    /// Whether a reload goes on.
+    /// Whether a reload is in progress.
     pub reloading: bool,
-    /// What components said that could not be kept for the records.
+    /// The number of component log messages missed because the engine lagged.
     pub unheard: u64,
 }
 
@@ -197,29 +195,29 @@ impl EngineView {
 #[derive(Debug)]
 pub struct LogsEngine;
 
-/// Ends a pipeline that nobody holds any more: the engine was aborted, or panicked.
-struct EndOnDrop(Pipeline, tokio::runtime::Handle);
+/// Stops the pipeline if the engine is aborted or panics.
+struct StopOnDrop(Pipeline, tokio::runtime::Handle);
 
-impl Drop for EndOnDrop {
+impl Drop for StopOnDrop {
     fn drop(&mut self) {
         let pipeline = self.0.clone();
         self.1.spawn(async move { pipeline.stop_within(Duration::ZERO).await });
     }
 }
 
-/// A reload that goes on, and who waits for it.
-struct Reloading {
+/// A reload in progress, and the requester to reply to.
+struct ReloadTask {
     task: JoinHandle<(Result<Changes, String>, Vec<String>)>,
     asked: Option<ReplyTo<Reply>>,
 }
 
-impl Reloading {
+impl ReloadTask {
     fn begin(
         config: &EngineConfig,
         directory: Option<PathBuf>,
         pipeline: &Pipeline,
         asked: Option<ReplyTo<Reply>>,
-    ) -> Reloading {
+    ) -> ReloadTask {
         let (config, pipeline) = (config.clone(), pipeline.clone());
         let task = tokio::spawn(async move {
             match plan(config, directory).await {
@@ -231,22 +229,22 @@ impl Reloading {
                 Err(e) => (Err(e.to_string()), Vec::new()),
             }
         });
-        Reloading { task, asked }
+        ReloadTask { task, asked }
     }
 }
 
-/// Reading compiles programs, which takes its time.
-async fn plan(config: EngineConfig, directory: Option<PathBuf>) -> Result<Read, Error> {
+/// Loads the plan on a blocking thread, since compiling programs is slow.
+async fn plan(config: EngineConfig, directory: Option<PathBuf>) -> Result<LoadedPlan, Error> {
     let work = move || config.origin.plan(&config.load, directory.as_deref());
     match tokio::task::spawn_blocking(work).await {
         Ok(result) => result,
         Err(e) => Err(Error::Config(vec![ConfigError::new(format!(
-            "the configuration could not be read: {e}"
+            "cannot load the configuration: {e}"
         ))])),
     }
 }
 
-fn say(cx: &Context<LogsEngine>, event: InternalEvent) {
+fn forward_log(cx: &Context<LogsEngine>, event: InternalEvent) {
     let mut record = cx.record(event.severity);
     if !event.component.is_empty() {
         record = record.field("component", event.component.to_string());
@@ -257,9 +255,9 @@ fn say(cx: &Context<LogsEngine>, event: InternalEvent) {
     cx.records().offer(record.body(event.message).finish());
 }
 
-/// An event that passed, as a record: what filters of the console look at. Its source is the output it came from; fields
-/// have dotted names, `message` is the body.
-pub fn record_of(tapped: &Tapped) -> Record {
+/// Converts a tapped event to a record for the console's filters. The record's source is the tapped output, nested
+/// fields get dotted names, and `message` is the body.
+pub fn record_of(tapped: &TapEvent) -> Record {
     let at = Instant {
         wall: Timestamp(tapped.time.timestamp_nanos_opt().unwrap_or(0)),
         mono: Mono::default(),
@@ -274,12 +272,12 @@ fn health(view: &EngineView) -> Health {
         return Health::failing(format!("{} failed", c.id));
     }
     if let Some(problem) = &view.problem {
-        return Health::degraded(format!("the changed configuration was not taken over: {problem}"));
+        return Health::degraded(format!("reload failed: {problem}"));
     }
     let lost: u64 = components.iter().map(|c| c.lost).sum();
     let full: u64 = components.iter().filter_map(|c| c.buffer).map(|b| b.dropped).sum();
     if lost + full > 0 {
-        return Health::degraded(format!("{} events were lost, {full} by full buffers", lost + full));
+        return Health::degraded(format!("{} events lost ({full} dropped by full buffers)", lost + full));
     }
     Health::healthy()
 }
@@ -294,7 +292,7 @@ impl Engine for LogsEngine {
 
     fn schema() -> Schema {
         Schema::records()
-            .with("component", FieldType::Keyword, "the component that says it")
+            .with("component", FieldType::Keyword, "the component that logged the record")
             .open()
     }
 
@@ -310,23 +308,23 @@ impl LogsEngine {
     /// If the configuration is invalid or the pipeline fails.
     pub async fn run_in(directory: Option<PathBuf>, config: EngineConfig, mut cx: Context<Self>) -> Result<(), Error> {
         let mut stamps = config.origin.stamps();
-        let Read {
+        let LoadedPlan {
             plan,
             odd: warnings,
             files,
         } = plan(config.clone(), directory.clone()).await?;
         let options = Options {
             shutdown_deadline: config.deadline,
-            snapshot_every: PACE,
+            snapshot_every: SNAPSHOT_INTERVAL,
             ..Options::default()
         };
-        let mut said = options.log.listen();
+        let mut events = options.log.subscribe();
         let pipeline = match Pipeline::start(plan.clone(), options).await {
             Ok(p) => p,
-            Err(e) => return Err(Read::explained(&plan, &files, &e)),
+            Err(e) => return Err(LoadedPlan::explained(&plan, &files, &e)),
         };
         drop((plan, files));
-        let _end = EndOnDrop(pipeline.clone(), cx.runtime().clone());
+        let _end = StopOnDrop(pipeline.clone(), cx.runtime().clone());
         let mut view = EngineView {
             pipeline: pipeline.snapshot(),
             warnings,
@@ -337,7 +335,7 @@ impl LogsEngine {
             records.for_each(|r| cx.records().offer(r));
         };
         if !view.warnings.is_empty() {
-            // Whoever starts an engine can subscribe only afterwards, and may not have got that far yet.
+            // The caller can subscribe only after starting the engine, so give it time to do so.
             let records = cx.records();
             let _ = tokio::time::timeout(Duration::from_secs(1), records.wanted()).await;
         }
@@ -348,9 +346,9 @@ impl LogsEngine {
         let mut changed = snapshots.watch();
         let ended = pipeline.clone();
         let mut ended = std::pin::pin!(async move { ended.wait().await });
-        let mut look = tokio::time::interval(WATCH);
+        let mut look = tokio::time::interval(POLL_INTERVAL);
         look.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut reloading: Option<Reloading> = None;
+        let mut reloading: Option<ReloadTask> = None;
         loop {
             let idle = reloading.is_none();
             let reloaded = async {
@@ -373,8 +371,8 @@ impl LogsEngine {
                     cx.set_health(health(&view));
                     cx.publish(view.clone());
                 }
-                event = said.recv() => match event {
-                    Ok(event) => say(&cx, event),
+                event = events.recv() => match event {
+                    Ok(event) => forward_log(&cx, event),
                     Err(RecvError::Lagged(n)) => view.unheard += n,
                     Err(RecvError::Closed) => {}
                 },
@@ -401,7 +399,7 @@ impl LogsEngine {
                     let now = config.origin.stamps();
                     if now != stamps {
                         stamps = now;
-                        reloading = Some(Reloading::begin(&config, directory.clone(), &pipeline, None));
+                        reloading = Some(ReloadTask::begin(&config, directory.clone(), &pipeline, None));
                         view.reloading = true;
                         cx.publish(view.clone());
                     }
@@ -414,10 +412,10 @@ impl LogsEngine {
                     Some(Request { command: Command::Tap(request), reply }) => reply.send(Reply::Tap(pipeline.tap(request))),
                     Some(Request { command: Command::Reload, reply }) => {
                         if reloading.is_some() {
-                            reply.send(Reply::Reloaded(Err("a reload goes on already".to_owned())));
+                            reply.send(Reply::Reloaded(Err("a reload is already in progress".to_owned())));
                         } else {
                             stamps = config.origin.stamps();
-                            reloading = Some(Reloading::begin(&config, directory.clone(), &pipeline, Some(reply)));
+                            reloading = Some(ReloadTask::begin(&config, directory.clone(), &pipeline, Some(reply)));
                             view.reloading = true;
                             cx.publish(view.clone());
                         }

@@ -1,4 +1,4 @@
-//! What can go wrong with a pipeline.
+//! Pipeline errors and the shutdown report.
 
 use std::time::Duration;
 
@@ -7,18 +7,18 @@ use qd_logs_model::BuildError;
 
 use crate::buffer::BufferError;
 
-/// Why a pipeline did not start, did not change, or ended.
+/// A failure to start, reload or run a pipeline.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The configuration cannot work.
+    /// The configuration is invalid.
     #[error("{}", sentence(.0))]
     Config(Vec<ConfigError>),
-    /// A component could not be made.
-    #[error("component `{component}` could not be built: {error}")]
+    /// A component could not be built.
+    #[error("cannot build component `{component}`: {error}")]
     Build {
         /// Its id.
         component: String,
-        /// Why.
+        /// The cause.
         error: BuildError,
     },
     /// An enrichment table could not be loaded.
@@ -26,23 +26,23 @@ pub enum Error {
     Table {
         /// Its name.
         table: String,
-        /// What is wrong, with the file.
+        /// The cause, including the file name.
         reason: String,
     },
     /// A buffer could not be opened.
-    #[error("the buffer of sink `{component}` could not be opened: {error}")]
+    #[error("cannot open the buffer of sink `{component}`: {error}")]
     Buffer {
         /// The sink's id.
         component: String,
-        /// Why.
+        /// The cause.
         error: BufferError,
     },
-    /// The receiver of a sink is not there, and `healthchecks.require_healthy` asks for it.
+    /// A sink's health check failed and `healthchecks.require_healthy` is set.
     #[error("the health check of sink `{component}` failed: {reason}")]
     Unhealthy {
         /// The sink's id.
         component: String,
-        /// What the check said.
+        /// The check's error.
         reason: String,
     },
     /// A component ended with an error.
@@ -50,7 +50,7 @@ pub enum Error {
     Failed {
         /// Its id.
         component: String,
-        /// What it said.
+        /// The component's error.
         reason: String,
     },
     /// A component's code panicked.
@@ -61,12 +61,12 @@ pub enum Error {
         /// The panic's message.
         reason: String,
     },
-    /// A change failed when parts of the old pipeline had been stopped already, and they could not be started again.
-    #[error("the change failed ({change}), and the pipeline before it could not be restored: {restore}")]
+    /// A reload failed after old components had stopped, and they could not be restarted.
+    #[error("reload failed ({change}), and the previous pipeline could not be restored: {restore}")]
     NotRestored {
-        /// Why the change failed.
+        /// The reload's error.
         change: Box<Error>,
-        /// Why the old component did not start again.
+        /// The error from restarting the old component.
         restore: Box<Error>,
     },
     /// The pipeline stops or has stopped.
@@ -76,28 +76,28 @@ pub enum Error {
 
 fn sentence(errors: &[ConfigError]) -> String {
     match errors {
-        [] => "the configuration cannot work".to_owned(),
+        [] => "invalid configuration".to_owned(),
         [one] => one.to_string(),
         [first, rest @ ..] => format!("{first} (and {} more)", rest.len()),
     }
 }
 
-/// What a stop left behind.
+/// The outcome of a shutdown.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StopReport {
-    /// Components that did not end before the deadline, in the order of the data.
+    /// Components still running at the deadline, sources first.
     pub late: Vec<String>,
-    /// By sink: events that it had taken and not finished, or that were in its memory buffer, when the deadline passed.
-    /// Sources that can resume read them again; of others they are lost.
+    /// By sink, the events in flight or in its memory buffer at the deadline. Sources that can resume read them again;
+    /// otherwise they are lost.
     pub lost: Vec<(String, u64)>,
     /// By sink: events that stay in its disk buffer for the next start.
     pub kept: Vec<(String, u64)>,
-    /// How long it took.
+    /// The duration of the shutdown.
     pub took: Duration,
 }
 
 impl StopReport {
-    /// Events lost in all.
+    /// Returns the total of lost events.
     pub fn lost_events(&self) -> u64 {
         self.lost.iter().map(|(_, n)| n).sum()
     }

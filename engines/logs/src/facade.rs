@@ -1,11 +1,14 @@
-//! What the command line asks for: everything from files to findings, drawings and runs.
+//! Entry points for the command line: validate, graph, test and run configuration files.
 
 use std::{fmt::Write, sync::Arc};
 
-use qd_logs_config::{ConfigError, ConfigPath, Files, LoadFailed, LoadOptions, Loaded, load};
+use qd_logs_config::{ConfigError, ConfigPath, Files, LoadError, LoadOptions, LoadedConfig, load};
 use qd_logs_model::Catalog;
 
 use crate::{Error, Options, Pipeline, Plan, TestResult, run_tests};
+
+#[allow(deprecated)]
+pub use crate::compat::{Drawing, refusals};
 
 /// Every component that is compiled in.
 pub fn full_catalog() -> Catalog {
@@ -19,22 +22,22 @@ pub fn full_catalog() -> Catalog {
     all
 }
 
-/// What was found about files.
+/// The diagnostics for a set of configuration files.
 #[derive(Debug, Clone, Default)]
 pub struct Report {
-    /// What is wrong, each with its place and the line, for a terminal or a file.
+    /// Errors, rendered with location and source line.
     pub errors: Vec<String>,
-    /// What is odd.
+    /// Warnings, rendered likewise.
     pub warnings: Vec<String>,
 }
 
 impl Report {
-    /// Whether nothing is wrong.
+    /// Returns whether there are no errors.
     pub fn is_valid(&self) -> bool {
         self.errors.is_empty()
     }
 
-    fn of(files: &Files, errors: &[ConfigError]) -> Report {
+    fn new(files: &Files, errors: &[ConfigError]) -> Report {
         Report {
             errors: errors.iter().map(|e| files.render(e)).collect(),
             warnings: Vec::new(),
@@ -42,17 +45,17 @@ impl Report {
     }
 }
 
-/// Reads files and makes a plan of them.
+/// Loads files and builds a plan.
 ///
 /// # Errors
-/// All that is wrong with them.
-pub fn plan(paths: &[ConfigPath], options: &LoadOptions, catalog: &Catalog) -> Result<(Plan, Loaded), Report> {
-    let loaded = load(paths, options).map_err(|e| Report::of(&e.files, &refusals(&e, catalog)))?;
-    let plan = Plan::new(&loaded.config, catalog).map_err(|e| Report::of(&loaded.files, &e))?;
+/// All configuration errors.
+pub fn plan(paths: &[ConfigPath], options: &LoadOptions, catalog: &Catalog) -> Result<(Plan, LoadedConfig), Report> {
+    let loaded = load(paths, options).map_err(|e| Report::new(&e.files, &load_errors(&e, catalog)))?;
+    let plan = Plan::new(&loaded.config, catalog).map_err(|e| Report::new(&loaded.files, &e))?;
     Ok((plan, loaded))
 }
 
-/// Why a plan does not run, with the place in its files where there is one.
+/// Renders a pipeline error, with its location in the configuration if it has one.
 pub fn explain(error: &Error, plan: &Plan, files: &Files) -> String {
     match error {
         Error::Build { component, error } => files.render(&plan.place(component, error)),
@@ -64,15 +67,14 @@ pub fn explain(error: &Error, plan: &Plan, files: &Files) -> String {
     }
 }
 
-/// Everything that is wrong with files that were refused: besides what kept them from being read, the types in them that
-/// are not here.
-pub fn refusals(failed: &LoadFailed, catalog: &Catalog) -> Vec<ConfigError> {
+/// Returns the errors of a failed load, plus any unknown component types in the part that was read.
+pub fn load_errors(failed: &LoadError, catalog: &Catalog) -> Vec<ConfigError> {
     let mut all = failed.errors.clone();
-    all.extend(crate::plan::strangers(&failed.config, catalog));
+    all.extend(crate::plan::unknown_types(&failed.config, catalog));
     qd_logs_config::limit_errors(all)
 }
 
-/// Whether a pipeline could be made of files, without touching anything but them.
+/// Validates configuration files without building any component.
 pub fn validate(paths: &[ConfigPath], options: &LoadOptions, catalog: &Catalog) -> Report {
     match plan(paths, options, catalog) {
         Ok((plan, loaded)) => Report {
@@ -88,10 +90,10 @@ pub fn validate(paths: &[ConfigPath], options: &LoadOptions, catalog: &Catalog) 
     }
 }
 
-/// Reads files and starts what they say.
+/// Loads files and starts the pipeline.
 ///
 /// # Errors
-/// The sentences of what is wrong with the files, or of what kept a component from starting.
+/// Configuration errors, or a component's failure to start.
 pub async fn run(
     paths: &[ConfigPath],
     options: &LoadOptions,
@@ -106,30 +108,30 @@ pub async fn run(
     Pipeline::start(plan, pipeline).await.map_err(failed)
 }
 
-/// Runs the unit tests in files.
+/// Runs the unit tests in configuration files.
 ///
 /// # Errors
-/// What is wrong with the files themselves.
+/// Configuration errors.
 pub fn test(paths: &[ConfigPath], options: &LoadOptions, catalog: &Catalog) -> Result<Vec<TestResult>, Report> {
     let options = LoadOptions {
         allow_empty: true,
         ..options.clone()
     };
-    let loaded = load(paths, &options).map_err(|e| Report::of(&e.files, &e.errors))?;
-    run_tests(&loaded.config, catalog).map_err(|e| Report::of(&loaded.files, &e))
+    let loaded = load(paths, &options).map_err(|e| Report::new(&e.files, &e.errors))?;
+    run_tests(&loaded.config, catalog).map_err(|e| Report::new(&loaded.files, &e))
 }
 
-/// The language of a drawing.
+/// The output format of [`graph`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Drawing {
+pub enum GraphFormat {
     /// Graphviz.
     Dot,
     /// Mermaid.
     Mermaid,
 }
 
-/// Draws a plan.
-pub fn graph(plan: &Plan, drawing: Drawing) -> String {
+/// Renders a plan's topology.
+pub fn graph(plan: &Plan, drawing: GraphFormat) -> String {
     let nodes: Vec<(&Arc<str>, &str, &str)> = plan
         .sources
         .iter()
@@ -152,7 +154,7 @@ pub fn graph(plan: &Plan, drawing: Drawing) -> String {
     let mut out = String::new();
     // Writing to a string cannot fail.
     let _always_ok = match drawing {
-        Drawing::Dot => (|| {
+        GraphFormat::Dot => (|| {
             writeln!(out, "digraph {{")?;
             for (id, _, role) in &nodes {
                 let shape = match *role {
@@ -171,7 +173,7 @@ pub fn graph(plan: &Plan, drawing: Drawing) -> String {
             }
             writeln!(out, "}}")
         })(),
-        Drawing::Mermaid => (|| {
+        GraphFormat::Mermaid => (|| {
             writeln!(out, "flowchart TD;")?;
             let at = |id: &Arc<str>| nodes.iter().position(|(n, ..)| *n == id).unwrap_or(0);
             let text = |s: &str| s.replace('"', "#quot;");

@@ -1,9 +1,8 @@
-//! The wiring: which output feeds whom, and the one call in which a batch goes through all transforms up to the buffers.
+//! The runtime topology, which passes a batch through all transforms to the buffers in one call.
 //!
-//! A [`Graph`] is read-locked while a batch goes through it, which takes as long as the transforms take and never waits;
-//! batches for sinks come out as a list and are put into the buffers afterwards, without the lock. So a reload that holds
-//! the write lock stands between two batches of every source. Transforms run one batch at a time each; batches of one
-//! source stay in order, those of several sources (and of a transform's timer) have no order among them.
+//! A [`Graph`] is read-locked while transforms process a batch, which never waits. Output for sinks is collected and
+//! sent to the buffers after the lock is released. A reload holds the write lock, so it always falls between batches.
+//! Each transform runs one batch at a time. Order is preserved per source, but not across sources and transform timers.
 
 use std::{
     collections::HashMap,
@@ -18,29 +17,29 @@ use smallvec::SmallVec;
 
 use crate::{
     buffer::{BufferIn, estimate},
-    meter::{Busy, PortMeter, Received},
+    meter::{InputMeter, PortMeter, Utilization},
 };
 
-/// Batches on their way into buffers.
-pub(crate) type Pending = SmallVec<[(Arc<BufferIn>, Batch); 4]>;
+/// Batches not yet sent to their buffers.
+pub(crate) type PendingBatches = SmallVec<[(Arc<BufferIn>, Batch); 4]>;
 
-/// What a walk through the graph brought.
+/// The result of passing a batch through the graph.
 #[derive(Default)]
-pub(crate) struct Walked {
-    pub(crate) pending: Pending,
+pub(crate) struct Traversal {
+    pub(crate) pending: PendingBatches,
     /// The transform that panicked, with its message.
     pub(crate) panicked: Option<(Arc<str>, String)>,
 }
 
-/// A transform that runs.
+/// A running transform.
 pub(crate) struct TransformNode {
     pub(crate) id: Arc<str>,
     /// `None` when it has finished.
     cell: Mutex<Option<Box<dyn Transform>>>,
     pub(crate) takes: InputKinds,
     pub(crate) tick_every: Option<Duration>,
-    pub(crate) received: Received,
-    pub(crate) busy: Busy,
+    pub(crate) received: InputMeter,
+    pub(crate) busy: Utilization,
     pub(crate) ports: Vec<Arc<PortMeter>>,
     pub(crate) telemetry: Telemetry,
 }
@@ -58,8 +57,8 @@ impl TransformNode {
             tick_every: transform.tick_every(),
             cell: Mutex::new(Some(transform)),
             takes,
-            received: Received::new(&telemetry),
-            busy: Busy::new(&telemetry),
+            received: InputMeter::new(&telemetry),
+            busy: Utilization::new(&telemetry),
             ports,
             telemetry,
         }
@@ -69,7 +68,7 @@ impl TransformNode {
         self.cell.lock().is_none()
     }
 
-    /// Runs code of the transform; a panic comes back as its message, and the transform is gone.
+    /// Calls the transform. On a panic, drops the transform and returns the message.
     fn run(&self, work: impl FnOnce(&mut dyn Transform, &mut TransformOut)) -> Result<TransformOut, String> {
         let mut out = TransformOut::default();
         let mut cell = self.cell.lock();
@@ -98,7 +97,7 @@ pub(crate) fn panic_text(payload: &(dyn std::any::Any + Send)) -> String {
     }
 }
 
-/// Where an output leads.
+/// A consumer of an output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Edge {
     /// An index into the transforms.
@@ -113,33 +112,30 @@ pub(crate) struct Port {
     pub(crate) edges: SmallVec<[Edge; 2]>,
 }
 
-/// A source's place in the graph.
 pub(crate) struct SourceEntry {
     pub(crate) ports: Vec<Port>,
     pub(crate) live: bool,
 }
 
-/// A transform's place in the graph.
 pub(crate) struct TransformEntry {
     pub(crate) node: Arc<TransformNode>,
     pub(crate) ports: Vec<Port>,
 }
 
-/// A sink's place in the graph.
 pub(crate) struct SinkEntry {
     pub(crate) id: Arc<str>,
     pub(crate) takes: InputKinds,
     pub(crate) telemetry: Telemetry,
-    /// `None` once nothing can come any more: then the sink reads the end.
+    /// `None` once no live input remains, which ends the sink's input.
     pub(crate) entry: Option<Arc<BufferIn>>,
 }
 
-/// The wiring.
+/// The runtime topology.
 #[derive(Default)]
 pub(crate) struct Graph {
-    /// By the number of the source's run.
+    /// Keyed by the source's run ID.
     pub(crate) sources: HashMap<u64, SourceEntry>,
-    /// Each after those it reads from.
+    /// In topological order.
     pub(crate) transforms: Vec<TransformEntry>,
     pub(crate) sinks: Vec<SinkEntry>,
 }
@@ -148,42 +144,48 @@ type Work = SmallVec<[(Edge, Batch); 8]>;
 
 impl Graph {
     /// Takes a batch from a source through all transforms.
-    pub(crate) fn enter(&self, run: u64, port: usize, batch: Batch) -> Walked {
-        let mut walked = Walked::default();
+    pub(crate) fn enter(&self, run: u64, port: usize, batch: Batch) -> Traversal {
+        let mut traversal = Traversal::default();
         if let Some(port) = self.sources.get(&run).and_then(|s| s.ports.get(port)) {
             let mut work = Work::new();
             port.meter.count(&batch, estimate(&batch));
             spread(port, batch, &mut work);
-            self.work_off(work, &mut walked);
+            self.work_off(work, &mut traversal);
         }
-        walked
+        traversal
     }
 
-    /// Lets time pass for a transform.
-    pub(crate) fn tick(&self, node: &Arc<TransformNode>) -> Walked {
-        let mut walked = Walked::default();
+    /// Runs a transform's timer tick.
+    pub(crate) fn tick(&self, node: &Arc<TransformNode>) -> Traversal {
+        let mut traversal = Traversal::default();
         if let Some(at) = self.transforms.iter().position(|t| Arc::ptr_eq(&t.node, node)) {
-            self.drive(at, &mut walked, |t, out| t.tick(Instant::now(), out));
+            self.drive(at, &mut traversal, |t, out| t.tick(Instant::now(), out));
         }
-        walked
+        traversal
     }
 
-    /// Ends a transform: what it holds comes out, and it takes nothing more.
-    pub(crate) fn finish(&self, at: usize, walked: &mut Walked) {
-        self.drive(at, walked, |t, out| t.finish(out));
+    /// Flushes a transform and drops it.
+    pub(crate) fn finish(&self, at: usize, traversal: &mut Traversal) {
+        self.drive(at, traversal, |t, out| t.finish(out));
         if let Some(entry) = self.transforms.get(at) {
             *entry.node.cell.lock() = None;
         }
     }
 
-    fn drive(&self, at: usize, walked: &mut Walked, work: impl FnOnce(&mut dyn Transform, &mut TransformOut)) {
+    fn drive(&self, at: usize, traversal: &mut Traversal, work: impl FnOnce(&mut dyn Transform, &mut TransformOut)) {
         let Some(entry) = self.transforms.get(at) else { return };
         let mut todo = Work::new();
-        self.take(entry, entry.node.run(work), &mut todo, walked);
-        self.work_off(todo, walked);
+        self.take(entry, entry.node.run(work), &mut todo, traversal);
+        self.work_off(todo, traversal);
     }
 
-    fn take(&self, entry: &TransformEntry, result: Result<TransformOut, String>, work: &mut Work, walked: &mut Walked) {
+    fn take(
+        &self,
+        entry: &TransformEntry,
+        result: Result<TransformOut, String>,
+        work: &mut Work,
+        traversal: &mut Traversal,
+    ) {
         match result {
             Ok(out) => {
                 for (port, batch) in &out.0 {
@@ -191,18 +193,18 @@ impl Graph {
                         port.meter.count(batch, estimate(batch));
                     }
                 }
-                // The work list is a stack: what shall go first is put on it last.
+                // The work list is a stack, so push in reverse order.
                 for (port, batch) in out.0.into_iter().rev() {
                     if let Some(port) = entry.ports.get(port) {
                         spread(port, batch, work);
                     }
                 }
             }
-            Err(message) => walked.panicked = Some((entry.node.id.clone(), message)),
+            Err(message) => traversal.panicked = Some((entry.node.id.clone(), message)),
         }
     }
 
-    fn work_off(&self, mut work: Work, walked: &mut Walked) {
+    fn work_off(&self, mut work: Work, traversal: &mut Traversal) {
         while let Some((edge, batch)) = work.pop() {
             match edge {
                 Edge::Transform(at) => {
@@ -214,22 +216,22 @@ impl Graph {
                     }
                     node.received.count(batch.len(), estimate(&batch));
                     let result = node.run(|t, out| t.transform(batch, out));
-                    self.take(entry, result, &mut work, walked);
+                    self.take(entry, result, &mut work, traversal);
                 }
                 Edge::Sink(at) => {
                     let Some(sink) = self.sinks.get(at) else { continue };
                     if !sink.takes.takes(batch.kind()) {
                         sink.telemetry.discarded(batch.len() as u64, Intent::Intended);
                     } else if let Some(entry) = &sink.entry {
-                        walked.pending.push((entry.clone(), batch));
+                        traversal.pending.push((entry.clone(), batch));
                     }
                 }
             }
         }
     }
 
-    /// Ends every transform and sink that nothing can reach any more, in the order of the data.
-    pub(crate) fn settle(&mut self, walked: &mut Walked) {
+    /// Finishes every transform and sink without a live input, in topological order.
+    pub(crate) fn settle(&mut self, traversal: &mut Traversal) {
         let mut transforms = vec![false; self.transforms.len()];
         let mut sinks = vec![false; self.sinks.len()];
         let mark = |ports: &[Port], transforms: &mut Vec<bool>, sinks: &mut Vec<bool>| {
@@ -252,7 +254,7 @@ impl Graph {
                     mark(&t.ports, &mut transforms, &mut sinks);
                 }
             } else {
-                self.finish(at, walked);
+                self.finish(at, traversal);
             }
         }
         for (sink, live) in self.sinks.iter_mut().zip(sinks) {

@@ -1,13 +1,13 @@
 //! The log pipeline: topology, buffers, acknowledgements, reload, and the engine that runs it.
 //!
-//! A [`Plan`] is a configuration whose components are known and wired; a [`Pipeline`] is a plan that runs. Batches flow
-//! from a source through all transforms behind it in one call, without channels, into the buffers of the sinks; each
-//! sink takes from its buffer in a task of its own. A full buffer lets the source wait.
+//! A [`Plan`] is a validated configuration with resolved inputs, and a [`Pipeline`] is a running plan. A batch passes
+//! from its source through all downstream transforms in one call, without channels, into the sinks' buffers. Each sink
+//! reads its buffer in its own task. A full buffer blocks the source.
 //!
-//! This crate owns the order in which things start, change and end, and the numbers about it; it knows no particular
-//! component, they come in a [`qd_logs_model::Catalog`].
+//! This crate handles startup, reload, shutdown and metrics. Components come from a [`qd_logs_model::Catalog`].
 
 mod buffer;
+mod compat;
 #[cfg(feature = "components")]
 pub mod engine;
 mod error;
@@ -26,14 +26,16 @@ mod unit;
 mod unsupported;
 
 pub use buffer::BufferError;
+#[allow(deprecated)]
+pub use compat::{Common, Replayed, Tapped};
 pub use error::{Error, StopReport};
 pub use pipeline::{Changes, Options, Pipeline, Tap};
-pub use plan::{Common, Inputs, OutputId, Plan, SinkPlan, SourcePlan, TransformPlan, hostname, same};
+pub use plan::{ComponentPlan, Inputs, OutputId, Plan, SinkPlan, SourcePlan, TransformPlan, hostname, same};
 #[cfg(feature = "components")]
 pub use qd_logs_local::pane;
 pub use qd_logs_model::EventKind;
-pub use replay::{ReplayError, Replayed, replay};
+pub use replay::{ReplayError, ReplayStats, replay};
 pub use snapshot::{BufferFill, ComponentSnapshot, EdgeSnapshot, Kind, Snapshot, State};
 pub use tables::{LoadedTables, TablePlan};
-pub use tap::{TapRequest, Tapped};
+pub use tap::{TapEvent, TapRequest};
 pub use unit::{TestResult, run_tests};

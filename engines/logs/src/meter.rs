@@ -1,4 +1,4 @@
-//! What is counted at the edges of components: Vector's counters, added to once a batch.
+//! Vector's component metrics, updated once per batch.
 
 use std::{
     sync::{
@@ -14,12 +14,12 @@ use qd_logs_model::{Batch, Counter, Gauge, OutputPort, Telemetry};
 
 use crate::{OutputId, tap::Ring};
 
-/// Time spent working, and what share of the time that is.
+/// Tracks the fraction of time that a component is busy.
 #[derive(Debug)]
-pub(crate) struct Busy {
+pub(crate) struct Utilization {
     born: Instant,
     nanos: AtomicU64,
-    /// Since when somebody waits or works, in nanoseconds after `born` plus one; 0 for nobody.
+    /// The start of the current busy period, in nanoseconds after `born` plus one; 0 when idle.
     since: AtomicU64,
     gauge: Gauge,
     mean: Mutex<Mean>,
@@ -32,13 +32,13 @@ struct Mean {
     value: Option<f64>,
 }
 
-impl Busy {
-    /// The weight of the newest reading in the mean, as Vector has it.
+impl Utilization {
+    /// The weight of the newest reading in the moving average, as in Vector.
     const ALPHA: f64 = 0.9;
 
-    pub(crate) fn new(telemetry: &Telemetry) -> Busy {
+    pub(crate) fn new(telemetry: &Telemetry) -> Utilization {
         let born = Instant::now();
-        Busy {
+        Utilization {
             born,
             nanos: AtomicU64::new(0),
             since: AtomicU64::new(0),
@@ -72,7 +72,7 @@ impl Busy {
         }
     }
 
-    /// Reads the share of time since the last reading, and takes it into the mean.
+    /// Updates and returns the moving average of the busy fraction.
     pub(crate) fn utilization(&self) -> f64 {
         let mut mean = self.mean.lock();
         let now = Instant::now();
@@ -82,7 +82,7 @@ impl Busy {
             since => self.now().saturating_sub(since - 1),
         };
         let nanos = self.nanos.load(Ordering::Relaxed) + open;
-        // Less than a millisecond says nothing.
+        // Less than a millisecond is too short to measure.
         if span < 1e6 {
             return mean.value.unwrap_or(0.0);
         }
@@ -101,16 +101,16 @@ impl Busy {
     }
 }
 
-/// What goes into a component.
+/// A component's input counters.
 #[derive(Debug)]
-pub(crate) struct Received {
+pub(crate) struct InputMeter {
     pub(crate) events: Counter,
     pub(crate) bytes: Counter,
 }
 
-impl Received {
-    pub(crate) fn new(telemetry: &Telemetry) -> Received {
-        Received {
+impl InputMeter {
+    pub(crate) fn new(telemetry: &Telemetry) -> InputMeter {
+        InputMeter {
             events: telemetry.counter("component_received_events_total"),
             bytes: telemetry.counter("component_received_event_bytes_total"),
         }
@@ -122,7 +122,7 @@ impl Received {
     }
 }
 
-/// What comes out of a port, and who listens there.
+/// The counters and taps of an output.
 #[derive(Debug)]
 pub(crate) struct PortMeter {
     pub(crate) id: OutputId,

@@ -9,7 +9,7 @@ fn object<const N: usize>(entries: [(&str, Value); N]) -> Value {
     Value::Object(entries.into_iter().map(|(k, v)| (KeyString::from(k), v)).collect())
 }
 
-/// A number; null for what is none.
+/// Converts NaN to null.
 fn number(f: f64) -> Value {
     NotNan::new(f).map_or(Value::Null, Value::Float)
 }

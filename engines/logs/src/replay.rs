@@ -8,7 +8,7 @@ use crate::{Plan, SinkPlan};
 
 /// The result of a replay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Replayed {
+pub struct ReplayStats {
     /// The number of events that the receiver accepted.
     pub delivered: u64,
     /// The number of events that are dead letters again.
@@ -31,7 +31,7 @@ pub fn replay<'a>(
     plan: &'a Plan,
     sink: &'a SinkPlan,
     log: &'a InternalLog,
-) -> BoxFuture<'a, Result<Replayed, ReplayError>> {
+) -> BoxFuture<'a, Result<ReplayStats, ReplayError>> {
     Box::pin(async move {
         let id = &sink.common.id;
         let failed = |reason: String| ReplayError {
@@ -49,7 +49,7 @@ pub fn replay<'a>(
             aborted: Arc::default(),
             acknowledgements: false,
         };
-        let mut claimed = DeadLetters::of(&cx)
+        let mut claimed = DeadLetters::new(&cx)
             .claim()
             .map_err(|error| failed(error.to_string()))?;
         if !claimed.letters.is_empty() {
@@ -70,7 +70,7 @@ pub fn replay<'a>(
             }
         }
         claimed.remove().map_err(|error| failed(error.to_string()))?;
-        Ok(Replayed {
+        Ok(ReplayStats {
             delivered: telemetry.counter("component_sent_events_total").get(),
             rejected: telemetry.counter("component_dead_letter_events_total").get(),
         })

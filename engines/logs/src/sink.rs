@@ -1,7 +1,7 @@
-//! Between a buffer and its sink: the end that the sink reads from, and the count of what it has not finished.
+//! The adapter between a buffer and its sink, which counts the events in flight.
 //!
-//! Every batch gets a token of its own in place of those it carries. It passes the sink's verdict on to them, and knows
-//! what the sink cannot: that the sink was cut off, so that what it still had is not delivered.
+//! Each batch's tokens are replaced by one that forwards the sink's status to them. If the sink is aborted, that token
+//! reports the batch as undelivered.
 
 use std::sync::{
     Arc,
@@ -13,22 +13,22 @@ use tokio::sync::{Notify, OwnedMutexGuard};
 
 use crate::{
     buffer::{BufferOut, estimate},
-    meter::{Busy, Received},
+    meter::{InputMeter, Utilization},
 };
 
-/// What the pipeline knows of a sink that runs, and how it makes it let go.
+/// The pipeline's handle for monitoring and detaching a running sink.
 #[derive(Debug)]
 pub(crate) struct SinkControl {
-    /// What it holds when this is true is not delivered.
+    /// Once set, the events that the sink holds count as undelivered.
     pub(crate) aborted: Arc<AtomicBool>,
-    /// Events that it took and has not finished.
+    /// The number of events in flight.
     pub(crate) unfinished: Arc<AtomicU64>,
     detached: AtomicBool,
     detach: Notify,
-    /// Whether it was told the end.
-    pub(crate) told_end: AtomicBool,
-    pub(crate) received: Received,
-    pub(crate) busy: Busy,
+    /// Whether the sink has received the end of its input.
+    pub(crate) input_ended: AtomicBool,
+    pub(crate) received: InputMeter,
+    pub(crate) busy: Utilization,
 }
 
 impl SinkControl {
@@ -38,13 +38,13 @@ impl SinkControl {
             unfinished: Arc::default(),
             detached: AtomicBool::new(false),
             detach: Notify::new(),
-            told_end: AtomicBool::new(false),
-            received: Received::new(telemetry),
-            busy: Busy::new(telemetry),
+            input_ended: AtomicBool::new(false),
+            received: InputMeter::new(telemetry),
+            busy: Utilization::new(telemetry),
         }
     }
 
-    /// Makes the sink read the end at the next batch, whatever is in its buffer; that stays for its successor.
+    /// Ends the sink's input at the next batch. The buffer's contents remain for its successor.
     pub(crate) fn detach(&self) {
         self.detached.store(true, Ordering::Release);
         self.detach.notify_one();
@@ -55,7 +55,6 @@ impl SinkControl {
     }
 }
 
-/// What a sink reads from.
 pub(crate) struct SinkInlet {
     buffer: OwnedMutexGuard<BufferOut>,
     control: Arc<SinkControl>,
@@ -80,8 +79,8 @@ impl Inlet for SinkInlet {
         Box::pin(async move {
             let control = &self.control;
             control.busy.end();
-            // Goes on counting as work also when this future is dropped.
-            let _busy_again = Again(&control.busy);
+            // Resume counting busy time even if this future is dropped.
+            let _busy_again = BusyGuard(&control.busy);
             if control.is_detached() {
                 return None;
             }
@@ -91,7 +90,7 @@ impl Inlet for SinkInlet {
                 batch = self.buffer.recv() => batch,
             };
             let Some(mut batch) = batch else {
-                control.told_end.store(true, Ordering::Release);
+                control.input_ended.store(true, Ordering::Release);
                 return None;
             };
             let events = batch.len();
@@ -108,9 +107,9 @@ impl Inlet for SinkInlet {
     }
 }
 
-struct Again<'a>(&'a Busy);
+struct BusyGuard<'a>(&'a Utilization);
 
-impl Drop for Again<'_> {
+impl Drop for BusyGuard<'_> {
     fn drop(&mut self) {
         self.0.begin();
     }

@@ -1,47 +1,47 @@
-//! What a running pipeline looks like from outside: numbers by component, and the edges between them.
+//! Snapshots of a running pipeline: metrics per component, and the edges between components.
 
 use std::{sync::Arc, time::Instant};
 
 use serde::Serialize;
 
-/// What a component is.
+/// The kind of a component.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
-    /// Brings events in.
+    /// Produces events.
     Source,
-    /// Changes them.
+    /// Modifies events.
     Transform,
-    /// Sends them out.
+    /// Delivers events.
     Sink,
 }
 
-/// Where a component is in its life.
+/// The lifecycle state of a component.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum State {
-    /// It works.
+    /// Processing events.
     Running,
-    /// It reads what is left.
+    /// Processing the rest of its buffer.
     Draining,
-    /// Its input has ended and it has done its work.
+    /// Finished after the end of its input.
     Ended,
-    /// It ended with an error or crashed.
+    /// Stopped by an error or a panic.
     Failed,
 }
 
-/// How full a sink's buffer is.
+/// The occupancy of a sink's buffer.
 #[derive(Debug, Clone, Copy, PartialEq, Default, Serialize)]
 pub struct BufferFill {
-    /// Events in it.
+    /// Buffered events.
     pub events: u64,
-    /// Their bytes.
+    /// Buffered bytes.
     pub bytes: u64,
-    /// Of these, events on disk.
+    /// The part of `events` that is on disk.
     pub on_disk: u64,
-    /// Events dropped because it was full.
+    /// Events dropped because the buffer was full.
     pub dropped: u64,
-    /// Events that the sink took out and has not finished.
+    /// Events that the sink has read but not yet acknowledged.
     pub unfinished: u64,
 }
 
@@ -50,23 +50,23 @@ pub struct BufferFill {
 pub struct ComponentSnapshot {
     /// Its id.
     pub id: Arc<str>,
-    /// What it is.
+    /// Its kind.
     pub kind: Kind,
     /// The name of its `type`.
     pub ty: String,
-    /// Where it is in its life.
+    /// Its lifecycle state.
     pub state: State,
-    /// Events that it received. Of a source: as it counts them itself, else as many as it sent.
+    /// Events received. For a source that does not count them, the events sent.
     pub events_in: u64,
-    /// Events that it sent by all its outputs. Of a sink: as it counts them itself.
+    /// Events sent on all outputs. A sink counts these itself.
     pub events_out: u64,
-    /// About the bytes it received.
+    /// Estimated bytes received.
     pub bytes_in: u64,
-    /// About the bytes it sent.
+    /// Estimated bytes sent.
     pub bytes_out: u64,
-    /// Events received in a second, over the time since the last snapshot.
+    /// Events received per second since the last snapshot.
     pub rate_in: f64,
-    /// Events sent in a second, over the time since the last snapshot.
+    /// Events sent per second since the last snapshot.
     pub rate_out: f64,
     /// Errors.
     pub errors: u64,
@@ -74,11 +74,11 @@ pub struct ComponentSnapshot {
     pub discarded: u64,
     /// Events dropped by an error.
     pub lost: u64,
-    /// The share of time that it works, 0 to 1; `None` for sources.
+    /// The fraction of time that it is busy, 0 to 1; `None` for sources.
     pub utilization: Option<f64>,
-    /// Of a sink, its buffer.
+    /// The buffer, for sinks.
     pub buffer: Option<BufferFill>,
-    /// What keeps it from its work at present, in one sentence: a disk that is full.
+    /// The error that currently blocks it, such as a full disk.
     pub trouble: Option<String>,
     /// By output: the name (`None` for the default one) and the events sent.
     pub outputs: Vec<(Option<Arc<str>>, u64)>,
@@ -87,28 +87,28 @@ pub struct ComponentSnapshot {
 /// An edge: events go from an output of one component to another.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct EdgeSnapshot {
-    /// The component they come from.
+    /// The producer.
     pub from: Arc<str>,
     /// Its output; `None` for the default one.
     pub output: Option<Arc<str>>,
-    /// The component they go to.
+    /// The consumer.
     pub to: Arc<str>,
 }
 
-/// A pipeline at one moment.
+/// The state of a pipeline at one point in time.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Snapshot {
-    /// Its components: sources, transforms in the order of the data, sinks.
+    /// Sources, then transforms in topological order, then sinks.
     pub components: Vec<ComponentSnapshot>,
     /// Its edges.
     pub edges: Vec<EdgeSnapshot>,
-    /// How often it was reloaded with success.
+    /// The number of successful reloads.
     pub reloads: u64,
-    /// Events that taps could not keep.
+    /// The number of open taps.
     pub taps: usize,
     /// Whether it is stopping.
     pub stopping: bool,
-    /// When it was taken.
+    /// The time of the snapshot.
     #[serde(skip)]
     pub at: Instant,
 }

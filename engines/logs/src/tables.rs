@@ -1,4 +1,4 @@
-//! The enrichment tables of a configuration: read with it, loaded before the components that search them are made.
+//! Enrichment tables: parsed with the configuration, and loaded before the components that use them are built.
 
 use std::{collections::HashMap, path::PathBuf, time::SystemTime};
 
@@ -13,7 +13,7 @@ use serde::Deserialize;
 
 use crate::{Error, plan::same, unsupported};
 
-/// A table that can be loaded: a file of comma-separated values.
+/// A configured CSV enrichment table.
 #[derive(Debug, Clone)]
 pub struct TablePlan {
     node: Node,
@@ -82,7 +82,7 @@ fn comma() -> char {
     ','
 }
 
-/// Reads the tables of a configuration; nothing of the machine is touched.
+/// Parses the table definitions without reading their files.
 pub(crate) fn read(config: &Config, errors: &mut Vec<ConfigError>) -> IndexMap<String, TablePlan> {
     let mut all = IndexMap::new();
     for spec in config.enrichment_tables.values() {
@@ -91,11 +91,11 @@ pub(crate) fn read(config: &Config, errors: &mut Vec<ConfigError>) -> IndexMap<S
             let known = unsupported::names(spec.role).any(|n| n == spec.kind);
             let message = if known {
                 format!(
-                    "unsupported type `{}`: Vector has such an enrichment table, this pipeline does not",
+                    "unsupported type `{}`: this Vector enrichment table is not implemented",
                     spec.kind
                 )
             } else {
-                format!("unknown type `{}` of the enrichment table `{id}`", spec.kind)
+                format!("unknown type `{}` for enrichment table `{id}`", spec.kind)
             };
             let mut error = ConfigError::new(message);
             error.path = vec![spec.role.section().to_owned(), id.to_owned(), "type".to_owned()];
@@ -128,7 +128,7 @@ pub(crate) fn read(config: &Config, errors: &mut Vec<ConfigError>) -> IndexMap<S
     all
 }
 
-/// Tables in memory, with what their files looked like.
+/// Loaded tables, with the modification time and size of their files.
 #[derive(Debug, Clone, Default)]
 pub struct LoadedTables {
     tables: Tables,
@@ -144,7 +144,7 @@ impl LoadedTables {
         };
         let (mut tables, mut stamps) = (Vec::new(), Vec::new());
         for (name, plan) in plans {
-            // Before the file is read: a change while it is read must show as one.
+            // Stat before reading, so that a change during the read is detected later.
             let meta = std::fs::metadata(&plan.path).ok();
             let modified = meta.as_ref().and_then(|m| m.modified().ok());
             stamps.push((name.clone(), modified, meta.map_or(0, |m| m.len())));
@@ -159,17 +159,17 @@ impl LoadedTables {
         })
     }
 
-    /// Whether the files look as those of `other` did.
+    /// Returns whether the files' modification times and sizes match those of `other`.
     pub(crate) fn looks_like(&self, other: &LoadedTables) -> bool {
         self.stamps == other.stamps
     }
 
-    /// Makes something with these tables at hand for the programs in it.
+    /// Runs `build` with these tables available to the VRL programs that it compiles.
     pub fn within<T>(&self, build: impl FnOnce() -> T) -> T {
         within(&self.tables, build)
     }
 
-    /// As [`LoadedTables::within`], for what is made by a future.
+    /// As [`LoadedTables::within`], for a future.
     pub async fn within_future<T>(&self, mut build: BoxFuture<'_, T>) -> T {
         std::future::poll_fn(|cx| within(&self.tables, || build.as_mut().poll(cx))).await
     }

@@ -1,8 +1,8 @@
-//! Looking at events as they pass.
+//! Taps, which sample events as they pass.
 //!
-//! A tap is a bounded ring beside the outputs that its patterns match. It never holds the pipeline up: in each interval
-//! so many events are copied, the others are counted as missed; a reader that is slow loses the oldest, which is counted
-//! too. An output that nobody taps costs one read of a pointer a batch.
+//! A tap is a bounded ring attached to the outputs that its patterns match, and never blocks the pipeline. It copies a
+//! limited number of events per interval and counts the rest as missed, as it does those that a slow reader loses. An
+//! untapped output costs one pointer read per batch.
 
 use std::{
     collections::VecDeque,
@@ -20,7 +20,7 @@ use tokio::sync::Notify;
 
 use crate::{OutputId, metric_json, plan::glob};
 
-/// What a tap looks at. `*` and `?` are wildcards.
+/// The outputs to tap and the sampling limit. `*` and `?` are wildcards.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TapRequest {
     /// Patterns of outputs, as `id` or `id.port`; a bare id means all its ports.
@@ -45,22 +45,22 @@ impl Default for TapRequest {
     }
 }
 
-/// One event as it passed.
+/// An event captured by a tap.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Tapped {
+pub struct TapEvent {
     /// The output it came from.
     pub output: OutputId,
-    /// When it was seen.
+    /// The time of capture.
     pub time: DateTime<Utc>,
-    /// What it is.
+    /// The event kind.
     pub kind: EventKind,
     /// The event; a metric in the form of Vector's `native_json`.
     pub value: Value,
 }
 
 #[derive(Debug)]
-struct Kept {
-    events: VecDeque<Tapped>,
+struct RingState {
+    events: VecDeque<TapEvent>,
     since: Instant,
     taken: usize,
     closed: bool,
@@ -70,20 +70,20 @@ struct Kept {
 #[derive(Debug)]
 pub(crate) struct Ring {
     request: TapRequest,
-    kept: Mutex<Kept>,
+    kept: Mutex<RingState>,
     missed: AtomicU64,
     readable: Notify,
 }
 
 impl Ring {
-    /// Events that a tap may ask for at once.
-    const MAX: usize = 100_000;
+    /// The maximum of [`TapRequest::limit`].
+    const MAX_LIMIT: usize = 100_000;
 
     pub(crate) fn new(mut request: TapRequest) -> Arc<Ring> {
-        request.limit = request.limit.clamp(1, Self::MAX);
+        request.limit = request.limit.clamp(1, Self::MAX_LIMIT);
         Arc::new(Ring {
             request,
-            kept: Mutex::new(Kept {
+            kept: Mutex::new(RingState {
                 events: VecDeque::new(),
                 since: Instant::now(),
                 taken: 0,
@@ -94,7 +94,7 @@ impl Ring {
         })
     }
 
-    /// Whether it looks at this output, which feeds these components.
+    /// Returns whether the tap matches this output or one of the components that it feeds.
     pub(crate) fn wants(&self, output: &OutputId, feeds: &[&str]) -> bool {
         let full = output.to_string();
         self.request
@@ -133,7 +133,7 @@ impl Ring {
                     kept.events.pop_front();
                     missed += 1;
                 }
-                kept.events.push_back(Tapped {
+                kept.events.push_back(TapEvent {
                     output: output.clone(),
                     time,
                     kind,
@@ -155,12 +155,12 @@ impl Ring {
         self.missed.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn try_next(&self) -> Option<Tapped> {
+    pub(crate) fn try_next(&self) -> Option<TapEvent> {
         self.kept.lock().events.pop_front()
     }
 
     /// The next event; `None` when the pipeline has ended.
-    pub(crate) async fn next(&self) -> Option<Tapped> {
+    pub(crate) async fn next(&self) -> Option<TapEvent> {
         loop {
             {
                 let mut kept = self.kept.lock();

@@ -1,7 +1,7 @@
-//! Unit tests of a configuration (`tests:`): events put in before transforms, and what must come out.
+//! Unit tests of a configuration (`tests:`), which feed events to transforms and check their output.
 //!
-//! Only transforms are made, anew for each test, and no timers run: the inputs go in one after the other in the order
-//! of the file, then every transform is told the end in the order of the data, so that what is held back comes out.
+//! Only transforms are built, afresh for each test, and no timers run. Inputs are inserted in file order, and then the
+//! transforms are flushed in topological order.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -24,22 +24,22 @@ use crate::{
     plan::{TransformPlan, globals_of, parse_transform},
 };
 
-/// Events shown for a condition that none of them meets.
-const SHOWN: usize = 20;
+/// The limit on events shown for a condition that none of them meets.
+const MAX_SHOWN_EVENTS: usize = 20;
 
-/// How a test went.
+/// The result of one test.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TestResult {
     /// Its name.
     pub name: String,
-    /// What was wrong, a paragraph each; empty if it passed.
+    /// One message per failure; empty if the test passed.
     pub errors: Vec<String>,
-    /// Events of outputs without conditions, for a person to look at.
+    /// The events of outputs without conditions, for display.
     pub inspections: Vec<String>,
 }
 
 impl TestResult {
-    /// Whether all that was expected came.
+    /// Returns whether the test passed.
     pub fn passed(&self) -> bool {
         self.errors.is_empty()
     }
@@ -48,7 +48,7 @@ impl TestResult {
 /// Runs all tests of a configuration.
 ///
 /// # Errors
-/// What is wrong with the configuration itself: transforms that cannot be read, connections, outputs that do not exist.
+/// Configuration errors: invalid transforms, invalid connections, or unknown outputs.
 pub fn run_tests(config: &Config, catalog: &Catalog) -> Result<Vec<TestResult>, Vec<ConfigError>> {
     let mut errors = Vec::new();
     let globals = globals_of(config, &mut errors);
@@ -65,7 +65,7 @@ pub fn run_tests(config: &Config, catalog: &Catalog) -> Result<Vec<TestResult>, 
     let ports = |spec: &ComponentSpec| -> Result<Vec<Option<String>>, ConfigError> {
         Ok(match (spec.role, plan.transforms.get(spec.id.as_str())) {
             (Role::Transform, Some(t)) => t.config.outputs().into_iter().map(|o| o.name).collect(),
-            // Nothing comes from sources in a test; their default output is enough to connect to.
+            // Sources produce nothing in a test, so a default output is enough to connect to.
             _ => vec![None],
         })
     };
@@ -87,18 +87,18 @@ pub fn run_tests(config: &Config, catalog: &Catalog) -> Result<Vec<TestResult>, 
 }
 
 /// A transform with its outputs.
-type Made = (Box<dyn Transform>, Vec<OutputId>);
+type TestTransform = (Box<dyn Transform>, Vec<OutputId>);
 
 /// The transforms of one test.
-struct Bench {
-    transforms: HashMap<Arc<str>, Made>,
+struct TestHarness {
+    transforms: HashMap<Arc<str>, TestTransform>,
     readers: HashMap<OutputId, Vec<Arc<str>>>,
     seen: HashMap<OutputId, Vec<Batch>>,
 }
 
-impl Bench {
-    /// Makes the transforms that the inputs can reach; the others have nothing to do with the test.
-    fn new(test: &TestSpec, plan: &Plan, inputs: &HashMap<Arc<str>, Vec<OutputId>>) -> Result<Bench, String> {
+impl TestHarness {
+    /// Builds only the transforms that the test's inputs can reach.
+    fn new(test: &TestSpec, plan: &Plan, inputs: &HashMap<Arc<str>, Vec<OutputId>>) -> Result<TestHarness, String> {
         let mut reached: HashSet<Arc<str>> = test.all_inputs().map(|i| Arc::from(i.insert_at.as_str())).collect();
         loop {
             let more: Vec<Arc<str>> = inputs
@@ -111,7 +111,7 @@ impl Bench {
             }
             reached.extend(more);
         }
-        let mut bench = Bench {
+        let mut harness = TestHarness {
             transforms: HashMap::new(),
             readers: HashMap::new(),
             seen: HashMap::new(),
@@ -134,14 +134,14 @@ impl Bench {
                 .config
                 .build(cx)
                 .map_err(|e| format!("Transform '{id}' could not be built: {}", e.message))?;
-            bench.transforms.insert(id.clone(), (made, ports_of(id, t)));
+            harness.transforms.insert(id.clone(), (made, ports_of(id, t)));
         }
         for (id, from) in inputs {
             for output in from {
-                bench.readers.entry(output.clone()).or_default().push(id.clone());
+                harness.readers.entry(output.clone()).or_default().push(id.clone());
             }
         }
-        Ok(bench)
+        Ok(harness)
     }
 
     fn drive(&mut self, id: &Arc<str>, work: impl FnOnce(&mut dyn Transform, &mut TransformOut)) -> Result<(), String> {
@@ -232,31 +232,31 @@ fn check(
     inputs: &HashMap<Arc<str>, Vec<OutputId>>,
     result: &mut TestResult,
 ) -> Result<(), String> {
-    let mut bench = Bench::new(test, plan, inputs)?;
+    let mut harness = TestHarness::new(test, plan, inputs)?;
     let known: HashSet<OutputId> = plan.transforms.iter().flat_map(|(id, t)| ports_of(id, t)).collect();
     for input in test.all_inputs() {
         let Some((id, _)) = plan.transforms.get_key_value(input.insert_at.as_str()) else {
             return Err(format!(
-                "The input's `insert_at` names no transform: '{}'",
+                "Invalid `insert_at`: transform '{}' not found",
                 input.insert_at
             ));
         };
-        bench.feed(&id.clone(), event_of(input, plan)?)?;
+        harness.feed(&id.clone(), event_of(input, plan)?)?;
     }
     for id in order {
-        bench.drive(id, |t, out| t.finish(out))?;
+        harness.drive(id, |t, out| t.finish(out))?;
     }
     let output = |name: &str| -> Result<OutputId, String> {
         known
             .iter()
             .find(|o| o.to_string() == name)
             .cloned()
-            .ok_or_else(|| format!("No transform puts out '{name}'"))
+            .ok_or_else(|| format!("Transform output '{name}' not found"))
     };
     for expected in &test.outputs {
         let names = &expected.extract_from.0;
         let from: Vec<OutputId> = names.iter().map(|n| output(n)).collect::<Result<_, _>>()?;
-        let events = bench.events(&from);
+        let events = harness.events(&from);
         let names = names.iter().map(|n| format!("{n:?}")).collect::<Vec<_>>().join(", ");
         if let Some(n) = expected.expected_event_count
             && n != events.len()
@@ -278,7 +278,7 @@ fn check(
         if events.is_empty() {
             if expected.expected_event_count != Some(0) {
                 result.errors.push(format!(
-                    "checks for transforms [{names}] failed: no events received; the transform dropped them or nothing leads to it"
+                    "checks for transforms [{names}] failed: no events received; the transform dropped them or no input reaches it"
                 ));
             }
             continue;
@@ -286,7 +286,7 @@ fn check(
         check_conditions(conditions, &events, &names, plan, result);
     }
     for name in &test.no_outputs_from {
-        let events = bench.events(&[output(name)?]);
+        let events = harness.events(&[output(name)?]);
         if let Some(first) = events.first() {
             result.errors.push(format!(
                 "expected no outputs from transform {name:?}, got {}; the first: {}",
@@ -327,7 +327,7 @@ fn check_conditions(conditions: &[Node], events: &[Event], names: &str, plan: &P
             }
         }
         if !met {
-            failures.truncate(SHOWN);
+            failures.truncate(MAX_SHOWN_EVENTS);
             result.errors.push(format!(
                 "checks for transforms [{names}] failed: no event met condition[{i}]:\n    {}",
                 failures.join("\n    ")
@@ -385,7 +385,8 @@ fn event_of(input: &TestInput, plan: &Plan) -> Result<Batch, String> {
         }
         TestInputKind::Vrl => {
             let source = input.source.as_ref().ok_or_else(|| missing("source"))?;
-            let program = Program::compile(source, &program::Options::of(&plan.globals)).map_err(|e| e.to_string())?;
+            let program =
+                Program::compile(source, &program::Options::from_globals(&plan.globals)).map_err(|e| e.to_string())?;
             let mut event = LogEvent::new(value);
             program.run(&mut event).map_err(|e| e.to_string())?;
             return Ok(Batch::Logs(LogBatch::events(vec![event])));

@@ -1,7 +1,6 @@
-//! The names of Vector's component types, so that one which is not compiled in is refused by its name and not taken for
-//! a slip of the pen.
+//! Vector's component type names, so that an unsupported type is reported as such and not as a typo.
 //!
-//! The names are those of Vector 0.58's reference, with the aliases that it still reads.
+//! The names are those of Vector 0.58's reference, with the aliases that it still accepts.
 
 use qd_logs_config::Role;
 
@@ -154,7 +153,7 @@ const SINKS: &[&str] = &[
     "websocket_server",
 ];
 
-/// Vector's names of a role.
+/// Returns Vector's type names for a role.
 pub(crate) fn names(role: Role) -> impl Iterator<Item = &'static str> {
     match role {
         Role::Source => SOURCES,

@@ -1,8 +1,7 @@
-//! A bounded queue of batches in memory.
+//! An in-memory queue of batches, bounded by events or bytes.
 //!
-//! It is bounded by events or bytes. A batch is admitted if it fits, or if the queue is empty: a batch is up to 1,000
-//! events, and a buffer of 500 must still pass it on. When the queue may not wait, a batch is split at the bound, so that
-//! `drop_newest` drops exactly the events that do not fit.
+//! A batch is admitted if it fits or the queue is empty, so that a 1,000-event batch passes a 500-event buffer. A
+//! non-blocking send splits the batch at the limit, so that `drop_newest` drops exactly the events that do not fit.
 
 use std::{
     collections::VecDeque,
@@ -24,7 +23,7 @@ struct State {
     queue: VecDeque<(Batch, usize)>,
     events: usize,
     bytes: usize,
-    deaf: bool,
+    closed: bool,
 }
 
 #[derive(Debug)]
@@ -37,11 +36,11 @@ struct Shared {
     stats: StageStats,
 }
 
-/// The way in; when the last clone is gone, the other end reads what is left and then the end.
+/// The sending half. After the last clone is dropped, the receiver drains the queue and ends.
 #[derive(Debug)]
 pub(super) struct MemoryIn(Arc<Shared>);
 
-/// The way out.
+/// The receiving half.
 #[derive(Debug)]
 pub(super) struct MemoryOut(Arc<Shared>);
 
@@ -54,19 +53,19 @@ pub(super) fn channel(bound: MemoryBound, stats: StageStats) -> (MemoryIn, Memor
         writable: Notify::new(),
         stats,
     });
-    shared.tell_bound(bound);
+    shared.publish_bound(bound);
     (MemoryIn(shared.clone()), MemoryOut(shared))
 }
 
 impl Shared {
-    fn tell_bound(&self, bound: MemoryBound) {
+    fn publish_bound(&self, bound: MemoryBound) {
         match bound {
             MemoryBound::Events(n) => self.stats.max_events.set(n.get() as f64),
             MemoryBound::Bytes(n) => self.stats.max_bytes.set(n.get() as f64),
         }
     }
 
-    /// How many events of the batch fit now.
+    /// Returns how many events of the batch fit now.
     fn room(&self, state: &State, events: usize, bytes: usize) -> usize {
         match *self.bound.lock() {
             MemoryBound::Events(max) => max.get().saturating_sub(state.events).min(events),
@@ -75,7 +74,7 @@ impl Shared {
                 if bytes <= free {
                     events
                 } else {
-                    // Bytes of single events are not known without making them values; the mean will do.
+                    // Individual event sizes are unknown without building values, so use the mean.
                     ((free as u128 * events as u128) / (bytes.max(1) as u128)) as usize
                 }
             }
@@ -94,10 +93,10 @@ impl Shared {
 }
 
 impl MemoryIn {
-    /// Puts in what fits now.
+    /// Enqueues as much of the batch as fits now.
     pub(super) fn offer(&self, mut batch: Batch) -> Offer {
         let mut state = self.0.state.lock();
-        if state.deaf {
+        if state.closed {
             return Offer::Gone(batch);
         }
         let (events, bytes) = (batch.len(), super::estimate(&batch));
@@ -122,10 +121,10 @@ impl MemoryIn {
         rest.map_or(Offer::Taken, Offer::Left)
     }
 
-    /// Puts a batch in whole if it fits or nothing waits; gives it back otherwise.
+    /// Enqueues the whole batch if it fits or the queue is empty, and otherwise returns it.
     fn enter(&self, batch: Batch) -> Offer {
         let mut state = self.0.state.lock();
-        if state.deaf {
+        if state.closed {
             return Offer::Gone(batch);
         }
         let (events, bytes) = (batch.len(), super::estimate(&batch));
@@ -137,7 +136,7 @@ impl MemoryIn {
         }
     }
 
-    /// Puts a batch in, waiting for room. A batch that nobody will read is reported as not delivered.
+    /// Enqueues a batch, waiting for capacity. If the receiver is gone, the batch is reported as errored.
     pub(super) async fn send(&self, mut batch: Batch) {
         loop {
             let notified = self.0.writable.notified();
@@ -155,7 +154,7 @@ impl MemoryIn {
 
     pub(super) fn set_bound(&self, bound: MemoryBound) {
         *self.0.bound.lock() = bound;
-        self.0.tell_bound(bound);
+        self.0.publish_bound(bound);
         self.0.writable.notify_waiters();
     }
 }
@@ -176,10 +175,10 @@ impl Drop for MemoryIn {
 }
 
 impl MemoryOut {
-    /// The next batch; `None` when it is empty and nobody can put more in. Safe to cancel.
+    /// Receives the next batch, or `None` once the queue is empty and all senders are gone. Cancel-safe.
     pub(super) async fn recv(&mut self) -> Option<Batch> {
         loop {
-            // The order matters: whoever sees the last sender gone must still look into the queue after that.
+            // Order matters: check the queue after seeing the last sender gone, or a final batch could be missed.
             let ended = self.0.senders.load(Ordering::Acquire) == 0;
             if let Some(batch) = self.take() {
                 return Some(batch);
@@ -209,7 +208,7 @@ impl MemoryOut {
 impl Drop for MemoryOut {
     fn drop(&mut self) {
         let mut state = self.0.state.lock();
-        state.deaf = true;
+        state.closed = true;
         let left = std::mem::take(&mut state.queue);
         (state.events, state.bytes) = (0, 0);
         drop(state);
@@ -220,7 +219,7 @@ impl Drop for MemoryOut {
     }
 }
 
-/// Cuts a batch after `at` events; what is cut off has everybody who waits for the whole.
+/// Splits off the events from index `at`. Both parts keep all finalizers.
 pub(super) fn split(batch: &mut Batch, at: usize) -> Option<Batch> {
     if at >= batch.len() {
         return None;

@@ -1,9 +1,8 @@
-//! What stands between the pipeline and a sink.
+//! The buffer in front of a sink.
 //!
-//! A buffer is a chain of stages, each bounded and either in memory or on disk. A stage that is full lets the sender
-//! wait (`block`), drops what does not fit and counts it (`drop_newest`), or passes it on to the next stage
-//! (`overflow`). The sink takes from whichever stage has something, the first before the later ones; order is kept within
-//! a stage but not between stages, as in Vector.
+//! A buffer is a chain of bounded stages, in memory or on disk. A full stage blocks the sender (`block`), drops and
+//! counts the excess (`drop_newest`), or passes it to the next stage (`overflow`). The sink reads earlier stages first.
+//! As in Vector, order is preserved within a stage but not between stages.
 //!
 //! Counters are Vector's: `buffer_received_events_total` and so on, by `buffer_id` and `stage`.
 
@@ -31,27 +30,27 @@ use self::{
     memory::{MemoryIn, MemoryOut},
 };
 
-/// Why a buffer could not be opened.
+/// A failure to open a buffer.
 #[derive(Debug, thiserror::Error)]
 pub enum BufferError {
     /// The files could not be read or written.
     #[error("{what} {path}: {error}")]
     Io {
-        /// What was tried: "cannot create".
+        /// The failed operation, such as "cannot create".
         what: &'static str,
-        /// On what.
+        /// The file or directory.
         path: String,
-        /// What the machine said.
+        /// The cause.
         error: std::io::Error,
     },
-    /// Another process has it.
-    #[error("{path} is in use by another pipeline; two instances need a `data_dir` each")]
+    /// Another pipeline holds the lock.
+    #[error("{path} is already in use by another pipeline; give each instance its own `data_dir`")]
     Locked {
         /// The lock file.
         path: String,
     },
-    /// A newer program wrote it.
-    #[error("{path} was written by a newer program (version {version}); use that, or move the file away")]
+    /// The format version is newer than this program supports.
+    #[error("{path} has unsupported format version {version}; upgrade qd or move the file away")]
     Version {
         /// The file.
         path: String,
@@ -60,15 +59,15 @@ pub enum BufferError {
     },
 }
 
-/// About how many bytes of memory a batch holds. Values are sampled: of many events, sixteen stand for all.
+/// Estimates a batch's memory use in bytes. Large batches of values are sampled.
 pub(crate) fn estimate(batch: &Batch) -> usize {
-    const LOOKED_AT: usize = 16;
+    const SAMPLE_SIZE: usize = 16;
     match batch {
         Batch::Logs(LogBatch {
             rows: Rows::Events(events),
             ..
-        }) if events.len() > LOOKED_AT => {
-            let step = events.len() / LOOKED_AT;
+        }) if events.len() > SAMPLE_SIZE => {
+            let step = events.len() / SAMPLE_SIZE;
             let (mut sum, mut seen) = (0, 0);
             for event in events.iter().step_by(step) {
                 sum += value_size(&event.value);
@@ -153,20 +152,18 @@ enum StageOut {
     Disk(DiskOut),
 }
 
-/// How full a buffer is.
+/// The occupancy of a buffer.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Fill {
-    /// Events in it.
     pub(crate) events: u64,
-    /// Their bytes.
     pub(crate) bytes: u64,
-    /// Of these, the events that are on disk.
+    /// The part of `events` that is on disk.
     pub(crate) on_disk: u64,
-    /// Whether a stage is on disk, where what a sink has not finished stays.
+    /// Whether there is a disk stage, which retains unacknowledged events.
     pub(crate) has_disk: bool,
 }
 
-/// Reads how full a buffer is, without holding it open.
+/// Reads a buffer's occupancy without keeping it open.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct BufferProbe {
     stages: Vec<(Gauge, Gauge, bool)>,
@@ -174,12 +171,11 @@ pub(crate) struct BufferProbe {
 }
 
 impl BufferProbe {
-    /// Events dropped because it was full.
+    /// Returns the number of events dropped because the buffer was full.
     pub(crate) fn dropped(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)
     }
 
-    /// How full it is.
     pub(crate) fn fill(&self) -> Fill {
         let mut fill = Fill::default();
         for (events, bytes, disk) in &self.stages {
@@ -195,7 +191,7 @@ impl BufferProbe {
     }
 }
 
-/// A buffer's way in. When the last holder lets it go, the sink reads what is left and then the end.
+/// The sending half of a buffer. After it is dropped, the sink drains the buffer and ends.
 #[derive(Debug)]
 pub(crate) struct BufferIn {
     stages: Vec<(StageIn, StageStats)>,
@@ -203,19 +199,19 @@ pub(crate) struct BufferIn {
     dropped: Arc<AtomicU64>,
 }
 
-/// A buffer's way out.
+/// The receiving half of a buffer.
 #[derive(Debug)]
 pub(crate) struct BufferOut {
     stages: Vec<Option<StageOut>>,
 }
 
-/// What became of an offer.
+/// The result of a non-blocking send.
 enum Offer {
-    /// All of it is in.
+    /// The whole batch was accepted.
     Taken,
-    /// This rest did not fit.
+    /// This remainder did not fit.
     Left(Batch),
-    /// Nobody reads any more.
+    /// The receiver is gone.
     Gone(Batch),
 }
 
@@ -232,15 +228,15 @@ pub(crate) fn open(
         let stats = StageStats::new(telemetry, id, i);
         match stage {
             BufferStage::Memory { bound, .. } => {
-                let (way_in, way_out) = memory::channel(*bound, stats.clone());
-                ins.push((StageIn::Memory(way_in), stats));
-                outs.push(Some(StageOut::Memory(way_out)));
+                let (sender, receiver) = memory::channel(*bound, stats.clone());
+                ins.push((StageIn::Memory(sender), stats));
+                outs.push(Some(StageOut::Memory(receiver)));
             }
             BufferStage::Disk { max_size, .. } => {
                 let dir = disk::folder(data_dir, id);
-                let (way_in, way_out) = disk::open(&dir, max_size.get(), None, stats.clone(), log.clone())?;
-                ins.push((StageIn::Disk(way_in), stats));
-                outs.push(Some(StageOut::Disk(way_out)));
+                let (sender, receiver) = disk::open(&dir, max_size.get(), None, stats.clone(), log.clone())?;
+                ins.push((StageIn::Disk(sender), stats));
+                outs.push(Some(StageOut::Disk(receiver)));
             }
         }
     }
@@ -253,7 +249,7 @@ pub(crate) fn open(
 }
 
 impl BufferIn {
-    /// Puts a batch in; waits, drops or passes on as the stages say.
+    /// Sends a batch. Blocks, drops or overflows according to each stage's `when_full`.
     pub(crate) async fn send(&self, mut batch: Batch) {
         for (i, (stage, stats)) in self.stages.iter().enumerate() {
             let when_full = self.config.read().stages().get(i).map(BufferStage::when_full);
@@ -280,7 +276,6 @@ impl BufferIn {
         }
     }
 
-    /// Reads how full it is, from now on.
     pub(crate) fn probe(&self) -> BufferProbe {
         let stage = |(stage, stats): &(StageIn, StageStats)| {
             let disk = matches!(stage, StageIn::Disk(_));
@@ -292,7 +287,7 @@ impl BufferIn {
         }
     }
 
-    /// Whether [`BufferIn::adapt`] can make it like this: the stages are of the same kinds.
+    /// Returns whether [`BufferIn::adapt`] can apply `config`, which requires the same kinds of stages.
     pub(crate) fn fits(&self, config: &BufferConfig) -> bool {
         let kinds = |c: &BufferConfig| -> Vec<bool> {
             c.stages()
@@ -303,7 +298,7 @@ impl BufferIn {
         kinds(&self.config.read()) == kinds(config)
     }
 
-    /// Takes new bounds and new answers to being full.
+    /// Applies new limits and `when_full` settings.
     pub(crate) fn adapt(&self, config: &BufferConfig) {
         let mut own = self.config.write();
         if *own == *config {
@@ -321,7 +316,7 @@ impl BufferIn {
 }
 
 impl BufferOut {
-    /// Who reads from now on: when this is true, what it has and has not finished stays on disk.
+    /// Sets the current reader's abort flag. Once it is true, batches in flight stay on disk.
     pub(crate) fn set_abort_flag(&mut self, aborted: &Arc<AtomicBool>) {
         for stage in self.stages.iter_mut().flatten() {
             if let StageOut::Disk(d) = stage {
@@ -330,7 +325,7 @@ impl BufferOut {
         }
     }
 
-    /// The next batch; `None` when nothing is left and nobody can put more in. Safe to cancel.
+    /// Receives the next batch, or `None` once the buffer is empty and all senders are gone. Cancel-safe.
     pub(crate) async fn recv(&mut self) -> Option<Batch> {
         loop {
             let ready = {

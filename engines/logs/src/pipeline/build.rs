@@ -1,4 +1,4 @@
-//! Making components, and putting them together.
+//! Builds components and connects them.
 
 use std::{
     collections::HashMap,
@@ -12,37 +12,37 @@ use std::{
 
 use futures::FutureExt;
 use parking_lot::{Mutex, RwLock};
-use qd_core::{Published, Severity};
+use qd_core::{Severity, WatchCell};
 use qd_logs_model::{BoxFuture, BuildError, BuiltSink, Context, Sink, Source, Telemetry};
 use smallvec::SmallVec;
 use tokio::sync::{Notify, watch};
 
-use super::{Core, Options, Pipeline, Running, Status, run::Live};
+use super::{Core, Options, Pipeline, RunningComponents, Status, run::TaskGuard};
 use crate::{
     Error, LoadedTables, OutputId, Plan, Snapshot, StopReport,
     buffer::{self, BufferIn, BufferOut},
     graph::{Edge, Graph, Port, SinkEntry, SourceEntry, TransformEntry, TransformNode, panic_text},
     meter::PortMeter,
-    plan::{Common, SinkPlan, SourcePlan, TransformPlan},
+    plan::{ComponentPlan, SinkPlan, SourcePlan, TransformPlan},
 };
 
-/// A source that is made and does not run yet.
-pub(super) struct MadeSource {
+/// A source that is built but not started.
+pub(super) struct PreparedSource {
     pub(super) source: Box<dyn Source>,
     pub(super) ports: Vec<Arc<PortMeter>>,
 }
 
-/// A sink that is made and does not run yet.
-pub(super) struct MadeSink {
+/// A sink that is built but not started.
+pub(super) struct PreparedSink {
     pub(super) sink: Box<dyn Sink>,
     pub(super) healthcheck: BoxFuture<'static, Result<(), String>>,
     pub(super) telemetry: Telemetry,
 }
 
 /// A health check of a sink, by its id.
-pub(super) type Check = (Arc<str>, BoxFuture<'static, Result<(), String>>);
+pub(super) type PendingHealthcheck = (Arc<str>, BoxFuture<'static, Result<(), String>>);
 
-fn context(core: &Core, plan: &Plan, common: &Common, kind: &str, acknowledgements: bool) -> Context {
+fn context(core: &Core, plan: &Plan, common: &ComponentPlan, kind: &str, acknowledgements: bool) -> Context {
     Context {
         id: common.id.clone(),
         globals: plan.globals.clone(),
@@ -73,14 +73,14 @@ impl Core {
         qd_os::handover::scoped(self.scope.as_ref().map(|pane| format!("{pane}/{id}")), build).await
     }
 
-    pub(super) async fn make_source(&self, plan: &Plan, source: &SourcePlan) -> Result<MadeSource, Error> {
+    pub(super) async fn make_source(&self, plan: &Plan, source: &SourcePlan) -> Result<PreparedSource, Error> {
         let mut cx = context(self, plan, &source.common, "source", source.acknowledgements);
         cx.globals = with_proxy(&cx.globals, &source.proxy);
         let telemetry = cx.telemetry.clone();
         let tables = self.tables.lock().clone();
         let made = AssertUnwindSafe(tables.within_future(source.config.build(cx)));
         let made = self.scoped(&source.common.id, made.catch_unwind()).await;
-        Ok(MadeSource {
+        Ok(PreparedSource {
             source: built(&source.common.id, made)?,
             ports: PortMeter::all(&source.common.id, source.config.outputs(), &telemetry),
         })
@@ -101,7 +101,7 @@ impl Core {
         )))
     }
 
-    pub(super) async fn make_sink(&self, plan: &Plan, sink: &SinkPlan) -> Result<MadeSink, Error> {
+    pub(super) async fn make_sink(&self, plan: &Plan, sink: &SinkPlan) -> Result<PreparedSink, Error> {
         let mut cx = context(self, plan, &sink.common, "sink", false);
         cx.globals = with_proxy(&cx.globals, &sink.proxy);
         let telemetry = cx.telemetry.clone();
@@ -109,7 +109,7 @@ impl Core {
         let made = AssertUnwindSafe(tables.within_future(sink.config.build(cx)));
         let made = self.scoped(&sink.common.id, made.catch_unwind()).await;
         let BuiltSink { sink, healthcheck } = built(&sink.common.id, made)?;
-        Ok(MadeSink {
+        Ok(PreparedSink {
             sink,
             healthcheck,
             telemetry,
@@ -131,8 +131,8 @@ impl Core {
         })
     }
 
-    /// Probes sinks: waits for the answers if one that is unhealthy shall end the start.
-    pub(super) async fn probe(self: &Arc<Core>, plan: &Plan, checks: Vec<Check>) -> Result<(), Error> {
+    /// Runs sink health checks. Waits for the results only if `require_healthy` is set.
+    pub(super) async fn probe(self: &Arc<Core>, plan: &Plan, checks: Vec<PendingHealthcheck>) -> Result<(), Error> {
         if !plan.healthchecks {
             return Ok(());
         }
@@ -147,12 +147,12 @@ impl Core {
                 let check = AssertUnwindSafe(check).catch_unwind();
                 let result = match tokio::time::timeout(limit, check).await {
                     Ok(Ok(result)) => result,
-                    Ok(Err(payload)) => Err(format!("it crashed: {}", panic_text(&*payload))),
-                    Err(_) => Err(format!("no answer within {} s", limit.as_secs_f64())),
+                    Ok(Err(payload)) => Err(format!("panicked: {}", panic_text(&*payload))),
+                    Err(_) => Err(format!("timed out after {} s", limit.as_secs_f64())),
                 };
                 match &result {
-                    Ok(()) => core.say(Severity::Info, &id, "the health check passed"),
-                    Err(reason) => core.say(Severity::Error, &id, format!("the health check failed: {reason}")),
+                    Ok(()) => core.emit(Severity::Info, &id, "the health check passed"),
+                    Err(reason) => core.emit(Severity::Error, &id, format!("the health check failed: {reason}")),
                 }
                 result.map_err(|reason| Error::Unhealthy {
                     component: id.to_string(),
@@ -165,7 +165,7 @@ impl Core {
             all.await.into_iter().collect()
         } else {
             self.runtime.spawn(async move {
-                let _told_already = all.await;
+                let _already_logged = all.await;
             });
             Ok(())
         }
@@ -184,18 +184,17 @@ fn with_proxy(
     Arc::new(own)
 }
 
-/// A source in the wiring: the number of its run, its ports, and whether it still runs.
-type Wired = (u64, Vec<Arc<PortMeter>>, bool);
+/// A source's run ID, its ports, and whether it is still running.
+type SourceWiring = (u64, Vec<Arc<PortMeter>>, bool);
 
-/// A way into the graph for every component that runs.
+/// The running components from which a graph is built.
 pub(super) struct Parts {
-    /// By id: the number of the run, its ports, and whether it still runs.
-    pub(super) sources: HashMap<Arc<str>, Wired>,
+    pub(super) sources: HashMap<Arc<str>, SourceWiring>,
     pub(super) transforms: HashMap<Arc<str>, Arc<TransformNode>>,
     pub(super) sinks: HashMap<Arc<str>, (Option<Arc<BufferIn>>, Telemetry)>,
 }
 
-/// Wires components as a plan says.
+/// Connects components according to a plan.
 pub(super) fn wire(plan: &Plan, parts: &Parts) -> Graph {
     let mut readers: HashMap<&OutputId, SmallVec<[Edge; 2]>> = HashMap::new();
     for (at, t) in plan.transforms.values().enumerate() {
@@ -281,7 +280,7 @@ async fn build_and_start(plan: Plan, options: Options) -> Result<Pipeline, Error
         options,
         taps: Mutex::default(),
         tap_count: AtomicUsize::new(0),
-        snapshot: Published::new(Snapshot::default()),
+        snapshot: WatchCell::new(Snapshot::default()),
         changed: Notify::new(),
         reloads: AtomicU64::new(0),
         reloading: tokio::sync::Mutex::new(()),
@@ -296,7 +295,7 @@ async fn build_and_start(plan: Plan, options: Options) -> Result<Pipeline, Error
         transforms: HashMap::new(),
         sinks: HashMap::new(),
     };
-    let mut running = Running::default();
+    let mut running = RunningComponents::default();
     for (id, t) in &plan.transforms {
         let node = core.make_transform(&plan, t)?;
         parts.transforms.insert(id.clone(), node.clone());
@@ -313,13 +312,13 @@ async fn build_and_start(plan: Plan, options: Options) -> Result<Pipeline, Error
         sources.push((id, core.make_source(&plan, s).await?));
     }
     core.probe(&plan, checks).await?;
-    // From here on nothing can fail but a buffer, before anything flows.
+    // Only opening a buffer can fail from here on, and that happens before any events flow.
     let mut opened = Vec::new();
     for (id, s, sink, telemetry) in sinks {
         let (entry, out) = core.open_buffer(&plan, s)?;
         opened.push((id, sink, telemetry, entry, out));
     }
-    let live = Live::new(&core);
+    let live = TaskGuard::new(&core);
     for (id, sink, telemetry, entry, out) in opened {
         let out = Arc::new(tokio::sync::Mutex::new(out));
         let running_sink = core.spawn_sink(id, sink, &entry, out, telemetry.clone());
@@ -345,12 +344,12 @@ async fn build_and_start(plan: Plan, options: Options) -> Result<Pipeline, Error
         core.spawn_ticker(node);
     }
     *core.running.lock() = running;
-    // A pipeline without sources has come to its end already.
-    let mut walked = crate::graph::Walked::default();
-    core.graph.write().settle(&mut walked);
-    core.deliver_beside(walked);
+    // A pipeline without sources ends immediately.
+    let mut traversal = crate::graph::Traversal::default();
+    core.graph.write().settle(&mut traversal);
+    core.spawn_delivery(traversal);
     core.runtime.spawn(core.clone().watch());
-    core.say(Severity::Info, "", "the pipeline has started");
+    core.emit(Severity::Info, "", "the pipeline has started");
     drop(live);
     Ok(Pipeline { core })
 }

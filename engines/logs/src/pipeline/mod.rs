@@ -1,4 +1,4 @@
-//! A running pipeline: started from a [`Plan`], watched, changed, stopped.
+//! Starting, monitoring, reloading and stopping a pipeline.
 
 mod build;
 mod observe;
@@ -17,7 +17,7 @@ use std::{
 
 use indexmap::IndexMap;
 use parking_lot::{Mutex, RwLock};
-use qd_core::{Published, Severity};
+use qd_core::{Severity, WatchCell};
 use qd_logs_model::{InternalLog, Telemetry};
 use tokio::{
     runtime::Handle,
@@ -32,23 +32,23 @@ use crate::{
     meter::PortMeter,
     sink::SinkControl,
     snapshot::State,
-    tap::{Ring, TapRequest, Tapped},
+    tap::{Ring, TapEvent, TapRequest},
 };
 
 pub use reload::Changes;
 
-/// How a pipeline behaves beyond its configuration.
+/// Runtime options that are not part of the configuration.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// How long a stop waits for sinks to finish; what is left then is counted as lost. 60 s by default.
+    /// The time that a stop waits for sinks, after which remaining events count as lost (default: 60 s).
     pub shutdown_deadline: Duration,
-    /// How long a reload waits for a component that is replaced or removed before it cuts it off. 20 s by default.
+    /// The time that a reload waits for a replaced or removed component before aborting it (default: 20 s).
     pub reload_deadline: Duration,
-    /// How often the snapshot is taken. 1 s by default.
+    /// The interval between snapshots (default: 1 s).
     pub snapshot_every: Duration,
-    /// The registry of counters; a new one by default.
+    /// The metric registry (default: a new one).
     pub telemetry: Telemetry,
-    /// Where components say what happened; a new one by default.
+    /// The internal log (default: a new one).
     pub log: InternalLog,
 }
 
@@ -64,7 +64,7 @@ impl Default for Options {
     }
 }
 
-/// How the pipeline as a whole stands.
+/// The lifecycle state of the whole pipeline.
 #[derive(Debug, Clone)]
 pub(crate) enum Status {
     Running,
@@ -98,29 +98,28 @@ pub(crate) struct RunningSink {
 
 /// All components, by id.
 #[derive(Default)]
-pub(crate) struct Running {
+pub(crate) struct RunningComponents {
     pub(crate) sources: IndexMap<Arc<str>, RunningSource>,
     pub(crate) transforms: IndexMap<Arc<str>, Arc<TransformNode>>,
     pub(crate) sinks: IndexMap<Arc<str>, RunningSink>,
-    /// Replaced and removed sinks that still read what is left.
+    /// Replaced and removed sinks that are still draining.
     pub(crate) draining: Vec<(Arc<str>, RunningSink)>,
 }
 
-/// What everything that runs shares.
+/// State shared by all of a pipeline's tasks.
 pub(crate) struct Core {
     pub(crate) graph: RwLock<Graph>,
-    pub(crate) running: Mutex<Running>,
+    pub(crate) running: Mutex<RunningComponents>,
     pub(crate) plan: Mutex<Arc<Plan>>,
-    /// The enrichment tables that components are made with.
+    /// The enrichment tables that components are built with.
     pub(crate) tables: Mutex<LoadedTables>,
     pub(crate) aborted: Arc<AtomicBool>,
-    /// While a reload has the wiring in its hands, the end of a source ends nothing behind it.
+    /// Set during a reload, so that a source's exit does not finish its downstream components.
     pub(crate) holding: AtomicBool,
     pub(crate) stopping: AtomicBool,
     pub(crate) status: watch::Sender<Status>,
-    /// Tasks of sources and sinks, and deliveries on their way, that have not ended.
+    /// The number of unfinished source, sink and delivery tasks.
     pub(crate) live: watch::Sender<usize>,
-    /// What a stop left behind.
     pub(crate) report: Mutex<StopReport>,
     pub(crate) next_run: AtomicU64,
     pub(crate) options: Options,
@@ -128,19 +127,22 @@ pub(crate) struct Core {
     pub(crate) scope: Option<String>,
     pub(crate) taps: Mutex<Vec<Weak<Ring>>>,
     pub(crate) tap_count: AtomicUsize,
-    pub(crate) snapshot: Published<Snapshot>,
+    pub(crate) snapshot: WatchCell<Snapshot>,
     pub(crate) changed: Notify,
     pub(crate) reloads: AtomicU64,
     pub(crate) reloading: tokio::sync::Mutex<()>,
-    /// Rates are computed against these: by component, received and sent and when.
+    /// The received and sent counts of each component at `before_at`, for computing rates.
     pub(crate) before: Mutex<HashMap<Arc<str>, (u64, u64)>>,
     pub(crate) before_at: Mutex<Instant>,
     pub(crate) runtime: Handle,
 }
 
 impl Core {
-    pub(crate) fn say(&self, severity: Severity, component: &str, message: impl Into<String>) {
-        self.options.log.component(component).say(severity, message, Vec::new());
+    pub(crate) fn emit(&self, severity: Severity, component: &str, message: impl Into<String>) {
+        self.options
+            .log
+            .component(component)
+            .emit(severity, message, Vec::new());
     }
 
     pub(crate) fn is_stopping(&self) -> bool {
@@ -148,7 +150,7 @@ impl Core {
     }
 }
 
-/// A running pipeline. Clones hold the same one; it goes on when all are dropped, until its inputs end or it is stopped.
+/// A handle to a running pipeline. The pipeline runs until its inputs end or it is stopped, even without handles.
 #[derive(Clone)]
 pub struct Pipeline {
     pub(crate) core: Arc<Core>,
@@ -163,19 +165,18 @@ impl std::fmt::Debug for Pipeline {
 }
 
 impl Pipeline {
-    /// Makes all components, and starts them: sinks first, sources last. Runs on the caller's tokio runtime.
+    /// Builds all components and starts them on the caller's tokio runtime, sinks first and sources last.
     ///
     /// # Errors
-    /// What kept a component from being made, or an unhealthy sink where `require_healthy` is set; nothing runs then.
+    /// A component fails to build, or a sink is unhealthy and `require_healthy` is set. Nothing is started then.
     pub async fn start(plan: Plan, options: Options) -> Result<Pipeline, Error> {
         build::start(plan, options).await
     }
 
-    /// Waits until everything has ended, be it that all sources came to their ends, that it was stopped, or that a
-    /// component failed.
+    /// Waits until the pipeline ends: all sources finish, it is stopped, or a component fails.
     ///
     /// # Errors
-    /// The failure of a component, by its id.
+    /// The failure of a component, with its ID.
     pub async fn wait(&self) -> Result<StopReport, Arc<Error>> {
         let mut status = self.core.status.subscribe();
         let result = match status.wait_for(|s| matches!(s, Status::Ended(..))).await {
@@ -190,18 +191,18 @@ impl Pipeline {
         }
     }
 
-    /// Stops: sources first, then everything behind them drains in the order of the data. After the deadline what is
-    /// left is cut off, reported to its sources as not delivered, and counted.
+    /// Stops the sources, then drains transforms and sinks in topological order. At the deadline the remaining events
+    /// are abandoned, reported to their sources as undelivered, and counted.
     pub async fn stop(&self) -> StopReport {
         self.stop_within(self.core.options.shutdown_deadline).await
     }
 
-    /// As [`Pipeline::stop`] with a deadline of its own.
+    /// As [`Pipeline::stop`], with an explicit deadline.
     pub async fn stop_within(&self, deadline: Duration) -> StopReport {
         stop::stop(&self.core, deadline).await
     }
 
-    /// Looks at events as they pass, from now on.
+    /// Opens a tap on passing events.
     pub fn tap(&self, request: TapRequest) -> Tap {
         let ring = Ring::new(request);
         self.core.taps.lock().push(Arc::downgrade(&ring));
@@ -213,34 +214,34 @@ impl Pipeline {
         }
     }
 
-    /// The newest snapshot and all to come.
-    pub fn snapshots(&self) -> Published<Snapshot> {
+    /// Returns a handle to the latest and all future snapshots.
+    pub fn snapshots(&self) -> WatchCell<Snapshot> {
         self.core.snapshot.clone()
     }
 
-    /// A snapshot of this moment.
+    /// Takes a fresh snapshot.
     pub fn snapshot(&self) -> Arc<Snapshot> {
         self.core.observe();
         self.core.snapshot.load()
     }
 
-    /// The registry of counters.
+    /// Returns the metric registry.
     pub fn telemetry(&self) -> &Telemetry {
         &self.core.options.telemetry
     }
 
-    /// Where components say what happened.
+    /// Returns the internal log.
     pub fn log(&self) -> &InternalLog {
         &self.core.options.log
     }
 
-    /// The plan that runs.
+    /// Returns the active plan.
     pub fn plan(&self) -> Arc<Plan> {
         self.core.plan.lock().clone()
     }
 }
 
-/// A look at events as they pass; dropping it ends it.
+/// A subscription to passing events. Dropping it detaches it.
 pub struct Tap {
     ring: Arc<Ring>,
     core: Weak<Core>,
@@ -254,16 +255,16 @@ impl std::fmt::Debug for Tap {
 
 impl Tap {
     /// The next event; `None` when the pipeline has ended.
-    pub async fn next(&self) -> Option<Tapped> {
+    pub async fn next(&self) -> Option<TapEvent> {
         self.ring.next().await
     }
 
     /// The next event, if there is one.
-    pub fn try_next(&self) -> Option<Tapped> {
+    pub fn try_next(&self) -> Option<TapEvent> {
         self.ring.try_next()
     }
 
-    /// Events that passed and were not kept, so far.
+    /// Returns the number of matching events that were skipped or overwritten so far.
     pub fn missed(&self) -> u64 {
         self.ring.missed()
     }

@@ -15,9 +15,9 @@ use crate::{
     snapshot::{BufferFill, ComponentSnapshot, EdgeSnapshot, Kind, State},
 };
 
-/// Counters of one component that it keeps itself.
+/// One component's counter totals.
 #[derive(Default)]
-struct Own {
+struct CounterTotals {
     received: u64,
     received_bytes: u64,
     sent: u64,
@@ -27,8 +27,8 @@ struct Own {
     lost: u64,
 }
 
-fn own_counters(all: Vec<(&'static str, Labels, Reading)>) -> HashMap<String, Own> {
-    let mut by_id: HashMap<String, Own> = HashMap::new();
+fn own_counters(all: Vec<(&'static str, Labels, Reading)>) -> HashMap<String, CounterTotals> {
+    let mut by_id: HashMap<String, CounterTotals> = HashMap::new();
     for (name, labels, reading) in all {
         let (Reading::Counter(n), Some(id)) = (reading, labels.get("component_id")) else {
             continue;
@@ -37,7 +37,7 @@ fn own_counters(all: Vec<(&'static str, Labels, Reading)>) -> HashMap<String, Ow
             continue;
         }
         if !by_id.contains_key(id) {
-            by_id.insert(id.clone(), Own::default());
+            by_id.insert(id.clone(), CounterTotals::default());
         }
         let Some(own) = by_id.get_mut(id) else { continue };
         let slot = match name {
@@ -61,17 +61,17 @@ impl Core {
     /// Takes a snapshot and publishes it.
     pub(crate) fn observe(&self) {
         let own = own_counters(self.options.telemetry.read());
-        let mut troubles = self.options.telemetry.troubles();
+        let mut troubles = self.options.telemetry.active_errors();
         let plan = self.plan.lock().clone();
         let now = Instant::now();
         let mut before = self.before.lock();
         let mut before_at = self.before_at.lock();
         let span = now.duration_since(*before_at).as_secs_f64();
-        // Rates over less than a tenth of a second are noise; then the old ones stay.
+        // Rates over less than 100 ms are noise, so keep the previous ones.
         let old = self.snapshot.load();
         let fresh = span >= 0.1;
         let mut seen = HashMap::new();
-        let nothing = Own::default();
+        let nothing = CounterTotals::default();
         let mut component = |id: &Arc<str>, kind: Kind, ty: &str, state: State| {
             let own = own.get(&**id).unwrap_or(&nothing);
             let events_in = match kind {
@@ -176,7 +176,7 @@ impl Core {
         });
     }
 
-    /// Tells every output which taps look at it.
+    /// Updates each output's list of matching taps.
     pub(crate) fn attach_taps(&self) {
         let rings: Vec<_> = self.taps.lock().iter().filter_map(std::sync::Weak::upgrade).collect();
         let graph = self.graph.read();
@@ -192,7 +192,7 @@ impl Core {
         graph.ports().for_each(attach);
     }
 
-    /// Takes snapshots now and then, and notices the end.
+    /// Takes periodic snapshots until the pipeline ends, then publishes the final status.
     pub(super) async fn watch(self: Arc<Core>) {
         let mut live = self.live.subscribe();
         let mut every = tokio::time::interval(self.options.snapshot_every.max(std::time::Duration::from_millis(10)));
@@ -225,7 +225,7 @@ impl Core {
 
 fn sink_state(sink: &RunningSink) -> State {
     let state = *sink.state.lock();
-    // Without a way in, what is left is being read.
+    // A sink whose buffer has no sender left is draining.
     if state == State::Running && sink.entry.strong_count() == 0 {
         State::Draining
     } else {

@@ -1,4 +1,4 @@
-//! The tasks of a pipeline: sources, sinks, timers, and what happens when one of them ends.
+//! The source, sink and timer tasks of a pipeline, and the handling of their exit.
 
 use std::{
     panic::AssertUnwindSafe,
@@ -9,7 +9,7 @@ use futures::FutureExt;
 use parking_lot::Mutex;
 use qd_core::Severity;
 use qd_logs_model::{
-    Batch, BoxFuture, Closed, ComponentError, Delivery, Finalizers, Outlet, Shutdown, Sink, SinkInput, Source,
+    Batch, BoxFuture, ComponentError, Delivery, Finalizers, Outlet, PipelineClosed, Shutdown, Sink, SinkInput, Source,
     SourceOut,
 };
 use smallvec::SmallVec;
@@ -19,46 +19,45 @@ use super::{Core, RunningSink, RunningSource, Status};
 use crate::{
     Error,
     buffer::{BufferIn, BufferOut},
-    graph::{Pending, TransformNode, Walked, panic_text},
+    graph::{PendingBatches, TransformNode, Traversal, panic_text},
     meter::PortMeter,
     sink::{SinkControl, SinkInlet},
     snapshot::State,
 };
 
-/// Counts one task or delivery as long as it lives.
-pub(super) struct Live(Arc<Core>);
+/// Counts a task or delivery as unfinished until dropped.
+pub(super) struct TaskGuard(Arc<Core>);
 
-impl Live {
-    pub(super) fn new(core: &Arc<Core>) -> Live {
+impl TaskGuard {
+    pub(super) fn new(core: &Arc<Core>) -> TaskGuard {
         core.live.send_modify(|n| *n += 1);
-        Live(core.clone())
+        TaskGuard(core.clone())
     }
 }
 
-impl Drop for Live {
+impl Drop for TaskGuard {
     fn drop(&mut self) {
         let core = &self.0;
         core.live.send_modify(|n| *n = n.saturating_sub(1));
     }
 }
 
-/// A source's pipeline.
 struct SourceOutlet {
     core: Arc<Core>,
     run: u64,
 }
 
 impl Outlet for SourceOutlet {
-    fn send<'a>(&'a self, port: usize, batch: Batch) -> BoxFuture<'a, Result<(), Closed>> {
+    fn send<'a>(&'a self, port: usize, batch: Batch) -> BoxFuture<'a, Result<(), PipelineClosed>> {
         let mut sent = Box::pin(async move {
             if matches!(&*self.core.status.borrow(), Status::Failing(_) | Status::Ended(..)) {
                 batch.finalizers().report(Delivery::Errored);
-                return Err(Closed);
+                return Err(PipelineClosed);
             }
-            let walked = self.core.graph.read().enter(self.run, port, batch);
-            self.core.deliver(walked).await
+            let traversal = self.core.graph.read().enter(self.run, port, batch);
+            self.core.deliver(traversal).await
         });
-        // A source may send from a thread of its own, where there is no runtime; disk buffers and timers need one.
+        // A source may send from a thread without a runtime, but disk buffers and timers need one.
         Box::pin(std::future::poll_fn(move |cx| {
             let _runtime = self.core.runtime.enter();
             sent.as_mut().poll(cx)
@@ -71,42 +70,42 @@ impl Outlet for SourceOutlet {
 }
 
 impl Core {
-    /// Puts what came out of a walk into the buffers, and waits until there was room for all of it.
-    pub(super) async fn deliver(self: &Arc<Core>, walked: Walked) -> Result<(), Closed> {
-        if let Some((id, message)) = walked.panicked {
-            for (_, batch) in &walked.pending {
+    /// Sends a traversal's output to the buffers, waiting for capacity.
+    pub(super) async fn deliver(self: &Arc<Core>, traversal: Traversal) -> Result<(), PipelineClosed> {
+        if let Some((id, message)) = traversal.panicked {
+            for (_, batch) in &traversal.pending {
                 batch.finalizers().report(Delivery::Errored);
             }
             self.fail(Error::Panicked {
                 component: id.to_string(),
                 reason: message,
             });
-            return Err(Closed);
+            return Err(PipelineClosed);
         }
-        fill(walked.pending).await;
+        fill(traversal.pending).await;
         Ok(())
     }
 
-    /// As [`Core::deliver`], beside what goes on.
-    pub(super) fn deliver_beside(self: &Arc<Core>, walked: Walked) {
-        if walked.pending.is_empty() && walked.panicked.is_none() {
+    /// As [`Core::deliver`], in a background task.
+    pub(super) fn spawn_delivery(self: &Arc<Core>, traversal: Traversal) {
+        if traversal.pending.is_empty() && traversal.panicked.is_none() {
             return;
         }
         let core = self.clone();
-        let live = Live::new(self);
+        let live = TaskGuard::new(self);
         self.runtime.spawn(async move {
-            let _stops_anyway = core.deliver(walked).await;
+            let _stops_anyway = core.deliver(traversal).await;
             drop(live);
         });
     }
 
-    /// A component cannot go on: the pipeline stops, and says by which it was.
+    /// Records a component's fatal error and stops the pipeline.
     pub(super) fn fail(self: &Arc<Core>, error: Error) {
         let component = match &error {
             Error::Failed { component, .. } | Error::Panicked { component, .. } => component.clone(),
             _ => String::new(),
         };
-        self.say(Severity::Error, &component, error.to_string());
+        self.emit(Severity::Error, &component, error.to_string());
         self.options
             .telemetry
             .with([("component_id", component)])
@@ -129,19 +128,19 @@ impl Core {
         }
     }
 
-    /// A source has come to its end: what only it fed ends too.
+    /// Marks a source as ended, and finishes the components that only it fed.
     fn source_ended(self: &Arc<Core>, run: u64) {
-        let mut walked = Walked::default();
+        let mut traversal = Traversal::default();
         {
             let mut graph = self.graph.write();
             if let Some(entry) = graph.sources.get_mut(&run) {
                 entry.live = false;
             }
             if !self.holding.load(Ordering::Acquire) {
-                graph.settle(&mut walked);
+                graph.settle(&mut traversal);
             }
         }
-        self.deliver_beside(walked);
+        self.spawn_delivery(traversal);
     }
 
     pub(super) fn spawn_source(
@@ -151,15 +150,15 @@ impl Core {
         source: Box<dyn Source>,
         ports: Vec<Arc<PortMeter>>,
     ) -> RunningSource {
-        let (shutdown, told) = watch::channel(false);
+        let (shutdown, signalled) = watch::channel(false);
         let (end, ended) = watch::channel(false);
         let state = Arc::new(Mutex::new(State::Running));
         let core = self.clone();
-        let live = Live::new(self);
+        let live = TaskGuard::new(self);
         let task_id = id.clone();
         let task_state = state.clone();
         let task = self.runtime.spawn(async move {
-            // Also when the task is cut off: what only this source fed must come to its end.
+            // Runs even if the task is aborted, so that downstream components still finish.
             let last = OnDrop(Some(|| {
                 core.source_ended(run);
                 let mut state = task_state.lock();
@@ -167,7 +166,7 @@ impl Core {
                     *state = State::Ended;
                 }
                 drop(state);
-                let _nobody_waits = end.send(true);
+                let _no_receivers = end.send(true);
                 core.changed.notify_one();
                 drop(live);
             }));
@@ -175,7 +174,7 @@ impl Core {
                 core: core.clone(),
                 run,
             }));
-            let work = async { source.run(out, Shutdown::new(told)).await };
+            let work = async { source.run(out, Shutdown::new(signalled)).await };
             let error = match AssertUnwindSafe(work).catch_unwind().await {
                 Ok(Ok(())) => None,
                 Ok(Err(ComponentError(reason))) => Some(Error::Failed {
@@ -216,7 +215,7 @@ impl Core {
         let state = Arc::new(Mutex::new(State::Running));
         let weak_out = Arc::downgrade(&out);
         let core = self.clone();
-        let live = Live::new(self);
+        let live = TaskGuard::new(self);
         let task_id = id.clone();
         let task_state = state.clone();
         let task_control = control.clone();
@@ -227,7 +226,7 @@ impl Core {
                     *state = State::Ended;
                 }
                 drop(state);
-                let _nobody_waits = end.send(true);
+                let _no_receivers = end.send(true);
                 core.changed.notify_one();
                 drop(live);
             }));
@@ -235,11 +234,11 @@ impl Core {
             let input = SinkInput::new(Box::new(SinkInlet::new(buffer, task_control.clone())));
             let work = async { sink.run(input).await };
             let result = AssertUnwindSafe(work).catch_unwind().await;
-            let early = !task_control.told_end.load(Ordering::Acquire) && !task_control.is_detached();
+            let early = !task_control.input_ended.load(Ordering::Acquire) && !task_control.is_detached();
             let error = match result {
                 Ok(Ok(())) if early => Some(Error::Failed {
                     component: task_id.to_string(),
-                    reason: "it ended before its input did".to_owned(),
+                    reason: "the sink exited before its input ended".to_owned(),
                 }),
                 Ok(Ok(())) => None,
                 Ok(Err(ComponentError(reason))) => Some(Error::Failed {
@@ -269,7 +268,7 @@ impl Core {
         }
     }
 
-    /// Lets time pass for a transform until it finishes.
+    /// Ticks a transform's timer until the transform finishes.
     pub(super) fn spawn_ticker(self: &Arc<Core>, node: &Arc<TransformNode>) {
         let Some(every) = node.tick_every else { return };
         let core = Arc::downgrade(self);
@@ -286,9 +285,9 @@ impl Core {
                 if node.has_finished() {
                     return;
                 }
-                let walked = core.graph.read().tick(&node);
+                let traversal = core.graph.read().tick(&node);
                 drop(node);
-                if core.deliver(walked).await.is_err() {
+                if core.deliver(traversal).await.is_err() {
                     return;
                 }
             }
@@ -296,11 +295,11 @@ impl Core {
     }
 }
 
-/// Puts batches into their buffers: into each in order, into several side by side, so that a slow sink does not keep the
-/// others from the batch that it waits for itself.
-async fn fill(mut pending: Pending) {
-    // A sender that is cut off in the middle must not leave the impression that all is well.
-    let mut waiting = Undelivered(Finalizers::none());
+/// Sends batches to their buffers: in order per buffer, and concurrently across buffers, so that a slow sink does not
+/// delay a batch for the others.
+async fn fill(mut pending: PendingBatches) {
+    // If the sender is cancelled midway, the batches must not count as delivered.
+    let mut waiting = DeliveryGuard(Finalizers::none());
     for (_, batch) in &pending {
         waiting.0.merge(batch.finalizers().clone());
     }
@@ -327,10 +326,10 @@ async fn fill(mut pending: Pending) {
     waiting.0.take();
 }
 
-/// Those who wait for batches that are not in their buffers yet.
-struct Undelivered(Finalizers);
+/// Reports batches as errored if it is dropped before they reach their buffers.
+struct DeliveryGuard(Finalizers);
 
-impl Drop for Undelivered {
+impl Drop for DeliveryGuard {
     fn drop(&mut self) {
         self.0.report(Delivery::Errored);
     }

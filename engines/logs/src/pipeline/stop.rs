@@ -1,4 +1,4 @@
-//! The orderly end of a pipeline, and the forced one.
+//! Graceful and forced shutdown.
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -11,13 +11,13 @@ use tokio::time::{Instant as Deadline, timeout_at};
 use super::{Core, Status};
 use crate::{StopReport, snapshot::State};
 
-/// Stops all sources, lets everything behind them drain, and cuts off what is left at the deadline. Sources have half of
-/// that time, so that one which does not end leaves the sinks theirs.
+/// Stops all sources, drains the rest, and aborts what remains at the deadline. Sources get half of the time, so that a
+/// stuck one leaves time for the sinks.
 pub(super) async fn stop(core: &Arc<Core>, deadline: Duration) -> StopReport {
     let begun = Instant::now();
     if !core.stopping.swap(true, Ordering::AcqRel) {
         core.changed.notify_one();
-        // A reload under way comes to its end first, or it would start what nobody stops.
+        // Wait for a reload in progress, or it could start components that are never stopped.
         let reload = tokio::time::timeout(deadline / 2, core.reloading.lock()).await;
         let end = Deadline::now() + deadline;
         let half = Deadline::now() + deadline / 2;
@@ -47,7 +47,7 @@ pub(super) async fn stop(core: &Arc<Core>, deadline: Duration) -> StopReport {
 }
 
 fn cut_off(core: &Arc<Core>) {
-    // Before anything is dropped: what is dropped from now on is not delivered.
+    // Set the flag first, so that events dropped from here on are reported as undelivered.
     qd_logs_model::component::abort(&core.aborted);
     let mut report = StopReport::default();
     let running = core.running.lock();
@@ -66,7 +66,7 @@ fn cut_off(core: &Arc<Core>) {
         report.late.push(id.to_string());
         let fill = sink.probe.fill();
         let held = sink.control.unfinished.load(Ordering::Acquire);
-        // What came from a disk stage is on disk until it is finished.
+        // Events from a disk stage stay on disk until they are acknowledged.
         let held = if fill.has_disk { 0 } else { held };
         let lost = held + fill.events.saturating_sub(fill.on_disk);
         if lost > 0 {
@@ -79,12 +79,12 @@ fn cut_off(core: &Arc<Core>) {
         }
     }
     let message = format!(
-        "the deadline of the shutdown has passed with {} still at work: {} events are not delivered",
+        "shutdown timed out with {} still running: {} events not delivered",
         report.late.join(", "),
         report.lost_events()
     );
     *core.report.lock() = report;
-    core.say(Severity::Error, "", message);
+    core.emit(Severity::Error, "", message);
     for source in running.sources.values() {
         source.abort.abort();
     }

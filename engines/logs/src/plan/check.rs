@@ -1,4 +1,4 @@
-//! What must hold between the components of a plan, and the order of its transforms.
+//! Cross-component validation of a plan, and the ordering of its transforms.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -12,11 +12,10 @@ use qd_logs_model::{EventKind, InputKinds, Resource};
 use super::{Inputs, OutputId, Plan, TransformPlan};
 
 impl Plan {
-    /// Checks what holds between components, and puts the transforms into the order of the data.
+    /// Validates the connections between components and sorts the transforms topologically.
     ///
     /// # Errors
-    /// Inputs that nobody puts out, inputs of a kind that the component does not take, cycles, and resources that two
-    /// components claim.
+    /// Unknown inputs, inputs of the wrong event kind, cycles, and resources that two components claim.
     pub fn check(&mut self) -> Result<(), Vec<ConfigError>> {
         let mut errors = Vec::new();
         let outputs: HashMap<OutputId, Vec<EventKind>> = self.outputs().into_iter().collect();
@@ -36,10 +35,10 @@ impl Plan {
             }
             for input in inputs {
                 match outputs.get(input) {
-                    None => errors.push(at(format!("{word} `{id}`: nothing puts out `{input}`"))),
+                    None => errors.push(at(format!("{word} `{id}`: input `{input}` not found"))),
                     Some(kinds) if !kinds.is_empty() && !kinds.iter().any(|k| takes.takes(*k)) => {
                         errors.push(at(format!(
-                            "{word} `{id}` takes {} but its input `{input}` puts out {}",
+                            "{word} `{id}` accepts {} but its input `{input}` produces {}",
                             kind_words(
                                 &[EventKind::Log, EventKind::Metric, EventKind::Trace].map(|k| (k, takes.takes(k)))
                             ),
@@ -64,7 +63,7 @@ impl Plan {
             if let Some((_, _, other)) = holders.iter().find(|(r, _, _)| conflict(r, &resource)) {
                 errors.push(
                     ConfigError::new(format!(
-                        "`{id}` and `{other}` both want {}; only one component can hold it",
+                        "`{id}` and `{other}` both use {}, which cannot be shared",
                         resource_words(&resource)
                     ))
                     .within(&**id)
@@ -85,7 +84,7 @@ impl Plan {
         }
     }
 
-    /// Kahn's algorithm; the order of the configuration is kept where the data does not say otherwise.
+    /// Kahn's algorithm, keeping configuration order where dependencies allow.
     fn sort(&mut self) -> Result<(), ConfigError> {
         let mut placed: IndexMap<Arc<str>, TransformPlan> = IndexMap::with_capacity(self.transforms.len());
         let mut rest: IndexMap<Arc<str>, TransformPlan> = std::mem::take(&mut self.transforms);
@@ -128,7 +127,7 @@ impl Plan {
         placed.extend(rest);
         self.transforms = placed;
         Err(
-            ConfigError::new(format!("the events would go round in a circle: {}", path.join(" -> ")))
+            ConfigError::new(format!("the components form a cycle: {}", path.join(" -> ")))
                 .within("inputs")
                 .within(first)
                 .within("transforms"),
@@ -136,7 +135,7 @@ impl Plan {
     }
 }
 
-/// Whether two components cannot both hold these.
+/// Returns whether two resources are mutually exclusive.
 pub(crate) fn conflict(a: &Resource, b: &Resource) -> bool {
     let any = |host: &str| matches!(host, "0.0.0.0" | "[::]" | "::");
     let hosts = |a: &str, b: &str| match (a.rsplit_once(':'), b.rsplit_once(':')) {
@@ -155,7 +154,7 @@ fn resource_words(r: &Resource) -> String {
         Resource::Tcp(a) => format!("the TCP address {a}"),
         Resource::Udp(a) => format!("the UDP address {a}"),
         Resource::Path(p) => format!("the path {}", p.display()),
-        Resource::Fd(0) => "the standard input".to_owned(),
+        Resource::Fd(0) => "standard input".to_owned(),
         Resource::Fd(n) => format!("the file descriptor {n}"),
     }
 }
@@ -173,7 +172,7 @@ fn kind_words(kinds: &[(EventKind, bool)]) -> String {
     words.join(" and ")
 }
 
-/// A circle among transforms of which each has an input among them.
+/// Finds a cycle among transforms that each have an input in `rest`.
 fn cycle(rest: &IndexMap<Arc<str>, TransformPlan>) -> Vec<String> {
     let Some(mut at) = rest.keys().next() else {
         return Vec::new();
@@ -181,7 +180,7 @@ fn cycle(rest: &IndexMap<Arc<str>, TransformPlan>) -> Vec<String> {
     let mut seen: Vec<&Arc<str>> = Vec::new();
     loop {
         if let Some(i) = seen.iter().position(|s| *s == at) {
-            // Walked from reader to writer; said from writer to reader, from the first in the configuration on.
+            // The walk ran from consumer to producer. Reverse it, and start at the first one in the configuration.
             let mut circle: Vec<&Arc<str>> = seen.into_iter().skip(i).rev().collect();
             let first = circle.iter().enumerate().min_by_key(|(_, id)| rest.get_index_of(**id));
             let first = first.map_or(0, |(i, _)| i);

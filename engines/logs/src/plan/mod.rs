@@ -1,8 +1,7 @@
-//! From a configuration to components that can be made: types found in the catalogue, options read, inputs resolved.
+//! Turns a configuration into buildable components: looks up types, parses options and resolves inputs.
 //!
-//! A [`Plan`] is all that a start or a reload needs and nothing that runs. Everything that can be known to be wrong
-//! without touching the machine is found here, all of it at once and each with its place. Two plans are compared
-//! component by component to learn what a reload has to change.
+//! A [`Plan`] holds everything that a start or reload needs, and nothing that runs. All errors that can be found
+//! without I/O are reported here together, each with its span. A reload compares two plans component by component.
 
 mod check;
 mod read;
@@ -18,7 +17,7 @@ use qd_logs_model::{
     BuildError, Catalog, EventKind, Globals, OutputPort, ProxySettings, SinkConfig, SourceConfig, TransformConfig,
 };
 
-pub(crate) use self::read::strangers;
+pub(crate) use self::read::unknown_types;
 use self::read::{common, parse, place, proxy};
 pub use self::read::{hostname, same};
 pub(crate) use self::{
@@ -30,7 +29,7 @@ use crate::{
     tables::{self, LoadedTables, TablePlan},
 };
 
-/// A way out of a component: its id and the port's name.
+/// An output of a component.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct OutputId {
     /// The component.
@@ -57,56 +56,56 @@ impl From<&qd_logs_config::OutputId> for OutputId {
     }
 }
 
-/// Where the events of a component come from: an output of another one, as `id` or `id.port`.
+/// The outputs that feed a component.
 pub type Inputs = Vec<OutputId>;
 
-/// What all components of a plan have.
+/// The fields common to all components of a plan.
 #[derive(Debug, Clone)]
-pub struct Common {
+pub struct ComponentPlan {
     /// Its id.
     pub id: Arc<str>,
     /// The name of its `type`.
     pub kind: String,
-    /// Its own keys, by which a reload sees whether it has changed.
+    /// Its type-specific keys, which a reload compares to detect changes.
     pub node: Node,
 }
 
-/// A source that can be made.
+/// A configured source.
 #[derive(Debug, Clone)]
 pub struct SourcePlan {
     /// Id, type and keys.
-    pub common: Common,
-    /// Makes it.
+    pub common: ComponentPlan,
+    /// The parsed configuration.
     pub config: Arc<dyn SourceConfig>,
-    /// Whether a sink behind it acknowledges end to end.
+    /// Whether a downstream sink has end-to-end acknowledgements enabled.
     pub acknowledgements: bool,
     /// Its proxies.
     pub proxy: Arc<ProxySettings>,
 }
 
-/// A transform that can be made.
+/// A configured transform.
 #[derive(Debug, Clone)]
 pub struct TransformPlan {
     /// Id, type and keys.
-    pub common: Common,
-    /// Makes it.
+    pub common: ComponentPlan,
+    /// The parsed configuration.
     pub config: Arc<dyn TransformConfig>,
-    /// Where its events come from.
+    /// Its inputs.
     pub inputs: Inputs,
 }
 
-/// A sink that can be made.
+/// A configured sink.
 #[derive(Debug, Clone)]
 pub struct SinkPlan {
     /// Id, type and keys.
-    pub common: Common,
-    /// Makes it.
+    pub common: ComponentPlan,
+    /// The parsed configuration.
     pub config: Arc<dyn SinkConfig>,
-    /// Where its events come from.
+    /// Its inputs.
     pub inputs: Inputs,
-    /// What stands before it.
+    /// Its buffer.
     pub buffer: BufferConfig,
-    /// Whether and how it is probed.
+    /// Its health check.
     pub healthcheck: Healthcheck,
     /// Its proxies.
     pub proxy: Arc<ProxySettings>,
@@ -115,21 +114,21 @@ pub struct SinkPlan {
 /// A pipeline that can be started.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// What all components share.
+    /// The pipeline-wide settings.
     pub globals: Arc<Globals>,
     /// The enrichment tables.
     pub tables: IndexMap<String, TablePlan>,
     /// The sources.
     pub sources: IndexMap<Arc<str>, SourcePlan>,
-    /// The transforms, each after those that it takes events from.
+    /// The transforms, in topological order.
     pub transforms: IndexMap<Arc<str>, TransformPlan>,
     /// The sinks.
     pub sinks: IndexMap<Arc<str>, SinkPlan>,
-    /// Whether sinks are probed at the start.
+    /// Whether sink health checks run at startup.
     pub healthchecks: bool,
-    /// Whether a probe that fails ends the start.
+    /// Whether a failed check prevents startup.
     pub require_healthy: bool,
-    /// What is odd but works, for a person to read.
+    /// Warnings to show to the user.
     pub warnings: Vec<ConfigError>,
 }
 
@@ -148,9 +147,9 @@ impl Plan {
         }
     }
 
-    /// What kept a component from being made, as a finding in its file: the deepest of the keys that it names.
+    /// Converts a build error to a configuration error located at the deepest key that it names.
     pub fn place(&self, component: &str, error: &BuildError) -> ConfigError {
-        let of = |section: &str, common: &Common| {
+        let of = |section: &str, common: &ComponentPlan| {
             let mut path = vec![section.to_owned(), component.to_owned()];
             let mut node = &common.node;
             for key in &error.path {
@@ -159,7 +158,7 @@ impl Plan {
                     node = inner;
                 }
             }
-            let mut found = ConfigError::new(format!("component `{component}` cannot be made: {error}")).at(node.span);
+            let mut found = ConfigError::new(format!("cannot build component `{component}`: {error}")).at(node.span);
             found.path = path;
             found
         };
@@ -171,15 +170,14 @@ impl Plan {
         }
         match self.sinks.get(component) {
             Some(s) => of("sinks", &s.common),
-            None => ConfigError::new(format!("component `{component}` cannot be made: {error}")),
+            None => ConfigError::new(format!("cannot build component `{component}`: {error}")),
         }
     }
 
-    /// Reads every component of a configuration and wires them.
+    /// Parses and connects all components of a configuration.
     ///
     /// # Errors
-    /// Every finding: types that do not exist or are not supported, options that cannot be read, inputs that nobody
-    /// puts out or of the wrong kind, cycles, resources that two components claim.
+    /// All of: unknown or unsupported types, invalid options, and the errors of [`Plan::check`].
     pub fn new(config: &Config, catalog: &Catalog) -> Result<Plan, Vec<ConfigError>> {
         let mut errors = Vec::new();
         let mut plan = Plan::empty(globals_of(config, &mut errors));
@@ -292,7 +290,7 @@ impl Plan {
         }
     }
 
-    /// Every output, with the kinds of events that come out of it, sources first.
+    /// Returns every output with its event kinds, sources first.
     pub fn outputs(&self) -> Vec<(OutputId, Vec<EventKind>)> {
         let mut all = Vec::new();
         let mut add = |id: &Arc<str>, ports: Vec<OutputPort>| {
@@ -315,7 +313,7 @@ impl Plan {
         all
     }
 
-    /// Says which sources have an acknowledging sink behind them.
+    /// Enables acknowledgements on all sources upstream of these sinks.
     pub fn acknowledge(&mut self, sinks: &[Arc<str>]) {
         let mut todo: Vec<Arc<str>> = Vec::new();
         let mut seen: Vec<Arc<str>> = Vec::new();

@@ -1,4 +1,4 @@
-//! Components and options as the configuration gives them.
+//! Parses components and global options from the configuration.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use qd_logs_config::{ComponentSpec, Config, ConfigError, Node, NodeValue, Role, 
 use qd_logs_model::{Catalog, Globals, LogSchema, ProxySettings};
 use vrl::path::OwnedValuePath;
 
-use super::{Common, TransformPlan};
+use super::{ComponentPlan, TransformPlan};
 use crate::unsupported;
 
 /// Reads a transform; its inputs are not known yet.
@@ -23,8 +23,8 @@ pub(crate) fn parse_transform(
     })
 }
 
-pub(super) fn common(spec: &ComponentSpec) -> Common {
-    Common {
+pub(super) fn common(spec: &ComponentSpec) -> ComponentPlan {
+    ComponentPlan {
         id: Arc::from(spec.id.as_str()),
         kind: spec.kind.clone(),
         node: spec.node.clone(),
@@ -34,8 +34,8 @@ pub(super) fn common(spec: &ComponentSpec) -> Common {
 /// Keys that every sink has.
 const COMMON_TO_SINKS: [&str; 5] = ["inputs", "buffer", "healthcheck", "proxy", "graph"];
 
-/// Components of a type that is not here: what can be said of a configuration that could not be read to its end.
-pub(crate) fn strangers(config: &Config, catalog: &Catalog) -> Vec<ConfigError> {
+/// Reports unknown component types. This works on a configuration that failed to load completely.
+pub(crate) fn unknown_types(config: &Config, catalog: &Catalog) -> Vec<ConfigError> {
     let mut errors = Vec::new();
     for spec in config.components() {
         let known = match spec.role {
@@ -45,26 +45,26 @@ pub(crate) fn strangers(config: &Config, catalog: &Catalog) -> Vec<ConfigError> 
             _ => true,
         };
         if !known {
-            errors.push(stranger(spec, std::iter::empty()));
+            errors.push(unknown_type(spec, std::iter::empty()));
         }
     }
     errors
 }
 
-/// What is said of a type that is not here.
-fn stranger(spec: &ComponentSpec, known: impl Iterator<Item = &'static str>) -> ConfigError {
+/// Builds the error for an unknown or unsupported type.
+fn unknown_type(spec: &ComponentSpec, known: impl Iterator<Item = &'static str>) -> ConfigError {
     let mut error = if unsupported::is_known(spec.role, &spec.kind) {
         ConfigError::new(format!(
-            "unsupported type `{}`: Vector has such a {}, this pipeline does not",
+            "unsupported type `{}`: this Vector {} is not implemented",
             spec.kind,
-            spec.role.word()
+            spec.role.as_str()
         ))
     } else {
         let known = known.chain(unsupported::names(spec.role));
         ConfigError::new(format!(
-            "unknown type `{}` of the {} `{}`",
+            "unknown type `{}` for {} `{}`",
             spec.kind,
-            spec.role.word(),
+            spec.role.as_str(),
             spec.id.as_str()
         ))
         .suggest(nearest(&spec.kind, known))
@@ -85,13 +85,13 @@ pub(super) fn parse<T: ?Sized>(
     let section = spec.role.section();
     let id = spec.id.as_str();
     let Some(entry) = entries.iter().find(|e| e.name == spec.kind) else {
-        errors.push(stranger(spec, entries.iter().map(|e| e.name)));
+        errors.push(unknown_type(spec, entries.iter().map(|e| e.name)));
         return None;
     };
     match (entry.parse)(&spec.node) {
         Ok(parsed) => Some(Arc::from(parsed)),
         Err(mut e) => {
-            // A key that all sinks have, with a slip in it, is none of this sink's own.
+            // The unknown key may be a typo for one that all sinks have.
             let slip = e
                 .path
                 .last()
@@ -106,7 +106,7 @@ pub(super) fn parse<T: ?Sized>(
     }
 }
 
-/// Gives a finding about a whole component the place of that component.
+/// Attaches the component's span to an error about it.
 pub(super) fn place(config: &Config, error: ConfigError) -> ConfigError {
     let span: Option<Span> = error.path.get(1).and_then(|id| config.component(id)).and_then(|spec| {
         match error.path.get(2).map(String::as_str) {
@@ -132,11 +132,11 @@ pub(crate) fn globals_of(config: &Config, errors: &mut Vec<ConfigError>) -> Glob
         if text.is_empty() {
             return None;
         }
-        // A leading dot is how paths into an event are mostly written.
+        // Event paths are often written with a leading dot.
         match qd_logs_limits::parse_value_path(text.strip_prefix('.').unwrap_or(text)) {
             Ok(path) => Some(path),
             Err(cause) => {
-                let mut e = ConfigError::new(format!("`{text}` is not a path to a field: {cause}"));
+                let mut e = ConfigError::new(format!("invalid field path `{text}`: {cause}"));
                 e.path = vec!["log_schema".to_owned(), name.to_owned()];
                 errors.push(e);
                 None
@@ -160,7 +160,7 @@ pub(crate) fn globals_of(config: &Config, errors: &mut Vec<ConfigError>) -> Glob
     }
 }
 
-/// The machine's name; `localhost` where it cannot be known.
+/// Returns the host name, or `localhost` if it is unknown.
 pub fn hostname() -> Arc<str> {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").ok();
     let name = name.or_else(|| std::env::var("HOSTNAME").ok()).unwrap_or_default();
@@ -170,7 +170,7 @@ pub fn hostname() -> Arc<str> {
     }
 }
 
-/// Whether two trees say the same, wherever they stand and in whatever order their keys are.
+/// Returns whether two trees are equal, ignoring spans and key order.
 pub fn same(a: &Node, b: &Node) -> bool {
     match (&a.value, &b.value) {
         (NodeValue::Table(x), NodeValue::Table(y)) => {

@@ -59,7 +59,7 @@ async fn it_runs_is_tapped_reloads_and_drains() {
     std::fs::write(&input, "first line of the file\n").unwrap();
     let supervisor = supervisor();
     let handle = start(&supervisor, dir.path());
-    let mut said = handle.subscribe(1000, Overflow::DropOldest);
+    let mut records = handle.subscribe(1000, Overflow::DropOldest);
     handle.wait_state(EngineState::is_running).await.unwrap();
     let Reply::Tap(tap) = handle
         .ask(Command::Tap(TapRequest {
@@ -98,15 +98,15 @@ async fn it_runs_is_tapped_reloads_and_drains() {
     };
     until("two events in the snapshot", two).await;
 
-    // A change that cannot be is told, and changes nothing.
+    // An invalid change is reported and has no effect.
     write(dir.path(), &CONFIG.replace("type: remap", "type: remapp"));
     let Reply::Reloaded(Err(why)) = handle.ask(Command::Reload).await.unwrap() else {
         panic!()
     };
     assert!(why.contains("remapp") && why.contains("p.yaml:5"), "{why}");
     assert_eq!(handle.snapshot().problem.as_deref(), Some(why.as_str()));
-    assert!(said.try_recv().is_some(), "what happened is in the records");
-    // One that can be is taken over without being asked for.
+    assert!(records.try_recv().is_some(), "what happened is in the records");
+    // A valid change is reloaded automatically.
     write(dir.path(), &CONFIG.replace("\"warn\"", "\"error\""));
     until("the change", || handle.snapshot().pipeline.reloads == 1).await;
     assert_eq!(handle.snapshot().problem, None);
@@ -125,7 +125,7 @@ async fn it_runs_is_tapped_reloads_and_drains() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_cannot_run_says_why_and_runs_when_it_is_mended() {
+async fn an_invalid_config_is_reported_and_runs_once_fixed() {
     let dir = tempfile::tempdir().unwrap();
     write(dir.path(), &CONFIG.replace("include:", "inclde:"));
     let supervisor = supervisor();

@@ -1,4 +1,4 @@
-//! A pipeline that reads what it says itself does not talk itself into a frenzy.
+//! A pipeline that consumes its own internal logs does not amplify them in a feedback loop.
 
 use std::time::Duration;
 
@@ -8,12 +8,12 @@ use qd_logs_config::{Format, LoadOptions, load_text};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn internal_logs_do_not_feed_on_themselves() {
-    const SAID: u64 = 3000;
+    const MESSAGES: u64 = 3000;
     let closed = std::net::TcpListener::bind("127.0.0.1:0")
         .unwrap()
         .local_addr()
         .unwrap();
-    // Each event makes the program fail, and each request to the sink does: all of that is said, and read again.
+    // Every event fails in the program and every sink request fails. Both are logged and read back.
     let config = format!(
         "sources: {{own: {{type: internal_logs}}}}\ntransforms:\n  fails: {{type: remap, inputs: [own], drop_on_error: true, \
          source: '.n = to_int!(.message)'}}\nsinks:\n  void: {{type: blackhole, inputs: [fails]}}\n  gone: {{type: http, \
@@ -24,15 +24,17 @@ async fn internal_logs_do_not_feed_on_themselves() {
     let plan = Plan::new(&loaded.config, &facade::full_catalog()).unwrap();
     let pipeline = Pipeline::start(plan, Options::default()).await.unwrap();
     let came = || pipeline.snapshot().component("fails").unwrap().events_in;
-    // Nothing is said before the source listens.
+    // Messages logged before the source subscribes are not delivered.
     while came() == 0 {
-        pipeline.log().say(Severity::Warn, "is anybody there", Vec::new());
+        pipeline.log().emit(Severity::Warn, "is anybody there", Vec::new());
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     let before = came();
-    for i in 0..SAID {
-        pipeline.log().say(Severity::Warn, format!("no number {i}"), Vec::new());
-        // A listener may be 1,024 events late and no more.
+    for i in 0..MESSAGES {
+        pipeline
+            .log()
+            .emit(Severity::Warn, format!("no number {i}"), Vec::new());
+        // A subscriber may lag by at most 1,024 events.
         if i % 500 == 499 {
             while came() < before + i {
                 tokio::time::sleep(Duration::from_millis(1)).await;
@@ -40,10 +42,10 @@ async fn internal_logs_do_not_feed_on_themselves() {
         }
     }
     let failed = || pipeline.snapshot().component("fails").unwrap().errors;
-    while failed() < before + SAID {
+    while failed() < before + MESSAGES {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    let added = came().saturating_sub(before + SAID);
-    assert!(added < 50, "{added} events of its own about {SAID}");
+    let added = came().saturating_sub(before + MESSAGES);
+    assert!(added < 50, "{added} events of its own about {MESSAGES}");
     pipeline.stop_within(Duration::from_millis(100)).await;
 }

@@ -1,9 +1,9 @@
-//! Events through pipelines: all of them, once, to where they belong.
+//! Every event reaches the right sinks exactly once.
 
 use crate::kit;
 use std::{sync::Arc, time::Duration};
 
-use crate::kit::{Build, Collect, Does, Feed, Verdicts, batch, plan, until};
+use crate::kit::{Behavior, Build, Collector, Feed, Verdicts, batch, plan, until};
 use proptest::prelude::*;
 use qd_logs::{Error, Options, Pipeline, Plan, TapRequest};
 use qd_logs_model::{Delivery, Resource};
@@ -21,7 +21,7 @@ fn runtime() -> tokio::runtime::Runtime {
         .unwrap()
 }
 
-/// Which of the components before it each transform and sink reads, as random numbers.
+/// A random topology: the earlier components that each transform and sink reads.
 #[derive(Debug, Clone)]
 struct Shape {
     sources: usize,
@@ -50,7 +50,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
     #[test]
-    fn every_event_reaches_every_sink_once_a_path_and_is_answered_once(shape in shape()) {
+    fn events_arrive_once_per_path_and_are_acknowledged_once(shape in shape()) {
         let feeds: Vec<Feed> = (0..shape.sources).map(|_| Feed::new()).collect();
         let mut p = plan();
         // By component: how many paths lead there from each source.
@@ -71,7 +71,7 @@ proptest! {
         for (i, (from, does)) in shape.transforms.iter().enumerate() {
             let (inputs, sum) = pick(&names, &paths, from);
             let inputs: Vec<&str> = inputs.iter().map(String::as_str).collect();
-            let does = match does { 0 => Does::Pass, 1 => Does::Hold, _ => Does::HoldAndTick };
+            let does = match does { 0 => Behavior::Pass, 1 => Behavior::Hold, _ => Behavior::HoldAndTick };
             p = p.transform(&format!("t{i}"), 0, does, &inputs);
             names.push(format!("t{i}"));
             paths.push(sum);
@@ -80,7 +80,7 @@ proptest! {
         for (i, from) in shape.sinks.iter().enumerate() {
             let (inputs, sum) = pick(&names, &paths, from);
             let inputs: Vec<&str> = inputs.iter().map(String::as_str).collect();
-            let sink = Collect::default();
+            let sink = Collector::default();
             p = p.sink(&format!("out{i}"), 0, sink.clone(), &inputs);
             sinks.push((sink, sum));
         }
@@ -117,8 +117,8 @@ proptest! {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_sink_of_two_loses_nothing_and_holds_the_source_up() {
     let feed = Feed::new();
-    let (slow, gate) = Collect::gated();
-    let fast = Collect::default();
+    let (slow, gate) = Collector::gated();
+    let fast = Collector::default();
     let p = plan()
         .source("in", 0, feed.clone())
         .sink("slow", 0, slow.clone(), &["in"])
@@ -128,7 +128,7 @@ async fn a_slow_sink_of_two_loses_nothing_and_holds_the_source_up() {
     for i in 0..50 {
         feed.give(verdicts.on(batch(i * 100..i * 100 + 100), i));
     }
-    // The slow one has one batch, its buffer five, and one waits for room: the fast one has all of these.
+    // The slow sink holds one batch, its buffer five, and one is blocked. The fast sink has received all seven.
     until(|| fast.seen.lock().len() == 700).await;
     let shot = pipeline.snapshot();
     let buffer = shot.component("slow").unwrap().buffer.unwrap();
@@ -150,7 +150,7 @@ async fn a_slow_sink_of_two_loses_nothing_and_holds_the_source_up() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn drop_newest_drops_what_does_not_fit_and_counts_it() {
     let feed = Feed::new();
-    let (sink, gate) = Collect::gated();
+    let (sink, gate) = Collector::gated();
     let p = plan()
         .source("in", 0, feed.clone())
         .sink("out", 0, sink.clone(), &["in"])
@@ -171,7 +171,7 @@ async fn drop_newest_drops_what_does_not_fit_and_counts_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn overflow_goes_to_the_next_stage() {
     let feed = Feed::new();
-    let (sink, gate) = Collect::gated();
+    let (sink, gate) = Collector::gated();
     let p = plan()
         .source("in", 0, feed.clone())
         .sink("out", 0, sink.clone(), &["in"])
@@ -192,23 +192,23 @@ async fn overflow_goes_to_the_next_stage() {
 
 #[tokio::test]
 async fn cycles_missing_inputs_and_shared_resources_are_refused() {
-    let says = |p: Plan| {
+    let error_text = |p: Plan| {
         let mut p = p;
         let errors = p.check().unwrap_err();
         errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
     };
     let p = plan()
         .source("in", 0, Feed::new())
-        .transform("a", 0, Does::Pass, &["in", "c"])
-        .transform("b", 0, Does::Pass, &["a"])
-        .transform("c", 0, Does::Pass, &["b"])
-        .sink("out", 0, Collect::default(), &["c"]);
-    let text = says(p);
-    assert!(text.contains("circle") && text.contains("a -> b -> c"), "{text}");
+        .transform("a", 0, Behavior::Pass, &["in", "c"])
+        .transform("b", 0, Behavior::Pass, &["a"])
+        .transform("c", 0, Behavior::Pass, &["b"])
+        .sink("out", 0, Collector::default(), &["c"]);
+    let text = error_text(p);
+    assert!(text.contains("cycle") && text.contains("a -> b -> c"), "{text}");
     let p = plan()
         .source("in", 0, Feed::new())
-        .sink("out", 0, Collect::default(), &["inn"]);
-    assert!(says(p).contains("nothing puts out `inn`"));
+        .sink("out", 0, Collector::default(), &["inn"]);
+    assert!(error_text(p).contains("input `inn` not found"));
     let held = |address: &str| Feed {
         resource: Some(Resource::Tcp(address.into())),
         ..Feed::new()
@@ -216,16 +216,16 @@ async fn cycles_missing_inputs_and_shared_resources_are_refused() {
     let p = plan()
         .source("a", 0, held("0.0.0.0:514"))
         .source("b", 0, held("127.0.0.1:514"))
-        .sink("out", 0, Collect::default(), &["a", "b"]);
-    assert!(says(p).contains("both want the TCP address"));
+        .sink("out", 0, Collector::default(), &["a", "b"]);
+    assert!(error_text(p).contains("both use the TCP address"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_component_that_fails_stops_the_pipeline_and_is_named() {
     let feed = Feed::new();
-    let broken = Collect {
+    let broken = Collector {
         fails: true,
-        ..Collect::default()
+        ..Collector::default()
     };
     let p = plan().source("in", 0, feed.clone()).sink("broken", 0, broken, &["in"]);
     let pipeline = Pipeline::start(checked(p), Options::default()).await.unwrap();
@@ -241,8 +241,8 @@ async fn a_component_that_fails_stops_the_pipeline_and_is_named() {
     let feed = Feed::new();
     let p = plan()
         .source("in", 0, feed.clone())
-        .transform("wild", 0, Does::Panic, &["in"])
-        .sink("out", 0, Collect::default(), &["wild"]);
+        .transform("wild", 0, Behavior::Panic, &["in"])
+        .sink("out", 0, Collector::default(), &["wild"]);
     let pipeline = Pipeline::start(checked(p), Options::default()).await.unwrap();
     let verdicts = Verdicts::default();
     feed.give(verdicts.on(batch(0..3), 0));
@@ -257,10 +257,10 @@ async fn a_component_that_fails_stops_the_pipeline_and_is_named() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stop_drains_and_its_deadline_counts_what_is_lost() {
     let feed = Feed::new();
-    let sink = Collect::default();
+    let sink = Collector::default();
     let p = plan()
         .source("in", 0, feed.clone())
-        .transform("hold", 0, Does::Hold, &["in"])
+        .transform("hold", 0, Behavior::Hold, &["in"])
         .sink("out", 0, sink.clone(), &["hold"]);
     let pipeline = Pipeline::start(checked(p), Options::default()).await.unwrap();
     feed.give(batch(0..10));
@@ -270,7 +270,7 @@ async fn a_stop_drains_and_its_deadline_counts_what_is_lost() {
     assert_eq!(*sink.seen.lock(), (0..10).collect::<Vec<_>>());
 
     let feed = Feed::new();
-    let (stuck, _gate) = Collect::gated();
+    let (stuck, _gate) = Collector::gated();
     let p = plan().source("in", 0, feed.clone()).sink("stuck", 0, stuck, &["in"]);
     let pipeline = Pipeline::start(checked(p), Options::default()).await.unwrap();
     let verdicts = Verdicts::default();
@@ -287,10 +287,10 @@ async fn a_stop_drains_and_its_deadline_counts_what_is_lost() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_tap_sees_what_passes_and_never_holds_it_up() {
     let feed = Feed::new();
-    let sink = Collect::default();
+    let sink = Collector::default();
     let p = plan()
         .source("in", 0, feed.clone())
-        .transform("route", 0, Does::Route, &["in"])
+        .transform("route", 0, Behavior::Route, &["in"])
         .sink("out", 0, sink.clone(), &["route", "route.odd"]);
     let pipeline = Pipeline::start(checked(p), Options::default()).await.unwrap();
     let odd = pipeline.tap(TapRequest {
@@ -327,9 +327,9 @@ async fn a_tap_sees_what_passes_and_never_holds_it_up() {
 #[tokio::test]
 async fn an_unhealthy_sink_ends_the_start_only_if_that_is_asked_for() {
     let make = |require| {
-        let sink = Collect {
+        let sink = Collector {
             unhealthy: true,
-            ..Collect::default()
+            ..Collector::default()
         };
         let feed = Feed::new();
         feed.end();
@@ -352,7 +352,7 @@ async fn a_disk_buffer_carries_events_over_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let max = 2 * 128 * 1024 * 1024 + 32;
     let buffer = format!(r#"{{"type": "disk", "max_size": {max}}}"#);
-    let start = |feed: &Feed, sink: &Collect| {
+    let start = |feed: &Feed, sink: &Collector| {
         let mut p = plan()
             .source("in", 0, feed.clone())
             .sink("out", 0, sink.clone(), &["in"])
@@ -362,7 +362,7 @@ async fn a_disk_buffer_carries_events_over_a_restart() {
     };
     let mut feed = Feed::new();
     feed.threads = true;
-    let (stuck, gate) = Collect::gated();
+    let (stuck, gate) = Collector::gated();
     let pipeline = start(&feed, &stuck).await.unwrap();
     let verdicts = Verdicts::default();
     for i in 0..10 {
@@ -376,7 +376,7 @@ async fn a_disk_buffer_carries_events_over_a_restart() {
     assert_eq!(report.kept, [("out".to_owned(), 70)], "{report:?}");
     assert_eq!(report.lost_events(), 0, "{report:?}");
 
-    let sink = Collect::default();
+    let sink = Collector::default();
     let feed = Feed::new();
     let mut pipeline = start(&feed, &sink).await;
     while matches!(pipeline, Err(Error::Buffer { .. })) {

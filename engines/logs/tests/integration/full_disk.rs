@@ -1,5 +1,5 @@
-//! A disk without room: the pipeline waits, says so, and goes on. Needs a file system of its own, which only root may mount;
-//! elsewhere the test says that it was skipped.
+//! On a full disk the pipeline blocks, reports the error, and later resumes. Mounting the test's file system needs
+//! root; otherwise the test is reported as skipped.
 
 use std::{fs, path::Path, process::Command, time::Duration};
 
@@ -7,17 +7,17 @@ use qd_logs::{Options, Pipeline, facade};
 use qd_logs_config::{Format, LoadOptions, load_text};
 
 /// A file system in memory.
-struct Mounted(tempfile::TempDir);
+struct TempMount(tempfile::TempDir);
 
-impl Mounted {
-    fn new(size: &str) -> Option<Mounted> {
+impl TempMount {
+    fn new(size: &str) -> Option<TempMount> {
         let dir = tempfile::tempdir().unwrap();
         let mount = Command::new("mount")
             .args(["-t", "tmpfs", "-o", &format!("size={size}"), "qd-test"])
             .arg(dir.path())
             .output();
         match mount {
-            Ok(o) if o.status.success() => Some(Mounted(dir)),
+            Ok(o) if o.status.success() => Some(TempMount(dir)),
             Ok(o) => {
                 qd_test_support::skip(format!("cannot mount: {}", String::from_utf8_lossy(&o.stderr)));
                 None
@@ -30,9 +30,9 @@ impl Mounted {
     }
 }
 
-impl Drop for Mounted {
+impl Drop for TempMount {
     fn drop(&mut self) {
-        let _said_by_itself = Command::new("umount").arg("-l").arg(self.0.path()).status();
+        let _best_effort = Command::new("umount").arg("-l").arg(self.0.path()).status();
     }
 }
 
@@ -55,11 +55,11 @@ fn numbers(path: &Path) -> Vec<usize> {
     whole.lines().map(|l| number(l).unwrap_or(usize::MAX)).collect()
 }
 
-/// The file sink and the checkpoints of the file source lie on a disk that another file fills.
+/// The file sink's output and the file source's checkpoints are on a disk that another file fills.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_disk_holds_the_pipeline_up_and_loses_nothing() {
     const LINES: usize = 20_000;
-    let Some(disk) = Mounted::new("4m") else { return };
+    let Some(disk) = TempMount::new("4m") else { return };
     let (root, input) = (disk.0.path(), tempfile::tempdir().unwrap());
     let text: String = (0..LINES).map(|n| format!("line {n} {}\n", "x".repeat(80))).collect();
     fs::write(input.path().join("a.log"), text).unwrap();
@@ -73,7 +73,7 @@ async fn a_full_disk_holds_the_pipeline_up_and_loses_nothing() {
     let pipeline = start(&config).await;
     let trouble = || pipeline.snapshot().component("out").unwrap().trouble.clone();
     until(|| trouble().is_some()).await;
-    assert!(trouble().unwrap().contains("waiting for room"), "{:?}", trouble());
+    assert!(trouble().unwrap().contains("waiting for free space"), "{:?}", trouble());
     let full = numbers(&root.join("out.log"));
     assert!(full.len() < LINES, "it is full before all is written");
     fs::remove_file(root.join("filler")).unwrap();
@@ -83,7 +83,7 @@ async fn a_full_disk_holds_the_pipeline_up_and_loses_nothing() {
     pipeline.stop().await;
     pipeline.wait().await.unwrap();
     assert_eq!(numbers(&root.join("out.log")), (0..LINES).collect::<Vec<_>>());
-    // The position was written when there was room again: a second run finds nothing new but what is new.
+    // The checkpoint was saved once space was freed, so a second run reads only new lines.
     fs::write(input.path().join("b.log"), format!("line {LINES} {}\n", "y".repeat(99))).unwrap();
     let pipeline = start(&config).await;
     until(|| numbers(&root.join("out.log")).len() > LINES).await;
@@ -91,11 +91,11 @@ async fn a_full_disk_holds_the_pipeline_up_and_loses_nothing() {
     assert_eq!(numbers(&root.join("out.log")), (0..=LINES).collect::<Vec<_>>());
 }
 
-/// The disk buffer lies on the full disk: what does not fit waits in the source.
+/// The disk buffer is on the full disk, so the source is blocked.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_disk_buffer_without_room_waits_for_its_sink() {
     const LINES: usize = 40_000;
-    let Some(disk) = Mounted::new("1m") else { return };
+    let Some(disk) = TempMount::new("1m") else { return };
     let (root, input) = (disk.0.path(), tempfile::tempdir().unwrap());
     let text: String = (0..LINES).map(|n| format!("line {n} {}\n", "x".repeat(80))).collect();
     fs::write(input.path().join("a.log"), text).unwrap();
@@ -111,10 +111,10 @@ async fn a_disk_buffer_without_room_waits_for_its_sink() {
         input = input.path().display(),
     );
     let pipeline = start(&config).await;
-    // Nobody listens yet: the buffer fills the disk long before its own bound.
+    // The destination is down, so the buffer fills the disk long before its own limit.
     let out = || pipeline.snapshot().component("out").unwrap().clone();
     until(|| out().trouble.is_some()).await;
-    assert!(out().trouble.unwrap().contains("the disk buffer could not be written"));
+    assert!(out().trouble.unwrap().contains("cannot write to the disk buffer"));
     let listener = std::net::TcpListener::bind(("127.0.0.1", port)).unwrap();
     let reader = std::thread::spawn(move || {
         use std::io::{BufRead, BufReader};

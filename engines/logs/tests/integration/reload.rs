@@ -3,7 +3,7 @@
 use crate::kit;
 use std::sync::{Arc, atomic::Ordering};
 
-use crate::kit::{Build, Collect, Does, Feed, Verdicts, batch, plan, until};
+use crate::kit::{Behavior, Build, Collector, Feed, Verdicts, batch, plan, until};
 use proptest::prelude::*;
 use qd_logs::{Error, Options, Pipeline, Plan};
 use qd_logs_model::{Delivery, Resource};
@@ -13,7 +13,7 @@ fn checked(mut plan: Plan) -> Plan {
     plan
 }
 
-/// One configuration of the storm: which transforms stand between the source and the sink, and which sinks come and go.
+/// One random configuration: the transforms between source and sink, and the extra sinks.
 #[derive(Debug, Clone)]
 struct Variant {
     first: u8,
@@ -40,24 +40,24 @@ fn variant() -> impl Strategy<Value = Variant> {
         })
 }
 
-fn does(n: u8) -> Does {
+fn does(n: u8) -> Behavior {
     match n {
-        0 => Does::Pass,
-        1 => Does::Hold,
-        _ => Does::HoldAndTick,
+        0 => Behavior::Pass,
+        1 => Behavior::Hold,
+        _ => Behavior::HoldAndTick,
     }
 }
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
 
-    /// Reload after reload, while numbers flow: through an unchanged source and sink each comes once.
+    /// During repeated reloads, each event passes through an unchanged source and sink exactly once.
     #[test]
     fn a_storm_of_reloads_loses_and_doubles_nothing(variants in prop::collection::vec(variant(), 1..12)) {
         let rt = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
         rt.block_on(async {
             let feed = Feed::new();
-            let out = Collect::default();
+            let out = Collector::default();
             let verdicts = Verdicts::default();
             let make = |v: &Variant| {
                 let mut p = plan()
@@ -71,11 +71,11 @@ proptest! {
                     None => "first",
                 };
                 if v.fails {
-                    p = p.transform("bad", 0, Does::Refuse, &["in"]);
+                    p = p.transform("bad", 0, Behavior::Refuse, &["in"]);
                 }
                 p = p.sink("out", 0, out.clone(), &[last]).buffer("out", &format!(r#"{{"max_events": {}}}"#, v.buffer));
                 if let Some(version) = v.extra {
-                    p = p.sink("extra", version, Collect::default(), &["in", "first"]);
+                    p = p.sink("extra", version, Collector::default(), &["in", "first"]);
                 }
                 checked(p)
             };
@@ -108,8 +108,8 @@ proptest! {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_changed_sink_takes_over_what_is_in_the_buffer() {
     let feed = Feed::new();
-    let (stuck, gate) = Collect::gated();
-    let make = |version, sink: &Collect| {
+    let (stuck, gate) = Collector::gated();
+    let make = |version, sink: &Collector| {
         checked(
             plan()
                 .source("in", 0, feed.clone())
@@ -121,7 +121,7 @@ async fn a_changed_sink_takes_over_what_is_in_the_buffer() {
         feed.give(batch(i * 100..i * 100 + 100));
     }
     until(|| pipeline.snapshot().component("in").unwrap().events_out == 400).await;
-    let second = Collect::default();
+    let second = Collector::default();
     let changes = pipeline.reload(make(1, &second)).await.unwrap();
     assert_eq!(
         (changes.changed, changes.kept),
@@ -138,9 +138,9 @@ async fn a_changed_sink_takes_over_what_is_in_the_buffer() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_changed_source_goes_on_where_its_predecessor_ended() {
+async fn a_changed_source_resumes_after_its_predecessor() {
     let feed = Feed::new();
-    let out = Collect::default();
+    let out = Collector::default();
     let make = |version| {
         checked(
             plan()
@@ -166,16 +166,16 @@ async fn a_reload_that_fails_leaves_the_old_pipeline_at_work() {
         resource: port(),
         ..Feed::new()
     };
-    let out = Collect {
+    let out = Collector {
         resource: Some(Resource::Path("/x".into())),
-        ..Collect::default()
+        ..Collector::default()
     };
     let p = plan()
         .source("in", 0, feed.clone())
         .sink("out", 0, out.clone(), &["in"]);
     let pipeline = Pipeline::start(checked(p), Options::default()).await.unwrap();
     feed.give(batch(0..10));
-    // The new source wants the old one's port, so the old one has ended when the new one refuses.
+    // The new source needs the old one's port, so the old one has stopped when the build fails.
     let refusing = Feed {
         resource: port(),
         ..Feed::new()
@@ -199,7 +199,7 @@ async fn a_reload_that_fails_leaves_the_old_pipeline_at_work() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_removed_sink_drains_and_is_forgotten() {
     let feed = Feed::new();
-    let (kept, gone) = (Collect::default(), Collect::default());
+    let (kept, gone) = (Collector::default(), Collector::default());
     let both = plan()
         .source("in", 0, feed.clone())
         .sink("kept", 0, kept.clone(), &["in"])
@@ -237,7 +237,7 @@ async fn a_removed_sink_drains_and_is_forgotten() {
 async fn a_buffer_moves_from_memory_to_disk_and_back() {
     let dir = tempfile::tempdir().unwrap();
     let feed = Feed::new();
-    let (out, gate) = Collect::gated();
+    let (out, gate) = Collector::gated();
     let make = |buffer: &str| {
         let mut p = plan()
             .source("in", 0, feed.clone())
@@ -265,13 +265,13 @@ async fn a_buffer_moves_from_memory_to_disk_and_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_source_that_takes_the_place_of_another_is_made_after_its_end_and_the_old_one_comes_back() {
+async fn a_replaced_source_stops_first_and_is_restored_on_failure() {
     let held = Arc::new(std::sync::atomic::AtomicBool::new(false));
     let feed = Feed {
         exclusive: Some(held.clone()),
         ..Feed::new()
     };
-    let out = Collect::default();
+    let out = Collector::default();
     let make = |version, feed: &Feed| {
         checked(
             plan()
@@ -284,7 +284,7 @@ async fn a_source_that_takes_the_place_of_another_is_made_after_its_end_and_the_
     let changes = pipeline.reload(make(1, &feed)).await.unwrap();
     assert_eq!(changes.changed, ["in"]);
     feed.give(batch(10..20));
-    // One that cannot be made at all: its predecessor goes on.
+    // If the new source cannot be built, its predecessor resumes.
     let broken = feed.clone();
     let refusing = Feed {
         refuse: Arc::new(std::sync::atomic::AtomicBool::new(true)),
@@ -300,7 +300,7 @@ async fn a_source_that_takes_the_place_of_another_is_made_after_its_end_and_the_
     assert_eq!(feed.built.load(Ordering::Acquire), 3);
 }
 
-/// Fifty reloads while numbers flow by two ways: one where nothing changes, one where source, transform and sink do.
+/// Fifty reloads with traffic on two paths: one unchanged, and one whose source, transform and sink all change.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fifty_reloads_under_traffic_lose_nothing_and_double_nothing() {
     const PIECE: i64 = 20;
@@ -313,17 +313,17 @@ async fn fifty_reloads_under_traffic_lose_nothing_and_double_nothing() {
         threads: true,
         ..Feed::new()
     };
-    let (kept, changed) = (Collect::default(), Collect::default());
+    let (kept, changed) = (Collector::default(), Collector::default());
     let make = |version: i64| {
         let mut p = plan()
             .source("still", 0, still.clone())
             .source("moving", version / 2, moving.clone())
-            .transform("pass", 0, Does::HoldAndTick, &["still"])
+            .transform("pass", 0, Behavior::HoldAndTick, &["still"])
             .transform("other", version / 3, does((version % 3) as u8), &["moving"])
             .sink("kept", 0, kept.clone(), &["pass"])
             .sink("changed", version, changed.clone(), &["other"]);
         if version % 5 == 4 {
-            p = p.transform("bad", 0, Does::Refuse, &["still"]);
+            p = p.transform("bad", 0, Behavior::Refuse, &["still"]);
         }
         checked(p)
     };

@@ -1,4 +1,4 @@
-//! Enrichment tables of a configuration in programs: when it runs, when it changes, and in its unit tests.
+//! Enrichment tables in a running pipeline, across reloads, and in unit tests.
 
 use std::{fs, path::Path, time::Duration};
 

@@ -1,16 +1,15 @@
-//! A stage on disk: what is in it outlives the process.
+//! The disk stage of a buffer, which survives restarts.
 //!
-//! A batch is delivered, as far as its source is concerned, when it has been written to the segment file (the machine's
-//! page cache). It survives the end of this process at once, and the end of the machine's power when the file was synced:
-//! every [`SYNC_EVERY`], at the change to a new segment, and at the close. What the sink has finished is written down as it
-//! finishes it, and synced at the same times: after a kill only what the sink had in its hands is sent again, after a loss
-//! of power also what it finished in the last [`SYNC_EVERY`].
+//! A batch is acknowledged to its source once it is written to the segment file (the page cache). It then survives a
+//! process crash, and survives a power loss after the next sync: every [`SYNC_INTERVAL`], on segment rollover and on
+//! close. The sink's position is written on each acknowledgement and synced at the same times. After a kill, only
+//! batches in flight are resent. After a power loss, so are those of the last [`SYNC_INTERVAL`].
 //!
-//! A disk that is full or broken lets the sender wait and try again, and says so; nothing panics and nothing is lost. A
-//! bad tail of the last segment, as a crash leaves it, is cut off at the start; damage elsewhere is skipped to the next
-//! whole record and counted (`buffer_errors_total`, `buffer_discarded_events_total`).
+//! A full or failing disk blocks the sender, which logs the error and retries without losing events. A torn tail of the
+//! last segment is truncated on open. Corruption elsewhere is skipped up to the next valid record and counted
+//! (`buffer_errors_total`, `buffer_discarded_events_total`).
 
-mod place;
+mod ack_file;
 mod record;
 mod store;
 #[cfg(test)]
@@ -36,24 +35,24 @@ use tokio::{
 };
 
 use self::{
-    place::{Place, PlaceFile},
-    store::{Appended, Read, Store},
+    ack_file::{AckFile, Position},
+    store::{AppendOutcome, ReadOutcome, Store},
 };
 use super::{
     BufferError, Offer, StageStats,
-    encode::{self, CodeError},
+    encode::{self, CodecError},
 };
 
-/// How often what was written and what was finished is synced to the disk.
-pub(crate) const SYNC_EVERY: Duration = Duration::from_millis(500);
-/// Bytes of a segment, at the most (unless one batch is larger).
-const SEGMENT: u64 = 128 * 1024 * 1024;
-/// The first and the longest wait before a failed write is tried again.
-const RETRY: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
-/// How often it is said that a write still fails.
-const COMPLAIN_EVERY: Duration = Duration::from_secs(10);
+/// The interval at which data and the acknowledged position are synced.
+pub(crate) const SYNC_INTERVAL: Duration = Duration::from_millis(500);
+/// The segment size limit in bytes, unless one batch is larger.
+const MAX_SEGMENT_BYTES: u64 = 128 * 1024 * 1024;
+/// The initial and maximum delay before a failed write is retried.
+const RETRY_BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
+/// The minimum interval between log messages about failing writes.
+const ERROR_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The folder of a sink's buffer. Ids may hold anything; a folder's name here is letters, digits, `_`, `-` and `%XX`.
+/// Returns the directory of a sink's buffer. The ID is percent-encoded, except for letters, digits, `_` and `-`.
 pub(super) fn folder(data_dir: &Path, id: &str) -> PathBuf {
     let mut name = String::new();
     for b in id.bytes() {
@@ -66,102 +65,101 @@ pub(super) fn folder(data_dir: &Path, id: &str) -> PathBuf {
     data_dir.join("buffer").join("qd").join(name)
 }
 
-/// Records that were read and are not finished, in the order of the file.
+/// Records that were read but not yet acknowledged, in file order.
 #[derive(Debug, Default)]
 struct Acks {
-    /// The number of the first of them.
+    /// The sequence number of the first waiting record.
     first: u64,
-    waiting: VecDeque<(Place, u64, bool)>,
-    /// All before this is finished.
-    done: Option<Place>,
+    waiting: VecDeque<(Position, u64, bool)>,
+    /// Everything before this position is acknowledged.
+    done: Option<Position>,
 }
 
 #[derive(Debug)]
 struct Shared {
     store: Mutex<Store>,
     acks: Mutex<Acks>,
-    place: Arc<PlaceFile>,
-    /// Events in it that are not finished.
+    place: Arc<AckFile>,
+    /// The number of unacknowledged events.
     events: AtomicU64,
     bytes: AtomicU64,
     senders: AtomicUsize,
-    deaf: AtomicBool,
+    closed: AtomicBool,
     readable: Notify,
     writable: Notify,
     stats: StageStats,
     log: InternalLog,
-    failing: Mutex<Failing>,
+    failing: Mutex<WriteFailures>,
 }
 
-/// What is known, and was said, of writes that fail.
+/// The state of write failures, for rate-limited logging.
 #[derive(Debug, Default)]
-struct Failing {
-    /// Whether the last one did.
+struct WriteFailures {
+    /// Whether the last write failed.
     now: bool,
-    /// Whether that was said.
-    told: bool,
-    /// When it was said last. A disk that is nearly full fails again and again.
-    said: Option<Instant>,
+    /// Whether the current failure was logged.
+    logged: bool,
+    /// The time of the last log message. A nearly full disk fails repeatedly.
+    logged_at: Option<Instant>,
 }
 
-/// What a write came to.
-enum Written {
+enum WriteOutcome {
     Yes,
     Full(Batch, Vec<u8>),
     Failed(Batch, Vec<u8>, io::Error),
-    Refused(Batch, CodeError),
+    Refused(Batch, CodecError),
 }
 
 impl Shared {
-    /// Brings what was finished to the store. Blocks.
+    /// Applies the acknowledged position to the store. Blocks.
     fn apply_acks(&self, store: &mut Store) {
         if let Some(place) = self.acks.lock().done {
             store.acked(place);
         }
     }
 
-    fn write(&self, batch: Batch, encoded: Option<Vec<u8>>) -> Written {
+    fn write(&self, batch: Batch, encoded: Option<Vec<u8>>) -> WriteOutcome {
         let body = match encoded {
             Some(body) => body,
             None => {
                 let mut body = Vec::with_capacity(batch.size() + 64);
                 match encode::encode(&batch, &mut body) {
                     Ok(()) if body.len() as u64 <= u64::from(record::MAX_BODY) => body,
-                    Ok(()) => return Written::Refused(batch, CodeError::Size),
-                    Err(e) => return Written::Refused(batch, e),
+                    Ok(()) => return WriteOutcome::Refused(batch, CodecError::Size),
+                    Err(e) => return WriteOutcome::Refused(batch, e),
                 }
             }
         };
         let events = batch.len();
         let mut store = self.store.lock();
-        if body.len() as u64 + record::HEAD + record::FRONT > store.max_size() {
-            return Written::Refused(batch, CodeError::Size);
+        if body.len() as u64 + record::RECORD_HEADER + record::FILE_HEADER > store.max_size() {
+            return WriteOutcome::Refused(batch, CodecError::Size);
         }
         self.apply_acks(&mut store);
         match store.append(&body, u32::try_from(events).unwrap_or(u32::MAX)) {
-            Ok(Appended::Done) => {
+            Ok(AppendOutcome::Done) => {
                 let size = store.size();
                 drop(store);
                 self.bytes.store(size, Ordering::Relaxed);
                 let all = self.events.fetch_add(events as u64, Ordering::Relaxed) + events as u64;
                 self.stats.received(events, body.len(), all, size);
                 self.readable.notify_one();
-                Written::Yes
+                WriteOutcome::Yes
             }
-            Ok(Appended::Full) => Written::Full(batch, body),
-            Err(e) => Written::Failed(batch, body, e),
+            Ok(AppendOutcome::Full) => WriteOutcome::Full(batch, body),
+            Err(e) => WriteOutcome::Failed(batch, body, e),
         }
     }
 
-    /// Syncs, writes down the acknowledged place, deletes what is finished. Blocks.
-    fn keep_house(&self) {
+    /// Syncs, saves the acknowledged position and deletes acknowledged segments. Blocks.
+    fn maintain(&self) {
         let file = self.store.lock().take_dirty();
-        // Without the lock: a slow disk shall not keep the writer from the page cache.
+        // Sync without the lock, so that a slow disk does not block writes to the page cache.
         let synced = file.map_or(Ok(()), |f| f.sync_data());
         let mut store = self.store.lock();
         self.apply_acks(&mut store);
         let freed = store.tidy();
-        let saved = store.save_place();
+        let saved = store.save_position();
         self.bytes.store(store.size(), Ordering::Relaxed);
         drop(store);
         if freed > 0 {
@@ -169,22 +167,19 @@ impl Shared {
         }
         if let Err(e) = synced.and(saved) {
             self.stats.telemetry.error("io_failed", "processing");
-            self.log.say(
-                Severity::Error,
-                format!("the disk buffer could not be synced: {e}"),
-                Vec::new(),
-            );
+            self.log
+                .emit(Severity::Error, format!("cannot sync the disk buffer: {e}"), Vec::new());
         }
     }
 
-    /// Takes events from the count of those that wait; what is left.
+    /// Subtracts from the count of waiting events and returns the new count.
     fn less(&self, events: u64) -> u64 {
         let less = |n: u64| Some(n.saturating_sub(events));
         let before = self.events.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
         before.unwrap_or_else(|n| n).saturating_sub(events)
     }
 
-    /// The sink has finished a record.
+    /// Marks a record as acknowledged by the sink.
     fn finished(&self, number: u64) {
         let mut acks = self.acks.lock();
         let Some(i) = number.checked_sub(acks.first).and_then(|i| usize::try_from(i).ok()) else {
@@ -219,28 +214,28 @@ impl Shared {
 
 impl Drop for Shared {
     fn drop(&mut self) {
-        // The store writes it down when it is dropped itself.
+        // The store saves the position when it is dropped.
         if let Some(place) = self.acks.get_mut().done {
             self.store.get_mut().acked(place);
         }
     }
 }
 
-/// The way in.
+/// The sending half.
 #[derive(Debug)]
 pub(super) struct DiskIn(Arc<Shared>);
 
-/// The way out.
+/// The receiving half.
 #[derive(Debug)]
 pub(super) struct DiskOut {
     shared: Arc<Shared>,
-    reading: Option<JoinHandle<io::Result<Read>>>,
-    /// Whether nobody could write any more when the present read began.
+    reading: Option<JoinHandle<io::Result<ReadOutcome>>>,
+    /// Whether all senders were gone when the current read began.
     ended: bool,
     aborted: Arc<AtomicBool>,
 }
 
-/// Opens a stage in a folder. Must be called on a tokio runtime.
+/// Opens a stage in a directory. Must be called on a tokio runtime.
 pub(super) fn open(
     dir: &Path,
     max_size: u64,
@@ -248,15 +243,15 @@ pub(super) fn open(
     stats: StageStats,
     log: InternalLog,
 ) -> Result<(DiskIn, DiskOut), BufferError> {
-    let segment = segment.unwrap_or_else(|| SEGMENT.min(max_size / 2));
+    let segment = segment.unwrap_or_else(|| MAX_SEGMENT_BYTES.min(max_size / 2));
     let (store, found) = Store::open(dir, max_size, segment)?;
     stats.max_bytes.set(max_size as f64);
     stats.filled(found.events, store.size());
     if found.cut > 0 {
-        log.say(
+        log.emit(
             Severity::Warn,
             format!(
-                "cut {} bytes off the disk buffer in {}: a record that was not written to its end",
+                "truncated {} bytes of an incomplete record from the disk buffer in {}",
                 found.cut,
                 dir.display()
             ),
@@ -264,9 +259,9 @@ pub(super) fn open(
         );
     }
     if found.events > 0 {
-        log.say(
+        log.emit(
             Severity::Info,
-            format!("{} events of an earlier run are in the disk buffer", found.events),
+            format!("recovered {} events from the disk buffer", found.events),
             Vec::new(),
         );
     }
@@ -277,7 +272,7 @@ pub(super) fn open(
         acks: Mutex::default(),
         events: AtomicU64::new(found.events),
         senders: AtomicUsize::new(1),
-        deaf: AtomicBool::new(false),
+        closed: AtomicBool::new(false),
         readable: Notify::new(),
         writable: Notify::new(),
         stats,
@@ -286,12 +281,12 @@ pub(super) fn open(
     });
     let weak = Arc::downgrade(&shared);
     tokio::spawn(async move {
-        let mut every = tokio::time::interval(SYNC_EVERY);
+        let mut every = tokio::time::interval(SYNC_INTERVAL);
         every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             every.tick().await;
             let Some(shared) = weak.upgrade() else { return };
-            if spawn_blocking(move || shared.keep_house()).await.is_err() {
+            if spawn_blocking(move || shared.maintain()).await.is_err() {
                 return;
             }
         }
@@ -306,7 +301,7 @@ pub(super) fn open(
 }
 
 impl DiskIn {
-    async fn write(&self, batch: Batch, encoded: Option<Vec<u8>>) -> Option<Written> {
+    async fn write(&self, batch: Batch, encoded: Option<Vec<u8>>) -> Option<WriteOutcome> {
         let shared = self.0.clone();
         let waiting = batch.finalizers().clone();
         match spawn_blocking(move || shared.write(batch, encoded)).await {
@@ -318,93 +313,93 @@ impl DiskIn {
         }
     }
 
-    fn refuse(&self, batch: &Batch, error: CodeError) {
+    fn refuse(&self, batch: &Batch, error: CodecError) {
         let events = batch.len() as u64;
         self.0.stats.telemetry.error("encoder_failed", "processing");
         self.0
             .stats
             .discarded(events, super::estimate(batch) as u64, Intent::Unintended);
-        self.0.log.say(
+        self.0.log.emit(
             Severity::Error,
-            format!("{events} events cannot be kept on disk and are dropped: {error}"),
+            format!("dropped {events} events that cannot be stored in the disk buffer: {error}"),
             Vec::new(),
         );
         batch.finalizers().report(Delivery::Rejected);
     }
 
-    fn complain(&self, error: &io::Error) {
+    fn report_failure(&self, error: &io::Error) {
         self.0.stats.telemetry.error("io_failed", "sending");
-        let what = format!("the disk buffer could not be written ({error}); the pipeline waits and tries again");
+        let what = format!("cannot write to the disk buffer: {error}; the pipeline is blocked and will retry");
         let mut failing = self.0.failing.lock();
         if !std::mem::replace(&mut failing.now, true) {
-            self.0.stats.telemetry.trouble(Some(what.clone()));
+            self.0.stats.telemetry.set_active_error(Some(what.clone()));
         }
-        if failing.said.is_none_or(|at| at.elapsed() >= COMPLAIN_EVERY) {
-            failing.said = Some(Instant::now());
-            failing.told = true;
-            self.0.log.say(Severity::Error, what, Vec::new());
+        if failing.logged_at.is_none_or(|at| at.elapsed() >= ERROR_LOG_INTERVAL) {
+            failing.logged_at = Some(Instant::now());
+            failing.logged = true;
+            self.0.log.emit(Severity::Error, what, Vec::new());
         }
     }
 
-    /// A write went well: what was said of failures holds no more.
-    fn well(&self) {
+    /// Clears the failure state after a successful write.
+    fn clear_failure(&self) {
         let mut failing = self.0.failing.lock();
         if std::mem::take(&mut failing.now) {
-            self.0.stats.telemetry.trouble(None);
-            if std::mem::take(&mut failing.told) {
-                let message = "the disk buffer is written again";
-                self.0.log.say(Severity::Info, message, Vec::new());
+            self.0.stats.telemetry.set_active_error(None);
+            if std::mem::take(&mut failing.logged) {
+                let message = "disk buffer writes resumed";
+                self.0.log.emit(Severity::Info, message, Vec::new());
             }
         }
     }
 
-    /// Writes a batch if there is room now. A disk that fails has no room.
+    /// Writes a batch if it fits now. A failing disk counts as full.
     pub(super) async fn offer(&self, batch: Batch) -> Offer {
-        if self.0.deaf.load(Ordering::Acquire) {
+        if self.0.closed.load(Ordering::Acquire) {
             return Offer::Gone(batch);
         }
         match self.write(batch, None).await {
             None => Offer::Taken,
-            Some(Written::Yes) => {
-                self.well();
+            Some(WriteOutcome::Yes) => {
+                self.clear_failure();
                 Offer::Taken
             }
-            Some(Written::Full(batch, _)) => Offer::Left(batch),
-            Some(Written::Failed(batch, _, e)) => {
-                self.complain(&e);
+            Some(WriteOutcome::Full(batch, _)) => Offer::Left(batch),
+            Some(WriteOutcome::Failed(batch, _, e)) => {
+                self.report_failure(&e);
                 Offer::Left(batch)
             }
-            Some(Written::Refused(batch, e)) => {
+            Some(WriteOutcome::Refused(batch, e)) => {
                 self.refuse(&batch, e);
                 Offer::Taken
             }
         }
     }
 
-    /// Writes a batch, waiting for room.
+    /// Writes a batch, waiting for free space.
     pub(super) async fn send(&self, mut batch: Batch) {
         let mut encoded = None;
-        let mut wait = RETRY.0;
+        let mut wait = RETRY_BACKOFF.0;
         loop {
             let notified = self.0.writable.notified();
-            if self.0.deaf.load(Ordering::Acquire) {
+            if self.0.closed.load(Ordering::Acquire) {
                 batch.finalizers().report(Delivery::Errored);
                 return;
             }
             match self.write(batch, encoded).await {
                 None => return,
-                Some(Written::Yes) => return self.well(),
-                Some(Written::Full(b, body)) => {
+                Some(WriteOutcome::Yes) => return self.clear_failure(),
+                Some(WriteOutcome::Full(b, body)) => {
                     (batch, encoded) = (b, Some(body));
                     notified.await;
                 }
-                Some(Written::Failed(b, body, e)) => {
-                    self.complain(&e);
+                Some(WriteOutcome::Failed(b, body, e)) => {
+                    self.report_failure(&e);
                     (batch, encoded) = (b, Some(body));
                     tokio::time::sleep(wait).await;
-                    wait = (wait * 2).min(RETRY.1);
+                    wait = (wait * 2).min(RETRY_BACKOFF.1);
                 }
-                Some(Written::Refused(b, e)) => return self.refuse(&b, e),
+                Some(WriteOutcome::Refused(b, e)) => return self.refuse(&b, e),
             }
         }
     }
@@ -413,7 +408,7 @@ impl DiskIn {
         let shared = self.0.clone();
         // The store's lock may be held while the disk is written.
         spawn_blocking(move || {
-            shared.store.lock().set_max_size(max, SEGMENT.min(max / 2));
+            shared.store.lock().set_max_size(max, MAX_SEGMENT_BYTES.min(max / 2));
             shared.stats.max_bytes.set(max as f64);
             shared.writable.notify_waiters();
         });
@@ -432,7 +427,7 @@ impl DiskOut {
         self.aborted = aborted;
     }
 
-    /// The next batch; `None` when all was read and nobody can write more. Safe to cancel.
+    /// Receives the next batch, or `None` once the stage is empty and all senders are gone. Cancel-safe.
     pub(super) async fn recv(&mut self) -> Option<Batch> {
         loop {
             let reading = match &mut self.reading {
@@ -446,7 +441,7 @@ impl DiskOut {
             let result = reading.await;
             self.reading = None;
             match result {
-                Ok(Ok(Read::Record {
+                Ok(Ok(ReadOutcome::Record {
                     events,
                     body,
                     end,
@@ -470,7 +465,7 @@ impl DiskOut {
                         }
                     }
                 }
-                Ok(Ok(Read::Nothing { lost_bytes })) => {
+                Ok(Ok(ReadOutcome::Nothing { lost_bytes })) => {
                     self.damage(0, lost_bytes);
                     if self.ended {
                         return None;
@@ -479,14 +474,14 @@ impl DiskOut {
                 }
                 Ok(Err(e)) => {
                     self.shared.stats.telemetry.error("reader_failed", "processing");
-                    self.shared.log.say(
+                    self.shared.log.emit(
                         Severity::Error,
-                        format!("the disk buffer could not be read ({e}); trying again"),
+                        format!("cannot read the disk buffer: {e}; retrying"),
                         Vec::new(),
                     );
                     tokio::time::sleep(Duration::from_secs(1)).await;
                 }
-                // The thread pool is going down, and with it everything.
+                // The runtime is shutting down.
                 Err(_) => return None,
             }
         }
@@ -500,7 +495,7 @@ impl DiskOut {
             .stats
             .sent(batch.len(), size, left, shared.bytes.load(Ordering::Relaxed));
         *batch.finalizers_mut() = Finalizers::one(Token::new(move |delivery| {
-            // A sink that was cut off or crashed has not finished it; one that gave it up has.
+            // Keep the record if the sink was aborted or panicked, but not if it gave up on the batch.
             let unfinished =
                 delivery == Delivery::Errored && (aborted.load(Ordering::Acquire) || std::thread::panicking());
             if !unfinished {
@@ -523,9 +518,9 @@ impl DiskOut {
         .add(1);
         self.shared.stats.discarded(events, bytes, Intent::Unintended);
         self.shared.less(events);
-        self.shared.log.say(
+        self.shared.log.emit(
             Severity::Error,
-            format!("skipped {bytes} damaged bytes in the disk buffer; {events} events are lost"),
+            format!("skipped {bytes} corrupt bytes in the disk buffer; {events} events lost"),
             Vec::new(),
         );
     }
@@ -533,7 +528,7 @@ impl DiskOut {
 
 impl Drop for DiskOut {
     fn drop(&mut self) {
-        self.shared.deaf.store(true, Ordering::Release);
+        self.shared.closed.store(true, Ordering::Release);
         self.shared.writable.notify_waiters();
     }
 }

@@ -1,9 +1,8 @@
-//! Records in a segment file: how they are written, checked, and found again after damage.
+//! The record format of segment files, and resynchronization after corruption.
 //!
-//! A segment begins with [`MAGIC`] and a version. A record is a head of [`HEAD`] bytes (mark, length of the body, number
-//! of its first event, count of its events, CRC32C of the body, CRC32C of the head before it) and the body, a batch as
-//! `encode` writes it. All numbers are little-endian. The head has a checksum of its own so that a damaged length is
-//! never believed, and a mark by which the next record is found behind damage.
+//! A segment begins with [`MAGIC`] and a version. A record is a header of [`RECORD_HEADER`] bytes (marker, body length,
+//! first sequence number, event count, body CRC32C, header CRC32C) and a batch as `encode` writes it. All numbers are
+//! little-endian. The header checksum protects the length, and the marker locates the next record after corruption.
 
 use std::{fs::File, io, os::unix::fs::FileExt};
 
@@ -14,35 +13,33 @@ pub(super) const MAGIC: [u8; 8] = *b"QDLOGBUF";
 /// The version of segments that is written.
 pub(super) const VERSION: u32 = 1;
 /// Bytes before the first record.
-pub(super) const FRONT: u64 = 16;
+pub(super) const FILE_HEADER: u64 = 16;
 /// Bytes of a record before its body.
-pub(super) const HEAD: u64 = 32;
+pub(super) const RECORD_HEADER: u64 = 32;
 const MARK: [u8; 4] = [0xd7, b'Q', b'R', 0x1e];
-/// Bytes of a body, at the most: what no batch comes near.
+/// The body size limit in bytes, far above any real batch.
 pub(super) const MAX_BODY: u32 = 1 << 30;
 const WINDOW: usize = 1 << 20;
 
-/// The head of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Head {
+pub(super) struct RecordHeader {
     /// Bytes of the body.
     pub(super) len: u32,
-    /// The number of its first event.
+    /// The sequence number of the first event.
     pub(super) seq: u64,
-    /// How many events it has.
     pub(super) events: u32,
     /// The checksum of the body.
     pub(super) crc: u32,
 }
 
-impl Head {
+impl RecordHeader {
     /// Bytes of the whole record.
     pub(super) fn record_len(&self) -> u64 {
-        HEAD + u64::from(self.len)
+        RECORD_HEADER + u64::from(self.len)
     }
 
-    pub(super) fn to_bytes(self) -> [u8; HEAD as usize] {
-        let mut b = [0; HEAD as usize];
+    pub(super) fn to_bytes(self) -> [u8; RECORD_HEADER as usize] {
+        let mut b = [0; RECORD_HEADER as usize];
         b[0..4].copy_from_slice(&MARK);
         b[4..8].copy_from_slice(&self.len.to_le_bytes());
         b[8..16].copy_from_slice(&self.seq.to_le_bytes());
@@ -53,13 +50,13 @@ impl Head {
         b
     }
 
-    pub(super) fn of_bytes(b: &[u8]) -> Option<Head> {
+    pub(super) fn from_bytes(b: &[u8]) -> Option<RecordHeader> {
         let u32_at = |i: usize| -> Option<u32> { Some(u32::from_le_bytes(b.get(i..i + 4)?.try_into().ok()?)) };
         if b.get(0..4)? != MARK || u32_at(24)? != crc32c::crc32c(b.get(0..24)?) {
             return None;
         }
         let len = u32_at(4)?;
-        (len <= MAX_BODY).then_some(Head {
+        (len <= MAX_BODY).then_some(RecordHeader {
             len,
             seq: u64::from_le_bytes(b.get(8..16)?.try_into().ok()?),
             events: u32_at(16)?,
@@ -69,16 +66,16 @@ impl Head {
 }
 
 /// The first bytes of a new segment.
-pub(super) fn front() -> [u8; FRONT as usize] {
-    let mut b = [0; FRONT as usize];
+pub(super) fn front() -> [u8; FILE_HEADER as usize] {
+    let mut b = [0; FILE_HEADER as usize];
     b[0..8].copy_from_slice(&MAGIC);
     b[8..12].copy_from_slice(&VERSION.to_le_bytes());
     b
 }
 
-/// Whether a segment's first bytes are whole; an error if a newer program wrote them.
-pub(super) fn check_front(file: &File, path: &str) -> Result<bool, BufferError> {
-    let mut b = [0; FRONT as usize];
+/// Returns whether a segment's header is valid. Fails if its version is newer than ours.
+pub(super) fn check_file_header(file: &File, path: &str) -> Result<bool, BufferError> {
+    let mut b = [0; FILE_HEADER as usize];
     if file.read_exact_at(&mut b, 0).is_err() || b[0..8] != MAGIC {
         return Ok(false);
     }
@@ -92,24 +89,24 @@ pub(super) fn check_front(file: &File, path: &str) -> Result<bool, BufferError> 
     Ok(version == VERSION)
 }
 
-/// The head at a place, if a whole one is there and its record ends before `end`.
-pub(super) fn head_at(file: &File, at: u64, end: u64) -> io::Result<Option<Head>> {
-    if at.saturating_add(HEAD) > end {
+/// Reads the record header at `at`, if it is valid and the record ends by `end`.
+pub(super) fn head_at(file: &File, at: u64, end: u64) -> io::Result<Option<RecordHeader>> {
+    if at.saturating_add(RECORD_HEADER) > end {
         return Ok(None);
     }
-    let mut b = [0; HEAD as usize];
+    let mut b = [0; RECORD_HEADER as usize];
     match file.read_exact_at(&mut b, at) {
         Ok(()) => {}
         Err(e) if e.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
         Err(e) => return Err(e),
     }
-    Ok(Head::of_bytes(&b).filter(|h| at.saturating_add(h.record_len()) <= end))
+    Ok(RecordHeader::from_bytes(&b).filter(|h| at.saturating_add(h.record_len()) <= end))
 }
 
-/// The body behind a head, if it is whole.
-pub(super) fn body_at(file: &File, at: u64, head: &Head) -> io::Result<Option<Vec<u8>>> {
+/// Reads a record's body, if its checksum matches.
+pub(super) fn body_at(file: &File, at: u64, head: &RecordHeader) -> io::Result<Option<Vec<u8>>> {
     let mut body = vec![0; head.len as usize];
-    match file.read_exact_at(&mut body, at + HEAD) {
+    match file.read_exact_at(&mut body, at + RECORD_HEADER) {
         Ok(()) => {}
         Err(e) if e.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
         Err(e) => return Err(e),
@@ -117,18 +114,18 @@ pub(super) fn body_at(file: &File, at: u64, head: &Head) -> io::Result<Option<Ve
     Ok((crc32c::crc32c(&body) == head.crc).then_some(body))
 }
 
-/// The place of the first whole record at or after `from`; `None` if there is none before `end`.
-pub(super) fn find_record(file: &File, from: u64, end: u64) -> io::Result<Option<(u64, Head)>> {
+/// Finds the first valid record between `from` and `end`.
+pub(super) fn find_record(file: &File, from: u64, end: u64) -> io::Result<Option<(u64, RecordHeader)>> {
     let mut window = vec![0; WINDOW];
     let mut at = from;
-    while at + HEAD <= end {
+    while at + RECORD_HEADER <= end {
         let want = usize::try_from(end - at).unwrap_or(WINDOW).min(WINDOW);
         let Some(part) = window.get_mut(..want) else {
             return Ok(None);
         };
         match file.read_exact_at(part, at) {
             Ok(()) => {}
-            // Somebody has cut the file.
+            // The file was truncated externally.
             Err(e) if e.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
             Err(e) => return Err(e),
         }
@@ -140,7 +137,7 @@ pub(super) fn find_record(file: &File, from: u64, end: u64) -> io::Result<Option
                 return Ok(Some((place, head)));
             }
         }
-        // The mark may lie across the edge of two windows.
+        // The marker may span two windows.
         at += (want - (MARK.len() - 1)) as u64;
         if want < WINDOW {
             break;

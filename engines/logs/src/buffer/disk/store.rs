@@ -1,5 +1,4 @@
-//! The files of a disk buffer: segments that are appended to, read and deleted, and the place up to which all is
-//! acknowledged. Everything here blocks; it is called from threads that may.
+//! The files of a disk buffer: segments and the acknowledged position. All functions here block.
 
 use std::{
     collections::VecDeque,
@@ -14,51 +13,45 @@ use rustix::fs::{FlockOperation, flock};
 
 use super::{
     super::BufferError,
-    place::{Place, PlaceFile},
-    record::{self, FRONT, Head},
+    ack_file::{AckFile, Position},
+    record::{self, FILE_HEADER, RecordHeader},
 };
 
 /// The file that holds the lock against a second instance.
 const LOCK: &str = "lock";
-/// Bytes of a segment in which all is acknowledged and which is not followed by another, before its room is given back
-/// though nobody asks for it.
-const IDLE: u64 = 1024 * 1024;
+/// The size in bytes above which a fully acknowledged last segment is recycled even if the space is not needed.
+const RECYCLE_THRESHOLD: u64 = 1024 * 1024;
 
 #[derive(Debug)]
 struct Segment {
     id: u64,
-    /// Bytes that hold whole records.
+    /// The length in bytes of the complete records.
     len: u64,
     file: Arc<File>,
 }
 
-/// What an append came to.
-pub(super) enum Appended {
-    /// It is in the file.
+pub(super) enum AppendOutcome {
     Done,
-    /// There is no room below `max_size`.
+    /// The record would exceed `max_size`.
     Full,
 }
 
-/// What a read came to.
 #[derive(Debug)]
-pub(super) enum Read {
-    /// A record: its events and body, and the place behind it.
+pub(super) enum ReadOutcome {
     Record {
-        /// How many events.
         events: u64,
-        /// The batch.
+        /// The encoded batch.
         body: Vec<u8>,
-        /// The place behind it.
-        end: Place,
-        /// Events that damage before it cost.
+        /// The position after the record.
+        end: Position,
+        /// Events lost to corruption before this record.
         lost: u64,
-        /// Bytes that damage before it cost.
+        /// Corrupt bytes skipped before this record.
         lost_bytes: u64,
     },
     /// Nothing is left to read now.
     Nothing {
-        /// Bytes that damage cost.
+        /// Corrupt bytes skipped.
         lost_bytes: u64,
     },
 }
@@ -71,22 +64,22 @@ pub(super) struct Store {
     segment_size: u64,
     segments: VecDeque<Segment>,
     next_seq: u64,
-    read: Place,
-    acked: Place,
-    place: Arc<PlaceFile>,
+    read: Position,
+    acked: Position,
+    place: Arc<AckFile>,
     dirty: bool,
-    /// Whether `read.seq` is the number of the next event, or only not known yet.
+    /// Whether `read.seq` is known to be the next event's sequence number.
     seq_known: bool,
     /// Held as long as the store lives.
     _lock: qd_os::lock::LockGuard,
 }
 
-/// What was found when a store was opened.
+/// The state recovered when a store was opened.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Found {
+pub(super) struct Recovery {
     /// Events that wait to be read.
     pub(super) events: u64,
-    /// Bytes cut off the end of the last segment.
+    /// Bytes truncated from the last segment.
     pub(super) cut: u64,
 }
 
@@ -100,8 +93,8 @@ fn segment_path(dir: &Path, id: u64) -> PathBuf {
 }
 
 impl Store {
-    /// Opens or makes the buffer in a folder.
-    pub(super) fn open(dir: &Path, max_size: u64, segment_size: u64) -> Result<(Store, Found), BufferError> {
+    /// Opens or creates the buffer in a directory.
+    pub(super) fn open(dir: &Path, max_size: u64, segment_size: u64) -> Result<(Store, Recovery), BufferError> {
         qd_os::private::create_dir_all(dir).map_err(failed("cannot create", dir))?;
         let lock_path = dir.join(LOCK);
         let lock = qd_os::private::options()
@@ -125,26 +118,26 @@ impl Store {
             }
         }
         ids.sort_unstable();
-        let (place, saved) = PlaceFile::open(dir).map_err(failed("cannot open the acknowledged place in", dir))?;
+        let (place, saved) = AckFile::open(dir).map_err(failed("cannot open the acknowledgement file in", dir))?;
         let mut store = Store {
             dir: dir.to_owned(),
             max_size,
             segment_size,
             segments: VecDeque::new(),
             next_seq: saved.map_or(0, |p| p.seq),
-            read: Place::default(),
-            acked: Place::default(),
+            read: Position::default(),
+            acked: Position::default(),
             place: Arc::new(place),
             dirty: false,
             seq_known: false,
             _lock: qd_os::lock::LockGuard(lock),
         };
-        let mut found = Found::default();
+        let mut found = Recovery::default();
         let last = ids.last().copied();
         for id in ids {
             store.adopt(id, Some(id) == last, saved, &mut found)?;
         }
-        // Ids never come again: a new segment is never taken for one in which all was acknowledged.
+        // Segment IDs are never reused, so a new segment cannot be mistaken for an acknowledged one.
         if store
             .segments
             .back()
@@ -155,20 +148,20 @@ impl Store {
                 .map_err(failed("cannot create a segment in", dir))?;
         }
         let first = store.segments.front().map_or(0, |s| s.id);
-        let begin = |segment: u64| Place {
+        let begin = |segment: u64| Position {
             segment,
-            at: FRONT,
+            at: FILE_HEADER,
             seq: store.next_seq,
         };
         (store.acked, store.seq_known) = match saved {
             Some(place) => match store.segments.iter().find(|s| s.id >= place.segment) {
                 Some(s) if s.id == place.segment => {
-                    // The file can be shorter after a loss of power, and what is written next lies behind its end.
+                    // A power loss can shorten the file, and new records are appended at its end.
                     let at = place.at.min(s.len);
-                    (Place { at, ..place }, at == place.at)
+                    (Position { at, ..place }, at == place.at)
                 }
                 Some(s) => (
-                    Place {
+                    Position {
                         seq: place.seq,
                         ..begin(s.id)
                     },
@@ -176,25 +169,24 @@ impl Store {
                 ),
                 None => (begin(first), false),
             },
-            // The first segment of all begins with event 0.
-            None => (Place { seq: 0, ..begin(first) }, first == 0),
+            // The very first segment begins with event 0.
+            None => (Position { seq: 0, ..begin(first) }, first == 0),
         };
         store.read = store.acked;
         store
             .place
             .reset(store.acked)
-            .map_err(failed("cannot write the acknowledged place in", dir))?;
+            .map_err(failed("cannot write the acknowledgement file in", dir))?;
         store.reclaim();
         Ok((store, found))
     }
 
-    /// The file of the acknowledged place.
-    pub(super) fn place(&self) -> Arc<PlaceFile> {
+    pub(super) fn place(&self) -> Arc<AckFile> {
         self.place.clone()
     }
 
-    /// Takes a segment that is there: counts what waits in it, and cuts a bad tail off the last one.
-    fn adopt(&mut self, id: u64, last: bool, acked: Option<Place>, found: &mut Found) -> Result<(), BufferError> {
+    /// Opens an existing segment, counts its unacknowledged events, and truncates a torn tail if it is the last.
+    fn adopt(&mut self, id: u64, last: bool, acked: Option<Position>, found: &mut Recovery) -> Result<(), BufferError> {
         let path = segment_path(&self.dir, id);
         let file = qd_os::private::options()
             .read(true)
@@ -202,24 +194,24 @@ impl Store {
             .open(&path)
             .map_err(failed("cannot open", &path))?;
         let end = file.metadata().map_err(failed("cannot read", &path))?.len();
-        let whole = record::check_front(&file, &path.display().to_string())?;
-        if !whole && end < FRONT {
-            // It was being made when the machine stopped; nothing can be in it.
+        let whole = record::check_file_header(&file, &path.display().to_string())?;
+        if !whole && end < FILE_HEADER {
+            // The segment was being created during a crash, so it has no records.
             fs::remove_file(&path).map_err(failed("cannot remove", &path))?;
             return Ok(());
         }
-        // What is acknowledged is not looked at: a segment of 128 MiB would be read for nothing.
+        // Skip acknowledged records, to avoid reading up to 128 MiB needlessly.
         let from = match acked {
-            Some(p) if p.segment == id => p.at.clamp(FRONT.min(end), end),
+            Some(p) if p.segment == id => p.at.clamp(FILE_HEADER.min(end), end),
             Some(p) if p.segment > id => end,
-            _ => FRONT,
+            _ => FILE_HEADER,
         };
         let read = |e| failed("cannot read", &path)(e);
         let mut at = from;
         let mut good = from;
         while at < end {
             let head = match record::head_at(&file, at, end).map_err(read)? {
-                // The tail is what a crash tears: there the body is checked too.
+                // A crash can tear the last segment, so check its bodies too.
                 Some(head) if !last || record::body_at(&file, at, &head).map_err(read)?.is_some() => Some((at, head)),
                 _ => record::find_record(&file, at + 1, end).map_err(read)?,
             };
@@ -246,13 +238,13 @@ impl Store {
         Ok(())
     }
 
-    /// Writes down up to where all is acknowledged, and has the disk keep it.
-    pub(super) fn save_place(&self) -> io::Result<()> {
+    /// Saves and syncs the acknowledged position.
+    pub(super) fn save_position(&self) -> io::Result<()> {
         self.place.save(self.acked)?;
         self.place.sync()
     }
 
-    /// The file that has data the disk may not have yet, if any; the caller syncs it without holding the store.
+    /// Returns the file with unsynced data, if any. The caller syncs it without holding the store's lock.
     pub(super) fn take_dirty(&mut self) -> Option<Arc<File>> {
         if !std::mem::take(&mut self.dirty) {
             return None;
@@ -288,20 +280,20 @@ impl Store {
             let _leave_no_half = fs::remove_file(&path);
             return Err(e);
         }
-        // The name must outlive a crash as the data do.
+        // Sync the directory so that the new file's name is durable too.
         File::open(&self.dir)?.sync_all()?;
         self.segments.push_back(Segment {
             id,
-            len: FRONT,
+            len: FILE_HEADER,
             file: Arc::new(file),
         });
         Ok(())
     }
 
-    /// Appends a record; nothing of it stays if that fails.
-    pub(super) fn append(&mut self, body: &[u8], events: u32) -> io::Result<Appended> {
+    /// Appends a record. A failed append leaves no partial record.
+    pub(super) fn append(&mut self, body: &[u8], events: u32) -> io::Result<AppendOutcome> {
         let len = u32::try_from(body.len()).map_err(|_| io::ErrorKind::InvalidInput)?;
-        let head = Head {
+        let head = RecordHeader {
             len,
             seq: self.next_seq,
             events,
@@ -311,14 +303,14 @@ impl Store {
         if self.size() + record > self.max_size {
             self.reclaim();
             if self.size() + record > self.max_size {
-                // All that is there may be acknowledged and still be in the way: then it begins anew.
-                if FRONT + record > self.max_size || self.recycle(FRONT)? == 0 {
-                    return Ok(Appended::Full);
+                // If everything stored is acknowledged, recycle the segment to free its space.
+                if FILE_HEADER + record > self.max_size || self.recycle(FILE_HEADER)? == 0 {
+                    return Ok(AppendOutcome::Full);
                 }
             }
         }
-        let (id, at) = self.segments.back().map_or((0, FRONT), |s| (s.id, s.len));
-        if at > FRONT && at + record > self.segment_size && self.recycle(FRONT)? == 0 {
+        let (id, at) = self.segments.back().map_or((0, FILE_HEADER), |s| (s.id, s.len));
+        if at > FILE_HEADER && at + record > self.segment_size && self.recycle(FILE_HEADER)? == 0 {
             if let Err(e) = self.grow(id + 1) {
                 return self.make_room(e);
             }
@@ -331,7 +323,7 @@ impl Store {
         let written = segment
             .file
             .write_all_at(&head.to_bytes(), at)
-            .and_then(|()| segment.file.write_all_at(body, at + record::HEAD));
+            .and_then(|()| segment.file.write_all_at(body, at + record::RECORD_HEADER));
         if let Err(e) = written {
             let _a_bad_tail_is_cut_at_the_next_start = segment.file.set_len(at);
             return self.make_room(e);
@@ -339,37 +331,37 @@ impl Store {
         segment.len += record;
         self.next_seq += u64::from(events);
         self.dirty = true;
-        Ok(Appended::Done)
+        Ok(AppendOutcome::Done)
     }
 
-    /// After a write that failed: gives back what is acknowledged, in case the disk was full.
-    fn make_room(&mut self, error: io::Error) -> io::Result<Appended> {
+    /// Frees acknowledged data after a failed write, in case the disk was full.
+    fn make_room(&mut self, error: io::Error) -> io::Result<AppendOutcome> {
         self.reclaim();
-        self.recycle(FRONT)?;
+        self.recycle(FILE_HEADER)?;
         Err(error)
     }
 
-    /// Empties the last segment if all in it is acknowledged and it is longer than `beyond`; how many bytes became free.
-    /// Its file gets the next id, so that this needs no room on a disk that is full.
+    /// Empties the last segment if it is fully acknowledged and longer than `beyond`, and returns the bytes freed. The
+    /// file is renamed to the next ID, so this works on a full disk.
     fn recycle(&mut self, beyond: u64) -> io::Result<u64> {
         self.skip_acked();
         let (acked, dir) = (self.acked, &self.dir);
         let Some(last) = self.segments.back_mut() else {
             return Ok(0);
         };
-        if last.len <= beyond.max(FRONT) || acked.segment != last.id || acked.at < last.len {
+        if last.len <= beyond.max(FILE_HEADER) || acked.segment != last.id || acked.at < last.len {
             return Ok(0);
         }
-        // A crash in between leaves a place beyond the end of the file, which is as good.
+        // A crash here leaves a position past the end of the file, which is harmless.
         self.place.save(acked)?;
-        last.file.set_len(FRONT)?;
-        let freed = last.len - FRONT;
-        last.len = FRONT;
+        last.file.set_len(FILE_HEADER)?;
+        let freed = last.len - FILE_HEADER;
+        last.len = FILE_HEADER;
         fs::rename(segment_path(dir, last.id), segment_path(dir, last.id + 1))?;
         last.id += 1;
-        let anew = Place {
+        let anew = Position {
             segment: last.id,
-            at: FRONT,
+            at: FILE_HEADER,
             seq: acked.seq,
         };
         (self.acked, self.read) = (anew, anew);
@@ -377,7 +369,7 @@ impl Store {
         Ok(freed)
     }
 
-    /// Moves the acknowledged place from the end of a segment to the beginning of the next.
+    /// Moves the acknowledged and read positions from the end of a segment to the start of the next.
     fn skip_acked(&mut self) {
         for place in [&mut self.acked, &mut self.read] {
             while let Some(i) = self.segments.iter().position(|s| s.id == place.segment) {
@@ -385,7 +377,7 @@ impl Store {
                 match self.segments.get(i + 1) {
                     Some(next) if done => {
                         place.segment = next.id;
-                        place.at = FRONT;
+                        place.at = FILE_HEADER;
                     }
                     _ => break,
                 }
@@ -393,13 +385,13 @@ impl Store {
         }
     }
 
-    /// Deletes segments in which all is acknowledged; how many bytes became free.
+    /// Deletes fully acknowledged segments and returns the bytes freed.
     pub(super) fn reclaim(&mut self) -> u64 {
         self.skip_acked();
-        let gone = |s: &Segment, acked: Place| s.id < acked.segment;
+        let gone = |s: &Segment, acked: Position| s.id < acked.segment;
         let mut freed = 0;
-        // The place first: after a crash in between, nothing is read again.
-        if self.segments.front().is_some_and(|s| gone(s, self.acked)) && self.save_place().is_err() {
+        // Save the position first, so that a crash here replays nothing.
+        if self.segments.front().is_some_and(|s| gone(s, self.acked)) && self.save_position().is_err() {
             return 0;
         }
         while self.segments.len() > 1
@@ -416,43 +408,43 @@ impl Store {
         freed
     }
 
-    /// As [`Store::reclaim`], and gives back the room of a long last segment that nobody needs any more.
+    /// As [`Store::reclaim`], and also recycles a large, fully acknowledged last segment.
     pub(super) fn tidy(&mut self) -> u64 {
-        self.reclaim() + self.recycle(IDLE).unwrap_or(0)
+        self.reclaim() + self.recycle(RECYCLE_THRESHOLD).unwrap_or(0)
     }
 
-    /// All before this place is acknowledged.
-    pub(super) fn acked(&mut self, place: Place) {
+    /// Acknowledges everything before this position.
+    pub(super) fn acked(&mut self, place: Position) {
         if place > self.acked {
             self.acked = place;
         }
     }
 
-    /// Reads the next record, skipping what is damaged.
-    pub(super) fn next(&mut self) -> io::Result<Read> {
+    /// Reads the next record, skipping corrupt data.
+    pub(super) fn next(&mut self) -> io::Result<ReadOutcome> {
         let mut lost_bytes = 0;
         loop {
             let Some(i) = self.segments.iter().position(|s| s.id >= self.read.segment) else {
-                return Ok(Read::Nothing { lost_bytes });
+                return Ok(ReadOutcome::Nothing { lost_bytes });
             };
             let Some(segment) = self.segments.get(i) else {
-                return Ok(Read::Nothing { lost_bytes });
+                return Ok(ReadOutcome::Nothing { lost_bytes });
             };
             if segment.id > self.read.segment {
-                self.read = Place {
+                self.read = Position {
                     segment: segment.id,
-                    at: FRONT,
+                    at: FILE_HEADER,
                     seq: self.read.seq,
                 };
             }
             let (file, end, at) = (&segment.file, segment.len, self.read.at);
             if at >= end {
                 let Some(next) = self.segments.get(i + 1) else {
-                    return Ok(Read::Nothing { lost_bytes });
+                    return Ok(ReadOutcome::Nothing { lost_bytes });
                 };
-                self.read = Place {
+                self.read = Position {
                     segment: next.id,
-                    at: FRONT,
+                    at: FILE_HEADER,
                     seq: self.read.seq,
                 };
                 continue;
@@ -477,13 +469,13 @@ impl Store {
                         0
                     };
                     self.seq_known = true;
-                    let end = Place {
+                    let end = Position {
                         segment: self.read.segment,
                         at: place + head.record_len(),
                         seq: head.seq + u64::from(head.events),
                     };
                     self.read = end;
-                    return Ok(Read::Record {
+                    return Ok(ReadOutcome::Record {
                         events: u64::from(head.events),
                         body,
                         end,
@@ -503,8 +495,8 @@ impl Store {
 impl Drop for Store {
     fn drop(&mut self) {
         if let Some(file) = self.take_dirty() {
-            let _nobody_to_tell = file.sync_data();
+            let _best_effort = file.sync_data();
         }
-        let _read_again_then = self.save_place();
+        let _read_again_then = self.save_position();
     }
 }

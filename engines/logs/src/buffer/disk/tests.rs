@@ -38,7 +38,7 @@ impl Disk {
         super::open(self.dir.path(), max, Some(segment), stats, InternalLog::new())
     }
 
-    /// Opens it after another one was dropped, whose housekeeper may hold it for a moment longer.
+    /// Reopens the buffer, waiting for the previous instance's sync task to release the lock.
     async fn reopen(&self) -> (DiskIn, DiskOut) {
         loop {
             match self.open(1 << 20, 1 << 16) {
@@ -71,8 +71,8 @@ impl Disk {
     }
 }
 
-async fn drain(way_in: DiskIn, mut out: DiskOut) -> Vec<i64> {
-    drop(way_in);
+async fn drain(sender: DiskIn, mut out: DiskOut) -> Vec<i64> {
+    drop(sender);
     let mut all = Vec::new();
     while let Some(b) = out.recv().await {
         all.extend(numbers(&b));
@@ -83,37 +83,37 @@ async fn drain(way_in: DiskIn, mut out: DiskOut) -> Vec<i64> {
 #[tokio::test]
 async fn what_is_not_finished_is_read_again_after_a_restart() {
     let disk = Disk::new();
-    let (way_in, mut out) = disk.open(1 << 20, 1 << 16).unwrap();
+    let (sender, mut out) = disk.open(1 << 20, 1 << 16).unwrap();
     for n in 0..5 {
-        way_in.send(batch([n * 2, n * 2 + 1])).await;
+        sender.send(batch([n * 2, n * 2 + 1])).await;
     }
     assert_eq!(numbers(&out.recv().await.unwrap()), [0, 1]);
     assert_eq!(numbers(&out.recv().await.unwrap()), [2, 3]);
     let kept = out.recv().await.unwrap();
     let later = out.recv().await.unwrap();
     drop(later);
-    // The third was neither finished nor given up: its sink is cut off.
+    // The sink is aborted with the third batch in flight.
     out.aborted.store(true, Ordering::Release);
     kept.finalizers().report(Delivery::Errored);
     drop(kept);
     assert_eq!(
-        way_in.0.events.load(Ordering::Relaxed),
+        sender.0.events.load(Ordering::Relaxed),
         6,
         "two records of two are finished"
     );
-    drop((way_in, out));
-    let (way_in, out) = disk.reopen().await;
-    assert_eq!(drain(way_in, out).await, [4, 5, 6, 7, 8, 9]);
+    drop((sender, out));
+    let (sender, out) = disk.reopen().await;
+    assert_eq!(drain(sender, out).await, [4, 5, 6, 7, 8, 9]);
 }
 
 #[tokio::test]
 async fn a_batch_is_delivered_when_it_is_written() {
     let disk = Disk::new();
-    let (way_in, _out) = disk.open(1 << 20, 1 << 16).unwrap();
+    let (sender, _out) = disk.open(1 << 20, 1 << 16).unwrap();
     let (tx, rx) = mpsc::sync_channel(1);
     let mut b = batch([1]);
     *b.finalizers_mut() = Finalizers::one(Token::new(move |d| tx.send(d).unwrap()));
-    way_in.send(b).await;
+    sender.send(b).await;
     assert_eq!(rx.try_recv(), Ok(Delivery::Delivered));
 }
 
@@ -123,7 +123,7 @@ async fn two_instances_do_not_share_a_folder() {
     let first = disk.open(1 << 20, 1 << 16).unwrap();
     assert!(matches!(disk.open(1 << 20, 1 << 16), Err(BufferError::Locked { .. })));
     drop(first);
-    // The housekeeper may hold it for a moment longer.
+    // The sync task may briefly still hold the lock.
     while disk.open(1 << 20, 1 << 16).is_err() {
         tokio::task::yield_now().await;
     }
@@ -142,15 +142,15 @@ async fn a_newer_format_is_refused_by_its_version() {
 }
 
 #[tokio::test]
-async fn full_is_full_until_the_sink_has_finished_and_segments_go() {
+async fn a_full_buffer_frees_segments_on_acknowledgement() {
     let disk = Disk::new();
-    let (way_in, mut out) = disk.open(1000, 400).unwrap();
+    let (sender, mut out) = disk.open(1000, 400).unwrap();
     let mut sent = 0;
     let left = loop {
-        match way_in.offer(batch([sent])).await {
+        match sender.offer(batch([sent])).await {
             Offer::Taken => sent += 1,
             Offer::Left(b) => break b,
-            Offer::Gone(_) => panic!("somebody reads"),
+            Offer::Gone(_) => panic!("the receiver is open"),
         }
     };
     assert!(sent > 5, "{sent}");
@@ -158,32 +158,32 @@ async fn full_is_full_until_the_sink_has_finished_and_segments_go() {
     let size: u64 = disk.segments().iter().map(|p| p.metadata().unwrap().len()).sum();
     assert!(size <= 1000, "{size}");
     let sender = tokio::spawn(async move {
-        way_in.send(left).await;
-        way_in
+        sender.send(left).await;
+        sender
     });
     let mut all = Vec::new();
     for _ in 0..sent {
         all.extend(numbers(&out.recv().await.unwrap()));
     }
-    let way_in = sender.await.unwrap();
-    all.extend(drain(way_in, out).await);
+    let sender = sender.await.unwrap();
+    all.extend(drain(sender, out).await);
     assert_eq!(all, (0..=sent).collect::<Vec<_>>());
 }
 
 #[tokio::test]
-async fn a_disk_that_fails_lets_wait_and_loses_nothing() {
+async fn a_failing_disk_blocks_and_loses_nothing() {
     let disk = Disk::new();
-    let (way_in, mut out) = disk.open(1 << 20, 100).unwrap();
-    way_in.send(batch([0])).await;
-    way_in.send(batch([1])).await;
-    // No new segment can be made where the folder is gone.
+    let (sender, mut out) = disk.open(1 << 20, 100).unwrap();
+    sender.send(batch([0])).await;
+    sender.send(batch([1])).await;
+    // Segments cannot be created while the directory is missing.
     let (dir, away) = (disk.dir.path().to_owned(), disk.dir.path().with_extension("away"));
     fs::rename(&dir, &away).unwrap();
     let sender = tokio::spawn(async move {
         for n in 2..6 {
-            way_in.send(batch([n])).await;
+            sender.send(batch([n])).await;
         }
-        way_in
+        sender
     });
     while disk.counter("component_errors_total") == 0 {
         tokio::task::yield_now().await;
@@ -204,7 +204,7 @@ async fn an_id_stays_in_the_folder() {
     assert_eq!(dir, Path::new("/d/buffer/qd/%2E%2E%2F%2E%2E%2Fetc%2Fx%20y"));
 }
 
-/// Writes records of one event each into segments of several, and gives them back as they lie on disk.
+/// Creates a buffer of `count` single-event records, several per segment.
 fn written(count: i64, segment: u64) -> Disk {
     let disk = Disk::new();
     let rt = tokio::runtime::Builder::new_current_thread()
@@ -212,11 +212,11 @@ fn written(count: i64, segment: u64) -> Disk {
         .build()
         .unwrap();
     rt.block_on(async {
-        let (way_in, out) = disk.open(1 << 20, segment).unwrap();
+        let (sender, out) = disk.open(1 << 20, segment).unwrap();
         for n in 0..count {
-            way_in.send(batch([n])).await;
+            sender.send(batch([n])).await;
         }
-        drop((way_in, out));
+        drop((sender, out));
     });
     drop(rt);
     disk
@@ -228,15 +228,15 @@ fn read_all(disk: &Disk) -> Vec<i64> {
         .build()
         .unwrap();
     let all = rt.block_on(async {
-        let (way_in, out) = disk.open(1 << 20, 1 << 16).unwrap();
-        drain(way_in, out).await
+        let (sender, out) = disk.open(1 << 20, 1 << 16).unwrap();
+        drain(sender, out).await
     });
     drop(rt);
     all
 }
 
 #[test]
-fn a_torn_tail_is_cut_and_the_rest_goes_on() {
+fn a_torn_tail_is_truncated() {
     let disk = written(10, 1 << 16);
     let path = disk.segments().pop().unwrap();
     let len = path.metadata().unwrap().len();
@@ -251,10 +251,10 @@ fn a_torn_tail_is_cut_and_the_rest_goes_on() {
         .build()
         .unwrap();
     let all = rt.block_on(async {
-        let (way_in, out) = disk.open(1 << 20, 1 << 16).unwrap();
+        let (sender, out) = disk.open(1 << 20, 1 << 16).unwrap();
         assert!(path.metadata().unwrap().len() < len - 3, "the torn record is gone");
-        way_in.send(batch([77])).await;
-        drain(way_in, out).await
+        sender.send(batch([77])).await;
+        drain(sender, out).await
     });
     assert_eq!(all, [0, 1, 2, 3, 4, 5, 6, 7, 8, 77]);
     assert_eq!(disk.counter("buffer_errors_total"), 0);
@@ -278,8 +278,8 @@ fn damage_in_the_middle_costs_what_it_hit_and_is_counted() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
 
-    /// Whatever happens to the bytes, opening and reading come to an end, what is read was written, in order, and
-    /// records that were not touched are read.
+    /// After any corruption, opening and reading terminate, and return only written records, in order, including all
+    /// undamaged ones.
     #[test]
     fn any_damage_is_survived(
         count in 1i64..40, segment in 100u64..1000,
@@ -291,7 +291,7 @@ proptest! {
             let path = which.get(&paths);
             let mut bytes = fs::read(path).unwrap();
             let at = at.index(bytes.len());
-            // A version that is newer is refused, and rightly so.
+            // A newer version is correctly rejected.
             if (8..12).contains(&at) { continue; }
             bytes[at] ^= flip;
             fs::write(path, bytes).unwrap();
@@ -303,7 +303,7 @@ proptest! {
     }
 }
 
-/// What a kill leaves: the files as they are, while the buffer is still open.
+/// Simulates a kill by copying the files while the buffer is still open.
 fn killed(disk: &Disk) -> Disk {
     let copy = Disk::new();
     for entry in fs::read_dir(disk.dir.path()).unwrap() {
@@ -316,21 +316,21 @@ fn killed(disk: &Disk) -> Disk {
 #[tokio::test]
 async fn after_a_kill_the_first_record_is_the_first_that_was_not_finished() {
     let disk = Disk::new();
-    let (way_in, mut out) = disk.open(1 << 20, 1 << 16).unwrap();
+    let (sender, mut out) = disk.open(1 << 20, 1 << 16).unwrap();
     for n in 0..50 {
-        way_in.send(batch([n])).await;
+        sender.send(batch([n])).await;
     }
     let mut held = Vec::new();
     for n in 0..50 {
         held.push(out.recv().await.unwrap());
-        // Every fourth is still in the sink's hands when the next one is read.
+        // Every fourth batch is still in flight when the next one is read.
         if n % 4 != 0 {
             held.retain(|b| numbers(b) == [n / 4 * 4]);
         }
         let first = held.iter().map(|b| numbers(b)[0]).min().unwrap_or(n + 1);
         let copy = killed(&disk);
-        let (way_in, out) = copy.open(1 << 20, 1 << 16).unwrap();
-        assert_eq!(drain(way_in, out).await, (first..50).collect::<Vec<_>>());
+        let (sender, out) = copy.open(1 << 20, 1 << 16).unwrap();
+        assert_eq!(drain(sender, out).await, (first..50).collect::<Vec<_>>());
     }
     assert_eq!(disk.segments().len(), 1, "all of it is in one segment");
 }
@@ -338,7 +338,7 @@ async fn after_a_kill_the_first_record_is_the_first_that_was_not_finished() {
 #[tokio::test]
 async fn segments_that_are_finished_are_deleted_and_the_last_is_emptied() {
     let disk = Disk::new();
-    let (way_in, mut out) = disk.open(64 << 20, 2 << 20).unwrap();
+    let (sender, mut out) = disk.open(64 << 20, 2 << 20).unwrap();
     let long = |n: i64| {
         let text = vec![b'x'; 256 << 10];
         let event = Value::Object(
@@ -351,50 +351,50 @@ async fn segments_that_are_finished_are_deleted_and_the_last_is_emptied() {
         Batch::Logs(LogBatch::events(vec![LogEvent::new(event)]))
     };
     for n in 0..41 {
-        way_in.send(long(n)).await;
+        sender.send(long(n)).await;
     }
     assert!(disk.segments().len() > 4);
     for _ in 0..41 {
         out.recv().await.unwrap();
     }
-    way_in.0.keep_house();
+    sender.0.maintain();
     let left = disk.segments();
     assert_eq!(left.len(), 1);
-    assert_eq!(left[0].metadata().unwrap().len(), record::FRONT);
-    // And it goes on from there, also after a kill.
-    way_in.send(batch([7])).await;
+    assert_eq!(left[0].metadata().unwrap().len(), record::FILE_HEADER);
+    // The buffer continues from there, even after a kill.
+    sender.send(batch([7])).await;
     let copy = killed(&disk);
     let (other, rest) = copy.open(1 << 20, 1 << 16).unwrap();
     assert_eq!(drain(other, rest).await, [7]);
-    assert_eq!(drain(way_in, out).await, [7]);
+    assert_eq!(drain(sender, out).await, [7]);
 }
 
 #[test]
-fn a_place_behind_the_end_of_a_shortened_file_hides_nothing() {
+fn a_position_past_a_truncated_end_hides_nothing() {
     let disk = Disk::new();
     let rt = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .unwrap();
     rt.block_on(async {
-        let (way_in, mut out) = disk.open(1 << 20, 1 << 16).unwrap();
+        let (sender, mut out) = disk.open(1 << 20, 1 << 16).unwrap();
         for n in 0..9 {
-            way_in.send(batch([n])).await;
+            sender.send(batch([n])).await;
         }
         for _ in 0..9 {
             out.recv().await.unwrap();
         }
     });
-    // A loss of power: the place reached the disk, half of the segment did not.
+    // Simulate a power loss: the position reached the disk, but half of the segment did not.
     let path = disk.segments().pop().unwrap();
     let len = path.metadata().unwrap().len();
     let file = fs::OpenOptions::new().write(true).open(&path).unwrap();
     file.set_len(len / 2).unwrap();
     rt.block_on(async {
-        let (way_in, out) = disk.reopen().await;
-        way_in.send(batch([50])).await;
-        way_in.send(batch([51])).await;
-        assert_eq!(drain(way_in, out).await, [50, 51]);
+        let (sender, out) = disk.reopen().await;
+        sender.send(batch([50])).await;
+        sender.send(batch([51])).await;
+        assert_eq!(drain(sender, out).await, [50, 51]);
         assert_eq!(disk.counter("buffer_errors_total"), 0);
     });
 }

@@ -1,9 +1,8 @@
-//! Batches as bytes, for disk buffers.
+//! The serialization of batches for disk buffers.
 //!
-//! Everything is little-endian and begins with a version; numbers have fixed widths, texts and lists their length before
-//! them. A batch comes back in the form it had, with the same events, kinds, metadata and times: lines stay lines, with
-//! what they have in common written once, and documents stay text with a table of fields. Nobody waits for a batch that
-//! comes back.
+//! A batch starts with a version byte. Numbers are little-endian and fixed-width; strings and lists have a length
+//! prefix. A round trip preserves events, kinds, metadata, timestamps and the representation (lines, documents or
+//! values). Finalizers are not stored.
 
 mod read;
 #[cfg(test)]
@@ -15,12 +14,12 @@ use qd_logs_model::Batch;
 
 /// The version that is written, and the only one that is read.
 const VERSION: u8 = 2;
-/// How deep values may nest.
+/// The nesting limit of values.
 const MAX_DEPTH: usize = 512;
-/// Different names of types of sources that are kept for good.
+/// The limit on interned source type names, which are never freed.
 const MAX_TYPES: usize = 256;
 
-/// The first byte after the version: what form the batch has.
+/// The byte after the version: the batch's representation.
 mod form {
     /// Lines of one block.
     pub(super) const LINES: u8 = 0;
@@ -32,32 +31,30 @@ mod form {
     pub(super) const DOCS: u8 = 3;
 }
 
-/// Why a batch cannot be written or read.
+/// A failure to encode or decode a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum CodeError {
-    /// Values nest too deep.
-    #[error("values nest deeper than {MAX_DEPTH} levels")]
+pub(crate) enum CodecError {
+    #[error("values are nested deeper than {MAX_DEPTH} levels")]
     Depth,
-    /// A length does not fit 32 bits.
-    #[error("it is larger than 4 GiB")]
+    /// A length does not fit in 32 bits, or the batch exceeds a record's or the buffer's size limit.
+    #[error("the batch is too large")]
     Size,
-    /// The bytes end too early, or say what cannot be.
-    #[error("the bytes are no batch")]
+    /// The data is truncated or malformed.
+    #[error("invalid batch encoding")]
     Bytes,
-    /// Another version.
-    #[error("the batch is of another version")]
+    #[error("unsupported batch version")]
     Version,
 }
 
-type Coded<T> = Result<T, CodeError>;
+type CodecResult<T> = Result<T, CodecError>;
 
 /// Appends a batch.
-pub(crate) fn encode(batch: &Batch, out: &mut Vec<u8>) -> Coded<()> {
+pub(crate) fn encode(batch: &Batch, out: &mut Vec<u8>) -> CodecResult<()> {
     out.push(VERSION);
     write::put_batch(batch, out)
 }
 
-/// Reads a batch; its texts share the block.
-pub(crate) fn decode(block: &Bytes) -> Coded<Batch> {
+/// Decodes a batch whose strings share `block`.
+pub(crate) fn decode(block: &Bytes) -> CodecResult<Batch> {
     read::Reader::new(block).batch()
 }

@@ -1,4 +1,4 @@
-//! Bytes to a batch.
+//! Batch decoding.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,30 +18,29 @@ use vrl::{
     value::{KeyString, ValueRegex},
 };
 
-use super::{CodeError, Coded, MAX_DEPTH, MAX_TYPES, VERSION, form};
+use super::{CodecError, CodecResult, MAX_DEPTH, MAX_TYPES, VERSION, form};
 
-/// Reads from a block; every length is checked against what is there before anything is made of it.
+/// Reads from a block. Every length is checked against the remaining bytes before anything is allocated.
 pub(super) struct Reader<'a> {
     block: &'a Bytes,
     at: usize,
 }
 
 impl<'a> Reader<'a> {
-    /// A reader from the beginning.
     pub(super) fn new(block: &'a Bytes) -> Reader<'a> {
         Reader { block, at: 0 }
     }
 
-    /// All there is, as a batch.
-    pub(super) fn batch(mut self) -> Coded<Batch> {
+    /// Decodes the whole block as one batch.
+    pub(super) fn batch(mut self) -> CodecResult<Batch> {
         if self.u8()? != VERSION {
-            return Err(CodeError::Version);
+            return Err(CodecError::Version);
         }
         let (form, kind) = (self.u8()?, self.u8()?);
         let kind = match kind {
             0 => EventKind::Log,
             1 => EventKind::Trace,
-            _ => return Err(CodeError::Bytes),
+            _ => return Err(CodecError::Bytes),
         };
         let rows = match form {
             form::LINES => self.lines()?,
@@ -55,7 +54,7 @@ impl<'a> Reader<'a> {
                     ..MetricBatch::default()
                 }));
             }
-            _ => return Err(CodeError::Bytes),
+            _ => return Err(CodecError::Bytes),
         };
         self.end()?;
         let mut logs = LogBatch::events(Vec::new());
@@ -63,98 +62,98 @@ impl<'a> Reader<'a> {
         Ok(Batch::Logs(logs))
     }
 
-    fn end(&self) -> Coded<()> {
+    fn end(&self) -> CodecResult<()> {
         if self.at == self.block.len() {
             Ok(())
         } else {
-            Err(CodeError::Bytes)
+            Err(CodecError::Bytes)
         }
     }
 
-    fn take(&mut self, n: usize) -> Coded<&[u8]> {
-        let end = self.at.checked_add(n).ok_or(CodeError::Bytes)?;
-        let found = self.block.get(self.at..end).ok_or(CodeError::Bytes)?;
+    fn take(&mut self, n: usize) -> CodecResult<&[u8]> {
+        let end = self.at.checked_add(n).ok_or(CodecError::Bytes)?;
+        let found = self.block.get(self.at..end).ok_or(CodecError::Bytes)?;
         self.at = end;
         Ok(found)
     }
 
-    fn array<const N: usize>(&mut self) -> Coded<[u8; N]> {
-        self.take(N)?.try_into().map_err(|_| CodeError::Bytes)
+    fn array<const N: usize>(&mut self) -> CodecResult<[u8; N]> {
+        self.take(N)?.try_into().map_err(|_| CodecError::Bytes)
     }
 
-    fn u8(&mut self) -> Coded<u8> {
+    fn u8(&mut self) -> CodecResult<u8> {
         Ok(u8::from_le_bytes(self.array()?))
     }
 
-    fn u32(&mut self) -> Coded<u32> {
+    fn u32(&mut self) -> CodecResult<u32> {
         Ok(u32::from_le_bytes(self.array()?))
     }
 
-    fn u64(&mut self) -> Coded<u64> {
+    fn u64(&mut self) -> CodecResult<u64> {
         Ok(u64::from_le_bytes(self.array()?))
     }
 
-    fn i64(&mut self) -> Coded<i64> {
+    fn i64(&mut self) -> CodecResult<i64> {
         Ok(i64::from_le_bytes(self.array()?))
     }
 
-    fn f64(&mut self) -> Coded<f64> {
+    fn f64(&mut self) -> CodecResult<f64> {
         Ok(f64::from_le_bytes(self.array()?))
     }
 
-    fn bytes(&mut self) -> Coded<Bytes> {
+    fn bytes(&mut self) -> CodecResult<Bytes> {
         let n = self.u32()? as usize;
         let start = self.at;
         self.take(n)?;
         Ok(self.block.slice(start..start + n))
     }
 
-    fn text(&mut self) -> Coded<String> {
+    fn text(&mut self) -> CodecResult<String> {
         let n = self.u32()? as usize;
         let b = self.take(n)?;
-        std::str::from_utf8(b).map(str::to_owned).map_err(|_| CodeError::Bytes)
+        std::str::from_utf8(b).map(str::to_owned).map_err(|_| CodecError::Bytes)
     }
 
     /// A list whose items take at least `least` bytes each.
-    fn many<T>(&mut self, least: usize, mut read: impl FnMut(&mut Self) -> Coded<T>) -> Coded<Vec<T>> {
+    fn many<T>(&mut self, least: usize, mut read: impl FnMut(&mut Self) -> CodecResult<T>) -> CodecResult<Vec<T>> {
         let n = self.u32()? as usize;
         let left = self.block.len() - self.at;
         if n.checked_mul(least.max(1)).is_none_or(|bytes| bytes > left) {
-            return Err(CodeError::Bytes);
+            return Err(CodecError::Bytes);
         }
         (0..n).map(|_| read(self)).collect()
     }
 
-    fn option<T>(&mut self, read: impl FnOnce(&mut Self) -> Coded<T>) -> Coded<Option<T>> {
+    fn option<T>(&mut self, read: impl FnOnce(&mut Self) -> CodecResult<T>) -> CodecResult<Option<T>> {
         match self.u8()? {
             0 => Ok(None),
             1 => read(self).map(Some),
-            _ => Err(CodeError::Bytes),
+            _ => Err(CodecError::Bytes),
         }
     }
 
-    fn time(&mut self) -> Coded<DateTime<Utc>> {
+    fn time(&mut self) -> CodecResult<DateTime<Utc>> {
         let (s, n) = (self.i64()?, self.u32()?);
-        DateTime::from_timestamp(s, n).ok_or(CodeError::Bytes)
+        DateTime::from_timestamp(s, n).ok_or(CodecError::Bytes)
     }
 
-    fn path(&mut self) -> Coded<OwnedValuePath> {
+    fn path(&mut self) -> CodecResult<OwnedValuePath> {
         let segments = self.many(5, |r| {
             Ok(match r.u8()? {
                 0 => OwnedSegment::Field(KeyString::from(r.text()?)),
-                1 => OwnedSegment::Index(isize::try_from(r.i64()?).map_err(|_| CodeError::Bytes)?),
-                _ => return Err(CodeError::Bytes),
+                1 => OwnedSegment::Index(isize::try_from(r.i64()?).map_err(|_| CodecError::Bytes)?),
+                _ => return Err(CodecError::Bytes),
             })
         })?;
         Ok(OwnedValuePath { segments })
     }
 
-    fn lines(&mut self) -> Coded<Rows> {
+    fn lines(&mut self) -> CodecResult<Rows> {
         let source = Arc::from(self.text()?);
         let source_type = self.text()?;
         let origin = Origin {
             source,
-            source_type: intern(&source_type).ok_or(CodeError::Bytes)?,
+            source_type: intern(&source_type).ok_or(CodecError::Bytes)?,
             message: self.path()?,
             timestamp: self.option(Self::path)?,
             offset: self.option(Self::path)?,
@@ -165,7 +164,7 @@ impl<'a> Reader<'a> {
         let mut at: u32 = 0;
         let mut lines = Vec::with_capacity(heads.len());
         for (len, offset) in heads {
-            let end = at.checked_add(len).ok_or(CodeError::Bytes)?;
+            let end = at.checked_add(len).ok_or(CodecError::Bytes)?;
             lines.push(Line { start: at, end, offset });
             at = end;
         }
@@ -179,7 +178,7 @@ impl<'a> Reader<'a> {
         }))
     }
 
-    fn docs(&mut self) -> Coded<Rows> {
+    fn docs(&mut self) -> CodecResult<Rows> {
         let mut at: u32 = 0;
         let rows = self.many(4, |r| {
             r.many(7, |r| {
@@ -187,10 +186,10 @@ impl<'a> Reader<'a> {
                 let kind = match kind {
                     0 => FieldKind::Json,
                     1 => FieldKind::Time,
-                    _ => return Err(CodeError::Bytes),
+                    _ => return Err(CodecError::Bytes),
                 };
                 let start = at;
-                at = at.checked_add(len).ok_or(CodeError::Bytes)?;
+                at = at.checked_add(len).ok_or(CodecError::Bytes)?;
                 Ok((start, len, key, kind))
             })
         })?;
@@ -200,14 +199,14 @@ impl<'a> Reader<'a> {
         for fields in rows {
             docs.clear();
             for (at, len, key, kind) in fields {
-                docs.push(at, len, key, kind).map_err(|_| CodeError::Bytes)?;
+                docs.push(at, len, key, kind).map_err(|_| CodecError::Bytes)?;
             }
             docs.commit();
         }
         Ok(Rows::Docs(docs.take()))
     }
 
-    fn event(&mut self) -> Coded<LogEvent> {
+    fn event(&mut self) -> CodecResult<LogEvent> {
         let mut event = LogEvent::new(self.value(0)?);
         match self.u8()? {
             0 => {}
@@ -219,14 +218,14 @@ impl<'a> Reader<'a> {
                     event.metadata.set_secret(name, secret);
                 }
             }
-            _ => return Err(CodeError::Bytes),
+            _ => return Err(CodecError::Bytes),
         }
         Ok(event)
     }
 
-    fn value(&mut self, depth: usize) -> Coded<Value> {
+    fn value(&mut self, depth: usize) -> CodecResult<Value> {
         if depth > MAX_DEPTH {
-            return Err(CodeError::Depth);
+            return Err(CodecError::Depth);
         }
         Ok(match self.u8()? {
             0 => Value::Null,
@@ -240,7 +239,7 @@ impl<'a> Reader<'a> {
                 }
             }
             4 => Value::Integer(self.i64()?),
-            5 => Value::Float(NotNan::new(self.f64()?).map_err(|_| CodeError::Bytes)?),
+            5 => Value::Float(NotNan::new(self.f64()?).map_err(|_| CodecError::Bytes)?),
             6 => Value::Boolean(false),
             7 => Value::Boolean(true),
             8 => Value::Timestamp(self.time()?),
@@ -249,20 +248,20 @@ impl<'a> Reader<'a> {
                 Value::Object(entries.into_iter().collect())
             }
             10 => Value::Array(self.many(1, |r| r.value(depth + 1))?),
-            _ => return Err(CodeError::Bytes),
+            _ => return Err(CodecError::Bytes),
         })
     }
 
-    fn tag(&mut self) -> Coded<TagValue> {
+    fn tag(&mut self) -> CodecResult<TagValue> {
         Ok(match self.u8()? {
             0 => TagValue::Bare,
             1 => TagValue::One(self.text()?),
             2 => TagValue::Many(self.many(1, |r| r.option(Self::text))?),
-            _ => return Err(CodeError::Bytes),
+            _ => return Err(CodecError::Bytes),
         })
     }
 
-    fn metric(&mut self) -> Coded<Metric> {
+    fn metric(&mut self) -> CodecResult<Metric> {
         Ok(Metric {
             name: self.text()?,
             namespace: self.option(Self::text)?,
@@ -275,13 +274,13 @@ impl<'a> Reader<'a> {
             kind: match self.u8()? {
                 0 => MetricKind::Incremental,
                 1 => MetricKind::Absolute,
-                _ => return Err(CodeError::Bytes),
+                _ => return Err(CodecError::Bytes),
             },
             value: self.metric_value()?,
         })
     }
 
-    fn metric_value(&mut self) -> Coded<MetricValue> {
+    fn metric_value(&mut self) -> CodecResult<MetricValue> {
         Ok(match self.u8()? {
             0 => MetricValue::Counter { value: self.f64()? },
             1 => MetricValue::Gauge { value: self.f64()? },
@@ -292,7 +291,7 @@ impl<'a> Reader<'a> {
                 let statistic = match self.u8()? {
                     0 => Statistic::Histogram,
                     1 => Statistic::Summary,
-                    _ => return Err(CodeError::Bytes),
+                    _ => return Err(CodecError::Bytes),
                 };
                 let samples = self.many(12, |r| {
                     Ok(Sample {
@@ -322,12 +321,12 @@ impl<'a> Reader<'a> {
                 count: self.u64()?,
                 sum: self.f64()?,
             },
-            _ => return Err(CodeError::Bytes),
+            _ => return Err(CodecError::Bytes),
         })
     }
 }
 
-/// The type of a source as text that lives for good; `None` when there would be too many.
+/// Interns a source type name. Returns `None` if it is too long or there are too many.
 fn intern(name: &str) -> Option<&'static str> {
     static KNOWN: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
     let mut known = KNOWN.lock();

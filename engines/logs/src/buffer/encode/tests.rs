@@ -154,13 +154,13 @@ fn again(batch: &Batch) -> Batch {
 }
 
 fn exact(v: &Value) -> String {
-    // Vector's equality takes bytes and text for the same; the debug form does not.
+    // `Value` equality treats bytes and strings as equal; the debug output distinguishes them.
     format!("{v:?}")
 }
 
 proptest! {
     #[test]
-    fn events_come_back(events in prop::collection::vec(event(), 0..6), trace in any::<bool>()) {
+    fn events_round_trip(events in prop::collection::vec(event(), 0..6), trace in any::<bool>()) {
         let mut logs = LogBatch::events(events.clone());
         if trace { logs.kind = EventKind::Trace; }
         let Batch::Logs(back) = again(&Batch::Logs(logs)) else { panic!("kind") };
@@ -175,13 +175,13 @@ proptest! {
     }
 
     #[test]
-    fn metrics_come_back(metrics in prop::collection::vec(metric(), 0..6)) {
+    fn metrics_round_trip(metrics in prop::collection::vec(metric(), 0..6)) {
         let Batch::Metrics(back) = again(&Batch::Metrics(MetricBatch { metrics: metrics.clone(), ..Default::default() })) else { panic!("kind") };
         prop_assert_eq!(back.metrics, metrics);
     }
 
     #[test]
-    fn lines_come_back(
+    fn lines_round_trip(
         texts in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..20), 0..8),
         keep in any::<u8>(), stamp in any::<bool>(), extra in value(), at in time(),
     ) {
@@ -211,7 +211,7 @@ proptest! {
     }
 
     #[test]
-    fn documents_come_back_as_documents(
+    fn documents_round_trip(
         objects in prop::collection::vec(prop::collection::btree_map("[a-z_.]{1,5}", json(), 0..6), 1..6),
         time in prop::option::of(time()), keep in any::<u8>(),
     ) {
@@ -251,10 +251,10 @@ proptest! {
     }
 
     #[test]
-    fn noise_is_refused_not_feared(noise in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn arbitrary_bytes_do_not_panic(noise in prop::collection::vec(any::<u8>(), 0..200)) {
         let mut bytes = vec![VERSION];
         bytes.extend(noise);
-        // What is taken for a batch must be one that can be looked at.
+        // Any batch that decodes must be safe to access.
         if let Ok(Batch::Logs(logs)) = decode(&bytes.into()) {
             for i in 0..logs.len() {
                 let _any_value_will_do = logs.value(i);
@@ -278,5 +278,5 @@ fn what_nests_too_deep_is_refused() {
         v = Value::Array(vec![v]);
     }
     let batch = Batch::Logs(LogBatch::events(vec![LogEvent::new(v)]));
-    assert_eq!(encode(&batch, &mut Vec::new()), Err(CodeError::Depth));
+    assert_eq!(encode(&batch, &mut Vec::new()), Err(CodecError::Depth));
 }

@@ -1,4 +1,4 @@
-//! A batch to bytes.
+//! Batch encoding.
 
 use chrono::{DateTime, Utc};
 use qd_logs_model::{
@@ -7,10 +7,10 @@ use qd_logs_model::{
 };
 use vrl::path::{OwnedSegment, OwnedValuePath};
 
-use super::{CodeError, Coded, MAX_DEPTH, form};
+use super::{CodecError, CodecResult, MAX_DEPTH, form};
 
 /// Appends a batch, without the version.
-pub(super) fn put_batch(batch: &Batch, out: &mut Vec<u8>) -> Coded<()> {
+pub(super) fn put_batch(batch: &Batch, out: &mut Vec<u8>) -> CodecResult<()> {
     match batch {
         Batch::Logs(logs) => {
             let kind = u8::from(logs.kind == EventKind::Trace);
@@ -38,13 +38,13 @@ pub(super) fn put_batch(batch: &Batch, out: &mut Vec<u8>) -> Coded<()> {
     }
 }
 
-fn put_len(n: usize, out: &mut Vec<u8>) -> Coded<()> {
-    let n = u32::try_from(n).map_err(|_| CodeError::Size)?;
+fn put_len(n: usize, out: &mut Vec<u8>) -> CodecResult<()> {
+    let n = u32::try_from(n).map_err(|_| CodecError::Size)?;
     out.extend(n.to_le_bytes());
     Ok(())
 }
 
-fn put_bytes(b: &[u8], out: &mut Vec<u8>) -> Coded<()> {
+fn put_bytes(b: &[u8], out: &mut Vec<u8>) -> CodecResult<()> {
     put_len(b.len(), out)?;
     out.extend_from_slice(b);
     Ok(())
@@ -55,7 +55,7 @@ fn put_time(t: &DateTime<Utc>, out: &mut Vec<u8>) {
     out.extend(t.timestamp_subsec_nanos().to_le_bytes());
 }
 
-fn put_path(path: &OwnedValuePath, out: &mut Vec<u8>) -> Coded<()> {
+fn put_path(path: &OwnedValuePath, out: &mut Vec<u8>) -> CodecResult<()> {
     put_len(path.segments.len(), out)?;
     for segment in &path.segments {
         match segment {
@@ -72,7 +72,11 @@ fn put_path(path: &OwnedValuePath, out: &mut Vec<u8>) -> Coded<()> {
     Ok(())
 }
 
-fn put_option<T>(o: Option<&T>, out: &mut Vec<u8>, put: impl FnOnce(&T, &mut Vec<u8>) -> Coded<()>) -> Coded<()> {
+fn put_option<T>(
+    o: Option<&T>,
+    out: &mut Vec<u8>,
+    put: impl FnOnce(&T, &mut Vec<u8>) -> CodecResult<()>,
+) -> CodecResult<()> {
     match o {
         None => {
             out.push(0);
@@ -85,7 +89,7 @@ fn put_option<T>(o: Option<&T>, out: &mut Vec<u8>, put: impl FnOnce(&T, &mut Vec
     }
 }
 
-fn put_lines(lines: &Lines, out: &mut Vec<u8>) -> Coded<()> {
+fn put_lines(lines: &Lines, out: &mut Vec<u8>) -> CodecResult<()> {
     let o = &lines.origin;
     put_bytes(o.source.as_bytes(), out)?;
     put_bytes(o.source_type.as_bytes(), out)?;
@@ -103,14 +107,14 @@ fn put_lines(lines: &Lines, out: &mut Vec<u8>) -> Coded<()> {
         put_len(lines.text(i).len(), out)?;
         out.extend(line.offset.to_le_bytes());
     }
-    // Only the lines: a filter may have left few of a block.
+    // Write only the lines, since a filter may have dropped most of the block.
     for i in 0..lines.lines.len() {
         out.extend_from_slice(lines.text(i));
     }
     Ok(())
 }
 
-fn put_docs(docs: &Docs, out: &mut Vec<u8>) -> Coded<()> {
+fn put_docs(docs: &Docs, out: &mut Vec<u8>) -> CodecResult<()> {
     put_len(docs.len(), out)?;
     for i in 0..docs.len() {
         let fields = docs.spans(i);
@@ -129,7 +133,7 @@ fn put_docs(docs: &Docs, out: &mut Vec<u8>) -> Coded<()> {
     Ok(())
 }
 
-fn put_event(event: &LogEvent, out: &mut Vec<u8>) -> Coded<()> {
+fn put_event(event: &LogEvent, out: &mut Vec<u8>) -> CodecResult<()> {
     put_value(&event.value, 0, out)?;
     if event.metadata.is_empty() {
         out.push(0);
@@ -146,9 +150,9 @@ fn put_event(event: &LogEvent, out: &mut Vec<u8>) -> Coded<()> {
     Ok(())
 }
 
-fn put_value(value: &Value, depth: usize, out: &mut Vec<u8>) -> Coded<()> {
+fn put_value(value: &Value, depth: usize, out: &mut Vec<u8>) -> CodecResult<()> {
     if depth > MAX_DEPTH {
-        return Err(CodeError::Depth);
+        return Err(CodecError::Depth);
     }
     match value {
         Value::Null => out.push(0),
@@ -196,7 +200,7 @@ fn put_value(value: &Value, depth: usize, out: &mut Vec<u8>) -> Coded<()> {
     Ok(())
 }
 
-fn put_tag(tag: &TagValue, out: &mut Vec<u8>) -> Coded<()> {
+fn put_tag(tag: &TagValue, out: &mut Vec<u8>) -> CodecResult<()> {
     match tag {
         TagValue::Bare => out.push(0),
         TagValue::One(s) => {
@@ -214,7 +218,7 @@ fn put_tag(tag: &TagValue, out: &mut Vec<u8>) -> Coded<()> {
     Ok(())
 }
 
-fn put_metric(m: &Metric, out: &mut Vec<u8>) -> Coded<()> {
+fn put_metric(m: &Metric, out: &mut Vec<u8>) -> CodecResult<()> {
     put_bytes(m.name.as_bytes(), out)?;
     put_option(m.namespace.as_ref(), out, |s, out| put_bytes(s.as_bytes(), out))?;
     put_len(m.tags.len(), out)?;

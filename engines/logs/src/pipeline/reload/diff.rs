@@ -1,4 +1,4 @@
-//! What a reload has to end and to make.
+//! Computes which components a reload must stop and build.
 
 use std::{collections::HashSet, sync::Arc};
 
@@ -7,22 +7,22 @@ use qd_logs_model::Resource;
 use super::{super::Core, Changes};
 use crate::{
     Plan,
-    plan::{Common, conflict, same},
+    plan::{ComponentPlan, conflict, same},
 };
 
-fn same_common(a: &Common, b: &Common) -> bool {
+fn same_common(a: &ComponentPlan, b: &ComponentPlan) -> bool {
     a.kind == b.kind && same(&a.node, &b.node)
 }
 
-/// What is to be done, by ids.
+/// The component IDs affected by a reload.
 pub(super) struct Diff {
-    /// Old components that end.
+    /// Old components to stop.
     pub(super) ending: HashSet<Arc<str>>,
-    /// New components that are made.
+    /// New components to build.
     pub(super) making: HashSet<Arc<str>>,
 }
 
-/// Compares two plans; `tables` says whether the enrichment tables differ.
+/// Compares two plans. `tables` is true if the enrichment tables differ.
 pub(super) fn diff(core: &Core, old: &Plan, new: &Plan, tables: bool) -> Diff {
     let all = !(old.globals.timezone == new.globals.timezone
         && old.globals.log_schema == new.globals.log_schema
@@ -81,7 +81,7 @@ fn resources(plan: &Plan, id: &str) -> Vec<Resource> {
     sources.into_iter().chain(sinks).flatten().collect()
 }
 
-/// What was done, in words.
+/// Summarizes a reload for the caller.
 pub(super) fn changes(old: &Plan, new: &Plan, d: &Diff) -> Changes {
     let ids = |p: &Plan| -> Vec<Arc<str>> {
         p.sources
@@ -109,9 +109,9 @@ pub(super) fn changes(old: &Plan, new: &Plan, d: &Diff) -> Changes {
     c
 }
 
-/// Which old components must have ended before a new one can be made: those that hold what it needs, and the source whose
-/// place it takes. Two sources of one id would share a checkpoint.
-pub(super) fn in_the_way(old: &Plan, new: &Plan, d: &Diff, id: &Arc<str>) -> Vec<Arc<str>> {
+/// Returns the old components that must stop before `id` is built: those holding a resource that it needs, and the
+/// source that it replaces, since both would share a checkpoint.
+pub(super) fn blockers(old: &Plan, new: &Plan, d: &Diff, id: &Arc<str>) -> Vec<Arc<str>> {
     let wanted = resources(new, id);
     let holds = |owner: &Arc<str>| {
         let held = resources(old, owner);

@@ -1,4 +1,4 @@
-//! Ending what a reload changes or removes, and bringing it back when the change fails.
+//! Stops the components that a reload changes or removes, and restores them if it fails.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -11,11 +11,11 @@ use qd_logs_model::telemetry::Intent;
 
 use super::{
     super::{Core, RunningSink},
-    swap::Out,
+    swap::SharedBufferOut,
 };
 use crate::{Error, Plan, sink::SinkControl};
 
-/// Tells sources to end, and waits until they have.
+/// Signals sources to stop and waits for them.
 pub(super) async fn end_sources(core: &Arc<Core>, ending: &HashSet<Arc<str>>, deadline: Duration) {
     let mut waiting = Vec::new();
     for (id, source) in &core.running.lock().sources {
@@ -26,19 +26,23 @@ pub(super) async fn end_sources(core: &Arc<Core>, ending: &HashSet<Arc<str>>, de
     }
     for (id, mut ended, abort) in waiting {
         if tokio::time::timeout(deadline, ended.wait_for(|e| *e)).await.is_err() {
-            core.say(Severity::Warn, &id, "the source did not end in time and was cut off");
+            core.emit(
+                Severity::Warn,
+                &id,
+                "timed out waiting for the source to stop; aborted it",
+            );
             abort.abort();
             let _gone = ended.wait_for(|e| *e).await;
         }
     }
 }
 
-/// Makes sinks let go of what they hold; their buffers stay.
+/// Stops sinks so that they release their resources. Their buffers are kept.
 pub(super) async fn end_sinks(
     core: &Arc<Core>,
     which: &HashSet<Arc<str>>,
     deadline: Duration,
-) -> HashMap<Arc<str>, Out> {
+) -> HashMap<Arc<str>, SharedBufferOut> {
     let mut outs = HashMap::new();
     let mut waiting = Vec::new();
     for (id, sink) in &core.running.lock().sinks {
@@ -46,7 +50,7 @@ pub(super) async fn end_sinks(
             if let Some(out) = sink.out.upgrade() {
                 outs.insert(id.clone(), out);
             }
-            waiting.push(Ending::of(id, sink));
+            waiting.push(SinkHandle::new(id, sink));
         }
     }
     for ending in waiting {
@@ -55,8 +59,8 @@ pub(super) async fn end_sinks(
     outs
 }
 
-/// A sink that ends.
-pub(super) struct Ending {
+/// A handle for stopping a sink.
+pub(super) struct SinkHandle {
     id: Arc<str>,
     control: Arc<SinkControl>,
     ended: tokio::sync::watch::Receiver<bool>,
@@ -64,9 +68,9 @@ pub(super) struct Ending {
     telemetry: qd_logs_model::Telemetry,
 }
 
-impl Ending {
-    pub(super) fn of(id: &Arc<str>, sink: &RunningSink) -> Ending {
-        Ending {
+impl SinkHandle {
+    pub(super) fn new(id: &Arc<str>, sink: &RunningSink) -> SinkHandle {
+        SinkHandle {
             id: id.clone(),
             control: sink.control.clone(),
             ended: sink.ended.clone(),
@@ -75,18 +79,18 @@ impl Ending {
         }
     }
 
-    /// Has it end at the next batch boundary, whatever is in its buffer.
+    /// Ends the sink's input at the next batch boundary, leaving the rest in its buffer.
     pub(super) fn detach(&self) {
         self.control.detach();
     }
 
-    /// Has it end at the next batch boundary, and waits until it has.
+    /// Detaches the sink and waits for it to exit.
     pub(super) async fn end(self, core: &Core, deadline: Duration) {
         self.detach();
         self.wait(core, deadline).await;
     }
 
-    /// Waits for its end; after the deadline it is cut off.
+    /// Waits for the sink to exit, and aborts it at the deadline.
     pub(super) async fn wait(mut self, core: &Core, deadline: Duration) {
         if tokio::time::timeout(deadline, self.ended.wait_for(|e| *e))
             .await
@@ -96,10 +100,10 @@ impl Ending {
         }
         qd_logs_model::component::abort(&self.control.aborted);
         let lost = self.control.unfinished.load(Ordering::Acquire);
-        core.say(
+        core.emit(
             Severity::Warn,
             &self.id,
-            format!("the sink did not end in time and was cut off; {lost} events are not delivered"),
+            format!("timed out waiting for the sink to stop; aborted it with {lost} events undelivered"),
         );
         self.telemetry.discarded(lost, Intent::Unintended);
         self.abort.abort();
@@ -107,12 +111,12 @@ impl Ending {
     }
 }
 
-/// Makes old components again after a change that failed.
+/// Rebuilds the old components after a failed reload.
 pub(super) async fn restore(
     core: &Arc<Core>,
     old: &Arc<Plan>,
     ending: &HashSet<Arc<str>>,
-    outs: HashMap<Arc<str>, Out>,
+    outs: HashMap<Arc<str>, SharedBufferOut>,
 ) -> Result<(), Error> {
     for (id, plan) in &old.sinks {
         if let Some(entry) = core
@@ -142,14 +146,14 @@ pub(super) async fn restore(
     }
     let mut again = Vec::new();
     for (id, plan) in &old.sources {
-        // One that had come to its end before stays ended.
-        let told = core
+        // Do not restart a source that had already finished on its own.
+        let signalled = core
             .running
             .lock()
             .sources
             .get(id)
             .is_some_and(|s| *s.shutdown.borrow());
-        if ending.contains(id) && told {
+        if ending.contains(id) && signalled {
             again.push((id, core.make_source(old, plan).await?));
         }
     }

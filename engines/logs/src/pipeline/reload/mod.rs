@@ -1,13 +1,12 @@
-//! Changing a pipeline that runs.
+//! Reloading a running pipeline.
 //!
-//! What is the same in both plans goes on: sources keep their offsets and sockets, transforms what they hold back, sinks
-//! their connections. What is new is made before anything is touched, so a mistake costs nothing. Then sources that
-//! change or go are ended, the wiring is exchanged between two batches, transforms that change or go give out what they
-//! hold to those that were behind them, and new sources start. A sink that changes ends at a batch boundary and its
-//! successor takes over the buffer with all that is in it.
+//! Unchanged components keep running, with their offsets, sockets, held events and connections. New components are
+//! built first, so a build error changes nothing. Then changed and removed sources stop, old transforms flush to their
+//! old consumers, the graph is swapped between two batches, and new sources start. A changed sink stops at a batch
+//! boundary, and its successor takes over the buffer and its contents.
 //!
-//! Only where a new component needs what an old one holds (a port, a path), and where a source takes the place of another
-//! (its checkpoint), must the old one have ended first; if the new one then cannot be made, the old one is made again.
+//! An old component stops before its successor is built only if it holds a resource that the successor needs (a port, a
+//! path, a source's checkpoint). If the build then fails, the old component is rebuilt.
 
 mod diff;
 mod end;
@@ -22,61 +21,60 @@ use qd_core::Severity;
 use qd_logs_config::ConfigError;
 
 use self::{
-    diff::{changes, diff, in_the_way},
+    diff::{blockers, changes, diff},
     end::{end_sinks, end_sources, restore},
     swap::{plan_sinks, swap},
 };
 use super::{
     Core, Pipeline,
-    build::{MadeSink, MadeSource, load_tables},
-    run::Live,
+    build::{PreparedSink, PreparedSource, load_tables},
+    run::TaskGuard,
 };
 use crate::{
     Error, LoadedTables, Plan,
     buffer::{BufferIn, BufferOut},
-    graph::{TransformNode, Walked},
+    graph::{TransformNode, Traversal},
 };
 
-/// What a reload did, by component ids.
+/// The IDs of the components affected by a reload.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Changes {
-    /// Made and started.
+    /// Newly started.
     pub added: Vec<String>,
-    /// Ended.
+    /// Stopped.
     pub removed: Vec<String>,
-    /// Made anew.
+    /// Rebuilt.
     pub changed: Vec<String>,
-    /// The same as before, perhaps with other inputs or another bound of the buffer.
+    /// Kept running, possibly with different inputs or buffer limits.
     pub kept: Vec<String>,
 }
 
 impl Pipeline {
-    /// Changes the pipeline to another plan. One reload at a time; others wait.
+    /// Switches the pipeline to another plan. Concurrent reloads run one after another.
     ///
     /// # Errors
-    /// What kept a new component from being made. The pipeline then goes on as it was, unless the error is
-    /// [`Error::NotRestored`].
+    /// A new component fails to build. The old plan stays active, unless the error is [`Error::NotRestored`].
     pub async fn reload(&self, plan: Plan) -> Result<Changes, Error> {
         self.spawn_reload(plan).await.unwrap_or(Err(Error::Stopping))
     }
 
-    /// Reloads in a task of its own, so that a caller who stops waiting does not leave it half done. Not async, so that
-    /// the task is compiled in this crate.
+    /// Reloads in a separate task, so that cancelling the caller cannot leave it half done. Not async, so that the task
+    /// is compiled in this crate.
     fn spawn_reload(&self, plan: Plan) -> tokio::task::JoinHandle<Result<Changes, Error>> {
         self.core.runtime.spawn(reload(self.core.clone(), plan))
     }
 }
 
-/// Everything made for the new plan.
+/// The components built for the new plan.
 #[derive(Default)]
-struct Made {
+struct PreparedComponents {
     transforms: HashMap<Arc<str>, Arc<TransformNode>>,
-    sources: HashMap<Arc<str>, MadeSource>,
-    sinks: HashMap<Arc<str>, MadeSink>,
-    checks: Vec<super::build::Check>,
+    sources: HashMap<Arc<str>, PreparedSource>,
+    sinks: HashMap<Arc<str>, PreparedSink>,
+    checks: Vec<super::build::PendingHealthcheck>,
 }
 
-impl Made {
+impl PreparedComponents {
     async fn component(&mut self, core: &Core, plan: &Plan, id: &Arc<str>) -> Result<(), Error> {
         if let Some(t) = plan.transforms.get(id) {
             self.transforms.insert(id.clone(), core.make_transform(plan, t)?);
@@ -106,8 +104,8 @@ async fn reload(core: Arc<Core>, plan: Plan) -> Result<Changes, Error> {
         e.path = vec!["data_dir".to_owned()];
         return Err(Error::Config(vec![e]));
     }
-    // While this lives, the pipeline is not taken for ended because all its old parts are.
-    let _live = Live::new(&core);
+    // Keeps the pipeline alive even if all old components stop.
+    let _live = TaskGuard::new(&core);
     let tables = load_tables(&new).await?;
     let before = core.tables.lock().clone();
     let other_tables = old.tables != new.tables || !tables.looks_like(&before);
@@ -117,14 +115,14 @@ async fn reload(core: Arc<Core>, plan: Plan) -> Result<Changes, Error> {
         Ok(_) => {
             core.reloads.fetch_add(1, Ordering::Relaxed);
             core.changed.notify_one();
-            core.say(Severity::Info, "", "the pipeline was reloaded");
+            core.emit(Severity::Info, "", "the pipeline was reloaded");
         }
         Err(_) => *core.tables.lock() = before,
     }
     result
 }
 
-/// Does it. `other_tables` says that the enrichment tables differ, `before` are those of the old pipeline.
+/// Applies a reload. `other_tables` is true if the enrichment tables differ from the old ones in `before`.
 async fn change(
     core: &Arc<Core>,
     old: &Arc<Plan>,
@@ -141,21 +139,19 @@ async fn change(
         .cloned()
         .collect();
     order.retain(|id| d.making.contains(id));
-    let (free, bound): (Vec<_>, Vec<_>) = order
-        .into_iter()
-        .partition(|id| in_the_way(old, new, &d, id).is_empty());
-    let mut made = Made::default();
+    let (free, bound): (Vec<_>, Vec<_>) = order.into_iter().partition(|id| blockers(old, new, &d, id).is_empty());
+    let mut made = PreparedComponents::default();
     for id in &free {
         made.component(core, new, id).await?;
     }
     core.probe(new, std::mem::take(&mut made.checks)).await?;
     let fresh = open_buffers(core, old, new)?;
 
-    // From here on the old pipeline is touched.
+    // The running pipeline is modified from here on.
     core.holding.store(true, Ordering::Release);
     let deadline = core.options.reload_deadline;
     end_sources(core, &d.ending, deadline).await;
-    let blocking: HashSet<Arc<str>> = bound.iter().flat_map(|id| in_the_way(old, new, &d, id)).collect();
+    let blocking: HashSet<Arc<str>> = bound.iter().flat_map(|id| blockers(old, new, &d, id)).collect();
     let kept_outs = end_sinks(core, &blocking, deadline).await;
     let steps = match make_bound(core, new, &bound, &mut made).await {
         Ok(()) => plan_sinks(core, new, &mut made, fresh, &kept_outs),
@@ -177,20 +173,25 @@ async fn change(
     Ok(changes(old, new, &d))
 }
 
-/// Makes what had to wait for the end of others.
-async fn make_bound(core: &Arc<Core>, new: &Plan, bound: &[Arc<str>], made: &mut Made) -> Result<(), Error> {
+/// Builds the components that had to wait for old ones to stop.
+async fn make_bound(
+    core: &Arc<Core>,
+    new: &Plan,
+    bound: &[Arc<str>],
+    made: &mut PreparedComponents,
+) -> Result<(), Error> {
     for id in bound {
         made.component(core, new, id).await?;
     }
     core.probe(new, std::mem::take(&mut made.checks)).await
 }
 
-/// Says what became of a change that failed.
+/// Reports a failed reload, and fails the pipeline if the old components were not restored.
 fn give_up(core: &Arc<Core>, error: Error, restored: Result<(), Error>) -> Error {
     match restored {
         Ok(()) => {
-            let message = format!("the reload failed, the old pipeline goes on: {error}");
-            core.say(Severity::Error, "", message);
+            let message = format!("reload failed, keeping the previous configuration: {error}");
+            core.emit(Severity::Error, "", message);
             error
         }
         Err(restore) => {
@@ -207,20 +208,20 @@ fn give_up(core: &Arc<Core>, error: Error, restored: Result<(), Error>) -> Error
     }
 }
 
-/// Ends what is done with, now that the wiring is whole again.
+/// Finishes components without a live input, now that the graph is complete again.
 fn release(core: &Arc<Core>) {
     core.holding.store(false, Ordering::Release);
-    let mut walked = Walked::default();
-    core.graph.write().settle(&mut walked);
-    core.deliver_beside(walked);
+    let mut traversal = Traversal::default();
+    core.graph.write().settle(&mut traversal);
+    core.spawn_delivery(traversal);
     core.attach_taps();
 }
 
-/// Buffers that were opened, by the ids of their sinks.
-type Opened = HashMap<Arc<str>, (Arc<BufferIn>, BufferOut)>;
+/// Newly opened buffers, by sink ID.
+type NewBuffers = HashMap<Arc<str>, (Arc<BufferIn>, BufferOut)>;
 
-/// Opens a buffer for each sink that cannot go on with the one it has.
-fn open_buffers(core: &Core, old: &Plan, new: &Plan) -> Result<Opened, Error> {
+/// Opens a buffer for each sink that cannot reuse its current one.
+fn open_buffers(core: &Core, old: &Plan, new: &Plan) -> Result<NewBuffers, Error> {
     let mut fresh = HashMap::new();
     for (id, sink) in &new.sinks {
         let entry = core

@@ -1,4 +1,4 @@
-//! The exchange of the wiring, and how sinks hand over their buffers.
+//! Swaps the graph during a reload, and hands buffers over to new sinks.
 
 use std::{
     collections::HashMap,
@@ -8,40 +8,40 @@ use std::{
 
 use super::{
     super::{
-        Core, Running,
-        build::{MadeSink, Parts, wire},
-        run::Live,
+        Core, RunningComponents,
+        build::{Parts, PreparedSink, wire},
+        run::TaskGuard,
     },
-    Made, Opened,
+    NewBuffers, PreparedComponents,
     diff::Diff,
-    end::Ending,
+    end::SinkHandle,
 };
 use crate::{
     Error, Plan,
     buffer::{BufferIn, BufferOut},
-    graph::Walked,
+    graph::Traversal,
 };
 
-/// The way out of a buffer.
-pub(super) type Out = Arc<tokio::sync::Mutex<BufferOut>>;
+/// The receiving half of a buffer, passed from a sink to its successor.
+pub(super) type SharedBufferOut = Arc<tokio::sync::Mutex<BufferOut>>;
 
-/// How a sink of the new plan comes to run.
+/// The action that a reload takes for one sink of the new plan.
 pub(super) enum SinkStep {
-    /// It runs already.
+    /// Keep the running sink.
     Keep(Arc<BufferIn>),
-    /// It is made, with the buffer of its predecessor.
-    Succeed(MadeSink, Arc<BufferIn>, Out),
-    /// It is made, with a buffer of its own; what is left in its predecessor's goes there.
-    Fresh(MadeSink, Arc<BufferIn>, BufferOut, Option<Out>),
+    /// Start a new sink on its predecessor's buffer.
+    Succeed(PreparedSink, Arc<BufferIn>, SharedBufferOut),
+    /// Start a new sink on a new buffer, and move the predecessor's remaining events there.
+    Fresh(PreparedSink, Arc<BufferIn>, BufferOut, Option<SharedBufferOut>),
 }
 
-/// Decides how each sink of the new plan comes to run; nothing is touched but bounds of buffers.
+/// Chooses the step for each sink of the new plan. Only buffer limits are changed here.
 pub(super) fn plan_sinks(
     core: &Core,
     new: &Plan,
-    made: &mut Made,
-    mut fresh: Opened,
-    outs: &HashMap<Arc<str>, Out>,
+    made: &mut PreparedComponents,
+    mut fresh: NewBuffers,
+    outs: &HashMap<Arc<str>, SharedBufferOut>,
 ) -> Result<HashMap<Arc<str>, SinkStep>, Error> {
     let mut steps = HashMap::new();
     for (id, plan) in &new.sinks {
@@ -66,11 +66,11 @@ pub(super) fn plan_sinks(
                 entry.adapt(&plan.buffer);
                 SinkStep::Succeed(sink, entry, out)
             }
-            // It ended by itself while the reload was under way.
+            // The sink exited during the reload.
             _ => {
                 return Err(Error::Failed {
                     component: id.to_string(),
-                    reason: "its buffer is gone".to_owned(),
+                    reason: "its buffer closed during the reload".to_owned(),
                 });
             }
         };
@@ -79,13 +79,13 @@ pub(super) fn plan_sinks(
     Ok(steps)
 }
 
-/// Exchanges the wiring between two batches, and starts what was made.
+/// Swaps the graph between two batches and starts the new components.
 pub(super) fn swap(
     core: &Arc<Core>,
     old: &Plan,
     new: &Arc<Plan>,
     d: &Diff,
-    made: Made,
+    made: PreparedComponents,
     steps: HashMap<Arc<str>, SinkStep>,
     deadline: Duration,
 ) {
@@ -128,25 +128,25 @@ pub(super) fn swap(
         parts.sources.insert(id.clone(), (run, source.ports.clone(), true));
         starting.push((id, run, source));
     }
-    // The old wiring still stands: what old transforms hold goes to whoever was behind them.
-    let mut walked = Walked::default();
+    // Flush old transforms through the old graph, so that held events reach their original consumers.
+    let mut traversal = Traversal::default();
     for at in 0..graph.transforms.len() {
         if graph.transforms.get(at).is_some_and(|t| d.ending.contains(&t.node.id)) {
-            graph.finish(at, &mut walked);
+            graph.finish(at, &mut traversal);
         }
     }
     *graph = wire(new, &parts);
     drop(graph);
     *core.plan.lock() = new.clone();
-    core.deliver_beside(walked);
+    core.spawn_delivery(traversal);
     start_sinks(core, &mut running, steps, deadline);
     retire_sinks(core, new, &mut running, deadline);
     for (id, run, source) in starting {
         let source = core.spawn_source(&id, run, source.source, source.ports);
         running.sources.insert(id, source);
     }
-    // In the order of the plan again, as snapshots list them.
-    let Running { sources, sinks, .. } = &mut *running;
+    // Restore plan order, which snapshots use.
+    let RunningComponents { sources, sinks, .. } = &mut *running;
     sources.sort_by_cached_key(|id, _| new.sources.get_index_of(id));
     sinks.sort_by_cached_key(|id, _| new.sinks.get_index_of(id));
     drop(running);
@@ -160,17 +160,22 @@ pub(super) fn swap(
     }
 }
 
-fn start_sinks(core: &Arc<Core>, running: &mut Running, steps: HashMap<Arc<str>, SinkStep>, deadline: Duration) {
+fn start_sinks(
+    core: &Arc<Core>,
+    running: &mut RunningComponents,
+    steps: HashMap<Arc<str>, SinkStep>,
+    deadline: Duration,
+) {
     for (id, step) in steps {
-        let old = running.sinks.get(&id).map(|s| Ending::of(&id, s));
+        let old = running.sinks.get(&id).map(|s| SinkHandle::new(&id, s));
         if let (Some(old), SinkStep::Succeed(..) | SinkStep::Fresh(..)) = (&old, &step) {
-            // At once: what it does not have in its hands yet is its successor's.
+            // Detach now, so that all batches not yet in flight go to the successor.
             old.detach();
         }
         match step {
             SinkStep::Keep(_) => {}
             SinkStep::Succeed(made, entry, out) => {
-                // It begins when its predecessor has let go of the buffer.
+                // The new sink starts once its predecessor releases the buffer.
                 let sink = core.spawn_sink(&id, made.sink, &entry, out, made.telemetry);
                 running.sinks.insert(id, sink);
                 if let Some(old) = old {
@@ -185,7 +190,7 @@ fn start_sinks(core: &Arc<Core>, running: &mut Running, steps: HashMap<Arc<str>,
                 let sink = core.spawn_sink(&id, made.sink, &entry, own, made.telemetry);
                 running.sinks.insert(id, sink);
                 let (Some(old), Some(rest)) = (old, rest) else { continue };
-                let live = Live::new(core);
+                let live = TaskGuard::new(core);
                 let core = core.clone();
                 core.runtime.clone().spawn(async move {
                     old.end(&core, deadline).await;
@@ -200,8 +205,8 @@ fn start_sinks(core: &Arc<Core>, running: &mut Running, steps: HashMap<Arc<str>,
     }
 }
 
-/// Lets sinks that are gone read what is left.
-fn retire_sinks(core: &Arc<Core>, new: &Plan, running: &mut Running, deadline: Duration) {
+/// Drains removed sinks.
+fn retire_sinks(core: &Arc<Core>, new: &Plan, running: &mut RunningComponents, deadline: Duration) {
     let gone: Vec<Arc<str>> = running
         .sinks
         .keys()
@@ -213,7 +218,7 @@ fn retire_sinks(core: &Arc<Core>, new: &Plan, running: &mut Running, deadline: D
         let Some(sink) = running.sinks.shift_remove(&id) else {
             continue;
         };
-        let ending = Ending::of(&id, &sink);
+        let ending = SinkHandle::new(&id, &sink);
         running.draining.push((id.clone(), sink));
         let core = core.clone();
         core.runtime.clone().spawn(async move {

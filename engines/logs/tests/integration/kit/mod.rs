@@ -1,4 +1,4 @@
-//! Small components for tests: a source that is fed by hand, transforms that pass, hold or break, a sink that collects.
+//! Test components: a manually fed source, transforms that pass, hold or fail, and a collecting sink.
 
 use std::{
     fmt::Debug,
@@ -11,7 +11,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use qd_logs::{Common, OutputId, Plan, SinkPlan, SourcePlan, TransformPlan};
+use qd_logs::{ComponentPlan, OutputId, Plan, SinkPlan, SourcePlan, TransformPlan};
 use qd_logs_config::{Node, common::BufferConfig};
 use qd_logs_model::{
     Batch, BoxFuture, BuildError, BuiltSink, ComponentError, Context, Delivery, EventKind, Finalizers, Globals,
@@ -35,7 +35,7 @@ pub fn numbers(batch: &Batch) -> Vec<i64> {
         .collect()
 }
 
-/// What became of batches, by the order of their verdicts.
+/// The delivery status of batches, in the order reported.
 #[derive(Clone, Default, Debug)]
 pub struct Verdicts(pub Arc<Mutex<Vec<(i64, Delivery)>>>);
 
@@ -51,7 +51,7 @@ impl Verdicts {
     }
 }
 
-/// Feeds a source from outside. The queue outlives the source, so that a successor goes on where it ended.
+/// Feeds a source from the test. The queue outlives the source, so that a successor can resume.
 #[derive(Clone, Debug)]
 pub struct Feed {
     pub tx: Arc<Mutex<Option<mpsc::UnboundedSender<Batch>>>>,
@@ -60,16 +60,16 @@ pub struct Feed {
     pub built: Arc<AtomicUsize>,
     pub refuse: Arc<AtomicBool>,
     pub resource: Option<Resource>,
-    /// Whether it sends from threads that no runtime knows, as sources of files do.
+    /// Whether to send from threads without a runtime, as file sources do.
     pub threads: bool,
-    /// Something that only one source can hold from when it is made to its end, as a checkpoint's lock.
+    /// A resource held exclusively from build to exit, like a checkpoint lock.
     pub exclusive: Option<Arc<AtomicBool>>,
 }
 
-/// A feed that runs, and what it holds.
-struct Feeding(Feed);
+/// A running feed.
+struct RunningFeed(Feed);
 
-impl Drop for Feeding {
+impl Drop for RunningFeed {
     fn drop(&mut self) {
         if let Some(held) = &self.0.exclusive {
             held.store(false, Ordering::Release);
@@ -127,12 +127,12 @@ impl SourceConfig for Feed {
                 return Err(BuildError::new("another one holds it still"));
             }
             self.built.fetch_add(1, Ordering::AcqRel);
-            Ok(Box::new(Feeding(self.clone())) as Box<dyn Source>)
+            Ok(Box::new(RunningFeed(self.clone())) as Box<dyn Source>)
         })
     }
 }
 
-impl Source for Feeding {
+impl Source for RunningFeed {
     fn run(self: Box<Self>, out: SourceOut, mut shutdown: Shutdown) -> BoxFuture<'static, Result<(), ComponentError>> {
         Box::pin(async move {
             let this = &self.0;
@@ -163,49 +163,49 @@ impl Source for Feeding {
     }
 }
 
-/// What a transform does.
+/// The behaviour of a test transform.
 #[derive(Clone, Debug)]
-pub enum Does {
+pub enum Behavior {
     Pass,
     /// Even numbers by the default port, odd ones by `odd`.
     Route,
     /// Keeps everything until the end.
     Hold,
-    /// Gives out what it holds at every tick.
+    /// Flushes held events at every tick.
     HoldAndTick,
     Panic,
-    /// Cannot be made.
+    /// Fails to build.
     Refuse,
 }
 
-impl TransformConfig for Does {
+impl TransformConfig for Behavior {
     fn input(&self) -> InputKinds {
         InputKinds::LOGS
     }
 
     fn outputs(&self) -> Vec<OutputPort> {
         let mut ports = vec![OutputPort::default_of(EventKind::Log)];
-        if matches!(self, Does::Route) {
+        if matches!(self, Behavior::Route) {
             ports.push(OutputPort::named("odd", EventKind::Log));
         }
         ports
     }
 
     fn build(&self, _: Context) -> Result<Box<dyn Transform>, BuildError> {
-        if matches!(self, Does::Refuse) {
-            return Err(BuildError::of("source", "refused on purpose"));
+        if matches!(self, Behavior::Refuse) {
+            return Err(BuildError::at("source", "refused on purpose"));
         }
-        Ok(Box::new(Doing(self.clone(), Vec::new())))
+        Ok(Box::new(TestTransform(self.clone(), Vec::new())))
     }
 }
 
-struct Doing(Does, Vec<Batch>);
+struct TestTransform(Behavior, Vec<Batch>);
 
-impl Transform for Doing {
+impl Transform for TestTransform {
     fn transform(&mut self, batch: Batch, out: &mut TransformOut) {
         match self.0 {
-            Does::Pass => out.push(batch),
-            Does::Route => {
+            Behavior::Pass => out.push(batch),
+            Behavior::Route => {
                 let Batch::Logs(mut even) = batch else { return };
                 let mut odd = even.clone();
                 let parity: Vec<bool> = numbers(&Batch::Logs(even.clone())).iter().map(|n| n % 2 == 0).collect();
@@ -214,14 +214,14 @@ impl Transform for Doing {
                 out.push(Batch::Logs(even));
                 out.push_to(1, Batch::Logs(odd));
             }
-            Does::Hold | Does::HoldAndTick => self.1.push(batch),
-            Does::Panic => panic!("on purpose"),
-            Does::Refuse => {}
+            Behavior::Hold | Behavior::HoldAndTick => self.1.push(batch),
+            Behavior::Panic => panic!("on purpose"),
+            Behavior::Refuse => {}
         }
     }
 
     fn tick_every(&self) -> Option<Duration> {
-        matches!(self.0, Does::HoldAndTick).then_some(Duration::from_millis(5))
+        matches!(self.0, Behavior::HoldAndTick).then_some(Duration::from_millis(5))
     }
 
     fn tick(&mut self, _: Instant, out: &mut TransformOut) {
@@ -237,7 +237,7 @@ impl Transform for Doing {
 
 /// A sink that collects; each batch costs a permit of the gate, if it has one.
 #[derive(Clone, Debug, Default)]
-pub struct Collect {
+pub struct Collector {
     pub seen: Arc<Mutex<Vec<i64>>>,
     pub gate: Option<Arc<Semaphore>>,
     /// Fails at the first batch.
@@ -248,12 +248,12 @@ pub struct Collect {
     pub unhealthy: bool,
 }
 
-impl Collect {
-    pub fn gated() -> (Collect, Arc<Semaphore>) {
+impl Collector {
+    pub fn gated() -> (Collector, Arc<Semaphore>) {
         let gate = Arc::new(Semaphore::new(0));
-        let sink = Collect {
+        let sink = Collector {
             gate: Some(gate.clone()),
-            ..Collect::default()
+            ..Collector::default()
         };
         (sink, gate)
     }
@@ -265,7 +265,7 @@ impl Collect {
     }
 }
 
-impl SinkConfig for Collect {
+impl SinkConfig for Collector {
     fn input(&self) -> InputKinds {
         InputKinds::LOGS
     }
@@ -289,7 +289,7 @@ impl SinkConfig for Collect {
     }
 }
 
-impl Sink for Collect {
+impl Sink for Collector {
     fn run(self: Box<Self>, mut input: SinkInput) -> BoxFuture<'static, Result<(), ComponentError>> {
         Box::pin(async move {
             while let Some(b) = input.recv().await {
@@ -321,8 +321,8 @@ pub fn plan() -> Plan {
     Plan::empty(globals(PathBuf::from("/nonexistent")))
 }
 
-fn common(id: &str, version: i64) -> Common {
-    Common {
+fn common(id: &str, version: i64) -> ComponentPlan {
+    ComponentPlan {
         id: id.into(),
         kind: "test".into(),
         node: Node::new(qd_logs_config::NodeValue::Int(version)),
@@ -396,7 +396,7 @@ impl Build for Plan {
     }
 }
 
-/// Waits until something holds.
+/// Waits until the condition is true.
 pub async fn until(mut holds: impl FnMut() -> bool) {
     while !holds() {
         tokio::time::sleep(Duration::from_millis(1)).await;

@@ -1,8 +1,7 @@
-//! The place up to which all is acknowledged, in a file of its own.
+//! The file that stores the acknowledged position.
 //!
-//! It is written whenever the sink has finished something: into one of two slots by turns, each with a number and a
-//! checksum, so that a write cut short leaves the one before it. The file has its size from the beginning: writing
-//! needs no room on a disk that is full.
+//! Each acknowledgement is written to one of two alternating slots with a sequence number and a checksum, so a torn
+//! write leaves the previous one intact. The file is preallocated, so it can be written on a full disk.
 
 use std::{fs::File, io, os::unix::fs::FileExt, path::Path};
 
@@ -10,23 +9,23 @@ use parking_lot::Mutex;
 
 use super::record::MAGIC;
 
-/// Its name in the buffer's folder.
+/// The file name in the buffer's directory.
 const NAME: &str = "acked";
 /// The version of the file that is written, and the only one that is read.
 const VERSION: u32 = 2;
-/// Bytes of a slot that say something.
+/// The size of a slot in bytes.
 const LEN: usize = 48;
-/// From one slot to the other: they never share what a disk writes at once.
+/// The distance between the slots, which puts them in different disk blocks.
 const STRIDE: u64 = 4096;
 
-/// A place between two records.
+/// A position between two records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub(super) struct Place {
-    /// The segment.
+pub(super) struct Position {
+    /// The segment ID.
     pub(super) segment: u64,
-    /// The byte in it.
+    /// The byte offset in the segment.
     pub(super) at: u64,
-    /// The number of the first event behind it.
+    /// The sequence number of the next event.
     pub(super) seq: u64,
 }
 
@@ -34,24 +33,23 @@ pub(super) struct Place {
 struct State {
     /// The number of the newest slot.
     number: u64,
-    saved: Place,
+    saved: Position,
     synced: bool,
 }
 
-/// The file.
 #[derive(Debug)]
-pub(super) struct PlaceFile {
+pub(super) struct AckFile {
     file: File,
     state: Mutex<State>,
 }
 
-fn read(file: &File, slot: u64) -> Option<(u64, Place)> {
+fn read(file: &File, slot: u64) -> Option<(u64, Position)> {
     let mut b = [0; LEN];
     file.read_exact_at(&mut b, slot * STRIDE).ok()?;
     let u32_at = |i: usize| -> Option<u32> { Some(u32::from_le_bytes(b.get(i..i + 4)?.try_into().ok()?)) };
     let u64_at = |i: usize| -> Option<u64> { Some(u64::from_le_bytes(b.get(i..i + 8)?.try_into().ok()?)) };
     let whole = b.get(0..8)? == MAGIC && u32_at(8)? == VERSION && u32_at(44)? == crc32c::crc32c(b.get(0..44)?);
-    let place = Place {
+    let place = Position {
         segment: u64_at(20)?,
         at: u64_at(28)?,
         seq: u64_at(36)?,
@@ -59,9 +57,9 @@ fn read(file: &File, slot: u64) -> Option<(u64, Place)> {
     whole.then_some((u64_at(12)?, place))
 }
 
-impl PlaceFile {
-    /// Opens or makes the file in a folder, with the place that it holds; `None` if it holds none.
-    pub(super) fn open(dir: &Path) -> io::Result<(PlaceFile, Option<Place>)> {
+impl AckFile {
+    /// Opens or creates the file in a directory, and returns the stored position, if any.
+    pub(super) fn open(dir: &Path) -> io::Result<(AckFile, Option<Position>)> {
         let file = qd_os::private::options()
             .create(true)
             .truncate(false)
@@ -78,14 +76,14 @@ impl PlaceFile {
             saved: place,
             synced: true,
         };
-        let file = PlaceFile {
+        let file = AckFile {
             file,
             state: Mutex::new(state),
         };
         Ok((file, newest.map(|(_, place)| place)))
     }
 
-    fn write(&self, state: &mut State, place: Place) -> io::Result<()> {
+    fn write(&self, state: &mut State, place: Position) -> io::Result<()> {
         let number = state.number + 1;
         let mut b = Vec::with_capacity(LEN);
         b.extend(MAGIC);
@@ -104,8 +102,8 @@ impl PlaceFile {
         Ok(())
     }
 
-    /// Writes a place down, if it is behind the one that was written last. It outlives the process from here on.
-    pub(super) fn save(&self, place: Place) -> io::Result<()> {
+    /// Saves a position if it is after the last one saved. It then survives a process crash.
+    pub(super) fn save(&self, place: Position) -> io::Result<()> {
         let mut state = self.state.lock();
         if place <= state.saved {
             return Ok(());
@@ -113,8 +111,8 @@ impl PlaceFile {
         self.write(&mut state, place)
     }
 
-    /// Writes a place down, whatever was written before.
-    pub(super) fn reset(&self, place: Place) -> io::Result<()> {
+    /// Saves a position, even if it is before the last one saved.
+    pub(super) fn reset(&self, place: Position) -> io::Result<()> {
         let mut state = self.state.lock();
         if place == state.saved {
             return Ok(());
@@ -122,7 +120,7 @@ impl PlaceFile {
         self.write(&mut state, place)
     }
 
-    /// Has the disk keep what was written. Blocks.
+    /// Syncs the file to disk. Blocks.
     pub(super) fn sync(&self) -> io::Result<()> {
         let number = {
             let state = self.state.lock();
@@ -143,24 +141,24 @@ impl PlaceFile {
 mod tests {
     use super::*;
 
-    fn place(segment: u64, at: u64) -> Place {
-        Place { segment, at, seq: at }
+    fn place(segment: u64, at: u64) -> Position {
+        Position { segment, at, seq: at }
     }
 
     #[test]
     fn the_newest_whole_slot_counts() {
         let dir = tempfile::tempdir().unwrap();
-        let (file, none) = PlaceFile::open(dir.path()).unwrap();
+        let (file, none) = AckFile::open(dir.path()).unwrap();
         assert_eq!(none, None);
         for at in 1..=5 {
             file.save(place(0, at)).unwrap();
         }
         file.save(place(0, 2)).unwrap();
         let len = file.file.metadata().unwrap().len();
-        assert_eq!(PlaceFile::open(dir.path()).unwrap().1, Some(place(0, 5)));
-        // The write of the newest was cut short.
+        assert_eq!(AckFile::open(dir.path()).unwrap().1, Some(place(0, 5)));
+        // Simulate a torn write of the newest slot.
         file.file.write_all_at(&[0xff; 9], STRIDE + 20).unwrap();
-        assert_eq!(PlaceFile::open(dir.path()).unwrap().1, Some(place(0, 4)));
+        assert_eq!(AckFile::open(dir.path()).unwrap().1, Some(place(0, 4)));
         file.sync().unwrap();
         assert_eq!(file.file.metadata().unwrap().len(), len, "it never grows");
     }
