@@ -10,7 +10,7 @@ use qd_kv::{Cluster, MemberHandle, Settings};
 use qd_kv_model::{Cf, Modify, Snapshot};
 use qd_kv_node::Outcome;
 
-fn say(line: &str) {
+fn print_line(line: &str) {
     let mut out = std::io::stdout().lock();
     let _ = writeln!(out, "{line}").and_then(|()| out.flush());
 }
@@ -24,7 +24,7 @@ fn on_leader<T>(all: &[MemberHandle], mut f: impl FnMut(&MemberHandle) -> Option
     loop {
         for m in all {
             if let Some(why) = m.failure() {
-                say(&format!("failed {}: {why}", m.node()));
+                print_line(&format!("failed {}: {why}", m.node()));
                 std::process::exit(1);
             }
             if m.leads(1).is_ok()
@@ -52,9 +52,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             let value = m.read(1).ok()?.get(Cf::Raw, &key(w)).ok()?;
             Some(value.map_or(0, |v| v.first_chunk().map_or(u64::MAX, |n| u64::from_le_bytes(*n))))
         });
-        say(&format!("have {w} {found}"));
+        print_line(&format!("have {w} {found}"));
     }
-    say("ready");
+    print_line("ready");
     for w in 0..writers {
         let all = all.clone();
         std::thread::spawn(move || {
@@ -70,7 +70,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
                     let put = Modify::Put(Cf::Raw, key(w), value.clone());
                     (m.write(1, None, vec![put]) == Ok(Outcome::Written)).then_some(())
                 });
-                say(&format!("ack {w} {n}"));
+                print_line(&format!("ack {w} {n}"));
             }
         });
     }

@@ -5,43 +5,43 @@ use std::time::Duration;
 use qd_kv_model::{NewRegion, NodeId, PeerChange, PeerId, Region, RegionId, Role};
 use qd_kv_node::{Outcome, PeerView, Refusal};
 
-use crate::{Cluster, Fail, Service};
+use crate::{Cluster, Service, ServiceError};
 
 /// The timeout of one step of a change, and its poll interval.
-const STEP: Duration = Duration::from_secs(20);
-const POLL: Duration = Duration::from_millis(10);
+const STEP_TIMEOUT: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// A learner can be promoted once it lags by at most this many entries.
-const CLOSE: u64 = 1024;
+const MAX_PROMOTION_LAG: u64 = 1024;
 
 /// Polls until there is a result or the step times out.
-async fn until<T, W: Future<Output = Result<Option<T>, Fail>>>(
+async fn until<T, W: Future<Output = Result<Option<T>, ServiceError>>>(
     region: RegionId,
     poll: impl Fn() -> W,
-) -> Result<T, Fail> {
+) -> Result<T, ServiceError> {
     let wait = async {
         loop {
             if let Some(answer) = poll().await? {
                 return Ok(answer);
             }
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
-    tokio::time::timeout(STEP, wait)
+    tokio::time::timeout(STEP_TIMEOUT, wait)
         .await
         .map_err(|_| Refusal::Timeout(region))?
 }
 
 /// Converts an unexpected outcome to an error.
-fn failed(outcome: Outcome) -> Fail {
+fn failed(outcome: Outcome) -> ServiceError {
     match outcome {
         Outcome::StaleEpoch(now) => Refusal::StaleEpoch(now).into(),
-        Outcome::Refused(why) => Fail::Bad(why),
-        other => Fail::Bad(format!("unexpected outcome of the change: {other:?}")),
+        Outcome::Refused(why) => ServiceError::Bad(why),
+        other => ServiceError::Bad(format!("unexpected outcome of the change: {other:?}")),
     }
 }
 
 impl Cluster {
-    fn lead(&self, region: RegionId) -> Result<Service, Fail> {
+    fn lead(&self, region: RegionId) -> Result<Service, ServiceError> {
         let none = Refusal::NotLeader { region, leader: None };
         self.leader(region).ok_or_else(|| none.into())
     }
@@ -50,14 +50,14 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if the leader is not in this process or the region has just changed.
-    pub async fn split(&self, key: Vec<u8>) -> Result<Vec<Region>, Fail> {
-        let no_region = || Fail::Bad("no region found for the key".to_owned());
+    pub async fn split(&self, key: Vec<u8>) -> Result<Vec<Region>, ServiceError> {
+        let no_region = || ServiceError::Bad("no region found for the key".to_owned());
         let route = self.route(&key).ok_or_else(no_region)?;
         if route.region.start == key {
             return Ok(Vec::new());
         }
         let service = self.lead(route.region.id)?;
-        let first = self.placement().numbers(route.region.peers.len() as u64 + 1).await?;
+        let first = self.placement().alloc_ids(route.region.peers.len() as u64 + 1).await?;
         let new = NewRegion {
             id: first,
             start: key,
@@ -74,13 +74,13 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if the leader is not in this process or the node has no voter.
-    pub async fn transfer_leader(&self, region: RegionId, node: NodeId) -> Result<(), Fail> {
+    pub async fn transfer_leader(&self, region: RegionId, node: NodeId) -> Result<(), ServiceError> {
         let service = self.lead(region)?;
-        let standing = service.member().standing(region).ok_or(Refusal::NoRegion(region))?;
-        let to = standing
+        let replica = service.member().replica(region).ok_or(Refusal::NoRegion(region))?;
+        let to = replica
             .region
             .peer_on(node)
-            .ok_or_else(|| Fail::Bad(format!("node {node} has no peer of region {region}")))?;
+            .ok_or_else(|| ServiceError::Bad(format!("node {node} has no peer of region {region}")))?;
         Ok(service.member().transfer_leader(region, to.id).await?)
     }
 
@@ -88,11 +88,11 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if the leader is not in this process or the node already has a replica.
-    pub async fn add_learner(&self, region: RegionId, node: NodeId) -> Result<Region, Fail> {
+    pub async fn add_learner(&self, region: RegionId, node: NodeId) -> Result<Region, ServiceError> {
         if !self.nodes().contains(&node) {
-            return Err(Fail::Bad(format!("node {node} is not up")));
+            return Err(ServiceError::Bad(format!("node {node} is not up")));
         }
-        let id = self.placement().numbers(1).await?;
+        let id = self.placement().alloc_ids(1).await?;
         self.change(region, vec![PeerChange::Learner { id, node }]).await
     }
 
@@ -100,7 +100,7 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if the leader is not in this process or the node has no learner.
-    pub async fn promote(&self, region: RegionId, node: NodeId) -> Result<Region, Fail> {
+    pub async fn promote(&self, region: RegionId, node: NodeId) -> Result<Region, ServiceError> {
         let id = self.peer_on(region, node)?;
         self.change(region, vec![PeerChange::Voter { id, node }]).await
     }
@@ -109,7 +109,7 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if the leader is not in this process or the node has no replica.
-    pub async fn remove_peer(&self, region: RegionId, node: NodeId) -> Result<Region, Fail> {
+    pub async fn remove_peer(&self, region: RegionId, node: NodeId) -> Result<Region, ServiceError> {
         let id = self.peer_on(region, node)?;
         self.change(region, vec![PeerChange::Remove { id }]).await
     }
@@ -118,12 +118,12 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if the leader is not in this process, the regions are on different nodes, or one of the nodes is down.
-    pub async fn merge(&self, source: RegionId) -> Result<(), Fail> {
+    pub async fn merge(&self, source: RegionId) -> Result<(), ServiceError> {
         let service = self.lead(source)?;
         let (member, up) = (service.member(), self.nodes());
-        let standing = member.standing(source).ok_or(Refusal::NoRegion(source))?;
-        if let Some(p) = standing.region.peers.iter().find(|p| !up.contains(&p.node)) {
-            return Err(Fail::Bad(format!(
+        let replica = member.replica(source).ok_or(Refusal::NoRegion(source))?;
+        if let Some(p) = replica.region.peers.iter().find(|p| !up.contains(&p.node)) {
+            return Err(ServiceError::Bad(format!(
                 "a merge needs every replica, and node {} is not up",
                 p.node
             )));
@@ -133,9 +133,9 @@ impl Cluster {
             other => return Err(failed(other)),
         };
         until(source, || async {
-            match member.standings().at(&frozen.start) {
+            match member.replicas().at(&frozen.start) {
                 Some(s) if s.region.id != source => Ok(Some(())),
-                Some(s) if s.region.epoch != frozen.epoch => Err(Fail::Bad(format!(
+                Some(s) if s.region.epoch != frozen.epoch => Err(ServiceError::Bad(format!(
                     "the merge of region {source} was rolled back: a replica timed out, or the neighbour changed"
                 ))),
                 _ => Ok(None),
@@ -145,14 +145,14 @@ impl Cluster {
     }
 
     /// Adds a learner on a node unless it has a replica, and waits for it to catch up.
-    async fn catch_up(&self, region: RegionId, node: NodeId) -> Result<PeerId, Fail> {
+    async fn catch_up(&self, region: RegionId, node: NodeId) -> Result<PeerId, ServiceError> {
         if self.peer_on(region, node).is_err() {
             self.add_learner(region, node).await?;
         }
         let id = self.peer_on(region, node)?;
         until(region, || async {
-            let views = self.lead(region)?.member().look().await;
-            let close = |p: &PeerView, last| p.peer == id && p.matched > 0 && p.matched + CLOSE >= last;
+            let views = self.lead(region)?.member().region_views().await;
+            let close = |p: &PeerView, last| p.peer == id && p.matched > 0 && p.matched + MAX_PROMOTION_LAG >= last;
             Ok(views
                 .iter()
                 .any(|v| v.region.id == region && v.peers.iter().any(|p| close(p, v.last)))
@@ -165,7 +165,7 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if the leader is not in this process, or the node is down or already a voter. A retry resumes the change.
-    pub async fn add_peer(&self, region: RegionId, node: NodeId) -> Result<Region, Fail> {
+    pub async fn add_peer(&self, region: RegionId, node: NodeId) -> Result<Region, ServiceError> {
         self.catch_up(region, node).await?;
         self.promote(region, node).await
     }
@@ -175,7 +175,7 @@ impl Cluster {
     ///
     /// # Errors
     /// As [`Cluster::add_peer`], and when `from` has no voter.
-    pub async fn move_peer(&self, region: RegionId, from: NodeId, to: NodeId) -> Result<Region, Fail> {
+    pub async fn move_peer(&self, region: RegionId, from: NodeId, to: NodeId) -> Result<Region, ServiceError> {
         let old = self.peer_on(region, from)?;
         let new = self.catch_up(region, to).await?;
         self.change(
@@ -190,7 +190,7 @@ impl Cluster {
             Ok(self
                 .lead(region)?
                 .member()
-                .standing(region)
+                .replica(region)
                 .filter(|s| !s.region.is_joint()))
         })
         .await?;
@@ -201,34 +201,34 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if the leader is not in this process or no voter takes over.
-    pub async fn step_down(&self, region: RegionId) -> Result<(), Fail> {
+    pub async fn step_down(&self, region: RegionId) -> Result<(), ServiceError> {
         let service = self.lead(region)?;
         let (member, up) = (service.member(), self.nodes());
-        let standing = member.standing(region).ok_or(Refusal::NoRegion(region))?;
-        let next = standing
+        let replica = member.replica(region).ok_or(Refusal::NoRegion(region))?;
+        let next = replica
             .region
             .peers
             .iter()
-            .find(|p| p.id != standing.peer && p.role == Role::Voter && up.contains(&p.node));
-        let next = next.ok_or_else(|| Fail::Bad(format!("region {region} has no other voter that is up")))?;
+            .find(|p| p.id != replica.peer && p.role == Role::Voter && up.contains(&p.node));
+        let next = next.ok_or_else(|| ServiceError::Bad(format!("region {region} has no other voter that is up")))?;
         member.transfer_leader(region, next.id).await?;
         until(region, || async {
             Ok(member
-                .standing(region)
+                .replica(region)
                 .filter(|s| s.leader != s.peer && s.leader != 0)
                 .map(drop))
         })
         .await
     }
 
-    fn peer_on(&self, region: RegionId, node: NodeId) -> Result<PeerId, Fail> {
-        let standing = self.lead(region)?.member().standing(region);
-        let peer = standing.and_then(|s| s.region.peer_on(node).copied());
+    fn peer_on(&self, region: RegionId, node: NodeId) -> Result<PeerId, ServiceError> {
+        let replica = self.lead(region)?.member().replica(region);
+        let peer = replica.and_then(|s| s.region.peer_on(node).copied());
         peer.map(|p| p.id)
-            .ok_or_else(|| Fail::Bad(format!("node {node} has no peer of region {region}")))
+            .ok_or_else(|| ServiceError::Bad(format!("node {node} has no peer of region {region}")))
     }
 
-    async fn change(&self, region: RegionId, changes: Vec<PeerChange>) -> Result<Region, Fail> {
+    async fn change(&self, region: RegionId, changes: Vec<PeerChange>) -> Result<Region, ServiceError> {
         match self.lead(region)?.member().change_peers(region, changes).await? {
             Outcome::Peers(now) => Ok(*now),
 

@@ -13,25 +13,25 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
 use qd_kv_model::{NodeId, Peer, PeerId, Region, RegionId, Ts};
-use qd_kv_node::{Config, Envelope, Node, NodeError, Refusal, Standings, first_region};
+use qd_kv_node::{Config, Envelope, Node, NodeError, Refusal, ReplicaList, first_region};
 use qd_kv_store::Identity;
 use qd_kv_txn::WaitGraph;
 
-use crate::placement::Book;
+use crate::placement::MemberRegistry;
 use crate::service::READERS;
 use crate::{Disk, DiskError, Member, MemberHandle, Placement, ROOT, Service, Transport};
 
 /// A remote node counts as down after this long without a report. Nodes report every second.
-const SILENCE: Duration = Duration::from_secs(3);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A lock wait: the waiting transaction, the lock's holder, and the key.
-pub type Wait = (Ts, Ts, Vec<u8>);
+pub type LockWait = (Ts, Ts, Vec<u8>);
 
 /// The latest report from a remote node.
 #[derive(Debug)]
 struct Report {
-    standings: Arc<Standings>,
-    waits: Vec<Wait>,
+    replicas: Arc<ReplicaList>,
+    waits: Vec<LockWait>,
     at: Instant,
 }
 
@@ -68,25 +68,25 @@ pub enum StartError {
 }
 
 /// A boxed future for the result of a remote call.
-pub type Soon<T> = Pin<Box<dyn Future<Output = Result<T, Refusal>> + Send>>;
+pub type BoxFuture<T> = Pin<Box<dyn Future<Output = Result<T, Refusal>> + Send>>;
 
 /// The transport to nodes in other processes.
-pub trait Abroad: Send + Sync + 'static {
+pub trait RemoteTransport: Send + Sync + 'static {
     /// Sends a message, or drops it. Must not block.
     fn send(&self, env: Envelope);
 
     /// Calls [`Placement::timestamps`] in the process that leads the root region.
-    fn timestamps(&self, count: u64) -> Soon<Ts>;
+    fn timestamps(&self, count: u64) -> BoxFuture<Ts>;
 
     /// Calls [`Placement::alloc_ids`] in the process that leads the root region.
-    fn numbers(&self, count: u64) -> Soon<u64>;
+    fn numbers(&self, count: u64) -> BoxFuture<u64>;
 
     /// Calls [`Placement::raise_safe_point`] in the process that leads the root region.
-    fn raise_safe_point(&self, to: Ts) -> Soon<Ts>;
+    fn raise_safe_point(&self, to: Ts) -> BoxFuture<Ts>;
     /// Returns the start timestamp of a region's oldest lock up to `limit`, from the region's leader.
-    fn oldest_lock(&self, route: &Route, limit: Ts) -> Soon<Option<Ts>>;
+    fn oldest_lock(&self, route: &Route, limit: Ts) -> BoxFuture<Option<Ts>>;
     /// Resolves abandoned locks up to `limit` in all regions. Returns the timestamp up to which none remains.
-    fn resolve_locks(&self, limit: Ts) -> Soon<Ts>;
+    fn resolve_locks(&self, limit: Ts) -> BoxFuture<Ts>;
 }
 
 /// Cluster settings.
@@ -109,7 +109,7 @@ pub struct Settings {
     /// After a node has been down this long, its replicas are rebuilt on other nodes if possible.
     pub max_down_time: Duration,
     /// The transport to other processes.
-    pub abroad: Option<Arc<dyn Abroad>>,
+    pub abroad: Option<Arc<dyn RemoteTransport>>,
 }
 
 impl std::fmt::Debug for Settings {
@@ -147,21 +147,21 @@ pub struct Cluster(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     settings: Settings,
-    book: Book,
-    seats: RwLock<BTreeMap<NodeId, Seat>>,
+    registry: MemberRegistry,
+    slots: RwLock<BTreeMap<NodeId, MemberSlot>>,
     placement: Placement,
     graph: Arc<Mutex<WaitGraph>>,
-    cuts: Cuts,
+    cuts: CutLinks,
     /// The latest report from each remote node.
     others: RwLock<BTreeMap<NodeId, Report>>,
     /// Held while a member is started or stopped, which may take long.
     changing: Mutex<()>,
 }
 
-type Cuts = Arc<RwLock<BTreeSet<(NodeId, NodeId)>>>;
+type CutLinks = Arc<RwLock<BTreeSet<(NodeId, NodeId)>>>;
 
 #[derive(Debug, Default)]
-struct Seat {
+struct MemberSlot {
     // Declared first, so that it is dropped before the member it calls.
     service: Option<Service>,
     member: Option<Member>,
@@ -182,13 +182,13 @@ pub enum MemberState {
     Failed(String),
 }
 
-struct Wires {
-    book: Book,
-    cuts: Cuts,
-    abroad: Option<Arc<dyn Abroad>>,
+struct LocalTransport {
+    registry: MemberRegistry,
+    cuts: CutLinks,
+    abroad: Option<Arc<dyn RemoteTransport>>,
 }
 
-impl Transport for Wires {
+impl Transport for LocalTransport {
     fn send(&self, env: Envelope) {
         {
             let cuts = self.cuts.read();
@@ -196,7 +196,7 @@ impl Transport for Wires {
                 return;
             }
         }
-        let to = self.book.read().get(&env.to).cloned();
+        let to = self.registry.read().get(&env.to).cloned();
         match (to, &self.abroad) {
             (Some(to), _) => to.receive(env),
             (None, Some(abroad)) => abroad.send(env),
@@ -220,13 +220,13 @@ impl Cluster {
     /// # Errors
     /// Fails unless a majority can start. A minority that cannot is marked [`MemberState::Failed`].
     pub fn start(settings: Settings) -> Result<Self, StartError> {
-        let book = Book::default();
+        let registry = MemberRegistry::default();
         let this = Self(Arc::new(Inner {
-            placement: Placement::new(Arc::clone(&book), settings.abroad.clone()),
-            book,
-            seats: RwLock::default(),
+            placement: Placement::new(Arc::clone(&registry), settings.abroad.clone()),
+            registry,
+            slots: RwLock::default(),
             graph: Service::graph(),
-            cuts: Cuts::default(),
+            cuts: CutLinks::default(),
             others: RwLock::default(),
             changing: Mutex::default(),
             settings,
@@ -276,11 +276,11 @@ impl Cluster {
             let cause = std::error::Error::source(e).map_or_else(|| e.to_string(), ToString::to_string);
             self.vacate(node, Some(cause));
         })?;
-        self.0.book.write().insert(node, member.handle());
+        self.0.registry.write().insert(node, member.handle());
         let service = Service::new(member.handle(), self.0.placement.clone(), Arc::clone(&self.0.graph));
-        self.0.seats.write().insert(
+        self.0.slots.write().insert(
             node,
-            Seat {
+            MemberSlot {
                 service: Some(service),
                 member: Some(member),
                 refusal: None,
@@ -290,15 +290,15 @@ impl Cluster {
     }
 
     fn vacate(&self, node: NodeId, refusal: Option<String>) -> Option<Member> {
-        let seat = self.0.seats.write().insert(
+        let slot = self.0.slots.write().insert(
             node,
-            Seat {
+            MemberSlot {
                 refusal,
-                ..Seat::default()
+                ..MemberSlot::default()
             },
         );
-        self.0.book.write().remove(&node);
-        seat?.member
+        self.0.registry.write().remove(&node);
+        slot?.member
     }
 
     fn open_member(&self, node: NodeId) -> Result<Member, StartError> {
@@ -314,8 +314,8 @@ impl Cluster {
         let seed = RandomState::new().hash_one(node);
         let core = Node::new(Config::new(node, seed), found.regions, found.logs)
             .map_err(|source| StartError::Node { node, source })?;
-        let wires = Wires {
-            book: Arc::clone(&self.0.book),
+        let wires = LocalTransport {
+            registry: Arc::clone(&self.0.registry),
             cuts: Arc::clone(&self.0.cuts),
             abroad: s.abroad.clone(),
         };
@@ -390,24 +390,24 @@ impl Cluster {
 
     /// Returns a handle to a running local member.
     pub fn member(&self, node: NodeId) -> Option<MemberHandle> {
-        self.0.book.read().get(&node).cloned()
+        self.0.registry.read().get(&node).cloned()
     }
 
     /// Returns handles to all running local members.
     pub fn members(&self) -> Vec<MemberHandle> {
-        self.0.book.read().values().cloned().collect()
+        self.0.registry.read().values().cloned().collect()
     }
 
     /// Returns the service of a running local member.
     pub fn service(&self, node: NodeId) -> Option<Service> {
-        self.0.seats.read().get(&node)?.service.clone()
+        self.0.slots.read().get(&node)?.service.clone()
     }
 
     /// Returns a local member's state.
     pub fn state(&self, node: NodeId) -> MemberState {
         match self.member(node) {
             None => {
-                let refusal = self.0.seats.read().get(&node).and_then(|s| s.refusal.clone());
+                let refusal = self.0.slots.read().get(&node).and_then(|s| s.refusal.clone());
                 refusal.map_or(MemberState::Down, MemberState::Failed)
             }
             Some(m) => match m.failure() {
@@ -439,7 +439,7 @@ impl Cluster {
                     .others
                     .read()
                     .iter()
-                    .filter(|(_, r)| r.at.elapsed() < SILENCE)
+                    .filter(|(_, r)| r.at.elapsed() < REPORT_TIMEOUT)
                     .map(|(n, _)| *n),
             )
             .collect();
@@ -449,7 +449,7 @@ impl Cluster {
     }
 
     /// Records a remote node's report. It includes lock waits, because a deadlock may span processes.
-    pub fn learn(&self, node: NodeId, standings: Standings, waits: Vec<Wait>) {
+    pub fn learn(&self, node: NodeId, replicas: ReplicaList, waits: Vec<LockWait>) {
         let mut others = self.0.others.write();
         let mut graph = self.0.graph.lock();
         for (waiter, holder, key) in others.get(&node).into_iter().flat_map(|r| &r.waits) {
@@ -461,7 +461,7 @@ impl Cluster {
         others.insert(
             node,
             Report {
-                standings: Arc::new(standings),
+                replicas: Arc::new(replicas),
                 waits,
                 at: Instant::now(),
             },
@@ -469,9 +469,9 @@ impl Cluster {
     }
 
     /// Returns the lock waits in this process.
-    pub fn waits(&self) -> Vec<Wait> {
+    pub fn waits(&self) -> Vec<LockWait> {
         let others = self.0.others.read();
-        let foreign: BTreeSet<&Wait> = others.values().flat_map(|r| &r.waits).collect();
+        let foreign: BTreeSet<&LockWait> = others.values().flat_map(|r| &r.waits).collect();
         let graph = self.0.graph.lock();
         graph
             .edges()
@@ -487,14 +487,14 @@ impl Cluster {
             leader: Option<(u64, PeerId)>,
         }
         let mut all: BTreeMap<RegionId, Known> = BTreeMap::new();
-        let here: Vec<Arc<Standings>> = self.0.book.read().values().map(MemberHandle::standings).collect();
-        let others: Vec<Arc<Standings>> = self
+        let here: Vec<Arc<ReplicaList>> = self.0.registry.read().values().map(MemberHandle::replicas).collect();
+        let others: Vec<Arc<ReplicaList>> = self
             .0
             .others
             .read()
             .values()
-            .filter(|r| r.at.elapsed() < SILENCE)
-            .map(|r| Arc::clone(&r.standings))
+            .filter(|r| r.at.elapsed() < REPORT_TIMEOUT)
+            .map(|r| Arc::clone(&r.replicas))
             .collect();
         for s in here.iter().chain(&others).flat_map(|s| s.iter()) {
             let k = all.entry(s.region.id).or_insert_with(|| Known {
@@ -541,11 +541,11 @@ impl Cluster {
 
     /// Returns the service of the local member that leads a region.
     pub fn leader(&self, region: RegionId) -> Option<Service> {
-        let seats = self.0.seats.read();
-        let leading = seats.values().filter_map(|s| {
+        let slots = self.0.slots.read();
+        let leading = slots.values().filter_map(|s| {
             let service = s.service.as_ref()?;
-            let standing = service.member().standing(region).filter(|s| s.leads)?;
-            Some((standing.term, service))
+            let replica = service.member().replica(region).filter(|s| s.leads)?;
+            Some((replica.term, service))
         });
         leading.max_by_key(|(term, _)| *term).map(|(_, s)| s.clone())
     }

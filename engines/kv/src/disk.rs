@@ -6,12 +6,12 @@ use parking_lot::Mutex;
 use qd_kv_model::{
     Cf, CodecError, LogWrite, Modify, ReadError, Reader, RegionId, RegionLog, RegionState, Role, Writer,
 };
-use qd_kv_node::{Applied, ApplyTask, INIT_INDEX, Install, Target, apply, destroy};
+use qd_kv_node::{ApplyResult, ApplyTask, INIT_INDEX, SnapshotInstall, Target, apply, destroy};
 use qd_kv_store::{
-    Durable, Export, Identity, KvDb, LogDb, Readers, StoreDir, StoreError, TransferError, Written, install,
+    CommitStats, DurableIndexes, Export, Identity, KvDb, LogDb, Readers, StoreDir, StoreError, TransferError, install,
 };
 
-use crate::fresh::{Batch, Fresh};
+use crate::memtable::{Batch, Memtable};
 use crate::{View, Views};
 
 /// A fatal storage error. The node stops and restarts from disk.
@@ -61,27 +61,27 @@ pub struct LogDisk {
 #[derive(Debug)]
 pub struct DataDisk {
     // Applied writes go to the memtable, and are flushed to the database later.
-    fresh: Fresh,
+    memtable: Memtable,
     views: Views,
-    keeper: Keeper,
+    flusher: Flusher,
 }
 
 /// Flushes the memtable to the database. It can run while entries are being applied.
 #[derive(Debug, Clone)]
-pub struct Keeper {
-    fresh: Fresh,
+pub struct Flusher {
+    memtable: Memtable,
     kv: Arc<Mutex<KvDb>>,
-    durable: Durable,
+    durable: DurableIndexes,
     _dir: Arc<StoreDir>,
 }
 
-impl Keeper {
+impl Flusher {
     /// Makes everything applied so far durable, and returns each region's durable index.
     ///
     /// # Errors
     /// Fails on a write error. The node must stop.
     pub fn checkpoint(&self) -> Result<Vec<(RegionId, u64)>, DiskError> {
-        self.fresh.flush(&mut self.kv.lock())?;
+        self.memtable.flush(&mut self.kv.lock())?;
         Ok(self.durable.all())
     }
 
@@ -93,7 +93,7 @@ impl Keeper {
 
 /// The state loaded from disk, for [`qd_kv_node::Node::new`].
 #[derive(Debug)]
-pub struct Opened {
+pub struct RecoveredState {
     /// The regions as applied.
     pub regions: Vec<RegionState>,
     /// The logs.
@@ -101,7 +101,7 @@ pub struct Opened {
 }
 
 /// The size of a snapshot chunk in bytes.
-const PIECE: usize = 256 << 10;
+const CHUNK_BYTES: usize = 256 << 10;
 
 impl Disk {
     /// Opens a node's directory. A new one is initialized with `first`, if given.
@@ -113,9 +113,9 @@ impl Disk {
         identity: Identity,
         first: Option<&RegionState>,
         readers: usize,
-    ) -> Result<(Self, Opened), DiskError> {
+    ) -> Result<(Self, RecoveredState), DiskError> {
         let dir = StoreDir::open(path, identity)?;
-        let durable = Durable::new();
+        let durable = DurableIndexes::new();
         let (mut kv, mut regions) = KvDb::open(&dir, durable.clone())?;
         let (mut log, mut logs) = LogDb::open(&dir, durable.clone())?;
         if logs.is_empty() && !regions.is_empty() {
@@ -145,7 +145,7 @@ impl Disk {
         }
         // Two extra connections, for applying and for building snapshots.
         let readers = Readers::new(&dir, readers + 2);
-        let (dir, fresh) = (Arc::new(dir), Fresh::default());
+        let (dir, memtable) = (Arc::new(dir), Memtable::default());
         let log = LogDisk {
             log,
             _dir: Arc::clone(&dir),
@@ -154,17 +154,17 @@ impl Disk {
             Self {
                 log,
                 data: DataDisk {
-                    views: Views::new(fresh.clone(), readers),
-                    keeper: Keeper {
-                        fresh: fresh.clone(),
+                    views: Views::new(memtable.clone(), readers),
+                    flusher: Flusher {
+                        memtable: memtable.clone(),
                         kv: Arc::new(Mutex::new(kv)),
                         durable,
                         _dir: dir,
                     },
-                    fresh,
+                    memtable,
                 },
             },
-            Opened { regions, logs },
+            RecoveredState { regions, logs },
         ))
     }
 
@@ -175,7 +175,7 @@ impl Disk {
     /// As [`Disk::open`].
     pub fn unsafe_recover(path: &std::path::Path, identity: Identity) -> Result<Vec<RegionState>, DiskError> {
         /// Added to the epoch, to overtake whatever the lost replicas had reached.
-        const LEAP: u64 = 1 << 20;
+        const EPOCH_JUMP: u64 = 1 << 20;
         let (mut disk, found) = Self::open(path, identity, None, 1)?;
         let mut ids: Vec<RegionId> = found.regions.iter().map(|s| s.region.id).collect();
         // Logs are sorted by region ID, so a region's log follows the split that creates it.
@@ -199,7 +199,7 @@ impl Disk {
             };
             state.region.peers.retain(|p| p.id == state.peer);
             state.region.peers.iter_mut().for_each(|p| p.role = Role::Voter);
-            state.region.epoch.conf_ver += LEAP;
+            state.region.epoch.conf_ver += EPOCH_JUMP;
             state.merging = None;
             batch.put_region(&state)?;
             recovered.push(state);
@@ -223,7 +223,7 @@ impl Disk {
     ///
     /// # Errors
     /// Fails on a write error. The node must stop.
-    pub fn persist(&mut self, installs: &[Install], writes: &[LogWrite]) -> Result<Written, DiskError> {
+    pub fn persist(&mut self, installs: &[SnapshotInstall], writes: &[LogWrite]) -> Result<CommitStats, DiskError> {
         self.data.install(installs)?;
         self.log.commit(writes)
     }
@@ -232,7 +232,7 @@ impl Disk {
     ///
     /// # Errors
     /// Returns that method's errors.
-    pub fn apply(&mut self, tasks: &[ApplyTask]) -> Result<Vec<Applied>, DiskError> {
+    pub fn apply(&mut self, tasks: &[ApplyTask]) -> Result<Vec<ApplyResult>, DiskError> {
         self.data.apply(tasks)
     }
 
@@ -267,7 +267,7 @@ impl LogDisk {
     ///
     /// # Errors
     /// Fails on a write error. The node must stop.
-    pub fn commit(&mut self, writes: &[LogWrite]) -> Result<Written, DiskError> {
+    pub fn commit(&mut self, writes: &[LogWrite]) -> Result<CommitStats, DiskError> {
         Ok(self.log.commit(writes)?)
     }
 
@@ -292,26 +292,26 @@ impl DataDisk {
     }
 
     /// Returns a flusher that can run on another thread.
-    pub fn keeper(&self) -> Keeper {
-        self.keeper.clone()
+    pub fn flusher(&self) -> Flusher {
+        self.flusher.clone()
     }
 
     /// Returns the approximate size of the unflushed writes in bytes.
     pub fn waiting(&self) -> usize {
-        self.fresh.bytes()
+        self.memtable.bytes()
     }
 
     /// Replaces regions' data with snapshots, which are durable when this returns.
     ///
     /// # Errors
     /// Fails if a snapshot is damaged or cannot be written. The node must stop.
-    pub fn install(&mut self, installs: &[Install]) -> Result<(), DiskError> {
+    pub fn install(&mut self, installs: &[SnapshotInstall]) -> Result<(), DiskError> {
         if installs.is_empty() {
             return Ok(());
         }
         // Flush first, or older writes in the memtable would hide the snapshot.
-        let mut kv = self.keeper.kv.lock();
-        self.fresh.flush(&mut kv)?;
+        let mut kv = self.flusher.kv.lock();
+        self.memtable.flush(&mut kv)?;
         let mut batch = kv.begin()?;
         for i in installs {
             if let Some(tombstone) = &i.absorbed {
@@ -335,7 +335,7 @@ impl DataDisk {
     ///
     /// # Errors
     /// Fails if the data cannot be read or written. The node must stop.
-    pub fn apply(&mut self, tasks: &[ApplyTask]) -> Result<Vec<Applied>, DiskError> {
+    pub fn apply(&mut self, tasks: &[ApplyTask]) -> Result<Vec<ApplyResult>, DiskError> {
         if tasks.is_empty() {
             return Ok(Vec::new());
         }
@@ -364,12 +364,12 @@ impl DataDisk {
         Ok(())
     }
 
-    /// As [`Keeper::checkpoint`].
+    /// As [`Flusher::checkpoint`].
     ///
     /// # Errors
     /// Returns that method's errors.
     pub fn checkpoint(&mut self) -> Result<Vec<(RegionId, u64)>, DiskError> {
-        self.keeper.checkpoint()
+        self.flusher.checkpoint()
     }
 
     /// Builds a snapshot of a region's state and data. Returns `None` if the region is not on this node.
@@ -382,8 +382,8 @@ impl DataDisk {
             return Ok(None);
         };
         let mut w = Writer::default();
-        let mut export = Export::new(&view, &state.region, PIECE);
-        while let Some(piece) = export.next_piece()? {
+        let mut export = Export::new(&view, &state.region, CHUNK_BYTES);
+        while let Some(piece) = export.next_chunk()? {
             w.bytes(&piece);
         }
         Ok(Some((state, w.finish())))

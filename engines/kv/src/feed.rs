@@ -7,12 +7,12 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use qd_kv_model::{Cf, Command, LogEntry, Modify, Payload, RawValue, Snapshot, Space, Ts, join_ts, split_ts};
-use qd_kv_node::{Applied, ApplyTask, Outcome};
+use qd_kv_node::{ApplyResult, ApplyTask, Outcome};
 use qd_kv_txn::{Write, WriteKind};
 use tokio::sync::broadcast;
 
 /// Maximum queued updates. A slower subscriber sees a gap.
-const QUEUE: usize = 2048;
+const QUEUE_LEN: usize = 2048;
 
 /// A write or deletion of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,7 +40,7 @@ pub(crate) struct Feed(broadcast::Sender<Update>);
 
 impl Feed {
     pub(crate) fn new() -> Self {
-        Self(broadcast::channel(QUEUE).0)
+        Self(broadcast::channel(QUEUE_LEN).0)
     }
 
     pub(crate) fn listen(&self) -> broadcast::Receiver<Update> {
@@ -55,7 +55,7 @@ impl Feed {
     pub(crate) fn applied(
         &self,
         tasks: &[ApplyTask],
-        done: &[Applied],
+        done: &[ApplyResult],
         data: impl FnOnce() -> Option<Box<dyn Snapshot>>,
     ) {
         if self.0.receiver_count() == 0 {
@@ -95,13 +95,13 @@ fn change(m: &Modify, data: &dyn Snapshot) -> Option<Change> {
     match m {
         Modify::Put(Cf::Raw, k, v) => Some(Change {
             space: Space::Raw,
-            key: Space::Raw.shown(k)?,
+            key: Space::Raw.user_key(k)?,
             value: Some(RawValue::decode(v).ok()?.value),
             at: Ts::ZERO,
         }),
         Modify::Delete(Cf::Raw, k) => Some(Change {
             space: Space::Raw,
-            key: Space::Raw.shown(k)?,
+            key: Space::Raw.user_key(k)?,
             value: None,
             at: Ts::ZERO,
         }),
@@ -122,7 +122,7 @@ pub(crate) fn committed(stored: &[u8], record: &[u8], data: &dyn Snapshot) -> Op
     };
     Some(Change {
         space: Space::Txn,
-        key: Space::Txn.shown(key)?,
+        key: Space::Txn.user_key(key)?,
         value,
         at,
     })

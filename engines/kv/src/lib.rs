@@ -4,31 +4,34 @@
 //! [`Service`] handles reads and writes, and [`Placement`] allocates timestamps and IDs. [`Cluster`] owns and maintains
 //! the members of a process.
 
+mod access;
 mod admin;
 mod cluster;
+mod cluster_dir;
+mod compat;
+mod concurrency;
 mod disk;
 mod feed;
-mod fresh;
-mod home;
 mod member;
+mod memtable;
 mod placement;
-mod reach;
 mod reclaim;
 mod resolve;
+mod scheduler;
 mod service;
-mod tend;
 mod threads;
-mod turns;
 mod watch;
 
-pub use cluster::{Abroad, Cluster, MemberState, Route, Settings, Soon, StartError, Wait};
-pub use disk::{DataDisk, Disk, DiskError, Keeper, LogDisk, Opened};
+pub use access::{Version, WriteResult};
+pub use cluster::{BoxFuture, Cluster, LockWait, MemberState, RemoteTransport, Route, Settings, StartError};
+pub use cluster_dir::{ClusterDirError, load_cluster_id};
+#[allow(deprecated)]
+pub use compat::*;
+pub use disk::{DataDisk, Disk, DiskError, Flusher, LogDisk, RecoveredState};
 pub use feed::Change;
-pub use fresh::{View, Views};
-pub use home::{HomeError, cluster_number};
-pub use member::{Member, MemberHandle, Transport, WorkDone};
+pub use member::{Member, MemberHandle, MemberStats, Transport};
+pub use memtable::{View, Views};
 pub use placement::{Placement, ROOT};
 pub use qd_kv_store::Identity;
-pub use reach::{Version, Wrote};
-pub use service::{Fail, Place, RawPair, ReadMode, Service, Swapped, Traffic};
-pub use watch::{Told, Watch};
+pub use service::{RawPair, ReadMode, RegionRef, Service, ServiceError, SwapResult, Traffic};
+pub use watch::{Watch, WatchEvent};

@@ -15,18 +15,19 @@ use arc_swap::ArcSwap;
 use parking_lot::{Condvar, Mutex};
 use qd_kv_model::{LogEntry, Modify, NewRegion, NodeId, PeerChange, PeerId, RegionId, RegionState};
 use qd_kv_node::{
-    Applied, ApplyTask, Envelope, Event, Install, Node, Outcome, Refusal, RegionView, Standing, Standings,
+    ApplyResult, ApplyTask, Envelope, Event, Node, Outcome, Refusal, RegionView, ReplicaList, ReplicaStatus,
+    SnapshotInstall,
 };
 use tokio::sync::{broadcast, oneshot};
 
 use crate::feed::{Feed, Update};
-use crate::threads::{Applier, Decider};
-use crate::{Disk, DiskError, Keeper, View, Views};
+use crate::threads::{Applier, RaftWorker};
+use crate::{Disk, DiskError, Flusher, View, Views};
 
 /// Maximum queued inputs.
-const MOST_WAITING: usize = 4096;
+const MAX_WAITING: usize = 4096;
 /// Maximum queued tasks of the apply thread. Beyond that the Raft thread blocks.
-const MOST_TASKS: usize = 64;
+const MAX_TASKS: usize = 64;
 
 /// Delivers messages to other nodes. Must not block.
 pub trait Transport: Send + 'static {
@@ -44,8 +45,8 @@ pub(crate) struct Fence {
     pub(crate) version: Option<u64>,
 }
 
-impl From<&Standing> for Fence {
-    fn from(s: &Standing) -> Self {
+impl From<&ReplicaStatus> for Fence {
+    fn from(s: &ReplicaStatus) -> Self {
         Self {
             term: Some(s.term),
             version: Some(s.region.epoch.version),
@@ -54,7 +55,7 @@ impl From<&Standing> for Fence {
 }
 
 pub(crate) enum Input {
-    Mail(Box<Envelope>),
+    Message(Box<Envelope>),
     Write(RegionId, Fence, Vec<Modify>, Reply<Outcome>),
     Merge(RegionId, Reply<Outcome>),
     Campaign(RegionId),
@@ -64,14 +65,14 @@ pub(crate) enum Input {
     Transfer(RegionId, PeerId, Reply<()>),
     Read(RegionId, Reply<u64>),
     Leads(RegionId, Reply<u64>),
-    Look(oneshot::Sender<Vec<RegionView>>),
+    Views(oneshot::Sender<Vec<RegionView>>),
     Tail(RegionId, usize, oneshot::Sender<Vec<LogEntry>>),
     /// Starts returning unused space to the file system.
     Reclaim(Reclaim),
     /// The data files are reclaimed, and durable up to these indexes.
     Reclaimed(Vec<(RegionId, u64)>, Reclaim),
     // From the apply thread. Not counted in the queue limit, because the task limit bounds them.
-    Applied(Vec<Applied>),
+    Applied(Vec<ApplyResult>),
     Built(Box<RegionState>, Vec<u8>),
     Durable(Vec<(RegionId, u64)>),
     Failed(String),
@@ -81,7 +82,7 @@ pub(crate) enum Input {
 pub(crate) enum Task {
     Apply(Vec<ApplyTask>),
     Destroy(Vec<RegionState>),
-    Install(Vec<Install>, SyncSender<()>),
+    Install(Vec<SnapshotInstall>, SyncSender<()>),
     Build(Vec<RegionId>),
     Reclaim(Reclaim),
 }
@@ -101,7 +102,7 @@ pub(crate) struct Shared {
     pub(crate) events: Mutex<Vec<Event>>,
     /// The index and result of each region's latest consistency check.
     pub(crate) hashes: Mutex<BTreeMap<RegionId, (u64, u64)>>,
-    pub(crate) standings: ArcSwap<Standings>,
+    pub(crate) replicas: ArcSwap<ReplicaList>,
     pub(crate) work: Counters,
     pub(crate) paused: AtomicBool,
     pub(crate) pause: Mutex<()>,
@@ -121,7 +122,7 @@ pub(crate) struct Counters {
 
 /// A member's counters since it started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct WorkDone {
+pub struct MemberStats {
     /// Log commits, each with one sync.
     pub commits: u64,
     /// Log entries written.
@@ -155,7 +156,7 @@ impl std::fmt::Debug for MemberHandle {
 pub struct Member {
     handle: MemberHandle,
     threads: Vec<JoinHandle<()>>,
-    keeper: Keeper,
+    flusher: Flusher,
 }
 
 impl Member {
@@ -171,14 +172,14 @@ impl Member {
         transport: impl Transport,
     ) -> std::io::Result<Self> {
         let (input, inbox) = channel();
-        let (tasks, todo) = sync_channel(MOST_TASKS);
+        let (tasks, todo) = sync_channel(MAX_TASKS);
         let readers = disk.readers();
         let (log, data) = disk.split();
-        let keeper = data.keeper();
+        let flusher = data.flusher();
         let shared = Arc::new(Shared::default());
-        let mut standings = Standings::default();
-        node.update(&mut standings);
-        shared.standings.store(Arc::new(standings));
+        let mut replicas = ReplicaList::default();
+        node.update(&mut replicas);
+        shared.replicas.store(Arc::new(replicas));
         let handle = MemberHandle {
             node: id,
             input: input.clone(),
@@ -190,13 +191,13 @@ impl Member {
         let applier = std::thread::Builder::new()
             .name(format!("kv-apply-{id}"))
             .spawn(move || Applier::new(data, todo, input, feed).run())?;
-        let decider = std::thread::Builder::new()
+        let raft_worker = std::thread::Builder::new()
             .name(format!("kv-raft-{id}"))
-            .spawn(move || Decider::new(node, log, inbox, tasks, transport, shared).run_to_end(tick))?;
+            .spawn(move || RaftWorker::new(node, log, inbox, tasks, transport, shared).run_to_end(tick))?;
         Ok(Self {
             handle,
-            threads: vec![decider, applier],
-            keeper,
+            threads: vec![raft_worker, applier],
+            flusher,
         })
     }
 
@@ -205,9 +206,9 @@ impl Member {
     /// # Errors
     /// Fails if the flush fails. The writes are still in the log.
     pub fn shut_down(self) -> Result<(), DiskError> {
-        let keeper = self.handle.failure().is_none().then(|| self.keeper.clone());
+        let flusher = self.handle.failure().is_none().then(|| self.flusher.clone());
         drop(self);
-        keeper.map_or(Ok(()), |k| k.checkpoint().map(drop))
+        flusher.map_or(Ok(()), |k| k.checkpoint().map(drop))
     }
 
     /// Returns a handle to the member.
@@ -249,19 +250,19 @@ impl MemberHandle {
 
     /// Returns the last published status of the local replicas. Leadership may be stale, so pass the term when
     /// proposing.
-    pub fn standings(&self) -> Arc<Standings> {
-        self.shared.standings.load_full()
+    pub fn replicas(&self) -> Arc<ReplicaList> {
+        self.shared.replicas.load_full()
     }
 
     /// Returns the last published status of one replica.
-    pub fn standing(&self, region: RegionId) -> Option<Standing> {
-        self.shared.standings.load().get(region).cloned()
+    pub fn replica(&self, region: RegionId) -> Option<ReplicaStatus> {
+        self.shared.replicas.load().get(region).cloned()
     }
 
     /// Returns the member's counters.
-    pub fn work_done(&self) -> WorkDone {
+    pub fn stats(&self) -> MemberStats {
         let c = &self.shared.work;
-        WorkDone {
+        MemberStats {
             commits: c.commits.load(Ordering::Relaxed),
             entries: c.entries.load(Ordering::Relaxed),
             bytes: c.bytes.load(Ordering::Relaxed),
@@ -292,11 +293,11 @@ impl MemberHandle {
 
     /// Queues a message from another node, or drops it if the queue is full.
     pub fn receive(&self, env: Envelope) {
-        if self.shared.waiting.fetch_add(1, Ordering::Relaxed) >= MOST_WAITING {
+        if self.shared.waiting.fetch_add(1, Ordering::Relaxed) >= MAX_WAITING {
             self.shared.waiting.fetch_sub(1, Ordering::Relaxed);
             return;
         }
-        let _ = self.input.send(Input::Mail(Box::new(env)));
+        let _ = self.input.send(Input::Message(Box::new(env)));
     }
 
     fn ask<T>(
@@ -304,7 +305,7 @@ impl MemberHandle {
         region: RegionId,
         f: impl FnOnce(Reply<T>) -> Input,
     ) -> Result<oneshot::Receiver<Result<T, Refusal>>, Refusal> {
-        if self.shared.waiting.fetch_add(1, Ordering::Relaxed) >= MOST_WAITING {
+        if self.shared.waiting.fetch_add(1, Ordering::Relaxed) >= MAX_WAITING {
             self.shared.waiting.fetch_sub(1, Ordering::Relaxed);
             return Err(Refusal::Busy(region));
         }
@@ -446,9 +447,9 @@ impl MemberHandle {
     }
 
     /// Returns the Raft state of the local regions, or nothing if the member has stopped.
-    pub async fn look(&self) -> Vec<RegionView> {
+    pub async fn region_views(&self) -> Vec<RegionView> {
         let (reply, answer) = oneshot::channel();
-        let _ = self.input.send(Input::Look(reply));
+        let _ = self.input.send(Input::Views(reply));
         answer.await.unwrap_or_default()
     }
 

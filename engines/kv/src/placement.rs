@@ -15,17 +15,17 @@ use qd_kv_node::{Outcome, Refusal};
 use qd_kv_txn::Oracle;
 use tokio::sync::{Mutex, MutexGuard};
 
-use crate::{Abroad, MemberHandle};
+use crate::{MemberHandle, RemoteTransport};
 
 /// The region that holds the placement record.
 pub const ROOT: RegionId = 1;
 /// Lower IDs are reserved for bootstrapping.
 const FIRST_ID: u64 = 1_000;
 /// Timeout of a request to the root region.
-const PATIENCE: Duration = Duration::from_millis(1_500);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// The running members of this process, by node ID.
-pub(crate) type Book = Arc<RwLock<BTreeMap<NodeId, MemberHandle>>>;
+pub(crate) type MemberRegistry = Arc<RwLock<BTreeMap<NodeId, MemberHandle>>>;
 
 /// Milliseconds since 1970.
 pub(crate) fn now_ms() -> u64 {
@@ -66,7 +66,7 @@ impl Record {
 
 /// The placement state for one leader's term.
 #[derive(Debug)]
-struct Reign {
+struct LeaderState {
     member: MemberHandle,
     term: u64,
     record: Record,
@@ -75,7 +75,7 @@ struct Reign {
     anchor: (u64, Instant),
 }
 
-impl Reign {
+impl LeaderState {
     /// Returns the wall clock, or a clock at half speed while the wall clock is behind issued timestamps. Locks expire
     /// by timestamp, so they would otherwise persist for as long as the clock was set back.
     fn clock_ms(&mut self) -> u64 {
@@ -90,9 +90,9 @@ impl Reign {
 /// Allocates timestamps and IDs, forwarding to the root region's leader if it is remote. Clones share the state.
 #[derive(Clone)]
 pub struct Placement {
-    book: Book,
-    reign: Arc<Mutex<Option<Reign>>>,
-    abroad: Option<Arc<dyn Abroad>>,
+    registry: MemberRegistry,
+    state: Arc<Mutex<Option<LeaderState>>>,
+    remote: Option<Arc<dyn RemoteTransport>>,
 }
 
 impl std::fmt::Debug for Placement {
@@ -101,40 +101,40 @@ impl std::fmt::Debug for Placement {
     }
 }
 
-async fn patient<T>(work: impl Future<Output = Result<T, Refusal>>) -> Result<T, Refusal> {
-    tokio::time::timeout(PATIENCE, work)
+async fn with_timeout<T>(work: impl Future<Output = Result<T, Refusal>>) -> Result<T, Refusal> {
+    tokio::time::timeout(REQUEST_TIMEOUT, work)
         .await
         .unwrap_or(Err(Refusal::Timeout(ROOT)))
 }
 
 impl Placement {
-    pub(crate) fn new(book: Book, abroad: Option<Arc<dyn Abroad>>) -> Self {
+    pub(crate) fn new(registry: MemberRegistry, remote: Option<Arc<dyn RemoteTransport>>) -> Self {
         Self {
-            book,
-            reign: Arc::default(),
-            abroad,
+            registry,
+            state: Arc::default(),
+            remote,
         }
     }
 
     /// Returns the remote transport if the leader is not local.
-    fn elsewhere(&self) -> Option<&Arc<dyn Abroad>> {
-        self.abroad.as_ref().filter(|_| self.leader().is_none())
+    fn elsewhere(&self) -> Option<&Arc<dyn RemoteTransport>> {
+        self.remote.as_ref().filter(|_| self.leader().is_none())
     }
 
     /// Returns a clone that never forwards, for requests from other processes.
     #[must_use]
     pub fn here(&self) -> Self {
         Self {
-            abroad: None,
+            remote: None,
             ..self.clone()
         }
     }
 
     /// Returns the root region's leader and term, if it is local.
     fn leader(&self) -> Option<(MemberHandle, u64)> {
-        let book = self.book.read();
-        let leading = book.values().filter_map(|m| {
-            let s = m.standing(ROOT).filter(|s| s.leads)?;
+        let registry = self.registry.read();
+        let leading = registry.values().filter_map(|m| {
+            let s = m.replica(ROOT).filter(|s| s.leads)?;
             Some((m.clone(), s.term))
         });
         leading.max_by_key(|(_, term)| *term)
@@ -145,16 +145,16 @@ impl Placement {
         self.leader().map(|(m, _)| m.node())
     }
 
-    async fn reign(&self) -> Result<MutexGuard<'_, Option<Reign>>, Refusal> {
-        let mut reign = self.reign.lock().await;
+    async fn state(&self) -> Result<MutexGuard<'_, Option<LeaderState>>, Refusal> {
+        let mut state = self.state.lock().await;
         let (member, term) = self.leader().ok_or(Refusal::NotLeader {
             region: ROOT,
             leader: None,
         })?;
-        let same = |r: &Reign| r.member.node() == member.node() && r.term == term;
-        if !reign.as_ref().is_some_and(same) {
-            *reign = None;
-            patient(member.confirm(ROOT)).await?;
+        let same = |r: &LeaderState| r.member.node() == member.node() && r.term == term;
+        if !state.as_ref().is_some_and(same) {
+            *state = None;
+            with_timeout(member.confirm(ROOT)).await?;
             let from = member.clone();
             let read = move || -> Result<Option<Vec<u8>>, Refusal> {
                 from.view()?
@@ -172,7 +172,7 @@ impl Placement {
                     safe_point: Ts::ZERO,
                 },
             };
-            *reign = Some(Reign {
+            *state = Some(LeaderState {
                 member,
                 term,
                 record,
@@ -180,31 +180,31 @@ impl Placement {
                 anchor: (record.bound_ms, Instant::now()),
             });
         }
-        Ok(reign)
+        Ok(state)
     }
 
     /// Writes the record. If the outcome is unknown, drops the cached state so that the next request reloads it.
-    async fn write(reign: &mut Option<Reign>, record: Record) -> Result<(), Refusal> {
-        let Some(r) = reign.as_mut() else {
+    async fn write(state: &mut Option<LeaderState>, record: Record) -> Result<(), Refusal> {
+        let Some(r) = state.as_mut() else {
             return Err(Refusal::NotReady(ROOT));
         };
         let put = vec![Modify::Put(Cf::Default, Vec::new(), record.encode())];
-        match patient(r.member.propose(ROOT, Some(r.term), put)).await {
+        match with_timeout(r.member.propose(ROOT, Some(r.term), put)).await {
             Ok(Outcome::Written) => {
                 r.record = record;
                 Ok(())
             }
             other => {
-                *reign = None;
+                *state = None;
                 Err(other.err().unwrap_or(Refusal::NotReady(ROOT)))
             }
         }
     }
 
     /// Confirms with a quorum that `member` still leads in `term`.
-    async fn sure(member: &MemberHandle, term: u64) -> Result<(), Refusal> {
-        patient(member.confirm(ROOT)).await?;
-        match member.standing(ROOT) {
+    async fn confirm_leader(member: &MemberHandle, term: u64) -> Result<(), Refusal> {
+        with_timeout(member.confirm(ROOT)).await?;
+        match member.replica(ROOT) {
             Some(s) if s.leads && s.term == term => Ok(()),
             _ => Err(Refusal::TermChanged(ROOT)),
         }
@@ -216,31 +216,31 @@ impl Placement {
     /// # Errors
     /// Fails if the root region has no reachable leader.
     pub async fn timestamps(&self, count: u64) -> Result<Ts, Refusal> {
-        if let Some(abroad) = self.elsewhere() {
-            return abroad.timestamps(count).await;
+        if let Some(remote) = self.elsewhere() {
+            return remote.timestamps(count).await;
         }
         let (ts, member, term) = {
-            let mut reign = self.reign().await?;
-            let now = reign.as_mut().map_or(0, Reign::clock_ms);
-            let wanted = reign.as_ref().and_then(|r| Some((r.oracle.wants(now)?, r.record)));
+            let mut state = self.state().await?;
+            let now = state.as_mut().map_or(0, LeaderState::clock_ms);
+            let wanted = state.as_ref().and_then(|r| Some((r.oracle.wants(now)?, r.record)));
             if let Some((bound_ms, record)) = wanted {
-                Self::write(&mut reign, Record { bound_ms, ..record }).await?;
-                if let Some(r) = reign.as_mut() {
+                Self::write(&mut state, Record { bound_ms, ..record }).await?;
+                if let Some(r) = state.as_mut() {
                     r.oracle.persisted(bound_ms);
                 }
             }
-            let r = reign.as_mut().ok_or(Refusal::NotReady(ROOT))?;
+            let r = state.as_mut().ok_or(Refusal::NotReady(ROOT))?;
             let ts = r.oracle.next(now, count).map_err(|e| Refusal::Bad(e.to_string()))?;
             (ts, r.member.clone(), r.term)
         };
-        Self::sure(&member, term).await?;
+        Self::confirm_leader(&member, term).await?;
         Ok(ts)
     }
 
     /// Returns the latest locally issued timestamp and the safe point, without confirming leadership. For display only.
     pub fn known(&self) -> Option<(Ts, Ts)> {
-        let reign = self.reign.try_lock().ok()?;
-        reign.as_ref().map(|r| (r.oracle.last(), r.record.safe_point))
+        let state = self.state.try_lock().ok()?;
+        state.as_ref().map(|r| (r.oracle.last(), r.record.safe_point))
     }
 
     /// Allocates one timestamp.
@@ -255,14 +255,14 @@ impl Placement {
     ///
     /// # Errors
     /// As [`Placement::timestamps`].
-    pub async fn numbers(&self, count: u64) -> Result<u64, Refusal> {
-        if let Some(abroad) = self.elsewhere() {
-            return abroad.numbers(count).await;
+    pub async fn alloc_ids(&self, count: u64) -> Result<u64, Refusal> {
+        if let Some(remote) = self.elsewhere() {
+            return remote.numbers(count).await;
         }
-        let mut reign = self.reign().await?;
-        let record = reign.as_ref().ok_or(Refusal::NotReady(ROOT))?.record;
+        let mut state = self.state().await?;
+        let record = state.as_ref().ok_or(Refusal::NotReady(ROOT))?.record;
         let next_id = record.next_id.saturating_add(count);
-        Self::write(&mut reign, Record { next_id, ..record }).await?;
+        Self::write(&mut state, Record { next_id, ..record }).await?;
         Ok(record.next_id)
     }
 
@@ -271,15 +271,15 @@ impl Placement {
     /// # Errors
     /// As [`Placement::timestamps`].
     pub async fn safe_point(&self) -> Result<Ts, Refusal> {
-        if let Some(abroad) = self.elsewhere() {
-            return abroad.raise_safe_point(Ts::ZERO).await;
+        if let Some(remote) = self.elsewhere() {
+            return remote.raise_safe_point(Ts::ZERO).await;
         }
         let (ts, member, term) = {
-            let reign = self.reign().await?;
-            let r = reign.as_ref().ok_or(Refusal::NotReady(ROOT))?;
+            let state = self.state().await?;
+            let r = state.as_ref().ok_or(Refusal::NotReady(ROOT))?;
             (r.record.safe_point, r.member.clone(), r.term)
         };
-        Self::sure(&member, term).await?;
+        Self::confirm_leader(&member, term).await?;
         Ok(ts)
     }
 
@@ -288,16 +288,16 @@ impl Placement {
     /// # Errors
     /// As [`Placement::timestamps`].
     pub async fn raise_safe_point(&self, to: Ts) -> Result<Ts, Refusal> {
-        if let Some(abroad) = self.elsewhere() {
-            return abroad.raise_safe_point(to).await;
+        if let Some(remote) = self.elsewhere() {
+            return remote.raise_safe_point(to).await;
         }
-        let mut reign = self.reign().await?;
-        let record = reign.as_ref().ok_or(Refusal::NotReady(ROOT))?.record;
+        let mut state = self.state().await?;
+        let record = state.as_ref().ok_or(Refusal::NotReady(ROOT))?.record;
         if to <= record.safe_point {
             return Ok(record.safe_point);
         }
         Self::write(
-            &mut reign,
+            &mut state,
             Record {
                 safe_point: to,
                 ..record

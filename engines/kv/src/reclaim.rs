@@ -44,7 +44,7 @@ impl Cluster {
 
     pub(crate) async fn reclaim_space(&self, includes_logs: bool) {
         for member in self.members().into_iter().filter(|member| !member.is_paused()) {
-            let regions: Vec<RegionId> = member.standings().iter().map(|standing| standing.region.id).collect();
+            let regions: Vec<RegionId> = member.replicas().iter().map(|replica| replica.region.id).collect();
             let catch_up = async {
                 for region in regions {
                     let _ = member.confirm(region).await;

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use qd_kv_model::{RegionId, Ts, encode_bytes};
 use qd_kv_node::Refusal;
-use qd_kv_txn::{CheckStatus, LockKind, Locked, Reply, Secondaries, Status, Step};
+use qd_kv_txn::{CheckStatus, KeyLock, LockKind, Reply, Secondaries, Status, Step};
 
-use crate::{Cluster, Fail, Place, Service};
+use crate::{Cluster, RegionRef, Service, ServiceError};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fate {
+enum TxnStatus {
     /// Committed at this timestamp, or rolled back if it is zero.
     Decided(Ts),
     /// Still running.
@@ -18,21 +18,23 @@ enum Fate {
 }
 
 impl Cluster {
-    fn leader_of(&self, key: &[u8]) -> Result<(RegionId, Service), Fail> {
+    fn leader_of(&self, key: &[u8]) -> Result<(RegionId, Service), ServiceError> {
         let route = self
             .route(&encode_bytes(key))
-            .ok_or_else(|| Fail::Bad("no region found for the key".to_owned()))?;
+            .ok_or_else(|| ServiceError::Bad("no region found for the key".to_owned()))?;
         let region = route.region.id;
         let none = Refusal::NotLeader { region, leader: None };
         Ok((region, self.leader(region).ok_or(none)?))
     }
 
-    async fn at_key(&self, key: &[u8], step: Step) -> Result<Reply, Fail> {
+    async fn at_key(&self, key: &[u8], step: Step) -> Result<Reply, ServiceError> {
         let (region, service) = self.leader_of(key)?;
-        service.step(Place { region, epoch: None }, step, Duration::ZERO).await
+        service
+            .step(RegionRef { region, epoch: None }, step, Duration::ZERO)
+            .await
     }
 
-    async fn fate(&self, locked: &Locked, now: Ts, force_sync: bool) -> Result<Fate, Fail> {
+    async fn txn_status(&self, locked: &KeyLock, now: Ts, force_sync: bool) -> Result<TxnStatus, ServiceError> {
         let lock = &locked.lock;
         let check = CheckStatus {
             primary: lock.primary.clone(),
@@ -45,23 +47,23 @@ impl Cluster {
             verify_primary: true,
         };
         let Reply::Status(status) = self.at_key(&lock.primary, Step::CheckStatus(check)).await? else {
-            return Ok(Fate::Open);
+            return Ok(TxnStatus::Open);
         };
         Ok(match status {
-            Status::Committed(ts) => Fate::Decided(ts),
-            Status::RolledBack | Status::Expired | Status::AbsentRolledBack => Fate::Decided(Ts::ZERO),
-            Status::PessimisticExpired | Status::Absent => Fate::Decided(Ts::ZERO),
+            Status::Committed(ts) => TxnStatus::Decided(ts),
+            Status::RolledBack | Status::Expired | Status::AbsentRolledBack => TxnStatus::Decided(Ts::ZERO),
+            Status::PessimisticExpired | Status::Absent => TxnStatus::Decided(Ts::ZERO),
             Status::Alive { lock, .. } => match &lock.secondaries {
                 Some(others) if lock.is_expired(now) => {
-                    return self.of_secondaries(lock.start_ts, lock.min_commit_ts, others).await;
+                    return self.check_secondaries(lock.start_ts, lock.min_commit_ts, others).await;
                 }
-                _ => Fate::Open,
+                _ => TxnStatus::Open,
             },
         })
     }
 
     /// Decides an async commit from the state of all its secondary locks.
-    async fn of_secondaries(&self, txn: Ts, least: Ts, keys: &[Vec<u8>]) -> Result<Fate, Fail> {
+    async fn check_secondaries(&self, txn: Ts, least: Ts, keys: &[Vec<u8>]) -> Result<TxnStatus, ServiceError> {
         let mut by_region: BTreeMap<RegionId, Vec<Vec<u8>>> = BTreeMap::new();
         for k in keys {
             by_region.entry(self.leader_of(k)?.0).or_default().push(k.clone());
@@ -75,11 +77,11 @@ impl Cluster {
                         commit = commit.max(l.lock.min_commit_ts);
                     }
                 }
-                Reply::Secondaries(Secondaries::Committed(ts)) => return Ok(Fate::Decided(ts)),
-                _ => return Ok(Fate::Decided(Ts::ZERO)),
+                Reply::Secondaries(Secondaries::Committed(ts)) => return Ok(TxnStatus::Decided(ts)),
+                _ => return Ok(TxnStatus::Decided(Ts::ZERO)),
             }
         }
-        Ok(Fate::Decided(commit))
+        Ok(TxnStatus::Decided(commit))
     }
 
     /// Commits or rolls back a lock according to its transaction, rolling back an expired one. Returns whether the lock
@@ -87,9 +89,9 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if an affected region has no leader in this process.
-    pub async fn resolve(&self, locked: &Locked) -> Result<bool, Fail> {
+    pub async fn resolve(&self, locked: &KeyLock) -> Result<bool, ServiceError> {
         let now = self.placement().now().await?;
-        let Fate::Decided(commit) = self.fate(locked, now, false).await? else {
+        let TxnStatus::Decided(commit) = self.txn_status(locked, now, false).await? else {
             return Ok(false);
         };
         let txn = locked.lock.start_ts;

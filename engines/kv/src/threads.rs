@@ -8,29 +8,29 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use qd_kv_model::{Admin, Payload, Snapshot};
-use qd_kv_node::{ApplyTask, Node, Outcome, Refusal, Standings};
+use qd_kv_node::{ApplyTask, Node, Outcome, Refusal, ReplicaList};
 
 use crate::feed::Feed;
 use crate::member::{Input, Reclaim, Reply, Shared, Task, Transport};
 use crate::{DataDisk, DiskError, LogDisk};
 
 /// The number of sync latencies kept.
-const SYNCS: usize = 256;
+const SYNC_SAMPLES: usize = 256;
 /// Maximum inputs per batch.
-const ROUND: usize = 256;
+const MAX_BATCH: usize = 256;
 /// The memtable is flushed at this size, or this long after its first write.
-const KEEP_BYTES: usize = 32 << 20;
-const KEEP_AFTER: Duration = Duration::from_secs(10);
+const FLUSH_BYTES: usize = 32 << 20;
+const FLUSH_INTERVAL: Duration = Duration::from_secs(10);
 /// At this memtable size, applying stalls until the running flush finishes.
-const MOST_BYTES: usize = 4 * KEEP_BYTES;
+const STALL_BYTES: usize = 4 * FLUSH_BYTES;
 /// Delay before retrying while the previous flush is still running.
-const KEEP_RETRY: Duration = Duration::from_millis(10);
+const FLUSH_RETRY_DELAY: Duration = Duration::from_millis(10);
 /// A smaller log keeps its last entries when space is reclaimed, for followers that are a little behind.
 const IDLE_LOG_BYTES: usize = 32 << 10;
 /// Maximum events kept until they are collected.
-const MOST_EVENTS: usize = 1024;
+const MAX_EVENTS: usize = 1024;
 
-pub(crate) struct Decider<T> {
+pub(crate) struct RaftWorker<T> {
     node: Node,
     log: LogDisk,
     inbox: Receiver<Input>,
@@ -41,10 +41,10 @@ pub(crate) struct Decider<T> {
     writes: BTreeMap<u64, Reply<Outcome>>,
     reads: BTreeMap<u64, Reply<u64>>,
     /// The last published status.
-    standings: Standings,
+    replicas: ReplicaList,
 }
 
-impl<T: Transport> Decider<T> {
+impl<T: Transport> RaftWorker<T> {
     pub(crate) fn new(
         node: Node,
         log: LogDisk,
@@ -63,7 +63,7 @@ impl<T: Transport> Decider<T> {
             next: 0,
             writes: BTreeMap::new(),
             reads: BTreeMap::new(),
-            standings: Standings::default(),
+            replicas: ReplicaList::default(),
         }
     }
 
@@ -84,7 +84,7 @@ impl<T: Transport> Decider<T> {
                 _ => None,
             });
             let why = cause.unwrap_or(why);
-            self.shared.standings.store(Arc::default());
+            self.shared.replicas.store(Arc::default());
             *self.shared.failure.lock() = Some(why);
         }
     }
@@ -99,7 +99,7 @@ impl<T: Transport> Decider<T> {
                     self.shared.resumed.wait(&mut turn);
                 }
             }
-            let mut left = ROUND;
+            let mut left = MAX_BATCH;
             match self.inbox.recv_timeout(due.saturating_duration_since(Instant::now())) {
                 Ok(i) => {
                     if !self.take(i)? {
@@ -147,7 +147,7 @@ impl<T: Transport> Decider<T> {
     fn take(&mut self, i: Input) -> Result<bool, String> {
         let counted = matches!(
             i,
-            Input::Mail(_)
+            Input::Message(_)
                 | Input::Write(..)
                 | Input::Hash(..)
                 | Input::Merge(..)
@@ -161,7 +161,7 @@ impl<T: Transport> Decider<T> {
             self.shared.waiting.fetch_sub(1, Ordering::Relaxed);
         }
         match i {
-            Input::Mail(env) => self.node.receive(*env),
+            Input::Message(env) => self.node.receive(*env),
             Input::Write(region, fence, all, reply) => self.proposed(reply, |n, id| match n.region(region) {
                 Some(now) if fence.version.is_some_and(|v| v != now.epoch.version) => {
                     Err(Refusal::StaleEpoch(Box::new(now.clone())))
@@ -194,7 +194,7 @@ impl<T: Transport> Decider<T> {
             Input::Leads(region, reply) => {
                 let _ = reply.send(self.node.leads(region));
             }
-            Input::Look(reply) => {
+            Input::Views(reply) => {
                 let _ = reply.send(self.node.view());
             }
             Input::Tail(region, n, reply) => {
@@ -243,8 +243,8 @@ impl<T: Transport> Decider<T> {
     fn work(&mut self) -> Result<(), String> {
         loop {
             let work = self.node.work().map_err(|e| e.to_string())?;
-            if self.node.update(&mut self.standings) {
-                self.shared.standings.store(Arc::new(self.standings.clone()));
+            if self.node.update(&mut self.replicas) {
+                self.shared.replicas.store(Arc::new(self.replicas.clone()));
             }
             if work.is_empty() {
                 return Ok(());
@@ -286,7 +286,7 @@ impl<T: Transport> Decider<T> {
                     let took = begun.elapsed().as_micros() as u64;
                     c.micros.fetch_add(took, Ordering::Relaxed);
                     let mut recent = c.recent.lock();
-                    if recent.len() >= SYNCS {
+                    if recent.len() >= SYNC_SAMPLES {
                         recent.pop_front();
                     }
                     recent.push_back(u32::try_from(took).unwrap_or(u32::MAX));
@@ -299,7 +299,7 @@ impl<T: Transport> Decider<T> {
             if !work.events.is_empty() {
                 let mut events = self.shared.events.lock();
                 events.extend(work.events);
-                let over = events.len().saturating_sub(MOST_EVENTS);
+                let over = events.len().saturating_sub(MAX_EVENTS);
                 events.drain(..over);
             }
         }
@@ -311,7 +311,7 @@ pub(crate) struct Applier {
     todo: Receiver<Task>,
     out: Sender<Input>,
     feed: Feed,
-    keeping: Option<JoinHandle<()>>,
+    flush_thread: Option<JoinHandle<()>>,
     /// The deadline for the next flush.
     due: Option<Instant>,
 }
@@ -319,7 +319,7 @@ pub(crate) struct Applier {
 impl Drop for Applier {
     fn drop(&mut self) {
         // Wait for the flush, so that dropping the member releases the directory.
-        if let Some(t) = self.keeping.take() {
+        if let Some(t) = self.flush_thread.take() {
             let _ = t.join();
         }
     }
@@ -332,7 +332,7 @@ impl Applier {
             todo,
             out,
             feed,
-            keeping: None,
+            flush_thread: None,
             due: None,
         }
     }
@@ -352,7 +352,7 @@ impl Applier {
                 Ok(Task::Apply(mut all)) => {
                     // Batch any queued apply tasks with this one.
                     let mut next = None;
-                    while all.len() < ROUND {
+                    while all.len() < MAX_BATCH {
                         match self.todo.try_recv() {
                             Ok(Task::Apply(more)) => all.extend(more),
                             Ok(other) => {
@@ -373,32 +373,32 @@ impl Applier {
             }
             let waiting = self.data.waiting();
             if waiting > 0 {
-                self.due.get_or_insert_with(|| Instant::now() + KEEP_AFTER);
+                self.due.get_or_insert_with(|| Instant::now() + FLUSH_INTERVAL);
             }
-            if waiting >= KEEP_BYTES || self.due.is_some_and(|d| d <= Instant::now()) {
-                self.due = (!self.keep(waiting >= MOST_BYTES, None)).then(|| Instant::now() + KEEP_RETRY);
+            if waiting >= FLUSH_BYTES || self.due.is_some_and(|d| d <= Instant::now()) {
+                self.due = (!self.flush(waiting >= STALL_BYTES, None)).then(|| Instant::now() + FLUSH_RETRY_DELAY);
             }
         }
     }
 
     /// Starts a flush on its own thread. Returns false if the previous one is still running.
-    fn keep(&mut self, wait: bool, reclaim: Option<Reclaim>) -> bool {
-        if self.keeping.as_ref().is_some_and(|t| !wait && !t.is_finished()) {
+    fn flush(&mut self, wait: bool, reclaim: Option<Reclaim>) -> bool {
+        if self.flush_thread.as_ref().is_some_and(|t| !wait && !t.is_finished()) {
             return false;
         }
-        if let Some(t) = self.keeping.take() {
+        if let Some(t) = self.flush_thread.take() {
             let _ = t.join();
         }
-        let (keeper, out) = (self.data.keeper(), self.out.clone());
+        let (flusher, out) = (self.data.flusher(), self.out.clone());
         let work = move || {
-            let done = keeper.checkpoint().and_then(|durable| match reclaim {
-                Some(request) => keeper.reclaim().map(|()| Input::Reclaimed(durable, request)),
+            let done = flusher.checkpoint().and_then(|durable| match reclaim {
+                Some(request) => flusher.reclaim().map(|()| Input::Reclaimed(durable, request)),
                 None => Ok(Input::Durable(durable)),
             });
             let _ = out.send(done.unwrap_or_else(|e| Input::Failed(e.to_string())));
         };
-        match std::thread::Builder::new().name("kv-keep".to_owned()).spawn(work) {
-            Ok(t) => self.keeping = Some(t),
+        match std::thread::Builder::new().name("kv-flush".to_owned()).spawn(work) {
+            Ok(t) => self.flush_thread = Some(t),
             // Probably too many threads. The caller retries.
             Err(_) => return false,
         }
@@ -425,7 +425,7 @@ impl Applier {
         match t {
             Task::Apply(all) => self.apply(&all)?,
             Task::Reclaim(request) => {
-                self.keep(true, Some(request));
+                self.flush(true, Some(request));
             }
             Task::Destroy(all) => self.data.destroy(&all)?,
             Task::Install(all, done) => {

@@ -10,14 +10,14 @@ use tokio::sync::broadcast::{self, error::TryRecvError};
 use tokio::time::{Instant, timeout};
 
 use crate::feed::{Change, Update, committed};
-use crate::{Cluster, Fail, MemberHandle, MemberState, Route};
+use crate::{Cluster, MemberHandle, MemberState, Route, ServiceError};
 
 /// The interval between resolved timestamps.
-const RESOLVE: Duration = Duration::from_secs(1);
+const RESOLVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An event from a watch.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Told {
+pub enum WatchEvent {
     /// A key changed.
     Change(Change),
     /// All changes up to this timestamp were delivered, so a watch can resume from it. Sent every second; zero for raw
@@ -40,8 +40,8 @@ pub struct Watch {
     /// Whether changes may have been missed.
     gap: bool,
     /// Commits after `resolved` that were delivered, to drop duplicates from another source or a rescan.
-    told: BTreeSet<(Ts, Vec<u8>)>,
-    ready: VecDeque<Told>,
+    delivered: BTreeSet<(Ts, Vec<u8>)>,
+    ready: VecDeque<WatchEvent>,
     due: Instant,
 }
 
@@ -67,7 +67,7 @@ impl Cluster {
             resolved: since,
             sources: Vec::new(),
             gap: false,
-            told: BTreeSet::new(),
+            delivered: BTreeSet::new(),
             ready: VecDeque::new(),
             due: Instant::now(),
         };
@@ -84,21 +84,21 @@ impl Watch {
     /// # Errors
     /// Fails with [`ServiceError::Refused`] while a leader is missing, and can then be retried. Also fails if the data
     /// cannot be read, or this process has no replica of part of the range.
-    pub async fn next(&mut self) -> Result<Told, Fail> {
+    pub async fn next(&mut self) -> Result<WatchEvent, ServiceError> {
         loop {
             if let Some(t) = self.ready.pop_front() {
                 return Ok(t);
             }
             if self.gap || self.sources.is_empty() || self.due <= Instant::now() {
-                self.due = Instant::now() + RESOLVE;
+                self.due = Instant::now() + RESOLVE_INTERVAL;
                 self.resolve().await?;
                 continue;
             }
             let updates = self.sources.iter_mut().map(|s| Box::pin(s.updates.recv()));
-            let heard = tokio::time::timeout_at(self.due, futures::future::select_all(updates))
+            let received = tokio::time::timeout_at(self.due, futures::future::select_all(updates))
                 .await
                 .map(|(update, source, _)| (update, source));
-            if let Ok((update, source)) = heard {
+            if let Ok((update, source)) = received {
                 self.take(source, &update.unwrap_or(Update::Gap));
             }
         }
@@ -116,19 +116,19 @@ impl Watch {
                 .iter()
                 .any(|(start, end)| contains(start, end, &stored))
             {
-                self.tell(c.clone());
+                self.deliver(c.clone());
             }
         }
     }
 
-    fn tell(&mut self, c: Change) {
-        if c.space == Space::Raw || (c.at > self.resolved && self.told.insert((c.at, c.key.clone()))) {
-            self.ready.push_back(Told::Change(c));
+    fn deliver(&mut self, c: Change) {
+        if c.space == Space::Raw || (c.at > self.resolved && self.delivered.insert((c.at, c.key.clone()))) {
+            self.ready.push_back(WatchEvent::Change(c));
         }
     }
 
     /// Chooses a member for each region of the range and subscribes to it. Returns the regions with their members.
-    fn subscribe(&mut self) -> Result<Vec<(Route, MemberHandle)>, Fail> {
+    fn subscribe(&mut self) -> Result<Vec<(Route, MemberHandle)>, ServiceError> {
         let mut members = self.cluster.members();
         members.retain(|m| self.cluster.state(m.node()) == MemberState::Up);
         let mut chosen = Vec::new();
@@ -146,7 +146,7 @@ impl Watch {
                 .iter()
                 .any(|n| region.peer_on(*n).is_some())
             {
-                return Err(Fail::Bad(format!(
+                return Err(ServiceError::Bad(format!(
                     "this node has no replica of region {}; watch on a node that has one",
                     region.id
                 )));
@@ -154,7 +154,7 @@ impl Watch {
             // Prefer a member that has a leader, then one that is already subscribed.
             let fit = members
                 .iter()
-                .filter_map(|m| Some((m, m.standing(region.id)?.leader == 0)));
+                .filter_map(|m| Some((m, m.replica(region.id)?.leader == 0)));
             let best = fit.min_by_key(|(m, cut_off)| (*cut_off, !self.sources.iter().any(|s| s.member.is(m))));
             let (member, _) = best
                 .filter(|_| region.contains(&covered))
@@ -192,13 +192,13 @@ impl Watch {
     }
 
     /// Fills any gap and advances the resolved timestamp.
-    async fn resolve(&mut self) -> Result<(), Fail> {
+    async fn resolve(&mut self) -> Result<(), ServiceError> {
         let regions = self.subscribe()?;
         if self.space == Space::Raw {
             self.ready.push_back(if std::mem::take(&mut self.gap) {
-                Told::Missed
+                WatchEvent::Missed
             } else {
-                Told::Resolved(Ts::ZERO)
+                WatchEvent::Resolved(Ts::ZERO)
             });
             return Ok(());
         }
@@ -207,9 +207,9 @@ impl Watch {
             let barrier = async {
                 let resolved = self.cluster.resolved_ts(&route, to).await?;
                 member.confirm(route.region.id).await?;
-                Ok::<_, Fail>(resolved)
+                Ok::<_, ServiceError>(resolved)
             };
-            to = timeout(RESOLVE, barrier)
+            to = timeout(RESOLVE_INTERVAL, barrier)
                 .await
                 .map_err(|_| Refusal::Timeout(route.region.id))??;
         }
@@ -228,14 +228,14 @@ impl Watch {
         }
         if !self.gap {
             self.resolved = self.resolved.max(to);
-            self.told.retain(|(at, _)| *at > self.resolved);
-            self.ready.push_back(Told::Resolved(self.resolved));
+            self.delivered.retain(|(at, _)| *at > self.resolved);
+            self.ready.push_back(WatchEvent::Resolved(self.resolved));
         }
         Ok(())
     }
 
     /// Reads the commits since the resolved timestamp from the data.
-    async fn rescan(&mut self) -> Result<(), Fail> {
+    async fn rescan(&mut self) -> Result<(), ServiceError> {
         let (since, safe_point) = (self.resolved, self.cluster.placement().safe_point().await?);
         let parts: Vec<_> = self
             .sources
@@ -243,12 +243,12 @@ impl Watch {
             .flat_map(|s| s.ranges.iter().map(|r| (s.member.clone(), r.clone())))
             .collect();
         if since < safe_point {
-            self.ready.push_back(Told::Missed);
+            self.ready.push_back(WatchEvent::Missed);
         }
         for (member, (start, end)) in parts {
             let past = tokio::task::spawn_blocking(move || past(&member, start, &end, since)).await;
-            for change in past.map_err(|e| Fail::Bad(format!("read task failed: {e}")))?? {
-                self.tell(change);
+            for change in past.map_err(|e| ServiceError::Bad(format!("read task failed: {e}")))?? {
+                self.deliver(change);
             }
         }
         Ok(())
@@ -256,7 +256,7 @@ impl Watch {
 }
 
 /// Returns the commits after `since` in a stored range, in commit order.
-fn past(member: &MemberHandle, mut start: Vec<u8>, end: &[u8], since: Ts) -> Result<Vec<Change>, Fail> {
+fn past(member: &MemberHandle, mut start: Vec<u8>, end: &[u8], since: Ts) -> Result<Vec<Change>, ServiceError> {
     let view = member.view()?;
     let mut all = Vec::new();
     loop {

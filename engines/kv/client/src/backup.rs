@@ -15,7 +15,7 @@ use tokio::io::{AsyncWriteExt, BufWriter};
 use crate::{Client, ClientError};
 
 /// Pairs per read or write request.
-const STEP: usize = 256;
+const BATCH_SIZE: usize = 256;
 
 /// An error in saving or restoring a backup.
 #[derive(Debug, thiserror::Error)]
@@ -69,13 +69,13 @@ async fn write(client: &Client, path: &Path) -> Result<(u64, Ts), BackupError> {
         let mut next = Some(Vec::new());
         while let Some(from) = next {
             let (page, ttls) = if raw {
-                let page = client.raw_scan(&from, &[], STEP).await?;
+                let page = client.raw_scan(&from, &[], BATCH_SIZE).await?;
                 let ttls = try_join_all(page.iter().map(|pair| client.raw_ttl(&pair.0))).await?;
                 (page, ttls)
             } else {
-                (txn.scan(&from, &[], STEP).await?, vec![Some(0); STEP])
+                (txn.scan(&from, &[], BATCH_SIZE).await?, vec![Some(0); BATCH_SIZE])
             };
-            next = page.get(STEP - 1).map(|(key, _)| [key.as_slice(), &[0]].concat());
+            next = page.get(BATCH_SIZE - 1).map(|(key, _)| [key.as_slice(), &[0]].concat());
             for ((key, value), ttl) in page.iter().zip(ttls).filter(|(_, ttl)| ttl.is_some()) {
                 text += &format!(
                     "{}\n",
@@ -112,12 +112,12 @@ impl<'p> Lines<'p> {
             sum: None,
         };
         if this.line()?["snapshot"] != 1 {
-            return Err(this.wrong("not a qd kv snapshot"));
+            return Err(this.invalid("not a qd kv snapshot"));
         }
         Ok(this)
     }
 
-    fn wrong(&self, what: impl ToString) -> BackupError {
+    fn invalid(&self, what: impl ToString) -> BackupError {
         BackupError::Line(self.path.to_owned(), self.number, what.to_string())
     }
 
@@ -125,10 +125,10 @@ impl<'p> Lines<'p> {
         let mut text = String::new();
         self.number += 1;
         if self.file.read_line(&mut text).map_err(failed(self.path))? == 0 {
-            return Err(self.wrong("the snapshot is truncated: its last line is missing"));
+            return Err(self.invalid("the snapshot is truncated: its last line is missing"));
         }
         self.sum = Some(checksum(self.sum, &text));
-        serde_json::from_str(&text).map_err(|e| self.wrong(e))
+        serde_json::from_str(&text).map_err(|e| self.invalid(e))
     }
 
     /// Returns the next pair with its TTL in seconds, or `None` at a valid end of the file.
@@ -139,13 +139,13 @@ impl<'p> Lines<'p> {
             return if right {
                 Ok(None)
             } else {
-                Err(self.wrong("the snapshot is corrupt: checksum mismatch"))
+                Err(self.invalid("the snapshot is corrupt: checksum mismatch"))
             };
         }
         let bytes = |name: &str| unhex(line[name].as_str()?).ok();
         let pair = bytes("key")
             .zip(bytes("value"))
-            .ok_or_else(|| self.wrong("invalid line: expected a key and a value"))?;
+            .ok_or_else(|| self.invalid("invalid line: expected a key and a value"))?;
         let space = if line["raw"] == true { Space::Raw } else { Space::Txn };
         Ok(Some((space, pair, line["ttl"].as_u64().unwrap_or(0))))
     }
@@ -163,7 +163,7 @@ pub async fn restore(client: &Client, path: &Path) -> Result<u64, BackupError> {
     let mut lines = Lines::open(path)?;
     let (mut batch, mut batch_space) = (Vec::new(), Space::Txn);
     while let Some((space, pair, ttl)) = lines.pair()? {
-        if space != batch_space || batch.len() == STEP {
+        if space != batch_space || batch.len() == BATCH_SIZE {
             client.put_all(batch_space, &std::mem::take(&mut batch)).await?;
             batch_space = space;
         }

@@ -4,13 +4,16 @@
 //! timeout. A request that may have taken effect and cannot be repeated fails with [`ClientError::Unknown`].
 
 pub mod backup;
-mod places;
+mod compat;
 mod raw;
+mod region_cache;
 mod txn;
 
 use std::time::Duration;
 
-pub use places::{Client, ReadFrom, RegionAt};
+#[allow(deprecated)]
+pub use compat::*;
+pub use region_cache::{Client, ReadFrom, RegionLocation};
 pub use txn::Txn;
 
 /// An error from a client request.

@@ -5,15 +5,15 @@ use std::time::Duration;
 use qd_kv_model::Space;
 use qd_kv_wire::{PageSize, Regional, call, kv};
 
-use crate::places::{Patience, passes, routed};
-use crate::{Client, ClientError, RegionAt};
+use crate::region_cache::{Backoff, is_transient, routed};
+use crate::{Client, ClientError, RegionLocation};
 
 /// Maximum pairs per write request.
-const STEP: usize = 1024;
+const BATCH_SIZE: usize = 1024;
 /// Maximum bytes per write request.
-const STEP_BYTES: usize = 1 << 20;
+const BATCH_BYTES: usize = 1 << 20;
 
-fn said(error: String) -> Result<(), ClientError> {
+fn check_error(error: String) -> Result<(), ClientError> {
     if error.is_empty() {
         Ok(())
     } else {
@@ -33,7 +33,7 @@ impl Client {
             cf: String::new(),
         };
         let (r, _) = self.read(Space::Raw, key, make).await?;
-        said(r.error)?;
+        check_error(r.error)?;
         Ok((!r.not_found).then_some(r.value))
     }
 
@@ -50,7 +50,7 @@ impl Client {
             for_cas: true,
             cf: String::new(),
         };
-        said(self.at(Space::Raw, key, make).await?.0.error)
+        check_error(self.call_leader(Space::Raw, key, make).await?.0.error)
     }
 
     /// Returns a raw key's remaining TTL in seconds: 0 if it never expires, `None` if it does not exist.
@@ -64,7 +64,7 @@ impl Client {
             cf: String::new(),
         };
         let (r, _) = self.read(Space::Raw, key, make).await?;
-        said(r.error)?;
+        check_error(r.error)?;
         Ok((!r.not_found).then_some(r.ttl))
     }
 
@@ -76,15 +76,15 @@ impl Client {
         let mut left = pairs;
         while let Some((first, _)) = left.first() {
             // Recount on each attempt, because the previous batch may have caused a split.
-            let count = |place: &RegionAt| {
+            let count = |place: &RegionLocation| {
                 let mut bytes = 0;
                 let fits = |(k, v): &&(Vec<u8>, Vec<u8>)| {
                     bytes += k.len() + v.len();
-                    place.has(k) && bytes <= STEP_BYTES
+                    place.has(k) && bytes <= BATCH_BYTES
                 };
-                left.iter().take(STEP).take_while(fits).count().max(1)
+                left.iter().take(BATCH_SIZE).take_while(fits).count().max(1)
             };
-            let make = |place: &RegionAt| kv::RawBatchPutRequest {
+            let make = |place: &RegionLocation| kv::RawBatchPutRequest {
                 context: place.context(),
                 pairs: left[..count(place)]
                     .iter()
@@ -97,8 +97,8 @@ impl Client {
                 for_cas: true,
                 ..kv::RawBatchPutRequest::default()
             };
-            let (reply, place) = self.at_region(Space::Raw, first, make).await?;
-            said(reply.error)?;
+            let (reply, place) = self.call_region(Space::Raw, first, make).await?;
+            check_error(reply.error)?;
             left = &left[count(&place)..];
         }
         Ok(())
@@ -115,7 +115,7 @@ impl Client {
             for_cas: true,
             cf: String::new(),
         };
-        said(self.at(Space::Raw, key, make).await?.0.error)
+        check_error(self.call_leader(Space::Raw, key, make).await?.0.error)
     }
 
     /// Returns up to `limit` raw pairs of a range in key order, across regions.
@@ -170,9 +170,9 @@ impl Client {
         expected: Option<&[u8]>,
         value: &[u8],
     ) -> Result<(bool, Option<Vec<u8>>), ClientError> {
-        let mut patience = Patience::new();
+        let mut backoff = Backoff::new();
         loop {
-            let place = self.place(Space::Raw, &routed(Space::Raw, key)).await?;
+            let place = self.locate(Space::Raw, &routed(Space::Raw, key)).await?;
             let request = kv::RawCasRequest {
                 context: place.context(),
                 key: key.to_vec(),
@@ -189,10 +189,10 @@ impl Client {
                     None => return Err(ClientError::Unknown(r.error)),
                     Some(e) => {
                         self.forget(Space::Raw, &place, Some(&e));
-                        patience.again(e.message).await?;
+                        backoff.retry(e.message).await?;
                     }
                 },
-                Err(s) if passes(&s) => {
+                Err(s) if is_transient(&s) => {
                     self.forget(Space::Raw, &place, None);
                     return Err(ClientError::Unknown(s.message().to_owned()));
                 }

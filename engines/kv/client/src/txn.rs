@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use qd_kv_model::{Space, Ts};
 use qd_kv_wire::{Regional, call, kv};
 
-use crate::places::{Patience, RegionAt, passes, routed};
+use crate::region_cache::{Backoff, RegionLocation, is_transient, routed};
 use crate::{Client, ClientError};
 
 /// Lock TTL in milliseconds.
-const TTL: u64 = 5_000;
+const LOCK_TTL_MS: u64 = 5_000;
 /// Maximum keys and bytes per request.
-const STEP: usize = 512;
-const STEP_BYTES: usize = 1 << 20;
+const BATCH_SIZE: usize = 512;
+const BATCH_BYTES: usize = 1 << 20;
 
 /// A transaction. It reads the snapshot at its start timestamp, and its writes become visible atomically.
 #[derive(Debug)]
@@ -22,7 +22,7 @@ pub struct Txn {
     writes: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
 }
 
-fn against(e: kv::KeyError) -> ClientError {
+fn from_key_error(e: kv::KeyError) -> ClientError {
     if e.conflict.is_some() || !e.retryable.is_empty() {
         return ClientError::Conflict;
     }
@@ -74,16 +74,16 @@ impl Client {
                 start_key: from.clone(),
                 ..kv::ScanLockRequest::default()
             };
-            for lock in self.at(Space::Txn, &from, make).await?.0.locks {
+            for lock in self.call_leader(Space::Txn, &from, make).await?.0.locks {
                 self.resolve(&lock, Ts::ZERO).await?;
             }
-            let (alive, place) = self.at(Space::Txn, &from, make).await?;
+            let (alive, place) = self.call_leader(Space::Txn, &from, make).await?;
             limit = alive
                 .locks
                 .iter()
                 .map(|l| Ts(l.lock_version).prev())
                 .fold(limit, Ts::min);
-            next = Space::Txn.shown(&place.region.end_key);
+            next = Space::Txn.user_key(&place.region.end_key);
         }
         Ok(limit)
     }
@@ -99,7 +99,7 @@ impl Client {
         expected: Option<&[u8]>,
         value: Option<&[u8]>,
     ) -> Result<Result<Ts, Option<Vec<u8>>>, ClientError> {
-        let mut patience = Patience::new();
+        let mut backoff = Backoff::new();
         loop {
             let mut txn = self.begin().await?;
             let found = txn.get(key).await?;
@@ -108,7 +108,7 @@ impl Client {
             }
             txn.set(key, value);
             match txn.commit().await {
-                Err(ClientError::Conflict) => patience.again("write conflict on the key").await?,
+                Err(ClientError::Conflict) => backoff.retry("write conflict on the key").await?,
                 done => return done.map(Ok),
             }
         }
@@ -130,17 +130,17 @@ impl Client {
                 verify_is_primary: true,
             }
         };
-        let (mut r, _) = self.at(Space::Txn, &lock.primary_lock, make(false)).await?;
+        let (mut r, _) = self.call_leader(Space::Txn, &lock.primary_lock, make(false)).await?;
         let over = |l: &kv::LockInfo| (l.lock_version >> 18).saturating_add(l.lock_ttl) < now.physical_ms();
         if r.lock_ttl > 0 && r.lock_info.as_ref().is_some_and(|l| l.use_async_commit && over(l)) {
             let primary = r.lock_info.clone().unwrap_or_default();
-            match self.of_secondaries(&primary).await? {
+            match self.check_secondaries(&primary).await? {
                 Some(commit) => return self.settle(lock, commit).await,
-                None => r = self.at(Space::Txn, &lock.primary_lock, make(true)).await?.0,
+                None => r = self.call_leader(Space::Txn, &lock.primary_lock, make(true)).await?.0,
             }
         }
         if let Some(e) = r.error {
-            return Err(against(e));
+            return Err(from_key_error(e));
         }
         if r.lock_ttl > 0 {
             return Ok(());
@@ -150,7 +150,7 @@ impl Client {
 
     /// Decides an async commit from its secondaries. Returns the commit timestamp (0 if rolled back), or `None` if the
     /// primary must decide.
-    async fn of_secondaries(&self, primary: &kv::LockInfo) -> Result<Option<u64>, ClientError> {
+    async fn check_secondaries(&self, primary: &kv::LockInfo) -> Result<Option<u64>, ClientError> {
         let mut commit = primary.min_commit_ts;
         for key in &primary.secondaries {
             let make = |context| kv::CheckSecondaryLocksRequest {
@@ -158,7 +158,7 @@ impl Client {
                 keys: vec![key.clone()],
                 start_version: primary.lock_version,
             };
-            let (r, _) = self.at(Space::Txn, key, make).await?;
+            let (r, _) = self.call_leader(Space::Txn, key, make).await?;
             match r.locks.first() {
                 Some(l) if l.use_async_commit => commit = commit.max(l.min_commit_ts),
                 Some(_) => return Ok(None),
@@ -176,7 +176,7 @@ impl Client {
                 for_update_ts: lock.lock_for_update_ts.max(lock.lock_version),
                 keys: vec![lock.key.clone()],
             };
-            self.at(Space::Txn, &lock.key, make).await?;
+            self.call_leader(Space::Txn, &lock.key, make).await?;
             return Ok(());
         }
         let make = |context| kv::ResolveLockRequest {
@@ -186,8 +186,8 @@ impl Client {
             txn_infos: Vec::new(),
             keys: vec![lock.key.clone()],
         };
-        match self.at(Space::Txn, &lock.key, make).await?.0.error {
-            Some(e) => Err(against(e)),
+        match self.call_leader(Space::Txn, &lock.key, make).await?.0.error {
+            Some(e) => Err(from_key_error(e)),
             None => Ok(()),
         }
     }
@@ -205,12 +205,12 @@ impl Client {
     /// # Errors
     /// Fails if the request is rejected or times out.
     pub async fn put(&self, key: &[u8], value: Option<&[u8]>) -> Result<Ts, ClientError> {
-        let mut patience = Patience::new();
+        let mut backoff = Backoff::new();
         loop {
             let mut txn = self.begin().await?;
             txn.set(key, value);
             match txn.commit().await {
-                Err(ClientError::Conflict) => patience.again("write conflict on the key").await?,
+                Err(ClientError::Conflict) => backoff.retry("write conflict on the key").await?,
                 done => return done,
             }
         }
@@ -231,7 +231,7 @@ impl Txn {
         if let Some(own) = self.writes.get(key) {
             return Ok(own.clone());
         }
-        let mut patience = Patience::new();
+        let mut backoff = Backoff::new();
         loop {
             let make = |context| kv::GetRequest {
                 context,
@@ -243,9 +243,9 @@ impl Txn {
                 None => return Ok((!r.not_found).then_some(r.value)),
                 Some(kv::KeyError { locked: Some(l), .. }) => {
                     self.client.resolve(&l, self.start).await?;
-                    patience.again("the key is locked by another transaction").await?;
+                    backoff.retry("the key is locked by another transaction").await?;
                 }
-                Some(e) => return Err(against(e)),
+                Some(e) => return Err(from_key_error(e)),
             }
         }
     }
@@ -256,7 +256,7 @@ impl Txn {
     /// Fails if the request is rejected or times out.
     pub async fn scan(&self, start: &[u8], end: &[u8], limit: usize) -> Result<Vec<(Vec<u8>, Vec<u8>)>, ClientError> {
         let (mut from, mut out) = (start.to_vec(), Vec::new());
-        let mut patience = Patience::new();
+        let mut backoff = Backoff::new();
         let mut page = qd_kv_wire::PageSize::default();
         while out.len() < limit {
             let step = page.limit(limit - out.len());
@@ -274,7 +274,7 @@ impl Txn {
             };
             page.observe(r.pairs.iter().map(|pair| pair.value.len()));
             if let Some(e) = r.error {
-                return Err(against(e));
+                return Err(from_key_error(e));
             }
             let full = r.pairs.len() == step;
             let mut locked = None;
@@ -285,12 +285,12 @@ impl Txn {
                         locked = Some((p.key, l));
                         break;
                     }
-                    Some(e) => return Err(against(e)),
+                    Some(e) => return Err(from_key_error(e)),
                 }
             }
             if let Some((key, lock)) = locked {
                 self.client.resolve(&lock, self.start).await?;
-                patience.again("a key is locked by another transaction").await?;
+                backoff.retry("a key is locked by another transaction").await?;
                 from = if key.is_empty() { lock.key } else { key };
                 continue;
             }
@@ -301,7 +301,10 @@ impl Txn {
             }
             // The region's end is an encoded key, or empty.
             let next = place.region.end_key;
-            let Some(next) = Space::Txn.shown(&next).filter(|n| end.is_empty() || n.as_slice() < end) else {
+            let Some(next) = Space::Txn
+                .user_key(&next)
+                .filter(|n| end.is_empty() || n.as_slice() < end)
+            else {
                 break;
             };
             from = next;
@@ -345,14 +348,14 @@ impl Txn {
     }
 
     /// Returns the first key's region, and how many of the keys fit one request to it.
-    async fn batch(&self, keys: &[Vec<u8>]) -> Result<(RegionAt, usize), ClientError> {
-        let place = self.client.place(Space::Txn, &routed(Space::Txn, &keys[0])).await?;
+    async fn batch(&self, keys: &[Vec<u8>]) -> Result<(RegionLocation, usize), ClientError> {
+        let place = self.client.locate(Space::Txn, &routed(Space::Txn, &keys[0])).await?;
         let mut bytes = 0;
         let fits = |k: &&Vec<u8>| {
             bytes += k.len() + self.writes.get(*k).and_then(Option::as_ref).map_or(0, Vec::len);
-            place.has(&routed(Space::Txn, k)) && bytes <= STEP_BYTES
+            place.has(&routed(Space::Txn, k)) && bytes <= BATCH_BYTES
         };
-        let count = keys.iter().take(STEP).take_while(fits).count().max(1);
+        let count = keys.iter().take(BATCH_SIZE).take_while(fits).count().max(1);
         Ok((place, count))
     }
 
@@ -362,7 +365,7 @@ impl Txn {
         keys: &[Vec<u8>],
         first: bool,
     ) -> Result<(usize, Option<Ts>), ClientError> {
-        let mut patience = Patience::new();
+        let mut backoff = Backoff::new();
         loop {
             let (place, count) = self.batch(keys).await?;
             let all = first && count == self.writes.len();
@@ -380,7 +383,7 @@ impl Txn {
                 mutations: mutations.collect(),
                 primary_lock: primary.to_vec(),
                 start_version: self.start.0,
-                lock_ttl: TTL,
+                lock_ttl: LOCK_TTL_MS,
                 txn_size: self.writes.len() as u64,
                 try_one_pc: all,
                 ..kv::PrewriteRequest::default()
@@ -399,22 +402,22 @@ impl Txn {
                         for e in r.errors {
                             match e.locked {
                                 Some(l) => self.client.resolve(&l, self.start).await?,
-                                None => return Err(against(e)),
+                                None => return Err(from_key_error(e)),
                             }
                         }
                         "a key is locked by another transaction".to_owned()
                     }
                 },
                 // A prewrite is idempotent, so it can be repeated.
-                Err(s) if passes(&s) => {
+                Err(s) if is_transient(&s) => {
                     self.client.forget(Space::Txn, &place, None);
                     s.message().to_owned()
                 }
                 Err(s) => return Err(s.into()),
             };
             // A one-phase attempt that got no response may have committed.
-            patience
-                .again(why)
+            backoff
+                .retry(why)
                 .await
                 .map_err(|e| if all { ClientError::Unknown(e.to_string()) } else { e })?;
         }
@@ -429,7 +432,7 @@ impl Txn {
                 keys: keys.to_vec(),
                 commit_version: commit.0,
             };
-            let done = self.client.at(Space::Txn, primary, make).await;
+            let done = self.client.call_leader(Space::Txn, primary, make).await;
             match done.map_err(|e| ClientError::Unknown(e.to_string()))?.0 {
                 kv::CommitResponse {
                     error: None,
@@ -443,7 +446,7 @@ impl Txn {
                     });
                 }
                 kv::CommitResponse { error: Some(e), .. } if e.commit_ts_expired.is_some() => {}
-                kv::CommitResponse { error: Some(e), .. } => return Err(against(e)),
+                kv::CommitResponse { error: Some(e), .. } => return Err(from_key_error(e)),
             }
         }
     }
@@ -456,8 +459,8 @@ impl Txn {
             keys: keys[..count].to_vec(),
             commit_version: commit.0,
         };
-        match self.client.at(Space::Txn, &keys[0], make).await?.0.error {
-            Some(e) => Err(against(e)),
+        match self.client.call_leader(Space::Txn, &keys[0], make).await?.0.error {
+            Some(e) => Err(from_key_error(e)),
             None => Ok(count),
         }
     }

@@ -3,25 +3,25 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use qd_core::{Context, Engine, Health, Schema, supervise::Request};
-use qd_kv_view::{Answer, AskError, Command, Keyspace, NodeId, Picture, Reply, Writes};
+use qd_kv_view::{Answer, ClusterStatus, Command, CommandError, Keyspace, NodeId, Reply, Writes};
 use tokio::sync::{Notify, mpsc};
 
 use crate::{
     Tls,
-    act::act,
+    actions::act,
     dial::{Address, Dialer, SetupError},
     keys::{self, Write},
-    picture::{Known, Seen, is_same},
-    probe::{self, Told},
-    reach::{Reach, Way},
+    pool::{MemberPool, MemberRoute},
+    probe::{self, ProbeEvent},
     rpc::{Client, Login},
+    status::{ClusterState, EndpointState, is_same},
     watch,
 };
 
 /// Capacity of the queue of probe results.
-const TOLD: usize = 256;
+const EVENT_QUEUE_LEN: usize = 256;
 /// Maximum number of members to poll. Real etcd clusters are smaller.
-const MOST_MEMBERS: usize = 64;
+const MAX_MEMBERS: usize = 64;
 
 /// Credentials for a cluster that requires authentication.
 #[derive(Clone, PartialEq, Eq)]
@@ -59,16 +59,16 @@ struct Probes {
     dialer: Dialer,
     login: Arc<Login>,
     clients: Vec<Client>,
-    out: mpsc::Sender<Told>,
+    out: mpsc::Sender<ProbeEvent>,
 }
 
 impl Probes {
     /// Starts polling an endpoint.
-    fn add(&mut self, known: &mut Known, text: &str, cx: &Context<EtcdEngine>) -> Result<(), SetupError> {
+    fn add(&mut self, known: &mut ClusterState, text: &str, cx: &Context<EtcdEngine>) -> Result<(), SetupError> {
         let address = Address::parse(text)?;
         let client = Client::new(self.dialer.channel(&address)?, Arc::clone(&self.login));
         let probe = known.seen.len();
-        known.seen.push(Seen::new(text.to_owned()));
+        known.seen.push(EndpointState::new(text.to_owned()));
         self.clients.push(client.clone());
         cx.spawn(probe::member(
             probe,
@@ -82,7 +82,7 @@ impl Probes {
     }
 
     /// Starts polling members that have no endpoint yet, once every endpoint has responded or failed.
-    fn discover(&mut self, known: &mut Known, cx: &Context<EtcdEngine>) {
+    fn discover(&mut self, known: &mut ClusterState, cx: &Context<EtcdEngine>) {
         if known.seen.iter().any(|s| s.last.is_none()) {
             return;
         }
@@ -98,7 +98,7 @@ impl Probes {
             .filter_map(|m| m.client_urls.first().cloned())
             .collect();
         for url in missing {
-            if known.seen.len() < MOST_MEMBERS {
+            if known.seen.len() < MAX_MEMBERS {
                 // A member that advertises an invalid address is shown as unreachable.
                 let _ = self.add(known, &url, cx);
             }
@@ -106,9 +106,9 @@ impl Probes {
     }
 
     /// Returns a client for each member, leader first.
-    fn ways(&self, known: &Known, picture: &Picture) -> Vec<Way> {
+    fn routes(&self, known: &ClusterState, cluster_status: &ClusterStatus) -> Vec<MemberRoute> {
         let leader = known.leader().0;
-        let mut all: Vec<(u8, Way)> = Vec::new();
+        let mut all: Vec<(u8, MemberRoute)> = Vec::new();
         for (seen, client) in known.seen.iter().zip(&self.clients) {
             let node = seen.member.unwrap_or(0);
             let rank = match &seen.last {
@@ -117,30 +117,34 @@ impl Probes {
                 None => 2,
                 Some(Err(_)) => 3,
             };
-            let way = Way {
+            let route = MemberRoute {
                 node,
-                name: picture.node_name(node),
+                name: cluster_status.node_name(node),
                 client: client.clone(),
             };
-            all.push((rank, way));
+            all.push((rank, route));
         }
         all.sort_by_key(|(rank, _)| *rank);
-        let mut ways: Vec<Way> = Vec::new();
-        for (_, way) in all {
+        let mut routes: Vec<MemberRoute> = Vec::new();
+        for (_, route) in all {
             // Two endpoints may lead to one member.
-            if way.node == 0 || ways.iter().all(|w| w.node != way.node) {
-                ways.push(way);
+            if route.node == 0 || routes.iter().all(|w| w.node != route.node) {
+                routes.push(route);
             }
         }
-        ways
+        routes
     }
 }
 
-fn health(picture: &Picture) -> Health {
-    let up = picture.nodes.iter().filter(|n| n.state.votes()).count();
-    let all = picture.nodes.len();
-    if let Some(alarm) = picture.alarms.first() {
-        return Health::degraded(format!("{}: alarm {}", picture.node_name(alarm.node), alarm.name));
+fn health(cluster_status: &ClusterStatus) -> Health {
+    let up = cluster_status.nodes.iter().filter(|n| n.state.votes()).count();
+    let all = cluster_status.nodes.len();
+    if let Some(alarm) = cluster_status.alarms.first() {
+        return Health::degraded(format!(
+            "{}: alarm {}",
+            cluster_status.node_name(alarm.node),
+            alarm.name
+        ));
     }
     match up {
         0 => Health::failing("no member is reachable".to_owned()),
@@ -150,9 +154,14 @@ fn health(picture: &Picture) -> Health {
 }
 
 /// Handles one command. Runs in its own task.
-async fn answer(reach: Arc<Reach>, picture: Arc<Picture>, command: Command, means: Means) -> Reply {
-    if let Some(why) = command.verb().and_then(|v| picture.refuses(v)) {
-        return Err(AskError::Refused(why));
+async fn answer(
+    pool: Arc<MemberPool>,
+    cluster_status: Arc<ClusterStatus>,
+    command: Command,
+    task: TaskContext,
+) -> Reply {
+    if let Some(why) = command.verb().and_then(|v| cluster_status.refuses(v)) {
+        return Err(CommandError::Refused(why));
     }
     let raw = match &command {
         Command::List(l) => l.space == Keyspace::Raw,
@@ -164,42 +173,42 @@ async fn answer(reach: Arc<Reach>, picture: Arc<Picture>, command: Command, mean
         _ => false,
     };
     if raw {
-        return Err(AskError::Refused("etcd has no raw keys".to_owned()));
+        return Err(CommandError::Refused("etcd has no raw keys".to_owned()));
     }
     match command {
-        Command::List(list) => keys::list(&reach, list).await,
-        Command::Get { key, at, .. } => keys::get(&reach, &key, at).await,
-        Command::History { key, limit, .. } => keys::history(&reach, key, limit).await,
-        Command::Put { key, value, expect, .. } => keys::write(&reach, key, Write::Put(value), expect).await,
-        Command::Delete { key, expect, .. } => keys::write(&reach, key, Write::Delete, expect).await,
-        Command::Watch { prefix, .. } => watch::start(reach, prefix, means.clock).await,
+        Command::List(list) => keys::list(&pool, list).await,
+        Command::Get { key, at, .. } => keys::get(&pool, &key, at).await,
+        Command::History { key, limit, .. } => keys::history(&pool, key, limit).await,
+        Command::Put { key, value, expect, .. } => keys::write(&pool, key, Write::Put(value), expect).await,
+        Command::Delete { key, expect, .. } => keys::write(&pool, key, Write::Delete, expect).await,
+        Command::Watch { prefix, .. } => watch::start(pool, prefix, task.clock).await,
         Command::Act(action) => {
-            if let Some(why) = picture.refusal(&action) {
-                return Err(AskError::Refused(why));
+            if let Some(why) = cluster_status.refusal(&action) {
+                return Err(CommandError::Refused(why));
             }
-            let names: BTreeMap<NodeId, String> = picture.nodes.iter().map(|n| (n.id, n.name.clone())).collect();
+            let names: BTreeMap<NodeId, String> = cluster_status.nodes.iter().map(|n| (n.id, n.name.clone())).collect();
             let node = action.node();
-            let reply = act(&reach, action, picture.newest.unwrap_or(0), &names).await;
+            let reply = act(&pool, action, cluster_status.newest.unwrap_or(0), &names).await;
             if let Ok(Answer::Done(text)) = &reply {
-                reach.note(means.clock.now().wall, node, text);
-                means.wake.notify_one();
+                pool.note(task.clock.now().wall, node, text);
+                task.wake.notify_one();
             }
             reply
         }
         Command::AllowWrites(writes) => {
-            *reach.writes.lock() = writes;
-            reach.changed.notify_one();
+            *pool.writes.lock() = writes;
+            pool.changed.notify_one();
             Ok(Answer::Done(match writes {
                 Writes::On => "writes are enabled in this pane".to_owned(),
                 Writes::Off => "this pane is read-only".to_owned(),
             }))
         }
-        Command::Log { .. } => Err(AskError::Refused("etcd does not expose its Raft log".to_owned())),
+        Command::Log { .. } => Err(CommandError::Refused("etcd does not expose its Raft log".to_owned())),
     }
 }
 
 /// The parts of the engine that a command's task uses.
-struct Means {
+struct TaskContext {
     clock: Arc<dyn qd_core::Clock>,
     wake: Arc<Notify>,
 }
@@ -208,7 +217,7 @@ impl Engine for EtcdEngine {
     type Config = Config;
     type Command = Command;
     type Reply = Reply;
-    type Snapshot = Picture;
+    type Snapshot = ClusterStatus;
     type Error = SetupError;
     const KIND: &'static str = "kv";
 
@@ -227,35 +236,36 @@ impl Engine for EtcdEngine {
         // Certificates are read from disk.
         let dialer = tokio::task::spawn_blocking(move || Dialer::new(&tls)).await;
         let dialer = dialer.map_err(|e| SetupError::Endpoint(e.to_string()))??;
-        let (out, mut told) = mpsc::channel(TOLD);
+        let (out, mut results) = mpsc::channel(EVENT_QUEUE_LEN);
         let mut probes = Probes {
             dialer,
             login: Arc::new(Login::new(config.user)),
             clients: Vec::new(),
             out: out.clone(),
         };
-        let mut known = Known::default();
+        let mut known = ClusterState::default();
         for endpoint in &config.endpoints {
             probes.add(&mut known, endpoint, &cx)?;
         }
-        let reach = Arc::new(Reach::default());
-        *reach.writes.lock() = config.writes;
-        reach.ways.store(Arc::new(probes.ways(&known, &Picture::default())));
+        let pool = Arc::new(MemberPool::default());
+        *pool.writes.lock() = config.writes;
+        pool.routes
+            .store(Arc::new(probes.routes(&known, &ClusterStatus::default())));
         let wake = Arc::new(Notify::new());
-        cx.spawn(probe::cluster(Arc::clone(&reach), out, Arc::clone(&wake)));
-        let mut last = Arc::new(Picture::default());
+        cx.spawn(probe::cluster(Arc::clone(&pool), out, Arc::clone(&wake)));
+        let mut last = Arc::new(ClusterStatus::default());
         loop {
             tokio::select! {
                 request = cx.next() => {
                     let Some(Request { command, reply }) = request else { return Ok(()) };
-                    let means = Means { clock: cx.clock(), wake: Arc::clone(&wake) };
-                    let work = answer(Arc::clone(&reach), Arc::clone(&last), command, means);
+                    let task = TaskContext { clock: cx.clock(), wake: Arc::clone(&wake) };
+                    let work = answer(Arc::clone(&pool), Arc::clone(&last), command, task);
                     cx.spawn(async move { reply.send(work.await) });
                 }
-                Some(first) = told.recv() => {
+                Some(first) = results.recv() => {
                     known.take(first);
                     // Publish one status for all results that have arrived.
-                    while let Ok(more) = told.try_recv() {
+                    while let Ok(more) = results.try_recv() {
                         known.take(more);
                     }
                     probes.discover(&mut known, &cx);
@@ -264,18 +274,18 @@ impl Engine for EtcdEngine {
                         continue;
                     }
                 }
-                () = reach.changed.notified() => {}
+                () = pool.changed.notified() => {}
             }
-            let mut next = known.picture(&name, cx.now().wall);
-            next.writes = *reach.writes.lock();
-            next.jobs = reach.jobs.lock().iter().map(|j| j.lock().clone()).collect();
-            for event in reach.done.lock().drain(..) {
+            let mut next = known.cluster_status(&name, cx.now().wall);
+            next.writes = *pool.writes.lock();
+            next.jobs = pool.jobs.lock().iter().map(|j| j.lock().clone()).collect();
+            for event in pool.done.lock().drain(..) {
                 next.timeline.push(event);
             }
             for event in next.follow(&last) {
                 cx.records().offer(event.record(cx.source(), cx.now()));
             }
-            reach.ways.store(Arc::new(probes.ways(&known, &next)));
+            pool.routes.store(Arc::new(probes.routes(&known, &next)));
             if !is_same(&next, &last) {
                 cx.set_health(
                     probes

@@ -3,24 +3,24 @@
 use std::time::Duration;
 
 use qd_core::Timestamp;
-use qd_kv_view::{Answer, AskError, Entry, Expect, List, Listing, Page, Reply, Row, Version, VersionKind};
+use qd_kv_view::{Answer, CommandError, Entry, Expect, List, Listing, Page, Reply, Row, Version, VersionKind};
 
 use crate::{
+    pool::{MemberPool, read_error, write_error},
     proto::{
-        Compare, DeleteRequest, Done, KeyValue, Op, PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest,
-        TxnResponse, With, signed, unsigned,
+        Compare, CompareTarget, DeleteRequest, KeyValue, Op, OpResponse, PutRequest, RangeRequest, RangeResponse,
+        RequestOp, TxnRequest, TxnResponse, signed, unsigned,
     },
-    reach::{Reach, refused, unsure},
-    rpc::{Fault, SHORT, next},
+    rpc::{RPC_TIMEOUT, RpcError, next},
     watch,
 };
 
 pub(crate) const RANGE: &str = "/etcdserverpb.KV/Range";
 pub(crate) const TXN: &str = "/etcdserverpb.KV/Txn";
 /// Maximum bytes of a value in a listing.
-const SHOWN: usize = 4096;
+const MAX_LISTED_VALUE: usize = 4096;
 /// Values per request. etcd allows 128 operations in a transaction.
-const AT_ONCE: usize = 32;
+const VALUES_PER_TXN: usize = 32;
 
 pub(crate) fn entry(kv: KeyValue) -> Entry {
     Entry {
@@ -43,7 +43,7 @@ pub(crate) fn range_end(to: Vec<u8>) -> Vec<u8> {
 }
 
 /// Lists a page of keys at one revision. Reads the keys first, then the values of the visible ones.
-pub(crate) async fn list(reach: &Reach, list: List) -> Reply {
+pub(crate) async fn list(pool: &MemberPool, list: List) -> Reply {
     let mut revision = signed(list.at.unwrap_or(0));
     let mut listing = Listing::new(list);
     while let Some(scan) = listing.scan() {
@@ -56,7 +56,7 @@ pub(crate) async fn list(reach: &Reach, list: List) -> Reply {
             keys_only: true,
             ..RangeRequest::default()
         };
-        let found: RangeResponse = reach.read(RANGE, ask, SHORT).await.map_err(|f| refused(&f))?;
+        let found: RangeResponse = pool.read(RANGE, ask, RPC_TIMEOUT).await.map_err(|f| read_error(&f))?;
         if revision == 0 {
             revision = found.header.unwrap_or_default().revision;
         }
@@ -67,12 +67,12 @@ pub(crate) async fn list(reach: &Reach, list: List) -> Reply {
         listing.take(names.collect());
     }
     let mut page = listing.finish(unsigned(revision));
-    values(reach, &mut page, revision).await?;
+    values(pool, &mut page, revision).await?;
     Ok(Answer::Page(page))
 }
 
 /// Reads the values of a page's keys. If a batch is too large, reads them one by one and skips oversized ones.
-async fn values(reach: &Reach, page: &mut Page, revision: i64) -> Result<(), AskError> {
+async fn values(pool: &MemberPool, page: &mut Page, revision: i64) -> Result<(), CommandError> {
     let mut keys: Vec<&mut Entry> = page
         .rows
         .iter_mut()
@@ -82,7 +82,7 @@ async fn values(reach: &Reach, page: &mut Page, revision: i64) -> Result<(), Ask
         })
         .collect();
     let mut at = 0;
-    let mut step = AT_ONCE;
+    let mut step = VALUES_PER_TXN;
     while at < keys.len() {
         let end = (at + step).min(keys.len());
         let part = &mut keys[at..end];
@@ -97,55 +97,55 @@ async fn values(reach: &Reach, page: &mut Page, revision: i64) -> Result<(), Ask
             success: part.iter().map(read).collect(),
             ..TxnRequest::default()
         };
-        match reach.read::<_, TxnResponse>(TXN, ask, SHORT).await {
+        match pool.read::<_, TxnResponse>(TXN, ask, RPC_TIMEOUT).await {
             Ok(found) => {
                 for (entry, step) in part.iter_mut().zip(found.responses) {
-                    if let Some(Done::Range(mut r)) = step.response
+                    if let Some(OpResponse::Range(mut r)) = step.response
                         && let Some(kv) = r.kvs.pop()
                     {
                         entry.size = Some(kv.value.len() as u64);
                         entry.value = kv.value;
-                        entry.value.truncate(SHOWN);
+                        entry.value.truncate(MAX_LISTED_VALUE);
                         entry.value.shrink_to_fit();
                     }
                 }
             }
-            Err(Fault::TooLarge) if step > 1 => {
+            Err(RpcError::TooLarge) if step > 1 => {
                 step = 1;
                 continue;
             }
-            Err(Fault::TooLarge) => {}
-            Err(f) => return Err(refused(&f)),
+            Err(RpcError::TooLarge) => {}
+            Err(f) => return Err(read_error(&f)),
         }
         at = end;
     }
     Ok(())
 }
 
-pub(crate) async fn read(reach: &Reach, key: &[u8], at: u64) -> Result<Option<Entry>, Fault> {
+pub(crate) async fn read(pool: &MemberPool, key: &[u8], at: u64) -> Result<Option<Entry>, RpcError> {
     let ask = RangeRequest {
         key: key.to_vec(),
         revision: signed(at),
         ..RangeRequest::default()
     };
-    let mut found: RangeResponse = reach.read(RANGE, ask, SHORT).await?;
+    let mut found: RangeResponse = pool.read(RANGE, ask, RPC_TIMEOUT).await?;
     Ok(found.kvs.pop().map(entry))
 }
 
 /// Returns the cluster's current revision.
-pub(crate) async fn newest(reach: &Reach) -> Result<u64, Fault> {
+pub(crate) async fn newest(pool: &MemberPool) -> Result<u64, RpcError> {
     let ask = RangeRequest {
         key: vec![0],
         ..RangeRequest::default()
     };
-    let found: RangeResponse = reach.read(RANGE, ask, SHORT).await?;
+    let found: RangeResponse = pool.read(RANGE, ask, RPC_TIMEOUT).await?;
     Ok(unsigned(found.header.unwrap_or_default().revision))
 }
 
 /// Reads a key with its whole value.
-pub(crate) async fn get(reach: &Reach, key: &[u8], at: Option<u64>) -> Reply {
-    let found = read(reach, key, at.unwrap_or(0)).await;
-    found.map(Answer::Entry).map_err(|f| refused(&f))
+pub(crate) async fn get(pool: &MemberPool, key: &[u8], at: Option<u64>) -> Reply {
+    let found = read(pool, key, at.unwrap_or(0)).await;
+    found.map(Answer::Entry).map_err(|f| read_error(&f))
 }
 
 pub(crate) enum Write {
@@ -154,24 +154,27 @@ pub(crate) enum Write {
 }
 
 /// Writes a key if it matches `expect`. Otherwise the same transaction returns the current entry.
-pub(crate) async fn write(reach: &Reach, key: Vec<u8>, write: Write, expect: Expect) -> Reply {
+pub(crate) async fn write(pool: &MemberPool, key: Vec<u8>, write: Write, expect: Expect) -> Reply {
     if key.is_empty() {
-        return Err(AskError::Refused("etcd does not allow an empty key".to_owned()));
+        return Err(CommandError::Refused("etcd does not allow an empty key".to_owned()));
     }
     let compare = |with| Compare {
         result: 0,
         target: match with {
-            With::Version(_) => 0,
-            With::Modified(_) => 2,
+            CompareTarget::Version(_) => 0,
+            CompareTarget::Modified(_) => 2,
         },
         key: key.clone(),
         with: Some(with),
     };
     let (compare, ignore_lease) = match expect {
         Expect::Anything => (Vec::new(), false),
-        Expect::Absent => (vec![compare(With::Version(0))], false),
+        Expect::Absent => (vec![compare(CompareTarget::Version(0))], false),
         // Editing a value keeps its lease.
-        Expect::Same(e) => (vec![compare(With::Modified(signed(e.modified)))], e.lease.is_some()),
+        Expect::Same(e) => (
+            vec![compare(CompareTarget::Modified(signed(e.modified)))],
+            e.lease.is_some(),
+        ),
     };
     let op = match write {
         Write::Put(value) => Op::Put(PutRequest {
@@ -191,42 +194,44 @@ pub(crate) async fn write(reach: &Reach, key: Vec<u8>, write: Write, expect: Exp
         success: step(op),
         failure: step(look),
     };
-    let mut answer: TxnResponse = reach.write(TXN, ask, SHORT).await.map_err(|f| unsure(&f))?;
+    let mut answer: TxnResponse = pool.write(TXN, ask, RPC_TIMEOUT).await.map_err(|f| write_error(&f))?;
     let done = answer.responses.pop().and_then(|r| r.response);
     match (answer.succeeded, done) {
-        (true, Some(Done::Delete(d))) if d.deleted == 0 => Err(AskError::Refused("key not found".to_owned())),
+        (true, Some(OpResponse::Delete(d))) if d.deleted == 0 => Err(CommandError::Refused("key not found".to_owned())),
         (true, _) => Ok(Answer::Written(unsigned(answer.header.unwrap_or_default().revision))),
-        (false, Some(Done::Range(mut r))) => Err(AskError::Changed(r.kvs.pop().map(|kv| Box::new(entry(kv))))),
-        (false, _) => Err(AskError::Changed(None)),
+        (false, Some(OpResponse::Range(mut r))) => {
+            Err(CommandError::Changed(r.kvs.pop().map(|kv| Box::new(entry(kv)))))
+        }
+        (false, _) => Err(CommandError::Changed(None)),
     }
 }
 
 /// Timeout for reading a key's history.
-const HISTORY: Duration = Duration::from_secs(5);
+const HISTORY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The history of a deleted key is considered complete after this long without an event.
-const QUIET: Duration = Duration::from_millis(400);
+const HISTORY_IDLE_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// Returns a key's versions since the last compaction, newest first. etcd has no such call, so this replays a watch.
-pub(crate) async fn history(reach: &Reach, key: Vec<u8>, limit: usize) -> Reply {
-    let last = read(reach, &key, 0)
+pub(crate) async fn history(pool: &MemberPool, key: Vec<u8>, limit: usize) -> Reply {
+    let last = read(pool, &key, 0)
         .await
-        .map_err(|f| refused(&f))?
+        .map_err(|f| read_error(&f))?
         .map_or(0, |e| e.modified);
-    let until = tokio::time::Instant::now() + HISTORY;
+    let until = tokio::time::Instant::now() + HISTORY_TIMEOUT;
     let mut all: std::collections::VecDeque<Version> = std::collections::VecDeque::new();
     let mut from = 1;
     'watch: loop {
-        let mut stream = watch::open(reach, key.clone(), Vec::new(), from)
+        let mut stream = watch::open(pool, key.clone(), Vec::new(), from)
             .await
-            .map_err(|f| refused(&f))?;
+            .map_err(|f| read_error(&f))?;
         loop {
             let wait = match last {
-                0 => until.min(tokio::time::Instant::now() + QUIET),
+                0 => until.min(tokio::time::Instant::now() + HISTORY_IDLE_TIMEOUT),
                 _ => until,
             };
             let response = match tokio::time::timeout_at(wait, next(&mut stream)).await {
                 Err(_) => break 'watch,
-                Ok(got) => match got.map_err(|f| refused(&f))? {
+                Ok(got) => match got.map_err(|f| read_error(&f))? {
                     Some(r) => r,
                     None => break 'watch,
                 },
@@ -236,7 +241,7 @@ pub(crate) async fn history(reach: &Reach, key: Vec<u8>, limit: usize) -> Reply 
                 continue 'watch;
             }
             if response.canceled {
-                return Err(AskError::Refused(response.cancel_reason));
+                return Err(CommandError::Refused(response.cancel_reason));
             }
             for event in response.events {
                 let kv = event.kv.unwrap_or_default();

@@ -5,15 +5,15 @@
 //! member. The messages are written by hand ([`proto`]) with the field numbers of etcd's `rpc.proto` and `kv.proto`
 //! (API 3.4). Fields that newer servers add are ignored.
 
-mod act;
+mod actions;
 mod engine;
 mod keys;
-mod picture;
+mod pool;
 mod probe;
 mod proto;
-mod reach;
 mod rpc;
 mod session;
+mod status;
 mod watch;
 
 use qd_kv_wire::{dial, metrics};

@@ -11,36 +11,36 @@ use tokio::{sync::mpsc, time::Instant};
 
 use crate::{
     dial::{Address, Dialer},
-    metrics::{self, Measures},
+    metrics::{self, ProcessMetrics},
+    pool::MemberPool,
     proto::{
-        AlarmRequest, Alarms, Leases, Members, Nothing, RangeRequest, RangeResponse, Status, TimeToLiveRequest,
+        AlarmRequest, Alarms, EmptyRequest, Leases, Members, RangeRequest, RangeResponse, Status, TimeToLiveRequest,
         TimeToLiveResponse,
     },
-    reach::Reach,
-    rpc::{Client, Fault, SHORT},
+    rpc::{Client, RPC_TIMEOUT, RpcError},
 };
 
-const PACE: Duration = Duration::from_millis(400);
+const POLL_INTERVAL: Duration = Duration::from_millis(400);
 /// A member that does not respond within this time counts as unreachable.
-const PATIENCE: Duration = Duration::from_millis(800);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(800);
 /// Poll interval for members, alarms and leases.
-const SLOW: Duration = Duration::from_secs(2);
+const CLUSTER_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Metrics are read once in this many polls.
-const MEASURE: u64 = 12;
+const POLLS_PER_SCRAPE: u64 = 12;
 /// The number of leases whose details are requested at a time.
 const LEASE_REQUESTS: usize = 16;
 
 /// A probe result.
-pub(crate) enum Told {
+pub(crate) enum ProbeEvent {
     Status {
         /// The index of the endpoint.
         probe: usize,
-        said: Result<Box<Status>, Fault>,
+        result: Result<Box<Status>, RpcError>,
         took: Duration,
         at: Timestamp,
     },
     /// Metrics of the endpoint with this index.
-    Measures(usize, Measures),
+    Measures(usize, ProcessMetrics),
     Members(Members),
     Alarms(Alarms),
     Leases(Vec<Lease>),
@@ -55,59 +55,63 @@ pub(crate) async fn member(
     dialer: Dialer,
     address: Address,
     clock: Arc<dyn Clock>,
-    out: mpsc::Sender<Told>,
+    out: mpsc::Sender<ProbeEvent>,
 ) {
     let mut last = None;
     for round in 0u64.. {
         let begun = Instant::now();
-        let said = client
-            .call("/etcdserverpb.Maintenance/Status", Nothing {}, PATIENCE)
+        let result = client
+            .call("/etcdserverpb.Maintenance/Status", EmptyRequest {}, PROBE_TIMEOUT)
             .await;
-        let up = said.is_ok();
-        let told = Told::Status {
+        let up = result.is_ok();
+        let event = ProbeEvent::Status {
             probe,
-            said: said.map(Box::new),
+            result: result.map(Box::new),
             took: begun.elapsed(),
             at: clock.now().wall,
         };
-        if out.send(told).await.is_err() {
+        if out.send(event).await.is_err() {
             return;
         }
         // Take the second sample early, because rates need two.
-        if up && (round % MEASURE == 0 || round == 2) {
+        if up && (round % POLLS_PER_SCRAPE == 0 || round == 2) {
             let now = metrics::read(&dialer, &address).await;
             if let (Some(now), Some(before)) = (&now, &last)
-                && out.send(Told::Measures(probe, now.since(before))).await.is_err()
+                && out.send(ProbeEvent::Measures(probe, now.since(before))).await.is_err()
             {
                 return;
             }
             last = now.or(last);
         }
-        tokio::time::sleep(PACE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Polls cluster-wide data until the receiver is dropped. `wake` triggers an immediate poll.
-pub(crate) async fn cluster(reach: Arc<Reach>, out: mpsc::Sender<Told>, wake: Arc<tokio::sync::Notify>) {
+pub(crate) async fn cluster(pool: Arc<MemberPool>, out: mpsc::Sender<ProbeEvent>, wake: Arc<tokio::sync::Notify>) {
     // Counting scans the whole index, so a large one is counted less often.
     let (mut count_at, mut leases_at) = (Instant::now(), Instant::now());
     loop {
         let mut all = Vec::new();
-        if let Ok(m) = reach
-            .read("/etcdserverpb.Cluster/MemberList", Nothing {}, PATIENCE)
+        if let Ok(m) = pool
+            .read("/etcdserverpb.Cluster/MemberList", EmptyRequest {}, PROBE_TIMEOUT)
             .await
         {
-            all.push(Told::Members(m));
+            all.push(ProbeEvent::Members(m));
         }
-        let alarms = reach
-            .read("/etcdserverpb.Maintenance/Alarm", AlarmRequest::default(), PATIENCE)
+        let alarms = pool
+            .read(
+                "/etcdserverpb.Maintenance/Alarm",
+                AlarmRequest::default(),
+                PROBE_TIMEOUT,
+            )
             .await;
         if let Ok(a) = alarms {
-            all.push(Told::Alarms(a));
+            all.push(ProbeEvent::Alarms(a));
         }
         if Instant::now() >= leases_at {
             let begun = Instant::now();
-            all.extend(leases(&reach).await.map(Told::Leases));
+            all.extend(leases(&pool).await.map(ProbeEvent::Leases));
             leases_at = Instant::now() + begun.elapsed() * 20;
         }
         if Instant::now() >= count_at {
@@ -118,39 +122,39 @@ pub(crate) async fn cluster(reach: Arc<Reach>, out: mpsc::Sender<Told>, wake: Ar
                 count_only: true,
                 ..RangeRequest::default()
             };
-            if let Ok(r) = reach
-                .read::<_, RangeResponse>("/etcdserverpb.KV/Range", ask, SHORT)
+            if let Ok(r) = pool
+                .read::<_, RangeResponse>("/etcdserverpb.KV/Range", ask, RPC_TIMEOUT)
                 .await
             {
-                all.push(Told::Count(u64::try_from(r.count).unwrap_or(0)));
+                all.push(ProbeEvent::Count(u64::try_from(r.count).unwrap_or(0)));
             }
             count_at = Instant::now() + (begun.elapsed() * 200).min(Duration::from_secs(60));
         }
-        for told in all {
-            if out.send(told).await.is_err() {
+        for event in all {
+            if out.send(event).await.is_err() {
                 return;
             }
         }
         tokio::select! {
-            () = tokio::time::sleep(SLOW) => {}
+            () = tokio::time::sleep(CLUSTER_POLL_INTERVAL) => {}
             () = wake.notified() => (count_at, leases_at) = (Instant::now(), Instant::now()),
         }
     }
 }
 
-async fn leases(reach: &Reach) -> Option<Vec<Lease>> {
-    let found: Leases = reach
-        .read("/etcdserverpb.Lease/LeaseLeases", Nothing {}, PATIENCE)
+async fn leases(pool: &MemberPool) -> Option<Vec<Lease>> {
+    let found: Leases = pool
+        .read("/etcdserverpb.Lease/LeaseLeases", EmptyRequest {}, PROBE_TIMEOUT)
         .await
         .ok()?;
     let mut all = Vec::new();
     let mut ids: Vec<i64> = found.leases.iter().map(|lease| lease.id).collect();
     ids.sort_unstable();
     let details = |id| {
-        reach.read(
+        pool.read(
             "/etcdserverpb.Lease/LeaseTimeToLive",
             TimeToLiveRequest { id, keys: true },
-            SHORT,
+            RPC_TIMEOUT,
         )
     };
     let mut answers = stream::iter(ids).map(details).buffered(LEASE_REQUESTS);

@@ -31,7 +31,7 @@ messages! {
         header: Option<Header> = (message, optional, tag = "1"),
     }
     /// A request without fields.
-    Nothing {}
+    EmptyRequest {}
 
     RangeRequest {
         key: Vec<u8> = (bytes = "vec", tag = "1"),
@@ -61,7 +61,7 @@ messages! {
         request: Option<Op> = (oneof = "Op", tags = "1, 2, 3"),
     }
     ResponseOp {
-        response: Option<Done> = (oneof = "Done", tags = "1, 2, 3"),
+        response: Option<OpResponse> = (oneof = "OpResponse", tags = "1, 2, 3"),
     }
     Compare {
         /// 0 equal, 1 greater, 2 less, 3 not equal.
@@ -69,7 +69,7 @@ messages! {
         /// 0 version, 1 create revision, 2 mod revision, 3 value.
         target: i32 = (int32, tag = "2"),
         key: Vec<u8> = (bytes = "vec", tag = "3"),
-        with: Option<With> = (oneof = "With", tags = "4, 6"),
+        with: Option<CompareTarget> = (oneof = "CompareTarget", tags = "4, 6"),
     }
     TxnRequest {
         compare: Vec<Compare> = (message, repeated, tag = "1"),
@@ -87,7 +87,7 @@ messages! {
     }
 
     WatchRequest {
-        request: Option<WatchAsk> = (oneof = "WatchAsk", tags = "1"),
+        request: Option<WatchOp> = (oneof = "WatchOp", tags = "1"),
     }
     WatchCreate {
         key: Vec<u8> = (bytes = "vec", tag = "1"),
@@ -210,7 +210,7 @@ pub(crate) enum Op {
 
 /// The result of one operation.
 #[derive(Clone, PartialEq, Oneof)]
-pub(crate) enum Done {
+pub(crate) enum OpResponse {
     #[prost(message, tag = "1")]
     Range(RangeResponse),
     #[prost(message, tag = "2")]
@@ -221,7 +221,7 @@ pub(crate) enum Done {
 
 /// The value that a key is compared with.
 #[derive(Clone, PartialEq, Oneof)]
-pub(crate) enum With {
+pub(crate) enum CompareTarget {
     #[prost(int64, tag = "4")]
     Version(i64),
     #[prost(int64, tag = "6")]
@@ -230,7 +230,7 @@ pub(crate) enum With {
 
 /// A request on a watch stream.
 #[derive(Clone, PartialEq, Oneof)]
-pub(crate) enum WatchAsk {
+pub(crate) enum WatchOp {
     #[prost(message, tag = "1")]
     Create(WatchCreate),
 }

@@ -10,17 +10,17 @@ use tonic::{Code, Request, Status, Streaming, client::Grpc, metadata::AsciiMetad
 use tonic_prost::ProstCodec;
 
 use crate::{
-    dial::UNREACHED,
+    dial::CONNECT_ERROR_PREFIX,
     engine::User,
     proto::{AuthenticateRequest, AuthenticateResponse},
 };
 
 /// Maximum response size in bytes.
-const LARGEST: usize = 64 << 20;
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 /// An RPC failure.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Fault {
+pub(crate) enum RpcError {
     /// There was no connection, so nothing was sent.
     Unreached(String),
     /// The request was sent but got no response. Its outcome is unknown.
@@ -33,8 +33,8 @@ pub(crate) enum Fault {
     TooLarge,
 }
 
-impl Fault {
-    pub(crate) fn words(&self) -> String {
+impl RpcError {
+    pub(crate) fn message(&self) -> String {
         match self {
             Self::Unreached(why) | Self::Lost(why) | Self::Refused(why) => why.clone(),
             Self::Compacted => "the revision has been compacted".to_owned(),
@@ -43,25 +43,27 @@ impl Fault {
     }
 }
 
-fn fault(status: &Status) -> Fault {
+fn fault(status: &Status) -> RpcError {
     let text = status.message();
-    let said = text.strip_prefix("etcdserver: ").unwrap_or(text);
+    let detail = text.strip_prefix("etcdserver: ").unwrap_or(text);
     match status.code() {
-        Code::Unavailable if text.contains(UNREACHED) => {
-            let at = text.find(UNREACHED).map_or(0, |at| at + UNREACHED.len());
+        Code::Unavailable if text.contains(CONNECT_ERROR_PREFIX) => {
+            let at = text
+                .find(CONNECT_ERROR_PREFIX)
+                .map_or(0, |at| at + CONNECT_ERROR_PREFIX.len());
             // Drop the address, which is shown next to the error.
             let why = text[at..].split_once(": ").map_or(&text[at..], |(_, why)| why);
-            Fault::Unreached(why.to_owned())
+            RpcError::Unreached(why.to_owned())
         }
         // The member rejects the request before proposing it.
-        Code::Unavailable if said == "no leader" => Fault::Unreached("the cluster has no leader".to_owned()),
+        Code::Unavailable if detail == "no leader" => RpcError::Unreached("the cluster has no leader".to_owned()),
         Code::Unavailable | Code::Unknown | Code::Cancelled | Code::DeadlineExceeded | Code::Internal => {
-            Fault::Lost(said.to_owned())
+            RpcError::Lost(detail.to_owned())
         }
-        Code::OutOfRange if text.contains("compacted") => Fault::Compacted,
-        Code::OutOfRange if text.contains("too large") => Fault::TooLarge,
-        Code::Unimplemented => Fault::Refused("unsupported by this version of etcd".to_owned()),
-        _ => Fault::Refused(said.trim_start_matches("mvcc: ").to_owned()),
+        Code::OutOfRange if text.contains("compacted") => RpcError::Compacted,
+        Code::OutOfRange if text.contains("too large") => RpcError::TooLarge,
+        Code::Unimplemented => RpcError::Refused("unsupported by this version of etcd".to_owned()),
+        _ => RpcError::Refused(detail.trim_start_matches("mvcc: ").to_owned()),
     }
 }
 
@@ -102,7 +104,7 @@ pub(crate) struct Client {
 }
 
 /// Timeout of small reads and writes.
-pub(crate) const SHORT: Duration = Duration::from_secs(5);
+pub(crate) const RPC_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Client {
     pub(crate) fn new(channel: Channel, login: Arc<Login>) -> Self {
@@ -110,7 +112,7 @@ impl Client {
     }
 
     fn grpc(&self) -> Grpc<Channel> {
-        Grpc::new(self.channel.clone()).max_decoding_message_size(LARGEST)
+        Grpc::new(self.channel.clone()).max_decoding_message_size(MAX_RESPONSE_BYTES)
     }
 
     async fn once<A, B>(&self, path: &'static str, message: A, token: Option<AsciiMetadataValue>) -> Result<B, Status>
@@ -161,7 +163,7 @@ impl Client {
     }
 
     /// Makes a unary call, retrying once with a new token if the old one has expired.
-    pub(crate) async fn call<A, B>(&self, path: &'static str, message: A, within: Duration) -> Result<B, Fault>
+    pub(crate) async fn call<A, B>(&self, path: &'static str, message: A, within: Duration) -> Result<B, RpcError>
     where
         A: Message + Clone + 'static,
         B: Message + Default + 'static,
@@ -178,7 +180,7 @@ impl Client {
         };
         match timeout(within, work).await {
             Ok(answer) => answer.map_err(|s| fault(&s)),
-            Err(_) => Err(Fault::Lost(format!(
+            Err(_) => Err(RpcError::Lost(format!(
                 "request timed out after {} ms",
                 within.as_millis()
             ))),
@@ -190,7 +192,7 @@ impl Client {
         &self,
         path: &'static str,
         messages: impl Stream<Item = A> + Send + 'static,
-    ) -> Result<Streaming<B>, Fault>
+    ) -> Result<Streaming<B>, RpcError>
     where
         A: Message + 'static,
         B: Message + Default + 'static,
@@ -215,14 +217,14 @@ impl Client {
             let answer = grpc.streaming(request, path, ProstCodec::<A, B>::default()).await?;
             Ok::<_, Status>(answer.into_inner())
         };
-        match timeout(SHORT, work).await {
+        match timeout(RPC_TIMEOUT, work).await {
             Ok(answer) => answer.map_err(|s| fault(&s)),
-            Err(_) => Err(Fault::Lost("request timed out after 5 s".to_owned())),
+            Err(_) => Err(RpcError::Lost("request timed out after 5 s".to_owned())),
         }
     }
 }
 
 /// Returns the next message, or `None` at the end of the stream.
-pub(crate) async fn next<B>(stream: &mut Streaming<B>) -> Result<Option<B>, Fault> {
+pub(crate) async fn next<B>(stream: &mut Streaming<B>) -> Result<Option<B>, RpcError> {
     stream.message().await.map_err(|s| fault(&s))
 }

@@ -2,19 +2,19 @@
 
 use std::sync::Arc;
 
-use qd_kv_view::{AskError, Entry, Expect, after};
+use qd_kv_view::{CommandError, Entry, Expect, after};
 use qd_kv_wire::PageSize;
 
 use crate::{
     Config, SetupError,
     dial::Dialer,
     keys::{self, RANGE, TXN, Write, entry, range_end},
+    pool::{MemberPool, MemberRoute, read_error, write_error},
     proto::{
-        DeleteRequest, Done, OnlyHeader, Op, PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest,
+        DeleteRequest, OnlyHeader, Op, OpResponse, PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest,
         TxnResponse, signed, unsigned,
     },
-    reach::{Reach, Way, refused, unsure},
-    rpc::{Client, Fault, Login, SHORT},
+    rpc::{Client, Login, RPC_TIMEOUT, RpcError},
     watch::{Update, Watcher},
 };
 
@@ -34,7 +34,7 @@ pub enum Step {
 /// Calls fail with [`CommandError::Unavailable`] if no member is reachable, [`CommandError::Refused`] if etcd rejects
 /// the request, and [`CommandError::Unknown`] if a write got no response.
 #[derive(Clone)]
-pub struct Session(Arc<Reach>);
+pub struct Session(Arc<MemberPool>);
 
 /// etcd rejects an empty key. The smallest valid key is a zero byte.
 fn first(key: &[u8]) -> Vec<u8> {
@@ -48,31 +48,31 @@ impl Session {
     /// Fails if an endpoint or a certificate is invalid.
     pub fn new(config: Config) -> Result<Self, SetupError> {
         let (dialer, login) = (Dialer::new(&config.tls)?, Arc::new(Login::new(config.user)));
-        let way = |name: String| {
-            Ok(Way {
+        let route = |name: String| {
+            Ok(MemberRoute {
                 node: 0,
                 client: Client::new(dialer.channel_to(&name)?, Arc::clone(&login)),
                 name,
             })
         };
-        let reach = Reach::default();
-        reach.ways.store(Arc::new(
+        let pool = MemberPool::default();
+        pool.routes.store(Arc::new(
             config
                 .endpoints
                 .into_iter()
-                .map(way)
+                .map(route)
                 .collect::<Result<_, SetupError>>()?,
         ));
-        Ok(Self(Arc::new(reach)))
+        Ok(Self(Arc::new(pool)))
     }
 
     /// Reads a key at a revision (0 for the latest).
-    pub async fn get(&self, key: &[u8], revision: u64) -> Result<Option<Entry>, AskError> {
-        keys::read(&self.0, key, revision).await.map_err(|f| refused(&f))
+    pub async fn get(&self, key: &[u8], revision: u64) -> Result<Option<Entry>, CommandError> {
+        keys::read(&self.0, key, revision).await.map_err(|f| read_error(&f))
     }
 
     /// Writes a key and returns the revision.
-    pub async fn put(&self, key: Vec<u8>, value: Vec<u8>) -> Result<u64, AskError> {
+    pub async fn put(&self, key: Vec<u8>, value: Vec<u8>) -> Result<u64, CommandError> {
         let put = PutRequest {
             key,
             value,
@@ -80,14 +80,20 @@ impl Session {
         };
         let done: OnlyHeader = self
             .0
-            .write("/etcdserverpb.KV/Put", put, SHORT)
+            .write("/etcdserverpb.KV/Put", put, RPC_TIMEOUT)
             .await
-            .map_err(|f| unsure(&f))?;
+            .map_err(|f| write_error(&f))?;
         Ok(unsigned(done.header.unwrap_or_default().revision))
     }
 
     /// Returns up to `limit` keys of a range at one revision (0 for the latest). An empty `end` is unbounded.
-    pub async fn scan(&self, start: &[u8], end: &[u8], limit: usize, revision: u64) -> Result<Vec<Entry>, AskError> {
+    pub async fn scan(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        limit: usize,
+        revision: u64,
+    ) -> Result<Vec<Entry>, CommandError> {
         let (mut all, mut revision) = (Vec::<Entry>::new(), signed(revision));
         let mut page = PageSize::default();
         while all.len() < limit {
@@ -99,10 +105,10 @@ impl Session {
                 revision,
                 ..RangeRequest::default()
             };
-            let found: RangeResponse = match self.0.read(RANGE, ask, SHORT).await {
+            let found: RangeResponse = match self.0.read(RANGE, ask, RPC_TIMEOUT).await {
                 // A timeout may also be due to the size.
-                Err(Fault::TooLarge | Fault::Lost(_)) if page.shrink() => continue,
-                response => response.map_err(|f| refused(&f))?,
+                Err(RpcError::TooLarge | RpcError::Lost(_)) if page.shrink() => continue,
+                response => response.map_err(|f| read_error(&f))?,
             };
             page.observe(found.kvs.iter().map(|kv| kv.value.len()));
             if revision == 0 {
@@ -123,7 +129,7 @@ impl Session {
         key: &[u8],
         expected: Option<&[u8]>,
         value: &[u8],
-    ) -> Result<(bool, Option<Vec<u8>>), AskError> {
+    ) -> Result<(bool, Option<Vec<u8>>), CommandError> {
         let mut found = self.get(key, 0).await?.map(Box::new);
         while found.as_ref().map(|e| e.value.as_slice()) == expected {
             match keys::write(
@@ -134,7 +140,7 @@ impl Session {
             )
             .await
             {
-                Err(AskError::Changed(now)) => found = now,
+                Err(CommandError::Changed(now)) => found = now,
                 done => return done.map(|_| (true, expected.map(<[u8]>::to_vec))),
             }
         }
@@ -142,7 +148,7 @@ impl Session {
     }
 
     /// Runs the operations atomically. Returns the value for each [`Step::Get`], and the revision.
-    pub async fn txn(&self, steps: &[Step]) -> Result<(Vec<Option<Vec<u8>>>, u64), AskError> {
+    pub async fn txn(&self, steps: &[Step]) -> Result<(Vec<Option<Vec<u8>>>, u64), CommandError> {
         let op = |step: &Step| match step.clone() {
             Step::Get(key) => Op::Range(RangeRequest {
                 key,
@@ -159,9 +165,9 @@ impl Session {
             success: steps.iter().map(|s| RequestOp { request: Some(op(s)) }).collect(),
             ..TxnRequest::default()
         };
-        let done: TxnResponse = self.0.write(TXN, ask, SHORT).await.map_err(|f| unsure(&f))?;
+        let done: TxnResponse = self.0.write(TXN, ask, RPC_TIMEOUT).await.map_err(|f| write_error(&f))?;
         let values = done.responses.into_iter().filter_map(|r| match r.response? {
-            Done::Range(mut r) => Some(r.kvs.pop().map(|kv| kv.value)),
+            OpResponse::Range(mut r) => Some(r.kvs.pop().map(|kv| kv.value)),
             _ => None,
         });
         Ok((values.collect(), unsigned(done.header.unwrap_or_default().revision)))
@@ -174,7 +180,7 @@ impl Session {
         prefix: &[u8],
         since: Option<u64>,
         changed: impl FnMut(&[u8], Option<&[u8]>, u64),
-    ) -> AskError {
+    ) -> CommandError {
         self.watch_with_notices(prefix, since, changed, |_| {}).await
     }
 
@@ -185,11 +191,11 @@ impl Session {
         since: Option<u64>,
         mut changed: impl FnMut(&[u8], Option<&[u8]>, u64),
         mut notify: impl FnMut(&str),
-    ) -> AskError {
+    ) -> CommandError {
         let from = since.map_or(0, |revision| signed(revision).saturating_add(1));
         let mut watcher = match Watcher::start(Arc::clone(&self.0), prefix.to_vec(), from).await {
             Ok(watcher) => watcher,
-            Err(fault) => return refused(&fault),
+            Err(fault) => return read_error(&fault),
         };
         loop {
             match watcher.next().await {
@@ -204,10 +210,10 @@ impl Session {
                     }
                 }
                 Ok(Update::Compacted(revision)) => {
-                    return AskError::Refused(format!("revisions before {revision} have been compacted"));
+                    return CommandError::Refused(format!("revisions before {revision} have been compacted"));
                 }
                 Ok(Update::Notice(text)) => notify(&text),
-                Err(fault) => return refused(&fault),
+                Err(fault) => return read_error(&fault),
             }
         }
     }

@@ -4,33 +4,33 @@ use std::{sync::Arc, time::Duration};
 
 use futures::{StreamExt, stream};
 use qd_core::{Clock, Overflow, stream as queue};
-use qd_kv_view::{Answer, Change, Reply, Watching, prefix_end};
+use qd_kv_view::{Answer, Change, ChangeStream, Reply, prefix_end};
 use tonic::Streaming;
 
 use crate::{
     keys::{entry, range_end},
-    proto::{Event, WatchAsk, WatchCreate, WatchRequest, WatchResponse, unsigned},
-    reach::{Reach, refused},
-    rpc::{Fault, next},
+    pool::{MemberPool, read_error},
+    proto::{Event, WatchCreate, WatchOp, WatchRequest, WatchResponse, unsigned},
+    rpc::{RpcError, next},
 };
 
 pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
 /// Maximum changes queued for the pane.
-const QUEUE: usize = 4096;
+const QUEUE_LEN: usize = 4096;
 /// Delay before reconnecting.
-const AGAIN: Duration = Duration::from_millis(250);
+const RECONNECT_DELAY: Duration = Duration::from_millis(250);
 
 /// Opens a watch on a key or range from a revision (0 for now).
 pub(crate) async fn open(
-    reach: &Reach,
+    pool: &MemberPool,
     key: Vec<u8>,
     range_end: Vec<u8>,
     start_revision: i64,
-) -> Result<Streaming<WatchResponse>, Fault> {
-    let mut last = Fault::Unreached("cannot connect to any member".to_owned());
-    for way in reach.ways.load_full().iter() {
+) -> Result<Streaming<WatchResponse>, RpcError> {
+    let mut last = RpcError::Unreached("cannot connect to any member".to_owned());
+    for route in pool.routes.load_full().iter() {
         let ask = WatchRequest {
-            request: Some(WatchAsk::Create(WatchCreate {
+            request: Some(WatchOp::Create(WatchCreate {
                 key: key.clone(),
                 range_end: range_end.clone(),
                 start_revision,
@@ -39,8 +39,8 @@ pub(crate) async fn open(
         };
         // Closing the request stream would end the watch, so keep it open.
         let messages = stream::iter([ask]).chain(stream::pending());
-        match way.client.stream(WATCH, messages).await {
-            Err(f @ (Fault::Unreached(_) | Fault::Lost(_))) => last = f,
+        match route.client.stream(WATCH, messages).await {
+            Err(f @ (RpcError::Unreached(_) | RpcError::Lost(_))) => last = f,
             answer => return answer,
         }
     }
@@ -58,7 +58,7 @@ pub(crate) enum Update {
 
 /// A watch of a prefix that reconnects and continues where it was.
 pub(crate) struct Watcher {
-    reach: Arc<Reach>,
+    pool: Arc<MemberPool>,
     prefix: Vec<u8>,
     /// The first revision that was not reported yet; 0 until the watch is created.
     next_revision: i64,
@@ -68,9 +68,9 @@ pub(crate) struct Watcher {
 
 impl Watcher {
     /// Creates the watch, from a revision or with 0 from now. An unreachable cluster is an error only here.
-    pub(crate) async fn start(reach: Arc<Reach>, prefix: Vec<u8>, next_revision: i64) -> Result<Watcher, Fault> {
+    pub(crate) async fn start(pool: Arc<MemberPool>, prefix: Vec<u8>, next_revision: i64) -> Result<Watcher, RpcError> {
         let mut watcher = Watcher {
-            reach,
+            pool,
             prefix,
             next_revision,
             stream: None,
@@ -80,17 +80,17 @@ impl Watcher {
         Ok(watcher)
     }
 
-    async fn connect(&mut self) -> Result<(), Fault> {
+    async fn connect(&mut self) -> Result<(), RpcError> {
         let (key, end) = (
             self.prefix.as_slice().max(&[0]).to_vec(),
             range_end(prefix_end(&self.prefix)),
         );
-        let mut stream = open(&self.reach, key, end, self.next_revision).await?;
+        let mut stream = open(&self.pool, key, end, self.next_revision).await?;
         let created = next(&mut stream)
             .await?
-            .ok_or_else(|| Fault::Lost("the stream ended".to_owned()))?;
+            .ok_or_else(|| RpcError::Lost("the stream ended".to_owned()))?;
         if created.canceled {
-            return Err(Fault::Refused(created.cancel_reason));
+            return Err(RpcError::Refused(created.cancel_reason));
         }
         if self.next_revision == 0 {
             self.next_revision = created.header.unwrap_or_default().revision + 1;
@@ -100,10 +100,10 @@ impl Watcher {
     }
 
     /// Waits for the next update. Fails only if the cluster refuses the watch.
-    pub(crate) async fn next(&mut self) -> Result<Update, Fault> {
+    pub(crate) async fn next(&mut self) -> Result<Update, RpcError> {
         loop {
             let Some(stream) = &mut self.stream else {
-                tokio::time::sleep(AGAIN).await;
+                tokio::time::sleep(RECONNECT_DELAY).await;
                 match self.connect().await {
                     Ok(()) if std::mem::take(&mut self.is_interrupted) => {
                         return Ok(Update::Notice(format!(
@@ -111,11 +111,11 @@ impl Watcher {
                             self.next_revision
                         )));
                     }
-                    Err(Fault::Unreached(why) | Fault::Lost(why)) if !self.is_interrupted => {
+                    Err(RpcError::Unreached(why) | RpcError::Lost(why)) if !self.is_interrupted => {
                         self.is_interrupted = true;
                         return Ok(Update::Notice(format!("connection lost, retrying: {why}")));
                     }
-                    Ok(()) | Err(Fault::Unreached(_) | Fault::Lost(_)) => continue,
+                    Ok(()) | Err(RpcError::Unreached(_) | RpcError::Lost(_)) => continue,
                     Err(fault) => return Err(fault),
                 }
             };
@@ -135,7 +135,7 @@ impl Watcher {
                     self.next_revision = self.next_revision.max(revision + 1);
                     return Ok(Update::Changes(response.events));
                 }
-                Err(Fault::TooLarge) => return Err(Fault::TooLarge),
+                Err(RpcError::TooLarge) => return Err(RpcError::TooLarge),
                 _ => self.stream = None,
             }
         }
@@ -143,9 +143,9 @@ impl Watcher {
 }
 
 /// Watches a prefix until the reader is gone.
-pub(crate) async fn start(reach: Arc<Reach>, prefix: Vec<u8>, clock: Arc<dyn Clock>) -> Reply {
-    let mut watcher = Watcher::start(reach, prefix, 0).await.map_err(|f| refused(&f))?;
-    let (sender, changes) = queue::channel(QUEUE, Overflow::DropOldest);
+pub(crate) async fn start(pool: Arc<MemberPool>, prefix: Vec<u8>, clock: Arc<dyn Clock>) -> Reply {
+    let mut watcher = Watcher::start(pool, prefix, 0).await.map_err(|f| read_error(&f))?;
+    let (sender, changes) = queue::channel(QUEUE_LEN, Overflow::DropOldest);
     tokio::spawn(async move {
         let notify = |text: String| drop(sender.offer(Change::notice(clock.now().wall, &text)));
         let forward = async {
@@ -166,7 +166,7 @@ pub(crate) async fn start(reach: Arc<Reach>, prefix: Vec<u8>, clock: Arc<dyn Clo
                         notify(format!("gap: changes before revision {revision} were compacted"))
                     }
                     Ok(Update::Notice(text)) => notify(text),
-                    Err(fault) => return notify(format!("the watch has ended: {}", fault.words())),
+                    Err(fault) => return notify(format!("the watch has ended: {}", fault.message())),
                 }
             }
         };
@@ -180,5 +180,5 @@ pub(crate) async fn start(reach: Arc<Reach>, prefix: Vec<u8>, clock: Arc<dyn Clo
             () = reader_left => {}
         }
     });
-    Ok(Answer::Watching(Watching { changes }))
+    Ok(Answer::Watching(ChangeStream { changes }))
 }

@@ -22,8 +22,8 @@ use etcd::{Etcd, certificates, is_there};
 use qd_core::{EngineHandle, Handle, Policy, RealClock, SourceId, Supervisor};
 use qd_kv_etcd::{Config, EtcdEngine, Tls, User};
 use qd_kv_view::{
-    Action, Answer, AskError, Cluster, Command, Entry, EventKind, Expect, Keyspace, List, NodeState, Picture, Row,
-    Sending, VersionKind, Writes,
+    Action, Answer, Cluster, ClusterStatus, Command, CommandError, Entry, EventKind, Expect, Keyspace, List, NodeState,
+    ReplicationMode, Row, VersionKind, Writes,
 };
 
 /// An attached engine, with helpers that wait for conditions.
@@ -48,20 +48,20 @@ impl Attached {
         }
     }
 
-    async fn until(&self, etcd: &Etcd, what: &str, is: impl Fn(&Picture) -> bool) -> Arc<Picture> {
+    async fn until(&self, etcd: &Etcd, what: &str, is: impl Fn(&ClusterStatus) -> bool) -> Arc<ClusterStatus> {
         let mut changes = self.handle.snapshots().watch();
         let wait = async {
             loop {
                 changes.borrow_and_update();
-                let picture = self.handle.picture();
-                if is(&picture) {
-                    return picture;
+                let status = self.handle.picture();
+                if is(&status) {
+                    return status;
                 }
                 changes.changed().await.unwrap();
             }
         };
         match tokio::time::timeout(Duration::from_secs(30), wait).await {
-            Ok(picture) => picture,
+            Ok(status) => status,
             Err(_) => panic!(
                 "never: {what}\n{:?}\n{:#?}\n{}",
                 self.handle.state(),
@@ -71,11 +71,11 @@ impl Attached {
         }
     }
 
-    async fn ask(&self, command: Command) -> Result<Answer, AskError> {
+    async fn ask(&self, command: Command) -> Result<Answer, CommandError> {
         Cluster::ask(&self.handle, command).unwrap().await.unwrap()
     }
 
-    async fn put(&self, key: &str, value: &str, expect: Expect) -> Result<Answer, AskError> {
+    async fn put(&self, key: &str, value: &str, expect: Expect) -> Result<Answer, CommandError> {
         let put = Command::Put {
             space: Keyspace::Versioned,
             key: key.into(),
@@ -105,7 +105,7 @@ impl Attached {
     }
 }
 
-fn is_up(p: &Picture, nodes: usize) -> bool {
+fn is_up(p: &ClusterStatus, nodes: usize) -> bool {
     let up = p.nodes.iter().filter(|n| n.state == NodeState::Up).count();
     up == nodes && p.nodes.len() == nodes && p.regions.first().is_some_and(|r| r.leader.is_some())
 }
@@ -117,11 +117,14 @@ async fn one_member_with_its_keys() {
     }
     let etcd = Etcd::start(1, None);
     let kv = Attached::to(&etcd, Config::default());
-    let picture = kv.until(&etcd, "one member is up", |p| is_up(p, 1)).await;
-    let node = &picture.nodes[0];
-    assert_eq!((node.name.as_str(), picture.regions[0].leader), ("n1", Some(node.id)));
+    let status = kv.until(&etcd, "one member is up", |p| is_up(p, 1)).await;
+    let node = &status.nodes[0];
+    assert_eq!((node.name.as_str(), status.regions[0].leader), ("n1", Some(node.id)));
     assert!(!node.version.is_empty() && node.size.is_some_and(|s| s > 0) && node.round_trip.is_some());
-    assert_eq!(picture.regions[0].peers[0].progress.map(|p| p.sending), None::<Sending>);
+    assert_eq!(
+        status.regions[0].peers[0].progress.map(|p| p.sending),
+        None::<ReplicationMode>
+    );
 
     // Each folder is one row, however many keys it has.
     for n in 0..300 {
@@ -179,14 +182,17 @@ async fn one_member_with_its_keys() {
         .await
         .unwrap();
     let late = kv.put("app/config", "late", Expect::Same(Box::new(first))).await;
-    assert!(matches!(late, Err(AskError::Changed(Some(now))) if now.value == b"off"));
+    assert!(matches!(late, Err(CommandError::Changed(Some(now))) if now.value == b"off"));
     let delete = |key: &str| Command::Delete {
         space: Keyspace::Versioned,
         key: key.into(),
         expect: Expect::Anything,
     };
     kv.ask(delete("app/config")).await.unwrap();
-    assert!(matches!(kv.ask(delete("app/config")).await, Err(AskError::Refused(_))));
+    assert!(matches!(
+        kv.ask(delete("app/config")).await,
+        Err(CommandError::Refused(_))
+    ));
     let change = watching.changes.recv().await.unwrap();
     assert_eq!(change.now.map(|e| e.value), Some(b"off".to_vec()));
     assert_eq!(watching.changes.recv().await.unwrap().now, None);
@@ -219,18 +225,18 @@ async fn one_member_with_its_keys() {
     };
     kv.done(save.clone()).await;
     assert!(std::fs::metadata(&file).unwrap().len() > 4096);
-    assert!(matches!(kv.ask(Command::Act(save)).await, Err(AskError::Refused(w)) if w.contains("already exists")));
-    let picture = kv.until(&etcd, "what was done is on the timeline", |p| {
+    assert!(matches!(kv.ask(Command::Act(save)).await, Err(CommandError::Refused(w)) if w.contains("already exists")));
+    let status = kv.until(&etcd, "what was done is on the timeline", |p| {
         p.timeline.iter().filter(|e| e.kind == EventKind::Action).count() >= 4
     });
-    picture.await;
+    status.await;
 
     // Read-only mode.
     kv.ask(Command::AllowWrites(Writes::Off)).await.unwrap();
     kv.until(&etcd, "it only looks", |p| p.writes == Writes::Off).await;
     assert!(matches!(
         kv.put("zone", "x", Expect::Anything).await,
-        Err(AskError::Refused(_))
+        Err(CommandError::Refused(_))
     ));
     assert_eq!(kv.get("zone").await.map(|e| e.value), Some(b"us".to_vec()));
 }
@@ -243,18 +249,18 @@ async fn three_members_one_of_which_dies() {
     let mut etcd = Etcd::start(3, None);
     let kv = Attached::to(&etcd, Config::default());
     // One endpoint is known; the others are found.
-    let picture = kv.until(&etcd, "three members are up", |p| is_up(p, 3)).await;
-    let region = &picture.regions[0];
-    let place = |p: &Picture, id: u64| p.node_name(id)[1..].parse::<usize>().unwrap() - 1;
+    let status = kv.until(&etcd, "three members are up", |p| is_up(p, 3)).await;
+    let region = &status.regions[0];
+    let place = |p: &ClusterStatus, id: u64| p.node_name(id)[1..].parse::<usize>().unwrap() - 1;
     assert!(region.peers.iter().all(|p| p.own.is_some_and(|o| o.applied > 0)));
 
     // Transfer leadership, then kill the new leader.
     let other = region.peers.iter().find(|p| Some(p.id) != region.leader).unwrap().id;
     kv.done(Action::TransferLeader { region: 1, to: other }).await;
-    let picture = kv
+    let status = kv
         .until(&etcd, "another leads", |p| p.regions[0].leader == Some(other))
         .await;
-    let (term, dies) = (picture.regions[0].term, place(&picture, other));
+    let (term, dies) = (status.regions[0].term, place(&status, other));
     etcd.kill(dies);
     let begun = Instant::now();
     kv.until(&etcd, "it is gone", |p| {
@@ -262,18 +268,18 @@ async fn three_members_one_of_which_dies() {
     })
     .await;
     println!("a killed member showed after {:?}", begun.elapsed());
-    let picture = kv
+    let status = kv
         .until(&etcd, "another leads", |p| {
             p.regions[0].leader.is_some_and(|l| l != other) && p.regions[0].term > term
         })
         .await;
     assert!(
-        picture
+        status
             .timeline
             .iter()
             .any(|e| e.kind == EventKind::Down && e.node == Some(other))
     );
-    assert!(picture.timeline.iter().any(|e| e.kind == EventKind::Leader));
+    assert!(status.timeline.iter().any(|e| e.kind == EventKind::Leader));
     // The remaining members keep serving.
     kv.put("k", "v", Expect::Absent).await.unwrap();
     assert_eq!(kv.get("k").await.map(|e| e.value), Some(b"v".to_vec()));
@@ -352,7 +358,7 @@ async fn with_tls_and_users() {
     ctl(&["user", "grant-role", "root", "root"]);
     ctl(&["auth", "enable"]);
     let refused = open.put("a", "b", Expect::Absent).await;
-    assert!(matches!(&refused, Err(AskError::Refused(_))), "{refused:?}");
+    assert!(matches!(&refused, Err(CommandError::Refused(_))), "{refused:?}");
     let user = Some(User {
         name: "root".to_owned(),
         password: "wrong".to_owned(),
@@ -365,7 +371,7 @@ async fn with_tls_and_users() {
             ..Config::default()
         },
     );
-    let is_rejected = |p: &Picture| {
+    let is_rejected = |p: &ClusterStatus| {
         p.nodes.iter().any(|n| {
             n.state
                 .detail()

@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn says_where() {
+    fn errors_give_the_offset() {
         assert_eq!(
             Reader::new("x", &[5, 1]).bytes(),
             Err(CodecError::Cut { what: "x", at: 1 })

@@ -79,7 +79,7 @@ pub struct Command {
     pub payload: Payload,
 }
 
-const WHAT: &str = "entry";
+const ENTRY_NAME: &str = "entry";
 
 impl Command {
     /// Encodes the value.
@@ -137,7 +137,7 @@ impl Command {
     /// # Errors
     /// Fails if the encoding is invalid.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
-        let mut r = Reader::new(WHAT, bytes);
+        let mut r = Reader::new(ENTRY_NAME, bytes);
         match r.byte()? {
             1 => {}
             n => return Err(r.kind(u64::from(n))),
@@ -256,7 +256,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn bytes_of_anybody(mut bytes in prop::collection::vec(any::<u8>(), 0..60), which in 0usize..4, at in 0usize..40) {
+        fn arbitrary_bytes_do_not_panic(mut bytes in prop::collection::vec(any::<u8>(), 0..60), which in 0usize..4, at in 0usize..40) {
             let _ = Command::decode(&bytes);
             // Also try an almost valid encoding.
             let mut near = all()[which].encode();

@@ -5,6 +5,7 @@
 
 mod codec;
 mod command;
+mod compat;
 mod hex;
 mod key;
 mod log;

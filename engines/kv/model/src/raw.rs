@@ -23,7 +23,7 @@ pub enum Space {
 
 impl Space {
     /// Guesses the key space of a region lookup: a valid encoded key is assumed to be transactional.
-    pub fn of_route(key: &[u8]) -> Self {
+    pub fn from_route(key: &[u8]) -> Self {
         if decode_bytes(key).is_ok() {
             Self::Txn
         } else {
@@ -33,7 +33,7 @@ impl Space {
 
     /// Returns a stored key in display form. Raw keys, which sort last, get the prefix `raw:`.
     pub fn label(stored: &[u8]) -> Vec<u8> {
-        match (Self::Txn.shown(stored), Self::Raw.shown(stored)) {
+        match (Self::Txn.user_key(stored), Self::Raw.user_key(stored)) {
             (Some(key), _) => key,
             (_, Some(key)) => [b"raw:", key.as_slice()].concat(),
             _ => stored.to_vec(),
@@ -63,7 +63,7 @@ impl Space {
     }
 
     /// Converts a stored key to the client's form. Returns `None` if it is in the other key space.
-    pub fn shown(self, stored: &[u8]) -> Option<Vec<u8>> {
+    pub fn user_key(self, stored: &[u8]) -> Option<Vec<u8>> {
         match self {
             Self::Txn => decode_bytes(stored).ok().filter(|_| !stored.starts_with(&RAW_SPACE)),
             Self::Raw => stored.strip_prefix(&RAW_SPACE).map(<[u8]>::to_vec),
@@ -122,7 +122,7 @@ impl RawValue {
     }
 
     /// Returns whether the value is unexpired at `now`, in Unix seconds.
-    pub const fn lives(&self, now: u64) -> bool {
+    pub const fn is_live(&self, now: u64) -> bool {
         self.expires == 0 || now < self.expires
     }
 }
@@ -151,15 +151,15 @@ mod tests {
     }
 
     #[test]
-    fn keys_come_back_and_are_told_apart() {
-        assert_eq!(Space::of_route(&encode_bytes(b"")), Space::Txn);
-        assert_eq!(Space::of_route(b""), Space::Raw);
+    fn keys_round_trip_and_stay_in_their_space() {
+        assert_eq!(Space::from_route(&encode_bytes(b"")), Space::Txn);
+        assert_eq!(Space::from_route(b""), Space::Raw);
         for s in [Space::Txn, Space::Raw] {
             let stored = s.stored(b"key");
-            assert_eq!(s.shown(&stored), Some(b"key".to_vec()));
+            assert_eq!(s.user_key(&stored), Some(b"key".to_vec()));
         }
-        assert_eq!(Space::Txn.shown(&Space::Raw.stored(&encode_bytes(b"x"))), None);
-        assert_eq!(Space::Raw.shown(&Space::Txn.stored(b"x")), None);
+        assert_eq!(Space::Txn.user_key(&Space::Raw.stored(&encode_bytes(b"x"))), None);
+        assert_eq!(Space::Raw.user_key(&Space::Txn.stored(b"x")), None);
         assert!(is_txn_key(&[0xff; 7]) && !is_txn_key(&[0xff; 8]));
     }
 
@@ -170,7 +170,7 @@ mod tests {
             assert_eq!((v.expires, v.value.as_slice()), (expires, b"abc".as_slice()));
         }
         let v = RawValue::decode(&RawValue::encode(10, b"")).unwrap();
-        assert!(v.lives(9) && !v.lives(10));
+        assert!(v.is_live(9) && !v.is_live(10));
         assert!(RawValue::decode(b"").is_err());
     }
 }

@@ -56,7 +56,7 @@ pub enum Outcome {
 
 /// The result of an apply task.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Applied {
+pub struct ApplyResult {
     /// The region's new state.
     pub state: RegionState,
     /// The index, term and outcome of each entry.
@@ -73,11 +73,15 @@ pub struct Applied {
 ///
 /// # Errors
 /// Fails on a storage error or an undecodable entry. Both are fatal for the replica.
-pub fn apply<T: Target>(target: &mut T, region: RegionId, entries: &[LogEntry]) -> Result<Option<Applied>, T::Error> {
+pub fn apply<T: Target>(
+    target: &mut T,
+    region: RegionId,
+    entries: &[LogEntry],
+) -> Result<Option<ApplyResult>, T::Error> {
     let Some(state) = target.region(region)?.filter(|s| !s.gone) else {
         return Ok(None);
     };
-    let mut done = Applied {
+    let mut done = ApplyResult {
         state,
         outcomes: Vec::with_capacity(entries.len()),
         born: vec![],
@@ -117,7 +121,7 @@ pub fn destroy<T: Target>(target: &mut T, state: &RegionState) -> Result<(), T::
     target.put_region(state)
 }
 
-fn one<T: Target>(target: &mut T, e: &LogEntry, done: &mut Applied) -> Result<Outcome, T::Error> {
+fn one<T: Target>(target: &mut T, e: &LogEntry, done: &mut ApplyResult) -> Result<Outcome, T::Error> {
     if e.kind != 0 {
         return Ok(conf(e, done)?);
     }
@@ -177,7 +181,7 @@ fn within(region: &Region, start: &[u8], end: &[u8]) -> Option<(Vec<u8>, Vec<u8>
     (end.is_empty() || start < end).then(|| (start.to_vec(), end.to_vec()))
 }
 
-fn conf(e: &LogEntry, done: &mut Applied) -> Result<Outcome, CodecError> {
+fn conf(e: &LogEntry, done: &mut ApplyResult) -> Result<Outcome, CodecError> {
     let before = &done.state.region;
     if e.context.is_empty() {
         // Raft leaves a joint configuration automatically, with an empty entry.
@@ -205,7 +209,7 @@ fn conf(e: &LogEntry, done: &mut Applied) -> Result<Outcome, CodecError> {
     Ok(Outcome::Peers(Box::new(after)))
 }
 
-fn split<T: Target>(target: &mut T, new: &[NewRegion], done: &mut Applied) -> Result<Outcome, T::Error> {
+fn split<T: Target>(target: &mut T, new: &[NewRegion], done: &mut ApplyResult) -> Result<Outcome, T::Error> {
     let before = &done.state.region;
     let refused = |what: &str| Ok(Outcome::Refused(what.to_owned()));
     if new.is_empty() || before.is_joint() {

@@ -134,7 +134,7 @@ pub(crate) fn read_snapshot(s: &Snapshot) -> Result<(RegionState, &[u8]), qd_kv_
 
 /// Merges consecutive appends to the same peer, because Raft creates one message per proposal.
 pub(crate) fn coalesce(messages: Vec<Message>) -> Vec<Message> {
-    const MOST_ENTRIES: usize = 256;
+    const MAX_ENTRIES: usize = 256;
     let is_append = |m: &Message| m.get_msg_type() == MessageType::MsgAppend;
     let mut out: Vec<Message> = Vec::new();
     for mut m in messages {
@@ -143,7 +143,7 @@ pub(crate) fn coalesce(messages: Vec<Message>) -> Vec<Message> {
                 if is_append(earlier)
                     && is_append(&m)
                     && earlier.term == m.term
-                    && earlier.entries.len() < MOST_ENTRIES
+                    && earlier.entries.len() < MAX_ENTRIES
                     && earlier.index + earlier.entries.len() as u64 == m.index =>
             {
                 earlier.commit = m.commit;

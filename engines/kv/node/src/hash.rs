@@ -1,6 +1,6 @@
 use qd_kv_model::{Cf, Direction, Range, ReadError, Region, Snapshot};
 
-const STEP: usize = 256;
+const SCAN_BATCH: usize = 256;
 
 /// Hashes a region's data for consistency checks: FNV-1a of the pairs in order, with column families and lengths.
 ///
@@ -16,8 +16,8 @@ pub fn region_hash<S: Snapshot>(data: &S, region: &Region) -> Result<u64, ReadEr
     for cf in Cf::ALL {
         let mut from = region.start.clone();
         loop {
-            let rows = data.scan(cf, Range::new(&from, &region.end), STEP, Direction::Forward)?;
-            let more = rows.len() == STEP;
+            let rows = data.scan(cf, Range::new(&from, &region.end), SCAN_BATCH, Direction::Forward)?;
+            let more = rows.len() == SCAN_BATCH;
             for (k, v) in rows {
                 eat(&[cf as u8]);
                 eat(&k);

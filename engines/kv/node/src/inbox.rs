@@ -18,7 +18,7 @@ impl Node {
             // A sender that is no longer a member was removed too, and has not learned of it.
             let (epoch, member) = (state.region.epoch, state.region.peer(env.from_peer).is_some());
             if !member && env.epoch.conf_ver < epoch.conf_ver {
-                self.say_gone(&env, epoch);
+                self.send_gone(&env, epoch);
             }
             return;
         }
@@ -28,7 +28,7 @@ impl Node {
                     && env.epoch.conf_ver < p.state.region.epoch.conf_ver
                     && p.state.region.peer(env.from_peer).is_none() =>
             {
-                self.say_gone(&env, p.state.region.epoch);
+                self.send_gone(&env, p.state.region.epoch);
                 return;
             }
             Some(p) if env.to_peer < p.id() => return,
@@ -39,7 +39,7 @@ impl Node {
             }
             Some(_) => {}
             None => {
-                if !self.may_be_new(&env) || self.bring_up_empty(&env).is_err() {
+                if !self.may_be_new(&env) || self.create_empty_peer(&env).is_err() {
                     return;
                 }
             }
@@ -69,7 +69,7 @@ impl Node {
     }
 
     fn step(&mut self, region: RegionId, from_peer: PeerId, from: NodeId, m: Message) {
-        let coming = if m.get_msg_type() == MessageType::MsgSnapshot {
+        let pending_snapshot = if m.get_msg_type() == MessageType::MsgSnapshot {
             match self.admit(region, &m) {
                 Some(state) => Some(state),
                 None => return,
@@ -89,18 +89,18 @@ impl Node {
             self.fatal = Some(NodeError::Disorder { region, what });
             return;
         }
-        peer.heard.insert(from, self.now);
+        peer.last_seen.insert(from, self.now);
         peer.nodes.insert(from_peer, from);
         while peer.nodes.len() > 64 {
             peer.nodes.pop_first();
         }
         let index = m.get_snapshot().get_metadata().index;
         peer.step(m);
-        peer.settle(&self.config);
-        if let Some((state, absorbed)) = coming
+        peer.set_election_timeout(&self.config);
+        if let Some((state, absorbed)) = pending_snapshot
             && peer.raw.snap().is_some_and(|s| s.get_metadata().index == index)
         {
-            peer.coming = Some(state);
+            peer.pending_snapshot = Some(state);
             peer.absorbing = absorbed;
         }
     }
@@ -132,7 +132,7 @@ impl Node {
     fn taken(&self, but: &[RegionId], range: Range<'_>) -> bool {
         self.peers.iter().filter(|(id, _)| !but.contains(id)).any(|(_, p)| {
             (p.initialized && p.state.region.overlaps(range))
-                || p.coming.as_ref().is_some_and(|c| c.region.overlaps(range))
+                || p.pending_snapshot.as_ref().is_some_and(|c| c.region.overlaps(range))
         })
     }
 
@@ -152,7 +152,7 @@ impl Node {
         from_member && env.to_peer != 0 && !self.taken(&[env.region], Range::new(&env.range.0, &env.range.1))
     }
 
-    fn bring_up_empty(&mut self, env: &Envelope) -> Result<(), NodeError> {
+    fn create_empty_peer(&mut self, env: &Envelope) -> Result<(), NodeError> {
         let old = self.orphans.remove(&env.region).unwrap_or_default();
         if old.purged > 0 || !old.entries.is_empty() {
             // Discard the log of an earlier peer.
@@ -182,7 +182,7 @@ impl Node {
         Ok(())
     }
 
-    fn say_gone(&mut self, env: &Envelope, epoch: Epoch) {
+    fn send_gone(&mut self, env: &Envelope, epoch: Epoch) {
         if matches!(env.body, Body::Gone(_)) {
             return;
         }

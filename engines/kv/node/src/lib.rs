@@ -14,21 +14,24 @@
 mod apply;
 mod boot;
 mod codec;
-mod done;
+mod compat;
+mod completion;
 mod hash;
 mod inbox;
-mod letter;
 mod memlog;
 mod merge;
+mod message;
 mod node;
 mod peer;
 mod view;
 mod work;
 
-pub use apply::{Applied, Outcome, Target, apply, destroy};
+pub use apply::{ApplyResult, Outcome, Target, apply, destroy};
 pub use boot::{INIT_INDEX, INIT_TERM, first_region};
+#[allow(deprecated)]
+pub use compat::*;
 pub use hash::region_hash;
-pub use letter::LetterError;
+pub use message::MessageError;
 pub use node::{Config, Node};
-pub use view::{PeerView, RegionView, Standing, Standings};
-pub use work::{ApplyTask, Body, Envelope, Event, Install, MergeVote, NodeError, Refusal, Work};
+pub use view::{PeerView, RegionView, ReplicaList, ReplicaStatus};
+pub use work::{ApplyTask, Body, Envelope, Event, MergeVote, NodeError, Refusal, SnapshotInstall, Work};

@@ -15,12 +15,12 @@ use std::collections::BTreeSet;
 
 use qd_kv_model::{Admin, Command, Epoch, NodeId, Payload, ReadError, Region, RegionId, RegionState};
 
-use crate::apply::{Applied, Outcome, Target};
+use crate::apply::{ApplyResult, Outcome, Target};
 use crate::node::Node;
 use crate::work::{Body, MergeVote, Refusal};
 
 /// A merge is rolled back after this many election timeouts without all votes.
-const DEADLINE: u64 = 10;
+const MERGE_TIMEOUT_ELECTIONS: u64 = 10;
 
 /// The votes that a frozen replica has received. Reset whenever its epoch changes.
 #[derive(Debug, Default)]
@@ -52,7 +52,7 @@ pub(crate) fn set_target(state: &mut RegionState, target: Option<Region>) -> Out
 }
 
 /// Applies `CommitMerge`.
-pub(crate) fn commit<T: Target>(data: &mut T, source: &Region, done: &mut Applied) -> Result<Outcome, T::Error> {
+pub(crate) fn commit<T: Target>(data: &mut T, source: &Region, done: &mut ApplyResult) -> Result<Outcome, T::Error> {
     let frozen = data.region(source.id)?.filter(|s| !s.gone && s.region == *source);
     let missing = || {
         ReadError::new(format!(
@@ -120,7 +120,7 @@ impl Node {
             let durable = |id| {
                 self.peers
                     .get(id)
-                    .is_some_and(|p| p.coming.is_none() && p.durable >= p.epoch_index)
+                    .is_some_and(|p| p.pending_snapshot.is_none() && p.durable >= p.epoch_index)
             };
             return (durable(&source) && durable(&target.id)).then_some(MergeVote::Ready);
         }
@@ -157,7 +157,7 @@ impl Node {
                 (source, region.epoch, Admin::RollbackMerge)
             } else if region.peers.iter().all(|p| ballot.ready.contains(&p.node)) {
                 (target.id, target.epoch, Admin::CommitMerge(region.clone()))
-            } else if ballot.age > DEADLINE * timeout {
+            } else if ballot.age > MERGE_TIMEOUT_ELECTIONS * timeout {
                 (target.id, target.epoch, Admin::RollbackMerge)
             } else {
                 continue;

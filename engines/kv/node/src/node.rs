@@ -11,8 +11,8 @@ use raft::{SnapshotStatus, StateRole};
 
 use crate::codec;
 use crate::peer::Peer;
-use crate::view::{RegionView, Standings, view};
-use crate::work::{ApplyTask, Body, Envelope, Event, Install, NodeError, Refusal, Work};
+use crate::view::{RegionView, ReplicaList, view};
+use crate::work::{ApplyTask, Body, Envelope, Event, NodeError, Refusal, SnapshotInstall, Work};
 
 /// Node settings. Times are in ticks.
 #[derive(Debug, Clone)]
@@ -56,7 +56,7 @@ impl Config {
 }
 
 /// Messages held back until the work `seq` is on disk.
-pub(crate) struct Pending {
+pub(crate) struct PendingWork {
     pub(crate) seq: u64,
     pub(crate) peers: Vec<(RegionId, PeerId, u64, Vec<Envelope>)>,
 }
@@ -69,7 +69,7 @@ pub struct Node {
     pub(crate) orphans: BTreeMap<RegionId, RegionLog>,
     /// Tombstones of removed peers, and whether each one's log has been dropped.
     pub(crate) gone: BTreeMap<RegionId, (RegionState, bool)>,
-    pub(crate) pending: VecDeque<Pending>,
+    pub(crate) pending: VecDeque<PendingWork>,
     seq: u64,
     pub(crate) now: u64,
     /// An error found while handling a message. The next call to `work` returns it.
@@ -110,7 +110,7 @@ impl Node {
                 let logged = node.orphans.contains_key(&state.region.id);
                 node.gone.insert(state.region.id, (state, !logged));
             } else {
-                node.bring_up(state)?;
+                node.create_peer(state)?;
             }
         }
         for peer in node.peers.values_mut() {
@@ -120,7 +120,7 @@ impl Node {
     }
 
     /// Creates the peer for a region whose data is on this node.
-    pub(crate) fn bring_up(&mut self, state: RegionState) -> Result<(), NodeError> {
+    pub(crate) fn create_peer(&mut self, state: RegionState) -> Result<(), NodeError> {
         let region = state.region.id;
         let mut log = self.orphans.remove(&region).unwrap_or_else(|| RegionLog {
             region,
@@ -177,7 +177,7 @@ impl Node {
         let mut peer = Peer::new(&self.config, state, true, &log)?;
         if alone && peer.raw.raft.promotable() {
             let _ = peer.raw.campaign();
-            peer.settle(&self.config);
+            peer.set_election_timeout(&self.config);
         }
         self.peers.insert(region, peer);
         Ok(())
@@ -190,7 +190,7 @@ impl Node {
         let late = self.now.saturating_sub(2 * self.config.election_ticks as u64);
         for (region, peer) in &mut self.peers {
             if peer.may_campaign() && peer.raw.tick() {
-                peer.settle(&self.config);
+                peer.set_election_timeout(&self.config);
             }
             // A learner never campaigns, so it must probe to learn that it was removed.
             if (peer.raw.raft.election_elapsed + 1).is_multiple_of(4 * self.config.election_ticks) {
@@ -342,7 +342,7 @@ impl Node {
             return Err(Refusal::Busy(region));
         }
         let _ = peer.raw.campaign();
-        peer.settle(&config);
+        peer.set_election_timeout(&config);
         Ok(())
     }
 
@@ -369,7 +369,7 @@ impl Node {
     }
 
     /// Updates `known` from the local replicas. Returns whether anything changed.
-    pub fn update(&self, known: &mut Standings) -> bool {
+    pub fn update(&self, known: &mut ReplicaList) -> bool {
         known.update(self.peers.values().filter(|p| p.initialized))
     }
 
@@ -407,7 +407,7 @@ impl Node {
             self.out.reads.push((*id, Err(Refusal::NoRegion(region))));
         }
         // An uninitialized peer has no data, unless it is installing a snapshot.
-        let mut state = peer.coming.take().unwrap_or(peer.state);
+        let mut state = peer.pending_snapshot.take().unwrap_or(peer.state);
         state.gone = true;
         let has_data = peer.initialized || !state.region.peers.is_empty();
         if has_data {
@@ -455,7 +455,7 @@ impl Node {
                 }
             } else {
                 work.seq = Some(self.seq);
-                self.pending.push_back(Pending {
+                self.pending.push_back(PendingWork {
                     seq: self.seq,
                     peers: waits,
                 });
@@ -515,7 +515,7 @@ impl Node {
             self.out
                 .writes
                 .push(LogWrite::Reset(region, state.applied, state.applied_term));
-            self.out.installs.push(Install {
+            self.out.installs.push(SnapshotInstall {
                 state,
                 data,
                 absorbed: peer.absorbing.clone(),

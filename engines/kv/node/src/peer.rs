@@ -14,12 +14,12 @@ use crate::node::Config;
 use crate::work::{Body, Envelope, NodeError, Refusal};
 
 /// Maximum pending proposals per region.
-const MOST_PROPOSALS: usize = 4096;
+const MAX_PROPOSALS: usize = 4096;
 /// Maximum pending reads per region.
-const MOST_READS: usize = 16_384;
+const MAX_READS: usize = 16_384;
 
 /// The log is not kept for a peer that was silent for this many election timeouts; it gets a snapshot.
-const SILENT: u64 = 10;
+const MAX_SILENT_ELECTIONS: u64 = 10;
 
 pub(crate) struct Proposal {
     pub(crate) id: u64,
@@ -28,7 +28,7 @@ pub(crate) struct Proposal {
 }
 
 /// Reads that share one ReadIndex request.
-pub(crate) struct Asked {
+pub(crate) struct ReadBatch {
     pub(crate) ids: Vec<u64>,
     pub(crate) since: u64,
 }
@@ -40,7 +40,7 @@ pub(crate) struct Peer {
     pub(crate) initialized: bool,
     pub(crate) proposals: VecDeque<Proposal>,
     pub(crate) new_reads: Vec<u64>,
-    pub(crate) asked: BTreeMap<u64, Asked>,
+    pub(crate) asked: BTreeMap<u64, ReadBatch>,
     /// Reads that wait until this index is applied.
     pub(crate) waiting: Vec<(u64, u64)>,
     next_ask: u64,
@@ -49,7 +49,7 @@ pub(crate) struct Peer {
     /// Snapshots in flight, by recipient, with the tick at which their timeout starts.
     pub(crate) sending: BTreeMap<PeerId, u64>,
     /// The state of an accepted snapshot that is not on disk yet.
-    pub(crate) coming: Option<RegionState>,
+    pub(crate) pending_snapshot: Option<RegionState>,
     /// The number of the Raft `Ready` that installs it.
     pub(crate) installing: Option<u64>,
     pub(crate) role: StateRole,
@@ -60,9 +60,9 @@ pub(crate) struct Peer {
     /// An applied index at which the region had its present epoch.
     pub(crate) epoch_index: u64,
     /// The tick of the last message from each node.
-    pub(crate) heard: BTreeMap<NodeId, u64>,
+    pub(crate) last_seen: BTreeMap<NodeId, u64>,
     pub(crate) ballot: Ballot,
-    /// The tombstone that is written with the snapshot in `coming`.
+    /// The tombstone that is written with the snapshot in `pending_snapshot`.
     pub(crate) absorbing: Option<RegionState>,
 }
 
@@ -130,7 +130,7 @@ impl Peer {
 
             durable: 0,
             epoch_index: state.applied,
-            heard: BTreeMap::new(),
+            last_seen: BTreeMap::new(),
             ballot: Ballot::default(),
             absorbing: None,
             state,
@@ -142,12 +142,12 @@ impl Peer {
             next_ask: config.seed >> 1,
             nodes: BTreeMap::new(),
             sending: BTreeMap::new(),
-            coming: None,
+            pending_snapshot: None,
             installing: None,
             role: StateRole::Follower,
             leader: 0,
         };
-        peer.settle(config);
+        peer.set_election_timeout(config);
         Ok(peer)
     }
 
@@ -161,7 +161,7 @@ impl Peer {
 
     /// Sets the election timeout. Call it after anything that may change the term, because Raft then picks one from an
     /// RNG that cannot be seeded. Peers get timeouts two ticks apart, which also avoids split votes.
-    pub(crate) fn settle(&mut self, config: &Config) {
+    pub(crate) fn set_election_timeout(&mut self, config: &Config) {
         let region = &self.state.region;
         let rank = region.peers.iter().position(|p| p.id == self.id()).unwrap_or(0);
         let turn =
@@ -181,7 +181,7 @@ impl Peer {
 
     /// Returns whether entries or a snapshot are being applied, so that the range may be about to change.
     pub(crate) fn is_applying(&self) -> bool {
-        self.raw.raft.raft_log.committed > self.state.applied || self.coming.is_some()
+        self.raw.raft.raft_log.committed > self.state.applied || self.pending_snapshot.is_some()
     }
 
     pub(crate) fn envelope(&self, from: NodeId, to: NodeId, to_peer: PeerId, body: Body) -> Envelope {
@@ -228,7 +228,7 @@ impl Peer {
         if term.is_some_and(|t| t != self.raw.raft.term) {
             return Err(Refusal::TermChanged(region));
         }
-        if self.proposals.len() >= MOST_PROPOSALS {
+        if self.proposals.len() >= MAX_PROPOSALS {
             return Err(Refusal::Busy(region));
         }
         let before = self.raw.raft.raft_log.last_index();
@@ -250,7 +250,7 @@ impl Peer {
         let region = self.state.region.id;
         let waiting =
             self.new_reads.len() + self.waiting.len() + self.asked.values().map(|a| a.ids.len()).sum::<usize>();
-        if waiting >= MOST_READS {
+        if waiting >= MAX_READS {
             return Err(Refusal::Busy(region));
         }
         if self.is_leader() {
@@ -272,7 +272,7 @@ impl Peer {
         }
         self.next_ask += 1;
         let ids = std::mem::take(&mut self.new_reads);
-        self.asked.insert(self.next_ask, Asked { ids, since: now });
+        self.asked.insert(self.next_ask, ReadBatch { ids, since: now });
         let mut context = self.id().to_be_bytes().to_vec();
         context.extend_from_slice(&self.next_ask.to_be_bytes());
         self.raw.read_index(context);
@@ -294,7 +294,7 @@ impl Peer {
 
     /// Before an election Raft reads the unapplied entries, and panics if a snapshot has replaced them.
     pub(crate) const fn may_campaign(&self) -> bool {
-        self.coming.is_none()
+        self.pending_snapshot.is_none()
     }
 
     pub(crate) fn step(&mut self, m: Message) {
@@ -315,8 +315,8 @@ impl Peer {
         if self.is_leader() && !crowded {
             // Keep entries for slightly lagging peers, which is cheaper than sending a snapshot.
             for (id, progress) in self.raw.raft.prs().iter() {
-                let heard = self.node_of(*id).and_then(|n| self.heard.get(&n));
-                if heard.is_some_and(|at| now - at < SILENT * config.election_ticks as u64) {
+                let last_seen = self.node_of(*id).and_then(|n| self.last_seen.get(&n));
+                if last_seen.is_some_and(|at| now - at < MAX_SILENT_ELECTIONS * config.election_ticks as u64) {
                     to = to.min(progress.matched);
                 }
             }

@@ -51,7 +51,7 @@ pub struct RegionView {
 
 /// The state of a local replica that is needed to route and validate a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Standing {
+pub struct ReplicaStatus {
     /// The region, as applied here.
     pub region: Arc<Region>,
     /// This node's peer.
@@ -66,27 +66,27 @@ pub struct Standing {
 
 /// The status of every replica on a node, sorted by region ID.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Standings(Vec<Standing>);
+pub struct ReplicaList(Vec<ReplicaStatus>);
 
-impl Standings {
-    pub(crate) fn new(mut all: Vec<Standing>) -> Self {
+impl ReplicaList {
+    pub(crate) fn new(mut all: Vec<ReplicaStatus>) -> Self {
         all.sort_by_key(|s| s.region.id);
         Self(all)
     }
 
     /// Returns the status of one region.
-    pub fn get(&self, region: RegionId) -> Option<&Standing> {
+    pub fn get(&self, region: RegionId) -> Option<&ReplicaStatus> {
         let at = self.0.binary_search_by_key(&region, |s| s.region.id).ok()?;
         self.0.get(at)
     }
 
     /// Returns the status of the region that contains a stored key.
-    pub fn at(&self, key: &[u8]) -> Option<&Standing> {
+    pub fn at(&self, key: &[u8]) -> Option<&ReplicaStatus> {
         self.0.iter().find(|s| s.region.contains(key))
     }
 
     /// Iterates in order of region ID.
-    pub fn iter(&self) -> impl Iterator<Item = &Standing> {
+    pub fn iter(&self) -> impl Iterator<Item = &ReplicaStatus> {
         self.0.iter()
     }
 
@@ -110,7 +110,7 @@ impl Standings {
                     Some(s) => Arc::clone(&s.region),
                     None => Arc::new(region.clone()),
                 };
-                let now = Standing {
+                let now = ReplicaStatus {
                     region,
                     peer: p.id(),
                     leader: raft.leader_id,

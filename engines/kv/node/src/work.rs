@@ -126,7 +126,7 @@ pub struct ApplyTask {
 
 /// A snapshot that replaces a region's data.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Install {
+pub struct SnapshotInstall {
     /// The region's state in the snapshot.
     pub state: RegionState,
     /// The data, as the sender exported it.
@@ -175,7 +175,7 @@ pub struct Work {
     /// Messages that can be sent at once, because they depend on no unpersisted state.
     pub send: Vec<Envelope>,
     /// Snapshots to install durably, before `writes`.
-    pub installs: Vec<Install>,
+    pub installs: Vec<SnapshotInstall>,
     /// Log writes, for a single commit.
     pub writes: Vec<LogWrite>,
     /// Entries to apply.

@@ -1,9 +1,9 @@
 //! Conversions between engine types and wire messages.
 
-use qd_kv::Fail;
+use qd_kv::ServiceError;
 use qd_kv_model::{Peer, Region, Role, Space, Ts};
 use qd_kv_node::Refusal;
-use qd_kv_txn::{Lock, LockKind, Locked, TxnError, WhyConflict};
+use qd_kv_txn::{ConflictReason, KeyLock, Lock, LockKind, TxnError};
 use qd_kv_wire::{fault, kv, meta};
 use tonic::Status;
 
@@ -65,7 +65,7 @@ pub(crate) fn region(r: &Region, space: Space) -> meta::Region {
     }
 }
 
-pub(crate) fn lock_info(l: &Locked) -> kv::LockInfo {
+pub(crate) fn lock_info(l: &KeyLock) -> kv::LockInfo {
     of_lock(&l.key, &l.lock)
 }
 
@@ -102,9 +102,9 @@ pub(crate) fn key_error(e: &TxnError) -> kv::KeyError {
                 primary: c.primary.clone(),
                 conflict_commit_ts: c.other_commit_ts.0,
                 reason: match c.why {
-                    WhyConflict::Optimistic => 1,
-                    WhyConflict::Pessimistic => 2,
-                    WhyConflict::RolledBack => 3,
+                    ConflictReason::Optimistic => 1,
+                    ConflictReason::Pessimistic => 2,
+                    ConflictReason::RolledBack => 3,
                 },
             });
         }
@@ -173,19 +173,23 @@ pub(crate) fn region_error(r: Refusal, space: Space, known: impl Fn(u64, u64) ->
 }
 
 /// An error that is returned inside a response.
-pub(crate) enum Trouble {
+pub(crate) enum ResponseError {
     Region(Box<fault::Error>),
     Key(Box<kv::KeyError>),
 }
 
-impl Trouble {
-    pub(crate) fn of(fail: Fail, space: Space, known: impl Fn(u64, u64) -> Option<Peer>) -> Result<Self, Status> {
+impl ResponseError {
+    pub(crate) fn of(
+        fail: ServiceError,
+        space: Space,
+        known: impl Fn(u64, u64) -> Option<Peer>,
+    ) -> Result<Self, Status> {
         match fail {
-            Fail::Refused(Refusal::Bad(why)) => Err(Status::internal(why)),
-            Fail::Refused(r) => Ok(Self::Region(Box::new(region_error(r, space, known)))),
-            Fail::Txn(e) if e.is_broken() => Err(Status::data_loss(e.to_string())),
-            Fail::Txn(e) => Ok(Self::Key(Box::new(key_error(&e)))),
-            Fail::Deadlock(locked, cycle) => Ok(Self::Key(Box::new(kv::KeyError {
+            ServiceError::Refused(Refusal::Bad(why)) => Err(Status::internal(why)),
+            ServiceError::Refused(r) => Ok(Self::Region(Box::new(region_error(r, space, known)))),
+            ServiceError::Txn(e) if e.is_broken() => Err(Status::data_loss(e.to_string())),
+            ServiceError::Txn(e) => Ok(Self::Key(Box::new(key_error(&e)))),
+            ServiceError::Deadlock(locked, cycle) => Ok(Self::Key(Box::new(kv::KeyError {
                 deadlock: Some(kv::Deadlock {
                     lock_ts: locked.lock.start_ts.0,
                     lock_key: locked.key.clone(),
@@ -194,7 +198,7 @@ impl Trouble {
                 }),
                 ..kv::KeyError::default()
             }))),
-            Fail::Bad(why) => Err(Status::invalid_argument(why)),
+            ServiceError::Bad(why) => Err(Status::invalid_argument(why)),
         }
     }
 }
@@ -209,17 +213,17 @@ fn wait((txn, wait_for_txn, key): (Ts, Ts, Vec<u8>)) -> kv::WaitForEntry {
 }
 
 /// A response that can carry an error.
-pub(crate) trait Troubled: Default {
-    fn troubled(trouble: Trouble) -> Result<Self, Status>;
+pub(crate) trait ErrorResponse: Default {
+    fn from_error(error: ResponseError) -> Result<Self, Status>;
 }
 
-macro_rules! troubled {
+macro_rules! error_response {
     ($($reply:ident $how:ident,)*) => {$(
-        impl Troubled for kv::$reply {
-            fn troubled(trouble: Trouble) -> Result<Self, Status> {
-                Ok(match trouble {
-                    Trouble::Region(e) => Self { region_error: Some(*e), ..Self::default() },
-                    Trouble::Key(e) => troubled!(@$how e),
+        impl ErrorResponse for kv::$reply {
+            fn from_error(error: ResponseError) -> Result<Self, Status> {
+                Ok(match error {
+                    ResponseError::Region(e) => Self { region_error: Some(*e), ..Self::default() },
+                    ResponseError::Key(e) => error_response!(@$how e),
                 })
             }
         }
@@ -230,7 +234,7 @@ macro_rules! troubled {
     (@none $e:ident) => { return Err(Status::internal($e.abort)) };
 }
 
-troubled! {
+error_response! {
     GetResponse one, ScanResponse one, BatchGetResponse one, PrewriteResponse many, CommitResponse one,
     BatchRollbackResponse one, PessimisticLockResponse many, PessimisticRollbackResponse many, TxnHeartBeatResponse one,
     CheckTxnStatusResponse one, CheckSecondaryLocksResponse one, ScanLockResponse one, ResolveLockResponse one,

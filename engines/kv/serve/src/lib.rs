@@ -3,14 +3,15 @@
 //!
 //! One listener serves all members of the process. Each request names its store.
 
+mod admin;
+mod compat;
 mod convert;
 mod engine;
 mod listen;
 mod metrics;
-mod operate;
 mod pd;
+mod peer_auth;
 mod peers;
-mod seal;
 mod socket;
 mod status;
 mod tikv;
@@ -22,16 +23,18 @@ use std::sync::atomic::AtomicU64;
 use qd_kv::Cluster;
 use qd_kv_wire::tls::Acceptor;
 
+pub use admin::AdminCommand;
+#[allow(deprecated)]
+pub use compat::*;
 pub use engine::{EngineConfig, EngineError, KvEngine, SessionOptions};
-pub use listen::{Listen, ListenError, Server};
-pub use operate::Order;
-pub use peers::Others;
-pub use seal::Secret;
-pub use status::{NodeStatus, PeerSays, PeerStatus, RegionStatus, SlowRequest, Status};
+pub use listen::{ListenConfig, ListenError, Server};
+pub use peer_auth::Secret;
+pub use peers::RemoteNodes;
+pub use status::{NodeStatus, PeerReport, PeerStatus, RegionStatus, SlowRequest, Status};
 
 /// The request handler.
 #[derive(Debug, Clone)]
-pub(crate) struct Front(Arc<Inner>);
+pub(crate) struct Frontend(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
@@ -40,7 +43,7 @@ struct Inner {
     address: String,
     started: i64,
     /// Nodes in other processes, in a multi-process cluster.
-    others: Option<Others>,
+    others: Option<RemoteNodes>,
     tls: Option<Acceptor>,
     http: qd_http::HttpServer,
     browsers: socket::BrowserFilter,
@@ -58,8 +61,8 @@ pub(crate) enum Scope {
     Local,
 }
 
-impl Front {
-    fn others(&self, scope: Scope) -> Option<&Others> {
+impl Frontend {
+    fn others(&self, scope: Scope) -> Option<&RemoteNodes> {
         self.0.others.as_ref().filter(|_| scope == Scope::Cluster)
     }
 

@@ -11,7 +11,7 @@ use hyper_util::rt::TokioExecutor;
 use hyper_util::server::conn::auto;
 use qd_http::HttpServer;
 use qd_kv::Cluster;
-use qd_kv_wire::{Calls, Routes, rest::RestError, tls::Acceptor};
+use qd_kv_wire::{MethodStats, Routes, rest::RestError, tls::Acceptor};
 use qd_os::{access::Access, handover::DRAIN_TIMEOUT};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
@@ -19,12 +19,12 @@ use tokio::task::JoinHandle;
 use tonic::body::Body;
 
 use crate::socket::{BrowserFilter, Socket};
-use crate::{Front, Inner, Order, Others, Scope, SlowRequest, Status, metrics, watch};
+use crate::{AdminCommand, Frontend, Inner, RemoteNodes, Scope, SlowRequest, Status, metrics, watch};
 
 /// Maximum concurrent connections. More wait in the accept queue.
-const CONNECTIONS: usize = 4096;
+const MAX_CONNECTIONS: usize = 4096;
 /// Maximum body size of `POST /order`, in bytes.
-const LARGEST_ORDER: usize = 1 << 20;
+const MAX_COMMAND_BYTES: usize = 1 << 20;
 
 /// An error in starting the listener.
 #[derive(Debug, thiserror::Error)]
@@ -41,13 +41,13 @@ pub enum ListenError {
 
 /// Listener and peer settings.
 #[derive(Debug, Default)]
-pub struct Listen {
+pub struct ListenConfig {
     /// The address to listen on (port 0 picks a free port).
     pub address: String,
     /// The address advertised to clients and other nodes, if it differs.
     pub public: Option<String>,
     /// Nodes in other processes. Must be the same value as the cluster's remote transport.
-    pub others: Option<Others>,
+    pub others: Option<RemoteNodes>,
     /// Addresses of existing nodes to join.
     pub join: Vec<String>,
     /// If set, all connections use TLS.
@@ -58,7 +58,7 @@ pub struct Listen {
 #[derive(Debug)]
 pub struct Server {
     address: SocketAddr,
-    front: Front,
+    front: Frontend,
     routes: Routes,
     tasks: Vec<JoinHandle<()>>,
     /// The accept loop holds the receiver until its last connection has ended.
@@ -70,13 +70,13 @@ impl Server {
     ///
     /// # Errors
     /// Fails if the address cannot be bound.
-    pub async fn start(cluster: Cluster, listen: Listen) -> Result<Self, ListenError> {
+    pub async fn start(cluster: Cluster, listen: ListenConfig) -> Result<Self, ListenError> {
         let socket = Socket::open(None, &listen.address, Access::Everyone)?;
         Ok(Self::start_on(socket, cluster, listen))
     }
 
     /// Serves on a socket that is already listening.
-    pub(crate) fn start_on(socket: Socket, cluster: Cluster, listen: Listen) -> Self {
+    pub(crate) fn start_on(socket: Socket, cluster: Cluster, listen: ListenConfig) -> Self {
         let address = socket.address;
         let mut builder = auto::Builder::new(TokioExecutor::new());
         builder
@@ -86,7 +86,7 @@ impl Server {
             .initial_connection_window_size(4 << 20)
             .max_concurrent_streams(4096);
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-        let front = Front(Arc::new(Inner {
+        let front = Frontend(Arc::new(Inner {
             cluster: cluster.clone(),
             address: listen.public.clone().unwrap_or_else(|| address.to_string()),
             started: now.map_or(0, |d| d.as_secs() as i64),
@@ -105,7 +105,7 @@ impl Server {
         let (serving, guard) = tokio::sync::watch::channel(());
         let tasks = vec![
             tokio::spawn(accept(socket, front.clone(), routes.clone(), guard)),
-            tokio::spawn(async move { cluster.tend().await }),
+            tokio::spawn(async move { cluster.run_scheduler().await }),
         ];
         Self {
             address,
@@ -128,7 +128,7 @@ impl Server {
     }
 
     /// Returns the request count and latency of each method.
-    pub fn calls(&self) -> Vec<Calls> {
+    pub fn calls(&self) -> Vec<MethodStats> {
         self.routes.calls()
     }
 
@@ -141,8 +141,11 @@ impl Server {
     ///
     /// # Errors
     /// Returns a message if the command fails.
-    pub async fn order(&self, order: Order) -> Result<String, String> {
-        self.front.order(order, Scope::Cluster).await.map_err(|e| e.to_string())
+    pub async fn execute(&self, command: AdminCommand) -> Result<String, String> {
+        self.front
+            .execute(command, Scope::Cluster)
+            .await
+            .map_err(|e| e.to_string())
     }
 }
 
@@ -154,8 +157,8 @@ impl Drop for Server {
     }
 }
 
-async fn accept(socket: Socket, front: Front, routes: Routes, _serving: tokio::sync::watch::Receiver<()>) {
-    let limit = Arc::new(Semaphore::new(CONNECTIONS));
+async fn accept(socket: Socket, front: Frontend, routes: Routes, _serving: tokio::sync::watch::Receiver<()>) {
+    let limit = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let mut connections = tokio::task::JoinSet::new();
     for (stream, buffered) in front.0.http.inherited() {
         connections.spawn(serve(stream, buffered, front.clone(), routes.clone()));
@@ -184,7 +187,7 @@ async fn accept(socket: Socket, front: Front, routes: Routes, _serving: tokio::s
     while connections.join_next().await.is_some() {}
 }
 
-async fn serve(stream: TcpStream, buffered: Vec<u8>, front: Front, routes: Routes) {
+async fn serve(stream: TcpStream, buffered: Vec<u8>, front: Frontend, routes: Routes) {
     let _ = stream.set_nodelay(true);
     let handler = |request| answer(request, front.clone(), routes.clone());
     let Some(tls) = &front.0.tls else {
@@ -195,7 +198,7 @@ async fn serve(stream: TcpStream, buffered: Vec<u8>, front: Front, routes: Route
     }
 }
 
-fn say(status: StatusCode, kind: &'static str, text: String) -> Response<Body> {
+fn respond(status: StatusCode, kind: &'static str, text: String) -> Response<Body> {
     let mut r = Response::new(Body::new(Full::from(text)));
     *r.status_mut() = status;
     r.headers_mut()
@@ -205,18 +208,18 @@ fn say(status: StatusCode, kind: &'static str, text: String) -> Response<Body> {
 
 fn json<T: serde::Serialize>(value: &T) -> Response<Body> {
     match serde_json::to_string(value) {
-        Ok(text) => say(StatusCode::OK, "application/json", text + "\n"),
-        Err(e) => say(StatusCode::INTERNAL_SERVER_ERROR, "text/plain", e.to_string()),
+        Ok(text) => respond(StatusCode::OK, "application/json", text + "\n"),
+        Err(e) => respond(StatusCode::INTERNAL_SERVER_ERROR, "text/plain", e.to_string()),
     }
 }
 
-async fn answer(request: Request<Incoming>, front: Front, routes: Routes) -> Response<Body> {
+async fn answer(request: Request<Incoming>, front: Frontend, routes: Routes) -> Response<Body> {
     let is_grpc = request
         .headers()
         .get(header::CONTENT_TYPE)
         .is_some_and(|t| t.as_bytes().starts_with(b"application/grpc"));
     if let Some(reason) = front.0.browsers.refusal(&request, is_grpc) {
-        return say(StatusCode::FORBIDDEN, "text/plain", reason.to_owned());
+        return respond(StatusCode::FORBIDDEN, "text/plain", reason.to_owned());
     }
     if is_grpc {
         return routes.answer(request.map(Body::new)).await;
@@ -228,7 +231,7 @@ async fn answer(request: Request<Incoming>, front: Front, routes: Routes) -> Res
     match (request.method(), request.uri().path()) {
         (&Method::GET, "/metrics") => {
             let text = metrics::text(&front, &routes);
-            say(StatusCode::OK, "text/plain; version=0.0.4", text)
+            respond(StatusCode::OK, "text/plain; version=0.0.4", text)
         }
         (&Method::GET, "/status") => json(&Status {
             slow: routes.slow_calls().iter().map(SlowRequest::from).collect(),
@@ -241,22 +244,24 @@ async fn answer(request: Request<Incoming>, front: Front, routes: Routes) -> Res
                 r.headers_mut().insert(header::CONTENT_TYPE, kind);
                 r
             }
-            Err(said) => say(StatusCode::BAD_REQUEST, "text/plain", said + "\n"),
+            Err(message) => respond(StatusCode::BAD_REQUEST, "text/plain", message + "\n"),
         },
         (&Method::POST, "/order") => {
-            let body = Limited::new(request.into_body(), LARGEST_ORDER).collect().await;
-            let order = match body.map(|b| serde_json::from_slice(&b.to_bytes())) {
-                Ok(Ok(order)) => order,
-                Ok(Err(e)) => return say(StatusCode::BAD_REQUEST, "text/plain", format!("{e}\n")),
-                Err(e) => return say(StatusCode::BAD_REQUEST, "text/plain", format!("{e}\n")),
+            let body = Limited::new(request.into_body(), MAX_COMMAND_BYTES).collect().await;
+            let command = match body.map(|b| serde_json::from_slice(&b.to_bytes())) {
+                Ok(Ok(command)) => command,
+                Ok(Err(e)) => return respond(StatusCode::BAD_REQUEST, "text/plain", format!("{e}\n")),
+                Err(e) => return respond(StatusCode::BAD_REQUEST, "text/plain", format!("{e}\n")),
             };
-            match front.order(order, scope).await {
-                Ok(said) => say(StatusCode::OK, "text/plain", said + "\n"),
-                Err(RestError::Unavailable(said)) => say(StatusCode::SERVICE_UNAVAILABLE, "text/plain", said + "\n"),
-                Err(RestError::Failed(said)) => say(StatusCode::CONFLICT, "text/plain", said + "\n"),
+            match front.execute(command, scope).await {
+                Ok(message) => respond(StatusCode::OK, "text/plain", message + "\n"),
+                Err(RestError::Unavailable(message)) => {
+                    respond(StatusCode::SERVICE_UNAVAILABLE, "text/plain", message + "\n")
+                }
+                Err(RestError::Failed(message)) => respond(StatusCode::CONFLICT, "text/plain", message + "\n"),
             }
         }
-        _ => say(
+        _ => respond(
             StatusCode::NOT_FOUND,
             "text/plain",
             "not found; this server has /metrics, /status, /watch, /order and gRPC\n".to_owned(),

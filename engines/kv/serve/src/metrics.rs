@@ -6,9 +6,9 @@ use std::sync::atomic::Ordering;
 use qd_kv::MemberState;
 use qd_kv_wire::Routes;
 
-use crate::Front;
+use crate::Frontend;
 
-pub(crate) fn text(front: &Front, routes: &Routes) -> String {
+pub(crate) fn text(front: &Frontend, routes: &Routes) -> String {
     let cluster = front.cluster();
     let mut out = String::new();
     let head = |out: &mut String, name: &str, kind: &str, help: &str| {
@@ -56,8 +56,8 @@ pub(crate) fn text(front: &Front, routes: &Routes) -> String {
             .count();
         let _ = writeln!(out, "qd_kv_regions_led{{node=\"{n}\"}} {led}");
     }
-    let done: Vec<_> = cluster.members().iter().map(|m| (m.node(), m.work_done())).collect();
-    type Counter = (&'static str, &'static str, fn(&qd_kv::WorkDone) -> f64);
+    let done: Vec<_> = cluster.members().iter().map(|m| (m.node(), m.stats())).collect();
+    type Counter = (&'static str, &'static str, fn(&qd_kv::MemberStats) -> f64);
     let counters: [Counter; 5] = [
         ("qd_kv_log_syncs_total", "Raft log syncs.", |d| d.commits as f64),
         ("qd_kv_log_entries_total", "Entries written to the log.", |d| {

@@ -8,24 +8,24 @@ use qd_kv_wire::{Messages, Routes, meta, pd};
 use tonic::{Status, Streaming};
 
 use crate::convert::{peer, peer_in, region, stored_region};
-use crate::{Front, Order, Scope};
+use crate::{AdminCommand, Frontend, Scope};
 
-type Answer<T> = Result<T, Status>;
+type RpcResult<T> = Result<T, Status>;
 
 /// How long to wait for a timestamp leader before returning an error.
-const ELECTION: Duration = Duration::from_secs(8);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(8);
 /// The replica count reported to clients.
 const REPLICAS: u32 = 3;
 
 /// Returns the kind of client that probably looks up a key, and the stored key. See `tikv::redirect` for a wrong guess.
 fn locate(key: Vec<u8>) -> (Space, Vec<u8>) {
-    match Space::of_route(&key) {
+    match Space::from_route(&key) {
         Space::Txn => (Space::Txn, key),
         Space::Raw => (Space::Raw, Space::Raw.stored(&key)),
     }
 }
 
-impl Front {
+impl Frontend {
     fn header(&self) -> Option<pd::ResponseHeader> {
         Some(pd::ResponseHeader {
             cluster_id: self.cluster().settings().cluster,
@@ -34,7 +34,7 @@ impl Front {
     }
 
     /// Refuses a request that is meant for another cluster, as PD does.
-    fn admit(&self, header: Option<pd::RequestHeader>) -> Answer<()> {
+    fn admit(&self, header: Option<pd::RequestHeader>) -> RpcResult<()> {
         let own = self.cluster().settings().cluster;
         match header.map(|h| h.cluster_id) {
             Some(id) if id != 0 && id != own => Err(Status::failed_precondition(format!(
@@ -74,7 +74,7 @@ impl Front {
             .collect()
     }
 
-    async fn members(self, _: pd::GetMembersRequest) -> Answer<pd::GetMembersResponse> {
+    async fn members(self, _: pd::GetMembersRequest) -> RpcResult<pd::GetMembersResponse> {
         let members = self.all_members();
         // Any member can serve requests, but the leader need not forward them.
         let root = self.cluster().routes().into_iter().find(|r| r.region.id == ROOT);
@@ -93,7 +93,7 @@ impl Front {
     }
 
     /// Retries until there is a leader, because clients abort their transaction on an error.
-    async fn patiently<T, W>(&self, mut ask: impl FnMut() -> W) -> Answer<T>
+    async fn retry_until_leader<T, W>(&self, mut ask: impl FnMut() -> W) -> RpcResult<T>
     where
         W: Future<Output = Result<T, qd_kv_node::Refusal>>,
     {
@@ -102,7 +102,7 @@ impl Front {
             match ask().await {
                 Ok(t) => return Ok(t),
                 Err(e @ qd_kv_node::Refusal::Bad(_)) => return Err(Status::invalid_argument(e.to_string())),
-                Err(e) if begun.elapsed() > ELECTION => return Err(Status::unavailable(self.explained(e))),
+                Err(e) if begun.elapsed() > LEADER_TIMEOUT => return Err(Status::unavailable(self.explained(e))),
                 Err(_) => tokio::time::sleep(Duration::from_millis(10)).await,
             }
         }
@@ -118,7 +118,7 @@ impl Front {
         }
     }
 
-    async fn more_timestamps(self, r: pd::GetTimestampsRequest) -> Answer<pd::GetTimestampsResponse> {
+    async fn more_timestamps(self, r: pd::GetTimestampsRequest) -> RpcResult<pd::GetTimestampsResponse> {
         self.admit(r.header)?;
         match self.placement(r.header).timestamps(r.count).await {
             Ok(ts) => Ok(pd::GetTimestampsResponse { last: ts.0 }),
@@ -126,10 +126,10 @@ impl Front {
         }
     }
 
-    async fn timestamps(&self, r: pd::TsoRequest) -> Answer<pd::TsoResponse> {
+    async fn timestamps(&self, r: pd::TsoRequest) -> RpcResult<pd::TsoResponse> {
         self.admit(r.header)?;
         let ts = self
-            .patiently(|| self.cluster().placement().timestamps(u64::from(r.count)))
+            .retry_until_leader(|| self.cluster().placement().timestamps(u64::from(r.count)))
             .await?;
         Ok(pd::TsoResponse {
             header: self.header(),
@@ -176,13 +176,13 @@ impl Front {
         }
     }
 
-    async fn region(self, r: pd::GetRegionRequest) -> Answer<pd::GetRegionResponse> {
+    async fn region(self, r: pd::GetRegionRequest) -> RpcResult<pd::GetRegionResponse> {
         self.admit(r.header)?;
         let (space, stored) = locate(r.region_key);
         Ok(self.found(self.cluster().route(&stored), space))
     }
 
-    async fn previous_region(self, r: pd::GetPrevRegionRequest) -> Answer<pd::GetRegionResponse> {
+    async fn previous_region(self, r: pd::GetPrevRegionRequest) -> RpcResult<pd::GetRegionResponse> {
         self.admit(r.header)?;
         let (space, stored) = locate(r.region_key);
         let routes = self.cluster().routes();
@@ -207,9 +207,11 @@ impl Front {
         )
     }
 
-    async fn gc_state(self, r: pd::GetGcStateRequest) -> Answer<pd::GetGcStateResponse> {
+    async fn gc_state(self, r: pd::GetGcStateRequest) -> RpcResult<pd::GetGcStateResponse> {
         self.admit(r.header)?;
-        let ts = self.patiently(|| self.cluster().placement().safe_point()).await?;
+        let ts = self
+            .retry_until_leader(|| self.cluster().placement().safe_point())
+            .await?;
         let gc_state = Some(pd::GcState {
             txn_safe_point: ts.0,
             gc_safe_point: ts.0,
@@ -220,7 +222,7 @@ impl Front {
         })
     }
 
-    async fn region_by_id(self, r: pd::GetRegionByIdRequest) -> Answer<pd::GetRegionResponse> {
+    async fn region_by_id(self, r: pd::GetRegionByIdRequest) -> RpcResult<pd::GetRegionResponse> {
         self.admit(r.header)?;
         let route = self.cluster().routes().into_iter().find(|x| x.region.id == r.region_id);
         let raw = route.as_ref().is_some_and(|r| Space::Txn.range(&r.region).is_none());
@@ -228,12 +230,12 @@ impl Front {
     }
 
     /// Lists regions with their stored keys. A scan from an encoded key is by a transactional client, and gets its view.
-    async fn scan_regions(self, r: pd::ScanRegionsRequest) -> Answer<pd::ScanRegionsResponse> {
+    async fn scan_regions(self, r: pd::ScanRegionsRequest) -> RpcResult<pd::ScanRegionsResponse> {
         self.admit(r.header)?;
         let limit = usize::try_from(r.limit).ok().filter(|n| *n > 0).unwrap_or(usize::MAX);
         let range = qd_kv_model::Range::new(&r.start_key, &r.end_key);
         let all = self.cluster().routes().into_iter();
-        let is_txn = Space::of_route(&r.start_key) == Space::Txn;
+        let is_txn = Space::from_route(&r.start_key) == Space::Txn;
         let all = all.filter(|x| x.region.overlaps(range) && (!is_txn || Space::Txn.range(&x.region).is_some()));
         let all: Vec<Route> = all.take(limit).collect();
         let shown = |x: &Route| {
@@ -285,7 +287,7 @@ impl Front {
         }
     }
 
-    async fn store(self, r: pd::GetStoreRequest) -> Answer<pd::GetStoreResponse> {
+    async fn store(self, r: pd::GetStoreRequest) -> RpcResult<pd::GetStoreResponse> {
         self.admit(r.header)?;
         let found = self.all_stores().into_iter().find(|(n, _)| *n == r.store_id);
         Ok(pd::GetStoreResponse {
@@ -298,7 +300,7 @@ impl Front {
         })
     }
 
-    async fn stores(self, r: pd::GetAllStoresRequest) -> Answer<pd::GetAllStoresResponse> {
+    async fn stores(self, r: pd::GetAllStoresRequest) -> RpcResult<pd::GetAllStoresResponse> {
         self.admit(r.header)?;
         // A store that is down and has no replicas was removed.
         let (up, routes) = (self.cluster().nodes(), self.cluster().routes());
@@ -314,36 +316,38 @@ impl Front {
         })
     }
 
-    async fn raise_safe_point(self, r: pd::UpdateGcSafePointRequest) -> Answer<pd::UpdateGcSafePointResponse> {
+    async fn raise_safe_point(self, r: pd::UpdateGcSafePointRequest) -> RpcResult<pd::UpdateGcSafePointResponse> {
         self.admit(r.header)?;
         let (to, placement) = (Ts(r.safe_point), self.placement(r.header));
-        let ts = self.patiently(|| placement.raise_safe_point(to)).await?;
+        let ts = self.retry_until_leader(|| placement.raise_safe_point(to)).await?;
         Ok(pd::UpdateGcSafePointResponse {
             header: self.header(),
             new_safe_point: ts.0,
         })
     }
 
-    async fn safe_point(self, r: pd::GetGcSafePointRequest) -> Answer<pd::GetGcSafePointResponse> {
+    async fn safe_point(self, r: pd::GetGcSafePointRequest) -> RpcResult<pd::GetGcSafePointResponse> {
         self.admit(r.header)?;
-        let ts = self.patiently(|| self.cluster().placement().safe_point()).await?;
+        let ts = self
+            .retry_until_leader(|| self.cluster().placement().safe_point())
+            .await?;
         Ok(pd::GetGcSafePointResponse {
             header: self.header(),
             safe_point: ts.0,
         })
     }
 
-    async fn alloc_id(self, r: pd::AllocIdRequest) -> Answer<pd::AllocIdResponse> {
+    async fn alloc_id(self, r: pd::AllocIdRequest) -> RpcResult<pd::AllocIdResponse> {
         self.admit(r.header)?;
         let placement = self.placement(r.header);
-        let id = self.patiently(|| placement.numbers(r.count.max(1))).await?;
+        let id = self.retry_until_leader(|| placement.alloc_ids(r.count.max(1))).await?;
         Ok(pd::AllocIdResponse {
             header: self.header(),
             id,
         })
     }
 
-    async fn config(self, r: pd::GetClusterConfigRequest) -> Answer<pd::GetClusterConfigResponse> {
+    async fn config(self, r: pd::GetClusterConfigRequest) -> RpcResult<pd::GetClusterConfigResponse> {
         self.admit(r.header)?;
         Ok(pd::GetClusterConfigResponse {
             header: self.header(),
@@ -354,17 +358,17 @@ impl Front {
         })
     }
 
-    async fn split_regions(self, r: pd::SplitRegionsRequest) -> Answer<pd::SplitRegionsResponse> {
+    async fn split_regions(self, r: pd::SplitRegionsRequest) -> RpcResult<pd::SplitRegionsResponse> {
         self.admit(r.header)?;
         let mut regions_id = Vec::new();
         for key in r.split_keys {
-            let space = Space::of_route(&key);
-            let key = Space::Txn.shown(&key).unwrap_or(key);
-            let order = Order::Split {
+            let space = Space::from_route(&key);
+            let key = Space::Txn.user_key(&key).unwrap_or(key);
+            let order = AdminCommand::Split {
                 key: hex(&key),
                 raw: space == Space::Raw,
             };
-            self.order(order, Scope::Cluster)
+            self.execute(order, Scope::Cluster)
                 .await
                 .map_err(|e| Status::unavailable(e.to_string()))?;
             let stored = space.stored(&key);
@@ -383,7 +387,7 @@ impl Front {
     }
 
     /// Only the default keyspace exists.
-    async fn keyspace(self, r: pd::LoadKeyspaceRequest) -> Answer<pd::LoadKeyspaceResponse> {
+    async fn keyspace(self, r: pd::LoadKeyspaceRequest) -> RpcResult<pd::LoadKeyspaceResponse> {
         self.admit(r.header)?;
         if r.name.is_empty() || r.name == "DEFAULT" {
             return Ok(pd::LoadKeyspaceResponse {

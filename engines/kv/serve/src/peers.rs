@@ -11,29 +11,29 @@ use std::time::Duration;
 use futures::channel::mpsc;
 use futures::{SinkExt, StreamExt, stream::FusedStream};
 use parking_lot::RwLock;
-use qd_kv::{Abroad, Cluster, MemberState, ROOT, Route, Soon};
+use qd_kv::{BoxFuture, Cluster, MemberState, ROOT, RemoteTransport, Route};
 use qd_kv_client::Client;
 use qd_kv_model::{CodecError, NodeId, Reader, Ts, Writer};
-use qd_kv_node::{Envelope, Refusal, Standings};
+use qd_kv_node::{Envelope, Refusal, ReplicaList};
 use qd_kv_wire::{Call, Messages, Regional, Routes, call, dial::Dialer, kv, pd, peers::Frame, stream};
 use tonic::{Status, Streaming, transport::Channel};
 
-use crate::seal::{Secret, chance};
+use crate::peer_auth::{Secret, nonce};
 
 /// Maximum messages queued per process.
-const QUEUE: usize = 4096;
+const QUEUE_LEN: usize = 4096;
 /// Delay before reconnecting.
-const AGAIN: Duration = Duration::from_millis(200);
+const RECONNECT_DELAY: Duration = Duration::from_millis(200);
 /// Pings detect a partitioned connection, and reconnecting is faster than waiting for TCP to retransmit.
-const PING: Duration = Duration::from_secs(1);
+const PING_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the status report is checked for changes, and after how many unchanged checks it is resent.
-const LOOK: Duration = Duration::from_millis(100);
-const SILENCE: u32 = 10;
+const REPORT_INTERVAL: Duration = Duration::from_millis(100);
+const MAX_SKIPPED_REPORTS: u32 = 10;
 /// Chunk size and maximum message size, in bytes. A snapshot is a single message.
-const PIECE: usize = 1 << 20;
-const LARGEST: usize = 1 << 30;
+const CHUNK_BYTES: usize = 1 << 20;
+const MAX_MESSAGE_BYTES: usize = 1 << 30;
 /// Timeout of handshakes and calls to other processes.
-const PATIENCE: Duration = Duration::from_secs(2);
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The first handshake message of each side.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,14 +41,14 @@ struct Hello {
     cluster: u64,
     node: NodeId,
     address: String,
-    chance: Vec<u8>,
+    nonce: Vec<u8>,
 }
 
 impl Hello {
     fn encode(&self) -> Vec<u8> {
         let mut w = Writer::default();
         w.byte(2).num(self.cluster).num(self.node);
-        w.bytes(self.address.as_bytes()).bytes(&self.chance);
+        w.bytes(self.address.as_bytes()).bytes(&self.nonce);
         w.finish()
     }
 
@@ -62,14 +62,14 @@ impl Hello {
             cluster: r.num()?,
             node: r.num()?,
             address: String::from_utf8_lossy(r.bytes()?).into_owned(),
-            chance: r.bytes()?.to_vec(),
+            nonce: r.bytes()?.to_vec(),
         };
         r.end()?;
         Ok(this)
     }
 }
 
-struct Other {
+struct RemoteNode {
     address: String,
     queue: mpsc::Sender<Vec<u8>>,
     /// The channel for unary calls.
@@ -78,7 +78,7 @@ struct Other {
 
 /// The nodes in other processes, as this process knows them. Clones share the state.
 #[derive(Clone)]
-pub struct Others(Arc<Inner>);
+pub struct RemoteNodes(Arc<Inner>);
 
 struct Inner {
     secret: Secret,
@@ -86,35 +86,43 @@ struct Inner {
     dialer: Dialer,
     cluster: OnceLock<Cluster>,
     address: OnceLock<String>,
-    known: RwLock<BTreeMap<NodeId, Other>>,
+    known: RwLock<BTreeMap<NodeId, RemoteNode>>,
 }
 
-impl std::fmt::Debug for Others {
+impl std::fmt::Debug for RemoteNodes {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_map().entries(self.addresses()).finish()
     }
 }
 
 /// Opens a stream and runs the client side of the handshake.
-async fn greet(
+async fn handshake(
     address: &str,
     Inner { secret, dialer, .. }: &Inner,
     hello: &Hello,
-) -> Result<(Hello, mpsc::Sender<Frame>, crate::seal::Row, Streaming<Frame>), String> {
+) -> Result<
+    (
+        Hello,
+        mpsc::Sender<Frame>,
+        crate::peer_auth::StreamAuth,
+        Streaming<Frame>,
+    ),
+    String,
+> {
     let channel = dialer.channel_to(address).map_err(|e| e.to_string())?;
-    let (mut say, said) = mpsc::channel(16);
+    let (mut tx, rx) = mpsc::channel(16);
     let mine = hello.encode();
     let first = Frame {
         seal: secret.seal("hello", &[&mine]),
         body: mine.clone(),
     };
-    say.send(first).await.map_err(|e| e.to_string())?;
-    let mut heard = stream(&channel, tonic::Request::new(said))
+    tx.send(first).await.map_err(|e| e.to_string())?;
+    let mut inbound = stream(&channel, tonic::Request::new(rx))
         .await
         .map_err(|s| s.message().to_owned())?;
-    let answer = heard.message().await.map_err(|s| s.message().to_owned())?;
+    let answer = inbound.message().await.map_err(|s| s.message().to_owned())?;
     let answer = answer.ok_or("connection closed by peer")?;
-    if !secret.proves("welcome", &[&mine, &answer.body], &answer.seal) {
+    if !secret.verifies("welcome", &[&mine, &answer.body], &answer.seal) {
         return Err("authentication failed: the peer has a different cluster secret".to_owned());
     }
     let other = Hello::decode(&answer.body).map_err(|e| e.to_string())?;
@@ -128,16 +136,16 @@ async fn greet(
         seal: secret.seal("proof", &[&mine, &answer.body]),
         body: Vec::new(),
     };
-    say.send(proof).await.map_err(|e| e.to_string())?;
-    let row = secret.row(&hello.chance, &other.chance);
-    Ok((other, say, row, heard))
+    tx.send(proof).await.map_err(|e| e.to_string())?;
+    let auth = secret.auth(&hello.nonce, &other.nonce);
+    Ok((other, tx, auth, inbound))
 }
 
 /// Batches a message with those queued after it, so that they are signed and sent together.
 fn batch(first: &[u8], waiting: &mut mpsc::Receiver<Vec<u8>>) -> Vec<u8> {
     let (mut w, mut size) = (Writer::with_capacity(first.len() + 256), first.len());
     w.bytes(first);
-    while size < PIECE
+    while size < CHUNK_BYTES
         && let Ok(next) = waiting.try_recv()
     {
         size += next.len();
@@ -146,13 +154,13 @@ fn batch(first: &[u8], waiting: &mut mpsc::Receiver<Vec<u8>>) -> Vec<u8> {
     w.finish()
 }
 
-impl Others {
+impl RemoteNodes {
     /// Creates the transport for the local node `node`.
     pub fn new(node: NodeId, secret: Secret, dialer: Dialer) -> Self {
         Self(Arc::new(Inner {
             secret,
             node,
-            dialer: dialer.with_keep_alive(PING),
+            dialer: dialer.with_keep_alive(PING_INTERVAL),
             cluster: OnceLock::new(),
             address: OnceLock::new(),
             known: RwLock::default(),
@@ -170,9 +178,9 @@ impl Others {
                 cluster: 0,
                 node: self.0.node,
                 address: String::new(),
-                chance: chance()?,
+                nonce: nonce()?,
             };
-            match tokio::time::timeout(PATIENCE, greet(a, &self.0, &hello)).await {
+            match tokio::time::timeout(CALL_TIMEOUT, handshake(a, &self.0, &hello)).await {
                 Ok(Ok((other, ..))) => return Ok(other.cluster),
                 Ok(Err(e)) => why = format!("{a}: {e}"),
                 Err(_) => why = format!("{a}: timed out"),
@@ -209,7 +217,7 @@ impl Others {
         &self,
         route: &Route,
         make: impl FnOnce(Option<kv::Context>) -> C,
-    ) -> Soon<C::Reply> {
+    ) -> BoxFuture<C::Reply> {
         let region = route.region.id;
         let channel = route.leader.and_then(|l| self.channel(l.node));
         let request = make(Some(kv::Context {
@@ -219,7 +227,7 @@ impl Others {
         }));
         Box::pin(async move {
             let channel = channel.ok_or(Refusal::NotLeader { region, leader: None })?;
-            let mut reply = call(&channel, request, PATIENCE)
+            let mut reply = call(&channel, request, CALL_TIMEOUT)
                 .await
                 .map_err(|_| Refusal::Timeout(region))?;
             match reply.take_region_error() {
@@ -235,7 +243,7 @@ impl Others {
         let _ = self.0.address.set(address.to_owned());
         for a in join {
             let (this, a) = (self.clone(), a.clone());
-            tokio::spawn(async move { this.meet(&a).await });
+            tokio::spawn(async move { this.discover(&a).await });
         }
         let this = self.clone();
         tokio::spawn(async move { this.report().await });
@@ -246,27 +254,28 @@ impl Others {
             cluster: self.0.cluster.get().map_or(0, |c| c.settings().cluster),
             node: self.0.node,
             address: self.0.address.get().cloned().unwrap_or_default(),
-            chance: chance()?,
+            nonce: nonce()?,
         })
     }
 
     /// Connects to an address until its node is identified, then registers that node.
-    async fn meet(&self, address: &str) {
+    async fn discover(&self, address: &str) {
         loop {
             if let Ok(hello) = self.hello()
-                && let Ok(Ok((other, ..))) = tokio::time::timeout(PATIENCE, greet(address, &self.0, &hello)).await
+                && let Ok(Ok((other, ..))) =
+                    tokio::time::timeout(CALL_TIMEOUT, handshake(address, &self.0, &hello)).await
             {
                 if other.node != self.0.node {
-                    self.know(other.node, &other.address);
+                    self.register(other.node, &other.address);
                 }
                 return;
             }
-            tokio::time::sleep(AGAIN).await;
+            tokio::time::sleep(RECONNECT_DELAY).await;
         }
     }
 
     /// Registers a node's address and keeps a stream open to it.
-    fn know(&self, node: NodeId, address: &str) {
+    fn register(&self, node: NodeId, address: &str) {
         if node == self.0.node || address.is_empty() {
             return;
         }
@@ -277,54 +286,54 @@ impl Others {
         let Ok(channel) = self.0.dialer.channel_to(address) else {
             return;
         };
-        let (queue, said) = mpsc::channel(QUEUE);
+        let (queue, rx) = mpsc::channel(QUEUE_LEN);
         // Replacing the queue ends the stream to the previous address.
         known.insert(
             node,
-            Other {
+            RemoteNode {
                 address: address.to_owned(),
                 queue,
                 channel,
             },
         );
         let (this, address) = (self.clone(), address.to_owned());
-        tokio::spawn(async move { this.speak(&address, said).await });
+        tokio::spawn(async move { this.send_loop(&address, rx).await });
     }
 
-    async fn speak(&self, address: &str, mut said: mpsc::Receiver<Vec<u8>>) {
+    async fn send_loop(&self, address: &str, mut rx: mpsc::Receiver<Vec<u8>>) {
         loop {
             let Ok(hello) = self.hello() else { return };
-            let opened = tokio::time::timeout(PATIENCE, greet(address, &self.0, &hello)).await;
-            let Ok(Ok((_, mut say, mut row, mut heard))) = opened else {
+            let opened = tokio::time::timeout(CALL_TIMEOUT, handshake(address, &self.0, &hello)).await;
+            let Ok(Ok((_, mut tx, mut auth, mut inbound))) = opened else {
                 // Drop queued messages, which will be stale by the time the peer is back.
-                while said.try_recv().is_ok() {}
-                if said.is_terminated() {
+                while rx.try_recv().is_ok() {}
+                if rx.is_terminated() {
                     return;
                 }
-                tokio::time::sleep(AGAIN).await;
+                tokio::time::sleep(RECONNECT_DELAY).await;
                 continue;
             };
             let mut open = true;
             while open {
                 let first = tokio::select! {
-                    first = said.next() => first,
+                    first = rx.next() => first,
                     // After the handshake, the peer only ever ends the stream.
-                    _ = heard.message() => break,
+                    _ = inbound.message() => break,
                 };
                 let Some(first) = first else { return };
-                let message = batch(&first, &mut said);
-                let count = message.len().div_ceil(PIECE);
-                for (i, piece) in message.chunks(PIECE).enumerate() {
+                let message = batch(&first, &mut rx);
+                let count = message.len().div_ceil(CHUNK_BYTES);
+                for (i, chunk) in message.chunks(CHUNK_BYTES).enumerate() {
                     // The first byte marks whether more chunks follow.
-                    let body = [&[u8::from(i + 1 < count)], piece].concat();
-                    let seal = row.seal(&body);
-                    open &= say.send(Frame { body, seal }).await.is_ok();
+                    let body = [&[u8::from(i + 1 < count)], chunk].concat();
+                    let seal = auth.seal(&body);
+                    open &= tx.send(Frame { body, seal }).await.is_ok();
                 }
             }
         }
     }
 
-    fn tell(&self, node: NodeId, body: Vec<u8>) {
+    fn enqueue(&self, node: NodeId, body: Vec<u8>) {
         if let Some(o) = self.0.known.write().get_mut(&node) {
             let _ = o.queue.try_send(body);
         }
@@ -334,14 +343,14 @@ impl Others {
     async fn report(&self) {
         let (mut before, mut silent) = (Vec::new(), 0);
         loop {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(REPORT_INTERVAL).await;
             // Peers detect that a node is down by its missing reports.
             let up = self.0.cluster.get().filter(|c| c.state(self.0.node) == MemberState::Up);
             let Some((cluster, member)) = up.and_then(|c| Some((c, c.member(self.0.node)?))) else {
                 continue;
             };
             let mut w = Writer::default();
-            w.byte(1).bytes(&member.standings().encode());
+            w.byte(1).bytes(&member.replicas().encode());
             let addresses = self.addresses();
             w.num(addresses.len() as u64);
             for (n, a) in &addresses {
@@ -352,22 +361,22 @@ impl Others {
             }
             let now = w.finish();
             silent += 1;
-            if now != before || silent >= SILENCE {
+            if now != before || silent >= MAX_SKIPPED_REPORTS {
                 for (n, _) in addresses {
-                    self.tell(n, now.clone());
+                    self.enqueue(n, now.clone());
                 }
                 (before, silent) = (now, 0);
             }
         }
     }
 
-    fn hear(&self, from: NodeId, body: &[u8]) -> Result<(), String> {
+    fn handle_message(&self, from: NodeId, body: &[u8]) -> Result<(), String> {
         let Some(cluster) = self.0.cluster.get() else {
             return Ok(());
         };
         match body.split_first() {
-            Some((0, letter)) => {
-                let env = Envelope::decode(letter).map_err(|e| e.to_string())?;
+            Some((0, encoded)) => {
+                let env = Envelope::decode(encoded).map_err(|e| e.to_string())?;
                 if let Some(m) = cluster.member(env.to).filter(|_| env.from == from) {
                     m.receive(env);
                 }
@@ -376,7 +385,7 @@ impl Others {
             Some((1, report)) => {
                 let mut r = Reader::new("report", report);
                 let mut read = || -> Result<_, CodecError> {
-                    let standings = Standings::decode(r.bytes()?)?;
+                    let replicas = ReplicaList::decode(r.bytes()?)?;
                     let mut addresses = Vec::new();
                     for _ in 0..r.count()? {
                         addresses.push((r.num()?, String::from_utf8_lossy(r.bytes()?).into_owned()));
@@ -385,14 +394,14 @@ impl Others {
                     while r.left() > 0 {
                         waits.push((Ts(r.num()?), Ts(r.num()?), r.bytes()?.to_vec()));
                     }
-                    Ok((standings, addresses, waits))
+                    Ok((replicas, addresses, waits))
                 };
-                let (standings, addresses, waits) = read().map_err(|e| e.to_string())?;
-                cluster.learn(from, standings, waits);
+                let (replicas, addresses, waits) = read().map_err(|e| e.to_string())?;
+                cluster.learn(from, replicas, waits);
                 for (n, a) in addresses {
                     let unknown = !self.0.known.read().contains_key(&n);
                     if unknown {
-                        self.know(n, &a);
+                        self.register(n, &a);
                     }
                 }
                 Ok(())
@@ -403,15 +412,15 @@ impl Others {
 
     async fn listen(
         &self,
-        mut heard: Streaming<Frame>,
-        mut say: mpsc::Sender<Result<Frame, Status>>,
+        mut inbound: Streaming<Frame>,
+        mut tx: mpsc::Sender<Result<Frame, Status>>,
     ) -> Result<(), Status> {
         let refused = |why: &str| Status::unauthenticated(why.to_owned());
-        let first = heard
+        let first = inbound
             .message()
             .await?
             .ok_or_else(|| refused("the stream ended before the handshake"))?;
-        if !self.0.secret.proves("hello", &[&first.body], &first.seal) {
+        if !self.0.secret.verifies("hello", &[&first.body], &first.seal) {
             return Err(refused("authentication failed: wrong cluster secret"));
         }
         let other = Hello::decode(&first.body).map_err(|e| refused(&e.to_string()))?;
@@ -427,35 +436,35 @@ impl Others {
             seal: self.0.secret.seal("welcome", &[&first.body, &mine]),
             body: mine.clone(),
         };
-        let _ = say.send(Ok(answer)).await;
-        let Some(proof) = heard.message().await? else {
+        let _ = tx.send(Ok(answer)).await;
+        let Some(proof) = inbound.message().await? else {
             return Ok(());
         };
         // The hello alone could be a replay.
-        if !self.0.secret.proves("proof", &[&first.body, &mine], &proof.seal) {
+        if !self.0.secret.verifies("proof", &[&first.body, &mine], &proof.seal) {
             return Err(refused("authentication failed: wrong cluster secret"));
         }
-        self.know(other.node, &other.address);
-        let mut row = self.0.secret.row(&other.chance, &hello.chance);
+        self.register(other.node, &other.address);
+        let mut auth = self.0.secret.auth(&other.nonce, &hello.nonce);
         let mut message = Vec::new();
-        while let Some(f) = heard.message().await? {
-            if !row.is_next(&f.body, &f.seal) {
+        while let Some(f) = inbound.message().await? {
+            if !auth.is_next(&f.body, &f.seal) {
                 return Err(refused("message authentication failed: modified or out of sequence"));
             }
-            let (more, piece) = f.body.split_first().ok_or_else(|| refused("empty message"))?;
-            if message.len() + piece.len() > LARGEST {
+            let (more, chunk) = f.body.split_first().ok_or_else(|| refused("empty message"))?;
+            if message.len() + chunk.len() > MAX_MESSAGE_BYTES {
                 return Err(Status::resource_exhausted("message too large"));
             }
-            message.extend_from_slice(piece);
+            message.extend_from_slice(chunk);
             if *more == 0 {
                 let batch = std::mem::take(&mut message);
                 let mut r = Reader::new("batch", &batch);
                 while r.left() > 0 {
-                    let heard = r
+                    let inbound = r
                         .bytes()
                         .map_err(|e| e.to_string())
-                        .and_then(|one| self.hear(other.node, one));
-                    heard.map_err(Status::invalid_argument)?;
+                        .and_then(|one| self.handle_message(other.node, one));
+                    inbound.map_err(Status::invalid_argument)?;
                 }
             }
         }
@@ -464,15 +473,15 @@ impl Others {
 
     pub(crate) fn routes(&self, routes: Routes) -> Routes {
         let this = self.clone();
-        routes.on_stream(move |heard: Streaming<Frame>| -> Messages<Frame> {
-            let (mut say, said) = mpsc::channel(4);
+        routes.on_stream(move |inbound: Streaming<Frame>| -> Messages<Frame> {
+            let (mut tx, rx) = mpsc::channel(4);
             let this = this.clone();
             tokio::spawn(async move {
-                if let Err(s) = this.listen(heard, say.clone()).await {
-                    let _ = say.send(Err(s)).await;
+                if let Err(s) = this.listen(inbound, tx.clone()).await {
+                    let _ = tx.send(Err(s)).await;
                 }
             });
-            Box::pin(said)
+            Box::pin(rx)
         })
     }
 
@@ -481,7 +490,7 @@ impl Others {
         &self,
         make: impl FnOnce(Option<pd::RequestHeader>) -> C + Send + 'static,
         read: impl FnOnce(C::Reply) -> Option<T> + Send + 'static,
-    ) -> Soon<T> {
+    ) -> BoxFuture<T> {
         let leader = self
             .0
             .cluster
@@ -497,24 +506,24 @@ impl Others {
         };
         Box::pin(async move {
             let channel = leader.ok_or(none)?;
-            let reply = call(&channel, make(Some(header)), PATIENCE).await;
+            let reply = call(&channel, make(Some(header)), CALL_TIMEOUT).await;
             let reply = reply.map_err(|_| Refusal::Timeout(ROOT))?;
             read(reply).ok_or(Refusal::NotReady(ROOT))
         })
     }
 }
 
-impl Abroad for Others {
+impl RemoteTransport for RemoteNodes {
     fn send(&self, env: Envelope) {
-        if let Ok(letter) = env.encode() {
-            let mut body = Vec::with_capacity(letter.len() + 1);
+        if let Ok(encoded) = env.encode() {
+            let mut body = Vec::with_capacity(encoded.len() + 1);
             body.push(0);
-            body.extend_from_slice(&letter);
-            self.tell(env.to, body);
+            body.extend_from_slice(&encoded);
+            self.enqueue(env.to, body);
         }
     }
 
-    fn timestamps(&self, count: u64) -> Soon<Ts> {
+    fn timestamps(&self, count: u64) -> BoxFuture<Ts> {
         let leader = self.ask(
             // Use a unary call rather than PD's stream.
             move |header| pd::GetTimestampsRequest { header, count },
@@ -523,7 +532,7 @@ impl Abroad for Others {
         Box::pin(leader)
     }
 
-    fn oldest_lock(&self, route: &Route, limit: Ts) -> Soon<Option<Ts>> {
+    fn oldest_lock(&self, route: &Route, limit: Ts) -> BoxFuture<Option<Ts>> {
         let reply = self.call_leader(route, |context| kv::ScanLockRequest {
             context,
             max_version: limit.0,
@@ -532,7 +541,7 @@ impl Abroad for Others {
         Box::pin(async move { Ok(reply.await?.locks.iter().map(|l| Ts(l.lock_version)).min()) })
     }
 
-    fn resolve_locks(&self, limit: Ts) -> Soon<Ts> {
+    fn resolve_locks(&self, limit: Ts) -> BoxFuture<Ts> {
         let (own, dialer) = (
             [self.0.address.get().cloned().unwrap_or_default()],
             self.0.dialer.clone(),
@@ -541,11 +550,11 @@ impl Abroad for Others {
         Box::pin(async move { work.await.map_err(|e| Refusal::Bad(e.to_string())) })
     }
 
-    fn numbers(&self, count: u64) -> Soon<u64> {
+    fn numbers(&self, count: u64) -> BoxFuture<u64> {
         self.ask(move |header| pd::AllocIdRequest { header, count }, |r| Some(r.id))
     }
 
-    fn raise_safe_point(&self, to: Ts) -> Soon<Ts> {
+    fn raise_safe_point(&self, to: Ts) -> BoxFuture<Ts> {
         let make = move |header| pd::UpdateGcSafePointRequest {
             header,
             safe_point: to.0,

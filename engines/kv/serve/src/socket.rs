@@ -7,7 +7,7 @@ use qd_os::access::{Access, INVALID_HOST};
 use qd_os::handover::{self, Registration};
 use tokio::net::TcpListener;
 
-use crate::{Listen, ListenError};
+use crate::{ListenConfig, ListenError};
 
 /// A listening socket. Clients wait in its queue until a server accepts them.
 #[derive(Debug)]
@@ -47,7 +47,7 @@ pub(crate) struct BrowserFilter {
 }
 
 impl BrowserFilter {
-    pub(crate) fn new(socket: &Socket, listen: &Listen) -> Self {
+    pub(crate) fn new(socket: &Socket, listen: &ListenConfig) -> Self {
         let is_local = socket.address.ip().to_canonical().is_loopback() && listen.tls.is_none();
         Self {
             hosts: is_local.then_some(socket.access),

@@ -9,10 +9,10 @@ use qd_kv_node::RegionView;
 use qd_kv_wire::{SlowCall, rest::fetch};
 use serde::{Deserialize, Serialize};
 
-use crate::{Front, Scope};
+use crate::{Frontend, Scope};
 
 /// A node that takes longer, such as a paused one, is skipped.
-const PATIENCE: Duration = Duration::from_millis(300);
+const NODE_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The cluster's status, as each node reports it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -103,14 +103,14 @@ pub struct PeerStatus {
     /// `voter`, `learner`, `incoming` or `demoting`.
     pub role: String,
     /// The replica's own report, or `None` if it does not respond.
-    pub says: Option<PeerSays>,
+    pub says: Option<PeerReport>,
     /// The last entry its leader knows it to have.
     pub matched: Option<u64>,
 }
 
 /// The Raft state that a replica reports for itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PeerSays {
+pub struct PeerReport {
     /// The newest term it has seen.
     pub term: u64,
     /// The last entry it knows to be committed.
@@ -127,7 +127,7 @@ pub struct PeerSays {
 async fn views(cluster: &Cluster) -> Vec<(NodeId, Vec<RegionView>)> {
     let mut all = Vec::new();
     for m in cluster.members() {
-        if let Ok(views) = tokio::time::timeout(PATIENCE, m.look()).await {
+        if let Ok(views) = tokio::time::timeout(NODE_TIMEOUT, m.region_views()).await {
             all.push((m.node(), views));
         }
     }
@@ -148,7 +148,7 @@ async fn local(cluster: &Cluster, address: &str) -> Status {
             MemberState::Down => ("down", None),
             MemberState::Failed(why) => ("failed", Some(why)),
         };
-        let done = cluster.member(*node).map(|m| m.work_done()).unwrap_or_default();
+        let done = cluster.member(*node).map(|m| m.stats()).unwrap_or_default();
         NodeStatus {
             node: *node,
             state: state.to_owned(),
@@ -175,7 +175,7 @@ async fn local(cluster: &Cluster, address: &str) -> Status {
                 Role::Demoting => "demoting",
             }
             .to_owned(),
-            says: of(p.node, r.region.id).map(|v| PeerSays {
+            says: of(p.node, r.region.id).map(|v| PeerReport {
                 term: v.term,
                 commit: v.commit,
                 applied: v.applied,
@@ -226,14 +226,14 @@ impl Status {
     }
 }
 
-impl Front {
+impl Frontend {
     pub(crate) async fn status(&self, scope: Scope) -> Status {
         let mut status = local(self.cluster(), &self.0.address).await;
         let Some(others) = self.others(scope) else {
             return status;
         };
         let asked = others.channels().into_iter().map(|(_, channel)| async move {
-            serde_json::from_str(&fetch(&channel, "/status?local", None, 3 * PATIENCE).await.ok()?).ok()
+            serde_json::from_str(&fetch(&channel, "/status?local", None, 3 * NODE_TIMEOUT).await.ok()?).ok()
         });
         for other in join_all(asked).await.into_iter().flatten() {
             status.absorb(other);

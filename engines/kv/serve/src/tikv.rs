@@ -6,37 +6,37 @@ mod redirect;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use qd_kv::{Fail, MemberState, Place, ReadMode, Service};
+use qd_kv::{MemberState, ReadMode, RegionRef, Service, ServiceError};
 use qd_kv_model::{Direction, Epoch, Space, Ts};
 use qd_kv_node::Refusal;
 use qd_kv_txn::{
-    Assertion, CheckStatus, Found, Mutation, Op, Pessimism, PessimisticLock, Prewrite, Reply, Secondaries,
-    Status as Fate, Step, TxnError,
+    Assertion, CheckStatus, Mutation, Op, PessimisticAction, PessimisticLock, Prewrite, Reply, ScanItem, Secondaries,
+    Status as TxnStatus, Step, TxnError,
 };
 use qd_kv_wire::{Routes, batch, fault, health, kv};
 use tonic::Status;
 
-use crate::Front;
-use crate::convert::{RAW_VIEW, Trouble, Troubled, key_error, lock_info, of_lock, region};
+use crate::Frontend;
+use crate::convert::{ErrorResponse, RAW_VIEW, ResponseError, key_error, lock_info, of_lock, region};
 
 /// Maximum wait for a pessimistic lock. The client gives up after two seconds.
-const WAIT: Duration = Duration::from_secs(1);
+const MAX_LOCK_WAIT: Duration = Duration::from_secs(1);
 
 /// The age in milliseconds at which a status check rolls back a transaction whose primary was never written.
 /// `tikv-client` 0.4.0 does not recognise "transaction not found" and never requests that rollback, so a client that
 /// died between prewrites would leave its locks forever. Rolling back an uncommitted transaction is always safe.
 const ORPHAN_MS: u64 = 10_000;
 
-type Asked = Option<kv::Context>;
-type Answer<T> = Result<T, Status>;
+type RequestContext = Option<kv::Context>;
+type RpcResult<T> = Result<T, Status>;
 
 /// Returns the transactions whose locks a read may ignore.
-fn known(context: &Asked) -> Vec<Ts> {
+fn known(context: &RequestContext) -> Vec<Ts> {
     let all = context.iter().flat_map(|c| &c.resolved_locks);
     all.copied().map(Ts).collect()
 }
 
-fn has_raw_view(context: &Asked) -> bool {
+fn has_raw_view(context: &RequestContext) -> bool {
     context
         .as_ref()
         .and_then(|context| context.peer)
@@ -52,7 +52,7 @@ fn bounds(start: Vec<u8>, end: Vec<u8>, reverse: bool) -> (Vec<u8>, Vec<u8>, Dir
     }
 }
 
-fn mutation(m: kv::Mutation, action: Option<i32>, sure: bool) -> Answer<Mutation> {
+fn mutation(m: kv::Mutation, action: Option<i32>, sure: bool) -> RpcResult<Mutation> {
     Ok(Mutation {
         op: match m.op {
             kv::op::PUT => Op::Put,
@@ -70,23 +70,23 @@ fn mutation(m: kv::Mutation, action: Option<i32>, sure: bool) -> Answer<Mutation
             _ => Assertion::None,
         },
         pessimism: match action {
-            Some(1) => Pessimism::Locked,
-            Some(2) => Pessimism::CheckNewer,
-            _ => Pessimism::Skip,
+            Some(1) => PessimisticAction::Locked,
+            Some(2) => PessimisticAction::CheckNewer,
+            _ => PessimisticAction::Skip,
         },
     })
 }
 
-fn status_reply(key: &[u8], fate: Fate) -> kv::CheckTxnStatusResponse {
+fn status_reply(key: &[u8], fate: TxnStatus) -> kv::CheckTxnStatusResponse {
     let mut out = kv::CheckTxnStatusResponse::default();
     match fate {
-        Fate::Committed(ts) => out.commit_version = ts.0,
-        Fate::RolledBack => {}
-        Fate::Expired => out.action = kv::action::EXPIRED,
-        Fate::PessimisticExpired => out.action = kv::action::PESSIMISTIC_EXPIRED,
-        Fate::AbsentRolledBack => out.action = kv::action::ABSENT_ROLLED_BACK,
-        Fate::Absent => out.action = kv::action::ABSENT,
-        Fate::Alive { lock, pushed } => {
+        TxnStatus::Committed(ts) => out.commit_version = ts.0,
+        TxnStatus::RolledBack => {}
+        TxnStatus::Expired => out.action = kv::action::EXPIRED,
+        TxnStatus::PessimisticExpired => out.action = kv::action::PESSIMISTIC_EXPIRED,
+        TxnStatus::AbsentRolledBack => out.action = kv::action::ABSENT_ROLLED_BACK,
+        TxnStatus::Absent => out.action = kv::action::ABSENT,
+        TxnStatus::Alive { lock, pushed } => {
             // Zero would mean that the lock is not alive.
             out.lock_ttl = lock.ttl.max(1);
             out.lock_info = Some(of_lock(key, &lock));
@@ -98,11 +98,11 @@ fn status_reply(key: &[u8], fate: Fate) -> kv::CheckTxnStatusResponse {
     out
 }
 
-impl Front {
+impl Frontend {
     /// Returns the service and region that a request addresses.
-    fn at(&self, context: &Asked) -> Result<(Service, Place), Box<fault::Error>> {
+    fn at(&self, context: &RequestContext) -> Result<(Service, RegionRef), Box<fault::Error>> {
         let c = context.clone().unwrap_or_default();
-        let place = Place {
+        let place = RegionRef {
             region: c.region_id,
             epoch: c.region_epoch.map(|e| Epoch {
                 conf_ver: e.conf_ver,
@@ -129,16 +129,16 @@ impl Front {
 
     /// Returns `ServerIsBusy` with the cause if most nodes of a single-process cluster have failed, as retrying cannot
     /// help.
-    fn busy_or(&self, error: Box<fault::Error>) -> Trouble {
+    fn busy_or(&self, error: Box<fault::Error>) -> ResponseError {
         let members = &self.cluster().settings().members;
         let failed = members
             .iter()
             .filter(|n| matches!(self.cluster().state(**n), MemberState::Failed(_)));
         if self.0.others.is_some() || failed.count() * 2 < members.len() {
-            return Trouble::Region(error);
+            return ResponseError::Region(error);
         }
         let reason = self.explained("the cluster cannot write");
-        Trouble::Region(Box::new(fault::Error {
+        ResponseError::Region(Box::new(fault::Error {
             message: reason.clone(),
             server_is_busy: Some(fault::ServerIsBusy {
                 reason,
@@ -148,47 +148,47 @@ impl Front {
         }))
     }
 
-    fn trouble<R: Troubled>(&self, fail: Fail, space: Space) -> Answer<R> {
+    fn error_response<R: ErrorResponse>(&self, fail: ServiceError, space: Space) -> RpcResult<R> {
         let known = |region, peer| {
-            let standing = self.cluster().members().into_iter().find_map(|m| m.standing(region))?;
-            standing.region.peer(peer).copied()
+            let replica = self.cluster().members().into_iter().find_map(|m| m.replica(region))?;
+            replica.region.peer(peer).copied()
         };
-        R::troubled(match Trouble::of(fail, space, known)? {
-            Trouble::Region(e) => self.busy_or(e),
+        R::from_error(match ResponseError::of(fail, space, known)? {
+            ResponseError::Region(e) => self.busy_or(e),
             other => other,
         })
     }
 
     /// Runs `work` on the addressed region and converts its result to a response.
-    async fn work<T, R: Troubled, W: Future<Output = Result<T, Fail>>>(
+    async fn work<T, R: ErrorResponse, W: Future<Output = Result<T, ServiceError>>>(
         &self,
-        context: &Asked,
+        context: &RequestContext,
         space: Space,
-        work: impl FnOnce(Service, Place) -> W,
+        work: impl FnOnce(Service, RegionRef) -> W,
         answer: impl FnOnce(T) -> R,
-    ) -> Answer<R> {
+    ) -> RpcResult<R> {
         let (service, place) = match self.at(context) {
             Ok(at) => at,
-            Err(e) => return R::troubled(self.busy_or(e)),
+            Err(e) => return R::from_error(self.busy_or(e)),
         };
         match work(service, place).await {
             Ok(t) => Ok(answer(t)),
             // A peer without the mark would change the client's view, so it has to look the leader up.
-            Err(Fail::Refused(Refusal::NotLeader { region, .. })) if has_raw_view(context) => {
-                self.trouble(Fail::Refused(Refusal::NoRegion(region)), space)
+            Err(ServiceError::Refused(Refusal::NotLeader { region, .. })) if has_raw_view(context) => {
+                self.error_response(ServiceError::Refused(Refusal::NoRegion(region)), space)
             }
-            Err(fail) => self.trouble(fail, space),
+            Err(fail) => self.error_response(fail, space),
         }
     }
 
     /// Like `work`, for a read that the context may direct to a follower. Raw reads have no timestamp.
-    async fn read<T, R: Troubled, W: Future<Output = Result<T, Fail>>>(
+    async fn read<T, R: ErrorResponse, W: Future<Output = Result<T, ServiceError>>>(
         &self,
-        context: &Asked,
+        context: &RequestContext,
         ts: Option<Ts>,
-        work: impl FnOnce(Service, Place) -> W,
+        work: impl FnOnce(Service, RegionRef) -> W,
         answer: impl FnOnce(T) -> R,
-    ) -> Answer<R> {
+    ) -> RpcResult<R> {
         let mode = context
             .as_ref()
             .filter(|c| c.replica_read || c.stale_read)
@@ -208,18 +208,18 @@ impl Front {
             .await
     }
 
-    async fn step<R: Troubled>(
+    async fn step<R: ErrorResponse>(
         &self,
-        context: &Asked,
+        context: &RequestContext,
         step: Step,
         wait: Duration,
         answer: impl FnOnce(Reply) -> R,
-    ) -> Answer<R> {
+    ) -> RpcResult<R> {
         let work = |s: Service, at| async move { s.step(at, step, wait).await };
         self.work(context, Space::Txn, work, answer).await
     }
 
-    async fn get(self, r: kv::GetRequest) -> Answer<kv::GetResponse> {
+    async fn get(self, r: kv::GetRequest) -> RpcResult<kv::GetResponse> {
         let known = known(&r.context);
         let work = |s: Service, at| async move {
             let mut all = s.get(at, vec![r.key], Ts(r.version), known).await?;
@@ -236,11 +236,11 @@ impl Front {
         self.read(&r.context, Some(Ts(r.version)), work, answer).await
     }
 
-    async fn batch_get(self, r: kv::BatchGetRequest) -> Answer<kv::BatchGetResponse> {
+    async fn batch_get(self, r: kv::BatchGetRequest) -> RpcResult<kv::BatchGetResponse> {
         let known = known(&r.context);
         let work = |s: Service, at| async move { s.get(at, r.keys, Ts(r.version), known).await };
-        type Got = (Vec<u8>, Result<Option<Vec<u8>>, TxnError>);
-        let answer = |all: Vec<Got>| {
+        type KeyResult = (Vec<u8>, Result<Option<Vec<u8>>, TxnError>);
+        let answer = |all: Vec<KeyResult>| {
             let pairs = all.into_iter().filter_map(|(key, value)| match value {
                 Ok(None) => None,
                 Ok(Some(value)) => Some(kv::KvPair {
@@ -262,19 +262,19 @@ impl Front {
         self.read(&r.context, Some(Ts(r.version)), work, answer).await
     }
 
-    async fn scan(self, r: kv::ScanRequest) -> Answer<kv::ScanResponse> {
+    async fn scan(self, r: kv::ScanRequest) -> RpcResult<kv::ScanResponse> {
         let known = known(&r.context);
         let (start, end, direction) = bounds(r.start_key, r.end_key, r.reverse);
         let (limit, ts, key_only) = (r.limit as usize, Ts(r.version), r.key_only);
         let work = |s: Service, at| async move { s.scan(at, (start, end), ts, limit, direction, known).await };
-        let answer = |all: Vec<Found>| {
+        let answer = |all: Vec<ScanItem>| {
             let pairs = all.into_iter().map(|f| match f {
-                Found::Pair((key, value)) => kv::KvPair {
+                ScanItem::Pair((key, value)) => kv::KvPair {
                     error: None,
                     key,
                     value: if key_only { Vec::new() } else { value },
                 },
-                Found::Locked(l) => kv::KvPair {
+                ScanItem::Locked(l) => kv::KvPair {
                     key: l.key.clone(),
                     error: Some(key_error(&TxnError::Locked(l))),
                     value: Vec::new(),
@@ -288,13 +288,13 @@ impl Front {
         self.read(&r.context, Some(Ts(r.version)), work, answer).await
     }
 
-    async fn prewrite(self, r: kv::PrewriteRequest) -> Answer<kv::PrewriteResponse> {
+    async fn prewrite(self, r: kv::PrewriteRequest) -> RpcResult<kv::PrewriteResponse> {
         let actions = r.pessimistic_actions;
         let mutations = r.mutations.into_iter().enumerate();
         let step = Step::Prewrite(Prewrite {
             mutations: mutations
                 .map(|(i, m)| mutation(m, actions.get(i).copied(), r.assertion_level != 0))
-                .collect::<Answer<_>>()?,
+                .collect::<RpcResult<_>>()?,
             primary: r.primary_lock,
             start_ts: Ts(r.start_version),
             ttl: r.lock_ttl,
@@ -317,7 +317,7 @@ impl Front {
         self.step(&r.context, step, Duration::ZERO, answer).await
     }
 
-    async fn commit(self, r: kv::CommitRequest) -> Answer<kv::CommitResponse> {
+    async fn commit(self, r: kv::CommitRequest) -> RpcResult<kv::CommitResponse> {
         let step = Step::Commit(Ts(r.start_version), Ts(r.commit_version), r.keys);
         let answer = |reply| kv::CommitResponse {
             commit_version: if let Reply::Committed(ts) = reply { ts.0 } else { 0 },
@@ -326,7 +326,7 @@ impl Front {
         self.step(&r.context, step, Duration::ZERO, answer).await
     }
 
-    async fn rollback(self, r: kv::BatchRollbackRequest) -> Answer<kv::BatchRollbackResponse> {
+    async fn rollback(self, r: kv::BatchRollbackRequest) -> RpcResult<kv::BatchRollbackResponse> {
         let step = Step::Rollback(Ts(r.start_version), r.keys);
         self.step(&r.context, step, Duration::ZERO, |_| {
             kv::BatchRollbackResponse::default()
@@ -334,7 +334,7 @@ impl Front {
         .await
     }
 
-    async fn pessimistic_lock(self, r: kv::PessimisticLockRequest) -> Answer<kv::PessimisticLockResponse> {
+    async fn pessimistic_lock(self, r: kv::PessimisticLockRequest) -> RpcResult<kv::PessimisticLockResponse> {
         let (values, existence) = (r.return_values, r.check_existence);
         let step = Step::PessimisticLock(PessimisticLock {
             // A not-exist assertion is checked when the key is locked.
@@ -348,8 +348,8 @@ impl Front {
         });
         let wait = match r.wait_timeout {
             ..0 => Duration::ZERO,
-            0 => WAIT,
-            ms => Duration::from_millis(ms.unsigned_abs()).min(WAIT),
+            0 => MAX_LOCK_WAIT,
+            ms => Duration::from_millis(ms.unsigned_abs()).min(MAX_LOCK_WAIT),
         };
         let answer = |reply| match reply {
             Reply::PessimisticLocked(l) => kv::PessimisticLockResponse {
@@ -367,13 +367,16 @@ impl Front {
         self.step(&r.context, step, wait, answer).await
     }
 
-    async fn pessimistic_rollback(self, r: kv::PessimisticRollbackRequest) -> Answer<kv::PessimisticRollbackResponse> {
+    async fn pessimistic_rollback(
+        self,
+        r: kv::PessimisticRollbackRequest,
+    ) -> RpcResult<kv::PessimisticRollbackResponse> {
         let step = Step::PessimisticRollback(Ts(r.start_version), Ts(r.for_update_ts), r.keys);
         let answer = |_| kv::PessimisticRollbackResponse::default();
         self.step(&r.context, step, Duration::ZERO, answer).await
     }
 
-    async fn heartbeat(self, r: kv::TxnHeartBeatRequest) -> Answer<kv::TxnHeartBeatResponse> {
+    async fn heartbeat(self, r: kv::TxnHeartBeatRequest) -> RpcResult<kv::TxnHeartBeatResponse> {
         let step = Step::HeartBeat(r.primary_lock, Ts(r.start_version), r.advise_lock_ttl);
         let answer = |reply| kv::TxnHeartBeatResponse {
             lock_ttl: if let Reply::Ttl(ms) = reply { ms } else { 0 },
@@ -382,7 +385,7 @@ impl Front {
         self.step(&r.context, step, Duration::ZERO, answer).await
     }
 
-    async fn check_status(self, r: kv::CheckTxnStatusRequest) -> Answer<kv::CheckTxnStatusResponse> {
+    async fn check_status(self, r: kv::CheckTxnStatusRequest) -> RpcResult<kv::CheckTxnStatusResponse> {
         let key = r.primary_key.clone();
         let age_ms = Ts(r.current_ts)
             .physical_ms()
@@ -404,7 +407,7 @@ impl Front {
         self.step(&r.context, step, Duration::ZERO, answer).await
     }
 
-    async fn check_secondaries(self, r: kv::CheckSecondaryLocksRequest) -> Answer<kv::CheckSecondaryLocksResponse> {
+    async fn check_secondaries(self, r: kv::CheckSecondaryLocksRequest) -> RpcResult<kv::CheckSecondaryLocksResponse> {
         let step = Step::CheckSecondaries(Ts(r.start_version), r.keys);
         let answer = |reply| {
             let mut out = kv::CheckSecondaryLocksResponse::default();
@@ -418,18 +421,18 @@ impl Front {
         self.step(&r.context, step, Duration::ZERO, answer).await
     }
 
-    async fn scan_lock(self, r: kv::ScanLockRequest) -> Answer<kv::ScanLockResponse> {
+    async fn scan_lock(self, r: kv::ScanLockRequest) -> RpcResult<kv::ScanLockResponse> {
         let limit = if r.limit == 0 { usize::MAX } else { r.limit as usize };
         let range = (r.start_key, r.end_key);
         let work = |s: Service, at| async move { s.locks(at, range, Ts(r.max_version), limit).await };
-        let answer = |all: Vec<qd_kv_txn::Locked>| kv::ScanLockResponse {
+        let answer = |all: Vec<qd_kv_txn::KeyLock>| kv::ScanLockResponse {
             locks: all.iter().map(lock_info).collect(),
             ..kv::ScanLockResponse::default()
         };
         self.work(&r.context, Space::Txn, work, answer).await
     }
 
-    async fn resolve(self, r: kv::ResolveLockRequest) -> Answer<kv::ResolveLockResponse> {
+    async fn resolve(self, r: kv::ResolveLockRequest) -> RpcResult<kv::ResolveLockResponse> {
         let work = |s: Service, at| async move {
             if !r.keys.is_empty() {
                 let step = Step::Resolve(Ts(r.start_version), Ts(r.commit_version), r.keys);
@@ -447,25 +450,25 @@ impl Front {
             .await
     }
 
-    async fn gc(self, r: kv::GcRequest) -> Answer<kv::GcResponse> {
-        let work = |s: Service, at: Place| async move { s.collect(at.region, Ts(r.safe_point)).await };
+    async fn gc(self, r: kv::GcRequest) -> RpcResult<kv::GcResponse> {
+        let work = |s: Service, at: RegionRef| async move { s.collect(at.region, Ts(r.safe_point)).await };
         self.work(&r.context, Space::Txn, work, |_| kv::GcResponse::default())
             .await
     }
 
-    async fn delete_range(self, r: kv::DeleteRangeRequest) -> Answer<kv::DeleteRangeResponse> {
+    async fn delete_range(self, r: kv::DeleteRangeRequest) -> RpcResult<kv::DeleteRangeResponse> {
         let work = |s: Service, at| async move { s.destroy_range(at, &r.start_key, &r.end_key).await };
         self.work(&r.context, Space::Txn, work, |()| kv::DeleteRangeResponse::default())
             .await
     }
 
-    /// Deletes the range in all regions, whichever store receives the request.
-    async fn destroy_range(self, r: kv::UnsafeDestroyRangeRequest) -> Answer<kv::UnsafeDestroyRangeResponse> {
+    /// Deletes the range in all regions, whichever store receives the request. Clients send it to every store.
+    async fn destroy_range(self, r: kv::UnsafeDestroyRangeRequest) -> RpcResult<kv::UnsafeDestroyRangeResponse> {
         let mut left = self.cluster().routes();
         let mut tries = 0;
         while let Some(route) = left.pop() {
             let region = route.region.id;
-            let at = Place {
+            let at = RegionRef {
                 region,
                 epoch: Some(route.region.epoch),
             };
@@ -478,32 +481,36 @@ impl Front {
                             start_key: r.start_key.clone(),
                             end_key: r.end_key.clone(),
                         };
-                        others.call_leader(&route, make).await.map(drop).map_err(Fail::from)
+                        others
+                            .call_leader(&route, make)
+                            .await
+                            .map(drop)
+                            .map_err(ServiceError::from)
                     }
-                    None => Err(Fail::Refused(Refusal::NotLeader { region, leader: None })),
+                    None => Err(ServiceError::Refused(Refusal::NotLeader { region, leader: None })),
                 },
             };
             match done {
                 Ok(()) => {}
                 // A region split or changed its leader. Deleting is idempotent, so start over.
-                Err(Fail::Refused(_)) if tries < 50 => {
+                Err(ServiceError::Refused(_)) if tries < 50 => {
                     tries += 1;
                     tokio::time::sleep(Duration::from_millis(20)).await;
                     left = self.cluster().routes();
                 }
-                Err(fail) => return self.trouble(fail, Space::Txn),
+                Err(fail) => return self.error_response(fail, Space::Txn),
             }
         }
         Ok(kv::UnsafeDestroyRangeResponse::default())
     }
 
-    async fn split(self, r: kv::SplitRegionRequest) -> Answer<kv::SplitRegionResponse> {
+    async fn split(self, r: kv::SplitRegionRequest) -> RpcResult<kv::SplitRegionResponse> {
         let space = if r.is_raw_kv { Space::Raw } else { Space::Txn };
         let mut regions = Vec::new();
         for key in r.split_keys {
             match self.cluster().split(space.stored(&key)).await {
                 Ok(new) => regions.extend(new.iter().map(|r| region(r, space))),
-                Err(fail) => return self.trouble(fail, space),
+                Err(fail) => return self.error_response(fail, space),
             }
         }
         Ok(kv::SplitRegionResponse {
@@ -523,7 +530,7 @@ impl Front {
         macro_rules! on_raw {
             ($routes:ident $($method:ident)*) => {{
                 $(let front = self.clone();
-                let $routes = $routes.on(move |r| front.clone().serve_raw(r, Front::$method));)*
+                let $routes = $routes.on(move |r| front.clone().serve_raw(r, Frontend::$method));)*
                 $routes
             }};
         }

@@ -6,23 +6,23 @@ use bytes::Bytes;
 use futures::{StreamExt, stream};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
-use qd_kv::Told;
+use qd_kv::WatchEvent;
 use qd_kv_model::{Space, Ts, hex, unhex};
 use serde_json::{Value, json};
 use tonic::body::Body;
 
-use crate::Front;
+use crate::Frontend;
 
-fn line(told: &Told) -> Value {
-    match told {
-        Told::Change(c) => json!({"key": hex(&c.key), "value": c.value.as_ref().map(|v| hex(v)), "at": c.at.0}),
-        Told::Resolved(ts) => json!({"resolved": ts.0}),
-        Told::Missed => json!({"missed": true}),
+fn line(event: &WatchEvent) -> Value {
+    match event {
+        WatchEvent::Change(c) => json!({"key": hex(&c.key), "value": c.value.as_ref().map(|v| hex(v)), "at": c.at.0}),
+        WatchEvent::Resolved(ts) => json!({"resolved": ts.0}),
+        WatchEvent::Missed => json!({"missed": true}),
     }
 }
 
 /// Opens a watch from a URL query string.
-pub(crate) fn open(front: &Front, query: &str) -> Result<Body, String> {
+pub(crate) fn open(front: &Frontend, query: &str) -> Result<Body, String> {
     let (mut space, mut start, mut end, mut since) = (Space::Txn, Vec::new(), Vec::new(), Ts::ZERO);
     for part in query.split('&').filter(|p| !p.is_empty()) {
         match part.split_once('=') {
@@ -38,8 +38,8 @@ pub(crate) fn open(front: &Front, query: &str) -> Result<Body, String> {
     let lines = stream::unfold(watch, |watch| async {
         let mut watch = watch?;
         let (line, watch) = match watch.next().await {
-            Ok(told) => (line(&told), Some(watch)),
-            Err(qd_kv::Fail::Refused(_)) => {
+            Ok(event) => (line(&event), Some(watch)),
+            Err(qd_kv::ServiceError::Refused(_)) => {
                 // Wait for a leader to be elected.
                 tokio::time::sleep(std::time::Duration::from_millis(50)).await;
                 return Some((Ok::<_, Infallible>(Frame::data(Bytes::new())), Some(watch)));

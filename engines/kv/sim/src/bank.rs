@@ -4,28 +4,28 @@ use std::collections::BTreeMap;
 
 use qd_kv_model::{MemData, Modify, Ts};
 use qd_kv_txn::{
-    Assertion, CheckStatus, LockKind, Locked, Mutation, Op, Pessimism, Prewrite, Reply, Secondaries, Status, Step,
-    TxnError, WhyConflict,
+    Assertion, CheckStatus, ConflictReason, KeyLock, LockKind, Mutation, Op, PessimisticAction, Prewrite, Reply,
+    Secondaries, Status, Step, TxnError,
 };
 
-use crate::isolation::{Observed, TxnId};
-use crate::luck::Luck;
-use crate::raw::PATIENCE;
+use crate::isolation::{ObservedTxn, TxnId};
+use crate::raw::REQUEST_TIMEOUT;
+use crate::rng::SimRng;
 use crate::run::Violation;
-use crate::serve::{Answer, Ask};
+use crate::serve::{Request, Response};
 
 pub(crate) const ACCOUNTS: [&[u8]; 4] = [b"anna", b"kurt", b"olga", b"yuri"];
-const EACH: u64 = 100;
+const OPENING_BALANCE: u64 = 100;
 /// An account's value is its balance plus this factor times the ID of the transaction that wrote it.
-const WRITER: u64 = 1000;
+const WRITER_FACTOR: u64 = 1000;
 /// Lock TTL in milliseconds. One millisecond is one simulation step.
-const TTL: u64 = 600;
+const LOCK_TTL_MS: u64 = 600;
 
 /// Returns the writes that create the accounts with their opening balance.
 pub(crate) fn opening() -> Result<Vec<Modify>, TxnError> {
     let keys: Vec<Vec<u8>> = ACCOUNTS.iter().map(|a| a.to_vec()).collect();
     let mut data = MemData::default();
-    let first = Step::Prewrite(prewrite(Ts(1), &keys[0], &keys, &[EACH; 4], None));
+    let first = Step::Prewrite(prewrite(Ts(1), &keys[0], &keys, &[OPENING_BALANCE; 4], None));
     let mut all = first.run(&data, Ts::ZERO)?.writes;
     for w in &all {
         data.modify(w);
@@ -40,13 +40,13 @@ fn prewrite(start: Ts, primary: &[u8], keys: &[Vec<u8>], values: &[u64], others:
         key: key.clone(),
         value: value.to_le_bytes().to_vec(),
         assertion: Assertion::None,
-        pessimism: Pessimism::Skip,
+        pessimism: PessimisticAction::Skip,
     };
     Prewrite {
         mutations: keys.iter().zip(values).map(mutation).collect(),
         primary: primary.to_vec(),
         start_ts: start,
-        ttl: TTL,
+        ttl: LOCK_TTL_MS,
         txn_size: 2,
         for_update_ts: Ts::ZERO,
         min_commit_ts: start.next(),
@@ -63,21 +63,21 @@ enum Stage {
     CommitPrimary(Ts),
     CommitOther(Ts),
     /// Resolving another transaction's lock, before resuming the given stage.
-    Check(Box<Locked>, Box<Stage>),
-    Others(Box<Locked>, Ts, Vec<Vec<u8>>, Box<Stage>),
+    Check(Box<KeyLock>, Box<Stage>),
+    Others(Box<KeyLock>, Ts, Vec<Vec<u8>>, Box<Stage>),
     Resolve(Ts, Ts, Vec<Vec<u8>>, Box<Stage>),
 }
 
 /// Transaction counts and history.
 #[derive(Debug, Default)]
-pub(crate) struct Books {
+pub(crate) struct BankStats {
     pub(crate) transfers: u64,
     pub(crate) audits: u64,
     pub(crate) resolved: u64,
     /// The newest commit that a client knows of.
     pub(crate) newest: Ts,
     /// All transactions that finished reading their keys.
-    pub(crate) history: BTreeMap<TxnId, Observed>,
+    pub(crate) history: BTreeMap<TxnId, ObservedTxn>,
 }
 
 #[derive(Debug)]
@@ -130,12 +130,12 @@ impl Banker {
         &mut self,
         now: u64,
         audit: bool,
-        luck: &mut Luck,
+        rng: &mut SimRng,
         newest: Ts,
         mut tso: impl FnMut() -> Ts,
-    ) -> Result<Option<(u64, Ask)>, Violation> {
+    ) -> Result<Option<(u64, Request)>, Violation> {
         if let Some((_, at)) = self.sent {
-            if now < at + PATIENCE {
+            if now < at + REQUEST_TIMEOUT {
                 return Ok(None);
             }
             // The request timed out. Retry it a limited number of times.
@@ -160,23 +160,23 @@ impl Banker {
                 )));
             }
             let mut keys: Vec<Vec<u8>> = ACCOUNTS.iter().map(|a| a.to_vec()).collect();
-            if !audit && !luck.one_in(3) {
+            if !audit && !rng.one_in(3) {
                 while keys.len() > 2 {
-                    keys.swap_remove(luck.below(keys.len() as u64) as usize);
+                    keys.swap_remove(rng.below(keys.len() as u64) as usize);
                 }
-                if luck.one_in(2) {
+                if rng.one_in(2) {
                     keys.reverse();
                 }
             }
             self.keys = keys;
             self.values.clear();
-            self.is_async = luck.one_in(2);
+            self.is_async = rng.one_in(2);
             self.min_commit = Ts::ZERO;
             self.stage = Some(Stage::Read(0));
         }
         let Some(stage) = &self.stage else { return Ok(None) };
         let ask = match stage {
-            Stage::Read(i) => Ask::TxnGet(self.keys[*i].clone(), self.start),
+            Stage::Read(i) => Request::TxnGet(self.keys[*i].clone(), self.start),
             Stage::Prewrite(i) => {
                 let others = (self.is_async).then(|| if *i == 0 { vec![self.keys[1].clone()] } else { vec![] });
                 let p = prewrite(
@@ -186,13 +186,13 @@ impl Banker {
                     &self.values[*i..=*i],
                     others,
                 );
-                Ask::Step(Step::Prewrite(p))
+                Request::Step(Step::Prewrite(p))
             }
-            Stage::CommitPrimary(ts) => Ask::Step(Step::Commit(self.start, *ts, vec![self.keys[0].clone()])),
-            Stage::CommitOther(ts) => Ask::Step(Step::Commit(self.start, *ts, vec![self.keys[1].clone()])),
+            Stage::CommitPrimary(ts) => Request::Step(Step::Commit(self.start, *ts, vec![self.keys[0].clone()])),
+            Stage::CommitOther(ts) => Request::Step(Step::Commit(self.start, *ts, vec![self.keys[1].clone()])),
             Stage::Check(l, _) => {
                 let now = tso();
-                Ask::Step(Step::CheckStatus(CheckStatus {
+                Request::Step(Step::CheckStatus(CheckStatus {
                     primary: l.lock.primary.clone(),
                     start_ts: l.lock.start_ts,
                     caller_ts: self.start,
@@ -203,8 +203,8 @@ impl Banker {
                     verify_primary: true,
                 }))
             }
-            Stage::Others(l, _, others, _) => Ask::Step(Step::CheckSecondaries(l.lock.start_ts, others.clone())),
-            Stage::Resolve(start, ts, keys, _) => Ask::Step(Step::Resolve(
+            Stage::Others(l, _, others, _) => Request::Step(Step::CheckSecondaries(l.lock.start_ts, others.clone())),
+            Stage::Resolve(start, ts, keys, _) => Request::Step(Step::Resolve(
                 *start,
                 *ts,
                 keys.last().map(|k| vec![k.clone()]).unwrap_or_default(),
@@ -219,8 +219,8 @@ impl Banker {
     pub(crate) fn answer(
         &mut self,
         op: u64,
-        answer: Answer,
-        books: &mut Books,
+        answer: Response,
+        stats: &mut BankStats,
         mut tso: impl FnMut() -> Ts,
     ) -> Result<(), Violation> {
         if self.sent.is_none_or(|(n, _)| n != op) {
@@ -234,44 +234,44 @@ impl Banker {
             Ok(())
         };
         match (stage, answer) {
-            (stage, Answer::Refused) => return again(self, stage),
-            (stage @ Stage::Read(i), Answer::TxnValue(v)) => match *v {
+            (stage, Response::Refused) => return again(self, stage),
+            (stage @ Stage::Read(i), Response::TxnValue(v)) => match *v {
                 Ok(v) => {
                     let v = v.and_then(|b| b.try_into().ok()).map(u64::from_le_bytes);
                     let v = v.ok_or_else(|| Violation::new("an account is missing".to_owned()))?;
                     self.values.push(v);
                     self.stage = (i + 1 < self.keys.len()).then_some(Stage::Read(i + 1));
                     if self.stage.is_none() {
-                        self.all_read(books)?;
+                        self.all_read(stats)?;
                     }
                 }
                 Err(TxnError::Locked(l)) => return again(self, Stage::Check(l, Box::new(stage))),
                 Err(e) => return Err(Violation::new(format!("a read: {e}"))),
             },
-            (stage, Answer::Step(r)) => self.stepped(stage, *r, books, &mut tso)?,
+            (stage, Response::Step(r)) => self.stepped(stage, *r, stats, &mut tso)?,
             (stage, other) => return Err(Violation::new(format!("unexpected response to {stage:?}: {other:?}"))),
         }
         Ok(())
     }
 
-    fn all_read(&mut self, books: &mut Books) -> Result<(), Violation> {
-        let id = books.history.len() as u64 + 1;
-        let observed = Observed {
+    fn all_read(&mut self, stats: &mut BankStats) -> Result<(), Violation> {
+        let id = stats.history.len() as u64 + 1;
+        let observed = ObservedTxn {
             reads: self
                 .keys
                 .iter()
                 .cloned()
-                .zip(self.values.iter().map(|value| value / WRITER))
+                .zip(self.values.iter().map(|value| value / WRITER_FACTOR))
                 .collect(),
             writes: if self.is_audit() { Vec::new() } else { self.keys.clone() },
             acknowledged: false,
         };
-        books.history.insert(id, observed);
-        self.values.iter_mut().for_each(|value| *value %= WRITER);
+        stats.history.insert(id, observed);
+        self.values.iter_mut().for_each(|value| *value %= WRITER_FACTOR);
         if self.is_audit() {
-            books.audits += 1;
+            stats.audits += 1;
             let sum: u64 = self.values.iter().sum();
-            if sum != EACH * ACCOUNTS.len() as u64 {
+            if sum != OPENING_BALANCE * ACCOUNTS.len() as u64 {
                 return Err(Violation::new(format!(
                     "at {} the accounts have {:?}, {sum} in all",
                     self.start, self.values
@@ -282,7 +282,7 @@ impl Banker {
         let some = self.values[0].min(1 + self.start.0 % 30);
         self.values[0] -= some;
         self.values[1] += some;
-        self.values.iter_mut().for_each(|value| *value += id * WRITER);
+        self.values.iter_mut().for_each(|value| *value += id * WRITER_FACTOR);
         self.stage = Some(Stage::Prewrite(0));
         Ok(())
     }
@@ -291,7 +291,7 @@ impl Banker {
         &mut self,
         stage: Stage,
         r: Result<Reply, TxnError>,
-        books: &mut Books,
+        stats: &mut BankStats,
         tso: &mut impl FnMut() -> Ts,
     ) -> Result<(), Violation> {
         match (stage, r) {
@@ -303,7 +303,7 @@ impl Banker {
                     self.stage = Some(if i == 0 {
                         Stage::Prewrite(1)
                     } else if self.is_async {
-                        self.committed(self.min_commit, books);
+                        self.committed(self.min_commit, stats);
                         Stage::CommitPrimary(self.min_commit)
                     } else {
                         Stage::CommitPrimary(tso())
@@ -314,12 +314,12 @@ impl Banker {
                     self.stage = Some(Stage::Check(l, Box::new(stage)));
                 }
                 // Give up after a conflict. Other transactions clean up the locks left behind.
-                Some(TxnError::Conflict(c)) if c.why != WhyConflict::Pessimistic => {}
+                Some(TxnError::Conflict(c)) if c.why != ConflictReason::Pessimistic => {}
                 Some(e) => return Err(Violation::new(format!("a prewrite: {e}"))),
             },
             (Stage::CommitPrimary(_), Ok(Reply::Committed(ts))) => {
-                self.committed(ts, books);
-                books.transfers += 1;
+                self.committed(ts, stats);
+                stats.transfers += 1;
                 self.stage = Some(Stage::CommitOther(ts));
             }
             (Stage::CommitPrimary(_), Err(TxnError::CommitTooEarly { .. })) if !self.is_async => {
@@ -345,7 +345,7 @@ impl Banker {
                 self.stage = Some(Stage::Resolve(l.lock.start_ts, ts, keys, back));
             }
             (Stage::Resolve(start, ts, mut keys, back), Ok(Reply::Done)) => {
-                books.resolved += 1;
+                stats.resolved += 1;
                 keys.pop();
                 self.stage = Some(if keys.is_empty() {
                     *back
@@ -362,14 +362,14 @@ impl Banker {
         Ok(())
     }
 
-    fn checked(&mut self, l: Box<Locked>, back: Box<Stage>, s: Status) {
+    fn checked(&mut self, l: Box<KeyLock>, back: Box<Stage>, s: Status) {
         let ts = match s {
             Status::Committed(ts) => ts,
             Status::RolledBack | Status::Expired | Status::AbsentRolledBack => Ts::ZERO,
             Status::Alive { lock, .. } => {
                 self.tries += 1;
                 self.stage = Some(match lock.secondaries.clone() {
-                    Some(others) if lock.is_expired(Ts::compose(self.start.physical_ms() + TTL, 0)) => {
+                    Some(others) if lock.is_expired(Ts::compose(self.start.physical_ms() + LOCK_TTL_MS, 0)) => {
                         Stage::Others(l, lock.min_commit_ts, others, back)
                     }
                     _ => *back,
@@ -384,8 +384,12 @@ impl Banker {
         self.stage = Some(Stage::Resolve(l.lock.start_ts, ts, vec![l.key.clone()], back));
     }
 
-    fn committed(&mut self, ts: Ts, books: &mut Books) {
-        books.newest = books.newest.max(ts);
-        books.history.entry(self.values[0] / WRITER).or_default().acknowledged = true;
+    fn committed(&mut self, ts: Ts, stats: &mut BankStats) {
+        stats.newest = stats.newest.max(ts);
+        stats
+            .history
+            .entry(self.values[0] / WRITER_FACTOR)
+            .or_default()
+            .acknowledged = true;
     }
 }

@@ -6,9 +6,9 @@ use qd_kv_model::{
     Cf, CodecError, Direction, LogWrite, MemData, Modify, Pair, Range, ReadError, RegionId, RegionLog, RegionState,
     Snapshot,
 };
-use qd_kv_node::{Install, Target};
+use qd_kv_node::{SnapshotInstall, Target};
 
-use crate::luck::Luck;
+use crate::rng::SimRng;
 use crate::run::Violation;
 
 /// A node's data.
@@ -49,7 +49,7 @@ impl Data {
 #[derive(Debug, Clone)]
 pub(crate) struct Job {
     pub(crate) seq: u64,
-    pub(crate) installs: Vec<Install>,
+    pub(crate) installs: Vec<SnapshotInstall>,
     pub(crate) writes: Vec<LogWrite>,
 }
 
@@ -207,14 +207,14 @@ impl Disk {
     }
 
     /// Simulates a power loss. A random prefix of the pending jobs survives, and one of the data commits.
-    pub(crate) fn crash(&mut self, luck: &mut Luck) -> Result<(), Violation> {
+    pub(crate) fn crash(&mut self, rng: &mut SimRng) -> Result<(), Violation> {
         if let Some(logs) = self.honest.take() {
             self.logs = logs;
         }
         // Installing a snapshot makes earlier data durable, so truncate the data before replaying jobs.
         let mut jobs = std::mem::take(&mut self.jobs);
-        let keep = luck.below(jobs.len() as u64 + 1);
-        let commits = luck.below(self.since.len() as u64 + 1) as usize;
+        let keep = rng.below(jobs.len() as u64 + 1);
+        let commits = rng.below(self.since.len() as u64 + 1) as usize;
         let mut data = self.durable.clone();
         for c in self.since.iter().take(commits).flatten() {
             data.change(c);
@@ -226,7 +226,7 @@ impl Disk {
         for job in jobs.drain(..).take(keep as usize) {
             self.write(&job, false)?;
             // Sometimes stop earlier.
-            if luck.one_in(4) {
+            if rng.one_in(4) {
                 break;
             }
         }

@@ -7,7 +7,7 @@ use std::collections::HashSet;
 
 /// The kind and result of an operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Act {
+pub enum OpKind {
     /// A write of this value.
     Put(u64),
     /// A read that returned this value.
@@ -24,18 +24,18 @@ pub struct Op {
     /// The response time, or `None` if the outcome is unknown.
     pub to: Option<u64>,
     /// The operation as the client observed it.
-    pub act: Act,
+    pub act: OpKind,
 }
 
 /// The search gives up after this many steps.
-const MOST_STEPS: usize = 2_000_000;
+const MAX_STEPS: usize = 2_000_000;
 
 /// Checks a history that starts with no value. Returns `None` if the search is inconclusive.
 pub fn is_linearizable(ops: &[Op]) -> Option<bool> {
     let mut ops: Vec<&Op> = ops
         .iter()
         // A read without a response constrains nothing.
-        .filter(|o| o.to.is_some() || !matches!(o.act, Act::Get(_)))
+        .filter(|o| o.to.is_some() || !matches!(o.act, OpKind::Get(_)))
         .collect();
     ops.sort_by_key(|o| o.from);
     let words = ops.len().div_ceil(64);
@@ -46,7 +46,7 @@ pub fn is_linearizable(ops: &[Op]) -> Option<bool> {
     let (mut value, mut at, mut steps) = (None, 0usize, 0usize);
     loop {
         steps += 1;
-        if steps > MOST_STEPS {
+        if steps > MAX_STEPS {
             return None;
         }
         let is_done = |done: &[u64], i: usize| done[i / 64] >> (i % 64) & 1 == 1;
@@ -96,11 +96,11 @@ pub fn is_linearizable(ops: &[Op]) -> Option<bool> {
 /// Returns the value after an operation, or `None` if that contradicts the observed result.
 fn step(value: Option<u64>, o: &Op) -> Option<Option<u64>> {
     match (&o.act, o.to.is_some()) {
-        (Act::Put(v), _) => Some(Some(*v)),
-        (Act::Get(v), _) => (*v == value).then_some(value),
-        (Act::Cas(was, v, true), true) => (*was == value).then_some(Some(*v)),
-        (Act::Cas(was, _, false), true) => (*was != value).then_some(value),
-        (Act::Cas(was, v, _), false) => Some(if *was == value { Some(*v) } else { value }),
+        (OpKind::Put(v), _) => Some(Some(*v)),
+        (OpKind::Get(v), _) => (*v == value).then_some(value),
+        (OpKind::Cas(was, v, true), true) => (*was == value).then_some(Some(*v)),
+        (OpKind::Cas(was, _, false), true) => (*was != value).then_some(value),
+        (OpKind::Cas(was, v, _), false) => Some(if *was == value { Some(*v) } else { value }),
     }
 }
 
@@ -108,7 +108,7 @@ fn step(value: Option<u64>, o: &Op) -> Option<Option<u64>> {
 mod tests {
     use super::*;
 
-    fn op(from: u64, to: u64, act: Act) -> Op {
+    fn op(from: u64, to: u64, act: OpKind) -> Op {
         Op {
             from,
             to: (to > 0).then_some(to),
@@ -118,7 +118,7 @@ mod tests {
 
     #[test]
     fn worked_out_by_hand() {
-        use Act::{Cas, Get, Put};
+        use OpKind::{Cas, Get, Put};
         assert_eq!(is_linearizable(&[]), Some(true));
         // A read after a completed write sees it.
         assert_eq!(is_linearizable(&[op(1, 2, Put(1)), op(3, 4, Get(Some(1)))]), Some(true));

@@ -12,7 +12,7 @@ pub(crate) type TxnId = u64;
 
 /// A transaction as its client observed it.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Observed {
+pub(crate) struct ObservedTxn {
     /// The writer of the version read, by key.
     pub(crate) reads: BTreeMap<Vec<u8>, TxnId>,
     /// The keys that it tried to write; all were read.
@@ -22,7 +22,7 @@ pub(crate) struct Observed {
 }
 
 /// Returns a description of the first anomaly in a history.
-pub(crate) fn check(history: &BTreeMap<TxnId, Observed>) -> Result<(), String> {
+pub(crate) fn check(history: &BTreeMap<TxnId, ObservedTxn>) -> Result<(), String> {
     let seen: BTreeSet<_> = history.values().flat_map(|txn| txn.reads.values()).collect();
     let mut replaced_by = BTreeMap::new();
     for (id, txn) in history.iter().filter(|(id, txn)| txn.acknowledged || seen.contains(id)) {
@@ -63,7 +63,7 @@ mod tests {
 
     /// Takes, for each transaction from ID 1 on, the writers of the x and y that it read, and the keys it wrote.
     fn judge(all: &[([TxnId; 2], &str)]) -> Result<(), String> {
-        let observed = |(reads, writes): &([TxnId; 2], &str)| Observed {
+        let observed = |(reads, writes): &([TxnId; 2], &str)| ObservedTxn {
             reads: [b"x".to_vec(), b"y".to_vec()].into_iter().zip(*reads).collect(),
             writes: writes.bytes().map(|key| vec![key]).collect(),
             acknowledged: true,

@@ -12,14 +12,17 @@
 //! A [`Mutation`] injects a bug that the checkers must detect.
 
 mod bank;
+mod compat;
 mod disk;
 mod history;
 mod isolation;
-mod luck;
 mod raw;
+mod rng;
 mod run;
 mod serve;
 
-pub use history::{Act, Op, is_linearizable};
-pub use luck::Luck;
+#[allow(deprecated)]
+pub use compat::*;
+pub use history::{Op, OpKind, is_linearizable};
+pub use rng::SimRng;
 pub use run::{Mutation, Plan, Report, Violation, run};

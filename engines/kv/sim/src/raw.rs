@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::history::{Act, Op};
-use crate::luck::Luck;
-use crate::serve::{Answer, Ask};
+use crate::history::{Op, OpKind};
+use crate::rng::SimRng;
+use crate::serve::{Request, Response};
 
 pub(crate) const KEYS: [&[u8]; 3] = [b"cash", b"lamp", b"zinc"];
 
 /// Request timeout in simulation steps.
-pub(crate) const PATIENCE: u64 = 400;
+pub(crate) const REQUEST_TIMEOUT: u64 = 400;
 
 #[derive(Debug)]
 pub(crate) struct RawClient {
@@ -39,34 +39,34 @@ impl RawClient {
     }
 
     /// Starts the next operation, if any remain.
-    pub(crate) fn begin(&mut self, now: u64, luck: &mut Luck) -> Option<(u64, Ask)> {
+    pub(crate) fn begin(&mut self, now: u64, rng: &mut SimRng) -> Option<(u64, Request)> {
         if self.left == 0 || self.current.is_some() {
             return None;
         }
         self.count += 1;
-        let key = luck.below(KEYS.len() as u64) as usize;
+        let key = rng.below(KEYS.len() as u64) as usize;
         let value = self.me * 1_000_000 + self.count;
         let was = self.last.get(&key).copied().flatten();
-        let act = match luck.below(6) {
-            0..=2 => Act::Get(None),
-            3 | 4 => Act::Put(value),
-            _ => Act::Cas(was, value, true),
+        let act = match rng.below(6) {
+            0..=2 => OpKind::Get(None),
+            3 | 4 => OpKind::Put(value),
+            _ => OpKind::Cas(was, value, true),
         };
         self.start(now, key, act)
     }
 
     /// Starts a final read of a key.
-    pub(crate) fn look(&mut self, now: u64, key: usize) -> Option<(u64, Ask)> {
+    pub(crate) fn look(&mut self, now: u64, key: usize) -> Option<(u64, Request)> {
         self.count += 1;
-        self.start(now, key, Act::Get(None))
+        self.start(now, key, OpKind::Get(None))
     }
 
-    fn start(&mut self, now: u64, key: usize, act: Act) -> Option<(u64, Ask)> {
+    fn start(&mut self, now: u64, key: usize, act: OpKind) -> Option<(u64, Request)> {
         let name = KEYS[key].to_vec();
         let ask = match &act {
-            Act::Put(v) => Ask::Put(name, *v),
-            Act::Get(_) => Ask::Get(name),
-            Act::Cas(was, v, _) => Ask::Cas(name, *was, *v),
+            OpKind::Put(v) => Request::Put(name, *v),
+            OpKind::Get(_) => Request::Get(name),
+            OpKind::Cas(was, v, _) => Request::Cas(name, *was, *v),
         };
         self.current = Some((
             self.count,
@@ -81,7 +81,7 @@ impl RawClient {
     }
 
     /// Handles a response. Returns whether it matched the pending operation.
-    pub(crate) fn answer(&mut self, now: u64, op: u64, answer: &Answer, all: &mut Histories) -> bool {
+    pub(crate) fn answer(&mut self, now: u64, op: u64, answer: &Response, all: &mut Histories) -> bool {
         if self.current.as_ref().is_none_or(|(n, ..)| *n != op) {
             return false;
         }
@@ -90,14 +90,14 @@ impl RawClient {
         };
         done.to = Some(now);
         match (answer, &mut done.act) {
-            (Answer::Done, Act::Put(v)) => {
+            (Response::Done, OpKind::Put(v)) => {
                 self.last.insert(key, Some(*v));
             }
-            (Answer::Value(v), Act::Get(seen)) => {
+            (Response::Value(v), OpKind::Get(seen)) => {
                 *seen = *v;
                 self.last.insert(key, *v);
             }
-            (Answer::Swapped(did), Act::Cas(_, v, ok)) => {
+            (Response::Swapped(did), OpKind::Cas(_, v, ok)) => {
                 *ok = *did;
                 self.last.insert(key, did.then_some(*v));
             }
@@ -111,7 +111,7 @@ impl RawClient {
 
     /// Records the pending operation with an unknown outcome if it has timed out.
     pub(crate) fn give_up(&mut self, now: u64, all: &mut Histories) {
-        if let Some((_, key, op)) = self.current.take_if(|(_, _, op)| now >= op.from + PATIENCE) {
+        if let Some((_, key, op)) = self.current.take_if(|(_, _, op)| now >= op.from + REQUEST_TIMEOUT) {
             self.left = self.left.saturating_sub(1);
             all.0.entry(key).or_default().push(op);
         }

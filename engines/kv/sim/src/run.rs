@@ -9,12 +9,12 @@ use qd_kv_model::{NodeId, RegionId, RegionState, Ts, encode_bytes};
 use qd_kv_node::{ApplyTask, Config, Envelope, Event, Node, Target, apply, first_region};
 use qd_kv_txn::Oracle;
 
-use crate::bank::{Banker, Books, opening};
+use crate::bank::{BankStats, Banker, opening};
 use crate::disk::{Disk, Job, export};
 
-use crate::luck::Luck;
 use crate::raw::{Histories, KEYS, RawClient};
-use crate::serve::{Ask, Server};
+use crate::rng::SimRng;
+use crate::serve::{Request, Server};
 
 /// A deliberately injected bug.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -109,7 +109,7 @@ impl From<qd_kv_node::NodeError> for Violation {
     }
 }
 
-enum Todo {
+enum ApplyJob {
     Apply(ApplyTask),
     Destroy(RegionState),
     Build(RegionId),
@@ -121,34 +121,34 @@ struct Host {
     server: Server,
     life: u64,
     paused_until: u64,
-    todo: VecDeque<Todo>,
+    todo: VecDeque<ApplyJob>,
     applying: bool,
     disk_free: u64,
 }
 
-enum Ev {
+enum SimEvent {
     Tick(usize),
-    Mail(Box<Envelope>),
+    Message(Box<Envelope>),
     Disk(usize, u64),
     Apply(usize, u64),
     Checkpoint(usize),
     Client(usize),
-    Ask(usize, usize, u64, Box<Ask>),
-    Hear(usize, u64, Box<crate::serve::Answer>),
-    Trouble,
-    Order,
+    Request(usize, usize, u64, Box<Request>),
+    Response(usize, u64, Box<crate::serve::Response>),
+    Fault,
+    Command,
     Start(usize),
 }
 
-const RAW: usize = 4;
-const BANK: usize = 3;
+const RAW_CLIENTS: usize = 4;
+const BANK_CLIENTS: usize = 3;
 const TICK: u64 = 10;
 
 struct Sim {
     plan: Plan,
-    luck: Luck,
+    rng: SimRng,
     now: u64,
-    events: BTreeMap<(u64, u64), Ev>,
+    events: BTreeMap<(u64, u64), SimEvent>,
     count: u64,
     hosts: Vec<Host>,
     cut: Vec<bool>,
@@ -156,7 +156,7 @@ struct Sim {
     calm: bool,
     raw: Vec<RawClient>,
     bank: Vec<Banker>,
-    books: Books,
+    stats: BankStats,
     histories: Histories,
     ids: u64,
     oracle: Oracle,
@@ -188,7 +188,7 @@ impl Sim {
     fn new(seed: u64, plan: Plan) -> Result<Self, Violation> {
         let mut sim = Self {
             plan,
-            luck: Luck::new(seed),
+            rng: SimRng::new(seed),
             now: 0,
             events: BTreeMap::new(),
             count: 0,
@@ -196,11 +196,11 @@ impl Sim {
             cut: vec![false; plan.hosts as usize],
             loss: 0,
             calm: false,
-            raw: (0..RAW as u64)
+            raw: (0..RAW_CLIENTS as u64)
                 .map(|n| RawClient::new(n + 1, plan.operations))
                 .collect(),
-            bank: (0..BANK).map(|_| Banker::new(plan.transactions)).collect(),
-            books: Books::default(),
+            bank: (0..BANK_CLIENTS).map(|_| Banker::new(plan.transactions)).collect(),
+            stats: BankStats::default(),
             histories: Histories::default(),
             ids: 1_000,
             oracle: Oracle::new(0),
@@ -232,18 +232,18 @@ impl Sim {
             });
             let h = n as usize - 1;
             sim.start(h)?;
-            sim.at(h as u64, Ev::Tick(h));
-            sim.at(300 + 70 * n, Ev::Checkpoint(h));
+            sim.at(h as u64, SimEvent::Tick(h));
+            sim.at(300 + 70 * n, SimEvent::Checkpoint(h));
         }
-        for c in 0..RAW + BANK {
-            sim.at(250 + 13 * c as u64, Ev::Client(c));
+        for c in 0..RAW_CLIENTS + BANK_CLIENTS {
+            sim.at(250 + 13 * c as u64, SimEvent::Client(c));
         }
-        sim.at(400, Ev::Trouble);
-        sim.at(250, Ev::Order);
+        sim.at(400, SimEvent::Fault);
+        sim.at(250, SimEvent::Command);
         Ok(sim)
     }
 
-    fn at(&mut self, after: u64, ev: Ev) {
+    fn at(&mut self, after: u64, ev: SimEvent) {
         self.count += 1;
         self.events.insert((self.now + after, self.count), ev);
     }
@@ -259,7 +259,7 @@ impl Sim {
     }
 
     fn start(&mut self, h: usize) -> Result<(), Violation> {
-        let mut config = Config::new(h as NodeId + 1, self.luck.any());
+        let mut config = Config::new(h as NodeId + 1, self.rng.any());
         (config.keep_entries, config.log_entries) = (4, 24);
         let host = &mut self.hosts[h];
         let (regions, logs) = host.disk.found();
@@ -278,10 +278,10 @@ impl Sim {
             return Ok(());
         }
         host.life += 1;
-        host.disk.crash(&mut self.luck)?;
+        host.disk.crash(&mut self.rng)?;
         self.report.crashes += 1;
-        let after = 20 + self.luck.below(700);
-        self.at(after, Ev::Start(h));
+        let after = 20 + self.rng.below(700);
+        self.at(after, SimEvent::Start(h));
         Ok(())
     }
 
@@ -304,9 +304,9 @@ impl Sim {
             for (id, r) in work.reads {
                 host.server.read(node, &host.disk, id, r)?;
             }
-            host.todo.extend(work.apply.into_iter().map(Todo::Apply));
-            host.todo.extend(work.destroy.into_iter().map(Todo::Destroy));
-            host.todo.extend(work.snapshots.into_iter().map(Todo::Build));
+            host.todo.extend(work.apply.into_iter().map(ApplyJob::Apply));
+            host.todo.extend(work.destroy.into_iter().map(ApplyJob::Destroy));
+            host.todo.extend(work.snapshots.into_iter().map(ApplyJob::Build));
             let installs = !work.installs.is_empty();
             if let Some(seq) = work.seq {
                 self.report.merges_by_snapshot += work.installs.iter().filter(|i| i.absorbed.is_some()).count() as u64;
@@ -318,13 +318,13 @@ impl Sim {
                 if self.plan.mutation == Mutation::EarlyAck {
                     node.persisted(seq)?;
                 }
-                let slow = if self.luck.one_in(20) { 80 } else { 8 };
-                let took = 1 + self.luck.below(slow);
+                let slow = if self.rng.one_in(20) { 80 } else { 8 };
+                let took = 1 + self.rng.below(slow);
                 // Group commit: work that waits shares a sync, so the queue cannot grow without bound.
                 let done = host.disk_free.max(self.now + took);
                 host.disk_free = done;
                 let (life, after) = (host.life, done - self.now);
-                self.at(after, Ev::Disk(h, life));
+                self.at(after, SimEvent::Disk(h, life));
             }
             if installs {
                 // As on a real disk, entries handed out before a snapshot become durable before it.
@@ -335,20 +335,20 @@ impl Sim {
                 self.send(env);
             }
             for e in work.events {
-                self.heard(h, &e)?;
+                self.on_event(h, &e)?;
             }
         }
         let host = &mut self.hosts[h];
         if !host.todo.is_empty() && !host.applying {
             host.applying = true;
-            let (life, after) = (host.life, 1 + self.luck.below(6));
-            self.at(after, Ev::Apply(h, life));
+            let (life, after) = (host.life, 1 + self.rng.below(6));
+            self.at(after, SimEvent::Apply(h, life));
         }
         let answers = std::mem::take(&mut self.hosts[h].server.answers);
         for (client, op, answer) in answers {
-            if self.calm || !self.luck.one_in(30) {
-                let after = 1 + self.luck.below(8);
-                self.at(after, Ev::Hear(client, op, Box::new(answer)));
+            if self.calm || !self.rng.one_in(30) {
+                let after = 1 + self.rng.below(8);
+                self.at(after, SimEvent::Response(client, op, Box::new(answer)));
             }
         }
         Ok(())
@@ -356,19 +356,19 @@ impl Sim {
 
     fn send(&mut self, env: Envelope) {
         let (a, b) = (env.from as usize - 1, env.to as usize - 1);
-        if b >= self.hosts.len() || self.cut[a] != self.cut[b] || (self.loss > 0 && self.luck.below(100) < self.loss) {
+        if b >= self.hosts.len() || self.cut[a] != self.cut[b] || (self.loss > 0 && self.rng.below(100) < self.loss) {
             return;
         }
-        let late = if self.luck.one_in(25) { 150 } else { 8 };
-        let after = 1 + self.luck.below(late);
-        if !self.calm && self.luck.one_in(40) {
-            let again = after + 1 + self.luck.below(60);
-            self.at(again, Ev::Mail(Box::new(env.clone())));
+        let late = if self.rng.one_in(25) { 150 } else { 8 };
+        let after = 1 + self.rng.below(late);
+        if !self.calm && self.rng.one_in(40) {
+            let again = after + 1 + self.rng.below(60);
+            self.at(again, SimEvent::Message(Box::new(env.clone())));
         }
-        self.at(after, Ev::Mail(Box::new(env)));
+        self.at(after, SimEvent::Message(Box::new(env)));
     }
 
-    fn heard(&mut self, h: usize, e: &Event) -> Result<(), Violation> {
+    fn on_event(&mut self, h: usize, e: &Event) -> Result<(), Violation> {
         match e {
             Event::Leads { region, term } => {
                 self.report.elections += 1;
@@ -394,7 +394,7 @@ impl Sim {
         for t in todo {
             let host = &mut self.hosts[h];
             match t {
-                Todo::Apply(task) => {
+                ApplyJob::Apply(task) => {
                     for e in &task.entries {
                         let mine = (e.term, digest(&e.data) ^ digest(&e.context));
                         let first = *self.entries.entry((task.region, e.index)).or_insert(mine);
@@ -408,7 +408,7 @@ impl Sim {
                     let done = apply(&mut host.disk, task.region, &task.entries)?;
                     host.disk.commit();
                     if let Some(done) = done {
-                        self.look_at(&done)?;
+                        self.check_applied(&done)?;
                         if !done.absorbed.is_empty() {
                             // The source's leader may have served reads that are not known here.
                             let now = self.tso();
@@ -419,11 +419,11 @@ impl Sim {
                         }
                     }
                 }
-                Todo::Destroy(state) => {
+                ApplyJob::Destroy(state) => {
                     qd_kv_node::destroy(&mut host.disk, &state)?;
                     host.disk.commit();
                 }
-                Todo::Build(region) => {
+                ApplyJob::Build(region) => {
                     if let (Some(state), Some(node)) =
                         (host.disk.data.regions.get(&region).filter(|s| !s.gone), &mut host.node)
                     {
@@ -436,10 +436,10 @@ impl Sim {
         self.no_overlap(h)
     }
 
-    fn one(&mut self, ev: Ev) -> Result<(), Violation> {
+    fn one(&mut self, ev: SimEvent) -> Result<(), Violation> {
         match ev {
-            Ev::Tick(h) => {
-                self.at(TICK, Ev::Tick(h));
+            SimEvent::Tick(h) => {
+                self.at(TICK, SimEvent::Tick(h));
                 if self.is_up(h) {
                     if let Some(node) = &mut self.hosts[h].node {
                         node.tick();
@@ -447,20 +447,20 @@ impl Sim {
                     self.pump(h)?;
                 }
             }
-            Ev::Mail(env) => {
+            SimEvent::Message(env) => {
                 let h = env.to as usize - 1;
                 if self.hosts[h].node.is_some() && !self.is_up(h) {
                     // A paused host receives it after resuming.
                     let after = self.hosts[h].paused_until - self.now + 1;
-                    self.at(after, Ev::Mail(env));
+                    self.at(after, SimEvent::Message(env));
                 } else if let Some(node) = &mut self.hosts[h].node {
                     node.receive(*env);
                     self.pump(h)?;
                 }
             }
-            Ev::Disk(h, life) => {
+            SimEvent::Disk(h, life) => {
                 if self.hosts[h].life == life && self.hosts[h].node.is_some() {
-                    let lie = self.plan.mutation == Mutation::DropSync && !self.luck.one_in(10);
+                    let lie = self.plan.mutation == Mutation::DropSync && !self.rng.one_in(10);
                     let seq = self.hosts[h].disk.finish(lie)?;
                     if let (Some(seq), Some(node), true) =
                         (seq, &mut self.hosts[h].node, self.plan.mutation != Mutation::EarlyAck)
@@ -470,15 +470,15 @@ impl Sim {
                     self.pump(h)?;
                 }
             }
-            Ev::Apply(h, life) => {
+            SimEvent::Apply(h, life) => {
                 if self.hosts[h].life == life && self.hosts[h].node.is_some() {
                     self.apply(h)?;
                     self.pump(h)?;
                 }
             }
-            Ev::Checkpoint(h) => {
-                let after = 100 + self.luck.below(400);
-                self.at(after, Ev::Checkpoint(h));
+            SimEvent::Checkpoint(h) => {
+                let after = 100 + self.rng.below(400);
+                self.at(after, SimEvent::Checkpoint(h));
                 if self.is_up(h) {
                     let host = &mut self.hosts[h];
                     let durable = host.disk.checkpoint();
@@ -488,8 +488,8 @@ impl Sim {
                     self.pump(h)?;
                 }
             }
-            Ev::Client(c) => self.client(c)?,
-            Ev::Ask(h, c, op, ask) => {
+            SimEvent::Client(c) => self.client(c)?,
+            SimEvent::Request(h, c, op, ask) => {
                 if self.is_up(h) {
                     let host = &mut self.hosts[h];
                     if let Some(node) = &mut host.node {
@@ -498,34 +498,34 @@ impl Sim {
                     self.pump(h)?;
                 }
             }
-            Ev::Hear(c, op, answer) => {
-                if c < RAW {
+            SimEvent::Response(c, op, answer) => {
+                if c < RAW_CLIENTS {
                     let now = self.now;
                     self.raw[c].answer(now, op, &answer, &mut self.histories);
                 } else {
-                    let mut banker = std::mem::replace(&mut self.bank[c - RAW], Banker::new(0));
-                    let mut books = std::mem::take(&mut self.books);
-                    banker.answer(op, *answer, &mut books, || self.tso())?;
-                    self.books = books;
-                    self.bank[c - RAW] = banker;
+                    let mut banker = std::mem::replace(&mut self.bank[c - RAW_CLIENTS], Banker::new(0));
+                    let mut stats = std::mem::take(&mut self.stats);
+                    banker.answer(op, *answer, &mut stats, || self.tso())?;
+                    self.stats = stats;
+                    self.bank[c - RAW_CLIENTS] = banker;
                 }
             }
-            Ev::Trouble => {
+            SimEvent::Fault => {
                 if self.now < self.plan.storm {
-                    let after = 30 + self.luck.below(250);
-                    self.at(after, Ev::Trouble);
-                    self.trouble()?;
+                    let after = 30 + self.rng.below(250);
+                    self.at(after, SimEvent::Fault);
+                    self.inject_fault()?;
                 }
             }
-            Ev::Order => {
+            SimEvent::Command => {
                 if self.now < self.plan.storm {
-                    let after = 10 + self.luck.below(120);
-                    self.at(after, Ev::Order);
-                    let h = self.luck.below(self.plan.hosts) as usize;
+                    let after = 10 + self.rng.below(120);
+                    self.at(after, SimEvent::Command);
+                    let h = self.rng.below(self.plan.hosts) as usize;
                     self.order(h)?;
                 }
             }
-            Ev::Start(h) => {
+            SimEvent::Start(h) => {
                 if self.hosts[h].node.is_none() {
                     self.start(h)?;
                 }
@@ -535,19 +535,19 @@ impl Sim {
     }
 
     fn client(&mut self, c: usize) -> Result<(), Violation> {
-        let after = 5 + self.luck.below(if self.calm { 20 } else { 60 });
-        self.at(after, Ev::Client(c));
-        let asked = if c < RAW {
+        let after = 5 + self.rng.below(if self.calm { 20 } else { 60 });
+        self.at(after, SimEvent::Client(c));
+        let asked = if c < RAW_CLIENTS {
             let now = self.now;
             self.raw[c].give_up(now, &mut self.histories);
-            self.raw[c].begin(now, &mut self.luck)
+            self.raw[c].begin(now, &mut self.rng)
         } else {
-            let mut banker = std::mem::replace(&mut self.bank[c - RAW], Banker::new(0));
-            let (now, calm, newest) = (self.now, self.calm, self.books.newest);
-            let mut luck = self.luck.clone();
-            let asked = banker.next(now, calm, &mut luck, newest, || self.tso())?;
-            self.luck = luck;
-            self.bank[c - RAW] = banker;
+            let mut banker = std::mem::replace(&mut self.bank[c - RAW_CLIENTS], Banker::new(0));
+            let (now, calm, newest) = (self.now, self.calm, self.stats.newest);
+            let mut rng = self.rng.clone();
+            let asked = banker.next(now, calm, &mut rng, newest, || self.tso())?;
+            self.rng = rng;
+            self.bank[c - RAW_CLIENTS] = banker;
             asked
         };
         if let Some((op, ask)) = asked {
@@ -556,12 +556,12 @@ impl Sim {
         Ok(())
     }
 
-    fn ask(&mut self, c: usize, op: u64, ask: Ask) {
+    fn ask(&mut self, c: usize, op: u64, ask: Request) {
         // Usually pick the leader, and sometimes a random host.
         let key = match &ask {
-            Ask::Put(k, _) | Ask::Get(k) | Ask::Cas(k, ..) => k.clone(),
-            Ask::TxnGet(k, _) => encode_bytes(k),
-            Ask::Step(s) => s.keys().first().map(|k| encode_bytes(k)).unwrap_or_default(),
+            Request::Put(k, _) | Request::Get(k) | Request::Cas(k, ..) => k.clone(),
+            Request::TxnGet(k, _) => encode_bytes(k),
+            Request::Step(s) => s.keys().first().map(|k| encode_bytes(k)).unwrap_or_default(),
         };
         let leads = |host: &Host| {
             host.node
@@ -569,15 +569,15 @@ impl Sim {
                 .is_some_and(|n| n.region_of(&key).is_some_and(|r| n.leads(r.id).is_ok()))
         };
         let leaders: Vec<usize> = (0..self.hosts.len()).filter(|h| leads(&self.hosts[*h])).collect();
-        let any = self.luck.below(self.hosts.len() as u64) as usize;
-        let h = if self.luck.one_in(5) {
+        let any = self.rng.below(self.hosts.len() as u64) as usize;
+        let h = if self.rng.one_in(5) {
             any
         } else {
-            self.luck.pick(&leaders).copied().unwrap_or(any)
+            self.rng.pick(&leaders).copied().unwrap_or(any)
         };
-        if self.calm || !self.luck.one_in(30) {
-            let after = 1 + self.luck.below(8);
-            self.at(after, Ev::Ask(h, c, op, Box::new(ask)));
+        if self.calm || !self.rng.one_in(30) {
+            let after = 1 + self.rng.below(8);
+            self.at(after, SimEvent::Request(h, c, op, Box::new(ask)));
         }
     }
 
@@ -629,7 +629,7 @@ impl Sim {
                     break;
                 };
                 self.ask(0, op, ask);
-                let end = self.now + crate::raw::PATIENCE;
+                let end = self.now + crate::raw::REQUEST_TIMEOUT;
                 self.until(end, "an answer", |s| s.raw[0].current.is_none())?;
                 if self
                     .histories
@@ -642,13 +642,13 @@ impl Sim {
                 }
             }
         }
-        let audits = self.books.audits;
+        let audits = self.stats.audits;
         self.bank[0].audit_once();
         let end = self.now + 20_000;
-        self.until(end, "a last audit", |s| s.books.audits > audits || s.bank[0].is_over())?;
+        self.until(end, "a last audit", |s| s.stats.audits > audits || s.bank[0].is_over())?;
         let end = self.now + 20_000;
         self.until(end, "replicas to converge", Self::is_settled)?;
-        crate::isolation::check(&self.books.history).map_err(Violation::new)?;
-        self.look_back()
+        crate::isolation::check(&self.stats.history).map_err(Violation::new)?;
+        self.check_histories()
     }
 }

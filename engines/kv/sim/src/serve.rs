@@ -10,7 +10,7 @@ use crate::disk::Disk;
 use crate::run::Violation;
 
 #[derive(Debug, Clone)]
-pub(crate) enum Ask {
+pub(crate) enum Request {
     Put(Vec<u8>, u64),
     Get(Vec<u8>),
     Cas(Vec<u8>, Option<u64>, u64),
@@ -19,7 +19,7 @@ pub(crate) enum Ask {
 }
 
 #[derive(Debug, Clone)]
-pub(crate) enum Answer {
+pub(crate) enum Response {
     /// The request certainly had no effect.
     Refused,
     Done,
@@ -33,10 +33,10 @@ struct Waiting {
     client: usize,
     op: u64,
     region: RegionId,
-    ask: Ask,
+    ask: Request,
     latched: bool,
     /// The response to send once the writes are applied.
-    answer: Option<Answer>,
+    answer: Option<Response>,
     /// The term in which the request was evaluated, while leadership is being confirmed.
     sure: Option<u64>,
 }
@@ -46,7 +46,7 @@ pub(crate) struct Server {
     waiting: BTreeMap<u64, Waiting>,
     latches: Latches,
     max_ts: Ts,
-    pub(crate) answers: Vec<(usize, u64, Answer)>,
+    pub(crate) answers: Vec<(usize, u64, Response)>,
     skip_read_index: bool,
 }
 
@@ -54,7 +54,7 @@ fn number(bytes: Option<Vec<u8>>) -> Option<u64> {
     bytes.and_then(|b| b.try_into().ok().map(u64::from_le_bytes))
 }
 
-impl Ask {
+impl Request {
     fn keys(&self) -> Vec<Vec<u8>> {
         match self {
             Self::Put(k, _) | Self::Get(k) | Self::Cas(k, ..) => vec![k.clone()],
@@ -63,7 +63,7 @@ impl Ask {
         }
     }
 
-    const fn takes_turns(&self) -> bool {
+    const fn needs_latch(&self) -> bool {
         // A put needs the latch too, or a swap that has read but is not applied yet would miss it.
         !matches!(self, Self::Get(_))
     }
@@ -92,7 +92,7 @@ impl Server {
         disk: &Disk,
         client: usize,
         op: u64,
-        ask: Ask,
+        ask: Request,
     ) -> Result<(), Violation> {
         let keys = ask.keys();
         let region = keys
@@ -100,20 +100,20 @@ impl Server {
             .and_then(|k| node.region_of(k))
             .filter(|r| keys.iter().all(|k| r.contains(k)));
         let Some(region) = region.map(|r| r.id) else {
-            self.answers.push((client, op, Answer::Refused));
+            self.answers.push((client, op, Response::Refused));
             return Ok(());
         };
         if self.skip_read_index
-            && let Ask::Get(key) = &ask
+            && let Request::Get(key) = &ask
             && node.leads(region).is_ok()
         {
             let value = number(disk.get(Cf::Raw, key)?);
-            self.answers.push((client, op, Answer::Value(value)));
+            self.answers.push((client, op, Response::Value(value)));
             return Ok(());
         }
         self.next += 1;
         let id = self.next;
-        let latched = ask.takes_turns();
+        let latched = ask.needs_latch();
         let w = Waiting {
             client,
             op,
@@ -135,7 +135,7 @@ impl Server {
         self.waiting.insert(id, w);
         let begun = node.read(region, id);
         if begun.is_err() {
-            self.finish(node, disk, id, Answer::Refused)?;
+            self.finish(node, disk, id, Response::Refused)?;
         }
         Ok(())
     }
@@ -145,43 +145,43 @@ impl Server {
         let Some(w) = self.waiting.get_mut(&id) else {
             return Ok(());
         };
-        if matches!(w.ask, Ask::TxnGet(..)) {
+        if matches!(w.ask, Request::TxnGet(..)) {
             // Only the leader knows which prewrites are in flight.
             let begun = node.leads(w.region).and_then(|term| {
                 w.sure = Some(term);
                 node.read(w.region, id)
             });
             if begun.is_err() {
-                self.finish(node, disk, id, Answer::Refused)?;
+                self.finish(node, disk, id, Response::Refused)?;
             }
             return Ok(());
         }
         let Ok(term) = node.leads(w.region) else {
-            return self.finish(node, disk, id, Answer::Refused);
+            return self.finish(node, disk, id, Response::Refused);
         };
         if w.ask
             .keys()
             .iter()
             .any(|k| node.region(w.region).is_none_or(|r| !r.contains(k)))
         {
-            return self.finish(node, disk, id, Answer::Refused);
+            return self.finish(node, disk, id, Response::Refused);
         }
         let (writes, answer) = match &w.ask {
-            Ask::Put(k, v) => (
+            Request::Put(k, v) => (
                 vec![Modify::Put(Cf::Raw, k.clone(), v.to_le_bytes().to_vec())],
-                Answer::Done,
+                Response::Done,
             ),
-            Ask::Cas(k, was, v) => {
+            Request::Cas(k, was, v) => {
                 let ok = number(disk.get(Cf::Raw, k)?) == *was;
                 let m = Modify::Put(Cf::Raw, k.clone(), v.to_le_bytes().to_vec());
-                (if ok { vec![m] } else { vec![] }, Answer::Swapped(ok))
+                (if ok { vec![m] } else { vec![] }, Response::Swapped(ok))
             }
-            Ask::Step(s) => {
+            Request::Step(s) => {
                 self.max_ts = self.max_ts.max(s.reads_at().unwrap_or(Ts::ZERO));
                 match s.run(&disk.data, self.max_ts) {
-                    Ok(done) => (done.writes, Answer::Step(Box::new(Ok(done.reply)))),
+                    Ok(done) => (done.writes, Response::Step(Box::new(Ok(done.reply)))),
                     Err(e) if e.is_broken() => return Err(Violation::new(e.to_string())),
-                    Err(e) => (vec![], Answer::Step(Box::new(Err(e)))),
+                    Err(e) => (vec![], Response::Step(Box::new(Err(e)))),
                 }
             }
             _ => return Ok(()),
@@ -195,7 +195,7 @@ impl Server {
         };
         w.answer = Some(answer);
         if begun.is_err() {
-            self.finish(node, disk, id, Answer::Refused)?;
+            self.finish(node, disk, id, Response::Refused)?;
         }
         Ok(())
     }
@@ -211,10 +211,10 @@ impl Server {
             return Ok(());
         };
         let answer = match o {
-            Ok(Outcome::Written) => w.answer.take().unwrap_or(Answer::Done),
+            Ok(Outcome::Written) => w.answer.take().unwrap_or(Response::Done),
             // The outcome is unknown, so send no response.
             Err(Refusal::Timeout(_)) => return self.drop(node, disk, id),
-            Ok(_) | Err(_) => Answer::Refused,
+            Ok(_) | Err(_) => Response::Refused,
         };
         self.finish(node, disk, id, answer)
     }
@@ -236,23 +236,23 @@ impl Server {
             .filter(|s| !s.gone && s.merging.is_none());
         let mine = here.is_some_and(|s| w.ask.keys().iter().all(|k| s.region.contains(k)));
         if r.is_err() || !mine || w.sure.is_some_and(|t| node.leads(w.region) != Ok(t)) {
-            return self.finish(node, disk, id, Answer::Refused);
+            return self.finish(node, disk, id, Response::Refused);
         }
         let answer = match &w.ask {
-            Ask::Get(k) => Answer::Value(number(disk.get(Cf::Raw, k)?)),
-            Ask::TxnGet(k, ts) => {
+            Request::Get(k) => Response::Value(number(disk.get(Cf::Raw, k)?)),
+            Request::TxnGet(k, ts) => {
                 self.max_ts = self.max_ts.max(*ts);
                 match Reader::new(&disk.data).get(k, *ts, &[]) {
                     Err(e) if e.is_broken() => return Err(Violation::new(e.to_string())),
-                    v => Answer::TxnValue(Box::new(v)),
+                    v => Response::TxnValue(Box::new(v)),
                 }
             }
-            _ => w.answer.take().unwrap_or(Answer::Refused),
+            _ => w.answer.take().unwrap_or(Response::Refused),
         };
         self.finish(node, disk, id, answer)
     }
 
-    fn finish(&mut self, node: &mut Node, disk: &Disk, id: u64, answer: Answer) -> Result<(), Violation> {
+    fn finish(&mut self, node: &mut Node, disk: &Disk, id: u64, answer: Response) -> Result<(), Violation> {
         if let Some(w) = self.waiting.get(&id) {
             self.answers.push((w.client, w.op, answer));
         }

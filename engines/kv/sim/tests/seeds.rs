@@ -8,7 +8,7 @@
     clippy::expect_used,
     clippy::unwrap_used,
     clippy::print_stdout,
-    reason = "a test may panic, and say what it saw"
+    reason = "tests may panic and print"
 )]
 
 use qd_kv_sim::{Mutation, Plan, Report, run};
@@ -32,7 +32,7 @@ fn number(name: &str, otherwise: u64) -> u64 {
 }
 
 #[test]
-fn what_must_hold_holds() {
+fn invariants_hold() {
     let (from, seeds) = (number("QD_KV_SEED", 1), number("QD_KV_SEEDS", 300));
     let mut all = Report::default();
     let mut wrong = Vec::new();
@@ -100,7 +100,7 @@ fn is_caught(mutation: Mutation) {
     let first = (1..=300)
         .filter_map(|seed| Some((seed, caught(seed, plan).err()?)))
         .find(|(_, e)| !e.contains("stalled"));
-    let (seed, e) = first.expect("nobody noticed");
+    let (seed, e) = first.expect("no checker detected the bug");
     let mut what = e;
     what.truncate(200);
     println!("{mutation:?} is noticed with seed {seed}: {what}");
@@ -117,7 +117,7 @@ fn an_acknowledgement_before_the_write_is_noticed() {
 }
 
 #[test]
-fn a_read_without_a_question_is_noticed() {
+fn a_read_without_read_index_is_noticed() {
     is_caught(Mutation::SkipReadIndex);
 }
 

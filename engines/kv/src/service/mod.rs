@@ -6,7 +6,7 @@
 //! request read stale data.
 
 mod hot;
-mod keep;
+mod maintenance;
 mod raw;
 mod replica;
 
@@ -17,30 +17,32 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use qd_kv_model::{Cf, Direction, Epoch, Modify, Region, RegionId, Space, Ts, encode_bytes, is_txn_key};
-use qd_kv_node::{Outcome, Refusal, Standing};
-use qd_kv_txn::{Cycle, Found, Locked, Reader, Reply, Scan, Step, TxnError, WaitGraph, WriteKind, scan, scan_locks};
+use qd_kv_node::{Outcome, Refusal, ReplicaStatus};
+use qd_kv_txn::{
+    Cycle, KeyLock, Reader, Reply, Scan, ScanItem, Step, TxnError, WaitGraph, WriteKind, scan, scan_locks,
+};
 use tokio::sync::{Notify, Semaphore};
 
-use crate::turns::{Horizon, Turns};
+use crate::concurrency::{KeyLatches, ReadTracker};
 use crate::{MemberHandle, Placement, Version, View};
 
-pub use raw::{RawPair, Swapped};
+pub use raw::{RawPair, SwapResult};
 pub use replica::ReadMode;
 
 /// Maximum concurrent disk reads per node, each on its own connection.
 pub(crate) const READERS: usize = 4;
 /// Maximum interval between checks while waiting for a pessimistic lock.
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum number of lock waits.
-const MOST_WAITS: usize = 10_000;
+const MAX_WAITS: usize = 10_000;
 /// Maximum size of a write in bytes.
-const LARGEST_WRITE: usize = 8 << 20;
+const MAX_WRITE_BYTES: usize = 8 << 20;
 /// Locks resolved per batch.
-const RESOLVE_STEP: usize = 256;
+const RESOLVE_BATCH: usize = 256;
 
 /// The region that a request addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Place {
+pub struct RegionRef {
     /// The region.
     pub region: RegionId,
     /// The epoch that the client expects, or `None` to accept any.
@@ -49,7 +51,7 @@ pub struct Place {
 
 /// An error from a read or write.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Fail {
+pub enum ServiceError {
     /// The node or region cannot serve the request now.
     #[error(transparent)]
     Refused(#[from] Refusal),
@@ -58,13 +60,13 @@ pub enum Fail {
     Txn(Box<TxnError>),
     /// Waiting for the lock would cause a deadlock.
     #[error("deadlock detected")]
-    Deadlock(Box<Locked>, Cycle),
+    Deadlock(Box<KeyLock>, Cycle),
     /// The request is invalid, or failed internally.
     #[error("{0}")]
     Bad(String),
 }
 
-impl From<TxnError> for Fail {
+impl From<TxnError> for ServiceError {
     fn from(e: TxnError) -> Self {
         Self::Txn(Box::new(e))
     }
@@ -97,8 +99,8 @@ enum Access {
 struct Inner {
     member: MemberHandle,
     placement: Placement,
-    turns: Turns,
-    horizon: Horizon,
+    latches: KeyLatches,
+    tracker: ReadTracker,
     reads: Semaphore,
     /// Signalled when a lock is released.
     unlocked: Notify,
@@ -116,8 +118,8 @@ impl Service {
             Arc::new(Inner {
                 member,
                 placement,
-                turns: Turns::new(),
-                horizon: Horizon::default(),
+                latches: KeyLatches::new(),
+                tracker: ReadTracker::default(),
                 reads: Semaphore::new(READERS),
                 unlocked: Notify::new(),
                 waiting: AtomicU64::new(0),
@@ -132,7 +134,7 @@ impl Service {
 
     /// Creates the wait-for graph that all services of a process share.
     pub(crate) fn graph() -> Arc<Mutex<WaitGraph>> {
-        Arc::new(Mutex::new(WaitGraph::new(MOST_WAITS)))
+        Arc::new(Mutex::new(WaitGraph::new(MAX_WAITS)))
     }
 
     /// Returns the member that this service runs on.
@@ -155,8 +157,8 @@ impl Service {
     }
 
     /// Returns the replica's status after checking the epoch and that it contains the keys.
-    fn locate<'k>(&self, at: Place, keys: impl IntoIterator<Item = &'k Vec<u8>>) -> Result<Standing, Refusal> {
-        let s = self.0.member.standing(at.region).ok_or(Refusal::NoRegion(at.region))?;
+    fn locate<'k>(&self, at: RegionRef, keys: impl IntoIterator<Item = &'k Vec<u8>>) -> Result<ReplicaStatus, Refusal> {
+        let s = self.0.member.replica(at.region).ok_or(Refusal::NoRegion(at.region))?;
         let same = at.epoch.is_none_or(|e| e.version == s.region.epoch.version);
         if !same || keys.into_iter().any(|k| !s.region.contains(k)) {
             return Err(Refusal::StaleEpoch(Box::new((*s.region).clone())));
@@ -165,7 +167,7 @@ impl Service {
     }
 
     /// Like `locate`, and checks that this node is the leader.
-    fn lead<'k>(&self, at: Place, keys: impl IntoIterator<Item = &'k Vec<u8>>) -> Result<Standing, Refusal> {
+    fn lead<'k>(&self, at: RegionRef, keys: impl IntoIterator<Item = &'k Vec<u8>>) -> Result<ReplicaStatus, Refusal> {
         let s = self.locate(at, keys)?;
         if s.leads {
             return Ok(s);
@@ -182,12 +184,12 @@ impl Service {
 
     /// Runs `f` on a snapshot in a blocking thread. Rechecks the region in that snapshot, because a scan after a
     /// concurrent split would return only part of its range.
-    async fn look<T: Send + 'static>(
+    async fn with_view<T: Send + 'static>(
         &self,
-        at: Place,
+        at: RegionRef,
         keys: Vec<Vec<u8>>,
-        f: impl FnOnce(&View, &Region) -> Result<T, Fail> + Send + 'static,
-    ) -> Result<T, Fail> {
+        f: impl FnOnce(&View, &Region) -> Result<T, ServiceError> + Send + 'static,
+    ) -> Result<T, ServiceError> {
         let region = at.region;
         self.count(region, |t| t.reads += 1);
         if let Some(key) = keys.first() {
@@ -199,7 +201,7 @@ impl Service {
             let view = member.view()?;
             let state = view
                 .region(region)
-                .map_err(|e| Fail::Bad(e.to_string()))?
+                .map_err(|e| ServiceError::Bad(e.to_string()))?
                 .filter(|s| !s.gone)
                 .ok_or(Refusal::NoRegion(region))?;
             let same = at.epoch.is_none_or(|e| e.version == state.region.epoch.version);
@@ -214,14 +216,19 @@ impl Service {
         };
         tokio::task::spawn_blocking(work)
             .await
-            .unwrap_or_else(|e| Err(Fail::Bad(format!("read task failed: {e}"))))
+            .unwrap_or_else(|e| Err(ServiceError::Bad(format!("read task failed: {e}"))))
     }
 
-    async fn write(&self, region: RegionId, led: Option<&Standing>, writes: Vec<Modify>) -> Result<(), Fail> {
+    async fn write(
+        &self,
+        region: RegionId,
+        led: Option<&ReplicaStatus>,
+        writes: Vec<Modify>,
+    ) -> Result<(), ServiceError> {
         let size: usize = writes.iter().map(Modify::size).sum();
-        if size > LARGEST_WRITE {
-            return Err(Fail::Bad(format!(
-                "a write of {size} bytes is too large; the limit is {LARGEST_WRITE}"
+        if size > MAX_WRITE_BYTES {
+            return Err(ServiceError::Bad(format!(
+                "a write of {size} bytes is too large; the limit is {MAX_WRITE_BYTES}"
             )));
         }
         // Conditional writes were already counted when they read their keys.
@@ -239,10 +246,10 @@ impl Service {
             Outcome::StaleEpoch(now) => return Err(Refusal::StaleEpoch(now).into()),
             Outcome::Refused(_) => {
                 // The region split between the read and the write.
-                let now = self.0.member.standing(region).ok_or(Refusal::NoRegion(region))?;
+                let now = self.0.member.replica(region).ok_or(Refusal::NoRegion(region))?;
                 return Err(Refusal::StaleEpoch(Box::new((*now.region).clone())).into());
             }
-            other => return Err(Fail::Bad(format!("unexpected outcome of a write: {other:?}"))),
+            other => return Err(ServiceError::Bad(format!("unexpected outcome of a write: {other:?}"))),
         }
         self.count(region, |t| {
             t.writes += 1;
@@ -256,31 +263,31 @@ impl Service {
 
     /// Runs `work` to completion even if the caller is cancelled.
     async fn finish<T: Send + 'static>(
-        work: impl Future<Output = Result<T, Fail>> + Send + 'static,
-    ) -> Result<T, Fail> {
+        work: impl Future<Output = Result<T, ServiceError>> + Send + 'static,
+    ) -> Result<T, ServiceError> {
         tokio::spawn(work)
             .await
-            .unwrap_or_else(|e| Err(Fail::Bad(format!("request task failed: {e}"))))
+            .unwrap_or_else(|e| Err(ServiceError::Bad(format!("request task failed: {e}"))))
     }
 
     /// Confirms with a quorum that this node still leads the region in `term`.
-    async fn sure(&self, region: RegionId, term: u64) -> Result<(), Fail> {
+    async fn confirm_leader(&self, region: RegionId, term: u64) -> Result<(), ServiceError> {
         self.0.member.confirm(region).await?;
-        match self.0.member.standing(region) {
+        match self.0.member.replica(region) {
             Some(s) if s.leads && s.term == term => Ok(()),
             _ => Err(Refusal::TermChanged(region).into()),
         }
     }
 
     /// Prepares a read at `ts`: waits for in-flight commits that could precede it, and confirms leadership.
-    async fn read_at(&self, at: Place, ts: Ts, start: &[u8], end: &[u8]) -> Result<(), Fail> {
+    async fn read_at(&self, at: RegionRef, ts: Ts, start: &[u8], end: &[u8]) -> Result<(), ServiceError> {
         if self.1 == Access::Replica {
             return Ok(());
         }
         let term = self.lead(at, &[])?.term;
-        self.0.horizon.reads(ts);
-        self.0.horizon.wait(start, end).await;
-        self.sure(at.region, term).await
+        self.0.tracker.reads(ts);
+        self.0.tracker.wait(start, end).await;
+        self.confirm_leader(at.region, term).await
     }
 
     /// Reads keys at `ts`, ignoring the locks of the transactions in `known`. Each key has its own result.
@@ -290,22 +297,22 @@ impl Service {
     #[allow(clippy::type_complexity, reason = "an answer for each key")]
     pub async fn get(
         &self,
-        at: Place,
+        at: RegionRef,
         keys: Vec<Vec<u8>>,
         ts: Ts,
         known: Vec<Ts>,
-    ) -> Result<Vec<(Vec<u8>, Result<Option<Vec<u8>>, TxnError>)>, Fail> {
+    ) -> Result<Vec<(Vec<u8>, Result<Option<Vec<u8>>, TxnError>)>, ServiceError> {
         let stored: Vec<Vec<u8>> = keys.iter().map(|k| encode_bytes(k)).collect();
         self.locate(at, &stored)?;
         for k in &stored {
             let mut end = k.clone();
             end.push(0);
-            self.0.horizon.reads(ts);
-            self.0.horizon.wait(k, &end).await;
+            self.0.tracker.reads(ts);
+            self.0.tracker.wait(k, &end).await;
         }
         let first = stored.first().cloned().unwrap_or_default();
         self.read_at(at, ts, &first, &first).await?;
-        self.look(at, stored, move |view, _| {
+        self.with_view(at, stored, move |view, _| {
             let reader = Reader::new(view);
             let mut out = Vec::with_capacity(keys.len());
             for key in keys {
@@ -328,17 +335,17 @@ impl Service {
     /// As [`Service::get`].
     pub async fn scan(
         &self,
-        at: Place,
+        at: RegionRef,
         range: (Vec<u8>, Vec<u8>),
         ts: Ts,
         limit: usize,
         direction: Direction,
         known: Vec<Ts>,
-    ) -> Result<Vec<Found>, Fail> {
+    ) -> Result<Vec<ScanItem>, ServiceError> {
         self.locate(at, &[])?;
         let (start, end) = (Space::Txn.stored(&range.0), Space::Txn.stored_end(&range.1));
         self.read_at(at, ts, &start, &end).await?;
-        self.look(at, Vec::new(), move |view, region| {
+        self.with_view(at, Vec::new(), move |view, region| {
             let Some((start, end)) = shown(&start, &end, region)? else {
                 return Ok(Vec::new());
             };
@@ -361,15 +368,15 @@ impl Service {
     /// As [`Service::get`].
     pub async fn versions(
         &self,
-        at: Place,
+        at: RegionRef,
         key: Vec<u8>,
         ts: Ts,
         limit: usize,
         data: bool,
-    ) -> Result<Vec<Version>, Fail> {
+    ) -> Result<Vec<Version>, ServiceError> {
         let stored = encode_bytes(&key);
         self.read_at(at, ts, &stored, &[&stored[..], &[0]].concat()).await?;
-        self.look(at, vec![stored], move |view, _| {
+        self.with_view(at, vec![stored], move |view, _| {
             let reader = Reader::new(view);
             let (mut out, mut from) = (Vec::new(), ts);
             while out.len() < limit {
@@ -403,8 +410,8 @@ impl Service {
     ///
     /// # Errors
     /// Fails if the data cannot be read.
-    pub async fn locks_here(&self, at: Place, limit: usize) -> Result<Vec<Locked>, Fail> {
-        self.look(at, Vec::new(), move |view, region| {
+    pub async fn locks_here(&self, at: RegionRef, limit: usize) -> Result<Vec<KeyLock>, ServiceError> {
+        self.with_view(at, Vec::new(), move |view, region| {
             let Some((start, end)) = shown(&Space::Txn.stored(b""), &Space::Txn.stored_end(b""), region)? else {
                 return Ok(Vec::new());
             };
@@ -419,16 +426,16 @@ impl Service {
     /// As [`Service::get`].
     pub async fn locks(
         &self,
-        at: Place,
+        at: RegionRef,
         range: (Vec<u8>, Vec<u8>),
         max: Ts,
         limit: usize,
-    ) -> Result<Vec<Locked>, Fail> {
+    ) -> Result<Vec<KeyLock>, ServiceError> {
         self.locate(at, &[])?;
         let (start, end) = (Space::Txn.stored(&range.0), Space::Txn.stored_end(&range.1));
         // Register this as a read, so that no later commit can get a timestamp up to `max`.
         self.read_at(at, max, &start, &end).await?;
-        self.look(at, Vec::new(), move |view, region| {
+        self.with_view(at, Vec::new(), move |view, region| {
             let Some((start, end)) = shown(&start, &end, region)? else {
                 return Ok(Vec::new());
             };
@@ -441,9 +448,9 @@ impl Service {
     ///
     /// # Errors
     /// Fails on a region or transaction error. After [`Refusal::Timeout`] the outcome is unknown, and a retry is safe.
-    pub async fn step(&self, at: Place, step: Step, wait: Duration) -> Result<Reply, Fail> {
+    pub async fn step(&self, at: RegionRef, step: Step, wait: Duration) -> Result<Reply, ServiceError> {
         if let Some(k) = step.keys().into_iter().find(|k| !is_txn_key(k)) {
-            return Err(Fail::Bad(format!(
+            return Err(ServiceError::Bad(format!(
                 "invalid key of {} bytes: a transactional key must not start with eight 0xff bytes",
                 k.len()
             )));
@@ -467,9 +474,9 @@ impl Service {
         }
     }
 
-    async fn wait_for(&self, waiter: Ts, locked: &Locked, left: Duration) -> Result<(), Fail> {
-        struct Waits<'s>(&'s Service, Ts, Ts, Vec<u8>);
-        impl Drop for Waits<'_> {
+    async fn wait_for(&self, waiter: Ts, locked: &KeyLock, left: Duration) -> Result<(), ServiceError> {
+        struct WaitGuard<'s>(&'s Service, Ts, Ts, Vec<u8>);
+        impl Drop for WaitGuard<'_> {
             fn drop(&mut self) {
                 self.0.0.graph.lock().done(self.1, self.2, &self.3);
                 self.0.0.waiting.fetch_sub(1, Ordering::Relaxed);
@@ -477,32 +484,34 @@ impl Service {
         }
         let holder = locked.lock.start_ts;
         let entered = self.0.graph.lock().wait(waiter, holder, &locked.key);
-        entered.map_err(|c| Fail::Deadlock(Box::new(locked.clone()), c))?;
+        entered.map_err(|c| ServiceError::Deadlock(Box::new(locked.clone()), c))?;
         self.0.waiting.fetch_add(1, Ordering::Relaxed);
-        let _waits = Waits(self, waiter, holder, locked.key.clone());
+        let _waits = WaitGuard(self, waiter, holder, locked.key.clone());
         // The periodic recheck covers a lock released before this wait began.
-        let _ = tokio::time::timeout(left.min(LOOK_AGAIN), self.0.unlocked.notified()).await;
+        let _ = tokio::time::timeout(left.min(LOCK_POLL_INTERVAL), self.0.unlocked.notified()).await;
         Ok(())
     }
 
-    async fn step_once(&self, at: Place, step: Arc<Step>) -> Result<Reply, Fail> {
+    async fn step_once(&self, at: RegionRef, step: Arc<Step>) -> Result<Reply, ServiceError> {
         let keys: Vec<Vec<u8>> = step.keys().into_iter().map(encode_bytes).collect();
-        let _turn = self.0.turns.take(keys.clone()).await;
+        let _latches = self.0.latches.take(keys.clone()).await;
         let led = self.lead(at, &keys)?;
         let is_quick = matches!(&*step, Step::Prewrite(p) if p.one_phase || p.async_commit.is_some());
-        if is_quick && !self.0.horizon.is_synced(&led) {
+        if is_quick && !self.0.tracker.is_synced(&led) {
             // An earlier leader may have served reads that this node does not know about.
             let now = self.0.placement.now().await?;
-            self.0.horizon.synced(&led, now);
+            self.0.tracker.synced(&led, now);
         }
-        let _quick = is_quick.then(|| self.0.horizon.begin(&keys));
+        let _quick = is_quick.then(|| self.0.tracker.begin(&keys));
         if let Some(ts) = step.reads_at() {
-            self.0.horizon.reads(ts);
+            self.0.tracker.reads(ts);
         }
-        let max = self.0.horizon.latest();
-        let done = self.look(at, keys, move |view, _| Ok(step.run(view, max)?)).await?;
+        let max = self.0.tracker.latest();
+        let done = self
+            .with_view(at, keys, move |view, _| Ok(step.run(view, max)?))
+            .await?;
         if done.writes.is_empty() {
-            self.sure(at.region, led.term).await?;
+            self.confirm_leader(at.region, led.term).await?;
         } else {
             self.write(at.region, Some(&led), done.writes).await?;
         }
@@ -513,7 +522,7 @@ impl Service {
     ///
     /// # Errors
     /// As [`Service::step`].
-    pub async fn resolve(&self, at: Place, txn: Ts, commit: Ts) -> Result<(), Fail> {
+    pub async fn resolve(&self, at: RegionRef, txn: Ts, commit: Ts) -> Result<(), ServiceError> {
         loop {
             self.lead(at, &[])?;
             let find = move |view: &View, region: &Region| {
@@ -527,17 +536,17 @@ impl Service {
                     &end,
                     txn,
                     commit,
-                    RESOLVE_STEP,
+                    RESOLVE_BATCH,
                 )?))
             };
-            let step = self.look(at, Vec::new(), find).await?;
+            let step = self.with_view(at, Vec::new(), find).await?;
             let Some(step) = step.filter(|s| !s.keys().is_empty()) else {
                 let term = self.lead(at, &[])?.term;
-                return self.sure(at.region, term).await;
+                return self.confirm_leader(at.region, term).await;
             };
             let all = step.keys().len();
             self.step(at, step, Duration::ZERO).await?;
-            if all < RESOLVE_STEP {
+            if all < RESOLVE_BATCH {
                 return Ok(());
             }
         }
@@ -547,7 +556,7 @@ impl Service {
     ///
     /// # Errors
     /// As [`Service::raw_put`].
-    pub async fn destroy_range(&self, at: Place, start: &[u8], end: &[u8]) -> Result<(), Fail> {
+    pub async fn destroy_range(&self, at: RegionRef, start: &[u8], end: &[u8]) -> Result<(), ServiceError> {
         let (start, end) = (Space::Txn.stored(start), Space::Txn.stored_end(end));
         let delete = |cf| Modify::DeleteRange(cf, start.clone(), end.clone());
         self.write_range(at, [Cf::Lock, Cf::Write, Cf::Default].map(delete).to_vec())
@@ -556,11 +565,11 @@ impl Service {
 
     /// Applies range deletions. Fails if the region split first, because the caller must repeat them on the new
     /// regions.
-    async fn write_range(&self, at: Place, writes: Vec<Modify>) -> Result<(), Fail> {
+    async fn write_range(&self, at: RegionRef, writes: Vec<Modify>) -> Result<(), ServiceError> {
         let before = self.lead(at, &[])?;
         self.write(at.region, None, writes).await?;
         // The status is published before outcomes are delivered.
-        let now = self.0.member.standing(at.region).ok_or(Refusal::NoRegion(at.region))?;
+        let now = self.0.member.replica(at.region).ok_or(Refusal::NoRegion(at.region))?;
         if now.region.epoch.version == before.region.epoch.version {
             return Ok(());
         }
@@ -569,10 +578,10 @@ impl Service {
 }
 
 /// A range's inclusive start and exclusive end.
-type Ends = (Vec<u8>, Vec<u8>);
+type Bounds = (Vec<u8>, Vec<u8>);
 
 /// Clips a stored range to a region.
-fn cut(start: &[u8], end: &[u8], region: &Region) -> Option<Ends> {
+fn cut(start: &[u8], end: &[u8], region: &Region) -> Option<Bounds> {
     let start = start.max(&region.start);
     let end = match (end.is_empty(), region.end.is_empty()) {
         (true, _) => &region.end,
@@ -583,11 +592,11 @@ fn cut(start: &[u8], end: &[u8], region: &Region) -> Option<Ends> {
 }
 
 /// Clips a stored range to a region and decodes it. The end is empty at the end of the transactional keys.
-fn shown(start: &[u8], end: &[u8], region: &Region) -> Result<Option<Ends>, Fail> {
+fn shown(start: &[u8], end: &[u8], region: &Region) -> Result<Option<Bounds>, ServiceError> {
     let Some((start, end)) = cut(start, end, region) else {
         return Ok(None);
     };
-    let decode = |k: &[u8]| Space::Txn.shown(k).unwrap_or_default();
+    let decode = |k: &[u8]| Space::Txn.user_key(k).unwrap_or_default();
     // A start that is not a transactional key is a raw key, and those sort after all transactional keys.
-    Ok(Some((decode(&start), decode(&end))).filter(|_| Space::Txn.shown(&start).is_some()))
+    Ok(Some((decode(&start), decode(&end))).filter(|_| Space::Txn.user_key(&start).is_some()))
 }

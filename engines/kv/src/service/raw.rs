@@ -3,7 +3,7 @@
 use qd_kv_model::{Cf, Direction, Modify, Range, RawValue, Region, Snapshot, Space};
 use qd_kv_txn::TxnError;
 
-use super::{Access, Fail, Place, Service, cut};
+use super::{Access, RegionRef, Service, ServiceError, cut};
 use crate::View;
 use crate::placement::now_ms;
 
@@ -12,7 +12,7 @@ pub type RawPair = (Vec<u8>, Vec<u8>, u64);
 
 /// The result of a compare-and-swap.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Swapped {
+pub struct SwapResult {
     /// Whether the new value was written.
     pub done: bool,
     /// The previous value.
@@ -21,7 +21,7 @@ pub struct Swapped {
 
 impl Service {
     /// Waits until all acknowledged writes are applied.
-    async fn read_index(&self, at: Place, keys: &[Vec<u8>]) -> Result<(), Fail> {
+    async fn read_index(&self, at: RegionRef, keys: &[Vec<u8>]) -> Result<(), ServiceError> {
         if self.1 == Access::Leader {
             self.lead(at, keys)?;
             self.0.member.confirm(at.region).await?;
@@ -33,10 +33,10 @@ impl Service {
     ///
     /// # Errors
     /// Fails on a region error, or if the data cannot be read.
-    pub async fn raw_get(&self, at: Place, keys: Vec<Vec<u8>>) -> Result<Vec<(Vec<u8>, RawValue)>, Fail> {
+    pub async fn raw_get(&self, at: RegionRef, keys: Vec<Vec<u8>>) -> Result<Vec<(Vec<u8>, RawValue)>, ServiceError> {
         let stored: Vec<Vec<u8>> = keys.iter().map(|k| Space::Raw.stored(k)).collect();
         self.read_index(at, &stored).await?;
-        self.look(at, stored, move |view, _| {
+        self.with_view(at, stored, move |view, _| {
             let now = now_ms() / 1000;
             let mut out = Vec::new();
             for key in keys {
@@ -55,15 +55,15 @@ impl Service {
     /// As [`Service::raw_get`].
     pub async fn raw_scan(
         &self,
-        at: Place,
+        at: RegionRef,
         start: &[u8],
         end: &[u8],
         limit: usize,
         direction: Direction,
-    ) -> Result<Vec<(Vec<u8>, RawValue)>, Fail> {
+    ) -> Result<Vec<(Vec<u8>, RawValue)>, ServiceError> {
         self.read_index(at, &[]).await?;
         let (start, end) = (Space::Raw.stored(start), Space::Raw.stored_end(end));
-        self.look(at, Vec::new(), move |view, region| {
+        self.with_view(at, Vec::new(), move |view, region| {
             let Some((mut start, mut end)) = cut(&start, &end, region) else {
                 return Ok(Vec::new());
             };
@@ -86,7 +86,7 @@ impl Service {
                 }
                 for (k, v) in rows {
                     let v = RawValue::decode(&v).map_err(TxnError::from)?;
-                    if let Some(k) = Space::Raw.shown(&k).filter(|_| v.lives(now)) {
+                    if let Some(k) = Space::Raw.user_key(&k).filter(|_| v.is_live(now)) {
                         out.push((k, v));
                     }
                 }
@@ -103,7 +103,7 @@ impl Service {
     ///
     /// # Errors
     /// As [`Service::raw_get`]. After [`Refusal::Timeout`] the outcome is unknown.
-    pub async fn raw_put(&self, at: Place, pairs: Vec<RawPair>, exclusive: bool) -> Result<(), Fail> {
+    pub async fn raw_put(&self, at: RegionRef, pairs: Vec<RawPair>, exclusive: bool) -> Result<(), ServiceError> {
         let now = now_ms() / 1000;
         let put = |(k, v, ttl): RawPair| {
             let expires = if ttl == 0 { 0 } else { now.saturating_add(ttl) };
@@ -117,13 +117,13 @@ impl Service {
     ///
     /// # Errors
     /// As [`Service::raw_put`].
-    pub async fn raw_delete(&self, at: Place, keys: Vec<Vec<u8>>, exclusive: bool) -> Result<(), Fail> {
+    pub async fn raw_delete(&self, at: RegionRef, keys: Vec<Vec<u8>>, exclusive: bool) -> Result<(), ServiceError> {
         let delete = |k: Vec<u8>| Modify::Delete(Cf::Raw, Space::Raw.stored(&k));
         self.raw_write(at, keys.into_iter().map(delete).collect(), exclusive)
             .await
     }
 
-    async fn raw_write(&self, at: Place, writes: Vec<Modify>, exclusive: bool) -> Result<(), Fail> {
+    async fn raw_write(&self, at: RegionRef, writes: Vec<Modify>, exclusive: bool) -> Result<(), ServiceError> {
         let keys: Vec<Vec<u8>> = writes.iter().map(|m| m.key().to_vec()).collect();
         if !exclusive {
             self.lead(at, &keys)?;
@@ -131,7 +131,7 @@ impl Service {
         }
         let this = self.clone();
         Self::finish(async move {
-            let _turn = this.0.turns.take(keys.clone()).await;
+            let _latches = this.0.latches.take(keys.clone()).await;
             this.lead(at, &keys)?;
             this.write(at.region, None, writes).await
         })
@@ -142,7 +142,7 @@ impl Service {
     ///
     /// # Errors
     /// As [`Service::raw_put`].
-    pub async fn raw_delete_range(&self, at: Place, start: &[u8], end: &[u8]) -> Result<(), Fail> {
+    pub async fn raw_delete_range(&self, at: RegionRef, start: &[u8], end: &[u8]) -> Result<(), ServiceError> {
         let (start, end) = (Space::Raw.stored(start), Space::Raw.stored_end(end));
         self.write_range(at, vec![Modify::DeleteRange(Cf::Raw, start, end)])
             .await
@@ -155,25 +155,25 @@ impl Service {
     /// As [`Service::raw_put`].
     pub async fn raw_swap(
         &self,
-        at: Place,
+        at: RegionRef,
         key: Vec<u8>,
         value: Option<(Vec<u8>, u64)>,
         expected: Option<Vec<u8>>,
-    ) -> Result<Swapped, Fail> {
+    ) -> Result<SwapResult, ServiceError> {
         let this = self.clone();
         Self::finish(async move {
             let stored = Space::Raw.stored(&key);
             let keys = vec![stored.clone()];
-            let _turn = this.0.turns.take(keys.clone()).await;
+            let _latches = this.0.latches.take(keys.clone()).await;
             let led = this.lead(at, &keys)?;
             let now = now_ms() / 1000;
             let look = stored.clone();
             let read = move |view: &View, _: &Region| Ok(raw_value(view, &look, now)?.map(|v| v.value));
-            let before = this.look(at, keys, read).await?;
+            let before = this.with_view(at, keys, read).await?;
             if before != expected {
                 // There is no write to confirm leadership, so confirm it explicitly.
-                this.sure(at.region, led.term).await?;
-                return Ok(Swapped { done: false, before });
+                this.confirm_leader(at.region, led.term).await?;
+                return Ok(SwapResult { done: false, before });
             }
             let write = match value {
                 Some((value, ttl)) => {
@@ -183,15 +183,15 @@ impl Service {
                 None => Modify::Delete(Cf::Raw, stored),
             };
             this.write(at.region, Some(&led), vec![write]).await?;
-            Ok(Swapped { done: true, before })
+            Ok(SwapResult { done: true, before })
         })
         .await
     }
 }
 
-fn raw_value(view: &View, stored: &[u8], now: u64) -> Result<Option<RawValue>, Fail> {
+fn raw_value(view: &View, stored: &[u8], now: u64) -> Result<Option<RawValue>, ServiceError> {
     let Some(bytes) = view.get(Cf::Raw, stored).map_err(TxnError::from)? else {
         return Ok(None);
     };
-    Ok(Some(RawValue::decode(&bytes).map_err(TxnError::from)?).filter(|v| v.lives(now)))
+    Ok(Some(RawValue::decode(&bytes).map_err(TxnError::from)?).filter(|v| v.is_live(now)))
 }

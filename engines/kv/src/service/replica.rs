@@ -8,7 +8,7 @@
 use qd_kv_model::Ts;
 use qd_kv_node::Refusal;
 
-use super::{Access, Fail, Place, Service};
+use super::{Access, RegionRef, Service, ServiceError};
 use crate::{Cluster, Route};
 
 /// The way a follower or learner serves a read.
@@ -24,12 +24,12 @@ pub enum ReadMode {
 
 impl Cluster {
     /// Returns the latest timestamp up to `limit` at or before which nothing more can commit in a region.
-    pub(crate) async fn resolved_ts(&self, route: &Route, limit: Ts) -> Result<Ts, Fail> {
+    pub(crate) async fn resolved_ts(&self, route: &Route, limit: Ts) -> Result<Ts, ServiceError> {
         let (region, epoch) = (route.region.id, Some(route.region.epoch));
         let oldest = match (self.leader(region), &self.settings().abroad) {
             (Some(service), _) => {
                 let locks = service
-                    .locks(Place { region, epoch }, Default::default(), limit, usize::MAX)
+                    .locks(RegionRef { region, epoch }, Default::default(), limit, usize::MAX)
                     .await?;
                 locks.iter().map(|l| l.lock.start_ts).min()
             }
@@ -43,12 +43,17 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if the replica is missing or has another epoch, or if the leader is needed and unreachable.
-    pub async fn replica(&self, service: Service, at: Place, mode: ReadMode) -> Result<(Service, Place), Fail> {
-        let standing = service.locate(at, &[])?;
-        let epoch = standing.region.epoch;
+    pub async fn replica(
+        &self,
+        service: Service,
+        at: RegionRef,
+        mode: ReadMode,
+    ) -> Result<(Service, RegionRef), ServiceError> {
+        let replica = service.locate(at, &[])?;
+        let epoch = replica.region.epoch;
         let route = Route {
-            leader: standing.region.peer(standing.leader).copied(),
-            region: standing.region,
+            leader: replica.region.peer(replica.leader).copied(),
+            region: replica.region,
         };
         let known = service.0.safe_ts.lock().get(&at.region).copied();
         let safe = known
@@ -66,7 +71,7 @@ impl Cluster {
             ReadMode::Stale(ts) => {
                 let now = self.placement().now().await?;
                 if ts > now {
-                    return Err(Fail::Bad(format!(
+                    return Err(ServiceError::Bad(format!(
                         "timestamp {} of a stale read is in the future",
                         ts.0
                     )));
@@ -82,7 +87,7 @@ impl Cluster {
         }
         Ok((
             Service(service.0, Access::Replica),
-            Place {
+            RegionRef {
                 epoch: Some(epoch),
                 ..at
             },

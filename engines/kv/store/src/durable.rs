@@ -6,9 +6,9 @@ use qd_kv_model::RegionId;
 
 /// Each region's durably applied index. The data updates it, and the log checks it before purging.
 #[derive(Debug, Clone, Default)]
-pub struct Durable(Arc<Mutex<BTreeMap<RegionId, u64>>>);
+pub struct DurableIndexes(Arc<Mutex<BTreeMap<RegionId, u64>>>);
 
-impl Durable {
+impl DurableIndexes {
     /// Creates an empty map.
     pub fn new() -> Self {
         Self::default()

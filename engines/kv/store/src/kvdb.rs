@@ -10,7 +10,7 @@ use crate::file::{StoreFile, sync_dir};
 use crate::pragma::{self, Sync};
 use crate::rows::Rows;
 use crate::values::{self, Values};
-use crate::{Checkpoint, Durable, StoreDir, StoreError};
+use crate::{Checkpoint, DurableIndexes, StoreDir, StoreError};
 
 /// The single writer of the data.
 #[derive(Debug)]
@@ -18,7 +18,7 @@ pub struct KvDb {
     db: Connection,
     path: PathBuf,
     values: Values,
-    durable: Durable,
+    durable: DurableIndexes,
     /// Each region's committed applied index, which may not be durable yet.
     applied: BTreeMap<RegionId, u64>,
     failed: bool,
@@ -37,7 +37,7 @@ impl KvDb {
     ///
     /// # Errors
     /// Fails if it cannot be opened, belongs to another node, or is damaged.
-    pub fn open(dir: &StoreDir, durable: Durable) -> Result<(Self, Vec<RegionState>), StoreError> {
+    pub fn open(dir: &StoreDir, durable: DurableIndexes) -> Result<(Self, Vec<RegionState>), StoreError> {
         let path = dir.file("kv.db");
         let db = pragma::open_writer(&path, Sync::Checkpoint, 4096)?;
         dir.claim(&db, &path, "kv")?;

@@ -13,6 +13,7 @@
 //! A failed write disables all further writes ([`StoreError::Stopped`]), because the file's state is unknown and a
 //! retried sync may falsely succeed. The node then restarts from disk.
 
+mod compat;
 mod dir;
 mod durable;
 mod error;
@@ -27,12 +28,14 @@ mod transfer;
 mod values;
 mod watermark;
 
+#[allow(deprecated)]
+pub use compat::*;
 pub use dir::{Identity, StoreDir};
-pub use durable::Durable;
+pub use durable::DurableIndexes;
 pub use error::StoreError;
 pub use file::{FileShim, install_shim};
 pub use kvdb::{KvBatch, KvDb};
-pub use logdb::{LogDb, Written};
+pub use logdb::{CommitStats, LogDb};
 pub use pragma::Checkpoint;
 pub use readers::{Readers, View};
 pub use transfer::{Export, TransferError, install};

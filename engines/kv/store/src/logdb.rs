@@ -16,19 +16,19 @@ use crate::file::sync_dir;
 use crate::pragma::{self, Sync};
 use crate::segment::{Commit, Segment};
 use crate::watermark::Watermark;
-use crate::{Durable, StoreDir, StoreError};
+use crate::{DurableIndexes, StoreDir, StoreError};
 
 /// A segment is closed at this size.
 const SEGMENT_BYTES: u64 = 8 << 20;
 /// Above this count the oldest segment is folded, however little of it is purged.
-const MOST_SEGMENTS: usize = 16;
+const MAX_SEGMENTS: usize = 16;
 
 /// The logs of all regions, written by a single thread.
 #[derive(Debug)]
 pub struct LogDb {
     db: Connection,
     path: PathBuf,
-    durable: Durable,
+    durable: DurableIndexes,
     /// Each log's purged index and last index.
     ends: BTreeMap<RegionId, (u64, u64)>,
     /// The index and row ID of each entry, in order.
@@ -46,7 +46,7 @@ pub struct LogDb {
 
 /// The size of a log commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Written {
+pub struct CommitStats {
     /// The number of entries.
     pub entries: u64,
     /// Their total payload in bytes.
@@ -97,7 +97,7 @@ fn purged_by(commits: &[Commit]) -> BTreeMap<RegionId, u64> {
         .collect()
 }
 
-impl Written {
+impl CommitStats {
     fn of(writes: &[LogWrite]) -> Self {
         let mut written = Self::default();
         for write in writes {
@@ -128,7 +128,7 @@ impl LogDb {
     ///
     /// # Errors
     /// Fails if it cannot be opened, belongs to another node, or is damaged.
-    pub fn open(dir: &StoreDir, durable: Durable) -> Result<(Self, Vec<RegionLog>), StoreError> {
+    pub fn open(dir: &StoreDir, durable: DurableIndexes) -> Result<(Self, Vec<RegionLog>), StoreError> {
         let path = dir.file("raft.db");
         let db = pragma::open_writer(&path, Sync::Commit, 2048)?;
         dir.claim(&db, &path, "raft")?;
@@ -190,7 +190,7 @@ impl LogDb {
                     );
                     return Err(StoreError::damaged(source, what));
                 }
-                self.sequence += Written::of(&commit.writes).steps();
+                self.sequence += CommitStats::of(&commit.writes).steps();
                 commits.push(commit);
             }
             source = segment.path();
@@ -305,8 +305,8 @@ impl LogDb {
     /// # Errors
     /// Fails on a write error, which disables further writes. Also fails, without writing, if a purge goes too far or
     /// entries leave a gap.
-    pub fn commit(&mut self, writes: &[LogWrite]) -> Result<Written, StoreError> {
-        let (ends, written) = (self.ends_after(writes)?, Written::of(writes));
+    pub fn commit(&mut self, writes: &[LogWrite]) -> Result<CommitStats, StoreError> {
+        let (ends, written) = (self.ends_after(writes)?, CommitStats::of(writes));
         self.guarded(|this| this.append(writes))?;
         self.ends = ends;
         self.sequence += written.steps();
@@ -412,7 +412,7 @@ impl LogDb {
         if self.segments.front().is_some_and(spent) {
             self.checkpoint()?;
         }
-        while self.segments.len() > MOST_SEGMENTS {
+        while self.segments.len() > MAX_SEGMENTS {
             self.checkpoint()?;
         }
         Ok(())

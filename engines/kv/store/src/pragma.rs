@@ -9,7 +9,7 @@ use crate::StoreError;
 use crate::file::StoreFile;
 
 /// The first SQLite version without the WAL reset bug.
-const OLDEST: i32 = 3_051_003;
+const MIN_SQLITE_VERSION: i32 = 3_051_003;
 
 /// Fewer bytes than this are not worth rewriting a file for.
 pub(crate) const MIN_RECLAIMED: u64 = 128 << 10;
@@ -42,7 +42,7 @@ impl Checkpoint {
 }
 
 pub(crate) fn open_writer(path: &Path, sync: Sync, cache_kib: u32) -> Result<Connection, StoreError> {
-    if rusqlite::version_number() < OLDEST {
+    if rusqlite::version_number() < MIN_SQLITE_VERSION {
         return Err(StoreError::OldSqlite {
             found: rusqlite::version(),
         });

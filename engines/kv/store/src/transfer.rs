@@ -65,7 +65,7 @@ pub struct Export<'a, S> {
 }
 
 /// Pairs per scan.
-const STEP: usize = 256;
+const SCAN_BATCH: usize = 256;
 
 impl<'a, S: Snapshot> Export<'a, S> {
     /// Starts an export with chunks of about `piece` bytes. A single pair may be larger.
@@ -83,7 +83,7 @@ impl<'a, S: Snapshot> Export<'a, S> {
     ///
     /// # Errors
     /// Fails if the data cannot be read.
-    pub fn next_piece(&mut self) -> Result<Option<Vec<u8>>, ReadError> {
+    pub fn next_chunk(&mut self) -> Result<Option<Vec<u8>>, ReadError> {
         let Some((mut cf, mut from)) = self.at.take() else {
             return Ok(None);
         };
@@ -93,10 +93,10 @@ impl<'a, S: Snapshot> Export<'a, S> {
             let rows = self.snapshot.scan(
                 Cf::ALL[cf],
                 Range::new(&from, &self.region.end),
-                STEP,
+                SCAN_BATCH,
                 Direction::Forward,
             )?;
-            let all = rows.len() < STEP;
+            let all = rows.len() < SCAN_BATCH;
             for (k, v) in rows {
                 w.byte(1).byte(Cf::ALL[cf] as u8).bytes(&k).bytes(&v);
                 size += k.len() + v.len();

@@ -10,11 +10,11 @@ use crate::file::StoreFile;
 
 pub(crate) const NAME: &str = "kv.values";
 /// Shorter values stay in their rows.
-const SMALLEST: u64 = 512;
+const MIN_VALUE_BYTES: u64 = 512;
 /// An extent is packed into one integer: this many low bits of length, and the offset above them.
 const LEN_BITS: u32 = 24;
 /// Adjacent values are buffered into writes of up to this size.
-const BUFFER: usize = 64 << 10;
+const BUFFER_BYTES: usize = 64 << 10;
 
 /// Smaller holes keep their blocks.
 const MIN_PUNCHED: u64 = 16 << 10;
@@ -88,10 +88,10 @@ impl Space {
 
     fn hole_for(&mut self, len: u64) -> Option<u64> {
         /// Holes to try in order before falling back to best fit.
-        const TRIES: usize = 8;
+        const NEXT_FIT_TRIES: usize = 8;
         let crowded = self.free * 2 < self.end;
         let from = self.sweep.take().or((!crowded).then_some(0))?;
-        for (&offset, &room) in self.holes.range(from..).take(TRIES) {
+        for (&offset, &room) in self.holes.range(from..).take(NEXT_FIT_TRIES) {
             self.sweep = Some(offset + room.min(len));
             if room >= len {
                 return Some(offset);
@@ -177,12 +177,12 @@ impl Values {
     /// Writes a value. Returns `None` if it belongs in its row, because it is short or its extent cannot be packed.
     pub(crate) fn add(&mut self, value: &[u8]) -> Result<Option<Extent>, StoreError> {
         let len = value.len() as u64;
-        if !(SMALLEST..1 << LEN_BITS).contains(&len) || self.space.end.leading_zeros() < LEN_BITS {
+        if !(MIN_VALUE_BYTES..1 << LEN_BITS).contains(&len) || self.space.end.leading_zeros() < LEN_BITS {
             return Ok(None);
         }
         let extent = self.space.allocate(len);
         self.added.push(extent);
-        if self.buffer.len() >= BUFFER || extent.offset != self.buffer_at + self.buffer.len() as u64 {
+        if self.buffer.len() >= BUFFER_BYTES || extent.offset != self.buffer_at + self.buffer.len() as u64 {
             self.flush()?;
             self.buffer_at = extent.offset;
         }
@@ -255,10 +255,10 @@ mod tests {
     fn values_that_replace_each_other_neither_overlap_nor_grow_the_file_for_ever() {
         let mut space = Space::default();
         let mut used = BTreeMap::new();
-        let mut luck = 1u64;
+        let mut rng = 1u64;
         for _ in 0..50_000 {
-            luck = luck.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            let (key, len) = ((luck >> 33) % 300, SMALLEST + (luck >> 45) % 8000);
+            rng = rng.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            let (key, len) = ((rng >> 33) % 300, MIN_VALUE_BYTES + (rng >> 45) % 8000);
             let new = space.allocate(len);
             assert!(
                 used.values()

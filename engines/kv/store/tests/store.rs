@@ -5,7 +5,7 @@
     clippy::expect_used,
     clippy::unwrap_used,
     clippy::print_stdout,
-    reason = "a test may panic, and say what it saw"
+    reason = "tests may panic and print"
 )]
 
 use std::collections::BTreeMap;
@@ -16,7 +16,9 @@ use qd_kv_model::{
     Cf, Direction, Epoch, HardState, LogEntry, LogWrite, Modify, Peer, Range, Region, RegionLog, RegionState, Role,
     Snapshot,
 };
-use qd_kv_store::{Durable, Export, Identity, KvDb, LogDb, Readers, StoreDir, StoreError, TransferError, install};
+use qd_kv_store::{
+    DurableIndexes, Export, Identity, KvDb, LogDb, Readers, StoreDir, StoreError, TransferError, install,
+};
 
 const ME: Identity = Identity { cluster: 7, node: 1 };
 
@@ -54,7 +56,7 @@ fn state(id: u64, start: &[u8], end: &[u8], applied: u64) -> RegionState {
 }
 
 fn kv(dir: &StoreDir) -> KvDb {
-    KvDb::open(dir, Durable::new()).unwrap().0
+    KvDb::open(dir, DurableIndexes::new()).unwrap().0
 }
 
 fn put(kv: &mut KvDb, all: &[(Cf, &[u8], &[u8])], s: &RegionState) {
@@ -72,10 +74,10 @@ fn a_directory_is_for_one() {
     let path = tmp.path().join("n1");
     let dir = StoreDir::open(&path, ME).unwrap();
     assert!(matches!(StoreDir::open(&path, ME), Err(StoreError::InUse { .. })));
-    drop(LogDb::open(&dir, Durable::new()).unwrap());
+    drop(LogDb::open(&dir, DurableIndexes::new()).unwrap());
     drop(dir);
     let other = StoreDir::open(&path, Identity { cluster: 7, node: 2 }).unwrap();
-    let e = LogDb::open(&other, Durable::new()).unwrap_err();
+    let e = LogDb::open(&other, DurableIndexes::new()).unwrap_err();
     assert!(
         e.to_string().contains("cluster 7, node 1") && e.to_string().contains("cluster 7, node 2"),
         "{e}"
@@ -86,7 +88,7 @@ fn a_directory_is_for_one() {
 fn the_log_is_purged_only_up_to_what_is_durable() {
     let tmp = tempfile::tempdir().unwrap();
     let dir = StoreDir::open(tmp.path(), ME).unwrap();
-    let durable = Durable::new();
+    let durable = DurableIndexes::new();
     let (mut kv, _) = KvDb::open(&dir, durable.clone()).unwrap();
     let (mut log, _) = LogDb::open(&dir, durable.clone()).unwrap();
     log.commit(&[LogWrite::Append(3, (1..=5).map(|i| entry(i, 1)).collect())])
@@ -123,10 +125,10 @@ fn the_log_is_purged_only_up_to_what_is_durable() {
 }
 
 #[test]
-fn gaps_and_damage_are_told() {
+fn gaps_and_damage_are_reported() {
     let tmp = tempfile::tempdir().unwrap();
     let dir = StoreDir::open(tmp.path(), ME).unwrap();
-    let (mut log, _) = LogDb::open(&dir, Durable::new()).unwrap();
+    let (mut log, _) = LogDb::open(&dir, DurableIndexes::new()).unwrap();
     log.commit(&[LogWrite::Append(1, vec![entry(1, 1), entry(2, 1)])])
         .unwrap();
     for bad in [vec![entry(4, 1)], vec![entry(0, 1)], vec![entry(3, 1), entry(5, 1)]] {
@@ -139,13 +141,13 @@ fn gaps_and_damage_are_told() {
     drop(log);
     let raw = rusqlite::Connection::open(tmp.path().join("raft.db")).unwrap();
     raw.execute("UPDATE entry SET data=x'00' WHERE idx=2", []).unwrap();
-    let e = LogDb::open(&dir, Durable::new()).unwrap_err();
+    let e = LogDb::open(&dir, DurableIndexes::new()).unwrap_err();
     assert!(
         e.to_string().contains("entry 2 of region 1 has an invalid checksum"),
         "{e}"
     );
     raw.execute("DELETE FROM entry WHERE idx=1", []).unwrap();
-    let e = LogDb::open(&dir, Durable::new()).unwrap_err();
+    let e = LogDb::open(&dir, DurableIndexes::new()).unwrap_err();
     assert!(e.to_string().contains("entry 2 where 1 is expected"), "{e}");
 }
 
@@ -157,11 +159,11 @@ fn files_that_are_no_databases_are_refused() {
         std::fs::write(tmp.path().join("kv.db"), vec![b'x'; len]).unwrap();
         let dir = StoreDir::open(tmp.path(), ME).unwrap();
         assert!(matches!(
-            LogDb::open(&dir, Durable::new()),
+            LogDb::open(&dir, DurableIndexes::new()),
             Err(StoreError::Damaged { .. })
         ));
         assert!(matches!(
-            KvDb::open(&dir, Durable::new()),
+            KvDb::open(&dir, DurableIndexes::new()),
             Err(StoreError::Damaged { .. })
         ));
     }
@@ -171,7 +173,7 @@ fn files_that_are_no_databases_are_refused() {
 fn after_a_failed_write_nothing_is_written() {
     let tmp = tempfile::tempdir().unwrap();
     let dir = StoreDir::open(tmp.path(), ME).unwrap();
-    let (mut log, _) = LogDb::open(&dir, Durable::new()).unwrap();
+    let (mut log, _) = LogDb::open(&dir, DurableIndexes::new()).unwrap();
     let mut kv = kv(&dir);
     for db in ["raft.db", "kv.db"] {
         let other = rusqlite::Connection::open(tmp.path().join(db)).unwrap();
@@ -277,7 +279,7 @@ fn a_large_value_stays_while_a_view_sees_it_and_its_room_is_used_again_after() {
 fn purged_entries_never_reach_the_database_and_the_others_do() {
     let tmp = tempfile::tempdir().unwrap();
     let dir = StoreDir::open(tmp.path(), ME).unwrap();
-    let durable = Durable::new();
+    let durable = DurableIndexes::new();
     let (mut kv, _) = KvDb::open(&dir, durable.clone()).unwrap();
     let (mut log, _) = LogDb::open(&dir, durable.clone()).unwrap();
     let large = |index| LogEntry {
@@ -307,7 +309,7 @@ fn pieces(dir: &Path, region: &Region, size: usize) -> Vec<Vec<u8>> {
     let dir = StoreDir::open(dir, ME).unwrap();
     let view = Readers::new(&dir, 1).view().unwrap();
     let mut export = Export::new(&view, region, size);
-    std::iter::from_fn(|| export.next_piece().unwrap()).collect()
+    std::iter::from_fn(|| export.next_chunk().unwrap()).collect()
 }
 
 #[test]
@@ -436,7 +438,7 @@ proptest! {
     {
         let tmp = tempfile::tempdir().unwrap();
         let dir = StoreDir::open(tmp.path(), ME).unwrap();
-        let durable = Durable::new();
+        let durable = DurableIndexes::new();
         {
             // Everything counts as durable here, so that purges are allowed.
             let (mut kv, _) = KvDb::open(&dir, durable.clone()).unwrap();

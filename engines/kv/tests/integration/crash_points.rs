@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use qd_kv_model::{Cf, LogEntry, LogWrite, Region, RegionState, Snapshot};
-use qd_kv_store::{Durable, Identity, KvDb, LogDb, StoreDir, StoreError};
+use qd_kv_store::{DurableIndexes, Identity, KvDb, LogDb, StoreDir, StoreError};
 
 use crate::vfs::{self, Fault};
 
@@ -22,7 +22,7 @@ fn value(n: u64) -> Vec<u8> {
 /// closing.
 fn live(path: &Path, acked: &mut u64, entries: u64, end: impl FnOnce()) -> Result<(), StoreError> {
     let dir = StoreDir::open(path, Identity { cluster: 7, node: 1 })?;
-    let durable = Durable::new();
+    let durable = DurableIndexes::new();
     let (mut kv, regions) = KvDb::open(&dir, durable.clone())?;
     let (mut log, mut logs) = LogDb::open(&dir, durable.clone())?;
     let (found, mut applied) = (logs.pop().unwrap_or_default(), regions.first().map_or(0, |r| r.applied));
@@ -100,7 +100,7 @@ fn what_a_restart_finds_after_a_failed_sync_is_not_taken_back_by_a_loss_of_power
     for seed in 0..60 {
         let tmp = tempfile::tempdir().unwrap();
         let dir = StoreDir::open(&tmp.path().canonicalize().unwrap(), Identity { cluster: 7, node: 1 }).unwrap();
-        let open = || KvDb::open(&dir, Durable::new()).unwrap().0;
+        let open = || KvDb::open(&dir, DurableIndexes::new()).unwrap().0;
         let mut kv = open();
         for n in 1..=4 {
             let mut batch = kv.begin().unwrap();

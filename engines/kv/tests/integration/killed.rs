@@ -62,12 +62,12 @@ fn live(dir: &Path, writers: u64, acks: usize, known: &mut BTreeMap<u64, u64>) {
 fn nothing_acknowledged_is_lost_by_kills() {
     let tmp = tempfile::tempdir().unwrap();
     let mut known = BTreeMap::new();
-    let lives = std::env::var("QD_KV_KILLS")
+    let is_live = std::env::var("QD_KV_KILLS")
         .ok()
         .and_then(|s| s.parse().ok())
         .unwrap_or(12);
-    for life in 0..lives {
+    for life in 0..is_live {
         live(tmp.path(), 6, 1 + life * 37 % 150, &mut known);
     }
-    assert!(known.values().sum::<u64>() as usize > lives * 20, "{known:?}");
+    assert!(known.values().sum::<u64>() as usize > is_live * 20, "{known:?}");
 }

@@ -5,7 +5,7 @@
     clippy::panic,
     clippy::unwrap_used,
     clippy::print_stdout,
-    reason = "a test may panic, and say what it saw"
+    reason = "tests may panic and print"
 )]
 
 mod crash_points;
@@ -35,7 +35,7 @@ async fn until<T>(what: &str, mut attempt: impl AsyncFnMut() -> Option<T>) -> T 
         if let Ok(Some(answer)) = tokio::time::timeout(Duration::from_secs(10), attempt()).await {
             return answer;
         }
-        assert!(Instant::now() < deadline, "it never came: {what}");
+        assert!(Instant::now() < deadline, "timed out waiting for {what}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }

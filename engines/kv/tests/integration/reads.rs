@@ -1,6 +1,6 @@
 //! Follower reads, stale reads and watches.
 
-use qd_kv::{Cluster, Place, ROOT, ReadMode, Told, Wrote};
+use qd_kv::{Cluster, ROOT, ReadMode, RegionRef, WatchEvent, WriteResult};
 use qd_kv_model::{Cf, Modify, RawValue, Space, Ts};
 
 use crate::{start, until};
@@ -8,7 +8,7 @@ use crate::{start, until};
 async fn put(cluster: &Cluster, space: Space, key: &[u8], value: u8) -> Ts {
     until("a write", async || {
         match cluster.write(space, key, Some(vec![value]), None).await {
-            Ok(Wrote::Done(ts)) => Some(ts),
+            Ok(WriteResult::Done(ts)) => Some(ts),
             _ => None,
         }
     })
@@ -16,7 +16,7 @@ async fn put(cluster: &Cluster, space: Space, key: &[u8], value: u8) -> Ts {
 }
 
 async fn read(cluster: &Cluster, node: u64, mode: fn(Ts) -> ReadMode, ts: Ts) -> Option<Vec<u8>> {
-    let at = Place {
+    let at = RegionRef {
         region: ROOT,
         epoch: None,
     };
@@ -59,7 +59,7 @@ async fn a_replica_that_is_cut_off_answers_only_what_is_resolved() {
 }
 
 #[tokio::test]
-async fn a_watch_tells_each_commit_once_while_nodes_are_cut_off() {
+async fn a_watch_delivers_each_commit_once_during_partitions() {
     let tmp = tempfile::tempdir().unwrap();
     let cluster = start(tmp.path(), 3).unwrap();
     let mut last = put(&cluster, Space::Txn, b"k", 0).await;
@@ -69,11 +69,11 @@ async fn a_watch_tells_each_commit_once_while_nodes_are_cut_off() {
         let written = put(&cluster, Space::Txn, b"k", 1).await;
         while last < written {
             let at = until("a change", async || match watch.next().await {
-                Ok(Told::Change(c)) => Some(c.at),
+                Ok(WatchEvent::Change(c)) => Some(c.at),
                 _ => None,
             })
             .await;
-            assert!(at > last, "a commit was told again");
+            assert!(at > last, "a commit was delivered twice");
             last = at;
         }
         cluster.isolate(node, false);
@@ -81,7 +81,7 @@ async fn a_watch_tells_each_commit_once_while_nodes_are_cut_off() {
 }
 
 #[tokio::test]
-async fn a_watch_does_not_tell_a_write_that_was_refused() {
+async fn a_watch_omits_a_rejected_write() {
     let tmp = tempfile::tempdir().unwrap();
     let cluster = start(tmp.path(), 1).unwrap();
     until("a split", async || cluster.split(Space::Txn.stored(b"m")).await.ok()).await;
@@ -90,7 +90,7 @@ async fn a_watch_does_not_tell_a_write_that_was_refused() {
     cluster.members()[0].propose(ROOT, None, vec![astray]).await.unwrap();
     put(&cluster, Space::Raw, b"real", 1).await;
     let first = until("a change", async || match watch.next().await {
-        Ok(Told::Change(c)) => Some(c.key),
+        Ok(WatchEvent::Change(c)) => Some(c.key),
         _ => None,
     });
     assert_eq!(first.await, b"real");

@@ -95,7 +95,7 @@ impl Cluster {
                 m.node.tick();
             }
         }
-        panic!("it never came: {what}");
+        panic!("timed out waiting for {what}");
     }
 
     fn leader(&mut self, region: u64) -> usize {

@@ -63,10 +63,10 @@ pub(crate) fn lose_power(dir: &Path, seed: u64) -> usize {
             continue;
         };
         for (offset, old) in unsynced.dirty.iter().chain(&unsynced.abandoned) {
-            let mut luck = DefaultHasher::new();
-            (seed, offset, path.strip_prefix(dir).unwrap()).hash(&mut luck);
+            let mut rng = DefaultHasher::new();
+            (seed, offset, path.strip_prefix(dir).unwrap()).hash(&mut rng);
             // All of them, half, or a few.
-            if luck.finish().is_multiple_of([1, 2, 16][seed as usize % 3]) {
+            if rng.finish().is_multiple_of([1, 2, 16][seed as usize % 3]) {
                 file.write_all_at(old, offset.unsigned_abs()).unwrap();
                 lost += 1;
             }

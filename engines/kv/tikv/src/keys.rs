@@ -2,16 +2,16 @@
 
 use qd_kv_client::{Client, ClientError, Txn};
 use qd_kv_model::Ts;
-use qd_kv_view::{Action, Answer, AskError, Command, Entry, Expect, Keyspace, List, Listing, Page, Reply};
+use qd_kv_view::{Action, Answer, Command, CommandError, Entry, Expect, Keyspace, List, Listing, Page, Reply};
 
 /// Maximum bytes of a value in a listing.
-const CUT: usize = 1024;
+const MAX_LISTED_VALUE: usize = 1024;
 
-fn failed(e: ClientError) -> AskError {
+fn failed(e: ClientError) -> CommandError {
     match e {
-        ClientError::Unknown(why) => AskError::Unknown(why),
-        ClientError::Late { .. } | ClientError::NoCluster { .. } => AskError::Unavailable(e.to_string()),
-        _ => AskError::Refused(e.to_string()),
+        ClientError::Unknown(why) => CommandError::Unknown(why),
+        ClientError::Late { .. } | ClientError::NoCluster { .. } => CommandError::Unavailable(e.to_string()),
+        _ => CommandError::Refused(e.to_string()),
     }
 }
 
@@ -38,7 +38,9 @@ pub(crate) async fn answer(client: &Client, command: Command) -> Reply {
             client.split(&key).await.map_err(failed)?;
             Ok(Answer::Done(format!("region {region} is split")))
         }
-        _ => Err(AskError::Refused("unsupported by TiKV's client protocol".to_owned())),
+        _ => Err(CommandError::Refused(
+            "unsupported by TiKV's client protocol".to_owned(),
+        )),
     }
 }
 
@@ -59,7 +61,12 @@ async fn list(client: &Client, wanted: List) -> Result<Page, ClientError> {
             Some(txn) => txn.scan(&scan.from, &scan.to, scan.limit).await?,
             None => client.raw_scan(&scan.from, &scan.to, scan.limit).await?,
         };
-        listing.take(pairs.into_iter().map(|(k, v)| Entry::cut(k, v, 0, CUT)).collect());
+        listing.take(
+            pairs
+                .into_iter()
+                .map(|(k, v)| Entry::cut(k, v, 0, MAX_LISTED_VALUE))
+                .collect(),
+        );
     }
     Ok(listing.finish(txn.map_or(0, |t| t.start().0)))
 }
@@ -76,12 +83,12 @@ async fn write(client: &Client, space: Keyspace, key: Vec<u8>, value: Option<&[u
             .map(|(done, found)| if done { Ok(Ts::ZERO) } else { Err(found) }),
         (Keyspace::Raw, Some(_), None) => {
             let why = "TiKV cannot compare and delete a raw key; `qd kv delete --raw` deletes it unconditionally";
-            return Err(AskError::Refused(why.to_owned()));
+            return Err(CommandError::Refused(why.to_owned()));
         }
     };
     match written.map_err(failed)? {
         Ok(ts) => Ok(Answer::Written(ts.0)),
-        Err(found) => Err(AskError::Changed(
+        Err(found) => Err(CommandError::Changed(
             found.map(|v| Box::new(Entry::cut(key, v, 0, usize::MAX))),
         )),
     }

@@ -4,17 +4,17 @@
 //! not report Raft indexes, so the status has none.
 
 mod keys;
-mod picture;
+mod status;
 
 use std::time::Duration;
 
 use qd_core::{Context, Engine, Health, Schema, supervise::Request};
-use qd_kv_view::{Answer, AskError, Backend, Command, NodeState, Picture, Reply, Writes};
+use qd_kv_view::{Answer, Backend, ClusterStatus, Command, CommandError, NodeState, Reply, Writes};
 use qd_kv_wire::dial::{Address, Dialer, SetupError};
 use qd_kv_wire::tls::Tls;
 use tokio::sync::mpsc;
 
-const PACE: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Connection settings.
 #[derive(Debug, Clone, Default)]
@@ -31,11 +31,11 @@ pub struct Config {
 #[derive(Debug)]
 pub struct TikvEngine;
 
-fn health(picture: &Picture) -> Health {
-    match picture.nodes.iter().filter(|n| n.state != NodeState::Up).count() {
+fn health(cluster_status: &ClusterStatus) -> Health {
+    match cluster_status.nodes.iter().filter(|n| n.state != NodeState::Up).count() {
         0 => Health::healthy(),
-        n if n == picture.nodes.len() => Health::failing("the cluster is unreachable".to_owned()),
-        n => Health::degraded(format!("{n} of {} stores are not up", picture.nodes.len())),
+        n if n == cluster_status.nodes.len() => Health::failing("the cluster is unreachable".to_owned()),
+        n => Health::degraded(format!("{n} of {} stores are not up", cluster_status.nodes.len())),
     }
 }
 
@@ -43,7 +43,7 @@ impl Engine for TikvEngine {
     type Config = Config;
     type Command = Command;
     type Reply = Reply;
-    type Snapshot = Picture;
+    type Snapshot = ClusterStatus;
     type Error = SetupError;
 
     const KIND: &'static str = "kv";
@@ -54,23 +54,23 @@ impl Engine for TikvEngine {
 
     async fn run(config: Config, mut cx: Context<Self>) -> Result<(), SetupError> {
         let name = Address::parse(config.endpoints.first().ok_or(SetupError::NoEndpoint)?)?.to_string();
-        let mut probe = picture::Probe::new(config.endpoints, Dialer::new(&config.tls)?);
-        let (out, mut looks) = mpsc::channel(1);
+        let mut probe = status::Probe::new(config.endpoints, Dialer::new(&config.tls)?);
+        let (out, mut polls) = mpsc::channel(1);
         cx.spawn(async move {
-            while out.send(probe.look().await).await.is_ok() {
-                tokio::time::sleep(PACE).await;
+            while out.send(probe.poll().await).await.is_ok() {
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         });
-        let mut last = Picture {
+        let mut last = ClusterStatus {
             backend: Backend::TiKv,
             name,
             writes: config.writes,
-            cannot: picture::cannot(),
-            ..Picture::default()
+            cannot: status::cannot(),
+            ..ClusterStatus::default()
         };
         let mut client = None;
         loop {
-            let mut next = Picture {
+            let mut next = ClusterStatus {
                 timeline: Default::default(),
                 ..last.clone()
             };
@@ -79,13 +79,13 @@ impl Engine for TikvEngine {
                     None => return Ok(()),
                     Some(Request { command: Command::AllowWrites(writes), reply }) => {
                         next.writes = writes;
-                        let said = if writes == Writes::On { "writes are enabled in this pane" } else { "this pane is read-only" };
-                        reply.send(Ok(Answer::Done(said.to_owned())));
+                        let message = if writes == Writes::On { "writes are enabled in this pane" } else { "this pane is read-only" };
+                        reply.send(Ok(Answer::Done(message.to_owned())));
                     }
                     Some(Request { command, reply }) => {
                         match (command.verb().and_then(|v| last.refuses(v)), client.clone()) {
-                            (Some(why), _) => reply.send(Err(AskError::Refused(why))),
-                            (None, None) => reply.send(Err(AskError::Unavailable("PD is not responding".to_owned()))),
+                            (Some(why), _) => reply.send(Err(CommandError::Refused(why))),
+                            (None, None) => reply.send(Err(CommandError::Unavailable("PD is not responding".to_owned()))),
                             (None, Some(client)) => {
                                 cx.spawn(async move { reply.send(keys::answer(&client, command).await) });
                             }
@@ -93,7 +93,7 @@ impl Engine for TikvEngine {
                         continue;
                     }
                 },
-                Some(look) = looks.recv() => client = picture::update(&mut next, look),
+                Some(poll) = polls.recv() => client = status::update(&mut next, poll),
             }
             next.at = cx.now().wall;
             for event in next.follow(&last) {

@@ -1,10 +1,10 @@
 use qd_kv_model::{CodecError, KeyError, ReadError, Ts};
 
-use crate::reader::Locked;
+use crate::reader::KeyLock;
 
 /// The cause of a write conflict.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum WhyConflict {
+pub enum ConflictReason {
     /// An optimistic transaction found a version newer than its start timestamp.
     Optimistic,
     /// A pessimistic transaction found a version newer than its `for_update_ts`, and may retry.
@@ -27,7 +27,7 @@ pub struct Conflict {
     /// The failing transaction's primary key.
     pub primary: Vec<u8>,
     /// The cause.
-    pub why: WhyConflict,
+    pub why: ConflictReason,
 }
 
 /// An error from a transaction step.
@@ -35,7 +35,7 @@ pub struct Conflict {
 pub enum TxnError {
     /// Another transaction has locked the key.
     #[error("key {} is locked by transaction {}", hex(&.0.key), .0.lock.start_ts)]
-    Locked(Box<Locked>),
+    Locked(Box<KeyLock>),
     /// A write conflict.
     #[error("write conflict between transactions {} and {} on key {}", .0.start_ts, .0.other_start_ts, hex(&.0.key))]
     Conflict(Box<Conflict>),
@@ -102,7 +102,7 @@ pub enum TxnError {
     },
     /// The lock's primary is another key.
     #[error("the primary of transaction {} is {}, not {}", .0.lock.start_ts, hex(&.0.lock.primary), hex(&.0.key))]
-    NotPrimary(Box<Locked>),
+    NotPrimary(Box<KeyLock>),
     /// A client's assertion failed.
     #[error("assertion of transaction {start_ts} failed: key {} {}", hex(key), if *.exists { "exists" } else { "does not exist" })]
     Assertion {

@@ -6,7 +6,7 @@ use crate::{TxnError, Write, WriteKind};
 
 /// The result of one garbage collection batch.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Collected {
+pub struct GcBatch {
     /// The deletions.
     pub writes: Vec<Modify>,
     /// The stored key at which the next batch starts, or `None` at the end of the range.
@@ -18,13 +18,8 @@ pub struct Collected {
 ///
 /// # Errors
 /// Fails if the records cannot be read.
-pub fn collect<S: Snapshot>(
-    snapshot: &S,
-    range: Range<'_>,
-    safe_point: Ts,
-    limit: usize,
-) -> Result<Collected, TxnError> {
-    let mut out = Collected::default();
+pub fn collect<S: Snapshot>(snapshot: &S, range: Range<'_>, safe_point: Ts, limit: usize) -> Result<GcBatch, TxnError> {
+    let mut out = GcBatch::default();
     let rows = snapshot.scan(Cf::Write, range, limit, Direction::Forward)?;
     let full = rows.len() == limit;
     let mut key: Vec<u8> = Vec::new();
@@ -67,7 +62,7 @@ pub fn collect<S: Snapshot>(
             out.writes.truncate(begun.unwrap_or(0));
             out.next = Some(whole);
         } else {
-            out.next = Some(far_behind(last));
+            out.next = Some(next_key(last));
         }
     } else {
         out.writes.extend(deletion.take().map(|d| Modify::Delete(Cf::Write, d)));
@@ -75,7 +70,7 @@ pub fn collect<S: Snapshot>(
     Ok(out)
 }
 
-fn far_behind(mut stored: Vec<u8>) -> Vec<u8> {
+fn next_key(mut stored: Vec<u8>) -> Vec<u8> {
     stored.push(0);
     stored
 }

@@ -9,6 +9,7 @@
 //!
 //! Keys are in the client's form, and are encoded here ([`qd_kv_model::encode_bytes`]).
 
+mod compat;
 mod deadlock;
 mod error;
 mod gc;
@@ -22,17 +23,19 @@ mod status;
 mod step;
 mod write;
 
+#[allow(deprecated)]
+pub use compat::*;
 pub use deadlock::{Cycle, WaitGraph};
-pub use error::{Conflict, TxnError, WhyConflict};
-pub use gc::{Collected, collect};
+pub use error::{Conflict, ConflictReason, TxnError};
+pub use gc::{GcBatch, collect};
 pub use latch::{LatchId, Latches};
 pub use lock::{Lock, LockKind};
 pub use oracle::{Oracle, OracleError};
-pub use prewrite::{Assertion, Mutation, Op, Pessimism, Prewrite, Prewritten};
-pub use reader::{Locked, Reader, TxnRecord};
-pub use scan::{Found, Scan, scan, scan_locks};
+pub use prewrite::{Assertion, Mutation, Op, PessimisticAction, Prewrite, PrewriteResult};
+pub use reader::{KeyLock, Reader, TxnRecord};
+pub use scan::{Scan, ScanItem, scan, scan_locks};
 pub use status::{CheckStatus, Status};
-pub use step::{Done, PessimisticLock, PessimisticLocked, Reply, Secondaries, Step, WriteBatch};
+pub use step::{PessimisticLock, PessimisticLockResult, Reply, Secondaries, Step, StepOutput, WriteBatch};
 pub use write::{Write, WriteKind};
 
 /// Values up to this many bytes are stored inline in the lock and the write record.

@@ -60,15 +60,15 @@ impl Oracle {
     /// # Errors
     /// Fails if the persisted bound is reached, or `count` does not fit one millisecond.
     pub fn next(&mut self, now_ms: u64, count: u64) -> Result<Ts, OracleError> {
-        const ROOM: u64 = 1 << LOGICAL_BITS;
-        if count == 0 || count >= ROOM {
+        const LOGICAL_LIMIT: u64 = 1 << LOGICAL_BITS;
+        if count == 0 || count >= LOGICAL_LIMIT {
             return Err(OracleError::TooMany(count));
         }
         let (mut physical, mut logical) = (self.physical, self.logical);
         if now_ms > physical {
             (physical, logical) = (now_ms, 0);
         }
-        if logical + count >= ROOM {
+        if logical + count >= LOGICAL_LIMIT {
             (physical, logical) = (physical + 1, 0);
         }
         if physical >= self.bound {

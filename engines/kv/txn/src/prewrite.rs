@@ -2,8 +2,8 @@
 
 use qd_kv_model::{Snapshot, Ts};
 
-use crate::error::{Conflict, WhyConflict};
-use crate::reader::{Locked, Reader, TxnRecord};
+use crate::error::{Conflict, ConflictReason};
+use crate::reader::{KeyLock, Reader, TxnRecord};
 use crate::step::WriteBatch;
 use crate::{Lock, LockKind, SHORT_VALUE, TxnError, Write, WriteKind};
 
@@ -36,7 +36,7 @@ pub enum Assertion {
 
 /// The check that a pessimistic transaction's prewrite needs for a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Pessimism {
+pub enum PessimisticAction {
     /// None, because another key's lock serializes access to it.
     #[default]
     Skip,
@@ -58,7 +58,7 @@ pub struct Mutation {
     /// The client's assertion.
     pub assertion: Assertion,
     /// The check for a pessimistic transaction.
-    pub pessimism: Pessimism,
+    pub pessimism: PessimisticAction,
 }
 
 /// A prewrite.
@@ -88,7 +88,7 @@ pub struct Prewrite {
 
 /// The result of a prewrite.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Prewritten {
+pub struct PrewriteResult {
     /// Per-key errors. If there are any, nothing is written.
     pub errors: Vec<TxnError>,
     /// The minimum timestamp of an async commit. Zero means fall back to a normal commit.
@@ -100,7 +100,7 @@ pub struct Prewritten {
 /// The state of a key that passed the checks.
 enum Key {
     /// Already locked by an earlier attempt of this prewrite.
-    There(Ts),
+    AlreadyLocked(Ts),
     /// To be locked.
     New(Option<Lock>),
     /// Only checked, not locked.
@@ -119,8 +119,8 @@ impl Prewrite {
         reader: &Reader<S>,
         max_ts: Ts,
         out: &mut WriteBatch,
-    ) -> Result<Prewritten, TxnError> {
-        let mut answer = Prewritten::default();
+    ) -> Result<PrewriteResult, TxnError> {
+        let mut answer = PrewriteResult::default();
         let mut keys = Vec::with_capacity(self.mutations.len());
         for m in &self.mutations {
             match self.check(reader, m) {
@@ -158,7 +158,7 @@ impl Prewrite {
         .fold(Ts::ZERO, Ts::max);
         let quick = self.max_commit_ts.is_zero() || least <= self.max_commit_ts;
         // A lock from an earlier attempt means that the transaction is already using two phases.
-        let fresh = keys.iter().all(|(_, k)| !matches!(k, Key::There(_)));
+        let fresh = keys.iter().all(|(_, k)| !matches!(k, Key::AlreadyLocked(_)));
         if self.one_phase && quick && fresh {
             self.commit_now(reader, keys, least, out)?;
             answer.one_phase_commit_ts = least;
@@ -167,7 +167,7 @@ impl Prewrite {
         let async_commit = self.async_commit.is_some() && quick;
         for (m, k) in keys {
             match k {
-                Key::There(min) => {
+                Key::AlreadyLocked(min) => {
                     if async_commit {
                         answer.min_commit_ts = answer.min_commit_ts.max(min);
                     }
@@ -249,17 +249,17 @@ impl Prewrite {
         let pessimistic = !self.for_update_ts.is_zero();
         match reader.lock(&m.key)? {
             Some(lock) if lock.start_ts != self.start_ts => {
-                if pessimistic && m.pessimism == Pessimism::Locked {
+                if pessimistic && m.pessimism == PessimisticAction::Locked {
                     // Another transaction's lock has replaced this one's pessimistic lock.
                     return self.committed_or(reader, m, |s, m| s.lock_missing(m));
                 }
-                Err(TxnError::Locked(Box::new(Locked {
+                Err(TxnError::Locked(Box::new(KeyLock {
                     key: m.key.clone(),
                     lock,
                 })))
             }
             Some(lock) if lock.kind == LockKind::Pessimistic => Ok(Key::New(Some(lock))),
-            Some(lock) => Ok(Key::There(lock.min_commit_ts)),
+            Some(lock) => Ok(Key::AlreadyLocked(lock.min_commit_ts)),
             None => self.check_records(reader, m, pessimistic),
         }
     }
@@ -268,19 +268,19 @@ impl Prewrite {
         let newest = reader.newest(&m.key, Ts::MAX)?;
         if let Some((commit_ts, w)) = &newest {
             if *commit_ts == self.start_ts && (w.kind == WriteKind::Rollback || w.hides_rollback) {
-                return Err(self.conflict(m, *commit_ts, w, WhyConflict::RolledBack));
+                return Err(self.conflict(m, *commit_ts, w, ConflictReason::RolledBack));
             }
             let newer = *commit_ts > self.start_ts;
-            if pessimistic && m.pessimism == Pessimism::Locked && newer {
+            if pessimistic && m.pessimism == PessimisticAction::Locked && newer {
                 return self.committed_or(reader, m, |s, m| s.lock_missing(m));
             }
-            let looks = !pessimistic || m.pessimism == Pessimism::CheckNewer;
+            let looks = !pessimistic || m.pessimism == PessimisticAction::CheckNewer;
             if newer && looks {
-                let conflict = self.conflict(m, *commit_ts, w, WhyConflict::Optimistic);
+                let conflict = self.conflict(m, *commit_ts, w, ConflictReason::Optimistic);
                 return self.committed_or(reader, m, |_, _| conflict);
             }
             if newer && reader.record_of(&m.key, self.start_ts)? == TxnRecord::RolledBack {
-                return Err(self.conflict(m, *commit_ts, w, WhyConflict::RolledBack));
+                return Err(self.conflict(m, *commit_ts, w, ConflictReason::RolledBack));
             }
         }
         self.check_value(reader, m)?;
@@ -338,7 +338,7 @@ impl Prewrite {
         }
     }
 
-    fn conflict(&self, m: &Mutation, commit_ts: Ts, w: &Write, why: WhyConflict) -> TxnError {
+    fn conflict(&self, m: &Mutation, commit_ts: Ts, w: &Write, why: ConflictReason) -> TxnError {
         TxnError::Conflict(Box::new(Conflict {
             start_ts: self.start_ts,
             other_start_ts: w.start_ts,

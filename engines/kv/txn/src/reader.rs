@@ -6,7 +6,7 @@ use crate::{Lock, TxnError, Write, WriteKind};
 
 /// A lock with its key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Locked {
+pub struct KeyLock {
     /// The key.
     pub key: Vec<u8>,
     /// The lock.
@@ -31,7 +31,7 @@ pub struct Reader<S> {
 }
 
 /// Records per scan after the first.
-const STEP: usize = 8;
+const SCAN_BATCH: usize = 8;
 
 impl<S: Snapshot> Reader<S> {
     /// Creates a reader for a snapshot.
@@ -81,7 +81,7 @@ impl<S: Snapshot> Reader<S> {
                 return Ok(None);
             }
             start.push(0);
-            step = STEP;
+            step = SCAN_BATCH;
         }
     }
 
@@ -161,7 +161,7 @@ impl<S: Snapshot> Reader<S> {
             && lock.blocks_read(key, ts)
             && !known.contains(&lock.start_ts)
         {
-            return Err(TxnError::Locked(Box::new(Locked {
+            return Err(TxnError::Locked(Box::new(KeyLock {
                 key: key.to_vec(),
                 lock,
             })));

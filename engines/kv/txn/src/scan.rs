@@ -2,7 +2,7 @@
 
 use qd_kv_model::{Cf, Direction, Pair, Range, ReadError, Snapshot, Ts, decode_bytes, encode_bytes, split_ts};
 
-use crate::reader::{Locked, Reader};
+use crate::reader::{KeyLock, Reader};
 use crate::{Lock, TxnError, Write, WriteKind};
 
 /// Scan parameters. Keys are in the client's form.
@@ -24,11 +24,11 @@ pub struct Scan<'a> {
 
 /// One result of a scan.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Found {
+pub enum ScanItem {
     /// A key and its value.
     Pair(Pair),
     /// A key that is blocked by a lock.
-    Locked(Box<Locked>),
+    Locked(Box<KeyLock>),
 }
 
 /// Rows of a range, read in blocks.
@@ -81,7 +81,7 @@ fn bounds(start: &[u8], end: &[u8]) -> (Vec<u8>, Vec<u8>) {
 ///
 /// # Errors
 /// Fails if the data cannot be read.
-pub fn scan<S: Snapshot>(reader: &Reader<S>, s: &Scan<'_>) -> Result<Vec<Found>, TxnError> {
+pub fn scan<S: Snapshot>(reader: &Reader<S>, s: &Scan<'_>) -> Result<Vec<ScanItem>, TxnError> {
     let (start, end) = bounds(s.start, s.end);
     if !end.is_empty() && end <= start {
         return Ok(Vec::new());
@@ -117,7 +117,7 @@ pub fn scan<S: Snapshot>(reader: &Reader<S>, s: &Scan<'_>) -> Result<Vec<Found>,
         {
             let (user, lock) = (decode_bytes(&key)?, Lock::decode(&v)?);
             if lock.blocks_read(&user, s.ts) && !s.known.contains(&lock.start_ts) {
-                blocked = Some(Locked { key: user, lock });
+                blocked = Some(KeyLock { key: user, lock });
             }
         }
         // Its records come newest first going forward and oldest first going backward.
@@ -137,11 +137,11 @@ pub fn scan<S: Snapshot>(reader: &Reader<S>, s: &Scan<'_>) -> Result<Vec<Found>,
             }
         }
         if let Some(l) = blocked {
-            out.push(Found::Locked(Box::new(l)));
+            out.push(ScanItem::Locked(Box::new(l)));
         } else if let Some(w) = value {
             let user = decode_bytes(&key)?;
             if let Some(v) = reader.value_of(&user, w)? {
-                out.push(Found::Pair((user, v)));
+                out.push(ScanItem::Pair((user, v)));
             }
         }
     }
@@ -159,7 +159,7 @@ pub fn scan_locks<S: Snapshot>(
     max: Ts,
     of: Option<Ts>,
     limit: usize,
-) -> Result<Vec<Locked>, TxnError> {
+) -> Result<Vec<KeyLock>, TxnError> {
     let (start, end) = bounds(start, end);
     let mut rows = Rows {
         snapshot: &reader.snapshot,
@@ -177,7 +177,7 @@ pub fn scan_locks<S: Snapshot>(
     {
         let lock = Lock::decode(&v)?;
         if lock.start_ts <= max && of.is_none_or(|ts| ts == lock.start_ts) {
-            out.push(Locked {
+            out.push(KeyLock {
                 key: decode_bytes(&k)?,
                 lock,
             });

@@ -2,7 +2,7 @@
 
 use qd_kv_model::{Snapshot, Ts};
 
-use crate::reader::{Locked, Reader, TxnRecord};
+use crate::reader::{KeyLock, Reader, TxnRecord};
 use crate::step::WriteBatch;
 use crate::{Lock, LockKind, TxnError};
 
@@ -70,7 +70,7 @@ impl CheckStatus {
         out: &mut WriteBatch,
     ) -> Result<Status, TxnError> {
         if self.verify_primary && lock.primary != self.primary {
-            return Err(TxnError::NotPrimary(Box::new(Locked {
+            return Err(TxnError::NotPrimary(Box::new(KeyLock {
                 key: self.primary.clone(),
                 lock,
             })));

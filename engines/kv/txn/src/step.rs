@@ -2,10 +2,10 @@
 
 use qd_kv_model::{Cf, Modify, Snapshot, Ts, encode_bytes, join_ts};
 
-use crate::error::{Conflict, WhyConflict};
-use crate::reader::{Locked, Reader, TxnRecord};
+use crate::error::{Conflict, ConflictReason};
+use crate::reader::{KeyLock, Reader, TxnRecord};
 use crate::scan::scan_locks;
-use crate::{CheckStatus, Lock, LockKind, Prewrite, Prewritten, Status, TxnError, Write, WriteKind};
+use crate::{CheckStatus, Lock, LockKind, Prewrite, PrewriteResult, Status, TxnError, Write, WriteKind};
 
 /// The writes that a step accumulates.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -131,7 +131,7 @@ pub struct PessimisticLock {
 
 /// The result of a pessimistic lock request.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct PessimisticLocked {
+pub struct PessimisticLockResult {
     /// Per-key errors. If there are any, nothing is written.
     pub errors: Vec<TxnError>,
     /// The values at `for_update_ts` in key order, if requested.
@@ -142,7 +142,7 @@ pub struct PessimisticLocked {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Secondaries {
     /// All are locked.
-    Locked(Vec<Locked>),
+    Locked(Vec<KeyLock>),
     /// One is committed already, so all are, at this timestamp.
     Committed(Ts),
     /// One has no lock and now never will, so the transaction is rolled back.
@@ -178,11 +178,11 @@ pub enum Reply {
     /// Success, with no data.
     Done,
     /// For [`Step::Prewrite`].
-    Prewritten(Prewritten),
+    Prewritten(PrewriteResult),
     /// For [`Step::Commit`]: the commit timestamp.
     Committed(Ts),
     /// For [`Step::PessimisticLock`].
-    PessimisticLocked(PessimisticLocked),
+    PessimisticLocked(PessimisticLockResult),
     /// For [`Step::HeartBeat`]: the lock TTL in milliseconds.
     Ttl(u64),
     /// For [`Step::CheckStatus`].
@@ -193,7 +193,7 @@ pub enum Reply {
 
 /// The writes and response that a step produced.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Done {
+pub struct StepOutput {
     /// Writes to apply before sending the response. Often empty.
     pub writes: Vec<Modify>,
     /// The response.
@@ -229,7 +229,7 @@ impl Step {
     ///
     /// # Errors
     /// Returns the transaction error, in which case nothing may be written.
-    pub fn run<S: Snapshot>(&self, snapshot: S, max_ts: Ts) -> Result<Done, TxnError> {
+    pub fn run<S: Snapshot>(&self, snapshot: S, max_ts: Ts) -> Result<StepOutput, TxnError> {
         let reader = Reader::new(snapshot);
         let mut out = WriteBatch::default();
         let reply = match self {
@@ -282,7 +282,7 @@ impl Step {
                 Reply::Done
             }
         };
-        Ok(Done {
+        Ok(StepOutput {
             writes: out.into_writes(),
             reply,
         })
@@ -359,7 +359,7 @@ fn secondaries<S: Snapshot>(
                 out.roll_back_lock(reader, key, &lock)?;
                 return Ok(Secondaries::RolledBack);
             }
-            Some(lock) if lock.start_ts == start_ts => locks.push(Locked { key: key.clone(), lock }),
+            Some(lock) if lock.start_ts == start_ts => locks.push(KeyLock { key: key.clone(), lock }),
             _ => match reader.record_of(key, start_ts)? {
                 TxnRecord::Committed(ts, _) => return Ok(Secondaries::Committed(ts)),
                 TxnRecord::RolledBack => return Ok(Secondaries::RolledBack),
@@ -374,8 +374,8 @@ fn secondaries<S: Snapshot>(
 }
 
 impl PessimisticLock {
-    fn run<S: Snapshot>(&self, reader: &Reader<S>, out: &mut WriteBatch) -> Result<PessimisticLocked, TxnError> {
-        let mut answer = PessimisticLocked::default();
+    fn run<S: Snapshot>(&self, reader: &Reader<S>, out: &mut WriteBatch) -> Result<PessimisticLockResult, TxnError> {
+        let mut answer = PessimisticLockResult::default();
         let mut locks = Vec::with_capacity(self.keys.len());
         for (key, must_be_new) in &self.keys {
             match self.check(reader, key, *must_be_new) {
@@ -421,7 +421,7 @@ impl PessimisticLock {
         };
         match reader.lock(key)? {
             Some(lock) if lock.start_ts != self.start_ts => {
-                return Err(TxnError::Locked(Box::new(Locked {
+                return Err(TxnError::Locked(Box::new(KeyLock {
                     key: key.to_vec(),
                     lock,
                 })));
@@ -455,10 +455,10 @@ impl PessimisticLock {
                 }))
             };
             if commit_ts > self.for_update_ts {
-                return Err(conflict(WhyConflict::Pessimistic));
+                return Err(conflict(ConflictReason::Pessimistic));
             }
             if commit_ts >= self.start_ts && reader.record_of(key, self.start_ts)? == TxnRecord::RolledBack {
-                return Err(conflict(WhyConflict::RolledBack));
+                return Err(conflict(ConflictReason::RolledBack));
             }
         }
         let value = value(reader)?;

@@ -183,7 +183,7 @@ impl Verb {
     ];
 
     /// Returns the menu label.
-    pub const fn words(self) -> &'static str {
+    pub const fn description(self) -> &'static str {
         match self {
             Self::List => "list keys",
             Self::Get => "read a key",

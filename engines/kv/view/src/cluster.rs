@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use qd_core::{
     Engine, EngineHandle, Handle,
-    supervise::{CallError, Pending},
+    supervise::{CallError, PendingReply},
 };
 
-use crate::{Command, Picture, Reply};
+use crate::{ClusterStatus, Command, Reply};
 
 /// A handle to a cluster engine. Implemented for every [`EngineHandle`] with this crate's command, reply and snapshot
 /// types.
@@ -16,21 +16,21 @@ pub trait Cluster: Handle {
     ///
     /// # Errors
     /// Fails if the engine is not accepting commands.
-    fn ask(&self, command: Command) -> Result<Pending<Reply>, CallError>;
+    fn ask(&self, command: Command) -> Result<PendingReply<Reply>, CallError>;
 
     /// Returns the latest status.
-    fn picture(&self) -> Arc<Picture>;
+    fn picture(&self) -> Arc<ClusterStatus>;
 }
 
 impl<E> Cluster for EngineHandle<E>
 where
-    E: Engine<Command = Command, Reply = Reply, Snapshot = Picture>,
+    E: Engine<Command = Command, Reply = Reply, Snapshot = ClusterStatus>,
 {
-    fn ask(&self, command: Command) -> Result<Pending<Reply>, CallError> {
+    fn ask(&self, command: Command) -> Result<PendingReply<Reply>, CallError> {
         self.call(command)
     }
 
-    fn picture(&self) -> Arc<Picture> {
+    fn picture(&self) -> Arc<ClusterStatus> {
         self.snapshot()
     }
 }

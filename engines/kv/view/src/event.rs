@@ -6,10 +6,10 @@ use std::sync::Arc;
 use qd_core::{Record, Schema, Severity, SourceId, Timestamp, clock::Instant, filter::FieldType};
 use qd_kv_model::{NodeId, RegionId, Role};
 
-use crate::{NodeState, Picture, Region};
+use crate::{ClusterStatus, NodeState, Region};
 
 /// The maximum number of events in a timeline.
-pub const MOST_EVENTS: usize = 512;
+pub const MAX_EVENTS: usize = 512;
 
 /// The type of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -34,7 +34,7 @@ pub enum EventKind {
 
 impl EventKind {
     /// Returns the name used in records and tables.
-    pub const fn word(self) -> &'static str {
+    pub const fn as_str(self) -> &'static str {
         match self {
             Self::Leader => "leader",
             Self::Down => "down",
@@ -69,7 +69,7 @@ impl Event {
     /// Converts the event to a record.
     pub fn record(&self, source: &SourceId, now: Instant) -> Record {
         Record::build(source, now, self.severity)
-            .field("event", self.kind.word())
+            .field("event", self.kind.as_str())
             .field("node", self.node)
             .field("region", self.region)
             .body(self.text.clone())
@@ -92,7 +92,7 @@ pub struct Timeline(VecDeque<Arc<Event>>);
 impl Timeline {
     /// Appends an event, dropping the oldest beyond [`MAX_EVENTS`].
     pub fn push(&mut self, event: Event) {
-        if self.0.len() >= MOST_EVENTS {
+        if self.0.len() >= MAX_EVENTS {
             self.0.pop_front();
         }
         self.0.push_back(Arc::new(event));
@@ -109,10 +109,10 @@ impl Timeline {
     }
 }
 
-impl Picture {
+impl ClusterStatus {
     /// Continues the timeline of `before` with this status's own events and the differences between the two. Returns
     /// the new events. Differences are skipped if `before` has no regions yet.
-    pub fn follow(&mut self, before: &Picture) -> Vec<Event> {
+    pub fn follow(&mut self, before: &ClusterStatus) -> Vec<Event> {
         let own = std::mem::replace(&mut self.timeline, before.timeline.clone());
         let mut events: Vec<Event> = own.0.into_iter().map(Arc::unwrap_or_clone).collect();
         if !before.regions.is_empty() {
@@ -125,9 +125,9 @@ impl Picture {
     }
 }
 
-fn differences(before: &Picture, now: &Picture) -> Vec<Event> {
+fn differences(before: &ClusterStatus, now: &ClusterStatus) -> Vec<Event> {
     let mut all = Vec::new();
-    let mut say = |kind, severity, node, region, text| {
+    let mut emit = |kind, severity, node, region, text| {
         all.push(Event {
             at: now.at,
             kind,
@@ -142,10 +142,10 @@ fn differences(before: &Picture, now: &Picture) -> Vec<Event> {
     for node in &now.nodes {
         let name = &node.name;
         match before.node(node.id).map(|n| &n.state) {
-            None => say(K::Members, Info, Some(node.id), None, format!("{name} joined")),
+            None => emit(K::Members, Info, Some(node.id), None, format!("{name} joined")),
             Some(old) if old == &node.state => {}
             // An error message may change while the failure lasts.
-            Some(old) if old.word() == node.state.word() && !matches!(old, NodeState::CutOff(_)) => {}
+            Some(old) if old.as_str() == node.state.as_str() && !matches!(old, NodeState::CutOff(_)) => {}
             Some(_) => {
                 let why = node.state.detail().map(|d| format!(": {d}")).unwrap_or_default();
                 let (kind, severity, text) = match &node.state {
@@ -153,14 +153,14 @@ fn differences(before: &Picture, now: &Picture) -> Vec<Event> {
                     NodeState::Starting => (K::Up, Info, format!("{name} is starting")),
                     NodeState::Lost(_) => (K::Down, Error, format!("{name} is unreachable{why}")),
                     NodeState::Failed(_) => (K::Down, Error, format!("{name} has failed{why}")),
-                    state => (K::Down, Warn, format!("{name} is {}", state.word())),
+                    state => (K::Down, Warn, format!("{name} is {}", state.as_str())),
                 };
-                say(kind, severity, Some(node.id), None, text);
+                emit(kind, severity, Some(node.id), None, text);
             }
         }
     }
     for node in before.nodes.iter().filter(|n| now.node(n.id).is_none()) {
-        say(K::Members, Info, Some(node.id), None, format!("{} left", node.name));
+        emit(K::Members, Info, Some(node.id), None, format!("{} left", node.name));
     }
     let old: BTreeMap<RegionId, &Region> = before.regions.iter().map(|r| (r.id, r)).collect();
     for region in &now.regions {
@@ -170,7 +170,7 @@ fn differences(before: &Picture, now: &Picture) -> Vec<Event> {
         };
         let Some(was) = old.get(&region.id) else {
             if !before.regions.is_empty() {
-                say(
+                emit(
                     K::Regions,
                     Info,
                     None,
@@ -191,11 +191,11 @@ fn differences(before: &Picture, now: &Picture) -> Vec<Event> {
                 ),
                 None => (Warn, format!("{about}no leader")),
             };
-            say(K::Leader, severity, node, Some(region.id), text);
+            emit(K::Leader, severity, node, Some(region.id), text);
         } else if was.term < region.term && region.leader.is_some() {
             let who = region.leader_node().map(|n| now.node_name(n)).unwrap_or_default();
             let text = format!("{about}{who} was re-elected in term {}", region.term);
-            say(K::Leader, Info, region.leader_node(), Some(region.id), text);
+            emit(K::Leader, Info, region.leader_node(), Some(region.id), text);
         }
         for peer in &region.peers {
             let name = now.node_name(peer.node);
@@ -203,38 +203,41 @@ fn differences(before: &Picture, now: &Picture) -> Vec<Event> {
                 None => format!("{about}{name} was added as a {}", role(peer.role)),
                 Some(p) if p.role != peer.role => format!("{about}{name} is now a {}", role(peer.role)),
                 Some(p) => {
-                    let is = |p: &crate::Peer| p.progress.is_some_and(|p| p.sending == crate::Sending::Snapshot);
+                    let is = |p: &crate::Peer| {
+                        p.progress
+                            .is_some_and(|p| p.sending == crate::ReplicationMode::Snapshot)
+                    };
                     if is(peer) && !is(p) {
                         let text = format!("{about}{name} is receiving a snapshot");
-                        say(K::Snapshot, Info, Some(peer.node), Some(region.id), text);
+                        emit(K::Snapshot, Info, Some(peer.node), Some(region.id), text);
                     }
                     continue;
                 }
             };
             // A new node's replicas are covered by its own event.
             if before.node(peer.node).is_some() {
-                say(K::Members, Info, Some(peer.node), Some(region.id), what);
+                emit(K::Members, Info, Some(peer.node), Some(region.id), what);
             }
         }
         for peer in was.peers.iter().filter(|p| region.peer(p.id).is_none()) {
             if now.node(peer.node).is_some() {
                 let text = format!("{about}{} no longer has a replica", now.node_name(peer.node));
-                say(K::Members, Info, Some(peer.node), Some(region.id), text);
+                emit(K::Members, Info, Some(peer.node), Some(region.id), text);
             }
         }
     }
     for id in old.keys().filter(|id| now.region(**id).is_none()) {
         if !now.regions.is_empty() {
-            say(K::Regions, Info, None, Some(*id), format!("region {id} was removed"));
+            emit(K::Regions, Info, None, Some(*id), format!("region {id} was removed"));
         }
     }
     for alarm in now.alarms.iter().filter(|a| !before.alarms.contains(a)) {
         let text = format!("{}: alarm {}", now.node_name(alarm.node), alarm.name);
-        say(K::Alarm, Error, Some(alarm.node), None, text);
+        emit(K::Alarm, Error, Some(alarm.node), None, text);
     }
     for alarm in before.alarms.iter().filter(|a| !now.alarms.contains(a)) {
         let text = format!("{}: alarm {} cleared", now.node_name(alarm.node), alarm.name);
-        say(K::Alarm, Info, Some(alarm.node), None, text);
+        emit(K::Alarm, Info, Some(alarm.node), None, text);
     }
     all
 }

@@ -20,27 +20,30 @@
 //! ```
 
 mod action;
-mod ask;
 mod cluster;
+mod command;
+mod compat;
 mod event;
 mod listing;
-mod picture;
-mod sense;
+mod status;
+mod validate;
 
 pub use action::{Action, Verb};
-pub use ask::{
-    Answer, AskError, Change, Command, Entry, Expect, Keyspace, List, LogLine, Page, Reply, Row, Version, VersionKind,
-    Watching,
-};
 pub use cluster::Cluster;
-pub use event::{Event, EventKind, MOST_EVENTS, Timeline, schema};
-pub use listing::{Listing, Scan, after, prefix_end};
-pub use picture::{
-    Alarm, Backend, Job, Latency, Lease, Load, Lock, Node, NodeState, NodeSum, Own, Peer, Picture, Progress, Region,
-    Sending, Writes,
+pub use command::{
+    Answer, Change, ChangeStream, Command, CommandError, Entry, Expect, Keyspace, List, LogLine, Page, Reply, Row,
+    Version, VersionKind,
 };
+#[allow(deprecated)]
+pub use compat::*;
+pub use event::{Event, EventKind, MAX_EVENTS, Timeline, schema};
+pub use listing::{Listing, Scan, after, prefix_end};
 pub use qd_kv_model::{Epoch, NodeId, PeerId, RegionId, Role};
-pub use sense::{Danger, Stake};
+pub use status::{
+    Alarm, Backend, ClusterStatus, Job, Latency, Lease, Load, Lock, Node, NodeState, NodeSummary, Peer, Progress,
+    Region, ReplicaState, ReplicationMode, Writes,
+};
+pub use validate::{ActionImpact, Confirmation};
 
-/// The maximum number of leases that a [`Picture`] lists.
+/// The maximum number of leases that a [`ClusterStatus`] lists.
 pub const MAX_LEASES: usize = 1000;

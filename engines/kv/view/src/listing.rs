@@ -14,8 +14,8 @@
 use crate::{Entry, List, Page, Row};
 
 /// Scans begin small, since the first key may belong to a folder, and grow while they find keys.
-const FIRST: usize = 16;
-const MOST: usize = 256;
+const MIN_SCAN: usize = 16;
+const MAX_SCAN: usize = 256;
 
 /// A range scan for the backend to run.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,7 +67,7 @@ impl Listing {
             end: prefix_end(&list.prefix),
             rows: Vec::new(),
             next: Some(from),
-            scan: if list.delimiter.is_some() { FIRST } else { MOST },
+            scan: if list.delimiter.is_some() { MIN_SCAN } else { MAX_SCAN },
             list,
         }
     }
@@ -113,7 +113,7 @@ impl Listing {
                 }
             }
         }
-        self.scan = (self.scan * 2).min(MOST);
+        self.scan = (self.scan * 2).min(MAX_SCAN);
         self.next = (!whole).then_some(next);
     }
 

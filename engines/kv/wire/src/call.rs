@@ -11,7 +11,7 @@ use tonic_prost::ProstCodec;
 use crate::{batch, fault, health, kv, pd, peers};
 
 /// Maximum message size in bytes, in both directions.
-pub(crate) const LARGEST: usize = 64 << 20;
+pub(crate) const MAX_MESSAGE_BYTES: usize = 64 << 20;
 
 /// A request type, with its gRPC path and response type.
 pub trait Call: prost::Message + Default + Send + 'static {
@@ -120,8 +120,8 @@ regional! {
 
 async fn ready(channel: &Channel) -> Result<Grpc<Channel>, Status> {
     let mut grpc = Grpc::new(channel.clone())
-        .max_decoding_message_size(LARGEST)
-        .max_encoding_message_size(LARGEST);
+        .max_decoding_message_size(MAX_MESSAGE_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
     grpc.ready().await.map_err(|e| Status::unavailable(e.to_string()))?;
     Ok(grpc)
 }

@@ -31,11 +31,14 @@ use tonic::{
 
 use crate::tls::{Reloading, Tls, client_config};
 
-const CONNECT: Duration = Duration::from_secs(2);
+#[allow(deprecated)]
+pub use crate::compat::UNREACHED;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// etcd closes connections that ping more often than every five seconds.
 const KEEP_ALIVE: Duration = Duration::from_secs(8);
 /// The prefix of the error message for a failure to connect.
-pub const UNREACHED: &str = "cannot connect to ";
+pub const CONNECT_ERROR_PREFIX: &str = "cannot connect to ";
 
 /// An invalid endpoint or TLS configuration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -174,9 +177,9 @@ impl Dialer {
 
     /// Opens a connection with one ALPN protocol.
     pub(crate) async fn open(&self, address: &Address, alpn: &[u8]) -> io::Result<TokioIo<Box<dyn Stream>>> {
-        let opened = timeout(CONNECT, self.connect(address, alpn)).await;
+        let opened = timeout(CONNECT_TIMEOUT, self.connect(address, alpn)).await;
         let opened = opened.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "connection timed out")));
-        opened.map_err(|e| io::Error::new(e.kind(), format!("{UNREACHED}{address}: {}", words(&e))))
+        opened.map_err(|e| io::Error::new(e.kind(), format!("{CONNECT_ERROR_PREFIX}{address}: {}", describe(&e))))
     }
 
     async fn connect(&self, address: &Address, alpn: &[u8]) -> io::Result<TokioIo<Box<dyn Stream>>> {
@@ -195,7 +198,7 @@ impl Dialer {
 }
 
 /// Formats an I/O error, omitting the error number for a refused connection.
-fn words(e: &io::Error) -> String {
+fn describe(e: &io::Error) -> String {
     match e.kind() {
         io::ErrorKind::ConnectionRefused => "connection refused".to_owned(),
         _ => e.to_string(),

@@ -13,6 +13,7 @@ pub mod tls;
 pub mod unary;
 
 pub mod batch;
+mod compat;
 pub mod fault;
 pub mod health;
 pub mod kv;
@@ -23,5 +24,7 @@ pub mod peers;
 mod routes;
 
 pub use call::{Call, Regional, call, stream};
+#[allow(deprecated)]
+pub use compat::Calls;
 pub use paging::PageSize;
-pub use routes::{Calls, Messages, Routes, SlowCall};
+pub use routes::{Messages, MethodStats, Routes, SlowCall};

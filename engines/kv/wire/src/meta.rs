@@ -96,8 +96,8 @@ pub struct Store {
 impl Store {
     /// Returns whether the last heartbeat is under 20 seconds old, which is PD's limit for a disconnected store.
     pub fn is_up(&self) -> bool {
-        let heard = UNIX_EPOCH + Duration::from_nanos(self.last_heartbeat.max(0).unsigned_abs());
-        heard.elapsed().unwrap_or_default() < Duration::from_secs(20)
+        let heartbeat = UNIX_EPOCH + Duration::from_nanos(self.last_heartbeat.max(0).unsigned_abs());
+        heartbeat.elapsed().unwrap_or_default() < Duration::from_secs(20)
     }
 }
 

@@ -11,9 +11,12 @@ use tokio::time::{Instant, timeout};
 
 use crate::dial::{Address, Dialer};
 
+#[allow(deprecated)]
+pub use crate::compat::{Measures, Spread};
+
 /// Maximum response size in bytes.
-const MOST: usize = 4 << 20;
-const WITHIN: Duration = Duration::from_secs(2);
+const MAX_BODY_BYTES: usize = 4 << 20;
+const SCRAPE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Cumulative histogram buckets, as (upper bound in seconds, count). The last is unbounded.
 type Buckets = Vec<(f64, f64)>;
@@ -28,7 +31,7 @@ pub struct Sample {
 
 /// Metrics derived from two samples.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
-pub struct Measures {
+pub struct ProcessMetrics {
     /// CPU use, where 1.0 is one core.
     pub cpu: Option<f32>,
     /// Bytes of memory.
@@ -36,14 +39,14 @@ pub struct Measures {
     /// The compaction revision.
     pub compacted: Option<u64>,
     /// WAL sync latency.
-    pub sync: Option<Spread>,
+    pub sync: Option<LatencySummary>,
     /// Database commit latency.
-    pub commit: Option<Spread>,
+    pub commit: Option<LatencySummary>,
 }
 
 /// The recent rate and latency of an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
-pub struct Spread {
+pub struct LatencySummary {
     /// Operations per second.
     pub rate: f64,
     /// The median.
@@ -95,7 +98,7 @@ pub async fn read(dialer: &Dialer, address: &Address) -> Option<Sample> {
             let body = response
                 .status()
                 .is_success()
-                .then(|| Limited::new(response.into_body(), MOST))?;
+                .then(|| Limited::new(response.into_body(), MAX_BODY_BYTES))?;
             Some(body.collect().await.ok()?.to_bytes())
         };
         // Drive the connection until the response is complete.
@@ -105,7 +108,7 @@ pub async fn read(dialer: &Dialer, address: &Address) -> Option<Sample> {
         };
         Some(parse(std::str::from_utf8(&body).ok()?, Instant::now()))
     };
-    timeout(WITHIN, work).await.ok()?
+    timeout(SCRAPE_TIMEOUT, work).await.ok()?
 }
 
 /// Estimates a quantile by interpolating within its bucket.
@@ -131,7 +134,7 @@ fn quantile(added: &[(f64, f64)], share: f64) -> Duration {
 
 impl Sample {
     /// Computes the metrics for the interval since an earlier sample.
-    pub fn since(&self, earlier: &Sample) -> Measures {
+    pub fn since(&self, earlier: &Sample) -> ProcessMetrics {
         let seconds = self.at.duration_since(earlier.at).as_secs_f64().max(0.001);
         let value = |name| self.values.get(name).copied();
         // These values are non-negative and small enough to be exact.
@@ -143,7 +146,7 @@ impl Sample {
             let before = |i: usize| if again { 0.0 } else { then.get(i).map_or(0.0, |b| b.1) };
             let added: Buckets = now.iter().enumerate().map(|(i, b)| (b.0, b.1 - before(i))).collect();
             let count = added.last()?.1;
-            (count > 0.0).then(|| Spread {
+            (count > 0.0).then(|| LatencySummary {
                 rate: count / seconds,
                 p50: quantile(&added, 0.5),
                 p99: quantile(&added, 0.99),
@@ -152,7 +155,7 @@ impl Sample {
         let cpu = value(CPU)
             .zip(earlier.values.get(CPU))
             .map(|(n, t)| (n - t).max(0.0) / seconds);
-        Measures {
+        ProcessMetrics {
             cpu: cpu.map(|c| c as f32),
             memory: value(MEMORY).map(whole),
             compacted: value(COMPACTED).map(whole).filter(|r| *r > 0),

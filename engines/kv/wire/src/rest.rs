@@ -11,8 +11,8 @@ use tonic::body::Body;
 use tonic::codegen::Service;
 use tonic::transport::Channel;
 
-use crate::call::LARGEST;
-use crate::dial::UNREACHED;
+use crate::call::MAX_MESSAGE_BYTES;
+use crate::dial::CONNECT_ERROR_PREFIX;
 
 /// An HTTP request failure.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -30,7 +30,7 @@ fn broken(e: &(dyn Error + 'static)) -> RestError {
         .last()
         .unwrap_or(e)
         .to_string();
-    if cause.starts_with(UNREACHED) {
+    if cause.starts_with(CONNECT_ERROR_PREFIX) {
         RestError::Unavailable(cause)
     } else {
         RestError::Failed(format!(
@@ -54,7 +54,10 @@ impl Chunks {
     }
 
     async fn text(self) -> Result<String, RestError> {
-        let all = Limited::new(self.0, LARGEST).collect().await.map_err(|e| broken(&*e))?;
+        let all = Limited::new(self.0, MAX_MESSAGE_BYTES)
+            .collect()
+            .await
+            .map_err(|e| broken(&*e))?;
         Ok(String::from_utf8_lossy(&all.to_bytes()).trim_end().to_owned())
     }
 }

@@ -19,7 +19,7 @@ use tonic::{Status, Streaming};
 use tonic_prost::ProstCodec;
 
 use crate::Call;
-use crate::call::LARGEST;
+use crate::call::MAX_MESSAGE_BYTES;
 use crate::unary::{BoxFuture, Handler};
 
 /// The response stream of a bidirectional call.
@@ -33,16 +33,16 @@ enum Method {
 
 /// A gRPC router with per-method statistics. Clones share them.
 #[derive(Clone, Default)]
-pub struct Routes(Arc<HashMap<&'static str, (Method, Times)>>);
+pub struct Routes(Arc<HashMap<&'static str, (Method, MethodTimings)>>);
 
 /// A method's call count, and its recent latencies in microseconds.
-struct Times {
+struct MethodTimings {
     count: AtomicU64,
-    recent: [AtomicU32; RECENT],
+    recent: [AtomicU32; LATENCY_SAMPLES],
     slow: Mutex<VecDeque<SlowCall>>,
 }
 
-impl Times {
+impl MethodTimings {
     fn new() -> Self {
         Self {
             count: AtomicU64::new(0),
@@ -53,9 +53,9 @@ impl Times {
 
     fn record(&self, path: &'static str, took: Duration) {
         let n = self.count.fetch_add(1, Ordering::Relaxed);
-        if took >= SLOW {
+        if took >= SLOW_THRESHOLD {
             let mut slow = self.slow.lock();
-            slow.truncate(MOST_SLOW - 1);
+            slow.truncate(MAX_SLOW - 1);
             slow.push_front(SlowCall {
                 path,
                 at: SystemTime::now(),
@@ -63,16 +63,16 @@ impl Times {
             });
         }
         let took = u32::try_from(took.as_micros()).unwrap_or(u32::MAX);
-        self.recent[n as usize % RECENT].store(took, Ordering::Relaxed);
+        self.recent[n as usize % LATENCY_SAMPLES].store(took, Ordering::Relaxed);
     }
 }
 
 /// The number of latencies kept per method.
-const RECENT: usize = 128;
+const LATENCY_SAMPLES: usize = 128;
 
 /// The slow log's threshold, and the number of entries it keeps per method.
-const SLOW: Duration = Duration::from_millis(500);
-const MOST_SLOW: usize = 8;
+const SLOW_THRESHOLD: Duration = Duration::from_millis(500);
+const MAX_SLOW: usize = 8;
 
 /// A call that took half a second or more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -87,7 +87,7 @@ pub struct SlowCall {
 
 /// Statistics for one method.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Calls {
+pub struct MethodStats {
     /// Service and method.
     pub path: &'static str,
     /// The number of calls.
@@ -98,7 +98,7 @@ pub struct Calls {
     pub p99: Duration,
 }
 
-impl Calls {
+impl MethodStats {
     /// Returns the method name without the service.
     pub fn name(&self) -> &'static str {
         self.path.rsplit('/').next().unwrap_or(self.path)
@@ -111,9 +111,9 @@ impl std::fmt::Debug for Routes {
     }
 }
 
-struct Both<C: Call>(Box<dyn Fn(Streaming<C>) -> Messages<C::Reply> + Send>);
+struct BidiService<C: Call>(Box<dyn Fn(Streaming<C>) -> Messages<C::Reply> + Send>);
 
-impl<C: Call> Service<tonic::Request<Streaming<C>>> for Both<C> {
+impl<C: Call> Service<tonic::Request<Streaming<C>>> for BidiService<C> {
     type Response = tonic::Response<Messages<C::Reply>>;
     type Error = Status;
     type Future = std::future::Ready<Result<Self::Response, Status>>;
@@ -129,15 +129,15 @@ impl<C: Call> Service<tonic::Request<Streaming<C>>> for Both<C> {
 
 fn grpc<C: Call>() -> Grpc<ProstCodec<C::Reply, C>> {
     Grpc::new(ProstCodec::default())
-        .max_decoding_message_size(LARGEST)
-        .max_encoding_message_size(LARGEST)
+        .max_decoding_message_size(MAX_MESSAGE_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES)
 }
 
 impl Routes {
     fn with(mut self, path: &'static str, method: Method) -> Self {
         // Routes are only added before the router is cloned.
         if let Some(all) = Arc::get_mut(&mut self.0) {
-            all.insert(path, (method, Times::new()));
+            all.insert(path, (method, MethodTimings::new()));
         }
         self
     }
@@ -172,7 +172,7 @@ impl Routes {
     {
         let handler: StreamHandler = Box::new(move |routes, request| {
             let (f, routes) = (f.clone(), routes.clone());
-            let service = Both(Box::new(move |requests| f(routes.clone(), requests)));
+            let service = BidiService(Box::new(move |requests| f(routes.clone(), requests)));
             Box::pin(async move { grpc::<C>().streaming(service, request).await })
         });
         self.with(C::PATH, Method::Stream(handler))
@@ -217,24 +217,27 @@ impl Routes {
     }
 
     /// Returns each method's statistics, sorted by path.
-    pub fn calls(&self) -> Vec<Calls> {
-        let of = |(path, (_, times)): (&&'static str, &(Method, Times))| {
+    pub fn calls(&self) -> Vec<MethodStats> {
+        let of = |(path, (_, times)): (&&'static str, &(Method, MethodTimings))| {
             let count = times.count.load(Ordering::Relaxed);
-            let known = times.recent.iter().take(usize::try_from(count).unwrap_or(RECENT));
+            let known = times
+                .recent
+                .iter()
+                .take(usize::try_from(count).unwrap_or(LATENCY_SAMPLES));
             let mut recent: Vec<u32> = known.map(|t| t.load(Ordering::Relaxed)).collect();
             recent.sort_unstable();
             let at = |share: usize| {
                 let at = recent.len().saturating_sub(1) * share / 100;
                 Duration::from_micros(recent.get(at).copied().unwrap_or(0).into())
             };
-            Calls {
+            MethodStats {
                 path,
                 count,
                 p50: at(50),
                 p99: at(99),
             }
         };
-        let mut all: Vec<Calls> = self.0.iter().map(of).collect();
+        let mut all: Vec<MethodStats> = self.0.iter().map(of).collect();
         all.sort_unstable_by_key(|c| c.path);
         all
     }

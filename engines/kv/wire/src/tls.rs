@@ -15,7 +15,7 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 use crate::dial::{SetupError, Stream};
 
-const HANDSHAKE: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// TLS files and options, as in etcdctl.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -95,14 +95,14 @@ fn server_config(tls: &Tls) -> Result<ServerConfig, SetupError> {
     Ok(config)
 }
 
-type Modified = Vec<Option<SystemTime>>;
+type ModifiedTimes = Vec<Option<SystemTime>>;
 
 /// A configuration that is rebuilt when its files change.
 #[derive(Debug)]
 pub(crate) struct Reloading<T> {
     files: Tls,
     build: fn(&Tls) -> Result<T, SetupError>,
-    last: Mutex<Option<(Modified, Arc<T>)>>,
+    last: Mutex<Option<(ModifiedTimes, Arc<T>)>>,
 }
 
 impl<T> Reloading<T> {
@@ -126,7 +126,7 @@ impl<T> Reloading<T> {
             .iter()
             .flat_map(|(chain, key)| [chain, key])
             .chain(&self.files.ca);
-        let modified: Modified = paths.map(|p| p.metadata().ok()?.modified().ok()).collect();
+        let modified: ModifiedTimes = paths.map(|p| p.metadata().ok()?.modified().ok()).collect();
         let mut last = self.last.lock();
         if let Some((_, config)) = last.as_ref().filter(|(was, _)| *was == modified) {
             return Ok(Arc::clone(config));
@@ -160,7 +160,7 @@ impl Acceptor {
     pub async fn accept(&self, stream: TcpStream) -> io::Result<Box<dyn Stream>> {
         let acceptor = TlsAcceptor::from(self.0.get().map_err(io::Error::other)?);
         Ok(Box::new(
-            tokio::time::timeout(HANDSHAKE, acceptor.accept(stream)).await??,
+            tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await??,
         ))
     }
 }

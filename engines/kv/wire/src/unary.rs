@@ -17,7 +17,7 @@ use tonic::{
     transport::Channel,
 };
 
-use crate::call::LARGEST;
+use crate::call::MAX_MESSAGE_BYTES;
 
 pub(crate) type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 type Reply = BoxFuture<Result<Response<Vec<u8>>, Status>>;
@@ -109,8 +109,8 @@ impl Handler {
         let handler = self.clone();
         Box::pin(async move {
             let mut server = tonic::server::Grpc::new(RawCodec)
-                .max_decoding_message_size(LARGEST)
-                .max_encoding_message_size(LARGEST);
+                .max_decoding_message_size(MAX_MESSAGE_BYTES)
+                .max_encoding_message_size(MAX_MESSAGE_BYTES);
             server.unary(handler, request).await
         })
     }

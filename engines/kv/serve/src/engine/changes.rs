@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use qd_core::supervise::Context;
 use qd_core::{Record, Severity};
-use qd_kv::{Cluster, Told};
+use qd_kv::{Cluster, WatchEvent};
 use qd_kv_model::{Space, Ts};
 
 use super::KvEngine;
 
 /// Maximum bytes of a value in a record.
-const SHOWN: usize = 256;
+const MAX_RECORD_VALUE: usize = 256;
 /// The pause while the cluster has no leader.
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Publishes the changes of both key spaces until this run of the engine ends.
 pub(super) fn publish(cluster: &Cluster, cx: &Context<KvEngine>) {
@@ -24,10 +24,10 @@ pub(super) fn publish(cluster: &Cluster, cx: &Context<KvEngine>) {
         let follow = async move {
             loop {
                 let change = match watch.next().await {
-                    Ok(Told::Change(change)) => change,
+                    Ok(WatchEvent::Change(change)) => change,
                     Ok(_) => continue,
                     Err(_) => {
-                        tokio::time::sleep(RETRY).await;
+                        tokio::time::sleep(RETRY_DELAY).await;
                         continue;
                     }
                 };
@@ -38,7 +38,7 @@ pub(super) fn publish(cluster: &Cluster, cx: &Context<KvEngine>) {
                 let record = match change
                     .value
                     .as_ref()
-                    .map(|v| String::from_utf8_lossy(&v[..v.len().min(SHOWN)]))
+                    .map(|v| String::from_utf8_lossy(&v[..v.len().min(MAX_RECORD_VALUE)]))
                 {
                     // Quote the value so that the recorder redacts the whole of a secret.
                     Some(value) => record.field("event", "put").field("value", &*value).body(format!(

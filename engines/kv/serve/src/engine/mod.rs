@@ -7,18 +7,18 @@ use std::time::Duration;
 
 use qd_core::supervise::{Context, Engine, Health, Request};
 use qd_core::{Schema, Severity};
-use qd_kv::{Cluster, HomeError, Settings, StartError, cluster_number};
-use qd_kv_view::{Answer, AskError, Command, Event, EventKind, Picture, Reply, Writes};
+use qd_kv::{Cluster, ClusterDirError, Settings, StartError, load_cluster_id};
+use qd_kv_view::{Answer, ClusterStatus, Command, CommandError, Event, EventKind, Reply, Writes};
 use qd_os::{access::Access, handover};
 use tokio::time::MissedTickBehavior;
 
-use crate::{Listen, ListenError, Server, socket::Socket};
+use crate::{ListenConfig, ListenError, Server, socket::Socket};
 
-mod answer;
 mod changes;
-mod picture;
+mod collector;
+mod commands;
 
-const PACE: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long clients are kept waiting for leaders after an upgrade, and how often that is checked.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
 const ELECTION_POLL: Duration = Duration::from_millis(5);
@@ -39,7 +39,7 @@ pub struct EngineConfig {
 pub enum EngineError {
     /// The data directory is unusable.
     #[error(transparent)]
-    Home(#[from] HomeError),
+    Home(#[from] ClusterDirError),
     /// A node failed to start.
     #[error(transparent)]
     Start(#[from] StartError),
@@ -104,24 +104,24 @@ async fn wait_for_leaders(cluster: &Cluster) {
 }
 
 /// Fails if the data directory was removed or replaced: the nodes would acknowledge writes to unreachable files.
-fn check_directory(cluster: &Cluster) -> Result<(), HomeError> {
+fn check_directory(cluster: &Cluster) -> Result<(), ClusterDirError> {
     let path = cluster.settings().root.join("cluster");
     match std::fs::read_to_string(&path) {
         Ok(id) if id.trim().parse() != Ok(cluster.settings().cluster) => {
             let source = std::io::Error::other("the cluster ID has changed");
-            Err(HomeError::File { path, source })
+            Err(ClusterDirError::File { path, source })
         }
-        Err(source) if source.kind() == std::io::ErrorKind::NotFound => Err(HomeError::File { path, source }),
+        Err(source) if source.kind() == std::io::ErrorKind::NotFound => Err(ClusterDirError::File { path, source }),
         _ => Ok(()),
     }
 }
 
-fn health(picture: &Picture) -> Health {
-    let down = picture.nodes.iter().filter(|n| !n.state.votes()).count();
-    let idle = picture.regions.iter().filter(|r| r.leader.is_none()).count();
+fn health(cluster_status: &ClusterStatus) -> Health {
+    let down = cluster_status.nodes.iter().filter(|n| !n.state.votes()).count();
+    let idle = cluster_status.regions.iter().filter(|r| r.leader.is_none()).count();
     match (idle, down) {
         (0, 0) => Health::healthy(),
-        (0, n) => Health::degraded(format!("{n} of {} nodes are not up", picture.nodes.len())),
+        (0, n) => Health::degraded(format!("{n} of {} nodes are not up", cluster_status.nodes.len())),
         (n, _) => Health::failing(format!("{n} regions have no leader")),
     }
 }
@@ -130,7 +130,7 @@ impl Engine for KvEngine {
     type Config = EngineConfig;
     type Command = Command;
     type Reply = Reply;
-    type Snapshot = Picture;
+    type Snapshot = ClusterStatus;
     type Error = EngineError;
     const KIND: &'static str = "kv";
 
@@ -153,33 +153,33 @@ impl KvEngine {
         session: SessionOptions,
         mut cx: Context<Self>,
     ) -> Result<(), EngineError> {
-        let listen = Listen {
+        let listen = ListenConfig {
             address: config.listen.clone(),
-            ..Listen::default()
+            ..ListenConfig::default()
         };
         // The snapshot of an earlier run names a port that is no longer ours.
-        cx.publish(Picture::default());
+        cx.publish(ClusterStatus::default());
         let started = tokio::task::spawn_blocking(move || -> Result<_, EngineError> {
             // An inherited socket is claimed first, because opening a large store takes long.
             let (socket, warning) = session.listen(&config.listen)?;
-            let number = cluster_number(&config.data, None)?;
+            let number = load_cluster_id(&config.data, None)?;
             let cluster = Cluster::start(Settings::local(config.data.clone(), number, config.nodes))?;
             Ok((cluster, socket, warning))
         });
-        let (cluster, socket, said) = started.await.map_err(|e| EngineError::Cut(e.to_string()))??;
+        let (cluster, socket, message) = started.await.map_err(|e| EngineError::Cut(e.to_string()))??;
         if socket.registration.is_inherited() {
             wait_for_leaders(&cluster).await;
         }
         let server = Arc::new(Server::start_on(socket, cluster.clone(), listen));
         changes::publish(&cluster, &cx);
-        let mut looks = picture::Looks::new(cluster.clone(), Arc::clone(&server));
-        let (mut last, mut writes) = (Picture::default(), Writes::On);
+        let mut collector = collector::StatusCollector::new(cluster.clone(), Arc::clone(&server));
+        let (mut last, mut writes) = (ClusterStatus::default(), Writes::On);
         let mut own: Vec<Event> = Vec::new();
-        if let Some(text) = said {
+        if let Some(text) = message {
             own.push(event(&cx, Severity::Warn, text));
         }
-        let mut pace = tokio::time::interval(PACE);
-        pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticker = tokio::time::interval(POLL_INTERVAL);
+        ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         cx.running();
         let result = loop {
             tokio::select! {
@@ -187,9 +187,9 @@ impl KvEngine {
                     None => break Ok(()),
                     Some(Request { command: Command::AllowWrites(w), reply }) => {
                         writes = w;
-                        let said = if w == Writes::On { "writes are enabled in this pane" } else { "this pane is read-only" };
-                        reply.send(Ok(Answer::Done(said.to_owned())));
-                        pace.reset_immediately();
+                        let message = if w == Writes::On { "writes are enabled in this pane" } else { "this pane is read-only" };
+                        reply.send(Ok(Answer::Done(message.to_owned())));
+                        ticker.reset_immediately();
                     }
                     Some(Request { command, reply }) => {
                         let refused = match &command {
@@ -197,29 +197,29 @@ impl KvEngine {
                             other => other.verb().and_then(|v| last.refuses(v)),
                         };
                         if let Some(why) = refused {
-                            reply.send(Err(AskError::Refused(why)));
+                            reply.send(Err(CommandError::Refused(why)));
                             continue;
                         }
                         if let Command::Act(action) = &command {
-                            own.push(event(&cx, Severity::Info, action.verb().words().to_owned()));
+                            own.push(event(&cx, Severity::Info, action.verb().description().to_owned()));
                         }
-                        let asked = answer::Asked {
+                        let handler = commands::CommandHandler {
                             cluster: cluster.clone(),
                             server: Arc::clone(&server),
                             clock: cx.clock(),
                         };
                         // Run it in a task so that status updates continue.
-                        cx.spawn(async move { reply.send(asked.answer(command).await) });
-                        pace.reset_after(Duration::from_millis(30));
+                        cx.spawn(async move { reply.send(handler.answer(command).await) });
+                        ticker.reset_after(Duration::from_millis(30));
                     }
                 },
-                _ = pace.tick() => {
+                _ = ticker.tick() => {
                     if let Err(error) = check_directory(&cluster) {
                         let text = format!("the store's directory was removed or replaced, restarting: {error}");
                         cx.records().offer(event(&cx, Severity::Error, text).record(cx.source(), cx.now()));
                         break Err(error.into());
                     }
-                    let mut next = looks.look(cx.now().wall).await;
+                    let mut next = collector.poll(cx.now().wall).await;
                     next.writes = writes;
                     for e in own.drain(..) {
                         next.timeline.push(e);
@@ -242,7 +242,7 @@ impl KvEngine {
         if handover::in_progress() {
             server.drain().await;
         }
-        drop(looks);
+        drop(collector);
         drop(server);
         let stopped = tokio::task::spawn_blocking(move || {
             for node in cluster.settings().members.clone() {

@@ -1,13 +1,13 @@
 //! TiKV's raw key-value methods.
 
-use qd_kv::{Fail, Service};
+use qd_kv::{Service, ServiceError};
 use qd_kv_model::{Direction, RawValue, Space};
 use qd_kv_node::Refusal;
 use qd_kv_wire::{PageSize, kv};
 use tonic::Status;
 
-use super::{Answer, bounds};
-use crate::Front;
+use super::{RpcResult, bounds};
+use crate::Frontend;
 
 /// The checksum that TiKV calls `Crc64_Xor`.
 static CRC64: crc::Crc<u64> = crc::Crc::<u64>::new(&crc::CRC_64_XZ);
@@ -26,7 +26,7 @@ fn raw_pair((key, v): (Vec<u8>, RawValue)) -> kv::KvPair {
     }
 }
 
-fn raw_cf(cf: &str) -> Answer<()> {
+fn raw_cf(cf: &str) -> RpcResult<()> {
     if cf.is_empty() || cf == "default" {
         return Ok(());
     }
@@ -45,8 +45,8 @@ fn only(all: Vec<(Vec<u8>, RawValue)>, keys: bool) -> Vec<kv::KvPair> {
     out
 }
 
-impl Front {
-    pub(super) async fn raw_get(self, r: kv::RawGetRequest) -> Answer<kv::RawGetResponse> {
+impl Frontend {
+    pub(super) async fn raw_get(self, r: kv::RawGetRequest) -> RpcResult<kv::RawGetResponse> {
         raw_cf(&r.cf)?;
         let work = |s: Service, at| async move { s.raw_get(at, vec![r.key]).await };
         let answer = |mut all: Vec<(Vec<u8>, RawValue)>| {
@@ -60,7 +60,7 @@ impl Front {
         self.read(&r.context, None, work, answer).await
     }
 
-    pub(super) async fn raw_ttl(self, r: kv::RawGetKeyTtlRequest) -> Answer<kv::RawGetKeyTtlResponse> {
+    pub(super) async fn raw_ttl(self, r: kv::RawGetKeyTtlRequest) -> RpcResult<kv::RawGetKeyTtlResponse> {
         raw_cf(&r.cf)?;
         let work = |s: Service, at| async move { s.raw_get(at, vec![r.key]).await };
         let answer = |mut all: Vec<(Vec<u8>, RawValue)>| {
@@ -77,7 +77,7 @@ impl Front {
         self.read(&r.context, None, work, answer).await
     }
 
-    pub(super) async fn raw_batch_get(self, r: kv::RawBatchGetRequest) -> Answer<kv::RawBatchGetResponse> {
+    pub(super) async fn raw_batch_get(self, r: kv::RawBatchGetRequest) -> RpcResult<kv::RawBatchGetResponse> {
         raw_cf(&r.cf)?;
         let work = |s: Service, at| async move { s.raw_get(at, r.keys).await };
         let answer = |all: Vec<(Vec<u8>, RawValue)>| kv::RawBatchGetResponse {
@@ -87,7 +87,7 @@ impl Front {
         self.read(&r.context, None, work, answer).await
     }
 
-    pub(super) async fn raw_put(self, r: kv::RawPutRequest) -> Answer<kv::RawPutResponse> {
+    pub(super) async fn raw_put(self, r: kv::RawPutRequest) -> RpcResult<kv::RawPutResponse> {
         raw_cf(&r.cf)?;
         let pair = (r.key, r.value, r.ttl);
         let work = |s: Service, at| async move { s.raw_put(at, vec![pair], r.for_cas).await };
@@ -95,7 +95,7 @@ impl Front {
             .await
     }
 
-    pub(super) async fn raw_batch_put(self, r: kv::RawBatchPutRequest) -> Answer<kv::RawBatchPutResponse> {
+    pub(super) async fn raw_batch_put(self, r: kv::RawBatchPutRequest) -> RpcResult<kv::RawBatchPutResponse> {
         raw_cf(&r.cf)?;
         if r.ttls.len() > 1 && r.ttls.len() != r.pairs.len() {
             return Err(Status::invalid_argument("expected one TTL, or one for each pair"));
@@ -108,21 +108,21 @@ impl Front {
             .await
     }
 
-    pub(super) async fn raw_delete(self, r: kv::RawDeleteRequest) -> Answer<kv::RawDeleteResponse> {
+    pub(super) async fn raw_delete(self, r: kv::RawDeleteRequest) -> RpcResult<kv::RawDeleteResponse> {
         raw_cf(&r.cf)?;
         let work = |s: Service, at| async move { s.raw_delete(at, vec![r.key], r.for_cas).await };
         self.work(&r.context, Space::Raw, work, |()| kv::RawDeleteResponse::default())
             .await
     }
 
-    pub(super) async fn raw_batch_delete(self, r: kv::RawBatchDeleteRequest) -> Answer<kv::RawBatchDeleteResponse> {
+    pub(super) async fn raw_batch_delete(self, r: kv::RawBatchDeleteRequest) -> RpcResult<kv::RawBatchDeleteResponse> {
         raw_cf(&r.cf)?;
         let work = |s: Service, at| async move { s.raw_delete(at, r.keys, r.for_cas).await };
         self.work(&r.context, Space::Raw, work, |()| kv::RawBatchDeleteResponse::default())
             .await
     }
 
-    pub(super) async fn raw_scan(self, r: kv::RawScanRequest) -> Answer<kv::RawScanResponse> {
+    pub(super) async fn raw_scan(self, r: kv::RawScanRequest) -> RpcResult<kv::RawScanResponse> {
         raw_cf(&r.cf)?;
         let (start, end, direction) = bounds(r.start_key, r.end_key, r.reverse);
         let (limit, key_only) = (r.limit as usize, r.key_only);
@@ -134,7 +134,7 @@ impl Front {
         self.read(&r.context, None, work, answer).await
     }
 
-    pub(super) async fn raw_batch_scan(self, r: kv::RawBatchScanRequest) -> Answer<kv::RawBatchScanResponse> {
+    pub(super) async fn raw_batch_scan(self, r: kv::RawBatchScanRequest) -> RpcResult<kv::RawBatchScanResponse> {
         raw_cf(&r.cf)?;
         let (limit, key_only, reverse) = (r.each_limit as usize, r.key_only, r.reverse);
         let work = |s: Service, at| async move {
@@ -152,7 +152,7 @@ impl Front {
         self.read(&r.context, None, work, answer).await
     }
 
-    pub(super) async fn raw_checksum(self, r: kv::RawChecksumRequest) -> Answer<kv::RawChecksumResponse> {
+    pub(super) async fn raw_checksum(self, r: kv::RawChecksumRequest) -> RpcResult<kv::RawChecksumResponse> {
         let work = |s: Service, at| async move {
             let (mut sum, mut page) = (kv::RawChecksumResponse::default(), PageSize::default());
             for kv::KeyRange { mut start_key, end_key } in r.ranges {
@@ -176,25 +176,25 @@ impl Front {
         self.read(&r.context, None, work, |sum| sum).await
     }
 
-    pub(super) async fn raw_delete_range(self, r: kv::RawDeleteRangeRequest) -> Answer<kv::RawDeleteRangeResponse> {
+    pub(super) async fn raw_delete_range(self, r: kv::RawDeleteRangeRequest) -> RpcResult<kv::RawDeleteRangeResponse> {
         raw_cf(&r.cf)?;
         let work = |s: Service, at| async move { s.raw_delete_range(at, &r.start_key, &r.end_key).await };
         self.work(&r.context, Space::Raw, work, |()| kv::RawDeleteRangeResponse::default())
             .await
     }
 
-    pub(super) async fn raw_cas(self, r: kv::RawCasRequest) -> Answer<kv::RawCasResponse> {
+    pub(super) async fn raw_cas(self, r: kv::RawCasRequest) -> RpcResult<kv::RawCasResponse> {
         raw_cf(&r.cf)?;
         let expected = (!r.previous_not_exist).then_some(r.previous_value);
         let value = Some((r.value, r.ttl));
         let work = |s: Service, at| async move {
             match s.raw_swap(at, r.key, value, expected).await {
                 // A retry is not safe, because it could find its own write.
-                Err(Fail::Refused(Refusal::Timeout(_))) => Ok(None),
+                Err(ServiceError::Refused(Refusal::Timeout(_))) => Ok(None),
                 other => other.map(Some),
             }
         };
-        let answer = |done: Option<qd_kv::Swapped>| match done {
+        let answer = |done: Option<qd_kv::SwapResult>| match done {
             Some(s) => kv::RawCasResponse {
                 succeed: s.done,
                 previous_not_exist: s.before.is_none(),

@@ -5,18 +5,18 @@
 //! range. Such a request is divided among the regions that hold its keys, and the responses are merged as if the
 //! client's view were correct.
 
-use qd_kv::{Fail, Route};
+use qd_kv::{Route, ServiceError};
 use qd_kv_model::{Range, Space};
 use qd_kv_node::Refusal;
 use qd_kv_wire::{Call, Regional, kv};
 
-use super::{Answer, Asked};
-use crate::Front;
-use crate::convert::{RAW_VIEW, Troubled, peer, stored_region, txn_range_if_different};
+use super::{RequestContext, RpcResult};
+use crate::Frontend;
+use crate::convert::{ErrorResponse, RAW_VIEW, peer, stored_region, txn_range_if_different};
 
 /// A request for raw keys.
-pub(super) trait RawCall: Call<Reply: Regional + Troubled> + Clone {
-    fn context(&mut self) -> &mut Asked;
+pub(super) trait RawCall: Call<Reply: Regional + ErrorResponse> + Clone {
+    fn context(&mut self) -> &mut RequestContext;
 
     /// Removes the keys outside a region's range. Returns whether any are left.
     fn restrict(&mut self, range: Range<'_>) -> bool;
@@ -64,7 +64,7 @@ fn far_side(view: Range<'_>, is_reverse: bool) -> Range<'_> {
 macro_rules! raw_call {
     ($request:ident, |$r:ident, $range:ident| $restrict:expr, |$total:ident, $part:ident| $merge:expr $(, $more:item)*) => {
         impl RawCall for kv::$request {
-            fn context(&mut self) -> &mut Asked {
+            fn context(&mut self) -> &mut RequestContext {
                 &mut self.context
             }
 
@@ -199,7 +199,7 @@ raw_call!(
 );
 
 /// Returns the context that addresses a region's leader with its raw range.
-fn raw_context(route: &Route) -> Asked {
+fn raw_context(route: &Route) -> RequestContext {
     let leader = route.leader.map(|leader| peer(&leader)).unwrap_or_default();
     Some(kv::Context {
         region_id: route.region.id,
@@ -212,27 +212,31 @@ fn raw_context(route: &Route) -> Asked {
     })
 }
 
-impl Front {
+impl Frontend {
     /// Returns the transactional range of a request's region, if that is the range which the client knows.
-    fn mistaken_view(&self, context: &Asked) -> Option<(Vec<u8>, Vec<u8>)> {
+    fn mistaken_view(&self, context: &RequestContext) -> Option<(Vec<u8>, Vec<u8>)> {
         context.as_ref()?.peer.filter(|peer| peer.id & RAW_VIEW == 0)?;
         let (service, place) = self.at(context).ok()?;
-        let standings = service.member().standings();
-        let region = &standings.get(place.region)?.region;
+        let replicas = service.member().replicas();
+        let region = &replicas.get(place.region)?.region;
         // With an outdated epoch the request is refused, and the client looks the key up again.
         txn_range_if_different(region).filter(|_| place.epoch.is_none_or(|epoch| epoch.version == region.epoch.version))
     }
 
     /// Serves a raw request with `handle`, at the regions that hold its keys.
-    pub(super) async fn serve_raw<C: RawCall, W>(self, mut request: C, handle: fn(Front, C) -> W) -> Answer<C::Reply>
+    pub(super) async fn serve_raw<C: RawCall, W>(
+        self,
+        mut request: C,
+        handle: fn(Frontend, C) -> W,
+    ) -> RpcResult<C::Reply>
     where
-        W: Future<Output = Answer<C::Reply>>,
+        W: Future<Output = RpcResult<C::Reply>>,
     {
         let Some((start, end)) = self.mistaken_view(request.context()) else {
             return handle(self, request).await;
         };
         request.stop_at(Range::new(&start, &end));
-        let retry = || self.trouble(Fail::Refused(Refusal::NotReady(qd_kv::ROOT)), Space::Raw);
+        let retry = || self.error_response(ServiceError::Refused(Refusal::NotReady(qd_kv::ROOT)), Space::Raw);
         let routes = self.cluster().routes().into_iter();
         let mut routes: Vec<_> = routes
             .filter_map(|route| Some((Space::Raw.range(&route.region)?, route)))

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use qd_kv_model::RegionId;
-use qd_kv_node::{Applied, Node, Outcome, region_hash};
+use qd_kv_node::{ApplyResult, Node, Outcome, region_hash};
 
 use super::{Sim, Violation};
 use crate::history::is_linearizable;
 use crate::raw::KEYS;
 
 impl Sim {
-    pub(super) fn look_at(&mut self, done: &Applied) -> Result<(), Violation> {
+    pub(super) fn check_applied(&mut self, done: &ApplyResult) -> Result<(), Violation> {
         let region = done.state.region.id;
         self.report.merges += done.absorbed.len() as u64;
         for (index, _, o) in &done.outcomes {
@@ -81,7 +81,7 @@ impl Sim {
             })
     }
 
-    pub(super) fn look_back(&mut self) -> Result<(), Violation> {
+    pub(super) fn check_histories(&mut self) -> Result<(), Violation> {
         let mut hashes: BTreeMap<RegionId, u64> = BTreeMap::new();
         let led: Vec<_> = self
             .hosts
@@ -114,9 +114,9 @@ impl Sim {
                 }
             }
         }
-        self.report.transfers = self.books.transfers;
-        self.report.audits = self.books.audits;
-        self.report.resolved = self.books.resolved;
+        self.report.transfers = self.stats.transfers;
+        self.report.audits = self.stats.audits;
+        self.report.resolved = self.stats.resolved;
         Ok(())
     }
 }

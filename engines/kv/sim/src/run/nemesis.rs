@@ -6,29 +6,29 @@ use qd_kv_txn::Oracle;
 use super::{Mutation, Sim, Violation};
 
 impl Sim {
-    pub(super) fn trouble(&mut self) -> Result<(), Violation> {
-        let h = self.luck.below(self.hosts.len() as u64) as usize;
-        match self.luck.below(14) {
+    pub(super) fn inject_fault(&mut self) -> Result<(), Violation> {
+        let h = self.rng.below(self.hosts.len() as u64) as usize;
+        match self.rng.below(14) {
             0 | 1 => self.crash(h)?,
             2 => {
                 // All hosts lose power at once.
-                if self.luck.one_in(3) {
+                if self.rng.one_in(3) {
                     for h in 0..self.hosts.len() {
                         self.crash(h)?;
                     }
                 }
             }
-            3 | 4 => self.hosts[h].paused_until = self.now + 50 + self.luck.below(600),
+            3 | 4 => self.hosts[h].paused_until = self.now + 50 + self.rng.below(600),
             5 | 6 => {
                 for at in 0..self.cut.len() {
-                    self.cut[at] = self.luck.one_in(2);
+                    self.cut[at] = self.rng.one_in(2);
                 }
             }
             7 => self.cut.fill(false),
-            8 => self.loss = [0, 0, 5, 20][self.luck.below(4) as usize],
+            8 => self.loss = [0, 0, 5, 20][self.rng.below(4) as usize],
             9 => {
                 // The timestamp oracle restarts, possibly with its clock set back.
-                self.clock_back = self.luck.below(2_000);
+                self.clock_back = self.rng.below(2_000);
                 let bound = if self.plan.mutation == Mutation::ReuseTimestamps {
                     0
                 } else {
@@ -48,16 +48,16 @@ impl Sim {
             return Ok(());
         };
         let led: Vec<_> = node.view().into_iter().filter(|v| v.leads).collect();
-        let Some(v) = self.luck.pick(&led).cloned() else {
+        let Some(v) = self.rng.pick(&led).cloned() else {
             return Ok(());
         };
         let (region, peers) = (v.region.id, v.region.peers.clone());
         self.ids += 10;
         let id = self.ids;
         // The outcome is checked when the entry is applied.
-        let _ = match self.luck.below(10) {
+        let _ = match self.rng.below(10) {
             0 => {
-                let to = self.luck.pick(&peers).map_or(0, |p| p.id);
+                let to = self.rng.pick(&peers).map_or(0, |p| p.id);
                 node.transfer_leader(region, to)
             }
             1 => node.propose(region, id, None, qd_kv_model::Payload::Admin(qd_kv_model::Admin::Hash)),
@@ -70,7 +70,7 @@ impl Sim {
                     b"m".to_vec(),
                     b"s".to_vec(),
                 ];
-                let start = all[self.luck.below(5) as usize].clone();
+                let start = all[self.rng.below(5) as usize].clone();
                 let new = NewRegion {
                     id,
                     start,
@@ -85,11 +85,11 @@ impl Sim {
                 let voters = peers.iter().filter(|p| p.role == Role::Voter).count();
                 let change = match (free, learner, other) {
                     (Some(node), None, _) => vec![PeerChange::Learner { id, node }],
-                    (_, Some(l), Some(o)) if voters >= 3 && self.luck.one_in(2) => vec![
+                    (_, Some(l), Some(o)) if voters >= 3 && self.rng.one_in(2) => vec![
                         PeerChange::Voter { id: l.id, node: l.node },
                         PeerChange::Learner { id: o.id, node: o.node },
                     ],
-                    (_, Some(l), _) if self.luck.one_in(2) => vec![PeerChange::Voter { id: l.id, node: l.node }],
+                    (_, Some(l), _) if self.rng.one_in(2) => vec![PeerChange::Voter { id: l.id, node: l.node }],
                     (_, Some(l), _) => vec![PeerChange::Remove { id: l.id }],
                     (_, None, Some(o)) if voters > 3 => vec![PeerChange::Remove { id: o.id }],
                     _ => vec![],

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 
 use qd_kv_model::{Cf, Direction, MemData, Range, Ts};
 use qd_kv_txn::{
-    Assertion, CheckStatus, Found, LockKind, Locked, Mutation, Op, Pessimism, PessimisticLock, Prewrite, Reader, Reply,
-    Scan, Secondaries, Status, Step, TxnError, WhyConflict, collect, scan, scan_locks,
+    Assertion, CheckStatus, ConflictReason, KeyLock, LockKind, Mutation, Op, PessimisticAction, PessimisticLock,
+    Prewrite, Reader, Reply, Scan, ScanItem, Secondaries, Status, Step, TxnError, collect, scan, scan_locks,
 };
 
 /// A seeded xorshift* generator.
-struct Luck(u64);
+struct SimRng(u64);
 
-impl Luck {
+impl SimRng {
     fn below(&mut self, n: usize) -> usize {
         self.0 ^= self.0 >> 12;
         self.0 ^= self.0 << 25;
@@ -56,7 +56,7 @@ impl World {
     }
 
     /// Resolves a lock as a client would. Returns whether the lock is gone.
-    fn resolve(&mut self, met: &Locked, caller: Ts) -> bool {
+    fn resolve(&mut self, met: &KeyLock, caller: Ts) -> bool {
         let now = self.tso();
         let lock = &met.lock;
         let mut check = CheckStatus {
@@ -173,9 +173,9 @@ impl Txn {
             value: value(self.start, key),
             assertion: Assertion::None,
             pessimism: if self.pessimistic {
-                Pessimism::Locked
+                PessimisticAction::Locked
             } else {
-                Pessimism::Skip
+                PessimisticAction::Skip
             },
         }
     }
@@ -206,7 +206,7 @@ impl Txn {
     }
 
     /// Runs the client's next step.
-    fn act(&mut self, w: &mut World, luck: &mut Luck) {
+    fn act(&mut self, w: &mut World, rng: &mut SimRng) {
         match self.phase.clone() {
             Phase::Lock(i) => {
                 let Some(key) = self.keys.get(i).cloned() else {
@@ -223,18 +223,18 @@ impl Txn {
                     min_commit_ts: self.for_update.next(),
                     return_values: true,
                 });
-                match twice(w, luck, &s) {
+                match twice(w, rng, &s) {
                     Ok(Reply::PessimisticLocked(mut p)) if p.errors.is_empty() => {
                         self.seen.insert(key, p.values.remove(0));
                         self.phase = Phase::Lock(i + 1);
                     }
                     Ok(Reply::PessimisticLocked(p)) => match &p.errors[0] {
                         TxnError::Locked(l) => {
-                            if !w.resolve(l, self.for_update) && luck.one_in(4) {
+                            if !w.resolve(l, self.for_update) && rng.one_in(4) {
                                 self.phase = Phase::RollBack;
                             }
                         }
-                        TxnError::Conflict(c) if c.why == WhyConflict::Pessimistic => {}
+                        TxnError::Conflict(c) if c.why == ConflictReason::Pessimistic => {}
                         _ => self.phase = Phase::RollBack,
                     },
                     other => panic!("{other:?}"),
@@ -247,7 +247,7 @@ impl Txn {
                     vec![self.keys[i].clone()]
                 };
                 let s = self.prewrite(&part);
-                match twice(w, luck, &s) {
+                match twice(w, rng, &s) {
                     Ok(Reply::Prewritten(p)) if p.errors.is_empty() => {
                         if !p.one_phase_commit_ts.is_zero() {
                             self.committed = Some(p.one_phase_commit_ts);
@@ -270,7 +270,7 @@ impl Txn {
                     Ok(Reply::Prewritten(p)) => match &p.errors[0] {
                         TxnError::Locked(l) => {
                             let gone = w.resolve(l, self.start);
-                            if !gone && luck.one_in(4) {
+                            if !gone && rng.one_in(4) {
                                 self.phase = Phase::RollBack;
                             }
                         }
@@ -281,7 +281,7 @@ impl Txn {
             }
             Phase::CommitPrimary => {
                 let ts = w.tso();
-                match twice(w, luck, &Step::Commit(self.start, ts, vec![self.keys[0].clone()])) {
+                match twice(w, rng, &Step::Commit(self.start, ts, vec![self.keys[0].clone()])) {
                     Ok(Reply::Committed(ts)) => {
                         self.committed = Some(ts);
                         self.phase = Phase::CommitRest(ts);
@@ -292,10 +292,10 @@ impl Txn {
                 }
             }
             Phase::CommitRest(ts) => {
-                let at = luck.below(self.keys.len());
-                let got = twice(w, luck, &Step::Commit(self.start, ts, vec![self.keys[at].clone()]));
+                let at = rng.below(self.keys.len());
+                let got = twice(w, rng, &Step::Commit(self.start, ts, vec![self.keys[at].clone()]));
                 assert_eq!(got, Ok(Reply::Committed(ts)), "{self:?}");
-                if luck.one_in(2) {
+                if rng.one_in(2) {
                     let got = w.step(&Step::Commit(self.start, ts, self.keys.clone()));
                     assert_eq!(got, Ok(Reply::Committed(ts)));
                     self.phase = Phase::Over;
@@ -303,7 +303,7 @@ impl Txn {
             }
             Phase::RollBack => {
                 let all = Step::Rollback(self.start, self.keys.clone());
-                match twice(w, luck, &all) {
+                match twice(w, rng, &all) {
                     Ok(Reply::Done) => self.rolled_back = true,
                     // A resolver may have completed an async commit that the client saw fail.
                     Err(TxnError::Committed { .. }) => {}
@@ -317,9 +317,9 @@ impl Txn {
 }
 
 /// Runs a step, and sometimes repeats it as if the response was lost.
-fn twice(w: &mut World, luck: &mut Luck, s: &Step) -> Result<Reply, TxnError> {
+fn twice(w: &mut World, rng: &mut SimRng, s: &Step) -> Result<Reply, TxnError> {
     let first = w.step(s);
-    if luck.one_in(5) { w.step(s) } else { first }
+    if rng.one_in(5) { w.step(s) } else { first }
 }
 
 /// Each key's versions by commit timestamp, with their transaction and value.
@@ -346,7 +346,7 @@ fn history(data: &MemData) -> Versions {
 }
 
 fn run(seed: u64) -> (usize, usize) {
-    let mut luck = Luck(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
+    let mut rng = SimRng(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
     let mut w = World {
         data: MemData::default(),
         ts: 1_000,
@@ -357,17 +357,17 @@ fn run(seed: u64) -> (usize, usize) {
     let mut txns: Vec<Txn> = Vec::new();
     let mut alive: Vec<usize> = Vec::new();
     for _ in 0..160 {
-        match luck.below(10) {
+        match rng.below(10) {
             0 | 1 if txns.len() < 24 => {
                 let start = w.tso();
                 let mut keys = names.clone();
-                while keys.len() > 3 || (keys.len() > 1 && luck.one_in(2)) {
-                    keys.swap_remove(luck.below(keys.len()));
+                while keys.len() > 3 || (keys.len() > 1 && rng.one_in(2)) {
+                    keys.swap_remove(rng.below(keys.len()));
                 }
                 let mut txn = Txn {
                     start,
-                    pessimistic: luck.one_in(3),
-                    how: [Commit::Two, Commit::Async, Commit::One][luck.below(3)],
+                    pessimistic: rng.one_in(3),
+                    how: [Commit::Two, Commit::Async, Commit::One][rng.below(3)],
                     phase: Phase::Prewrite(0),
                     for_update: Ts::ZERO,
                     min_commit: Ts::ZERO,
@@ -391,18 +391,18 @@ fn run(seed: u64) -> (usize, usize) {
             }
             2 => {
                 let ts = w.tso();
-                let key = names[luck.below(names.len())].clone();
+                let key = names[rng.below(names.len())].clone();
                 if let Err(TxnError::Locked(l)) = w.read(&key, ts) {
                     w.resolve(&l, ts);
                 }
             }
-            3 if luck.one_in(4) && !alive.is_empty() => {
+            3 if rng.one_in(4) && !alive.is_empty() => {
                 // A client dies.
-                alive.swap_remove(luck.below(alive.len()));
+                alive.swap_remove(rng.below(alive.len()));
             }
             _ if !alive.is_empty() => {
-                let at = luck.below(alive.len());
-                txns[alive[at]].act(&mut w, &mut luck);
+                let at = rng.below(alive.len());
+                txns[alive[at]].act(&mut w, &mut rng);
                 if txns[alive[at]].phase == Phase::Over {
                     alive.swap_remove(at);
                 }
@@ -463,9 +463,9 @@ fn run(seed: u64) -> (usize, usize) {
         }
     }
     // Garbage collection must keep everything readable at the safe point.
-    let safe = Ts::compose(1_000 + luck.below(100) as u64, 0);
+    let safe = Ts::compose(1_000 + rng.below(100) as u64, 0);
     let mut from = Vec::new();
-    let limit = 1 + luck.below(20);
+    let limit = 1 + rng.below(20);
     loop {
         let round = collect(&w.data, Range::new(&from, b""), safe, limit).unwrap();
         for m in &round.writes {
@@ -494,7 +494,7 @@ fn run(seed: u64) -> (usize, usize) {
             let got: Vec<_> = scan(&Reader::new(&w.data), &s)
                 .unwrap()
                 .into_iter()
-                .map(|f| if let Found::Pair(p) = f { p } else { panic!("a lock") })
+                .map(|f| if let ScanItem::Pair(p) = f { p } else { panic!("a lock") })
                 .collect();
             assert_eq!(got, want, "seed {seed}: scan at {ts} {direction:?}");
             want.reverse();

@@ -72,7 +72,7 @@ fn steps_of_the_same_keys_take_turns() {
 }
 
 #[test]
-fn whoever_closes_a_circle_is_told() {
+fn the_wait_that_closes_a_cycle_fails() {
     let mut g = WaitGraph::new(10);
     g.wait(Ts(1), Ts(2), b"a").unwrap();
     g.wait(Ts(2), Ts(3), b"b").unwrap();

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 /// An error in reading or creating the cluster ID file.
 #[derive(Debug, thiserror::Error)]
-pub enum HomeError {
+pub enum ClusterDirError {
     /// The file cannot be read or written.
     #[error("{}: {source}", path.display())]
     File {
@@ -30,9 +30,9 @@ pub enum HomeError {
 ///
 /// # Errors
 /// Fails if the file cannot be read or written, or is invalid.
-pub fn cluster_number(root: &Path, wanted: Option<u64>) -> Result<u64, HomeError> {
+pub fn load_cluster_id(root: &Path, wanted: Option<u64>) -> Result<u64, ClusterDirError> {
     let path = root.join("cluster");
-    let err = |source| HomeError::File {
+    let err = |source| ClusterDirError::File {
         path: path.clone(),
         source,
     };
@@ -40,7 +40,7 @@ pub fn cluster_number(root: &Path, wanted: Option<u64>) -> Result<u64, HomeError
         Ok(text) => match text.trim().parse() {
             Ok(n) if n > 0 => return Ok(n),
             _ => {
-                return Err(HomeError::Number {
+                return Err(ClusterDirError::Number {
                     path,
                     found: text.chars().take(40).collect(),
                 });
@@ -49,10 +49,10 @@ pub fn cluster_number(root: &Path, wanted: Option<u64>) -> Result<u64, HomeError
         Err(e) if e.kind() == ErrorKind::NotFound => {}
         Err(e) => return Err(err(e)),
     }
-    let mut chance = RandomState::new().build_hasher();
-    chance.write_u32(std::process::id());
+    let mut hasher = RandomState::new().build_hasher();
+    hasher.write_u32(std::process::id());
     // Some clients store the ID as a signed integer.
-    let number = wanted.unwrap_or((chance.finish() >> 1).max(1));
+    let number = wanted.unwrap_or((hasher.finish() >> 1).max(1));
     qd_os::private::create_dir_all(root).map_err(err)?;
     let new = root.join("cluster.new");
     let write = || -> std::io::Result<()> {
@@ -74,9 +74,9 @@ mod tests {
     fn a_directory_keeps_its_number() {
         let tmp = tempfile::tempdir().unwrap();
         let root = tmp.path().join("a/b");
-        let n = cluster_number(&root, None).unwrap();
-        assert_eq!(cluster_number(&root, Some(7)).unwrap(), n);
+        let n = load_cluster_id(&root, None).unwrap();
+        assert_eq!(load_cluster_id(&root, Some(7)).unwrap(), n);
         std::fs::write(root.join("cluster"), "none").unwrap();
-        assert!(cluster_number(&root, None).unwrap_err().to_string().contains("none"));
+        assert!(load_cluster_id(&root, None).unwrap_err().to_string().contains("none"));
     }
 }

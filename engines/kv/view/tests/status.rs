@@ -2,11 +2,12 @@
 
 use qd_core::Timestamp;
 use qd_kv_view::{
-    Action, Alarm, Danger, Epoch, EventKind, Node, NodeState, Own, Peer, Picture, Region, Role, Verb, Writes,
+    Action, Alarm, ClusterStatus, Confirmation, Epoch, EventKind, Node, NodeState, Peer, Region, ReplicaState, Role,
+    Verb, Writes,
 };
 
 /// Three nodes with one region, which node 1 leads.
-fn three() -> Picture {
+fn three() -> ClusterStatus {
     let node = |id: u64| Node {
         id,
         name: format!("n{id}"),
@@ -16,7 +17,7 @@ fn three() -> Picture {
         id: 100 + id,
         node: id,
         role: Role::Voter,
-        own: Some(Own {
+        own: Some(ReplicaState {
             term: 2,
             leader: Some(101),
             commit: 50,
@@ -25,7 +26,7 @@ fn three() -> Picture {
         }),
         progress: None,
     };
-    Picture {
+    ClusterStatus {
         name: "lab".to_owned(),
         at: Timestamp(1),
         nodes: (1..=3).map(node).collect(),
@@ -37,7 +38,7 @@ fn three() -> Picture {
             peers: (1..=3).map(peer).collect(),
             ..Region::default()
         }],
-        ..Picture::default()
+        ..ClusterStatus::default()
     }
 }
 
@@ -45,10 +46,14 @@ fn three() -> Picture {
 fn a_killed_leader_is_an_election_on_the_timeline() {
     let first = three();
     let mut second = three();
-    assert_eq!(second.follow(&Picture::default()), [], "the first picture is no change");
+    assert_eq!(
+        second.follow(&ClusterStatus::default()),
+        [],
+        "the first status has no events"
+    );
     second.nodes[0].state = NodeState::Lost("connection refused".to_owned());
     second.regions[0].leader = None;
-    let texts = |p: &Picture| p.timeline.iter().map(|e| e.text.clone()).collect::<Vec<_>>();
+    let texts = |p: &ClusterStatus| p.timeline.iter().map(|e| e.text.clone()).collect::<Vec<_>>();
     assert_eq!(second.follow(&first).len(), 2);
     assert_eq!(texts(&second), ["n1 is unreachable: connection refused", "no leader"]);
     let mut third = second.clone();
@@ -66,36 +71,36 @@ fn a_killed_leader_is_an_election_on_the_timeline() {
 
 #[test]
 fn lag_is_against_the_newest_commit_anybody_knows() {
-    let picture = three();
-    let sum = picture.sum(3);
+    let status = three();
+    let sum = status.sum(3);
     assert_eq!(
         (sum.commit, sum.applied, sum.lag, sum.leads),
         (Some(50), Some(30), Some(20), 0)
     );
-    assert_eq!(picture.sum(1).leads, 1);
+    assert_eq!(status.sum(1).leads, 1);
 }
 
 #[test]
-fn the_second_node_of_three_is_worth_the_name() {
-    let mut picture = three();
+fn losing_the_majority_needs_the_cluster_name() {
+    let mut status = three();
     let kill = |node| Action::Kill { node };
-    assert_eq!(picture.stake(&kill(1)).danger, Danger::Ask);
-    assert!(picture.stake(&kill(1)).what.contains("another leader"));
-    picture.nodes[2].state = NodeState::Stopped;
-    assert_eq!(picture.stake(&kill(1)).danger, Danger::Name("lab".to_owned()));
-    assert_eq!(picture.refusal(&kill(3)).as_deref(), Some("the node is not running"));
+    assert_eq!(status.impact(&kill(1)).danger, Confirmation::Ask);
+    assert!(status.impact(&kill(1)).what.contains("another leader"));
+    status.nodes[2].state = NodeState::Stopped;
+    assert_eq!(status.impact(&kill(1)).danger, Confirmation::Name("lab".to_owned()));
+    assert_eq!(status.refusal(&kill(3)).as_deref(), Some("the node is not running"));
 }
 
 #[test]
-fn what_cannot_be_has_a_reason() {
-    let mut picture = three();
+fn invalid_actions_have_a_reason() {
+    let mut status = three();
     let lead = |to| Action::TransferLeader { region: 7, to };
-    assert_eq!(picture.refusal(&lead(101)).as_deref(), Some("n1 is already the leader"));
-    assert_eq!(picture.refusal(&lead(102)), None);
-    assert!(picture.refusal(&lead(9)).is_some());
-    picture.cannot.insert(Verb::TransferLeader, "because".to_owned());
-    assert_eq!(picture.refusal(&lead(102)).as_deref(), Some("because"));
-    picture.writes = Writes::Off;
-    assert!(picture.refuses(Verb::Put).is_some_and(|w| w.contains("read-only")));
-    assert_eq!(picture.refuses(Verb::Get), None);
+    assert_eq!(status.refusal(&lead(101)).as_deref(), Some("n1 is already the leader"));
+    assert_eq!(status.refusal(&lead(102)), None);
+    assert!(status.refusal(&lead(9)).is_some());
+    status.cannot.insert(Verb::TransferLeader, "because".to_owned());
+    assert_eq!(status.refusal(&lead(102)).as_deref(), Some("because"));
+    status.writes = Writes::Off;
+    assert!(status.refuses(Verb::Put).is_some_and(|w| w.contains("read-only")));
+    assert_eq!(status.refuses(Verb::Get), None);
 }

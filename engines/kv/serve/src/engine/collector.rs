@@ -6,29 +6,29 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use qd_core::{Severity, Timestamp};
-use qd_kv::{Cluster, MemberState, Place, Route};
+use qd_kv::{Cluster, MemberState, RegionRef, Route};
 use qd_kv_model::{NodeId, RegionId, Space, Ts};
 use qd_kv_node::RegionView;
 use qd_kv_view::{
-    Backend, Event, EventKind, Latency, Load, Lock, Node, NodeState, Own, Peer, Picture, Progress, Region, Sending,
-    Timeline, Verb,
+    Backend, ClusterStatus, Event, EventKind, Latency, Load, Lock, Node, NodeState, Peer, Progress, Region,
+    ReplicaState, ReplicationMode, Timeline, Verb,
 };
 
 use crate::Server;
 
 /// A node that takes longer to respond is skipped.
-const PATIENCE: Duration = Duration::from_millis(100);
+const NODE_TIMEOUT: Duration = Duration::from_millis(100);
 /// The interval between lock scans, and the maximum number of locks listed.
-const LOCKS: Duration = Duration::from_secs(1);
-const MOST_LOCKS: usize = 1000;
+const LOCK_SCAN_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_LOCKS: usize = 1000;
 /// The window for rates.
-const RATES: Duration = Duration::from_secs(2);
+const RATE_WINDOW: Duration = Duration::from_secs(2);
 
 /// Minimum requests per window for a hot key.
-const HOT: u64 = 10;
+const MIN_HOT_REQUESTS: u64 = 10;
 
 /// Polls the cluster, keeping previous counts to compute rates.
-pub(super) struct Looks {
+pub(super) struct StatusCollector {
     cluster: Cluster,
     server: Arc<Server>,
     locks: (Option<Instant>, Vec<Lock>),
@@ -64,7 +64,7 @@ fn cannot() -> BTreeMap<Verb, String> {
     .into()
 }
 
-impl Looks {
+impl StatusCollector {
     pub(super) fn new(cluster: Cluster, server: Arc<Server>) -> Self {
         Self {
             cluster,
@@ -76,13 +76,13 @@ impl Looks {
         }
     }
 
-    pub(super) async fn look(&mut self, at: Timestamp) -> Picture {
+    pub(super) async fn poll(&mut self, at: Timestamp) -> ClusterStatus {
         let mut views: BTreeMap<NodeId, (Duration, Vec<RegionView>)> = BTreeMap::new();
         for m in self.cluster.members() {
             let begun = Instant::now();
             if m.failure().is_none()
                 && !m.is_paused()
-                && let Ok(all) = tokio::time::timeout(PATIENCE, m.look()).await
+                && let Ok(all) = tokio::time::timeout(NODE_TIMEOUT, m.region_views()).await
             {
                 views.insert(m.node(), (begun.elapsed(), all));
             }
@@ -92,9 +92,9 @@ impl Looks {
         let regions: Vec<Region> = routes.iter().map(|r| self.region(r, &views)).collect();
         let nodes = self.cluster.settings().members.clone();
         let nodes = nodes.into_iter().map(|n| self.node(n, &views)).collect();
-        self.look_for_locks(&routes).await;
+        self.scan_locks(&routes).await;
         let known = self.cluster.placement().known();
-        Picture {
+        ClusterStatus {
             backend: Backend::Embedded,
             name: "kv".to_owned(),
             cluster: self.cluster.settings().cluster,
@@ -107,7 +107,7 @@ impl Looks {
             oldest: known.map(|(_, oldest)| oldest.0).filter(|ts| *ts > 0),
             cannot: cannot(),
             timeline: self.snapshots(at),
-            ..Picture::default()
+            ..ClusterStatus::default()
         }
     }
 
@@ -135,7 +135,7 @@ impl Looks {
     /// Updates the rates once per window.
     fn count(&mut self, routes: &[Route]) {
         let since = self.rates.as_ref().map(|(at, _)| at.elapsed());
-        if since.is_some_and(|s| s < RATES) {
+        if since.is_some_and(|s| s < RATE_WINDOW) {
             return;
         }
         let mut now = Counts::default();
@@ -168,7 +168,7 @@ impl Looks {
                 .filter_map(|n| self.cluster.service(*n));
             let mut hot: Vec<_> = services
                 .flat_map(|s| s.take_hot_keys())
-                .filter(|(_, count)| *count >= HOT)
+                .filter(|(_, count)| *count >= MIN_HOT_REQUESTS)
                 .collect();
             hot.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
             self.hot = hot.into_iter().map(|(key, count)| (key, rate(count, 0))).collect();
@@ -188,7 +188,7 @@ impl Looks {
         let of = |node: NodeId| views.get(&node)?.1.iter().find(|v| v.region.id == r.region.id);
         let leader = r.leader.and_then(|l| of(l.node)).filter(|v| v.leads);
         let peers = r.region.peers.iter().map(|p| {
-            let own = of(p.node).filter(|v| v.peer == p.id).map(|v| Own {
+            let own = of(p.node).filter(|v| v.peer == p.id).map(|v| ReplicaState {
                 term: v.term,
                 leader: (v.leader != 0).then_some(v.leader),
                 commit: v.commit,
@@ -205,9 +205,9 @@ impl Looks {
                     matched: x.matched,
                     next: x.next,
                     sending: match x {
-                        x if x.snapshot => Sending::Snapshot,
-                        x if !x.active => Sending::Silent,
-                        _ => Sending::Streaming,
+                        x if x.snapshot => ReplicationMode::Snapshot,
+                        x if !x.active => ReplicationMode::Silent,
+                        _ => ReplicationMode::Streaming,
                     },
                 }),
             }
@@ -268,8 +268,8 @@ impl Looks {
         }
     }
 
-    async fn look_for_locks(&mut self, routes: &[Route]) {
-        if self.locks.0.is_some_and(|at| at.elapsed() < LOCKS) {
+    async fn scan_locks(&mut self, routes: &[Route]) {
+        if self.locks.0.is_some_and(|at| at.elapsed() < LOCK_SCAN_INTERVAL) {
             return;
         }
         self.locks.0 = Some(Instant::now());
@@ -279,12 +279,12 @@ impl Looks {
             let Some(service) = self.cluster.leader(r.region.id) else {
                 continue;
             };
-            let at = Place {
+            let at = RegionRef {
                 region: r.region.id,
                 epoch: None,
             };
-            let look = service.locks_here(at, MOST_LOCKS - all.len());
-            let Ok(Ok(found)) = tokio::time::timeout(PATIENCE, look).await else {
+            let look = service.locks_here(at, MAX_LOCKS - all.len());
+            let Ok(Ok(found)) = tokio::time::timeout(NODE_TIMEOUT, look).await else {
                 continue;
             };
             all.extend(found.into_iter().map(|l| {
@@ -307,6 +307,6 @@ impl Looks {
 }
 
 /// Returns the wall-clock time of a timestamp.
-pub(super) fn when(ts: Ts) -> Timestamp {
+pub(super) fn wall_time(ts: Ts) -> Timestamp {
     Timestamp((ts.physical_ms() as i64).saturating_mul(1_000_000))
 }

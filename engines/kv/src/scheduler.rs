@@ -8,26 +8,26 @@ use qd_kv_model::{NodeId, Region, RegionId, Role, Ts};
 
 use tokio::time::{sleep, timeout};
 
-use crate::{Cluster, Fail, MemberState, Place, Service};
+use crate::{Cluster, MemberState, RegionRef, Service, ServiceError};
 
-const ROUND: Duration = Duration::from_millis(500);
-const COLLECT: Duration = Duration::from_secs(60);
+const ROUND_INTERVAL: Duration = Duration::from_millis(500);
+const GC_INTERVAL: Duration = Duration::from_secs(60);
 /// The logs are emptied after an interval in which fewer bytes were appended to them.
 const QUIET_BYTES: u64 = 1 << 20;
 /// Initial and maximum backoff before restarting a failed member.
-const FIRST_WAIT: Duration = Duration::from_secs(1);
-const LONGEST_WAIT: Duration = Duration::from_secs(30);
+const MIN_RESTART_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_RESTART_BACKOFF: Duration = Duration::from_secs(30);
 /// The longest wait after an attempt that failed quickly, as it does on a full disk.
 const QUICK_RETRY: Duration = Duration::from_secs(4);
 /// The target number of replicas per region, given enough nodes.
 const REPLICAS: usize = 3;
 /// Locks per scan.
-const LOCKS: usize = 1024;
+const LOCK_BATCH: usize = 1024;
 /// A round that takes longer, for example on a paused or isolated leader, is abandoned and retried.
-const PATIENCE: Duration = Duration::from_secs(30);
+const ROUND_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
-struct Memory {
+struct SchedulerState {
     /// Each region's write counter when its size was last measured.
     grown: HashMap<RegionId, u64>,
     /// The time at which each node with replicas went down.
@@ -36,68 +36,63 @@ struct Memory {
 
 impl Cluster {
     /// Runs background maintenance until the future is dropped.
-    pub async fn tend(&self) {
+    pub async fn run_scheduler(&self) {
         let restart = async {
             let mut failed = BTreeMap::new();
             loop {
-                sleep(ROUND).await;
-                self.bring_back(&mut failed).await;
+                sleep(ROUND_INTERVAL).await;
+                self.restart_failed(&mut failed).await;
             }
         };
         // Failures are ignored, because the next round retries.
         let schedule = async {
-            let mut memory = Memory::default();
+            let mut memory = SchedulerState::default();
             loop {
-                sleep(ROUND).await;
+                sleep(ROUND_INTERVAL).await;
                 let round = async {
                     self.split_grown(&mut memory).await;
                     self.replicate(&mut memory).await;
                     self.spread_leaders().await;
                 };
-                let _ = timeout(PATIENCE, round).await;
+                let _ = timeout(ROUND_TIMEOUT, round).await;
             }
         };
         let collect = async {
-            let log_bytes = || {
-                self.members()
-                    .iter()
-                    .map(|member| member.work_done().bytes)
-                    .sum::<u64>()
-            };
+            let log_bytes = || self.members().iter().map(|member| member.stats().bytes).sum::<u64>();
             loop {
                 let before = log_bytes();
-                sleep(COLLECT).await;
+                sleep(GC_INTERVAL).await;
                 let is_quiet = log_bytes().abs_diff(before) < QUIET_BYTES;
-                let _ = timeout(10 * COLLECT, self.collect()).await;
+                let _ = timeout(10 * GC_INTERVAL, self.collect()).await;
                 self.reclaim_space(is_quiet).await;
             }
         };
         let merge = async {
             let mut activity = HashMap::new();
             loop {
-                sleep(ROUND).await;
-                let _ = timeout(10 * COLLECT, self.merge_empty(&mut activity)).await;
+                sleep(ROUND_INTERVAL).await;
+                let _ = timeout(10 * GC_INTERVAL, self.merge_empty(&mut activity)).await;
             }
         };
         tokio::join!(restart, schedule, collect, merge);
     }
 
-    async fn bring_back(&self, failed: &mut BTreeMap<NodeId, (Instant, Duration)>) {
+    async fn restart_failed(&self, failed: &mut BTreeMap<NodeId, (Instant, Duration)>) {
         for node in self.settings().members.clone() {
             if !matches!(self.state(node), MemberState::Failed(_)) {
                 continue;
             }
-            let (since, wait) = *failed.entry(node).or_insert((Instant::now(), FIRST_WAIT));
+            let (since, wait) = *failed.entry(node).or_insert((Instant::now(), MIN_RESTART_BACKOFF));
             if since.elapsed() >= wait {
                 let (this, start) = (self.clone(), Instant::now());
                 let _ = tokio::task::spawn_blocking(move || this.start_member(node)).await;
-                let limit = (start.elapsed() * 10).clamp(QUICK_RETRY, LONGEST_WAIT);
+                let limit = (start.elapsed() * 10).clamp(QUICK_RETRY, MAX_RESTART_BACKOFF);
                 failed.insert(node, (Instant::now(), (wait * 2).min(limit)));
             }
         }
     }
 
-    async fn split_grown(&self, memory: &mut Memory) {
+    async fn split_grown(&self, memory: &mut SchedulerState) {
         let most = self.settings().region_bytes;
         for route in self.routes() {
             let region = route.region.id;
@@ -141,7 +136,7 @@ impl Cluster {
     }
 
     /// Runs the operator that [`plan`] chooses for each locally led region.
-    async fn replicate(&self, memory: &mut Memory) {
+    async fn replicate(&self, memory: &mut SchedulerState) {
         let (routes, up) = (self.routes(), self.nodes());
         let mut load: BTreeMap<NodeId, usize> = up.iter().map(|n| (*n, 0)).collect();
         memory.down.retain(|node, _| !up.contains(node));
@@ -188,7 +183,7 @@ impl Cluster {
             .collect()
     }
 
-    async fn collect(&self) -> Result<(), Fail> {
+    async fn collect(&self) -> Result<(), ServiceError> {
         for (region, service) in self.led() {
             service.expire(region).await?;
         }
@@ -206,16 +201,16 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if no timestamp is available or a region cannot be read.
-    pub async fn compact(&self, mut to: Ts) -> Result<usize, Fail> {
+    pub async fn compact(&self, mut to: Ts) -> Result<usize, ServiceError> {
         let led = self.led();
         if led.len() == self.routes().len() {
             for (region, service) in &led {
-                let at = Place {
+                let at = RegionRef {
                     region: *region,
                     epoch: None,
                 };
                 loop {
-                    let locks = service.locks(at, (Vec::new(), Vec::new()), to, LOCKS).await?;
+                    let locks = service.locks(at, (Vec::new(), Vec::new()), to, LOCK_BATCH).await?;
                     let mut all = true;
                     for locked in &locks {
                         if !self.resolve(locked).await? {
@@ -223,7 +218,7 @@ impl Cluster {
                             to = to.min(locked.lock.start_ts.prev());
                         }
                     }
-                    match (locks.len() == LOCKS, all) {
+                    match (locks.len() == LOCK_BATCH, all) {
                         (false, _) => break,
                         (true, true) => {}
                         // The page has live locks, and older ones may follow it.

@@ -46,7 +46,7 @@ pub enum Writes {
 
 /// A cluster's status at one point in time.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct Picture {
+pub struct ClusterStatus {
     /// The kind of cluster.
     pub backend: Backend,
     /// The display name, such as a directory or an endpoint.
@@ -104,7 +104,7 @@ pub enum NodeState {
 
 impl NodeState {
     /// Returns the state's display name.
-    pub const fn word(&self) -> &'static str {
+    pub const fn as_str(&self) -> &'static str {
         match self {
             Self::Up => "up",
             Self::Starting => "starting",
@@ -207,14 +207,14 @@ pub struct Peer {
     /// Its role.
     pub role: Role,
     /// The state that its own node reports, or `None` while that node is unreachable.
-    pub own: Option<Own>,
+    pub own: Option<ReplicaState>,
     /// The progress that the leader reports.
     pub progress: Option<Progress>,
 }
 
 /// The Raft state that a replica reports for itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Own {
+pub struct ReplicaState {
     /// The newest term it has seen.
     pub term: u64,
     /// The leader that it knows of.
@@ -235,12 +235,12 @@ pub struct Progress {
     /// The index of the next entry to send.
     pub next: u64,
     /// The replication mode.
-    pub sending: Sending,
+    pub sending: ReplicationMode,
 }
 
 /// The way a leader replicates to a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Sending {
+pub enum ReplicationMode {
     /// One append at a time, until the peer's position is known.
     Probing,
     /// Appends are pipelined.
@@ -252,9 +252,9 @@ pub enum Sending {
     Silent,
 }
 
-impl Sending {
+impl ReplicationMode {
     /// Returns the mode's display name.
-    pub const fn word(self) -> &'static str {
+    pub const fn as_str(self) -> &'static str {
         match self {
             Self::Probing => "probing",
             Self::Streaming => "streaming",
@@ -327,7 +327,7 @@ pub struct Job {
 
 /// Totals over a node's replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct NodeSum {
+pub struct NodeSummary {
     /// The number of replicas.
     pub peers: usize,
     /// The number of leaders.
@@ -344,7 +344,7 @@ pub struct NodeSum {
     pub lag: Option<u64>,
 }
 
-impl Picture {
+impl ClusterStatus {
     /// Returns the node with this ID.
     pub fn node(&self, id: NodeId) -> Option<&Node> {
         self.nodes.iter().find(|n| n.id == id)
@@ -366,8 +366,8 @@ impl Picture {
     }
 
     /// Returns the totals over a node's replicas.
-    pub fn sum(&self, node: NodeId) -> NodeSum {
-        let mut sum = NodeSum::default();
+    pub fn sum(&self, node: NodeId) -> NodeSummary {
+        let mut sum = NodeSummary::default();
         for region in &self.regions {
             let Some(peer) = region.peers.iter().find(|p| p.node == node) else {
                 continue;

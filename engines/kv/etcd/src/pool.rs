@@ -8,14 +8,14 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use prost::Message;
 use qd_core::Timestamp;
-use qd_kv_view::{AskError, Event, EventKind, Job, NodeId, Writes};
+use qd_kv_view::{CommandError, Event, EventKind, Job, NodeId, Writes};
 use tokio::sync::Notify;
 
-use crate::rpc::{Client, Fault};
+use crate::rpc::{Client, RpcError};
 
 /// A client for one member.
 #[derive(Clone)]
-pub(crate) struct Way {
+pub(crate) struct MemberRoute {
     pub(crate) node: NodeId,
     pub(crate) name: String,
     pub(crate) client: Client,
@@ -23,9 +23,9 @@ pub(crate) struct Way {
 
 /// State shared between tasks and the engine loop.
 #[derive(Default)]
-pub(crate) struct Reach {
+pub(crate) struct MemberPool {
     /// The leader first, then members that responded recently, then the rest.
-    pub(crate) ways: ArcSwap<Vec<Way>>,
+    pub(crate) routes: ArcSwap<Vec<MemberRoute>>,
     /// Long-running operations in progress.
     pub(crate) jobs: Mutex<Vec<Arc<Mutex<Job>>>>,
     /// User actions since the last published status.
@@ -37,39 +37,39 @@ pub(crate) struct Reach {
 }
 
 /// Converts the error of a read, or of a write that certainly had no effect.
-pub(crate) fn refused(fault: &Fault) -> AskError {
+pub(crate) fn read_error(fault: &RpcError) -> CommandError {
     match fault {
-        Fault::Unreached(_) | Fault::Lost(_) => AskError::Unavailable(fault.words()),
-        _ => AskError::Refused(fault.words()),
+        RpcError::Unreached(_) | RpcError::Lost(_) => CommandError::Unavailable(fault.message()),
+        _ => CommandError::Refused(fault.message()),
     }
 }
 
 /// Converts the error of a write, whose outcome may be unknown.
-pub(crate) fn unsure(fault: &Fault) -> AskError {
+pub(crate) fn write_error(fault: &RpcError) -> CommandError {
     match fault {
-        Fault::Lost(why) => AskError::Unknown(why.clone()),
-        _ => refused(fault),
+        RpcError::Lost(why) => CommandError::Unknown(why.clone()),
+        _ => read_error(fault),
     }
 }
 
-impl Reach {
+impl MemberPool {
     /// Returns the client for one member.
-    pub(crate) fn to(&self, node: NodeId) -> Result<Way, AskError> {
-        let ways = self.ways.load();
-        let way = ways.iter().find(|w| w.node == node).cloned();
-        way.ok_or_else(|| AskError::Refused(format!("member {node:x} not found")))
+    pub(crate) fn to(&self, node: NodeId) -> Result<MemberRoute, CommandError> {
+        let routes = self.routes.load();
+        let route = routes.iter().find(|w| w.node == node).cloned();
+        route.ok_or_else(|| CommandError::Refused(format!("member {node:x} not found")))
     }
 
     /// Tries each member in turn until one responds.
-    pub(crate) async fn read<A, B>(&self, path: &'static str, message: A, within: Duration) -> Result<B, Fault>
+    pub(crate) async fn read<A, B>(&self, path: &'static str, message: A, within: Duration) -> Result<B, RpcError>
     where
         A: Message + Clone + 'static,
         B: Message + Default + 'static,
     {
-        let mut last = Fault::Unreached("cannot connect to any member".to_owned());
-        for way in self.ways.load_full().iter() {
-            match way.client.call(path, message.clone(), within).await {
-                Err(f @ (Fault::Unreached(_) | Fault::Lost(_))) => last = f,
+        let mut last = RpcError::Unreached("cannot connect to any member".to_owned());
+        for route in self.routes.load_full().iter() {
+            match route.client.call(path, message.clone(), within).await {
+                Err(f @ (RpcError::Unreached(_) | RpcError::Lost(_))) => last = f,
                 answer => return answer,
             }
         }
@@ -77,15 +77,15 @@ impl Reach {
     }
 
     /// Sends to the first member that accepts a connection.
-    pub(crate) async fn write<A, B>(&self, path: &'static str, message: A, within: Duration) -> Result<B, Fault>
+    pub(crate) async fn write<A, B>(&self, path: &'static str, message: A, within: Duration) -> Result<B, RpcError>
     where
         A: Message + Clone + 'static,
         B: Message + Default + 'static,
     {
-        let mut last = Fault::Unreached("cannot connect to any member".to_owned());
-        for way in self.ways.load_full().iter() {
-            match way.client.call(path, message.clone(), within).await {
-                Err(f @ Fault::Unreached(_)) => last = f,
+        let mut last = RpcError::Unreached("cannot connect to any member".to_owned());
+        for route in self.routes.load_full().iter() {
+            match route.client.call(path, message.clone(), within).await {
+                Err(f @ RpcError::Unreached(_)) => last = f,
                 answer => return answer,
             }
         }
@@ -106,7 +106,7 @@ impl Reach {
     }
 
     /// Lists a long-running operation until the guard is dropped.
-    pub(crate) fn job(self: &Arc<Self>, what: String) -> Working {
+    pub(crate) fn job(self: &Arc<Self>, what: String) -> JobGuard {
         let job = Arc::new(Mutex::new(Job {
             what,
             done: 0,
@@ -114,20 +114,20 @@ impl Reach {
         }));
         self.jobs.lock().push(Arc::clone(&job));
         self.changed.notify_one();
-        Working {
-            reach: Arc::clone(self),
+        JobGuard {
+            pool: Arc::clone(self),
             job,
         }
     }
 }
 
 /// Removes its job from the list when dropped.
-pub(crate) struct Working {
-    reach: Arc<Reach>,
+pub(crate) struct JobGuard {
+    pool: Arc<MemberPool>,
     job: Arc<Mutex<Job>>,
 }
 
-impl Working {
+impl JobGuard {
     /// Updates the progress, in bytes.
     pub(crate) fn at(&self, done: u64, left: u64) {
         let mut job = self.job.lock();
@@ -135,9 +135,9 @@ impl Working {
     }
 }
 
-impl Drop for Working {
+impl Drop for JobGuard {
     fn drop(&mut self) {
-        self.reach.jobs.lock().retain(|j| !Arc::ptr_eq(j, &self.job));
-        self.reach.changed.notify_one();
+        self.pool.jobs.lock().retain(|j| !Arc::ptr_eq(j, &self.job));
+        self.pool.changed.notify_one();
     }
 }

@@ -3,11 +3,11 @@
 
 use qd_kv_model::{NodeId, PeerId, RegionId, Role};
 
-use crate::{Action, Node, NodeState, Peer, Picture, Region, Verb, Writes};
+use crate::{Action, ClusterStatus, Node, NodeState, Peer, Region, Verb, Writes};
 
 /// The confirmation that an action requires.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Danger {
+pub enum Confirmation {
     /// None, because the action is harmless or reversible.
     None,
     /// A yes/no prompt.
@@ -18,14 +18,14 @@ pub enum Danger {
 
 /// The expected impact of an action.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Stake {
+pub struct ActionImpact {
     /// The required confirmation.
-    pub danger: Danger,
+    pub danger: Confirmation,
     /// A sentence that describes the consequences, or empty if there are none.
     pub what: String,
 }
 
-impl Picture {
+impl ClusterStatus {
     /// Returns the reason why this kind of operation is unsupported or disabled, if it is.
     pub fn refuses(&self, verb: Verb) -> Option<String> {
         if let Some(why) = self.cannot.get(&verb) {
@@ -37,7 +37,7 @@ impl Picture {
 
     /// Returns the reason why an action is invalid now, or `None` if it can be tried.
     pub fn refusal(&self, action: &Action) -> Option<String> {
-        self.refuses(action.verb()).or_else(|| self.senseless(action).err())
+        self.refuses(action.verb()).or_else(|| self.validate(action).err())
     }
 
     fn known(&self, node: NodeId) -> Result<&Node, String> {
@@ -61,7 +61,7 @@ impl Picture {
         self.node(node).is_some_and(|n| n.state.votes())
     }
 
-    fn senseless(&self, action: &Action) -> Result<(), String> {
+    fn validate(&self, action: &Action) -> Result<(), String> {
         let refuse = |why: String| Err(why);
         match action {
             Action::TransferLeader { region, to } => {
@@ -118,7 +118,7 @@ impl Picture {
             },
             Action::Pause { node } => match &self.known(*node)?.state {
                 NodeState::Up | NodeState::CutOff(_) => Ok(()),
-                state => refuse(format!("the node is {}", state.word())),
+                state => refuse(format!("the node is {}", state.as_str())),
             },
             Action::Resume { node } => match &self.known(*node)?.state {
                 NodeState::Paused => Ok(()),
@@ -152,23 +152,23 @@ impl Picture {
     }
 
     /// Returns an action's impact. One that would cause an outage requires typing the cluster's name.
-    pub fn stake(&self, action: &Action) -> Stake {
-        let stake = |danger, what: String| Stake { danger, what };
+    pub fn impact(&self, action: &Action) -> ActionImpact {
+        let impact = |danger, what: String| ActionImpact { danger, what };
         let title = if self.name.is_empty() {
             self.backend.name()
         } else {
             &self.name
         };
-        let name = || Danger::Name(title.to_owned());
+        let name = || Confirmation::Name(title.to_owned());
         match action {
             Action::Pause { node } | Action::Kill { node } | Action::Partition { node } => self.without(*node, name()),
             Action::Restart { node } => match self.node(*node).map(|n| &n.state) {
                 Some(NodeState::Up | NodeState::CutOff(_) | NodeState::Starting) => self.without(*node, name()),
-                _ => stake(Danger::None, String::new()),
+                _ => impact(Confirmation::None, String::new()),
             },
             Action::Defragment { node } => {
                 let lost = self.without(*node, name());
-                stake(
+                impact(
                     lost.danger,
                     format!("The node is unavailable until it finishes. {}", lost.what)
                         .trim_end()
@@ -177,20 +177,20 @@ impl Picture {
             }
             Action::RemovePeer { region, peer } => {
                 let Some((r, p)) = self.replica(*region, *peer).ok() else {
-                    return stake(Danger::Ask, String::new());
+                    return impact(Confirmation::Ask, String::new());
                 };
                 let voters = r.peers.iter().filter(|o| o.id != p.id && o.role != Role::Learner);
                 let (all, up) = voters.fold((0, 0), |(a, u), o| (a + 1, u + usize::from(self.is_up(o.node))));
                 match up * 2 > all {
-                    true => stake(Danger::Ask, format!("{up} of the {all} remaining voters are up.")),
-                    false => stake(
+                    true => impact(Confirmation::Ask, format!("{up} of the {all} remaining voters are up.")),
+                    false => impact(
                         name(),
                         format!("Only {up} of the {all} remaining voters are up: writes will fail."),
                     ),
                 }
             }
-            Action::Compact { before } => stake(
-                Danger::Ask,
+            Action::Compact { before } => impact(
+                Confirmation::Ask,
                 match before {
                     Some(at) => format!("Versions older than {at} will be permanently deleted."),
                     None => "All versions but the latest will be permanently deleted.".to_owned(),
@@ -198,7 +198,7 @@ impl Picture {
             ),
             Action::Revoke { lease } => {
                 let keys = self.leases.iter().find(|l| l.id == *lease).map_or(0, |l| l.keys.len());
-                stake(Danger::Ask, format!("Its keys ({keys}) will be deleted."))
+                impact(Confirmation::Ask, format!("Its keys ({keys}) will be deleted."))
             }
             Action::TransferLeader { .. }
             | Action::Split { .. }
@@ -206,15 +206,15 @@ impl Picture {
             | Action::AddPeer { .. }
             | Action::PromotePeer { .. }
             | Action::AddNode { .. }
-            | Action::Disarm { .. } => stake(Danger::Ask, String::new()),
+            | Action::Disarm { .. } => impact(Confirmation::Ask, String::new()),
             Action::Snapshot { .. } | Action::Check | Action::Resume { .. } | Action::Heal { .. } => {
-                stake(Danger::None, String::new())
+                impact(Confirmation::None, String::new())
             }
         }
     }
 
     /// Returns the impact of losing a node: regions that lose their majority or their leader.
-    fn without(&self, node: NodeId, name: Danger) -> Stake {
+    fn without(&self, node: NodeId, name: Confirmation) -> ActionImpact {
         let (mut lost, mut led) = (0, 0);
         for region in &self.regions {
             let Some(peer) = region.peers.iter().find(|p| p.node == node) else {
@@ -232,15 +232,15 @@ impl Picture {
             n => format!("{n} regions"),
         };
         match (lost, led) {
-            (0, 0) => Stake {
-                danger: Danger::Ask,
+            (0, 0) => ActionImpact {
+                danger: Confirmation::Ask,
                 what: "The other nodes keep serving.".to_owned(),
             },
-            (0, led) => Stake {
-                danger: Danger::Ask,
+            (0, led) => ActionImpact {
+                danger: Confirmation::Ask,
                 what: format!("The other nodes will elect another leader for {}.", regions(led)),
             },
-            (lost, _) => Stake {
+            (lost, _) => ActionImpact {
                 danger: name,
                 what: format!("{} would have no majority: writes there will fail.", regions(lost)),
             },

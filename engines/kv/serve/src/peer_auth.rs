@@ -17,7 +17,7 @@ impl std::fmt::Debug for Secret {
 }
 
 /// Minimum length of a secret in bytes.
-const SHORTEST: usize = 16;
+const MIN_SECRET_LEN: usize = 16;
 
 fn parts<'p>(all: impl IntoIterator<Item = &'p [u8]>) -> Vec<u8> {
     let mut out = Vec::new();
@@ -35,9 +35,9 @@ impl Secret {
     /// Fails if it is too short.
     pub fn new(text: &[u8]) -> Result<Self, String> {
         let text = text.trim_ascii();
-        if text.len() < SHORTEST {
+        if text.len() < MIN_SECRET_LEN {
             return Err(format!(
-                "the secret is too short: {} bytes, expected at least {SHORTEST}",
+                "the secret is too short: {} bytes, expected at least {MIN_SECRET_LEN}",
                 text.len()
             ));
         }
@@ -45,20 +45,20 @@ impl Secret {
     }
 
     /// Returns the HMAC of a handshake step.
-    pub(crate) fn seal(&self, role: &str, said: &[&[u8]]) -> Vec<u8> {
-        let all = parts(std::iter::once(role.as_bytes()).chain(said.iter().copied()));
+    pub(crate) fn seal(&self, role: &str, fields: &[&[u8]]) -> Vec<u8> {
+        let all = parts(std::iter::once(role.as_bytes()).chain(fields.iter().copied()));
         sign(&self.0, &all).as_ref().to_vec()
     }
 
     /// Verifies the HMAC of a handshake step.
-    pub(crate) fn proves(&self, role: &str, said: &[&[u8]], seal: &[u8]) -> bool {
-        let all = parts(std::iter::once(role.as_bytes()).chain(said.iter().copied()));
+    pub(crate) fn verifies(&self, role: &str, fields: &[&[u8]], seal: &[u8]) -> bool {
+        let all = parts(std::iter::once(role.as_bytes()).chain(fields.iter().copied()));
         verify(&self.0, &all, seal).is_ok()
     }
 
     /// Derives the authenticator for one stream from both nonces.
-    pub(crate) fn row(&self, a: &[u8], b: &[u8]) -> Row {
-        Row {
+    pub(crate) fn auth(&self, a: &[u8], b: &[u8]) -> StreamAuth {
+        StreamAuth {
             key: Key::new(HMAC_SHA256, &self.seal("row", &[a, b])),
             next: 0,
         }
@@ -66,7 +66,7 @@ impl Secret {
 }
 
 /// Returns a cryptographically random nonce.
-pub(crate) fn chance() -> Result<Vec<u8>, String> {
+pub(crate) fn nonce() -> Result<Vec<u8>, String> {
     let mut bytes = vec![0; 32];
     let filled = SystemRandom::new().fill(&mut bytes);
     filled
@@ -75,12 +75,12 @@ pub(crate) fn chance() -> Result<Vec<u8>, String> {
 }
 
 /// Authenticates a sequence of messages, so that none can be dropped, replayed or reordered.
-pub(crate) struct Row {
+pub(crate) struct StreamAuth {
     key: Key,
     next: u64,
 }
 
-impl Row {
+impl StreamAuth {
     fn place(&mut self, body: &[u8]) -> Vec<u8> {
         self.next += 1;
         parts([&self.next.to_le_bytes(), body])
@@ -102,27 +102,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_who_knows_the_secret_is_believed() {
+    fn a_wrong_secret_is_rejected() {
         let (a, b) = (
             Secret::new(b"0123456789abcdef\n").unwrap(),
             Secret::new(b"0123456789abcdeX").unwrap(),
         );
         let seal = a.seal("hello", &[b"x", b"y"]);
-        assert!(a.proves("hello", &[b"x", b"y"], &seal));
-        assert!(!a.proves("hello", &[b"xy", b""], &seal));
-        assert!(!a.proves("other", &[b"x", b"y"], &seal));
-        assert!(!b.proves("hello", &[b"x", b"y"], &seal));
+        assert!(a.verifies("hello", &[b"x", b"y"], &seal));
+        assert!(!a.verifies("hello", &[b"xy", b""], &seal));
+        assert!(!a.verifies("other", &[b"x", b"y"], &seal));
+        assert!(!b.verifies("hello", &[b"x", b"y"], &seal));
         assert!(Secret::new(b"short").is_err());
     }
 
     #[test]
     fn nothing_is_left_out_or_repeated() {
         let s = Secret::new(&[7; 20]).unwrap();
-        let (mut from, mut to) = (s.row(b"1", b"2"), s.row(b"1", b"2"));
+        let (mut from, mut to) = (s.auth(b"1", b"2"), s.auth(b"1", b"2"));
         let (one, two) = (from.seal(b"one"), from.seal(b"two"));
         assert!(to.is_next(b"one", &one));
         assert!(!to.is_next(b"one", &one));
-        let mut to = s.row(b"1", b"2");
+        let mut to = s.auth(b"1", b"2");
         assert!(!to.is_next(b"two", &two));
     }
 }

@@ -3,28 +3,28 @@
 use std::sync::Arc;
 
 use qd_core::{Clock, Overflow};
-use qd_kv::{Change as Changed, Cluster, Fail, Told, Wrote};
+use qd_kv::{Change as Changed, Cluster, ServiceError, WatchEvent, WriteResult};
 use qd_kv_client::{Client, backup};
 use qd_kv_model::{
-    Admin, Cf, Command as Entered, LogEntry, Modify, NodeId, Payload, PeerId, RegionId, Role, Space, Ts, hex,
+    Admin, Cf, Command as LogCommand, LogEntry, Modify, NodeId, Payload, PeerId, RegionId, Role, Space, Ts, hex,
 };
 use qd_kv_node::Refusal;
 use qd_kv_txn::WriteKind;
 use qd_kv_view::{
-    Action, Answer, AskError, Change, Command, Entry, Expect, Keyspace, Listing, LogLine, Reply, Version, VersionKind,
-    Watching,
+    Action, Answer, Change, ChangeStream, Command, CommandError, Entry, Expect, Keyspace, Listing, LogLine, Reply,
+    Version, VersionKind,
 };
 
-use super::picture::when;
-use crate::operate::Order;
-use crate::{Server, operate};
+use super::collector::wall_time;
+use crate::Server;
+use crate::admin::AdminCommand;
 
 /// Maximum bytes of a value in a listing.
-const CUT: usize = 1024;
+const MAX_LISTED_VALUE: usize = 1024;
 /// Maximum changes queued for a pane.
-const CHANGES: usize = 4096;
+const WATCH_QUEUE_LEN: usize = 4096;
 
-pub(super) struct Asked {
+pub(super) struct CommandHandler {
     pub(super) cluster: Cluster,
     pub(super) server: Arc<Server>,
     pub(super) clock: Arc<dyn Clock>,
@@ -37,11 +37,11 @@ const fn space(of: Keyspace) -> Space {
     }
 }
 
-fn failed(e: Fail) -> AskError {
+fn failed(e: ServiceError) -> CommandError {
     match e {
-        Fail::Refused(Refusal::Timeout(_)) => AskError::Unknown(e.to_string()),
-        Fail::Refused(_) => AskError::Unavailable(e.to_string()),
-        e => AskError::Refused(e.to_string()),
+        ServiceError::Refused(Refusal::Timeout(_)) => CommandError::Unknown(e.to_string()),
+        ServiceError::Refused(_) => CommandError::Unavailable(e.to_string()),
+        e => CommandError::Refused(e.to_string()),
     }
 }
 
@@ -61,8 +61,8 @@ fn text(key: &[u8]) -> String {
 fn stored(key: &[u8]) -> String {
     // A transactional key may have a timestamp suffix.
     let without = key.get(..key.len().saturating_sub(8)).unwrap_or_default();
-    let txn = Space::Txn.shown(key).or_else(|| Space::Txn.shown(without));
-    match (Space::Raw.shown(key), txn) {
+    let txn = Space::Txn.user_key(key).or_else(|| Space::Txn.user_key(without));
+    match (Space::Raw.user_key(key), txn) {
         (Some(k), _) => format!("raw {}", text(&k)),
         (None, Some(k)) => text(&k),
         _ => text(key),
@@ -70,7 +70,7 @@ fn stored(key: &[u8]) -> String {
 }
 
 /// Describes a log entry.
-fn words(e: &LogEntry) -> String {
+fn describe(e: &LogEntry) -> String {
     let bytes = if e.kind == 0 { &e.data } else { &e.context };
     if bytes.is_empty() {
         return if e.kind == 0 {
@@ -80,7 +80,7 @@ fn words(e: &LogEntry) -> String {
         }
         .to_owned();
     }
-    let Ok(command) = Entered::decode(bytes) else {
+    let Ok(command) = LogCommand::decode(bytes) else {
         return "unreadable".to_owned();
     };
     match command.payload {
@@ -115,22 +115,27 @@ fn words(e: &LogEntry) -> String {
     }
 }
 
-impl Asked {
+impl CommandHandler {
     pub(super) async fn answer(self, command: Command) -> Reply {
         match command {
             Command::List(list) => {
                 let of = space(list.space);
-                let ts = self.moment(of, list.at).await?;
+                let ts = self.read_ts(of, list.at).await?;
                 let mut listing = Listing::new(list);
                 while let Some(scan) = listing.scan() {
                     let found = self.cluster.pairs(of, &scan.from, &scan.to, scan.limit, ts).await;
                     let found = found.map_err(failed)?;
-                    listing.take(found.into_iter().map(|(k, v)| entry(k, v, Ts::ZERO, CUT)).collect());
+                    listing.take(
+                        found
+                            .into_iter()
+                            .map(|(k, v)| entry(k, v, Ts::ZERO, MAX_LISTED_VALUE))
+                            .collect(),
+                    );
                 }
                 Ok(Answer::Page(listing.finish(ts.0)))
             }
             Command::Get { space: of, key, at } => {
-                let ts = self.moment(space(of), at).await?;
+                let ts = self.read_ts(space(of), at).await?;
                 Ok(Answer::Entry(self.entry(space(of), key, ts).await?))
             }
             Command::History { space: of, key, limit } => self.history(space(of), &key, limit).await,
@@ -144,13 +149,13 @@ impl Asked {
             Command::Watch { space: of, prefix } => Ok(self.watch(space(of), prefix)),
             Command::Log { node, region, limit } => {
                 let member = self.cluster.member(node);
-                let member = member.ok_or_else(|| AskError::Unavailable(format!("node {node} is not up")))?;
+                let member = member.ok_or_else(|| CommandError::Unavailable(format!("node {node} is not up")))?;
                 let tail = member.log_tail(region, limit).await;
                 let line = |e: &LogEntry| LogLine {
                     index: e.index,
                     term: e.term,
                     size: (e.data.len() + e.context.len()) as u64,
-                    text: words(e),
+                    text: describe(e),
                 };
                 Ok(Answer::Log(tail.iter().map(line).collect()))
             }
@@ -160,7 +165,7 @@ impl Asked {
     }
 
     /// Returns the timestamp to read at.
-    async fn moment(&self, of: Space, at: Option<u64>) -> Result<Ts, AskError> {
+    async fn read_ts(&self, of: Space, at: Option<u64>) -> Result<Ts, CommandError> {
         match (of, at) {
             (Space::Raw, _) => Ok(Ts::ZERO),
             (Space::Txn, Some(at)) => Ok(Ts(at)),
@@ -168,16 +173,16 @@ impl Asked {
         }
     }
 
-    async fn entry(&self, of: Space, key: Vec<u8>, ts: Ts) -> Result<Option<Entry>, AskError> {
+    async fn entry(&self, of: Space, key: Vec<u8>, ts: Ts) -> Result<Option<Entry>, CommandError> {
         let found = self.cluster.value(of, &key, ts).await.map_err(failed)?;
         Ok(found.map(|(v, at)| entry(key, v, at, usize::MAX)))
     }
 
     async fn history(&self, of: Space, key: &[u8], limit: usize) -> Reply {
         if of == Space::Raw {
-            return Err(AskError::Refused("raw keys have no versions".to_owned()));
+            return Err(CommandError::Refused("raw keys have no versions".to_owned()));
         }
-        let now = self.moment(of, None).await?;
+        let now = self.read_ts(of, None).await?;
         let all = self.cluster.versions(key, now, limit, false).await.map_err(failed)?;
         let version = |v: qd_kv::Version| Version {
             modified: v.commit.0,
@@ -188,7 +193,7 @@ impl Asked {
                 WriteKind::Lock => VersionKind::Lock,
                 WriteKind::Rollback => VersionKind::Rollback,
             },
-            when: Some(when(v.commit)),
+            when: Some(wall_time(v.commit)),
         };
         Ok(Answer::History(all.into_iter().map(version).collect()))
     }
@@ -196,16 +201,16 @@ impl Asked {
     async fn write(&self, of: Space, key: Vec<u8>, value: Option<Vec<u8>>, expect: Expect) -> Reply {
         let expected = expect.value()?;
         match self.cluster.write(of, &key, value, expected).await.map_err(failed)? {
-            Wrote::Done(at) => Ok(Answer::Written(at.0)),
-            Wrote::Changed => {
-                let now = self.moment(of, None).await?;
-                Err(AskError::Changed(self.entry(of, key, now).await?.map(Box::new)))
+            WriteResult::Done(at) => Ok(Answer::Written(at.0)),
+            WriteResult::Changed => {
+                let now = self.read_ts(of, None).await?;
+                Err(CommandError::Changed(self.entry(of, key, now).await?.map(Box::new)))
             }
         }
     }
 
     fn watch(&self, of: Space, prefix: Vec<u8>) -> Answer {
-        let (say, changes) = qd_core::stream::channel(CHANGES, Overflow::DropOldest);
+        let (sender, changes) = qd_core::stream::channel(WATCH_QUEUE_LEN, Overflow::DropOldest);
         let mut watch = self
             .cluster
             .watch(of, &prefix, &qd_kv_view::prefix_end(&prefix), Ts::ZERO);
@@ -217,98 +222,98 @@ impl Asked {
             modified: c.at.0,
         };
         tokio::spawn(async move {
-            while say.is_open() {
+            while sender.is_open() {
                 match watch.next().await {
-                    Ok(Told::Change(c)) => {
-                        let _ = say.offer(change(clock.now().wall, c));
+                    Ok(WatchEvent::Change(c)) => {
+                        let _ = sender.offer(change(clock.now().wall, c));
                     }
-                    Ok(Told::Missed) => {
-                        let _ = say.offer(Change::notice(clock.now().wall, "changes were missed"));
+                    Ok(WatchEvent::Missed) => {
+                        let _ = sender.offer(Change::notice(clock.now().wall, "changes were missed"));
                     }
                     Ok(_) => {}
                     Err(_) => tokio::time::sleep(std::time::Duration::from_millis(100)).await,
                 }
             }
         });
-        Answer::Watching(Watching { changes })
+        Answer::Watching(ChangeStream { changes })
     }
 
-    fn node_of(&self, region: RegionId, peer: PeerId) -> Result<NodeId, AskError> {
+    fn node_of(&self, region: RegionId, peer: PeerId) -> Result<NodeId, CommandError> {
         let route = self.cluster.routes().into_iter().find(|r| r.region.id == region);
         let found = route.and_then(|r| r.region.peer(peer).map(|p| p.node));
-        found.ok_or_else(|| AskError::Refused(format!("region {region} has no peer {peer}")))
+        found.ok_or_else(|| CommandError::Refused(format!("region {region} has no peer {peer}")))
     }
 
     async fn act(&self, action: Action) -> Reply {
         let order = match action {
-            Action::TransferLeader { region, to } => Order::TransferLeader {
+            Action::TransferLeader { region, to } => AdminCommand::TransferLeader {
                 region,
                 node: self.node_of(region, to)?,
             },
             Action::Split { key, .. } => match key.strip_prefix(b"raw:") {
                 // The pane shows raw region boundaries with this prefix.
-                Some(k) => Order::Split { key: hex(k), raw: true },
-                None => Order::Split {
+                Some(k) => AdminCommand::Split { key: hex(k), raw: true },
+                None => AdminCommand::Split {
                     key: hex(&key),
                     raw: false,
                 },
             },
-            Action::Merge { region } => Order::Merge { region },
+            Action::Merge { region } => AdminCommand::Merge { region },
             Action::AddPeer {
                 region,
                 node,
                 role: Role::Learner,
-            } => Order::AddLearner { region, node },
-            Action::AddPeer { region, node, .. } => Order::AddPeer { region, node },
+            } => AdminCommand::AddLearner { region, node },
+            Action::AddPeer { region, node, .. } => AdminCommand::AddPeer { region, node },
             Action::Snapshot { to, .. } if to.exists() => {
-                return Err(AskError::Refused(format!("{} already exists", to.display())));
+                return Err(CommandError::Refused(format!("{} already exists", to.display())));
             }
             Action::Snapshot { to, .. } => {
                 let own = [self.server.address().to_string()];
                 let saved = async { backup::save(&Client::connect(&own, Default::default()).await?, &to).await };
-                let (keys, _) = saved.await.map_err(|e| AskError::Refused(e.to_string()))?;
+                let (keys, _) = saved.await.map_err(|e| CommandError::Refused(e.to_string()))?;
                 return Ok(Answer::Done(format!("saved {keys} keys to {}", to.display())));
             }
-            Action::RemovePeer { region, peer } => Order::RemovePeer {
+            Action::RemovePeer { region, peer } => AdminCommand::RemovePeer {
                 region,
                 node: self.node_of(region, peer)?,
             },
-            Action::PromotePeer { region, peer } => Order::Promote {
+            Action::PromotePeer { region, peer } => AdminCommand::Promote {
                 region,
                 node: self.node_of(region, peer)?,
             },
-            Action::Compact { before } => Order::Compact { before },
+            Action::Compact { before } => AdminCommand::Compact { before },
             Action::Check => {
-                let mut said = String::new();
+                let mut message = String::new();
                 for r in self.cluster.routes() {
                     let region = r.region.id;
-                    said = self.order(Order::Check { region }).await?;
+                    message = self.execute(AdminCommand::Check { region }).await?;
                 }
                 return Ok(Answer::Done(match self.cluster.routes().len() {
-                    1 => said,
+                    1 => message,
                     n => format!("the replicas of all {n} regions are consistent"),
                 }));
             }
-            Action::Pause { node } => Order::Pause { node },
-            Action::Resume { node } => Order::Resume { node },
-            Action::Kill { node } => Order::Kill { node },
+            Action::Pause { node } => AdminCommand::Pause { node },
+            Action::Resume { node } => AdminCommand::Resume { node },
+            Action::Kill { node } => AdminCommand::Kill { node },
             Action::Restart { node } => {
-                self.order(Order::Kill { node }).await?;
-                Order::Start { node }
+                self.execute(AdminCommand::Kill { node }).await?;
+                AdminCommand::Start { node }
             }
-            Action::Partition { node } => Order::Isolate { node },
-            Action::Heal { node } => Order::Heal { node },
+            Action::Partition { node } => AdminCommand::Isolate { node },
+            Action::Heal { node } => AdminCommand::Heal { node },
             other => {
-                return Err(AskError::Refused(format!(
+                return Err(CommandError::Refused(format!(
                     "this cluster cannot {}",
-                    other.verb().words()
+                    other.verb().description()
                 )));
             }
         };
-        Ok(Answer::Done(self.order(order).await?))
+        Ok(Answer::Done(self.execute(order).await?))
     }
 
-    async fn order(&self, order: operate::Order) -> Result<String, AskError> {
-        self.server.order(order).await.map_err(AskError::Refused)
+    async fn execute(&self, order: AdminCommand) -> Result<String, CommandError> {
+        self.server.execute(order).await.map_err(CommandError::Refused)
     }
 }

@@ -6,16 +6,16 @@ use std::time::Duration;
 use futures::future::join_all;
 use qd_kv_client::{Client, ClientError};
 use qd_kv_model::{Space, Ts};
-use qd_kv_view::{Epoch, Node, NodeId, NodeState, Peer, Picture, Region, Role, Verb};
+use qd_kv_view::{ClusterStatus, Epoch, Node, NodeId, NodeState, Peer, Region, Role, Verb};
 use qd_kv_wire::dial::{Address, Dialer};
 use qd_kv_wire::metrics::{self, Sample};
 use qd_kv_wire::{meta, pd};
 use tokio::time::timeout;
 
-const PATIENCE: Duration = Duration::from_secs(3);
+const PD_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The result of one poll.
-pub(crate) struct Look {
+pub(crate) struct PollResult {
     client: Client,
     nodes: Vec<Node>,
     regions: Vec<Region>,
@@ -41,7 +41,7 @@ impl Probe {
         }
     }
 
-    pub(crate) async fn look(&mut self) -> Result<Look, String> {
+    pub(crate) async fn poll(&mut self) -> Result<PollResult, String> {
         let ask = async {
             let client = match self.client.take() {
                 Some(client) => client,
@@ -49,7 +49,7 @@ impl Probe {
             };
             Ok::<_, ClientError>((client.stores().await?, client.regions().await?, client))
         };
-        let asked = timeout(PATIENCE, ask).await.map_err(|_| "PD is not responding")?;
+        let asked = timeout(PD_TIMEOUT, ask).await.map_err(|_| "PD is not responding")?;
         let (mut stores, regions, client) = asked.map_err(|e| e.to_string())?;
         stores.sort_by_key(|s| s.id);
         let dialer = &self.dialer;
@@ -58,12 +58,12 @@ impl Probe {
                 .iter()
                 .map(|s| async move { metrics::read(dialer, &Address::parse(&s.status_address).ok()?).await }),
         );
-        let times = timeout(PATIENCE, async {
+        let times = timeout(PD_TIMEOUT, async {
             Some((client.safe_point().await.ok()?, client.timestamp().await.ok()?))
         });
         let (samples, times) = tokio::join!(samples, times);
         self.client = Some(client.clone());
-        Ok(Look {
+        Ok(PollResult {
             client,
             nodes: stores
                 .into_iter()
@@ -135,23 +135,24 @@ fn region(info: pd::RegionInfo) -> Option<Region> {
 }
 
 /// Updates the status from a poll and returns the client. After a failed poll, the known nodes are marked as lost.
-pub(crate) fn update(picture: &mut Picture, look: Result<Look, String>) -> Option<Client> {
-    match look {
-        Ok(look) => {
-            (picture.cluster, picture.nodes, picture.regions) = (look.client.cluster(), look.nodes, look.regions);
-            picture.oldest = look.times.map(|(oldest, _)| oldest.0).filter(|ts| *ts > 0);
-            picture.newest = look.times.map(|(_, newest)| newest.0);
-            Some(look.client)
+pub(crate) fn update(cluster_status: &mut ClusterStatus, poll: Result<PollResult, String>) -> Option<Client> {
+    match poll {
+        Ok(poll) => {
+            (cluster_status.cluster, cluster_status.nodes, cluster_status.regions) =
+                (poll.client.cluster(), poll.nodes, poll.regions);
+            cluster_status.oldest = poll.times.map(|(oldest, _)| oldest.0).filter(|ts| *ts > 0);
+            cluster_status.newest = poll.times.map(|(_, newest)| newest.0);
+            Some(poll.client)
         }
         Err(why) => {
-            if picture.nodes.is_empty() {
-                picture.nodes.push(Node {
+            if cluster_status.nodes.is_empty() {
+                cluster_status.nodes.push(Node {
                     name: "PD".to_owned(),
-                    address: picture.name.clone(),
+                    address: cluster_status.name.clone(),
                     ..Node::default()
                 });
             }
-            for node in &mut picture.nodes {
+            for node in &mut cluster_status.nodes {
                 node.state = NodeState::Lost(why.clone());
             }
             None

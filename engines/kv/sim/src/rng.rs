@@ -1,8 +1,8 @@
 /// A seeded xorshift64* random number generator.
 #[derive(Debug, Clone)]
-pub struct Luck(u64);
+pub struct SimRng(u64);
 
-impl Luck {
+impl SimRng {
     /// Creates a generator. Nearby seeds give unrelated sequences.
     pub const fn new(seed: u64) -> Self {
         Self(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1)

@@ -130,18 +130,20 @@ impl Expect {
     ///
     /// # Errors
     /// Fails if the entry's value is truncated.
-    pub fn value(self) -> Result<Option<Option<Vec<u8>>>, AskError> {
+    pub fn value(self) -> Result<Option<Option<Vec<u8>>>, CommandError> {
         match self {
             Self::Anything => Ok(None),
             Self::Absent => Ok(Some(None)),
             Self::Same(e) if e.is_whole() => Ok(Some(Some(e.value))),
-            Self::Same(_) => Err(AskError::Refused("read the whole value before changing it".to_owned())),
+            Self::Same(_) => Err(CommandError::Refused(
+                "read the whole value before changing it".to_owned(),
+            )),
         }
     }
 }
 
 /// The result of a command.
-pub type Reply = Result<Answer, AskError>;
+pub type Reply = Result<Answer, CommandError>;
 
 /// A successful response.
 #[derive(Debug)]
@@ -155,7 +157,7 @@ pub enum Answer {
     /// The write is durable at this revision or timestamp (zero if there is none).
     Written(u64),
     /// A stream of changes.
-    Watching(Watching),
+    Watching(ChangeStream),
     /// Entries of a log, the newest last.
     Log(Vec<LogLine>),
     /// The action succeeded, with a message for the user.
@@ -164,7 +166,7 @@ pub enum Answer {
 
 /// An error from a command.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum AskError {
+pub enum CommandError {
     /// The command is invalid or not allowed.
     #[error("{0}")]
     Refused(String),
@@ -276,7 +278,7 @@ pub enum VersionKind {
 
 /// A live stream of changes.
 #[derive(Debug)]
-pub struct Watching {
+pub struct ChangeStream {
     /// Dropping the receiver ends the watch. On overflow the oldest changes are dropped and counted.
     pub changes: Receiver<Change>,
 }

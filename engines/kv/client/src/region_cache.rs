@@ -15,13 +15,13 @@ use tonic::transport::Channel;
 use crate::ClientError;
 
 /// Timeout of a single RPC.
-const CALL: Duration = Duration::from_secs(3);
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Total time allowed for retries.
-const PATIENCE: Duration = Duration::from_secs(15);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A region, its leader, and a channel to that leader.
 #[derive(Debug, Clone)]
-pub struct RegionAt {
+pub struct RegionLocation {
     /// The region, with its range in the client's key space.
     pub region: meta::Region,
     /// The leader.
@@ -29,7 +29,7 @@ pub struct RegionAt {
     pub(crate) channel: Channel,
 }
 
-impl RegionAt {
+impl RegionLocation {
     pub(crate) fn context(&self) -> Option<kv::Context> {
         Some(kv::Context {
             region_id: self.region.id,
@@ -45,18 +45,18 @@ impl RegionAt {
     }
 }
 
-type Known = BTreeMap<Vec<u8>, RegionAt>;
+type RegionMap = BTreeMap<Vec<u8>, RegionLocation>;
 
 #[derive(Debug, Default)]
-struct Places {
-    txn: Known,
-    raw: Known,
+struct RegionCache {
+    txn: RegionMap,
+    raw: RegionMap,
     channels: HashMap<String, Channel>,
     stores: HashMap<u64, String>,
 }
 
-impl Places {
-    fn of(&mut self, space: Space) -> &mut Known {
+impl RegionCache {
+    fn of(&mut self, space: Space) -> &mut RegionMap {
         match space {
             Space::Txn => &mut self.txn,
             Space::Raw => &mut self.raw,
@@ -84,7 +84,7 @@ struct Inner {
     endpoints: Vec<String>,
     dialer: Dialer,
     pd: Mutex<(Channel, u64)>,
-    places: Mutex<Places>,
+    cache: Mutex<RegionCache>,
 }
 
 /// Returns the form of a key that PD expects in region lookups.
@@ -96,12 +96,12 @@ pub(crate) fn routed(space: Space, key: &[u8]) -> Vec<u8> {
 }
 
 /// Exponential backoff with an overall deadline.
-pub(crate) struct Patience {
+pub(crate) struct Backoff {
     begun: Instant,
     wait: Duration,
 }
 
-impl Patience {
+impl Backoff {
     pub(crate) fn new() -> Self {
         Self {
             begun: Instant::now(),
@@ -109,10 +109,10 @@ impl Patience {
         }
     }
 
-    pub(crate) async fn again(&mut self, why: impl ToString) -> Result<(), ClientError> {
-        if self.begun.elapsed() > PATIENCE {
+    pub(crate) async fn retry(&mut self, why: impl ToString) -> Result<(), ClientError> {
+        if self.begun.elapsed() > RETRY_TIMEOUT {
             return Err(ClientError::Late {
-                after: PATIENCE,
+                after: RETRY_TIMEOUT,
                 why: why.to_string(),
             });
         }
@@ -123,7 +123,7 @@ impl Patience {
 }
 
 /// Returns whether an error is transient.
-pub(crate) fn passes(s: &tonic::Status) -> bool {
+pub(crate) fn is_transient(s: &tonic::Status) -> bool {
     matches!(
         s.code(),
         Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Unknown | Code::ResourceExhausted
@@ -141,7 +141,7 @@ impl Client {
             Arc::new(Inner {
                 endpoints: endpoints.to_vec(),
                 pd: Mutex::new(pd),
-                places: Mutex::default(),
+                cache: Mutex::default(),
                 dialer,
             }),
             ReadFrom::Leader,
@@ -160,7 +160,7 @@ impl Client {
     /// Fails if PD does not respond in time.
     pub async fn safe_point(&self) -> Result<Ts, ClientError> {
         Ok(Ts(self
-            .ask(|header| pd::GetGcSafePointRequest { header })
+            .call_pd(|header| pd::GetGcSafePointRequest { header })
             .await?
             .safe_point))
     }
@@ -175,7 +175,7 @@ impl Client {
             split_keys: vec![routed(Space::Txn, key)],
             retry_limit: 3,
         };
-        match self.ask(ask).await?.finished_percentage {
+        match self.call_pd(ask).await?.finished_percentage {
             100 => Ok(()),
             _ => Err(ClientError::Refused("PD did not finish the split".to_owned())),
         }
@@ -187,21 +187,21 @@ impl Client {
     }
 
     /// Sends a request to the PD leader. `make` builds it from the header.
-    pub(crate) async fn ask<C: Call>(
+    pub(crate) async fn call_pd<C: Call>(
         &self,
         make: impl Fn(Option<pd::RequestHeader>) -> C,
     ) -> Result<C::Reply, ClientError> {
-        let mut patience = Patience::new();
+        let mut backoff = Backoff::new();
         loop {
             let (channel, cluster_id) = self.0.pd.lock().clone();
             let header = pd::RequestHeader {
                 cluster_id,
                 sender_id: 0,
             };
-            match call(&channel, make(Some(header)), CALL).await {
+            match call(&channel, make(Some(header)), CALL_TIMEOUT).await {
                 Ok(reply) => return Ok(reply),
-                Err(s) if passes(&s) => {
-                    patience.again(s.message()).await?;
+                Err(s) if is_transient(&s) => {
+                    backoff.retry(s.message()).await?;
                     if let Ok(pd) = find(&self.0.endpoints, &self.0.dialer).await {
                         *self.0.pd.lock() = pd;
                     }
@@ -216,7 +216,7 @@ impl Client {
     /// # Errors
     /// Fails if PD does not respond in time.
     pub async fn timestamp(&self) -> Result<Ts, ClientError> {
-        let mut patience = Patience::new();
+        let mut backoff = Backoff::new();
         loop {
             let (channel, cluster_id) = self.0.pd.lock().clone();
             let request = pd::TsoRequest {
@@ -228,11 +228,11 @@ impl Client {
             };
             let one = async {
                 // Keep the stream open until the response arrives.
-                let requests = OneThenWait(Some(request));
+                let requests = SingleItemStream(Some(request));
                 let mut replies = qd_kv_wire::stream(&channel, tonic::Request::new(requests)).await?;
                 replies.message().await
             };
-            let why = match tokio::time::timeout(CALL * 3, one).await {
+            let why = match tokio::time::timeout(CALL_TIMEOUT * 3, one).await {
                 Ok(Ok(Some(pd::TsoResponse {
                     timestamp: Some(ts), ..
                 }))) => return Ok(Ts::compose(ts.physical as u64, ts.logical as u64)),
@@ -240,7 +240,7 @@ impl Client {
                 Ok(Err(s)) => s.message().to_owned(),
                 Err(_) => "timestamp request timed out".to_owned(),
             };
-            patience.again(why).await?;
+            backoff.retry(why).await?;
             if let Ok(pd) = find(&self.0.endpoints, &self.0.dialer).await {
                 *self.0.pd.lock() = pd;
             }
@@ -256,7 +256,7 @@ impl Client {
             header,
             exclude_tombstone_stores: true,
         };
-        Ok(self.ask(ask).await?.stores)
+        Ok(self.call_pd(ask).await?.stores)
     }
 
     /// Lists all regions in key order, with their ranges as stored keys.
@@ -270,7 +270,7 @@ impl Client {
             limit: 0,
             end_key: Vec::new(),
         };
-        let all = self.ask(ask).await?;
+        let all = self.call_pd(ask).await?;
         if !all.regions.is_empty() {
             return Ok(all.regions);
         }
@@ -284,7 +284,7 @@ impl Client {
     }
 
     async fn channel(&self, store: u64) -> Result<Channel, ClientError> {
-        let known = self.0.places.lock().stores.get(&store).cloned();
+        let known = self.0.cache.lock().stores.get(&store).cloned();
         let address = match known {
             Some(a) => a,
             None => {
@@ -292,65 +292,65 @@ impl Client {
                     header,
                     store_id: store,
                 };
-                let found = self.ask(ask).await?.store;
+                let found = self.call_pd(ask).await?.store;
                 let address = found
                     .map(|s| s.address)
                     .ok_or_else(|| ClientError::Refused(format!("store {store} not found")))?;
-                self.0.places.lock().stores.insert(store, address.clone());
+                self.0.cache.lock().stores.insert(store, address.clone());
                 address
             }
         };
-        let mut places = self.0.places.lock();
-        if let Some(c) = places.channels.get(&address) {
+        let mut cache = self.0.cache.lock();
+        if let Some(c) = cache.channels.get(&address) {
             return Ok(c.clone());
         }
         let channel = self.0.dialer.channel_to(&address)?;
-        places.channels.insert(address, channel.clone());
+        cache.channels.insert(address, channel.clone());
         Ok(channel)
     }
 
     /// Returns the region of a key, from the cache or from PD.
-    pub(crate) async fn place(&self, space: Space, routed: &[u8]) -> Result<RegionAt, ClientError> {
+    pub(crate) async fn locate(&self, space: Space, routed: &[u8]) -> Result<RegionLocation, ClientError> {
         let known = {
-            let mut places = self.0.places.lock();
-            let found = places.of(space).range(..=routed.to_vec()).next_back();
+            let mut cache = self.0.cache.lock();
+            let found = cache.of(space).range(..=routed.to_vec()).next_back();
             found.map(|(_, p)| p.clone()).filter(|p| p.has(routed))
         };
         if let Some(p) = known {
             return Ok(p);
         }
-        let mut patience = Patience::new();
+        let mut backoff = Backoff::new();
         loop {
             let ask = |header| pd::GetRegionRequest {
                 header,
                 region_key: routed.to_vec(),
             };
-            let found = self.ask(ask).await?;
+            let found = self.call_pd(ask).await?;
             if let (Some(region), Some(leader)) = (found.region, found.leader.filter(|l| l.id != 0)) {
                 let channel = self.channel(leader.store_id).await?;
-                let place = RegionAt {
+                let place = RegionLocation {
                     region,
                     leader,
                     channel,
                 };
-                let mut places = self.0.places.lock();
-                let known = places.of(space);
+                let mut cache = self.0.cache.lock();
+                let known = cache.of(space);
                 // Remove the region's old entry, whose range may differ.
                 known.retain(|_, p| p.region.id != place.region.id);
                 known.insert(place.region.start_key.clone(), place.clone());
                 return Ok(place);
             }
             let why = found.header.and_then(|h| h.error).map(|e| e.message);
-            patience
-                .again(why.as_deref().unwrap_or("the region has no leader"))
+            backoff
+                .retry(why.as_deref().unwrap_or("the region has no leader"))
                 .await?;
         }
     }
 
     /// Invalidates a stale region, or updates its leader from the error.
-    pub(crate) fn forget(&self, space: Space, place: &RegionAt, error: Option<&fault::Error>) {
-        let mut places = self.0.places.lock();
-        let known = places.of(space);
+    pub(crate) fn forget(&self, space: Space, place: &RegionLocation, error: Option<&fault::Error>) {
+        let mut cache = self.0.cache.lock();
+        let known = cache.of(space);
         let led = error.and_then(|e| e.not_leader).and_then(|n| n.leader);
         match (led, known.get_mut(&place.region.start_key)) {
             // The channel is only valid for the same store. Any other leader needs a new lookup.
@@ -360,7 +360,7 @@ impl Client {
             }
         }
         if error.is_none_or(|e| e.store_not_match.is_some()) {
-            places.stores.remove(&place.leader.store_id);
+            cache.stores.remove(&place.leader.store_id);
         }
     }
 
@@ -370,13 +370,13 @@ impl Client {
         space: Space,
         key: &[u8],
         make: impl Fn(Option<kv::Context>) -> C,
-    ) -> Result<(C::Reply, RegionAt), ClientError>
+    ) -> Result<(C::Reply, RegionLocation), ClientError>
     where
         C: Call,
         C::Reply: Regional,
     {
         if self.1 != ReadFrom::Leader {
-            let place = self.place(space, &routed(space, key)).await?;
+            let place = self.locate(space, &routed(space, key)).await?;
             for peer in place.region.peers.iter().filter(|p| p.id != place.leader.id) {
                 let context = place.context().map(|c| kv::Context {
                     peer: Some(*peer),
@@ -385,46 +385,46 @@ impl Client {
                     ..c
                 });
                 if let Ok(channel) = self.channel(peer.store_id).await
-                    && let Ok(mut reply) = call(&channel, make(context), CALL).await
+                    && let Ok(mut reply) = call(&channel, make(context), CALL_TIMEOUT).await
                     && reply.take_region_error().is_none()
                 {
                     return Ok((reply, place.clone()));
                 }
             }
         }
-        self.at(space, key, make).await
+        self.call_leader(space, key, make).await
     }
 
     /// Sends a request to the leader of a key's region, with retries. The request must be idempotent.
-    pub(crate) async fn at<C>(
+    pub(crate) async fn call_leader<C>(
         &self,
         space: Space,
         key: &[u8],
         make: impl Fn(Option<kv::Context>) -> C,
-    ) -> Result<(C::Reply, RegionAt), ClientError>
+    ) -> Result<(C::Reply, RegionLocation), ClientError>
     where
         C: Call,
         C::Reply: Regional,
     {
-        self.at_region(space, key, |place| make(place.context())).await
+        self.call_region(space, key, |place| make(place.context())).await
     }
 
     /// Like `at`, for a request that depends on the region.
-    pub(crate) async fn at_region<C>(
+    pub(crate) async fn call_region<C>(
         &self,
         space: Space,
         key: &[u8],
-        make: impl Fn(&RegionAt) -> C,
-    ) -> Result<(C::Reply, RegionAt), ClientError>
+        make: impl Fn(&RegionLocation) -> C,
+    ) -> Result<(C::Reply, RegionLocation), ClientError>
     where
         C: Call,
         C::Reply: Regional,
     {
         let routed = routed(space, key);
-        let mut patience = Patience::new();
+        let mut backoff = Backoff::new();
         loop {
-            let place = self.place(space, &routed).await?;
-            let why = match call(&place.channel, make(&place), CALL).await {
+            let place = self.locate(space, &routed).await?;
+            let why = match call(&place.channel, make(&place), CALL_TIMEOUT).await {
                 Ok(mut reply) => match reply.take_region_error() {
                     None => return Ok((reply, place)),
                     Some(e) => {
@@ -432,21 +432,21 @@ impl Client {
                         e.message
                     }
                 },
-                Err(s) if passes(&s) => {
+                Err(s) if is_transient(&s) => {
                     self.forget(space, &place, None);
                     s.message().to_owned()
                 }
                 Err(s) => return Err(s.into()),
             };
-            patience.again(why).await?;
+            backoff.retry(why).await?;
         }
     }
 }
 
 /// A stream that yields one item and then stays open.
-struct OneThenWait<T>(Option<T>);
+struct SingleItemStream<T>(Option<T>);
 
-impl<T: Unpin> futures::Stream for OneThenWait<T> {
+impl<T: Unpin> futures::Stream for SingleItemStream<T> {
     type Item = T;
 
     fn poll_next(mut self: std::pin::Pin<&mut Self>, _: &mut std::task::Context<'_>) -> std::task::Poll<Option<T>> {
@@ -465,7 +465,7 @@ async fn find(endpoints: &[String], dialer: &Dialer) -> Result<(Channel, u64), C
         let channel = dialer.channel_to(endpoint)?;
         asked.push(async move {
             (
-                call(&channel, pd::GetMembersRequest { header: None }, CALL).await,
+                call(&channel, pd::GetMembersRequest { header: None }, CALL_TIMEOUT).await,
                 channel,
                 endpoint,
             )

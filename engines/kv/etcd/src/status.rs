@@ -4,31 +4,32 @@ use std::{collections::BTreeMap, time::Duration};
 
 use qd_core::Timestamp;
 use qd_kv_view::{
-    Alarm, Backend, Epoch, Latency, Lease, Load, Node, NodeId, NodeState, Own, Peer, Picture, Region, Role, Verb,
+    Alarm, Backend, ClusterStatus, Epoch, Latency, Lease, Load, Node, NodeId, NodeState, Peer, Region, ReplicaState,
+    Role, Verb,
 };
 
 use crate::{
-    metrics::{Measures, Spread},
-    probe::Told,
+    metrics::{LatencySummary, ProcessMetrics},
+    probe::ProbeEvent,
     proto::{Alarms, Member, Members, Status, alarm_name, unsigned},
-    rpc::Fault,
+    rpc::RpcError,
 };
 
 /// An endpoint and its latest probe results.
 #[derive(Debug, Clone)]
-pub(crate) struct Seen {
+pub(crate) struct EndpointState {
     /// The address as configured or advertised.
     pub(crate) address: String,
     /// The member at this endpoint, once it has responded.
     pub(crate) member: Option<NodeId>,
     /// The latest result, or `None` before the first.
-    pub(crate) last: Option<Result<Status, Fault>>,
+    pub(crate) last: Option<Result<Status, RpcError>>,
     took: Duration,
     heard: Option<Timestamp>,
-    measures: Measures,
+    measures: ProcessMetrics,
 }
 
-impl Seen {
+impl EndpointState {
     pub(crate) fn new(address: String) -> Self {
         Self {
             address,
@@ -36,7 +37,7 @@ impl Seen {
             last: None,
             took: Duration::ZERO,
             heard: None,
-            measures: Measures::default(),
+            measures: ProcessMetrics::default(),
         }
     }
 
@@ -47,8 +48,8 @@ impl Seen {
 
 /// The latest results of all probes.
 #[derive(Debug, Default)]
-pub(crate) struct Known {
-    pub(crate) seen: Vec<Seen>,
+pub(crate) struct ClusterState {
+    pub(crate) seen: Vec<EndpointState>,
     pub(crate) members: Vec<Member>,
     cluster: u64,
     alarms: Alarms,
@@ -59,32 +60,37 @@ pub(crate) struct Known {
     writes: Option<f64>,
 }
 
-impl Known {
-    pub(crate) fn take(&mut self, told: Told) {
-        match told {
-            Told::Status { probe, said, took, at } => {
-                if let Ok(status) = &said {
+impl ClusterState {
+    pub(crate) fn take(&mut self, event: ProbeEvent) {
+        match event {
+            ProbeEvent::Status {
+                probe,
+                result,
+                took,
+                at,
+            } => {
+                if let Ok(status) = &result {
                     let header = status.header.clone().unwrap_or_default();
                     self.cluster = header.cluster_id;
                     self.revision(unsigned(header.revision), at);
                 }
                 if let Some(seen) = self.seen.get_mut(probe) {
-                    if let Ok(status) = &said {
+                    if let Ok(status) = &result {
                         seen.member = status.header.as_ref().map(|h| h.member_id);
                         (seen.took, seen.heard) = (took, Some(at));
                     }
-                    seen.last = Some(said.map(|s| *s));
+                    seen.last = Some(result.map(|s| *s));
                 }
             }
-            Told::Measures(probe, measures) => {
+            ProbeEvent::Measures(probe, measures) => {
                 if let Some(seen) = self.seen.get_mut(probe) {
                     seen.measures = measures;
                 }
             }
-            Told::Members(Members { members, .. }) => self.members = members,
-            Told::Alarms(alarms) => self.alarms = alarms,
-            Told::Leases(leases) => self.leases = leases,
-            Told::Count(count) => self.count = Some(count),
+            ProbeEvent::Members(Members { members, .. }) => self.members = members,
+            ProbeEvent::Alarms(alarms) => self.alarms = alarms,
+            ProbeEvent::Leases(leases) => self.leases = leases,
+            ProbeEvent::Count(count) => self.count = Some(count),
         }
     }
 
@@ -102,14 +108,14 @@ impl Known {
     }
 
     /// Returns a member's endpoint, preferring one that responds.
-    fn of(&self, member: NodeId) -> Option<&Seen> {
+    fn of(&self, member: NodeId) -> Option<&EndpointState> {
         let of = || self.seen.iter().filter(|s| s.member == Some(member));
         of().find(|s| s.status().is_some()).or_else(|| of().next())
     }
 
     /// Returns the leader that most members report, and the latest term.
     pub(crate) fn leader(&self) -> (Option<NodeId>, u64) {
-        let all = || self.seen.iter().filter_map(Seen::status);
+        let all = || self.seen.iter().filter_map(EndpointState::status);
         let term = all().map(|s| s.raft_term).max().unwrap_or(0);
         let mut votes: BTreeMap<NodeId, usize> = BTreeMap::new();
         for status in all().filter(|s| s.raft_term == term && s.leader != 0) {
@@ -118,19 +124,19 @@ impl Known {
         (votes.into_iter().max_by_key(|(_, n)| *n).map(|(id, _)| id), term)
     }
 
-    pub(crate) fn picture(&self, name: &str, at: Timestamp) -> Picture {
+    pub(crate) fn cluster_status(&self, name: &str, at: Timestamp) -> ClusterStatus {
         let (leader, term) = self.leader();
         let mut nodes: Vec<Node> = self.members.iter().map(|m| self.node(m)).collect();
         let mut peers: Vec<Peer> = self.members.iter().map(|m| self.peer(m)).collect();
         if self.members.is_empty() {
             // The member list is not known yet, so show the endpoints.
-            nodes.extend((1..).zip(&self.seen).map(|(id, s)| lone(id, s)));
+            nodes.extend((1..).zip(&self.seen).map(|(id, s)| placeholder_node(id, s)));
         }
         nodes.sort_by(|a, b| a.name.cmp(&b.name).then(a.id.cmp(&b.id)));
         let place = |id: NodeId| nodes.iter().position(|n| n.id == id);
         peers.sort_by_key(|p| place(p.node));
         let of_leader = leader.and_then(|l| self.of(l));
-        let latency = |name: &str, spread: Option<Spread>| {
+        let latency = |name: &str, spread: Option<LatencySummary>| {
             spread.map(|s| Latency {
                 name: name.to_owned(),
                 rate: s.rate,
@@ -155,7 +161,7 @@ impl Known {
             },
             ..Region::default()
         };
-        Picture {
+        ClusterStatus {
             backend: Backend::Etcd,
             name: name.to_owned(),
             cluster: self.cluster,
@@ -186,7 +192,7 @@ impl Known {
             oldest: self.seen.iter().filter_map(|s| s.measures.compacted).max(),
             cannot: cannot(),
             nodes,
-            ..Picture::default()
+            ..ClusterStatus::default()
         }
     }
 
@@ -196,9 +202,9 @@ impl Known {
             // A member that was added but never started has no name.
             _ if member.name.is_empty() => NodeState::Starting,
             Some(Some(Ok(_))) => NodeState::Up,
-            Some(Some(Err(f))) => NodeState::Lost(f.words()),
+            Some(Some(Err(f))) => NodeState::Lost(f.message()),
             Some(None) | None => match self.failed_at(member) {
-                Some(f) => NodeState::Lost(f.words()),
+                Some(f) => NodeState::Lost(f.message()),
                 None => NodeState::Starting,
             },
         };
@@ -218,18 +224,18 @@ impl Known {
     }
 
     /// Returns the error from a member's advertised address, for a member that has never responded.
-    fn failed_at(&self, member: &Member) -> Option<&Fault> {
+    fn failed_at(&self, member: &Member) -> Option<&RpcError> {
         let tried = self.seen.iter().filter(|s| member.client_urls.contains(&s.address));
         tried.filter_map(|s| s.last.as_ref()?.as_ref().err()).next()
     }
 
     fn peer(&self, member: &Member) -> Peer {
-        let status = self.of(member.id).and_then(Seen::status);
+        let status = self.of(member.id).and_then(EndpointState::status);
         Peer {
             id: member.id,
             node: member.id,
             role: if member.is_learner { Role::Learner } else { Role::Voter },
-            own: status.map(|s| Own {
+            own: status.map(|s| ReplicaState {
                 term: s.raft_term,
                 leader: Some(s.leader).filter(|l| *l != 0),
                 commit: s.raft_index,
@@ -242,7 +248,7 @@ impl Known {
 }
 
 /// Returns the node fields that come from an endpoint's status and metrics.
-fn known(seen: &Seen) -> Node {
+fn known(seen: &EndpointState) -> Node {
     let size = |n: i64| Some(unsigned(n)).filter(|n| *n > 0);
     let status = seen.status();
     Node {
@@ -260,7 +266,7 @@ fn known(seen: &Seen) -> Node {
 }
 
 /// Returns a placeholder node for an endpoint whose member is unknown.
-fn lone(id: NodeId, seen: &Seen) -> Node {
+fn placeholder_node(id: NodeId, seen: &EndpointState) -> Node {
     Node {
         id,
         name: seen.address.clone(),
@@ -268,7 +274,7 @@ fn lone(id: NodeId, seen: &Seen) -> Node {
         state: match &seen.last {
             None => NodeState::Starting,
             Some(Ok(_)) => NodeState::Up,
-            Some(Err(f)) => NodeState::Lost(f.words()),
+            Some(Err(f)) => NodeState::Lost(f.message()),
         },
         ..known(seen)
     }
@@ -276,10 +282,10 @@ fn lone(id: NodeId, seen: &Seen) -> Node {
 
 fn cannot() -> BTreeMap<Verb, String> {
     let mut all = BTreeMap::new();
-    let mut say = |verbs: &[Verb], why: &str| all.extend(verbs.iter().map(|v| (*v, why.to_owned())));
-    say(&[Verb::Log], "etcd does not expose its Raft log");
-    say(&[Verb::Split, Verb::Merge], "etcd has one region");
-    say(
+    let mut mark = |verbs: &[Verb], why: &str| all.extend(verbs.iter().map(|v| (*v, why.to_owned())));
+    mark(&[Verb::Log], "etcd does not expose its Raft log");
+    mark(&[Verb::Split, Verb::Merge], "etcd has one region");
+    mark(
         &[Verb::AddPeer],
         "every etcd member stores all keys; add a node instead",
     );
@@ -291,13 +297,13 @@ fn cannot() -> BTreeMap<Verb, String> {
         Verb::Partition,
         Verb::Heal,
     ];
-    say(&lab, "only supported for the embedded cluster");
+    mark(&lab, "only supported for the embedded cluster");
     all
 }
 
 /// Returns whether two statuses look the same in a pane, ignoring timestamps and small latency changes.
-pub(crate) fn is_same(a: &Picture, b: &Picture) -> bool {
-    let steady = |p: &Picture| {
+pub(crate) fn is_same(a: &ClusterStatus, b: &ClusterStatus) -> bool {
+    let steady = |p: &ClusterStatus| {
         let mut p = p.clone();
         p.at = Timestamp::default();
         for node in &mut p.nodes {

@@ -3,7 +3,7 @@
 use qd_kv_model::{Cf, Direction, Modify, Range, RawValue, Region, RegionId, Snapshot, Space, Ts, decode_bytes};
 use qd_kv_txn::TxnError;
 
-use super::{Fail, Place, Service, cut};
+use super::{RegionRef, Service, ServiceError, cut};
 use crate::View;
 use crate::placement::now_ms;
 
@@ -12,8 +12,8 @@ impl Service {
     ///
     /// # Errors
     /// As [`Service::raw_put`].
-    pub async fn collect(&self, region: RegionId, safe_point: Ts) -> Result<usize, Fail> {
-        let at = Place { region, epoch: None };
+    pub async fn collect(&self, region: RegionId, safe_point: Ts) -> Result<usize, ServiceError> {
+        let at = RegionRef { region, epoch: None };
         let (mut from, mut gone) = (None::<Vec<u8>>, 0);
         loop {
             let led = self.lead(at, &[])?;
@@ -23,7 +23,7 @@ impl Service {
                 let range = Range::new(&start, &region.end);
                 Ok(qd_kv_txn::collect(view, range, safe_point, 1024)?)
             };
-            let found = self.look(at, Vec::new(), work).await?;
+            let found = self.with_view(at, Vec::new(), work).await?;
             if !found.writes.is_empty() {
                 gone += found.writes.len();
                 self.write(region, Some(&led), found.writes).await?;
@@ -39,8 +39,8 @@ impl Service {
     ///
     /// # Errors
     /// As [`Service::raw_put`].
-    pub async fn expire(&self, region: RegionId) -> Result<usize, Fail> {
-        let at = Place { region, epoch: None };
+    pub async fn expire(&self, region: RegionId) -> Result<usize, ServiceError> {
+        let at = RegionRef { region, epoch: None };
         let (mut from, mut gone) = (Space::Raw.stored(b""), 0);
         loop {
             self.lead(at, &[])?;
@@ -56,10 +56,10 @@ impl Service {
                 let now = now_ms() / 1000;
                 let dead = rows
                     .into_iter()
-                    .filter(|(_, v)| RawValue::decode(v).is_ok_and(|v| !v.lives(now)));
+                    .filter(|(_, v)| RawValue::decode(v).is_ok_and(|v| !v.is_live(now)));
                 Ok((dead.map(|(k, _)| k).collect::<Vec<_>>(), next.flatten()))
             };
-            let (dead, next) = self.look(at, Vec::new(), work).await?;
+            let (dead, next) = self.with_view(at, Vec::new(), work).await?;
             for key in dead {
                 // Check again under the latch, because the key may have been rewritten.
                 gone += usize::from(self.expire_one(at, key).await?);
@@ -71,19 +71,19 @@ impl Service {
         }
     }
 
-    async fn expire_one(&self, at: Place, key: Vec<u8>) -> Result<bool, Fail> {
+    async fn expire_one(&self, at: RegionRef, key: Vec<u8>) -> Result<bool, ServiceError> {
         let this = self.clone();
         Self::finish(async move {
             let keys = vec![key.clone()];
-            let _turn = this.0.turns.take(keys.clone()).await;
+            let _latches = this.0.latches.take(keys.clone()).await;
             let led = this.lead(at, &keys)?;
             let stored = key.clone();
             let now = now_ms() / 1000;
             let read = move |view: &View, _: &Region| {
                 let found = view.get(Cf::Raw, &stored).map_err(TxnError::from)?;
-                Ok(found.is_some_and(|v| RawValue::decode(&v).is_ok_and(|v| !v.lives(now))))
+                Ok(found.is_some_and(|v| RawValue::decode(&v).is_ok_and(|v| !v.is_live(now))))
             };
-            let dead = this.look(at, keys, read).await?;
+            let dead = this.with_view(at, keys, read).await?;
             if dead {
                 this.write(at.region, Some(&led), vec![Modify::Delete(Cf::Raw, key)])
                     .await?;
@@ -98,9 +98,9 @@ impl Service {
     ///
     /// # Errors
     /// Fails if the data cannot be read.
-    pub async fn measure(&self, region: RegionId, most: u64) -> Result<(u64, Option<Vec<u8>>), Fail> {
-        let at = Place { region, epoch: None };
-        self.look(at, Vec::new(), move |view, region| {
+    pub async fn measure(&self, region: RegionId, most: u64) -> Result<(u64, Option<Vec<u8>>), ServiceError> {
+        let at = RegionRef { region, epoch: None };
+        self.with_view(at, Vec::new(), move |view, region| {
             let mut marks: Vec<(u64, Vec<u8>)> = Vec::new();
             let mut size = 0u64;
             for (cf, space) in [
@@ -132,7 +132,9 @@ impl Service {
                 }
             }
             let fits = |k: &Vec<u8>| {
-                region.contains(k) && *k != region.start && (decode_bytes(k).is_ok() || Space::Raw.shown(k).is_some())
+                region.contains(k)
+                    && *k != region.start
+                    && (decode_bytes(k).is_ok() || Space::Raw.user_key(k).is_some())
             };
             let middle = marks
                 .into_iter()

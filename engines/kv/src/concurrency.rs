@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use qd_kv_model::{RegionId, Ts, contains};
-use qd_kv_node::Standing;
+use qd_kv_node::ReplicaStatus;
 use qd_kv_txn::{LatchId, Latches};
 use tokio::sync::{oneshot, watch};
 
@@ -17,7 +17,7 @@ type Keys = Arc<[Vec<u8>]>;
 
 /// A node's key latches.
 #[derive(Debug, Clone)]
-pub(crate) struct Turns(Arc<Mutex<Queue>>);
+pub(crate) struct KeyLatches(Arc<Mutex<Queue>>);
 
 #[derive(Debug)]
 struct Queue {
@@ -28,8 +28,8 @@ struct Queue {
 
 /// Holds latches until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Turn {
-    turns: Turns,
+pub(crate) struct LatchGuard {
+    turns: KeyLatches,
     id: LatchId,
     keys: Keys,
 }
@@ -38,7 +38,7 @@ fn refs(keys: &Keys) -> Vec<&[u8]> {
     keys.iter().map(Vec::as_slice).collect()
 }
 
-impl Turns {
+impl KeyLatches {
     pub(crate) fn new() -> Self {
         Self(Arc::new(Mutex::new(Queue {
             latches: Latches::new(SLOTS),
@@ -48,7 +48,7 @@ impl Turns {
     }
 
     /// Acquires the latches for stored keys. Dropping the future leaves the queue.
-    pub(crate) async fn take(&self, keys: Vec<Vec<u8>>) -> Turn {
+    pub(crate) async fn take(&self, keys: Vec<Vec<u8>>) -> LatchGuard {
         let keys: Keys = keys.into();
         let (turn, wait) = {
             let mut q = self.0.lock();
@@ -62,7 +62,7 @@ impl Turns {
                 Some(wait)
             };
             let turns = self.clone();
-            (Turn { turns, id, keys }, wait)
+            (LatchGuard { turns, id, keys }, wait)
         };
         if let Some(wait) = wait {
             let _ = wait.await;
@@ -71,7 +71,7 @@ impl Turns {
     }
 }
 
-impl Drop for Turn {
+impl Drop for LatchGuard {
     fn drop(&mut self) {
         let mut q = self.turns.0.lock();
         q.waiting.remove(&self.id);
@@ -92,10 +92,10 @@ impl Drop for Turn {
 /// Those commits derive their timestamp from `max_ts`. A reader raises `max_ts` first, then waits for the commits in
 /// flight. A commit registers itself first, then reads `max_ts`.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Horizon(Arc<Mutex<Seen>>);
+pub(crate) struct ReadTracker(Arc<Mutex<TrackerState>>);
 
 #[derive(Debug, Default)]
-struct Seen {
+struct TrackerState {
     max: Ts,
     next: u64,
     quick: BTreeMap<(Vec<u8>, u64), watch::Receiver<()>>,
@@ -105,14 +105,14 @@ struct Seen {
 
 /// Marks a commit as in flight until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Quick {
-    horizon: Horizon,
+pub(crate) struct CommitGuard {
+    tracker: ReadTracker,
     id: u64,
     keys: Vec<Vec<u8>>,
     _over: watch::Sender<()>,
 }
 
-impl Horizon {
+impl ReadTracker {
     /// Raises `max_ts` for a read at `ts`.
     pub(crate) fn reads(&self, ts: Ts) {
         // A read of the latest value has no timestamp that a commit could violate.
@@ -139,7 +139,7 @@ impl Horizon {
     }
 
     /// Registers a commit of stored keys.
-    pub(crate) fn begin(&self, keys: &[Vec<u8>]) -> Quick {
+    pub(crate) fn begin(&self, keys: &[Vec<u8>]) -> CommitGuard {
         let (sender, over) = watch::channel(());
         let mut s = self.0.lock();
         s.next += 1;
@@ -147,8 +147,8 @@ impl Horizon {
         for k in keys {
             s.quick.insert((k.clone(), id), over.clone());
         }
-        Quick {
-            horizon: self.clone(),
+        CommitGuard {
+            tracker: self.clone(),
             id,
             keys: keys.to_vec(),
             _over: sender,
@@ -162,21 +162,21 @@ impl Horizon {
 
     /// Returns whether `max_ts` was refreshed in this term and range version. An earlier leader or a merged region may
     /// have served later reads.
-    pub(crate) fn is_synced(&self, s: &Standing) -> bool {
+    pub(crate) fn is_synced(&self, s: &ReplicaStatus) -> bool {
         self.0.lock().synced.get(&s.region.id) == Some(&(s.term, s.region.epoch.version))
     }
 
     /// Raises `max_ts` to a fresh timestamp, and records that for this term and range version.
-    pub(crate) fn synced(&self, s: &Standing, now: Ts) {
+    pub(crate) fn synced(&self, s: &ReplicaStatus, now: Ts) {
         let mut seen = self.0.lock();
         seen.max = seen.max.max(now);
         seen.synced.insert(s.region.id, (s.term, s.region.epoch.version));
     }
 }
 
-impl Drop for Quick {
+impl Drop for CommitGuard {
     fn drop(&mut self) {
-        let mut s = self.horizon.0.lock();
+        let mut s = self.tracker.0.lock();
         for k in self.keys.drain(..) {
             s.quick.remove(&(k, self.id));
         }
@@ -199,7 +199,7 @@ mod tests {
 
     #[test]
     fn turns_come_in_order_and_pass_over_who_left() {
-        let turns = Turns::new();
+        let turns = KeyLatches::new();
         let key = || vec![b"a".to_vec()];
         let first = soon(turns.take(key())).unwrap();
         assert!(soon(turns.take(key())).is_none());
@@ -211,7 +211,7 @@ mod tests {
 
     #[test]
     fn reads_wait_for_commits_that_did_not_see_them() {
-        let h = Horizon::default();
+        let h = ReadTracker::default();
         let quick = h.begin(&[b"b".to_vec()]);
         h.reads(Ts(9));
         h.reads(Ts::MAX);

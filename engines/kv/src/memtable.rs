@@ -43,7 +43,7 @@ impl Layer {
     }
 
     /// Returns up to `n` keys of a range as of batch `at`, in the given order.
-    fn some(&self, cf: Cf, range: Range<'_>, n: usize, direction: Direction, at: u64) -> Rows {
+    fn scan_at(&self, cf: Cf, range: Range<'_>, n: usize, direction: Direction, at: u64) -> Rows {
         let all = &self.cfs[cf as usize];
         let mut out: Rows = Vec::new();
         if all.is_empty() || range.is_empty() {
@@ -91,28 +91,28 @@ impl Layer {
 type Shared = Arc<RwLock<Layer>>;
 
 #[derive(Debug, Default)]
-struct Heads {
+struct Layers {
     /// The latest visible batch.
     batch: u64,
     written: Shared,
-    leaving: Option<Shared>,
+    flushing: Option<Shared>,
     /// The number of flushes that have started to commit.
     commits: u64,
 }
 
 /// Unflushed writes. Clones share them.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Fresh(Arc<RwLock<Heads>>);
+pub(crate) struct Memtable(Arc<RwLock<Layers>>);
 
 /// The layers as of one batch, newest layer first.
 #[derive(Debug, Clone)]
-struct Moment {
+struct Overlay {
     batch: u64,
     layers: Vec<Shared>,
     commits: u64,
 }
 
-impl Moment {
+impl Overlay {
     fn get(&self, cf: Cf, key: &[u8]) -> Option<Option<Vec<u8>>> {
         self.layers.iter().find_map(|l| l.read().get(cf, key, self.batch))
     }
@@ -126,12 +126,12 @@ impl Moment {
     }
 }
 
-impl Fresh {
-    fn moment(&self) -> Moment {
+impl Memtable {
+    fn overlay(&self) -> Overlay {
         let heads = self.0.read();
         let mut layers = vec![Arc::clone(&heads.written)];
-        layers.extend(heads.leaving.clone());
-        Moment {
+        layers.extend(heads.flushing.clone());
+        Overlay {
             batch: heads.batch,
             layers,
             commits: heads.commits,
@@ -148,14 +148,14 @@ impl Fresh {
     /// # Errors
     /// Fails on a write error. The node must stop.
     pub(crate) fn flush(&self, kv: &mut KvDb) -> Result<(), StoreError> {
-        let leaving = {
+        let flushing = {
             let mut heads = self.0.write();
             // No layer is left from an earlier flush, because a failed flush stops the node.
-            let leaving = std::mem::take(&mut heads.written);
-            heads.leaving = Some(Arc::clone(&leaving));
-            leaving
+            let flushing = std::mem::take(&mut heads.written);
+            heads.flushing = Some(Arc::clone(&flushing));
+            flushing
         };
-        let layer = leaving.read();
+        let layer = flushing.read();
         let empty = layer.regions.is_empty() && layer.cfs.iter().all(BTreeMap::is_empty);
         if !empty {
             let mut batch = kv.begin()?;
@@ -183,7 +183,7 @@ impl Fresh {
             self.0.write().commits += 1;
             batch.commit()?;
         }
-        self.0.write().leaving = None;
+        self.0.write().flushing = None;
         drop(layer);
         // A reader of an older snapshot can briefly block the checkpoint.
         for _ in 0..1000 {
@@ -199,13 +199,13 @@ impl Fresh {
 /// A source of snapshots of the data. Clones share the connections.
 #[derive(Debug, Clone)]
 pub struct Views {
-    fresh: Fresh,
+    memtable: Memtable,
     readers: Readers,
 }
 
 impl Views {
-    pub(crate) const fn new(fresh: Fresh, readers: Readers) -> Self {
-        Self { fresh, readers }
+    pub(crate) const fn new(memtable: Memtable, readers: Readers) -> Self {
+        Self { memtable, readers }
     }
 
     /// Returns a snapshot of the current data. Blocks while all connections are in use.
@@ -214,11 +214,11 @@ impl Views {
     /// Fails if the database cannot be opened or read.
     pub fn view(&self) -> Result<View, StoreError> {
         loop {
-            let moment = self.fresh.moment();
+            let overlay = self.memtable.overlay();
             let old = self.readers.view()?;
             // Retry if a flush committed in between, because the database could then be newer than the layers.
-            if self.fresh.0.read().commits == moment.commits {
-                return Ok(View { moment, old });
+            if self.memtable.0.read().commits == overlay.commits {
+                return Ok(View { overlay, old });
             }
         }
     }
@@ -227,7 +227,7 @@ impl Views {
 /// A consistent snapshot of the data. Holding it for long blocks checkpoints.
 #[derive(Debug)]
 pub struct View {
-    moment: Moment,
+    overlay: Overlay,
     old: qd_kv_store::View,
 }
 
@@ -237,7 +237,7 @@ impl View {
     /// # Errors
     /// Fails if the data is unreadable or damaged.
     pub fn region(&self, id: RegionId) -> Result<Option<RegionState>, StoreError> {
-        match self.moment.region(id) {
+        match self.overlay.region(id) {
             Some(state) => Ok(Some(state)),
             None => self.old.region(id),
         }
@@ -333,7 +333,7 @@ fn cursor<'s>(
 }
 
 fn cursors<'s, S: Snapshot>(
-    moment: &'s Moment,
+    overlay: &'s Overlay,
     old: &'s S,
     cf: Cf,
     range: Range<'_>,
@@ -341,9 +341,9 @@ fn cursors<'s, S: Snapshot>(
     direction: Direction,
 ) -> Vec<Cursor<'s>> {
     let mut all: Vec<Cursor<'s>> = Vec::with_capacity(4);
-    for l in &moment.layers {
+    for l in &overlay.layers {
         if !l.read().cfs[cf as usize].is_empty() {
-            let read = move |r: Range<'_>, n| Ok(l.read().some(cf, r, n, direction, moment.batch));
+            let read = move |r: Range<'_>, n| Ok(l.read().scan_at(cf, r, n, direction, overlay.batch));
             all.push(cursor(range, limit, direction, read));
         }
     }
@@ -357,7 +357,7 @@ fn cursors<'s, S: Snapshot>(
 
 impl Snapshot for View {
     fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Vec<u8>>, ReadError> {
-        match self.moment.get(cf, key) {
+        match self.overlay.get(cf, key) {
             Some(value) => Ok(value),
             None => self.old.get(cf, key),
         }
@@ -365,7 +365,7 @@ impl Snapshot for View {
 
     fn scan(&self, cf: Cf, range: Range<'_>, limit: usize, direction: Direction) -> Result<Vec<Pair>, ReadError> {
         merge(
-            cursors(&self.moment, &self.old, cf, range, limit, direction),
+            cursors(&self.overlay, &self.old, cf, range, limit, direction),
             limit,
             direction,
         )
@@ -376,7 +376,7 @@ impl Snapshot for View {
 #[derive(Debug)]
 pub(crate) struct Batch {
     views: Views,
-    moment: Moment,
+    overlay: Overlay,
     /// Opened lazily, because most batches read nothing from the database.
     view: OnceCell<View>,
     cfs: [BTreeMap<Vec<u8>, Option<Vec<u8>>>; 4],
@@ -388,7 +388,7 @@ impl Batch {
     pub(crate) fn new(views: &Views) -> Self {
         Self {
             views: views.clone(),
-            moment: views.fresh.moment(),
+            overlay: views.memtable.overlay(),
             view: OnceCell::new(),
             cfs: Default::default(),
             regions: BTreeMap::new(),
@@ -407,7 +407,7 @@ impl Batch {
     /// Makes the writes visible.
     pub(crate) fn commit(self) {
         // Hold the lock throughout, so that a flush never takes a layer with half a batch.
-        let mut heads = self.views.fresh.0.write();
+        let mut heads = self.views.memtable.0.write();
         let batch = heads.batch + 1;
         {
             let mut layer = heads.written.write();
@@ -436,7 +436,7 @@ impl Snapshot for Batch {
 
     fn scan(&self, cf: Cf, range: Range<'_>, limit: usize, direction: Direction) -> Result<Vec<Pair>, ReadError> {
         let view = self.view()?;
-        let mut all = cursors(&view.moment, &view.old, cf, range, limit, direction);
+        let mut all = cursors(&view.overlay, &view.old, cf, range, limit, direction);
         let own = &self.cfs[cf as usize];
         let read = move |r: Range<'_>, n: usize| {
             let rows = own.range(r.start.to_vec()..).take_while(|(k, _)| r.contains(k));
@@ -494,7 +494,7 @@ impl Target for Batch {
     }
 
     fn region(&self, id: RegionId) -> Result<Option<RegionState>, DiskError> {
-        match self.regions.get(&id).cloned().or_else(|| self.moment.region(id)) {
+        match self.regions.get(&id).cloned().or_else(|| self.overlay.region(id)) {
             Some(state) => Ok(Some(state)),
             None => Ok(self.view()?.region(id)?),
         }
@@ -505,14 +505,14 @@ impl Target for Batch {
 mod tests {
     use proptest::prelude::*;
     use qd_kv_model::MemData;
-    use qd_kv_store::{Durable, Identity, StoreDir};
+    use qd_kv_store::{DurableIndexes, Identity, StoreDir};
 
     use super::*;
 
     fn open(path: &std::path::Path) -> (KvDb, Views) {
         let dir = StoreDir::open(path, Identity { cluster: 1, node: 1 }).unwrap();
-        let (kv, _) = KvDb::open(&dir, Durable::new()).unwrap();
-        (kv, Views::new(Fresh::default(), Readers::new(&dir, 4)))
+        let (kv, _) = KvDb::open(&dir, DurableIndexes::new()).unwrap();
+        (kv, Views::new(Memtable::default(), Readers::new(&dir, 4)))
     }
 
     fn write(views: &Views, all: &[Modify]) {
@@ -550,7 +550,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig { cases: 40, ..ProptestConfig::default() })]
         #[test]
-        fn it_is_as_if_all_were_in_one_place(batches in prop::collection::vec(
+        fn views_match_an_in_memory_model(batches in prop::collection::vec(
             (prop::collection::vec(op(), 0..8), 0u8..4), 1..12))
         {
             let tmp = tempfile::tempdir().unwrap();
@@ -569,7 +569,7 @@ mod tests {
                         if let Some((view, then)) = before.take() {
                             same(&view, &then);
                         }
-                        views.fresh.flush(&mut kv).unwrap();
+                        views.memtable.flush(&mut kv).unwrap();
                     }
                     _ => {}
                 }
@@ -585,9 +585,9 @@ mod tests {
         let put = |v: u8| vec![Modify::Put(Cf::Raw, b"k".to_vec(), vec![v])];
         write(&views, &put(1));
         let view = views.view().unwrap();
-        let fresh = views.fresh.clone();
+        let memtable = views.memtable.clone();
         std::thread::scope(|s| {
-            s.spawn(|| fresh.flush(&mut kv).unwrap());
+            s.spawn(|| memtable.flush(&mut kv).unwrap());
             write(&views, &put(2));
             assert_eq!(view.get(Cf::Raw, b"k").unwrap(), Some(vec![1]));
             assert_eq!(views.view().unwrap().get(Cf::Raw, b"k").unwrap(), Some(vec![2]));

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use qd_kv::{Cluster, Fail, Route, StartError};
+use qd_kv::{Cluster, Route, ServiceError, StartError};
 use qd_kv_model::{NodeId, RegionId, Role, Space, Ts, hex, unhex};
 use qd_kv_node::{Outcome, Refusal};
 use qd_kv_wire::rest::{RestError, fetch};
@@ -11,17 +11,17 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::{Front, Scope};
+use crate::{Frontend, Scope};
 
 /// Timeouts for finding a region's leader, and for running a command.
-const ELECTION: Duration = Duration::from_secs(10);
-const ORDER: Duration = Duration::from_secs(60);
-const POLL: Duration = Duration::from_millis(10);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// An administrative command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "do", rename_all = "kebab-case")]
-pub enum Order {
+pub enum AdminCommand {
     /// Transfers a region's leadership to a node.
     TransferLeader {
         /// The region.
@@ -130,16 +130,16 @@ pub enum Order {
     },
 }
 
-type Done = Result<String, RestError>;
+type CommandResult = Result<String, RestError>;
 
 fn refused(why: impl ToString) -> RestError {
     RestError::Failed(why.to_string())
 }
 
-fn failed(e: Fail) -> RestError {
+fn failed(e: ServiceError) -> RestError {
     match e {
-        Fail::Refused(Refusal::Timeout(_) | Refusal::Bad(_)) => refused(e),
-        Fail::Refused(_) => RestError::Unavailable(e.to_string()),
+        ServiceError::Refused(Refusal::Timeout(_) | Refusal::Bad(_)) => refused(e),
+        ServiceError::Refused(_) => RestError::Unavailable(e.to_string()),
         _ => refused(e),
     }
 }
@@ -148,33 +148,40 @@ fn stored(key: &str, raw: bool) -> Result<Vec<u8>, String> {
     Ok(if raw { Space::Raw } else { Space::Txn }.stored(&unhex(key)?))
 }
 
-impl Front {
+impl Frontend {
     /// Runs a command and returns a message for the user.
-    pub(crate) async fn order(&self, order: Order, scope: Scope) -> Done {
+    pub(crate) async fn execute(&self, command: AdminCommand, scope: Scope) -> CommandResult {
         let cluster = self.cluster();
-        match order {
-            Order::RemoveNode { node } => self.remove_node(node).await,
-            Order::Compact { before } => self.compact(before, scope).await,
-            Order::Pause { node } => self.on_node(node, "is paused", |c, n| c.pause_member(n, true)).await,
-            Order::Resume { node } => self.on_node(node, "is resumed", |c, n| c.pause_member(n, false)).await,
-            Order::Kill { node } => self.on_node(node, "is down", Cluster::stop_member).await,
-            Order::Start { node } => self.on_node(node, "is up", Cluster::start_member).await,
-            Order::Isolate { node } | Order::Heal { node } if !cluster.settings().members.contains(&node) => {
+        match command {
+            AdminCommand::RemoveNode { node } => self.remove_node(node).await,
+            AdminCommand::Compact { before } => self.compact(before, scope).await,
+            AdminCommand::Pause { node } => self.on_node(node, "is paused", |c, n| c.pause_member(n, true)).await,
+            AdminCommand::Resume { node } => self.on_node(node, "is resumed", |c, n| c.pause_member(n, false)).await,
+            AdminCommand::Kill { node } => self.on_node(node, "is down", Cluster::stop_member).await,
+            AdminCommand::Start { node } => self.on_node(node, "is up", Cluster::start_member).await,
+            AdminCommand::Isolate { node } | AdminCommand::Heal { node }
+                if !cluster.settings().members.contains(&node) =>
+            {
                 Err(refused(StartError::Unknown(node)))
             }
-            Order::Isolate { node } => {
+            AdminCommand::Isolate { node } => {
                 cluster.isolate(node, true);
                 Ok(format!("node {node} is isolated"))
             }
-            Order::Heal { node } => {
+            AdminCommand::Heal { node } => {
                 cluster.isolate(node, false);
                 Ok(format!("node {node} is reconnected"))
             }
-            _ => self.at_leader(&order, scope).await,
+            _ => self.at_leader(&command, scope).await,
         }
     }
 
-    async fn on_node(&self, node: NodeId, then: &str, act: fn(&Cluster, NodeId) -> Result<(), StartError>) -> Done {
+    async fn on_node(
+        &self,
+        node: NodeId,
+        then: &str,
+        act: fn(&Cluster, NodeId) -> Result<(), StartError>,
+    ) -> CommandResult {
         let cluster = self.cluster().clone();
         let done = tokio::task::spawn_blocking(move || act(&cluster, node)).await;
         done.map_err(refused)?.map_err(refused)?;
@@ -187,23 +194,23 @@ impl Front {
     }
 
     /// Returns the region whose leader must run a command.
-    fn subject(&self, order: &Order) -> Result<Route, RestError> {
-        let key = match order {
-            Order::Split { key, raw } => stored(key, *raw).map_err(refused)?,
-            Order::Mvcc { key } => stored(key, false).map_err(refused)?,
-            Order::Merge { region } => match self.region_route(*region)?.region.end.clone() {
+    fn subject(&self, command: &AdminCommand) -> Result<Route, RestError> {
+        let key = match command {
+            AdminCommand::Split { key, raw } => stored(key, *raw).map_err(refused)?,
+            AdminCommand::Mvcc { key } => stored(key, false).map_err(refused)?,
+            AdminCommand::Merge { region } => match self.region_route(*region)?.region.end.clone() {
                 end if end.is_empty() => {
                     return Err(refused(format!("cannot merge region {region}: it is the last region")));
                 }
                 end => end,
             },
-            Order::TransferLeader { region, .. }
-            | Order::AddLearner { region, .. }
-            | Order::AddPeer { region, .. }
-            | Order::MovePeer { region, .. }
-            | Order::Promote { region, .. }
-            | Order::RemovePeer { region, .. }
-            | Order::Check { region } => return self.region_route(*region),
+            AdminCommand::TransferLeader { region, .. }
+            | AdminCommand::AddLearner { region, .. }
+            | AdminCommand::AddPeer { region, .. }
+            | AdminCommand::MovePeer { region, .. }
+            | AdminCommand::Promote { region, .. }
+            | AdminCommand::RemovePeer { region, .. }
+            | AdminCommand::Check { region } => return self.region_route(*region),
             _ => return Err(refused("the command does not apply to a region")),
         };
         self.cluster()
@@ -212,63 +219,75 @@ impl Front {
     }
 
     /// Runs a command on the region's current leader, forwarding and retrying as needed.
-    async fn at_leader(&self, order: &Order, scope: Scope) -> Done {
+    async fn at_leader(&self, command: &AdminCommand, scope: Scope) -> CommandResult {
         let begun = Instant::now();
         loop {
             let attempt = async {
-                let route = self.subject(order)?;
+                let route = self.subject(command)?;
                 match self
                     .others(scope)
                     .zip(route.leader)
                     .and_then(|(o, leader)| o.channel(leader.node))
                 {
-                    Some(channel) => fetch(&channel, "/order?local", Some(json!(order).to_string()), ORDER).await,
+                    Some(channel) => {
+                        fetch(
+                            &channel,
+                            "/order?local",
+                            Some(json!(command).to_string()),
+                            COMMAND_TIMEOUT,
+                        )
+                        .await
+                    }
                     None => {
-                        let done = timeout(ORDER, self.on_region(order, &route)).await;
+                        let done = timeout(COMMAND_TIMEOUT, self.on_region(command, &route)).await;
                         done.unwrap_or(Err(Refusal::Timeout(route.region.id).into()))
                             .map_err(failed)
                     }
                 }
             };
             match attempt.await {
-                Err(RestError::Unavailable(_)) if scope == Scope::Cluster && begun.elapsed() < ELECTION => {
-                    sleep(POLL).await
+                Err(RestError::Unavailable(_)) if scope == Scope::Cluster && begun.elapsed() < LEADER_TIMEOUT => {
+                    sleep(POLL_INTERVAL).await
                 }
                 done => return done,
             }
         }
     }
 
-    async fn on_region(&self, order: &Order, route: &Route) -> Result<String, Fail> {
+    async fn on_region(&self, command: &AdminCommand, route: &Route) -> Result<String, ServiceError> {
         let (cluster, region) = (self.cluster(), route.region.id);
-        let now = match *order {
-            Order::RemovePeer { node, .. } | Order::MovePeer { from: node, .. }
+        let now = match *command {
+            AdminCommand::RemovePeer { node, .. } | AdminCommand::MovePeer { from: node, .. }
                 if route.leader.is_some_and(|l| l.node == node) =>
             {
                 cluster.step_down(region).await?;
                 return Err(Refusal::TermChanged(region).into());
             }
-            Order::AddLearner { node, .. } => cluster.add_learner(region, node).await?,
-            Order::AddPeer { node, .. } => cluster.add_peer(region, node).await?,
-            Order::MovePeer { from, to, .. } => cluster.move_peer(region, from, to).await?,
-            Order::Promote { node, .. } => cluster.promote(region, node).await?,
-            Order::RemovePeer { node, .. } => cluster.remove_peer(region, node).await?,
-            Order::TransferLeader { node, .. } => return self.transfer(region, node).await,
-            Order::Merge { region: target } => {
+            AdminCommand::AddLearner { node, .. } => cluster.add_learner(region, node).await?,
+            AdminCommand::AddPeer { node, .. } => cluster.add_peer(region, node).await?,
+            AdminCommand::MovePeer { from, to, .. } => cluster.move_peer(region, from, to).await?,
+            AdminCommand::Promote { node, .. } => cluster.promote(region, node).await?,
+            AdminCommand::RemovePeer { node, .. } => cluster.remove_peer(region, node).await?,
+            AdminCommand::TransferLeader { node, .. } => return self.transfer(region, node).await,
+            AdminCommand::Merge { region: target } => {
                 cluster.merge(region).await?;
                 return Ok(format!("region {region} is merged into region {target}"));
             }
-            Order::Split { ref key, raw } => {
+            AdminCommand::Split { ref key, raw } => {
                 return Ok(
-                    match cluster.split(stored(key, raw).map_err(Fail::Bad)?).await?.as_slice() {
+                    match cluster
+                        .split(stored(key, raw).map_err(ServiceError::Bad)?)
+                        .await?
+                        .as_slice()
+                    {
                         [left, right] => format!("regions {} and {}", left.id, right.id),
                         _ => "a region already starts at that key".to_owned(),
                     },
                 );
             }
-            Order::Mvcc { ref key } => return self.mvcc(&unhex(key).map_err(Fail::Bad)?).await,
-            Order::Check { .. } => return self.check(region).await,
-            _ => return Err(Fail::Bad("the command does not apply to a region".to_owned())),
+            AdminCommand::Mvcc { ref key } => return self.mvcc(&unhex(key).map_err(ServiceError::Bad)?).await,
+            AdminCommand::Check { .. } => return self.check(region).await,
+            _ => return Err(ServiceError::Bad("the command does not apply to a region".to_owned())),
         };
         let nodes: Vec<String> = now
             .peers
@@ -281,9 +300,9 @@ impl Front {
         Ok(format!("region {region} is on nodes {}", nodes.join(", ")))
     }
 
-    async fn transfer(&self, region: RegionId, node: NodeId) -> Result<String, Fail> {
+    async fn transfer(&self, region: RegionId, node: NodeId) -> Result<String, ServiceError> {
         if !self.cluster().nodes().contains(&node) {
-            return Err(Fail::Bad(format!("node {node} is not up")));
+            return Err(ServiceError::Bad(format!("node {node} is not up")));
         }
         self.cluster().transfer_leader(region, node).await?;
         // Raft abandons a transfer after an election timeout. The caller then retries.
@@ -295,12 +314,12 @@ impl Front {
             {
                 return Ok(format!("region {region} is led by node {node}"));
             }
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
         Err(Refusal::Busy(region).into())
     }
 
-    async fn mvcc(&self, key: &[u8]) -> Result<String, Fail> {
+    async fn mvcc(&self, key: &[u8]) -> Result<String, ServiceError> {
         let versions = self.cluster().versions(key, Ts::MAX, 10_000, false).await?;
         let lines = versions.iter().map(|v| {
             let (kind, value) = (format!("{:?}", v.kind).to_lowercase(), v.value.as_deref().map(hex));
@@ -312,7 +331,7 @@ impl Front {
         Ok(lines.collect())
     }
 
-    async fn check(&self, region: RegionId) -> Result<String, Fail> {
+    async fn check(&self, region: RegionId) -> Result<String, ServiceError> {
         let service = self
             .cluster()
             .leader(region)
@@ -337,23 +356,23 @@ impl Front {
                     ));
                 }
                 Some((node, Some((_, Some((at, _)))))) if at == index => {
-                    return Err(Fail::Bad(format!(
+                    return Err(ServiceError::Bad(format!(
                         "region {region} is inconsistent: node {node} differs from the leader"
                     )));
                 }
                 // A snapshot or another check took the replica past the entry.
                 Some((_, Some((applied, _)))) if applied >= index => return Err(Refusal::Busy(region).into()),
-                Some((node, _)) if begun.elapsed() > ELECTION => {
-                    return Err(Fail::Bad(format!(
+                Some((node, _)) if begun.elapsed() > LEADER_TIMEOUT => {
+                    return Err(ServiceError::Bad(format!(
                         "timed out waiting for node {node} to report its hash of region {region}"
                     )));
                 }
-                Some(_) => sleep(POLL).await,
+                Some(_) => sleep(POLL_INTERVAL).await,
             }
         }
     }
 
-    async fn remove_node(&self, node: NodeId) -> Done {
+    async fn remove_node(&self, node: NodeId) -> CommandResult {
         let up = self.cluster().nodes();
         if up.contains(&node) {
             return Err(refused(format!("node {node} is up; stop it first")));
@@ -366,24 +385,24 @@ impl Front {
             let spare = up
                 .iter()
                 .find(|n| route.region.peer_on(**n).is_none_or(|p| p.role == Role::Learner));
-            let order = match spare.filter(|_| peer.role == Role::Voter) {
+            let command = match spare.filter(|_| peer.role == Role::Voter) {
                 Some(&to) => {
                     moved += 1;
-                    Order::MovePeer { region, from: node, to }
+                    AdminCommand::MovePeer { region, from: node, to }
                 }
                 None => {
                     removed += 1;
-                    Order::RemovePeer { region, node }
+                    AdminCommand::RemovePeer { region, node }
                 }
             };
-            self.at_leader(&order, Scope::Cluster).await?;
+            self.at_leader(&command, Scope::Cluster).await?;
         }
         Ok(format!(
             "node {node} has no replicas: {moved} rebuilt on other nodes, {removed} removed"
         ))
     }
 
-    async fn compact(&self, before: Option<u64>, scope: Scope) -> Done {
+    async fn compact(&self, before: Option<u64>, scope: Scope) -> CommandResult {
         let now = self.cluster().placement().now().await.map_err(refused)?;
         let before = before.map_or(now, Ts);
         if before > now {
@@ -391,14 +410,14 @@ impl Front {
         }
         let gone = self.cluster().compact(before).await.map_err(failed)?;
         self.cluster().reclaim().await;
-        let mut said = format!("removed {gone} old versions");
+        let mut message = format!("removed {gone} old versions");
         for (node, channel) in self.others(scope).map(|o| o.channels_up()).unwrap_or_default() {
-            let order = json!(Order::Compact { before: Some(before.0) }).to_string();
-            said += &format!(
+            let command = json!(AdminCommand::Compact { before: Some(before.0) }).to_string();
+            message += &format!(
                 "; node {node}: {}",
-                fetch(&channel, "/order?local", Some(order), ORDER).await?
+                fetch(&channel, "/order?local", Some(command), COMMAND_TIMEOUT).await?
             );
         }
-        Ok(said)
+        Ok(message)
     }
 }

@@ -2,7 +2,7 @@
 
 use qd_kv_model::{LogWrite, PeerId, RegionId, RegionState};
 
-use crate::apply::Applied;
+use crate::apply::ApplyResult;
 use crate::codec;
 use crate::node::Node;
 use crate::work::{Event, NodeError, Refusal};
@@ -33,7 +33,7 @@ impl Node {
         peer.raw.on_persist_ready(number);
         // Later work may already be pending. The snapshot is installed once its own work is on disk.
         if peer.installing.take_if(|n| *n <= number).is_some()
-            && let Some(state) = peer.coming.take()
+            && let Some(state) = peer.pending_snapshot.take()
         {
             let index = state.applied;
             peer.advance(state);
@@ -72,7 +72,7 @@ impl Node {
     ///
     /// # Errors
     /// Fails on a fatal Raft error.
-    pub fn applied(&mut self, done: Applied) -> Result<(), NodeError> {
+    pub fn applied(&mut self, done: ApplyResult) -> Result<(), NodeError> {
         let region = done.state.region.id;
         let config = self.config.clone();
         let Some(peer) = self.peers.get_mut(&region).filter(|p| p.id() == done.state.peer) else {
@@ -90,7 +90,7 @@ impl Node {
             peer.raw.mut_store().conf = conf;
             // An older snapshot would restore removed peers.
             peer.raw.mut_store().drop_snapshot();
-            peer.settle(&config);
+            peer.set_election_timeout(&config);
         }
         if !done.conf.is_empty() || done.state.region.epoch != peer.state.region.epoch {
             self.out.events.push(Event::Shape(Box::new(done.state.region.clone())));
@@ -131,7 +131,7 @@ impl Node {
             }
         } else {
             peer.raw.advance_apply_to(index);
-            peer.settle(&config);
+            peer.set_election_timeout(&config);
             self.answer_reads(region);
         }
         for tombstone in done.absorbed {
@@ -140,11 +140,11 @@ impl Node {
         for state in done.born {
             let id = state.region.id;
             self.out.events.push(Event::Shape(Box::new(state.region.clone())));
-            self.bring_up(state)?;
+            self.create_peer(state)?;
             if was_leader && let Some(p) = self.peers.get_mut(&id) {
                 // The other nodes apply the split at about the same time, so skip the election timeout.
                 let _ = p.raw.campaign();
-                p.settle(&config);
+                p.set_election_timeout(&config);
             }
         }
         Ok(())

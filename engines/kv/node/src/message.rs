@@ -9,12 +9,12 @@ use protobuf::Message as _;
 use qd_kv_model::{CodecError, Epoch, Reader, Region, Writer};
 use raft::eraftpb::Message;
 
-use crate::view::{Standing, Standings};
+use crate::view::{ReplicaList, ReplicaStatus};
 use crate::work::{Body, Envelope, MergeVote};
 
 /// An error in encoding or decoding a message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum LetterError {
+pub enum MessageError {
     /// The envelope is invalid.
     #[error(transparent)]
     Codec(#[from] CodecError),
@@ -28,7 +28,7 @@ impl Envelope {
     ///
     /// # Errors
     /// Fails if the Raft message is larger than 2 GiB.
-    pub fn encode(&self) -> Result<Vec<u8>, LetterError> {
+    pub fn encode(&self) -> Result<Vec<u8>, MessageError> {
         let mut w = Writer::with_capacity(256);
         for n in [self.from, self.to, self.region, self.from_peer, self.to_peer] {
             w.num(n);
@@ -37,7 +37,7 @@ impl Envelope {
         w.bytes(&self.range.0).bytes(&self.range.1);
         match &self.body {
             Body::Raft(m) => {
-                let bytes = m.write_to_bytes().map_err(|e| LetterError::Raft(e.to_string()))?;
+                let bytes = m.write_to_bytes().map_err(|e| MessageError::Raft(e.to_string()))?;
                 w.byte(0).bytes(&bytes);
             }
             Body::Gone(epoch) => {
@@ -60,7 +60,7 @@ impl Envelope {
     ///
     /// # Errors
     /// Fails if the encoding is invalid.
-    pub fn decode(bytes: &[u8]) -> Result<Self, LetterError> {
+    pub fn decode(bytes: &[u8]) -> Result<Self, MessageError> {
         let mut r = Reader::new("message", bytes);
         let (from, to, region, from_peer, to_peer) = (r.num()?, r.num()?, r.num()?, r.num()?, r.num()?);
         let epoch = Epoch {
@@ -70,7 +70,7 @@ impl Envelope {
         let range = (r.bytes()?.to_vec(), r.bytes()?.to_vec());
         let body = match r.byte()? {
             0 => {
-                let m = Message::parse_from_bytes(r.bytes()?).map_err(|e| LetterError::Raft(e.to_string()))?;
+                let m = Message::parse_from_bytes(r.bytes()?).map_err(|e| MessageError::Raft(e.to_string()))?;
                 Body::Raft(Box::new(m))
             }
             1 => Body::Gone(Epoch {
@@ -96,11 +96,11 @@ impl Envelope {
     }
 }
 
-impl Standings {
+impl ReplicaList {
     /// Encodes the value.
     pub fn encode(&self) -> Vec<u8> {
         let mut w = Writer::default();
-        let all: Vec<&Standing> = self.iter().collect();
+        let all: Vec<&ReplicaStatus> = self.iter().collect();
         w.num(all.len() as u64);
         for s in all {
             s.region.write(&mut w);
@@ -117,7 +117,7 @@ impl Standings {
         let mut r = Reader::new("list of regions", bytes);
         let mut all = Vec::new();
         for _ in 0..r.count()? {
-            all.push(Standing {
+            all.push(ReplicaStatus {
                 region: Arc::new(Region::read(&mut r)?),
                 peer: r.num()?,
                 leader: r.num()?,
@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn standings_come_back_in_order() {
-        let one = |id| Standing {
+        let one = |id| ReplicaStatus {
             region: Arc::new(Region {
                 id,
                 ..Region::default()
@@ -180,8 +180,8 @@ mod tests {
             term: 6,
             leads: true,
         };
-        let all = Standings::new(vec![one(9), one(2)]);
-        let back = Standings::decode(&all.encode()).unwrap();
+        let all = ReplicaList::new(vec![one(9), one(2)]);
+        let back = ReplicaList::decode(&all.encode()).unwrap();
         assert_eq!(back, all);
         assert!(back.get(9).is_some() && back.get(2).is_some() && back.get(3).is_none());
     }

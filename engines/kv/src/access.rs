@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use qd_kv_model::{Direction, Space, Ts};
 use qd_kv_node::Refusal;
-use qd_kv_txn::{Found, Mutation, Op, Pessimism, Prewrite, Reply, Step, TxnError, WriteKind};
+use qd_kv_txn::{Mutation, Op, PessimisticAction, Prewrite, Reply, ScanItem, Step, TxnError, WriteKind};
 use tokio::time::Instant;
 
-use crate::{Cluster, Fail, Place, Service};
+use crate::{Cluster, RegionRef, Service, ServiceError};
 
 /// Maximum wait for a leader or a lock.
-const PATIENCE: Duration = Duration::from_secs(5);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pairs per scan request.
-const STEP: usize = 256;
+const SCAN_BATCH: usize = 256;
 
 /// One MVCC version of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub struct Version {
 
 /// The result of a conditional write.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Wrote {
+pub enum WriteResult {
     /// The write is durable. Contains its commit timestamp, or zero for a raw key.
     Done(Ts),
     /// The key did not have the expected value, or was written concurrently.
@@ -38,29 +38,29 @@ pub enum Wrote {
 
 impl Cluster {
     /// Returns the leader of a stored key's region, waiting for an election if needed.
-    async fn lead_of(&self, stored: &[u8]) -> Result<(Service, Place, Vec<u8>), Fail> {
+    async fn leader_for(&self, stored: &[u8]) -> Result<(Service, RegionRef, Vec<u8>), ServiceError> {
         let begun = Instant::now();
         loop {
             if let Some(route) = self.route(stored)
                 && let Some(service) = self.leader(route.region.id)
             {
-                let at = Place {
+                let at = RegionRef {
                     region: route.region.id,
                     epoch: Some(route.region.epoch),
                 };
                 return Ok((service, at, route.region.end.clone()));
             }
-            if begun.elapsed() > PATIENCE {
-                return Err(Fail::Bad("the key's region has no leader".to_owned()));
+            if begun.elapsed() > RETRY_TIMEOUT {
+                return Err(ServiceError::Bad("the key's region has no leader".to_owned()));
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 
     /// Sleeps briefly and returns true if the error is transient and time remains.
-    async fn again(begun: Instant, why: &Fail) -> bool {
-        let passes = matches!(why, Fail::Refused(r) if !matches!(r, Refusal::Bad(_)));
-        if passes && begun.elapsed() < PATIENCE {
+    async fn again(begun: Instant, why: &ServiceError) -> bool {
+        let passes = matches!(why, ServiceError::Refused(r) if !matches!(r, Refusal::Bad(_)));
+        if passes && begun.elapsed() < RETRY_TIMEOUT {
             tokio::time::sleep(Duration::from_millis(20)).await;
             return true;
         }
@@ -78,23 +78,23 @@ impl Cluster {
         end: &[u8],
         limit: usize,
         ts: Ts,
-    ) -> Result<Vec<(Vec<u8>, Vec<u8>)>, Fail> {
+    ) -> Result<Vec<(Vec<u8>, Vec<u8>)>, ServiceError> {
         let (mut from, mut out) = (start.to_vec(), Vec::new());
         let begun = Instant::now();
         while out.len() < limit && (end.is_empty() || from.as_slice() < end) {
-            let (service, at, region_end) = self.lead_of(&space.stored(&from)).await?;
-            let step = (limit - out.len()).min(STEP);
+            let (service, at, region_end) = self.leader_for(&space.stored(&from)).await?;
+            let step = (limit - out.len()).min(SCAN_BATCH);
             let found = match space {
                 Space::Raw => {
                     let all = service.raw_scan(at, &from, end, step, Direction::Forward).await;
-                    all.map(|all| all.into_iter().map(|(k, v)| Found::Pair((k, v.value))).collect())
+                    all.map(|all| all.into_iter().map(|(k, v)| ScanItem::Pair((k, v.value))).collect())
                 }
                 Space::Txn => {
                     let range = (from.clone(), end.to_vec());
                     service.scan(at, range, ts, step, Direction::Forward, Vec::new()).await
                 }
             };
-            let found: Vec<Found> = match found {
+            let found: Vec<ScanItem> = match found {
                 Ok(found) => found,
                 Err(e) if Self::again(begun, &e).await => continue,
                 Err(e) => return Err(e),
@@ -103,19 +103,19 @@ impl Cluster {
             let mut locked = None;
             for f in found {
                 match f {
-                    Found::Pair(p) => {
+                    ScanItem::Pair(p) => {
                         from.clone_from(&p.0);
                         from.push(0);
                         out.push(p);
                     }
-                    Found::Locked(l) => {
+                    ScanItem::Locked(l) => {
                         locked = Some(l);
                         break;
                     }
                 }
             }
             if let Some(l) = locked {
-                if !self.resolve(&l).await? && begun.elapsed() > PATIENCE {
+                if !self.resolve(&l).await? && begun.elapsed() > RETRY_TIMEOUT {
                     return Err(TxnError::Locked(l).into());
                 }
                 tokio::time::sleep(Duration::from_millis(20)).await;
@@ -124,7 +124,7 @@ impl Cluster {
             if full {
                 continue;
             }
-            match space.shown(&region_end) {
+            match space.user_key(&region_end) {
                 Some(next) => from = next,
                 // This was the last region of the key space.
                 None => break,
@@ -137,7 +137,7 @@ impl Cluster {
     ///
     /// # Errors
     /// As [`Cluster::pairs`].
-    pub async fn value(&self, space: Space, key: &[u8], ts: Ts) -> Result<Option<(Vec<u8>, Ts)>, Fail> {
+    pub async fn value(&self, space: Space, key: &[u8], ts: Ts) -> Result<Option<(Vec<u8>, Ts)>, ServiceError> {
         if space == Space::Raw {
             let mut end = key.to_vec();
             end.push(0);
@@ -153,10 +153,10 @@ impl Cluster {
     ///
     /// # Errors
     /// As [`Cluster::pairs`].
-    pub async fn versions(&self, key: &[u8], ts: Ts, limit: usize, data: bool) -> Result<Vec<Version>, Fail> {
+    pub async fn versions(&self, key: &[u8], ts: Ts, limit: usize, data: bool) -> Result<Vec<Version>, ServiceError> {
         let begun = Instant::now();
         loop {
-            let (service, at, _) = self.lead_of(&Space::Txn.stored(key)).await?;
+            let (service, at, _) = self.leader_for(&Space::Txn.stored(key)).await?;
             match service.versions(at, key.to_vec(), ts, limit, data).await {
                 Err(e) if Self::again(begun, &e).await => {}
                 done => return done,
@@ -174,7 +174,7 @@ impl Cluster {
         key: &[u8],
         value: Option<Vec<u8>>,
         expected: Option<Option<Vec<u8>>>,
-    ) -> Result<Wrote, Fail> {
+    ) -> Result<WriteResult, ServiceError> {
         let begun = Instant::now();
         loop {
             let done = match space {
@@ -182,7 +182,7 @@ impl Cluster {
                 Space::Txn => self.write_txn(key, value.clone(), expected.clone()).await,
             };
             match done {
-                Err(Fail::Refused(Refusal::Timeout(r))) => return Err(Refusal::Timeout(r).into()),
+                Err(ServiceError::Refused(Refusal::Timeout(r))) => return Err(Refusal::Timeout(r).into()),
                 Err(e) if Self::again(begun, &e).await => {}
                 done => return done,
             }
@@ -194,22 +194,22 @@ impl Cluster {
         key: &[u8],
         value: Option<Vec<u8>>,
         expected: Option<Option<Vec<u8>>>,
-    ) -> Result<Wrote, Fail> {
-        let (service, at, _) = self.lead_of(&Space::Raw.stored(key)).await?;
+    ) -> Result<WriteResult, ServiceError> {
+        let (service, at, _) = self.leader_for(&Space::Raw.stored(key)).await?;
         let Some(expected) = expected else {
             match value {
                 Some(v) => service.raw_put(at, vec![(key.to_vec(), v, 0)], true).await?,
                 None => service.raw_delete(at, vec![key.to_vec()], true).await?,
             }
-            return Ok(Wrote::Done(Ts::ZERO));
+            return Ok(WriteResult::Done(Ts::ZERO));
         };
         let swapped = service
             .raw_swap(at, key.to_vec(), value.map(|v| (v, 0)), expected)
             .await?;
         Ok(if swapped.done {
-            Wrote::Done(Ts::ZERO)
+            WriteResult::Done(Ts::ZERO)
         } else {
-            Wrote::Changed
+            WriteResult::Changed
         })
     }
 
@@ -218,24 +218,24 @@ impl Cluster {
         key: &[u8],
         value: Option<Vec<u8>>,
         expected: Option<Option<Vec<u8>>>,
-    ) -> Result<Wrote, Fail> {
+    ) -> Result<WriteResult, ServiceError> {
         let begun = Instant::now();
         loop {
             let start_ts = self.placement().now().await?;
             if let Some(expected) = &expected {
                 let now = self.value(Space::Txn, key, start_ts).await?.map(|(v, _)| v);
                 if now != *expected {
-                    return Ok(Wrote::Changed);
+                    return Ok(WriteResult::Changed);
                 }
             }
-            let (service, at, _) = self.lead_of(&Space::Txn.stored(key)).await?;
+            let (service, at, _) = self.leader_for(&Space::Txn.stored(key)).await?;
             let step = Step::Prewrite(Prewrite {
                 mutations: vec![Mutation {
                     op: if value.is_some() { Op::Put } else { Op::Delete },
                     key: key.to_vec(),
                     value: value.clone().unwrap_or_default(),
                     assertion: Default::default(),
-                    pessimism: Pessimism::Skip,
+                    pessimism: PessimisticAction::Skip,
                 }],
                 primary: key.to_vec(),
                 start_ts,
@@ -248,15 +248,15 @@ impl Cluster {
                 max_commit_ts: Ts::ZERO,
             });
             let Reply::Prewritten(p) = service.step(at, step, Duration::ZERO).await? else {
-                return Err(Fail::Bad("unexpected response from the store".to_owned()));
+                return Err(ServiceError::Bad("unexpected response from the store".to_owned()));
             };
             match p.errors.into_iter().next() {
-                None => return Ok(Wrote::Done(p.one_phase_commit_ts)),
-                Some(TxnError::Conflict(_)) if expected.is_some() => return Ok(Wrote::Changed),
+                None => return Ok(WriteResult::Done(p.one_phase_commit_ts)),
+                Some(TxnError::Conflict(_)) if expected.is_some() => return Ok(WriteResult::Changed),
                 // An unconditional write retries, so the last writer wins.
                 Some(TxnError::Conflict(_)) => {}
                 Some(TxnError::Locked(l)) => {
-                    if !self.resolve(&l).await? && begun.elapsed() > PATIENCE {
+                    if !self.resolve(&l).await? && begun.elapsed() > RETRY_TIMEOUT {
                         return Err(TxnError::Locked(l).into());
                     }
                     tokio::time::sleep(Duration::from_millis(20)).await;
