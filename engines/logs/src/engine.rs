@@ -205,7 +205,6 @@ impl Drop for StopOnDrop {
     }
 }
 
-/// A reload in progress, and the requester to reply to.
 struct ReloadTask {
     task: JoinHandle<(Result<Changes, String>, Vec<String>)>,
     asked: Option<ReplyTo<Reply>>,

@@ -31,7 +31,6 @@ pub(crate) struct Traversal {
     pub(crate) panicked: Option<(Arc<str>, String)>,
 }
 
-/// A running transform.
 pub(crate) struct TransformNode {
     pub(crate) id: Arc<str>,
     /// `None` when it has finished.
@@ -88,7 +87,6 @@ impl TransformNode {
     }
 }
 
-/// The text of a panic's payload.
 pub(crate) fn panic_text(payload: &(dyn std::any::Any + Send)) -> String {
     match (payload.downcast_ref::<&str>(), payload.downcast_ref::<String>()) {
         (Some(text), _) => (*text).to_owned(),
@@ -106,7 +104,6 @@ pub(crate) enum Edge {
     Sink(usize),
 }
 
-/// An output and its readers.
 pub(crate) struct Port {
     pub(crate) meter: Arc<PortMeter>,
     pub(crate) edges: SmallVec<[Edge; 2]>,
@@ -130,7 +127,6 @@ pub(crate) struct SinkEntry {
     pub(crate) entry: Option<Arc<BufferIn>>,
 }
 
-/// The runtime topology.
 #[derive(Default)]
 pub(crate) struct Graph {
     /// Keyed by the source's run ID.
@@ -155,7 +151,6 @@ impl Graph {
         traversal
     }
 
-    /// Runs a transform's timer tick.
     pub(crate) fn tick(&self, node: &Arc<TransformNode>) -> Traversal {
         let mut traversal = Traversal::default();
         if let Some(at) = self.transforms.iter().position(|t| Arc::ptr_eq(&t.node, node)) {
@@ -275,7 +270,6 @@ impl Graph {
             .collect()
     }
 
-    /// Every output.
     pub(crate) fn ports(&self) -> impl Iterator<Item = &Port> {
         self.sources
             .values()

@@ -101,7 +101,6 @@ impl Utilization {
     }
 }
 
-/// A component's input counters.
 #[derive(Debug)]
 pub(crate) struct InputMeter {
     pub(crate) events: Counter,
@@ -122,7 +121,6 @@ impl InputMeter {
     }
 }
 
-/// The counters and taps of an output.
 #[derive(Debug)]
 pub(crate) struct PortMeter {
     pub(crate) id: OutputId,

@@ -30,7 +30,6 @@ fn count(n: u64) -> Value {
     Value::Integer(i64::try_from(n).unwrap_or(i64::MAX))
 }
 
-/// The metric as an object.
 pub(crate) fn value(metric: &Metric) -> Value {
     let mut o: BTreeMap<KeyString, Value> = BTreeMap::new();
     o.insert("name".into(), text(&metric.name));

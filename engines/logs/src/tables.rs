@@ -29,7 +29,6 @@ impl PartialEq for TablePlan {
     }
 }
 
-/// The options of a table of type `file`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct FileTable {

@@ -66,7 +66,6 @@ struct RingState {
     closed: bool,
 }
 
-/// A subscriber's ring.
 #[derive(Debug)]
 pub(crate) struct Ring {
     request: TapRequest,
@@ -159,7 +158,6 @@ impl Ring {
         self.kept.lock().events.pop_front()
     }
 
-    /// The next event; `None` when the pipeline has ended.
     pub(crate) async fn next(&self) -> Option<TapEvent> {
         loop {
             {

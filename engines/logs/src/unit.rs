@@ -86,10 +86,8 @@ pub fn run_tests(config: &Config, catalog: &Catalog) -> Result<Vec<TestResult>, 
     Ok(tables.within(results))
 }
 
-/// A transform with its outputs.
 type TestTransform = (Box<dyn Transform>, Vec<OutputId>);
 
-/// The transforms of one test.
 struct TestHarness {
     transforms: HashMap<Arc<str>, TestTransform>,
     readers: HashMap<OutputId, Vec<Arc<str>>>,

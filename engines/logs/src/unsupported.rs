@@ -153,7 +153,6 @@ const SINKS: &[&str] = &[
     "websocket_server",
 ];
 
-/// Returns Vector's type names for a role.
 pub(crate) fn names(role: Role) -> impl Iterator<Item = &'static str> {
     match role {
         Role::Source => SOURCES,
@@ -165,7 +164,6 @@ pub(crate) fn names(role: Role) -> impl Iterator<Item = &'static str> {
     .copied()
 }
 
-/// Whether Vector has such a type.
 pub(crate) fn is_known(role: Role, kind: &str) -> bool {
     names(role).any(|n| n == kind)
 }

@@ -61,7 +61,6 @@ pub(crate) mod tagged {
         })
     }
 
-    /// Builds the error for an unknown tag value.
     pub(crate) fn unknown(node: &Node, tag: &'static str, found: &str, right: &[&str]) -> ConfigError {
         let list = right.iter().map(|e| format!("`{e}`")).collect::<Vec<_>>().join(", ");
         ConfigError::new(format!("unknown value `{found}`, expected one of {list}"))
@@ -88,7 +87,6 @@ pub(crate) mod tagged {
         }
     }
 
-    /// Decodes a required entry.
     pub(crate) fn required<T: serde::de::DeserializeOwned>(node: &Node, key: &'static str) -> Result<T, ConfigError> {
         match node.get(key) {
             Some(n) => qd_logs_config::decode(n).map_err(|e| e.within(key)),

@@ -21,7 +21,6 @@ pub(crate) struct MappedText {
 }
 
 impl MappedText {
-    /// A text without replacements.
     pub(crate) fn plain(text: &str) -> MappedText {
         MappedText {
             text: text.to_owned(),
@@ -104,7 +103,6 @@ impl MappedText {
     }
 }
 
-/// One reference in a text.
 struct Reference<'a, T> {
     range: std::ops::Range<usize>,
     what: T,
@@ -142,7 +140,6 @@ fn replace<'a, T>(
     if errors.is_empty() { Ok(mapped) } else { Err(errors) }
 }
 
-/// A variable as it is written.
 enum Variable<'a> {
     /// `$$`
     Dollar,
@@ -291,7 +288,6 @@ fn secret(text: &str, from: usize) -> Option<Reference<'_, SecretName<'_>>> {
     }
 }
 
-/// Returns the secret references in a text, with their ranges.
 pub(crate) fn secret_names(text: &str) -> Vec<(std::ops::Range<usize>, SecretName<'_>)> {
     let mut names = Vec::new();
     let mut at = 0;

@@ -146,7 +146,6 @@ pub fn load_text(name: &str, text: &str, format: Format, options: &LoadOptions) 
     loader.finish()
 }
 
-/// A source text and its format.
 struct Source {
     id: FileId,
     format: Format,
@@ -292,7 +291,7 @@ impl<'a> Loader<'a> {
                         if !hidden {
                             directories.push(path);
                         }
-                    } else if let Some(format) = Format::of_path(&path) {
+                    } else if let Some(format) = Format::from_path(&path) {
                         files.push((path, format));
                     }
                 }

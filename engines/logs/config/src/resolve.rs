@@ -454,7 +454,6 @@ impl<'a> Resolver<'a> {
     }
 }
 
-/// Whether a text is a pattern and not only a name.
 fn pattern_only(text: &str) -> bool {
     text != glob::Pattern::escape(text)
 }

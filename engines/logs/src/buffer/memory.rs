@@ -40,7 +40,6 @@ struct Shared {
 #[derive(Debug)]
 pub(super) struct MemoryIn(Arc<Shared>);
 
-/// The receiving half.
 #[derive(Debug)]
 pub(super) struct MemoryOut(Arc<Shared>);
 

@@ -79,7 +79,6 @@ pub(crate) fn estimate(batch: &Batch) -> usize {
     }
 }
 
-/// The counters of one stage.
 #[derive(Debug, Clone)]
 pub(crate) struct StageStats {
     received_events: Counter,
@@ -199,7 +198,6 @@ pub(crate) struct BufferIn {
     dropped: Arc<AtomicU64>,
 }
 
-/// The receiving half of a buffer.
 #[derive(Debug)]
 pub(crate) struct BufferOut {
     stages: Vec<Option<StageOut>>,
@@ -215,7 +213,6 @@ enum Offer {
     Gone(Batch),
 }
 
-/// Opens a buffer.
 pub(crate) fn open(
     data_dir: &Path,
     id: &str,

@@ -39,7 +39,6 @@ pub(super) struct PreparedSink {
     pub(super) telemetry: Telemetry,
 }
 
-/// A health check of a sink, by its id.
 pub(super) type PendingHealthcheck = (Arc<str>, BoxFuture<'static, Result<(), String>>);
 
 fn context(core: &Core, plan: &Plan, common: &ComponentPlan, kind: &str, acknowledgements: bool) -> Context {
@@ -116,7 +115,6 @@ impl Core {
         })
     }
 
-    /// Opens the buffer of a sink.
     pub(super) fn open_buffer(&self, plan: &Plan, sink: &SinkPlan) -> Result<(Arc<BufferIn>, BufferOut), Error> {
         let telemetry = self
             .options
@@ -194,7 +192,6 @@ pub(super) struct Parts {
     pub(super) sinks: HashMap<Arc<str>, (Option<Arc<BufferIn>>, Telemetry)>,
 }
 
-/// Connects components according to a plan.
 pub(super) fn wire(plan: &Plan, parts: &Parts) -> Graph {
     let mut readers: HashMap<&OutputId, SmallVec<[Edge; 2]>> = HashMap::new();
     for (at, t) in plan.transforms.values().enumerate() {
@@ -249,7 +246,6 @@ pub(super) fn wire(plan: &Plan, parts: &Parts) -> Graph {
     graph
 }
 
-/// Loads the tables of a plan, on a thread that may block.
 pub(super) async fn load_tables(plan: &Arc<Plan>) -> Result<LoadedTables, Error> {
     let plan = plan.clone();
     match tokio::task::spawn_blocking(move || plan.load_tables()).await {

@@ -74,7 +74,6 @@ pub(crate) enum Status {
     Ended(Option<Arc<Error>>, StopReport),
 }
 
-/// A source that runs or has run.
 pub(crate) struct RunningSource {
     pub(crate) run: u64,
     pub(crate) shutdown: watch::Sender<bool>,
@@ -84,7 +83,6 @@ pub(crate) struct RunningSource {
     pub(crate) state: Arc<Mutex<State>>,
 }
 
-/// A sink that runs or has run.
 pub(crate) struct RunningSink {
     pub(crate) entry: Weak<BufferIn>,
     pub(crate) probe: BufferProbe,
@@ -96,7 +94,6 @@ pub(crate) struct RunningSink {
     pub(crate) state: Arc<Mutex<State>>,
 }
 
-/// All components, by id.
 #[derive(Default)]
 pub(crate) struct RunningComponents {
     pub(crate) sources: IndexMap<Arc<str>, RunningSource>,

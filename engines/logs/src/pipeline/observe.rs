@@ -15,7 +15,6 @@ use crate::{
     snapshot::{BufferFill, ComponentSnapshot, EdgeSnapshot, Kind, State},
 };
 
-/// One component's counter totals.
 #[derive(Default)]
 struct CounterTotals {
     received: u64,

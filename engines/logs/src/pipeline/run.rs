@@ -335,7 +335,6 @@ impl Drop for DeliveryGuard {
     }
 }
 
-/// Runs something when it is dropped.
 struct OnDrop<F: FnOnce()>(Option<F>);
 
 impl<F: FnOnce()> Drop for OnDrop<F> {

@@ -51,7 +51,6 @@ pub(crate) fn unknown_types(config: &Config, catalog: &Catalog) -> Vec<ConfigErr
     errors
 }
 
-/// Builds the error for an unknown or unsupported type.
 fn unknown_type(spec: &ComponentSpec, known: impl Iterator<Item = &'static str>) -> ConfigError {
     let mut error = if unsupported::is_known(spec.role, &spec.kind) {
         ConfigError::new(format!(

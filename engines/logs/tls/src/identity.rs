@@ -13,7 +13,6 @@ type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 const BEGIN: &str = "-----BEGIN ENCRYPTED PRIVATE KEY-----";
 const END: &str = "-----END ENCRYPTED PRIVATE KEY-----";
 
-/// Loads the configured chain and key, if any.
 pub(super) fn load(o: &TlsConfig) -> Result<Option<Identity>, BuildError> {
     let (crt, key) = match (&o.crt_file, &o.key_file) {
         (None, None) => return Ok(None),

@@ -20,7 +20,6 @@ const LOGFMT: &str = "ts=2026-07-01T12:00:00.123Z level=info caller=checkout.go:
 const NGINX: &str = "203.0.113.77 - user71 [01/Jul/2026:12:00:00 +0000] \"GET /api/v1/orders/4711 HTTP/1.1\" 200 15320 \
                      \"https://shop.example.com/p/815\" \"Mozilla/5.0 (X11; Linux x86_64; rv:127.0) Gecko/20100101 Firefox/127.0\"";
 
-/// A batch of `n` copies of a line.
 fn same(line: &str, n: usize) -> LogBatch {
     let mut batch = lines(n);
     if let Rows::Lines(l) = &mut batch.rows {

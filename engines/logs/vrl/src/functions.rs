@@ -4,7 +4,6 @@ use vrl::{diagnostic::Label, prelude::*, stdlib::ToUnixTimestamp};
 
 use crate::enrichment;
 
-/// Every function.
 pub(crate) fn all() -> Vec<Box<dyn Function>> {
     let mut all = vrl::stdlib::all();
     all.push(Box::new(GetSecret));

@@ -94,7 +94,6 @@ pub struct Program {
     warnings: Option<String>,
 }
 
-/// Renders diagnostics with the lines they are about.
 fn render(source: &str, diagnostics: DiagnosticList) -> String {
     Formatter::new(source, diagnostics).to_string().trim().to_owned()
 }
@@ -229,7 +228,6 @@ impl Program {
         self.resolve(&mut Runtime::default(), &mut MetricTarget::new(metric, mode))
     }
 
-    /// Runs on an event that can't be changed.
     pub(crate) fn read(&self, target: &mut ReadTarget<'_>) -> Result<Value, RunError> {
         self.resolve(&mut Runtime::default(), target)
     }

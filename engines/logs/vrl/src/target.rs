@@ -77,7 +77,6 @@ impl SecretTarget for LogTarget<'_> {
     }
 }
 
-/// An event that a program only reads.
 #[derive(Debug)]
 pub(crate) struct ReadTarget<'a> {
     pub(crate) value: &'a Value,

@@ -285,7 +285,6 @@ impl Decoder {
     }
 }
 
-/// Batches that are being filled.
 struct Batches<'a> {
     origin: &'a Arc<Origin>,
     read_at: DateTime<Utc>,

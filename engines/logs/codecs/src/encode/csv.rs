@@ -14,7 +14,6 @@ pub(super) struct Csv {
 }
 
 impl Csv {
-    /// Fails if no fields are configured.
     pub(super) fn new(options: &CsvOptions) -> Result<Csv, String> {
         if options.fields.is_empty() {
             return Err("at least one CSV field is required".to_owned());

@@ -94,7 +94,6 @@ impl LineTemplate {
         })
     }
 
-    /// Writes line `i`.
     pub(super) fn write(&self, lines: &Lines, i: usize, out: &mut Vec<u8>) {
         for segment in &self.segments {
             match segment {

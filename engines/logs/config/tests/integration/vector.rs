@@ -22,7 +22,7 @@ fn below(path: &Path, found: &mut Vec<PathBuf>) {
         let path = entry.unwrap().path();
         if path.is_dir() {
             below(&path, found);
-        } else if Format::of_path(&path).is_some() {
+        } else if Format::from_path(&path).is_some() {
             found.push(path);
         }
     }

@@ -44,7 +44,6 @@ enum Scan {
     Rewrite(usize),
 }
 
-/// The next `"` from `at` on.
 #[inline]
 fn quote(text: &[u8], at: usize) -> Option<usize> {
     // Most strings are short: eight bytes at a time, in a register.
@@ -108,7 +107,6 @@ fn careful_string(text: &[u8], at: usize) -> Option<Scan> {
     }
 }
 
-/// A number that begins at `at`.
 fn number(text: &[u8], at: usize) -> Option<Scan> {
     let digits = |from: usize| {
         let mut i = from;

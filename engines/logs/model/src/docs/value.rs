@@ -22,7 +22,6 @@ pub(super) fn string(text: &[u8]) -> Cow<'_, str> {
     Cow::Owned(serde_json::from_slice(text).unwrap_or_default())
 }
 
-/// The value of a canonical text.
 pub(super) fn parse(text: &[u8], kind: FieldKind) -> Value {
     match kind {
         FieldKind::Json => Reader { text, at: 0 }.value(),

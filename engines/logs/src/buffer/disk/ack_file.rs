@@ -21,7 +21,6 @@ const STRIDE: u64 = 4096;
 /// A position between two records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(super) struct Position {
-    /// The segment ID.
     pub(super) segment: u64,
     /// The byte offset in the segment.
     pub(super) at: u64,

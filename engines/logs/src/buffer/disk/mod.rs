@@ -221,11 +221,9 @@ impl Drop for Shared {
     }
 }
 
-/// The sending half.
 #[derive(Debug)]
 pub(super) struct DiskIn(Arc<Shared>);
 
-/// The receiving half.
 #[derive(Debug)]
 pub(super) struct DiskOut {
     shared: Arc<Shared>,
@@ -341,7 +339,6 @@ impl DiskIn {
         }
     }
 
-    /// Clears the failure state after a successful write.
     fn clear_failure(&self) {
         let mut failing = self.0.failing.lock();
         if std::mem::take(&mut failing.now) {

@@ -28,12 +28,10 @@ pub(super) struct RecordHeader {
     /// The sequence number of the first event.
     pub(super) seq: u64,
     pub(super) events: u32,
-    /// The checksum of the body.
     pub(super) crc: u32,
 }
 
 impl RecordHeader {
-    /// Bytes of the whole record.
     pub(super) fn record_len(&self) -> u64 {
         RECORD_HEADER + u64::from(self.len)
     }

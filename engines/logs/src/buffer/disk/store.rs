@@ -56,7 +56,6 @@ pub(super) enum ReadOutcome {
     },
 }
 
-/// The open files.
 #[derive(Debug)]
 pub(super) struct Store {
     dir: PathBuf,
@@ -74,7 +73,6 @@ pub(super) struct Store {
     _lock: qd_os::lock::LockGuard,
 }
 
-/// The state recovered when a store was opened.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Recovery {
     /// Events that wait to be read.
@@ -93,7 +91,6 @@ fn segment_path(dir: &Path, id: u64) -> PathBuf {
 }
 
 impl Store {
-    /// Opens or creates the buffer in a directory.
     pub(super) fn open(dir: &Path, max_size: u64, segment_size: u64) -> Result<(Store, Recovery), BufferError> {
         qd_os::private::create_dir_all(dir).map_err(failed("cannot create", dir))?;
         let lock_path = dir.join(LOCK);

@@ -31,7 +31,6 @@ mod form {
     pub(super) const DOCS: u8 = 3;
 }
 
-/// A failure to encode or decode a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CodecError {
     #[error("values are nested deeper than {MAX_DEPTH} levels")]
@@ -48,7 +47,6 @@ pub(crate) enum CodecError {
 
 type CodecResult<T> = Result<T, CodecError>;
 
-/// Appends a batch.
 pub(crate) fn encode(batch: &Batch, out: &mut Vec<u8>) -> CodecResult<()> {
     out.push(VERSION);
     write::put_batch(batch, out)

@@ -14,7 +14,6 @@ fn same_common(a: &ComponentPlan, b: &ComponentPlan) -> bool {
     a.kind == b.kind && same(&a.node, &b.node)
 }
 
-/// The component IDs affected by a reload.
 pub(super) struct Diff {
     /// Old components to stop.
     pub(super) ending: HashSet<Arc<str>>,
@@ -81,7 +80,6 @@ fn resources(plan: &Plan, id: &str) -> Vec<Resource> {
     sources.into_iter().chain(sinks).flatten().collect()
 }
 
-/// Summarizes a reload for the caller.
 pub(super) fn changes(old: &Plan, new: &Plan, d: &Diff) -> Changes {
     let ids = |p: &Plan| -> Vec<Arc<str>> {
         p.sources

@@ -59,7 +59,6 @@ pub(super) async fn end_sinks(
     outs
 }
 
-/// A handle for stopping a sink.
 pub(super) struct SinkHandle {
     id: Arc<str>,
     control: Arc<SinkControl>,

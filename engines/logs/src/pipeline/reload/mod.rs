@@ -65,7 +65,6 @@ impl Pipeline {
     }
 }
 
-/// The components built for the new plan.
 #[derive(Default)]
 struct PreparedComponents {
     transforms: HashMap<Arc<str>, Arc<TransformNode>>,
@@ -217,7 +216,6 @@ fn release(core: &Arc<Core>) {
     core.attach_taps();
 }
 
-/// Newly opened buffers, by sink ID.
 type NewBuffers = HashMap<Arc<str>, (Arc<BufferIn>, BufferOut)>;
 
 /// Opens a buffer for each sink that cannot reuse its current one.

@@ -6,7 +6,6 @@ use vrl::{diagnostic::Label, prelude::*};
 
 use super::{Filter, Index, Query, Table, Tables};
 
-/// Both functions.
 pub(crate) fn all() -> Vec<Box<dyn Function>> {
     vec![Box::new(Search::One), Box::new(Search::All)]
 }

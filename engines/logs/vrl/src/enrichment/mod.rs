@@ -283,7 +283,6 @@ pub(crate) struct Index {
     rows: HashMap<String, Vec<usize>>,
 }
 
-/// The parameters of one search.
 #[derive(Debug, Default)]
 pub(crate) struct Query<'a> {
     pub(crate) filters: Vec<(&'a str, Filter)>,

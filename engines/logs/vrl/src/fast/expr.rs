@@ -22,7 +22,6 @@ pub enum Constant {
 }
 
 impl Constant {
-    /// Its JSON text; `None` if it has none.
     pub(super) fn json(&self) -> Option<Vec<u8>> {
         match self {
             Constant::Text(s) => serde_json::to_vec(s).ok(),
@@ -90,7 +89,6 @@ pub(super) enum Value {
     Else(Box<Value>, Box<Value>),
 }
 
-/// The reason that the fast path produced no value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum EvalError {
     /// VRL raises an error here.

@@ -7,7 +7,6 @@ use qd_logs_model::{DocsBuilder, FieldKind};
 
 use super::expr::EvalError;
 
-/// The parser applied to a line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Format {
     /// `parse_json`; an object.

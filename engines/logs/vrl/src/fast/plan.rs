@@ -13,7 +13,6 @@ use super::{
     test::Test,
 };
 
-/// A statement.
 #[derive(Debug, Clone)]
 pub(super) enum Step {
     /// `. = parse_json!(.f)`; also with `object!` around, since only objects are taken here.
@@ -206,7 +205,6 @@ fn text_of(row: &DocsBuilder, key: &str) -> Result<Vec<u8>, EvalError> {
     }
 }
 
-/// Executes statements on a row.
 fn run(steps: &[Step], row: &mut DocsBuilder, mut message: Message<'_>, work: &mut Scratch) -> Result<(), EvalError> {
     for step in steps {
         match step {

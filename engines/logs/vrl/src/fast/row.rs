@@ -5,7 +5,6 @@ use std::borrow::Cow;
 use qd_logs_model::{Docs, DocsBuilder, FieldKind, Lines, LogBatch, Rows, Value};
 use vrl::path::{OwnedSegment, OwnedValuePath};
 
-/// The result of a field lookup.
 pub(super) enum Lookup<'a> {
     /// The field is absent.
     Nothing,

@@ -136,7 +136,6 @@ impl MetricSpec {
     }
 }
 
-/// A failure to convert an event to a metric.
 enum ConvertError {
     Missing(String),
     Null(String),

@@ -137,7 +137,6 @@ pub(crate) fn keep(mut batch: Batch, flags: &[bool]) -> Batch {
     batch
 }
 
-/// Log events as a batch of this kind.
 pub(crate) fn events(events: Vec<LogEvent>, kind: EventKind, finalizers: Finalizers) -> Batch {
     Batch::Logs(LogBatch {
         rows: Rows::Events(events),
@@ -146,7 +145,6 @@ pub(crate) fn events(events: Vec<LogEvent>, kind: EventKind, finalizers: Finaliz
     })
 }
 
-/// Metrics as a batch.
 pub(crate) fn metrics(metrics: Vec<qd_logs_model::Metric>, finalizers: Finalizers) -> Batch {
     Batch::Metrics(MetricBatch { metrics, finalizers })
 }
@@ -203,7 +201,6 @@ pub(crate) fn millis<'de, D: serde::Deserializer<'de>>(d: D) -> Result<Duration,
     <u64 as serde::Deserialize>::deserialize(d).map(Duration::from_millis)
 }
 
-/// As [`millis`], for optional keys.
 pub(crate) fn some_millis<'de, D: serde::Deserializer<'de>>(d: D) -> Result<Option<Duration>, D::Error> {
     Ok(<Option<u64> as serde::Deserialize>::deserialize(d)?.map(Duration::from_millis))
 }

@@ -141,7 +141,6 @@ fn threshold(ratio: f64) -> u64 {
     (ratio * u64::MAX as f64) as u64
 }
 
-/// The sampling state of a group.
 #[derive(Debug)]
 struct Group {
     /// Events so far.

@@ -27,7 +27,6 @@ pub(super) enum Strategy {
     FlatUnique,
 }
 
-/// The merge state of one field.
 #[derive(Debug, Clone)]
 pub(super) enum Merger {
     First(Value),
@@ -142,7 +141,6 @@ impl Merger {
         }
     }
 
-    /// Adds a value.
     pub(super) fn add(&mut self, v: Value) -> Result<(), String> {
         match self {
             Merger::First(_) => {}

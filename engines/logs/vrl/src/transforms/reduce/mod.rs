@@ -105,7 +105,6 @@ impl TransformConfig for ReduceConfig {
     }
 }
 
-/// Events being merged.
 struct Group {
     events: usize,
     fields: IndexMap<OwnedTargetPath, Merger>,
