@@ -133,10 +133,7 @@ impl Cluster {
         Ok(out)
     }
 
-    /// Returns a key's value and commit timestamp. A transactional key is read at `ts`.
-    ///
-    /// # Errors
-    /// As [`Cluster::pairs`].
+    /// Returns a key's value and commit timestamp. A transactional key is read at `ts`. Fails like [`Cluster::pairs`].
     pub async fn value(&self, space: Space, key: &[u8], ts: Ts) -> Result<Option<(Vec<u8>, Ts)>, ServiceError> {
         if space == Space::Raw {
             let mut end = key.to_vec();

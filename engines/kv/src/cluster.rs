@@ -255,10 +255,7 @@ impl Cluster {
         &self.0.placement
     }
 
-    /// Starts a stopped or failed member from its disk.
-    ///
-    /// # Errors
-    /// As [`Cluster::start`].
+    /// Starts a stopped or failed member from its disk. Fails like [`Cluster::start`].
     pub fn start_member(&self, node: NodeId) -> Result<(), StartError> {
         let s = &self.0.settings;
         if !s.members.contains(&node) {

@@ -229,25 +229,16 @@ impl Disk {
     }
 
     /// As [`DataDisk::apply`].
-    ///
-    /// # Errors
-    /// Returns that method's errors.
     pub fn apply(&mut self, tasks: &[ApplyTask]) -> Result<Vec<ApplyResult>, DiskError> {
         self.data.apply(tasks)
     }
 
     /// As [`DataDisk::destroy`].
-    ///
-    /// # Errors
-    /// Returns that method's errors.
     pub fn destroy(&mut self, regions: &[RegionState]) -> Result<(), DiskError> {
         self.data.destroy(regions)
     }
 
     /// As [`DataDisk::snapshot`].
-    ///
-    /// # Errors
-    /// Returns that method's errors.
     pub fn snapshot(&mut self, region: RegionId) -> Result<Option<(RegionState, Vec<u8>)>, DiskError> {
         self.data.snapshot(region)
     }
@@ -365,17 +356,11 @@ impl DataDisk {
     }
 
     /// As [`Flusher::checkpoint`].
-    ///
-    /// # Errors
-    /// Returns that method's errors.
     pub fn checkpoint(&mut self) -> Result<Vec<(RegionId, u64)>, DiskError> {
         self.flusher.checkpoint()
     }
 
     /// Builds a snapshot of a region's state and data. Returns `None` if the region is not on this node.
-    ///
-    /// # Errors
-    /// Fails if the data cannot be read.
     pub fn snapshot(&mut self, region: RegionId) -> Result<Option<(RegionState, Vec<u8>)>, DiskError> {
         let view: View = self.views.view()?;
         let Some(state) = view.region(region)?.filter(|s| !s.gone) else {

@@ -161,9 +161,6 @@ pub struct Member {
 
 impl Member {
     /// Starts the threads of a node.
-    ///
-    /// # Errors
-    /// Fails if a thread cannot be started.
     pub fn start(
         id: NodeId,
         node: Node,
@@ -336,10 +333,7 @@ impl MemberHandle {
         })
     }
 
-    /// Returns a snapshot with all writes acknowledged before the call. Blocks the thread.
-    ///
-    /// # Errors
-    /// As [`Node::read`].
+    /// Returns a snapshot with all writes acknowledged before the call. Blocks the thread. Fails like [`Node::read`].
     pub fn read(&self, region: RegionId) -> Result<View, Refusal> {
         self.call(region, |r| Input::Read(region, r))?;
         self.view()
@@ -354,9 +348,6 @@ impl MemberHandle {
     }
 
     /// The async version of [`MemberHandle::write`].
-    ///
-    /// # Errors
-    /// Returns that method's errors.
     pub async fn propose(&self, region: RegionId, term: Option<u64>, writes: Vec<Modify>) -> Result<Outcome, Refusal> {
         self.propose_fenced(region, Fence { term, version: None }, writes).await
     }
@@ -388,18 +379,12 @@ impl MemberHandle {
     }
 
     /// Waits until all writes acknowledged before the call are applied here (ReadIndex). A later [`MemberHandle::view`]
-    /// includes them.
-    ///
-    /// # Errors
-    /// As [`Node::read`].
+    /// includes them. Fails like [`Node::read`].
     pub async fn confirm(&self, region: RegionId) -> Result<u64, Refusal> {
         self.later(region, |r| Input::Read(region, r)).await
     }
 
     /// Returns a snapshot of the local data. Blocks on a connection and on disk I/O.
-    ///
-    /// # Errors
-    /// Fails if the data cannot be read.
     pub fn view(&self) -> Result<View, Refusal> {
         self.readers.view().map_err(|e| Refusal::Bad(e.to_string()))
     }
@@ -409,10 +394,7 @@ impl MemberHandle {
         self.feed.listen()
     }
 
-    /// Makes every replica hash its data at one entry, and returns this replica's hash.
-    ///
-    /// # Errors
-    /// As [`Node::propose`].
+    /// Makes every replica hash its data at one entry, and returns this replica's hash. Fails like [`Node::propose`].
     pub async fn hash(&self, region: RegionId) -> Result<Outcome, Refusal> {
         self.later(region, |r| Input::Hash(region, r)).await
     }
@@ -422,26 +404,17 @@ impl MemberHandle {
         self.shared.hashes.lock().get(&region).copied()
     }
 
-    /// Splits a region.
-    ///
-    /// # Errors
-    /// As [`Node::propose_split`].
+    /// Splits a region. Fails like [`Node::propose_split`].
     pub async fn split(&self, region: RegionId, new: Vec<NewRegion>) -> Result<Outcome, Refusal> {
         self.later(region, |r| Input::Split(region, new, r)).await
     }
 
-    /// Changes a region's peers.
-    ///
-    /// # Errors
-    /// As [`Node::propose_peers`].
+    /// Changes a region's peers. Fails like [`Node::propose_peers`].
     pub async fn change_peers(&self, region: RegionId, changes: Vec<PeerChange>) -> Result<Outcome, Refusal> {
         self.later(region, |r| Input::Peers(region, changes, r)).await
     }
 
-    /// Transfers leadership.
-    ///
-    /// # Errors
-    /// As [`Node::transfer_leader`].
+    /// Transfers leadership. Fails like [`Node::transfer_leader`].
     pub async fn transfer_leader(&self, region: RegionId, to: PeerId) -> Result<(), Refusal> {
         self.later(region, |r| Input::Transfer(region, to, r)).await
     }

@@ -209,9 +209,6 @@ impl Views {
     }
 
     /// Returns a snapshot of the current data. Blocks while all connections are in use.
-    ///
-    /// # Errors
-    /// Fails if the database cannot be opened or read.
     pub fn view(&self) -> Result<View, StoreError> {
         loop {
             let overlay = self.memtable.overlay();
@@ -233,9 +230,6 @@ pub struct View {
 
 impl View {
     /// Returns a region's state in this snapshot.
-    ///
-    /// # Errors
-    /// Fails if the data is unreadable or damaged.
     pub fn region(&self, id: RegionId) -> Result<Option<RegionState>, StoreError> {
         match self.overlay.region(id) {
             Some(state) => Ok(Some(state)),

@@ -243,18 +243,12 @@ impl Placement {
         state.as_ref().map(|r| (r.oracle.last(), r.record.safe_point))
     }
 
-    /// Allocates one timestamp.
-    ///
-    /// # Errors
-    /// As [`Placement::timestamps`].
+    /// Allocates one timestamp. Fails like [`Placement::timestamps`].
     pub async fn now(&self) -> Result<Ts, Refusal> {
         self.timestamps(1).await
     }
 
-    /// Allocates `count` consecutive unused IDs and returns the first.
-    ///
-    /// # Errors
-    /// As [`Placement::timestamps`].
+    /// Allocates `count` consecutive unused IDs and returns the first. Fails like [`Placement::timestamps`].
     pub async fn alloc_ids(&self, count: u64) -> Result<u64, Refusal> {
         if let Some(remote) = self.elsewhere() {
             return remote.numbers(count).await;
@@ -266,10 +260,7 @@ impl Placement {
         Ok(record.next_id)
     }
 
-    /// Returns the GC safe point. Reads before it are not supported.
-    ///
-    /// # Errors
-    /// As [`Placement::timestamps`].
+    /// Returns the GC safe point. Reads before it are not supported. Fails like [`Placement::timestamps`].
     pub async fn safe_point(&self) -> Result<Ts, Refusal> {
         if let Some(remote) = self.elsewhere() {
             return remote.raise_safe_point(Ts::ZERO).await;

@@ -178,9 +178,6 @@ pub async fn restore(client: &Client, path: &Path) -> Result<u64, BackupError> {
 
 impl Client {
     /// Writes pairs: transactional ones in one transaction, raw ones region by region.
-    ///
-    /// # Errors
-    /// Fails if the request is rejected or times out.
     pub async fn put_all(&self, space: Space, pairs: &[Pair]) -> Result<(), ClientError> {
         if space == Space::Raw {
             return self.raw_put_all(pairs).await;

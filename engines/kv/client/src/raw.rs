@@ -23,9 +23,6 @@ fn check_error(error: String) -> Result<(), ClientError> {
 
 impl Client {
     /// Reads a raw key.
-    ///
-    /// # Errors
-    /// Fails if the request is rejected or times out.
     pub async fn raw_get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, ClientError> {
         let make = |context| kv::RawGetRequest {
             context,
@@ -38,9 +35,6 @@ impl Client {
     }
 
     /// Writes a raw key with a TTL in seconds (0 for none). The write is durable on a majority when this returns.
-    ///
-    /// # Errors
-    /// Fails if the request is rejected or times out.
     pub async fn raw_put(&self, key: &[u8], value: &[u8], ttl: u64) -> Result<(), ClientError> {
         let make = |context| kv::RawPutRequest {
             context,
@@ -54,9 +48,6 @@ impl Client {
     }
 
     /// Returns a raw key's remaining TTL in seconds: 0 if it never expires, `None` if it does not exist.
-    ///
-    /// # Errors
-    /// Fails if the request is rejected or times out.
     pub async fn raw_ttl(&self, key: &[u8]) -> Result<Option<u64>, ClientError> {
         let make = |context| kv::RawGetKeyTtlRequest {
             context,
@@ -105,9 +96,6 @@ impl Client {
     }
 
     /// Deletes a raw key.
-    ///
-    /// # Errors
-    /// Fails if the request is rejected or times out.
     pub async fn raw_delete(&self, key: &[u8]) -> Result<(), ClientError> {
         let make = |context| kv::RawDeleteRequest {
             context,
@@ -119,9 +107,6 @@ impl Client {
     }
 
     /// Returns up to `limit` raw pairs of a range in key order, across regions.
-    ///
-    /// # Errors
-    /// Fails if the request is rejected or times out.
     pub async fn raw_scan(
         &self,
         start: &[u8],

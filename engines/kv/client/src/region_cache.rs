@@ -155,9 +155,6 @@ impl Client {
     }
 
     /// Returns the GC safe point. Older versions may have been collected.
-    ///
-    /// # Errors
-    /// Fails if PD does not respond in time.
     pub async fn safe_point(&self) -> Result<Ts, ClientError> {
         Ok(Ts(self
             .call_pd(|header| pd::GetGcSafePointRequest { header })
@@ -166,9 +163,6 @@ impl Client {
     }
 
     /// Splits a region at a transactional key.
-    ///
-    /// # Errors
-    /// Fails if the request is rejected or times out.
     pub async fn split(&self, key: &[u8]) -> Result<(), ClientError> {
         let ask = |header| pd::SplitRegionsRequest {
             header,
@@ -212,9 +206,6 @@ impl Client {
     }
 
     /// Returns a new timestamp.
-    ///
-    /// # Errors
-    /// Fails if PD does not respond in time.
     pub async fn timestamp(&self) -> Result<Ts, ClientError> {
         let mut backoff = Backoff::new();
         loop {
@@ -248,9 +239,6 @@ impl Client {
     }
 
     /// Lists the cluster's stores.
-    ///
-    /// # Errors
-    /// Fails if PD does not respond in time.
     pub async fn stores(&self) -> Result<Vec<meta::Store>, ClientError> {
         let ask = |header| pd::GetAllStoresRequest {
             header,
@@ -260,9 +248,6 @@ impl Client {
     }
 
     /// Lists all regions in key order, with their ranges as stored keys.
-    ///
-    /// # Errors
-    /// Fails if PD does not respond in time.
     pub async fn regions(&self) -> Result<Vec<pd::RegionInfo>, ClientError> {
         let ask = |header| pd::ScanRegionsRequest {
             header,

@@ -34,9 +34,6 @@ fn from_key_error(e: kv::KeyError) -> ClientError {
 
 impl Client {
     /// Begins a transaction.
-    ///
-    /// # Errors
-    /// Fails if PD does not respond in time.
     pub async fn begin(&self) -> Result<Txn, ClientError> {
         Ok(Txn {
             client: self.clone(),
@@ -62,9 +59,6 @@ impl Client {
 
     /// Resolves abandoned locks up to `limit` in all regions. Returns the timestamp up to which no lock remains, which
     /// is the upper bound for the safe point.
-    ///
-    /// # Errors
-    /// Fails if a request to a region times out.
     pub async fn resolve_locks(&self, mut limit: Ts) -> Result<Ts, ClientError> {
         let mut next = Some(Vec::new());
         while let Some(from) = next {
@@ -89,10 +83,7 @@ impl Client {
     }
 
     /// Writes or deletes a key if it has the expected value (`None` for no value). Returns the commit timestamp, or
-    /// else the current value.
-    ///
-    /// # Errors
-    /// As [`Txn::commit`].
+    /// else the current value. Fails like [`Txn::commit`].
     pub async fn swap(
         &self,
         key: &[u8],
@@ -193,17 +184,11 @@ impl Client {
     }
 
     /// Reads the latest value of a key.
-    ///
-    /// # Errors
-    /// Fails if the request is rejected or times out.
     pub async fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, ClientError> {
         self.begin().await?.get(key).await
     }
 
     /// Writes or deletes a key. The write is durable on a majority when this returns.
-    ///
-    /// # Errors
-    /// Fails if the request is rejected or times out.
     pub async fn put(&self, key: &[u8], value: Option<&[u8]>) -> Result<Ts, ClientError> {
         let mut backoff = Backoff::new();
         loop {
@@ -224,9 +209,6 @@ impl Txn {
     }
 
     /// Reads a key, including the transaction's own writes.
-    ///
-    /// # Errors
-    /// Fails if the request is rejected or times out.
     pub async fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, ClientError> {
         if let Some(own) = self.writes.get(key) {
             return Ok(own.clone());
@@ -251,9 +233,6 @@ impl Txn {
     }
 
     /// Returns up to `limit` pairs of a range in key order, across regions. Ignores the transaction's own writes.
-    ///
-    /// # Errors
-    /// Fails if the request is rejected or times out.
     pub async fn scan(&self, start: &[u8], end: &[u8], limit: usize) -> Result<Vec<(Vec<u8>, Vec<u8>)>, ClientError> {
         let (mut from, mut out) = (start.to_vec(), Vec::new());
         let mut backoff = Backoff::new();

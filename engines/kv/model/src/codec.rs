@@ -98,9 +98,6 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads one byte.
-    ///
-    /// # Errors
-    /// Fails at the end of the input.
     pub fn byte(&mut self) -> Result<u8, CodecError> {
         let b = *self.all.get(self.at).ok_or_else(|| self.cut())?;
         self.at += 1;
@@ -132,9 +129,6 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a length-prefixed byte string.
-    ///
-    /// # Errors
-    /// Fails if it is truncated.
     pub fn bytes(&mut self) -> Result<&'a [u8], CodecError> {
         let n = self.num()?;
         if n > self.left() as u64 {
@@ -174,9 +168,6 @@ impl<'a> Reader<'a> {
     }
 
     /// Checks that the input is fully consumed.
-    ///
-    /// # Errors
-    /// Fails if bytes remain.
     pub fn end(self) -> Result<(), CodecError> {
         match self.left() {
             0 => Ok(()),

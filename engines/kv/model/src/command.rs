@@ -133,9 +133,6 @@ impl Command {
     }
 
     /// Decodes a value.
-    ///
-    /// # Errors
-    /// Fails if the encoding is invalid.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let mut r = Reader::new(ENTRY_NAME, bytes);
         match r.byte()? {

@@ -111,9 +111,6 @@ impl RawValue {
     }
 
     /// Decodes a value.
-    ///
-    /// # Errors
-    /// Fails if the encoding is invalid.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let mut r = Reader::new("raw value", bytes);
         let expires = r.num()?;

@@ -109,21 +109,12 @@ impl ReadError {
 /// A consistent view of a node's data.
 pub trait Snapshot {
     /// Returns the value of a key.
-    ///
-    /// # Errors
-    /// Fails if the data cannot be read.
     fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Vec<u8>>, ReadError>;
 
     /// Returns up to `limit` pairs of a range, in the given order.
-    ///
-    /// # Errors
-    /// Fails if the data cannot be read.
     fn scan(&self, cf: Cf, range: Range<'_>, limit: usize, direction: Direction) -> Result<Vec<Pair>, ReadError>;
 
     /// Returns the first pair of a range.
-    ///
-    /// # Errors
-    /// Fails if the data cannot be read.
     fn first(&self, cf: Cf, range: Range<'_>) -> Result<Option<Pair>, ReadError> {
         Ok(self.scan(cf, range, 1, Direction::Forward)?.pop())
     }

@@ -252,9 +252,6 @@ impl Region {
     }
 
     /// Decodes a region.
-    ///
-    /// # Errors
-    /// Fails if the encoding is invalid.
     pub fn read(r: &mut Reader<'_>) -> Result<Self, CodecError> {
         let (id, start, end) = (r.num()?, r.bytes()?.to_vec(), r.bytes()?.to_vec());
         let epoch = Epoch {
@@ -321,9 +318,6 @@ impl RegionState {
     }
 
     /// Decodes a value.
-    ///
-    /// # Errors
-    /// Fails if the encoding is invalid.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let mut r = Reader::new("region state", bytes);
         let format = match r.byte()? {

@@ -27,9 +27,6 @@ pub trait Target: Snapshot {
     fn put_region(&mut self, state: &RegionState) -> Result<(), Self::Error>;
 
     /// Reads a region's state.
-    ///
-    /// # Errors
-    /// Fails if the data cannot be read.
     fn region(&self, id: RegionId) -> Result<Option<RegionState>, Self::Error>;
 }
 
@@ -107,9 +104,6 @@ pub fn apply<T: Target>(
 }
 
 /// Deletes a region's data and writes its tombstone.
-///
-/// # Errors
-/// Fails if the data cannot be written.
 pub fn destroy<T: Target>(target: &mut T, state: &RegionState) -> Result<(), T::Error> {
     for cf in Cf::ALL {
         target.modify(&Modify::DeleteRange(

@@ -3,9 +3,6 @@ use qd_kv_model::{Cf, Direction, Range, ReadError, Region, Snapshot};
 const SCAN_BATCH: usize = 256;
 
 /// Hashes a region's data for consistency checks: FNV-1a of the pairs in order, with column families and lengths.
-///
-/// # Errors
-/// Fails if the data cannot be read.
 pub fn region_hash<S: Snapshot>(data: &S, region: &Region) -> Result<u64, ReadError> {
     let mut h = 0xcbf2_9ce4_8422_2325u64;
     let mut eat = |bytes: &[u8]| {

@@ -57,9 +57,6 @@ impl Envelope {
     }
 
     /// Decodes a message from an authenticated node.
-    ///
-    /// # Errors
-    /// Fails if the encoding is invalid.
     pub fn decode(bytes: &[u8]) -> Result<Self, MessageError> {
         let mut r = Reader::new("message", bytes);
         let (from, to, region, from_peer, to_peer) = (r.num()?, r.num()?, r.num()?, r.num()?, r.num()?);
@@ -110,9 +107,6 @@ impl ReplicaList {
     }
 
     /// Decodes a value.
-    ///
-    /// # Errors
-    /// Fails if the encoding is invalid.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let mut r = Reader::new("list of regions", bytes);
         let mut all = Vec::new();

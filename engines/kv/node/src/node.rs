@@ -247,10 +247,7 @@ impl Node {
         peer.propose(id, term, |raw| raw.propose(vec![], command.encode()))
     }
 
-    /// Proposes a split. The new region and peer IDs must be unused.
-    ///
-    /// # Errors
-    /// As [`Node::propose`].
+    /// Proposes a split. The new region and peer IDs must be unused. Fails like [`Node::propose`].
     pub fn propose_split(&mut self, region: RegionId, id: u64, new: Vec<NewRegion>) -> Result<(), Refusal> {
         self.propose(region, id, None, Payload::Admin(Admin::Split(new)))
     }

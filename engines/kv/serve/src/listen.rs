@@ -67,9 +67,6 @@ pub struct Server {
 
 impl Server {
     /// Starts the listener and the cluster's scheduler.
-    ///
-    /// # Errors
-    /// Fails if the address cannot be bound.
     pub async fn start(cluster: Cluster, listen: ListenConfig) -> Result<Self, ListenError> {
         let socket = Socket::open(None, &listen.address, Access::Everyone)?;
         Ok(Self::start_on(socket, cluster, listen))
@@ -138,9 +135,6 @@ impl Server {
     }
 
     /// Runs an administrative command and returns a message for the user.
-    ///
-    /// # Errors
-    /// Returns a message if the command fails.
     pub async fn execute(&self, command: AdminCommand) -> Result<String, String> {
         self.front
             .execute(command, Scope::Cluster)

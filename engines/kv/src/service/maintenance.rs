@@ -35,10 +35,7 @@ impl Service {
         }
     }
 
-    /// Deletes a region's expired raw keys and returns their count.
-    ///
-    /// # Errors
-    /// As [`Service::raw_put`].
+    /// Deletes a region's expired raw keys and returns their count. Fails like [`Service::raw_put`].
     pub async fn expire(&self, region: RegionId) -> Result<usize, ServiceError> {
         let at = RegionRef { region, epoch: None };
         let (mut from, mut gone) = (Space::Raw.stored(b""), 0);
@@ -95,9 +92,6 @@ impl Service {
 
     /// Returns a region's size in bytes, counting up to about `most`, and a split key near the middle of the counted
     /// data.
-    ///
-    /// # Errors
-    /// Fails if the data cannot be read.
     pub async fn measure(&self, region: RegionId, most: u64) -> Result<(u64, Option<Vec<u8>>), ServiceError> {
         let at = RegionRef { region, epoch: None };
         self.with_view(at, Vec::new(), move |view, region| {

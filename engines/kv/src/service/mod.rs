@@ -329,10 +329,7 @@ impl Service {
         .await
     }
 
-    /// Scans the region's part of a range at `ts`.
-    ///
-    /// # Errors
-    /// As [`Service::get`].
+    /// Scans the region's part of a range at `ts`. Fails like [`Service::get`].
     pub async fn scan(
         &self,
         at: RegionRef,
@@ -407,9 +404,6 @@ impl Service {
     }
 
     /// Lists the locks in the local replica without confirming that it is current. For display only.
-    ///
-    /// # Errors
-    /// Fails if the data cannot be read.
     pub async fn locks_here(&self, at: RegionRef, limit: usize) -> Result<Vec<KeyLock>, ServiceError> {
         self.with_view(at, Vec::new(), move |view, region| {
             let Some((start, end)) = shown(&Space::Txn.stored(b""), &Space::Txn.stored_end(b""), region)? else {
@@ -420,10 +414,7 @@ impl Service {
         .await
     }
 
-    /// Lists the locks with a start timestamp up to `max` in the region's part of a range.
-    ///
-    /// # Errors
-    /// As [`Service::get`].
+    /// Lists the locks with a start timestamp up to `max` in the region's part of a range. Fails like [`Service::get`].
     pub async fn locks(
         &self,
         at: RegionRef,
@@ -552,10 +543,7 @@ impl Service {
         }
     }
 
-    /// Deletes all versions and locks in the region's part of a range.
-    ///
-    /// # Errors
-    /// As [`Service::raw_put`].
+    /// Deletes all versions and locks in the region's part of a range. Fails like [`Service::raw_put`].
     pub async fn destroy_range(&self, at: RegionRef, start: &[u8], end: &[u8]) -> Result<(), ServiceError> {
         let (start, end) = (Space::Txn.stored(start), Space::Txn.stored_end(end));
         let delete = |cf| Modify::DeleteRange(cf, start.clone(), end.clone());

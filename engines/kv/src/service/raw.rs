@@ -49,10 +49,7 @@ impl Service {
         .await
     }
 
-    /// Scans the region's part of a raw range.
-    ///
-    /// # Errors
-    /// As [`Service::raw_get`].
+    /// Scans the region's part of a raw range. Fails like [`Service::raw_get`].
     pub async fn raw_scan(
         &self,
         at: RegionRef,
@@ -113,10 +110,7 @@ impl Service {
             .await
     }
 
-    /// Deletes raw keys atomically.
-    ///
-    /// # Errors
-    /// As [`Service::raw_put`].
+    /// Deletes raw keys atomically. Fails like [`Service::raw_put`].
     pub async fn raw_delete(&self, at: RegionRef, keys: Vec<Vec<u8>>, exclusive: bool) -> Result<(), ServiceError> {
         let delete = |k: Vec<u8>| Modify::Delete(Cf::Raw, Space::Raw.stored(&k));
         self.raw_write(at, keys.into_iter().map(delete).collect(), exclusive)
@@ -138,10 +132,7 @@ impl Service {
         .await
     }
 
-    /// Deletes the region's part of a raw range.
-    ///
-    /// # Errors
-    /// As [`Service::raw_put`].
+    /// Deletes the region's part of a raw range. Fails like [`Service::raw_put`].
     pub async fn raw_delete_range(&self, at: RegionRef, start: &[u8], end: &[u8]) -> Result<(), ServiceError> {
         let (start, end) = (Space::Raw.stored(start), Space::Raw.stored_end(end));
         self.write_range(at, vec![Modify::DeleteRange(Cf::Raw, start, end)])
@@ -149,10 +140,7 @@ impl Service {
     }
 
     /// Writes or deletes a raw key if it has the expected value (`None` for no value). `value` includes a TTL, as in
-    /// [`RawPair`].
-    ///
-    /// # Errors
-    /// As [`Service::raw_put`].
+    /// [`RawPair`]. Fails like [`Service::raw_put`].
     pub async fn raw_swap(
         &self,
         at: RegionRef,

@@ -212,18 +212,12 @@ impl KvBatch<'_> {
         f(&mut Rows { db, path, values }).inspect_err(|_| *failed = true)
     }
 
-    /// Writes a key.
-    ///
-    /// # Errors
-    /// As [`KvBatch::modify`].
+    /// Writes a key. Fails like [`KvBatch::modify`].
     pub fn put(&mut self, cf: Cf, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
         self.run(|rows| rows.put(cf, key, value))
     }
 
-    /// Deletes a key.
-    ///
-    /// # Errors
-    /// As [`KvBatch::modify`].
+    /// Deletes a key. Fails like [`KvBatch::modify`].
     pub fn delete(&mut self, cf: Cf, key: &[u8]) -> Result<(), StoreError> {
         self.run(|rows| rows.delete(cf, key))
     }
@@ -240,10 +234,7 @@ impl KvBatch<'_> {
         }
     }
 
-    /// Writes a region's state.
-    ///
-    /// # Errors
-    /// As [`KvBatch::modify`].
+    /// Writes a region's state. Fails like [`KvBatch::modify`].
     pub fn put_region(&mut self, state: &RegionState) -> Result<(), StoreError> {
         let row = (state.region.id as i64, state.encode());
         self.run(|rows| rows.execute("INSERT OR REPLACE INTO region VALUES (?1,?2)", row))?;
@@ -252,17 +243,11 @@ impl KvBatch<'_> {
     }
 
     /// Reads a region's state.
-    ///
-    /// # Errors
-    /// Fails if the data is unreadable or damaged.
     pub fn region(&self, id: RegionId) -> Result<Option<RegionState>, StoreError> {
         region(&self.kv.db, &self.kv.path, id)
     }
 
-    /// Deletes a region's state, but not its data.
-    ///
-    /// # Errors
-    /// As [`KvBatch::modify`].
+    /// Deletes a region's state, but not its data. Fails like [`KvBatch::modify`].
     pub fn forget_region(&mut self, id: RegionId) -> Result<(), StoreError> {
         self.run(|rows| rows.execute("DELETE FROM region WHERE id=?1", [id as i64]))?;
         self.applied.insert(id, None);

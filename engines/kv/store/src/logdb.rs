@@ -418,10 +418,7 @@ impl LogDb {
         Ok(())
     }
 
-    /// Returns the space of purged entries to the file system.
-    ///
-    /// # Errors
-    /// As [`LogDb::compact`].
+    /// Returns the space of purged entries to the file system. Fails like [`LogDb::compact`].
     pub fn reclaim(&mut self) -> Result<(), StoreError> {
         // Even a small segment may hold the purge of entries that are in the database.
         let stored = self.segments.iter().map(Segment::len).sum::<u64>()
@@ -432,10 +429,7 @@ impl LogDb {
         self.guarded(|this| pragma::reclaim(&this.db, &this.path))
     }
 
-    /// Folds the oldest segment into the database, due or not.
-    ///
-    /// # Errors
-    /// As [`LogDb::compact`].
+    /// Folds the oldest segment into the database, due or not. Fails like [`LogDb::compact`].
     pub fn checkpoint(&mut self) -> Result<(), StoreError> {
         self.guarded(Self::fold_oldest)
     }

@@ -59,9 +59,6 @@ impl Readers {
     }
 
     /// Returns a snapshot of the current data. Blocks while all connections are in use.
-    ///
-    /// # Errors
-    /// Fails if the database cannot be opened or read.
     pub fn view(&self) -> Result<View, StoreError> {
         let view = View {
             reader: Some(self.take()?),
@@ -114,9 +111,6 @@ impl View {
     }
 
     /// Returns a region's state in this snapshot.
-    ///
-    /// # Errors
-    /// Fails if the data is unreadable or damaged.
     pub fn region(&self, id: RegionId) -> Result<Option<RegionState>, StoreError> {
         kvdb::region(self.rows()?.db, &self.home.0.path, id)
     }

@@ -80,9 +80,6 @@ impl<'a, S: Snapshot> Export<'a, S> {
     }
 
     /// Returns the next chunk, or `None` after the last.
-    ///
-    /// # Errors
-    /// Fails if the data cannot be read.
     pub fn next_chunk(&mut self) -> Result<Option<Vec<u8>>, ReadError> {
         let Some((mut cf, mut from)) = self.at.take() else {
             return Ok(None);

@@ -15,9 +15,6 @@ pub struct GcBatch {
 
 /// Examines up to `limit` records in a range of stored keys. All locks before `safe_point` must be resolved. Each key's
 /// records up to the safe point are deleted, except the latest value if the key was not deleted.
-///
-/// # Errors
-/// Fails if the records cannot be read.
 pub fn collect<S: Snapshot>(snapshot: &S, range: Range<'_>, safe_point: Ts, limit: usize) -> Result<GcBatch, TxnError> {
     let mut out = GcBatch::default();
     let rows = snapshot.scan(Cf::Write, range, limit, Direction::Forward)?;

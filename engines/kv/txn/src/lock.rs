@@ -68,9 +68,6 @@ impl Lock {
     }
 
     /// Decodes a value.
-    ///
-    /// # Errors
-    /// Fails if the encoding is invalid.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let mut r = Reader::new("lock", bytes);
         match r.byte()? {

@@ -40,9 +40,6 @@ impl<S: Snapshot> Reader<S> {
     }
 
     /// Returns a key's lock.
-    ///
-    /// # Errors
-    /// Fails if the data cannot be read.
     pub fn lock(&self, key: &[u8]) -> Result<Option<Lock>, TxnError> {
         match self.snapshot.get(Cf::Lock, &encode_bytes(key))? {
             Some(bytes) => Ok(Some(Lock::decode(&bytes)?)),
@@ -51,9 +48,6 @@ impl<S: Snapshot> Reader<S> {
     }
 
     /// Visits a key's records at or before `from`, newest first, until `f` returns a value.
-    ///
-    /// # Errors
-    /// Fails if the data cannot be read.
     pub(crate) fn records<T>(
         &self,
         key: &[u8],
@@ -86,17 +80,11 @@ impl<S: Snapshot> Reader<S> {
     }
 
     /// Returns a key's latest record at or before `ts`.
-    ///
-    /// # Errors
-    /// Fails if the data cannot be read.
     pub fn newest(&self, key: &[u8], ts: Ts) -> Result<Option<(Ts, Write)>, TxnError> {
         self.records(key, ts, |ts, w| Some((ts, w)))
     }
 
     /// Returns a key's latest put or deletion at or before `ts`.
-    ///
-    /// # Errors
-    /// Fails if the data cannot be read.
     pub fn newest_data(&self, key: &[u8], ts: Ts) -> Result<Option<(Ts, Write)>, TxnError> {
         self.records(key, ts, |ts, w| {
             matches!(w.kind, WriteKind::Put | WriteKind::Delete).then_some((ts, w))
@@ -104,9 +92,6 @@ impl<S: Snapshot> Reader<S> {
     }
 
     /// Returns a transaction's outcome according to this key's records.
-    ///
-    /// # Errors
-    /// Fails if the data cannot be read.
     pub fn record_of(&self, key: &[u8], start_ts: Ts) -> Result<TxnRecord, TxnError> {
         let found = self.records(key, Ts::MAX, |ts, w| {
             if w.start_ts == start_ts {
@@ -142,9 +127,6 @@ impl<S: Snapshot> Reader<S> {
     }
 
     /// Returns a key's committed value at `ts`, ignoring locks.
-    ///
-    /// # Errors
-    /// Fails if the data cannot be read.
     pub fn committed(&self, key: &[u8], ts: Ts) -> Result<Option<Vec<u8>>, TxnError> {
         match self.newest_data(key, ts)? {
             Some((_, w)) => self.value_of(key, w),

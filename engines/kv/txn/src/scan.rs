@@ -78,9 +78,6 @@ fn bounds(start: &[u8], end: &[u8]) -> (Vec<u8>, Vec<u8>) {
 }
 
 /// Scans a range at a timestamp. A blocking lock is returned in place of its key's value.
-///
-/// # Errors
-/// Fails if the data cannot be read.
 pub fn scan<S: Snapshot>(reader: &Reader<S>, s: &Scan<'_>) -> Result<Vec<ScanItem>, TxnError> {
     let (start, end) = bounds(s.start, s.end);
     if !end.is_empty() && end <= start {
@@ -149,9 +146,6 @@ pub fn scan<S: Snapshot>(reader: &Reader<S>, s: &Scan<'_>) -> Result<Vec<ScanIte
 }
 
 /// Lists a range's locks with a start timestamp up to `max`, in key order. `of` limits them to one transaction.
-///
-/// # Errors
-/// Fails if the data cannot be read.
 pub fn scan_locks<S: Snapshot>(
     reader: &Reader<S>,
     start: &[u8],

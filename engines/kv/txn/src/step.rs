@@ -289,9 +289,6 @@ impl Step {
     }
 
     /// Builds a step that resolves up to `limit` of a transaction's locks in a range.
-    ///
-    /// # Errors
-    /// Fails if the locks cannot be read.
     pub fn resolve_range<S: Snapshot>(
         snapshot: S,
         start: &[u8],

@@ -52,9 +52,6 @@ impl Write {
     }
 
     /// Decodes a value.
-    ///
-    /// # Errors
-    /// Fails if the encoding is invalid.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let mut r = Reader::new("write record", bytes);
         let head = r.byte()?;

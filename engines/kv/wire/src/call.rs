@@ -142,9 +142,6 @@ pub async fn call<C: Call>(channel: &Channel, request: C, timeout: Duration) -> 
 }
 
 /// Opens a bidirectional stream.
-///
-/// # Errors
-/// Fails if the stream cannot be opened.
 pub async fn stream<C: Call>(
     channel: &Channel,
     requests: impl IntoStreamingRequest<Message = C>,

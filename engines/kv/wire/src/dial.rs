@@ -73,9 +73,6 @@ pub struct Address {
 
 impl Address {
     /// Parses `http://host:port`, `https://host:port` or `host:port`.
-    ///
-    /// # Errors
-    /// Fails on any other form.
     pub fn parse(text: &str) -> Result<Self, SetupError> {
         let wrong = || SetupError::Endpoint(text.to_owned());
         let whole = match text.contains("://") {
@@ -128,9 +125,6 @@ impl Dialer {
     }
 
     /// Creates a dialer. The certificates are loaded now, and reloaded when their files change.
-    ///
-    /// # Errors
-    /// Fails if a file is unusable.
     pub fn new(tls: &Tls) -> Result<Self, SetupError> {
         let this = Self::lazy(tls.clone());
         if this.is_secure() {
@@ -151,9 +145,6 @@ impl Dialer {
     }
 
     /// Parses an address and calls [`Dialer::channel`].
-    ///
-    /// # Errors
-    /// Fails if the address is invalid.
     pub fn channel_to(&self, address: &str) -> Result<Channel, SetupError> {
         self.channel(&Address::parse(address)?)
     }

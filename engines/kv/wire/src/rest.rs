@@ -45,9 +45,6 @@ pub struct Chunks(Body);
 
 impl Chunks {
     /// Returns the next chunk, or `None` at the end.
-    ///
-    /// # Errors
-    /// Fails if the connection is lost.
     pub async fn next(&mut self) -> Result<Option<Bytes>, RestError> {
         let frame = self.0.frame().await.transpose().map_err(|e| broken(&e))?;
         Ok(frame.and_then(|f| f.into_data().ok()))

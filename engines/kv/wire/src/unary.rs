@@ -65,9 +65,6 @@ fn decode<M: Message + Default>(bytes: Bytes) -> Result<M, Status> {
 }
 
 /// Sends one request on a client that is ready, and returns the response.
-///
-/// # Errors
-/// Fails if the call fails or the response cannot be decoded.
 pub async fn send<A: Message, B: Message + Default>(
     client: tonic::client::Grpc<Channel>,
     path: &'static str,
