@@ -2,7 +2,7 @@
 
 use std::{fmt, net::IpAddr};
 
-/// A host and perhaps a port.
+/// A host and an optional port.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Authority {
     /// A name in lower case, or an address without brackets.
@@ -12,7 +12,7 @@ pub struct Authority {
 }
 
 impl Authority {
-    /// Reads one. Names in what RFC 3986 calls `reg-name` are taken; user information is not.
+    /// Parses an authority. Accepts an RFC 3986 `reg-name`, but no userinfo.
     pub fn parse(text: &[u8]) -> Option<Authority> {
         let text = std::str::from_utf8(text).ok()?;
         if text.len() > 300 {

@@ -1,56 +1,58 @@
-//! How long a body is and how its bytes are told from what surrounds them.
+//! HTTP/1 body framing.
 //!
-//! [`request_framing`] and [`response_framing`] decide from a head; a [`Decoder`] takes framing off bytes that come in any
-//! pieces. A message whose length could be understood in two ways is an error and never goes on.
+//! [`request_framing`] and [`response_framing`] derive it from a head; a [`Decoder`] removes it incrementally. A
+//! message of ambiguous length is an error and is never forwarded.
 
 use bytes::{Buf, BytesMut};
 use memchr::memchr;
 
+#[allow(deprecated)]
+pub use crate::compat::Decoded;
 use crate::{
     Limits,
-    fields::{Fields, Known, elements},
+    fields::{Fields, KnownHeader, elements},
     head::{HeadError, RequestHead, ResponseHead, Scan, Version, parse_trailers},
 };
 
-/// How a body ends.
+/// The way a body's end is marked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Framing {
-    /// There is none.
+    /// No body.
     None,
-    /// After so many bytes.
+    /// A fixed length in bytes.
     Length(u64),
     /// After the last chunk and its trailers.
     Chunked,
-    /// With the connection.
+    /// By closing the connection.
     UntilClose,
 }
 
-/// What is wrong with a body or what says how long it is.
+/// A body framing error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BodyError {
-    /// Both ways of framing at once.
+    /// Both `Transfer-Encoding` and `Content-Length`.
     #[error("the request has both Transfer-Encoding and Content-Length")]
     Both,
-    /// A length that is no number, or two of them.
-    #[error("Content-Length is no single number")]
+    /// An invalid or repeated `Content-Length`.
+    #[error("invalid or repeated Content-Length")]
     Length,
     /// A transfer coding that is not known.
-    #[error("the Transfer-Encoding is not `chunked`")]
+    #[error("unsupported Transfer-Encoding: expected `chunked`")]
     Coding,
-    /// A transfer coding from a peer that can't know of it.
-    #[error("a message of HTTP/1.0 has a Transfer-Encoding")]
+    /// A transfer coding in HTTP/1.0.
+    #[error("Transfer-Encoding is not allowed in HTTP/1.0")]
     CodingIn10,
     /// A chunk's first line can't be read.
-    #[error("the size of a chunk can't be read")]
+    #[error("invalid chunk size")]
     ChunkSize,
-    /// A chunk does not end where it says.
-    #[error("a chunk does not end with a line end")]
+    /// A chunk is longer than its declared size.
+    #[error("missing CRLF after a chunk")]
     ChunkEnd,
     /// Trailers that can't be read.
-    #[error("the trailers can't be read: {0}")]
+    #[error("invalid trailers: {0}")]
     Trailers(HeadError),
     /// The connection ended within the body.
-    #[error("the connection ended before the body did")]
+    #[error("connection closed before the end of the body")]
     Cut,
 }
 
@@ -75,10 +77,10 @@ fn number(text: &[u8]) -> Option<u64> {
     })
 }
 
-/// The one length that the fields name. The same one twice is `Some(Err)` for requests and is taken for responses.
+/// Parses `Content-Length`. Equal duplicates are accepted only if `repeated` is set (for responses).
 fn length(fields: &Fields, repeated: bool) -> Result<Option<u64>, BodyError> {
     let mut found = None;
-    for value in fields.all(Known::ContentLength) {
+    for value in fields.all(KnownHeader::ContentLength) {
         let mut any = false;
         for part in value.split(|b| *b == b',').map(crate::fields::trimmed) {
             let n = number(part).ok_or(BodyError::Length)?;
@@ -98,7 +100,7 @@ fn length(fields: &Fields, repeated: bool) -> Result<Option<u64>, BodyError> {
 
 fn chunked(fields: &Fields) -> Result<bool, BodyError> {
     let mut count = 0;
-    for value in fields.all(Known::TransferEncoding) {
+    for value in fields.all(KnownHeader::TransferEncoding) {
         let mut any = false;
         for coding in elements(value) {
             any = true;
@@ -118,17 +120,17 @@ fn chunked(fields: &Fields) -> Result<bool, BodyError> {
     }
 }
 
-/// How the body of a request of HTTP/1 is framed.
+/// Returns the framing of an HTTP/1 request.
 ///
 /// # Errors
-/// Whatever two readers could understand differently.
+/// Fails if the framing is invalid or ambiguous.
 pub fn request_framing(head: &RequestHead) -> Result<Framing, BodyError> {
-    if head.fields.has(Known::TransferEncoding) {
+    if head.fields.has(KnownHeader::TransferEncoding) {
         if head.version == Version::Http10 {
             return Err(BodyError::CodingIn10);
         }
         let chunked = chunked(&head.fields)?;
-        if head.fields.has(Known::ContentLength) {
+        if head.fields.has(KnownHeader::ContentLength) {
             return Err(BodyError::Both);
         }
         return Ok(if chunked { Framing::Chunked } else { Framing::None });
@@ -139,10 +141,10 @@ pub fn request_framing(head: &RequestHead) -> Result<Framing, BodyError> {
     })
 }
 
-/// How the body of a response of HTTP/1 is framed. `method` is the request's.
+/// Returns the framing of an HTTP/1 response to `method`.
 ///
 /// # Errors
-/// An unknown coding, and lengths that contradict each other.
+/// Fails on an unknown coding or conflicting lengths.
 pub fn response_framing(head: &ResponseHead, method: &[u8]) -> Result<Framing, BodyError> {
     if method == b"HEAD" || head.status < 200 || matches!(head.status, 204 | 304) {
         return Ok(Framing::None);
@@ -150,7 +152,7 @@ pub fn response_framing(head: &ResponseHead, method: &[u8]) -> Result<Framing, B
     if method == b"CONNECT" && (200..300).contains(&head.status) {
         return Ok(Framing::UntilClose);
     }
-    if head.fields.has(Known::TransferEncoding) {
+    if head.fields.has(KnownHeader::TransferEncoding) {
         if head.version == Version::Http10 {
             return Err(BodyError::CodingIn10);
         }
@@ -165,13 +167,12 @@ pub fn response_framing(head: &ResponseHead, method: &[u8]) -> Result<Framing, B
     })
 }
 
-/// What a [`Decoder`] found at the front of its bytes.
+/// The result of one [`Decoder::decode`] call.
 #[derive(Debug)]
-pub enum Decoded {
-    /// So many bytes at the front of the buffer are the body's. The caller takes them out of the buffer, all or some, and
-    /// says how many by [`Decoder::taken`].
+pub enum DecodeStep {
+    /// The first N buffered bytes are data. The caller removes some or all, then calls [`Decoder::taken`].
     Data(usize),
-    /// Nothing without more bytes.
+    /// More input is needed.
     More,
     /// The body is over; trailers come with its end.
     End(Option<Box<Fields>>),
@@ -186,18 +187,18 @@ enum State {
     Over,
 }
 
-/// Takes a body out of bytes.
+/// An incremental body decoder.
 #[derive(Debug)]
 pub struct Decoder {
     framing: Framing,
     state: State,
 }
 
-/// Bytes of a chunk's first line, extensions included, and of a body's trailers together.
-const CHUNK_LINE: usize = 4096;
+/// Maximum length of a chunk size line, including extensions.
+const MAX_CHUNK_LINE: usize = 4096;
 
 impl Decoder {
-    /// For a body that is framed so.
+    /// Creates a decoder.
     pub fn new(framing: Framing) -> Decoder {
         let state = match framing {
             Framing::None => State::Over,
@@ -213,7 +214,7 @@ impl Decoder {
         matches!(self.state, State::Over)
     }
 
-    /// Bytes that are known to come still, of a body with a length.
+    /// Returns the remaining length, if it is known.
     pub fn remaining(&self) -> Option<u64> {
         match (self.framing, self.state) {
             (Framing::Length(_), State::Data(n)) => Some(n),
@@ -222,19 +223,19 @@ impl Decoder {
         }
     }
 
-    /// Looks at the front of the buffer; takes framing out of it, but no data.
+    /// Consumes framing, but no data, from the front of the buffer.
     ///
     /// # Errors
-    /// Framing that is broken. The connection is of no more use then.
-    pub fn decode(&mut self, buffer: &mut BytesMut, limits: &Limits) -> Result<Decoded, BodyError> {
+    /// Fails on invalid framing. The connection is then unusable.
+    pub fn decode(&mut self, buffer: &mut BytesMut, limits: &Limits) -> Result<DecodeStep, BodyError> {
         loop {
             match self.state {
-                State::Over => return Ok(Decoded::End(None)),
+                State::Over => return Ok(DecodeStep::End(None)),
                 State::Data(left) => {
                     let here = usize::try_from(left).unwrap_or(usize::MAX).min(buffer.len());
                     return Ok(match here {
-                        0 => Decoded::More,
-                        n => Decoded::Data(n),
+                        0 => DecodeStep::More,
+                        n => DecodeStep::Data(n),
                     });
                 }
                 State::DataEnd => match buffer.get(..2) {
@@ -244,13 +245,13 @@ impl Decoder {
                     }
                     Some(_) => return Err(BodyError::ChunkEnd),
                     None if buffer.first().is_some_and(|b| *b != b'\r') => return Err(BodyError::ChunkEnd),
-                    None => return Ok(Decoded::More),
+                    None => return Ok(DecodeStep::More),
                 },
                 State::Size => {
                     let Some(end) = memchr(b'\n', buffer) else {
-                        return match buffer.len() > CHUNK_LINE {
+                        return match buffer.len() > MAX_CHUNK_LINE {
                             true => Err(BodyError::ChunkSize),
-                            false => Ok(Decoded::More),
+                            false => Ok(DecodeStep::More),
                         };
                     };
                     let size = chunk_size(buffer.get(..end).unwrap_or_default())?;
@@ -265,25 +266,25 @@ impl Decoder {
                         Some(b"\r\n") => {
                             buffer.advance(2);
                             self.state = State::Over;
-                            return Ok(Decoded::End(None));
+                            return Ok(DecodeStep::End(None));
                         }
                         Some(_) => {}
-                        None => return Ok(Decoded::More),
+                        None => return Ok(DecodeStep::More),
                     }
                     let Some(end) = scan.find(buffer, limits).map_err(BodyError::Trailers)? else {
-                        return Ok(Decoded::More);
+                        return Ok(DecodeStep::More);
                     };
                     let fields = parse_trailers(buffer.get(..end).unwrap_or_default(), limits);
                     let fields = fields.map_err(BodyError::Trailers)?;
                     buffer.advance(end);
                     self.state = State::Over;
-                    return Ok(Decoded::End(Some(Box::new(fields))));
+                    return Ok(DecodeStep::End(Some(Box::new(fields))));
                 }
             }
         }
     }
 
-    /// The caller took so many bytes of data out of the buffer.
+    /// Records that the caller removed `count` bytes of data.
     pub fn taken(&mut self, count: usize) {
         if let State::Data(left) = self.state {
             let left = match self.framing {
@@ -318,10 +319,10 @@ fn chunk_size(line: &[u8]) -> Result<u64, BodyError> {
     let line = line.strip_suffix(b"\r").ok_or(BodyError::ChunkSize)?;
     let digits = line.iter().take_while(|b| b.is_ascii_hexdigit()).count();
     let rest = crate::fields::trimmed(line.get(digits..).unwrap_or_default());
-    if digits == 0 || digits > 15 || line.len() > CHUNK_LINE {
+    if digits == 0 || digits > 15 || line.len() > MAX_CHUNK_LINE {
         return Err(BodyError::ChunkSize);
     }
-    // Extensions are dropped: nobody on the way has to know them. A blank alone after the size is an old habit of servers.
+    // Chunk extensions are dropped. Some servers put a space after the size.
     if !rest.is_empty() && (rest.first() != Some(&b';') || !crate::fields::is_value(rest)) {
         return Err(BodyError::ChunkSize);
     }
@@ -370,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_say_how_long_they_are_in_one_way() {
+    fn request_length_must_be_unambiguous() {
         assert_eq!(request(""), Ok(Framing::None));
         assert_eq!(request("Content-Length: 5\r\n"), Ok(Framing::Length(5)));
         assert_eq!(request("Transfer-Encoding: Chunked\r\n"), Ok(Framing::Chunked));
@@ -394,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn responses_without_a_body_have_none_whatever_they_say() {
+    fn bodiless_responses_ignore_their_length() {
         let mut head = ResponseHead::default();
         let limits = Limits::default();
         head.parse(b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\n", &limits)
@@ -428,16 +429,16 @@ mod tests {
         let mut pieces = text.chunks(step);
         loop {
             match decoder.decode(&mut buffer, &limits)? {
-                Decoded::Data(n) => {
+                DecodeStep::Data(n) => {
                     data.extend_from_slice(&buffer.split_to(n));
                     decoder.taken(n);
                 }
-                Decoded::End(trailers) => {
+                DecodeStep::End(trailers) => {
                     let mut rest = buffer.to_vec();
                     pieces.for_each(|p| rest.extend_from_slice(p));
                     return Ok((data, trailers.map(|t| *t), rest));
                 }
-                Decoded::More => match pieces.next() {
+                DecodeStep::More => match pieces.next() {
                     Some(piece) => buffer.extend_from_slice(piece),
                     None => return Err(decoder.finish().unwrap_err()),
                 },

@@ -1,16 +1,17 @@
-//! Header fields as they came: in order, in their own case, with any bytes a value may have.
+//! Header fields with their original order, case and bytes.
 //!
-//! The text of all fields lies in one buffer and the table holds ranges, so that a head costs no allocation for each field
-//! and a connection can use the same [`Fields`] for every request. Names that rules ask for are recognised once, when the
-//! field is added ([`Known`]).
+//! All text is in one buffer and the table holds ranges, so there is no allocation per field and a connection can reuse
+//! one [`Fields`]. Well-known names are recognised once, on insertion ([`KnownHeader`]).
 
 use std::fmt;
 
+#[allow(deprecated)]
+pub use crate::compat::Known;
 use smallvec::SmallVec;
 
-/// A field name that some rule asks for.
+/// A header name that the proxy treats specially.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Known {
+pub enum KnownHeader {
     /// Any other.
     Other,
     /// `Connection`
@@ -65,53 +66,56 @@ pub enum Known {
     Traceparent,
 }
 
-impl Known {
-    /// Which one a name is; case does not matter.
-    pub fn of(name: &[u8]) -> Known {
-        let among = |list: &[(&str, Known)]| {
+impl KnownHeader {
+    /// Looks up a name, ignoring case.
+    pub fn of(name: &[u8]) -> KnownHeader {
+        let among = |list: &[(&str, KnownHeader)]| {
             list.iter()
                 .find(|(n, _)| name.eq_ignore_ascii_case(n.as_bytes()))
-                .map_or(Known::Other, |(_, k)| *k)
+                .map_or(KnownHeader::Other, |(_, k)| *k)
         };
         match name.len() {
-            2 => among(&[("te", Known::Te)]),
-            3 => among(&[("via", Known::Via)]),
-            4 => among(&[("host", Known::Host)]),
-            6 => among(&[("expect", Known::Expect), ("cookie", Known::Cookie)]),
-            7 => among(&[("upgrade", Known::Upgrade), ("trailer", Known::Trailer)]),
-            9 => among(&[("forwarded", Known::Forwarded)]),
-            10 => among(&[("connection", Known::Connection), ("keep-alive", Known::KeepAlive)]),
+            2 => among(&[("te", KnownHeader::Te)]),
+            3 => among(&[("via", KnownHeader::Via)]),
+            4 => among(&[("host", KnownHeader::Host)]),
+            6 => among(&[("expect", KnownHeader::Expect), ("cookie", KnownHeader::Cookie)]),
+            7 => among(&[("upgrade", KnownHeader::Upgrade), ("trailer", KnownHeader::Trailer)]),
+            9 => among(&[("forwarded", KnownHeader::Forwarded)]),
+            10 => among(&[
+                ("connection", KnownHeader::Connection),
+                ("keep-alive", KnownHeader::KeepAlive),
+            ]),
             11 => among(&[
-                ("retry-after", Known::RetryAfter),
-                ("grpc-status", Known::GrpcStatus),
-                ("traceparent", Known::Traceparent),
+                ("retry-after", KnownHeader::RetryAfter),
+                ("grpc-status", KnownHeader::GrpcStatus),
+                ("traceparent", KnownHeader::Traceparent),
             ]),
             12 => among(&[
-                ("content-type", Known::ContentType),
-                ("grpc-message", Known::GrpcMessage),
-                ("grpc-timeout", Known::GrpcTimeout),
+                ("content-type", KnownHeader::ContentType),
+                ("grpc-message", KnownHeader::GrpcMessage),
+                ("grpc-timeout", KnownHeader::GrpcTimeout),
             ]),
             14 => among(&[
-                ("content-length", Known::ContentLength),
-                ("http2-settings", Known::Http2Settings),
+                ("content-length", KnownHeader::ContentLength),
+                ("http2-settings", KnownHeader::Http2Settings),
             ]),
-            15 => among(&[("x-forwarded-for", Known::XForwardedFor)]),
+            15 => among(&[("x-forwarded-for", KnownHeader::XForwardedFor)]),
             16 => among(&[
-                ("proxy-connection", Known::ProxyConnection),
-                ("x-forwarded-host", Known::XForwardedHost),
+                ("proxy-connection", KnownHeader::ProxyConnection),
+                ("x-forwarded-host", KnownHeader::XForwardedHost),
             ]),
             17 => among(&[
-                ("transfer-encoding", Known::TransferEncoding),
-                ("x-forwarded-proto", Known::XForwardedProto),
+                ("transfer-encoding", KnownHeader::TransferEncoding),
+                ("x-forwarded-proto", KnownHeader::XForwardedProto),
             ]),
-            18 => among(&[("proxy-authenticate", Known::ProxyAuthenticate)]),
-            19 => among(&[("proxy-authorization", Known::ProxyAuthorization)]),
-            _ => Known::Other,
+            18 => among(&[("proxy-authenticate", KnownHeader::ProxyAuthenticate)]),
+            19 => among(&[("proxy-authorization", KnownHeader::ProxyAuthorization)]),
+            _ => KnownHeader::Other,
         }
     }
 }
 
-/// A piece of the buffer.
+/// A range of the buffer.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Span {
     start: u32,
@@ -122,10 +126,10 @@ pub(crate) struct Span {
 struct Entry {
     name: Span,
     value: Span,
-    known: Known,
+    known: KnownHeader,
 }
 
-/// Fields that a head holds without memory of its own for their table.
+/// Number of fields stored without a heap allocation.
 const INLINE: usize = 16;
 
 /// Fields in order.
@@ -133,7 +137,7 @@ const INLINE: usize = 16;
 pub struct Fields {
     bytes: Vec<u8>,
     list: SmallVec<[Entry; INLINE]>,
-    /// `bytes` is the text of a head that was read, and the list says what it says.
+    /// Whether `bytes` is still the unmodified text of the parsed head.
     as_read: bool,
 }
 
@@ -161,14 +165,14 @@ pub const fn is_token(b: u8) -> bool {
     matches!(b, b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'!' | b'#' | b'$' | b'%' | b'&' | b'\'' | b'*' | b'+' | b'-' | b'.' | b'^' | b'_' | b'`' | b'|' | b'~')
 }
 
-/// Whether it can be a name.
+/// Checks for a valid header name.
 pub fn is_name(name: &[u8]) -> bool {
     !name.is_empty() && name.iter().all(|b| is_token(*b))
 }
 
-/// Whether it can be a value: no control bytes but the tab. Bytes above 127 may be anything.
+/// Checks for a valid header value: no control bytes except tab. Bytes above 127 are allowed.
 pub fn is_value(value: &[u8]) -> bool {
-    // A fold without a way out, which the compiler makes wide.
+    // A fold without early exit, so that the compiler vectorizes it.
     !value
         .iter()
         .fold(false, |bad, b| bad | ((*b < 0x20) & (*b != 9)) | (*b == 0x7f))
@@ -183,19 +187,19 @@ pub fn trimmed(value: &[u8]) -> &[u8] {
 }
 
 impl Fields {
-    /// None yet.
+    /// Creates an empty set.
     pub fn new() -> Fields {
         Fields::default()
     }
 
-    /// Takes all away and keeps the room.
+    /// Removes all fields, keeping the capacity.
     pub fn clear(&mut self) {
         self.as_read = false;
         self.bytes.clear();
         self.list.clear();
     }
 
-    /// How many there are.
+    /// Returns the number of fields.
     pub fn len(&self) -> usize {
         self.list.len()
     }
@@ -210,7 +214,7 @@ impl Fields {
         self.bytes.capacity() + self.list.capacity() * size_of::<Entry>()
     }
 
-    /// Gives memory back if it holds more than so many bytes.
+    /// Clears the fields and frees their memory if it exceeds `to` bytes.
     pub fn shrink(&mut self, to: usize) {
         if self.memory() > to {
             *self = Fields::default();
@@ -256,7 +260,7 @@ impl Fields {
     }
 
     pub(crate) fn push_spans(&mut self, name: Span, value: Span) {
-        let known = Known::of(self.text(name));
+        let known = KnownHeader::of(self.text(name));
         self.list.push(Entry { name, value, known });
     }
 
@@ -266,7 +270,7 @@ impl Fields {
         self.push_spans(name, value);
     }
 
-    /// Replaces the first of that name in place and takes the others away; adds it if there is none.
+    /// Replaces the first field of that name and removes the others, or appends one.
     pub fn set(&mut self, name: &[u8], value: &[u8]) {
         let span = self.store(value);
         let found = self.position(name);
@@ -302,7 +306,7 @@ impl Fields {
     }
 
     /// As [`Fields::iter`], with what is known of the name.
-    pub fn iter_known(&self) -> impl Iterator<Item = (Known, &[u8], &[u8])> {
+    pub fn iter_known(&self) -> impl Iterator<Item = (KnownHeader, &[u8], &[u8])> {
         self.list
             .iter()
             .map(|e| (e.known, self.text(e.name), self.text(e.value)))
@@ -314,7 +318,7 @@ impl Fields {
     }
 
     /// Every value of a known name, in order.
-    pub fn all(&self, known: Known) -> impl Iterator<Item = &[u8]> {
+    pub fn all(&self, known: KnownHeader) -> impl Iterator<Item = &[u8]> {
         self.list
             .iter()
             .filter(move |e| e.known == known)
@@ -322,35 +326,35 @@ impl Fields {
     }
 
     /// The first value of a known name.
-    pub fn first(&self, known: Known) -> Option<&[u8]> {
+    pub fn first(&self, known: KnownHeader) -> Option<&[u8]> {
         self.all(known).next()
     }
 
     /// Whether it is there.
-    pub fn has(&self, known: Known) -> bool {
+    pub fn has(&self, known: KnownHeader) -> bool {
         self.list.iter().any(|e| e.known == known)
     }
 
     /// Keeps those for which `keep(known, name, value)` holds.
-    pub fn retain(&mut self, mut keep: impl FnMut(Known, &[u8], &[u8]) -> bool) {
+    pub fn retain(&mut self, mut keep: impl FnMut(KnownHeader, &[u8], &[u8]) -> bool) {
         self.as_read = false;
         let Fields { bytes, list, .. } = self;
         list.retain(|e| keep(e.known, slice(bytes, e.name), slice(bytes, e.value)));
     }
 
-    /// Takes every field of a known name away.
-    pub fn remove(&mut self, known: Known) {
+    /// Removes all fields of a known name.
+    pub fn remove(&mut self, known: KnownHeader) {
         self.as_read = false;
         self.list.retain(|e| e.known != known);
     }
 
-    /// Takes every field of a name away.
+    /// Removes all fields of a name.
     pub fn remove_name(&mut self, name: &[u8]) {
         self.retain(|_, n, _| !n.eq_ignore_ascii_case(name));
     }
 
     /// Whether a list-valued field (`Connection`, `TE`, `Trailer`) holds the word.
-    pub fn lists(&self, known: Known, word: &[u8]) -> bool {
+    pub fn lists(&self, known: KnownHeader, word: &[u8]) -> bool {
         self.all(known)
             .any(|v| elements(v).any(|e| e.eq_ignore_ascii_case(word)))
     }
@@ -401,16 +405,16 @@ mod tests {
     #[test]
     fn every_known_name_is_recognised() {
         for (name, known) in [
-            ("TE", Known::Te),
-            ("Via", Known::Via),
-            ("hOst", Known::Host),
-            ("Transfer-Encoding", Known::TransferEncoding),
-            ("proxy-Authorization", Known::ProxyAuthorization),
-            ("grpc-status", Known::GrpcStatus),
-            ("content-length", Known::ContentLength),
-            ("Content-Lengt", Known::Other),
+            ("TE", KnownHeader::Te),
+            ("Via", KnownHeader::Via),
+            ("hOst", KnownHeader::Host),
+            ("Transfer-Encoding", KnownHeader::TransferEncoding),
+            ("proxy-Authorization", KnownHeader::ProxyAuthorization),
+            ("grpc-status", KnownHeader::GrpcStatus),
+            ("content-length", KnownHeader::ContentLength),
+            ("Content-Lengt", KnownHeader::Other),
         ] {
-            assert_eq!(Known::of(name.as_bytes()), known, "{name}");
+            assert_eq!(KnownHeader::of(name.as_bytes()), known, "{name}");
         }
     }
 
@@ -419,9 +423,9 @@ mod tests {
         let mut f = Fields::new();
         f.push(b"Connection", b"close, \tX-One ,,");
         f.push(b"connection", b"keep-alive");
-        assert!(f.lists(Known::Connection, b"x-one"));
-        assert!(f.lists(Known::Connection, b"Keep-Alive"));
-        assert!(!f.lists(Known::Connection, b"x"));
+        assert!(f.lists(KnownHeader::Connection, b"x-one"));
+        assert!(f.lists(KnownHeader::Connection, b"Keep-Alive"));
+        assert!(!f.lists(KnownHeader::Connection, b"x"));
         assert_eq!(trimmed(b" \t "), b"");
     }
 

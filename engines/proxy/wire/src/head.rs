@@ -1,7 +1,7 @@
-//! Heads of HTTP/1 messages: found, read strictly, written.
+//! Strict parsing and writing of HTTP/1 message heads.
 //!
-//! Reading is strict where two readers of the same bytes could disagree (line ends, blanks before a colon, folded lines,
-//! control bytes): such a head is an error with a status, and never goes on. What is read keeps its order, case and bytes.
+//! Anything that two parsers could read differently (line ends, space before a colon, folded lines, control bytes) is
+//! an error and is never forwarded. Order, case and bytes are preserved.
 
 use memchr::memchr;
 
@@ -33,7 +33,7 @@ impl Version {
     }
 }
 
-/// By which scheme a request came.
+/// The scheme of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Hash)]
 pub enum Scheme {
     /// `http`
@@ -53,41 +53,41 @@ impl Scheme {
     }
 }
 
-/// What is wrong with a head.
+/// A head parse error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum HeadError {
     /// A line ends without a carriage return.
-    #[error("a line of the head ends with a line feed alone")]
+    #[error("invalid line ending: LF without CR")]
     BareLf,
     /// A carriage return within a line.
-    #[error("there is a carriage return within a line of the head")]
+    #[error("invalid CR inside a header line")]
     BareCr,
     /// The head is larger than allowed.
-    #[error("the head is larger than allowed")]
+    #[error("headers too large")]
     TooLarge,
     /// There are more fields than allowed.
-    #[error("the head has more fields than allowed")]
+    #[error("too many headers")]
     TooMany,
     /// The first line alone is larger than allowed.
-    #[error("the request target is longer than allowed")]
+    #[error("request target too long")]
     TargetTooLong,
-    /// The first line of a request is none.
-    #[error("the first line is no request line")]
+    /// An invalid request line.
+    #[error("invalid request line")]
     RequestLine,
-    /// The first line of a response is none.
-    #[error("the first line is no status line")]
+    /// An invalid status line.
+    #[error("invalid status line")]
     StatusLine,
-    /// A version that is not spoken.
-    #[error("the version of HTTP is not supported")]
+    /// An unsupported HTTP version.
+    #[error("unsupported HTTP version")]
     Version,
     /// A line continues the one before.
-    #[error("a header line is folded")]
+    #[error("unsupported folded header line")]
     Folded,
     /// A name with bytes that can't be in one, or a blank before the colon.
-    #[error("a header's name has bytes that are not allowed")]
+    #[error("invalid header name")]
     Name,
     /// A value with control bytes.
-    #[error("a header's value has control bytes")]
+    #[error("invalid control byte in a header value")]
     Value,
 }
 
@@ -103,7 +103,7 @@ impl HeadError {
     }
 }
 
-/// Looks for the end of a head in bytes that grow.
+/// An incremental search for the end of a head.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Scan {
     at: usize,
@@ -112,11 +112,11 @@ pub struct Scan {
 }
 
 impl Scan {
-    /// Looks on; `buffer` begins with the same bytes as in the last call. Gives where the head ends, after its empty line;
-    /// `None` while that has not come. An empty line before the first one belongs to the head.
+    /// Resumes the search; `buffer` must extend the previous one. Returns the offset after the head's empty line, or
+    /// `None` if it is incomplete. One leading empty line is allowed.
     ///
     /// # Errors
-    /// A bare line feed, and more bytes than `limits` allow.
+    /// Fails on a bare line feed or if `limits` are exceeded.
     pub fn find(&mut self, buffer: &[u8], limits: &Limits) -> Result<Option<usize>, HeadError> {
         while let Some(found) = buffer.get(self.at..).and_then(|rest| memchr(b'\n', rest)) {
             let end = self.at + found;
@@ -152,15 +152,15 @@ impl Scan {
     }
 }
 
-/// The head of a request. Whatever protocol it came by, this is how HTTP/1 would write it: the authority is the field
-/// `Host`, the target is the path, or the authority of a CONNECT.
+/// A request head in HTTP/1 form, whatever its protocol: the authority is `Host`, and the target is the path or a
+/// CONNECT authority.
 #[derive(Debug, Clone, Default)]
 pub struct RequestHead {
     /// Its fields.
     pub fields: Fields,
-    /// By which version it came.
+    /// The HTTP version received.
     pub version: Version,
-    /// By which scheme it came.
+    /// The scheme.
     pub scheme: Scheme,
     method: Span,
     target: Span,
@@ -171,7 +171,7 @@ pub struct RequestHead {
 pub struct ResponseHead {
     /// Its fields.
     pub fields: Fields,
-    /// By which version it came.
+    /// The HTTP version received.
     pub version: Version,
     /// 100 to 999.
     pub status: u16,
@@ -244,7 +244,7 @@ pub fn parse_trailers(text: &[u8], limits: &Limits) -> Result<Fields, HeadError>
 }
 
 impl RequestHead {
-    /// Takes everything away and keeps the room.
+    /// Resets the head, keeping its capacity.
     pub fn clear(&mut self) {
         self.fields.clear();
         self.method = Span::default();
@@ -253,10 +253,10 @@ impl RequestHead {
         self.scheme = Scheme::default();
     }
 
-    /// Reads a head that [`Scan`] has found whole.
+    /// Parses a complete head found by [`Scan`].
     ///
     /// # Errors
-    /// Whatever could be read in two ways.
+    /// Fails if it is invalid or ambiguous.
     pub fn parse(&mut self, text: &[u8], limits: &Limits) -> Result<(), HeadError> {
         let text = text.strip_prefix(b"\r\n").unwrap_or(text);
         self.fields.take_text(text);
@@ -269,7 +269,7 @@ impl RequestHead {
         let rest = line.get(method + 1..).unwrap_or_default();
         let target = memchr(b' ', rest).ok_or(HeadError::RequestLine)?;
         let raw = rest.get(..target).unwrap_or_default();
-        // Controls and blanks cut requests in two; bytes above 127 are not ours to judge.
+        // Controls and spaces enable request splitting. Bytes above 127 are passed through.
         if raw.is_empty() || raw.iter().fold(false, |bad, b| bad | (*b <= 0x20) | (*b == 0x7f)) {
             return Err(HeadError::RequestLine);
         }
@@ -284,7 +284,7 @@ impl RequestHead {
         self.fields.text(self.method)
     }
 
-    /// The target as it came: never decoded, never made tidy.
+    /// Returns the raw target, neither decoded nor normalized.
     pub fn target(&self) -> &[u8] {
         self.fields.text(self.target)
     }
@@ -304,7 +304,7 @@ impl RequestHead {
 
     /// The value of `Host`.
     pub fn host(&self) -> Option<&[u8]> {
-        self.fields.first(crate::Known::Host)
+        self.fields.first(crate::KnownHeader::Host)
     }
 
     /// Sets the method.
@@ -317,7 +317,7 @@ impl RequestHead {
         self.target = self.fields.store(target);
     }
 
-    /// Whether the method's effects are the same however often it is sent.
+    /// Whether the method is idempotent.
     pub fn is_idempotent(&self) -> bool {
         matches!(
             self.method(),
@@ -325,7 +325,7 @@ impl RequestHead {
         )
     }
 
-    /// The whole head as text that [`RequestHead::parse`] reads again; the version in it is HTTP/1.1 if it is not as it came.
+    /// Serializes the head for [`RequestHead::parse`]. A modified head is written as HTTP/1.1.
     pub fn to_text(&self) -> Vec<u8> {
         if let Some(text) = self.fields.as_read() {
             return text.to_vec();
@@ -355,7 +355,7 @@ impl ResponseHead {
         }
     }
 
-    /// Takes everything away and keeps the room.
+    /// Resets the head, keeping its capacity.
     pub fn clear(&mut self) {
         self.fields.clear();
         self.reason = Span::default();
@@ -363,10 +363,10 @@ impl ResponseHead {
         self.version = Version::default();
     }
 
-    /// Reads a head that [`Scan`] has found whole.
+    /// Parses a complete head found by [`Scan`].
     ///
     /// # Errors
-    /// Whatever could be read in two ways.
+    /// Fails if it is invalid or ambiguous.
     pub fn parse(&mut self, text: &[u8], limits: &Limits) -> Result<(), HeadError> {
         self.fields.take_text(text);
         let end = memchr(b'\n', text).ok_or(HeadError::StatusLine)?;
@@ -388,7 +388,7 @@ impl ResponseHead {
         lines(&mut self.fields, end + 1, limits)
     }
 
-    /// The reason as it came, or the usual one.
+    /// Returns the received reason phrase, or else the standard one.
     pub fn reason(&self) -> &[u8] {
         match self.fields.text(self.reason) {
             b"" => reason(self.status).as_bytes(),
@@ -430,7 +430,7 @@ impl ResponseHead {
     }
 }
 
-/// The usual reason of a status.
+/// Returns the standard reason phrase of a status.
 pub fn reason(status: u16) -> &'static str {
     match status {
         100 => "Continue",
@@ -472,7 +472,7 @@ pub fn reason(status: u16) -> &'static str {
     }
 }
 
-/// Whether it can be a method.
+/// Checks for a valid method token.
 pub fn is_method(text: &[u8]) -> bool {
     !text.is_empty() && text.iter().all(|b| is_token(*b))
 }

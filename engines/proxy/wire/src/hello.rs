@@ -5,7 +5,7 @@
 //!
 //! [RFC 6066]: https://www.rfc-editor.org/rfc/rfc6066#section-3
 
-/// What a client asks for.
+/// The SNI and ALPN of a ClientHello.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Hello {
     /// The server's name, in lower case.
@@ -14,18 +14,18 @@ pub struct Hello {
     pub alpn: Vec<Vec<u8>>,
 }
 
-/// Why there is no [`Hello`].
+/// A ClientHello parse error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum HelloError {
     /// More bytes are needed.
     #[error("the ClientHello is not complete yet")]
     More,
-    /// It is none.
-    #[error("it is no ClientHello of TLS")]
+    /// The bytes are not a ClientHello.
+    #[error("invalid TLS ClientHello")]
     Invalid,
 }
 
-const LARGEST: usize = 64 * 1024;
+const MAX_LENGTH: usize = 64 * 1024;
 
 /// Reads through bytes and fails instead of passing the end.
 struct Reader<'a>(&'a [u8]);
@@ -56,7 +56,7 @@ fn message(mut bytes: &[u8]) -> Result<Vec<u8>, HelloError> {
                 return Err(HelloError::Invalid);
             }
             let length = usize::from(a) << 16 | usize::from(b) << 8 | usize::from(c);
-            if length > LARGEST {
+            if length > MAX_LENGTH {
                 return Err(HelloError::Invalid);
             }
             if let Some(body) = out.get(4..4 + length) {
@@ -74,7 +74,7 @@ fn message(mut bytes: &[u8]) -> Result<Vec<u8>, HelloError> {
             return Err(HelloError::Invalid);
         };
         let length = usize::from(*high) << 8 | usize::from(*low);
-        if length == 0 || length > (1 << 14) + 256 || out.len() > LARGEST {
+        if length == 0 || length > (1 << 14) + 256 || out.len() > MAX_LENGTH {
             return Err(HelloError::Invalid);
         }
         let here = rest.len().min(length);

@@ -1,11 +1,11 @@
-//! HTTP/1 on the wire.
+//! The HTTP/1 wire format, without I/O.
 //!
-//! This crate owns how heads and bodies are read and written ([`head`], [`body`]), which headers belong to one hop only and
-//! which are added on the way ([`rules`]), what the first bytes of a connection say ([`detect`], [`hello`], [`preamble`]).
-//! It takes bytes and gives values; it never waits, and every size is bounded by [`Limits`].
+//! This crate parses and writes messages ([`head`], [`body`]), handles hop-by-hop and forwarding headers ([`rules`]),
+//! and inspects a connection's first bytes ([`detect`], [`hello`], [`preamble`]). Sizes are bounded by [`Limits`].
 
 pub mod authority;
 pub mod body;
+mod compat;
 pub mod detect;
 pub mod fields;
 pub mod head;
@@ -14,12 +14,14 @@ pub mod preamble;
 pub mod rules;
 
 pub use authority::Authority;
-pub use body::{BodyError, Decoded, Decoder, Framing};
-pub use detect::Detected;
-pub use fields::{Fields, Known};
+pub use body::{BodyError, DecodeStep, Decoder, Framing};
+#[allow(deprecated)]
+pub use compat::{Decoded, Detected, Known};
+pub use detect::DetectedProtocol;
+pub use fields::{Fields, KnownHeader};
 pub use head::{HeadError, RequestHead, ResponseHead, Scan, Scheme, Version};
 
-/// How large a head may be.
+/// Size limits of a message head.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
     /// Bytes of a head, from its first line to the empty one. At most 1 MiB is useful.

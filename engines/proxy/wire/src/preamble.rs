@@ -1,36 +1,35 @@
-//! The PROXY protocol, versions 1 and 2: who is behind the peer, told before anything else.
+//! The PROXY protocol, versions 1 and 2 (haproxy's `doc/proxy-protocol.txt`).
 //!
-//! As in the text that defines it (haproxy's `doc/proxy-protocol.txt`). Only peers that are trusted may send it; that is
-//! for the caller to decide.
+//! The caller must accept the header only from trusted peers.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-/// What a preamble says.
+/// A parsed PROXY header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Preamble {
     /// The client and the address it went to; `None` for a connection of the proxy itself (health checks).
     pub addresses: Option<(SocketAddr, SocketAddr)>,
-    /// Bytes it takes.
+    /// The header's length in bytes.
     pub length: usize,
 }
 
-/// Why there is none.
+/// A PROXY header parse error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum PreambleError {
     /// More bytes are needed.
     #[error("the PROXY header is not complete yet")]
     More,
-    /// The peer does not speak it.
+    /// The connection starts with something else.
     #[error("the connection does not begin with a PROXY header")]
     Absent,
-    /// It can't be read.
-    #[error("the PROXY header can't be read")]
+    /// The header is malformed.
+    #[error("invalid PROXY header")]
     Invalid,
 }
 
 const SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
-/// Addresses, and as much of additional fields as anyone sends.
-const LARGEST: usize = 16 * 1024;
+/// Maximum length of the addresses and TLVs.
+const MAX_LENGTH: usize = 16 * 1024;
 
 /// Reads it from the first bytes of a connection.
 ///
@@ -88,7 +87,7 @@ fn second(bytes: &[u8]) -> Result<Preamble, PreambleError> {
         return Err(PreambleError::More);
     };
     let body = usize::from(*high) << 8 | usize::from(*low);
-    if body > LARGEST || command >> 4 != 2 {
+    if body > MAX_LENGTH || command >> 4 != 2 {
         return Err(PreambleError::Invalid);
     }
     let data = bytes.get(16..16 + body).ok_or(PreambleError::More)?;
@@ -124,7 +123,7 @@ fn second(bytes: &[u8]) -> Result<Preamble, PreambleError> {
     })
 }
 
-/// Writes version 2, for an upstream that wants it. Without addresses it says that the connection is the proxy's own.
+/// Writes a version 2 header. Without addresses it uses the LOCAL command.
 pub fn write(out: &mut Vec<u8>, addresses: Option<(SocketAddr, SocketAddr)>) {
     out.extend_from_slice(SIGNATURE);
     match addresses {
@@ -150,7 +149,7 @@ pub fn write(out: &mut Vec<u8>, addresses: Option<(SocketAddr, SocketAddr)>) {
     }
 }
 
-/// Writes version 1, the one in text. Addresses of two families can't be told in it and are unknown then.
+/// Writes a version 1 header. Mixed address families become `UNKNOWN`.
 pub fn write_text(out: &mut Vec<u8>, addresses: Option<(SocketAddr, SocketAddr)>) {
     let line = match addresses {
         Some((from, to)) if from.is_ipv4() == to.is_ipv4() => {

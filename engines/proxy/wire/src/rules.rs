@@ -1,16 +1,16 @@
-//! Which headers belong to one hop, and which are added on the way.
+//! Hop-by-hop and forwarding headers.
 //!
-//! [`strip_request`] and [`strip_response`] take away every `Connection` line, the fields those name, and the other fields
-//! that speak to the next peer only. They leave framing to the caller, which writes its own. [`forwarded`] says who asked.
+//! [`strip_request`] and [`strip_response`] remove `Connection`, the fields it names and other hop-by-hop fields. The
+//! caller writes its own framing. [`forwarded`] adds the client's address.
 
 use std::{fmt::Write as _, net::IpAddr};
 
 use crate::{
-    fields::{Fields, Known, elements},
+    fields::{Fields, KnownHeader, elements},
     head::{RequestHead, Scheme, Version},
 };
 
-/// What a message said to this hop alone.
+/// The hop-by-hop options of a message.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Hop {
     /// `Connection: close`
@@ -23,51 +23,51 @@ pub struct Hop {
     pub trailers: bool,
 }
 
-/// Names that `Connection` can't take away: they say where the message goes and how it is framed.
-fn is_sacred(known: Known) -> bool {
+/// Whether a field defines routing or framing, so that `Connection` cannot remove it.
+fn is_protected(known: KnownHeader) -> bool {
     matches!(
         known,
-        Known::Host | Known::ContentLength | Known::TransferEncoding | Known::Connection
+        KnownHeader::Host | KnownHeader::ContentLength | KnownHeader::TransferEncoding | KnownHeader::Connection
     )
 }
 
-fn hop_only(known: Known) -> bool {
+fn hop_only(known: KnownHeader) -> bool {
     matches!(
         known,
-        Known::Connection
-            | Known::KeepAlive
-            | Known::ProxyConnection
-            | Known::Te
-            | Known::Upgrade
-            | Known::TransferEncoding
-            | Known::Http2Settings
+        KnownHeader::Connection
+            | KnownHeader::KeepAlive
+            | KnownHeader::ProxyConnection
+            | KnownHeader::Te
+            | KnownHeader::Upgrade
+            | KnownHeader::TransferEncoding
+            | KnownHeader::Http2Settings
     )
 }
 
-fn strip(fields: &mut Fields, also: Option<Known>) -> Hop {
+fn strip(fields: &mut Fields, also: Option<KnownHeader>) -> Hop {
     let mut hop = Hop::default();
     let mut named: Vec<Vec<u8>> = Vec::new();
     let mut any = false;
     for (known, _, value) in fields.iter_known() {
         any |= hop_only(known) || Some(known) == also;
         match known {
-            Known::Connection => {
+            KnownHeader::Connection => {
                 for e in elements(value) {
                     match e {
                         e if e.eq_ignore_ascii_case(b"close") => hop.close = true,
                         e if e.eq_ignore_ascii_case(b"keep-alive") => hop.keep_alive = true,
                         e if e.eq_ignore_ascii_case(b"upgrade") => hop.upgrade = true,
                         e if e.eq_ignore_ascii_case(b"te") => {}
-                        e if is_sacred(Known::of(e)) => {}
+                        e if is_protected(KnownHeader::of(e)) => {}
                         e => named.push(e.to_vec()),
                     }
                 }
             }
-            Known::Te => hop.trailers |= elements(value).any(|e| e.eq_ignore_ascii_case(b"trailers")),
+            KnownHeader::Te => hop.trailers |= elements(value).any(|e| e.eq_ignore_ascii_case(b"trailers")),
             _ => {}
         }
     }
-    hop.upgrade &= fields.has(Known::Upgrade);
+    hop.upgrade &= fields.has(KnownHeader::Upgrade);
     if any {
         fields.retain(|known, name, _| {
             !hop_only(known) && Some(known) != also && !named.iter().any(|n| n.eq_ignore_ascii_case(name))
@@ -76,31 +76,31 @@ fn strip(fields: &mut Fields, also: Option<Known>) -> Hop {
     hop
 }
 
-/// Takes what is for this hop out of a request.
+/// Removes hop-by-hop fields from a request.
 pub fn strip_request(fields: &mut Fields) -> Hop {
-    strip(fields, Some(Known::ProxyAuthorization))
+    strip(fields, Some(KnownHeader::ProxyAuthorization))
 }
 
-/// Takes what is for this hop out of a response.
+/// Removes hop-by-hop fields from a response.
 pub fn strip_response(fields: &mut Fields) -> Hop {
     strip(fields, None)
 }
 
-/// Takes out of trailers what must not come after the body.
+/// Removes fields that are not allowed in trailers.
 pub fn strip_trailers(fields: &mut Fields) {
     fields.retain(|known, name, _| {
         !hop_only(known)
             && !matches!(
                 known,
-                Known::ContentLength
-                    | Known::Host
-                    | Known::Trailer
-                    | Known::Expect
-                    | Known::ContentType
-                    | Known::Cookie
-                    | Known::ProxyAuthorization
-                    | Known::ProxyAuthenticate
-                    | Known::RetryAfter
+                KnownHeader::ContentLength
+                    | KnownHeader::Host
+                    | KnownHeader::Trailer
+                    | KnownHeader::Expect
+                    | KnownHeader::ContentType
+                    | KnownHeader::Cookie
+                    | KnownHeader::ProxyAuthorization
+                    | KnownHeader::ProxyAuthenticate
+                    | KnownHeader::RetryAfter
             )
             && !name.starts_with(b":")
             && ![
@@ -123,16 +123,16 @@ pub fn keeps_alive(version: Version, hop: Hop) -> bool {
     }
 }
 
-/// What is said about the client to the upstream.
+/// The trust in a client's forwarding headers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Trust {
-    /// The client may be anyone: what it says about those before it is replaced.
+    /// Untrusted: its forwarding headers are replaced.
     Stranger,
-    /// The client is a proxy that is believed: the chain it tells is continued.
+    /// A trusted proxy: its forwarding headers are appended to.
     Proxy,
 }
 
-/// Adds `X-Forwarded-For`, `-Proto` and `-Host`, and continues `Forwarded` where it is there and believed.
+/// Adds `X-Forwarded-For`, `-Proto` and `-Host`, and appends to a trusted `Forwarded`.
 pub fn forwarded(head: &mut RequestHead, client: Option<IpAddr>, trust: Trust) {
     let client = match client {
         Some(IpAddr::V6(v6)) => v6.to_ipv4_mapped().map_or(IpAddr::V6(v6), IpAddr::V4).to_string(),
@@ -143,7 +143,7 @@ pub fn forwarded(head: &mut RequestHead, client: Option<IpAddr>, trust: Trust) {
     let host = head.host().map(<[u8]>::to_vec);
     let fields = &mut head.fields;
     if trust == Trust::Stranger {
-        fields.remove(Known::Forwarded);
+        fields.remove(KnownHeader::Forwarded);
         fields.set(b"X-Forwarded-For", client.as_bytes());
         fields.set(b"X-Forwarded-Proto", proto.as_bytes());
         if let Some(host) = host {
@@ -152,26 +152,26 @@ pub fn forwarded(head: &mut RequestHead, client: Option<IpAddr>, trust: Trust) {
         return;
     }
     let mut chain = Vec::new();
-    for value in fields.all(Known::XForwardedFor) {
+    for value in fields.all(KnownHeader::XForwardedFor) {
         chain.extend_from_slice(value);
         chain.extend_from_slice(b", ");
     }
     chain.extend_from_slice(client.as_bytes());
     fields.set(b"X-Forwarded-For", &chain);
-    if !fields.has(Known::XForwardedProto) {
+    if !fields.has(KnownHeader::XForwardedProto) {
         fields.push(b"X-Forwarded-Proto", proto.as_bytes());
     }
-    if let (Some(host), false) = (host, fields.has(Known::XForwardedHost)) {
+    if let (Some(host), false) = (host, fields.has(KnownHeader::XForwardedHost)) {
         fields.push(b"X-Forwarded-Host", &host);
     }
-    if fields.has(Known::Forwarded) {
+    if fields.has(KnownHeader::Forwarded) {
         let mut element = String::new();
         let _ = match client.contains(':') {
             true => write!(element, "for=\"[{client}]\";proto={proto}"),
             false => write!(element, "for={client};proto={proto}"),
         };
         let mut all = Vec::new();
-        for value in fields.all(Known::Forwarded) {
+        for value in fields.all(KnownHeader::Forwarded) {
             all.extend_from_slice(value);
             all.extend_from_slice(b", ");
         }
@@ -183,7 +183,7 @@ pub fn forwarded(head: &mut RequestHead, client: Option<IpAddr>, trust: Trust) {
 /// Appends this hop to `Via`.
 pub fn via(fields: &mut Fields, version: Version, pseudonym: &str) {
     let mut value = Vec::with_capacity(48);
-    for v in fields.all(Known::Via) {
+    for v in fields.all(KnownHeader::Via) {
         value.extend_from_slice(v);
         value.extend_from_slice(b", ");
     }
@@ -193,16 +193,16 @@ pub fn via(fields: &mut Fields, version: Version, pseudonym: &str) {
         Version::Http2 => b"2.0 ",
     });
     value.extend_from_slice(pseudonym.as_bytes());
-    match fields.has(Known::Via) {
+    match fields.has(KnownHeader::Via) {
         true => fields.set(b"Via", &value),
         false => fields.push(b"Via", &value),
     }
 }
 
-/// How many times a message has passed the hop of that name.
+/// Counts the occurrences of `pseudonym` in `Via`.
 pub fn passed(fields: &Fields, pseudonym: &str) -> usize {
     fields
-        .all(Known::Via)
+        .all(KnownHeader::Via)
         .flat_map(elements)
         .filter(|e| {
             let mut words = e.split(|b| *b == b' ').filter(|w| !w.is_empty());
@@ -211,7 +211,7 @@ pub fn passed(fields: &Fields, pseudonym: &str) -> usize {
         .count()
 }
 
-/// The scheme that forwarding headers should tell.
+/// Returns the scheme for forwarding headers.
 pub fn scheme(tls: bool) -> Scheme {
     if tls { Scheme::Https } else { Scheme::Http }
 }
