@@ -1,7 +1,7 @@
-//! Who may come in: by network, by the identity of a client certificate, by route.
+//! Access control by network, client certificate identity and route.
 //!
-//! A rule that denies and matches decides; else one that allows; else the policy's default, which is to deny as soon as
-//! there is any rule that allows. So adding the first allowed client closes the door for all others.
+//! A matching deny rule wins, then a matching allow rule, then the default. Once any allow rule exists, the default is
+//! deny.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -12,7 +12,7 @@ use ipnet::IpNet;
 /// The name in a client's certificate, or a pattern of such names.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Identity {
-    /// Any client with a certificate that was checked.
+    /// Any client with a verified certificate.
     Any,
     /// This name: a DNS name (compared without case) or a SPIFFE id.
     Exact(String),
@@ -20,9 +20,9 @@ pub enum Identity {
     Suffix(String),
 }
 
-/// A pattern that is none.
+/// An invalid identity pattern.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is no identity: write a name, `*` for any client with a certificate, or `*.` before a domain")]
+#[error("invalid identity `{0}`: expected a name, `*` for any client with a certificate, or `*.` before a domain")]
 pub struct BadIdentity(pub String);
 
 impl FromStr for Identity {
@@ -54,11 +54,11 @@ impl fmt::Display for Identity {
 }
 
 impl Identity {
-    /// Whether one of a client's names fits.
+    /// Whether a certificate name matches.
     pub fn fits(&self, name: &str) -> bool {
         match self {
             Identity::Any => true,
-            // The path of a SPIFFE id has a case; names of hosts have none.
+            // SPIFFE IDs are case-sensitive; hostnames are not.
             Identity::Exact(own) if own.contains("://") => own == name,
             Identity::Exact(own) => own.eq_ignore_ascii_case(name),
             Identity::Suffix(domain) => {
@@ -71,41 +71,41 @@ impl Identity {
     }
 }
 
-/// Who asks.
+/// The client being checked.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Peer<'a> {
-    /// Where from; `None` for a unix socket.
+    /// The address; `None` for a Unix socket.
     pub address: Option<IpAddr>,
-    /// The names of its certificate, if that was checked.
+    /// The names in its verified certificate.
     pub identities: &'a [String],
 }
 
-/// What is decided.
+/// An access decision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// It may.
+    /// Allow the client.
     Allow,
-    /// It may not.
+    /// Deny the client.
     Deny,
 }
 
-/// One rule. What it does not name, it does not ask for; what it names, must all fit.
+/// An access rule. All conditions that are set must match.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AccessRule {
-    /// What it decides.
+    /// The decision on a match.
     pub verdict: Verdict,
     /// The routes it is for; empty for all.
     pub routes: Vec<String>,
     /// Networks, one of which the client is in.
     pub networks: Vec<IpNet>,
-    /// Networks that are taken out of these.
+    /// Networks excluded from `networks`.
     pub except: Vec<IpNet>,
     /// Identities, one of which the client has.
     pub identities: Vec<Identity>,
 }
 
 impl AccessRule {
-    /// A rule for everybody on every route.
+    /// Creates a rule that matches every client and route.
     pub fn new(verdict: Verdict) -> AccessRule {
         AccessRule {
             verdict,
@@ -133,7 +133,7 @@ impl AccessRule {
     }
 }
 
-/// Who may come in.
+/// A set of access rules.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AccessPolicy {
     rules: Vec<AccessRule>,
@@ -141,8 +141,8 @@ pub struct AccessPolicy {
 }
 
 impl AccessPolicy {
-    /// A policy of rules, whose order says nothing. Without a default everybody may who is not denied, and as soon as a
-    /// rule allows anybody, only those that are allowed.
+    /// Creates a policy; rule order is irrelevant. Without `default`, unmatched clients are denied if any allow rule
+    /// exists.
     pub fn new(rules: Vec<AccessRule>, default: Option<Verdict>) -> AccessPolicy {
         AccessPolicy { rules, default }
     }
@@ -152,7 +152,7 @@ impl AccessPolicy {
         &self.rules
     }
 
-    /// Whether it lets everybody in.
+    /// Whether the policy has no restrictions.
     pub fn is_open(&self) -> bool {
         self.rules.is_empty() && self.default != Some(Verdict::Deny)
     }

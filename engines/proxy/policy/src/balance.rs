@@ -1,25 +1,24 @@
-//! Which endpoint a request goes to.
+//! Load balancing.
 //!
-//! A [`Balancer`] looks at a set of [`Candidate`]s and names one that is ready. It keeps only what its strategy needs from
-//! one pick to the next; the set may change between picks as it likes. Candidates with a weight of 0 get nothing.
+//! A [`Balancer`] picks a ready [`Candidate`]. The set may change between picks. Weight 0 gets no traffic.
 
 use parking_lot::Mutex;
 use qd_core::Mono;
 use serde::Deserialize;
 
-use crate::dice::Dice;
 use crate::ketama::Ring;
+use crate::rng::Rng;
 
-/// How an endpoint is chosen.
+/// A load balancing algorithm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Hash, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Strategy {
-    /// The cheaper of two ready ones that chance names: cost by peak-EWMA, over the weight.
+    /// Power of two choices: the lower peak-EWMA cost per weight of two random endpoints.
     #[default]
     P2c,
-    /// One after the other.
+    /// Each endpoint in turn.
     RoundRobin,
-    /// The one with the fewest pending requests for its weight; chance among equals.
+    /// The fewest pending requests per weight; ties are random.
     LeastRequest,
     /// By weight, spread out evenly in time: 5, 1, 1 gives a a b a c a a.
     Weighted,
@@ -40,15 +39,15 @@ impl Strategy {
     }
 }
 
-/// What a balancer sees of an endpoint.
+/// An endpoint as the balancer sees it.
 pub trait Candidate {
-    /// Its stable name, such as `10.0.0.1:80`: what a consistent hash is made of.
+    /// The stable name used for consistent hashing, such as `10.0.0.1:80`.
     fn name(&self) -> &str;
     /// Whether it may get requests: no open breaker, healthy, not drained.
     fn is_ready(&self, now: Mono) -> bool;
-    /// What one more request costs there; see [`Load::cost`](crate::Load::cost).
+    /// The cost of one more request; see [`Load::cost`](crate::Load::cost).
     fn cost(&self, now: Mono) -> f64;
-    /// Requests that wait there.
+    /// The number of pending requests.
     fn pending(&self) -> u32;
     /// Its share compared with the others; 0 for none.
     fn weight(&self) -> u32 {
@@ -56,21 +55,21 @@ pub trait Candidate {
     }
 }
 
-/// Draws before the ready ones are counted out: with half of them ready, one in 65,536 picks needs more.
-const DRAWS: usize = 16;
+/// Random draws before falling back to a scan. With half the endpoints ready, one pick in 65,536 needs more.
+const MAX_RANDOM_DRAWS: usize = 16;
 
-/// A strategy and what it remembers. Shared: picks of several workers may go on at once.
+/// A strategy and its state. Workers may pick concurrently.
 #[derive(Debug)]
 pub struct Balancer {
     strategy: Strategy,
-    memory: Mutex<Memory>,
+    memory: Mutex<BalancerState>,
 }
 
 #[derive(Debug, Default)]
-struct Memory {
+struct BalancerState {
     /// Round robin: where the last pick was.
     last: usize,
-    /// Weighted: what each candidate is owed, with the names they had.
+    /// Weighted: the current credit of each candidate.
     owed: Vec<i64>,
     /// Consistent hash: the ring, and the members it was made of.
     ring: Ring,
@@ -78,7 +77,7 @@ struct Memory {
 }
 
 impl Balancer {
-    /// A balancer that has picked nothing.
+    /// Creates a balancer.
     pub fn new(strategy: Strategy) -> Balancer {
         Balancer {
             strategy,
@@ -91,14 +90,13 @@ impl Balancer {
         self.strategy
     }
 
-    /// The index of the candidate that a request goes to; `None` when none is ready. `key` is what a consistent hash goes
-    /// by, see [`hash`](crate::ketama::hash); without one it falls to chance.
-    pub fn pick<C: Candidate>(&self, set: &[C], key: Option<u32>, now: Mono, dice: &mut Dice) -> Option<usize> {
+    /// Returns the index of a ready candidate. `key` is the consistent [`hash`](crate::ketama::hash); default: random.
+    pub fn pick<C: Candidate>(&self, set: &[C], key: Option<u32>, now: Mono, rng: &mut Rng) -> Option<usize> {
         let fit = |i: usize| set.get(i).is_some_and(|c| c.weight() > 0 && c.is_ready(now));
         match self.strategy {
             _ if set.is_empty() => None,
             Strategy::P2c => {
-                let (a, b) = two(set.len(), fit, dice)?;
+                let (a, b) = two(set.len(), fit, rng)?;
                 let cost = |i: usize| {
                     set.get(i)
                         .map_or(f64::MAX, |c| c.cost(now) / f64::from(c.weight().max(1)))
@@ -117,8 +115,8 @@ impl Balancer {
                 Some(next)
             }
             Strategy::LeastRequest => {
-                // Starting anywhere lets chance decide among equals.
-                let start = dice.below(set.len());
+                // A random start breaks ties.
+                let start = rng.below(set.len());
                 let mut best: Option<(usize, f64)> = None;
                 for i in (start..set.len()).chain(0..start).filter(|i| fit(*i)) {
                     let load = set.get(i).map_or(f64::MAX, |c| {
@@ -143,14 +141,13 @@ impl Balancer {
                     memory.members = set.iter().map(|c| (c.name().to_owned(), c.weight())).collect();
                     memory.ring = Ring::new(set.iter().map(|c| (c.name(), c.weight())));
                 }
-                let key = key.unwrap_or_else(|| dice.bits() as u32);
+                let key = key.unwrap_or_else(|| rng.bits() as u32);
                 memory.ring.pick(key, fit)
             }
         }
     }
 
-    /// Smooth weighted round robin: everybody is owed its weight at each pick, the one that is owed most is taken and pays
-    /// the sum of all.
+    /// Smooth weighted round robin: each pick credits every weight, and the richest candidate wins and pays the total.
     fn weighted<C: Candidate>(&self, set: &[C], fit: impl Fn(usize) -> bool) -> Option<usize> {
         let mut memory = self.memory.lock();
         memory.owed.resize(set.len(), 0);
@@ -158,7 +155,7 @@ impl Balancer {
         let mut best: Option<(usize, i64)> = None;
         for (i, (owed, candidate)) in memory.owed.iter_mut().zip(set).enumerate() {
             if !fit(i) {
-                // Whoever is away is owed nothing when it comes back.
+                // An unready candidate accumulates no credit.
                 *owed = 0;
                 continue;
             }
@@ -176,26 +173,26 @@ impl Balancer {
     }
 }
 
-/// Two different ones of `0..len` that fit, each pair as likely as any other; the second is `None` when only one fits.
-fn two(len: usize, fit: impl Fn(usize) -> bool, dice: &mut Dice) -> Option<(usize, Option<usize>)> {
+/// Picks two distinct indices that pass `fit`, uniformly. The second is `None` if only one passes.
+fn two(len: usize, fit: impl Fn(usize) -> bool, rng: &mut Rng) -> Option<(usize, Option<usize>)> {
     if len == 1 {
         return fit(0).then_some((0, None));
     }
     let mut first = None;
-    for _ in 0..DRAWS {
-        let i = dice.below(len);
+    for _ in 0..MAX_RANDOM_DRAWS {
+        let i = rng.below(len);
         match first {
             Some(first) if i != first && fit(i) => return Some((first, Some(i))),
             None if fit(i) => first = Some(i),
             _ => {}
         }
     }
-    // Few are ready: count them out.
+    // Few are ready, so scan for them.
     let ready: Vec<usize> = (0..len).filter(|i| fit(*i)).collect();
-    let at = dice.below(ready.len());
+    let at = rng.below(ready.len());
     let first = first.or_else(|| ready.get(at).copied())?;
     let others: Vec<usize> = ready.into_iter().filter(|i| *i != first).collect();
-    let at = dice.below(others.len());
+    let at = rng.below(others.len());
     Some((first, others.get(at).copied()))
 }
 
@@ -203,11 +200,12 @@ fn two(len: usize, fit: impl Fn(usize) -> bool, dice: &mut Dice) -> Option<(usiz
 mod tests {
     use super::Strategy;
     use super::*;
+    use crate::Rng;
     use crate::ketama::hash;
     use proptest::prelude::*;
 
     #[derive(Debug, Clone)]
-    struct Spot {
+    struct TestEndpoint {
         name: String,
         ready: bool,
         cost: f64,
@@ -215,7 +213,7 @@ mod tests {
         weight: u32,
     }
 
-    impl Candidate for Spot {
+    impl Candidate for TestEndpoint {
         fn name(&self) -> &str {
             &self.name
         }
@@ -233,10 +231,10 @@ mod tests {
         }
     }
 
-    fn spots(of: &[(bool, f64, u32, u32)]) -> Vec<Spot> {
+    fn spots(of: &[(bool, f64, u32, u32)]) -> Vec<TestEndpoint> {
         of.iter()
             .enumerate()
-            .map(|(i, (ready, cost, pending, weight))| Spot {
+            .map(|(i, (ready, cost, pending, weight))| TestEndpoint {
                 name: format!("10.0.0.{i}:80"),
                 ready: *ready,
                 cost: *cost,
@@ -246,11 +244,11 @@ mod tests {
             .collect()
     }
 
-    fn run(strategy: Strategy, set: &[Spot], times: usize) -> Vec<usize> {
+    fn run(strategy: Strategy, set: &[TestEndpoint], times: usize) -> Vec<usize> {
         let balancer = Balancer::new(strategy);
-        let mut dice = Dice::new(7);
+        let mut rng = Rng::new(7);
         (0..times)
-            .map(|_| balancer.pick(set, None, Mono(0), &mut dice).unwrap())
+            .map(|_| balancer.pick(set, None, Mono(0), &mut rng).unwrap())
             .collect()
     }
 
@@ -304,8 +302,9 @@ mod tests {
     fn a_key_stays_with_its_endpoint() {
         let mut set = spots(&[(true, 0.0, 0, 1), (true, 0.0, 0, 1), (true, 0.0, 0, 1)]);
         let balancer = Balancer::new(Strategy::ConsistentHash);
-        let mut dice = Dice::new(1);
-        let mut pick = |set: &[Spot], key: &str| balancer.pick(set, Some(hash(key.as_bytes())), Mono(0), &mut dice);
+        let mut rng = Rng::new(1);
+        let mut pick =
+            |set: &[TestEndpoint], key: &str| balancer.pick(set, Some(hash(key.as_bytes())), Mono(0), &mut rng);
         let home = pick(&set, "session-42").unwrap();
         assert_eq!(pick(&set, "session-42"), Some(home));
         set[home].ready = false;
@@ -320,19 +319,19 @@ mod tests {
 
     proptest! {
         #[test]
-        fn whoever_is_picked_is_ready(
+        fn only_ready_endpoints_are_picked(
             of in prop::collection::vec((any::<bool>(), 0.0f64..10.0, 0u32..5, 0u32..4), 0..12),
             seed in any::<u64>()
         ) {
             let set = spots(&of);
             let any = of.iter().any(|(ready, _, _, weight)| *ready && *weight > 0);
-            let mut dice = Dice::new(seed);
+            let mut rng = Rng::new(seed);
             for strategy in [
                 Strategy::P2c, Strategy::RoundRobin, Strategy::LeastRequest, Strategy::Weighted, Strategy::ConsistentHash,
             ] {
                 let balancer = Balancer::new(strategy);
                 for _ in 0..8 {
-                    let picked = balancer.pick(&set, None, Mono(0), &mut dice);
+                    let picked = balancer.pick(&set, None, Mono(0), &mut rng);
                     prop_assert_eq!(picked.is_some(), any);
                     prop_assert!(picked.is_none_or(|i| set[i].ready && set[i].weight > 0));
                 }
@@ -341,9 +340,9 @@ mod tests {
 
         #[test]
         fn two_are_never_the_same(ready in prop::collection::vec(any::<bool>(), 1..40), seed in any::<u64>()) {
-            let mut dice = Dice::new(seed);
+            let mut rng = Rng::new(seed);
             let count = ready.iter().filter(|r| **r).count();
-            match two(ready.len(), |i| ready[i], &mut dice) {
+            match two(ready.len(), |i| ready[i], &mut rng) {
                 None => prop_assert_eq!(count, 0),
                 Some((a, None)) => prop_assert!(ready[a] && count == 1),
                 Some((a, Some(b))) => prop_assert!(ready[a] && ready[b] && a != b),

@@ -1,26 +1,25 @@
-//! Breakers: when an endpoint is left alone, and when it is tried again.
+//! Circuit breakers.
 //!
-//! Two things open one: failures in a row, and a share of successes over the last seconds that is too low. While it is open
-//! the endpoint gets nothing for a back-off that doubles each time; then one request goes there as a probe. Each permit
-//! carries the epoch it was given in, and what comes back with an old one is ignored, so that a request from before the
-//! trouble can neither close the breaker nor open it again.
+//! Consecutive failures or a low success rate open a breaker. After an exponential backoff, one request probes the
+//! endpoint. Permits carry an epoch, so a result from before the last state change can neither close nor reopen the
+//! breaker.
 
 use std::time::Duration;
 
 use qd_core::Mono;
 
-use crate::dice::Dice;
-use crate::when::{after, nanos};
+use crate::rng::Rng;
+use crate::time::{after, nanos};
 
 /// Seconds over which successes are counted, one bucket each.
 pub const WINDOW: usize = 10;
 
-/// When a breaker opens by the share of successes.
+/// Settings for opening on a low success rate.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct RateConfig {
-    /// The share below which it opens, 0 to 1; default 0.8.
+    /// The success rate below which it opens, 0 to 1; default 0.8.
     pub threshold: f64,
-    /// How many requests there must be in the window; default 5.
+    /// Minimum requests in the window; default 5.
     pub min_requests: u64,
 }
 
@@ -33,14 +32,14 @@ impl Default for RateConfig {
     }
 }
 
-/// How long an open breaker waits.
+/// The backoff of an open breaker.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct BackoffConfig {
     /// The first wait; default 1 s.
     pub min: Duration,
     /// The longest wait; default 60 s.
     pub max: Duration,
-    /// How much of a wait chance adds at most, 0 to 1; default 0.5.
+    /// Maximum random fraction added to a wait, 0 to 1; default 0.5.
     pub jitter: f64,
 }
 
@@ -55,23 +54,23 @@ impl Default for BackoffConfig {
 }
 
 impl BackoffConfig {
-    /// The wait before try `i`, counted from 0: `base = min(min·2^i, max)`, `min(base + U·jitter·base, max)` with `U`
-    /// evenly from 0 to 1.
-    pub fn wait(&self, i: u32, dice: &mut Dice) -> Duration {
+    /// Returns backoff `i`, counted from 0: `min(base + U·jitter·base, max)`, where `base = min(min·2^i, max)` and `U`
+    /// is uniform in `[0, 1)`.
+    pub fn wait(&self, i: u32, rng: &mut Rng) -> Duration {
         let max = nanos(self.max);
         let doubled = nanos(self.min).saturating_mul(1u64.checked_shl(i).unwrap_or(u64::MAX));
         let base = doubled.min(max);
-        let jitter = (dice.unit() * self.jitter.clamp(0.0, 1.0) * base as f64) as u64;
+        let jitter = (rng.unit() * self.jitter.clamp(0.0, 1.0) * base as f64) as u64;
         Duration::from_nanos(base.saturating_add(jitter).min(max))
     }
 }
 
-/// When a breaker opens and how it closes.
+/// Circuit breaker settings.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct BreakerConfig {
-    /// Failures in a row that open it; `None` for never by that. Default 7.
+    /// Consecutive failures that open it; `None` disables this. Default 7.
     pub consecutive: Option<u32>,
-    /// The share of successes; `None` for never by that. Default `None`.
+    /// The success rate check; default: off.
     pub rate: Option<RateConfig>,
     /// The waits.
     pub backoff: BackoffConfig,
@@ -88,7 +87,7 @@ impl Default for BreakerConfig {
 }
 
 impl BreakerConfig {
-    /// Returns whether the breaker may eject a cluster's last endpoint. The default one, which nobody asked for, may not.
+    /// Returns whether the breaker may eject a cluster's last endpoint. The implicit default may not.
     pub fn may_eject_last(&self) -> bool {
         *self != BreakerConfig::default()
     }
@@ -108,18 +107,18 @@ impl BreakerConfig {
     }
 }
 
-/// How a request ended, for a breaker.
+/// A request's result, for the breaker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// Well: it ends a streak.
+    /// Success, which resets the failure streak.
     Success,
-    /// It failed.
+    /// Failure.
     Failure,
-    /// The endpoint said that it gets too much (429, RESOURCE_EXHAUSTED): it hurts the share and leaves the streak as it is.
+    /// 429 or RESOURCE_EXHAUSTED. Lowers the success rate but does not affect the streak.
     Throttled,
 }
 
-/// Leave to send one request. What became of it is told to [`Breaker::record`], or [`Breaker::abandon`].
+/// Permission to send one request. Return it to [`Breaker::record`] or [`Breaker::abandon`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[must_use = "a probe that is not reported keeps the endpoint closed off"]
 pub struct Permit {
@@ -128,32 +127,32 @@ pub struct Permit {
 }
 
 impl Permit {
-    /// Whether it is the one request that tries an endpoint again.
+    /// Whether this request is the probe.
     pub fn is_probe(self) -> bool {
         self.probe
     }
 }
 
-/// Where a breaker stands, for panes.
+/// The state of a breaker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BreakerState {
     /// Requests pass.
     Closed,
-    /// None passes before the moment; then one.
+    /// Requests are blocked until the probe is due.
     Open {
-        /// When the probe may go.
+        /// The time of the next probe.
         until: Mono,
     },
-    /// The probe is on its way.
+    /// The probe is in flight.
     Probing,
 }
 
-/// What opened a breaker.
+/// The reason that a breaker opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Trip {
     /// Failures in a row.
     Streak,
-    /// The share of successes.
+    /// A low success rate.
     Rate,
     /// A probe that failed.
     Probe,
@@ -173,7 +172,7 @@ pub struct Breaker {
     state: BreakerState,
     epoch: u64,
     streak: u32,
-    /// How often it opened since it was last closed.
+    /// Trips since it was last closed.
     tries: u32,
     buckets: [Bucket; WINDOW],
 }
@@ -200,7 +199,7 @@ impl Breaker {
         }
     }
 
-    /// Leave for one request; `None` while it is open or its probe is on its way. The first one after the wait is the probe.
+    /// Returns a permit, or `None` while open or probing. The first permit after the backoff is the probe.
     pub fn admit(&mut self, now: Mono) -> Option<Permit> {
         match self.state {
             BreakerState::Closed => Some(Permit {
@@ -219,8 +218,8 @@ impl Breaker {
         }
     }
 
-    /// What became of a request. Gives what opened the breaker, if this did.
-    pub fn record(&mut self, permit: Permit, verdict: Verdict, now: Mono, dice: &mut Dice) -> Option<Trip> {
+    /// Records a result. Returns the reason if it opened the breaker.
+    pub fn record(&mut self, permit: Permit, verdict: Verdict, now: Mono, rng: &mut Rng) -> Option<Trip> {
         if permit.epoch != self.epoch {
             return None;
         }
@@ -234,12 +233,12 @@ impl Breaker {
             BreakerState::Closed => self.count(verdict, now),
         };
         if tripped.is_some() {
-            self.open(now, dice);
+            self.open(now, rng);
         }
         tripped
     }
 
-    /// The request was given up before anything could be said of the endpoint. If it was the probe, the next one may go.
+    /// Returns a permit without a result. If it was the probe, another probe may start.
     pub fn abandon(&mut self, permit: Permit, now: Mono) {
         if permit.epoch == self.epoch && self.state == BreakerState::Probing {
             self.epoch += 1;
@@ -247,7 +246,7 @@ impl Breaker {
         }
     }
 
-    /// Closes it, as a person or an active check may ask for.
+    /// Closes the breaker and clears its history.
     pub fn close(&mut self) {
         self.epoch += 1;
         self.state = BreakerState::Closed;
@@ -256,8 +255,8 @@ impl Breaker {
         self.buckets = [Bucket::default(); WINDOW];
     }
 
-    fn open(&mut self, now: Mono, dice: &mut Dice) {
-        let wait = self.config.backoff.wait(self.tries, dice);
+    fn open(&mut self, now: Mono, rng: &mut Rng) {
+        let wait = self.config.backoff.wait(self.tries, rng);
         self.epoch += 1;
         self.tries = self.tries.saturating_add(1);
         self.state = BreakerState::Open {
@@ -300,7 +299,7 @@ impl Breaker {
             .fold((0, 0), |(good, all), b| (good + b.good, all + b.all))
     }
 
-    /// Where it stands.
+    /// Returns the state.
     pub fn state(&self) -> BreakerState {
         self.state
     }
@@ -310,7 +309,7 @@ impl Breaker {
         self.streak
     }
 
-    /// How often it opened since it was last closed.
+    /// Returns the number of trips since it was last closed.
     pub fn tries(&self) -> u32 {
         self.tries
     }
@@ -319,12 +318,13 @@ impl Breaker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::when::test::ms;
+    use crate::Rng;
+    use crate::time::test::ms;
     use proptest::prelude::*;
 
-    fn fail(b: &mut Breaker, at: u64, dice: &mut Dice) -> Option<Trip> {
+    fn fail(b: &mut Breaker, at: u64, rng: &mut Rng) -> Option<Trip> {
         let permit = b.admit(ms(at)).unwrap();
-        b.record(permit, Verdict::Failure, ms(at), dice)
+        b.record(permit, Verdict::Failure, ms(at), rng)
     }
 
     fn plain(jitter: f64) -> BreakerConfig {
@@ -340,12 +340,12 @@ mod tests {
     /// Without jitter the waits are 1, 2, 4, 8, 16, 32, 60, 60 s, each from the probe that failed.
     #[test]
     fn the_golden_life_of_a_breaker() {
-        let mut dice = Dice::new(0);
+        let mut rng = Rng::new(0);
         let mut b = Breaker::new(plain(0.0));
         for i in 0..6 {
-            assert_eq!(fail(&mut b, i, &mut dice), None);
+            assert_eq!(fail(&mut b, i, &mut rng), None);
         }
-        assert_eq!(fail(&mut b, 6, &mut dice), Some(Trip::Streak));
+        assert_eq!(fail(&mut b, 6, &mut rng), Some(Trip::Streak));
         let mut until = 1_006;
         for wait in [2, 4, 8, 16, 32, 60, 60] {
             assert_eq!(b.state(), BreakerState::Open { until: ms(until) });
@@ -355,13 +355,13 @@ mod tests {
             assert_eq!(b.state(), BreakerState::Probing);
             assert!(b.admit(ms(until + 500)).is_none(), "one probe at a time");
             assert_eq!(
-                b.record(probe, Verdict::Failure, ms(until + 700), &mut dice),
+                b.record(probe, Verdict::Failure, ms(until + 700), &mut rng),
                 Some(Trip::Probe)
             );
             until += 700 + wait * 1_000;
         }
         let probe = b.admit(ms(until)).unwrap();
-        assert_eq!(b.record(probe, Verdict::Success, ms(until), &mut dice), None);
+        assert_eq!(b.record(probe, Verdict::Success, ms(until), &mut rng), None);
         assert_eq!((b.state(), b.streak(), b.tries()), (BreakerState::Closed, 0, 0));
     }
 
@@ -370,61 +370,61 @@ mod tests {
         let config = BackoffConfig::default();
         for seed in 0..50 {
             for i in 0..10 {
-                let wait = config.wait(i, &mut Dice::new(seed)).as_secs_f64();
+                let wait = config.wait(i, &mut Rng::new(seed)).as_secs_f64();
                 let base = (2f64.powi(i as i32)).min(60.0);
-                let expected = (base + Dice::new(seed).unit() * 0.5 * base).min(60.0);
+                let expected = (base + Rng::new(seed).unit() * 0.5 * base).min(60.0);
                 assert!((wait - expected).abs() < 1e-6, "{wait} {expected}");
             }
         }
-        assert_eq!(config.wait(u32::MAX, &mut Dice::new(3)), config.max);
+        assert_eq!(config.wait(u32::MAX, &mut Rng::new(3)), config.max);
     }
 
     #[test]
-    fn a_straggler_says_nothing() {
-        let mut dice = Dice::new(0);
+    fn a_stale_permit_is_ignored() {
+        let mut rng = Rng::new(0);
         let mut b = Breaker::new(plain(0.0));
         let early = b.admit(ms(0)).unwrap();
         for i in 0..7 {
-            let _ = fail(&mut b, i, &mut dice);
+            let _ = fail(&mut b, i, &mut rng);
         }
         // A success from before does not close it, neither while it is open nor beside the probe.
-        b.record(early, Verdict::Success, ms(10), &mut dice);
+        b.record(early, Verdict::Success, ms(10), &mut rng);
         assert!(!b.is_ready(ms(10)));
         let probe = b.admit(ms(2_000)).unwrap();
-        b.record(early, Verdict::Success, ms(2_001), &mut dice);
+        b.record(early, Verdict::Success, ms(2_001), &mut rng);
         assert_eq!(b.state(), BreakerState::Probing);
-        b.record(early, Verdict::Failure, ms(2_002), &mut dice);
+        b.record(early, Verdict::Failure, ms(2_002), &mut rng);
         assert_eq!(b.state(), BreakerState::Probing);
-        b.record(probe, Verdict::Success, ms(2_003), &mut dice);
+        b.record(probe, Verdict::Success, ms(2_003), &mut rng);
         // Nor does a failure from before begin a streak.
-        b.record(early, Verdict::Failure, ms(2_004), &mut dice);
+        b.record(early, Verdict::Failure, ms(2_004), &mut rng);
         assert_eq!((b.state(), b.streak()), (BreakerState::Closed, 0));
     }
 
     #[test]
     fn a_probe_that_is_given_up_lets_the_next_one_go() {
-        let mut dice = Dice::new(0);
+        let mut rng = Rng::new(0);
         let mut b = Breaker::new(plain(0.0));
         for i in 0..7 {
-            let _ = fail(&mut b, i, &mut dice);
+            let _ = fail(&mut b, i, &mut rng);
         }
         let probe = b.admit(ms(5_000)).unwrap();
         b.abandon(probe, ms(5_100));
         let next = b.admit(ms(5_100)).unwrap();
         assert!(next.is_probe());
         b.abandon(probe, ms(5_200));
-        assert_eq!(b.state(), BreakerState::Probing, "the first one has no say any more");
-        b.record(next, Verdict::Success, ms(5_300), &mut dice);
+        assert_eq!(b.state(), BreakerState::Probing, "the first permit is stale");
+        b.record(next, Verdict::Success, ms(5_300), &mut rng);
         assert_eq!(b.state(), BreakerState::Closed);
     }
 
     #[test]
     fn a_success_ends_a_streak_and_throttling_leaves_it() {
-        let mut dice = Dice::new(0);
+        let mut rng = Rng::new(0);
         let mut b = Breaker::new(BreakerConfig::default());
         let mut say = |b: &mut Breaker, verdict| {
             let permit = b.admit(ms(0)).unwrap();
-            b.record(permit, verdict, ms(0), &mut dice)
+            b.record(permit, verdict, ms(0), &mut rng)
         };
         for _ in 0..6 {
             let _ = say(&mut b, Verdict::Failure);
@@ -438,7 +438,7 @@ mod tests {
     /// 4 of 5 are exactly 0.8, which is not below it; 7 of 9 are. Everything is forgotten after ten whole seconds.
     #[test]
     fn the_share_of_successes_opens_it() {
-        let mut dice = Dice::new(0);
+        let mut rng = Rng::new(0);
         let config = BreakerConfig {
             consecutive: None,
             rate: Some(RateConfig::default()),
@@ -447,7 +447,7 @@ mod tests {
         let mut b = Breaker::new(config);
         let mut say = |b: &mut Breaker, at, verdict| {
             let permit = b.admit(ms(at)).unwrap();
-            b.record(permit, verdict, ms(at), &mut dice)
+            b.record(permit, verdict, ms(at), &mut rng)
         };
         for at in [0, 100, 1_200, 2_900] {
             assert_eq!(say(&mut b, at, Verdict::Success), None);
@@ -471,7 +471,7 @@ mod tests {
     proptest! {
         #[test]
         fn the_window_is_exact(events in prop::collection::vec((0u64..3_000, any::<bool>()), 1..200)) {
-            let mut dice = Dice::new(0);
+            let mut rng = Rng::new(0);
             let mut b = Breaker::new(BreakerConfig { consecutive: None, ..BreakerConfig::default() });
             let mut all = Vec::new();
             let mut now = 0;
@@ -479,7 +479,7 @@ mod tests {
                 now += wait;
                 let permit = b.admit(ms(now)).unwrap();
                 let verdict = if good { Verdict::Success } else { Verdict::Failure };
-                b.record(permit, verdict, ms(now), &mut dice);
+                b.record(permit, verdict, ms(now), &mut rng);
                 all.push((now / 1_000, good));
                 let recent = all.iter().filter(|(second, _)| second + 10 > now / 1_000);
                 let good = recent.clone().filter(|(_, good)| *good).count() as u64;
@@ -491,7 +491,7 @@ mod tests {
         fn at_most_one_probe_is_out_and_it_always_recovers(
             steps in prop::collection::vec((0u64..4_000, 0u8..4), 1..200)
         ) {
-            let mut dice = Dice::new(9);
+            let mut rng = Rng::new(9);
             let mut b = Breaker::new(BreakerConfig::default());
             let mut out: Vec<Permit> = Vec::new();
             let mut now = 0;
@@ -500,7 +500,7 @@ mod tests {
                 match what {
                     0 | 1 => out.extend(b.admit(ms(now))),
                     2 => if let Some(permit) = out.pop() {
-                        b.record(permit, Verdict::Failure, ms(now), &mut dice);
+                        b.record(permit, Verdict::Failure, ms(now), &mut rng);
                     },
                     _ => if !out.is_empty() {
                         b.abandon(out.remove(0), ms(now));
@@ -514,7 +514,7 @@ mod tests {
                 b.abandon(permit, ms(now));
             }
             let permit = b.admit(ms(now + 61_000)).unwrap();
-            b.record(permit, Verdict::Success, ms(now + 61_000), &mut dice);
+            b.record(permit, Verdict::Success, ms(now + 61_000), &mut rng);
             prop_assert_eq!(b.state(), BreakerState::Closed);
         }
     }

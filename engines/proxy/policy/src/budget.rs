@@ -1,28 +1,27 @@
-//! How many retries there may be, as a share of the requests: a failing cluster must not get twice its load.
+//! Retry budgets, which keep retries from multiplying the load on a failing cluster.
 //!
-//! Each request deposits 1, each retry takes `1/ratio`; what was deposited is forgotten slot by slot after the time to
-//! live. Beside that there is a reserve of `min_per_second · ttl` retries, so that a quiet route can retry at all. All of
-//! it is counted in thousandths, as whole numbers.
+//! Each request deposits 1 and each retry withdraws `1/ratio`. Deposits expire slot by slot after the TTL. A reserve of
+//! `min_per_second · ttl` retries lets a quiet route retry too. Amounts are integer thousandths.
 
 use std::time::Duration;
 
 use qd_core::Mono;
 
-use crate::when::nanos;
+use crate::time::nanos;
 
 /// Slots that the time to live is divided into.
 const SLOTS: usize = 10;
 /// One deposit.
 const ONE: i64 = 1_000;
 
-/// How many retries there may be.
+/// Retry budget settings.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct BudgetConfig {
     /// Retries for each request, from 0 to 1000; default 0.2.
     pub ratio: f64,
     /// Retries in a second that are always allowed; default 10.
     pub min_per_second: u32,
-    /// How long a request counts, at least 10 ns; default 10 s.
+    /// Lifetime of a deposit, at least 10 ns; default 10 s.
     pub ttl: Duration,
 }
 
@@ -48,10 +47,10 @@ pub struct Budget {
 }
 
 impl Budget {
-    /// A budget with its whole reserve and no deposits.
+    /// Creates a budget with its full reserve.
     pub fn new(config: BudgetConfig, now: Mono) -> Budget {
         let slot = (nanos(config.ttl) / SLOTS as u64).max(1);
-        // A ratio of 0 has a price that nothing pays.
+        // A ratio of 0 allows no retries.
         let price = if config.ratio > 0.0 {
             ((ONE as f64 / config.ratio.min(1_000.0)).round() as i64).max(1)
         } else {
@@ -96,13 +95,13 @@ impl Budget {
             .fold(self.reserve, |sum, slot| sum.saturating_add(*slot))
     }
 
-    /// A request was sent, which was no retry.
+    /// Records a first attempt.
     pub fn deposit(&mut self, now: Mono) {
         self.turn(now);
         self.add(ONE);
     }
 
-    /// Takes one retry, if there is one.
+    /// Withdraws one retry. Returns false if none is available.
     #[must_use = "without the budget there is no retry"]
     pub fn withdraw(&mut self, now: Mono) -> bool {
         self.turn(now);
@@ -113,7 +112,7 @@ impl Budget {
         enough
     }
 
-    /// The retries that could be taken by now. Changes nothing.
+    /// Returns the number of retries available.
     pub fn left(&self, now: Mono) -> u64 {
         let mut seen = self.clone();
         seen.turn(now);
@@ -124,7 +123,7 @@ impl Budget {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::when::test::ms;
+    use crate::time::test::ms;
     use proptest::prelude::*;
 
     fn budget(ratio: f64, min: u32) -> Budget {
@@ -144,7 +143,7 @@ mod tests {
     fn the_reserve_is_the_least_rate_over_the_time_to_live() {
         let mut b = budget(0.2, 10);
         assert_eq!(take(&mut b, 0), 100);
-        // What was taken comes back when its slot is forgotten: all was taken in the first second.
+        // The withdrawals expire with their slot, which is the first second.
         assert_eq!(take(&mut b, 9_999), 0);
         assert_eq!(take(&mut b, 10_000), 100);
     }

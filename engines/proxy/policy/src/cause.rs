@@ -1,38 +1,38 @@
-//! What the proxy says by itself, and how: the status for HTTP, the code for gRPC, and a header with the cause.
+//! Causes of proxy-generated responses, with their HTTP status, gRPC code and message.
 
 use std::fmt;
 
 use crate::class::GrpcCode;
 
-/// The header that every answer of the proxy itself carries, under the name that Linkerd's clients know.
+/// The header that names the cause of a proxy-generated error. The name is Linkerd's.
 pub const CAUSE_HEADER: &str = "l5d-proxy-error";
 
-/// Why the proxy answered instead of an endpoint.
+/// The reason that the proxy responded instead of an endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Cause {
-    /// The request's time was over.
+    /// The request timed out.
     RequestTimeout,
-    /// One try took longer than it may.
+    /// One attempt timed out.
     TryTimeout,
-    /// No bytes went either way for too long.
+    /// The idle timeout expired.
     IdleTimeout,
-    /// No endpoint could be reached in time.
+    /// Connecting timed out.
     ConnectTimeout,
-    /// The client took too long to send its request.
+    /// The client timed out sending its request.
     ClientTimeout,
     /// No endpoint was ready, and none had been for some time.
     FailFast,
-    /// The queue of those that wait for an endpoint is full.
+    /// The endpoint queue is full.
     QueueFull,
-    /// There are as many requests as the proxy takes.
+    /// The in-flight request limit was reached.
     Overloaded,
     /// The route has no endpoint, or none that may be used.
     NoBackend,
     /// Connecting to the endpoint failed.
     ConnectFailed,
-    /// The endpoint broke off before it answered.
+    /// The endpoint closed the connection before responding.
     BackendClosed,
-    /// The endpoint's answer is no HTTP.
+    /// The endpoint's response is not valid HTTP.
     BackendMalformed,
     /// No route matches.
     NoRoute,
@@ -42,19 +42,19 @@ pub enum Cause {
     Loop,
     /// The access policy refuses it.
     Denied,
-    /// The client must show who it is.
+    /// The client must authenticate.
     Unauthenticated,
-    /// The request is no HTTP, or one that may be read two ways.
+    /// The request is invalid or ambiguous.
     BadRequest,
-    /// The header is larger than it may be.
+    /// The headers exceed the limit.
     HeaderTooLarge,
-    /// The body is larger than it may be.
+    /// The body exceeds the limit.
     BodyTooLarge,
     /// The client asked for another host than the connection was made for.
     Misdirected,
     /// A fault that was injected on purpose.
     Injected,
-    /// The proxy is about to end.
+    /// The proxy is shutting down.
     Draining,
 }
 
@@ -131,37 +131,37 @@ impl Cause {
         }
     }
 
-    /// The sentence of the header and of `grpc-message`.
+    /// Returns the message for the header and `grpc-message`.
     pub fn message(self) -> &'static str {
         match self {
             Cause::RequestTimeout => "the request timed out",
-            Cause::TryTimeout => "the endpoint did not answer in time",
-            Cause::IdleTimeout => "the exchange was idle for too long",
+            Cause::TryTimeout => "the upstream attempt timed out",
+            Cause::IdleTimeout => "the idle timeout expired",
             Cause::ConnectTimeout => "connecting to the endpoint timed out",
-            Cause::ClientTimeout => "the client took too long to send its request",
+            Cause::ClientTimeout => "timed out reading the request",
             Cause::FailFast => "no endpoint has been ready for some time",
-            Cause::QueueFull => "too many requests wait for an endpoint",
-            Cause::Overloaded => "the proxy has as many requests as it takes",
-            Cause::NoBackend => "there is no endpoint for this route",
+            Cause::QueueFull => "the endpoint queue is full",
+            Cause::Overloaded => "too many requests in flight",
+            Cause::NoBackend => "the route has no endpoint",
             Cause::ConnectFailed => "connecting to the endpoint failed",
             Cause::BackendClosed => "the endpoint closed the connection",
-            Cause::BackendMalformed => "the endpoint's answer is malformed",
+            Cause::BackendMalformed => "the upstream response is malformed",
             Cause::NoRoute => "no route matches",
             Cause::RateLimited => "too many requests",
-            Cause::Loop => "the request came through this proxy before",
-            Cause::Denied => "the access policy refuses this",
-            Cause::Unauthenticated => "the client has not shown who it is",
+            Cause::Loop => "proxy loop detected",
+            Cause::Denied => "denied by the access policy",
+            Cause::Unauthenticated => "the client is not authenticated",
             Cause::BadRequest => "the request is malformed",
             Cause::HeaderTooLarge => "the header is too large",
             Cause::BodyTooLarge => "the body is too large",
             Cause::Misdirected => "this connection is not for that host",
             Cause::Injected => "a fault was injected",
-            Cause::Draining => "the proxy is about to end",
+            Cause::Draining => "the proxy is shutting down",
         }
     }
 
-    /// One word for tables and labels.
-    pub fn word(self) -> &'static str {
+    /// Returns the label for tables and metrics.
+    pub fn as_str(self) -> &'static str {
         match self {
             Cause::RequestTimeout => "request-timeout",
             Cause::TryTimeout => "try-timeout",
@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn every_cause_has_words_of_its_own_that_fit_a_header() {
-        let words: HashSet<&str> = Cause::ALL.iter().map(|c| c.word()).collect();
+        let words: HashSet<&str> = Cause::ALL.iter().map(|c| c.as_str()).collect();
         let messages: HashSet<&str> = Cause::ALL.iter().map(|c| c.message()).collect();
         assert_eq!((words.len(), messages.len()), (Cause::ALL.len(), Cause::ALL.len()));
         assert!(messages.iter().all(|m| m.bytes().all(|b| (0x20..0x7f).contains(&b))));

@@ -1,19 +1,19 @@
-//! What an answer means: success or failure, for HTTP and for gRPC.
+//! Classifies HTTP and gRPC responses as success or failure.
 
 use std::fmt;
 
-/// Whether an answer counts as a success.
+/// The classification of a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Class {
-    /// The request was served, even if the answer is that the client is wrong.
+    /// The request was served, even if with a client error.
     Success,
-    /// It was not.
+    /// The server failed.
     Failure,
 }
 
 impl Class {
-    /// The word of the metrics' label `classification`.
-    pub fn word(self) -> &'static str {
+    /// Returns the value of the metric label `classification`.
+    pub fn as_str(self) -> &'static str {
         match self {
             Class::Success => "success",
             Class::Failure => "failure",
@@ -26,29 +26,29 @@ impl Class {
 pub struct GrpcCode(pub u16);
 
 impl GrpcCode {
-    /// It went well.
+    /// Success.
     pub const OK: GrpcCode = GrpcCode(0);
-    /// The client gave it up.
+    /// Cancelled by the client.
     pub const CANCELLED: GrpcCode = GrpcCode(1);
-    /// Nothing is known of the error.
+    /// An unknown error.
     pub const UNKNOWN: GrpcCode = GrpcCode(2);
-    /// Its time was over.
+    /// The deadline expired.
     pub const DEADLINE_EXCEEDED: GrpcCode = GrpcCode(4);
-    /// There is no such thing.
+    /// The entity was not found.
     pub const NOT_FOUND: GrpcCode = GrpcCode(5);
-    /// The caller may not.
+    /// The caller lacks permission.
     pub const PERMISSION_DENIED: GrpcCode = GrpcCode(7);
-    /// Too much was asked for.
+    /// A quota or limit was exceeded.
     pub const RESOURCE_EXHAUSTED: GrpcCode = GrpcCode(8);
-    /// The method is not there.
+    /// The method is not implemented.
     pub const UNIMPLEMENTED: GrpcCode = GrpcCode(12);
-    /// Something is broken.
+    /// An internal error.
     pub const INTERNAL: GrpcCode = GrpcCode(13);
-    /// Nobody is there just now.
+    /// The service is temporarily unavailable.
     pub const UNAVAILABLE: GrpcCode = GrpcCode(14);
     /// Data was lost.
     pub const DATA_LOSS: GrpcCode = GrpcCode(15);
-    /// Nobody knows the caller.
+    /// The caller is not authenticated.
     pub const UNAUTHENTICATED: GrpcCode = GrpcCode(16);
 
     const NAMES: [&str; 17] = [
@@ -71,7 +71,7 @@ impl GrpcCode {
         "UNAUTHENTICATED",
     ];
 
-    /// Reads the value of `grpc-status`; `None` for what is no number of at most three digits.
+    /// Parses `grpc-status`: one to three digits.
     pub fn parse(value: &[u8]) -> Option<GrpcCode> {
         if value.is_empty() || value.len() > 3 {
             return None;
@@ -84,7 +84,7 @@ impl GrpcCode {
             .map(GrpcCode)
     }
 
-    /// The code that has this name.
+    /// Looks up a code by name, ignoring case.
     pub fn of_name(name: &str) -> Option<GrpcCode> {
         let at = Self::NAMES.iter().position(|known| known.eq_ignore_ascii_case(name))?;
         u16::try_from(at).ok().map(GrpcCode)
@@ -103,7 +103,7 @@ impl GrpcCode {
         }
     }
 
-    /// What an answer without a `grpc-status` means, by its HTTP status.
+    /// Maps the HTTP status of a response that has no `grpc-status`.
     pub fn of_http(status: u16) -> GrpcCode {
         match status {
             400 => GrpcCode::INTERNAL,
@@ -125,8 +125,7 @@ impl fmt::Display for GrpcCode {
     }
 }
 
-/// Whether a request or an answer is gRPC by its `content-type`: `application/grpc`, `application/grpc+proto`, ….
-/// grpc-web is not, though its trailers mean the same.
+/// Whether a content type is gRPC, such as `application/grpc+proto`. gRPC-Web does not count.
 pub fn is_grpc(content_type: &[u8]) -> bool {
     let rest = content_type
         .get(..16)
@@ -135,13 +134,13 @@ pub fn is_grpc(content_type: &[u8]) -> bool {
     matches!(rest, Some([] | [b'+' | b';' | b' ', ..]))
 }
 
-/// The class of an HTTP answer: 500 and above are failures.
+/// Classifies an HTTP status: 500 and above are failures.
 pub fn of_http(status: u16) -> Class {
     if status >= 500 { Class::Failure } else { Class::Success }
 }
 
-/// The code and class of a finished gRPC call: `grpc-status` of the headers (an answer of trailers only), else of the
-/// trailers. Without one, or with one that is no number, the call failed, whatever the code that its HTTP status maps to.
+/// Classifies a finished gRPC call by `grpc-status` in its headers, else its trailers. A missing or invalid one is a
+/// failure.
 pub fn of_grpc(http: u16, in_headers: Option<&[u8]>, in_trailers: Option<&[u8]>) -> (GrpcCode, Class) {
     match in_headers.or(in_trailers).and_then(GrpcCode::parse) {
         Some(code) => (code, code.class()),

@@ -1,23 +1,23 @@
-//! How much time is left: the route's limits, what a gRPC client asks for, and each try's share.
+//! Request and attempt deadlines, from route timeouts and `grpc-timeout`.
 
 use std::time::Duration;
 
 use qd_core::Mono;
 
-use crate::when::{after, nanos};
+use crate::time::{after, nanos};
 
-/// The limits of a route; `None` for no limit.
+/// The timeouts of a route; `None` for no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Timeouts {
     /// From the request's head to the end of the response, all tries included.
     pub request: Option<Duration>,
-    /// Of one try, from its dispatch to the head of its response.
+    /// From the dispatch of one attempt to its response headers.
     pub per_try: Option<Duration>,
-    /// Without a byte either way.
+    /// For inactivity in both directions.
     pub idle: Option<Duration>,
 }
 
-/// When a request must be done.
+/// The deadline of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Deadline {
     total: Option<Mono>,
@@ -25,8 +25,7 @@ pub struct Deadline {
 }
 
 impl Deadline {
-    /// The deadline of a request that came in at `now`: the earlier of the route's and what the client asks for, so that
-    /// a client may shorten its time and never lengthen it.
+    /// Computes the deadline of a request received at `now`. The client's timeout can only shorten the route's.
     pub fn new(timeouts: &Timeouts, asked: Option<Duration>, now: Mono) -> Deadline {
         let total = match (timeouts.request, asked) {
             (Some(route), Some(asked)) => Some(route.min(asked)),
@@ -38,22 +37,22 @@ impl Deadline {
         }
     }
 
-    /// The last moment of the whole request.
+    /// Returns the deadline of the whole request.
     pub fn total(&self) -> Option<Mono> {
         self.total
     }
 
-    /// What is left of the whole; `None` without a limit, zero when it is over.
+    /// Returns the remaining time: `None` without a limit, zero once expired.
     pub fn left(&self, now: Mono) -> Option<Duration> {
         self.total.map(|total| total.since(now))
     }
 
-    /// Whether the time is over.
+    /// Whether the deadline has passed.
     pub fn is_over(&self, now: Mono) -> bool {
         self.total.is_some_and(|total| now >= total)
     }
 
-    /// The last moment of a try that is sent at `now`, and whether it is the whole request's.
+    /// Returns the deadline of an attempt sent at `now`, and the timeout that sets it.
     pub fn of_try(&self, now: Mono) -> Option<(Mono, Limit)> {
         let own = self.per_try.map(|length| after(now, length));
         match (own, self.total) {
@@ -65,12 +64,12 @@ impl Deadline {
     }
 }
 
-/// Which limit a moment belongs to: what the answer says when it is passed.
+/// The timeout that sets a deadline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Limit {
-    /// The whole request's: nothing is tried again.
+    /// The request timeout, after which nothing is retried.
     Request,
-    /// One try's.
+    /// The per-attempt timeout.
     Try,
 }
 
@@ -92,8 +91,7 @@ pub fn grpc_timeout(value: &[u8]) -> Option<Duration> {
     }
 }
 
-/// Writes a `grpc-timeout` for what is left, in the finest unit whose eight digits hold it; rounded down, so that nobody
-/// behind the proxy takes itself to have more time than there is.
+/// Formats a `grpc-timeout` in the finest unit that fits eight digits. Rounds down, so upstreams never get extra time.
 pub fn to_grpc_timeout(left: Duration) -> String {
     let nanos = nanos(left);
     for (unit, size) in [("n", 1u64), ("u", 1_000), ("m", 1_000_000), ("S", 1_000_000_000)] {
@@ -107,7 +105,7 @@ pub fn to_grpc_timeout(left: Duration) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::when::test::{millis, ms};
+    use crate::time::test::{millis, ms};
     use proptest::prelude::*;
 
     #[test]

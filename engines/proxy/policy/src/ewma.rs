@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use qd_core::Mono;
 
-use crate::when::nanos;
+use crate::time::nanos;
 
-/// How a latency is averaged.
+/// Latency averaging settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EwmaConfig {
-    /// What an endpoint without samples is taken to need; default 30 ms.
+    /// The estimate before the first sample; default 30 ms.
     pub seed: Duration,
     /// The time τ in which an old sample loses all but 1/e of its weight; default 10 s, at least 1 ns.
     pub decay: Duration,
@@ -46,18 +46,18 @@ impl PeakEwma {
         }
     }
 
-    /// What the estimate has kept of its value by now: `e^(-Δt/τ)`.
+    /// Returns the decay factor `e^(-Δt/τ)`.
     fn kept(&self, now: Mono) -> f64 {
         let elapsed = now.0.saturating_sub(self.stamp.0) as f64;
         (-elapsed / self.decay).exp()
     }
 
-    /// The estimate by now, in nanoseconds.
+    /// Returns the current estimate in nanoseconds.
     pub fn estimate(&self, now: Mono) -> f64 {
         self.value * self.kept(now)
     }
 
-    /// Takes a sample in. One that is older than the last counts as being of the same moment.
+    /// Adds a sample. One older than the last is treated as simultaneous with it.
     pub fn sample(&mut self, rtt: Duration, now: Mono) {
         let rtt = nanos(rtt) as f64;
         let kept = self.kept(now);
@@ -74,7 +74,7 @@ impl PeakEwma {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::when::test::{millis, ms};
+    use crate::time::test::{millis, ms};
     use proptest::prelude::*;
 
     fn near(a: f64, b: f64) {

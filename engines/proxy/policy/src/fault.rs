@@ -1,90 +1,89 @@
-//! Faults on purpose: which requests are delayed or refused, how many of a hundred, and until when.
+//! Fault injection: delays, aborts and resets for a percentage of requests.
 //!
-//! A fault always has an end, so that one that was forgotten ends by itself, and it is counted, so that a pane can say what
-//! it did.
+//! Every fault expires, so a forgotten one stops by itself.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use qd_core::{Fields, Filter, Mono};
 
-use crate::dice::Dice;
-use crate::when::after;
+use crate::rng::Rng;
+use crate::time::after;
 
-/// The longest life of a fault.
+/// Maximum lifetime of a fault.
 pub const MAX_LIFE: Duration = Duration::from_secs(24 * 3_600);
 /// The longest delay.
 pub const MAX_DELAY: Duration = Duration::from_secs(600);
-/// Faults there are at once.
+/// Maximum number of active faults.
 pub const MAX_FAULTS: usize = 64;
 
-/// What happens to a request.
+/// The effect of a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FaultAction {
-    /// It waits before it is sent.
+    /// Delay the request.
     Delay(Duration),
-    /// It is answered with this status, 200 to 599; a gRPC call with the code that the status maps to.
+    /// Respond with this status, 200 to 599. A gRPC call gets the corresponding code.
     Abort(u16),
-    /// Its connection is closed without an answer.
+    /// Reset the connection.
     Reset,
 }
 
 /// One fault.
 #[derive(Debug, Clone)]
 pub struct Fault {
-    /// What happens.
+    /// The effect.
     pub action: FaultAction,
-    /// To how many of a hundred requests, 0 to 100.
+    /// Percentage of requests affected, 0 to 100.
     pub percent: f64,
-    /// On which route; `None` for all.
+    /// The route; `None` for all.
     pub route: Option<Arc<str>>,
-    /// To which requests.
+    /// The requests to consider.
     pub filter: Filter,
-    /// For how long.
+    /// The lifetime.
     pub life: Duration,
 }
 
-/// Why there is no such fault.
+/// The reason that a fault was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum FaultError {
-    /// The life is missing or too long.
-    #[error("a fault ends by itself: give it a life of more than zero and at most 24h")]
+    /// The lifetime is zero or too long.
+    #[error("invalid fault duration: expected more than zero and at most 24h")]
     Life,
-    /// The percentage is none.
-    #[error("a percentage is a number from 0 to 100")]
+    /// The percentage is invalid.
+    #[error("invalid percentage: expected 0-100")]
     Percent,
-    /// The status is none.
-    #[error("a status to abort with is a number from 200 to 599")]
+    /// The status is invalid.
+    #[error("invalid abort status: expected 200-599")]
     Status,
     /// The delay is too long.
-    #[error("a delay is at most 10m")]
+    #[error("invalid delay: expected at most 10m")]
     Delay,
     /// There are too many.
-    #[error("there are {MAX_FAULTS} faults already; remove one first")]
+    #[error("too many faults (limit {MAX_FAULTS}); remove one first")]
     Full,
 }
 
-/// What a fault decided for a request.
+/// The fault chosen for a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Injection {
-    /// Which fault.
+    /// The fault's ID.
     pub fault: u64,
-    /// What happens.
+    /// The effect.
     pub action: FaultAction,
 }
 
-/// A fault and how it goes.
+/// A fault and its counters.
 #[derive(Debug, Clone)]
 pub struct ActiveFault {
-    /// Its number, never given twice.
+    /// A unique ID.
     pub id: u64,
-    /// What it is.
+    /// The definition.
     pub fault: Fault,
-    /// When it ends.
+    /// The expiry time.
     pub expires: Mono,
-    /// Requests that it was for.
+    /// Requests that matched.
     pub matched: u64,
-    /// Requests that it happened to.
+    /// Requests that were affected.
     pub injected: u64,
 }
 
@@ -96,10 +95,10 @@ pub struct FaultSet {
 }
 
 impl FaultSet {
-    /// Adds a fault that begins now and gives its number.
+    /// Activates a fault and returns its ID.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Fails if the fault is invalid or there are too many.
     pub fn add(&mut self, fault: Fault, now: Mono) -> Result<u64, FaultError> {
         self.expire(now);
         if fault.life.is_zero() || fault.life > MAX_LIFE {
@@ -127,37 +126,37 @@ impl FaultSet {
         Ok(self.last)
     }
 
-    /// Ends a fault; whether there was one.
+    /// Removes a fault. Returns whether it existed.
     pub fn remove(&mut self, id: u64) -> bool {
         let before = self.faults.len();
         self.faults.retain(|f| f.id != id);
         self.faults.len() < before
     }
 
-    /// Forgets those that have ended; whether there were any.
+    /// Removes expired faults. Returns whether there were any.
     pub fn expire(&mut self, now: Mono) -> bool {
         let before = self.faults.len();
         self.faults.retain(|f| now < f.expires);
         self.faults.len() < before
     }
 
-    /// Whether there is none: what the path of every request asks first.
+    /// Whether there are no faults.
     pub fn is_empty(&self) -> bool {
         self.faults.is_empty()
     }
 
-    /// Those that have not been forgotten, in the order they were added.
+    /// Returns the faults in insertion order.
     pub fn list(&self) -> &[ActiveFault] {
         &self.faults
     }
 
-    /// What happens to a request: the first fault that is for it decides, by chance. Delays of several do not add up.
+    /// Applies the first matching fault with its probability. Delays of several faults do not add up.
     pub fn decide<F: Fields + ?Sized>(
         &mut self,
         route: &str,
         request: &F,
         now: Mono,
-        dice: &mut Dice,
+        rng: &mut Rng,
     ) -> Option<Injection> {
         let active = self.faults.iter_mut().find(|f| {
             now < f.expires
@@ -165,7 +164,7 @@ impl FaultSet {
                 && f.fault.filter.matches(request)
         })?;
         active.matched += 1;
-        if dice.unit() * 100.0 >= active.fault.percent {
+        if rng.unit() * 100.0 >= active.fault.percent {
             return None;
         }
         active.injected += 1;
@@ -179,7 +178,7 @@ impl FaultSet {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::when::test::ms;
+    use crate::time::test::ms;
     use qd_core::{Now, Schema, Timestamp, ValueRef};
 
     struct Path(&'static str);
@@ -246,8 +245,8 @@ mod tests {
         f.filter = filter;
         f.route = Some("web".into());
         let id = set.add(f, ms(0)).unwrap();
-        let mut dice = Dice::new(0);
-        let mut hit = |route, path, at| set.decide(route, &Path(path), ms(at), &mut dice).is_some();
+        let mut rng = Rng::new(0);
+        let mut hit = |route, path, at| set.decide(route, &Path(path), ms(at), &mut rng).is_some();
         assert!(hit("web", "/api/x", 0));
         assert!(!hit("api", "/api/x", 0));
         assert!(!hit("web", "/x", 0));
@@ -261,13 +260,13 @@ mod tests {
     fn the_percentage_is_kept() {
         let mut set = FaultSet::default();
         set.add(fault(FaultAction::Reset, 12.5), ms(0)).unwrap();
-        let mut dice = Dice::new(3);
+        let mut rng = Rng::new(3);
         let hits = (0..20_000)
-            .filter(|_| set.decide("", &Path("/"), ms(0), &mut dice).is_some())
+            .filter(|_| set.decide("", &Path("/"), ms(0), &mut rng).is_some())
             .count();
         assert!((2_300..2_700).contains(&hits), "{hits}");
         let mut none = FaultSet::default();
         none.add(fault(FaultAction::Reset, 0.0), ms(0)).unwrap();
-        assert!((0..1_000).all(|_| none.decide("", &Path("/"), ms(0), &mut dice).is_none()));
+        assert!((0..1_000).all(|_| none.decide("", &Path("/"), ms(0), &mut rng).is_none()));
     }
 }

@@ -1,23 +1,24 @@
-//! Active health checks: what a row of good or bad checks makes of an endpoint, and when the next one is due.
+//! The state and schedule of active health checks.
 
 use std::time::Duration;
 
 use qd_core::Mono;
 
-use crate::dice::Dice;
-use crate::when::{after, nanos};
+#[allow(deprecated)]
+pub use crate::compat::Turn;
+use crate::rng::Rng;
+use crate::time::{after, nanos};
 
-/// How an endpoint is checked.
+/// Health check settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HealthConfig {
-    /// From one check to the next; default 10 s. Chance takes up to a tenth of it away, so that many endpoints are not
-    /// checked in step.
+    /// Time between checks; default 10 s. Jitter shortens it by up to 10%, so endpoints are not checked in step.
     pub interval: Duration,
-    /// How long one check may take; default 2 s.
+    /// Timeout of one check; default 2 s.
     pub timeout: Duration,
-    /// Good checks in a row that make it healthy; default 2.
+    /// Consecutive passes that mark an endpoint healthy; default 2.
     pub healthy: u32,
-    /// Bad checks in a row that make it unhealthy; default 3.
+    /// Consecutive failures that mark it unhealthy; default 3.
     pub unhealthy: u32,
 }
 
@@ -32,21 +33,21 @@ impl Default for HealthConfig {
     }
 }
 
-/// A change of mind.
+/// A change of health state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Turn {
-    /// It may get requests again.
+pub enum HealthChange {
+    /// The endpoint became healthy.
     Up,
-    /// It gets none.
+    /// The endpoint became unhealthy.
     Down,
 }
 
-/// What is known of one endpoint.
+/// The health of one endpoint.
 #[derive(Debug, Clone)]
 pub struct Health {
     config: HealthConfig,
     up: bool,
-    /// Checks in a row that speak against the present state.
+    /// Consecutive results that contradict the current state.
     against: u32,
     /// Whether there was any check.
     known: bool,
@@ -58,7 +59,7 @@ pub struct Health {
 const MAX_ERROR: usize = 200;
 
 impl Health {
-    /// An endpoint is taken for healthy until a check says otherwise; the first is due at once.
+    /// Starts as healthy, with the first check due at once.
     pub fn new(config: HealthConfig, now: Mono) -> Health {
         Health {
             config,
@@ -75,20 +76,20 @@ impl Health {
         self.up
     }
 
-    /// When the next check is due.
+    /// Returns the time of the next check.
     pub fn next(&self) -> Mono {
         self.next
     }
 
-    /// What the last bad check said, until one is good.
+    /// Returns the last check's error, if it failed.
     pub fn last_error(&self) -> Option<&str> {
         self.last_error.as_deref()
     }
 
-    /// A check ended at `now`. The very first one decides alone.
-    pub fn record(&mut self, result: Result<(), String>, now: Mono, dice: &mut Dice) -> Option<Turn> {
+    /// Records a result. The first result sets the state regardless of the thresholds.
+    pub fn record(&mut self, result: Result<(), String>, now: Mono, rng: &mut Rng) -> Option<HealthChange> {
         let interval = nanos(self.config.interval);
-        let early = (dice.unit() * interval as f64 / 10.0) as u64;
+        let early = (rng.unit() * interval as f64 / 10.0) as u64;
         self.next = after(now, Duration::from_nanos((interval - early).max(1_000_000)));
         let good = result.is_ok();
         self.last_error = result.err().map(|mut error| {
@@ -115,22 +116,22 @@ impl Health {
         }
         self.against = 0;
         self.up = good;
-        Some(if good { Turn::Up } else { Turn::Down })
+        Some(if good { HealthChange::Up } else { HealthChange::Down })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::when::test::ms;
+    use crate::time::test::ms;
 
     #[test]
     fn thresholds_count_checks_in_a_row() {
-        let mut dice = Dice::new(0);
+        let mut rng = Rng::new(0);
         let mut h = Health::new(HealthConfig::default(), ms(0));
         let mut check = |h: &mut Health, good: bool| {
             let result = if good { Ok(()) } else { Err("503".to_owned()) };
-            h.record(result, ms(0), &mut dice)
+            h.record(result, ms(0), &mut rng)
         };
         assert!(h.is_up());
         assert_eq!(check(&mut h, true), None);
@@ -139,13 +140,13 @@ mod tests {
             (None, None, None)
         );
         assert_eq!((check(&mut h, false), check(&mut h, false)), (None, None));
-        assert_eq!(check(&mut h, false), Some(Turn::Down));
+        assert_eq!(check(&mut h, false), Some(HealthChange::Down));
         assert_eq!((h.is_up(), h.last_error()), (false, Some("503")));
         assert_eq!(
             (check(&mut h, true), check(&mut h, false), check(&mut h, true)),
             (None, None, None)
         );
-        assert_eq!(check(&mut h, true), Some(Turn::Up));
+        assert_eq!(check(&mut h, true), Some(HealthChange::Up));
         assert_eq!(h.last_error(), None);
     }
 
@@ -153,17 +154,17 @@ mod tests {
     fn the_first_check_decides_alone() {
         let mut h = Health::new(HealthConfig::default(), ms(0));
         let error = "é".repeat(300);
-        assert_eq!(h.record(Err(error), ms(0), &mut Dice::new(0)), Some(Turn::Down));
+        assert_eq!(h.record(Err(error), ms(0), &mut Rng::new(0)), Some(HealthChange::Down));
         assert_eq!(h.last_error().map(str::len), Some(200));
     }
 
     #[test]
     fn checks_are_spread_over_a_tenth_of_the_interval() {
-        let mut dice = Dice::new(0);
+        let mut rng = Rng::new(0);
         let mut h = Health::new(HealthConfig::default(), ms(0));
         assert_eq!(h.next(), ms(0));
         for _ in 0..100 {
-            h.record(Ok(()), ms(1_000), &mut dice);
+            h.record(Ok(()), ms(1_000), &mut rng);
             assert!((ms(10_000)..=ms(11_000)).contains(&h.next()));
         }
     }

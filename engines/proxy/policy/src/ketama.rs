@@ -27,7 +27,7 @@ fn number(digest: &[u8; 16], quarter: usize) -> u32 {
     u32::from_le_bytes([digest[at], digest[at + 1], digest[at + 2], digest[at + 3]])
 }
 
-/// The place of a key on the ring.
+/// Returns a key's position on the ring.
 pub fn hash(key: &[u8]) -> u32 {
     number(&digest(key), 0)
 }
@@ -54,7 +54,7 @@ impl Ring {
         Ring { points }
     }
 
-    /// How many points it has.
+    /// Returns the number of points.
     pub fn len(&self) -> usize {
         self.points.len()
     }
@@ -64,14 +64,14 @@ impl Ring {
         self.points.is_empty()
     }
 
-    /// The members from the place of a hash on, once around; the same member comes up again and again.
+    /// Iterates once around the ring from `hash`. Members repeat.
     pub fn from(&self, hash: u32) -> impl Iterator<Item = usize> + '_ {
         let start = self.points.partition_point(|(point, _)| *point < hash);
         let (before, after) = self.points.split_at(start.min(self.points.len()));
         after.iter().chain(before).map(|(_, member)| *member as usize)
     }
 
-    /// The first member from the place of a hash on that is `fit`.
+    /// Returns the first member from `hash` on that passes `fit`.
     pub fn pick(&self, hash: u32, mut fit: impl FnMut(usize) -> bool) -> Option<usize> {
         let mut refused: Vec<usize> = Vec::new();
         self.from(hash).find(|member| {

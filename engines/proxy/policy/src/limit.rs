@@ -1,16 +1,17 @@
-//! Rate limits of a route and of each client: the generic cell rate algorithm, in whole nanoseconds.
+//! Per-route and per-client rate limits: the generic cell rate algorithm (a token bucket without a timer).
 //!
-//! A cell remembers one moment, the theoretical arrival of the next request: each request moves it one interval on, and is
-//! refused while it lies more than the burst ahead of now. That is a token bucket without a timer. A refused request costs
-//! nothing, and says after how long the next one would pass.
+//! A cell stores the theoretical arrival time of the next request, in nanoseconds. Each request advances it by one
+//! interval and is rejected if it is more than the burst ahead of now. A rejected request consumes nothing.
 
 use std::collections::HashMap;
 use std::hash::Hash;
 use std::time::Duration;
 
+#[allow(deprecated)]
+pub use crate::compat::Refused;
 use qd_core::Mono;
 
-/// A rate and how much may come at once.
+/// A rate and burst size.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct RateLimit {
     /// Requests in a second, above 0 and at most 10⁹.
@@ -24,12 +25,11 @@ impl RateLimit {
         ((1e9 / self.per_second.clamp(1e-9, 1e9)).round() as u64).max(1)
     }
 
-    /// How far ahead of now the theoretical arrival may be.
     fn tolerance(&self) -> u64 {
         self.interval().saturating_mul(u64::from(self.burst.max(1) - 1))
     }
 
-    /// Takes one request out of a cell, or says how long to wait.
+    /// Admits one request, or returns the time to wait.
     fn take(&self, cell: &mut u64, now: Mono) -> Result<(), Duration> {
         let arrival = (*cell).max(now.0);
         let ahead = arrival - now.0;
@@ -43,28 +43,28 @@ impl RateLimit {
     }
 }
 
-/// What was too much.
+/// A rate limit rejection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Refused {
-    /// Whose limit it was.
+pub struct RateLimitError {
+    /// The limit that was exceeded.
     pub by: Scope,
-    /// After how long the next request would pass: `Retry-After`, rounded up there.
+    /// Time until the next request would pass, for `Retry-After`.
     pub retry_after: Duration,
 }
 
-/// Whose limit.
+/// The scope of a rate limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scope {
-    /// Everybody's together.
+    /// All clients together.
     Route,
     /// One client's.
     Client,
 }
 
-/// Clients that a limiter remembers at most; default.
+/// Default maximum number of tracked clients.
 pub const MAX_CLIENTS: usize = 16_384;
 
-/// The limits of one route. `K` is what a client is known by: its address or its identity.
+/// The rate limits of one route. `K` identifies a client, by address or identity.
 #[derive(Debug, Clone)]
 pub struct Limiter<K> {
     total: Option<RateLimit>,
@@ -75,7 +75,7 @@ pub struct Limiter<K> {
 }
 
 impl<K: Hash + Eq + Clone> Limiter<K> {
-    /// A limiter that has seen nothing.
+    /// Creates a limiter.
     pub fn new(total: Option<RateLimit>, client: Option<RateLimit>) -> Limiter<K> {
         Limiter {
             total,
@@ -86,29 +86,29 @@ impl<K: Hash + Eq + Clone> Limiter<K> {
         }
     }
 
-    /// The same with room for other than [`MAX_CLIENTS`] clients.
+    /// Sets the maximum number of tracked clients; default [`MAX_CLIENTS`].
     #[must_use]
     pub fn with_max_clients(mut self, max: usize) -> Limiter<K> {
         self.max_clients = max.max(1);
         self
     }
 
-    /// Takes one request of a client, from its own limit and then from everybody's.
+    /// Charges one request to the client's limit and the total limit.
     ///
     /// # Errors
-    /// Whose limit is used up; nothing is taken from either then.
-    pub fn take(&mut self, client: &K, now: Mono) -> Result<(), Refused> {
+    /// Fails if either is exhausted. Neither is charged then.
+    pub fn take(&mut self, client: &K, now: Mono) -> Result<(), RateLimitError> {
         let mut own = None;
         if let Some(limit) = self.client {
             let mut cell = self.cells.get(client).copied().unwrap_or(0);
-            limit.take(&mut cell, now).map_err(|retry_after| Refused {
+            limit.take(&mut cell, now).map_err(|retry_after| RateLimitError {
                 by: Scope::Client,
                 retry_after,
             })?;
             own = Some(cell);
         }
         if let Some(limit) = self.total {
-            limit.take(&mut self.cell, now).map_err(|retry_after| Refused {
+            limit.take(&mut self.cell, now).map_err(|retry_after| RateLimitError {
                 by: Scope::Route,
                 retry_after,
             })?;
@@ -125,8 +125,7 @@ impl<K: Hash + Eq + Clone> Limiter<K> {
             return;
         }
         if self.cells.len() >= self.max_clients {
-            // Whose moment has passed is as good as never seen. If all are still counted, those go that would be free
-            // soonest: half of them, so that this is not done for each newcomer.
+            // Drop expired cells. If none has expired, drop the half that expires soonest, to amortize the cost.
             self.cells.retain(|_, cell| *cell > now.0);
             if self.cells.len() >= self.max_clients {
                 let mut moments: Vec<u64> = self.cells.values().copied().collect();
@@ -139,7 +138,7 @@ impl<K: Hash + Eq + Clone> Limiter<K> {
         self.cells.insert(client.clone(), cell);
     }
 
-    /// Clients that are remembered.
+    /// Returns the number of tracked clients.
     pub fn clients(&self) -> usize {
         self.cells.len()
     }
@@ -148,7 +147,7 @@ impl<K: Hash + Eq + Clone> Limiter<K> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::when::test::{millis, ms};
+    use crate::time::test::{millis, ms};
     use proptest::prelude::*;
 
     fn rate(per_second: f64, burst: u32) -> Option<RateLimit> {
@@ -216,7 +215,7 @@ mod tests {
         }
 
         #[test]
-        fn who_waits_as_told_passes(per_second in 0.1f64..1e6, burst in 1u32..5) {
+        fn waiting_for_retry_after_is_enough(per_second in 0.1f64..1e6, burst in 1u32..5) {
             let mut l: Limiter<u8> = Limiter::new(rate(per_second, burst), None);
             let mut now = Mono(0);
             for _ in 0..50 {

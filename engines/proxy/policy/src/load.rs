@@ -1,7 +1,7 @@
-//! What an endpoint costs right now: its averaged latency times what waits there.
+//! Endpoint cost: average latency times pending requests.
 //!
-//! Requests count as pending from their dispatch to the first data of the response, an error, or being given up. One that
-//! is given up still gives a sample: an endpoint that lets everybody wait until they leave must not look fast.
+//! A request is pending from dispatch until the first response data, an error or cancellation. Cancelled requests are
+//! sampled too, so an endpoint that hangs does not look fast.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -12,15 +12,13 @@ use qd_core::{Clock, Mono};
 
 use crate::ewma::{EwmaConfig, PeakEwma};
 
-/// What an estimate is taken to be at least, in nanoseconds: among endpoints whose estimates have decayed, pending
-/// requests still make a difference.
+/// Minimum estimate in nanoseconds, so that pending requests still matter after estimates have decayed.
 const FLOOR: f64 = 1_000.0;
-/// The least that a refusal with a wait (429, 503) counts for.
+/// Minimum latency charged for a 429 or 503.
 const PENALTY: Duration = Duration::from_secs(5);
-/// The longest `Retry-After` that is believed.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
 
-/// The latency that an answer of 429 or 503 counts for: what it asks to wait, from 5 s to 300 s.
+/// Returns the latency charged for a 429 or 503: its `Retry-After`, clamped to 5-300 s.
 pub fn penalty(retry_after: Option<Duration>) -> Duration {
     retry_after.unwrap_or_default().min(MAX_RETRY_AFTER).max(PENALTY)
 }
@@ -33,7 +31,7 @@ pub struct Load {
 }
 
 impl Load {
-    /// The load of an endpoint that nothing is known of.
+    /// Creates the load of a new endpoint.
     pub fn new(config: EwmaConfig, now: Mono) -> Load {
         Load {
             pending: AtomicU32::new(0),
@@ -46,13 +44,12 @@ impl Load {
         self.pending.load(Ordering::Relaxed)
     }
 
-    /// The averaged latency by now.
+    /// Returns the current average latency.
     pub fn latency(&self, now: Mono) -> Duration {
         Duration::from_nanos(self.latency.lock().estimate(now) as u64)
     }
 
-    /// What one more request costs here, in nanoseconds times requests. Comparable among endpoints, changed by nothing
-    /// but requests and time.
+    /// Returns the cost of one more request, in nanoseconds times requests.
     pub fn cost(&self, now: Mono) -> f64 {
         let estimate = self.latency.lock().estimate(now).max(FLOOR);
         estimate * (f64::from(self.pending()) + 1.0)
@@ -63,7 +60,7 @@ impl Load {
         self.dispatch_at(clock, clock.mono())
     }
 
-    /// The same for one who has just looked at the clock, which is most of what a dispatch costs.
+    /// Like [`Load::dispatch`], but saves reading the clock, which is most of its cost.
     pub fn dispatch_at(self: &Arc<Load>, clock: &Arc<dyn Clock>, now: Mono) -> Dispatch {
         self.pending.fetch_add(1, Ordering::Relaxed);
         Dispatch {
@@ -76,8 +73,7 @@ impl Load {
     }
 }
 
-/// A request on its way to an endpoint. When it is dropped, which is the moment of the first data, the error or the
-/// cancellation, it is no longer pending and the time it took is sampled.
+/// A guard for a pending request. Dropping it records the latency.
 #[derive(Debug)]
 #[must_use = "a request is pending as long as this lives"]
 pub struct Dispatch {
@@ -89,20 +85,20 @@ pub struct Dispatch {
 }
 
 impl Dispatch {
-    /// The first data of the response is here, or there will be none.
+    /// Ends the request's pending time.
     pub fn settle(self) {}
 
-    /// The same for one who has just looked at the clock.
+    /// Like [`Dispatch::settle`], but saves reading the clock.
     pub fn settle_at(mut self, now: Mono) {
         self.ended = Some(now);
     }
 
-    /// The endpoint refused with 429 or 503: it counts as slow for a while, see [`penalty`].
+    /// Records a 429 or 503 as a high latency; see [`penalty`].
     pub fn refused(mut self, retry_after: Option<Duration>) {
         self.penalty = Some(penalty(retry_after));
     }
 
-    /// When the request was sent.
+    /// Returns the time of dispatch.
     pub fn since(&self) -> Mono {
         self.since
     }
@@ -120,7 +116,7 @@ impl Drop for Dispatch {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::when::test::millis;
+    use crate::time::test::millis;
     use qd_core::VirtualClock;
 
     fn fixture() -> (VirtualClock, Arc<dyn Clock>, Arc<Load>) {
@@ -145,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn one_who_knows_the_time_may_say_it() {
+    fn the_caller_may_supply_the_time() {
         let (clock, shared, load) = fixture();
         let sent = load.dispatch_at(&shared, clock.now().mono);
         clock.advance(millis(70));

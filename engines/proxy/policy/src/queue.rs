@@ -1,22 +1,21 @@
-//! Who waits while no endpoint is ready, and when nobody waits any more.
+//! The queue of requests waiting for a ready endpoint.
 //!
-//! A request passes at once when an endpoint is ready. Otherwise it waits, up to a number of requests and until the
-//! endpoints have been unready for the failfast time; then everybody who waits is turned away together and newcomers are
-//! not let in at all, until an endpoint is ready again. Waiting in vain is paid once, not by each request.
+//! Requests wait, up to a capacity, until no endpoint has been ready for the failfast time. Then all waiting and new
+//! requests are rejected until one is ready again, so each request does not pay the full wait.
 
 use std::time::Duration;
 
 use qd_core::Mono;
 
 use crate::cause::Cause;
-use crate::when::after;
+use crate::time::after;
 
-/// How many wait and for how long.
+/// Queue settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QueueConfig {
     /// Requests that wait at most; default 10,000.
     pub capacity: usize,
-    /// How long no endpoint may be ready before nobody waits any more; default 3 s.
+    /// Time without a ready endpoint before requests fail fast; default 3 s.
     pub failfast: Duration,
 }
 
@@ -29,17 +28,17 @@ impl Default for QueueConfig {
     }
 }
 
-/// What a newcomer does.
+/// The decision for a new request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Entry {
-    /// It is sent at once.
+    /// Send it now.
     Pass,
-    /// It waits, at most until the moment; it is counted until [`Queue::leave`].
+    /// Wait. The request is counted until [`Queue::leave`].
     Wait {
-        /// When it is turned away with [`Cause::FailFast`].
+        /// The time at which it fails with [`Cause::FailFast`].
         until: Mono,
     },
-    /// It is turned away.
+    /// Reject it.
     Refuse(Cause),
 }
 
@@ -48,14 +47,14 @@ pub enum Entry {
 pub enum QueueState {
     /// One is ready.
     Ready,
-    /// None is, and it is waited for.
+    /// None is ready and requests wait.
     Blocked {
-        /// Since when.
+        /// The start of the outage.
         since: Mono,
     },
-    /// None has been for too long.
+    /// None is ready and requests are rejected.
     FailFast {
-        /// Since when none is ready.
+        /// The start of the outage.
         since: Mono,
     },
 }
@@ -78,7 +77,7 @@ impl Queue {
         }
     }
 
-    /// What a newcomer does; `ready` says whether an endpoint is ready right now.
+    /// Decides whether a new request passes, waits or is rejected.
     pub fn enter(&mut self, ready: Readiness, now: Mono) -> Entry {
         self.observe(ready, now);
         match self.blocked {
@@ -97,12 +96,12 @@ impl Queue {
         }
     }
 
-    /// One that waited goes: it is sent, turned away or gave up.
+    /// Removes a waiting request.
     pub fn leave(&mut self) {
         self.waiting = self.waiting.saturating_sub(1);
     }
 
-    /// The endpoints were looked at. The time without one begins with the first look that finds none.
+    /// Records readiness. An outage starts at the first unready observation.
     pub fn observe(&mut self, ready: Readiness, now: Mono) {
         match ready {
             Readiness::Ready => self.blocked = None,
@@ -117,7 +116,7 @@ impl Queue {
         self.waiting
     }
 
-    /// How it stands.
+    /// Returns the state.
     pub fn state(&self, now: Mono) -> QueueState {
         match self.blocked {
             None => QueueState::Ready,
@@ -139,7 +138,7 @@ pub enum Readiness {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::when::test::ms;
+    use crate::time::test::ms;
     use Readiness::{Ready, Unready};
 
     #[test]
@@ -147,7 +146,7 @@ mod tests {
         let mut q = Queue::new(QueueConfig::default());
         assert_eq!(q.enter(Ready, ms(0)), Entry::Pass);
         assert_eq!(q.enter(Unready, ms(1_000)), Entry::Wait { until: ms(4_000) });
-        // Who comes later waits no longer than the first.
+        // A later request has the same deadline as the first.
         assert_eq!(q.enter(Unready, ms(3_900)), Entry::Wait { until: ms(4_000) });
         assert_eq!(q.state(ms(3_999)), QueueState::Blocked { since: ms(1_000) });
         assert_eq!(q.enter(Unready, ms(4_000)), Entry::Refuse(Cause::FailFast));

@@ -1,8 +1,7 @@
-//! Whether a request is sent again.
+//! Retry decisions.
 //!
-//! A retry needs all of: tries left, an answer that the route calls worth another try, a request that may be sent twice, a
-//! body that is still there, a client that has seen nothing yet, time, and a budget. [`RetryPolicy::decide`] asks in
-//! that order, so that the budget is touched only by a retry that will happen.
+//! A retry needs a retryable result, attempts left, a safe method, a buffered body, no response sent yet, time and
+//! budget. [`RetryPolicy::decide`] checks the budget last, so only retries that happen are charged.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -11,52 +10,54 @@ use qd_core::Mono;
 
 use crate::budget::Budget;
 use crate::class::GrpcCode;
+#[allow(deprecated)]
+pub use crate::compat::Ended;
 use crate::deadline::Deadline;
-use crate::dice::Dice;
-use crate::when::nanos;
+use crate::rng::Rng;
+use crate::time::nanos;
 
 /// Bytes of a request's body that are kept for a retry.
 pub const MAX_REPLAY: usize = 64 * 1024;
 
-/// What a route sends again.
+/// The retry policy of a route.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RetryPolicy {
     /// Retries after the first try; 0 for none.
     pub attempts: u32,
-    /// HTTP statuses that are worth another try.
+    /// Retryable HTTP statuses.
     pub statuses: Vec<RangeInclusive<u16>>,
-    /// The same for gRPC codes.
+    /// Retryable gRPC codes.
     pub grpc: Vec<GrpcCode>,
-    /// Whether a try that gets no answer (connect failed, broke off, too slow) is repeated.
+    /// Whether to retry attempts without a response (connect failure, reset, timeout).
     pub on_error: OnError,
-    /// The wait before the first retry; it doubles for each one after, and chance adds up to half of it. Zero for none.
+    /// The wait before the first retry. It doubles each time, plus up to 50% jitter. Zero for none.
     pub backoff: Duration,
-    /// Which methods are sent again.
+    /// The methods to retry.
     pub methods: Methods,
 }
 
-/// Whether tries without an answer are repeated.
+/// The handling of attempts without a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OnError {
-    /// They are.
+    /// Retry them.
     Retry,
-    /// Only those that never reached the endpoint are.
+    /// Retry only those that never reached the endpoint.
     IfUnsent,
-    /// They are not.
+    /// Do not retry.
     Fail,
 }
 
-/// Which methods may be sent twice.
+/// The methods that may be retried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Methods {
-    /// Those that mean the same when they arrive twice: GET, HEAD, OPTIONS, TRACE, PUT, DELETE.
+    /// GET, HEAD, OPTIONS, TRACE, PUT and DELETE.
     Idempotent,
-    /// All: the route says that its service can take it. For gRPC, whose calls are all POST.
+    /// All methods. Needed for gRPC, whose calls are all POST.
     All,
 }
 
 impl Default for RetryPolicy {
-    /// No retries; when there are, for 502, 503 and 504 and UNAVAILABLE, of idempotent methods.
+    /// No retries. The conditions default to 502-504 and UNAVAILABLE, for idempotent methods.
     fn default() -> Self {
         RetryPolicy {
             attempts: 0,
@@ -69,20 +70,20 @@ impl Default for RetryPolicy {
     }
 }
 
-/// How one try ended.
+/// The outcome of one attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Ended {
-    /// With an answer of this status.
+pub enum AttemptOutcome {
+    /// A response with this status.
     Status(u16),
-    /// With this gRPC code, known before any data: of an answer that is trailers only.
+    /// A trailers-only gRPC response with this code.
     Grpc(GrpcCode),
-    /// Before a byte was sent: the connection could not be made, or the peer said that it took nothing (REFUSED_STREAM).
+    /// Nothing reached the endpoint: connect failure or REFUSED_STREAM.
     Unsent,
-    /// Without an answer, after something was sent.
+    /// The request was sent but got no response.
     NoAnswer,
 }
 
-/// What is known of the request.
+/// The request state that a retry depends on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Replay<'a> {
     /// Its method.
@@ -98,13 +99,13 @@ pub struct Replay<'a> {
 /// Whether a body can be sent again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Body {
-    /// It can.
+    /// The body is buffered.
     Kept,
-    /// It is gone.
+    /// The body is no longer available.
     Gone,
 }
 
-/// What the client has seen.
+/// The part of the response that the client has received.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Progress {
     /// Nothing.
@@ -113,28 +114,28 @@ pub enum Progress {
     Begun,
 }
 
-/// Why there is no retry.
+/// The reason that a request is not retried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RetryRefusal {
-    /// The answer is final.
+    /// The response is not retryable.
     Final,
-    /// There were as many as there may be.
+    /// No attempts are left.
     Attempts,
-    /// The method may not be sent twice.
+    /// The method is not idempotent.
     Method,
-    /// The body is gone.
+    /// The body was not buffered.
     Body,
-    /// The client has seen something.
+    /// The response has started.
     Begun,
-    /// The time is over, or would be before the wait is.
+    /// The deadline would pass before the backoff ends.
     Time,
     /// The budget is used up.
     Budget,
 }
 
 impl RetryRefusal {
-    /// The word of the label `error` of `retry_skipped_total`.
-    pub fn word(self) -> &'static str {
+    /// Returns the `error` label of `retry_skipped_total`.
+    pub fn as_str(self) -> &'static str {
         match self {
             RetryRefusal::Final => "final",
             RetryRefusal::Attempts => "limit",
@@ -147,41 +148,40 @@ impl RetryRefusal {
     }
 }
 
-/// Whether a method means the same when it arrives twice (RFC 9110, 9.2.2). Methods are compared exactly.
+/// Whether a method is idempotent (RFC 9110, 9.2.2). Case-sensitive.
 pub fn is_idempotent(method: &str) -> bool {
     matches!(method, "GET" | "HEAD" | "OPTIONS" | "TRACE" | "PUT" | "DELETE")
 }
 
 impl RetryPolicy {
-    /// Whether this end of a try is worth another one.
-    fn wants(&self, ended: Ended) -> bool {
+    fn wants(&self, ended: AttemptOutcome) -> bool {
         match ended {
-            Ended::Status(status) => self.statuses.iter().any(|range| range.contains(&status)),
-            Ended::Grpc(code) => self.grpc.contains(&code),
-            Ended::Unsent => self.on_error != OnError::Fail,
-            Ended::NoAnswer => self.on_error == OnError::Retry,
+            AttemptOutcome::Status(status) => self.statuses.iter().any(|range| range.contains(&status)),
+            AttemptOutcome::Grpc(code) => self.grpc.contains(&code),
+            AttemptOutcome::Unsent => self.on_error != OnError::Fail,
+            AttemptOutcome::NoAnswer => self.on_error == OnError::Retry,
         }
     }
 
     /// The wait before retry number `retry`, counted from 0.
-    fn wait(&self, retry: u32, dice: &mut Dice) -> Duration {
+    fn wait(&self, retry: u32, rng: &mut Rng) -> Duration {
         let base = nanos(self.backoff).saturating_mul(1u64.checked_shl(retry).unwrap_or(u64::MAX));
         let base = base.min(60_000_000_000);
-        Duration::from_nanos(base + (dice.unit() * base as f64 / 2.0) as u64)
+        Duration::from_nanos(base + (rng.unit() * base as f64 / 2.0) as u64)
     }
 
-    /// Whether the request is sent again, and after which wait. The retry is taken out of the budget.
+    /// Returns the backoff before a retry, and charges the budget.
     ///
     /// # Errors
-    /// What speaks against it.
+    /// The reason not to retry.
     pub fn decide(
         &self,
-        ended: Ended,
+        ended: AttemptOutcome,
         request: &Replay<'_>,
         deadline: &Deadline,
         budget: &mut Budget,
         now: Mono,
-        dice: &mut Dice,
+        rng: &mut Rng,
     ) -> Result<Duration, RetryRefusal> {
         if !self.wants(ended) {
             return Err(RetryRefusal::Final);
@@ -189,8 +189,8 @@ impl RetryPolicy {
         if request.tries > self.attempts {
             return Err(RetryRefusal::Attempts);
         }
-        // What never reached anybody was not sent once yet.
-        let safe = self.methods == Methods::All || ended == Ended::Unsent || is_idempotent(request.method);
+        // An unsent request is safe with any method.
+        let safe = self.methods == Methods::All || ended == AttemptOutcome::Unsent || is_idempotent(request.method);
         if !safe {
             return Err(RetryRefusal::Method);
         }
@@ -200,7 +200,7 @@ impl RetryPolicy {
         if request.response == Progress::Begun {
             return Err(RetryRefusal::Begun);
         }
-        let wait = self.wait(request.tries.saturating_sub(1), dice);
+        let wait = self.wait(request.tries.saturating_sub(1), rng);
         if deadline.left(now).is_some_and(|left| left <= wait) {
             return Err(RetryRefusal::Time);
         }
@@ -211,8 +211,7 @@ impl RetryPolicy {
     }
 }
 
-/// Whether a request may be sent once more on a new connection, outside any policy, because the pooled connection turned out
-/// to be closed: the connection had served before, nothing came back on it, and the request can be repeated.
+/// Whether a request may be resent once, outside any policy, because its pooled connection was already closed.
 pub fn stale(reused: bool, bytes_back: u64, request: &Replay<'_>) -> bool {
     reused
         && bytes_back == 0
@@ -226,7 +225,7 @@ mod tests {
     use super::*;
     use crate::budget::BudgetConfig;
     use crate::deadline::Timeouts;
-    use crate::when::test::{millis, ms};
+    use crate::time::test::{millis, ms};
 
     fn get(tries: u32) -> Replay<'static> {
         Replay {
@@ -244,7 +243,7 @@ mod tests {
         }
     }
 
-    fn decide(policy: &RetryPolicy, ended: Ended, request: &Replay<'_>) -> Result<Duration, RetryRefusal> {
+    fn decide(policy: &RetryPolicy, ended: AttemptOutcome, request: &Replay<'_>) -> Result<Duration, RetryRefusal> {
         let mut budget = Budget::new(BudgetConfig::default(), ms(0));
         policy.decide(
             ended,
@@ -252,43 +251,52 @@ mod tests {
             &Deadline::default(),
             &mut budget,
             ms(0),
-            &mut Dice::new(0),
+            &mut Rng::new(0),
         )
     }
 
     #[test]
     fn each_condition_can_refuse() {
         let p = policy();
-        assert_eq!(decide(&p, Ended::Status(503), &get(1)), Ok(Duration::ZERO));
-        assert_eq!(decide(&p, Ended::Status(503), &get(3)), Err(RetryRefusal::Attempts));
-        assert_eq!(decide(&p, Ended::Status(500), &get(1)), Err(RetryRefusal::Final));
+        assert_eq!(decide(&p, AttemptOutcome::Status(503), &get(1)), Ok(Duration::ZERO));
         assert_eq!(
-            decide(&p, Ended::Grpc(GrpcCode::UNAVAILABLE), &get(1)),
+            decide(&p, AttemptOutcome::Status(503), &get(3)),
+            Err(RetryRefusal::Attempts)
+        );
+        assert_eq!(
+            decide(&p, AttemptOutcome::Status(500), &get(1)),
+            Err(RetryRefusal::Final)
+        );
+        assert_eq!(
+            decide(&p, AttemptOutcome::Grpc(GrpcCode::UNAVAILABLE), &get(1)),
             Ok(Duration::ZERO)
         );
         let post = Replay {
             method: "POST",
             ..get(1)
         };
-        assert_eq!(decide(&p, Ended::NoAnswer, &post), Err(RetryRefusal::Method));
-        assert_eq!(decide(&p, Ended::Unsent, &post), Ok(Duration::ZERO));
+        assert_eq!(decide(&p, AttemptOutcome::NoAnswer, &post), Err(RetryRefusal::Method));
+        assert_eq!(decide(&p, AttemptOutcome::Unsent, &post), Ok(Duration::ZERO));
         let gone = Replay {
             body: Body::Gone,
             ..get(1)
         };
-        assert_eq!(decide(&p, Ended::NoAnswer, &gone), Err(RetryRefusal::Body));
+        assert_eq!(decide(&p, AttemptOutcome::NoAnswer, &gone), Err(RetryRefusal::Body));
         let begun = Replay {
             response: Progress::Begun,
             ..get(1)
         };
-        assert_eq!(decide(&p, Ended::NoAnswer, &begun), Err(RetryRefusal::Begun));
+        assert_eq!(decide(&p, AttemptOutcome::NoAnswer, &begun), Err(RetryRefusal::Begun));
         let careful = RetryPolicy {
             on_error: OnError::IfUnsent,
             ..policy()
         };
-        assert_eq!(decide(&careful, Ended::NoAnswer, &get(1)), Err(RetryRefusal::Final));
         assert_eq!(
-            decide(&RetryPolicy::default(), Ended::Status(503), &get(1)),
+            decide(&careful, AttemptOutcome::NoAnswer, &get(1)),
+            Err(RetryRefusal::Final)
+        );
+        assert_eq!(
+            decide(&RetryPolicy::default(), AttemptOutcome::Status(503), &get(1)),
             Err(RetryRefusal::Attempts)
         );
     }
@@ -299,8 +307,8 @@ mod tests {
             backoff: millis(100),
             ..policy()
         };
-        let first = decide(&p, Ended::Unsent, &get(1)).unwrap();
-        let second = decide(&p, Ended::Unsent, &get(2)).unwrap();
+        let first = decide(&p, AttemptOutcome::Unsent, &get(1)).unwrap();
+        let second = decide(&p, AttemptOutcome::Unsent, &get(2)).unwrap();
         assert!((millis(100)..millis(150)).contains(&first) && (millis(200)..millis(300)).contains(&second));
         let timeouts = Timeouts {
             request: Some(millis(90)),
@@ -309,12 +317,12 @@ mod tests {
         let mut budget = Budget::new(BudgetConfig::default(), ms(0));
         let before = budget.left(ms(0));
         let late = p.decide(
-            Ended::Unsent,
+            AttemptOutcome::Unsent,
             &get(1),
             &Deadline::new(&timeouts, None, ms(0)),
             &mut budget,
             ms(0),
-            &mut Dice::new(0),
+            &mut Rng::new(0),
         );
         assert_eq!(late, Err(RetryRefusal::Time));
         assert_eq!(budget.left(ms(0)), before, "what is not retried costs nothing");
@@ -324,17 +332,17 @@ mod tests {
     fn the_budget_ends_a_storm() {
         let p = policy();
         let mut budget = Budget::new(BudgetConfig::default(), ms(0));
-        let mut dice = Dice::new(0);
+        let mut rng = Rng::new(0);
         let mut retried = 0;
         for _ in 0..1_000 {
             budget.deposit(ms(0));
             let again = p.decide(
-                Ended::Unsent,
+                AttemptOutcome::Unsent,
                 &get(1),
                 &Deadline::default(),
                 &mut budget,
                 ms(0),
-                &mut dice,
+                &mut rng,
             );
             retried += u32::from(again.is_ok());
         }

@@ -1,59 +1,61 @@
-//! Room for so many requests at once: what is beyond is turned away, not queued.
+//! Load shedding: requests beyond a concurrency limit are rejected, not queued.
 
+#[allow(deprecated)]
+pub use crate::compat::{Room, Seat};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Requests that a proxy has in flight at most by default.
+/// Default maximum number of requests in flight.
 pub const MAX_IN_FLIGHT: usize = 100_000;
 
-/// Seats for requests, or connections, at once. Shared.
+/// A shared limit on concurrent requests or connections.
 #[derive(Debug)]
-pub struct Room {
+pub struct ConcurrencyLimit {
     taken: AtomicUsize,
     limit: AtomicUsize,
 }
 
-impl Room {
-    /// A room with so many seats.
-    pub fn new(limit: usize) -> Arc<Room> {
-        Arc::new(Room {
+impl ConcurrencyLimit {
+    /// Creates a limit of `limit` permits.
+    pub fn new(limit: usize) -> Arc<ConcurrencyLimit> {
+        Arc::new(ConcurrencyLimit {
             taken: AtomicUsize::new(0),
             limit: AtomicUsize::new(limit),
         })
     }
 
-    /// A seat, until it is dropped; `None` when all are taken.
-    pub fn sit(self: &Arc<Room>) -> Option<Seat> {
+    /// Returns a permit, or `None` at the limit.
+    pub fn try_acquire(self: &Arc<ConcurrencyLimit>) -> Option<Permit> {
         let limit = self.limit.load(Ordering::Relaxed);
         if self.taken.fetch_add(1, Ordering::Relaxed) >= limit {
             self.taken.fetch_sub(1, Ordering::Relaxed);
             return None;
         }
-        Some(Seat(Arc::clone(self)))
+        Some(Permit(Arc::clone(self)))
     }
 
-    /// Seats that are taken.
+    /// Returns the number of permits in use.
     pub fn taken(&self) -> usize {
         self.taken.load(Ordering::Relaxed)
     }
 
-    /// Seats there are.
+    /// Returns the limit.
     pub fn limit(&self) -> usize {
         self.limit.load(Ordering::Relaxed)
     }
 
-    /// Changes their number; whoever sits stays.
+    /// Sets the limit. Permits already issued stay valid.
     pub fn set_limit(&self, limit: usize) {
         self.limit.store(limit, Ordering::Relaxed);
     }
 }
 
-/// A seat in a [`Room`].
+/// A permit from a [`ConcurrencyLimit`], released on drop.
 #[derive(Debug)]
 #[must_use = "the seat is free again when this is dropped"]
-pub struct Seat(Arc<Room>);
+pub struct Permit(Arc<ConcurrencyLimit>);
 
-impl Drop for Seat {
+impl Drop for Permit {
     fn drop(&mut self) {
         self.0.taken.fetch_sub(1, Ordering::Relaxed);
     }
@@ -65,28 +67,28 @@ mod tests {
 
     #[test]
     fn seats_are_given_and_come_back() {
-        let room = Room::new(2);
-        let a = room.sit().unwrap();
-        let _b = room.sit().unwrap();
-        assert!(room.sit().is_none());
+        let room = ConcurrencyLimit::new(2);
+        let a = room.try_acquire().unwrap();
+        let _b = room.try_acquire().unwrap();
+        assert!(room.try_acquire().is_none());
         assert_eq!(room.taken(), 2);
         drop(a);
-        assert!(room.sit().is_some());
+        assert!(room.try_acquire().is_some());
         room.set_limit(0);
-        assert!(room.sit().is_none());
+        assert!(room.try_acquire().is_none());
         assert_eq!((room.taken(), room.limit()), (1, 0));
     }
 
     #[test]
     fn threads_never_get_more_than_there_are() {
-        let room = Room::new(3);
+        let room = ConcurrencyLimit::new(3);
         let most = AtomicUsize::new(0);
         let inside = AtomicUsize::new(0);
         std::thread::scope(|scope| {
             for _ in 0..8 {
                 scope.spawn(|| {
                     for _ in 0..2_000 {
-                        if let Some(_seat) = room.sit() {
+                        if let Some(_permit) = room.try_acquire() {
                             let now = inside.fetch_add(1, Ordering::SeqCst) + 1;
                             most.fetch_max(now, Ordering::SeqCst);
                             inside.fetch_sub(1, Ordering::SeqCst);

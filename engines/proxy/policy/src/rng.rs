@@ -1,15 +1,16 @@
-//! Chance as a value: SplitMix64 (Steele, Lea, Flood 2014), small, fast, and the same sequence for the same seed.
-//!
-//! It spreads load and jitter. It must never be used where somebody gains by guessing.
+//! A small seeded RNG: SplitMix64 (Steele, Lea, Flood 2014). It is for balancing and jitter, never for security.
 
-/// A source of chance.
+#[allow(deprecated)]
+pub use crate::compat::Dice;
+
+/// A deterministic random number generator.
 #[derive(Debug, Clone)]
-pub struct Dice(u64);
+pub struct Rng(u64);
 
-impl Dice {
-    /// The sequence of a seed.
-    pub fn new(seed: u64) -> Dice {
-        Dice(seed)
+impl Rng {
+    /// Creates a generator from a seed.
+    pub fn new(seed: u64) -> Rng {
+        Rng(seed)
     }
 
     /// The next 64 bits.
@@ -21,12 +22,12 @@ impl Dice {
         z ^ (z >> 31)
     }
 
-    /// Evenly from 0 (included) to 1 (not included), in steps of 2⁻⁵³.
+    /// Returns a uniform value in `[0, 1)`, in steps of 2⁻⁵³.
     pub fn unit(&mut self) -> f64 {
         (self.bits() >> 11) as f64 / (1u64 << 53) as f64
     }
 
-    /// Evenly from 0 to `bound - 1`; 0 for a bound of 0. The bias is below `bound / 2⁶⁴`.
+    /// Returns a uniform value below `bound`, or 0 if that is 0. The bias is below `bound / 2⁶⁴`.
     pub fn below(&mut self, bound: usize) -> usize {
         ((u128::from(self.bits()) * bound as u128) >> 64) as usize
     }
@@ -39,22 +40,22 @@ mod tests {
     #[test]
     fn the_sequence_of_a_seed_is_the_published_one() {
         // The first outputs for seed 1234567, as published with the algorithm's reference tests.
-        let mut dice = Dice::new(1_234_567);
-        assert_eq!(dice.bits(), 6_457_827_717_110_365_317);
-        assert_eq!(dice.bits(), 3_203_168_211_198_807_973);
-        assert_eq!(dice.bits(), 9_817_491_932_198_370_423);
+        let mut rng = Rng::new(1_234_567);
+        assert_eq!(rng.bits(), 6_457_827_717_110_365_317);
+        assert_eq!(rng.bits(), 3_203_168_211_198_807_973);
+        assert_eq!(rng.bits(), 9_817_491_932_198_370_423);
     }
 
     #[test]
     fn bounds_are_kept_and_all_sides_come_up() {
-        let mut dice = Dice::new(1);
+        let mut rng = Rng::new(1);
         let mut seen = [0u32; 6];
         for _ in 0..6000 {
-            seen[dice.below(6)] += 1;
-            let unit = dice.unit();
+            seen[rng.below(6)] += 1;
+            let unit = rng.unit();
             assert!((0.0..1.0).contains(&unit));
         }
         assert!(seen.iter().all(|n| (800..1200).contains(n)), "{seen:?}");
-        assert_eq!(dice.below(0), 0);
+        assert_eq!(rng.below(0), 0);
     }
 }
