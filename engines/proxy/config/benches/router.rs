@@ -1,4 +1,4 @@
-//! What it costs to find a request's rule, among few and among many.
+//! Benchmarks route lookup with few and with many rules.
 
 #![allow(missing_docs, reason = "criterion's macros make functions without")]
 

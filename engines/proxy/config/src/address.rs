@@ -1,4 +1,4 @@
-//! Addresses as they are written: where to listen, and where to connect.
+//! Listen and connect addresses, as written in the configuration.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -7,27 +7,27 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer};
 
-/// An address that cannot be read.
+/// An address parse error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadAddress {
     /// No port.
-    #[error("`{0}` has no port; write {0}:8080, or [{0}]:8080 for an address of IPv6")]
+    #[error("`{0}` has no port; write {0}:8080, or [{0}]:8080 for IPv6")]
     NoPort(String),
-    /// A port that is none.
-    #[error("`{0}` is no port; ports go from {1} to 65535")]
+    /// An invalid port, and the lowest valid one.
+    #[error("invalid port `{0}`: expected {1}-65535")]
     Port(String, u16),
-    /// A host that is none.
-    #[error("`{0}` is neither an address nor the name of a host")]
+    /// An invalid host.
+    #[error("invalid host `{0}`: expected an IP address or a hostname")]
     Host(String),
-    /// A name where an address must be.
-    #[error("`{0}` is a name; a listener needs an address of this machine, such as 127.0.0.1:8080 or 0.0.0.0:8080")]
+    /// A hostname where an IP address is required.
+    #[error("`{0}` is a hostname; a listener needs a local IP address, such as 127.0.0.1:8080 or 0.0.0.0:8080")]
     NameToBind(String),
-    /// A path that is none.
-    #[error("a unix socket has a path: unix:/run/proxy.sock")]
+    /// An empty or overlong Unix socket path.
+    #[error("invalid Unix socket path: expected 1-107 bytes, as in unix:/run/proxy.sock")]
     Path,
 }
 
-/// Where to listen.
+/// An address to listen on.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Bind {
     /// TCP; port 0 lets the system choose.
@@ -36,12 +36,12 @@ pub enum Bind {
     Unix(PathBuf),
 }
 
-/// Where to connect.
+/// An address to connect to.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Address {
     /// TCP to an address.
     Ip(SocketAddr),
-    /// TCP to a host, whose addresses are looked up.
+    /// TCP to a hostname, resolved through DNS.
     Name {
         /// The name in lower case.
         host: String,
@@ -52,7 +52,7 @@ pub enum Address {
     Unix(PathBuf),
 }
 
-/// The path of `unix:/path`; `None` for what does not begin so.
+/// Returns the path of `unix:/path`, or `None` without that prefix.
 fn unix(text: &str) -> Option<Result<PathBuf, BadAddress>> {
     let path = text.strip_prefix("unix:")?;
     let path = path.strip_prefix("//").filter(|p| p.starts_with('/')).unwrap_or(path);
@@ -72,7 +72,7 @@ fn port(text: &str, least: u16) -> Result<u16, BadAddress> {
         .ok_or_else(|| BadAddress::Port(text.to_owned(), least))
 }
 
-/// Whether a text is a host's name: labels of letters, digits, `-` and `_`, at most 253 bytes.
+/// Checks for a valid hostname: labels of letters, digits, `-` and `_`, at most 253 bytes.
 pub(crate) fn is_host(text: &str) -> bool {
     let label = |label: &str| {
         !label.is_empty()
@@ -90,8 +90,8 @@ pub(crate) fn is_host(text: &str) -> bool {
 impl FromStr for Bind {
     type Err = BadAddress;
 
-    /// `127.0.0.1:80`, `[::1]:80`, `unix:/path`; without an address (`80`, `:80`, `localhost:80`) it is 127.0.0.1, and
-    /// `*:80` is every address of IPv4. A port alone never opens a machine to the network.
+    /// Parses `127.0.0.1:80`, `[::1]:80`, `unix:/path` or `*:80` (all IPv4 addresses). `80`, `:80` and `localhost:80`
+    /// bind 127.0.0.1, so a bare port is never exposed to the network.
     fn from_str(text: &str) -> Result<Bind, BadAddress> {
         if let Some(path) = unix(text) {
             return path.map(Bind::Unix);
@@ -188,7 +188,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn binds_are_local_unless_somebody_says_so() {
+    fn binds_are_local_by_default() {
         let shown = |text: &str| text.parse::<Bind>().unwrap().to_string();
         assert_eq!(shown("8080"), "127.0.0.1:8080");
         assert_eq!(shown(":0"), "127.0.0.1:0");
@@ -202,10 +202,10 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_an_address_is_said() {
+    fn invalid_addresses_are_explained() {
         let bind = |text: &str| text.parse::<Bind>().unwrap_err().to_string();
-        assert!(bind("example.com:80").contains("is a name"));
-        assert!(bind("65536").contains("no port"));
+        assert!(bind("example.com:80").contains("is a hostname"));
+        assert!(bind("65536").contains("invalid port"));
         assert!(bind("127.0.0.1").contains("has no port"));
         assert!(bind("unix:").contains("path"));
         let to = |text: &str| text.parse::<Address>().unwrap_err();

@@ -1,4 +1,4 @@
-//! What a configuration must hold beyond its types: names that are there, and parts that do not contradict each other.
+//! Validation beyond types: references must resolve and settings must not conflict.
 
 use std::collections::HashMap;
 
@@ -12,7 +12,6 @@ use crate::load::Config;
 use crate::matches::{HttpMatch, PathMatch};
 use crate::route::{BackendRef, Route};
 
-/// What was found.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
     pub(crate) errors: Vec<ConfigError>,
@@ -24,7 +23,6 @@ struct Checker<'a> {
     found: Findings,
 }
 
-/// Looks at everything.
 pub(crate) fn check(config: &Config) -> Findings {
     let mut checker = Checker {
         config,
@@ -51,10 +49,13 @@ pub(crate) fn check(config: &Config) -> Findings {
     }
     if let Some(tracing) = &config.tracing {
         if !(0.0..=1.0).contains(&tracing.sample) {
-            checker.error("`sample` is a share, from 0 to 1", tracing.span);
+            checker.error("invalid `sample`: expected 0 to 1", tracing.span);
         }
         if !tracing.endpoint.starts_with("http://") && !tracing.endpoint.starts_with("https://") {
-            checker.error("a collector's `endpoint` begins with http:// or https://", tracing.span);
+            checker.error(
+                "invalid tracing `endpoint`: expected an http:// or https:// URL",
+                tracing.span,
+            );
         }
     }
     checker.unused();
@@ -77,15 +78,15 @@ impl<'a> Checker<'a> {
                 !name.is_empty() && name.len() <= 253 && !name.chars().any(|c| c.is_control() || c.is_whitespace());
             if !plain {
                 self.error(
-                    format!("the name of a {what} has no blanks and at most 253 bytes"),
+                    format!("invalid {what} name: expected 1-253 bytes without whitespace"),
                     name.span,
                 );
             }
             if let Some(first) = seen.get(name.as_str()) {
-                let error = ConfigError::new(format!("there are two {what}s `{name}`"));
+                let error = ConfigError::new(format!("duplicate {what} `{name}`"));
                 self.found
                     .errors
-                    .push(error.at(name.span).related("the first is here", *first));
+                    .push(error.at(name.span).related("first defined here", *first));
             } else {
                 seen.insert(name, name.span);
             }
@@ -94,7 +95,7 @@ impl<'a> Checker<'a> {
 
     fn known<'n>(&mut self, what: &str, name: &Spanned<String>, names: impl Iterator<Item = &'n str> + Clone) {
         if !names.clone().any(|n| n == name.as_str()) {
-            let error = ConfigError::new(format!("there is no {what} `{name}`")).at(name.span);
+            let error = ConfigError::new(format!("{what} `{name}` not found")).at(name.span);
             self.found.errors.push(error.suggest(nearest(name, names)));
         }
     }
@@ -120,16 +121,16 @@ impl<'a> Checker<'a> {
             .chain(config.admin.iter().map(|a| &a.address));
         let mut seen: HashMap<String, Option<Span>> = HashMap::new();
         for address in all {
-            // Port 0 is another one each time.
+            // Port 0 picks a different free port each time.
             let any = matches!(&address.value, crate::Bind::Tcp(a) if a.port() == 0);
             if any {
                 continue;
             }
             if let Some(first) = seen.insert(address.to_string(), address.span) {
-                let error = ConfigError::new(format!("{address} is listened on twice"));
+                let error = ConfigError::new(format!("duplicate listen address {address}"));
                 self.found
                     .errors
-                    .push(error.at(address.span).related("the first time is here", first));
+                    .push(error.at(address.span).related("first used here", first));
             }
         }
     }
@@ -157,7 +158,7 @@ impl<'a> Checker<'a> {
                     "TLS"
                 };
                 self.error(
-                    format!("this protocol has no TLS; with `tls` it is {better}"),
+                    format!("this protocol does not use `tls`; set `protocol: {better}`"),
                     l.tls.as_ref().and_then(|tls| tls.span),
                 );
             }
@@ -165,20 +166,17 @@ impl<'a> Checker<'a> {
         }
         if let Some(tls) = &l.tls {
             if tls.mode == TlsMode::Terminate && tls.certificates.is_empty() {
-                self.error("TLS that ends here needs `certificates`", tls.span);
+                self.error("TLS termination needs `certificates`", tls.span);
             }
             if tls.mode == TlsMode::Passthrough && (!tls.certificates.is_empty() || tls.client_ca.is_some()) {
-                self.error(
-                    "TLS that is passed through has neither certificates nor `clientCa`",
-                    tls.span,
-                );
+                self.error("TLS passthrough cannot have `certificates` or `clientCa`", tls.span);
             }
         }
         if l.mode.value == Mode::Intercept && l.intercept.is_none() {
             self.error("this mode needs `intercept` with the `ca` to sign with", l.mode.span);
         }
         if l.mode.value != Mode::Intercept && l.intercept.is_some() {
-            self.error("`intercept` belongs to `mode: intercept`", l.mode.span.or(l.name.span));
+            self.error("`intercept` needs `mode: intercept`", l.mode.span.or(l.name.span));
         }
         if l.mode.value == Mode::Opaque && l.backend.is_none() && self.config.routes_of(&l.name).next().is_none() {
             self.error("this mode needs a `backend` or a TCPRoute", l.mode.span);
@@ -187,7 +185,7 @@ impl<'a> Checker<'a> {
         if open && !l.address.is_local() && l.access.is_none() {
             self.warn(
                 format!(
-                    "{} lets everybody who reaches it use this machine as a proxy; add an access policy",
+                    "{} is an open proxy for anyone who can reach it; add an access policy",
                     l.address.value
                 ),
                 l.address.span,
@@ -197,35 +195,35 @@ impl<'a> Checker<'a> {
 
     fn cluster(&mut self, c: &Cluster) {
         if c.endpoints.is_empty() {
-            self.warn(format!("the cluster `{}` has no endpoints", c.name), c.name.span);
+            self.warn(format!("cluster `{}` has no endpoints", c.name), c.name.span);
         } else if c.endpoints.iter().all(|e| e.weight == 0) {
-            self.error("all endpoints have the weight 0, so none gets anything", c.name.span);
+            self.error("all endpoints have weight 0, so none gets traffic", c.name.span);
         }
         for (at, endpoint) in c.endpoints.iter().enumerate() {
             let first = c.endpoints.iter().take(at).find(|e| e.address == endpoint.address);
             if let Some(first) = first {
-                let error = ConfigError::new(format!("the endpoint {} stands twice", endpoint.address));
+                let error = ConfigError::new(format!("duplicate endpoint {}", endpoint.address));
                 self.found.errors.push(
                     error
                         .at(endpoint.address.span)
-                        .related("the first time is here", first.address.span),
+                        .related("first used here", first.address.span),
                 );
             }
         }
         let hashed = c.balance.strategy.value == Strategy::ConsistentHash;
         if hashed != c.balance.hash_on.is_some() {
             self.error(
-                "`consistentHash` and `hashOn` need each other",
+                "`consistentHash` and `hashOn` must be set together",
                 c.balance.strategy.span.or(c.name.span),
             );
         }
         if let Some(tls) = &c.tls {
             if tls.certificate.is_some() != tls.key.is_some() {
-                self.error("`certificate` and `key` need each other", tls.span);
+                self.error("`certificate` and `key` must be set together", tls.span);
             }
             if tls.verify == crate::Verify::None {
                 self.warn(
-                    format!("the certificates of the cluster `{}` are not checked", c.name),
+                    format!("certificate verification is disabled for cluster `{}`", c.name),
                     tls.span,
                 );
             }
@@ -251,7 +249,7 @@ impl<'a> Checker<'a> {
                 .any(|l| config.routes_of(&l.name).any(|(_, r)| std::ptr::eq(r, route)));
             if !any {
                 self.warn(
-                    format!("no listener speaks what the route `{}` is for", route.name()),
+                    format!("no listener supports the protocol of route `{}`", route.name()),
                     route.name().span,
                 );
             }
@@ -274,7 +272,10 @@ impl<'a> Checker<'a> {
                     self.access_ref(rule.access.as_ref());
                     for filter in &rule.filters {
                         if filter.answers() || matches!(filter.value, Filter::Rewrite(_)) {
-                            self.error(format!("a gRPC route has no filter {}", filter.kind()), filter.span);
+                            self.error(
+                                format!("filter {} is unsupported in a gRPC route", filter.kind()),
+                                filter.span,
+                            );
                         }
                     }
                     self.once_each(&rule.filters);
@@ -283,10 +284,10 @@ impl<'a> Checker<'a> {
             }
             Route::Tcp(r) | Route::Tls(r) => {
                 if r.rules.len() != 1 {
-                    self.error("a route of bytes has exactly one rule", r.name.span);
+                    self.error("a TCPRoute or TLSRoute must have exactly one rule", r.name.span);
                 }
                 if matches!(route, Route::Tcp(_)) && !r.hostnames.is_empty() {
-                    self.error("a TCPRoute knows no hostnames; a TLSRoute does", r.name.span);
+                    self.error("a TCPRoute cannot have `hostnames`; use a TLSRoute", r.name.span);
                 }
                 for rule in &r.rules {
                     self.sends(&rule.backend_refs, false, r.name.span);
@@ -317,7 +318,7 @@ impl<'a> Checker<'a> {
         if !fits {
             self.error(
                 format!(
-                    "the listener `{}` does not speak what the route `{}` is for",
+                    "listener `{}` does not support the protocol of route `{}`",
                     listener.name,
                     route.name()
                 ),
@@ -328,7 +329,10 @@ impl<'a> Checker<'a> {
             && !route.hostnames().iter().any(|own| own.meets(host))
         {
             self.error(
-                format!("no hostname of the route `{}` is served by {host}", route.name()),
+                format!(
+                    "no hostname of route `{}` matches the listener's hostname {host}",
+                    route.name()
+                ),
                 span,
             );
         }
@@ -336,8 +340,8 @@ impl<'a> Checker<'a> {
 
     fn sends(&mut self, refs: &[BackendRef], answers: bool, span: Option<Span>) {
         match (refs.is_empty(), answers) {
-            (true, false) => self.error("a rule needs `backendRefs`, or a filter that answers", span),
-            (false, true) => self.error("a rule that answers by itself has no `backendRefs`", span),
+            (true, false) => self.error("a rule needs `backendRefs`, a redirect or a direct response", span),
+            (false, true) => self.error("a redirect or direct response cannot have `backendRefs`", span),
             (false, false) if refs.iter().all(|r| r.weight == 0) => {
                 self.warn("all weights are 0, so every request gets an error", span);
             }
@@ -349,10 +353,10 @@ impl<'a> Checker<'a> {
         for (at, filter) in filters.iter().enumerate() {
             let mirror = matches!(filter.value, Filter::Mirror(_));
             if let Some(first) = filters.iter().take(at).find(|f| !mirror && f.kind() == filter.kind()) {
-                let error = ConfigError::new(format!("a rule has one filter {}", filter.kind()));
+                let error = ConfigError::new(format!("duplicate filter {}", filter.kind()));
                 self.found
                     .errors
-                    .push(error.at(filter.span).related("the first is here", first.span));
+                    .push(error.at(filter.span).related("first defined here", first.span));
             }
         }
     }
@@ -361,14 +365,14 @@ impl<'a> Checker<'a> {
         self.once_each(filters);
         let answering: Vec<&Spanned<Filter>> = filters.iter().filter(|f| f.answers()).collect();
         if let [_, second, ..] = answering.as_slice() {
-            self.error("a rule answers in one way", second.span);
+            self.error("a rule can have only one redirect or direct response", second.span);
         }
         if let (Some(answer), true) = (
             answering.first(),
             filters.iter().any(|f| matches!(f.value, Filter::Rewrite(_))),
         ) {
             self.error(
-                "what is answered here is not rewritten: leave one of the filters out",
+                "URLRewrite conflicts with a redirect or direct response; remove one of them",
                 answer.span,
             );
         }
@@ -376,8 +380,7 @@ impl<'a> Checker<'a> {
             let prefix = matches!(filter.path(), Some(PathEdit::Prefix(_)));
             let other = matches.iter().find(|m| !matches!(m.path, PathMatch::Prefix(_)));
             if let (true, Some(other)) = (prefix, other) {
-                let error =
-                    ConfigError::new("`ReplacePrefixMatch` needs a match of `PathPrefix`, in each of the matches");
+                let error = ConfigError::new("`ReplacePrefixMatch` needs a `PathPrefix` path in every match");
                 self.found
                     .errors
                     .push(error.at(filter.span).related("this match has none", other.span));
@@ -392,7 +395,10 @@ impl<'a> Checker<'a> {
             .find(|f| !matches!(f, Filter::RequestHeader(_) | Filter::ResponseHeader(_)));
         if let Some(other) = other {
             self.error(
-                format!("a backend has no filter {}; put it into the rule", other.kind()),
+                format!(
+                    "filter {} is unsupported on a backend; move it to the rule",
+                    other.kind()
+                ),
                 backend.name.span,
             );
         }
@@ -410,10 +416,7 @@ impl<'a> Checker<'a> {
                 .iter()
                 .any(|l| l.backend.as_ref() == Some(&cluster.name));
             if !by_route && !by_listener {
-                self.warn(
-                    format!("nothing goes to the cluster `{}`", cluster.name),
-                    cluster.name.span,
-                );
+                self.warn(format!("cluster `{}` is unused", cluster.name), cluster.name.span);
             }
         }
     }

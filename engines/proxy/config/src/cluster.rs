@@ -1,4 +1,4 @@
-//! Where requests go.
+//! Clusters of upstream endpoints.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,12 +11,12 @@ use crate::address::Address;
 use crate::names::HeaderName;
 use crate::value;
 
-/// One place that serves.
+/// An upstream server.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Endpoint {
-    /// Where.
+    /// The address.
     pub address: Spanned<Address>,
-    /// Its share among the others; 0 for none. Default 1.
+    /// Relative weight; 0 gets no traffic. Default 1.
     pub weight: u32,
 }
 
@@ -44,10 +44,10 @@ fn one() -> u32 {
     1
 }
 
-/// What endpoints speak.
+/// The protocol used toward endpoints.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Speaks {
+pub enum UpstreamProtocol {
     /// HTTP/2 for gRPC, and for an HTTP/2 client if TLS negotiates it. Otherwise HTTP/1.1.
     #[default]
     Auto,
@@ -57,20 +57,20 @@ pub enum Speaks {
     Http2,
 }
 
-/// Whether a connection begins with a PROXY header that says who the client is.
+/// The PROXY protocol header that passes the client's address to an endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum SendPreamble {
-    /// It does not.
+    /// No header.
     #[default]
     None,
-    /// In text.
+    /// Version 1 (text).
     V1,
-    /// In binary.
+    /// Version 2 (binary).
     V2,
 }
 
-/// What a consistent hash is made of.
+/// The key for consistent hashing.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum HashOn {
@@ -86,18 +86,18 @@ pub enum HashOn {
     Query(String),
 }
 
-/// How an endpoint is chosen.
+/// Load balancing settings.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct Balance {
-    /// The way.
+    /// The algorithm.
     pub strategy: Spanned<Strategy>,
     /// For `consistentHash`.
     pub hash_on: Option<HashOn>,
-    /// For `p2c`: what a new endpoint is taken to need; default 30 ms.
+    /// For `p2c`: the initial latency estimate; default 30 ms.
     #[serde(deserialize_with = "value::duration")]
     pub seed: Duration,
-    /// For `p2c`: how fast the past is forgotten; default 10 s.
+    /// For `p2c`: the estimate's decay time; default 10 s.
     #[serde(deserialize_with = "value::duration")]
     pub decay: Duration,
 }
@@ -115,7 +115,7 @@ impl Default for Balance {
 }
 
 impl Balance {
-    /// How latencies are averaged.
+    /// Returns the latency averaging settings.
     pub fn ewma(&self) -> EwmaConfig {
         EwmaConfig {
             seed: self.seed,
@@ -128,10 +128,10 @@ impl Balance {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Verify {
-    /// Its chain and its name.
+    /// Verify the chain and the name.
     #[default]
     Full,
-    /// Nothing: whoever answers is believed. For tests.
+    /// Accept any certificate. For tests.
     None,
 }
 
@@ -139,48 +139,48 @@ pub enum Verify {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct ClusterTls {
-    /// The authorities; the system's without them.
+    /// CA certificates; default: the system's.
     pub ca: Option<PathBuf>,
-    /// The name that is asked for and checked; the endpoint's host without it.
+    /// The name for SNI and verification; default: the endpoint's host.
     pub server_name: Option<String>,
-    /// What the proxy shows.
+    /// The client certificate.
     pub certificate: Option<PathBuf>,
-    /// Its key.
+    /// The client certificate's key.
     pub key: Option<PathBuf>,
     /// Whether the certificate is checked.
     pub verify: Verify,
 }
 
-/// What an active check does.
+/// The kind of health check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum CheckKind {
-    /// GET of a path; 200 to 399 is good.
+    /// GET of a path; 200 to 399 passes.
     #[default]
     Http,
     /// `grpc.health.v1.Health/Check`.
     Grpc,
-    /// A connection.
+    /// A TCP connect.
     Tcp,
 }
 
-/// Active checks.
+/// Active health check settings.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct Check {
-    /// What is done.
+    /// The kind of check.
     pub kind: CheckKind,
     /// The path of `http`; the service of `grpc` (empty for the whole server). Default `/`.
     pub path: Option<String>,
-    /// From one to the next; default 10 s.
+    /// Time between checks; default 10 s.
     #[serde(deserialize_with = "value::duration")]
     pub interval: Duration,
-    /// How long one may take; default 2 s.
+    /// Timeout of one check; default 2 s.
     #[serde(deserialize_with = "value::duration")]
     pub timeout: Duration,
-    /// Good ones in a row until it is healthy; default 2.
+    /// Consecutive passes that mark an endpoint healthy; default 2.
     pub healthy: u32,
-    /// Bad ones in a row until it is not; default 3.
+    /// Consecutive failures that mark it unhealthy; default 3.
     pub unhealthy: u32,
 }
 
@@ -215,15 +215,15 @@ impl Check {
     }
 }
 
-/// Connections that are kept.
+/// Connection pool settings.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct Pool {
-    /// Connections to one endpoint at once; `None` for any number.
+    /// Maximum connections per endpoint; `None` for the default, 10,000.
     pub connections: Option<usize>,
-    /// Of these kept while idle; default 100.
+    /// Maximum idle connections per endpoint and worker; default 100.
     pub idle: usize,
-    /// How long one is kept idle; default 60 s.
+    /// Idle connection timeout; default 60 s.
     #[serde(deserialize_with = "value::duration")]
     pub idle_timeout: Duration,
 }
@@ -238,17 +238,17 @@ impl Default for Pool {
     }
 }
 
-/// Times of a cluster.
+/// Timeouts and intervals of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct ClusterTimeouts {
-    /// For a connection, its TLS included; default 1 s.
+    /// Connect timeout, including TLS; default 1 s.
     #[serde(deserialize_with = "value::duration")]
     pub connect: Duration,
-    /// How often an HTTP/2 connection is asked whether it is still there; default 30 s, 0 for never.
+    /// HTTP/2 ping interval; default 30 s, 0 disables pings.
     #[serde(deserialize_with = "value::duration")]
     pub ping: Duration,
-    /// How often the addresses of names are looked up; default 10 s.
+    /// DNS refresh interval; default 10 s.
     #[serde(deserialize_with = "value::duration")]
     pub resolve: Duration,
 }
@@ -322,13 +322,11 @@ fn breaker<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BreakerConfig, 
     use serde::de::Error;
     let table = BreakerTable::deserialize(deserializer)?;
     if table.backoff.min > table.backoff.max {
-        return Err(D::Error::custom(
-            "the shortest wait `min` is longer than the longest, `max`",
-        ));
+        return Err(D::Error::custom("invalid backoff: `min` is longer than `max`"));
     }
     let rate = table.success_rate.as_ref();
     if !rate.is_none_or(|rate| (0.0..=1.0).contains(&rate.threshold)) || !(0.0..=1.0).contains(&table.backoff.jitter) {
-        return Err(D::Error::custom("`threshold` and `jitter` are shares, from 0 to 1"));
+        return Err(D::Error::custom("invalid `threshold` or `jitter`: expected 0 to 1"));
     }
     Ok(BreakerConfig {
         consecutive: (table.consecutive_failures > 0).then_some(table.consecutive_failures),
@@ -363,37 +361,37 @@ fn queue<'de, D: Deserializer<'de>>(deserializer: D) -> Result<QueueConfig, D::E
     Ok(QueueConfig { capacity, failfast })
 }
 
-/// A set of endpoints that serve the same.
+/// A set of interchangeable endpoints.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Cluster {
-    /// Its name, which routes refer to.
+    /// The name that routes refer to.
     pub name: Spanned<String>,
-    /// Where it is.
+    /// The upstream servers.
     #[serde(default)]
     pub endpoints: Vec<Endpoint>,
-    /// What is spoken there.
+    /// The upstream protocol.
     #[serde(default)]
-    pub protocol: Speaks,
-    /// How one of them is chosen.
+    pub protocol: UpstreamProtocol,
+    /// Load balancing.
     #[serde(default)]
     pub balance: Balance,
-    /// TLS to them; none without it.
+    /// Upstream TLS; default: off.
     #[serde(default)]
     pub tls: Option<Spanned<ClusterTls>>,
-    /// Active checks; none without them.
+    /// Active health checks; default: off.
     #[serde(default)]
     pub health_check: Option<Check>,
-    /// When one is left alone: `consecutiveFailures` (0 for never by that), `successRate`, `backoff`.
+    /// Circuit breaker: `consecutiveFailures` (0 disables it), `successRate`, `backoff`.
     #[serde(default, deserialize_with = "breaker")]
     pub breaker: BreakerConfig,
-    /// Who waits for them: `capacity`, `failfast`.
+    /// The queue of requests waiting for an endpoint: `capacity`, `failfast`.
     #[serde(default, deserialize_with = "queue")]
     pub queue: QueueConfig,
-    /// Connections that are kept.
+    /// The connection pool.
     #[serde(default)]
     pub pool: Pool,
-    /// Times.
+    /// Timeouts.
     #[serde(default)]
     pub timeouts: ClusterTimeouts,
     /// Whether connections begin with a PROXY header.
@@ -402,7 +400,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// One with everything else as it is by default.
+    /// Creates a cluster with default settings.
     pub fn new(name: impl Into<String>, endpoints: impl IntoIterator<Item = Address>) -> Cluster {
         let endpoints = endpoints.into_iter().map(|address| Endpoint {
             address: Spanned::new(address),
@@ -411,7 +409,7 @@ impl Cluster {
         Cluster {
             name: Spanned::new(name.into()),
             endpoints: endpoints.collect(),
-            protocol: Speaks::default(),
+            protocol: UpstreamProtocol::default(),
             balance: Balance::default(),
             tls: None,
             health_check: None,

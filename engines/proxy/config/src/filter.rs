@@ -1,4 +1,4 @@
-//! What is done to a request or its response on the way.
+//! Route filters that modify, redirect, mirror or respond to requests.
 
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
@@ -25,14 +25,14 @@ impl<'de> Deserialize<'de> for HeaderValue {
         let text = crate::value::text(&node).map_err(qd_tree::carry)?;
         if text.len() > 8_192 || text.bytes().any(|b| b < b' ' && b != b'\t' || b == 0x7f) {
             return Err(D::Error::custom(
-                "a header's value has at most 8 KiB and no control characters",
+                "invalid header value: expected at most 8 KiB without control characters",
             ));
         }
         Ok(HeaderValue(text.trim_matches([' ', '\t']).to_owned()))
     }
 }
 
-/// A change of header fields: those set are replaced, those added come beside others, those removed go; in this order.
+/// Header changes, applied in the order set, add, remove.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct HeaderEdit {
     /// Replaced.
@@ -43,7 +43,7 @@ pub struct HeaderEdit {
     pub remove: Vec<HeaderName>,
 }
 
-/// Fields that say how a message is framed or where its connection goes: they are not the configuration's to change.
+/// Framing and hop-by-hop headers, which filters cannot change.
 const FRAMING: [&str; 8] = [
     "connection",
     "content-length",
@@ -86,7 +86,7 @@ impl<'de> Deserialize<'de> for HeaderEdit {
         };
         if let Some(name) = names().find(|name| FRAMING.contains(&name.as_str())) {
             return Err(D::Error::custom(format!(
-                "`{name}` belongs to the connection and cannot be changed"
+                "cannot change `{name}`: it is a hop-by-hop or framing header"
             )));
         }
         for (at, name) in names().enumerate() {
@@ -98,10 +98,10 @@ impl<'de> Deserialize<'de> for HeaderEdit {
     }
 }
 
-/// How a path is replaced.
+/// A path replacement.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PathEdit {
-    /// All of it; the query stays.
+    /// The whole path; the query is kept.
     Full(String),
     /// The prefix that matched.
     Prefix(String),
@@ -130,7 +130,9 @@ impl<'de> Deserialize<'de> for PathEdit {
             if (text.is_empty() || text.starts_with('/')) && plain {
                 Ok(text)
             } else {
-                Err(D::Error::custom("a path begins with `/` and has no blank, `?` or `#`"))
+                Err(D::Error::custom(
+                    "invalid path: must begin with `/` and have no space, `?` or `#`",
+                ))
             }
         };
         match (table.kind, table.replace_full_path, table.replace_prefix_match) {
@@ -147,12 +149,12 @@ impl<'de> Deserialize<'de> for PathEdit {
 }
 
 impl PathEdit {
-    /// The path to send instead of `path`, in which a prefix of `matched` bytes fitted the rule.
+    /// Returns the rewritten path. `matched` is the length of the prefix that the rule matched.
     pub fn apply(&self, path: &[u8], matched: usize) -> Vec<u8> {
         let whole = match self {
             PathEdit::Full(full) => full.as_bytes().to_vec(),
             PathEdit::Prefix(prefix) => {
-                // The prefix was found in this form, so that is where it ends.
+                // `matched` refers to the normalized path.
                 let form = match_form(path);
                 let rest = form.get(matched..).unwrap_or_default();
                 let mut new = prefix.trim_end_matches('/').as_bytes().to_vec();
@@ -168,20 +170,20 @@ impl PathEdit {
     }
 }
 
-/// The client is told to go elsewhere.
+/// An HTTP redirect.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Redirect {
-    /// `http` or `https`; the request's own without it.
+    /// `http` or `https`; default: the request's.
     #[serde(default, deserialize_with = "scheme")]
     pub scheme: Option<String>,
-    /// The host; the request's own without it.
+    /// The host; default: the request's.
     #[serde(default)]
     pub hostname: Option<Hostname>,
-    /// The path; the request's own without it.
+    /// The path; default: the request's.
     #[serde(default)]
     pub path: Option<PathEdit>,
-    /// The port; the scheme's own without it.
+    /// The port; default: the scheme's.
     #[serde(default)]
     pub port: Option<u16>,
     /// 301, 302, 303, 307 or 308. Default 302.
@@ -196,7 +198,7 @@ fn found() -> u16 {
 fn scheme<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
     match String::deserialize(deserializer)? {
         text if text == "http" || text == "https" => Ok(Some(text)),
-        _ => Err(D::Error::custom("a scheme is `http` or `https`")),
+        _ => Err(D::Error::custom("invalid scheme: expected `http` or `https`")),
     }
 }
 
@@ -204,12 +206,12 @@ fn redirect_status<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u16, D:
     match u16::deserialize(deserializer)? {
         status @ (301 | 302 | 303 | 307 | 308) => Ok(status),
         other => Err(D::Error::custom(format!(
-            "{other} is no redirect; use 301, 302, 303, 307 or 308"
+            "invalid redirect status {other}: expected 301, 302, 303, 307 or 308"
         ))),
     }
 }
 
-/// Host or path are changed before the request is sent on.
+/// A rewrite of the host or path before forwarding.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Rewrite {
@@ -221,13 +223,13 @@ pub struct Rewrite {
     pub path: Option<PathEdit>,
 }
 
-/// A copy goes somewhere else; what comes back from there is thrown away.
+/// A request mirror. Its responses are discarded.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Mirror {
-    /// Where.
+    /// The cluster that receives the copies.
     pub backend_ref: BackendRef,
-    /// How many of a hundred requests. Default 100.
+    /// Percentage of requests to mirror. Default 100.
     #[serde(default = "all", deserialize_with = "percent")]
     pub percent: f64,
 }
@@ -239,11 +241,11 @@ fn all() -> f64 {
 fn percent<'de, D: Deserializer<'de>>(deserializer: D) -> Result<f64, D::Error> {
     match f64::deserialize(deserializer)? {
         percent if (0.0..=100.0).contains(&percent) => Ok(percent),
-        _ => Err(D::Error::custom("a percentage goes from 0 to 100")),
+        _ => Err(D::Error::custom("invalid percentage: expected 0-100")),
     }
 }
 
-/// The proxy answers by itself.
+/// A fixed response from the proxy.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Direct {
@@ -258,9 +260,7 @@ pub struct Direct {
 fn direct_status<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u16, D::Error> {
     match u16::deserialize(deserializer)? {
         status @ 200..=599 => Ok(status),
-        other => Err(D::Error::custom(format!(
-            "{other} is no final status; they go from 200 to 599"
-        ))),
+        other => Err(D::Error::custom(format!("invalid status {other}: expected 200-599"))),
     }
 }
 
@@ -271,20 +271,20 @@ pub enum Filter {
     RequestHeader(HeaderEdit),
     /// Changes the response's header.
     ResponseHeader(HeaderEdit),
-    /// Sends the client elsewhere.
+    /// Redirects the client.
     Redirect(Redirect),
     /// Changes host or path.
     Rewrite(Rewrite),
     /// Sends a copy.
     Mirror(Mirror),
-    /// Answers.
+    /// Sends a fixed response.
     Direct(Direct),
     /// Allows cross-origin requests.
     Cors(Box<Cors>),
 }
 
 impl Filter {
-    /// Its `type`.
+    /// Returns the value of `type`.
     pub fn kind(&self) -> &'static str {
         match self {
             Filter::RequestHeader(_) => "RequestHeaderModifier",
@@ -297,12 +297,12 @@ impl Filter {
         }
     }
 
-    /// Whether it answers instead of an endpoint.
+    /// Whether the filter responds instead of an endpoint.
     pub fn answers(&self) -> bool {
         matches!(self, Filter::Redirect(_) | Filter::Direct(_))
     }
 
-    /// Its change of the path, if it makes one.
+    /// Returns the path replacement, if any.
     pub fn path(&self) -> Option<&PathEdit> {
         match self {
             Filter::Redirect(redirect) => redirect.path.as_ref(),
@@ -374,7 +374,7 @@ impl<'de> Deserialize<'de> for Filter {
         match filter {
             Some(filter) if given.iter().filter(|g| **g).count() == 1 => Ok(filter),
             _ => Err(D::Error::custom(format!(
-                "a filter of this type has the key `{key}` and no other type's"
+                "this filter type needs the key `{key}` and no key of another type"
             ))),
         }
     }

@@ -1,15 +1,15 @@
-//! The configuration of a proxy: listeners, clusters and routes in the shape of the Gateway API, and the router they make.
+//! Proxy configuration: listeners, clusters and routes in the shape of the Gateway API, and the router built from them.
 //!
-//! [`load`] and [`parse`] read a file (YAML; TOML and JSON say the same), [`Short`] is the one-line form; both give a
-//! [`Config`] that was checked: what it names is there, and nothing in it contradicts the rest. What is wrong comes back as
-//! [`ConfigError`]s with the place in the file and the closest word that would have been right. [`Router`] answers which
-//! rule a request takes, by the Gateway API's order of precedence.
+//! [`load`] and [`parse`] read YAML, TOML or JSON; [`ShortConfig`] is the command-line form. Both yield a validated
+//! [`Config`]. Each [`ConfigError`] has a file position and, for typos, a suggestion. [`Router`] selects a request's
+//! rule by the Gateway API's precedence.
 //!
-//! Nothing here opens a socket or reads a certificate: those can change while the configuration stays.
+//! This crate opens no sockets and reads no certificates: those can change independently of the configuration.
 
 mod address;
 mod check;
 mod cluster;
+mod compat;
 mod cors;
 mod filter;
 mod gateway;
@@ -26,16 +26,20 @@ mod value;
 
 pub use address::{Address, BadAddress, Bind};
 pub use cluster::{
-    Balance, Check, CheckKind, Cluster, ClusterTimeouts, ClusterTls, Endpoint, HashOn, Pool, SendPreamble, Speaks,
-    Verify,
+    Balance, Check, CheckKind, Cluster, ClusterTimeouts, ClusterTls, Endpoint, HashOn, Pool, SendPreamble,
+    UpstreamProtocol, Verify,
 };
+#[allow(deprecated)]
+pub use compat::{Failed, Found, Loaded, Served, Short, Speaks};
 pub use cors::Cors;
 pub use filter::{Direct, Filter, HeaderEdit, HeaderValue, Mirror, PathEdit, Redirect, Rewrite};
 pub use listener::{
     Admin, CertificateFiles, ClientAuth, Intercept, Listener, ListenerLimits, ListenerTimeouts, ListenerTls, Mode,
     Protocol, TlsMode,
 };
-pub use load::{AccessFormat, AccessLog, Config, Failed, Loaded, Shutdown, Tracing, load, manifest_files, parse};
+pub use load::{
+    AccessFormat, AccessLog, Config, LoadError, LoadedConfig, Shutdown, Tracing, load, manifest_files, parse,
+};
 pub use matches::{GrpcMatch, HttpMatch, Match, Matcher, PathMatch};
 pub use names::{BadName, HeaderName, Hostname};
 pub use path::match_form;
@@ -45,5 +49,5 @@ pub use route::{
     BackendRef, GrpcRoute, GrpcRule, HttpRoute, HttpRule, ParentRef, Route, RouteKind, RuleTimeouts, StreamRoute,
     StreamRule,
 };
-pub use router::{Found, RequestView, Router, Served};
-pub use short::{Short, ShortError};
+pub use router::{RequestView, RouteMatch, Router, RouterRule};
+pub use short::{ShortConfig, ShortError};

@@ -1,4 +1,4 @@
-//! Where clients come in.
+//! Listener settings.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,45 +11,45 @@ use crate::address::Bind;
 use crate::names::Hostname;
 use crate::value;
 
-/// What is spoken on a listener.
+/// The protocol of a listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Deserialize)]
 pub enum Protocol {
-    /// Found out from the first bytes: TLS, HTTP/1, HTTP/2, or anything else as bytes.
+    /// Detected from the first bytes: TLS, HTTP/1, HTTP/2, or else opaque TCP.
     #[default]
     #[serde(rename = "auto")]
     Auto,
     /// HTTP/1 and HTTP/2 without TLS.
     #[serde(rename = "HTTP")]
     Http,
-    /// The same in TLS that ends here.
+    /// HTTP/1 and HTTP/2 with TLS termination.
     #[serde(rename = "HTTPS")]
     Https,
-    /// TLS with anything in it.
+    /// TLS carrying any protocol.
     #[serde(rename = "TLS")]
     Tls,
-    /// Bytes.
+    /// Opaque TCP.
     #[serde(rename = "TCP")]
     Tcp,
 }
 
-/// How a listener finds out where a request goes.
+/// The way a listener chooses a request's destination.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Mode {
-    /// By the routes.
+    /// Reverse proxy: by the routes.
     #[default]
     Reverse,
-    /// By the request, as a proxy that clients are told to use: CONNECT and absolute targets.
+    /// Forward proxy: by CONNECT or an absolute target.
     Forward,
-    /// Bytes to one cluster, whatever they say.
+    /// Opaque TCP to one cluster.
     Opaque,
-    /// To where the client's connection was going before the system redirected it. Needs root.
+    /// The original destination of a connection redirected by the kernel. Needs root.
     Transparent,
-    /// As forward, and TLS is opened with certificates of an authority of our own.
+    /// Forward proxy that also decrypts TLS, using its own CA.
     Intercept,
 }
 
-/// A certificate and its key, in PEM; they are read again when they change.
+/// A certificate and its key in PEM files, reloaded when they change.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct CertificateFiles {
@@ -59,13 +59,13 @@ pub struct CertificateFiles {
     pub key: PathBuf,
 }
 
-/// What happens to TLS.
+/// The TLS mode of a listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Deserialize)]
 pub enum TlsMode {
-    /// It ends here.
+    /// Terminate TLS in the proxy.
     #[default]
     Terminate,
-    /// It is passed on by the name that the client asks for.
+    /// Pass TLS through, routing by SNI.
     Passthrough,
 }
 
@@ -73,10 +73,10 @@ pub enum TlsMode {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum ClientAuth {
-    /// Without one there is no connection.
+    /// Reject clients without one.
     #[default]
     Require,
-    /// It is asked for and checked; without one the access policy sees no identity.
+    /// Verify one if presented. Otherwise the client has no identity for access policies.
     Request,
 }
 
@@ -84,46 +84,46 @@ pub enum ClientAuth {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct ListenerTls {
-    /// Whether it ends here.
+    /// Termination or passthrough.
     pub mode: TlsMode,
-    /// What the proxy shows; the one that fits the name asked for, else the first.
+    /// Server certificates. The one that matches the SNI is used, else the first.
     pub certificates: Vec<CertificateFiles>,
-    /// The authorities of clients' certificates.
+    /// CA certificates for verifying clients.
     pub client_ca: Option<PathBuf>,
-    /// Whether clients must have one; of meaning with `clientCa`.
+    /// Whether a client certificate is required. Only used with `clientCa`.
     pub client_auth: ClientAuth,
 }
 
-/// The authority of a listener that intercepts.
+/// TLS interception settings.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Intercept {
-    /// Its certificate; made with the key if neither is there.
+    /// The signing CA. Generated if neither file exists.
     pub ca: CertificateFiles,
-    /// Hosts whose TLS is left closed.
+    /// Hosts that are not intercepted.
     #[serde(default)]
     pub except: Vec<Hostname>,
-    /// The authorities of upstreams; the system's without it.
+    /// CA certificates for verifying upstreams; default: the system's.
     #[serde(default)]
     pub upstream_ca: Option<PathBuf>,
 }
 
-/// Bounds of what clients may take.
+/// Limits on clients.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct ListenerLimits {
-    /// Connections at once; default 100,000.
+    /// Concurrent connections; default 100,000.
     pub connections: usize,
-    /// Connections of one address at once; `None` for any number.
+    /// Concurrent connections per IP address; `None` for unlimited.
     pub connections_per_client: Option<usize>,
-    /// Bytes of a request's header; default 64 KiB.
+    /// Maximum size of the request headers; default 64 KiB.
     #[serde(deserialize_with = "value::size")]
     pub header_bytes: u64,
-    /// Fields of a request's header; default 128.
+    /// Maximum number of request headers; default 128.
     pub header_count: usize,
-    /// Streams at once of a connection of HTTP/2; default 256.
+    /// Concurrent streams per HTTP/2 connection; default 256.
     pub streams: u32,
-    /// Bytes of a request's body; `None` for any number.
+    /// Bytes of a request's body; `None` for unlimited.
     #[serde(deserialize_with = "value::some_size")]
     pub body_bytes: Option<u64>,
 }
@@ -141,11 +141,11 @@ impl Default for ListenerLimits {
     }
 }
 
-/// How long clients may take.
+/// Client timeouts.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct ListenerTimeouts {
-    /// Until the protocol is known; default 10 s.
+    /// For protocol detection; default 10 s.
     #[serde(deserialize_with = "value::duration")]
     pub detect: Duration,
     /// For a TLS handshake; default 10 s.
@@ -154,7 +154,7 @@ pub struct ListenerTimeouts {
     /// From the first to the last byte of a request's header; default 10 s.
     #[serde(deserialize_with = "value::duration")]
     pub header: Duration,
-    /// Between requests, and of silence in a body or a tunnel; default 60 s.
+    /// Between requests, and for inactivity in a body or tunnel; default 60 s.
     #[serde(deserialize_with = "value::duration")]
     pub idle: Duration,
 }
@@ -174,38 +174,38 @@ impl Default for ListenerTimeouts {
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Listener {
-    /// Its name, which routes refer to.
+    /// The name that routes refer to.
     pub name: Spanned<String>,
-    /// Its address.
+    /// The address to bind.
     pub address: Spanned<Bind>,
-    /// What is spoken.
+    /// The protocol.
     #[serde(default)]
     pub protocol: Spanned<Protocol>,
-    /// How it finds out where a request goes.
+    /// The proxy mode.
     #[serde(default)]
     pub mode: Spanned<Mode>,
-    /// The hosts it serves; all without one.
+    /// The hosts served; default: all.
     #[serde(default)]
     pub hostname: Option<Hostname>,
-    /// Its TLS.
+    /// TLS settings.
     #[serde(default)]
     pub tls: Option<Spanned<ListenerTls>>,
-    /// Its authority; for the mode `intercept`.
+    /// Settings for `mode: intercept`.
     #[serde(default)]
     pub intercept: Option<Intercept>,
-    /// The cluster of what no route takes: of bytes, and of requests without a route.
+    /// The fallback cluster, for opaque TCP and for requests that match no route.
     #[serde(default)]
     pub backend: Option<Spanned<String>>,
-    /// Networks whose connections begin with a PROXY header. It is required of them and refused from others.
+    /// Networks whose connections must begin with a PROXY header. It is not accepted from others.
     #[serde(default)]
     pub proxy_protocol_from: Vec<IpNet>,
-    /// Networks whose `X-Forwarded-For`, `Forwarded` and `Via` are continued; others' are replaced.
+    /// Networks whose `X-Forwarded-For` and `Forwarded` are trusted and appended to.
     #[serde(default)]
     pub trust_forwarded_from: Vec<IpNet>,
-    /// Bounds.
+    /// Limits.
     #[serde(default)]
     pub limits: ListenerLimits,
-    /// Times.
+    /// Timeouts.
     #[serde(default)]
     pub timeouts: ListenerTimeouts,
     /// The access policy of every request.
@@ -214,7 +214,7 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// One with everything else as it is by default.
+    /// Creates a listener with default settings.
     pub fn new(name: impl Into<String>, address: Bind) -> Listener {
         Listener {
             name: Spanned::new(name.into()),
@@ -234,10 +234,10 @@ impl Listener {
     }
 }
 
-/// Where the proxy itself is asked: `/live`, `/ready`, `/metrics`, `/proxy-log-level`, `/shutdown`.
+/// The admin endpoint: `/live`, `/ready`, `/metrics`, `/proxy-log-level`, `/shutdown`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Admin {
-    /// Its address.
+    /// The address to bind.
     pub address: Spanned<Bind>,
 }

@@ -1,4 +1,4 @@
-//! A file as a checked configuration.
+//! Loads and validates a configuration file.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -16,16 +16,16 @@ use crate::policy::Access;
 use crate::route::Route;
 use crate::value;
 
-/// Spans that are sent to a collector.
+/// Span export settings.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Tracing {
-    /// The collector's address, of OTLP over HTTP: `http://127.0.0.1:4318`.
+    /// The OTLP/HTTP collector, such as `http://127.0.0.1:4318`.
     pub endpoint: String,
-    /// The share of new traces that are recorded, 0 to 1; a trace that a client began goes on as it says. Default 1.
+    /// The fraction of new traces to sample, 0 to 1; default 1. A client's own sampling decision is kept.
     #[serde(default = "whole")]
     pub sample: f64,
-    /// The name of the service in them. Default `quarterdeck-proxy`.
+    /// The service name in spans. Default `quarterdeck-proxy`.
     #[serde(default = "service")]
     pub service: String,
 }
@@ -38,11 +38,11 @@ fn service() -> String {
     "quarterdeck-proxy".to_owned()
 }
 
-/// How a line of an access log is written.
+/// The access log format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum AccessFormat {
-    /// An object of JSON.
+    /// One JSON object per line.
     #[default]
     Json,
     /// The common log format of web servers.
@@ -55,18 +55,18 @@ pub enum AccessFormat {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct AccessLog {
-    /// The file. It is appended to, and opened again when it was moved away.
+    /// The file to append to. It is reopened after rotation.
     pub path: PathBuf,
-    /// How a line is written; default `json`.
+    /// The format; default `json`.
     #[serde(default)]
     pub format: AccessFormat,
 }
 
-/// How the proxy ends.
+/// Graceful shutdown settings.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct Shutdown {
-    /// How long what is in flight may take; default 30 s.
+    /// Time allowed for requests in flight; default 30 s.
     #[serde(deserialize_with = "value::duration")]
     pub deadline: Duration,
 }
@@ -83,23 +83,23 @@ impl Default for Shutdown {
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct Config {
-    /// Where the proxy itself is asked.
+    /// The admin endpoint.
     pub admin: Option<Admin>,
-    /// Where clients come in.
+    /// The listeners.
     pub listeners: Vec<Listener>,
-    /// Where requests go.
+    /// The upstream clusters.
     pub clusters: Vec<Cluster>,
-    /// Which go where.
+    /// The routes from listeners to clusters.
     pub routes: Vec<Route>,
-    /// Who may come in, by name.
+    /// Named access policies.
     pub access: Vec<Access>,
-    /// Requests in flight at once; more are turned away. Default 100,000.
+    /// Maximum concurrent requests; more are rejected. Default 100,000.
     pub max_in_flight: usize,
-    /// Spans.
+    /// Span export.
     pub tracing: Option<Spanned<Tracing>>,
-    /// A line for each request.
+    /// The access log.
     pub access_log: Option<AccessLog>,
-    /// How it ends.
+    /// Graceful shutdown.
     pub shutdown: Shutdown,
 }
 
@@ -120,23 +120,23 @@ impl Default for Config {
 }
 
 impl Config {
-    /// The listener of a name.
+    /// Finds a listener by name.
     pub fn listener(&self, name: &str) -> Option<&Listener> {
         self.listeners.iter().find(|l| *l.name == name)
     }
 
-    /// The cluster of a name.
+    /// Finds a cluster by name.
     pub fn cluster(&self, name: &str) -> Option<&Cluster> {
         self.clusters.iter().find(|c| *c.name == name)
     }
 
-    /// The access policy of a name.
+    /// Finds an access policy by name.
     pub fn access(&self, name: &str) -> Option<&Access> {
         self.access.iter().find(|a| *a.name == name)
     }
 
-    /// The routes of a listener, with their places in [`Config::routes`]. A route without `parentRefs` belongs to every
-    /// listener that speaks its kind.
+    /// Returns a listener's routes with their indices in [`Config::routes`]. A route without `parentRefs` attaches to
+    /// every listener of a matching protocol.
     pub fn routes_of<'a>(&'a self, listener: &'a str) -> impl Iterator<Item = (usize, &'a Route)> {
         let bytes = self.listener(listener).is_some_and(|l| {
             matches!(l.protocol.value, crate::Protocol::Tcp | crate::Protocol::Tls)
@@ -150,28 +150,28 @@ impl Config {
     }
 }
 
-/// A configuration and where it came from.
+/// A validated configuration and its source files.
 #[derive(Debug, Clone)]
-pub struct Loaded {
-    /// What it says.
+pub struct LoadedConfig {
+    /// The configuration.
     pub config: Config,
-    /// Its text, to show findings in.
+    /// The source text, for rendering diagnostics.
     pub files: Files,
-    /// What is probably not meant, though it can be run.
+    /// Settings that work but are probably mistakes.
     pub warnings: Vec<ConfigError>,
 }
 
-/// What is wrong with a configuration.
+/// The errors of an invalid configuration.
 #[derive(Debug, Clone)]
-pub struct Failed {
-    /// At least one finding.
+pub struct LoadError {
+    /// At least one error.
     pub errors: Vec<ConfigError>,
-    /// The text, to show them in.
+    /// The source text, for rendering diagnostics.
     pub files: Files,
 }
 
-impl fmt::Display for Failed {
-    /// Each finding with its line and a mark below the culprit.
+impl fmt::Display for LoadError {
+    /// Renders each error with its source line and a marker.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (at, error) in self.errors.iter().enumerate() {
             if at > 0 {
@@ -183,19 +183,18 @@ impl fmt::Display for Failed {
     }
 }
 
-impl std::error::Error for Failed {}
+impl std::error::Error for LoadError {}
 
-/// Reads a configuration from a text; `name` is what findings call it.
+/// Parses a configuration. `name` is the file name in diagnostics.
 ///
 /// # Errors
-/// Everything that was found wrong: what the format refuses, unknown keys with the closest right one, values that are
-/// none, names that are not there, and contradictions.
-pub fn parse(name: &str, text: &str, format: Format) -> Result<Loaded, Failed> {
+/// All syntax errors, unknown keys, invalid values, unresolved names and conflicting settings.
+pub fn parse(name: &str, text: &str, format: Format) -> Result<LoadedConfig, LoadError> {
     parse_in(Path::new(""), name, text, format)
 }
 
 /// Parses a configuration whose relative paths start at `dir`.
-fn parse_in(dir: &Path, name: &str, text: &str, format: Format) -> Result<Loaded, Failed> {
+fn parse_in(dir: &Path, name: &str, text: &str, format: Format) -> Result<LoadedConfig, LoadError> {
     let mut files = Files::default();
     let mut decode = || {
         let (mut root, mut manifests) = read_documents(&mut files, name, text, format)?;
@@ -219,12 +218,12 @@ fn parse_in(dir: &Path, name: &str, text: &str, format: Format) -> Result<Loaded
         Ok((config, warnings))
     };
     match decode() {
-        Ok((config, warnings)) => Ok(Loaded {
+        Ok((config, warnings)) => Ok(LoadedConfig {
             config,
             files,
             warnings: qd_tree::limit_errors(warnings),
         }),
-        Err(errors) => Err(Failed {
+        Err(errors) => Err(LoadError {
             errors: qd_tree::limit_errors(errors),
             files,
         }),
@@ -240,7 +239,7 @@ fn read_documents(
 ) -> Result<(Node, Vec<Node>), Vec<ConfigError>> {
     let file = files
         .add(name, text)
-        .ok_or_else(|| vec![ConfigError::new("there are too many files")])?;
+        .ok_or_else(|| vec![ConfigError::new("too many configuration files")])?;
     let documents = qd_tree::parse_documents(text, format, file)?
         .into_iter()
         .filter(|node| node.value != NodeValue::Null);
@@ -250,7 +249,8 @@ fn read_documents(
     let root = own.next().unwrap_or_else(Node::table);
     match own.next() {
         Some(second) => Err(vec![
-            ConfigError::new("a file has one document besides its manifests; this is a second").at(second.span),
+            ConfigError::new("second configuration document: a file can have only one besides its manifests")
+                .at(second.span),
         ]),
         None => Ok((root, manifests)),
     }
@@ -338,8 +338,8 @@ const MAX_FILE_BYTES: usize = 16 << 20;
 ///
 /// # Errors
 /// The file cannot be read or has no listener, or any error of [`parse`].
-pub fn load(path: &Path) -> Result<Loaded, Failed> {
-    let failed = |error| Failed {
+pub fn load(path: &Path) -> Result<LoadedConfig, LoadError> {
+    let failed = |error| LoadError {
         errors: vec![error],
         files: Files::default(),
     };

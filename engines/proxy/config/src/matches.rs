@@ -1,4 +1,4 @@
-//! What a request must be like.
+//! Request match conditions.
 
 use qd_tree::{Node, carry};
 use regex::bytes::{Regex, RegexBuilder};
@@ -9,12 +9,12 @@ use crate::names::HeaderName;
 use crate::path::match_form;
 
 /// Memory that one regular expression may take when compiled.
-const RX_LIMIT: usize = 1 << 20;
+const REGEX_SIZE_LIMIT: usize = 1 << 20;
 
-/// How a text is compared.
+/// A string matcher.
 #[derive(Debug, Clone)]
 pub enum Matcher {
-    /// It is the same.
+    /// Equality.
     Exact(String),
     /// The regular expression matches all of it.
     Regex {
@@ -36,13 +36,18 @@ impl PartialEq for Matcher {
 }
 
 impl Matcher {
-    /// A regular expression that must match all of a text.
+    /// Compiles a regular expression that must match the whole text.
     ///
     /// # Errors
-    /// What is wrong with it, or that it is too large.
+    /// Fails if the expression is invalid or too large.
     pub fn regex(text: &str) -> Result<Matcher, String> {
-        let build = |pattern: &str| RegexBuilder::new(pattern).size_limit(RX_LIMIT).nest_limit(100).build();
-        // Alone first: `a)(b` is wrong, though not between the brackets that anchor it.
+        let build = |pattern: &str| {
+            RegexBuilder::new(pattern)
+                .size_limit(REGEX_SIZE_LIMIT)
+                .nest_limit(100)
+                .build()
+        };
+        // Compile it alone first: `a)(b` is invalid, but would pass inside the anchoring group.
         let wrong = |error: regex::Error| match error {
             regex::Error::CompiledTooBig(_) => "this regular expression is too large".to_owned(),
             error => {
@@ -53,7 +58,7 @@ impl Matcher {
                     .unwrap_or_default()
                     .trim_start_matches("error: ")
                     .to_owned();
-                format!("this is no regular expression: {last}")
+                format!("invalid regular expression: {last}")
             }
         };
         build(text).map_err(wrong)?;
@@ -64,7 +69,7 @@ impl Matcher {
         })
     }
 
-    /// Whether a text fits.
+    /// Whether `text` matches.
     pub fn fits(&self, text: &[u8]) -> bool {
         match self {
             Matcher::Exact(own) => own.as_bytes() == text,
@@ -73,20 +78,19 @@ impl Matcher {
     }
 }
 
-/// How a path is compared, in the form that [`match_form`] gives.
+/// A path matcher. It works on paths normalized by [`match_form`].
 #[derive(Debug, Clone, PartialEq)]
 pub enum PathMatch {
-    /// It is the same.
+    /// Equality.
     Exact(String),
-    /// It begins with these whole segments: `/a` fits `/a` and `/a/b` and not `/ab`. Without the slash at its end, so that
-    /// `/` is the empty text.
+    /// A prefix of whole segments: `/a` matches `/a/b` but not `/ab`. Stored without a trailing slash.
     Prefix(String),
     /// The regular expression matches all of it.
     Regex(Matcher),
 }
 
 impl PathMatch {
-    /// Whether a path fits that is in the form of [`match_form`].
+    /// Whether a path normalized by [`match_form`] matches.
     pub fn fits(&self, path: &[u8]) -> bool {
         match self {
             PathMatch::Exact(own) => own.as_bytes() == path,
@@ -139,16 +143,16 @@ impl<'de> Deserialize<'de> for PathMatch {
         }
         if !value.starts_with('/') || value.bytes().any(|b| b <= b' ' || b == 0x7f || b == b'?' || b == b'#') {
             return Err(D::Error::custom(format!(
-                "the path `{}` must begin with `/` and have no blank, `?` or `#`",
+                "the path `{}` must begin with `/` and have no space, `?` or `#`",
                 value.escape_debug()
             )));
         }
-        // A request is compared in this form, so a pattern that is not in it would never fit.
+        // Request paths are normalized, so an unnormalized pattern would never match.
         let form = match_form(value.as_bytes());
         let plain = String::from_utf8_lossy(&form).into_owned();
         if plain != value {
             return Err(D::Error::custom(format!(
-                "paths are compared without `.` and `..` and with plain letters unescaped: write `{plain}`"
+                "path is not normalized (dot segments or needless escapes): write `{plain}`"
             )));
         }
         Ok(match kind {
@@ -190,7 +194,7 @@ fn headers<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<(HeaderName
 
 fn query<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<(String, Matcher)>, D::Error> {
     named(deserializer, |name| match name {
-        "" => Err("a query parameter has a name".to_owned()),
+        "" => Err("a query parameter needs a name".to_owned()),
         name => Ok(name.to_owned()),
     })
 }
@@ -199,26 +203,26 @@ fn method<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, 
     let text = String::deserialize(deserializer)?;
     if text.is_empty() || text.len() > 32 || !text.bytes().all(|b| b.is_ascii_uppercase() || b == b'-') {
         return Err(D::Error::custom(format!(
-            "`{}` is no method; they are written in capitals",
+            "invalid method `{}`: expected upper case, such as GET",
             text.escape_debug()
         )));
     }
     Ok(Some(text))
 }
 
-/// One way for an HTTP request to fit a rule: all that is said must hold.
+/// One match of an HTTP rule. All of its conditions must hold.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct HttpMatch {
-    /// Its path.
+    /// The path.
     pub path: PathMatch,
-    /// Header fields; one of several lines of a name must fit.
+    /// Headers. If one is repeated, any value may match.
     #[serde(deserialize_with = "headers")]
     pub headers: Vec<(HeaderName, Matcher)>,
-    /// Query parameters, unescaped; the first of several of a name must fit.
+    /// Query parameters, percent-decoded. If one is repeated, the first value must match.
     #[serde(deserialize_with = "query")]
     pub query_params: Vec<(String, Matcher)>,
-    /// Its method.
+    /// The method.
     #[serde(deserialize_with = "method")]
     pub method: Option<String>,
 }
@@ -235,7 +239,7 @@ impl Default for HttpMatch {
     }
 }
 
-/// One way for a gRPC call to fit a rule.
+/// One match of a gRPC rule.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct GrpcMatch {
     /// The service, with its package.
@@ -268,7 +272,7 @@ impl<'de> Deserialize<'de> for GrpcMatch {
         let kind = table.method.kind;
         let part = |text: Option<String>| match text {
             Some(text) if kind == Kind::Exact && (text.is_empty() || text.contains('/')) => Err(D::Error::custom(
-                "a service and a method have names without `/`: `echo.Echo` and `Say`",
+                "invalid service or method: expected a name without `/`, such as `echo.Echo` or `Say`",
             )),
             Some(text) => matcher(kind, text).map(Some),
             None => Ok(None),
@@ -281,12 +285,12 @@ impl<'de> Deserialize<'de> for GrpcMatch {
     }
 }
 
-/// One way for a request to fit a rule of either kind.
+/// One match of an HTTP or gRPC rule.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Match {
-    /// Of HTTP.
+    /// An HTTP match.
     Http(HttpMatch),
-    /// Of gRPC: other requests never fit.
+    /// A gRPC match. Other requests never match.
     Grpc(GrpcMatch),
 }
 
@@ -298,7 +302,7 @@ impl Default for Match {
 }
 
 impl GrpcMatch {
-    /// Whether the path `/service/method` of a call fits.
+    /// Whether the path `/service/method` matches.
     pub fn fits_path(&self, path: &[u8]) -> bool {
         let mut parts = path.strip_prefix(b"/").unwrap_or_default().splitn(2, |b| *b == b'/');
         let (Some(service), Some(method)) = (parts.next(), parts.next()) else {

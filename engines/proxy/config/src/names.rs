@@ -7,18 +7,18 @@ use serde::{Deserialize, Deserializer};
 
 use crate::address::is_host;
 
-/// A name that is none.
+/// An invalid name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadName {
     /// A host.
-    #[error("`{0}` is no hostname: write a name without a port, or `*.` before a domain")]
+    #[error("invalid hostname `{0}`: expected a name without a port, or `*.` before a domain")]
     Host(String),
     /// A header field.
-    #[error("`{0}` is no name of a header field")]
+    #[error("invalid header name `{0}`")]
     Header(String),
 }
 
-/// The host of a request: a name, or a domain with everything below it.
+/// A hostname or wildcard domain.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Hostname {
     /// This name, in lower case.
@@ -28,7 +28,7 @@ pub enum Hostname {
 }
 
 impl Hostname {
-    /// Whether a host fits: without its port, in lower case, without the dot at its end.
+    /// Whether `host` matches. It must be in lower case, without a port or trailing dot.
     pub fn fits(&self, host: &str) -> bool {
         match self {
             Hostname::Exact(name) => name == host,
@@ -39,7 +39,7 @@ impl Hostname {
         }
     }
 
-    /// The hosts that fit both: the narrower of the two, if there is any.
+    /// Returns the narrower of two overlapping patterns.
     pub fn narrowed(&self, other: &Hostname) -> Option<Hostname> {
         let narrower = match (self, other) {
             (Hostname::Exact(_), _) => self,
@@ -50,7 +50,7 @@ impl Hostname {
         self.meets(other).then(|| narrower.clone())
     }
 
-    /// Whether there is a host that fits both.
+    /// Whether some host matches both patterns.
     pub fn meets(&self, other: &Hostname) -> bool {
         match (self, other) {
             (Hostname::Exact(host), pattern) | (pattern, Hostname::Exact(host)) => pattern.fits(host),

@@ -1,8 +1,7 @@
-//! The form in which paths are compared.
+//! Path normalization for matching.
 //!
-//! `/%61dmin`, `/x/../admin` and `/./admin` name the same thing as `/admin` (RFC 3986, 6.2.2), and a rule for `/admin` must
-//! not be passed by writing it in another way. So a path is compared with the letters, digits and `-._~` unescaped and
-//! without `.` and `..`; everything else stays, `%2F` and `//` included. What is sent on is the path as it came.
+//! `/%61dmin`, `/x/../admin` and `/./admin` all mean `/admin` (RFC 3986, 6.2.2) and must not bypass its rule. Letters,
+//! digits and `-._~` are decoded and dot segments removed; `%2F` and `//` stay. The original path is forwarded.
 
 use std::borrow::Cow;
 
@@ -14,7 +13,7 @@ fn is_unreserved(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"-._~".contains(&byte)
 }
 
-/// The path to compare. Borrowed if it is in that form already; `*` is `/`.
+/// Normalizes a path, borrowing it if it is unchanged. `*` becomes `/`.
 pub fn match_form(path: &[u8]) -> Cow<'_, [u8]> {
     if path == b"*" || path.is_empty() {
         return Cow::Borrowed(b"/");
@@ -87,7 +86,7 @@ mod tests {
         assert_eq!(form("/a/.."), "/");
         assert_eq!(form("/a/b/."), "/a/b/");
         assert_eq!(form("*"), "/");
-        // These are other things, and stay.
+        // These are distinct paths.
         for other in [
             "/a%2Fb",
             "//a",
@@ -109,7 +108,7 @@ mod tests {
             let form = match_form(path.as_bytes()).into_owned();
             prop_assert!(form.starts_with(b"/"));
             prop_assert!(!form.split(|b| *b == b'/').any(|s| s == b"." || s == b".."), "{path}");
-            // Unescaping happens once, as at whoever serves the path, so the form of a form may differ only by that.
+            // Decoding happens once, as in the upstream, so only a remaining `%` breaks idempotence.
             if !form.contains(&b'%') {
                 prop_assert_eq!(match_form(&form).into_owned(), form);
             }

@@ -1,4 +1,4 @@
-//! Retries, rates and access as they are written.
+//! Retry, rate limit and access settings.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use serde::{Deserialize, Deserializer};
 
 use crate::value;
 
-/// When a request is sent again, and how often.
+/// Retry settings.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Retry {
     /// The policy.
@@ -23,11 +23,16 @@ pub struct Retry {
 /// One status, or a range of them.
 fn statuses(node: &Node) -> Result<std::ops::RangeInclusive<u16>, ConfigError> {
     let text = value::text(node)?;
-    let wrong = || ConfigError::new(format!("`{text}` is no status; write 503, or 500-504 for a range")).at(node.span);
+    let wrong = || {
+        ConfigError::new(format!(
+            "invalid status `{text}`: expected 400-599, as in 503 or 500-504"
+        ))
+        .at(node.span)
+    };
     let (from, to) = text.split_once('-').unwrap_or((&text, &text));
     let from: u16 = from.trim().parse().map_err(|_| wrong())?;
     let to: u16 = to.trim().parse().map_err(|_| wrong())?;
-    // Below 400 nothing went wrong.
+    // Statuses below 400 are not errors.
     if (400..=599).contains(&from) && (from..=599).contains(&to) {
         Ok(from..=to)
     } else {
@@ -42,7 +47,7 @@ fn grpc_code(node: &Node) -> Result<GrpcCode, ConfigError> {
         .or_else(|| GrpcCode::of_name(&text.replace('-', "_")).filter(|code| *code != GrpcCode::OK))
         .ok_or_else(|| {
             ConfigError::new(format!(
-                "`{text}` is no code of gRPC for an error; write 14 or UNAVAILABLE"
+                "invalid gRPC error code `{text}`: expected 1-16 or a name such as UNAVAILABLE"
             ))
             .at(node.span)
         })
@@ -75,13 +80,13 @@ impl<'de> Deserialize<'de> for Retry {
         }
         #[derive(Deserialize, Clone, Copy)]
         #[serde(rename_all = "camelCase")]
-        enum Which {
+        enum RetryMethods {
             Idempotent,
             All,
         }
         #[derive(Deserialize, Clone, Copy)]
         #[serde(rename_all = "camelCase")]
-        enum When {
+        enum RetryOnError {
             Retry,
             IfUnsent,
             Fail,
@@ -98,22 +103,22 @@ impl<'de> Deserialize<'de> for Retry {
             #[serde(default, deserialize_with = "value::duration")]
             backoff: Duration,
             #[serde(default)]
-            methods: Option<Which>,
+            methods: Option<RetryMethods>,
             #[serde(default)]
-            on_error: Option<When>,
+            on_error: Option<RetryOnError>,
             #[serde(default)]
             budget: Budget,
         }
         use serde::de::Error;
         let table = Table::deserialize(deserializer)?;
         let default = RetryPolicy::default();
-        // Who writes `retry` wants one at least.
+        // A `retry` table implies at least one retry.
         let attempts = table.attempts.unwrap_or(1);
         if attempts > 100 {
-            return Err(D::Error::custom("`attempts` is at most 100"));
+            return Err(D::Error::custom("invalid `attempts`: expected 0-100"));
         }
         if !(0.0..=1_000.0).contains(&table.budget.ratio) {
-            return Err(D::Error::custom("the `ratio` of a budget goes from 0 to 1000"));
+            return Err(D::Error::custom("invalid budget `ratio`: expected 0-1000"));
         }
         let list = |nodes: Option<Vec<Node>>| nodes.map(|n| n.iter().map(statuses).collect::<Result<Vec<_>, _>>());
         let codes = |nodes: Option<Vec<Node>>| nodes.map(|n| n.iter().map(grpc_code).collect::<Result<Vec<_>, _>>());
@@ -129,14 +134,14 @@ impl<'de> Deserialize<'de> for Retry {
                     .map_err(carry)?
                     .unwrap_or(default.grpc),
                 on_error: match table.on_error {
-                    None | Some(When::Retry) => OnError::Retry,
-                    Some(When::IfUnsent) => OnError::IfUnsent,
-                    Some(When::Fail) => OnError::Fail,
+                    None | Some(RetryOnError::Retry) => OnError::Retry,
+                    Some(RetryOnError::IfUnsent) => OnError::IfUnsent,
+                    Some(RetryOnError::Fail) => OnError::Fail,
                 },
                 backoff: table.backoff,
                 methods: match table.methods {
-                    None | Some(Which::Idempotent) => Methods::Idempotent,
-                    Some(Which::All) => Methods::All,
+                    None | Some(RetryMethods::Idempotent) => Methods::Idempotent,
+                    Some(RetryMethods::All) => Methods::All,
                 },
             },
             budget: BudgetConfig {
@@ -148,7 +153,7 @@ impl<'de> Deserialize<'de> for Retry {
     }
 }
 
-/// A rate: `100/s`, `30/m`, `5/h`, or a number for so many a second; with a burst as `{rate: 100/s, burst: 50}`.
+/// A rate: `100/s`, `30/m`, `5/h`, a number per second, or `{rate: 100/s, burst: 50}`.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Rate(pub RateLimit);
 
@@ -186,7 +191,7 @@ impl<'de> Deserialize<'de> for Rate {
             }
             None => (per_second(&node).map_err(carry)?, None),
         };
-        // What comes in a second may come at once, unless something else is said.
+        // The default burst is one second's worth.
         let burst = burst
             .unwrap_or(rate.ceil().clamp(1.0, f64::from(u32::MAX)) as u32)
             .max(1);
@@ -197,24 +202,24 @@ impl<'de> Deserialize<'de> for Rate {
     }
 }
 
-/// The rates of a rule.
+/// The rate limits of a rule.
 #[derive(Debug, Clone, Copy, PartialEq, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct RateLimits {
-    /// Of everybody together.
+    /// For all clients together.
     pub total: Option<Rate>,
-    /// Of each client: by the identity of its certificate, else by its address.
+    /// Per client, identified by its certificate or else its address.
     pub per_client: Option<Rate>,
 }
 
-/// Whom an entry is about; what it does not say may be anything, what it says must all fit.
+/// An allow or deny entry. All conditions that are set must match.
 #[derive(Debug, Clone, PartialEq, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct AccessEntry {
     /// Networks: `10.0.0.0/8`, `::1/128`.
     #[serde(deserialize_with = "value::one_or_many")]
     pub networks: Vec<IpNet>,
-    /// Networks that are taken out of these.
+    /// Networks excluded from `networks`.
     #[serde(deserialize_with = "value::one_or_many")]
     pub except: Vec<IpNet>,
     /// Names in client certificates: exact, `*` for any, `*.domain`.
@@ -234,22 +239,22 @@ fn identities<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Identity
     texts.into_iter().map(one).collect()
 }
 
-/// Who may come in.
+/// A named access policy.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Access {
-    /// Its name, which listeners and rules refer to.
+    /// The name that listeners and rules refer to.
     pub name: Spanned<String>,
-    /// Who may.
+    /// Allowed clients.
     #[serde(default)]
     pub allow: Vec<AccessEntry>,
-    /// Who may not, whatever else is allowed.
+    /// Denied clients. These override `allow`.
     #[serde(default)]
     pub deny: Vec<AccessEntry>,
 }
 
 impl Access {
-    /// The policy that decides.
+    /// Builds the policy.
     pub fn policy(&self) -> AccessPolicy {
         let rule = |verdict, entry: &AccessEntry| AccessRule {
             verdict,

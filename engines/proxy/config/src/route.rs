@@ -1,4 +1,4 @@
-//! Routes: which requests go to which clusters, and what is done to them on the way.
+//! HTTP, gRPC, TCP and TLS routes.
 
 use std::time::Duration;
 
@@ -52,9 +52,9 @@ impl<'de> Deserialize<'de> for ParentRef {
 pub struct BackendRef {
     /// The cluster's name.
     pub name: Spanned<String>,
-    /// Its share among the rule's clusters; 0 for none. Default 1.
+    /// Relative weight; 0 gets no traffic. Default 1.
     pub weight: u32,
-    /// What is done to requests that go there only: changes of headers.
+    /// Header filters for this backend only.
     pub filters: Vec<Filter>,
 }
 
@@ -88,23 +88,23 @@ fn one() -> u32 {
     1
 }
 
-/// The times of a rule.
+/// The timeouts of a rule. Unset or 0 means none, as in the Gateway API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct RuleTimeouts {
-    /// Of the whole request, tries and response included; none without it, and 0 is none as in the Gateway API.
+    /// For the whole request, including retries and the response.
     #[serde(deserialize_with = "value::some_duration")]
     pub request: Option<Duration>,
-    /// Of one try, until its response's head.
+    /// For one attempt, until the response headers.
     #[serde(deserialize_with = "value::some_duration")]
     pub backend_request: Option<Duration>,
-    /// Without a byte either way.
+    /// For inactivity in both directions.
     #[serde(deserialize_with = "value::some_duration")]
     pub idle: Option<Duration>,
 }
 
 impl RuleTimeouts {
-    /// As the policies take them.
+    /// Converts to policy timeouts.
     pub fn timeouts(&self) -> Timeouts {
         let some = |length: Option<Duration>| length.filter(|l| !l.is_zero());
         Timeouts {
@@ -119,34 +119,34 @@ impl RuleTimeouts {
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct HttpRule {
-    /// Its name, for tables; the route's with a number without it.
+    /// The display name; default: the rule's number.
     #[serde(default)]
     pub name: Option<String>,
-    /// The ways to fit, any of them; every request without them.
+    /// Alternative matches; default: every request.
     #[serde(default)]
     pub matches: Vec<Spanned<HttpMatch>>,
-    /// What is done on the way.
+    /// The filters.
     #[serde(default)]
     pub filters: Vec<Spanned<Filter>>,
-    /// Where it goes.
+    /// The clusters to forward to.
     #[serde(default)]
     pub backend_refs: Vec<BackendRef>,
-    /// Times.
+    /// Timeouts.
     #[serde(default)]
     pub timeouts: RuleTimeouts,
-    /// When it is sent again; never without it.
+    /// Retries; default: none.
     #[serde(default)]
     pub retry: Option<Retry>,
-    /// Rates.
+    /// Rate limits.
     #[serde(default)]
     pub rate_limit: RateLimits,
-    /// The access policy, beside the listener's.
+    /// An access policy, in addition to the listener's.
     #[serde(default)]
     pub access: Option<Spanned<String>>,
 }
 
 impl HttpRule {
-    /// One of its clusters, by weight; `number` is any number, evenly spread. `None` when no cluster has a weight.
+    /// Picks a backend by weight, given a uniformly random `number`. Returns `None` if all weights are 0.
     pub fn backend(&self, number: u64) -> Option<&BackendRef> {
         by_weight(&self.backend_refs, number)
     }
@@ -168,34 +168,34 @@ pub(crate) fn by_weight(backends: &[BackendRef], number: u64) -> Option<&Backend
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct GrpcRule {
-    /// Its name, for tables.
+    /// The display name.
     #[serde(default)]
     pub name: Option<String>,
-    /// The ways to fit, any of them; every call without them.
+    /// Alternative matches; default: every call.
     #[serde(default)]
     pub matches: Vec<Spanned<GrpcMatch>>,
-    /// What is done on the way: changes of headers and copies.
+    /// Header and mirror filters.
     #[serde(default)]
     pub filters: Vec<Spanned<Filter>>,
-    /// Where it goes.
+    /// The clusters to forward to.
     #[serde(default)]
     pub backend_refs: Vec<BackendRef>,
-    /// Times.
+    /// Timeouts.
     #[serde(default)]
     pub timeouts: RuleTimeouts,
-    /// When it is sent again; never without it.
+    /// Retries; default: none.
     #[serde(default)]
     pub retry: Option<Retry>,
-    /// Rates.
+    /// Rate limits.
     #[serde(default)]
     pub rate_limit: RateLimits,
-    /// The access policy, beside the listener's.
+    /// An access policy, in addition to the listener's.
     #[serde(default)]
     pub access: Option<Spanned<String>>,
 }
 
 impl GrpcRule {
-    /// The ways to fit; without any in the file, the one that every call fits.
+    /// Returns the matches, or one that matches every call if there are none.
     pub fn ways(&self) -> Vec<Match> {
         match self.matches.is_empty() {
             true => vec![Match::Grpc(GrpcMatch::default())],
@@ -203,7 +203,7 @@ impl GrpcRule {
         }
     }
 
-    /// One of its clusters, by weight; `number` is any number, evenly spread.
+    /// Picks a backend by weight, given a uniformly random `number`.
     pub fn backend(&self, number: u64) -> Option<&BackendRef> {
         by_weight(&self.backend_refs, number)
     }
@@ -215,10 +215,10 @@ impl GrpcRule {
 pub struct HttpRoute {
     /// Its name.
     pub name: Spanned<String>,
-    /// The listeners it belongs to; all of HTTP without them.
+    /// The listeners to attach to; default: all HTTP listeners.
     #[serde(default)]
     pub parent_refs: Vec<ParentRef>,
-    /// The hosts it serves; all without them.
+    /// The hosts served; default: all.
     #[serde(default)]
     pub hostnames: Vec<Spanned<Hostname>>,
     /// Its rules.
@@ -231,17 +231,17 @@ pub struct HttpRoute {
 pub struct GrpcRoute {
     /// Its name.
     pub name: Spanned<String>,
-    /// The listeners it belongs to; all of HTTP without them.
+    /// The listeners to attach to; default: all HTTP listeners.
     #[serde(default)]
     pub parent_refs: Vec<ParentRef>,
-    /// The hosts it serves; all without them.
+    /// The hosts served; default: all.
     #[serde(default)]
     pub hostnames: Vec<Spanned<Hostname>>,
     /// Its rules.
     pub rules: Vec<Spanned<GrpcRule>>,
 }
 
-/// Where bytes go: a TCP route by its listener, a TLS route by the name that the client asks for as well.
+/// A TCP route, selected by listener, or a TLS route, selected by listener and SNI.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct StreamRoute {
@@ -250,10 +250,10 @@ pub struct StreamRoute {
     /// The listeners it belongs to.
     #[serde(default)]
     pub parent_refs: Vec<ParentRef>,
-    /// For TLS: the names it serves; all without them.
+    /// For TLS: the SNI names served; default: all.
     #[serde(default)]
     pub hostnames: Vec<Spanned<Hostname>>,
-    /// Where they go: one rule.
+    /// Exactly one rule.
     pub rules: Vec<StreamRule>,
 }
 
@@ -261,15 +261,15 @@ pub struct StreamRoute {
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct StreamRule {
-    /// Its name, for tables.
+    /// The display name.
     #[serde(default)]
     pub name: Option<String>,
-    /// Where it goes.
+    /// The clusters to forward to.
     pub backend_refs: Vec<BackendRef>,
 }
 
 impl StreamRoute {
-    /// One of its clusters, by weight; `number` is any number, evenly spread.
+    /// Picks a backend by weight, given a uniformly random `number`.
     pub fn backend(&self, number: u64) -> Option<&BackendRef> {
         self.rules
             .first()
@@ -277,20 +277,20 @@ impl StreamRoute {
     }
 }
 
-/// What kind of route.
+/// The kind of a route.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Deserialize)]
 pub enum RouteKind {
-    /// Of HTTP requests.
+    /// HTTP requests.
     #[default]
     #[serde(rename = "HTTPRoute")]
     Http,
-    /// Of gRPC calls.
+    /// gRPC calls.
     #[serde(rename = "GRPCRoute")]
     Grpc,
-    /// Of bytes in TCP.
+    /// TCP connections.
     #[serde(rename = "TCPRoute")]
     Tcp,
-    /// Of bytes in TLS, by name.
+    /// TLS connections, by SNI.
     #[serde(rename = "TLSRoute")]
     Tls,
 }
@@ -298,13 +298,13 @@ pub enum RouteKind {
 /// A route.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Route {
-    /// Of HTTP requests.
+    /// An HTTPRoute.
     Http(HttpRoute),
-    /// Of gRPC calls.
+    /// A GRPCRoute.
     Grpc(GrpcRoute),
-    /// Of bytes in TCP.
+    /// A TCPRoute.
     Tcp(StreamRoute),
-    /// Of bytes in TLS, by name.
+    /// A TLSRoute.
     Tls(StreamRoute),
 }
 
@@ -346,7 +346,7 @@ impl Route {
         }
     }
 
-    /// All clusters that its rules name, in order: those they send to, then those that get copies.
+    /// Returns every backend that the rules refer to, including mirrors.
     pub fn backends(&self) -> Vec<&BackendRef> {
         fn with_filters<'a>(refs: &'a [BackendRef], filters: &'a [Spanned<Filter>]) -> Vec<&'a BackendRef> {
             let copies = filters.iter().filter_map(|f| match &f.value {
@@ -372,8 +372,7 @@ impl Route {
 }
 
 impl<'de> Deserialize<'de> for Route {
-    /// A table with its `kind`, `HTTPRoute` if there is none; or a manifest of Kubernetes, whose `metadata.name` and `spec`
-    /// say the same.
+    /// Accepts a table with `kind` (default `HTTPRoute`), or a Kubernetes manifest with `metadata.name` and `spec`.
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Route, D::Error> {
         let mut node = Node::deserialize(deserializer)?;
         let kind = match node.take("kind") {
@@ -393,7 +392,7 @@ impl<'de> Deserialize<'de> for Route {
     }
 }
 
-/// A manifest as the plain table: the keys of `spec`, and the name.
+/// Flattens a manifest to its `spec` plus `name`.
 fn manifest(outer: Node, spec: Node) -> Result<Node, qd_tree::ConfigError> {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase", deny_unknown_fields)]

@@ -1,11 +1,9 @@
-//! Which rule a request takes.
+//! Selects the rule for a request.
 //!
-//! The order is the Gateway API's: the most exact host first, then the path (exact, regular expression, the longest
-//! prefix), then whether a method is asked for, then how many header fields and how many query parameters; among equals the
-//! one that stands first. Where a host's rules do not fit, those of the next host that fits are asked.
+//! Precedence follows the Gateway API: most specific host, path (exact, regex, longest prefix), method, number of
+//! headers, number of query parameters, then file order. If no rule of a host matches, the next matching host is tried.
 //!
-//! Exact hosts, wildcards, exact paths and prefixes are looked up in tables, so the number of routes costs nothing; only
-//! regular expressions and what shares a path are tried one after the other.
+//! Hosts, exact paths and prefixes are hash lookups. Only regexes and rules that share a path are tried in sequence.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -17,61 +15,61 @@ use crate::names::{HeaderName, Hostname};
 use crate::path::match_form;
 use crate::route::Route;
 
-/// What the router sees of a request.
+/// The parts of a request that routing uses.
 pub trait RequestView {
-    /// The host that is asked for, without its port; in any case.
+    /// The requested host, without its port, in any letter case.
     fn host(&self) -> &[u8];
     /// The method.
     fn method(&self) -> &[u8];
-    /// The path as it came, without the query.
+    /// The raw path, without the query.
     fn path(&self) -> &[u8];
     /// The query without its `?`.
     fn query(&self) -> Option<&[u8]>;
-    /// Whether `test` holds for the value of one of the header's lines of this name, which is in lower case.
+    /// Whether `test` holds for any value of the header `name`, given in lower case.
     fn any_header(&self, name: &str, test: &mut dyn FnMut(&[u8]) -> bool) -> bool;
     /// Whether it is a gRPC call.
     fn is_grpc(&self) -> bool;
 }
 
-/// The rule of a request.
+/// The rule that matched a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Found {
+pub struct RouteMatch {
     /// Its route, in [`Config::routes`].
     pub route: usize,
     /// The rule in the route.
     pub rule: usize,
     /// The match in the rule; 0 for a rule without.
     pub matched: usize,
-    /// Bytes of the path that the prefix took, 0 for other kinds of match: what `ReplacePrefixMatch` replaces.
+    /// Length of the matched path prefix, for `ReplacePrefixMatch`. 0 for other kinds of match.
     pub prefix: usize,
 }
 
 #[derive(Debug, Clone)]
 struct Entry {
-    found: Found,
+    found: RouteMatch,
     conditions: Match,
 }
 
-/// How an entry's path is found.
-enum Place {
+/// The lookup key for an entry's path.
+enum PathKey {
     Exact(Vec<u8>),
     Prefix(Vec<u8>),
     Tried,
 }
 
 impl Entry {
-    fn place(&self) -> Place {
+    fn place(&self) -> PathKey {
         match &self.conditions {
             Match::Http(m) => match &m.path {
-                PathMatch::Exact(path) => Place::Exact(path.clone().into_bytes()),
-                PathMatch::Prefix(path) => Place::Prefix(path.clone().into_bytes()),
-                PathMatch::Regex(_) => Place::Tried,
+                PathMatch::Exact(path) => PathKey::Exact(path.clone().into_bytes()),
+                PathMatch::Prefix(path) => PathKey::Prefix(path.clone().into_bytes()),
+                PathMatch::Regex(_) => PathKey::Tried,
             },
             Match::Grpc(m) => match (&m.service, &m.method) {
-                (Some(Matcher::Exact(s)), Some(Matcher::Exact(m))) => Place::Exact(format!("/{s}/{m}").into_bytes()),
-                (Some(Matcher::Exact(service)), None) => Place::Prefix(format!("/{service}").into_bytes()),
-                (None, None) => Place::Prefix(Vec::new()),
-                _ => Place::Tried,
+                (Some(Matcher::Exact(s)), Some(Matcher::Exact(m))) => PathKey::Exact(format!("/{s}/{m}").into_bytes()),
+                (Some(Matcher::Exact(service)), None) => PathKey::Prefix(format!("/{service}").into_bytes()),
+                (None, None) => PathKey::Prefix(Vec::new()),
+                _ => PathKey::Tried,
             },
         }
     }
@@ -79,15 +77,15 @@ impl Entry {
     /// The order among entries of one host.
     fn rank(&self) -> impl Ord + use<> {
         let (kind, length) = match self.place() {
-            Place::Exact(_) => (0, 0),
-            Place::Tried => (1, 0),
-            Place::Prefix(prefix) => (2, prefix.len()),
+            PathKey::Exact(_) => (0, 0),
+            PathKey::Tried => (1, 0),
+            PathKey::Prefix(prefix) => (2, prefix.len()),
         };
         let (method, headers, query) = match &self.conditions {
             Match::Http(m) => (m.method.is_some(), m.headers.len(), m.query_params.len()),
             Match::Grpc(m) => (m.method.is_some(), m.headers.len(), 0),
         };
-        let Found {
+        let RouteMatch {
             route, rule, matched, ..
         } = self.found;
         (
@@ -100,7 +98,7 @@ impl Entry {
         )
     }
 
-    /// Whether a request fits whose path is in the form to compare.
+    /// Whether the request matches. `path` is normalized.
     fn fits(&self, request: &dyn RequestView, path: &[u8]) -> bool {
         let fields = |headers: &[(HeaderName, Matcher)]| {
             headers
@@ -131,7 +129,7 @@ fn parameter<'q>(query: Option<&'q [u8]>, name: &str) -> Option<Cow<'q, [u8]>> {
     })
 }
 
-/// Text of a form: `+` is a blank, `%41` is `A`; a `%` that begins no escape stays.
+/// Decodes form encoding. An invalid escape is kept.
 fn unescape(text: &[u8]) -> Cow<'_, [u8]> {
     if !text.iter().any(|b| matches!(b, b'+' | b'%')) {
         return Cow::Borrowed(text);
@@ -160,7 +158,7 @@ struct Bucket {
     exact: HashMap<Vec<u8>, Vec<Entry>>,
     tried: Vec<Entry>,
     prefix: HashMap<Vec<u8>, Vec<Entry>>,
-    /// The length of the longest prefix: what is longer is not looked for.
+    /// Length of the longest prefix, which bounds the search.
     longest: usize,
 }
 
@@ -170,25 +168,25 @@ impl Bucket {
         let mut bucket = Bucket::default();
         for entry in entries {
             match entry.place() {
-                Place::Exact(path) => bucket.exact.entry(path).or_default().push(entry),
-                Place::Prefix(path) => {
+                PathKey::Exact(path) => bucket.exact.entry(path).or_default().push(entry),
+                PathKey::Prefix(path) => {
                     bucket.longest = bucket.longest.max(path.len());
                     bucket.prefix.entry(path).or_default().push(entry);
                 }
-                Place::Tried => bucket.tried.push(entry),
+                PathKey::Tried => bucket.tried.push(entry),
             }
         }
         bucket
     }
 
-    fn find(&self, request: &dyn RequestView, path: &[u8]) -> Option<Found> {
+    fn find(&self, request: &dyn RequestView, path: &[u8]) -> Option<RouteMatch> {
         let first = |entries: &[Entry]| entries.iter().find(|e| e.fits(request, path)).map(|e| e.found);
         self.exact
             .get(path)
             .and_then(|entries| first(entries))
             .or_else(|| first(&self.tried))
             .or_else(|| {
-                // A prefix ends where the path does or before a slash; the longest is asked first.
+                // A prefix ends at a slash or the end of the path. Try the longest first.
                 let ends = (0..=path.len().min(self.longest))
                     .rev()
                     .filter(|end| path.get(*end).is_none_or(|b| *b == b'/'));
@@ -198,7 +196,7 @@ impl Bucket {
     }
 }
 
-/// The routes of one listener, ready to be asked.
+/// The routing table of one listener.
 #[derive(Debug, Clone, Default)]
 pub struct Router {
     hosts: HashMap<String, Bucket>,
@@ -206,12 +204,12 @@ pub struct Router {
     any: Bucket,
 }
 
-/// A rule as a router takes it.
+/// A rule given to [`Router::of`].
 #[derive(Debug, Clone, Copy)]
-pub struct Served<'a> {
+pub struct RouterRule<'a> {
     /// Its hosts; all if there is none.
     pub hosts: &'a [Hostname],
-    /// The ways to fit, any of them; every request if there is none.
+    /// Alternative matches; empty matches every request.
     pub matches: &'a [Match],
 }
 
@@ -230,8 +228,8 @@ impl Router {
         Router::build(hosts)
     }
 
-    /// Rules without a configuration around them: [`Found::route`] is the place in `rules`, and [`Found::rule`] is 0.
-    pub fn of<'a>(rules: impl IntoIterator<Item = Served<'a>>) -> Router {
+    /// Builds a router from bare rules. [`RouteMatch::route`] indexes `rules`, and [`RouteMatch::rule`] is 0.
+    pub fn of<'a>(rules: impl IntoIterator<Item = RouterRule<'a>>) -> Router {
         let mut hosts: HashMap<Option<Hostname>, Vec<Entry>> = HashMap::new();
         for (route, rule) in rules.into_iter().enumerate() {
             let entries = entries(route, 0, rule.matches.iter().cloned());
@@ -255,11 +253,11 @@ impl Router {
         router
     }
 
-    /// The rule that a request takes; `None` when no route is for it.
-    pub fn find(&self, request: &dyn RequestView) -> Option<Found> {
+    /// Returns the matching rule, if any.
+    pub fn find(&self, request: &dyn RequestView) -> Option<RouteMatch> {
         let path = match_form(request.path());
         if !self.hosts.is_empty() || !self.wildcards.is_empty() {
-            // A host that is no text fits no name.
+            // A host that is not UTF-8 matches no name.
             let host = std::str::from_utf8(request.host()).unwrap_or_default();
             let host = host.strip_suffix('.').unwrap_or(host);
             let lower: Cow<'_, str> = if host.bytes().any(|b| b.is_ascii_uppercase()) {
@@ -270,7 +268,7 @@ impl Router {
             if let Some(found) = self.hosts.get(&*lower).and_then(|b| b.find(request, &path)) {
                 return Some(found);
             }
-            // From the longest domain on: after the first dot, after the second, …; before it is a label at least.
+            // Try the longest domain first. The wildcard stands for at least one label.
             if !self.wildcards.is_empty() && lower.len() <= 255 {
                 for (at, _) in lower.match_indices('.').filter(|(at, _)| *at > 0) {
                     let bucket = lower.get(at + 1..).and_then(|domain| self.wildcards.get(domain));
@@ -284,7 +282,7 @@ impl Router {
     }
 }
 
-/// The hosts of a route that its listener, which may have one of its own, serves; `None` for any.
+/// Intersects a route's hosts with its listener's. `None` stands for any host.
 fn served<'a>(own: Option<&Hostname>, names: impl ExactSizeIterator<Item = &'a Hostname>) -> Vec<Option<Hostname>> {
     if names.len() == 0 {
         return vec![own.cloned()];
@@ -293,10 +291,10 @@ fn served<'a>(own: Option<&Hostname>, names: impl ExactSizeIterator<Item = &'a H
     narrowed.map(Some).collect()
 }
 
-/// A rule's matches, each for itself.
+/// Creates one entry per match of a rule.
 fn entries(route: usize, rule: usize, matches: impl ExactSizeIterator<Item = Match>) -> Vec<Entry> {
     let entry = |(matched, conditions): (usize, Match)| Entry {
-        found: Found {
+        found: RouteMatch {
             route,
             rule,
             matched,
@@ -316,7 +314,6 @@ fn entries(route: usize, rule: usize, matches: impl ExactSizeIterator<Item = Mat
     }
 }
 
-/// The same of all rules of a route.
 fn route_entries(route: usize, of: &Route) -> Vec<Entry> {
     let of_rule = |(rule, matches): (usize, Vec<Match>)| entries(route, rule, matches.into_iter());
     match of {
@@ -339,7 +336,7 @@ fn route_entries(route: usize, of: &Route) -> Vec<Entry> {
 }
 
 impl Config {
-    /// The TCP or TLS route of a connection: by the name that its client asks for, if TLS says one.
+    /// Returns the index of a connection's TCP or TLS route, using the SNI if there is one.
     pub fn stream_route(&self, listener: &str, server_name: Option<&str>) -> Option<usize> {
         let name = server_name.map(str::to_ascii_lowercase);
         let fit = |route: &Route| -> Option<(bool, usize)> {
@@ -355,7 +352,7 @@ impl Config {
                 _ => None,
             }
         };
-        // Of several that fit equally well the first is taken.
+        // Ties go to the first route.
         self.routes_of(listener)
             .filter_map(|(at, route)| Some((fit(route)?, Reverse(at))))
             .max()

@@ -6,19 +6,19 @@ use qd_proxy_policy::Strategy;
 use qd_tree::Spanned;
 
 use crate::address::{Address, BadAddress, Bind};
-use crate::cluster::{Cluster, ClusterTls, Endpoint, Speaks};
+use crate::cluster::{Cluster, ClusterTls, Endpoint, UpstreamProtocol};
 use crate::listener::{Admin, Listener, Mode, Protocol};
 use crate::load::Config;
 use crate::route::{BackendRef, HttpRoute, HttpRule, Route};
 
-/// What the command line says.
+/// A configuration given by command-line options.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Short {
+pub struct ShortConfig {
     /// `--listen`, each an address.
     pub listen: Vec<String>,
     /// `--to`, each one endpoint or several with commas between.
     pub to: Vec<String>,
-    /// The mode; reverse without one.
+    /// The mode; default: reverse.
     pub mode: Mode,
     /// `--balance`.
     pub balance: Option<String>,
@@ -26,47 +26,47 @@ pub struct Short {
     pub admin: Option<String>,
 }
 
-/// What the command line says wrong.
+/// An error in the command-line options.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ShortError {
-    /// Nothing to listen on.
-    #[error("there is nothing to listen on; add --listen 127.0.0.1:8080")]
+    /// `--listen` is missing.
+    #[error("no listen address; add --listen 127.0.0.1:8080")]
     NoListen,
-    /// Nothing to send to.
-    #[error("there is nowhere to send requests to; add --to 127.0.0.1:3000")]
+    /// `--to` is missing.
+    #[error("no upstream address; add --to 127.0.0.1:3000")]
     NoTo,
-    /// Something that is not needed.
-    #[error("a proxy in this mode goes where its clients ask to; leave --to out")]
+    /// `--to` was given in a mode that does not use it.
+    #[error("in this mode clients choose the destination; remove --to")]
     ToInForward,
     /// An address.
     #[error("{option} {text}: {error}")]
     Address {
         /// `--listen`, `--to` or `--admin`.
         option: &'static str,
-        /// What it was given.
+        /// The value given.
         text: String,
-        /// What is wrong with it.
+        /// The parse error.
         error: BadAddress,
     },
     /// Endpoints with and without TLS, or of two protocols.
-    #[error("--to {0}: all endpoints of one cluster speak the same; a configuration file can have several clusters")]
+    #[error("--to {0}: all endpoints must use the same scheme; use a configuration file for several clusters")]
     Mixed(String),
     /// An endpoint twice, or an address listened on twice.
-    #[error("{0} {1} stands twice")]
+    #[error("{0} {1} is given twice")]
     Twice(&'static str, String),
-    /// A way to balance that is none.
+    /// An unknown balancing strategy.
     #[error("--balance {0}: expected p2c, roundRobin, leastRequest, weighted or consistentHash")]
     Balance(String),
-    /// A way that needs a configuration file.
-    #[error("--balance consistentHash needs to know what to hash; write a configuration file with `hashOn`")]
+    /// A strategy that needs a configuration file.
+    #[error("--balance consistentHash needs a hash key; use a configuration file with `hashOn`")]
     Hash,
 }
 
-/// The prefix of an endpoint: what it speaks.
+/// The protocol implied by an endpoint's URL scheme.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 struct Scheme {
     tls: bool,
-    speaks: Speaks,
+    speaks: UpstreamProtocol,
     bytes: bool,
     port: Option<u16>,
 }
@@ -94,7 +94,7 @@ fn scheme(text: &str) -> (Scheme, &str) {
         (scheme, rest)
     } else if let Some(rest) = is("h2c://") {
         let scheme = Scheme {
-            speaks: Speaks::Http2,
+            speaks: UpstreamProtocol::Http2,
             port: Some(80),
             ..plain
         };
@@ -106,11 +106,11 @@ fn scheme(text: &str) -> (Scheme, &str) {
     }
 }
 
-impl Short {
-    /// The configuration that says the same.
+impl ShortConfig {
+    /// Builds the equivalent configuration.
     ///
     /// # Errors
-    /// What is missing or cannot be read.
+    /// Fails if an option is missing or invalid.
     pub fn config(&self) -> Result<Config, ShortError> {
         let address = |option, text: &str, error| ShortError::Address {
             option,
@@ -217,7 +217,7 @@ fn strategy(text: &str) -> Result<Strategy, ShortError> {
     }
 }
 
-/// The route of every request to the one cluster.
+/// Returns a catch-all route to the cluster `to`.
 fn everything() -> HttpRoute {
     let rule = HttpRule {
         name: None,

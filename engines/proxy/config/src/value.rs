@@ -1,4 +1,4 @@
-//! Values as people write them: lengths of time, sizes, one or a list.
+//! Deserializers for durations, sizes and one-or-many lists.
 
 use std::time::Duration;
 
@@ -28,14 +28,13 @@ where
         .map_err(|e| carry(ConfigError::new(format!("{e}")).at(node.span)))
 }
 
-/// A length of time: `30s`, `1.5ms`, `1h30m`, or 0.
+/// Parses a duration: `30s`, `1.5ms`, `1h30m`, or 0.
 pub(crate) fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
     let node = Node::deserialize(deserializer)?;
     let text = text(&node).map_err(carry)?;
     parse_duration(&text).map_err(D::Error::custom)
 }
 
-/// The same, where none means no limit.
 pub(crate) fn some_duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
     duration(deserializer).map(Some)
 }
@@ -47,7 +46,6 @@ pub(crate) fn size<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D:
     text.parse::<Bytes>().map(|bytes| bytes.0).map_err(D::Error::custom)
 }
 
-/// The same, where none means no limit.
 pub(crate) fn some_size<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
     size(deserializer).map(Some)
 }

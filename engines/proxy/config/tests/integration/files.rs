@@ -1,18 +1,19 @@
-//! Files: what they may say, and how it is said what is wrong with them.
+//! Valid configuration files, and the errors for invalid ones.
 
 use std::time::Duration;
 
 use qd_proxy_config::{
-    Address, Bind, Config, Filter, HashOn, Loaded, Matcher, Mode, PathMatch, Protocol, Route, Short, Speaks, parse,
+    Address, Bind, Config, Filter, HashOn, LoadedConfig, Matcher, Mode, PathMatch, Protocol, Route, ShortConfig,
+    UpstreamProtocol, parse,
 };
 use qd_proxy_policy::{GrpcCode, Strategy};
 use qd_tree::Format;
 
-fn read(text: &str) -> Loaded {
+fn read(text: &str) -> LoadedConfig {
     parse("proxy.yaml", text, Format::Yaml).unwrap_or_else(|failed| panic!("{failed}"))
 }
 
-/// What is said of a text, with all places.
+/// Returns the rendered errors, with positions.
 fn wrong(text: &str) -> String {
     parse("proxy.yaml", text, Format::Yaml)
         .expect_err("it is wrong")
@@ -111,7 +112,7 @@ fn a_whole_file_is_read() {
     assert!(matches!(&api.balance.hash_on, Some(HashOn::Header(h)) if h.as_str() == "x-user"));
     assert_eq!(
         (api.balance.strategy.value, api.protocol),
-        (Strategy::ConsistentHash, Speaks::Http2)
+        (Strategy::ConsistentHash, UpstreamProtocol::Http2)
     );
     assert_eq!(
         (api.breaker.consecutive, api.breaker.backoff.min),
@@ -152,36 +153,37 @@ fn a_whole_file_is_read() {
 
 #[test]
 fn unknown_keys_are_refused_with_their_place_and_the_closest_one() {
-    let said = wrong("listeners:\n  - name: a\n    adress: 127.0.0.1:80\n    address: 127.0.0.1:80\nclustres: []\n");
+    let message = wrong("listeners:\n  - name: a\n    adress: 127.0.0.1:80\n    address: 127.0.0.1:80\nclustres: []\n");
     assert!(
-        said.contains("unknown key `adress`") && said.contains("did you mean `address`?"),
-        "{said}"
+        message.contains("unknown key `adress`") && message.contains("did you mean `address`?"),
+        "{message}"
     );
-    assert!(said.contains("proxy.yaml:3:5 (listeners.0.adress)"), "{said}");
+    assert!(message.contains("proxy.yaml:3:5 (listeners.0.adress)"), "{message}");
     assert!(
-        said.contains("did you mean `clusters`?") && said.contains("proxy.yaml:5:1"),
-        "{said}"
+        message.contains("did you mean `clusters`?") && message.contains("proxy.yaml:5:1"),
+        "{message}"
     );
-    let said =
+    let message =
         wrong("routes:\n  - name: r\n    rules:\n      - filters:\n          - {type: URLRewrit, urlRewrite: {}}\n");
     assert!(
-        said.contains("did you mean `URLRewrite`?") && said.contains("proxy.yaml:5:20"),
-        "{said}"
+        message.contains("did you mean `URLRewrite`?") && message.contains("proxy.yaml:5:20"),
+        "{message}"
     );
-    let said = wrong("clusters:\n  - name: a\n    endpoints: ['1.2.3.4:80']\n    breaker: { backoff: { mni: 1s } }\n");
+    let message =
+        wrong("clusters:\n  - name: a\n    endpoints: ['1.2.3.4:80']\n    breaker: { backoff: { mni: 1s } }\n");
     assert!(
-        said.contains("did you mean `min`?") && said.contains("proxy.yaml:4:27"),
-        "{said}"
+        message.contains("did you mean `min`?") && message.contains("proxy.yaml:4:27"),
+        "{message}"
     );
 }
 
-/// Each is wrong in one way, and it is said in these words at this place.
+/// Each case has one mistake, with the expected message and position.
 #[test]
 fn mistakes_are_named_at_their_place() {
     let base = "listeners: [{name: l, address: 8080}]\nclusters: [{name: c, endpoints: ['1.2.3.4:80']}]\n";
     let rule = |rule: &str| format!("{base}routes:\n- name: r\n  rules:\n  - {rule}\n");
     let cases: Vec<(String, &str, &str)> = vec![
-        (rule("{backendRefs: [d]}"), "there is no cluster `d`", "6:20"),
+        (rule("{backendRefs: [d]}"), "cluster `d` not found", "6:20"),
         (rule("{backendRefs: []}"), "needs `backendRefs`", "6:5"),
         (
             rule("{backendRefs: [c], matches: [{path: {value: api}}]}"),
@@ -195,17 +197,17 @@ fn mistakes_are_named_at_their_place() {
         ),
         (
             rule("{backendRefs: [c], matches: [{path: {type: RegularExpression, value: 'a)(b'}}]}"),
-            "no regular expression",
+            "invalid regular expression",
             "6:41",
         ),
         (
             rule("{backendRefs: [c], matches: [{headers: [{name: 'a b', value: x}]}]}"),
-            "no name of a header",
+            "invalid header name",
             "6:45",
         ),
         (
             rule("{backendRefs: [c], matches: [{method: get}]}"),
-            "written in capitals",
+            "expected upper case",
             "6:43",
         ),
         (
@@ -215,7 +217,7 @@ fn mistakes_are_named_at_their_place() {
         ),
         (
             rule("{backendRefs: [c], retry: {codes: [200]}}"),
-            "`200` is no status",
+            "invalid status `200`",
             "6:40",
         ),
         (
@@ -225,34 +227,34 @@ fn mistakes_are_named_at_their_place() {
         ),
         (
             rule("{backendRefs: [c], filters: [{type: RequestRedirect, requestRedirect: {}}]}"),
-            "has no `backendRefs`",
+            "cannot have `backendRefs`",
             "6:5",
         ),
         (
             rule("{filters: [{type: RequestRedirect, requestRedirect: {statusCode: 200}}]}"),
-            "200 is no redirect",
+            "invalid redirect status 200",
             "6:70",
         ),
         (
             rule("{filters: [{type: RequestRedirect, urlRewrite: {}}]}"),
-            "has the key `requestRedirect`",
+            "needs the key `requestRedirect`",
             "6:16",
         ),
         (
             rule("{backendRefs: [c], filters: [{type: RequestHeaderModifier, requestHeaderModifier: {remove: [Te]}}]}"),
-            "belongs to the connection",
+            "hop-by-hop or framing header",
             "6:87",
         ),
         (
             rule(
                 "{backendRefs: [c], matches: [{path: {type: Exact, value: /a}}], filters: [{type: URLRewrite, urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /}}}]}",
             ),
-            "needs a match of `PathPrefix`",
+            "needs a `PathPrefix` path",
             "6:79",
         ),
         (
             format!("{base}routes: [{{name: r, parentRefs: [x], rules: []}}]"),
-            "there is no listener `x`",
+            "listener `x` not found",
             "3:33",
         ),
         (
@@ -260,15 +262,19 @@ fn mistakes_are_named_at_their_place() {
             "exactly one rule",
             "3:17",
         ),
-        (format!("{base}admin: {{address: '8080'}}"), "listened on twice", "3:18"),
+        (
+            format!("{base}admin: {{address: '8080'}}"),
+            "duplicate listen address",
+            "3:18",
+        ),
         (
             "listeners: [{name: a, address: example.com:80}]".to_owned(),
-            "is a name",
+            "is a hostname",
             "1:32",
         ),
         (
             "listeners: [{name: a, address: 80}, {name: a, address: 81}]".to_owned(),
-            "two listeners `a`",
+            "duplicate listener `a`",
             "1:44",
         ),
         (
@@ -283,12 +289,12 @@ fn mistakes_are_named_at_their_place() {
         ),
         (
             "listeners: [{name: a, address: 80, access: x}]".to_owned(),
-            "no access policy `x`",
+            "access policy `x` not found",
             "1:44",
         ),
         (
             "clusters: [{name: a, endpoints: ['h:80', 'h:80']}]".to_owned(),
-            "stands twice",
+            "duplicate endpoint",
             "1:42",
         ),
         (
@@ -298,7 +304,7 @@ fn mistakes_are_named_at_their_place() {
         ),
         (
             "clusters: [{name: a, balance: {strategy: consistentHash}}]".to_owned(),
-            "need each other",
+            "must be set together",
             "1:42",
         ),
         (
@@ -313,7 +319,7 @@ fn mistakes_are_named_at_their_place() {
         ),
         (
             "access: [{name: a, allow: [{identities: ['a*']}]}]".to_owned(),
-            "is no identity",
+            "invalid identity",
             "1:42",
         ),
         ("maxInFlight: lots".to_owned(), "expected usize", "1:14"),
@@ -322,8 +328,8 @@ fn mistakes_are_named_at_their_place() {
     let missed: Vec<String> = cases
         .into_iter()
         .map(|(text, words, place)| (wrong(&text), words, place))
-        .filter(|(said, words, place)| !said.contains(words) || !said.contains(&format!("proxy.yaml:{place}")))
-        .map(|(said, words, place)| format!("{said}should say “{words}” at {place}"))
+        .filter(|(message, words, place)| !message.contains(words) || !message.contains(&format!("proxy.yaml:{place}")))
+        .map(|(message, words, place)| format!("{message}should contain “{words}” at {place}"))
         .collect();
     assert!(missed.is_empty(), "{}", missed.join("\n\n"));
 }
@@ -331,22 +337,22 @@ fn mistakes_are_named_at_their_place() {
 #[test]
 fn what_is_probably_not_meant_is_a_warning() {
     let loaded = read("listeners: [{name: f, address: '*:8080', mode: forward}]\nclusters: [{name: c}]\n");
-    let said: Vec<&str> = loaded.warnings.iter().map(|w| w.message.as_str()).collect();
-    assert!(said.iter().any(|w| w.contains("lets everybody")), "{said:?}");
-    assert!(said.iter().any(|w| w.contains("has no endpoints")), "{said:?}");
+    let message: Vec<&str> = loaded.warnings.iter().map(|w| w.message.as_str()).collect();
+    assert!(message.iter().any(|w| w.contains("is an open proxy")), "{message:?}");
+    assert!(message.iter().any(|w| w.contains("has no endpoints")), "{message:?}");
     assert!(
-        said.iter().any(|w| w.contains("nothing goes to the cluster")),
-        "{said:?}"
+        message.iter().any(|w| w.contains("cluster `c` is unused")),
+        "{message:?}"
     );
     assert_eq!(read("").config, Config::default());
 }
 
 #[test]
-fn one_line_says_the_same_as_a_file() {
-    let short = Short {
+fn options_are_equivalent_to_a_file() {
+    let short = ShortConfig {
         listen: vec!["8080".to_owned()],
         to: vec!["127.0.0.1:3000,localhost:3001".to_owned()],
-        ..Short::default()
+        ..ShortConfig::default()
     };
     let file = read(
         "listeners: [{name: main, address: '127.0.0.1:8080', backend: to}]\n\
@@ -354,26 +360,26 @@ fn one_line_says_the_same_as_a_file() {
          routes: [{name: default, rules: [{backendRefs: [to]}]}]\n",
     );
     assert_eq!(short.config().unwrap(), file.config);
-    let tcp = Short {
+    let tcp = ShortConfig {
         listen: vec!["[::1]:0".to_owned()],
         to: vec!["tcp://db:5432".to_owned()],
-        ..Short::default()
+        ..ShortConfig::default()
     };
     let config = tcp.config().unwrap();
     assert_eq!((config.listeners[0].mode.value, config.routes.len()), (Mode::Opaque, 0));
-    let tls = Short {
+    let tls = ShortConfig {
         listen: vec!["0".to_owned()],
         to: vec!["https://example.com/".to_owned()],
         balance: Some("round-robin".to_owned()),
-        ..Short::default()
+        ..ShortConfig::default()
     };
     let cluster = &tls.config().unwrap().clusters[0];
     assert!(cluster.tls.is_some() && cluster.endpoints[0].address.to_string() == "example.com:443");
     assert_eq!(cluster.balance.strategy.value, Strategy::RoundRobin);
-    let forward = Short {
+    let forward = ShortConfig {
         listen: vec!["3128".to_owned()],
         mode: Mode::Forward,
-        ..Short::default()
+        ..ShortConfig::default()
     };
     let config = forward.config().unwrap();
     assert_eq!(
@@ -384,21 +390,21 @@ fn one_line_says_the_same_as_a_file() {
 }
 
 #[test]
-fn one_line_says_what_is_wrong_with_it() {
-    let said = |listen: &str, to: &str| {
-        let short = Short {
+fn invalid_options_are_explained() {
+    let message = |listen: &str, to: &str| {
+        let short = ShortConfig {
             listen: vec![listen.to_owned()].into_iter().filter(|l| !l.is_empty()).collect(),
             to: vec![to.to_owned()],
-            ..Short::default()
+            ..ShortConfig::default()
         };
         short.config().unwrap_err().to_string()
     };
-    assert!(said("", "a:1").contains("add --listen"));
-    assert!(said("80", "").contains("add --to"));
-    assert!(said("80", "a").contains("`a` has no port"));
-    assert!(said("80", "http://a:1,https://b:1").contains("speak the same"));
-    assert!(said("80", "a:1,a:1").contains("stands twice"));
-    assert!(said("a.example:80", "a:1").contains("is a name"));
+    assert!(message("", "a:1").contains("add --listen"));
+    assert!(message("80", "").contains("add --to"));
+    assert!(message("80", "a").contains("`a` has no port"));
+    assert!(message("80", "http://a:1,https://b:1").contains("must use the same scheme"));
+    assert!(message("80", "a:1,a:1").contains("is given twice"));
+    assert!(message("a.example:80", "a:1").contains("is a hostname"));
 }
 
 #[test]
@@ -411,10 +417,13 @@ fn files_are_read_by_their_names() {
     )
     .unwrap();
     assert_eq!(qd_proxy_config::load(&path).unwrap().config.clusters.len(), 1);
-    let said = qd_proxy_config::load(&dir.path().join("none.yaml"))
+    let message = qd_proxy_config::load(&dir.path().join("none.yaml"))
         .unwrap_err()
         .to_string();
-    assert!(said.contains("cannot read") && said.contains("none.yaml"), "{said}");
+    assert!(
+        message.contains("cannot read") && message.contains("none.yaml"),
+        "{message}"
+    );
 }
 
 #[test]

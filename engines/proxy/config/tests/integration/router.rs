@@ -1,11 +1,11 @@
-//! The router against a matcher that looks at everything, and by hand.
+//! Tests the router against a brute-force matcher and against examples.
 
 use std::cmp::Reverse;
 
 use proptest::prelude::*;
 use qd_proxy_config::{
-    Config, Found, Hostname, HttpMatch, HttpRoute, HttpRule, Listener, Matcher, PathMatch, RequestView, Route, Router,
-    match_form, parse,
+    Config, Hostname, HttpMatch, HttpRoute, HttpRule, Listener, Matcher, PathMatch, RequestView, Route, RouteMatch,
+    Router, match_form, parse,
 };
 use qd_tree::{Format, Spanned};
 
@@ -41,7 +41,7 @@ impl RequestView for Request {
 }
 
 /// The precedence written down once more, over every match of every rule.
-fn naive(config: &Config, request: &Request) -> Option<Found> {
+fn naive(config: &Config, request: &Request) -> Option<RouteMatch> {
     let path = match_form(request.path.as_bytes()).into_owned();
     let host = request.host.to_ascii_lowercase();
     let mut fitting = Vec::new();
@@ -95,7 +95,7 @@ fn naive(config: &Config, request: &Request) -> Option<Found> {
                             Reverse(m.headers.len()),
                             Reverse(m.query_params.len()),
                         );
-                        let found = Found {
+                        let found = RouteMatch {
                             route,
                             rule,
                             matched,
@@ -204,7 +204,7 @@ fn request() -> impl Strategy<Value = Request> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(1_000))]
     #[test]
-    fn the_router_finds_what_the_order_says(
+    fn the_router_follows_the_precedence(
         routes in prop::collection::vec(route(), 0..5), requests in prop::collection::vec(request(), 1..12)
     ) {
         let config = Config {
