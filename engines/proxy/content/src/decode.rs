@@ -1,44 +1,44 @@
-//! Taking encodings away, with a bound on what comes out.
+//! Decodes content encodings, with a limit on the output size.
 
 use std::io::Read;
 
-/// Encodings of one body at most.
+/// Maximum number of encodings per body.
 pub const MAX_ENCODINGS: usize = 4;
 
-/// Why there is no more of a body.
+/// The reason that decoding stopped early.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Stopped {
-    /// It is as large as it may be: a bomb, or simply large.
+pub enum StopReason {
+    /// The output limit was reached.
     Limit,
-    /// What was kept ends in the middle, or is broken.
+    /// The input is truncated or corrupt.
     Broken(String),
-    /// An encoding that is not known; the body is as it was sent.
+    /// The encoding is unsupported and was left in place.
     Unknown(String),
 }
 
 /// A body without its encodings.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Decoded {
-    /// What came out.
+pub struct DecodedBody {
+    /// The decoded bytes.
     pub bytes: Vec<u8>,
-    /// Why it is not all.
-    pub stopped: Option<Stopped>,
+    /// Set if the result is incomplete.
+    pub stopped: Option<StopReason>,
 }
 
-/// How far zstd may look back: 8 MiB, what HTTP allows (RFC 9659).
+/// Log2 of the maximum zstd window: 8 MiB, as HTTP allows (RFC 9659).
 const ZSTD_WINDOW: u32 = 23;
 
-/// Takes the encodings of a `content-encoding` away, the last one first; at most `limit` bytes come out of each. What
-/// could be read of a broken or cut body is given.
-pub fn decode(body: &[u8], content_encoding: &str, limit: usize) -> Decoded {
-    let mut decoded = Decoded {
+/// Removes the encodings listed in `content-encoding`, last first, with at most `limit` bytes of output each. A
+/// truncated or corrupt body is decoded as far as possible.
+pub fn decode(body: &[u8], content_encoding: &str, limit: usize) -> DecodedBody {
+    let mut decoded = DecodedBody {
         bytes: body.to_vec(),
         stopped: None,
     };
     let names = content_encoding.split(',').map(str::trim).filter(|n| !n.is_empty());
     let names: Vec<String> = names.map(str::to_ascii_lowercase).filter(|n| n != "identity").collect();
     if names.len() > MAX_ENCODINGS {
-        decoded.stopped = Some(Stopped::Unknown(format!("{} encodings", names.len())));
+        decoded.stopped = Some(StopReason::Unknown(format!("{} encodings", names.len())));
         return decoded;
     }
     for name in names.iter().rev() {
@@ -50,23 +50,23 @@ pub fn decode(body: &[u8], content_encoding: &str, limit: usize) -> Decoded {
             "zstd" => match zstd::stream::read::Decoder::new(input) {
                 Ok(mut decoder) => match decoder.window_log_max(ZSTD_WINDOW) {
                     Ok(()) => take(decoder, limit),
-                    Err(error) => (Vec::new(), Some(Stopped::Broken(error.to_string()))),
+                    Err(error) => (Vec::new(), Some(StopReason::Broken(error.to_string()))),
                 },
-                Err(error) => (Vec::new(), Some(Stopped::Broken(error.to_string()))),
+                Err(error) => (Vec::new(), Some(StopReason::Broken(error.to_string()))),
             },
             other => {
-                decoded.stopped = Some(Stopped::Unknown(other.chars().take(40).collect()));
+                decoded.stopped = Some(StopReason::Unknown(other.chars().take(40).collect()));
                 return decoded;
             }
         };
-        // What stopped first is what matters: an outer cut makes every inner one end early.
+        // Keep the first reason: an outer truncation also truncates every inner layer.
         decoded.stopped = decoded.stopped.or(stopped);
         decoded.bytes = bytes;
     }
     decoded
 }
 
-fn take(mut reader: impl Read, limit: usize) -> (Vec<u8>, Option<Stopped>) {
+fn take(mut reader: impl Read, limit: usize) -> (Vec<u8>, Option<StopReason>) {
     let mut out = Vec::new();
     let mut block = [0; 8_192];
     loop {
@@ -76,19 +76,19 @@ fn take(mut reader: impl Read, limit: usize) -> (Vec<u8>, Option<Stopped>) {
                 let room = limit - out.len();
                 out.extend_from_slice(block.get(..n.min(room)).unwrap_or_default());
                 if n > room {
-                    return (out, Some(Stopped::Limit));
+                    return (out, Some(StopReason::Limit));
                 }
             }
             Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
-            Err(error) => return (out, Some(Stopped::Broken(error.to_string()))),
+            Err(error) => return (out, Some(StopReason::Broken(error.to_string()))),
         }
     }
 }
 
 /// `deflate` is zlib's format by the standard, and bare by some servers.
-fn deflate(input: &[u8], limit: usize) -> (Vec<u8>, Option<Stopped>) {
+fn deflate(input: &[u8], limit: usize) -> (Vec<u8>, Option<StopReason>) {
     let (bytes, stopped) = take(flate2::read::ZlibDecoder::new(input), limit);
-    if bytes.is_empty() && matches!(stopped, Some(Stopped::Broken(_))) {
+    if bytes.is_empty() && matches!(stopped, Some(StopReason::Broken(_))) {
         return take(flate2::read::DeflateDecoder::new(input), limit);
     }
     (bytes, stopped)
@@ -137,11 +137,11 @@ mod tests {
         plain(&bare.finish().unwrap(), "deflate");
         assert_eq!(
             decode(text, "rot13", 9).stopped,
-            Some(Stopped::Unknown("rot13".to_owned()))
+            Some(StopReason::Unknown("rot13".to_owned()))
         );
         assert!(matches!(
             decode(text, "gzip,gzip,gzip,gzip,gzip", 9).stopped,
-            Some(Stopped::Unknown(_))
+            Some(StopReason::Unknown(_))
         ));
     }
 
@@ -157,7 +157,7 @@ mod tests {
             let decoded = decode(&bomb, name, 1 << 20);
             assert_eq!(
                 (decoded.bytes.len(), decoded.stopped),
-                (1 << 20, Some(Stopped::Limit)),
+                (1 << 20, Some(StopReason::Limit)),
                 "{name}"
             );
         }
@@ -168,7 +168,7 @@ mod tests {
         let data: Vec<u8> = (0..100_000u32).flat_map(|i| i.to_le_bytes()).collect();
         let whole = gzip(&data);
         let cut = decode(&whole[..whole.len() / 2], "gzip", 1 << 20);
-        assert!(matches!(cut.stopped, Some(Stopped::Broken(_))));
+        assert!(matches!(cut.stopped, Some(StopReason::Broken(_))));
         assert!(cut.bytes.len() > 1_000 && data.starts_with(&cut.bytes));
     }
 

@@ -2,7 +2,10 @@
 
 use std::io::Read as _;
 
-use crate::{Body, COVER, Kind, Rules, Stopped, decode, form, msgpack, multipart, proto, text, view::MAX_PARTS_DEPTH};
+use crate::{
+    Body, Kind, REDACTION_MARKER, Rules, StopReason, decode, form, msgpack, multipart, proto, text,
+    view::MAX_PARTS_DEPTH,
+};
 
 /// Maximum number of bytes that one body is decompressed to, over all its layers and parts.
 const MAX_DECODED: usize = 16 << 20;
@@ -44,7 +47,7 @@ struct Pass<'a> {
 impl Pass<'_> {
     fn remove(&mut self) -> Vec<u8> {
         self.count += 1;
-        COVER.into()
+        REDACTION_MARKER.into()
     }
 
     /// Returns the decoded and redacted bytes, or `None` if they were inspected whole and hold no secret.
@@ -53,7 +56,8 @@ impl Pass<'_> {
         if !encoding.is_empty() {
             self.capacity = self.capacity.saturating_sub(decoded.bytes.len());
         }
-        if matches!(decoded.stopped, Some(Stopped::Unknown(_))) || decoded.stopped.is_some() && decoded.bytes.is_empty()
+        if matches!(decoded.stopped, Some(StopReason::Unknown(_)))
+            || decoded.stopped.is_some() && decoded.bytes.is_empty()
         {
             // A browser's HAR file keeps the header but has the decoded body.
             if std::str::from_utf8(bytes).is_err() {
@@ -62,7 +66,7 @@ impl Pass<'_> {
             decoded = decode(bytes, "", 0);
         }
         let mut redacted = self.plain(&decoded.bytes, content_type, depth);
-        if decoded.stopped == Some(Stopped::Limit) {
+        if decoded.stopped == Some(StopReason::Limit) {
             redacted.extend(self.remove());
         }
         (redacted != decoded.bytes).then_some(redacted)
@@ -99,7 +103,7 @@ impl Pass<'_> {
         let redact = |bytes: &[u8]| qd_redact::replace(bytes, &self.rules.find(bytes));
         let field = |pair: &[u8]| match pair.iter().position(|b| *b == b'=') {
             Some(at) if at + 1 < pair.len() && self.rules.is_key(&form::unescape(&pair[..at])) => {
-                [&pair[..=at], COVER.as_bytes()].concat()
+                [&pair[..=at], REDACTION_MARKER.as_bytes()].concat()
             }
             _ => pair.to_vec(),
         };
@@ -250,7 +254,7 @@ mod tests {
         ] {
             let body = template.replace('@', "plum").into_bytes();
             let expected = RedactedBody {
-                bytes: Some(template.replace('@', COVER).into()),
+                bytes: Some(template.replace('@', REDACTION_MARKER).into()),
                 count: 1,
             };
             assert_eq!(redact(&body, content_type, ""), expected, "{template}");
@@ -284,7 +288,10 @@ mod tests {
             redact(&gzip(b"hello"), "text/plain", "gzip"),
             RedactedBody { bytes: None, count: 0 }
         );
-        assert_eq!(redact(b"\xff\x06sNaPpY", "", "snappy").bytes, Some(COVER.into()));
+        assert_eq!(
+            redact(b"\xff\x06sNaPpY", "", "snappy").bytes,
+            Some(REDACTION_MARKER.into())
+        );
     }
 
     #[test]

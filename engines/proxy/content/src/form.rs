@@ -1,9 +1,9 @@
 //! Forms: `a=1&b=two+words`.
 
-use crate::out::{Full, Out};
-use crate::redact::COVER;
+use crate::out::{Full, LineWriter};
+use crate::redact::REDACTION_MARKER;
 
-/// Text of a form with its escapes taken away; a `%` that begins none stays.
+/// Decodes form encoding. An invalid escape is kept.
 pub(crate) fn unescape(text: &[u8]) -> String {
     let digit = |at: usize| text.get(at).and_then(|b| char::from(*b).to_digit(16));
     let mut plain = Vec::with_capacity(text.len());
@@ -24,12 +24,12 @@ pub(crate) fn unescape(text: &[u8]) -> String {
 }
 
 /// One line for each field.
-pub(crate) fn show(body: &[u8], out: &mut Out<'_>) -> Result<(), Full> {
+pub(crate) fn show(body: &[u8], out: &mut LineWriter<'_>) -> Result<(), Full> {
     for pair in body.split(|b| *b == b'&').filter(|p| !p.is_empty()) {
         let at = pair.iter().position(|b| *b == b'=').unwrap_or(pair.len());
         let name = unescape(pair.get(..at).unwrap_or_default());
         let value = match out.rules.is_key(&name) {
-            true => COVER.to_owned(),
+            true => REDACTION_MARKER.to_owned(),
             false => unescape(pair.get(at + 1..).unwrap_or_default()),
         };
         out.line(0, &format!("{name} = {value}"))?;

@@ -1,17 +1,16 @@
-//! JSON laid out, also when it is cut in the middle. Numbers and texts stay as they were written.
+//! Pretty-prints JSON, even if truncated. Numbers and strings keep their original spelling.
 
 use std::borrow::Cow;
 
-use crate::out::{Full, Out};
-use crate::redact::COVER;
+use crate::out::{Full, LineWriter};
+use crate::redact::REDACTION_MARKER;
 
-/// How deep it may nest; deeper is no JSON that anybody reads.
 const MAX_DEPTH: usize = 256;
 
-/// What keeps a text from being JSON.
+/// The reason that pretty-printing stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NotJson {
-    /// Something else stands there.
+    /// Invalid syntax.
     Other,
     /// The output is full.
     Full,
@@ -125,7 +124,7 @@ fn unescaped(raw: &str) -> Cow<'_, str> {
     Cow::Owned(plain)
 }
 
-/// What stands in a container so far.
+/// The next token expected in a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Next {
     /// A key or the end.
@@ -136,23 +135,22 @@ enum Next {
     Comma,
 }
 
-/// Lays a text out. Values of keys that are secret are covered, containers as a whole. Several values one after the other
-/// are taken too, as logs and streams have them.
+/// Pretty-prints one or more JSON values. The whole value of a secret key is redacted.
 ///
 /// # Errors
-/// That it is no JSON; lines may have been written by then.
-pub(crate) fn show(text: &str, out: &mut Out<'_>) -> Result<(), NotJson> {
+/// Fails on invalid JSON, possibly after writing some lines.
+pub(crate) fn show(text: &str, out: &mut LineWriter<'_>) -> Result<(), NotJson> {
     let mut tokens = Tokens { text, at: 0 };
-    // Of each container its closing mark and what may come next.
+    // For each open container, its closing bracket and the expected token.
     let mut stack: Vec<(u8, Next)> = Vec::new();
     let mut line = String::new();
-    // The depth below which everything is covered.
-    let mut covered: Option<usize> = None;
+    // The depth below which everything is redacted.
+    let mut redacted: Option<usize> = None;
     let mut secret = false;
     let mut any = false;
     while let Some(token) = tokens.next()? {
         any = true;
-        let shown = covered.is_none();
+        let shown = redacted.is_none();
         let depth = stack.len();
         let state = stack.last_mut();
         match (&token, state) {
@@ -182,9 +180,9 @@ pub(crate) fn show(text: &str, out: &mut Out<'_>) -> Result<(), NotJson> {
                     && (*next == Next::Comma || *next == Next::Key || (*next == Next::Value && *close == b']')) =>
             {
                 stack.pop();
-                if covered == Some(stack.len()) {
-                    covered = None;
-                    line.push_str(COVER);
+                if redacted == Some(stack.len()) {
+                    redacted = None;
+                    line.push_str(REDACTION_MARKER);
                 } else if shown {
                     if !line.is_empty() && !matches!(line.as_bytes().last(), Some(b'{' | b'[')) {
                         out.line(depth, &line)?;
@@ -194,7 +192,7 @@ pub(crate) fn show(text: &str, out: &mut Out<'_>) -> Result<(), NotJson> {
                 }
                 if let Some((_, next)) = stack.last_mut() {
                     *next = Next::Comma;
-                } else if covered.is_none() {
+                } else if redacted.is_none() {
                     out.line(0, &line)?;
                     line.clear();
                 }
@@ -212,7 +210,7 @@ pub(crate) fn show(text: &str, out: &mut Out<'_>) -> Result<(), NotJson> {
                             return Err(NotJson::Other);
                         }
                         if shown && secret {
-                            covered = Some(depth);
+                            redacted = Some(depth);
                             secret = false;
                         } else if shown {
                             line.push(char::from(*open));
@@ -231,15 +229,15 @@ pub(crate) fn show(text: &str, out: &mut Out<'_>) -> Result<(), NotJson> {
                         });
                     }
                     Token::Text { raw, whole } if shown => {
-                        line.push_str(if secret { COVER } else { raw });
+                        line.push_str(if secret { REDACTION_MARKER } else { raw });
                         if !whole {
                             line.push('…');
                         }
                     }
-                    Token::Plain(word) if shown => line.push_str(if secret { COVER } else { word }),
+                    Token::Plain(word) if shown => line.push_str(if secret { REDACTION_MARKER } else { word }),
                     _ => {}
                 }
-                if shown && covered.is_none() {
+                if shown && redacted.is_none() {
                     secret = false;
                 }
                 if stack.is_empty() {
@@ -249,12 +247,12 @@ pub(crate) fn show(text: &str, out: &mut Out<'_>) -> Result<(), NotJson> {
             }
         }
     }
-    // What was cut ends here: at the depth of what is covered, if something is.
-    if covered.is_some() {
-        line.push_str(COVER);
+    // Flush the last line of truncated input.
+    if redacted.is_some() {
+        line.push_str(REDACTION_MARKER);
     }
     if !line.is_empty() {
-        out.line(covered.unwrap_or(stack.len()), &line)?;
+        out.line(redacted.unwrap_or(stack.len()), &line)?;
     }
     if any { Ok(()) } else { Err(NotJson::Other) }
 }
@@ -268,7 +266,7 @@ mod tests {
 
     fn shown(text: &str) -> Result<String, NotJson> {
         let rules = Rules::default();
-        let mut out = Out::new(Limits::default(), &rules);
+        let mut out = LineWriter::new(Limits::default(), &rules);
         show(text, &mut out)?;
         Ok(out.finish().join("\n"))
     }
@@ -284,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn secrets_are_covered_whole() {
+    fn secrets_are_redacted_whole() {
         let text = shown(r#"{"user":"a","password":"x","tokens":{"a":[1,{"b":2}]},"after":1}"#).unwrap();
         assert_eq!(
             text,

@@ -1,9 +1,10 @@
-//! Bodies as people read them.
+//! Renders HTTP bodies for display.
 //!
-//! [`show`] takes what was kept of a body and gives lines: decoded (gzip, deflate, br, zstd), laid out by what it is, with
-//! secrets covered and control bytes escaped. Bodies are hostile and often cut in the middle: nothing here panics, nesting
-//! and output are bounded, and what cannot be read as one kind is shown as a simpler one, hex in the end.
+//! [`show`] decodes a captured body (gzip, deflate, br, zstd), formats it by type, redacts secrets and escapes control
+//! bytes. Bodies are untrusted and often truncated, so nesting and output are bounded and nothing panics. A body that
+//! does not parse falls back to a simpler view, and finally to hex.
 
+mod compat;
 mod decode;
 mod export;
 mod form;
@@ -17,9 +18,11 @@ mod text;
 mod view;
 mod websocket;
 
-pub use decode::{Decoded, MAX_ENCODINGS, Stopped, decode};
+#[allow(deprecated)]
+pub use compat::{COVER, Decoded, Stopped};
+pub use decode::{DecodedBody, MAX_ENCODINGS, StopReason, decode};
 pub use export::{RedactedBody, redact_body};
 pub use out::{Limits, escape};
-pub use redact::{COVER, Rules};
+pub use redact::{REDACTION_MARKER, Rules};
 pub use view::{Body, Kind, View, show};
 pub use websocket::show_websocket;

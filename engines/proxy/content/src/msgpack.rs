@@ -1,19 +1,17 @@
-//! MessagePack laid out like JSON.
+//! Renders MessagePack like JSON.
 
 use std::ops::Range;
 
 use crate::Rules;
-use crate::out::{Full, Out};
+use crate::out::{Full, LineWriter};
 use crate::proto::hex;
-use crate::redact::COVER;
+use crate::redact::REDACTION_MARKER;
 
-/// How deep it may nest.
 const MAX_DEPTH: usize = 64;
 
-/// Why there is no value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stop {
-    /// It ends here, is broken, or nests too deeply.
+    /// Truncated, invalid or nested too deeply.
     Broken,
     Full,
 }
@@ -37,7 +35,7 @@ impl<'a> Reader<'a> {
         Ok(data)
     }
 
-    /// A number of so many bytes, the highest first.
+    /// Reads a big-endian integer of `length` bytes.
     fn uint(&mut self, length: usize) -> Result<u64, Stop> {
         Ok(self.take(length)?.iter().fold(0, |n, b| n << 8 | u64::from(*b)))
     }
@@ -102,7 +100,7 @@ fn quoted(text: &[u8]) -> String {
     format!("{:?}", String::from_utf8_lossy(text))
 }
 
-fn write(r: &mut Reader<'_>, before: &str, depth: usize, out: &mut Out<'_>) -> Result<(), Stop> {
+fn write(r: &mut Reader<'_>, before: &str, depth: usize, out: &mut LineWriter<'_>) -> Result<(), Stop> {
     if depth > MAX_DEPTH {
         return Err(Stop::Broken);
     }
@@ -124,13 +122,13 @@ fn write(r: &mut Reader<'_>, before: &str, depth: usize, out: &mut Out<'_>) -> R
                     Value::Text(text) => {
                         let plain = String::from_utf8_lossy(text);
                         if out.rules.is_key(&plain) {
-                            out.line(depth + 1, &format!("{}: {COVER}", quoted(text)))?;
+                            out.line(depth + 1, &format!("{}: {REDACTION_MARKER}", quoted(text)))?;
                             skip(r, depth + 1)?;
                             continue;
                         }
                         quoted(text)
                     }
-                    // Nobody writes such keys.
+                    // Containers as keys are unsupported.
                     Value::Array(_) | Value::Map(_) => return Err(Stop::Broken),
                 };
                 write(r, &format!("{key}: "), depth + 1, out)?;
@@ -153,8 +151,8 @@ fn skip(r: &mut Reader<'_>, depth: usize) -> Result<(), Stop> {
     (0..inner).try_for_each(|_| skip(r, depth + 1))
 }
 
-/// Whether it could be read; one that breaks off after its first value is shown as far as it goes.
-pub(crate) fn show(bytes: &[u8], out: &mut Out<'_>) -> Result<bool, Full> {
+/// Renders as much as parses. Returns false if the bytes are not MessagePack.
+pub(crate) fn show(bytes: &[u8], out: &mut LineWriter<'_>) -> Result<bool, Full> {
     let mut r = Reader { bytes, at: 0 };
     let mut any = false;
     while r.at < bytes.len() {
@@ -163,11 +161,11 @@ pub(crate) fn show(bytes: &[u8], out: &mut Out<'_>) -> Result<bool, Full> {
             Ok(()) => any = true,
             Err(Stop::Full) => return Err(Full),
             Err(Stop::Broken) => {
-                // Whatever it is, a lone byte that happens to be a number is no sign of MessagePack.
+                // A single byte that happens to parse is not evidence of MessagePack.
                 if !any && r.at - start < 2 {
                     return Ok(false);
                 }
-                out.line(0, &format!("… {} bytes that are no value", bytes.len() - r.at))?;
+                out.line(0, &format!("… {} bytes with no valid value", bytes.len() - r.at))?;
                 return Ok(true);
             }
         }

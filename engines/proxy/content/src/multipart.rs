@@ -1,12 +1,10 @@
-//! Multipart bodies: each part with its header and its content as what it is.
+//! Renders multipart bodies, each part according to its type.
 
-use crate::out::{Full, Out};
-use crate::redact::COVER;
+use crate::out::{Full, LineWriter};
+use crate::redact::REDACTION_MARKER;
 use crate::view::{Body, Kind, part};
 
-/// Parts that are shown at most.
 const MAX_PARTS: usize = 200;
-/// Bytes of a part's header at most.
 const MAX_HEAD: usize = 16 * 1024;
 
 /// The parameter of a header's value: `name` of `form-data; name="a"`.
@@ -83,8 +81,8 @@ fn parts<'b>(body: &'b [u8], boundary: &str) -> Option<Vec<&'b [u8]>> {
     Some(parts)
 }
 
-/// Whether it could be shown at all.
-pub(crate) fn show(body: &[u8], content_type: &str, depth: usize, out: &mut Out<'_>) -> Result<bool, Full> {
+/// Returns false if the body is not multipart.
+pub(crate) fn show(body: &[u8], content_type: &str, depth: usize, out: &mut LineWriter<'_>) -> Result<bool, Full> {
     let Some(boundary) = boundary(content_type) else {
         return Ok(false);
     };
@@ -123,7 +121,7 @@ pub(crate) fn show(body: &[u8], content_type: &str, depth: usize, out: &mut Out<
             out.line(1, &format!("{key}: {shown}"))?;
         }
         if out.rules.is_key(&name) {
-            out.line(1, COVER)?;
+            out.line(1, REDACTION_MARKER)?;
             continue;
         }
         let body = Body {

@@ -1,13 +1,13 @@
-//! Lines with a bound, without control characters.
+//! Bounded line output without control characters.
 
 pub use qd_os::text::escape_line as escape;
 
 use crate::redact::Rules;
 
-/// How much is shown at most.
+/// Output limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Bytes of a body after its encodings are taken away; default 4 MiB.
+    /// Maximum decoded body size in bytes; default 4 MiB.
     pub decoded: usize,
     /// Lines; default 20,000.
     pub lines: usize,
@@ -29,28 +29,27 @@ impl Default for Limits {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Full;
 
-/// Where lines go.
-pub(crate) struct Out<'a> {
+pub(crate) struct LineWriter<'a> {
     lines: Vec<String>,
     pub(crate) limits: Limits,
     pub(crate) rules: &'a Rules,
 }
 
-impl<'a> Out<'a> {
-    pub(crate) fn new(limits: Limits, rules: &'a Rules) -> Out<'a> {
-        Out {
+impl<'a> LineWriter<'a> {
+    pub(crate) fn new(limits: Limits, rules: &'a Rules) -> LineWriter<'a> {
+        LineWriter {
             lines: Vec::new(),
             limits,
             rules,
         }
     }
 
-    /// One line, escaped and with patterns of secrets covered; broken where it is longer than a line may be.
+    /// Writes a line, redacted, escaped and wrapped at the line limit.
     pub(crate) fn line(&mut self, indent: usize, text: &str) -> Result<(), Full> {
-        // Beyond this depth more blanks say nothing.
+        // Deeper indentation would not help the reader.
         let margin = "  ".repeat(indent.min(32));
-        let covered = self.rules.cover(text);
-        let plain = escape(&covered);
+        let redacted = self.rules.redact(text);
+        let plain = escape(&redacted);
         let mut rest = plain.as_str();
         loop {
             if self.lines.len() >= self.limits.lines {
@@ -69,7 +68,7 @@ impl<'a> Out<'a> {
         }
     }
 
-    /// A line that is our own and holds nothing to escape or to cover.
+    /// Writes a trusted line without escaping or redaction.
     pub(crate) fn plain(&mut self, line: String) -> Result<(), Full> {
         if self.lines.len() >= self.limits.lines {
             return Err(Full);
@@ -102,7 +101,7 @@ mod tests {
             line: 8,
             ..Limits::default()
         };
-        let mut out = Out::new(limits, &rules);
+        let mut out = LineWriter::new(limits, &rules);
         assert_eq!(out.line(1, "0123456789"), Ok(()));
         assert_eq!(out.line(0, "ééééééé"), Err(Full));
         assert_eq!(out.finish(), ["  01234567", "  89", "éééé"]);

@@ -1,20 +1,17 @@
-//! Protocol buffers without their schema, and the frames of gRPC.
+//! Renders protobuf without a schema, and gRPC frames.
 //!
-//! A message is numbered fields of five kinds. What a length-delimited field holds is not said: it is shown as a message
-//! if it can be read as one to its end, else as text if it is printable, else as bytes.
+//! A length-delimited field has no type on the wire. It is shown as a message if it parses as one, else as text if it
+//! is printable, else as bytes.
 
 use std::ops::Range;
 
 use crate::Rules;
-use crate::out::{Full, Out};
+use crate::out::{Full, LineWriter};
 use crate::text;
 
-/// How deep messages may nest.
 const MAX_DEPTH: usize = 24;
-/// Bytes that are shown of a field of bytes.
-const SHOWN: usize = 64;
+const MAX_HEX_BYTES: usize = 64;
 
-/// One field as it stands there.
 #[derive(Debug, Clone, PartialEq)]
 enum Value<'a> {
     Varint(u64),
@@ -37,7 +34,7 @@ fn varint(bytes: &[u8], at: &mut usize) -> Option<u64> {
     None
 }
 
-/// The next field; `None` for what is none.
+/// Reads the next field, or returns `None` if it is invalid.
 fn field<'a>(bytes: &'a [u8], at: &mut usize) -> Option<(u64, Value<'a>)> {
     let tag = varint(bytes, at)?;
     let number = tag >> 3;
@@ -62,13 +59,13 @@ fn field<'a>(bytes: &'a [u8], at: &mut usize) -> Option<(u64, Value<'a>)> {
             *at += 4;
             Value::Fixed32(fixed.try_into().ok()?)
         }
-        // Groups are long gone.
+        // Groups are obsolete.
         _ => return None,
     };
     Some((number, value))
 }
 
-/// Whether bytes are fields to their end. Looks at one level only, so that asking at each level stays linear in depth.
+/// Whether all bytes parse as fields. Checks one level only, so the total work is linear in depth.
 pub(crate) fn is_message(bytes: &[u8]) -> bool {
     let mut at = 0;
     while at < bytes.len() {
@@ -79,12 +76,12 @@ pub(crate) fn is_message(bytes: &[u8]) -> bool {
     !bytes.is_empty()
 }
 
-fn message(bytes: &[u8], indent: usize, depth: usize, out: &mut Out<'_>) -> Result<(), Full> {
+fn message(bytes: &[u8], indent: usize, depth: usize, out: &mut LineWriter<'_>) -> Result<(), Full> {
     let mut at = 0;
     while at < bytes.len() {
         let start = at;
         let Some((number, value)) = field(bytes, &mut at) else {
-            return out.line(indent, &format!("… {} bytes that are no field", bytes.len() - start));
+            return out.line(indent, &format!("… {} bytes with no valid field", bytes.len() - start));
         };
         match value {
             Value::Varint(v) => {
@@ -107,8 +104,8 @@ fn message(bytes: &[u8], indent: usize, depth: usize, out: &mut Out<'_>) -> Resu
             }
             Value::Bytes(data) => {
                 let plain = std::str::from_utf8(data).ok().filter(|t| text::is_printable(t));
-                // Many messages are printable by chance, but theirs begins with the tag of a low field, which is a control
-                // character (field 1 of bytes is a line break), and texts hardly ever begin so and can be read to their end.
+                // Many messages happen to be printable. But a low field's tag is a control character, and text rarely
+                // both starts with one and parses as a message.
                 let tagged = data.first().is_some_and(|b| *b < b' ') && is_message(data);
                 match plain {
                     Some(plain) if !tagged => out.line(indent, &format!("{number}: {plain:?}"))?,
@@ -125,15 +122,15 @@ fn message(bytes: &[u8], indent: usize, depth: usize, out: &mut Out<'_>) -> Resu
     Ok(())
 }
 
-/// Bytes in hex, cut where they are many.
+/// Formats the first bytes as hex.
 pub(crate) fn hex(data: &[u8]) -> String {
-    let shown: Vec<String> = data.iter().take(SHOWN).map(|b| format!("{b:02x}")).collect();
-    let more = if data.len() > SHOWN { " …" } else { "" };
+    let shown: Vec<String> = data.iter().take(MAX_HEX_BYTES).map(|b| format!("{b:02x}")).collect();
+    let more = if data.len() > MAX_HEX_BYTES { " …" } else { "" };
     format!("{} bytes: {}{more}", data.len(), shown.join(" "))
 }
 
 /// A message alone.
-pub(crate) fn show(bytes: &[u8], out: &mut Out<'_>) -> Result<bool, Full> {
+pub(crate) fn show(bytes: &[u8], out: &mut LineWriter<'_>) -> Result<bool, Full> {
     if !is_message(bytes) {
         return Ok(false);
     }
@@ -142,19 +139,19 @@ pub(crate) fn show(bytes: &[u8], out: &mut Out<'_>) -> Result<bool, Full> {
 }
 
 /// Frames of gRPC: a byte of flags, four of length, and the message; the last one may be cut. `encoding` is `grpc-encoding`.
-pub(crate) fn show_grpc(bytes: &[u8], encoding: &str, limit: usize, out: &mut Out<'_>) -> Result<bool, Full> {
+pub(crate) fn show_grpc(bytes: &[u8], encoding: &str, limit: usize, out: &mut LineWriter<'_>) -> Result<bool, Full> {
     let mut rest = bytes;
     let mut number = 0;
     let mut room = limit;
     while let [flags, a, b, c, d, after @ ..] = rest {
         let length = u32::from_be_bytes([*a, *b, *c, *d]) as usize;
-        // Of the flags gRPC has one bit and grpc-web another, for trailers.
+        // gRPC uses one flag bit, and gRPC-Web another for trailers.
         if flags & 0x7e != 0 {
             return Ok(false);
         }
         number += 1;
         let data = after.get(..length.min(after.len())).unwrap_or_default();
-        let cut = if data.len() < length { ", cut" } else { "" };
+        let cut = if data.len() < length { ", truncated" } else { "" };
         if flags & 0x80 != 0 {
             out.plain(format!("trailers, {length} bytes{cut}"))?;
             for line in String::from_utf8_lossy(data).lines() {
@@ -170,7 +167,7 @@ pub(crate) fn show_grpc(bytes: &[u8], encoding: &str, limit: usize, out: &mut Ou
                 true => crate::decode::decode(data, encoding, room).bytes,
                 false => data.to_vec(),
             };
-            // All messages together unpack to no more than one body may.
+            // All messages share one decompression limit.
             room = room.saturating_sub(if packed { plain.len() } else { 0 });
             if !plain.is_empty() {
                 message(&plain, 1, 0, out)?;

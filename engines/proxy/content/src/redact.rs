@@ -1,16 +1,15 @@
-//! Which values are covered before anybody sees them.
+//! Redaction rules for headers, keys and text.
 
 use std::{borrow::Cow, ops::Range};
 
 use qd_redact::{Redactor, is_secret_name};
 use regex::{Regex, RegexBuilder};
 
-/// What stands for a value that is covered.
-pub const COVER: &str = qd_redact::MARKER;
+/// The replacement for a redacted value.
+pub const REDACTION_MARKER: &str = qd_redact::MARKER;
 
-/// Patterns at most, and what one may take when compiled.
 const MAX_PATTERNS: usize = 64;
-const RX_LIMIT: usize = 1 << 20;
+const REGEX_SIZE_LIMIT: usize = 1 << 20;
 
 /// The rules: names of headers and of keys, and patterns of text.
 #[derive(Debug, Clone)]
@@ -52,7 +51,7 @@ const KEYS: [&str; 13] = [
 
 fn compiled(pattern: &str) -> Result<Regex, String> {
     RegexBuilder::new(pattern)
-        .size_limit(RX_LIMIT)
+        .size_limit(REGEX_SIZE_LIMIT)
         .nest_limit(100)
         .build()
         .map_err(|error| {
@@ -67,7 +66,7 @@ fn compiled(pattern: &str) -> Result<Regex, String> {
 }
 
 impl Default for Rules {
-    /// What is secret nearly everywhere: credentials, cookies, keys that are named so, bearer tokens.
+    /// Redacts common secrets: credentials, cookies, keys with secret names and bearer tokens.
     fn default() -> Self {
         Rules {
             headers: HEADERS.map(str::to_owned).to_vec(),
@@ -78,7 +77,7 @@ impl Default for Rules {
     }
 }
 
-/// A key without what people put between its words, in lower case.
+/// Lower-cases a key and drops its separators.
 fn plain(key: &str) -> String {
     key.chars()
         .filter(|c| c.is_alphanumeric())
@@ -87,7 +86,7 @@ fn plain(key: &str) -> String {
 }
 
 impl Rules {
-    /// Nothing is covered.
+    /// Returns rules that redact nothing.
     pub fn none() -> Rules {
         Rules {
             headers: Vec::new(),
@@ -97,14 +96,14 @@ impl Rules {
         }
     }
 
-    /// The same with one more header.
+    /// Adds a secret header.
     #[must_use]
     pub fn with_header(mut self, name: &str) -> Rules {
         self.headers.push(name.to_ascii_lowercase());
         self
     }
 
-    /// The same with one more part of the names of keys, `-` and `_` and case aside.
+    /// Adds a substring of secret key names. Case and separators are ignored.
     #[must_use]
     pub fn with_key(mut self, part: &str) -> Rules {
         self.keys.push(plain(part));
@@ -112,40 +111,40 @@ impl Rules {
         self
     }
 
-    /// The same with one more regular expression, whose matches in any text are covered.
+    /// Adds a regular expression whose matches are redacted.
     ///
     /// # Errors
-    /// What is wrong with it, or that there are too many.
+    /// Fails if the pattern is invalid or there are too many.
     pub fn with_pattern(mut self, pattern: &str) -> Result<Rules, String> {
         if self.patterns.len() >= MAX_PATTERNS {
-            return Err(format!("there are {MAX_PATTERNS} patterns already"));
+            return Err(format!("too many redaction patterns: the limit is {MAX_PATTERNS}"));
         }
         self.patterns.push(compiled(pattern)?);
         Ok(self)
     }
 
-    /// Whether the value of a header is covered.
+    /// Whether a header's value is secret.
     pub fn is_header(&self, name: &str) -> bool {
         self.headers.iter().any(|h| h.eq_ignore_ascii_case(name)) || self.redactor.is_some() && is_secret_name(name)
     }
 
-    /// Whether the value of a key is covered.
+    /// Whether a key's value is secret.
     pub fn is_key(&self, key: &str) -> bool {
         let letters = plain(key);
         self.keys.iter().any(|k| letters.contains(k.as_str())) || self.redactor.is_some() && is_secret_name(key)
     }
 
-    /// The value of a header as it may be shown.
+    /// Redacts a header value.
     pub fn header<'v>(&self, name: &str, value: &'v str) -> Cow<'v, str> {
         if self.is_header(name) {
-            Cow::Borrowed(COVER)
+            Cow::Borrowed(REDACTION_MARKER)
         } else {
-            self.cover(value)
+            self.redact(value)
         }
     }
 
-    /// A text with what patterns match covered.
-    pub fn cover<'t>(&self, text: &'t str) -> Cow<'t, str> {
+    /// Redacts the secrets in a text.
+    pub fn redact<'t>(&self, text: &'t str) -> Cow<'t, str> {
         qd_redact::replace_text(text, &self.find(text.as_bytes()))
     }
 
@@ -201,16 +200,19 @@ mod tests {
             .with_key("pin-code")
             .with_pattern("sk_[a-z]+")
             .unwrap();
-        assert_eq!(rules.header("Authorization", "Basic x"), COVER);
-        assert_eq!(rules.header("x-own", "1"), COVER);
+        assert_eq!(rules.header("Authorization", "Basic x"), REDACTION_MARKER);
+        assert_eq!(rules.header("x-own", "1"), REDACTION_MARKER);
         assert_eq!(rules.header("accept", "text/html"), "text/html");
         for key in ["password", "userPassword", "access_token", "API-Key", "pinCode"] {
             assert!(rules.is_key(key), "{key}");
         }
         assert!(!rules.is_key("name"));
-        assert_eq!(rules.cover("a Bearer abcdefgh1 b sk_live"), "a [redacted] b [redacted]");
-        assert_eq!(rules.cover("t=eyJhbGciOi.eyJzdWIiOi.sig"), "t=[redacted]");
+        assert_eq!(
+            rules.redact("a Bearer abcdefgh1 b sk_live"),
+            "a [redacted] b [redacted]"
+        );
+        assert_eq!(rules.redact("t=eyJhbGciOi.eyJzdWIiOi.sig"), "t=[redacted]");
         assert!(Rules::none().with_pattern("(").is_err());
-        assert_eq!(Rules::none().cover("Bearer abcdefgh1"), "Bearer abcdefgh1");
+        assert_eq!(Rules::none().redact("Bearer abcdefgh1"), "Bearer abcdefgh1");
     }
 }

@@ -1,9 +1,9 @@
 //! Text in any charset, HTML in lines, and hex.
 
 use crate::multipart::parameter;
-use crate::out::{Full, Out};
+use crate::out::{Full, LineWriter};
 
-/// Whether a text has nothing but what people write: at most one in 50 characters is a control character.
+/// Whether there is no NUL and at most one character in 50 is a control character.
 pub(crate) fn is_printable(text: &str) -> bool {
     let odd = text
         .chars()
@@ -12,7 +12,7 @@ pub(crate) fn is_printable(text: &str) -> bool {
     odd * 50 <= text.chars().count() && !text.contains('\0')
 }
 
-/// The text of a body by the charset of its type, else by its mark of byte order, else in UTF-8.
+/// Decodes text by its byte order mark or charset; default: UTF-8.
 pub(crate) fn decoded<'b>(bytes: &'b [u8], content_type: &str) -> std::borrow::Cow<'b, str> {
     charset(content_type).decode(bytes).0
 }
@@ -24,22 +24,22 @@ pub(crate) fn charset(content_type: &str) -> &'static encoding_rs::Encoding {
 }
 
 /// A text in its lines.
-pub(crate) fn show(text: &str, out: &mut Out<'_>) -> Result<(), Full> {
+pub(crate) fn show(text: &str, out: &mut LineWriter<'_>) -> Result<(), Full> {
     // Some secrets span lines.
     out.rules
-        .cover(text)
+        .redact(text)
         .lines()
         .try_for_each(|line| out.line(0, line.trim_end_matches('\r')))
 }
 
-/// HTML and XML in lines: each tag that follows another begins a new one, further in by what is open.
-pub(crate) fn show_markup(text: &str, out: &mut Out<'_>) -> Result<(), Full> {
+/// Renders HTML or XML with one indented tag per line.
+pub(crate) fn show_markup(text: &str, out: &mut LineWriter<'_>) -> Result<(), Full> {
     const VOID: [&str; 14] = [
         "area", "base", "br", "col", "embed", "hr", "img", "input", "link", "meta", "source", "track", "wbr",
         "!doctype",
     ];
     let mut depth = 0usize;
-    let text = out.rules.cover(text);
+    let text = out.rules.redact(text);
     let mut rest = &*text;
     while !rest.is_empty() {
         let end = match rest.strip_prefix("<!--") {
@@ -64,7 +64,7 @@ pub(crate) fn show_markup(text: &str, out: &mut Out<'_>) -> Result<(), Full> {
         }
         if is_tag && !piece.starts_with("</") && !piece.ends_with("/>") && !VOID.contains(&name.as_str()) {
             depth += 1;
-            // What scripts and styles hold is no markup.
+            // The content of scripts and styles is not markup.
             if matches!(name.as_str(), "script" | "style") {
                 let close = format!("</{name}");
                 let end = rest
@@ -83,8 +83,8 @@ pub(crate) fn show_markup(text: &str, out: &mut Out<'_>) -> Result<(), Full> {
     Ok(())
 }
 
-/// Sixteen bytes a line, with their place and what of them is ASCII.
-pub(crate) fn show_hex(bytes: &[u8], out: &mut Out<'_>) -> Result<(), Full> {
+/// Renders a hex dump: offset, 16 bytes and ASCII per line.
+pub(crate) fn show_hex(bytes: &[u8], out: &mut LineWriter<'_>) -> Result<(), Full> {
     let mut masked = bytes.to_vec();
     out.rules
         .find(bytes)

@@ -1,14 +1,14 @@
 //! Choosing how a body is shown.
 
-use crate::decode::{Stopped, decode};
-use crate::out::{Full, Limits, Out};
+use crate::decode::{StopReason, decode};
+use crate::out::{Full, Limits, LineWriter};
 use crate::redact::Rules;
 use crate::{form, json, msgpack, multipart, proto, text};
 
-/// How a body is shown.
+/// A body's display format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Kind {
-    /// JSON laid out.
+    /// Pretty-printed JSON.
     Json,
     /// A form's fields.
     Form,
@@ -18,7 +18,7 @@ pub enum Kind {
     Grpc,
     /// One message of protocol buffers.
     Protobuf,
-    /// MessagePack laid out.
+    /// Pretty-printed MessagePack.
     Msgpack,
     /// HTML or XML in lines.
     Markup,
@@ -42,7 +42,7 @@ impl Kind {
         Kind::Hex,
     ];
 
-    /// Its name in the pane.
+    /// Returns the display name.
     pub fn name(self) -> &'static str {
         match self {
             Kind::Json => "JSON",
@@ -57,7 +57,7 @@ impl Kind {
         }
     }
 
-    /// What a content type says, if it says anything.
+    /// Returns the format for a content type, if it is known.
     pub fn of_type(content_type: &str) -> Option<Kind> {
         let essence = content_type
             .split(';')
@@ -83,7 +83,7 @@ impl Kind {
     }
 }
 
-/// What was kept of a body.
+/// A captured body.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Body<'a> {
     /// Its bytes as they were sent.
@@ -96,31 +96,29 @@ pub struct Body<'a> {
     pub grpc_encoding: &'a str,
 }
 
-/// A body as it is shown.
+/// A rendered body.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct View {
-    /// How it is shown.
+    /// The format used.
     pub kind: Kind,
-    /// The lines: no control characters in them, secrets covered.
+    /// The lines, escaped and redacted.
     pub lines: Vec<String>,
-    /// What is to be said of it: that it was cut, is broken, or could not be shown as it was asked for.
+    /// Notes on truncation, decoding errors or a fallback format.
     pub notes: Vec<String>,
 }
 
-/// How deep parts may hold parts.
+/// Maximum multipart nesting.
 pub(crate) const MAX_PARTS_DEPTH: usize = 4;
 
-/// Shows a body: as `choice`, or by its type and by what it looks like.
+/// Renders a body as `choice`, or else by its content type and content.
 pub fn show(body: &Body<'_>, choice: Option<Kind>, rules: &Rules, limits: Limits) -> View {
     let decoded = decode(body.bytes, body.content_encoding, limits.decoded);
     let mut notes = Vec::new();
     match &decoded.stopped {
         None => {}
-        Some(Stopped::Limit) => notes.push(format!("cut: more than {} bytes when decoded", limits.decoded)),
-        Some(Stopped::Broken(why)) => notes.push(format!("the encoding ends early: {}", crate::escape(why))),
-        Some(Stopped::Unknown(name)) => {
-            notes.push(format!("`{}` is no encoding that is known here", crate::escape(name)))
-        }
+        Some(StopReason::Limit) => notes.push(format!("truncated: more than {} bytes when decoded", limits.decoded)),
+        Some(StopReason::Broken(why)) => notes.push(format!("the encoding ends early: {}", crate::escape(why))),
+        Some(StopReason::Unknown(name)) => notes.push(format!("unsupported encoding `{}`", crate::escape(name))),
     }
     let limit = limits.decoded.min(decoded.bytes.len());
     let inner = Body {
@@ -128,17 +126,17 @@ pub fn show(body: &Body<'_>, choice: Option<Kind>, rules: &Rules, limits: Limits
         content_encoding: "",
         ..*body
     };
-    let mut out = Out::new(limits, rules);
+    let mut out = LineWriter::new(limits, rules);
     let shown = part(&inner, choice.or_else(|| Kind::of_type(body.content_type)), 0, &mut out);
     let kind = match shown {
         Ok(kind) => kind,
         Err((kind, Full)) => {
-            notes.push(format!("cut: more than {} lines", limits.lines));
+            notes.push(format!("truncated: more than {} lines", limits.lines));
             kind
         }
     };
     if let Some(choice) = choice.filter(|choice| *choice != kind) {
-        notes.push(format!("this is no {}", choice.name()));
+        notes.push(format!("not valid {}", choice.name()));
     }
     View {
         kind,
@@ -147,17 +145,22 @@ pub fn show(body: &Body<'_>, choice: Option<Kind>, rules: &Rules, limits: Limits
     }
 }
 
-/// What failed, with what was being shown.
-type Cut = (Kind, Full);
+/// The format that was being rendered when the output filled up.
+type Truncation = (Kind, Full);
 
-impl From<Cut> for Full {
-    fn from((_, full): Cut) -> Full {
+impl From<Truncation> for Full {
+    fn from((_, full): Truncation) -> Full {
         full
     }
 }
 
-/// Shows a body or a part of one, as `kind` if it can be, and says how it was shown.
-pub(crate) fn part(body: &Body<'_>, kind: Option<Kind>, depth: usize, out: &mut Out<'_>) -> Result<Kind, Cut> {
+/// Renders a body or part, as `kind` if possible, and returns the format used.
+pub(crate) fn part(
+    body: &Body<'_>,
+    kind: Option<Kind>,
+    depth: usize,
+    out: &mut LineWriter<'_>,
+) -> Result<Kind, Truncation> {
     let limit = body.bytes.len().max(1 << 20);
     if let Some(kind) = kind {
         let cut = |full| (kind, full);
@@ -173,7 +176,7 @@ pub(crate) fn part(body: &Body<'_>, kind: Option<Kind>, depth: usize, out: &mut 
             Kind::Markup => text::show_markup(&text::decoded(body.bytes, body.content_type), out)
                 .map(|()| true)
                 .map_err(cut)?,
-            // Text that is none is better in hex, unless it was asked for by name of a charset.
+            // Unprintable text falls back to hex.
             Kind::Text => {
                 let plain = text::decoded(body.bytes, body.content_type);
                 let fits = text::is_printable(&plain);
@@ -191,12 +194,12 @@ pub(crate) fn part(body: &Body<'_>, kind: Option<Kind>, depth: usize, out: &mut 
     guess(body, kind, out)
 }
 
-fn as_json(body: &Body<'_>, out: &mut Out<'_>) -> Result<bool, Full> {
+fn as_json(body: &Body<'_>, out: &mut LineWriter<'_>) -> Result<bool, Full> {
     let plain = text::decoded(body.bytes, body.content_type);
-    // Looked at before it is written: half of it laid out and then something else would be no help.
-    // The probe stops at the line limit too; unbounded, deep nesting takes 50 times the body's size in memory.
+    // Validate first, to avoid half-formatted output. The probe has the line limit too: unbounded, deep nesting takes
+    // 50 times the body's size in memory.
     let rules = Rules::none();
-    if json::show(&plain, &mut Out::new(out.limits, &rules)) == Err(json::NotJson::Other) {
+    if json::show(&plain, &mut LineWriter::new(out.limits, &rules)) == Err(json::NotJson::Other) {
         return Ok(false);
     }
     // Some secrets are recognised only by other fields of their object.
@@ -207,8 +210,8 @@ fn as_json(body: &Body<'_>, out: &mut Out<'_>) -> Result<bool, Full> {
     }
 }
 
-/// By what it looks like.
-fn guess(body: &Body<'_>, tried: Option<Kind>, out: &mut Out<'_>) -> Result<Kind, Cut> {
+/// Chooses a format from the content.
+fn guess(body: &Body<'_>, tried: Option<Kind>, out: &mut LineWriter<'_>) -> Result<Kind, Truncation> {
     let plain = text::decoded(body.bytes, body.content_type);
     if text::is_printable(&plain) && std::str::from_utf8(body.bytes).is_ok() {
         let start = plain.trim_start();

@@ -2,7 +2,7 @@
 
 use flate2::{Decompress, FlushDecompress};
 
-use crate::out::{Full, Limits, Out};
+use crate::out::{Full, Limits, LineWriter};
 use crate::{Body, Kind, Rules, View, view};
 
 const CONTINUATION: u8 = 0;
@@ -58,7 +58,7 @@ fn next_frame(bytes: &mut &[u8]) -> Option<Frame> {
 }
 
 struct Reader<'a> {
-    out: Out<'a>,
+    out: LineWriter<'a>,
     /// One stream for all messages, because a sender may refer to earlier ones.
     inflater: Decompress,
     /// Bytes that may still be decompressed.
@@ -161,13 +161,13 @@ impl Reader<'_> {
 pub fn show_websocket(mut bytes: &[u8], rules: &Rules, limits: Limits) -> Option<View> {
     next_frame(&mut &*bytes).filter(|frame| frame.opcode != CONTINUATION)?;
     let mut reader = Reader {
-        out: Out::new(limits, rules),
+        out: LineWriter::new(limits, rules),
         inflater: Decompress::new(false),
         capacity: limits.decoded,
         count: 0,
     };
     let note = match reader.show_all(&mut bytes) {
-        Err(Full) => Some(format!("cut: more than {} lines", limits.lines)),
+        Err(Full) => Some(format!("truncated: more than {} lines", limits.lines)),
         Ok(()) => (!bytes.is_empty()).then(|| format!("the last {} bytes are not a complete frame", bytes.len())),
     };
     Some(View {

@@ -37,12 +37,12 @@ fn json_by_type_and_by_looks() {
     ] {
         assert_eq!(lines(text, content_type, Kind::Json), shown);
     }
-    // What says that it is JSON and is not is shown as what it is.
+    // Invalid JSON falls back to text.
     assert_eq!(lines(b"not json", "application/json", Kind::Text), "not json");
 }
 
 #[test]
-fn forms_are_unescaped_and_covered() {
+fn forms_are_decoded_and_redacted() {
     let shown = lines(
         b"q=a+b%26c&password=hunter2&x=%zz&flag",
         "application/x-www-form-urlencoded",
@@ -102,7 +102,7 @@ fn msgpack_is_laid_out() {
         "{\n  \"a\": [\n    1\n    -2\n    1.5\n    null\n  ]\n  \"token\": [redacted]\n  \"b\": 2 bytes: 00 ff\n}"
     );
     let cut = view(&body[..9], "application/msgpack");
-    assert!(cut.lines.last().unwrap().contains("no value"), "{cut:?}");
+    assert!(cut.lines.last().unwrap().contains("no valid value"), "{cut:?}");
 }
 
 #[test]
@@ -128,7 +128,7 @@ fn markup_text_and_charsets() {
 }
 
 #[test]
-fn encodings_and_bounds_are_told() {
+fn encoding_errors_and_limits_are_noted() {
     let body = Body {
         bytes: b"nonsense",
         content_encoding: "gzip",
@@ -148,12 +148,12 @@ fn encodings_and_bounds_are_told() {
     let shown = show(&many, None, &Rules::default(), limits);
     assert_eq!(
         (shown.lines.len(), shown.notes.as_slice()),
-        (3, &["cut: more than 3 lines".to_owned()][..])
+        (3, &["truncated: more than 3 lines".to_owned()][..])
     );
     let shown = show(&many, Some(Kind::Multipart), &Rules::default(), Limits::default());
     assert_eq!(
         (shown.kind, shown.notes.as_slice()),
-        (Kind::Json, &["this is no multipart".to_owned()][..])
+        (Kind::Json, &["not valid multipart".to_owned()][..])
     );
 }
 
