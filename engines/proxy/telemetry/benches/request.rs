@@ -1,4 +1,4 @@
-//! What one request costs in counting and in choosing an endpoint.
+//! Benchmarks the per-request cost of metrics and load balancing.
 
 #![allow(missing_docs, reason = "criterion's macros make functions without")]
 
@@ -9,14 +9,14 @@ use std::time::Duration;
 use criterion::{Criterion, criterion_group, criterion_main};
 use qd_core::{Clock, Mono, RealClock};
 use qd_proxy_policy::{
-    Balancer, Breaker, BreakerConfig, Budget, BudgetConfig, Candidate, Class, Dice, EwmaConfig, Load, Strategy,
+    Balancer, Breaker, BreakerConfig, Budget, BudgetConfig, Candidate, Class, EwmaConfig, Load, Rng, Strategy,
 };
 use qd_proxy_telemetry::metrics::RequestLabels;
 use qd_proxy_telemetry::{Direction, Metrics, TlsState, Windows};
 
-struct Spot(Arc<Load>, String);
+struct TestEndpoint(Arc<Load>, String);
 
-impl Candidate for Spot {
+impl Candidate for TestEndpoint {
     fn name(&self) -> &str {
         &self.1
     }
@@ -54,22 +54,22 @@ fn request(c: &mut Criterion) {
         });
     });
     let clock: Arc<dyn Clock> = Arc::new(RealClock::new());
-    let spots: Vec<Spot> = (0..10)
+    let spots: Vec<TestEndpoint> = (0..10)
         .map(|i| {
-            Spot(
+            TestEndpoint(
                 Arc::new(Load::new(EwmaConfig::default(), Mono(0))),
                 format!("10.0.0.{i}:80"),
             )
         })
         .collect();
     let balancer = Balancer::new(Strategy::P2c);
-    let mut dice = Dice::new(1);
+    let mut rng = Rng::new(1);
     c.bench_function("pick of ten by p2c, dispatch, settle", |b| {
         let mut now = Mono(0);
         b.iter(|| {
             // Time passes without a clock, so that only the balancing is measured.
             now = Mono(now.0 + 50_000);
-            if let Some(at) = balancer.pick(&spots, None, now, &mut dice) {
+            if let Some(at) = balancer.pick(&spots, None, now, &mut rng) {
                 black_box(spots[at].0.dispatch_at(&clock, now)).settle_at(now);
             }
         });
@@ -83,7 +83,7 @@ fn request(c: &mut Criterion) {
             now = Mono(now.0 + 50_000);
             budget.deposit(now);
             if let Some(permit) = breaker.admit(now) {
-                black_box(breaker.record(permit, qd_proxy_policy::breaker::Verdict::Success, now, &mut dice));
+                black_box(breaker.record(permit, qd_proxy_policy::breaker::Verdict::Success, now, &mut rng));
             }
         });
     });

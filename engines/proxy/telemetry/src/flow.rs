@@ -1,68 +1,70 @@
-//! A flow: one request with its answer, as the pane keeps and filters it.
+//! Flows (a request and its response) in the form that panes store and filter.
 
 use std::net::SocketAddr;
 use std::sync::OnceLock;
 use std::time::Duration;
 
+#[allow(deprecated)]
+pub use crate::compat::Spoken;
 use qd_core::filter::FieldType;
 use qd_core::{Bytes, Fields, Record, Schema, Severity, SourceId, Timestamp, ValueRef};
 use qd_proxy_policy::{Class, GrpcCode};
 
 /// Bytes of one body that a filter looks at.
-const SEARCHED: usize = 64 * 1024;
+const MAX_SEARCHED_BYTES: usize = 64 * 1024;
 
 /// The fields that flows and access records have, for checking and completing filters.
 pub fn schema() -> Schema {
     Schema::records()
         .with("method", FieldType::Keyword, "GET, POST, …")
         .with("path", FieldType::Keyword, "the path with its query")
-        .with("host", FieldType::Keyword, "the host asked for")
+        .with("host", FieldType::Keyword, "the requested host")
         .with("url", FieldType::Text, "scheme, host and path")
         .with("status", FieldType::Number, "the status of the response")
         .with(
             "duration",
             FieldType::Duration,
-            "from the request's head to the response's end",
+            "from request headers to end of response",
         )
-        .with("size", FieldType::Bytes, "of the response's body")
-        .with("request.size", FieldType::Bytes, "of the request's body")
-        .with("route", FieldType::Keyword, "the route it took")
-        .with("endpoint", FieldType::Keyword, "where it was served")
-        .with("grpc.status", FieldType::Number, "the code of gRPC, 0 to 16")
-        .with("body", FieldType::Text, "of the response, else of the request")
-        .with("request.body", FieldType::Text, "of the request")
-        .with("response.body", FieldType::Text, "of the response")
-        .with("request.header", FieldType::Text, "all lines of the request's header")
-        .with("response.header", FieldType::Text, "all lines of the response's header")
+        .with("size", FieldType::Bytes, "response body size")
+        .with("request.size", FieldType::Bytes, "request body size")
+        .with("route", FieldType::Keyword, "the matched route")
+        .with("endpoint", FieldType::Keyword, "the upstream endpoint")
+        .with("grpc.status", FieldType::Number, "the gRPC status, 0 to 16")
+        .with("body", FieldType::Text, "response body, else request body")
+        .with("request.body", FieldType::Text, "request body")
+        .with("response.body", FieldType::Text, "response body")
+        .with("request.header", FieldType::Text, "all request headers")
+        .with("response.header", FieldType::Text, "all response headers")
         .with("type", FieldType::Keyword, "the content type of the response")
-        .with("retry", FieldType::Number, "tries beyond the first")
-        .with("tls", FieldType::Keyword, "the version of TLS")
+        .with("retry", FieldType::Number, "number of retries")
+        .with("tls", FieldType::Keyword, "the TLS version")
         .with("src", FieldType::Keyword, "the client's address")
         .with("dst", FieldType::Keyword, "the endpoint's address")
-        .with("error", FieldType::Keyword, "why the proxy answered by itself")
+        .with("error", FieldType::Keyword, "the cause of a proxy error")
         .with("class", FieldType::Keyword, "success or failure")
         .with("protocol", FieldType::Keyword, "http1, http2, websocket, tcp")
         .with("marked", FieldType::Bool, "marked in the pane")
-        .with("comment", FieldType::Text, "what was noted about it")
-        .with("replay", FieldType::Bool, "sent by the pane")
+        .with("comment", FieldType::Text, "the comment on the flow")
+        .with("replay", FieldType::Bool, "replayed from the pane")
         .open()
 }
 
-/// The header and what was kept of the body of a request or a response.
+/// The headers and captured body of a request or response.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Message {
-    /// The lines of the header in their order, names as they came.
+    /// The headers, in their original order and case.
     pub headers: Vec<(String, Vec<u8>)>,
     /// The trailers.
     pub trailers: Vec<(String, Vec<u8>)>,
-    /// What was kept of the body, as it was sent (encoded as `content-encoding` says).
+    /// The captured body, still content-encoded.
     pub body: Vec<u8>,
-    /// Bytes the body had in all; more than were kept if it was cut.
+    /// The full body size, which exceeds the captured size if it was truncated.
     pub size: u64,
 }
 
 impl Message {
-    /// The first line of a name, in any case.
+    /// Returns the first value of a header, ignoring case.
     pub fn header(&self, name: &str) -> Option<&[u8]> {
         let lines = self.headers.iter().find(|(n, _)| n.eq_ignore_ascii_case(name));
         lines.map(|(_, value)| value.as_slice())
@@ -80,9 +82,9 @@ impl Message {
     }
 }
 
-/// What a flow is spoken in.
+/// The protocol of a flow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Spoken {
+pub enum FlowProtocol {
     /// HTTP/1.
     #[default]
     Http1,
@@ -90,47 +92,47 @@ pub enum Spoken {
     Http2,
     /// WebSocket, after its handshake.
     WebSocket,
-    /// Bytes.
+    /// Opaque TCP.
     Tcp,
 }
 
-impl Spoken {
-    /// The word of the field `protocol`.
-    pub fn word(self) -> &'static str {
+impl FlowProtocol {
+    /// Returns the value of the field `protocol`.
+    pub fn as_str(self) -> &'static str {
         match self {
-            Spoken::Http1 => "http1",
-            Spoken::Http2 => "http2",
-            Spoken::WebSocket => "websocket",
-            Spoken::Tcp => "tcp",
+            FlowProtocol::Http1 => "http1",
+            FlowProtocol::Http2 => "http2",
+            FlowProtocol::WebSocket => "websocket",
+            FlowProtocol::Tcp => "tcp",
         }
     }
 }
 
-/// What was done with a flow in the pane.
+/// User annotations of a flow.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Notes {
     /// Whether it is marked.
     pub marked: bool,
-    /// What was noted.
+    /// The comment.
     pub comment: String,
     /// Whether the pane sent it.
     pub replay: bool,
 }
 
-/// One request and its answer.
+/// A request and its response.
 #[derive(Debug, Clone, Default)]
 pub struct Flow {
-    /// Its number, never given twice.
+    /// A unique ID.
     pub id: u64,
-    /// When the request's head was there.
+    /// The time at which the request headers arrived.
     pub started: Timestamp,
-    /// What it is spoken in.
-    pub spoken: Spoken,
+    /// The protocol.
+    pub spoken: FlowProtocol,
     /// The method.
     pub method: String,
     /// `http` or `https`.
     pub scheme: String,
-    /// The host with its port, as it was asked for.
+    /// The requested host, with its port.
     pub host: String,
     /// The path with its query.
     pub path: String,
@@ -140,31 +142,31 @@ pub struct Flow {
     pub status: Option<u16>,
     /// The response.
     pub response: Message,
-    /// From the request's head to the response's end; `None` while it goes on.
+    /// From the request headers to the end of the response; `None` while in flight.
     pub duration: Option<Duration>,
     /// The route it took.
     pub route: String,
     /// The endpoint that served it; empty for none.
     pub endpoint: String,
-    /// The code of gRPC.
+    /// The gRPC status.
     pub grpc: Option<GrpcCode>,
-    /// Success or failure; `None` while it goes on.
+    /// Success or failure; `None` while in flight.
     pub class: Option<Class>,
-    /// Tries beyond the first.
+    /// The number of retries.
     pub retries: u32,
     /// The version of TLS; `None` without.
     pub tls: Option<String>,
     /// The client.
     pub src: Option<SocketAddr>,
-    /// Why the proxy answered by itself, in a word; empty when it did not.
+    /// The cause label of a proxy error, or empty.
     pub error: String,
-    /// What was done with it in the pane.
+    /// User annotations.
     pub notes: Notes,
-    /// Texts that filters ask for, made when one does. What changes the flow takes a new one: see [`Flow::changed`].
+    /// Strings cached for filters. Call [`Flow::changed`] after modifying the flow.
     pub texts: Texts,
 }
 
-/// Texts made of a flow.
+/// Strings derived lazily from a flow.
 #[derive(Debug, Clone, Default)]
 pub struct Texts {
     request: OnceLock<String>,
@@ -176,7 +178,7 @@ pub struct Texts {
 }
 
 impl Flow {
-    /// The flow was changed: texts that were made of it are made again.
+    /// Clears the cached strings.
     pub fn changed(&mut self) {
         self.texts = Texts::default();
     }
@@ -190,7 +192,10 @@ impl Flow {
 
     fn body<'a>(&self, message: &'a Message, text: &'a OnceLock<String>) -> &'a str {
         text.get_or_init(|| {
-            let kept = message.body.get(..message.body.len().min(SEARCHED)).unwrap_or_default();
+            let kept = message
+                .body
+                .get(..message.body.len().min(MAX_SEARCHED_BYTES))
+                .unwrap_or_default();
             String::from_utf8_lossy(kept).into_owned()
         })
     }
@@ -220,7 +225,7 @@ impl Flow {
             ("src", self.src.map(|s| s.to_string().into())),
             ("dst", text(&self.endpoint)),
             ("error", text(&self.error)),
-            ("protocol", text(self.spoken.word())),
+            ("protocol", text(self.spoken.as_str())),
         ];
         let mut record = Record::build(source, at, severity);
         for (name, value) in fields {
@@ -273,8 +278,8 @@ impl Fields for Flow {
                 Some(ValueRef::Str(self.texts.src.get_or_init(|| src.to_string())))
             }
             "error" => some_text!(&self.error),
-            "class" => self.class.map(|c| ValueRef::Str(c.word())),
-            "protocol" => Some(ValueRef::Str(self.spoken.word())),
+            "class" => self.class.map(|c| ValueRef::Str(c.as_str())),
+            "protocol" => Some(ValueRef::Str(self.spoken.as_str())),
             "marked" => Some(ValueRef::Bool(self.notes.marked)),
             "comment" => some_text!(&self.notes.comment),
             "replay" => Some(ValueRef::Bool(self.notes.replay)),

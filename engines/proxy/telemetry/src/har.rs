@@ -1,6 +1,4 @@
-//! HAR 1.2: flows as a file that browsers and other tools open.
-//!
-//! Unknown keys of files of others are passed over; the times of what is written are milliseconds, as the format has them.
+//! HAR 1.2 import and export. Unknown keys are ignored, and times are in milliseconds.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -12,7 +10,7 @@ use crate::flow::{Flow, Message};
 /// A file.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Har {
-    /// What it holds.
+    /// The root object.
     pub log: Log,
 }
 
@@ -22,13 +20,13 @@ pub struct Har {
 pub struct Log {
     /// `1.2`.
     pub version: String,
-    /// Who wrote it.
+    /// The program that wrote the file.
     pub creator: Creator,
     /// The requests.
     pub entries: Vec<Entry>,
 }
 
-/// Who wrote a file.
+/// The program that wrote a file.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Creator {
@@ -38,26 +36,26 @@ pub struct Creator {
     pub version: String,
 }
 
-/// One request and its answer.
+/// A request and its response.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Entry {
-    /// When it began, in RFC 3339.
+    /// The start time, in RFC 3339.
     pub started_date_time: String,
-    /// How long it took, in milliseconds.
+    /// The duration in milliseconds.
     pub time: f64,
     /// The request.
     pub request: Request,
     /// The response.
     pub response: Response,
-    /// What a cache had; always empty here.
+    /// Cache information; always empty here.
     pub cache: serde_json::Map<String, serde_json::Value>,
-    /// Where the time went, in milliseconds; -1 for what is not known.
+    /// Phase durations in milliseconds; -1 if unknown.
     pub timings: Timings,
     /// The endpoint's address.
     #[serde(rename = "serverIPAddress", skip_serializing_if = "Option::is_none")]
     pub server_ip_address: Option<String>,
-    /// What was noted.
+    /// The user's comment.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub comment: String,
 }
@@ -93,7 +91,7 @@ pub struct Request {
 pub struct Response {
     /// The status; 0 if there was none.
     pub status: u16,
-    /// The words after it.
+    /// The reason phrase.
     pub status_text: String,
     /// `HTTP/1.1`, `HTTP/2`.
     pub http_version: String,
@@ -103,7 +101,7 @@ pub struct Response {
     pub headers: Vec<Pair>,
     /// The body.
     pub content: Content,
-    /// Where it sends the client.
+    /// The redirect target.
     #[serde(rename = "redirectURL")]
     pub redirect_url: String,
     /// Bytes of the header; -1 for not known.
@@ -130,9 +128,9 @@ pub struct PostData {
     pub mime_type: String,
     /// Its fields, of forms.
     pub params: Vec<Pair>,
-    /// Its text; in base64 if `encoding` says so.
+    /// The text, encoded as `encoding` specifies.
     pub text: String,
-    /// `base64` for bytes that are no text.
+    /// `base64` for binary data.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub encoding: Option<String>,
 }
@@ -141,19 +139,19 @@ pub struct PostData {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Content {
-    /// Bytes it had in all.
+    /// The full size in bytes.
     pub size: i64,
     /// Its type.
     pub mime_type: String,
-    /// What was kept of it.
+    /// The captured body.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub text: Option<String>,
-    /// `base64` for bytes that are no text.
+    /// `base64` for binary data.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub encoding: Option<String>,
 }
 
-/// Where the time of an entry went.
+/// The phase durations of an entry.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Timings {
@@ -187,7 +185,7 @@ fn pairs(lines: &[(String, Vec<u8>)]) -> Vec<Pair> {
     lines.iter().map(pair).collect()
 }
 
-/// A body as text, or in base64 if it is none.
+/// Returns a body as text, or as base64 if it is not UTF-8.
 fn encoded(body: &[u8]) -> (String, Option<String>) {
     match std::str::from_utf8(body) {
         Ok(plain) => (plain.to_owned(), None),
@@ -197,7 +195,7 @@ fn encoded(body: &[u8]) -> (String, Option<String>) {
 
 fn decoded(text: &str, encoding: Option<&str>) -> Vec<u8> {
     match encoding {
-        // What is no base64 after all is taken as it is.
+        // Invalid base64 is kept as text.
         Some("base64") => STANDARD.decode(text).unwrap_or_else(|_| text.as_bytes().to_vec()),
         _ => text.as_bytes().to_vec(),
     }
@@ -222,7 +220,7 @@ fn cookies(message: &Message, name: &str) -> Vec<Pair> {
     let line = |(_, value): &(String, Vec<u8>)| {
         let value = text(value);
         match name {
-            // Of a Set-Cookie the first part is the cookie; what follows are its attributes.
+            // Only the first part of Set-Cookie is the cookie; the rest are attributes.
             "set-cookie" => split(value.split(';').next().unwrap_or_default(), ';'),
             _ => split(&value, ';'),
         }
@@ -231,7 +229,7 @@ fn cookies(message: &Message, name: &str) -> Vec<Pair> {
 }
 
 impl Har {
-    /// The file of flows.
+    /// Builds a HAR file from flows.
     pub fn of<'a>(flows: impl IntoIterator<Item = &'a Flow>) -> Har {
         Har {
             log: Log {
@@ -245,7 +243,7 @@ impl Har {
         }
     }
 
-    /// The flows of a file, also of one that another program wrote. What HAR does not know (route, endpoint, tries) is empty.
+    /// Returns the flows. Fields that HAR lacks (route, endpoint, retries) are empty.
     pub fn flows(&self) -> Vec<Flow> {
         self.log
             .entries
@@ -258,7 +256,7 @@ impl Har {
 
 fn version(flow: &Flow) -> String {
     match flow.spoken {
-        crate::flow::Spoken::Http2 => "HTTP/2".to_owned(),
+        crate::flow::FlowProtocol::Http2 => "HTTP/2".to_owned(),
         _ => "HTTP/1.1".to_owned(),
     }
 }
@@ -361,9 +359,9 @@ fn flow(id: u64, entry: &Entry) -> Flow {
         spoken: if entry.request.http_version.to_ascii_lowercase().contains("2")
             && !entry.request.http_version.contains("1.")
         {
-            crate::flow::Spoken::Http2
+            crate::flow::FlowProtocol::Http2
         } else {
-            crate::flow::Spoken::Http1
+            crate::flow::FlowProtocol::Http1
         },
         method: entry.request.method.clone(),
         scheme: scheme.to_owned(),
@@ -442,7 +440,10 @@ mod tests {
             "response":{"status":0}},{}]}}"#;
         let flows = serde_json::from_str::<Har>(text).unwrap().flows();
         assert_eq!((flows[0].host.as_str(), flows[0].path.as_str()), ("a.test", "/?q=1"));
-        assert_eq!((flows[0].status, flows[0].spoken), (None, crate::flow::Spoken::Http2));
+        assert_eq!(
+            (flows[0].status, flows[0].spoken),
+            (None, crate::flow::FlowProtocol::Http2)
+        );
         assert_eq!(flows.len(), 2);
     }
 }

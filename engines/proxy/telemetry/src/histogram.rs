@@ -8,12 +8,12 @@ use std::time::Duration;
 
 /// Steps of one power of two.
 const HALF: usize = 128;
-/// The greatest value that is told apart, in microseconds: 60 s. What is longer counts as that long.
+/// The largest recordable latency in microseconds (60 s). Longer ones are clamped.
 pub const MAX_MICROS: u64 = 60_000_000;
-/// Numbers of a histogram.
+/// Number of buckets.
 const LEN: usize = 2_560;
 
-/// Where a value is counted.
+/// Returns the bucket of a value.
 fn index(micros: u64) -> usize {
     let value = micros.clamp(1, MAX_MICROS);
     // Values below 256 have steps of one; above, of two to the number of bits beyond eight.
@@ -29,7 +29,7 @@ fn highest(index: usize) -> u64 {
     ((step + 1) << shift) - 1
 }
 
-/// Latencies that are being counted. Shared; 10 KiB.
+/// A thread-safe latency histogram of 10 KiB.
 #[derive(Debug)]
 pub struct Histogram {
     counts: Box<[AtomicU32]>,
@@ -42,7 +42,7 @@ impl Default for Histogram {
 }
 
 impl Histogram {
-    /// One without values.
+    /// Creates an empty histogram.
     pub fn new() -> Histogram {
         Histogram {
             counts: (0..LEN).map(|_| AtomicU32::new(0)).collect(),
@@ -57,7 +57,7 @@ impl Histogram {
         }
     }
 
-    /// Forgets everything. What is recorded meanwhile may be forgotten too or not.
+    /// Resets all counts. Concurrent samples may be lost.
     pub fn clear(&self) {
         for count in &self.counts {
             count.store(0, Ordering::Relaxed);
@@ -72,7 +72,7 @@ impl Histogram {
     }
 }
 
-/// Latencies that were counted.
+/// A histogram snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Latencies {
     counts: Box<[u64]>,
@@ -87,7 +87,7 @@ impl Default for Latencies {
 }
 
 impl Latencies {
-    /// How many there are.
+    /// Returns the number of samples.
     pub fn len(&self) -> u64 {
         self.counts.iter().sum()
     }
@@ -97,8 +97,7 @@ impl Latencies {
         self.len() == 0
     }
 
-    /// The latency that a share of all do not pass, 0 to 1; `None` when there are none. As exact as the two digits: the
-    /// greatest latency that is counted together with the one at that place.
+    /// Returns the upper bound of the bucket at a quantile (0 to 1), or `None` if there are no samples.
     pub fn quantile(&self, share: f64) -> Option<Duration> {
         let all = self.len();
         let place = ((share.clamp(0.0, 1.0) * all as f64).ceil() as u64).clamp(1, all.max(1));
@@ -109,7 +108,7 @@ impl Latencies {
         })
     }
 
-    /// The numbers for a bar chart: each value that was counted, as the greatest that is counted with it, and how often.
+    /// Iterates over non-empty buckets as upper bound and count.
     pub fn iter(&self) -> impl Iterator<Item = (Duration, u64)> + '_ {
         self.counts
             .iter()
@@ -118,14 +117,14 @@ impl Latencies {
             .map(|(at, count)| (Duration::from_micros(highest(at)), *count))
     }
 
-    /// Takes others out, as far as they are in.
+    /// Subtracts another snapshot, saturating at zero.
     pub fn remove(&mut self, other: &Latencies) {
         for (sum, count) in self.counts.iter_mut().zip(&other.counts) {
             *sum = sum.saturating_sub(*count);
         }
     }
 
-    /// Takes others in.
+    /// Adds another snapshot.
     pub fn merge(&mut self, other: &Latencies) {
         for (sum, count) in self.counts.iter_mut().zip(&other.counts) {
             *sum += count;
@@ -158,7 +157,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_says_what_hdrhistogram_says(
+        fn quantiles_match_hdrhistogram(
             values in prop::collection::vec(prop_oneof![1u64..300, 1u64..100_000, 1u64..MAX_MICROS], 1..300),
             share in 0.001f64..=1.0
         ) {
@@ -170,7 +169,7 @@ mod tests {
             prop_assert_eq!(ours.len(), theirs.len());
             for share in [share, 0.5, 0.95, 0.99, 1.0] {
                 let theirs = Duration::from_micros(theirs.value_at_quantile(share));
-                // Theirs never says more than the greatest value it has seen.
+                // HdrHistogram caps a quantile at the largest sample.
                 let ours = ours.quantile(share).unwrap();
                 prop_assert!(ours == theirs || theirs == Duration::from_micros(*values.iter().max().unwrap()), "{ours:?} {theirs:?}");
             }

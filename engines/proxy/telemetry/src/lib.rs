@@ -1,10 +1,10 @@
-//! What the proxy counts and tells.
+//! Proxy metrics, tracing context and flow records, without I/O.
 //!
-//! [`metrics`] counts with Linkerd's names, through handles that are looked up once and not for each request; [`window`]
-//! keeps latencies of the last minute for panes; [`trace`] is the W3C's trace context. A [`Flow`] is one request with its
-//! answer as the pane keeps it: it becomes a [`Record`](qd_core::Record), an entry of a [`har`] file, or is asked by a
-//! filter, which may be written in mitmproxy's way ([`tilde`]). No I/O here, and nothing that waits.
+//! [`metrics`] has counters with Linkerd's names, [`window`] the last minute's latencies, and [`trace`] the W3C trace
+//! context. A [`Flow`] can become a [`Record`](qd_core::Record) or a [`har`] entry, and can be filtered, also with
+//! mitmproxy's syntax ([`tilde`]).
 
+mod compat;
 pub mod flow;
 pub mod har;
 pub mod histogram;

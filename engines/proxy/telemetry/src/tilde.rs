@@ -9,14 +9,16 @@ use qd_core::filter::{
 };
 use qd_core::{Filter, Now};
 
+#[allow(deprecated)]
+pub use crate::compat::Wrong;
 use crate::flow::schema;
 
-/// What is wrong with an expression, and where in its text.
+/// A filter syntax error.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Wrong {
+pub struct ParseError {
     /// One sentence.
     pub message: String,
-    /// The bytes it is about.
+    /// The offending byte range.
     pub span: Span,
 }
 
@@ -42,18 +44,18 @@ const WITH_TEXT: [&str; 18] = [
     "b", "bq", "bs", "c", "comment", "d", "dst", "h", "hq", "hs", "m", "marker", "meta", "src", "t", "tq", "ts", "u",
 ];
 
-/// Whether a text is meant in mitmproxy's way: it has one of its operators as a word. In the shared language `~u` alone
-/// would be a fuzzy search for one letter, which nobody means.
+/// Whether `text` contains a mitmproxy operator. In the shared language `~u` would be a useless one-letter fuzzy
+/// search.
 pub fn is_tilde(text: &str) -> bool {
     text.split(|c: char| c.is_whitespace() || matches!(c, '(' | ')' | '&' | '|' | '!'))
         .filter_map(|word| word.strip_prefix('~'))
         .any(|op| PLAIN.contains(&op) || WITH_TEXT.contains(&op))
 }
 
-/// A filter over flows, written in the shared language or in mitmproxy's.
+/// Compiles a flow filter in the shared language or mitmproxy's.
 ///
 /// # Errors
-/// What is wrong with it and where, as [`Filter::new`] has it.
+/// Returns diagnostics as [`Filter::new`] does.
 pub fn filter(text: &str, now: &Now) -> Result<Filter, Vec<Diagnostic>> {
     if !is_tilde(text) {
         return Filter::new(text, &schema(), now);
@@ -80,7 +82,7 @@ enum Token {
     Close,
 }
 
-fn tokens(text: &str) -> Result<Vec<(Token, Span)>, Wrong> {
+fn tokens(text: &str) -> Result<Vec<(Token, Span)>, ParseError> {
     let mut tokens = Vec::new();
     let mut chars = text.char_indices().peekable();
     while let Some((start, c)) = chars.next() {
@@ -104,13 +106,13 @@ fn tokens(text: &str) -> Result<Vec<(Token, Span)>, Wrong> {
                             end = Some(at + 1);
                             break;
                         }
-                        // Before a quote a backslash takes its meaning; before anything else it is the expression's.
+                        // A backslash escapes a quote. Any other belongs to the regex.
                         '\\' if chars.peek().is_some_and(|(_, q)| *q == c) => word.extend(chars.next().map(|(_, q)| q)),
                         next => word.push(next),
                     }
                 }
                 let Some(end) = end else {
-                    return Err(Wrong {
+                    return Err(ParseError {
                         message: "this quote is not closed".to_owned(),
                         span: Span { start, end: text.len() },
                     });
@@ -143,18 +145,18 @@ struct Parser {
     terms: usize,
 }
 
-/// Reads an expression.
+/// Parses a mitmproxy expression.
 ///
 /// # Errors
-/// What is wrong with it and where: an operator that is none or that the proxy has nothing for, a missing word, a bracket.
-pub fn parse(text: &str) -> Result<Query, Wrong> {
+/// Fails on an unknown or unsupported operator, a missing operand or unbalanced brackets.
+pub fn parse(text: &str) -> Result<Query, ParseError> {
     let whole = Span {
         start: 0,
         end: text.len(),
     };
     if text.len() > MAX_LENGTH {
-        return Err(Wrong {
-            message: format!("a filter has at most {MAX_LENGTH} bytes"),
+        return Err(ParseError {
+            message: format!("filter too long: the limit is {MAX_LENGTH} bytes"),
             span: whole,
         });
     }
@@ -168,7 +170,7 @@ pub fn parse(text: &str) -> Result<Query, Wrong> {
     }
     let expr = parser.or(0)?;
     match parser.tokens.next() {
-        Some((_, span)) => Err(Wrong {
+        Some((_, span)) => Err(ParseError {
             message: "this bracket was not opened".to_owned(),
             span,
         }),
@@ -191,7 +193,7 @@ fn joined(mut list: Vec<Expr>, join: fn(Vec<Expr>) -> Expr) -> Expr {
 }
 
 impl Parser {
-    fn or(&mut self, depth: usize) -> Result<Expr, Wrong> {
+    fn or(&mut self, depth: usize) -> Result<Expr, ParseError> {
         let mut list = vec![self.and(depth)?];
         while self.tokens.next_if(|(t, _)| *t == Token::Or).is_some() {
             list.push(self.and(depth)?);
@@ -199,7 +201,7 @@ impl Parser {
         Ok(joined(list, Expr::Or))
     }
 
-    fn and(&mut self, depth: usize) -> Result<Expr, Wrong> {
+    fn and(&mut self, depth: usize) -> Result<Expr, ParseError> {
         let mut list = vec![self.not(depth)?];
         loop {
             match self.tokens.peek() {
@@ -213,9 +215,9 @@ impl Parser {
         }
     }
 
-    fn not(&mut self, depth: usize) -> Result<Expr, Wrong> {
+    fn not(&mut self, depth: usize) -> Result<Expr, ParseError> {
         let wrong = |message: &str, span| {
-            Err(Wrong {
+            Err(ParseError {
                 message: message.to_owned(),
                 span,
             })
@@ -225,7 +227,7 @@ impl Parser {
             end: self.end,
         };
         let Some((token, span)) = self.tokens.next() else {
-            return wrong("something is missing here", end);
+            return wrong("missing expression", end);
         };
         if depth >= MAX_DEPTH {
             return wrong("this is nested too deeply", span);
@@ -239,18 +241,18 @@ impl Parser {
                     _ => wrong("this bracket is not closed", span),
                 }
             }
-            Token::Close => wrong("something is missing before this bracket", span),
-            Token::And | Token::Or => wrong("something is missing before this", span),
+            Token::Close => wrong("missing expression before this bracket", span),
+            Token::And | Token::Or => wrong("missing expression before this operator", span),
             Token::Word(word) => self.regex("url", &word, span),
             Token::Op(op) => self.op(&op, span),
         }
     }
 
-    fn term(&mut self, name: &str, test: Test, span: Span) -> Result<Expr, Wrong> {
+    fn term(&mut self, name: &str, test: Test, span: Span) -> Result<Expr, ParseError> {
         self.terms += 1;
         if self.terms > MAX_TERMS {
-            return Err(Wrong {
-                message: format!("a filter has at most {MAX_TERMS} terms"),
+            return Err(ParseError {
+                message: format!("too many terms: the limit is {MAX_TERMS}"),
                 span,
             });
         }
@@ -264,26 +266,26 @@ impl Parser {
         }))
     }
 
-    fn regex(&mut self, name: &str, pattern: &str, span: Span) -> Result<Expr, Wrong> {
+    fn regex(&mut self, name: &str, pattern: &str, span: Span) -> Result<Expr, ParseError> {
         self.term(name, rx(pattern), span)
     }
 
-    fn is(&mut self, name: &str, value: &str, span: Span) -> Result<Expr, Wrong> {
+    fn is(&mut self, name: &str, value: &str, span: Span) -> Result<Expr, ParseError> {
         self.term(name, Test::Is(Glob::literal(value)), span)
     }
 
-    fn there(&mut self, name: &str, span: Span) -> Result<Expr, Wrong> {
+    fn there(&mut self, name: &str, span: Span) -> Result<Expr, ParseError> {
         self.term(name, Test::Is(Glob::pieces([String::new(), String::new()])), span)
     }
 
-    fn op(&mut self, op: &str, span: Span) -> Result<Expr, Wrong> {
+    fn op(&mut self, op: &str, span: Span) -> Result<Expr, ParseError> {
         match op {
             "all" => return Ok(Expr::All),
             // Assets: what pages are made of, by their type.
             "a" => return self.regex("type", "javascript|text/css|^image/|font|x-shockwave-flash", span),
             "e" => return self.there("error", span),
             "marked" => return self.is("marked", "true", span),
-            // One that has no answer yet, and one that has.
+            // Flows without and with a response.
             "q" => return Ok(Expr::Not(Box::new(self.there("status", span)?))),
             "s" => return self.there("status", span),
             "replay" | "replayq" | "replays" => return self.is("replay", "true", span),
@@ -292,18 +294,18 @@ impl Parser {
             _ if !WITH_TEXT.contains(&op) || matches!(op, "meta" | "marker") => {
                 let known = PLAIN.contains(&op) || WITH_TEXT.contains(&op);
                 let message = if known {
-                    format!("`~{op}` asks for something that this proxy's flows do not have")
+                    format!("unsupported operator `~{op}`: flows do not have this field")
                 } else {
-                    format!("`~{op}` is no operator")
+                    format!("unknown operator `~{op}`")
                 };
-                return Err(Wrong { message, span });
+                return Err(ParseError { message, span });
             }
             _ => {}
         }
         let (word, value) = match self.tokens.next() {
             Some((Token::Word(word), value)) => (word, value),
             other => {
-                return Err(Wrong {
+                return Err(ParseError {
                     message: format!("`~{op}` needs an expression after it"),
                     span: other.map_or(span, |(_, span)| span),
                 });
@@ -316,7 +318,7 @@ impl Parser {
         match op {
             "c" => match word.parse::<u16>() {
                 Ok(code) => self.term("status", Test::Compare(Op::Eq, code.to_string()), both),
-                Err(_) => Err(Wrong {
+                Err(_) => Err(ParseError {
                     message: "`~c` needs a status such as 404".to_owned(),
                     span: value,
                 }),
@@ -340,7 +342,7 @@ impl Parser {
         }
     }
 
-    fn either(&mut self, a: &str, b: &str, pattern: &str, span: Span) -> Result<Expr, Wrong> {
+    fn either(&mut self, a: &str, b: &str, pattern: &str, span: Span) -> Result<Expr, ParseError> {
         Ok(Expr::Or(vec![
             self.regex(a, pattern, span)?,
             self.regex(b, pattern, span)?,
@@ -427,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said_where() {
+    fn errors_have_spans() {
         let wrong = |text: &str| {
             let wrong = parse(text).unwrap_err();
             (wrong.message, wrong.span.range())

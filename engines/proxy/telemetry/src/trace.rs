@@ -14,7 +14,7 @@ pub struct TraceContext {
     pub span: [u8; 8],
     /// Whether the caller records it.
     pub sampled: bool,
-    /// What other vendors keep in it, as it came.
+    /// The vendor-specific `tracestate`, unchanged.
     pub state: Option<String>,
 }
 
@@ -46,7 +46,7 @@ impl TraceContext {
         let trace: [u8; 16] = hex(parts.next()?)?;
         let span: [u8; 8] = hex(parts.next()?)?;
         let flags: [u8; 1] = hex(parts.next()?)?;
-        // Version 0 ends here; later ones may go on; 255 is none.
+        // Version 0 has no more fields, later ones may, and 255 is invalid.
         let more = parts.next().is_some();
         if version == [0xff] || version == [0] && more || trace == [0; 16] || span == [0; 8] {
             return None;
@@ -63,7 +63,7 @@ impl TraceContext {
         })
     }
 
-    /// A new trace; `chance` gives random numbers.
+    /// Starts a trace. `chance` supplies random numbers.
     pub fn new(sampled: bool, mut chance: impl FnMut() -> u64) -> TraceContext {
         let mut trace = [0; 16];
         let (high, low) = (chance(), chance().max(1));
@@ -79,7 +79,7 @@ impl TraceContext {
         }
     }
 
-    /// A span of our own in the same trace: what is sent on.
+    /// Creates a child span in the same trace.
     #[must_use]
     pub fn child(&self, mut chance: impl FnMut() -> u64) -> TraceContext {
         TraceContext {
@@ -115,7 +115,7 @@ mod tests {
         let child = context.child(|| 7);
         assert_eq!((child.trace, child.span[7]), (context.trace, 7));
         assert_eq!(child.state, context.state);
-        // A later version may say more; what we know of it is taken.
+        // Extra fields of a later version are ignored.
         assert!(TraceContext::parse(PARENT.replacen("00", "cc", 1).as_bytes(), None).is_some());
         assert!(TraceContext::parse(format!("{}-x", PARENT.replacen("00", "cc", 1)).as_bytes(), None).is_some());
     }

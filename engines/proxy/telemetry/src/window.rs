@@ -1,8 +1,7 @@
-//! Latencies of the last while: histograms of a few seconds each that are used in turn.
+//! Recent latencies, in a ring of histograms.
 //!
-//! Recording needs no clock: it goes to the window that is in use. Somebody calls [`Windows::tick`] now and then, which
-//! takes the next window when its time has come. That one was emptied a whole turn before, so nobody can still be writing
-//! to a window that is emptied, unless it was held up for that long.
+//! Recording writes to the current window and reads no clock. [`Windows::tick`] advances the ring. The next window was
+//! cleared one period earlier, so clearing does not race with writers.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,13 +9,15 @@ use std::time::Duration;
 
 use qd_core::Mono;
 
+#[allow(deprecated)]
+pub use crate::compat::Recent;
 use crate::histogram::{Histogram, Latencies};
 
 /// Windows that are read at most.
 pub const WINDOWS: usize = 6;
-/// How long one is in use.
+/// The length of one window.
 pub const WINDOW: Duration = Duration::from_secs(10);
-/// Those, and one that is empty for the next turn.
+/// One more slot is kept empty for the next window.
 const SLOTS: usize = WINDOWS + 1;
 
 /// Latencies of the last minute, and how many. Shared.
@@ -29,39 +30,39 @@ pub struct Windows {
 
 #[derive(Debug, Default)]
 struct Slot {
-    /// Made when something is recorded: most routes of most proxies are quiet.
+    /// Allocated on first use, since most routes are idle.
     histogram: OnceLock<Box<Histogram>>,
     good: AtomicU64,
     all: AtomicU64,
 }
 
-/// What the last while was like.
+/// Statistics of recent windows.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Recent {
+pub struct WindowStats {
     /// The latencies.
     pub latencies: Latencies,
     /// Successes.
     pub good: u64,
-    /// All.
+    /// All requests.
     pub all: u64,
-    /// The time that this is about.
+    /// The period covered.
     pub span: Duration,
 }
 
-impl Recent {
+impl WindowStats {
     /// Requests in a second.
     pub fn rate(&self) -> f64 {
         self.all as f64 / self.span.as_secs_f64().max(1e-3)
     }
 
-    /// The share of successes; `None` when there was nothing.
+    /// Returns the success rate, or `None` without requests.
     pub fn success(&self) -> Option<f64> {
         (self.all > 0).then(|| self.good as f64 / self.all as f64)
     }
 }
 
 impl Windows {
-    /// Windows without anything in them.
+    /// Creates empty windows.
     pub fn new() -> Windows {
         Windows::default()
     }
@@ -82,14 +83,14 @@ impl Windows {
         slot.all.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Takes the next window if its time has come. Called by one owner, at least once in a [`WINDOW`].
+    /// Advances to the next window when it is due. One owner must call this at least once per [`WINDOW`].
     pub fn tick(&self, now: Mono) {
         let due = now.0 / WINDOW.as_nanos() as u64;
         let current = self.current.load(Ordering::Relaxed);
         if due <= current {
             return;
         }
-        // The window after the due one is emptied for its turn, and so are those that were never in use.
+        // Clear the window after the due one, and any that were skipped.
         let from = (current + 1).max(due.saturating_sub(SLOTS as u64 - 2));
         for slot in (from..=due + 1).filter_map(|number| self.slot(number)) {
             if let Some(histogram) = slot.histogram.get() {
@@ -102,10 +103,10 @@ impl Windows {
     }
 
     /// The last `windows` windows, the one in use among them; at most [`WINDOWS`].
-    pub fn recent(&self, windows: usize, now: Mono) -> Recent {
+    pub fn recent(&self, windows: usize, now: Mono) -> WindowStats {
         let windows = windows.clamp(1, WINDOWS) as u64;
         let current = self.current.load(Ordering::Relaxed);
-        let mut recent = Recent::default();
+        let mut recent = WindowStats::default();
         let first = (current + 1).saturating_sub(windows);
         for slot in (first..=current).filter_map(|number| self.slot(number)) {
             if let Some(histogram) = slot.histogram.get() {
@@ -172,6 +173,6 @@ mod tests {
         (0..3).for_each(|_| windows.record(Duration::from_millis(1), Class::Success));
         let recent = windows.recent(6, secs(2));
         assert_eq!((recent.success(), recent.rate()), (Some(0.75), 2.0));
-        assert_eq!(Recent::default().success(), None);
+        assert_eq!(WindowStats::default().success(), None);
     }
 }

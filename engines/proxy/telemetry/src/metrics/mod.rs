@@ -1,8 +1,7 @@
-//! Counters with Linkerd's names and labels, and their text for Prometheus.
+//! Prometheus counters with Linkerd's names and labels.
 //!
-//! A set of labels is looked up once, for a route or a connection, and gives a handle; a request counts through that with a
-//! few additions and without a lock. Sets of labels are bounded: what is beyond the bound is counted under `other`, so that
-//! clients that invent hosts cost nothing.
+//! A label set is resolved once to a handle, which requests update without a lock. Label sets beyond a limit are
+//! counted under `other`, so clients cannot inflate cardinality by inventing hosts.
 
 mod prometheus;
 #[cfg(test)]
@@ -16,6 +15,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use qd_proxy_policy::{Class, GrpcCode};
 
+#[allow(deprecated)]
+pub use crate::compat::{Closed, Open};
 pub use prometheus::Page;
 
 /// Upper bounds of the buckets of latencies, in milliseconds.
@@ -23,24 +24,24 @@ pub const BUCKETS_MS: [u64; 25] = [
     1, 2, 3, 4, 5, 10, 20, 30, 40, 50, 100, 200, 300, 400, 500, 1_000, 2_000, 3_000, 4_000, 5_000, 10_000, 20_000,
     30_000, 40_000, 50_000,
 ];
-/// Sets of labels of requests, or of connections, at most.
+/// Maximum number of label sets, for requests and for connections each.
 pub const MAX_SETS: usize = 1_024;
 /// Combinations of status, gRPC code and class that one set has at most.
-const MAX_ANSWERS: usize = 64;
-/// The word for what is beyond a bound.
+const MAX_RESPONSE_KINDS: usize = 64;
+/// The label value for overflow.
 const OTHER: &str = "other";
 
-/// Which way a request goes, from the proxy's point of view.
+/// The direction of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Direction {
-    /// From a client: what was asked for.
+    /// From a client.
     Inbound,
-    /// To an endpoint: each try.
+    /// To an endpoint, counted per attempt.
     Outbound,
 }
 
 impl Direction {
-    fn word(self) -> &'static str {
+    fn as_str(self) -> &'static str {
         match self {
             Direction::Inbound => "inbound",
             Direction::Outbound => "outbound",
@@ -48,7 +49,7 @@ impl Direction {
     }
 }
 
-/// Which end of the proxy a connection is at.
+/// The side of the proxy that a connection is on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum PeerSide {
     /// The client's.
@@ -58,7 +59,7 @@ pub enum PeerSide {
 }
 
 impl PeerSide {
-    fn word(self) -> &'static str {
+    fn as_str(self) -> &'static str {
         match self {
             PeerSide::Src => "src",
             PeerSide::Dst => "dst",
@@ -69,16 +70,16 @@ impl PeerSide {
 /// Whether there is TLS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum TlsState {
-    /// There is.
+    /// TLS is used.
     True,
-    /// There is none.
+    /// Plaintext.
     Disabled,
-    /// It is passed through, closed.
+    /// TLS is passed through.
     Opaque,
 }
 
 impl TlsState {
-    fn word(self) -> &'static str {
+    fn as_str(self) -> &'static str {
         match self {
             TlsState::True => "true",
             TlsState::Disabled => "disabled",
@@ -90,9 +91,9 @@ impl TlsState {
 /// The labels of requests.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct RequestLabels {
-    /// Which way.
+    /// The direction.
     pub direction: Direction,
-    /// The host that is asked for, with its port if it has one.
+    /// The requested host, with its port if any.
     pub authority: Arc<str>,
     /// Whether there is TLS.
     pub tls: TlsState,
@@ -105,9 +106,9 @@ pub struct RequestLabels {
 /// The labels of connections.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ConnectionLabels {
-    /// Which way.
+    /// The direction.
     pub direction: Direction,
-    /// Which end.
+    /// The side.
     pub peer: PeerSide,
     /// Whether there is TLS.
     pub tls: TlsState,
@@ -122,7 +123,7 @@ fn answer_key(status: u16, grpc: Option<GrpcCode>, class: Class) -> u32 {
 }
 
 #[derive(Debug)]
-struct Answers {
+struct ResponseCounters {
     status: Option<u16>,
     grpc: Option<GrpcCode>,
     class: Class,
@@ -131,9 +132,9 @@ struct Answers {
     buckets: [AtomicU64; BUCKETS_MS.len() + 1],
 }
 
-impl Answers {
-    fn new(status: Option<u16>, grpc: Option<GrpcCode>, class: Class) -> Answers {
-        Answers {
+impl ResponseCounters {
+    fn new(status: Option<u16>, grpc: Option<GrpcCode>, class: Class) -> ResponseCounters {
+        ResponseCounters {
             status,
             grpc,
             class,
@@ -159,10 +160,10 @@ impl Answers {
 pub struct Requests {
     total: AtomicU64,
     retries: AtomicU64,
-    /// A table that only grows: a place is taken once and for all, so looking needs no lock.
-    answers: [OnceLock<(u32, Box<Answers>)>; MAX_ANSWERS],
-    /// Those that found no place.
-    beyond: [OnceLock<Box<Answers>>; 2],
+    /// An insert-only table, so lookups need no lock.
+    answers: [OnceLock<(u32, Box<ResponseCounters>)>; MAX_RESPONSE_KINDS],
+    /// Overflow counters, by class.
+    beyond: [OnceLock<Box<ResponseCounters>>; 2],
 }
 
 impl Requests {
@@ -170,46 +171,47 @@ impl Requests {
         Requests {
             total: AtomicU64::new(0),
             retries: AtomicU64::new(0),
-            answers: [const { OnceLock::new() }; MAX_ANSWERS],
+            answers: [const { OnceLock::new() }; MAX_RESPONSE_KINDS],
             beyond: [const { OnceLock::new() }; 2],
         }
     }
 
-    /// A request came.
+    /// Counts a request.
     pub fn begin(&self) {
         self.total.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// It was sent again.
+    /// Counts a retry.
     pub fn retry(&self) {
         self.retries.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Its response is over, body and trailers included; `latency` is from its head to there.
+    /// Counts a completed response. `latency` runs from the request headers to the end of the trailers.
     pub fn end(&self, status: u16, grpc: Option<GrpcCode>, class: Class, latency: Duration) {
         self.answers_of(status, grpc, class).record(latency);
     }
 
-    fn answers_of(&self, status: u16, grpc: Option<GrpcCode>, class: Class) -> &Answers {
+    fn answers_of(&self, status: u16, grpc: Option<GrpcCode>, class: Class) -> &ResponseCounters {
         let key = answer_key(status, grpc, class);
         let start = (key.wrapping_mul(0x9e37_79b1) >> 26) as usize;
-        for slot in (0..MAX_ANSWERS).filter_map(|step| self.answers.get((start + step) % MAX_ANSWERS)) {
-            let (taken, answers) = slot.get_or_init(|| (key, Box::new(Answers::new(Some(status), grpc, class))));
+        for slot in (0..MAX_RESPONSE_KINDS).filter_map(|step| self.answers.get((start + step) % MAX_RESPONSE_KINDS)) {
+            let (taken, answers) =
+                slot.get_or_init(|| (key, Box::new(ResponseCounters::new(Some(status), grpc, class))));
             if *taken == key {
                 return answers;
             }
         }
         let [failed, good] = &self.beyond;
         let slot = if class == Class::Success { good } else { failed };
-        slot.get_or_init(|| Box::new(Answers::new(None, None, class)))
+        slot.get_or_init(|| Box::new(ResponseCounters::new(None, None, class)))
     }
 
-    /// Requests that came.
+    /// Returns the number of requests.
     pub fn total(&self) -> u64 {
         self.total.load(Ordering::Relaxed)
     }
 
-    fn all(&self) -> impl Iterator<Item = &Answers> {
+    fn all(&self) -> impl Iterator<Item = &ResponseCounters> {
         let kept = self
             .answers
             .iter()
@@ -237,90 +239,95 @@ pub struct Connections {
     opened: AtomicU64,
     read: AtomicU64,
     written: AtomicU64,
-    /// By how it ended: well, reset, timed out, other.
+    /// Indexed by close reason.
     closed: [AtomicU64; 4],
 }
 
-/// How a connection ended.
+/// The reason that a connection closed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Closed {
-    /// Both ends were done.
+pub enum CloseReason {
+    /// A clean close.
     Well,
-    /// The peer broke it off.
+    /// Reset by the peer.
     Reset,
-    /// It timed out.
+    /// A timeout.
     TimedOut,
-    /// Something else went wrong.
+    /// Any other error.
     Failed,
 }
 
-impl Closed {
-    const ALL: [Closed; 4] = [Closed::Well, Closed::Reset, Closed::TimedOut, Closed::Failed];
+impl CloseReason {
+    const ALL: [CloseReason; 4] = [
+        CloseReason::Well,
+        CloseReason::Reset,
+        CloseReason::TimedOut,
+        CloseReason::Failed,
+    ];
 
     /// The label `errno`.
     fn errno(self) -> &'static str {
         match self {
-            Closed::Well => "",
-            Closed::Reset => "ECONNRESET",
-            Closed::TimedOut => "ETIMEDOUT",
-            Closed::Failed => "EIO",
+            CloseReason::Well => "",
+            CloseReason::Reset => "ECONNRESET",
+            CloseReason::TimedOut => "ETIMEDOUT",
+            CloseReason::Failed => "EIO",
         }
     }
 }
 
 impl Connections {
-    /// Bytes came from the peers.
+    /// Counts bytes read.
     pub fn read(&self, bytes: u64) {
         self.read.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Bytes went to the peers.
+    /// Counts bytes written.
     pub fn wrote(&self, bytes: u64) {
         self.written.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Counts a connection as open until what is given is dropped.
-    pub fn open(self: &Arc<Connections>) -> Open {
+    /// Counts a connection as open until the guard is dropped.
+    pub fn open(self: &Arc<Connections>) -> OpenConnection {
         self.open.fetch_add(1, Ordering::Relaxed);
         self.opened.fetch_add(1, Ordering::Relaxed);
-        Open {
+        OpenConnection {
             connections: Arc::clone(self),
-            closed: Closed::Well,
+            closed: CloseReason::Well,
         }
     }
 
-    /// Those that are open.
+    /// Returns the number of open connections.
     pub fn count(&self) -> i64 {
         self.open.load(Ordering::Relaxed)
     }
 }
 
-/// A connection that is open.
+/// A guard that counts an open connection.
 #[derive(Debug)]
 #[must_use = "the connection counts as closed when this is dropped"]
-pub struct Open {
+pub struct OpenConnection {
     connections: Arc<Connections>,
-    closed: Closed,
+    closed: CloseReason,
 }
 
-impl Open {
-    /// Bytes came.
+impl OpenConnection {
+    /// Counts bytes read.
     pub fn read(&self, bytes: u64) {
         self.connections.read.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Bytes went.
+    /// Counts bytes written.
     pub fn wrote(&self, bytes: u64) {
         self.connections.written.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// It ends, and how.
-    pub fn close(mut self, closed: Closed) {
+    /// Counts the connection as closed for this reason.
+    pub fn close(mut self, closed: CloseReason) {
         self.closed = closed;
     }
 }
 
-impl Drop for Open {
+impl Drop for OpenConnection {
     fn drop(&mut self) {
         self.connections.open.fetch_sub(1, Ordering::Relaxed);
         if let Some(count) = self.connections.closed.get(self.closed as usize) {
@@ -329,7 +336,7 @@ impl Drop for Open {
     }
 }
 
-/// Everything that a proxy counts.
+/// The metric registry of a proxy.
 #[derive(Debug)]
 pub struct Metrics {
     requests: Mutex<HashMap<RequestLabels, Arc<Requests>>>,
@@ -344,7 +351,7 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// Counters with room for so many sets of labels of each kind.
+    /// Creates a registry with at most `max_sets` label sets of each kind.
     pub fn new(max_sets: usize) -> Metrics {
         Metrics {
             requests: Mutex::default(),
@@ -353,7 +360,7 @@ impl Metrics {
         }
     }
 
-    /// The counters of a set of labels. Beyond the bound, those of the same with the authority and the endpoint `other`.
+    /// Returns the counters of a label set. Beyond the limit, the authority and endpoint become `other`.
     pub fn requests(&self, labels: &RequestLabels) -> Arc<Requests> {
         let mut sets = self.requests.lock();
         if let Some(known) = sets.get(labels) {
@@ -361,7 +368,7 @@ impl Metrics {
         }
         let mut labels = labels.clone();
         if sets.len() >= self.max_sets {
-            // Endpoints that nobody holds any more are gone for good.
+            // Drop the counters of removed endpoints.
             sets.retain(|l, counters| l.endpoint.is_empty() || Arc::strong_count(counters) > 1);
         }
         if sets.len() >= self.max_sets {
@@ -377,7 +384,7 @@ impl Metrics {
         Arc::clone(sets.entry(labels).or_insert_with(|| Arc::new(Requests::new())))
     }
 
-    /// The counters of connections with a set of labels. Beyond the bound, those of the same with the name `other`.
+    /// Returns the counters of a label set. Beyond the limit, the name becomes `other`.
     pub fn connections(&self, labels: &ConnectionLabels) -> Arc<Connections> {
         let mut sets = self.connections.lock();
         if let Some(known) = sets.get(labels) {

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::{
-    Answers, BUCKETS_MS, Closed, ConnectionLabels, Connections, Metrics, OTHER, PeerSide, RequestLabels, Requests,
+    BUCKETS_MS, CloseReason, ConnectionLabels, Connections, Metrics, OTHER, PeerSide, RequestLabels, Requests,
+    ResponseCounters,
 };
 
 impl Metrics {
@@ -37,12 +38,7 @@ impl Metrics {
         for (labels, r) in &requests {
             line(&mut out, "request_total", labels, r.total());
         }
-        head(
-            &mut out,
-            "retry_total",
-            "counter",
-            "Total count of requests that were sent again.",
-        );
+        head(&mut out, "retry_total", "counter", "Total count of retried requests.");
         for (labels, r) in &requests {
             line(&mut out, "retry_total", labels, r.retries.load(Ordering::Relaxed));
         }
@@ -51,7 +47,7 @@ impl Metrics {
             for answers in r.all() {
                 let labels = format!(
                     "{labels},classification=\"{}\"{}",
-                    answers.class.word(),
+                    answers.class.as_str(),
                     answer_labels(answers)
                 );
                 line(
@@ -80,9 +76,9 @@ impl Metrics {
             "Total count of closed connections.",
         );
         for (labels, c) in &connections {
-            for (closed, count) in Closed::ALL.iter().zip(&c.closed) {
+            for (closed, count) in CloseReason::ALL.iter().zip(&c.closed) {
                 let count = count.load(Ordering::Relaxed);
-                if count > 0 || *closed == Closed::Well {
+                if count > 0 || *closed == CloseReason::Well {
                     line(
                         &mut out,
                         "tcp_close_total",
@@ -194,9 +190,9 @@ fn escaped(value: &str) -> String {
 fn request_labels(l: &RequestLabels) -> String {
     let mut out = format!(
         "direction=\"{}\",authority=\"{}\",tls=\"{}\"",
-        l.direction.word(),
+        l.direction.as_str(),
         escaped(&l.authority),
-        l.tls.word()
+        l.tls.as_str()
     );
     if !l.route.is_empty() {
         let _ = write!(out, ",route_name=\"{}\"", escaped(&l.route));
@@ -214,14 +210,14 @@ fn connection_labels(l: &ConnectionLabels) -> String {
     };
     format!(
         "direction=\"{}\",peer=\"{}\",tls=\"{}\",{name}=\"{}\"",
-        l.direction.word(),
-        l.peer.word(),
-        l.tls.word(),
+        l.direction.as_str(),
+        l.peer.as_str(),
+        l.tls.as_str(),
         escaped(&l.name)
     )
 }
 
-fn answer_labels(a: &Answers) -> String {
+fn answer_labels(a: &ResponseCounters) -> String {
     let status = a.status.map_or_else(|| OTHER.to_owned(), |s| s.to_string());
     let grpc = a.grpc.map_or_else(String::new, |g| g.0.to_string());
     format!(",http_status=\"{status}\",grpc_status=\"{grpc}\"")

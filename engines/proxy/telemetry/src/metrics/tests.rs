@@ -76,7 +76,7 @@ fn connections_are_counted_until_they_are_dropped() {
     let b = metrics.connections(&own).open();
     a.read(10);
     b.wrote(7);
-    b.close(Closed::Reset);
+    b.close(CloseReason::Reset);
     let text = metrics.render();
     let own = r#"direction="outbound",peer="dst",tls="disabled",target_addr="10.0.0.1:80""#;
     for (name, expected) in [
@@ -113,7 +113,7 @@ fn invented_hosts_and_statuses_are_bounded() {
     }
     let text = metrics.render();
     let lines = text.lines().filter(|l| l.starts_with("response_total{"));
-    assert_eq!(lines.clone().count(), MAX_ANSWERS + 1);
+    assert_eq!(lines.clone().count(), MAX_RESPONSE_KINDS + 1);
     assert_eq!(r.classes(), (899, 0), "nothing is lost");
 }
 
@@ -139,7 +139,7 @@ fn values_are_escaped() {
     let mut page = Page::default();
     metrics.write(&mut page);
     let row = (vec![("error", "no-\"route".to_owned())], 1.0);
-    page.family("proxy_errors_total", "counter", "What the proxy said by itself.", [row]);
+    page.family("proxy_errors_total", "counter", "Proxy errors.", [row]);
     page.family("nothing_total", "counter", "Nothing.", []);
     let text = page.finish();
     assert!(text.contains(r#"authority="a\"b\\c\nd""#), "{text}");
