@@ -1,7 +1,6 @@
-//! The access log: a line for each request, in a file.
+//! The access log.
 //!
-//! Lines wait in a bounded queue for a thread that writes them in batches. The file is opened again when another one stands
-//! in its place, or none, as after `logrotate`.
+//! A thread writes lines in batches from a bounded queue. It reopens the file after rotation.
 
 use std::{
     fmt::Write as _,
@@ -20,31 +19,29 @@ use std::{
 use qd_core::Timestamp;
 
 use crate::{
-    forward::Sum,
+    forward::RequestSummary,
     plan::{AccessFormat, AccessLog},
-    tellers::Told,
+    sinks::RequestInfo,
 };
 
-/// Lines that may wait.
-const QUEUE: usize = 8_192;
-/// Bytes that are written at once.
-const BATCH: usize = 64 * 1024;
-/// How often the file is looked at.
-const LOOK: Duration = Duration::from_secs(1);
-/// The longest text of a client that goes into a line.
-const LONGEST: usize = 4_096;
+/// Queue capacity in lines.
+const QUEUE_CAPACITY: usize = 8_192;
+const BATCH_BYTES: usize = 64 * 1024;
+/// Interval between checks for rotation.
+const ROTATION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum characters logged per client-supplied value.
+const MAX_FIELD_CHARS: usize = 4_096;
 
-/// Why an access log can't be written.
+/// A failure to open the access log.
 #[derive(Debug, thiserror::Error)]
-#[error("the access log `{}` can't be opened: {reason}", path.display())]
+#[error("cannot open access log `{}`: {reason}", path.display())]
 pub struct AccessError {
     /// The file.
     pub path: PathBuf,
-    /// Why.
+    /// The cause.
     pub reason: String,
 }
 
-/// A file that is written.
 #[derive(Debug)]
 pub(crate) struct AccessFile {
     pub(crate) plan: AccessLog,
@@ -73,19 +70,19 @@ fn write(path: &Path, mut file: File, lines: &Receiver<String>, counts: &Counts)
     let mut batch = String::new();
     let mut looked = std::time::Instant::now();
     loop {
-        let first = lines.recv_timeout(LOOK);
+        let first = lines.recv_timeout(ROTATION_CHECK_INTERVAL);
         let mut count = 0;
         if let Ok(line) = &first {
             batch.push_str(line);
             count += 1;
-            while batch.len() < BATCH
+            while batch.len() < BATCH_BYTES
                 && let Ok(line) = lines.try_recv()
             {
                 batch.push_str(&line);
                 count += 1;
             }
         }
-        if looked.elapsed() >= LOOK {
+        if looked.elapsed() >= ROTATION_CHECK_INTERVAL {
             looked = std::time::Instant::now();
             if !is_there(path, &file)
                 && let Ok(new) = open(path)
@@ -96,7 +93,7 @@ fn write(path: &Path, mut file: File, lines: &Receiver<String>, counts: &Counts)
         match file.write_all(batch.as_bytes()) {
             Ok(()) => counts.written.fetch_add(count, Ordering::Relaxed),
             Err(e) => {
-                tracing::warn!("the access log is not written: {e}");
+                tracing::warn!("cannot write the access log: {e}");
                 counts.lost.fetch_add(count, Ordering::Relaxed)
             }
         };
@@ -108,19 +105,19 @@ fn write(path: &Path, mut file: File, lines: &Receiver<String>, counts: &Counts)
 }
 
 impl AccessFile {
-    /// Opens the file and begins to write it.
+    /// Opens the file and starts the writer thread.
     pub(crate) fn open(plan: &AccessLog) -> Result<Arc<AccessFile>, AccessError> {
         let failed = |e: std::io::Error| AccessError {
             path: plan.path.clone(),
             reason: e.to_string(),
         };
         let file = open(&plan.path).map_err(failed)?;
-        let (queue, lines) = sync_channel(QUEUE);
+        let (queue, lines) = sync_channel(QUEUE_CAPACITY);
         let counts = Arc::new(Counts::default());
-        let (path, told) = (plan.path.clone(), Arc::clone(&counts));
+        let (path, totals) = (plan.path.clone(), Arc::clone(&counts));
         std::thread::Builder::new()
             .name("proxy-access".to_owned())
-            .spawn(move || write(&path, file, &lines, &told))
+            .spawn(move || write(&path, file, &lines, &totals))
             .map_err(failed)?;
         Ok(Arc::new(AccessFile {
             plan: plan.clone(),
@@ -129,13 +126,13 @@ impl AccessFile {
         }))
     }
 
-    /// Lines that were written, and those that were not.
+    /// Returns the written and dropped line counts.
     pub(crate) fn counts(&self) -> (u64, u64) {
         let get = |n: &AtomicU64| n.load(Ordering::Relaxed);
         (get(&self.counts.written), get(&self.counts.lost))
     }
 
-    /// Writes a line, if there is room for it.
+    /// Queues a line, or drops it if the queue is full.
     pub(crate) fn offer(&self, line: String) {
         if self.queue.try_send(line).is_err() {
             self.counts.lost.fetch_add(1, Ordering::Relaxed);
@@ -143,7 +140,7 @@ impl AccessFile {
     }
 }
 
-/// What a line says beside the request's head.
+/// The logged fields that are not from the request head.
 #[derive(Clone, Copy)]
 pub(crate) struct Line<'a> {
     pub(crate) at: Timestamp,
@@ -153,12 +150,12 @@ pub(crate) struct Line<'a> {
     pub(crate) cause: Option<&'static str>,
     /// Whether it counts as a failure.
     pub(crate) failed: bool,
-    pub(crate) sum: &'a Sum,
+    pub(crate) sum: &'a RequestSummary,
 }
 
-/// A text of a client in quotes, such that it can't end them or the line.
+/// Escapes client text so that it cannot end its quotes or the line.
 fn quoted(out: &mut String, text: &str) {
-    for c in text.chars().take(LONGEST) {
+    for c in text.chars().take(MAX_FIELD_CHARS) {
         match c {
             '"' => out.push_str("\\\""),
             '\\' => out.push_str("\\\\"),
@@ -170,15 +167,14 @@ fn quoted(out: &mut String, text: &str) {
     }
 }
 
-/// One line.
-pub(crate) fn line(format: AccessFormat, told: &Told, l: &Line<'_>) -> String {
+pub(crate) fn line(format: AccessFormat, info: &RequestInfo, l: &Line<'_>) -> String {
     match format {
-        AccessFormat::Json => json(told, l),
-        AccessFormat::Common | AccessFormat::Combined => common(format, told, l),
+        AccessFormat::Json => json(info, l),
+        AccessFormat::Common | AccessFormat::Combined => common(format, info, l),
     }
 }
 
-fn common(format: AccessFormat, told: &Told, l: &Line<'_>) -> String {
+fn common(format: AccessFormat, info: &RequestInfo, l: &Line<'_>) -> String {
     let mut out = String::with_capacity(160);
     match l.client {
         Some(ip) => drop(write!(out, "{}", ip.to_canonical())),
@@ -187,12 +183,12 @@ fn common(format: AccessFormat, told: &Told, l: &Line<'_>) -> String {
     let date = jiff::Timestamp::from_nanosecond(i128::from(l.at.0)).unwrap_or_default();
     let date = date.to_zoned(jiff::tz::TimeZone::UTC);
     let _ = write!(out, " - - [{}] \"", date.strftime("%d/%b/%Y:%H:%M:%S %z"));
-    quoted(&mut out, &told.method);
+    quoted(&mut out, &info.method);
     out.push(' ');
-    quoted(&mut out, &told.target);
-    let _ = write!(out, " {}\" {} {}", told.version, l.sum.status, l.sum.response_bytes);
+    quoted(&mut out, &info.target);
+    let _ = write!(out, " {}\" {} {}", info.version, l.sum.status, l.sum.response_bytes);
     if format == AccessFormat::Combined {
-        for field in [&told.referrer, &told.agent] {
+        for field in [&info.referrer, &info.agent] {
             out.push_str(" \"");
             quoted(&mut out, field.as_deref().unwrap_or("-"));
             out.push('"');
@@ -202,31 +198,31 @@ fn common(format: AccessFormat, told: &Told, l: &Line<'_>) -> String {
     out
 }
 
-fn json(told: &Told, l: &Line<'_>) -> String {
-    let cut = |text: &str| text.chars().take(LONGEST).collect::<String>();
-    let span = told.span.as_ref().map(|(span, _)| span.to_string());
+fn json(info: &RequestInfo, l: &Line<'_>) -> String {
+    let cut = |text: &str| text.chars().take(MAX_FIELD_CHARS).collect::<String>();
+    let span = info.span.as_ref().map(|(span, _)| span.to_string());
     let trace = span.as_deref().and_then(|s| s.split('-').nth(1)).map(str::to_owned);
     let line = serde_json::json!({
         "time": l.at.to_string(),
         "client": l.client.map(|c| c.to_canonical().to_string()),
-        "method": cut(&told.method),
-        "path": cut(&told.target),
-        "host": cut(&told.host),
-        "version": told.version,
+        "method": cut(&info.method),
+        "path": cut(&info.target),
+        "host": cut(&info.host),
+        "version": info.version,
         "tls": l.tls,
         "status": l.sum.status,
         "grpc_status": l.sum.grpc,
         "duration_ms": l.took.as_secs_f64() * 1e3,
         "request_bytes": l.sum.request_bytes,
         "response_bytes": l.sum.response_bytes,
-        "route": l.sum.way.as_ref().map(|w| w.route.name.as_ref()),
+        "route": l.sum.route_state.as_ref().map(|w| w.route.name.as_ref()),
         "cluster": l.sum.cluster.as_deref(),
         "endpoint": l.sum.endpoint.as_ref().map(|e| e.name.as_ref()),
         "attempts": l.sum.attempts,
         "reused": l.sum.reused,
         "cause": l.cause,
-        "user_agent": told.agent.as_deref().map(cut),
-        "referrer": told.referrer.as_deref().map(cut),
+        "user_agent": info.agent.as_deref().map(cut),
+        "referrer": info.referrer.as_deref().map(cut),
         "trace": trace,
     });
     let mut out = qd_os::text::escape_json_controls(&line.to_string()).into_owned();
@@ -238,23 +234,23 @@ fn json(told: &Told, l: &Line<'_>) -> String {
 mod tests {
     use super::*;
 
-    fn told() -> Told {
-        Told {
+    fn info() -> RequestInfo {
+        RequestInfo {
             method: "GET".to_owned(),
             target: "/a\"b".to_owned(),
             host: "h".to_owned(),
             version: "HTTP/1.1",
             agent: Some("x\ny".to_owned()),
-            ..Told::default()
+            ..RequestInfo::default()
         }
     }
 
     #[test]
     fn lines_have_the_form_that_readers_know() {
-        let sum = Sum {
+        let sum = RequestSummary {
             status: 200,
             response_bytes: 12,
-            ..Sum::default()
+            ..RequestSummary::default()
         };
         let l = Line {
             at: Timestamp(1_764_000_000_000_000_000),
@@ -266,11 +262,11 @@ mod tests {
             sum: &sum,
         };
         assert_eq!(
-            line(AccessFormat::Common, &told(), &l),
+            line(AccessFormat::Common, &info(), &l),
             "192.0.2.1 - - [24/Nov/2025:16:00:00 +0000] \"GET /a\\\"b HTTP/1.1\" 200 12\n"
         );
-        assert!(line(AccessFormat::Combined, &told(), &l).ends_with(" 200 12 \"-\" \"x\\x0ay\"\n"));
-        let json: serde_json::Value = serde_json::from_str(&line(AccessFormat::Json, &told(), &l)).unwrap();
+        assert!(line(AccessFormat::Combined, &info(), &l).ends_with(" 200 12 \"-\" \"x\\x0ay\"\n"));
+        let json: serde_json::Value = serde_json::from_str(&line(AccessFormat::Json, &info(), &l)).unwrap();
         assert_eq!(
             (json["status"].as_u64(), json["path"].as_str()),
             (Some(200), Some("/a\"b"))

@@ -1,4 +1,4 @@
-//! What is written down of a request when it is over.
+//! Records finished requests in metrics, the access log and traces.
 
 use std::sync::Arc;
 
@@ -9,15 +9,15 @@ use crate::{
     access::Line,
     cluster::Endpoint,
     fault::Fault,
-    forward::{ConnCx, Sum},
-    meter::Measured,
-    shared::Stand,
-    stats::Ended,
+    forward::{ConnCx, RequestSummary},
+    meter::RequestSample,
+    shared::ListenerState,
+    stats::Outcome,
 };
 
-/// An attempt that is not the last: another one follows.
-pub(crate) fn again(sum: &mut Sum, endpoint: &Arc<Endpoint>, fault: Option<&Fault>) {
-    let ended = Ended {
+/// Records an attempt that will be retried.
+pub(crate) fn again(sum: &mut RequestSummary, endpoint: &Arc<Endpoint>, fault: Option<&Fault>) {
+    let ended = Outcome {
         status: fault.map_or(sum.status, Fault::status),
         grpc: sum.grpc.take(),
         faulty: fault.is_some(),
@@ -25,34 +25,44 @@ pub(crate) fn again(sum: &mut Sum, endpoint: &Arc<Endpoint>, fault: Option<&Faul
     };
     endpoint.stats.begin();
     endpoint.stats.over(&ended);
-    if let Some(way) = &sum.way {
-        way.stats.again(&ended);
+    if let Some(route_state) = &sum.route_state {
+        route_state.stats.again(&ended);
     }
 }
 
-/// A request is over.
-pub(crate) fn over(cx: &ConnCx, stand: &Stand, sum: &mut Sum, fault: Option<&Fault>, begun: Instant, end: Instant) {
-    let ended = Ended {
+/// Records a finished request.
+pub(crate) fn over(
+    cx: &ConnCx,
+    state: &ListenerState,
+    sum: &mut RequestSummary,
+    fault: Option<&Fault>,
+    begun: Instant,
+    end: Instant,
+) {
+    let ended = Outcome {
         status: sum.status,
         grpc: sum.grpc,
         faulty: fault.is_some(),
         took: end - begun,
     };
-    let stats = sum.way.as_ref().map_or(&cx.slot.unrouted, |way| &way.stats);
+    let stats = sum
+        .route_state
+        .as_ref()
+        .map_or(&cx.slot.unrouted, |route_state| &route_state.stats);
     stats.over(&ended, sum.attempts);
     match &sum.counted {
-        Some(counted) => ended.tell(counted),
+        Some(counted) => ended.record(counted),
         None => {
-            // No name of a host is believed that led nowhere.
+            // The host of an unrouted request is not used as a label.
             let counted = stats.counted(&cx.shared.metrics, b"", cx.tls);
             counted.begin();
-            ended.tell(&counted);
+            ended.record(&counted);
         }
     }
     if let Some(endpoint) = &sum.endpoint {
         let since = sum.sent_at.unwrap_or(begun);
         endpoint.stats.begin();
-        endpoint.stats.over(&Ended {
+        endpoint.stats.over(&Outcome {
             took: end - since,
             ..ended
         });
@@ -65,16 +75,16 @@ pub(crate) fn over(cx: &ConnCx, stand: &Stand, sum: &mut Sum, fault: Option<&Fau
         let at = cx.shared.clock.now().wall;
         cx.shared.errors.add(fault, at, Some(&stats.name), endpoint);
     }
-    if let Some(told) = sum.told.take() {
+    if let Some(info) = sum.info.take() {
         let at = cx.shared.clock.now().wall.before(end - begun);
-        stand.tellers.end(
-            &told,
+        state.sinks.end(
+            &info,
             &Line {
                 at,
                 took: end - begun,
                 client: cx.peer.map(|p| p.ip()),
                 tls: cx.tls,
-                cause: fault.map(Fault::word),
+                cause: fault.map(Fault::as_str),
                 failed: ended.class() == qd_proxy_policy::Class::Failure,
                 sum,
             },
@@ -82,7 +92,7 @@ pub(crate) fn over(cx: &ConnCx, stand: &Stand, sum: &mut Sum, fault: Option<&Fau
     }
     cx.shared.meter.request(
         cx.worker,
-        &Measured {
+        &RequestSample {
             status: sum.status,
             faulty: fault.is_some(),
             attempts: sum.attempts,
@@ -94,14 +104,14 @@ pub(crate) fn over(cx: &ConnCx, stand: &Stand, sum: &mut Sum, fault: Option<&Fau
     );
 }
 
-/// A request was refused before it was understood.
+/// Records a request that could not be parsed.
 pub(crate) fn refused(cx: &ConnCx, fault: &Fault, begun: Instant) {
-    let stand = cx.slot.stand.load_full();
-    let mut sum = Sum {
+    let state = cx.slot.state.load_full();
+    let mut sum = RequestSummary {
         status: fault.status(),
-        // Nothing of it can be believed, but that it came.
-        told: stand.tellers.begin(&RequestHead::default()),
-        ..Sum::default()
+        // None of its fields can be trusted.
+        info: state.sinks.begin(&RequestHead::default()),
+        ..RequestSummary::default()
     };
-    over(cx, &stand, &mut sum, Some(fault), begun, Instant::now());
+    over(cx, &state, &mut sum, Some(fault), begun, Instant::now());
 }

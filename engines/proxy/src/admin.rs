@@ -1,8 +1,8 @@
-//! Where the proxy itself is asked, with Linkerd's paths: `/live`, `/ready`, `/metrics`, `/proxy-log-level`, `/shutdown`; and
-//! what panes show, as JSON: `/snapshot`, `/stat`, `/routes`, `/endpoints`, `/connections`, `/errors`.
+//! The admin endpoint. It has Linkerd's `/live`, `/ready`, `/metrics`, `/proxy-log-level` and `/shutdown`, and JSON at
+//! `/snapshot`, `/stat`, `/routes`, `/endpoints`, `/connections` and `/errors`.
 //!
-//! It is a small server of HTTP/1 that closes after each answer, for tools and probes. A request with an `Origin` is refused:
-//! no page that a browser shows may end a proxy that listens on the same machine.
+//! It serves one HTTP/1 request per connection. Requests with `Origin` are rejected, so a web page cannot stop the
+//! proxy.
 
 use std::{
     net::SocketAddr,
@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use qd_proxy_policy::{BreakerState, Room};
+use qd_proxy_policy::{BreakerState, ConcurrencyLimit};
 use qd_proxy_telemetry::metrics::Page;
 use qd_proxy_wire::{Limits, RequestHead, Scan, head::reason};
 use serde::Serialize;
@@ -25,27 +25,25 @@ use tokio::{
 
 use crate::{
     io::Io,
-    listener::{Accepting, Bound},
+    listener::{AcceptSocket, BoundSocket},
     plan::Bind,
     shared::Shared,
 };
 
-/// Connections at once.
-const CONNECTIONS: usize = 64;
-/// For a request to come and for its answer to go.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// Bytes of a body.
-const BODY: usize = 1_024;
+const MAX_CONNECTIONS: usize = 64;
+/// Time allowed for a request and its response.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_BODY_BYTES: usize = 1_024;
 
-/// Whoever decides what is logged: how it is asked and told from `/proxy-log-level`.
+/// Access to the log filter, for `/proxy-log-level`.
 pub trait LogLevel: Send + Sync {
     /// The present filter, such as `warn,qd_proxy=debug`.
     fn get(&self) -> String;
 
-    /// Changes it.
+    /// Sets the filter.
     ///
     /// # Errors
-    /// What is wrong with the new one, in words.
+    /// Returns a message if the filter is invalid.
     fn set(&self, filter: &str) -> Result<(), String>;
 }
 
@@ -61,7 +59,7 @@ pub(crate) struct AdminSlot {
 }
 
 impl AdminSlot {
-    pub(crate) fn new(bind: &Bind, bound: &Bound) -> AdminSlot {
+    pub(crate) fn new(bind: &Bind, bound: &BoundSocket) -> AdminSlot {
         AdminSlot {
             bind: bind.clone(),
             local: bound.local(),
@@ -80,26 +78,26 @@ impl AdminSlot {
     }
 }
 
-/// Answers until the socket is closed.
-pub(crate) async fn serve(shared: Arc<Shared>, slot: Arc<AdminSlot>, bound: Bound) {
+/// Serves until the socket is closed.
+pub(crate) async fn serve(shared: Arc<Shared>, slot: Arc<AdminSlot>, bound: BoundSocket) {
     let (_registration, task) = (bound.registration(), slot.tasks.subscribe());
     let is_loopback = slot.local.is_some_and(|at| at.ip().to_canonical().is_loopback());
-    let Ok(socket) = Accepting::new(bound) else {
+    let Ok(socket) = AcceptSocket::new(bound) else {
         return;
     };
-    let room = Room::new(CONNECTIONS);
+    let room = ConcurrencyLimit::new(MAX_CONNECTIONS);
     while !slot.closed.load(Ordering::Acquire) {
         tokio::select! {
             () = slot.close.notified() => {}
             taken = socket.accept() => match taken {
                 Ok((io, _)) if !io.is_admitted(shared.session.admin_access) => io.reset_on_close(),
                 Ok((io, _)) => {
-                    // Whoever finds no seat is closed at once.
-                    if let Some(seat) = room.sit() {
+                    // Connections beyond the limit are closed at once.
+                    if let Some(permit) = room.try_acquire() {
                         let (shared, task) = (Arc::clone(&shared), task.clone());
                         tokio::spawn(async move {
-                            let _ = timeout(PATIENCE, converse(&shared, io, is_loopback)).await;
-                            drop((seat, task));
+                            let _ = timeout(REQUEST_TIMEOUT, serve_connection(&shared, io, is_loopback)).await;
+                            drop((permit, task));
                         });
                     }
                 }
@@ -109,58 +107,57 @@ pub(crate) async fn serve(shared: Arc<Shared>, slot: Arc<AdminSlot>, bound: Boun
     }
 }
 
-/// What is answered.
-struct Said {
+struct AdminResponse {
     status: u16,
     kind: &'static str,
     body: String,
 }
 
-impl Said {
-    fn text(status: u16, body: impl Into<String>) -> Said {
-        Said {
+impl AdminResponse {
+    fn text(status: u16, body: impl Into<String>) -> AdminResponse {
+        AdminResponse {
             status,
             kind: "text/plain; charset=utf-8",
             body: body.into(),
         }
     }
 
-    fn json(value: &impl Serialize) -> Said {
+    fn json(value: &impl Serialize) -> AdminResponse {
         match serde_json::to_string(value) {
-            Ok(body) => Said {
+            Ok(body) => AdminResponse {
                 status: 200,
                 kind: "application/json",
                 body: body + "\n",
             },
-            Err(e) => Said::text(500, format!("{e}\n")),
+            Err(e) => AdminResponse::text(500, format!("{e}\n")),
         }
     }
 }
 
-async fn converse(shared: &Shared, mut io: Io, is_loopback: bool) -> std::io::Result<()> {
+async fn serve_connection(shared: &Shared, mut io: Io, is_loopback: bool) -> std::io::Result<()> {
     let limits = Limits {
         head_bytes: 16 * 1024,
         fields: 64,
     };
     let (mut buffer, mut scan, mut head) = (Vec::new(), Scan::default(), RequestHead::default());
     let mut chunk = [0; 2_048];
-    let said = loop {
+    let response = loop {
         match scan.find(&buffer, &limits) {
             Ok(None) => match io.read(&mut chunk).await? {
                 0 => return Ok(()),
                 n => buffer.extend_from_slice(chunk.get(..n).unwrap_or_default()),
             },
-            Err(e) => break Said::text(e.status(), format!("{e}\n")),
+            Err(e) => break AdminResponse::text(e.status(), format!("{e}\n")),
             Ok(Some(end)) => {
                 if let Err(e) = head.parse(buffer.get(..end).unwrap_or_default(), &limits) {
-                    break Said::text(e.status(), format!("{e}\n"));
+                    break AdminResponse::text(e.status(), format!("{e}\n"));
                 }
                 if is_loopback
                     && head
                         .host()
                         .is_some_and(|host| !shared.session.admin_access.admits_host(host))
                 {
-                    break Said::text(403, qd_os::access::INVALID_HOST);
+                    break AdminResponse::text(403, qd_os::access::INVALID_HOST);
                 }
                 let mut body = buffer.split_off(end);
                 let length = head
@@ -169,8 +166,8 @@ async fn converse(shared: &Shared, mut io: Io, is_loopback: bool) -> std::io::Re
                     .map(|l| String::from_utf8_lossy(l).parse());
                 let length: usize = match length {
                     None => 0,
-                    Some(Ok(length)) if length <= BODY => length,
-                    Some(_) => break Said::text(413, "the body is too large\n"),
+                    Some(Ok(length)) if length <= MAX_BODY_BYTES => length,
+                    Some(_) => break AdminResponse::text(413, "the body is too large\n"),
                 };
                 while body.len() < length {
                     match io.read(&mut chunk).await? {
@@ -185,80 +182,80 @@ async fn converse(shared: &Shared, mut io: Io, is_loopback: bool) -> std::io::Re
     let head_only = head.method() == b"HEAD";
     let mut out = format!(
         "HTTP/1.1 {} {}\r\nContent-Type: {}\r\nContent-Length: {}\r\nCache-Control: no-store\r\nConnection: close\r\n\r\n",
-        said.status,
-        reason(said.status),
-        said.kind,
-        said.body.len()
+        response.status,
+        reason(response.status),
+        response.kind,
+        response.body.len()
     );
     if !head_only {
-        out.push_str(&said.body);
+        out.push_str(&response.body);
     }
     io.write_all(out.as_bytes()).await?;
     io.shutdown().await?;
-    // Reading to the end keeps what was said last from being taken back.
+    // Closing with unread input would reset the connection and lose the response.
     while io.read(&mut chunk).await? > 0 {}
     Ok(())
 }
 
-fn answer(shared: &Shared, head: &RequestHead, body: &[u8]) -> Said {
+fn answer(shared: &Shared, head: &RequestHead, body: &[u8]) -> AdminResponse {
     if head.fields.get(b"origin").is_some() {
-        return Said::text(403, "pages of a browser are not answered\n");
+        return AdminResponse::text(403, "requests with an Origin header are forbidden\n");
     }
     let path = head.path();
     let reads = matches!(head.method(), b"GET" | b"HEAD");
     match path {
         b"/shutdown" => {
             if head.method() != b"POST" {
-                return Said::text(405, "POST ends the proxy\n");
+                return AdminResponse::text(405, "use POST to shut down the proxy\n");
             }
-            shared.ask_shutdown();
-            Said::text(200, "shutting down\n")
+            shared.request_shutdown();
+            AdminResponse::text(200, "shutting down\n")
         }
         b"/proxy-log-level" => log_level(shared, head.method(), body),
-        _ if !reads => Said::text(405, "only GET is answered here\n"),
-        b"/live" => Said::text(200, "live\n"),
+        _ if !reads => AdminResponse::text(405, "method not allowed; use GET\n"),
+        b"/live" => AdminResponse::text(200, "live\n"),
         b"/ready" => match shared.ready.load(Ordering::Acquire) {
-            true => Said::text(200, "ready\n"),
-            false => Said::text(503, "not ready\n"),
+            true => AdminResponse::text(200, "ready\n"),
+            false => AdminResponse::text(503, "not ready\n"),
         },
-        b"/metrics" => Said {
+        b"/metrics" => AdminResponse {
             status: 200,
             kind: "text/plain; version=0.0.4; charset=utf-8",
             body: metrics(shared),
         },
-        b"/snapshot" => Said::json(&shared.snapshot()),
+        b"/snapshot" => AdminResponse::json(&shared.snapshot()),
         b"/stat" => {
             let s = shared.snapshot();
-            Said::json(&serde_json::json!({
+            AdminResponse::json(&serde_json::json!({
                 "totals": s.totals, "listeners": s.listeners, "connections": s.connection_count,
                 "in_flight": s.in_flight, "max_in_flight": s.max_in_flight, "plans": s.plans, "faults": s.faults,
             }))
         }
-        b"/routes" => Said::json(&shared.snapshot().routes),
-        b"/endpoints" => Said::json(&shared.snapshot().endpoints),
-        b"/connections" => Said::json(&shared.snapshot().connections),
-        b"/errors" => Said::json(&shared.snapshot().errors),
-        _ => Said::text(
+        b"/routes" => AdminResponse::json(&shared.snapshot().routes),
+        b"/endpoints" => AdminResponse::json(&shared.snapshot().endpoints),
+        b"/connections" => AdminResponse::json(&shared.snapshot().connections),
+        b"/errors" => AdminResponse::json(&shared.snapshot().errors),
+        _ => AdminResponse::text(
             404,
-            "there are /live /ready /metrics /proxy-log-level /shutdown /snapshot /stat /routes /endpoints /connections /errors\n",
+            "not found; try /live /ready /metrics /proxy-log-level /shutdown /snapshot /stat /routes /endpoints /connections /errors\n",
         ),
     }
 }
 
-fn log_level(shared: &Shared, method: &[u8], body: &[u8]) -> Said {
+fn log_level(shared: &Shared, method: &[u8], body: &[u8]) -> AdminResponse {
     let Some(log) = shared.log.lock().clone() else {
-        return Said::text(404, "what is logged is not decided by this process\n");
+        return AdminResponse::text(404, "this process has no adjustable log filter\n");
     };
     match method {
-        b"GET" | b"HEAD" => Said::text(200, log.get() + "\n"),
+        b"GET" | b"HEAD" => AdminResponse::text(200, log.get() + "\n"),
         b"PUT" | b"POST" => {
             let filter = String::from_utf8_lossy(body);
             match log.set(filter.trim()) {
-                Ok(()) => Said::text(200, log.get() + "\n"),
-                Err(why) => Said::text(400, why + "\n"),
+                Ok(()) => AdminResponse::text(200, log.get() + "\n"),
+                Err(why) => AdminResponse::text(400, why + "\n"),
             }
         }
-        _ => Said::text(405, "GET tells it, PUT changes it\n"),
+        _ => AdminResponse::text(405, "use GET to read the log filter or PUT to set it\n"),
     }
 }
 
@@ -269,7 +266,7 @@ fn count(n: u64) -> f64 {
     n as f64
 }
 
-/// Everything that is counted, as text for Prometheus.
+/// Renders all metrics in the Prometheus text format.
 pub(crate) fn metrics(shared: &Shared) -> String {
     shared.conns.count_bytes();
     let mut page = Page::default();
@@ -280,29 +277,21 @@ pub(crate) fn metrics(shared: &Shared) -> String {
     page.family(
         "proxy_errors_total",
         "counter",
-        "Total count of requests that were not answered by an endpoint.",
+        "Total count of requests that failed with a proxy error.",
         errors
             .iter()
             .map(|e| (vec![("error", e.cause.to_owned())], count(e.count))),
     );
     let (log, tracer) = {
-        let tellers = shared.tellers.lock();
+        let sinks = shared.sinks.lock();
         (
-            tellers.log.as_ref().map(|l| l.counts()),
-            tellers.tracer.as_ref().map(|t| t.counts()),
+            sinks.log.as_ref().map(|l| l.counts()),
+            sinks.tracer.as_ref().map(|t| t.counts()),
         )
     };
     for (name, help, counts) in [
-        (
-            "access_log_lines_total",
-            "Lines of the access log, and those that were dropped.",
-            log,
-        ),
-        (
-            "span_export_total",
-            "Spans that a collector took, and those that were dropped.",
-            tracer,
-        ),
+        ("access_log_lines_total", "Access log lines written and dropped.", log),
+        ("span_export_total", "Spans exported and dropped.", tracer),
     ] {
         let rows: Rows = counts
             .into_iter()
@@ -318,12 +307,7 @@ pub(crate) fn metrics(shared: &Shared) -> String {
     let flight = [(Vec::new(), count(shared.room.taken() as u64))];
     page.family("requests_in_flight", "gauge", "Requests in flight.", flight);
     let plans = [(Vec::new(), count(shared.plans.load(Ordering::Relaxed)))];
-    page.family(
-        "config_applied_total",
-        "counter",
-        "Configurations that were taken over.",
-        plans,
-    );
+    page.family("config_applied_total", "counter", "Configurations applied.", plans);
     page.finish()
 }
 
@@ -375,7 +359,7 @@ fn routes(shared: &Shared, page: &mut Page) {
     page.family(
         "route_retry_total",
         "counter",
-        "Total count of attempts beyond the first.",
+        "Total count of retries.",
         rows(&|v| one(v.retries)),
     );
     page.family(
@@ -392,14 +376,14 @@ fn routes(shared: &Shared, page: &mut Page) {
     page.family(
         "route_timeout_total",
         "counter",
-        "Total count of requests whose time was over.",
+        "Total count of requests that timed out.",
         rows(&|v| one(v.timeouts)),
     );
     let outcome = |word: &str, n: u64| (Some(("outcome", word.to_owned())), n);
     page.family(
         "route_mirror_total",
         "counter",
-        "Total count of copies, and of those that were not sent.",
+        "Total count of mirrored requests, sent and skipped.",
         rows(&|v| match v.copies + v.skipped_copies {
             0 => Vec::new(),
             _ => vec![outcome("sent", v.copies), outcome("skipped", v.skipped_copies)],
@@ -448,16 +432,11 @@ fn endpoints(shared: &Shared, page: &mut Page) {
         }
     }
     let gauge = "gauge";
-    page.family(
-        "balancer_endpoints",
-        gauge,
-        "Endpoints by what they are taken for.",
-        states,
-    );
+    page.family("balancer_endpoints", gauge, "Endpoints by state.", states);
     page.family(
         "endpoint_pending",
         gauge,
-        "Requests that wait for the first of their answers.",
+        "Requests waiting for the first response data.",
         pending,
     );
     page.family("endpoint_latency_ewma_ms", gauge, "The averaged latency.", latency);

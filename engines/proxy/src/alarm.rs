@@ -1,7 +1,7 @@
-//! A deadline that is moved for every request and is almost never reached.
+//! A deadline that moves on every request and rarely expires.
 //!
-//! Registering a timer costs more than parsing a small request. So the timer stays where it is when the deadline moves
-//! back, and is set again only when it rings too early.
+//! Registering a timer costs more than parsing a small request. So a later deadline leaves the timer alone, and the
+//! timer is reset only when it fires early.
 
 use std::{
     pin::Pin,
@@ -11,7 +11,6 @@ use std::{
 
 use tokio::time::{Instant, Sleep};
 
-/// One deadline; nothing is due while there is none.
 #[derive(Debug, Default)]
 pub(crate) struct Alarm {
     deadline: Option<Instant>,
@@ -19,7 +18,6 @@ pub(crate) struct Alarm {
 }
 
 impl Alarm {
-    /// Moves the deadline.
     pub(crate) fn set(&mut self, at: Instant) {
         self.deadline = Some(at);
         if let Some(timer) = &mut self.timer
@@ -29,12 +27,10 @@ impl Alarm {
         }
     }
 
-    /// Takes it away.
     pub(crate) fn clear(&mut self) {
         self.deadline = None;
     }
 
-    /// Sets it from now on.
     pub(crate) fn after(&mut self, time: Duration) {
         self.set(Instant::now() + time);
     }
@@ -68,14 +64,14 @@ mod tests {
         let mut alarm = Alarm::default();
         let ring = async |alarm: &mut Alarm| std::future::poll_fn(|cx| alarm.poll(cx)).await;
         let soon = Duration::from_millis(20);
-        // Looked at once, so that the timer stands; then moved back.
+        // Poll once to register the timer, then postpone the deadline.
         alarm.after(soon);
         assert!(tokio::time::timeout(Duration::ZERO, ring(&mut alarm)).await.is_err());
         let later = Instant::now() + 4 * soon;
         alarm.set(later);
         ring(&mut alarm).await;
         assert!(Instant::now() >= later);
-        // Moved forward, it rings before the timer that stood.
+        // An earlier deadline fires before the registered timer.
         alarm.after(Duration::from_secs(3600));
         assert!(tokio::time::timeout(Duration::ZERO, ring(&mut alarm)).await.is_err());
         alarm.after(soon);

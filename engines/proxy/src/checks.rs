@@ -1,38 +1,36 @@
-//! Active checks: endpoints are asked whether they are well, by nobody but the proxy.
+//! Runs active health checks: HTTP GET, `grpc.health.v1.Health/Check` or a TCP connect.
 //!
-//! What a row of answers means is [`qd_proxy_policy::Health`]; here is how one is asked: GET of a path, `Check` of
-//! `grpc.health.v1.Health`, or a connection. Each check has a connection of its own, beyond the cluster's cap, so that a
+//! [`qd_proxy_policy::Health`] evaluates the results. Each check opens its own connection outside the pool limit, so a
 //! full pool does not look like a dead endpoint.
 
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use qd_proxy_policy::{Health, health::Turn};
-use qd_proxy_wire::{Framing, Known, RequestHead, Version};
+use qd_proxy_policy::{Health, health::HealthChange};
+use qd_proxy_wire::{Framing, KnownHeader, RequestHead, Version};
 use tokio::time::timeout;
 
 use crate::{
-    client::{Answer, ask_within, reach_own},
+    client::{ClientResponse, ask_within, reach_own},
     cluster::{Cluster, Endpoint},
-    connect::Want,
+    connect::WantedProtocol,
     plan::{Address, CheckKind, HealthCheck},
     shared::Shared,
 };
 
-/// What is known of an endpoint by checks.
 #[derive(Debug)]
-pub(crate) struct Checked {
+pub(crate) struct CheckState {
     plan: HealthCheck,
     pub(crate) health: Health,
-    /// A check is on its way.
+    /// A check is in flight.
     busy: bool,
 }
 
-/// How soon the next look is, at least and at most.
-const SOON: Duration = Duration::from_millis(5);
-const LATE: Duration = Duration::from_secs(1);
+/// Bounds of the wait between scheduling passes.
+const MIN_WAIT: Duration = Duration::from_millis(5);
+const MAX_WAIT: Duration = Duration::from_secs(1);
 
-/// Begins the checks that are due; gives after what time to look again, if anything is checked at all.
+/// Starts the checks that are due. Returns the time until the next pass, if any cluster has checks.
 pub(crate) fn begin(shared: &Arc<Shared>) -> Option<Duration> {
     let now = shared.clock.mono();
     let mut next = None;
@@ -50,16 +48,16 @@ pub(crate) fn begin(shared: &Arc<Shared>) -> Option<Duration> {
                 endpoint.set_healthy(true);
                 *checked = None;
             }
-            let checked = checked.get_or_insert_with(|| Checked {
+            let checked = checked.get_or_insert_with(|| CheckState {
                 plan: plan.clone(),
                 health: Health::new(plan.config, now),
                 busy: false,
             });
             let wait = match checked.busy {
-                true => LATE,
+                true => MAX_WAIT,
                 false => checked.health.next().since(now),
             };
-            next = Some(next.unwrap_or(LATE).min(wait.max(SOON)));
+            next = Some(next.unwrap_or(MAX_WAIT).min(wait.max(MIN_WAIT)));
             if checked.busy || !wait.is_zero() {
                 continue;
             }
@@ -78,8 +76,8 @@ pub(crate) fn begin(shared: &Arc<Shared>) -> Option<Duration> {
 async fn check(shared: Arc<Shared>, cluster: Arc<Cluster>, endpoint: Arc<Endpoint>, plan: HealthCheck) {
     let result = ask(&cluster, &endpoint, &plan).await;
     let now = shared.clock.mono();
-    // Chance of its own: the workers' is theirs.
-    let mut dice = qd_proxy_policy::Dice::new(rand::random());
+    // A separate RNG avoids locking a worker's.
+    let mut rng = qd_proxy_policy::Rng::new(rand::random());
     let turn = {
         let mut checked = endpoint.health.lock();
         // The plan may have changed meanwhile.
@@ -87,25 +85,29 @@ async fn check(shared: Arc<Shared>, cluster: Arc<Cluster>, endpoint: Arc<Endpoin
             return;
         };
         checked.busy = false;
-        let turn = checked.health.record(result, now, &mut dice);
-        if turn == Some(Turn::Down) {
+        let turn = checked.health.record(result, now, &mut rng);
+        if turn == Some(HealthChange::Down) {
             let why = checked.health.last_error().unwrap_or_default();
             tracing::warn!(
                 cluster = &*cluster.name,
                 endpoint = &*endpoint.name,
-                "it is not well: {why}"
+                "endpoint is unhealthy: {why}"
             );
         }
         turn
     };
     shared.changed.notify_one();
     match turn {
-        Some(Turn::Up) => {
-            tracing::info!(cluster = &*cluster.name, endpoint = &*endpoint.name, "it is well again");
+        Some(HealthChange::Up) => {
+            tracing::info!(
+                cluster = &*cluster.name,
+                endpoint = &*endpoint.name,
+                "endpoint is healthy again"
+            );
             endpoint.breaker.lock().close();
             endpoint.set_healthy(true);
         }
-        Some(Turn::Down) => endpoint.set_healthy(false),
+        Some(HealthChange::Down) => endpoint.set_healthy(false),
         None => {}
     }
 }
@@ -117,7 +119,6 @@ fn host(address: &Address) -> String {
     }
 }
 
-/// One check.
 async fn ask(cluster: &Cluster, endpoint: &Arc<Endpoint>, plan: &HealthCheck) -> Result<(), String> {
     let time = plan.config.timeout;
     let mut head = RequestHead::default();
@@ -126,10 +127,10 @@ async fn ask(cluster: &Cluster, endpoint: &Arc<Endpoint>, plan: &HealthCheck) ->
     head.fields.push(b"host", host(&endpoint.address).as_bytes());
     head.fields.push(b"user-agent", b"quarterdeck-health-check");
     match plan.kind {
-        CheckKind::Tcp => match timeout(time, reach_own(cluster, endpoint, Want::Opaque)).await {
+        CheckKind::Tcp => match timeout(time, reach_own(cluster, endpoint, WantedProtocol::Opaque)).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(fault)) => Err(fault.to_string()),
-            Err(_) => Err("no connection in time".to_owned()),
+            Err(_) => Err("connect timed out".to_owned()),
         },
         CheckKind::Http => {
             head.set_method(b"GET");
@@ -137,7 +138,7 @@ async fn ask(cluster: &Cluster, endpoint: &Arc<Endpoint>, plan: &HealthCheck) ->
             let asked = ask_within(time, cluster, endpoint, &head, Framing::None, Bytes::new()).await;
             match asked.map_err(|fault| fault.to_string())?.status {
                 200..=399 => Ok(()),
-                status => Err(format!("GET {} gave {status}", plan.path)),
+                status => Err(format!("GET {} returned {status}", plan.path)),
             }
         }
         CheckKind::Grpc => {
@@ -145,7 +146,7 @@ async fn ask(cluster: &Cluster, endpoint: &Arc<Endpoint>, plan: &HealthCheck) ->
             head.set_target(b"/grpc.health.v1.Health/Check");
             head.fields.push(b"content-type", b"application/grpc");
             head.fields.push(b"te", b"trailers");
-            let body = question(&plan.path);
+            let body = grpc_request(&plan.path);
             let framing = Framing::Length(body.len() as u64);
             head.fields.push(b"content-length", body.len().to_string().as_bytes());
             let asked = ask_within(time, cluster, endpoint, &head, framing, Bytes::from(body)).await;
@@ -154,8 +155,8 @@ async fn ask(cluster: &Cluster, endpoint: &Arc<Endpoint>, plan: &HealthCheck) ->
     }
 }
 
-/// `HealthCheckRequest { service = 1 }` as one message of gRPC.
-fn question(service: &str) -> Vec<u8> {
+/// Encodes `HealthCheckRequest { service = 1 }` as a gRPC message.
+fn grpc_request(service: &str) -> Vec<u8> {
     let service = service.get(..service.len().min(127)).unwrap_or_default();
     let mut message = Vec::new();
     if !service.is_empty() {
@@ -168,17 +169,17 @@ fn question(service: &str) -> Vec<u8> {
     framed
 }
 
-/// Whether `HealthCheckResponse { status = 1 }` says SERVING.
-fn serving(answer: &Answer) -> Result<(), String> {
+/// Checks that `HealthCheckResponse { status = 1 }` is SERVING.
+fn serving(answer: &ClientResponse) -> Result<(), String> {
     if answer.status != 200 {
-        return Err(format!("the status is {}", answer.status));
+        return Err(format!("HTTP status {}", answer.status));
     }
-    let said = answer.trailers.as_ref().and_then(|t| t.first(Known::GrpcStatus));
-    let said = said.or_else(|| answer.fields.first(Known::GrpcStatus));
-    match said {
+    let code = answer.trailers.as_ref().and_then(|t| t.first(KnownHeader::GrpcStatus));
+    let code = code.or_else(|| answer.fields.first(KnownHeader::GrpcStatus));
+    match code {
         Some(b"0") => {}
-        Some(code) => return Err(format!("the code of gRPC is {}", String::from_utf8_lossy(code))),
-        None => return Err("there is no code of gRPC".to_owned()),
+        Some(code) => return Err(format!("gRPC status {}", String::from_utf8_lossy(code))),
+        None => return Err("missing gRPC status".to_owned()),
     }
     let status = match answer.body.get(5..) {
         Some([0x08, status, ..]) => *status,
@@ -187,9 +188,9 @@ fn serving(answer: &Answer) -> Result<(), String> {
     };
     match status {
         1 => Ok(()),
-        2 => Err("it says NOT_SERVING".to_owned()),
-        3 => Err("it does not know the service".to_owned()),
-        _ => Err("it says UNKNOWN".to_owned()),
+        2 => Err("health status NOT_SERVING".to_owned()),
+        3 => Err("health status SERVICE_UNKNOWN".to_owned()),
+        _ => Err("health status UNKNOWN".to_owned()),
     }
 }
 
@@ -200,8 +201,8 @@ mod tests {
 
     #[test]
     fn the_question_is_a_message_of_grpc() {
-        assert_eq!(question(""), [0, 0, 0, 0, 0]);
-        assert_eq!(question("ab"), [0, 0, 0, 0, 4, 0x0a, 2, b'a', b'b']);
+        assert_eq!(grpc_request(""), [0, 0, 0, 0, 0]);
+        assert_eq!(grpc_request("ab"), [0, 0, 0, 0, 4, 0x0a, 2, b'a', b'b']);
     }
 
     #[test]
@@ -211,7 +212,7 @@ mod tests {
             if let Some(code) = code {
                 trailers.push(b"grpc-status", code);
             }
-            Answer {
+            ClientResponse {
                 status: 200,
                 fields: Fields::new(),
                 body: body.to_vec(),

@@ -1,6 +1,4 @@
-//! Requests of the proxy's own: copies for mirrors, active checks, spans for a collector.
-//!
-//! They go the way of any request to an endpoint (the same pools, the same protocols), but nobody waits for their answer.
+//! Requests that the proxy originates: mirrors, health checks and span exports. No client waits for them.
 
 use std::{
     future::poll_fn,
@@ -15,29 +13,26 @@ use qd_proxy_wire::{Fields, Framing, RequestHead, ResponseHead, Scan};
 use tokio::time::{Instant, timeout};
 
 use crate::{
-    cluster::{Cluster, Endpoint, Link, Sent, UpConn},
-    connect::{Connected, Want, connect},
-    exchange::{Heard, Up},
+    cluster::{Cluster, Endpoint, Link, Selection, UpConn},
+    connect::{Connected, WantedProtocol, connect},
+    exchange::{HeadKind, Up},
     fault::Fault,
-    forward::{ConnCx, Desk},
+    forward::{ConnCx, RequestScratch},
     plan::UpstreamProtocol,
+    route_state::{RouteMirror, RouteState},
     shared::Shared,
-    side::{Broken, Filled, PumpError, Pumped, Sink, Source, poll_pump},
-    way::{Copies, Way},
+    side::{Filled, PumpError, PumpState, Sink, Source, TransferError, poll_pump},
 };
 
-/// Bytes of an answer that are kept.
-const KEPT: usize = 64 * 1024;
-/// How long a copy may take.
-const COPY_TIME: Duration = Duration::from_secs(30);
-/// Heads before the answer that are believed.
-const INTERIMS: usize = 16;
+const MAX_BODY_BYTES: usize = 64 * 1024;
+const MIRROR_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum number of 1xx responses.
+const MAX_INTERIM_RESPONSES: usize = 16;
 
-/// A body that is there already.
-struct Whole(Bytes);
+struct BufferedBody(Bytes);
 
-impl Source for Whole {
-    fn poll_fill(&mut self, _: &mut Context<'_>) -> Poll<Result<Filled, Broken>> {
+impl Source for BufferedBody {
+    fn poll_fill(&mut self, _: &mut Context<'_>) -> Poll<Result<Filled, TransferError>> {
         Poll::Ready(Ok(match self.0.len() {
             0 => Filled::End(None),
             n => Filled::Data(n),
@@ -54,36 +49,35 @@ impl Source for Whole {
     }
 }
 
-/// Takes a body and keeps its beginning.
+/// A sink that stores the start of a body.
 #[derive(Default)]
-struct Kept {
+struct BodyPrefix {
     data: Vec<u8>,
     trailers: Option<Box<Fields>>,
 }
 
-impl Sink for Kept {
-    fn poll_room(&mut self, _: &mut Context<'_>) -> Poll<Result<usize, Broken>> {
-        Poll::Ready(Ok(KEPT))
+impl Sink for BodyPrefix {
+    fn poll_room(&mut self, _: &mut Context<'_>) -> Poll<Result<usize, TransferError>> {
+        Poll::Ready(Ok(MAX_BODY_BYTES))
     }
-    fn put(&mut self, from: &mut dyn Source, n: usize) -> Result<(), Broken> {
-        let room = KEPT.saturating_sub(self.data.len());
+    fn put(&mut self, from: &mut dyn Source, n: usize) -> Result<(), TransferError> {
+        let room = MAX_BODY_BYTES.saturating_sub(self.data.len());
         let part = from.front().get(..n.min(room)).unwrap_or_default();
         self.data.extend_from_slice(part);
         from.consume(n);
         Ok(())
     }
-    fn end(&mut self, trailers: Option<Box<Fields>>) -> Result<(), Broken> {
+    fn end(&mut self, trailers: Option<Box<Fields>>) -> Result<(), TransferError> {
         self.trailers = trailers;
         Ok(())
     }
-    fn poll_flush(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Broken>> {
+    fn poll_flush(&mut self, _: &mut Context<'_>) -> Poll<Result<(), TransferError>> {
         Poll::Ready(Ok(()))
     }
 }
 
-/// An answer.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct ClientResponse {
     pub(crate) status: u16,
     pub(crate) fields: Fields,
     /// The first 64 KiB of its body.
@@ -91,12 +85,11 @@ pub(crate) struct Answer {
     pub(crate) trailers: Option<Box<Fields>>,
 }
 
-/// Whether kept connections may be used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Pool {
-    /// They may, and this one is kept.
-    Kept,
-    /// It is a new one, which is closed afterwards.
+    /// Use the pool.
+    Shared,
+    /// Open a new connection and close it afterwards.
     Own,
 }
 
@@ -104,12 +97,12 @@ async fn reach(
     cluster: &Cluster,
     endpoint: &Arc<Endpoint>,
     worker: usize,
-    want: Want,
+    want: WantedProtocol,
     pool: Pool,
 ) -> Result<Result<Box<UpConn>, Arc<Link>>, Fault> {
-    if pool == Pool::Kept && cluster.plan.is_shared() {
+    if pool == Pool::Shared && cluster.plan.is_shared() {
         match want {
-            Want::Http2 => {
+            WantedProtocol::Http2 => {
                 if let Some(link) = endpoint.link(worker) {
                     return Ok(Err(link));
                 }
@@ -121,9 +114,9 @@ async fn reach(
             }
         }
     }
-    // Own connections are of no worker, so that none of them keeps one, and beyond the cap.
+    // Dedicated connections belong to no worker's pool and ignore the limit.
     let (worker, cap) = match pool {
-        Pool::Kept => (worker, cluster.plan.connections),
+        Pool::Shared => (worker, cluster.plan.connections),
         Pool::Own => (usize::MAX, usize::MAX),
     };
     let slot = endpoint.slot(cap).ok_or(Fault::Shed)?;
@@ -133,7 +126,7 @@ async fn reach(
     }
 }
 
-/// Asks an endpoint and takes its whole answer.
+/// Sends a request and reads the whole response.
 pub(crate) async fn ask(
     cluster: &Cluster,
     endpoint: &Arc<Endpoint>,
@@ -142,12 +135,12 @@ pub(crate) async fn ask(
     head: &RequestHead,
     framing: Framing,
     body: Bytes,
-) -> Result<Answer, Fault> {
+) -> Result<ClientResponse, Fault> {
     let want = match cluster.plan.protocol {
-        UpstreamProtocol::Http1 => Want::Http1,
-        UpstreamProtocol::Http2 => Want::Http2,
-        UpstreamProtocol::Same | UpstreamProtocol::Auto if crate::router::is_grpc(head) => Want::Http2,
-        UpstreamProtocol::Same | UpstreamProtocol::Auto => Want::Http1,
+        UpstreamProtocol::Http1 => WantedProtocol::Http1,
+        UpstreamProtocol::Http2 => WantedProtocol::Http2,
+        UpstreamProtocol::Same | UpstreamProtocol::Auto if crate::router::is_grpc(head) => WantedProtocol::Http2,
+        UpstreamProtocol::Same | UpstreamProtocol::Auto => WantedProtocol::Http1,
     };
     let link = reach(cluster, endpoint, worker, want, pool).await?;
     let own = match (&link, pool) {
@@ -171,10 +164,10 @@ async fn exchange(
     head: &RequestHead,
     framing: Framing,
     body: Bytes,
-) -> Result<Answer, Fault> {
+) -> Result<ClientResponse, Fault> {
     let mut up = Up::send_request(link, head, framing, None, false).await?;
-    let mut state = Pumped::default();
-    let mut body = Whole(body);
+    let mut state = PumpState::default();
+    let mut body = BufferedBody(body);
     let sent = poll_fn(|cx| poll_pump(cx, &mut body, &mut up, &mut state, None)).await;
     if let Err(PumpError::Source(e) | PumpError::Sink(e)) = sent {
         return Err(Fault::upstream(e));
@@ -186,9 +179,9 @@ async fn exchange(
             .await?
             .0
         {
-            Heard::Final => break,
-            Heard::Interim if heads < INTERIMS => heads += 1,
-            Heard::Interim => return Err(Fault::Protocol),
+            HeadKind::Final => break,
+            HeadKind::Interim if heads < MAX_INTERIM_RESPONSES => heads += 1,
+            HeadKind::Interim => return Err(Fault::Protocol),
         }
     }
     if answer.status == 101 {
@@ -197,20 +190,20 @@ async fn exchange(
     }
     let hop = qd_proxy_wire::rules::strip_response(&mut answer.fields);
     let stays = crate::exchange::keeps(&answer, hop);
-    let mut kept = Kept::default();
-    let mut state = Pumped::default();
+    let mut kept = BodyPrefix::default();
+    let mut state = PumpState::default();
     match poll_fn(|cx| poll_pump(cx, &mut up, &mut kept, &mut state, None)).await {
         Ok(()) => {}
         Err(PumpError::Source(e) | PumpError::Sink(e)) => return Err(Fault::upstream(e)),
     }
     if let Up::H1(conn) = up {
         let side = &conn.side;
-        let clean = side.said_all() && side.decoder.is_over() && side.conn.rbuf.is_empty();
-        if pool == Pool::Kept && stays && clean && cluster.plan.is_shared() {
+        let clean = side.is_sent() && side.decoder.is_over() && side.conn.rbuf.is_empty();
+        if pool == Pool::Shared && stays && clean && cluster.plan.is_shared() {
             endpoint.checkin(worker, conn, cluster.plan.idle, Instant::now());
         }
     }
-    Ok(Answer {
+    Ok(ClientResponse {
         status: answer.status,
         fields: std::mem::take(&mut answer.fields),
         body: kept.data,
@@ -218,54 +211,54 @@ async fn exchange(
     })
 }
 
-/// Sends copies of a request that has been sent, to those who get one.
-pub(crate) fn copies(cx: &ConnCx, way: &Way, desk: &Desk, framing: Framing) {
-    for copies in &way.copies {
-        if !cx.shared.roll(cx.worker, |dice| copies.chosen(dice)) {
+/// Sends a forwarded request to the route's mirrors.
+pub(crate) fn copies(cx: &ConnCx, route_state: &RouteState, scratch: &RequestScratch, framing: Framing) {
+    for copies in &route_state.copies {
+        if !cx.shared.with_rng(cx.worker, |rng| copies.chosen(rng)) {
             continue;
         }
-        let whole = framing == Framing::None || desk.replay.is_whole();
-        let Some(seat) = copies.room.sit().filter(|_| whole) else {
-            way.stats.not_copied.fetch_add(1, Ordering::Relaxed);
+        let whole = framing == Framing::None || scratch.replay.is_whole();
+        let Some(permit) = copies.room.try_acquire().filter(|_| whole) else {
+            route_state.stats.not_copied.fetch_add(1, Ordering::Relaxed);
             continue;
         };
-        way.stats.copied.fetch_add(1, Ordering::Relaxed);
-        let mut head = desk.head.clone();
+        route_state.stats.copied.fetch_add(1, Ordering::Relaxed);
+        let mut head = scratch.head.clone();
         copies.request_headers.apply(&mut head.fields);
-        let body = Bytes::copy_from_slice(&desk.replay.data);
+        let body = Bytes::copy_from_slice(&scratch.replay.data);
         let (shared, worker, copies) = (Arc::clone(&cx.shared), cx.worker, Arc::clone(copies));
         tokio::spawn(async move {
             if !copy(&shared, worker, &copies, &head, framing, body).await {
-                tracing::debug!(cluster = &*copies.cluster.name, "a copy was not answered");
+                tracing::debug!(cluster = &*copies.cluster.name, "mirrored request got no response");
             }
-            drop(seat);
+            drop(permit);
         });
     }
 }
 
-/// Sends one; whether there was an answer. A cluster without an endpoint that is ready gets none: copies don't queue.
+/// Sends one mirrored request and returns whether it got a response. It never queues for an endpoint.
 async fn copy(
     shared: &Shared,
     worker: usize,
-    copies: &Copies,
+    copies: &RouteMirror,
     head: &RequestHead,
     framing: Framing,
     body: Bytes,
 ) -> bool {
     let cluster = &copies.cluster;
     let now = shared.clock.mono();
-    let Some(mut sent) = shared.roll(worker, |dice| cluster.pick(&[], None, now, &shared.clock, dice)) else {
+    let Some(mut sent) = shared.with_rng(worker, |rng| cluster.pick(&[], None, now, &shared.clock, rng)) else {
         return false;
     };
     let endpoint = Arc::clone(&sent.endpoint);
-    let work = ask(cluster, &endpoint, worker, Pool::Kept, head, framing, body);
-    let answer = timeout(COPY_TIME, work).await.unwrap_or(Err(Fault::Timeout));
-    tell(shared, worker, &mut sent, answer.as_ref().map(|a| a.status));
+    let work = ask(cluster, &endpoint, worker, Pool::Shared, head, framing, body);
+    let answer = timeout(MIRROR_TIMEOUT, work).await.unwrap_or(Err(Fault::Timeout));
+    record_verdict(shared, worker, &mut sent, answer.as_ref().map(|a| a.status));
     answer.is_ok()
 }
 
-/// Tells an endpoint's breaker what became of a request.
-fn tell(shared: &Shared, worker: usize, sent: &mut Sent, answer: Result<u16, &Fault>) {
+/// Reports the result to the endpoint's breaker.
+fn record_verdict(shared: &Shared, worker: usize, sent: &mut Selection, answer: Result<u16, &Fault>) {
     let now = shared.clock.mono();
     let verdict = match answer {
         Ok(429) => Verdict::Throttled,
@@ -273,10 +266,10 @@ fn tell(shared: &Shared, worker: usize, sent: &mut Sent, answer: Result<u16, &Fa
         Ok(_) => Verdict::Success,
         Err(_) => Verdict::Failure,
     };
-    shared.roll(worker, |dice| sent.verdict(verdict, now, dice));
+    shared.with_rng(worker, |rng| sent.verdict(verdict, now, rng));
 }
 
-/// The same with a time for all of it.
+/// Sends a request on a dedicated connection, with a timeout.
 pub(crate) async fn ask_within(
     time: Duration,
     cluster: &Cluster,
@@ -284,12 +277,12 @@ pub(crate) async fn ask_within(
     head: &RequestHead,
     framing: Framing,
     body: Bytes,
-) -> Result<Answer, Fault> {
+) -> Result<ClientResponse, Fault> {
     let work = ask(cluster, endpoint, 0, Pool::Own, head, framing, body);
     timeout(time, work).await.unwrap_or(Err(Fault::Timeout))
 }
 
 /// Opens a connection that is closed at once.
-pub(crate) async fn reach_own(cluster: &Cluster, endpoint: &Arc<Endpoint>, want: Want) -> Result<(), Fault> {
+pub(crate) async fn reach_own(cluster: &Cluster, endpoint: &Arc<Endpoint>, want: WantedProtocol) -> Result<(), Fault> {
     reach(cluster, endpoint, 0, want, Pool::Own).await.map(drop)
 }

@@ -1,8 +1,7 @@
-//! Clusters at work: endpoints, and the connections that are kept to each.
+//! Runtime clusters, endpoints and connection pools.
 //!
-//! Every worker has a shard of an endpoint's pool of its own, so that a connection is used by the thread whose reactor
-//! watches it and nobody waits for a lock. Counts and caps are the endpoint's. A connection goes back only if both messages
-//! were read and written to their ends; an endpoint that is taken out closes what it kept at once.
+//! Each worker has its own pool shard, so a connection stays on the reactor that polls it and locks are uncontended.
+//! Limits apply per endpoint. A connection is pooled only after both messages are complete.
 
 use std::{
     collections::HashMap,
@@ -18,17 +17,17 @@ use h2::client::SendRequest;
 use parking_lot::Mutex;
 use qd_core::{Clock, Mono};
 use qd_proxy_policy::{
-    Balancer, Breaker, Candidate, Dice, Dispatch, Load, Permit, Queue, QueueConfig, Room,
+    Balancer, Breaker, Candidate, ConcurrencyLimit, Dispatch, Load, Permit, Queue, QueueConfig, Rng,
     breaker::{BreakerState, Verdict},
 };
 use qd_proxy_telemetry::{
     Connections, Direction, PeerSide, TlsState,
-    metrics::{ConnectionLabels, Open},
+    metrics::{ConnectionLabels, OpenConnection},
 };
 use tokio::{sync::Notify, time::Instant};
 
 use crate::{
-    checks::Checked,
+    checks::CheckState,
     fault::Fault,
     plan::{self, Address},
     shared::Shared,
@@ -37,11 +36,11 @@ use crate::{
     tls::{Connector, TlsError},
 };
 
-/// A place in an endpoint's count of connections; dropping it makes room.
+/// A guard that counts toward an endpoint's connection limit.
 #[derive(Debug)]
 pub(crate) struct Slot(
     pub(crate) Arc<Endpoint>,
-    #[allow(dead_code, reason = "counts while it lives")] Open,
+    #[allow(dead_code, reason = "counts while it lives")] OpenConnection,
 );
 
 impl Drop for Slot {
@@ -51,23 +50,22 @@ impl Drop for Slot {
     }
 }
 
-/// A connection of HTTP/1 to an upstream.
+/// An HTTP/1 upstream connection.
 #[derive(Debug)]
 pub(crate) struct UpConn {
     pub(crate) side: H1,
     pub(crate) slot: Slot,
-    /// It has served a request before.
     pub(crate) reused: bool,
-    /// How long it took to come about; taken by whoever it was opened for.
-    pub(crate) opened: Option<Opened>,
-    /// The era of the endpoint's addresses in which it was opened.
+    /// Connect timings, taken by the request that opened it.
+    pub(crate) opened: Option<ConnectTimes>,
+    /// The endpoint's address generation when it was opened.
     era: u32,
     /// Bytes that were counted already, read and written.
     counted: (u64, u64),
 }
 
 impl UpConn {
-    pub(crate) fn new(side: H1, slot: Slot, opened: Opened, era: u32) -> UpConn {
+    pub(crate) fn new(side: H1, slot: Slot, opened: ConnectTimes, era: u32) -> UpConn {
         UpConn {
             side,
             slot,
@@ -94,14 +92,13 @@ impl Drop for UpConn {
     }
 }
 
-/// How long a connection took to come about.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Opened {
+pub(crate) struct ConnectTimes {
     pub(crate) dial: Duration,
     pub(crate) handshake: Option<Duration>,
 }
 
-/// A connection of HTTP/2 to an upstream.
+/// An HTTP/2 upstream connection.
 #[derive(Debug)]
 pub(crate) struct Link {
     pub(crate) send: SendRequest<Bytes>,
@@ -109,17 +106,16 @@ pub(crate) struct Link {
     pub(crate) dead: AtomicBool,
     pub(crate) tls: bool,
     pub(crate) idle_since: Mutex<Instant>,
-    pub(crate) opened: Mutex<Option<Opened>>,
+    pub(crate) opened: Mutex<Option<ConnectTimes>>,
     pub(crate) close: Notify,
 }
 
-/// How long the settings of a connection that is new may take to come.
-const SETTINGS: Duration = Duration::from_secs(1);
+const SETTINGS_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Link {
-    /// Waits until it is known that the peer takes extended CONNECT.
+    /// Waits until the peer has enabled extended CONNECT.
     pub(crate) async fn takes_switches(&self) -> Result<(), Fault> {
-        let by = Instant::now() + SETTINGS;
+        let by = Instant::now() + SETTINGS_TIMEOUT;
         while !self.send.is_extended_connect_protocol_enabled() {
             if Instant::now() >= by || self.dead.load(Ordering::Acquire) {
                 return Err(Fault::NoSwitch);
@@ -141,9 +137,8 @@ struct Shard {
     links: Vec<Arc<Link>>,
 }
 
-/// What an endpoint has done.
 #[derive(Debug, Default)]
-pub(crate) struct Tally {
+pub(crate) struct EndpointCounters {
     pub(crate) requests: AtomicU64,
     pub(crate) failures: AtomicU64,
     /// Times that its breaker opened.
@@ -157,26 +152,24 @@ pub(crate) struct Tally {
 pub(crate) struct Endpoint {
     pub(crate) id: u64,
     pub(crate) address: Address,
-    /// The address as text.
     pub(crate) name: Arc<str>,
     pub(crate) conns: AtomicUsize,
     pub(crate) load: Arc<Load>,
     pub(crate) breaker: Mutex<Breaker>,
     pub(crate) freed: Notify,
-    pub(crate) tally: Tally,
+    pub(crate) tally: EndpointCounters,
     pub(crate) stats: EndpointStats,
     counted: Arc<Connections>,
-    /// What active checks say of it.
-    pub(crate) health: Mutex<Option<Checked>>,
+    pub(crate) health: Mutex<Option<CheckState>>,
     unhealthy: AtomicBool,
     removed: AtomicBool,
     draining: AtomicBool,
-    /// Rises when what is kept is closed: what is in use then is not kept afterwards.
+    /// Incremented by a purge, so that connections in use then are not pooled afterwards.
     era: AtomicU32,
     shards: Box<[Mutex<Shard>]>,
-    /// One at a time opens a connection of HTTP/2 in each shard.
+    /// Serializes the opening of HTTP/2 connections in each shard.
     pub(crate) dialling: Box<[tokio::sync::Mutex<()>]>,
-    /// The addresses of its host, and when they were asked for.
+    /// The time and result of the last DNS lookup.
     pub(crate) resolved: Mutex<Option<(Instant, Arc<[std::net::SocketAddr]>)>>,
 }
 
@@ -203,7 +196,7 @@ impl Endpoint {
             load: Arc::new(Load::new(plan.ewma, now)),
             breaker: Mutex::new(Breaker::new(plan.breaker)),
             freed: Notify::new(),
-            tally: Tally::default(),
+            tally: EndpointCounters::default(),
             health: Mutex::default(),
             unhealthy: AtomicBool::new(false),
             removed: AtomicBool::new(false),
@@ -215,7 +208,7 @@ impl Endpoint {
         }
     }
 
-    /// It failed a request.
+    /// Counts a failed request.
     pub(crate) fn failed(&self) {
         self.tally.failures.fetch_add(1, Ordering::Relaxed);
     }
@@ -225,12 +218,12 @@ impl Endpoint {
         !self.removed.load(Ordering::Relaxed) && !self.draining.load(Ordering::Relaxed)
     }
 
-    /// Takes a kept connection that is still good.
+    /// Takes a live connection from the pool.
     pub(crate) fn checkout(&self, worker: usize, newest: Duration) -> Option<Box<UpConn>> {
         let shard = self.shards.get(worker)?;
         loop {
             let (mut conn, since) = shard.lock().idle.pop()?;
-            // The sweep comes round once a second, which is soon enough for the clock; the socket is asked each time.
+            // The sweep enforces the idle timeout once a second. Only the socket is checked here.
             let _ = (since, newest);
             if !conn.side.conn.is_stale() {
                 conn.reused = true;
@@ -239,7 +232,7 @@ impl Endpoint {
         }
     }
 
-    /// Keeps a connection for the next request.
+    /// Returns a connection to the pool.
     pub(crate) fn checkin(&self, worker: usize, mut conn: Box<UpConn>, most: usize, now: Instant) {
         if !self.is_open() || conn.era != self.era() {
             return;
@@ -253,7 +246,7 @@ impl Endpoint {
             _ => Some(conn),
         };
         drop(refused);
-        // Somebody may wait for a connection although none was closed.
+        // A waiting request can use the pooled connection.
         if self.conns.load(Ordering::Relaxed) > 0 {
             self.freed.notify_one();
         }
@@ -262,7 +255,7 @@ impl Endpoint {
         }
     }
 
-    /// A connection of HTTP/2 with room for a stream.
+    /// Returns an HTTP/2 connection with capacity for another stream.
     pub(crate) fn link(&self, worker: usize) -> Option<Arc<Link>> {
         let shard = self.shards.get(worker)?.lock();
         shard.links.iter().find(|l| l.has_room()).cloned()
@@ -277,7 +270,7 @@ impl Endpoint {
         }
     }
 
-    /// Takes a place for a connection, if the cap leaves one.
+    /// Reserves a connection, unless the limit is reached.
     pub(crate) fn slot(self: &Arc<Endpoint>, cap: usize) -> Option<Slot> {
         let taken = self
             .conns
@@ -313,12 +306,11 @@ impl Endpoint {
         drop(gone);
     }
 
-    /// The present era of its addresses.
     pub(crate) fn era(&self) -> u32 {
         self.era.load(Ordering::Acquire)
     }
 
-    /// Closes whatever is kept, and what is in use when that ends.
+    /// Closes pooled connections now, and those in use when they finish.
     pub(crate) fn purge(&self) {
         self.era.fetch_add(1, Ordering::AcqRel);
         for shard in &self.shards {
@@ -328,14 +320,14 @@ impl Endpoint {
         }
     }
 
-    /// It is no longer part of a cluster.
+    /// Marks the endpoint as removed and closes its pool.
     pub(crate) fn remove(&self) {
         self.removed.store(true, Ordering::Relaxed);
         self.purge();
         self.freed.notify_waiters();
     }
 
-    /// Takes no more requests, or takes them again.
+    /// Starts or ends draining.
     pub(crate) fn drain(&self, drain: bool) {
         self.draining.store(drain, Ordering::Relaxed);
         if drain {
@@ -347,7 +339,6 @@ impl Endpoint {
         self.draining.load(Ordering::Relaxed)
     }
 
-    /// Whether active checks, if there are any, find it well.
     pub(crate) fn is_healthy(&self) -> bool {
         !self.unhealthy.load(Ordering::Relaxed)
     }
@@ -356,7 +347,7 @@ impl Endpoint {
         self.unhealthy.store(!healthy, Ordering::Relaxed);
     }
 
-    /// How many connections are kept unused.
+    /// Counts idle pooled connections.
     pub(crate) fn idle(&self) -> usize {
         self.shards.iter().map(|s| s.lock().idle.len()).sum()
     }
@@ -408,44 +399,38 @@ impl Candidate for Untried<'_> {
     }
 }
 
-/// A request on its way to an endpoint. Dropped without a verdict, it says nothing about the endpoint but the time it took.
+/// A request dispatched to an endpoint. Dropped without a verdict, it records only its latency.
 #[derive(Debug)]
-pub(crate) struct Sent {
+pub(crate) struct Selection {
     pub(crate) endpoint: Arc<Endpoint>,
     permit: Option<Permit>,
     dispatch: Option<Dispatch>,
 }
 
-impl Sent {
-    /// The first of the answer's body is here, or there is none.
+impl Selection {
+    /// Ends the pending time, at the first response data.
     pub(crate) fn settle(&mut self) {
         if let Some(dispatch) = self.dispatch.take() {
             dispatch.settle();
         }
     }
 
-    /// The endpoint asks to be left alone for a while.
+    /// Applies the load penalty for a 429 or 503.
     pub(crate) fn refused(&mut self, wait: Option<Duration>) {
         if let Some(dispatch) = self.dispatch.take() {
             dispatch.refused(wait);
         }
     }
 
-    /// How the endpoint did.
-    pub(crate) fn verdict(&mut self, verdict: Verdict, now: Mono, dice: &mut Dice) {
+    /// Reports the result to the breaker.
+    pub(crate) fn verdict(&mut self, verdict: Verdict, now: Mono, rng: &mut Rng) {
         if let Some(permit) = self.permit.take()
-            && self
-                .endpoint
-                .breaker
-                .lock()
-                .record(permit, verdict, now, dice)
-                .is_some()
+            && self.endpoint.breaker.lock().record(permit, verdict, now, rng).is_some()
         {
             self.endpoint.tally.trips.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    /// Whether nothing was said of the endpoint yet.
     pub(crate) fn is_undecided(&self) -> bool {
         self.permit.is_some()
     }
@@ -458,7 +443,6 @@ impl Sent {
     }
 }
 
-/// A cluster at work.
 #[derive(Debug)]
 pub(crate) struct Cluster {
     pub(crate) plan: plan::Cluster,
@@ -467,12 +451,12 @@ pub(crate) struct Cluster {
     pub(crate) tls: Option<Arc<Connector>>,
     pub(crate) queue: Mutex<Queue>,
     /// Requests that wait for a connection.
-    pub(crate) waiting: Arc<Room>,
+    pub(crate) waiting: Arc<ConcurrencyLimit>,
     balancer: Balancer,
 }
 
 impl Cluster {
-    /// Makes one of a plan; endpoints that `old` has are taken over with what they keep.
+    /// Builds a cluster, reusing the endpoints and pools of `old` where possible.
     pub(crate) fn new(plan: &plan::Cluster, old: Option<&Cluster>, shared: &Shared) -> Result<Cluster, TlsError> {
         let name: Arc<str> = Arc::from(plan.name.as_str());
         let same_wire = old.is_some_and(|o| {
@@ -510,7 +494,7 @@ impl Cluster {
                 capacity: plan.queue,
                 failfast: plan.failfast,
             })),
-            waiting: Room::new(plan.queue),
+            waiting: ConcurrencyLimit::new(plan.queue),
             balancer: Balancer::new(plan.strategy),
         })
     }
@@ -522,15 +506,15 @@ impl Cluster {
         key: Option<u32>,
         now: Mono,
         clock: &Arc<dyn Clock>,
-        dice: &mut Dice,
-    ) -> Option<Sent> {
+        rng: &mut Rng,
+    ) -> Option<Selection> {
         for _ in 0..3 {
             let fresh = match tried {
-                [] => self.balancer.pick(&self.members, key, now, dice),
+                [] => self.balancer.pick(&self.members, key, now, rng),
                 _ => {
                     let others: Vec<Untried<'_>> = self.members.iter().map(|m| Untried(m, tried)).collect();
-                    let found = self.balancer.pick(&others, key, now, dice);
-                    found.or_else(|| self.balancer.pick(&self.members, key, now, dice))
+                    let found = self.balancer.pick(&others, key, now, rng);
+                    found.or_else(|| self.balancer.pick(&self.members, key, now, rng))
                 }
             };
             let Some(member) = fresh.and_then(|index| self.members.get(index)) else {
@@ -543,7 +527,7 @@ impl Cluster {
         }
         // The endpoint that `must_keep` spared may have been drained or removed since.
         let ejected: Vec<&Member> = self.usable().filter(|_| !self.plan.breaker.may_eject_last()).collect();
-        let member = ejected.get(dice.below(ejected.len().max(1)))?;
+        let member = ejected.get(rng.below(ejected.len().max(1)))?;
         Some(self.send(member, None, now, clock))
     }
 
@@ -564,18 +548,18 @@ impl Cluster {
                 .any(|other| other.endpoint.id != endpoint.id && is_closed(&other.endpoint))
     }
 
-    fn send(&self, member: &Member, permit: Option<Permit>, now: Mono, clock: &Arc<dyn Clock>) -> Sent {
+    fn send(&self, member: &Member, permit: Option<Permit>, now: Mono, clock: &Arc<dyn Clock>) -> Selection {
         let endpoint = Arc::clone(&member.endpoint);
         endpoint.tally.requests.fetch_add(1, Ordering::Relaxed);
-        Sent {
+        Selection {
             dispatch: Some(endpoint.load.dispatch_at(clock, now)),
             permit,
             endpoint,
         }
     }
 
-    /// An endpoint for a request that began under a plan whose endpoints are all gone from the newer one.
-    pub(crate) fn pick_gone(&self, now: Mono, clock: &Arc<dyn Clock>, dice: &mut Dice) -> Option<Sent> {
+    /// Picks an endpoint for a request whose plan was replaced by one without any of its endpoints.
+    pub(crate) fn pick_gone(&self, now: Mono, clock: &Arc<dyn Clock>, rng: &mut Rng) -> Option<Selection> {
         let gone = !self.members.is_empty() && self.members.iter().all(|m| !m.endpoint.is_open());
         let left: Vec<&Member> = self
             .members
@@ -583,7 +567,7 @@ impl Cluster {
             .filter(|m| !m.endpoint.is_draining() && m.weight > 0)
             .collect();
         match gone && !left.is_empty() {
-            true => left.get(dice.below(left.len())).map(|m| self.send(m, None, now, clock)),
+            true => left.get(rng.below(left.len())).map(|m| self.send(m, None, now, clock)),
             false => None,
         }
     }

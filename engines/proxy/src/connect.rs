@@ -1,7 +1,6 @@
-//! Coming to a connection with an upstream: the race between its addresses, TLS.
+//! Opens upstream connections, with TLS and Happy Eyeballs (RFC 8305).
 //!
-//! Addresses of both families are tried in turn, the next one a quarter of a second after the one before unless that has
-//! failed already (RFC 8305); the first that answers is taken and the others are dropped.
+//! Address families alternate. The next address is tried after 250 ms or a failure, and the first to connect wins.
 
 use std::{
     future::Future,
@@ -22,7 +21,7 @@ use tokio::{
 use tokio_rustls::{TlsConnector, TlsStream};
 
 use crate::{
-    cluster::{Cluster, Endpoint, Link, Opened, Slot, UpConn},
+    cluster::{Cluster, ConnectTimes, Endpoint, Link, Slot, UpConn},
     fault::Fault,
     io::{Conn, Io, Rewound},
     names,
@@ -30,8 +29,7 @@ use crate::{
     side::H1,
 };
 
-/// When the next address is tried.
-const STAGGER: Duration = Duration::from_millis(250);
+const CONNECT_STAGGER: Duration = Duration::from_millis(250);
 
 /// Heads of upstreams may be larger than those of clients.
 const UPSTREAM_LIMITS: Limits = Limits {
@@ -39,24 +37,21 @@ const UPSTREAM_LIMITS: Limits = Limits {
     fields: 512,
 };
 
-/// What a connection is wanted for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Want {
+pub(crate) enum WantedProtocol {
     Http1,
     Http2,
-    /// Whichever the upstream chooses in the handshake of TLS; HTTP/1 without TLS.
+    /// Negotiated by ALPN; HTTP/1 without TLS.
     Either,
-    /// Bytes.
     Opaque,
 }
 
-/// What came of it.
 pub(crate) enum Connected {
     H1(Box<UpConn>),
     H2(Arc<Link>),
 }
 
-/// The first of the addresses that answers.
+/// Returns the first connection that succeeds.
 async fn race(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
     type Attempt = Pin<Box<dyn Future<Output = io::Result<TcpStream>> + Send>>;
     if let [only] = addresses {
@@ -77,12 +72,12 @@ async fn race(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
                 Ok(stream) => return Ok(stream),
                 Err(e) => last = e,
             },
-            () = tokio::time::sleep(STAGGER), if more => {}
+            () = tokio::time::sleep(CONNECT_STAGGER), if more => {}
         }
     }
 }
 
-/// Opens a socket; gives the era of the endpoint's addresses that it belongs to.
+/// Opens a socket. Also returns the endpoint's address generation.
 async fn dial(cluster: &Cluster, endpoint: &Endpoint) -> Result<(Io, u32), Fault> {
     let failed = |e: io::Error| Fault::Connect(Arc::clone(&endpoint.name), e.kind());
     match &endpoint.address {
@@ -108,7 +103,7 @@ fn socket_path(path: &std::path::Path) -> std::path::PathBuf {
     }
 }
 
-async fn secure(cluster: &Cluster, endpoint: &Endpoint, io: Io, want: Want) -> Result<(Io, bool), Fault> {
+async fn secure(cluster: &Cluster, endpoint: &Endpoint, io: Io, want: WantedProtocol) -> Result<(Io, bool), Fault> {
     let Some(tls) = &cluster.tls else {
         return Ok((io, false));
     };
@@ -131,23 +126,26 @@ async fn secure(cluster: &Cluster, endpoint: &Endpoint, io: Io, want: Want) -> R
     Ok((Io::Tls(Box::new(TlsStream::Client(stream))), chosen))
 }
 
-fn rustls_config(base: &tokio_rustls::rustls::ClientConfig, want: Want) -> tokio_rustls::rustls::ClientConfig {
+fn rustls_config(
+    base: &tokio_rustls::rustls::ClientConfig,
+    want: WantedProtocol,
+) -> tokio_rustls::rustls::ClientConfig {
     let mut config = base.clone();
     config.alpn_protocols = match want {
-        Want::Http1 => vec![b"http/1.1".to_vec()],
-        Want::Http2 => vec![b"h2".to_vec()],
-        Want::Either => vec![b"h2".to_vec(), b"http/1.1".to_vec()],
-        Want::Opaque => Vec::new(),
+        WantedProtocol::Http1 => vec![b"http/1.1".to_vec()],
+        WantedProtocol::Http2 => vec![b"h2".to_vec()],
+        WantedProtocol::Either => vec![b"h2".to_vec(), b"http/1.1".to_vec()],
+        WantedProtocol::Opaque => Vec::new(),
     };
     config
 }
 
-/// Opens a connection; `from` and `to` are the client's ends, for a PROXY header.
+/// Opens a connection. `ends` are the client connection's addresses, for a PROXY header.
 pub(crate) async fn connect(
     cluster: &Cluster,
     slot: Slot,
     worker: usize,
-    want: Want,
+    want: WantedProtocol,
     ends: Option<(SocketAddr, SocketAddr)>,
 ) -> Result<Connected, Fault> {
     let endpoint = Arc::clone(&slot.0);
@@ -169,14 +167,14 @@ pub(crate) async fn connect(
         }
         let (io, chose_h2) = secure(cluster, &endpoint, io, want).await?;
         let is_tls = cluster.tls.is_some();
-        let opened = Opened {
+        let opened = ConnectTimes {
             dial: dialled - began,
             handshake: is_tls.then(|| dialled.elapsed()),
         };
         let h2 = match want {
-            Want::Http2 => true,
-            Want::Either => chose_h2,
-            Want::Http1 | Want::Opaque => false,
+            WantedProtocol::Http2 => true,
+            WantedProtocol::Either => chose_h2,
+            WantedProtocol::Http1 | WantedProtocol::Opaque => false,
         };
         if !h2 {
             let side = H1::new(Conn::new(io, BytesMut::new()), UPSTREAM_LIMITS);
@@ -221,10 +219,9 @@ pub(crate) async fn connect(
     }
 }
 
-/// How long a connection of HTTP/2 may take to say that it lives.
-const PING_WITHIN: Duration = Duration::from_secs(10);
+const PING_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Works for all streams of a connection of HTTP/2.
+/// Drives an HTTP/2 connection and its keep-alive pings.
 async fn drive(mut connection: h2::client::Connection<Io, Bytes>, link: Arc<Link>, slot: Slot, ping: Duration) {
     let pings = connection.ping_pong();
     let alive = async {
@@ -236,7 +233,7 @@ async fn drive(mut connection: h2::client::Connection<Io, Bytes>, link: Arc<Link
             if link.active.load(Ordering::Relaxed) == 0 {
                 continue;
             }
-            match timeout(PING_WITHIN.min(ping), pings.ping(h2::Ping::opaque())).await {
+            match timeout(PING_TIMEOUT.min(ping), pings.ping(h2::Ping::opaque())).await {
                 Ok(Ok(_)) => {}
                 _ => return,
             }
@@ -244,7 +241,7 @@ async fn drive(mut connection: h2::client::Connection<Io, Bytes>, link: Arc<Link
     };
     let closed = async {
         link.close.notified().await;
-        // Streams that go on are waited for.
+        // Wait for active streams.
         while link.active.load(Ordering::Relaxed) > 0 {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }

@@ -1,4 +1,4 @@
-//! Every connection of a client: listed, counted, and closed by command.
+//! The registry of client connections.
 
 use std::{
     collections::HashMap,
@@ -15,40 +15,43 @@ use std::{
 
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
-use qd_proxy_telemetry::{Connections, metrics::Open};
+use qd_proxy_telemetry::{Connections, metrics::OpenConnection};
 use serde::Serialize;
 use tokio::sync::Notify;
 
-/// What a connection shall do.
+/// Commands to a connection.
 const RUN: u8 = 0;
 const DRAIN: u8 = 1;
 const KILL: u8 = 2;
 
-/// What is spoken on a connection, as far as it is known.
+/// The protocol of a client connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Spoken {
+pub enum ConnProtocol {
     /// Not known yet.
     Detecting,
     /// HTTP/1.
     Http1,
     /// HTTP/2.
     Http2,
-    /// Bytes.
+    /// Opaque TCP.
     Opaque,
 }
 
-const SPOKEN: [Spoken; 4] = [Spoken::Detecting, Spoken::Http1, Spoken::Http2, Spoken::Opaque];
+const PROTOCOLS: [ConnProtocol; 4] = [
+    ConnProtocol::Detecting,
+    ConnProtocol::Http1,
+    ConnProtocol::Http2,
+    ConnProtocol::Opaque,
+];
 
-/// What the handshake of TLS said.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Said {
+pub(crate) struct TlsInfo {
     pub(crate) version: Option<&'static str>,
     pub(crate) server_name: Option<String>,
     pub(crate) identity: Option<String>,
 }
 
-/// One connection.
 #[derive(Debug)]
 pub(crate) struct ConnEntry {
     pub(crate) id: u64,
@@ -59,12 +62,12 @@ pub(crate) struct ConnEntry {
     pub(crate) requests: AtomicU64,
     counted: Arc<Connections>,
     /// Bytes that were counted for the listener already, received and sent.
-    told: (AtomicU64, AtomicU64),
+    reported: (AtomicU64, AtomicU64),
     peer: Mutex<Option<SocketAddr>>,
-    said: Mutex<Option<Box<Said>>>,
+    tls_info: Mutex<Option<Box<TlsInfo>>>,
     spoken: AtomicU8,
     tls: AtomicU8,
-    wish: AtomicU8,
+    command: AtomicU8,
     waker: AtomicWaker,
     killer: AtomicWaker,
 }
@@ -79,12 +82,12 @@ impl ConnEntry {
             sent: AtomicU64::new(0),
             requests: AtomicU64::new(0),
             counted: Arc::clone(counted),
-            told: (AtomicU64::new(0), AtomicU64::new(0)),
+            reported: (AtomicU64::new(0), AtomicU64::new(0)),
             peer: Mutex::new(peer),
-            said: Mutex::default(),
+            tls_info: Mutex::default(),
             spoken: AtomicU8::new(0),
             tls: AtomicU8::new(0),
-            wish: AtomicU8::new(RUN),
+            command: AtomicU8::new(RUN),
             waker: AtomicWaker::new(),
             killer: AtomicWaker::new(),
         }
@@ -92,42 +95,42 @@ impl ConnEntry {
 
     /// Counts the bytes since the last time for the listener.
     fn count(&self) {
-        let news = |now: &AtomicU64, told: &AtomicU64| {
+        let news = |now: &AtomicU64, reported: &AtomicU64| {
             let now = now.load(Ordering::Relaxed);
-            now.saturating_sub(told.fetch_max(now, Ordering::Relaxed))
+            now.saturating_sub(reported.fetch_max(now, Ordering::Relaxed))
         };
-        self.counted.read(news(&self.received, &self.told.0));
-        self.counted.wrote(news(&self.sent, &self.told.1));
+        self.counted.read(news(&self.received, &self.reported.0));
+        self.counted.wrote(news(&self.sent, &self.reported.1));
     }
 
-    /// Who is at the other end; a PROXY header may say another one later.
+    /// Sets the peer address, which a PROXY header can override.
     pub(crate) fn set_peer(&self, peer: Option<SocketAddr>) {
         *self.peer.lock() = peer;
     }
 
-    pub(crate) fn speaks(&self, spoken: Spoken) {
-        let number = SPOKEN.iter().position(|s| *s == spoken).unwrap_or(0);
+    pub(crate) fn speaks(&self, spoken: ConnProtocol) {
+        let number = PROTOCOLS.iter().position(|s| *s == spoken).unwrap_or(0);
         self.spoken.store(u8::try_from(number).unwrap_or(0), Ordering::Relaxed);
     }
 
-    /// TLS has ended here.
-    pub(crate) fn is_tls(&self, said: Said) {
+    /// Records that TLS was terminated.
+    pub(crate) fn is_tls(&self, tls_info: TlsInfo) {
         self.tls.store(1, Ordering::Relaxed);
-        *self.said.lock() = Some(Box::new(said));
+        *self.tls_info.lock() = Some(Box::new(tls_info));
     }
 
-    /// The name that a client of TLS asked for, where that is passed through.
+    /// Records the SNI of a passthrough connection.
     pub(crate) fn asks_for(&self, name: Option<&str>) {
-        let mut said = self.said.lock();
-        said.get_or_insert_default().server_name = name.map(str::to_owned);
+        let mut tls_info = self.tls_info.lock();
+        tls_info.get_or_insert_default().server_name = name.map(str::to_owned);
     }
 
     /// Whether no further request is taken.
     pub(crate) fn is_draining(&self) -> bool {
-        self.wish.load(Ordering::Acquire) >= DRAIN
+        self.command.load(Ordering::Acquire) >= DRAIN
     }
 
-    /// Ready when it shall end as soon as it has nothing to do.
+    /// Resolves once the connection should close when idle.
     pub(crate) fn poll_drain(&self, cx: &mut Context<'_>) -> Poll<()> {
         self.waker.register(cx.waker());
         match self.is_draining() {
@@ -136,8 +139,8 @@ impl ConnEntry {
         }
     }
 
-    fn wish(&self, wish: u8) {
-        if self.wish.fetch_max(wish, Ordering::AcqRel) < wish {
+    fn command(&self, command: u8) {
+        if self.command.fetch_max(command, Ordering::AcqRel) < command {
             self.waker.wake();
             self.killer.wake();
         }
@@ -153,7 +156,7 @@ impl ConnEntry {
                 self.killer.register(cx.waker());
                 registered = true;
             }
-            match self.wish.load(Ordering::Acquire) {
+            match self.command.load(Ordering::Acquire) {
                 KILL => Poll::Ready(()),
                 _ => work.as_mut().poll(cx),
             }
@@ -162,38 +165,37 @@ impl ConnEntry {
     }
 }
 
-/// A connection as it is shown.
+/// A snapshot of a connection.
 #[derive(Debug, Clone, Serialize)]
 pub struct ConnView {
-    /// Its number.
+    /// The ID.
     pub id: u64,
-    /// The listener it came by.
+    /// The listener that accepted it.
     pub listener: Arc<str>,
     /// The client's address.
     pub peer: Option<SocketAddr>,
-    /// What is spoken.
-    pub spoken: Spoken,
-    /// Whether TLS is ended here.
+    /// The protocol.
+    pub spoken: ConnProtocol,
+    /// Whether the proxy terminates TLS.
     pub tls: bool,
     /// The version of TLS.
     pub tls_version: Option<&'static str>,
-    /// The name that the client asked for in the handshake.
+    /// The SNI.
     pub server_name: Option<String>,
     /// The first name of the client's certificate.
     pub identity: Option<String>,
-    /// Seconds since it came.
+    /// The age in seconds.
     pub age: f64,
-    /// Bytes that came from the client.
+    /// Bytes received from the client.
     pub received: u64,
-    /// Bytes that went to the client.
+    /// Bytes sent to the client.
     pub sent: u64,
     /// Requests.
     pub requests: u64,
-    /// Whether it is about to end.
+    /// Whether it is draining.
     pub draining: bool,
 }
 
-/// All of them.
 #[derive(Debug, Default)]
 pub(crate) struct Conns {
     list: Mutex<HashMap<u64, Arc<ConnEntry>>>,
@@ -206,15 +208,15 @@ pub(crate) struct Conns {
 
 /// Keeps a connection in the list.
 #[derive(Debug)]
-pub(crate) struct Listed {
+pub(crate) struct ConnGuard {
     conns: Arc<Conns>,
     pub(crate) entry: Arc<ConnEntry>,
     address: Option<IpAddr>,
     #[allow(dead_code, reason = "counts while it lives")]
-    open: Open,
+    open: OpenConnection,
 }
 
-impl Drop for Listed {
+impl Drop for ConnGuard {
     fn drop(&mut self) {
         self.entry.count();
         self.conns.list.lock().remove(&self.entry.id);
@@ -233,14 +235,14 @@ impl Drop for Listed {
 }
 
 impl Conns {
-    /// Adds a connection; `None` if its address has `most` of them already (0 is any number).
+    /// Adds a connection, unless its address already has `most` (0 for unlimited).
     pub(crate) fn add(
         self: &Arc<Conns>,
         listener: &Arc<str>,
         counted: &Arc<Connections>,
         peer: Option<SocketAddr>,
         most: usize,
-    ) -> Option<Listed> {
+    ) -> Option<ConnGuard> {
         let address = peer.map(|p| p.ip().to_canonical()).filter(|_| most > 0);
         if let Some(ip) = address {
             let mut all = self.per_address.lock();
@@ -255,7 +257,7 @@ impl Conns {
         self.list.lock().insert(entry.id, Arc::clone(&entry));
         self.count.fetch_add(1, Ordering::AcqRel);
         self.total.fetch_add(1, Ordering::Relaxed);
-        Some(Listed {
+        Some(ConnGuard {
             conns: Arc::clone(self),
             entry,
             address,
@@ -263,42 +265,40 @@ impl Conns {
         })
     }
 
-    /// An entry of a connection that the proxy makes for itself; it is not listed.
+    /// Creates an unlisted entry for a replayed request.
     pub(crate) fn apart(listener: &Arc<str>, counted: &Arc<Connections>, peer: Option<SocketAddr>) -> Arc<ConnEntry> {
         Arc::new(ConnEntry::new(0, listener, counted, peer))
     }
 
-    /// Counts for the listeners what has passed since the last time.
+    /// Adds the bytes since the last call to the listeners' metrics.
     pub(crate) fn count_bytes(&self) {
         self.of(None).iter().for_each(|e| e.count());
     }
 
-    /// How many there are.
     pub(crate) fn count(&self) -> usize {
         self.count.load(Ordering::Acquire)
     }
 
-    /// Those of a listener, or all.
     fn of(&self, listener: Option<&str>) -> Vec<Arc<ConnEntry>> {
         let list = self.list.lock();
         let fits = |e: &&Arc<ConnEntry>| listener.is_none_or(|l| &*e.listener == l);
         list.values().filter(fits).cloned().collect()
     }
 
-    /// Asks connections to end when they have nothing to do.
+    /// Closes connections once they are idle.
     pub(crate) fn drain(&self, listener: Option<&str>) {
-        self.of(listener).iter().for_each(|e| e.wish(DRAIN));
+        self.of(listener).iter().for_each(|e| e.command(DRAIN));
     }
 
     /// Ends connections now.
     pub(crate) fn kill(&self, listener: Option<&str>) {
-        self.of(listener).iter().for_each(|e| e.wish(KILL));
+        self.of(listener).iter().for_each(|e| e.command(KILL));
     }
 
-    /// Ends one; whether there is one of that number.
+    /// Closes a connection. Returns whether it existed.
     pub(crate) fn close(&self, id: u64) -> bool {
         let entry = self.list.lock().get(&id).cloned();
-        entry.inspect(|e| e.wish(KILL)).is_some()
+        entry.inspect(|e| e.command(KILL)).is_some()
     }
 
     /// Waits until there is none.
@@ -319,19 +319,19 @@ impl Conns {
         let mut all = self.of(None);
         all.sort_unstable_by_key(|e| e.id);
         let show = |e: &Arc<ConnEntry>| {
-            let said = e.said.lock().as_deref().cloned().unwrap_or_default();
+            let tls_info = e.tls_info.lock().as_deref().cloned().unwrap_or_default();
             ConnView {
                 id: e.id,
                 listener: Arc::clone(&e.listener),
                 peer: *e.peer.lock(),
-                spoken: SPOKEN
+                spoken: PROTOCOLS
                     .get(usize::from(e.spoken.load(Ordering::Relaxed)))
                     .copied()
-                    .unwrap_or(Spoken::Detecting),
+                    .unwrap_or(ConnProtocol::Detecting),
                 tls: e.tls.load(Ordering::Relaxed) > 0,
-                tls_version: said.version,
-                server_name: said.server_name,
-                identity: said.identity,
+                tls_version: tls_info.version,
+                server_name: tls_info.server_name,
+                identity: tls_info.identity,
                 age: e.since.elapsed().as_secs_f64(),
                 received: e.received.load(Ordering::Relaxed),
                 sent: e.sent.load(Ordering::Relaxed),

@@ -1,8 +1,7 @@
-//! Looking into a proxy that another process runs, by a socket of its own.
+//! The control socket, through which other processes inspect a proxy.
 //!
-//! Who connects writes one line of JSON that says what to see and gets lines of JSON until either side closes. A reader
-//! that is slow holds nothing up: snapshots are taken when the last one is written, and flows come by a tap, which counts
-//! what it could not keep.
+//! A client sends one JSON line and receives JSON lines until either side closes. Slow readers block nothing: snapshots
+//! are taken on demand, and flows come from a tap that counts its drops.
 
 use std::{
     io,
@@ -12,73 +11,71 @@ use std::{
 };
 
 use qd_core::{EngineHandle, Now, Timestamp};
-use qd_proxy_telemetry::Flow as Told;
+use qd_proxy_telemetry::Flow as FlowRecord;
 use serde::{Deserialize, Serialize};
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt},
     net::{UnixListener, UnixStream},
 };
 
+#[allow(deprecated)]
+pub use crate::compat::{Ask, Kept};
 use crate::{
     ProxyEngine, TapRequest,
     engine::{Command, Reply},
-    told::Sifted,
+    flow_record::LazyRecord,
 };
 
-/// Bytes of a request, at the most.
 const MAX_REQUEST: u64 = 64 * 1024;
-/// How long a request may take to come.
-const PATIENCE: Duration = Duration::from_secs(5);
-/// Flows that may wait for a slow reader.
-const QUEUE: usize = 8192;
-/// How long the taking of flows rests after a batch: short enough that a batch is still in the cache when it is freed.
-const REST: Duration = Duration::from_millis(4);
-/// Bytes of lines that are written at once.
-const LINES: usize = 64 * 1024;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const QUEUE_CAPACITY: usize = 8192;
+/// Pause after a batch of flows. It is short so that a batch is still in the CPU cache when it is freed.
+const BATCH_PAUSE: Duration = Duration::from_millis(4);
+const WRITE_BATCH_BYTES: usize = 64 * 1024;
 /// Bytes of each body that are exported.
-const BODY: usize = 256 * 1024;
+const MAX_BODY_BYTES: usize = 256 * 1024;
 
-/// What to see.
+/// A request on the control socket.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(tag = "ask", rename_all = "lowercase")]
-pub enum Ask {
-    /// Snapshots, one after the other.
+pub enum ControlRequest {
+    /// Stream snapshots.
     Snapshots {
-        /// Milliseconds between two.
+        /// The interval in milliseconds.
         every_ms: u64,
     },
-    /// Flows as they end, one line each.
+    /// Stream finished flows, one per line.
     Tap {
-        /// Only those that match; in the shared language, or mitmproxy's.
+        /// A filter, in the shared language or mitmproxy's.
         filter: String,
     },
-    /// Flows as entries of a HAR file: those that are kept, then those that come.
+    /// Send stored flows as HAR entries.
     Har {
-        /// Only those that match.
+        /// A filter, as for `Tap`.
         filter: String,
-        /// Whether those that come are wanted as well.
+        /// Whether to stream new flows afterwards.
         follow: bool,
     },
 }
 
-/// Gives the flows that are kept, the oldest first.
-pub type Kept = Arc<dyn Fn() -> Vec<Told> + Send + Sync>;
+/// A callback that returns the stored flows, oldest first.
+pub type StoredFlows = Arc<dyn Fn() -> Vec<FlowRecord> + Send + Sync>;
 
-/// Why a proxy cannot be looked into.
+/// A failure to open the control socket.
 #[derive(Debug, thiserror::Error)]
 pub enum ControlError {
-    /// Another one has the name.
-    #[error("a proxy named {0} runs already")]
+    /// The name is already in use.
+    #[error("a proxy named {0} is already running")]
     Taken(String),
-    /// The name cannot be one of a file.
-    #[error("`{0}` cannot be a proxy's name: letters, digits, `-`, `_` and `.`, at most 64 of them")]
+    /// The name is invalid.
+    #[error("invalid proxy name `{0}`: expected 1-64 letters, digits, `-`, `_` or `.`, with no leading `.`")]
     Name(String),
-    /// The system refuses.
+    /// An I/O error.
     #[error("{path}: {source}")]
     Io {
-        /// What is concerned.
+        /// The socket's path.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
 }
@@ -96,7 +93,7 @@ impl Drop for Control {
     }
 }
 
-/// Where the socket of a name is, within the directory of all of them.
+/// Returns the socket path for a proxy name.
 ///
 /// # Errors
 /// [`ControlError::Name`].
@@ -121,16 +118,16 @@ pub fn names(dir: &Path) -> Vec<String> {
 }
 
 impl Control {
-    /// Listens under a name, in a directory that only this person can enter.
+    /// Listens under `name`, in a directory private to the user.
     ///
     /// # Errors
-    /// A name that is taken or is none, and what the system refuses.
+    /// Fails if the name is invalid or in use, or on an I/O error.
     pub fn listen(
         runtime: &tokio::runtime::Handle,
         dir: &Path,
         name: &str,
         handle: EngineHandle<ProxyEngine>,
-        kept: Option<Kept>,
+        kept: Option<StoredFlows>,
     ) -> Result<Control, ControlError> {
         let path = socket(dir, name)?;
         let fail = |source: io::Error| ControlError::Io {
@@ -140,7 +137,7 @@ impl Control {
         if std::os::unix::net::UnixStream::connect(&path).is_ok() {
             return Err(ControlError::Taken(name.to_owned()));
         }
-        // Whoever left it behind is gone.
+        // Remove a stale socket.
         let _not_there = std::fs::remove_file(&path);
         let (listener, file) = qd_os::socket::bind(&path).map_err(fail)?;
         let _guard = runtime.enter();
@@ -153,7 +150,7 @@ impl Control {
                     continue;
                 };
                 let (handle, kept) = (handle.clone(), kept.clone());
-                // Whoever breaks off, breaks off.
+                // A client may disconnect at any time.
                 tokio::spawn(async move { drop(answer(stream, &handle, kept.as_ref()).await) });
             }
         });
@@ -168,8 +165,8 @@ fn error(words: impl std::fmt::Display) -> String {
     format!("{}\n", serde_json::json!({ "error": words.to_string() }))
 }
 
-/// A flow in one line of JSON, for people and programs that follow along.
-fn line(flow: &Told) -> String {
+/// Formats a flow as one JSON line.
+fn line(flow: &FlowRecord) -> String {
     let some = |text: &str| (!text.is_empty()).then(|| text.to_owned());
     let mut value = serde_json::json!({
         "id": flow.id, "time": flow.started.to_string(), "method": flow.method, "scheme": flow.scheme,
@@ -196,24 +193,27 @@ fn line(flow: &Told) -> String {
 }
 
 /// A flow as an entry of a HAR file, in one line.
-fn entry(flow: &Told) -> Option<String> {
+fn entry(flow: &FlowRecord) -> Option<String> {
     let entry = crate::export::har_entry(flow);
     Some(format!("{}\n", serde_json::to_string(&entry).ok()?))
 }
 
-async fn answer(stream: UnixStream, handle: &EngineHandle<ProxyEngine>, kept: Option<&Kept>) -> io::Result<()> {
+async fn answer(stream: UnixStream, handle: &EngineHandle<ProxyEngine>, kept: Option<&StoredFlows>) -> io::Result<()> {
     let (read, mut write) = stream.into_split();
     let mut text = String::new();
     let mut read = tokio::io::BufReader::new(read.take(MAX_REQUEST));
-    if tokio::time::timeout(PATIENCE, read.read_line(&mut text)).await.is_err() {
+    if tokio::time::timeout(REQUEST_TIMEOUT, read.read_line(&mut text))
+        .await
+        .is_err()
+    {
         return Ok(());
     }
-    let ask: Ask = match serde_json::from_str(&text) {
+    let ask: ControlRequest = match serde_json::from_str(&text) {
         Ok(ask) => ask,
         Err(e) => return write.write_all(error(e).as_bytes()).await,
     };
     let (filter, har, follow) = match ask {
-        Ask::Snapshots { every_ms } => {
+        ControlRequest::Snapshots { every_ms } => {
             let every = Duration::from_millis(every_ms.clamp(50, 3_600_000));
             loop {
                 let text = serde_json::to_string(&*handle.snapshot()).unwrap_or_default();
@@ -221,8 +221,8 @@ async fn answer(stream: UnixStream, handle: &EngineHandle<ProxyEngine>, kept: Op
                 tokio::time::sleep(every).await;
             }
         }
-        Ask::Tap { filter } => (filter, false, true),
-        Ask::Har { filter, follow } => (filter, true, follow),
+        ControlRequest::Tap { filter } => (filter, false, true),
+        ControlRequest::Har { filter, follow } => (filter, true, follow),
     };
     let at = std::time::SystemTime::now()
         .duration_since(std::time::UNIX_EPOCH)
@@ -235,15 +235,15 @@ async fn answer(stream: UnixStream, handle: &EngineHandle<ProxyEngine>, kept: Op
             return write.write_all(error(words.join("; ")).as_bytes()).await;
         }
     };
-    let shown = |flow: &Told| match har {
+    let shown = |flow: &FlowRecord| match har {
         true => entry(flow),
         false => Some(line(flow)),
     };
     let mut tap = None;
     if follow {
         let request = TapRequest {
-            queue: QUEUE,
-            body: if har { BODY } else { 0 },
+            queue: QUEUE_CAPACITY,
+            body: if har { MAX_BODY_BYTES } else { 0 },
         };
         match handle.ask(Command::Tap(request)).await {
             Ok(Reply::Tap(t)) => tap = Some(t),
@@ -257,7 +257,7 @@ async fn answer(stream: UnixStream, handle: &EngineHandle<ProxyEngine>, kept: Op
         }
     }
     let Some(mut tap) = tap else { return Ok(()) };
-    // Who follows is told that what comes from now on is seen.
+    // Signals that the tap is active.
     write.write_all(b"{\"following\":true}\n").await?;
     let mut lost = 0;
     let mut gone = [0; 1];
@@ -267,13 +267,13 @@ async fn answer(stream: UnixStream, handle: &EngineHandle<ProxyEngine>, kept: Op
             flow = tap.next() => {
                 let Some(flow) = flow else { return Ok(()) };
                 batch.push(flow);
-                tap.drain(&mut batch, QUEUE);
+                tap.drain(&mut batch, QUEUE_CAPACITY);
                 for flow in batch.drain(..) {
-                    let flow = Sifted::new(&flow);
+                    let flow = LazyRecord::new(&flow);
                     if filter.matches(&flow) {
-                        lines.push_str(&shown(flow.told()).unwrap_or_default());
+                        lines.push_str(&shown(flow.to_record()).unwrap_or_default());
                     }
-                    if lines.len() >= LINES {
+                    if lines.len() >= WRITE_BATCH_BYTES {
                         write.write_all(lines.as_bytes()).await?;
                         lines.clear();
                     }
@@ -286,10 +286,10 @@ async fn answer(stream: UnixStream, handle: &EngineHandle<ProxyEngine>, kept: Op
                     lost = dropped;
                     write.write_all(format!("{words}\n").as_bytes()).await?;
                 }
-                // Many at once are cheaper.
-                tokio::time::sleep(REST).await;
+                // Batches are cheaper.
+                tokio::time::sleep(BATCH_PAUSE).await;
             }
-            // Nothing more is asked: this ends when the reader is gone.
+            // Only detects that the client has closed.
             n = read.read(&mut gone) => if n.unwrap_or(0) == 0 { return Ok(()) },
         }
     }

@@ -1,8 +1,7 @@
-//! The proxy as an engine of the session: supervised, watched by panes, told what to do by command.
+//! The proxy as a supervised session engine.
 //!
-//! One life starts the workers and takes over the plan; it publishes a [`Snapshot`] each half second, emits a record for
-//! each request while somebody reads records, and looks at the files of certificates each second. A plan that can't be is
-//! refused and the one before it goes on.
+//! It publishes a [`Snapshot`] every 500 ms, emits a record per request while records have a reader, and checks
+//! certificate files every second. An invalid plan is rejected and the current one stays active.
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,49 +15,49 @@ use qd_os::handover;
 use qd_proxy_content::{Rules, escape};
 use tokio::time::MissedTickBehavior;
 
+#[allow(deprecated)]
+pub use crate::compat::Discovered;
 use crate::{
-    Changes, Drain, EndpointView, Flow, Held, Hold, HoldError, ListenerView, Options, Plan, PlanError, Proxy, Release,
-    ReleaseError, ReplayError, ReplayRequest, Snapshot, Tap, TapRequest,
+    Changes, Drain, EndpointView, Flow, HeldFlow, Hold, HoldError, ListenerView, Options, Plan, PlanError, Proxy,
+    Release, ReleaseError, ReplayError, ReplayRequest, Snapshot, Tap, TapRequest,
     handover::{EndpointState, SessionOptions},
     policy,
     policy::fault::FaultError,
 };
 
-/// How often the snapshot is taken.
-const PACE: Duration = Duration::from_millis(500);
-/// How often records are made of flows.
-const DRAIN: Duration = Duration::from_millis(50);
-/// Flows that may wait to become records.
-const QUEUE: usize = 8192;
+const SNAPSHOT_INTERVAL: Duration = Duration::from_millis(500);
+/// Interval at which flows are converted to records.
+const RECORD_INTERVAL: Duration = Duration::from_millis(50);
+const QUEUE_CAPACITY: usize = 8192;
 
-/// What the engine is started with.
+/// The engine's start-up settings.
 #[derive(Debug, Clone)]
 pub struct EngineConfig {
-    /// What it shall do at first.
+    /// The initial plan.
     pub plan: Plan,
-    /// How it runs.
+    /// Runtime options.
     pub options: Options,
-    /// How long a stop waits for requests.
+    /// The graceful shutdown timeout.
     pub deadline: Duration,
 }
 
-/// Endpoints that service discovery found. They stand for those of the plan, also of every later one.
+/// Endpoints from service discovery. They override those of the current and later plans.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Discovered {
-    /// The cluster; the plan's first unless said.
+pub struct DiscoveredEndpoints {
+    /// The cluster; default: the plan's first.
     pub cluster: Option<String>,
-    /// With their weights; none brings back those of the plan.
+    /// Addresses and weights. An empty list restores the plan's endpoints.
     pub endpoints: Vec<(crate::plan::Address, u32)>,
 }
 
-impl Discovered {
+impl DiscoveredEndpoints {
     fn is_for(&self, cluster: &crate::plan::Cluster) -> bool {
         self.cluster.as_ref().is_none_or(|name| *name == cluster.name)
     }
 }
 
 /// A plan with the endpoints that were discovered.
-fn overlaid(mut plan: Plan, discovered: &[Discovered]) -> Plan {
+fn overlaid(mut plan: Plan, discovered: &[DiscoveredEndpoints]) -> Plan {
     for found in discovered.iter().filter(|d| !d.endpoints.is_empty()) {
         if let Some(cluster) = plan.clusters.iter_mut().find(|c| found.is_for(c)) {
             cluster.endpoints.clone_from(&found.endpoints);
@@ -67,19 +66,16 @@ fn overlaid(mut plan: Plan, discovered: &[Discovered]) -> Plan {
     plan
 }
 
-/// Takes over discovered endpoints, and says so in a record if they are other ones than before.
+/// Applies discovered endpoints, and emits a record if they changed.
 async fn discover(
     proxy: &Proxy,
     plan: &Plan,
-    known: &mut Vec<Discovered>,
-    found: Discovered,
+    known: &mut Vec<DiscoveredEndpoints>,
+    found: DiscoveredEndpoints,
     cx: &Context<ProxyEngine>,
 ) -> Reply {
     let Some(cluster) = plan.clusters.iter().find(|c| found.is_for(c)) else {
-        return Reply::Refused(format!(
-            "the proxy has no cluster {}",
-            found.cluster.unwrap_or_default()
-        ));
+        return Reply::Refused(format!("proxy cluster {} not found", found.cluster.unwrap_or_default()));
     };
     let before = known
         .iter()
@@ -95,7 +91,7 @@ async fn discover(
         &found.endpoints
     };
     let names: Vec<String> = used.iter().map(|(address, _)| address.to_string()).collect();
-    let mut all: Vec<Discovered> = known.iter().filter(|d| d.cluster != found.cluster).cloned().collect();
+    let mut all: Vec<DiscoveredEndpoints> = known.iter().filter(|d| d.cluster != found.cluster).cloned().collect();
     all.push(found);
     let (proxy, new) = (proxy.clone(), overlaid(plan.clone(), &all));
     match tokio::task::spawn_blocking(move || proxy.apply(&new)).await {
@@ -113,57 +109,57 @@ async fn discover(
     Reply::Done(true)
 }
 
-/// What the engine can be asked.
+/// A command to the engine.
 #[derive(Debug)]
 pub enum Command {
-    /// Take over another plan.
+    /// Apply a plan.
     Apply(Box<Plan>),
-    /// Take over endpoints. [`Reply::Done`] says whether they were other ones.
-    Discovered(Discovered),
-    /// Look at flows as they pass.
+    /// Apply discovered endpoints. [`Reply::Done`] is true if they changed.
+    Discovered(DiscoveredEndpoints),
+    /// Subscribe to flows.
     Tap(TapRequest),
-    /// End a connection.
+    /// Close a connection.
     Close(u64),
-    /// Give an endpoint no more requests, or requests again.
+    /// Drain or restore an endpoint.
     Drain(u64, Drain),
     /// Inject a fault.
     Inject(Box<policy::Fault>),
     /// End a fault.
     EndFault(u64),
-    /// Cover by these rules what is secret in flows that begin from now on.
+    /// Set the redaction rules for new flows.
     Redact(Box<Rules>),
     /// Hold flows.
     Hold(Box<Hold>),
-    /// End a rule that holds flows, and let go what it holds.
+    /// Remove a hold rule and release its flows.
     EndHold(u64),
-    /// Show what is held under a number.
+    /// Get a held flow by ID.
     Held(u64),
-    /// Say how a held flow goes on.
+    /// Resume, edit or kill a held flow.
     Release(u64, Box<Release>),
-    /// Send a request again. The reply comes when its flow has ended.
+    /// Replay a request. The reply comes when its flow has ended.
     Replay(Box<ReplayRequest>),
 }
 
-/// What it answers.
+/// The reply to a [`Command`].
 #[derive(Debug)]
 pub enum Reply {
-    /// What a plan changed, or why it was refused.
+    /// The changes made by a plan, or its error.
     Applied(Result<Changes, PlanError>),
-    /// The look that was asked for.
+    /// The new tap.
     Tap(Tap),
-    /// Whether there was one of that number.
+    /// Whether the target existed or changed.
     Done(bool),
-    /// Why discovered endpoints are not used.
+    /// The reason that discovered endpoints were rejected.
     Refused(String),
-    /// The fault's number.
+    /// The fault's ID.
     Injected(Result<u64, FaultError>),
-    /// The number of a rule that holds flows.
+    /// The hold rule's ID.
     Holding(Result<u64, HoldError>),
-    /// What is held.
-    Held(Option<Box<Held>>),
-    /// Whether a held flow goes on as was said.
+    /// The held flow.
+    Held(Option<Box<HeldFlow>>),
+    /// The result of a release.
     Released(Result<(), ReleaseError>),
-    /// The flow of a request that was sent again.
+    /// The replayed flow.
     Replayed(Result<Arc<Flow>, ReplayError>),
 }
 
@@ -183,7 +179,7 @@ pub fn record(flow: &Flow, cx: &Context<ProxyEngine>) -> Option<Record> {
     let method = text(request.method());
     let target = text(request.target());
     let line = format!("{method} {target} {}", end.status);
-    // Of the moment when it ended, not of this batch: log lines are put in order with it.
+    // Use the flow's end time, not the batch's, so that it sorts correctly among log lines.
     let at = qd_core::Instant {
         wall: flow.started().after(end.timings.end),
         mono: cx.now().mono,
@@ -218,12 +214,15 @@ fn health(snapshot: &Snapshot) -> Health {
     let open = snapshot.endpoints.iter().filter(|e| e.breaker != "closed").count();
     match open {
         0 => Health::healthy(),
-        n if n == snapshot.endpoints.len() => Health::failing("every endpoint is left alone".to_owned()),
-        n => Health::degraded(format!("{n} of {} endpoints are left alone", snapshot.endpoints.len())),
+        n if n == snapshot.endpoints.len() => Health::failing("all endpoints have an open circuit breaker".to_owned()),
+        n => Health::degraded(format!(
+            "{n} of {} endpoints have an open circuit breaker",
+            snapshot.endpoints.len()
+        )),
     }
 }
 
-/// Whether two pictures show the same, but for what falls with time by itself.
+/// Whether two snapshots are equal, ignoring values that decay with time.
 fn is_same(a: &Snapshot, b: &Snapshot) -> bool {
     // Rates of the last minute fall when nothing comes.
     let steady = |s: &Snapshot| {
@@ -291,22 +290,22 @@ impl Engine for ProxyEngine {
     fn schema() -> Schema {
         Schema::records()
             .with("method", FieldType::Keyword, "the request's method")
-            .with("path", FieldType::Keyword, "its target")
-            .with("host", FieldType::Keyword, "its host")
-            .with("status", FieldType::Number, "the answer's status")
+            .with("path", FieldType::Keyword, "the request target")
+            .with("host", FieldType::Keyword, "the requested host")
+            .with("status", FieldType::Number, "the response status")
             .with(
                 "duration",
                 FieldType::Duration,
-                "from its head to the end of the answer",
+                "from request headers to end of response",
             )
-            .with("size", FieldType::Bytes, "bytes of the answer's body")
-            .with("route", FieldType::Keyword, "the route it took")
-            .with("endpoint", FieldType::Keyword, "who answered it")
-            .with("grpc.status", FieldType::Number, "the status of gRPC")
-            .with("retry", FieldType::Number, "attempts beyond the first")
-            .with("tls", FieldType::Bool, "whether it came by TLS")
+            .with("size", FieldType::Bytes, "response body size")
+            .with("route", FieldType::Keyword, "the matched route")
+            .with("endpoint", FieldType::Keyword, "the upstream endpoint")
+            .with("grpc.status", FieldType::Number, "the gRPC status")
+            .with("retry", FieldType::Number, "number of retries")
+            .with("tls", FieldType::Bool, "whether the client used TLS")
             .with("src", FieldType::Keyword, "the client's address")
-            .with("cause", FieldType::Keyword, "why the proxy answered by itself")
+            .with("cause", FieldType::Keyword, "the cause of a proxy error")
     }
 
     async fn run(config: EngineConfig, cx: Context<Self>) -> Result<(), PlanError> {
@@ -335,7 +334,10 @@ impl ProxyEngine {
             let proxy = Proxy::idle(options, std::sync::Arc::new(qd_core::RealClock::new()), &session)?;
             inherited.restore(&proxy, &plan)?;
             // Before it listens, so that the very first request has a record.
-            let tap = proxy.tap(TapRequest { queue: QUEUE, body: 0 });
+            let tap = proxy.tap(TapRequest {
+                queue: QUEUE_CAPACITY,
+                body: 0,
+            });
             proxy.apply(&plan).map(|_| (proxy, tap))
         })
         .await;
@@ -345,11 +347,11 @@ impl ProxyEngine {
         let records = cx.records();
         let mut flows = Some(tap);
         let mut lost = 0;
-        let mut pace = tokio::time::interval(PACE);
+        let mut pace = tokio::time::interval(SNAPSHOT_INTERVAL);
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut rounds = 0u64;
         let (mut last, mut moved) = (Snapshot::default(), true);
-        // Until when records rest: a batch of flows is cheaper than one after the other.
+        // Flows are converted in batches, not before this time.
         let mut rest = tokio::time::Instant::now();
         loop {
             let recording = flows.is_some() && records.is_read();
@@ -369,14 +371,14 @@ impl ProxyEngine {
                         let last = std::iter::from_fn(|| flows.as_mut()?.try_next());
                         last.filter_map(|flow| record(&flow, &cx)).for_each(|r| records.offer(r));
                         if cut > 0 {
-                            let body = format!("{cut} connections did not end in time and were closed");
+                            let body = format!("shutdown timed out; closed {cut} connections");
                             records.offer(cx.record(Severity::Warn).body(body).finish());
                         }
                         return Ok(());
                     }
                     Some(Request { command: Command::Replay(request), reply }) => {
                         let proxy = proxy.clone();
-                        // It takes as long as the upstream does.
+                        // Spawned, because it waits for the upstream.
                         tokio::spawn(async move { reply.send(Reply::Replayed(proxy.replay(*request).await)) });
                     }
                     Some(Request { command: Command::Discovered(found), reply }) => {
@@ -390,26 +392,26 @@ impl ProxyEngine {
                             other => (other, None),
                         };
                         let proxy = proxy.clone();
-                        let said = tokio::task::spawn_blocking(move || answer(&proxy, command)).await;
-                        if let Ok(said) = said {
-                            if let (Reply::Applied(Ok(_)), Some(plan)) = (&said, next) {
+                        let result = tokio::task::spawn_blocking(move || answer(&proxy, command)).await;
+                        if let Ok(result) = result {
+                            if let (Reply::Applied(Ok(_)), Some(plan)) = (&result, next) {
                                 (deadline, configured) = (plan.deadline, *plan);
                             }
-                            reply.send(said);
+                            reply.send(result);
                         }
                     }
                 },
-                () = proxy.shutdown_asked() => {
+                () = proxy.shutdown_requested() => {
                     proxy.stop(deadline).await;
                     return Ok(());
                 }
                 _ = pace.tick() => {
                     rounds += 1;
                     if rounds.is_multiple_of(2) {
-                        for (place, result) in proxy.look_at_files() {
+                        for (place, result) in proxy.reload_certificates() {
                             let (severity, body) = match result {
-                                Ok(()) => (Severity::Info, format!("{place}: the changed certificate is used")),
-                                Err(e) => (Severity::Error, format!("{place}: the old certificate is kept: {e}")),
+                                Ok(()) => (Severity::Info, format!("{place}: certificate reloaded")),
+                                Err(e) => (Severity::Error, format!("{place}: cannot reload the certificate; keeping the old one: {e}")),
                             };
                             records.offer(cx.record(severity).body(body).finish());
                         }
@@ -419,7 +421,7 @@ impl ProxyEngine {
                         flows = None;
                     }
                     let snapshot = proxy.snapshot();
-                    // Nobody is woken for what is the same; once more after the last change, so that rates fall to zero.
+                    // Publish only changes, and once more after the last so that rates fall to zero.
                     let moves = !is_same(&last, &snapshot);
                     if moves || moved {
                         cx.set_health(health(&snapshot));
@@ -430,17 +432,17 @@ impl ProxyEngine {
                 }
                 // Records are made only for those who read them.
                 () = records.wanted(), if !recording => {
-                    flows.get_or_insert_with(|| proxy.tap(TapRequest { queue: QUEUE, body: 0 }));
+                    flows.get_or_insert_with(|| proxy.tap(TapRequest { queue: QUEUE_CAPACITY, body: 0 }));
                     lost = 0;
                 }
                 flow = next(&mut flows, rest), if recording => {
-                    rest = tokio::time::Instant::now() + DRAIN;
+                    rest = tokio::time::Instant::now() + RECORD_INTERVAL;
                     if let Some(tap) = &mut flows {
                         let mut batch: Vec<_> = flow.into_iter().collect();
-                        tap.drain(&mut batch, QUEUE);
+                        tap.drain(&mut batch, QUEUE_CAPACITY);
                         giving_way(batch).filter_map(|flow| record(&flow, &cx)).for_each(|r| records.offer(r));
                         if tap.dropped() > lost {
-                            let body = format!("{} requests have no record: they came too fast", tap.dropped() - lost);
+                            let body = format!("dropped {} request records: the queue is full", tap.dropped() - lost);
                             lost = tap.dropped();
                             records.offer(cx.record(Severity::Warn).body(body).finish());
                         }

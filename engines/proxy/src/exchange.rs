@@ -1,8 +1,7 @@
-//! One request and its answer between two ends.
+//! One request and response between a client ([`Down`]) and an upstream ([`Up`]), each HTTP/1 or HTTP/2.
 //!
-//! [`Down`] is the client's end and [`Up`] the upstream's, each of either protocol. An [`Exchange`] polls both directions
-//! in one place: the request goes on while the answer comes, a client that leaves ends it, and so does silence. It holds
-//! no bytes of its own; what waits is in the bounded buffers of the two ends.
+//! An [`Exchange`] polls both directions together, and ends on a client disconnect or a timeout. It buffers nothing
+//! itself: data waits in the bounded buffers of the two ends.
 
 use std::{
     future::Future,
@@ -15,25 +14,27 @@ use std::{
 
 use bytes::Bytes;
 use h2::{Reason, RecvStream, SendStream, client::ResponseFuture, server::SendResponse};
-use qd_proxy_wire::{Framing, Known, RequestHead, ResponseHead, Scan, Scheme, Version, body, fields, rules};
+use qd_proxy_wire::{Framing, KnownHeader, RequestHead, ResponseHead, Scan, Scheme, Version, body, fields, rules};
 use tokio::time::Instant;
 
 use crate::{
     alarm::Alarm,
     cluster::{Link, UpConn},
     fault::Fault,
-    forward::After,
-    grpc_web::{Told, Web},
-    side::{Broken, Encoder, Filled, H1, H2, PumpError, Pumped, Replay, Replayed, Sink, Source, Watch, poll_pump},
+    forward::ConnAction,
+    grpc_web::{Web, WebBody},
+    side::{
+        Encoder, Filled, H1, H2, PumpError, PumpState, Replay, Replayed, Sink, Source, TransferError, Watch, poll_pump,
+    },
     switch, translate,
 };
 
-/// A client's stream of HTTP/2.
+/// An HTTP/2 client stream.
 #[derive(Debug)]
 pub(crate) struct DownH2 {
     pub(crate) body: H2,
     pub(crate) respond: SendResponse<Bytes>,
-    /// What comes after protocols are switched.
+    /// The stream to read after a protocol switch.
     pub(crate) later: Option<RecvStream>,
 }
 
@@ -44,13 +45,13 @@ pub(crate) enum Down<'a> {
     H2(&'a mut DownH2),
 }
 
-/// A stream of HTTP/2 to an upstream.
+/// An HTTP/2 upstream stream.
 #[derive(Debug)]
 pub(crate) struct UpStream {
     pub(crate) body: H2,
     pub(crate) response: Option<ResponseFuture>,
     pub(crate) link: Arc<Link>,
-    /// Where what comes after a switch of protocols goes.
+    /// The stream to write after a protocol switch.
     pub(crate) later: Option<SendStream<Bytes>>,
 }
 
@@ -79,7 +80,7 @@ macro_rules! either {
 }
 
 impl Source for Down<'_> {
-    fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<Result<Filled, Broken>> {
+    fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<Result<Filled, TransferError>> {
         either!(self, a => a.poll_fill(cx), b => b.body.poll_fill(cx))
     }
     fn front(&self) -> &[u8] {
@@ -94,22 +95,22 @@ impl Source for Down<'_> {
 }
 
 impl Sink for Down<'_> {
-    fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<Result<usize, Broken>> {
+    fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<Result<usize, TransferError>> {
         either!(self, a => a.poll_room(cx), b => b.body.poll_room(cx))
     }
-    fn put(&mut self, from: &mut dyn Source, n: usize) -> Result<(), Broken> {
+    fn put(&mut self, from: &mut dyn Source, n: usize) -> Result<(), TransferError> {
         either!(self, a => a.put(from, n), b => b.body.put(from, n))
     }
-    fn end(&mut self, trailers: Option<Box<qd_proxy_wire::Fields>>) -> Result<(), Broken> {
+    fn end(&mut self, trailers: Option<Box<qd_proxy_wire::Fields>>) -> Result<(), TransferError> {
         either!(self, a => a.end(trailers), b => b.body.end(trailers))
     }
-    fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Broken>> {
+    fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), TransferError>> {
         either!(self, a => a.poll_flush(cx), b => b.body.poll_flush(cx))
     }
 }
 
 impl Source for Up {
-    fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<Result<Filled, Broken>> {
+    fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<Result<Filled, TransferError>> {
         either!(self, a => a.side.poll_fill(cx), b => b.body.poll_fill(cx))
     }
     fn front(&self) -> &[u8] {
@@ -124,44 +125,42 @@ impl Source for Up {
 }
 
 impl Sink for Up {
-    fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<Result<usize, Broken>> {
+    fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<Result<usize, TransferError>> {
         either!(self, a => a.side.poll_room(cx), b => b.body.poll_room(cx))
     }
-    fn put(&mut self, from: &mut dyn Source, n: usize) -> Result<(), Broken> {
+    fn put(&mut self, from: &mut dyn Source, n: usize) -> Result<(), TransferError> {
         either!(self, a => a.side.put(from, n), b => b.body.put(from, n))
     }
-    fn end(&mut self, trailers: Option<Box<qd_proxy_wire::Fields>>) -> Result<(), Broken> {
+    fn end(&mut self, trailers: Option<Box<qd_proxy_wire::Fields>>) -> Result<(), TransferError> {
         either!(self, a => a.side.end(trailers), b => b.body.end(trailers))
     }
-    fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Broken>> {
+    fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), TransferError>> {
         either!(self, a => a.side.poll_flush(cx), b => b.body.poll_flush(cx))
     }
 }
 
-/// How an answer is written to the client.
+/// Options for writing a response to the client.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Outgoing<'a> {
-    /// How its body comes.
     pub(crate) framing: Framing,
-    /// What the client speaks.
+    /// The client's HTTP version.
     pub(crate) version: Version,
-    /// Whether the connection stays.
+    /// Whether to keep the connection alive.
     pub(crate) keep: bool,
-    /// The request's method.
     pub(crate) is_head: bool,
     /// The protocol that is switched to.
     pub(crate) upgrade: Option<&'a [u8]>,
 }
 
-/// How much a client may send ahead while its request is answered.
-const AHEAD: usize = 64 * 1024;
+/// Maximum pipelined bytes buffered during a response.
+const MAX_PIPELINED_BYTES: usize = 64 * 1024;
 
 impl Down<'_> {
-    /// Ready when the client has gone. Only for clients that have said all of their request.
+    /// Resolves when the client disconnects. Only valid once the request is fully read.
     pub(crate) fn poll_gone(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         match self {
             Down::H1(side) => loop {
-                if side.conn.rbuf.len() >= AHEAD {
+                if side.conn.rbuf.len() >= MAX_PIPELINED_BYTES {
                     return Poll::Pending;
                 }
                 match ready!(side.conn.poll_read(cx)) {
@@ -176,7 +175,7 @@ impl Down<'_> {
         }
     }
 
-    /// Passes on an answer that is not the last (1xx).
+    /// Forwards a 1xx response.
     pub(crate) fn send_interim(&mut self, head: &ResponseHead, version: Version) {
         match self {
             Down::H1(side) if version == Version::Http11 => {
@@ -193,7 +192,7 @@ impl Down<'_> {
         }
     }
 
-    /// Writes the head of the answer and gets ready for its body.
+    /// Writes the response head and sets up the body encoder.
     pub(crate) fn send_head(&mut self, head: &ResponseHead, out: Outgoing<'_>) -> Result<(), Fault> {
         let bodiless = head.status < 200 || matches!(head.status, 204 | 304);
         match self {
@@ -201,8 +200,8 @@ impl Down<'_> {
                 let buf = &mut side.conn.wbuf;
                 head.write_line(buf);
                 for (known, name, value) in head.fields.iter_known() {
-                    // A length beside chunks would let two readers disagree.
-                    let clash = known == Known::ContentLength
+                    // Content-Length with chunked encoding would be ambiguous.
+                    let clash = known == KnownHeader::ContentLength
                         && (matches!(out.framing, Framing::Chunked | Framing::UntilClose) && !out.is_head
                             || head.status < 200
                             || head.status == 204);
@@ -213,13 +212,13 @@ impl Down<'_> {
                 let mut keep = out.keep;
                 side.encoder = match out.framing {
                     Framing::None => {
-                        if !bodiless && !out.is_head && !head.fields.has(Known::ContentLength) {
+                        if !bodiless && !out.is_head && !head.fields.has(KnownHeader::ContentLength) {
                             buf.extend_from_slice(b"Content-Length: 0\r\n");
                         }
                         Encoder::None
                     }
                     Framing::Length(n) => {
-                        if !head.fields.has(Known::ContentLength) {
+                        if !head.fields.has(KnownHeader::ContentLength) {
                             fields::line(buf, b"Content-Length", n.to_string().as_bytes());
                         }
                         Encoder::Length(n)
@@ -256,34 +255,31 @@ impl Down<'_> {
         }
     }
 
-    /// Ends an answer that has begun so that it does not look complete.
-    pub(crate) fn cut(&mut self) -> After {
+    /// Aborts a started response so that it does not look complete.
+    pub(crate) fn cut(&mut self) -> ConnAction {
         match self {
             Down::H1(side) if side.encoder == Encoder::Raw => {
                 side.conn.io.reset_on_close();
-                After::Cut
+                ConnAction::Cut
             }
-            Down::H1(_) => After::Close,
+            Down::H1(_) => ConnAction::Close,
             Down::H2(stream) => {
                 stream.body.reset(Reason::INTERNAL_ERROR);
                 stream.respond.send_reset(Reason::INTERNAL_ERROR);
-                After::Cut
+                ConnAction::Cut
             }
         }
     }
 }
 
-/// What came of reading a head.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Heard {
+pub(crate) enum HeadKind {
     /// 1xx; another one follows.
     Interim,
-    /// The answer.
     Final,
 }
 
 impl Up {
-    /// What kind of connection it is.
     pub(crate) fn is_reused(&self) -> bool {
         match self {
             Up::H1(conn) => conn.reused,
@@ -291,7 +287,7 @@ impl Up {
         }
     }
 
-    /// Writes the head of a request; it leaves with the first of the body.
+    /// Buffers the request head, which is flushed with the first body data.
     pub(crate) async fn send_request(
         link: Result<Box<UpConn>, Arc<Link>>,
         head: &RequestHead,
@@ -307,7 +303,7 @@ impl Up {
                 conn.side.encoder = match framing {
                     Framing::None => {
                         let expects = matches!(head.method(), b"POST" | b"PUT" | b"PATCH");
-                        if expects && !head.fields.has(Known::ContentLength) {
+                        if expects && !head.fields.has(KnownHeader::ContentLength) {
                             buf.extend_from_slice(b"Content-Length: 0\r\n");
                         }
                         Encoder::None
@@ -361,14 +357,14 @@ impl Up {
         }
     }
 
-    /// Waits for a head; gives how the body comes with the last one.
+    /// Polls for a response head and its body framing.
     pub(crate) fn poll_head(
         &mut self,
         cx: &mut Context<'_>,
         scan: &mut Scan,
         head: &mut ResponseHead,
         method: &[u8],
-    ) -> Poll<Result<(Heard, Framing), Fault>> {
+    ) -> Poll<Result<(HeadKind, Framing), Fault>> {
         match self {
             Up::H1(conn) => {
                 let side = &mut conn.side;
@@ -380,11 +376,11 @@ impl Up {
                         side.conn.consume(end);
                         *scan = Scan::default();
                         if head.status < 200 && head.status != 101 {
-                            return Poll::Ready(Ok((Heard::Interim, Framing::None)));
+                            return Poll::Ready(Ok((HeadKind::Interim, Framing::None)));
                         }
                         let framing = body::response_framing(head, method).map_err(Fault::BadBody)?;
                         side.decoder = body::Decoder::new(framing);
-                        return Poll::Ready(Ok((Heard::Final, framing)));
+                        return Poll::Ready(Ok((HeadKind::Final, framing)));
                     }
                     match ready!(side.conn.poll_read(cx)) {
                         Ok(0) if side.conn.rbuf.is_empty() => return Poll::Ready(Err(Fault::Closed)),
@@ -402,7 +398,7 @@ impl Up {
                 if let Poll::Ready(Some(interim)) = response.poll_informational(cx) {
                     let interim = interim.map_err(|e| Fault::h2(&e))?;
                     translate::response_from_h2(interim.status(), interim.headers(), head);
-                    return Poll::Ready(Ok((Heard::Interim, Framing::None)));
+                    return Poll::Ready(Ok((HeadKind::Interim, Framing::None)));
                 }
                 let response = ready!(Pin::new(response).poll(cx)).map_err(|e| Fault::h2(&e))?;
                 stream.response = None;
@@ -416,12 +412,12 @@ impl Up {
                     },
                 };
                 stream.body.recv = Some(recv);
-                Poll::Ready(Ok((Heard::Final, framing)))
+                Poll::Ready(Ok((HeadKind::Final, framing)))
             }
         }
     }
 
-    /// Gives the stream up.
+    /// Resets an HTTP/2 stream.
     pub(crate) fn cancel(self) {
         if let Up::H2(mut stream) = self {
             stream.response = None;
@@ -430,20 +426,18 @@ impl Up {
     }
 }
 
-/// By when things must have happened.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Times {
-    /// The end of the answer.
+    /// Deadline for the end of the response.
     pub(crate) total: Option<Instant>,
-    /// The head of the answer.
+    /// Deadline for the response head.
     pub(crate) attempt: Option<Instant>,
-    /// How long nothing may move.
     pub(crate) idle: Duration,
-    /// When it began.
+    /// Start of the current idle period.
     pub(crate) now: Instant,
 }
 
-/// Who looks at the two bodies.
+/// Observers of the two bodies.
 #[derive(Default)]
 pub(crate) struct Watches<'a> {
     pub(crate) request: Option<&'a mut dyn Watch>,
@@ -457,7 +451,6 @@ fn narrowed<'b>(watch: &'b mut Option<&mut dyn Watch>) -> Option<&'b mut dyn Wat
     }
 }
 
-/// A request and its answer.
 pub(crate) struct Exchange<'x, 'd> {
     pub(crate) down: &'x mut Down<'d>,
     pub(crate) up: &'x mut Up,
@@ -467,23 +460,23 @@ pub(crate) struct Exchange<'x, 'd> {
     pub(crate) times: Times,
     pub(crate) watches: Watches<'x>,
     pub(crate) body_most: Option<u64>,
-    pub(crate) request: Pumped,
-    pub(crate) response: Pumped,
+    pub(crate) request: PumpState,
+    pub(crate) response: PumpState,
     pub(crate) request_done: bool,
     pub(crate) write_failed: Option<Fault>,
     pub(crate) scan: Scan,
     pub(crate) interims: u32,
-    /// What was taken of the answer's body while it was held.
+    /// Response body buffered during a hold.
     pub(crate) kept: Option<Replay>,
-    /// The answer's trailers become the last of its body.
+    /// Set if trailers become a gRPC-Web frame.
     pub(crate) web: Option<Web>,
 }
 
-/// How many answers may come before the last one.
-const INTERIMS: u32 = 32;
+/// Maximum number of 1xx responses.
+const MAX_INTERIM_RESPONSES: u32 = 32;
 
 impl Exchange<'_, '_> {
-    /// Sets the alarm to the first of what may be due.
+    /// Sets the alarm to the earliest deadline.
     pub(crate) fn arm(&mut self, with_attempt: bool) {
         let attempt = self.times.attempt.filter(|_| with_attempt);
         let idle = self.times.now + self.times.idle;
@@ -519,7 +512,7 @@ impl Exchange<'_, '_> {
         }
     }
 
-    /// Moves what there is of the request.
+    /// Pumps the available request data.
     fn push_request(&mut self, cx: &mut Context<'_>) -> Result<(), Fault> {
         if self.request_done || self.write_failed.is_some() {
             return Ok(());
@@ -534,7 +527,7 @@ impl Exchange<'_, '_> {
             Poll::Ready(Ok(())) => self.request_done = true,
             Poll::Pending => {}
             Poll::Ready(Err(PumpError::Source(e))) => return Err(Fault::client(e)),
-            // The upstream may have answered before it stopped listening.
+            // The upstream may have responded before it stopped reading.
             Poll::Ready(Err(PumpError::Sink(e))) => self.write_failed = Some(Fault::upstream(e)),
         }
         match self.body_most {
@@ -549,18 +542,18 @@ impl Exchange<'_, '_> {
         cx: &mut Context<'_>,
         head: &mut ResponseHead,
         method: &[u8],
-    ) -> Poll<Result<(Heard, Framing), Fault>> {
+    ) -> Poll<Result<(HeadKind, Framing), Fault>> {
         self.push_request(cx)?;
-        // An answer that is not the last may wait to be written.
+        // A 1xx response may still be unflushed.
         if self.interims > 0 && self.down.poll_flush(cx).map_err(Fault::client)?.is_pending() {
             return self.poll_alarm(cx).map(Err);
         }
         match self.up.poll_head(cx, &mut self.scan, head, method) {
-            Poll::Ready(Ok((Heard::Interim, framing))) => {
+            Poll::Ready(Ok((HeadKind::Interim, framing))) => {
                 self.interims += 1;
-                return Poll::Ready(match self.interims > INTERIMS {
+                return Poll::Ready(match self.interims > MAX_INTERIM_RESPONSES {
                     true => Err(Fault::Protocol),
-                    false => Ok((Heard::Interim, framing)),
+                    false => Ok((HeadKind::Interim, framing)),
                 });
             }
             Poll::Ready(Err(fault)) => return Poll::Ready(Err(self.write_failed.take().unwrap_or(fault))),
@@ -573,14 +566,14 @@ impl Exchange<'_, '_> {
         self.poll_alarm(cx).map(Err)
     }
 
-    /// Moves both bodies until the answer has left whole.
+    /// Pumps both bodies until the response is fully sent.
     pub(crate) fn poll_bodies(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Fault>> {
         self.push_request(cx)?;
         let watch = narrowed(&mut self.watches.response);
         let pumped = match (&mut self.kept, &mut self.web) {
             (None, None) => poll_pump(cx, self.up, self.down, &mut self.response, watch),
             (None, Some(web)) => {
-                let mut source = Told { from: self.up, web };
+                let mut source = WebBody { from: self.up, web };
                 poll_pump(cx, &mut source, self.down, &mut self.response, watch)
             }
             (Some(kept), web) => {
@@ -592,7 +585,7 @@ impl Exchange<'_, '_> {
                 match web {
                     None => poll_pump(cx, &mut source, self.down, &mut self.response, watch),
                     Some(web) => {
-                        let mut source = Told { from: &mut source, web };
+                        let mut source = WebBody { from: &mut source, web };
                         poll_pump(cx, &mut source, self.down, &mut self.response, watch)
                     }
                 }
@@ -610,7 +603,7 @@ impl Exchange<'_, '_> {
         self.poll_alarm(cx).map(Err)
     }
 
-    /// Moves what is left of the request when the answer is there already; ready when nothing is, or nothing can be done.
+    /// Pumps the rest of the request after an early response, until it ends or fails.
     pub(crate) fn poll_rest(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let failed = self.push_request(cx).is_err() || self.write_failed.is_some();
         match failed || self.request_done {
@@ -619,7 +612,7 @@ impl Exchange<'_, '_> {
         }
     }
 
-    /// Moves bytes both ways until both ends have said all.
+    /// Pumps both directions until both are closed.
     pub(crate) fn poll_tunnel(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Fault>> {
         if !self.request_done {
             let watch = narrowed(&mut self.watches.request);
@@ -627,7 +620,7 @@ impl Exchange<'_, '_> {
                 Poll::Ready(Ok(())) => self.request_done = true,
                 Poll::Pending => {}
                 Poll::Ready(Err(PumpError::Source(_))) => return Poll::Ready(Err(Fault::ClientGone)),
-                // Its last words may wait to be read.
+                // The upstream's last bytes may still be unread.
                 Poll::Ready(Err(PumpError::Sink(e))) => {
                     self.write_failed = Some(Fault::upstream(e));
                     self.request_done = true;
@@ -648,7 +641,7 @@ impl Exchange<'_, '_> {
     }
 }
 
-/// What the hop says about the connection of an answer.
+/// Whether the upstream keeps the connection alive.
 pub(crate) fn keeps(head: &ResponseHead, hop: rules::Hop) -> bool {
     rules::keeps_alive(head.version, hop)
 }

@@ -1,15 +1,15 @@
 //! Redacts flows before they leave the proxy as HAR, curl commands or raw bytes.
 
-use qd_proxy_content::{Body, Limits, Rules, Stopped, decode, redact_body, show_websocket};
+use qd_proxy_content::{Body, Limits, Rules, StopReason, decode, redact_body, show_websocket};
 use qd_proxy_telemetry::{
     Flow, Message,
-    flow::Spoken,
+    flow::FlowProtocol,
     har::{Entry, Har},
 };
 use qd_redact::{Redactor, count_markers};
 use serde::{Deserialize, Serialize};
 
-use crate::flow::{covered_target, covered_value};
+use crate::flow::{redacted_target, redacted_value};
 
 /// The maximum size of an exported body after decoding.
 const MAX_DECODED: usize = 16 << 20;
@@ -30,12 +30,12 @@ pub struct Redacted<T> {
 pub fn redact_flow(flow: &Flow) -> Redacted<Flow> {
     let rules = Rules::default().with_redactor(Redactor::configured());
     let mut flow = flow.clone();
-    flow.path = String::from_utf8_lossy(&covered_target(flow.path.as_bytes(), &rules)).into_owned();
+    flow.path = String::from_utf8_lossy(&redacted_target(flow.path.as_bytes(), &rules)).into_owned();
     if let Some((_, host)) = flow.host.rsplit_once('@') {
         flow.host = format!("{}@{host}", qd_redact::MARKER);
     }
-    flow.notes.comment = rules.cover(&flow.notes.comment).into_owned();
-    if flow.spoken == Spoken::WebSocket {
+    flow.notes.comment = rules.redact(&flow.notes.comment).into_owned();
+    if flow.spoken == FlowProtocol::WebSocket {
         // Masked and compressed frames would hide their secrets from the rules.
         for message in [&mut flow.request, &mut flow.response] {
             if let Some(view) = show_websocket(&message.body, &rules, Limits::default()) {
@@ -71,7 +71,7 @@ fn redact_message(message: &mut Message, rules: &Rules) -> u64 {
     }
     let mut count = redacted.count;
     for (name, value) in message.headers.iter_mut().chain(&mut message.trailers) {
-        *value = covered_value(name.as_bytes(), value, rules).into_owned();
+        *value = redacted_value(name.as_bytes(), value, rules).into_owned();
         count += count_markers(value);
     }
     count
@@ -108,19 +108,19 @@ pub fn decode_body(message: &mut Message) -> Option<String> {
     }
     let decoded = decode(&message.body, &encodings.join(","), MAX_DECODED);
     match decoded.stopped {
-        Some(Stopped::Unknown(name)) => return Some(format!("not decoded: unsupported encoding `{name}`")),
-        Some(Stopped::Broken(why)) if decoded.bytes.is_empty() => {
+        Some(StopReason::Unknown(name)) => return Some(format!("not decoded: unsupported encoding `{name}`")),
+        Some(StopReason::Broken(why)) if decoded.bytes.is_empty() => {
             return problem.or(Some(format!("not decoded: {why}")));
         }
-        Some(Stopped::Broken(why)) => problem = problem.or(Some(format!("truncated: {why}"))),
-        Some(Stopped::Limit) => problem = Some(format!("truncated to {MAX_DECODED} decoded bytes")),
+        Some(StopReason::Broken(why)) => problem = problem.or(Some(format!("truncated: {why}"))),
+        Some(StopReason::Limit) => problem = Some(format!("truncated to {MAX_DECODED} decoded bytes")),
         None => {}
     }
     replace_body(message, decoded.bytes);
     problem
 }
 
-/// Returns a flow as a redacted HAR entry. Its bodies are decoded, and its comment says which are incomplete.
+/// Returns a redacted HAR entry with decoded bodies. Its comment notes any that are incomplete.
 #[must_use]
 pub fn har_entry(flow: &Flow) -> Redacted<Entry> {
     let mut decoded = flow.clone();
@@ -192,7 +192,7 @@ mod tests {
         let payload = br#"{"token":"plum"}"#.map(|byte| byte ^ 1);
         let body = [&b"\x81\x90\x01\x01\x01\x01"[..], &payload].concat();
         let flow = Flow {
-            spoken: Spoken::WebSocket,
+            spoken: FlowProtocol::WebSocket,
             request: Message {
                 body,
                 ..Message::default()

@@ -1,89 +1,86 @@
-//! Everything that can keep a request from an answer of its upstream, and what the client is told then.
+//! Errors that prevent an upstream response.
 //!
-//! Each [`Fault`] has a word, which goes into linkerd's header `l5d-proxy-error`, into metrics and records; a status of HTTP; and a
-//! status of gRPC for clients that speak it.
+//! Each [`Fault`] has an HTTP status, a gRPC status, and a label for `l5d-proxy-error`, metrics and records.
 
 use std::{io, sync::Arc};
 
 use qd_proxy_wire::{BodyError, HeadError};
 
-use crate::{side::Broken, tls::TlsError, translate::Untranslatable};
+use crate::{side::TransferError, tls::TlsError, translate::Untranslatable};
 
-/// The header that names the cause of an answer made here.
 pub(crate) const CAUSE: &[u8] = qd_proxy_policy::cause::CAUSE_HEADER.as_bytes();
 
-/// Why there is no answer of an upstream.
 #[derive(Debug, Clone, thiserror::Error)]
 pub(crate) enum Fault {
-    #[error("the client went away")]
+    #[error("client disconnected")]
     ClientGone,
-    #[error("the client's head: {0}")]
+    #[error("bad request headers: {0}")]
     Head(#[from] HeadError),
-    #[error("the client's body: {0}")]
+    #[error("bad request body: {0}")]
     Body(#[from] BodyError),
     #[error("{0}")]
     Request(&'static str),
-    #[error("the request can't be told to the upstream: {0}")]
+    #[error("cannot translate the request: {0}")]
     Translate(#[from] Untranslatable),
-    #[error("the request's body is larger than allowed")]
+    #[error("request body too large")]
     BodyTooLarge,
-    #[error("the client took too long to send its request")]
+    #[error("timed out reading the request")]
     SlowClient,
-    #[error("no route fits")]
+    #[error("no route matches")]
     NoRoute,
-    #[error("access is refused: {0}")]
+    #[error("access denied: {0}")]
     Refused(&'static str),
-    #[error("the access policy refuses the client")]
+    #[error("denied by the access policy")]
     Denied,
     #[error("cluster `{0}` has no endpoint")]
     NoEndpoint(Arc<str>),
-    #[error("no endpoint had room in time")]
+    #[error("timed out waiting for an upstream connection")]
     Shed,
     #[error("{0}: no such host: {1}")]
     Dns(Arc<str>, Arc<str>),
-    #[error("{0}: can't connect: {1}")]
+    #[error("{0}: cannot connect: {1}")]
     Connect(Arc<str>, io::ErrorKind),
-    #[error("{0}: no connection in time")]
+    #[error("{0}: connect timed out")]
     ConnectTimeout(Arc<str>),
     #[error("{0}: TLS: {1}")]
     Tls(Arc<str>, Arc<str>),
-    #[error("the upstream closed the connection before its answer")]
+    #[error("the upstream closed the connection before responding")]
     Closed,
     #[error("the upstream refused the stream")]
     RefusedStream,
     #[error("the upstream reset the stream: {0}")]
     Reset(h2::Reason),
-    #[error("the upstream's connection: {0}")]
+    #[error("upstream connection failed: {0}")]
     Io(io::ErrorKind),
-    #[error("the upstream's head: {0}")]
+    #[error("bad upstream response headers: {0}")]
     BadHead(HeadError),
-    #[error("the upstream's body: {0}")]
+    #[error("bad upstream response body: {0}")]
     BadBody(BodyError),
-    #[error("the upstream breaks its protocol")]
+    #[error("upstream protocol error")]
     Protocol,
-    #[error("the request took too long")]
+    #[error("request timed out")]
     Timeout,
-    #[error("the upstream took too long")]
+    #[error("upstream timed out")]
     AttemptTimeout,
-    #[error("nothing moved for too long")]
+    #[error("idle timeout expired")]
     Idle,
-    #[error("more requests come than the proxy takes")]
+    #[error("too many requests in flight")]
     Overloaded,
     #[error("no endpoint of `{0}` has been ready for some time")]
     FailFast(Arc<str>),
-    #[error("too many requests wait for an endpoint of `{0}`")]
+    #[error("the queue of cluster `{0}` is full")]
     QueueFull(Arc<str>),
     #[error("too many requests for {0}")]
     RateLimited(&'static str, std::time::Duration),
-    #[error("a fault was injected on purpose")]
+    #[error("injected fault")]
     Injected(u16),
-    #[error("a fault was injected on purpose: the connection is reset")]
+    #[error("injected fault: connection reset")]
     InjectedReset,
-    #[error("the request has come round")]
+    #[error("proxy loop detected")]
     Loop,
     #[error("the request was held and killed")]
     Killed,
-    #[error("the upstream does not switch protocols over HTTP/2")]
+    #[error("the upstream does not support extended CONNECT over HTTP/2")]
     NoSwitch,
     #[error("the upstream's certificate is not accepted: {0}")]
     Untrusted(Arc<str>),
@@ -96,8 +93,7 @@ impl From<TlsError> for Fault {
 }
 
 impl Fault {
-    /// A limit that refused the request.
-    pub(crate) fn limited(refused: &qd_proxy_policy::limit::Refused) -> Fault {
+    pub(crate) fn limited(refused: &qd_proxy_policy::limit::RateLimitError) -> Fault {
         let whose = match refused.by {
             qd_proxy_policy::limit::Scope::Route => "the route",
             qd_proxy_policy::limit::Scope::Client => "this client",
@@ -105,8 +101,8 @@ impl Fault {
         Fault::RateLimited(whose, refused.retry_after)
     }
 
-    /// One word for it.
-    pub(crate) fn word(&self) -> &'static str {
+    /// Returns the cause label.
+    pub(crate) fn as_str(&self) -> &'static str {
         match self {
             Fault::ClientGone => "client-gone",
             Fault::Head(_) | Fault::Request(_) => "bad-request",
@@ -142,7 +138,6 @@ impl Fault {
         }
     }
 
-    /// The status of HTTP.
     pub(crate) fn status(&self) -> u16 {
         match self {
             Fault::ClientGone => 499,
@@ -162,7 +157,6 @@ impl Fault {
         }
     }
 
-    /// The status of gRPC.
     pub(crate) fn grpc(&self) -> u16 {
         match self {
             Fault::ClientGone => 1,
@@ -184,7 +178,7 @@ impl Fault {
         )
     }
 
-    /// Whether another attempt makes sense at all.
+    /// Whether the upstream is at fault, so that a retry may help.
     pub(crate) fn is_upstream(&self) -> bool {
         self.is_before_request()
             || matches!(
@@ -198,34 +192,34 @@ impl Fault {
             )
     }
 
-    /// What broke while the upstream was read or written.
-    pub(crate) fn upstream(broken: Broken) -> Fault {
+    /// Converts an error on the upstream side.
+    pub(crate) fn upstream(broken: TransferError) -> Fault {
         match broken {
-            Broken::Body(e) => Fault::BadBody(e),
-            Broken::Io(e) => Fault::Io(e.kind()),
-            Broken::Reset(h2::Reason::REFUSED_STREAM) => Fault::RefusedStream,
-            Broken::Reset(reason) => Fault::Reset(reason),
-            Broken::H2(e) => Fault::h2(&e),
-            Broken::TooLong => Fault::Protocol,
+            TransferError::Body(e) => Fault::BadBody(e),
+            TransferError::Io(e) => Fault::Io(e.kind()),
+            TransferError::Reset(h2::Reason::REFUSED_STREAM) => Fault::RefusedStream,
+            TransferError::Reset(reason) => Fault::Reset(reason),
+            TransferError::H2(e) => Fault::h2(&e),
+            TransferError::TooLong => Fault::Protocol,
         }
     }
 
-    /// What an upstream of HTTP/2 said instead of an answer.
+    /// Converts an HTTP/2 upstream error.
     pub(crate) fn h2(e: &h2::Error) -> Fault {
         match e.reason() {
             Some(h2::Reason::REFUSED_STREAM) => Fault::RefusedStream,
-            // The connection goes, and this stream was not looked at.
+            // A graceful GOAWAY means that this stream was not processed.
             Some(h2::Reason::NO_ERROR) if e.is_go_away() => Fault::RefusedStream,
             Some(reason) => Fault::Reset(reason),
             None => Fault::Io(e.get_io().map_or(io::ErrorKind::ConnectionReset, io::Error::kind)),
         }
     }
 
-    /// What broke while the client was read or written.
-    pub(crate) fn client(broken: Broken) -> Fault {
+    /// Converts an error on the client side.
+    pub(crate) fn client(broken: TransferError) -> Fault {
         match broken {
-            Broken::Body(BodyError::Cut) => Fault::ClientGone,
-            Broken::Body(e) => Fault::Body(e),
+            TransferError::Body(BodyError::Cut) => Fault::ClientGone,
+            TransferError::Body(e) => Fault::Body(e),
             _ => Fault::ClientGone,
         }
     }

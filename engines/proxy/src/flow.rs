@@ -1,8 +1,7 @@
-//! A flow: one request with its answer, as those see it who look.
+//! Captured flows: a request and its response.
 //!
-//! A [`Flow`] is there from its request's head on and is filled in as it goes: the answer's head, then how it ended. It can
-//! be read at any time and by any number of readers. Heads are shown with what is secret in them covered; what was covered
-//! stays inside, so that the request can be sent again as it was.
+//! A [`Flow`] is created at the request head and filled in as it proceeds. Any number of readers may read it meanwhile.
+//! Accessors redact secrets; the originals stay inside for replay.
 
 use std::{
     borrow::Cow,
@@ -15,29 +14,29 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-use qd_proxy_content::{COVER, Limits, Rules, View};
-use qd_proxy_wire::{Fields, Known, RequestHead, ResponseHead, Scheme, Version};
+use qd_proxy_content::{Limits, REDACTION_MARKER, Rules, View};
+use qd_proxy_wire::{Fields, KnownHeader, RequestHead, ResponseHead, Scheme, Version};
 use serde::Serialize;
 
 use crate::tap::Taps;
 
-/// How far a flow is.
+/// The progress of a flow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Stage {
-    /// Its head is read; it waits for an endpoint.
+    /// Waiting for an endpoint.
     Queued,
-    /// It waits for a connection.
+    /// Waiting for a connection.
     Connecting,
-    /// It is sent, or on its way.
+    /// Waiting for the response.
     Waiting,
-    /// The answer comes.
+    /// Receiving the response.
     Answering,
-    /// It is held before it is sent; see [`crate::Hold`].
+    /// The request is held; see [`crate::Hold`].
     HeldRequest,
-    /// Its answer is held.
+    /// The response is held.
     HeldAnswer,
-    /// It is over.
+    /// Finished.
     Ended,
 }
 
@@ -51,13 +50,13 @@ const STAGES: [Stage; 7] = [
     Stage::Ended,
 ];
 
-/// A body as far as it was kept.
+/// A captured body.
 #[derive(Default)]
 pub struct Body {
-    /// Its beginning, as it was sent: encoded as its head says, and with nothing covered. [`Flow::show_request`] and
-    /// [`Flow::show_response`] show it.
+    /// The raw start of the body, encoded and unredacted. Display it with [`Flow::show_request`] or
+    /// [`Flow::show_response`].
     pub data: Vec<u8>,
-    /// Bytes that passed.
+    /// The full length in bytes.
     pub length: u64,
     pub(crate) trailers: Option<Box<Fields>>,
 }
@@ -71,90 +70,90 @@ impl fmt::Debug for Body {
 }
 
 impl Body {
-    /// Whether all of it was kept.
+    /// Whether the whole body was captured.
     pub fn is_whole(&self) -> bool {
         self.data.len() as u64 == self.length
     }
 }
 
-/// When what happened, from the moment at which the request's head was read.
+/// Durations, and event times relative to the arrival of the request head.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub struct Timings {
-    /// How long before that the client's connection was accepted; only for the first request of a connection.
+    /// Time from accept to the request. First request of a connection only.
     pub accepted: Option<Duration>,
-    /// How long the handshake with the client took; only for the first request of a connection.
+    /// Duration of the client's TLS handshake. First request only.
     pub handshake: Option<Duration>,
-    /// How long it took to find out what is spoken; only for the first request of a connection.
+    /// Duration of protocol detection. First request only.
     pub detect: Option<Duration>,
-    /// How long it was held, before it was sent and before it was answered.
+    /// Total time held.
     pub held: Duration,
     /// An endpoint was chosen.
     pub chosen: Option<Duration>,
-    /// There was a connection to it.
+    /// The upstream connection was ready.
     pub connected: Option<Duration>,
-    /// How long that took to open (names and addresses); `None` for a connection that was there.
+    /// Duration of DNS lookup and connect; `None` for a pooled connection.
     pub dial: Option<Duration>,
-    /// How long its handshake took.
+    /// Duration of the upstream TLS handshake.
     pub upstream_handshake: Option<Duration>,
     /// The request was sent whole.
     pub sent: Option<Duration>,
-    /// The answer's head came.
+    /// The response head arrived.
     pub first_byte: Option<Duration>,
-    /// The first of its body came.
+    /// The first response data arrived.
     pub first_data: Option<Duration>,
-    /// All was over.
+    /// The flow ended.
     pub end: Duration,
 }
 
-/// An attempt that was not the last.
+/// An attempt that was retried.
 #[derive(Debug, Clone, Serialize)]
 pub struct Attempt {
     /// The endpoint.
     pub endpoint: Arc<str>,
-    /// When it began, from the flow's beginning.
+    /// The start, relative to the flow's.
     pub began: Duration,
-    /// When it was given up.
+    /// The end, relative to the flow's start.
     pub ended: Duration,
-    /// The status that it was answered with, 0 for none.
+    /// The response status, or 0.
     pub status: u16,
-    /// The word of what kept it from an answer.
+    /// The cause label of its error.
     pub fault: Option<&'static str>,
 }
 
-/// How a flow ended.
+/// The outcome of a finished flow.
 #[derive(Debug, Default)]
-pub struct Ended {
-    /// The route, if one fitted.
+pub struct FlowOutcome {
+    /// The matched route.
     pub route: Option<Arc<str>>,
     /// The cluster.
     pub cluster: Option<Arc<str>>,
-    /// The endpoint that answered, or was tried last.
+    /// The endpoint of the last attempt.
     pub endpoint: Option<Arc<str>>,
     /// The status, 0 if there was none.
     pub status: u16,
     /// Attempts.
     pub attempts: u32,
-    /// Those before the last.
+    /// The attempts before the last.
     pub earlier: Vec<Attempt>,
     /// Whether the connection to the upstream had been used before.
     pub reused: bool,
-    /// Whether it counts as a failure: a status of 500 or more, a bad status of gRPC, no answer at all.
+    /// Whether it failed: status 500 or above, a gRPC failure, or no response.
     pub failed: bool,
-    /// What kept the upstream from answering: a word, and a line.
+    /// The cause label and message of a proxy error.
     pub fault: Option<(&'static str, String)>,
-    /// When what happened.
+    /// The timings.
     pub timings: Timings,
     /// The request's body.
     pub request_body: Body,
-    /// The answer's body.
+    /// The response body.
     pub response_body: Body,
 }
 
-/// One request with its answer.
+/// A request and its response.
 pub struct Flow {
-    /// Its number; they rise.
+    /// An increasing ID.
     pub id: u64,
-    /// The number of the client's connection; 0 for one that the proxy sent by itself.
+    /// The client connection's ID; 0 for a replay.
     pub connection: u64,
     /// The client.
     pub client: Option<SocketAddr>,
@@ -162,20 +161,20 @@ pub struct Flow {
     pub listener: Arc<str>,
     /// Whether the client came by TLS.
     pub tls: bool,
-    /// The version the client spoke: `HTTP/1.1`, `HTTP/2.0`; `TCP` for bytes that are passed as they come.
+    /// The client's protocol: `HTTP/1.1`, `HTTP/2.0`, or `TCP` for opaque traffic.
     pub version: &'static str,
-    /// The number of the flow that this one repeats.
+    /// The ID of the flow that this one replays.
     pub replay_of: Option<u64>,
     pub(crate) began: Instant,
-    /// Heads are kept as text, which is small and quickly made, and are read when somebody wants to see them.
+    /// Heads are stored as text, which is small and cheap, and parsed on demand.
     secret: Vec<u8>,
     spoken: (Version, Scheme),
     taps: Arc<Taps>,
     answer: OnceLock<(u16, Vec<u8>)>,
-    pub(crate) end: OnceLock<Ended>,
+    pub(crate) end: OnceLock<FlowOutcome>,
     /// The bytes from the client and from the server so far, while an upgraded connection is open.
     pub(crate) tunnel: OnceLock<Box<parking_lot::Mutex<[Body; 2]>>>,
-    /// Bytes of bodies that are counted with those of all flows.
+    /// Body bytes charged to the shared capture budget.
     weight: AtomicUsize,
     stage: AtomicU8,
     held: AtomicU64,
@@ -197,7 +196,6 @@ impl fmt::Debug for Flow {
     }
 }
 
-/// What is known of a flow when it begins.
 pub(crate) struct Start {
     pub(crate) id: u64,
     pub(crate) connection: u64,
@@ -215,7 +213,7 @@ impl Drop for Flow {
     }
 }
 
-/// What was read once has passed its limits.
+/// Stored heads have already passed their limits.
 const ANY: qd_proxy_wire::Limits = qd_proxy_wire::Limits {
     head_bytes: usize::MAX,
     fields: usize::MAX,
@@ -265,7 +263,7 @@ impl Flow {
         self.held.store(id, Ordering::Relaxed);
     }
 
-    /// Counts so many more bytes that it holds, if all flows together stay below `most`.
+    /// Charges `bytes` to the shared capture budget, unless that would exceed `most`.
     pub(crate) fn grow(&self, bytes: usize, most: usize) -> bool {
         let all = &self.taps.weight;
         if all.load(Ordering::Relaxed) + bytes > most {
@@ -276,7 +274,7 @@ impl Flow {
         true
     }
 
-    /// Its bodies have come into hands that count by themselves.
+    /// Releases this flow's share of the capture budget.
     pub(crate) fn taken(&self) {
         let own = self.weight.swap(0, Ordering::Relaxed);
         if own > 0 {
@@ -288,12 +286,11 @@ impl Flow {
         let _ = self.answer.set((head.status, head.to_text()));
     }
 
-    /// What is covered in it.
     pub(crate) fn rules(&self) -> Arc<Rules> {
         self.taps.rules()
     }
 
-    /// The request's head with its secrets.
+    /// Returns the unredacted request head.
     pub(crate) fn secret(&self) -> RequestHead {
         let mut head = RequestHead::default();
         if !self.secret.is_empty() && head.parse(&self.secret, &ANY).is_err() {
@@ -303,21 +300,21 @@ impl Flow {
         head
     }
 
-    /// About how many bytes of memory it takes.
+    /// Returns the approximate memory use in bytes.
     pub fn size(&self) -> usize {
-        let bodies = |e: &Ended| e.request_body.data.capacity() + e.response_body.data.capacity();
+        let bodies = |e: &FlowOutcome| e.request_body.data.capacity() + e.response_body.data.capacity();
         let answer = self.answer.get().map_or(0, |(_, text)| text.capacity());
         size_of::<Flow>() + self.secret.capacity() + answer + self.end.get().map_or(0, bodies)
     }
 
-    /// When it began.
+    /// Returns the start time.
     pub fn at(&self) -> SystemTime {
-        // The clock was not asked then, but it is known how long ago that was.
+        // Derived lazily from the monotonic start, to save reading the wall clock.
         let now = || SystemTime::now().checked_sub(self.began.elapsed());
         *self.at.get_or_init(|| now().unwrap_or(SystemTime::UNIX_EPOCH))
     }
 
-    /// How far it is.
+    /// Returns the current stage.
     pub fn stage(&self) -> Stage {
         match self.end.get() {
             Some(_) => Stage::Ended,
@@ -328,7 +325,7 @@ impl Flow {
         }
     }
 
-    /// The number under which it is held now.
+    /// Returns the hold ID while the flow is held.
     pub fn held(&self) -> Option<u64> {
         match self.held.load(Ordering::Relaxed) {
             0 => None,
@@ -336,18 +333,18 @@ impl Flow {
         }
     }
 
-    /// How long it took, or takes by now.
+    /// Returns the duration so far.
     pub fn elapsed(&self) -> Duration {
         self.end.get().map_or_else(|| self.began.elapsed(), |e| e.timings.end)
     }
 
-    /// The request's head as it came, with what is secret covered.
+    /// Returns the redacted request head.
     pub fn request(&self) -> &RequestHead {
         self.shown_request
-            .get_or_init(|| Box::new(covered_request(&self.secret(), &self.rules())))
+            .get_or_init(|| Box::new(redacted_request(&self.secret(), &self.rules())))
     }
 
-    /// The answer's head as it went, with what is secret covered; none of answers that were made here.
+    /// Returns the redacted response head; `None` for proxy-generated responses.
     pub fn response(&self) -> Option<&ResponseHead> {
         let (status, text) = self.answer.get()?;
         let shown = self.shown_answer.get_or_init(|| {
@@ -355,13 +352,13 @@ impl Flow {
             if head.parse(text, &ANY).is_err() {
                 head = ResponseHead::new(*status);
             }
-            Box::new(covered_response(&head, &self.rules()))
+            Box::new(redacted_response(&head, &self.rules()))
         });
         Some(shown)
     }
 
-    /// How it ended; `None` while it goes on.
-    pub fn end(&self) -> Option<&Ended> {
+    /// Returns the outcome; `None` while in flight.
+    pub fn end(&self) -> Option<&FlowOutcome> {
         self.end.get()
     }
 
@@ -371,35 +368,35 @@ impl Flow {
         ended.or_else(|| self.answer.get().map(|(status, _)| *status))
     }
 
-    /// The request's trailers, with what is secret covered.
+    /// Returns the redacted request trailers.
     pub fn request_trailers(&self) -> Option<&Fields> {
         let trailers = self.end.get()?.request_body.trailers.as_deref()?;
         let [cell, _] = &self.shown_trailers;
-        Some(cell.get_or_init(|| Box::new(covered(trailers, &self.rules()))))
+        Some(cell.get_or_init(|| Box::new(redacted(trailers, &self.rules()))))
     }
 
-    /// The answer's trailers, with what is secret covered.
+    /// Returns the redacted response trailers.
     pub fn response_trailers(&self) -> Option<&Fields> {
         let trailers = self.end.get()?.response_body.trailers.as_deref()?;
         let [_, cell] = &self.shown_trailers;
-        Some(cell.get_or_init(|| Box::new(covered(trailers, &self.rules()))))
+        Some(cell.get_or_init(|| Box::new(redacted(trailers, &self.rules()))))
     }
 
-    /// The status of gRPC, from the trailers or else from the head.
+    /// Returns the gRPC status from the trailers, or else the head.
     pub fn grpc_status(&self) -> Option<u16> {
         let trailers = self.end.get().and_then(|e| e.response_body.trailers.as_ref());
-        let value = trailers.and_then(|t| t.first(Known::GrpcStatus));
-        let value = value.or_else(|| self.response()?.fields.first(Known::GrpcStatus))?;
+        let value = trailers.and_then(|t| t.first(KnownHeader::GrpcStatus));
+        let value = value.or_else(|| self.response()?.fields.first(KnownHeader::GrpcStatus))?;
         qd_proxy_policy::GrpcCode::parse(value).map(|code| code.0)
     }
 
-    /// The request's body as people read it: encodings taken away with a bound, secrets covered, control bytes escaped.
+    /// Renders the request body: decoded within `limits`, redacted and escaped.
     pub fn show_request(&self, limits: Limits) -> Option<View> {
         let body = &self.end.get()?.request_body;
         Some(self.show(body, &self.request().fields, limits))
     }
 
-    /// The answer's body, likewise.
+    /// Renders the response body in the same way.
     pub fn show_response(&self, limits: Limits) -> Option<View> {
         let body = &self.end.get()?.response_body;
         Some(self.show(body, &self.response()?.fields, limits))
@@ -417,19 +414,19 @@ impl Flow {
     }
 }
 
-/// Fields with what is secret covered. They are made anew: nothing of what was covered stays in them.
-pub(crate) fn covered(fields: &Fields, rules: &Rules) -> Fields {
+/// Returns a redacted copy, whose buffer holds no secret bytes.
+pub(crate) fn redacted(fields: &Fields, rules: &Rules) -> Fields {
     let mut shown = Fields::new();
     for (name, value) in fields.iter() {
-        shown.push(name, &covered_value(name, value, rules));
+        shown.push(name, &redacted_value(name, value, rules));
     }
     shown
 }
 
-pub(crate) fn covered_value<'v>(name: &[u8], value: &'v [u8], rules: &Rules) -> Cow<'v, [u8]> {
+pub(crate) fn redacted_value<'v>(name: &[u8], value: &'v [u8], rules: &Rules) -> Cow<'v, [u8]> {
     let is_secret = std::str::from_utf8(name).is_ok_and(|name| rules.is_header(name));
     if is_secret {
-        return Cow::Owned(COVER.as_bytes().to_vec());
+        return Cow::Owned(REDACTION_MARKER.as_bytes().to_vec());
     }
     match rules.find(value).as_slice() {
         [] => Cow::Borrowed(value),
@@ -437,9 +434,9 @@ pub(crate) fn covered_value<'v>(name: &[u8], value: &'v [u8], rules: &Rules) -> 
     }
 }
 
-/// A target whose parameters that are named as secrets are, are covered.
-pub(crate) fn covered_target(target: &[u8], rules: &Rules) -> Vec<u8> {
-    let target = covered_value(b"", target, rules);
+/// Redacts secrets in a target, including query parameters with secret names.
+pub(crate) fn redacted_target(target: &[u8], rules: &Rules) -> Vec<u8> {
+    let target = redacted_value(b"", target, rules);
     let Some(at) = target.iter().position(|b| *b == b'?') else {
         return target.into_owned();
     };
@@ -452,7 +449,7 @@ pub(crate) fn covered_target(target: &[u8], rules: &Rules) -> Vec<u8> {
         match end {
             Some(end) if rules.is_key(&name) => {
                 out.extend_from_slice(pair.get(..=end).unwrap_or_default());
-                out.extend_from_slice(COVER.as_bytes());
+                out.extend_from_slice(REDACTION_MARKER.as_bytes());
             }
             _ => out.extend_from_slice(pair),
         }
@@ -460,40 +457,40 @@ pub(crate) fn covered_target(target: &[u8], rules: &Rules) -> Vec<u8> {
     out
 }
 
-pub(crate) fn covered_request(head: &RequestHead, rules: &Rules) -> RequestHead {
+pub(crate) fn redacted_request(head: &RequestHead, rules: &Rules) -> RequestHead {
     let mut shown = RequestHead::default();
     shown.version = head.version;
     shown.scheme = head.scheme;
-    shown.fields = covered(&head.fields, rules);
+    shown.fields = redacted(&head.fields, rules);
     shown.set_method(head.method());
-    shown.set_target(&covered_target(head.target(), rules));
+    shown.set_target(&redacted_target(head.target(), rules));
     shown
 }
 
-pub(crate) fn covered_response(head: &ResponseHead, rules: &Rules) -> ResponseHead {
+pub(crate) fn redacted_response(head: &ResponseHead, rules: &Rules) -> ResponseHead {
     let mut shown = ResponseHead::new(head.status);
     shown.version = head.version;
-    shown.fields = covered(&head.fields, rules);
+    shown.fields = redacted(&head.fields, rules);
     shown.set_reason(head.reason());
     shown
 }
 
-/// Puts back what was covered: a value that still reads as its cover is the original's of the same name and place.
-pub(crate) fn uncovered(edited: &[(Vec<u8>, Vec<u8>)], secret: &Fields, rules: &Rules) -> Fields {
+/// Restores each value that still equals its redacted form, matching by name and position.
+pub(crate) fn restore_secrets(edited: &[(Vec<u8>, Vec<u8>)], secret: &Fields, rules: &Rules) -> Fields {
     let mut fields = Fields::new();
     for (index, (name, value)) in edited.iter().enumerate() {
         let same = |n: &[u8]| n.eq_ignore_ascii_case(name);
         let nth = edited.iter().take(index).filter(|(n, _)| same(n)).count();
         let original = secret.iter().filter(|(n, _)| same(n)).nth(nth).map(|(_, v)| v);
-        let kept = original.filter(|o| covered_value(name, o, rules).as_ref() == value.as_slice());
+        let kept = original.filter(|o| redacted_value(name, o, rules).as_ref() == value.as_slice());
         fields.push(name, kept.unwrap_or(value));
     }
     fields
 }
 
-/// The target of an edit: the original one if its covered form was left as it is.
-pub(crate) fn uncovered_target<'t>(edited: &'t [u8], secret: &'t [u8], rules: &Rules) -> &'t [u8] {
-    match covered_target(secret, rules) == edited {
+/// Returns the original target if its redacted form was not edited.
+pub(crate) fn restore_target<'t>(edited: &'t [u8], secret: &'t [u8], rules: &Rules) -> &'t [u8] {
+    match redacted_target(secret, rules) == edited {
         true => secret,
         false => edited,
     }
@@ -511,7 +508,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_secret_is_covered_and_nothing_of_it_stays() {
+    fn redaction_leaves_no_secret_bytes() {
         let flow = Flow::new(
             Start {
                 id: 1,
@@ -537,17 +534,17 @@ mod tests {
     #[test]
     fn an_edit_keeps_what_it_could_not_see() {
         let (head, rules) = (head(), Rules::default());
-        let mut edited: Vec<(Vec<u8>, Vec<u8>)> = covered(&head.fields, &rules)
+        let mut edited: Vec<(Vec<u8>, Vec<u8>)> = redacted(&head.fields, &rules)
             .iter()
             .map(|(n, v)| (n.to_vec(), v.to_vec()))
             .collect();
         edited.retain(|(n, _)| n != b"X-A");
         edited[1].1 = b"mine".to_vec();
-        let back = uncovered(&edited, &head.fields, &rules);
+        let back = restore_secrets(&edited, &head.fields, &rules);
         let values: Vec<&[u8]> = back.iter().map(|(_, v)| v).collect();
         assert_eq!(values, [&b"h"[..], b"mine", b"Basic YWxhZGRpbjpvcGVu", b"c=second"]);
-        let shown = covered_target(head.target(), &rules);
-        assert_eq!(uncovered_target(&shown, head.target(), &rules), head.target());
-        assert_eq!(uncovered_target(b"/b", head.target(), &rules), b"/b");
+        let shown = redacted_target(head.target(), &rules);
+        assert_eq!(restore_target(&shown, head.target(), &rules), head.target());
+        assert_eq!(restore_target(b"/b", head.target(), &rules), b"/b");
     }
 }

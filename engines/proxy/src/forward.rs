@@ -1,4 +1,4 @@
-//! A request from its head to the end of its answer: route, endpoint, attempts, answer.
+//! Handles one request: routing, attempts and the response.
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -9,37 +9,37 @@ use std::{
 use qd_proxy_policy::Class;
 use qd_proxy_telemetry::Requests;
 use qd_proxy_wire::{
-    Authority, Framing, Known, RequestHead, ResponseHead, Version, fields,
+    Authority, Framing, KnownHeader, RequestHead, ResponseHead, Version, fields,
     rules::{self, Hop, Trust},
 };
 use tokio::time::{Instant, timeout_at};
 
 use crate::{
     account,
-    aim::Aim,
     alarm::Alarm,
     answer,
     cluster::{Cluster, Endpoint, Link, UpConn},
-    connect::{Connected, Want, connect},
+    connect::{Connected, WantedProtocol, connect},
     conns::ConnEntry,
+    destination::Destination,
     exchange::Down,
     fault::Fault,
-    flow::{Ended, Start},
+    flow::{FlowOutcome, Start},
     grpc_web, hold, inject,
     plan::{Action, Forward},
-    replay::Again,
+    replay::ReplayContext,
     retries::attempts,
+    route_state::{Client, RouteState},
     router,
-    shared::{Shared, Slot, Stand},
+    shared::{ListenerState, Shared, Slot},
     side::Replay,
+    sinks::RequestInfo,
     stats,
     tap::Capture,
-    tellers::Told,
     tunnel,
-    way::{Client, Way},
 };
 
-/// What a connection's requests need to know of it.
+/// Connection context shared by its requests.
 #[derive(Debug, Clone)]
 pub(crate) struct ConnCx {
     pub(crate) shared: Arc<Shared>,
@@ -52,13 +52,13 @@ pub(crate) struct ConnCx {
     /// The names of the client's certificate.
     pub(crate) names: Arc<[String]>,
     pub(crate) times: ConnTimes,
-    /// What is sent again, if this is no client's connection.
-    pub(crate) again: Option<Arc<Again>>,
-    /// Where its requests go, whatever they ask for.
-    pub(crate) aim: Option<Arc<Aim>>,
+    /// Set for a replayed request.
+    pub(crate) again: Option<Arc<ReplayContext>>,
+    /// A fixed destination that overrides routing.
+    pub(crate) destination: Option<Arc<Destination>>,
 }
 
-/// When what happened before the first request of a connection.
+/// Connection set-up timings.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ConnTimes {
     pub(crate) accepted: Instant,
@@ -75,16 +75,16 @@ impl ConnTimes {
         }
     }
 
-    /// It is known what is spoken.
+    /// Records the end of protocol detection.
     pub(crate) fn detected(&mut self) {
         let all = self.accepted.elapsed();
         self.detect = Some(all.saturating_sub(self.handshake.unwrap_or_default()));
     }
 }
 
-/// What a connection uses for one request after another.
+/// Buffers reused for each request of a connection.
 #[derive(Debug, Default)]
-pub(crate) struct Desk {
+pub(crate) struct RequestScratch {
     pub(crate) head: RequestHead,
     pub(crate) answer: ResponseHead,
     pub(crate) replay: Replay,
@@ -95,20 +95,19 @@ pub(crate) struct Desk {
     pub(crate) switch: Option<Vec<u8>>,
 }
 
-/// What becomes of the connection.
+/// The action on the connection after a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum After {
-    /// It serves the next request.
+pub(crate) enum ConnAction {
     Keep,
-    /// It is closed in good order.
+    /// Close it cleanly.
     Close,
-    /// It is closed so that nothing looks complete.
+    /// Abort it, so that the response does not look complete.
     Cut,
 }
 
-/// What is known of a request while it goes on.
+/// Facts collected about a request while it runs.
 #[derive(Default)]
-pub(crate) struct Sum {
+pub(crate) struct RequestSummary {
     pub(crate) status: u16,
     pub(crate) started: bool,
     pub(crate) attempts: u32,
@@ -116,41 +115,45 @@ pub(crate) struct Sum {
     pub(crate) request_bytes: u64,
     pub(crate) response_bytes: u64,
     /// The route.
-    pub(crate) way: Option<Arc<Way>>,
+    pub(crate) route_state: Option<Arc<RouteState>>,
     pub(crate) cluster: Option<Arc<str>>,
     /// The endpoint of the last attempt, and when that began.
     pub(crate) endpoint: Option<Arc<Endpoint>>,
     pub(crate) sent_at: Option<Instant>,
-    /// The status of gRPC.
     pub(crate) grpc: Option<u16>,
-    /// The counters of the host that is asked for.
+    /// The counters for the requested host.
     pub(crate) counted: Option<Arc<Requests>>,
-    /// What the access log and the collector are told, if there are any.
-    pub(crate) told: Option<Box<Told>>,
+    /// Set if there is an access log or tracing.
+    pub(crate) info: Option<Box<RequestInfo>>,
     pub(crate) capture: Option<Box<Capture>>,
 }
 
-/// Serves one request, whose head is on the desk.
-pub(crate) async fn serve(cx: &ConnCx, desk: &mut Desk, down: &mut Down<'_>, framing: Framing) -> After {
+/// Serves the request whose head is in `scratch`.
+pub(crate) async fn serve(
+    cx: &ConnCx,
+    scratch: &mut RequestScratch,
+    down: &mut Down<'_>,
+    framing: Framing,
+) -> ConnAction {
     let begun = Instant::now();
-    let stand = cx.slot.stand.load_full();
-    let mut sum = Sum {
-        capture: begin(cx, &desk.head, begun, desk.head.version.name()),
-        told: stand.tellers.begin(&desk.head),
-        ..Sum::default()
+    let state = cx.slot.state.load_full();
+    let mut sum = RequestSummary {
+        capture: begin(cx, &scratch.head, begun, scratch.head.version.name()),
+        info: state.sinks.begin(&scratch.head),
+        ..RequestSummary::default()
     };
-    let is_grpc = desk
+    let is_grpc = scratch
         .head
         .fields
-        .first(Known::ContentType)
+        .first(KnownHeader::ContentType)
         .is_some_and(|v| v.starts_with(b"application/grpc"));
-    let is_head = desk.head.method() == b"HEAD";
-    let version = desk.head.version;
+    let is_head = scratch.head.method() == b"HEAD";
+    let version = scratch.head.version;
     let keep = match version {
-        Version::Http10 => desk.head.fields.lists(Known::Connection, b"keep-alive"),
-        _ => !desk.head.fields.lists(Known::Connection, b"close"),
+        Version::Http10 => scratch.head.fields.lists(KnownHeader::Connection, b"keep-alive"),
+        _ => !scratch.head.fields.lists(KnownHeader::Connection, b"close"),
     };
-    let result = route(cx, &stand, desk, down, framing, begun, &mut sum).await;
+    let result = route(cx, &state, scratch, down, framing, begun, &mut sum).await;
     let (after, fault) = match result {
         Ok(after) => (after, None),
         Err(fault) => {
@@ -164,7 +167,7 @@ pub(crate) async fn serve(cx: &ConnCx, desk: &mut Desk, down: &mut Down<'_>, fra
                     side.conn.io.reset_on_close();
                 }
                 down.cut();
-                After::Cut
+                ConnAction::Cut
             } else {
                 sum.status = fault.status();
                 let kind = answer::Kind {
@@ -179,20 +182,20 @@ pub(crate) async fn serve(cx: &ConnCx, desk: &mut Desk, down: &mut Down<'_>, fra
         }
     };
     let end = Instant::now();
-    account::over(cx, &stand, &mut sum, fault.as_ref(), begun, end);
+    account::over(cx, &state, &mut sum, fault.as_ref(), begun, end);
     if let Some(mut capture) = sum.capture.take() {
         capture.finish(end - begun, sum.ended(fault));
     }
     after
 }
 
-/// Begins to take a flow down, if anyone wants it.
+/// Starts capturing a flow if a tap, hold or replay needs it.
 pub(crate) fn begin(cx: &ConnCx, head: &RequestHead, begun: Instant, version: &'static str) -> Option<Box<Capture>> {
     let first = cx.entry.requests.fetch_add(1, Ordering::Relaxed) == 0;
     let wanted = cx.shared.taps.wanted();
     let most = match &cx.again {
         Some(again) => Some(again.body.max(wanted.unwrap_or(0))),
-        // What is held is shown, whether flows are or not.
+        // Holds need a flow even without a tap.
         None => wanted.or_else(|| cx.shared.holds.any().then_some(0)),
     }?;
     let start = Start {
@@ -217,24 +220,24 @@ pub(crate) fn begin(cx: &ConnCx, head: &RequestHead, begun: Instant, version: &'
     Some(capture)
 }
 
-/// What a request asks of this hop, and where it wants to go.
-pub(crate) struct Asked {
+/// A request's hop-by-hop options.
+pub(crate) struct HopOptions {
     pub(crate) hop: Hop,
     pub(crate) upgrade: Option<Vec<u8>>,
-    /// It is gRPC as browsers tell it; see [`crate::grpc_web::kind`].
+    /// Set for gRPC-Web; see [`crate::grpc_web::kind`].
     pub(crate) web: Option<Vec<u8>>,
     pub(crate) keep: bool,
 }
 
-/// Reads the target and makes it one of a path; gives the authority if the client named one for a forward proxy.
-fn targeted(stand: &Stand, head: &mut RequestHead) -> Result<Option<Authority>, Fault> {
-    let bad = Fault::Request("the target is none");
+/// Converts the target to origin form. Returns the authority of a forward proxy request.
+fn targeted(state: &ListenerState, head: &mut RequestHead) -> Result<Option<Authority>, Fault> {
+    let bad = Fault::Request("invalid request target");
     let target = head.target();
     if head.method() == b"CONNECT" {
         let authority = Authority::parse(target).ok_or(bad)?;
-        return match stand.plan.forward {
+        return match state.plan.forward {
             Forward::On => Ok(Some(authority)),
-            Forward::Off => Err(Fault::Refused("this is no forward proxy")),
+            Forward::Off => Err(Fault::Refused("this listener is not a forward proxy")),
         };
     }
     if target.first() == Some(&b'/') {
@@ -251,7 +254,7 @@ fn targeted(stand: &Stand, head: &mut RequestHead) -> Result<Option<Authority>, 
         Some(_) => target.get(7..),
         None => lower.strip_prefix(b"https://").and_then(|_| target.get(8..)),
     };
-    let rest = rest.ok_or(Fault::Request("the target is none"))?;
+    let rest = rest.ok_or(Fault::Request("invalid request target"))?;
     let end = rest.iter().position(|b| matches!(b, b'/' | b'?')).unwrap_or(rest.len());
     let named = rest.get(..end).unwrap_or_default().to_vec();
     let mut path = rest.get(end..).unwrap_or_default().to_vec();
@@ -260,41 +263,41 @@ fn targeted(stand: &Stand, head: &mut RequestHead) -> Result<Option<Authority>, 
         path.insert(0, b'/');
     }
     head.set_target(&path);
-    // What the target says counts, whatever `Host` says.
+    // An absolute target overrides `Host`.
     head.fields.set(b"Host", &named);
-    Ok((stand.plan.forward == Forward::On).then_some(authority))
+    Ok((state.plan.forward == Forward::On).then_some(authority))
 }
 
 async fn route(
     cx: &ConnCx,
-    stand: &Stand,
-    desk: &mut Desk,
+    state: &ListenerState,
+    scratch: &mut RequestScratch,
     down: &mut Down<'_>,
     framing: Framing,
     begun: Instant,
-    sum: &mut Sum,
-) -> Result<After, Fault> {
+    sum: &mut RequestSummary,
+) -> Result<ConnAction, Fault> {
     let (mut framing, mut begun) = (framing, begun);
-    let head = &mut desk.head;
-    let authority = targeted(stand, head)?;
+    let head = &mut scratch.head;
+    let authority = targeted(state, head)?;
     if rules::passed(&head.fields, &cx.shared.pseudonym) > 0 {
         return Err(Fault::Loop);
     }
-    let upgrade = head.fields.first(Known::Upgrade).map(<[u8]>::to_vec);
+    let upgrade = head.fields.first(KnownHeader::Upgrade).map(<[u8]>::to_vec);
     let hop = rules::strip_request(&mut head.fields);
-    let asked = Asked {
+    let options = HopOptions {
         web: grpc_web::kind(head),
         keep: rules::keeps_alive(head.version, hop) && cx.may_keep_alive(),
-        upgrade: match desk.switch.take() {
+        upgrade: match scratch.switch.take() {
             Some(protocol) => Some(protocol),
             None => upgrade.filter(|_| hop.upgrade && head.version == Version::Http11 && framing == Framing::None),
         },
         hop,
     };
     if head.version == Version::Http10 {
-        head.fields.remove(Known::Expect);
+        head.fields.remove(KnownHeader::Expect);
     }
-    if let (Some(most), Framing::Length(n)) = (stand.plan.bounds.body, framing)
+    if let (Some(most), Framing::Length(n)) = (state.plan.bounds.body, framing)
         && n > most
     {
         return Err(Fault::BodyTooLarge);
@@ -303,23 +306,23 @@ async fn route(
         address: cx.peer.map(|p| p.ip()),
         names: &cx.names,
     };
-    // Where a request goes that takes no route, the listener's policy is all there is.
-    let goes_past_routes = authority.is_some() || cx.aim.is_some();
-    if goes_past_routes && cx.again.is_none() && !client.may(stand.plan.access.as_ref(), "") {
+    // Only the listener's policy applies to a request that bypasses the routes.
+    let goes_past_routes = authority.is_some() || cx.destination.is_some();
+    if goes_past_routes && cx.again.is_none() && !client.may(state.plan.access.as_ref(), "") {
         return Err(Fault::Denied);
     }
-    if let Some(aim) = &cx.aim
+    if let Some(destination) = &cx.destination
         && head.method() != b"CONNECT"
     {
-        let head = &mut desk.head;
+        let head = &mut scratch.head;
         rules::via(&mut head.fields, head.version, &cx.shared.pseudonym);
-        let way = Way::direct(Arc::clone(&aim.cluster), &cx.slot.unrouted, &cx.shared.clock);
-        if let Some((then, held)) = hold(cx, "", desk, down, framing, sum).await? {
+        let route_state = RouteState::direct(Arc::clone(&destination.cluster), &cx.slot.unrouted, &cx.shared.clock);
+        if let Some((then, held)) = hold(cx, "", scratch, down, framing, sum).await? {
             framing = then;
             begun += held;
         }
-        let done = attempts(cx, stand, &way, desk, down, framing, begun, &asked, sum).await;
-        // Whoever is looked into chose the host, and may know what is wrong with it.
+        let done = attempts(cx, state, &route_state, scratch, down, framing, begun, &options, sum).await;
+        // An intercepted client chose the host, so it may see the TLS error.
         return done.map_err(|fault| match fault {
             Fault::Tls(_, why) => Fault::Untrusted(why),
             fault => fault,
@@ -327,100 +330,105 @@ async fn route(
     }
     if let Some(authority) = authority {
         if head.method() == b"CONNECT" {
-            return tunnel::connect(cx, stand, desk, down, &authority, sum).await;
+            return tunnel::connect(cx, state, scratch, down, &authority, sum).await;
         }
         let cluster = cx.shared.host(&authority.host, authority.port.unwrap_or(80));
         let cluster = cluster.ok_or_else(|| Fault::NoEndpoint(Arc::from(authority.to_string())))?;
         rules::via(&mut head.fields, head.version, &cx.shared.pseudonym);
-        let way = Way::direct(cluster, &cx.slot.unrouted, &cx.shared.clock);
-        if let Some((then, held)) = hold(cx, "", desk, down, framing, sum).await? {
+        let route_state = RouteState::direct(cluster, &cx.slot.unrouted, &cx.shared.clock);
+        if let Some((then, held)) = hold(cx, "", scratch, down, framing, sum).await? {
             framing = then;
             begun += held;
         }
-        return attempts(cx, stand, &way, desk, down, framing, begun, &asked, sum).await;
+        return attempts(cx, state, &route_state, scratch, down, framing, begun, &options, sum).await;
     }
     if let Some(cluster) = cx.again.as_ref().and_then(|a| a.to.clone()) {
-        rules::forwarded(head, client.address, trust(stand, client.address));
+        rules::forwarded(head, client.address, trust(state, client.address));
         rules::via(&mut head.fields, head.version, &cx.shared.pseudonym);
-        let way = Way::direct(cluster, &cx.slot.unrouted, &cx.shared.clock);
-        return attempts(cx, stand, &way, desk, down, framing, begun, &asked, sum).await;
+        let route_state = RouteState::direct(cluster, &cx.slot.unrouted, &cx.shared.clock);
+        return attempts(cx, state, &route_state, scratch, down, framing, begun, &options, sum).await;
     }
-    let (way, prefix) = find(cx, stand, head, &client)?;
-    sum.way = Some(Arc::clone(&way));
+    let (route_state, prefix) = find(cx, state, head, &client)?;
+    sum.route_state = Some(Arc::clone(&route_state));
     let host = head.host().unwrap_or_default();
-    let counted = way.stats.counted(&cx.shared.metrics, host, cx.tls);
+    let counted = route_state.stats.counted(&cx.shared.metrics, host, cx.tls);
     counted.begin();
     sum.counted = Some(counted);
-    way.limit(&client, &cx.shared.clock)?;
+    route_state.limit(&client, &cx.shared.clock)?;
     if cx.shared.any_fault.load(Ordering::Acquire) {
-        inject::perhaps(&cx.shared, cx.worker, &way.route.name, head, client.address).await?;
+        inject::apply(&cx.shared, cx.worker, &route_state.route.name, head, client.address).await?;
     }
-    let held = hold(cx, &way.route.name, desk, down, framing, sum).await?;
-    let head = &mut desk.head;
-    let (way, prefix) = match held {
-        None => (way, prefix),
+    let held = hold(cx, &route_state.route.name, scratch, down, framing, sum).await?;
+    let head = &mut scratch.head;
+    let (route_state, prefix) = match held {
+        None => (route_state, prefix),
         Some((then, held)) => {
             framing = then;
             begun += held;
-            // It may have become another request.
-            let (way, prefix) = find(cx, stand, head, &client)?;
-            sum.way = Some(Arc::clone(&way));
-            (way, prefix)
+            // An edit may have changed the route.
+            let (route_state, prefix) = find(cx, state, head, &client)?;
+            sum.route_state = Some(Arc::clone(&route_state));
+            (route_state, prefix)
         }
     };
     let client = client.address;
-    let local = match &way.route.action {
-        _ if way.cors.is_some() && crate::cors::is_preflight(head) => Some(answer::text(204, "")),
+    let local = match &route_state.route.action {
+        _ if route_state.cors.is_some() && crate::cors::is_preflight(head) => Some(answer::text(204, "")),
         Action::Forward(_) | Action::Cors(..) => None,
         Action::Redirect { .. } => {
-            let (status, location) = answer::location(&way.route.action, prefix, head, cx.tls);
+            let (status, location) = answer::location(&route_state.route.action, prefix, head, cx.tls);
             Some((answer::redirect(status, &location), bytes::Bytes::new()))
         }
         Action::Respond { status, body } => Some(answer::text(*status, body)),
     };
     if let Some((response, body)) = local {
-        let mut response = way.local_response(response, head);
+        let mut response = route_state.local_response(response, head);
         sum.status = response.status;
-        return Ok(answer::send(down, &mut response, body, answer::Kind::of(head, asked.keep)).await);
+        return Ok(answer::send(down, &mut response, body, answer::Kind::of(head, options.keep)).await);
     }
-    if let Some(edit) = &way.route.path {
+    if let Some(edit) = &route_state.route.path {
         let target = router::edit_path(edit, prefix, head);
         head.set_target(&target);
     }
-    rules::forwarded(head, client, trust(stand, client));
+    rules::forwarded(head, client, trust(state, client));
     rules::via(&mut head.fields, head.version, &cx.shared.pseudonym);
-    if let (Some(tracer), Some(told)) = (&stand.tellers.tracer, &mut sum.told) {
-        told.span = Some(cx.shared.roll(cx.worker, |dice| tracer.begin(head, dice)));
+    if let (Some(tracer), Some(info)) = (&state.sinks.tracer, &mut sum.info) {
+        info.span = Some(cx.shared.with_rng(cx.worker, |rng| tracer.begin(head, rng)));
     }
-    if let Some(host) = &way.route.host {
+    if let Some(host) = &route_state.route.host {
         head.fields.set(b"Host", host.as_bytes());
     }
-    if !way.route.request_headers.is_empty() {
-        way.route.request_headers.apply(&mut head.fields);
+    if !route_state.route.request_headers.is_empty() {
+        route_state.route.request_headers.apply(&mut head.fields);
     }
-    attempts(cx, stand, &way, desk, down, framing, begun, &asked, sum).await
+    attempts(cx, state, &route_state, scratch, down, framing, begun, &options, sum).await
 }
 
 /// The route of a request, if the client may take it, and how much of the path it matched.
-fn find(cx: &ConnCx, stand: &Stand, head: &RequestHead, client: &Client<'_>) -> Result<(Arc<Way>, usize), Fault> {
-    // What an operator sends again is not asked who it is.
+fn find(
+    cx: &ConnCx,
+    state: &ListenerState,
+    head: &RequestHead,
+    client: &Client<'_>,
+) -> Result<(Arc<RouteState>, usize), Fault> {
+    // Replays are the operator's, so they bypass access policies.
     let free = cx.again.is_some();
-    let found = router::find(&stand.router, head);
-    let found = found.and_then(|f| Some((stand.ways.get(f.route)?, f.prefix)));
-    let family = found.map_or("", |(way, _)| &way.route.family);
-    if !free && !client.may(stand.plan.access.as_ref(), family) {
+    let found = router::find(&state.router, head);
+    let found = found.and_then(|f| Some((state.routes.get(f.route)?, f.prefix)));
+    let family = found.map_or("", |(route_state, _)| &route_state.route.family);
+    if !free && !client.may(state.plan.access.as_ref(), family) {
         return Err(Fault::Denied);
     }
-    let (way, prefix) = found.ok_or(Fault::NoRoute)?;
-    match free || client.may(way.route.access.as_ref(), family) {
-        true => Ok((Arc::clone(way), prefix)),
+    let (route_state, prefix) = found.ok_or(Fault::NoRoute)?;
+    match free || client.may(route_state.route.access.as_ref(), family) {
+        true => Ok((Arc::clone(route_state), prefix)),
         false => Err(Fault::Denied),
     }
 }
 
-fn trust(stand: &Stand, client: Option<IpAddr>) -> Trust {
+fn trust(state: &ListenerState, client: Option<IpAddr>) -> Trust {
     match client {
-        Some(ip) if stand.plan.trusted.iter().any(|n| n.contains(ip)) => Trust::Proxy,
+        Some(ip) if state.plan.trusted.iter().any(|n| n.contains(ip)) => Trust::Proxy,
         _ => Trust::Stranger,
     }
 }
@@ -430,18 +438,18 @@ pub(crate) async fn acquire(
     cx: &ConnCx,
     cluster: &Cluster,
     endpoint: &Arc<Endpoint>,
-    want: Want,
+    want: WantedProtocol,
     by: Option<Instant>,
 ) -> Result<Result<Box<UpConn>, Arc<Link>>, Fault> {
     let plan = &cluster.plan;
-    if want != Want::Http2
-        && want != Want::Opaque
+    if want != WantedProtocol::Http2
+        && want != WantedProtocol::Opaque
         && plan.is_shared()
         && let Some(conn) = endpoint.checkout(cx.worker, plan.idle_timeout)
     {
         return Ok(Ok(conn));
     }
-    let shares = matches!(want, Want::Http2 | Want::Either);
+    let shares = matches!(want, WantedProtocol::Http2 | WantedProtocol::Either);
     if shares && let Some(link) = endpoint.link(cx.worker) {
         return Ok(Err(link));
     }
@@ -455,15 +463,15 @@ pub(crate) async fn acquire(
             return Ok(Err(link));
         }
         let failfast = Instant::now() + plan.failfast;
-        let mut seat = None;
+        let mut permit = None;
         let slot = loop {
             let freed = endpoint.freed.notified();
             if let Some(slot) = endpoint.slot(plan.connections) {
                 break slot;
             }
-            if seat.is_none() {
+            if permit.is_none() {
                 let full = || Fault::QueueFull(Arc::clone(&cluster.name));
-                seat = Some(cluster.waiting.sit().ok_or_else(full)?);
+                permit = Some(cluster.waiting.try_acquire().ok_or_else(full)?);
             }
             timeout_at(failfast, freed).await.map_err(|_| Fault::Shed)?;
             if !shares && let Some(conn) = endpoint.checkout(cx.worker, plan.idle_timeout) {
@@ -485,44 +493,44 @@ pub(crate) async fn acquire(
     }
 }
 
-/// Holds a request if that is wanted.
 async fn hold(
     cx: &ConnCx,
     route: &str,
-    desk: &mut Desk,
+    scratch: &mut RequestScratch,
     down: &mut Down<'_>,
     framing: Framing,
-    sum: &mut Sum,
+    sum: &mut RequestSummary,
 ) -> Result<Option<(Framing, Duration)>, Fault> {
     match cx.shared.holds.any() && cx.again.is_none() {
-        true => Box::pin(hold::request(cx, route, desk, down, framing, sum)).await,
+        true => Box::pin(hold::request(cx, route, scratch, down, framing, sum)).await,
         false => Ok(None),
     }
 }
 
-impl Sum {
-    /// What is told of the end.
-    pub(crate) fn ended(self, fault: Option<Fault>) -> Ended {
-        let counted = stats::Ended {
+impl RequestSummary {
+    pub(crate) fn ended(self, fault: Option<Fault>) -> FlowOutcome {
+        let counted = stats::Outcome {
             status: self.status,
             grpc: self.grpc,
             faulty: fault.is_some(),
             took: Duration::ZERO,
         };
-        Ended {
+        FlowOutcome {
             failed: counted.class() == Class::Failure,
-            route: self.way.as_ref().map(|way| Arc::clone(&way.route.name)),
+            route: self
+                .route_state
+                .as_ref()
+                .map(|route_state| Arc::clone(&route_state.route.name)),
             cluster: self.cluster,
             endpoint: self.endpoint.as_ref().map(|e| Arc::clone(&e.name)),
             status: self.status,
             attempts: self.attempts,
-            fault: fault.map(|f| (f.word(), f.to_string())),
-            ..Ended::default()
+            fault: fault.map(|f| (f.as_str(), f.to_string())),
+            ..FlowOutcome::default()
         }
     }
 }
 
-/// Whether a line of text can be a header's value.
 pub(crate) fn is_value(text: &str) -> bool {
     fields::is_value(text.as_bytes())
 }

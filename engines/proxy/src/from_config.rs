@@ -1,7 +1,6 @@
-//! A configuration file's words as a plan.
+//! Converts a configuration to a plan.
 //!
-//! Every key of a file either changes the plan or is refused here with its place; nothing is left out in silence (a test
-//! walks all keys).
+//! Every key either affects the plan or is rejected with its position. A test checks all keys.
 
 use std::{fmt, sync::Arc};
 
@@ -18,23 +17,23 @@ use crate::{
     tls::{Check, ClientAuth, ClientTls, ServerTls},
 };
 
-/// What a configuration asks for and is not served, each with its place; [`config::Files::render`] shows it there.
+/// Unsupported settings with their positions, for [`config::Files::render`].
 #[derive(Debug, Clone, thiserror::Error)]
-pub struct Unserved(pub Vec<ConfigError>);
+pub struct UnsupportedConfig(pub Vec<ConfigError>);
 
-impl fmt::Display for Unserved {
+impl fmt::Display for UnsupportedConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let all: Vec<&str> = self.0.iter().map(|e| e.message.as_str()).collect();
         f.write_str(&all.join("; "))
     }
 }
 
-/// Makes a plan of a configuration that was checked.
+/// Builds a plan from a validated configuration.
 ///
 /// # Errors
-/// Everything in it that is not served, with its place.
-pub fn plan(config: &Config) -> Result<Plan, Unserved> {
-    let mut made = Maker {
+/// Returns all unsupported settings.
+pub fn plan(config: &Config) -> Result<Plan, UnsupportedConfig> {
+    let mut made = PlanBuilder {
         config,
         refused: Vec::new(),
     };
@@ -56,11 +55,11 @@ pub fn plan(config: &Config) -> Result<Plan, Unserved> {
     };
     match made.refused.is_empty() {
         true => Ok(plan),
-        false => Err(Unserved(made.refused)),
+        false => Err(UnsupportedConfig(made.refused)),
     }
 }
 
-struct Maker<'c> {
+struct PlanBuilder<'c> {
     config: &'c Config,
     refused: Vec<ConfigError>,
 }
@@ -99,7 +98,7 @@ fn split(route: &config::StreamRoute) -> Split {
     }
 }
 
-/// What a rule is called in metrics: by its own name, or by its number where there are others.
+/// Returns a rule's name in metrics: by its own name, or by its number if the route has several.
 fn rule_name(route: &str, rule: Option<&str>, number: usize, of: usize) -> Arc<str> {
     match (rule, of) {
         (Some(rule), _) => Arc::from(format!("{route}/{rule}")),
@@ -108,7 +107,7 @@ fn rule_name(route: &str, rule: Option<&str>, number: usize, of: usize) -> Arc<s
     }
 }
 
-/// What rules of HTTP and gRPC have in common.
+/// The fields common to HTTP and gRPC rules.
 struct Rule<'c> {
     name: Arc<str>,
     family: &'c str,
@@ -122,7 +121,7 @@ struct Rule<'c> {
     access: Option<&'c Spanned<String>>,
 }
 
-impl<'c> Maker<'c> {
+impl<'c> PlanBuilder<'c> {
     fn refuse(&mut self, what: impl Into<String>, span: Option<Span>) {
         self.refused.push(ConfigError::new(what).at(span));
     }
@@ -132,7 +131,7 @@ impl<'c> Maker<'c> {
         match self.config.access(&name.value) {
             Some(access) => Some(Arc::new(access.policy())),
             None => {
-                self.refuse(format!("there is no access policy `{}`", name.value), name.span);
+                self.refuse(format!("access policy `{}` not found", name.value), name.span);
                 None
             }
         }
@@ -173,7 +172,7 @@ impl<'c> Maker<'c> {
                         ..ServerTls::new(&first.certificate, &first.key)
                     });
                 }
-                [] => self.refuse("TLS that ends here needs a certificate", tls.span),
+                [] => self.refuse("TLS termination needs a certificate", tls.span),
             }
         }
         made.access = self.access(l.access.as_ref());
@@ -242,7 +241,7 @@ impl<'c> Maker<'c> {
         }
         made.passthrough
             .sort_by_key(|(name, _)| std::cmp::Reverse((!name.starts_with('*'), name.len())));
-        // What no route takes.
+        // The fallback route.
         if let (Some(backend), true) = (&l.backend, made.protocol != Protocol::Opaque) {
             made.routes.push(Route {
                 hosts: l.hostname.iter().cloned().collect(),
@@ -314,13 +313,10 @@ impl<'c> Maker<'c> {
                 Filter::Mirror(m) => {
                     let to = backend(&m.backend_ref);
                     if to.weight != 1 {
-                        self.refuse(
-                            "a copy has no `weight`; say how many of a hundred with `percent`",
-                            filter.span,
-                        );
+                        self.refuse("a mirror cannot have `weight`; use `percent`", filter.span);
                     }
                     if !to.response_headers.is_empty() {
-                        self.refuse("what comes back for a copy is thrown away, not changed", filter.span);
+                        self.refuse("cannot modify a mirror's response: it is discarded", filter.span);
                     }
                     route.mirrors.push(Mirror {
                         cluster: to.cluster,
@@ -344,9 +340,9 @@ impl<'c> Maker<'c> {
             .map(|e| (address(&e.address.value), e.weight))
             .collect();
         made.protocol = match c.protocol {
-            config::Speaks::Auto => UpstreamProtocol::Auto,
-            config::Speaks::Http1 => UpstreamProtocol::Http1,
-            config::Speaks::Http2 => UpstreamProtocol::Http2,
+            config::UpstreamProtocol::Auto => UpstreamProtocol::Auto,
+            config::UpstreamProtocol::Http1 => UpstreamProtocol::Http1,
+            config::UpstreamProtocol::Http2 => UpstreamProtocol::Http2,
         };
         made.tls = c.tls.as_ref().map(|t| ClientTls {
             ca: t.value.ca.clone(),
@@ -410,7 +406,7 @@ fn backend(b: &config::BackendRef) -> Backend {
 mod tests {
     use super::*;
 
-    fn read(text: &str) -> Result<Plan, Unserved> {
+    fn read(text: &str) -> Result<Plan, UnsupportedConfig> {
         let loaded = config::parse("p.yaml", text, qd_tree::Format::Yaml);
         plan(&loaded.unwrap_or_else(|e| panic!("{e}")).config)
     }

@@ -1,31 +1,31 @@
-//! gRPC for browsers, told to upstreams that speak gRPC over HTTP/2.
+//! Translates gRPC-Web to gRPC for HTTP/2 upstreams.
 //!
-//! The messages are the same; what differs is the content type, and that the trailers are the last message of the body,
-//! since a browser does not see trailers. The form in base64 is passed on as it is.
+//! The content type changes, and trailers become the body's last frame because browsers cannot read trailers. The
+//! base64 variant is forwarded unchanged.
 
 use std::task::{Context, Poll, ready};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use qd_proxy_policy::GrpcCode;
-use qd_proxy_wire::{Fields, Framing, Known, RequestHead, ResponseHead};
+use qd_proxy_wire::{Fields, Framing, KnownHeader, RequestHead, ResponseHead};
 
-use crate::side::{Broken, Filled, Source};
+use crate::side::{Filled, Source, TransferError};
 
 const WEB: &[u8] = b"application/grpc-web";
 const PLAIN: &[u8] = b"application/grpc";
 /// The mark of the message that holds trailers.
 const TRAILERS: u8 = 0x80;
 
-/// What follows the name of the type of a request that is told so, if it is one: nothing, or `+proto` and the like.
+/// Returns the content type's suffix (empty, `+proto`, …) of a binary gRPC-Web request.
 pub(crate) fn kind(head: &RequestHead) -> Option<Vec<u8>> {
-    let rest = head.fields.first(Known::ContentType)?.strip_prefix(WEB)?;
+    let rest = head.fields.first(KnownHeader::ContentType)?.strip_prefix(WEB)?;
     matches!(rest.first(), None | Some(b'+' | b';')).then(|| rest.to_vec())
 }
 
-/// Makes the request one of plain gRPC; gives how its body comes.
+/// Converts the request to gRPC and returns its new framing.
 pub(crate) fn request(head: &mut RequestHead, kind: &[u8], framing: Framing) -> Framing {
     head.fields.set(b"content-type", &[PLAIN, kind].concat());
-    head.fields.remove(Known::ContentLength);
+    head.fields.remove(KnownHeader::ContentLength);
     head.fields.remove_name(b"x-grpc-web");
     match framing {
         Framing::Length(_) => Framing::Chunked,
@@ -33,11 +33,11 @@ pub(crate) fn request(head: &mut RequestHead, kind: &[u8], framing: Framing) -> 
     }
 }
 
-/// Makes the answer one for the browser, if it is one of gRPC.
+/// Converts a gRPC response head to gRPC-Web. Returns false for other responses.
 pub(crate) fn answer(head: &mut ResponseHead) -> bool {
     let Some(rest) = head
         .fields
-        .first(Known::ContentType)
+        .first(KnownHeader::ContentType)
         .and_then(|t| t.strip_prefix(PLAIN))
     else {
         return false;
@@ -45,10 +45,10 @@ pub(crate) fn answer(head: &mut ResponseHead) -> bool {
     if !matches!(rest.first(), None | Some(b'+' | b';')) {
         return false;
     }
-    let told = [WEB, rest].concat();
-    head.fields.set(b"content-type", &told);
-    head.fields.remove(Known::ContentLength);
-    head.fields.remove(Known::Trailer);
+    let content_type = [WEB, rest].concat();
+    head.fields.set(b"content-type", &content_type);
+    head.fields.remove(KnownHeader::ContentLength);
+    head.fields.remove(KnownHeader::Trailer);
     true
 }
 
@@ -68,23 +68,22 @@ fn message(trailers: &Fields) -> Bytes {
     out.freeze()
 }
 
-/// How far an answer is whose trailers become its last message.
 #[derive(Debug, Default)]
 pub(crate) struct Web {
     /// The last message, once it is known.
     last: Option<Bytes>,
-    /// What the trailers said of the call.
+    /// The gRPC status from the trailers.
     pub(crate) status: Option<u16>,
 }
 
-/// The body of an answer with its trailers as its last message.
-pub(crate) struct Told<'a, S> {
+/// A response body with its trailers appended as a frame.
+pub(crate) struct WebBody<'a, S> {
     pub(crate) from: &'a mut S,
     pub(crate) web: &'a mut Web,
 }
 
-impl<S: Source> Source for Told<'_, S> {
-    fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<Result<Filled, Broken>> {
+impl<S: Source> Source for WebBody<'_, S> {
+    fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<Result<Filled, TransferError>> {
         loop {
             match &self.web.last {
                 Some(last) if last.is_empty() => return Poll::Ready(Ok(Filled::End(None))),
@@ -92,8 +91,8 @@ impl<S: Source> Source for Told<'_, S> {
                 None => match ready!(self.from.poll_fill(cx))? {
                     Filled::Data(n) => return Poll::Ready(Ok(Filled::Data(n))),
                     Filled::End(trailers) => {
-                        let said = trailers.as_deref().and_then(|t| t.first(Known::GrpcStatus));
-                        self.web.status = said.and_then(GrpcCode::parse).map(|code| code.0);
+                        let status = trailers.as_deref().and_then(|t| t.first(KnownHeader::GrpcStatus));
+                        self.web.status = status.and_then(GrpcCode::parse).map(|code| code.0);
                         self.web.last = Some(trailers.as_deref().map(message).unwrap_or_default());
                     }
                 },
@@ -133,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_binary_form_is_told_otherwise() {
+    fn only_the_binary_form_is_translated() {
         let head = |kind: &str| {
             let mut head = RequestHead::default();
             head.fields.push(b"Content-Type", kind.as_bytes());

@@ -12,12 +12,12 @@ use std::{
 
 use parking_lot::Mutex;
 use qd_os::{access::Access, handover};
-use qd_proxy_wire::Known;
+use qd_proxy_wire::KnownHeader;
 use serde::{Deserialize, Serialize};
 
 use crate::{
     Drain, EndpointView, Flow, Plan, PlanError, Proxy,
-    engine::Discovered,
+    engine::DiscoveredEndpoints,
     forward::ConnCx,
     io::{Conn, Io},
     plan::Address,
@@ -64,7 +64,9 @@ impl SessionOptions {
 }
 
 fn undrainable(flow: &Flow) -> Option<String> {
-    let content_type = flow.response().and_then(|head| head.fields.first(Known::ContentType));
+    let content_type = flow
+        .response()
+        .and_then(|head| head.fields.first(KnownHeader::ContentType));
     if flow.held().is_some() {
         Some("a held request".to_owned())
     } else if flow.version == "TCP" || flow.request().method() == b"CONNECT" {
@@ -112,7 +114,7 @@ impl ConnCx {
         self.entry.is_draining().then(|| {
             if !self.slot.handing_over.load(Ordering::Acquire) {
                 DrainMode::Close
-            } else if self.tls || self.aim.is_some() || !self.slot.stand.load().plan.preamble_from.is_empty() {
+            } else if self.tls || self.destination.is_some() || !self.slot.state.load().plan.preamble_from.is_empty() {
                 DrainMode::CloseAfterGrace
             } else {
                 DrainMode::HandOver
@@ -140,7 +142,7 @@ impl ConnCx {
         let socket = match &conn.io {
             Io::Tcp(stream) => stream.as_fd(),
             Io::Unix(stream) => stream.as_fd(),
-            Io::Tls(_) | Io::Nobody => return,
+            Io::Tls(_) | Io::Null => return,
         };
         if self.drain_mode() == Some(DrainMode::HandOver)
             && let Some(connections) = &self.slot.handover
@@ -172,7 +174,7 @@ fn endpoint_key(endpoint: &EndpointView) -> String {
 }
 
 impl EndpointState {
-    pub(crate) fn save(scope: &str, proxy: &Proxy, discovered: &[Discovered]) -> std::io::Result<()> {
+    pub(crate) fn save(scope: &str, proxy: &Proxy, discovered: &[DiscoveredEndpoints]) -> std::io::Result<()> {
         let endpoints = proxy.snapshot().endpoints;
         let discovered = discovered.iter().map(|found| DiscoveredCluster {
             cluster: found.cluster.clone(),
@@ -198,9 +200,9 @@ impl EndpointState {
         serde_json::from_slice(&handover::take_state(scope, STATE_NAME)?).ok()
     }
 
-    pub(crate) fn discovered(&self) -> Vec<Discovered> {
+    pub(crate) fn discovered(&self) -> Vec<DiscoveredEndpoints> {
         let parse = |(address, weight): &(String, u32)| Some((Address::parse(address)?, *weight));
-        let convert = |saved: &DiscoveredCluster| Discovered {
+        let convert = |saved: &DiscoveredCluster| DiscoveredEndpoints {
             cluster: saved.cluster.clone(),
             endpoints: saved.endpoints.iter().filter_map(parse).collect(),
         };

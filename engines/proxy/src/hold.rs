@@ -1,8 +1,7 @@
-//! Holding requests and answers on their way until somebody says how they go on.
+//! Holds (intercepts) matching requests and responses until the user releases them.
 //!
-//! A rule says which ones are held. One that is held waits with its body, as far as a bound allows, until it is let go, let
-//! go in an edited form, or killed; at its deadline it goes on by itself. There is a bound on how many are held at once;
-//! beyond it they pass and are counted. While there is no rule a request asks one flag.
+//! A held flow waits with a bounded part of its body until it is resumed, edited or killed, or its deadline passes.
+//! Flows beyond [`MAX_HELD`] pass and are counted. Without rules, the cost per request is one flag check.
 
 use std::{
     collections::BTreeMap,
@@ -18,7 +17,7 @@ use std::{
 use parking_lot::Mutex;
 use qd_core::Filter;
 use qd_proxy_wire::{
-    Fields, Framing, Known, RequestHead, ResponseHead, Version,
+    Fields, Framing, KnownHeader, RequestHead, ResponseHead, Version,
     fields::{is_name, is_value},
 };
 use serde::Serialize;
@@ -28,76 +27,76 @@ use crate::{
     exchange::Down,
     fault::Fault,
     flow::{self, Flow, Stage},
-    forward::{ConnCx, Desk, Sum},
-    inject::Asked,
+    forward::{ConnCx, RequestScratch, RequestSummary},
+    inject::FilterInput,
     side::{Filled, Replay, Source},
 };
 
-/// Rules there are at once.
+/// Maximum number of hold rules.
 pub const MAX_HOLDS: usize = 16;
-/// Flows that are held at once.
+/// Maximum number of held flows.
 pub const MAX_HELD: usize = 64;
-/// The longest a flow is held.
+/// Maximum time that a flow is held.
 pub const MAX_HOLD_TIME: Duration = Duration::from_secs(600);
-/// The largest body that is kept of a held flow.
+/// Maximum bytes buffered of a held body.
 pub const MAX_HOLD_BODY: usize = 4 << 20;
-/// How long the rest of a request is waited for before it is held as it is.
-const ARRIVE: Duration = Duration::from_secs(5);
+/// Time to wait for the rest of a body before holding it incomplete.
+const BODY_WAIT: Duration = Duration::from_secs(5);
 
-/// At which point flows are held.
+/// The point at which flows are held.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum HoldAt {
     /// Before the request is sent.
     Request,
-    /// Before the answer is sent.
+    /// Before the response is sent.
     Answer,
     /// At both.
     Both,
 }
 
-/// Which flows are held.
+/// A rule that selects flows to hold.
 #[derive(Debug, Clone)]
 pub struct Hold {
-    /// At which point.
+    /// The point at which to hold.
     pub at: HoldAt,
-    /// Which ones, by the fields `method path host route src header.*`, and for answers `status` and `response.header.*`.
+    /// A filter on `method path host route src header.*`, and for responses `status` and `response.header.*`.
     pub filter: Filter,
-    /// How long one is held before it goes on by itself; more than zero, at most [`MAX_HOLD_TIME`].
+    /// Time until a flow resumes automatically; more than zero, at most [`MAX_HOLD_TIME`].
     pub deadline: Duration,
     /// Bytes that are kept of a body while it is held; at most [`MAX_HOLD_BODY`]. A longer body can't be edited.
     pub body: usize,
 }
 
-/// Why there is no such rule.
+/// The reason that a hold rule was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum HoldError {
-    /// The deadline is none.
-    #[error("what is held goes on by itself: give it a deadline of more than zero and at most 10m")]
+    /// The deadline is zero or too long.
+    #[error("invalid hold deadline: expected more than zero and at most 10m")]
     Deadline,
-    /// The bound of bodies is too large.
-    #[error("at most 4 MiB are kept of a body that is held")]
+    /// The body limit is too large.
+    #[error("invalid hold body limit: expected at most 4 MiB")]
     Body,
     /// There are too many.
-    #[error("there are {MAX_HOLDS} rules already; end one first")]
+    #[error("too many hold rules (limit {MAX_HOLDS}); remove one first")]
     Full,
 }
 
-/// A request as it shall be sent.
+/// An edited request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RequestEdit {
     /// The method.
     pub method: Vec<u8>,
     /// The target.
     pub target: Vec<u8>,
-    /// The header's lines. A value that still reads as its cover is sent as it was. The length is set by itself.
+    /// The headers. Values still redacted are sent as the originals. The length is set automatically.
     pub headers: Vec<(Vec<u8>, Vec<u8>)>,
     /// The body; `None` leaves it as it is.
     pub body: Option<Vec<u8>>,
 }
 
 impl RequestEdit {
-    /// An edit of a flow's request that changes nothing yet.
+    /// Creates an edit equal to the flow's request.
     pub fn of(flow: &Flow) -> RequestEdit {
         let head = flow.request();
         RequestEdit {
@@ -108,21 +107,20 @@ impl RequestEdit {
         }
     }
 
-    /// What is wrong with it.
     pub(crate) fn check(&self) -> Result<(), EditError> {
         if !is_name(&self.method) || self.method == b"CONNECT" {
-            return Err(EditError("the method is none"));
+            return Err(EditError("invalid method"));
         }
         if self.target.is_empty() || self.target.iter().any(|b| *b <= 0x20 || *b == 0x7f) {
-            return Err(EditError("the target is none"));
+            return Err(EditError("invalid request target"));
         }
         check_headers(&self.headers)
     }
 
-    /// The head that it makes of another, and how the body comes.
+    /// Applies the edit to `head` and returns the new body, if any.
     pub(crate) fn apply(self, head: &mut RequestHead, rules: &qd_proxy_content::Rules) -> Option<Vec<u8>> {
-        let target = flow::uncovered_target(&self.target, head.target(), rules).to_vec();
-        let fields = flow::uncovered(&self.headers, &head.fields, rules);
+        let target = flow::restore_target(&self.target, head.target(), rules).to_vec();
+        let fields = flow::restore_secrets(&self.headers, &head.fields, rules);
         head.fields = fields;
         head.set_method(&self.method);
         head.set_target(&target);
@@ -130,9 +128,9 @@ impl RequestEdit {
     }
 }
 
-/// An answer as it shall be sent.
+/// An edited response.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AnswerEdit {
+pub struct ResponseEdit {
     /// The status, 200 to 599.
     pub status: u16,
     /// The header's lines, as in [`RequestEdit::headers`].
@@ -141,10 +139,10 @@ pub struct AnswerEdit {
     pub body: Option<Vec<u8>>,
 }
 
-impl AnswerEdit {
+impl ResponseEdit {
     fn check(&self) -> Result<(), EditError> {
         if !(200..=599).contains(&self.status) {
-            return Err(EditError("a status is a number from 200 to 599"));
+            return Err(EditError("invalid status: expected 200-599"));
         }
         check_headers(&self.headers)
     }
@@ -153,74 +151,74 @@ impl AnswerEdit {
 fn check_headers(headers: &[(Vec<u8>, Vec<u8>)]) -> Result<(), EditError> {
     match headers.iter().all(|(n, v)| is_name(n) && is_value(v)) {
         true => Ok(()),
-        false => Err(EditError("a header's name or value has bytes that are not allowed")),
+        false => Err(EditError("invalid header name or value")),
     }
 }
 
-/// An edit that can't be sent.
+/// An invalid edit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct EditError(pub &'static str);
 
-/// How a held flow goes on.
+/// The way to release a held flow.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Release {
-    /// As it is.
+    /// Resume unchanged.
     Resume,
     /// A request, edited.
     Request(RequestEdit),
-    /// An answer, edited.
-    Answer(AnswerEdit),
-    /// Not at all: the client's connection (of HTTP/2, its stream) is reset.
+    /// A response, edited.
+    Answer(ResponseEdit),
+    /// Reset the client's connection or HTTP/2 stream.
     Kill,
 }
 
-/// Why a held flow was not let go.
+/// The reason that a release failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ReleaseError {
-    /// It is not held, or not any more.
-    #[error("nothing is held under this number any more")]
+    /// The flow is not held.
+    #[error("the flow is no longer held")]
     Gone,
-    /// A request was held and an answer given, or the other way round.
-    #[error("what is held is not what was edited")]
+    /// A response edit was given for a held request, or the reverse.
+    #[error("the edit does not match the held request or response")]
     Other,
-    /// Its body was not kept whole.
-    #[error("the body is longer than what is kept of it, so it can't be replaced")]
+    /// The body was only partly buffered.
+    #[error("cannot replace the body: it was only partly captured")]
     Truncated,
-    /// The edit is none.
+    /// The edit is invalid.
     #[error(transparent)]
     Edit(#[from] EditError),
 }
 
-/// A rule as it is shown.
+/// A snapshot of a hold rule.
 #[derive(Debug, Clone, Serialize)]
 pub struct HoldView {
-    /// Its number.
+    /// The ID.
     pub id: u64,
-    /// At which point.
+    /// The point at which it holds.
     pub at: HoldAt,
-    /// Flows that fitted.
+    /// Flows that matched.
     pub matched: u64,
     /// Flows that were held.
     pub held: u64,
-    /// Flows that went on by themselves at their deadline.
+    /// Flows that resumed at their deadline.
     pub expired: u64,
     /// Flows that passed because too many were held.
     pub passed: u64,
 }
 
-/// A held flow as it is listed.
+/// A summary of a held flow.
 #[derive(Debug, Clone, Serialize)]
 pub struct HeldView {
-    /// Its number.
+    /// The hold ID.
     pub id: u64,
-    /// The rule's number.
+    /// The rule's ID.
     pub rule: u64,
-    /// The flow's number.
+    /// The flow's ID.
     pub flow: u64,
-    /// Whether the answer is held, and not the request.
+    /// Whether the response, rather than the request, is held.
     pub is_answer: bool,
-    /// Seconds until it goes on by itself.
+    /// Seconds until it resumes automatically.
     pub left: f64,
     /// Bytes that are kept of the body.
     pub body: usize,
@@ -230,14 +228,14 @@ pub struct HeldView {
 
 /// A held flow.
 #[derive(Debug, Clone)]
-pub struct Held {
-    /// What is listed of it.
+pub struct HeldFlow {
+    /// The summary.
     pub view: HeldView,
     /// The flow.
     pub flow: Arc<Flow>,
-    /// The answer's head, with what is secret covered, if it is the answer that is held.
+    /// The redacted response head, if the response is held.
     pub answer: Option<ResponseHead>,
-    /// What is kept of the body, as it was sent.
+    /// The buffered body, still encoded.
     pub body: Vec<u8>,
 }
 
@@ -253,7 +251,7 @@ struct Entry {
     body: Vec<u8>,
     is_whole: bool,
     until: Instant,
-    say: oneshot::Sender<Release>,
+    sender: oneshot::Sender<Release>,
 }
 
 impl Entry {
@@ -279,7 +277,6 @@ struct State {
     last: u64,
 }
 
-/// All rules, and all flows that are held.
 #[derive(Default)]
 pub(crate) struct Holds {
     any: AtomicBool,
@@ -293,16 +290,16 @@ impl std::fmt::Debug for Holds {
 }
 
 /// A flow that a rule has chosen.
-struct Chosen<'h> {
+struct Reservation<'h> {
     holds: &'h Holds,
     rule: u64,
     deadline: Duration,
     body: usize,
-    /// It has its place and is counted there.
+    /// Whether it has moved from `coming` to `held`.
     placed: bool,
 }
 
-impl Drop for Chosen<'_> {
+impl Drop for Reservation<'_> {
     fn drop(&mut self) {
         if !self.placed {
             let mut state = self.holds.state.lock();
@@ -311,14 +308,14 @@ impl Drop for Chosen<'_> {
     }
 }
 
-/// A held flow; dropped, it is not held any more.
-struct Place<'h> {
+/// Removes the held entry on drop.
+struct HeldGuard<'h> {
     holds: &'h Holds,
     id: u64,
     flow: Arc<Flow>,
 }
 
-impl Drop for Place<'_> {
+impl Drop for HeldGuard<'_> {
     fn drop(&mut self) {
         self.flow.set_held(0);
         self.holds.state.lock().held.remove(&self.id);
@@ -356,7 +353,7 @@ impl Holds {
         Ok(state.last)
     }
 
-    /// Ends a rule; what it holds goes on.
+    /// Removes a rule and resumes its flows.
     pub(crate) fn remove(&self, id: u64) -> bool {
         let mut state = self.state.lock();
         let before = state.rules.len();
@@ -370,7 +367,7 @@ impl Holds {
             .collect();
         for number in its {
             if let Some(entry) = state.held.remove(&number) {
-                let _ = entry.say.send(Release::Resume);
+                let _ = entry.sender.send(Release::Resume);
             }
         }
         state.rules.len() < before
@@ -396,7 +393,7 @@ impl Holds {
             return Err(ReleaseError::Truncated);
         }
         let entry = state.held.remove(&id).ok_or(ReleaseError::Gone)?;
-        entry.say.send(release).map_err(|_| ReleaseError::Gone)
+        entry.sender.send(release).map_err(|_| ReleaseError::Gone)
     }
 
     pub(crate) fn views(&self) -> (Vec<HoldView>, Vec<HeldView>) {
@@ -405,19 +402,19 @@ impl Holds {
         (rules, state.held.iter().map(|(id, e)| e.view(*id)).collect())
     }
 
-    pub(crate) fn held(&self, id: u64) -> Option<Held> {
+    pub(crate) fn held(&self, id: u64) -> Option<HeldFlow> {
         let state = self.state.lock();
         let entry = state.held.get(&id)?;
         let rules = &entry.flow.rules();
-        Some(Held {
+        Some(HeldFlow {
             view: entry.view(id),
             flow: Arc::clone(&entry.flow),
-            answer: entry.answer.as_ref().map(|a| flow::covered_response(a, rules)),
+            answer: entry.answer.as_ref().map(|a| flow::redacted_response(a, rules)),
             body: entry.body.clone(),
         })
     }
 
-    fn choose(&self, asked: &Asked<'_>, is_answer: bool) -> Option<Chosen<'_>> {
+    fn choose(&self, asked: &FilterInput<'_>, is_answer: bool) -> Option<Reservation<'_>> {
         let mut state = self.state.lock();
         let State {
             rules, held, coming, ..
@@ -438,7 +435,7 @@ impl Holds {
         }
         rule.view.held += 1;
         *coming += 1;
-        Some(Chosen {
+        Some(Reservation {
             holds: self,
             rule: rule.view.id,
             deadline: rule.hold.deadline,
@@ -447,7 +444,7 @@ impl Holds {
         })
     }
 
-    fn place(&self, chosen: &mut Chosen<'_>, entry: Entry) -> Place<'_> {
+    fn place(&self, chosen: &mut Reservation<'_>, entry: Entry) -> HeldGuard<'_> {
         let mut state = self.state.lock();
         state.coming = state.coming.saturating_sub(1);
         chosen.placed = true;
@@ -459,7 +456,7 @@ impl Holds {
             state.held.insert(id, entry);
             flow.set_held(id);
         }
-        Place { holds: self, id, flow }
+        HeldGuard { holds: self, id, flow }
     }
 
     fn expired(&self, rule: u64) {
@@ -470,13 +467,13 @@ impl Holds {
     }
 }
 
-/// Takes what comes of a body, up to so many bytes and until then; whether it came to its end.
+/// Buffers up to `most` bytes until `by`. Returns whether the body ended.
 async fn fill(
     from: &mut impl Source,
     kept: &mut Replay,
     most: usize,
     by: Instant,
-) -> Result<bool, crate::side::Broken> {
+) -> Result<bool, crate::side::TransferError> {
     let work = poll_fn(|cx| {
         loop {
             let room = most.saturating_sub(kept.data.len());
@@ -498,12 +495,12 @@ async fn fill(
     tokio::time::timeout_at(by, work).await.unwrap_or(Ok(false))
 }
 
-/// Waits until it is said how a held flow goes on; `None` at the deadline.
+/// Waits for a release. Returns `None` at the deadline.
 async fn wait(
     until: Instant,
     down: &mut Down<'_>,
     watched: bool,
-    told: oneshot::Receiver<Release>,
+    receiver: oneshot::Receiver<Release>,
 ) -> Result<Option<Release>, Fault> {
     let gone = poll_fn(|cx| match watched {
         true => down.poll_gone(cx),
@@ -511,8 +508,8 @@ async fn wait(
     });
     tokio::select! {
         biased;
-        // A rule that ends lets go what it holds.
-        said = told => Ok(Some(said.unwrap_or(Release::Resume))),
+        // Removing a rule resumes its flows.
+        release = receiver => Ok(Some(release.unwrap_or(Release::Resume))),
         () = gone => Err(Fault::ClientGone),
         () = tokio::time::sleep_until(until) => Ok(None),
     }
@@ -520,9 +517,9 @@ async fn wait(
 
 /// Sets the length that a body has now.
 fn set_length(fields: &mut Fields, length: usize, expected: bool) -> Framing {
-    fields.remove(Known::ContentLength);
-    fields.remove(Known::TransferEncoding);
-    fields.remove(Known::Trailer);
+    fields.remove(KnownHeader::ContentLength);
+    fields.remove(KnownHeader::TransferEncoding);
+    fields.remove(KnownHeader::Trailer);
     if length > 0 || expected {
         fields.push(b"Content-Length", length.to_string().as_bytes());
     }
@@ -532,44 +529,47 @@ fn set_length(fields: &mut Fields, length: usize, expected: bool) -> Framing {
     }
 }
 
-/// Holds a request if a rule says so; gives how its body comes then, and how long it was held.
+/// Holds a request if a rule matches. Returns its new framing and the time held.
 pub(crate) async fn request(
     cx: &ConnCx,
     route: &str,
-    desk: &mut Desk,
+    scratch: &mut RequestScratch,
     down: &mut Down<'_>,
     framing: Framing,
-    sum: &mut Sum,
+    sum: &mut RequestSummary,
 ) -> Result<Option<(Framing, Duration)>, Fault> {
     let client = cx.peer.map(|p| p.ip());
-    let chosen = cx.shared.holds.choose(&Asked::new(&desk.head, client, route), false);
+    let chosen = cx
+        .shared
+        .holds
+        .choose(&FilterInput::new(&scratch.head, client, route), false);
     let (Some(mut chosen), Some(capture)) = (chosen, sum.capture.as_deref_mut()) else {
         return Ok(None);
     };
     let began = Instant::now();
     let until = began + chosen.deadline;
     let flow = Arc::clone(&capture.flow);
-    desk.replay.clear();
-    if desk.head.fields.has(Known::Expect) && framing != Framing::None {
-        // Nobody else can ask for the body now.
+    scratch.replay.clear();
+    if scratch.head.fields.has(KnownHeader::Expect) && framing != Framing::None {
+        // The upstream cannot send 100 Continue yet, so the proxy does.
         down.send_interim(&ResponseHead::new(100), Version::Http11);
         poll_fn(|cx| crate::side::Sink::poll_flush(down, cx))
             .await
             .map_err(Fault::client)?;
-        desk.head.fields.remove(Known::Expect);
+        scratch.head.fields.remove(KnownHeader::Expect);
     }
-    let arrive = until.min(began + ARRIVE);
+    let arrive = until.min(began + BODY_WAIT);
     let is_whole = match framing {
         Framing::None => {
-            desk.replay.end(None);
+            scratch.replay.end(None);
             true
         }
-        _ => fill(down, &mut desk.replay, chosen.body, arrive)
+        _ => fill(down, &mut scratch.replay, chosen.body, arrive)
             .await
             .map_err(Fault::client)?,
     };
-    desk.prefilled = true;
-    let (say, told) = oneshot::channel();
+    scratch.prefilled = true;
+    let (sender, receiver) = oneshot::channel();
     let rule = chosen.rule;
     let place = cx.shared.holds.place(
         &mut chosen,
@@ -577,19 +577,19 @@ pub(crate) async fn request(
             rule,
             flow: Arc::clone(&flow),
             answer: None,
-            body: desk.replay.data.clone(),
+            body: scratch.replay.data.clone(),
             is_whole,
             until,
-            say,
+            sender,
         },
     );
     flow.set_stage(Stage::HeldRequest);
-    let said = wait(until, down, is_whole, told).await;
+    let release = wait(until, down, is_whole, receiver).await;
     drop(place);
     flow.set_stage(Stage::Queued);
     let took = began.elapsed();
     capture.times.held += took;
-    let edit = match said? {
+    let edit = match release? {
         None => {
             cx.shared.holds.expired(chosen.rule);
             return Ok(Some((framing, took)));
@@ -598,19 +598,19 @@ pub(crate) async fn request(
         Some(Release::Request(edit)) => edit,
         Some(_) => return Ok(Some((framing, took))),
     };
-    let body = edit.apply(&mut desk.head, &flow.rules());
+    let body = edit.apply(&mut scratch.head, &flow.rules());
     let framing = match body {
         Some(body) => {
-            desk.replay.replace(body);
-            let expected = matches!(desk.head.method(), b"POST" | b"PUT" | b"PATCH");
-            set_length(&mut desk.head.fields, desk.replay.data.len(), expected)
+            scratch.replay.replace(body);
+            let expected = matches!(scratch.head.method(), b"POST" | b"PUT" | b"PATCH");
+            set_length(&mut scratch.head.fields, scratch.replay.data.len(), expected)
         }
         None => {
-            // How the body comes is not a matter of what was typed.
-            desk.head.fields.remove(Known::ContentLength);
-            desk.head.fields.remove(Known::TransferEncoding);
+            // Edited headers must not change the framing.
+            scratch.head.fields.remove(KnownHeader::ContentLength);
+            scratch.head.fields.remove(KnownHeader::TransferEncoding);
             if let Framing::Length(n) = framing {
-                desk.head.fields.push(b"Content-Length", n.to_string().as_bytes());
+                scratch.head.fields.push(b"Content-Length", n.to_string().as_bytes());
             }
             framing
         }
@@ -618,7 +618,7 @@ pub(crate) async fn request(
     Ok(Some((framing, took)))
 }
 
-/// Holds an answer if a rule says so; gives how its body comes then, what was kept of it, and how long it was held.
+/// Holds a response if a rule matches. Returns its new framing, the buffered body and the time held.
 pub(crate) async fn answer(
     cx: &ConnCx,
     route: &str,
@@ -626,14 +626,14 @@ pub(crate) async fn answer(
     head: &mut ResponseHead,
     ends: (&mut Down<'_>, &mut crate::exchange::Up),
     framing: Framing,
-    sum: &mut Sum,
+    sum: &mut RequestSummary,
 ) -> Result<Option<(Framing, Replay, Duration)>, Fault> {
     let (down, up) = ends;
     let client = cx.peer.map(|p| p.ip());
     let chosen = cx
         .shared
         .holds
-        .choose(&Asked::new(asked, client, route).answered(head), true);
+        .choose(&FilterInput::new(asked, client, route).answered(head), true);
     let (Some(mut chosen), Some(capture)) = (chosen, sum.capture.as_deref_mut()) else {
         return Ok(None);
     };
@@ -646,11 +646,11 @@ pub(crate) async fn answer(
             kept.end(None);
             true
         }
-        _ => fill(up, &mut kept, chosen.body, until.min(began + ARRIVE))
+        _ => fill(up, &mut kept, chosen.body, until.min(began + BODY_WAIT))
             .await
             .map_err(Fault::upstream)?,
     };
-    let (say, told) = oneshot::channel();
+    let (sender, receiver) = oneshot::channel();
     let rule = chosen.rule;
     let place = cx.shared.holds.place(
         &mut chosen,
@@ -661,15 +661,15 @@ pub(crate) async fn answer(
             body: kept.data.clone(),
             is_whole,
             until,
-            say,
+            sender,
         },
     );
     flow.set_stage(Stage::HeldAnswer);
-    let said = wait(until, down, true, told).await;
+    let release = wait(until, down, true, receiver).await;
     drop(place);
     let took = began.elapsed();
     capture.times.held += took;
-    let edit = match said? {
+    let edit = match release? {
         None => {
             cx.shared.holds.expired(chosen.rule);
             return Ok(Some((framing, kept, took)));
@@ -678,8 +678,8 @@ pub(crate) async fn answer(
         Some(Release::Answer(edit)) => edit,
         Some(_) => return Ok(Some((framing, kept, took))),
     };
-    let length = head.fields.first(Known::ContentLength).map(<[u8]>::to_vec);
-    head.fields = flow::uncovered(&edit.headers, &head.fields, &flow.rules());
+    let length = head.fields.first(KnownHeader::ContentLength).map(<[u8]>::to_vec);
+    head.fields = flow::restore_secrets(&edit.headers, &head.fields, &flow.rules());
     if head.status != edit.status {
         head.status = edit.status;
         head.set_reason(b"");
@@ -695,8 +695,8 @@ pub(crate) async fn answer(
             set_length(&mut head.fields, kept.data.len(), true)
         }
         _ => {
-            head.fields.remove(Known::ContentLength);
-            head.fields.remove(Known::TransferEncoding);
+            head.fields.remove(KnownHeader::ContentLength);
+            head.fields.remove(KnownHeader::TransferEncoding);
             if let Some(length) = length {
                 head.fields.push(b"Content-Length", &length);
             }

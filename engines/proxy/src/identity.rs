@@ -1,19 +1,18 @@
-//! Who a client is by its certificate: the names that the handshake has checked the certificate for.
+//! Client identities from verified certificates.
 
 use tokio_rustls::rustls::{CommonState, ProtocolVersion, pki_types::CertificateDer};
 use webpki::EndEntityCert;
 
-/// Names that are taken of one certificate.
-const NAMES: usize = 32;
+const MAX_NAMES: usize = 32;
 
-/// The names of hosts and the URIs (SPIFFE ids) of a certificate; those that are no text are left out.
+/// Returns a certificate's URI (SPIFFE ID) and DNS names.
 pub(crate) fn names(certificate: &CertificateDer<'_>) -> Vec<String> {
     let Ok(cert) = EndEntityCert::try_from(certificate) else {
         return Vec::new();
     };
     let hosts = cert.valid_dns_names().map(str::to_owned);
     let uris = cert.valid_uri_names().map(str::to_owned);
-    uris.chain(hosts).take(NAMES).collect()
+    uris.chain(hosts).take(MAX_NAMES).collect()
 }
 
 /// The names of a connection's client; none if it has shown no certificate.

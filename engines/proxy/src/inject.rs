@@ -1,4 +1,4 @@
-//! Faults that are injected on purpose: who meets one, and what happens then.
+//! Applies injected faults to requests.
 
 use std::net::IpAddr;
 
@@ -8,17 +8,17 @@ use qd_proxy_wire::{RequestHead, ResponseHead};
 
 use crate::{fault::Fault, router, shared::Shared};
 
-/// A request as filters see it before it is sent, or before it is answered.
-pub(crate) struct Asked<'a> {
+/// A request, and optionally its response, as filter input.
+pub(crate) struct FilterInput<'a> {
     head: &'a RequestHead,
     answer: Option<&'a ResponseHead>,
     client: Option<String>,
     route: &'a str,
 }
 
-impl<'a> Asked<'a> {
-    pub(crate) fn new(head: &'a RequestHead, client: Option<IpAddr>, route: &'a str) -> Asked<'a> {
-        Asked {
+impl<'a> FilterInput<'a> {
+    pub(crate) fn new(head: &'a RequestHead, client: Option<IpAddr>, route: &'a str) -> FilterInput<'a> {
+        FilterInput {
             head,
             answer: None,
             client: client.map(|c| c.to_string()),
@@ -26,8 +26,7 @@ impl<'a> Asked<'a> {
         }
     }
 
-    /// The same with its answer.
-    pub(crate) fn answered(mut self, answer: &'a ResponseHead) -> Asked<'a> {
+    pub(crate) fn answered(mut self, answer: &'a ResponseHead) -> FilterInput<'a> {
         self.answer = Some(answer);
         self
     }
@@ -37,7 +36,7 @@ fn text(bytes: &[u8]) -> Option<ValueRef<'_>> {
     std::str::from_utf8(bytes).ok().map(ValueRef::Str)
 }
 
-impl Fields for Asked<'_> {
+impl Fields for FilterInput<'_> {
     fn field(&self, name: &str) -> Option<ValueRef<'_>> {
         match name {
             "method" => text(self.head.method()),
@@ -66,8 +65,8 @@ impl Fields for Asked<'_> {
     }
 }
 
-/// Lets a request meet the fault that is for it, if there is one.
-pub(crate) async fn perhaps(
+/// Applies the matching fault, if any.
+pub(crate) async fn apply(
     shared: &Shared,
     worker: usize,
     route: &str,
@@ -75,8 +74,8 @@ pub(crate) async fn perhaps(
     client: Option<IpAddr>,
 ) -> Result<(), Fault> {
     let now = shared.clock.now().mono;
-    let asked = Asked::new(head, client, route);
-    let met = shared.roll(worker, |dice| shared.faults.lock().decide(route, &asked, now, dice));
+    let asked = FilterInput::new(head, client, route);
+    let met = shared.with_rng(worker, |rng| shared.faults.lock().decide(route, &asked, now, rng));
     match met.map(|m| m.action) {
         None => Ok(()),
         Some(FaultAction::Delay(wait)) => {

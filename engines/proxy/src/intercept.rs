@@ -1,8 +1,8 @@
-//! Opening TLS that passes a forward proxy, with an authority of our own.
+//! TLS interception with a local CA.
 //!
-//! The authority's certificate and key are two files, made when neither is there; whoever is to be looked at must trust the
-//! certificate. Leaves are issued when a name is asked for the first time, share one key that never leaves memory, and are
-//! kept up to a bound. What the upstream presents is checked as anywhere else.
+//! The CA's certificate and key are generated if neither file exists, and clients must trust it. Leaf certificates are
+//! issued on first use, share one in-memory key, and are cached up to a limit. Upstream certificates are still
+//! verified.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -28,28 +28,25 @@ use crate::{
     tls::{ClientTls, TlsError, certificates, provider},
 };
 
-/// An authority that opens TLS.
+/// TLS interception settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Intercept {
-    /// Its certificate, PEM; made with the key if neither is there.
+    /// The CA certificate, PEM. Generated with the key if neither exists.
     pub certificate: PathBuf,
     /// Its key, PEM; only its owner may read it.
     pub key: PathBuf,
-    /// Hosts whose TLS is left closed, in lower case; `*.` stands for one label or more.
+    /// Hosts not to intercept, in lower case. `*.` matches one or more labels.
     pub except: Vec<String>,
-    /// Authorities of upstreams, PEM; the system's if absent.
+    /// CA certificates for upstreams, PEM; default: the system's.
     pub upstream_ca: Option<PathBuf>,
 }
 
-/// Leaves that are kept.
-const LEAVES: usize = 1024;
-/// How long before now a leaf is valid, for clocks that are behind, and how long after.
-const BEFORE: Duration = Duration::from_secs(24 * 3600);
-const AFTER: Duration = Duration::from_secs(90 * 24 * 3600);
-/// When a leaf is issued anew.
-const RENEW: Duration = Duration::from_secs(30 * 24 * 3600);
-/// How long an authority that is made here is valid.
-const AUTHORITY: Duration = Duration::from_secs(5 * 365 * 24 * 3600);
+const MAX_CACHED_LEAVES: usize = 1024;
+/// Certificates are backdated to allow for clock skew.
+const BACKDATE: Duration = Duration::from_secs(24 * 3600);
+const LEAF_VALIDITY: Duration = Duration::from_secs(90 * 24 * 3600);
+const LEAF_RENEWAL: Duration = Duration::from_secs(30 * 24 * 3600);
+const CA_VALIDITY: Duration = Duration::from_secs(5 * 365 * 24 * 3600);
 
 #[derive(Default)]
 struct Leaves {
@@ -58,14 +55,12 @@ struct Leaves {
     order: VecDeque<String>,
 }
 
-/// An authority at work.
 pub(crate) struct Authority {
     pub(crate) plan: Intercept,
     issuer: Issuer<'static, KeyPair>,
     certificate: CertificateDer<'static>,
     key: KeyPair,
     leaves: Mutex<Leaves>,
-    /// What upstreams must present.
     pub(crate) upstream: Arc<ClientConfig>,
 }
 
@@ -81,7 +76,7 @@ fn failed(e: impl std::fmt::Display) -> TlsError {
     TlsError::Authorities(e.to_string())
 }
 
-/// Makes an authority and writes it. The key's file is there first and for its owner alone.
+/// Generates a CA. The key is written first, with mode 0600.
 fn make(plan: &Intercept) -> Result<(), TlsError> {
     let key = KeyPair::generate().map_err(failed)?;
     let mut params = CertificateParams::new(Vec::new()).map_err(failed)?;
@@ -89,7 +84,7 @@ fn make(plan: &Intercept) -> Result<(), TlsError> {
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     let own = format!("Quarterdeck proxy {:08x}", rand::random::<u32>());
     params.distinguished_name.push(DnType::CommonName, own);
-    set_validity(&mut params, SystemTime::now(), AUTHORITY);
+    set_validity(&mut params, SystemTime::now(), CA_VALIDITY);
     let certificate = params.self_signed(&key).map_err(failed)?;
     let write = |path: &Path, text: String, mode: u32| {
         let open = OpenOptions::new().write(true).create_new(true).mode(mode).open(path);
@@ -100,15 +95,14 @@ fn make(plan: &Intercept) -> Result<(), TlsError> {
     write(&plan.certificate, certificate.pem(), 0o644)
 }
 
-/// Sets from when to when it is valid.
 fn set_validity(params: &mut CertificateParams, now: SystemTime, after: Duration) {
     let at = |t: SystemTime| rcgen::date_time_ymd(1970, 1, 1) + t.duration_since(UNIX_EPOCH).unwrap_or_default();
-    params.not_before = at(now - BEFORE);
+    params.not_before = at(now - BACKDATE);
     params.not_after = at(now + after);
 }
 
 impl Authority {
-    /// Reads it, or makes it if there is none.
+    /// Loads the CA, generating it if it is missing.
     pub(crate) fn new(plan: &Intercept) -> Result<Authority, TlsError> {
         if !plan.certificate.exists() && !plan.key.exists() {
             make(plan)?;
@@ -124,10 +118,13 @@ impl Authority {
             path: plan.certificate.clone(),
             reason: e.to_string(),
         };
-        let key = KeyPair::from_pem(&read(&plan.key, "the authority's key")?).map_err(unusable)?;
-        let issuer = Issuer::from_ca_cert_pem(&read(&plan.certificate, "the authority's certificate")?, key);
-        let certificate = certificates(&plan.certificate, "the authority's certificate")?;
-        let certificate = certificate.into_iter().next().ok_or_else(|| failed("there is none"))?;
+        let key = KeyPair::from_pem(&read(&plan.key, "the CA key")?).map_err(unusable)?;
+        let issuer = Issuer::from_ca_cert_pem(&read(&plan.certificate, "the CA certificate")?, key);
+        let certificate = certificates(&plan.certificate, "the CA certificate")?;
+        let certificate = certificate
+            .into_iter()
+            .next()
+            .ok_or_else(|| failed("no certificate found"))?;
         let upstream = ClientTls {
             ca: plan.upstream_ca.clone(),
             ..ClientTls::default()
@@ -140,7 +137,7 @@ impl Authority {
             leaves: Mutex::default(),
             upstream: upstream.load()?,
         };
-        // A key of another certificate is found out now and not by the first client.
+        // Detect a mismatched key now rather than at the first client.
         authority.try_one()?;
         Ok(authority)
     }
@@ -160,12 +157,12 @@ impl Authority {
         let checked = verifier.verify_server_cert(&leaf, &[], &name, &[], UnixTime::now());
         checked.map(|_| ()).map_err(|e| TlsError::Unusable {
             path: self.plan.certificate.clone(),
-            reason: format!("what it issues is not accepted: {e}"),
+            reason: format!("certificates issued by this CA fail verification: {e}"),
         })
     }
 
-    /// Whether TLS to this host stays closed.
-    pub(crate) fn leaves_closed(&self, host: &str) -> bool {
+    /// Whether this host is exempt from interception.
+    pub(crate) fn is_exempt(&self, host: &str) -> bool {
         self.plan.except.iter().any(|p| router::host_fits(p, host.as_bytes()))
     }
 
@@ -174,16 +171,16 @@ impl Authority {
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.use_authority_key_identifier_extension = true;
-        // A common name is at most 64 characters long, and nobody looks at it.
+        // A common name is limited to 64 characters, and clients ignore it.
         if name.len() <= 64 {
             params.distinguished_name.push(DnType::CommonName, name);
         }
-        set_validity(&mut params, now, AFTER);
+        set_validity(&mut params, now, LEAF_VALIDITY);
         let leaf = params.signed_by(&self.key, &self.issuer).map_err(failed)?;
         Ok(leaf.der().clone())
     }
 
-    /// What is presented to a client that asks for this name.
+    /// Returns the server configuration for an SNI name.
     pub(crate) fn present(&self, name: &str) -> Result<Arc<ServerConfig>, TlsError> {
         let now = SystemTime::now();
         {
@@ -207,12 +204,12 @@ impl Authority {
         let mut leaves = self.leaves.lock();
         if leaves
             .by_name
-            .insert(name.to_owned(), (Arc::clone(&config), now + RENEW))
+            .insert(name.to_owned(), (Arc::clone(&config), now + LEAF_RENEWAL))
             .is_none()
         {
             leaves.order.push_back(name.to_owned());
         }
-        if leaves.order.len() > LEAVES
+        if leaves.order.len() > MAX_CACHED_LEAVES
             && let Some(oldest) = leaves.order.pop_front()
         {
             leaves.by_name.remove(&oldest);

@@ -1,7 +1,4 @@
-//! Byte streams of every kind a connection can be made of, and the buffers around one.
-//!
-//! [`Io`] is what bytes come from and go to: TCP, a unix socket, TLS over either. [`Conn`] adds the two buffers that HTTP/1
-//! and tunnels work on. Neither knows what the bytes mean.
+//! Transport streams ([`Io`]: TCP, Unix, TLS) and their read and write buffers ([`Conn`]).
 
 use std::{
     io,
@@ -16,15 +13,14 @@ use tokio::{
 };
 use tokio_rustls::TlsStream;
 
-/// How much is read at once at first, and at most.
-const READ: usize = 2 * 1024;
-const READ_MOST: usize = 64 * 1024;
-/// How much may wait to be written before no more is taken.
-pub(crate) const HIGH: usize = 64 * 1024;
-/// What an idle connection keeps of its write buffer.
-const KEEP: usize = 4 * 1024;
-/// What it keeps of its read buffer.
-const KEEP_READ: usize = 32 * 1024;
+/// Initial and maximum read size.
+const MIN_READ: usize = 2 * 1024;
+const MAX_READ: usize = 64 * 1024;
+/// High-water mark of the write buffer.
+pub(crate) const HIGH_WATER: usize = 64 * 1024;
+/// Buffer capacities that an idle connection keeps.
+const IDLE_WRITE_CAPACITY: usize = 4 * 1024;
+const IDLE_READ_CAPACITY: usize = 32 * 1024;
 
 /// A byte stream.
 #[derive(Debug)]
@@ -32,8 +28,8 @@ pub(crate) enum Io {
     Tcp(TcpStream),
     Unix(UnixStream),
     Tls(Box<TlsStream<Rewound>>),
-    /// Nobody: what is written is gone, and nothing comes. The client of a request that is sent again.
-    Nobody,
+    /// Discards writes and never yields data. Stands in for the client of a replay.
+    Null,
 }
 
 /// A stream whose first bytes were read already.
@@ -86,7 +82,7 @@ impl AsyncRead for Io {
             Io::Tcp(s) => Pin::new(s).poll_read(cx, buf),
             Io::Unix(s) => Pin::new(s).poll_read(cx, buf),
             Io::Tls(s) => Pin::new(s).poll_read(cx, buf),
-            Io::Nobody => Poll::Pending,
+            Io::Null => Poll::Pending,
         }
     }
 }
@@ -97,7 +93,7 @@ impl AsyncWrite for Io {
             Io::Tcp(s) => Pin::new(s).poll_write(cx, buf),
             Io::Unix(s) => Pin::new(s).poll_write(cx, buf),
             Io::Tls(s) => Pin::new(s).poll_write(cx, buf),
-            Io::Nobody => Poll::Ready(Ok(buf.len())),
+            Io::Null => Poll::Ready(Ok(buf.len())),
         }
     }
 
@@ -110,7 +106,7 @@ impl AsyncWrite for Io {
             Io::Tcp(s) => Pin::new(s).poll_write_vectored(cx, bufs),
             Io::Unix(s) => Pin::new(s).poll_write_vectored(cx, bufs),
             Io::Tls(s) => Pin::new(s).poll_write_vectored(cx, bufs),
-            Io::Nobody => Poll::Ready(Ok(bufs.iter().map(|b| b.len()).sum())),
+            Io::Null => Poll::Ready(Ok(bufs.iter().map(|b| b.len()).sum())),
         }
     }
 
@@ -119,7 +115,7 @@ impl AsyncWrite for Io {
             Io::Tcp(s) => s.is_write_vectored(),
             Io::Unix(s) => s.is_write_vectored(),
             Io::Tls(s) => s.is_write_vectored(),
-            Io::Nobody => false,
+            Io::Null => false,
         }
     }
 
@@ -128,7 +124,7 @@ impl AsyncWrite for Io {
             Io::Tcp(s) => Pin::new(s).poll_flush(cx),
             Io::Unix(s) => Pin::new(s).poll_flush(cx),
             Io::Tls(s) => Pin::new(s).poll_flush(cx),
-            Io::Nobody => Poll::Ready(Ok(())),
+            Io::Null => Poll::Ready(Ok(())),
         }
     }
 
@@ -137,7 +133,7 @@ impl AsyncWrite for Io {
             Io::Tcp(s) => Pin::new(s).poll_shutdown(cx),
             Io::Unix(s) => Pin::new(s).poll_shutdown(cx),
             Io::Tls(s) => Pin::new(s).poll_shutdown(cx),
-            Io::Nobody => Poll::Ready(Ok(())),
+            Io::Null => Poll::Ready(Ok(())),
         }
     }
 }
@@ -148,23 +144,23 @@ impl Io {
         match self {
             Io::Tcp(s) => access.admits(s),
             Io::Unix(s) => access.admits(s),
-            Io::Tls(_) | Io::Nobody => false,
+            Io::Tls(_) | Io::Null => false,
         }
     }
 
-    /// Makes the end of the connection an error for the peer, so that what it got so far does not look complete.
+    /// Makes closing reset the connection, so that a partial response does not look complete.
     pub(crate) fn reset_on_close(&self) {
         match self {
             Io::Tcp(s) => {
                 let _ = s.set_zero_linger();
             }
-            Io::Unix(_) | Io::Nobody => {}
+            Io::Unix(_) | Io::Null => {}
             Io::Tls(s) => s.get_ref().0.io.reset_on_close(),
         }
     }
 }
 
-/// A stream with what was read and not used, and what was said and not written.
+/// A stream with read and write buffers.
 #[derive(Debug)]
 pub(crate) struct Conn {
     pub(crate) io: Io,
@@ -173,7 +169,6 @@ pub(crate) struct Conn {
     written: usize,
     next_read: usize,
     eof: bool,
-    /// Bytes that came and went.
     pub(crate) received: u64,
     pub(crate) sent: u64,
 }
@@ -186,7 +181,7 @@ impl Conn {
             rbuf,
             wbuf: Vec::new(),
             written: 0,
-            next_read: READ,
+            next_read: MIN_READ,
             eof: false,
             sent: 0,
         }
@@ -213,8 +208,8 @@ impl Conn {
         self.received += n as u64;
         if n == 0 {
             self.eof = true;
-        } else if n == room && self.next_read < READ_MOST {
-            self.next_read = (self.next_read * 8).min(READ_MOST);
+        } else if n == room && self.next_read < MAX_READ {
+            self.next_read = (self.next_read * 8).min(MAX_READ);
         }
         Poll::Ready(Ok(n))
     }
@@ -224,7 +219,6 @@ impl Conn {
         self.wbuf.len() - self.written
     }
 
-    /// Writes until nothing waits.
     pub(crate) fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while let Some(rest) = self.wbuf.get(self.written..).filter(|r| !r.is_empty()) {
             let n = ready!(Pin::new(&mut self.io).poll_write(cx, rest))?;
@@ -243,28 +237,28 @@ impl Conn {
         }
     }
 
-    /// Writes, then says that no more comes.
+    /// Flushes, then shuts down the write side.
     pub(crate) fn poll_shutdown(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.poll_flush(cx))?;
         Pin::new(&mut self.io).poll_shutdown(cx)
     }
 
-    /// How many more bytes may be put into the write buffer now; waits until there is room.
+    /// Waits for space in the write buffer and returns its size.
     pub(crate) fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        if self.unwritten() >= HIGH {
+        if self.unwritten() >= HIGH_WATER {
             match self.poll_flush(cx)? {
-                Poll::Pending if self.unwritten() >= HIGH / 2 => return Poll::Pending,
+                Poll::Pending if self.unwritten() >= HIGH_WATER / 2 => return Poll::Pending,
                 _ => {}
             }
         }
-        if self.written > HIGH {
+        if self.written > HIGH_WATER {
             self.wbuf.drain(..self.written);
             self.written = 0;
         }
-        Poll::Ready(Ok(HIGH.saturating_sub(self.unwritten()).max(1)))
+        Poll::Ready(Ok(HIGH_WATER.saturating_sub(self.unwritten()).max(1)))
     }
 
-    /// Whether the peer has closed or said something unasked; asks the system only when it has news.
+    /// Whether the peer has closed or sent unsolicited data. Makes a system call only if the socket is readable.
     pub(crate) fn is_stale(&mut self) -> bool {
         if self.eof || !self.rbuf.is_empty() {
             return true;
@@ -273,13 +267,13 @@ impl Conn {
         self.poll_read(&mut cx).is_ready()
     }
 
-    /// Lets go of memory that only a busy connection needs.
+    /// Frees buffers that only a busy connection needs.
     pub(crate) fn rest(&mut self) {
-        self.next_read = READ;
-        if self.wbuf.is_empty() && self.wbuf.capacity() > KEEP {
+        self.next_read = MIN_READ;
+        if self.wbuf.is_empty() && self.wbuf.capacity() > IDLE_WRITE_CAPACITY {
             self.wbuf = Vec::new();
         }
-        if self.rbuf.is_empty() && self.rbuf.capacity() > KEEP_READ {
+        if self.rbuf.is_empty() && self.rbuf.capacity() > IDLE_READ_CAPACITY {
             self.rbuf = BytesMut::new();
         }
     }

@@ -1,30 +1,31 @@
-//! The proxy's data plane: what comes in at listeners goes to the endpoints of clusters, and nothing is slowed down by being
-//! watched.
+//! The proxy's data plane, which forwards traffic from listeners to cluster endpoints. Observers never slow it down.
 //!
-//! HTTP/1 is read and written here, on what [`qd_proxy_wire`] says of its bytes; HTTP/2 is the crate `h2`. A request is one
-//! [`exchange`](exchange) between two ends, each of either protocol, polled as one piece: there is no task and no channel
-//! between the client and its upstream. Workers are threads with a reactor each and a pool of connections each; they share
-//! the plan, which is swapped whole ([`Proxy::apply`]), and counters.
+//! HTTP/1 uses [`qd_proxy_wire`] and HTTP/2 the `h2` crate. A request is polled as one exchange, with no task or
+//! channel between client and upstream. Each worker thread has its own reactor and connection pool. Workers share
+//! counters and the plan, which [`Proxy::apply`] replaces atomically.
 
 mod access;
 mod account;
 mod admin;
-mod aim;
 mod alarm;
 mod answer;
 mod attempt;
+mod background;
 mod checks;
 mod client;
 mod cluster;
+mod compat;
 mod connect;
 mod conns;
 pub mod control;
 mod cors;
+mod destination;
 pub mod engine;
 mod exchange;
 pub mod export;
 mod fault;
 mod flow;
+mod flow_record;
 mod forward;
 mod from_config;
 mod grpc_web;
@@ -34,8 +35,8 @@ mod identity;
 mod inject;
 mod intercept;
 mod io;
-mod keeper;
 mod listener;
+mod listener_state;
 mod meter;
 mod names;
 mod owner;
@@ -43,35 +44,35 @@ pub mod plan;
 mod proxy;
 mod replay;
 mod retries;
+mod route_state;
 mod router;
 mod serve;
 mod serve_h2;
 mod shared;
 mod side;
+mod sinks;
 mod snapshot;
 pub mod source;
 mod spans;
-mod stand;
 mod stats;
 mod switch;
 mod tap;
-mod tellers;
 mod tls;
-mod told;
 mod translate;
 mod tunnel;
-mod way;
 
 pub use access::AccessError;
 pub use admin::LogLevel;
-pub use conns::{ConnView, Spoken};
+#[allow(deprecated)]
+pub use compat::{AnswerEdit, Ended, Figures, Going, Held, Spoken, Unserved};
+pub use conns::{ConnProtocol, ConnView};
 pub use engine::ProxyEngine;
-pub use flow::{Attempt, Body, Ended, Flow, Stage, Timings};
-pub use from_config::{Unserved, plan as plan_of};
+pub use flow::{Attempt, Body, Flow, FlowOutcome, Stage, Timings};
+pub use from_config::{UnsupportedConfig, plan as plan_of};
 pub use handover::SessionOptions;
 pub use hold::{
-    AnswerEdit, EditError, Held, HeldView, Hold, HoldAt, HoldError, HoldView, MAX_HELD, MAX_HOLD_BODY, MAX_HOLD_TIME,
-    MAX_HOLDS, Release, ReleaseError, RequestEdit,
+    EditError, HeldFlow, HeldView, Hold, HoldAt, HoldError, HoldView, MAX_HELD, MAX_HOLD_BODY, MAX_HOLD_TIME,
+    MAX_HOLDS, Release, ReleaseError, RequestEdit, ResponseEdit,
 };
 pub use intercept::Intercept;
 pub use listener::BindError;
@@ -85,6 +86,6 @@ pub use qd_proxy_telemetry as telemetry;
 pub use qd_proxy_wire as wire;
 pub use replay::{ReplayError, ReplayRequest, ReplayTo};
 pub use snapshot::{EndpointView, FaultView, ListenerView, Snapshot};
-pub use stats::{ErrorView, Figures, RouteView};
-pub use tap::{Going, Tap, TapRequest};
+pub use stats::{ErrorView, RecentStats, RouteView};
+pub use tap::{RunningFlows, Tap, TapRequest};
 pub use tls::{Check, ClientAuth, ClientTls, ServerTls, TlsError};

@@ -1,4 +1,4 @@
-//! Sockets that clients come to: binding them, and taking connections from them.
+//! Binds listening sockets and accepts connections.
 
 use std::{
     io,
@@ -23,23 +23,22 @@ use crate::{
     shared::{Shared, Slot},
 };
 
-/// Connections that may wait to be taken.
 const BACKLOG: i32 = 4096;
 
-/// Why an address can't be listened on.
+/// A failure to bind a listener.
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
-    /// Somebody else listens there.
-    #[error("listener `{listener}`: {bind} is in use by {owner}")]
+    /// The address is already in use.
+    #[error("listener `{listener}`: {bind} is already in use by {owner}")]
     InUse {
         /// The listener.
         listener: String,
         /// Its address.
         bind: Bind,
-        /// Who holds it, as far as this user may know.
+        /// The owning process, if visible to this user.
         owner: String,
     },
-    /// It is a port for root.
+    /// The port is privileged.
     #[error("listener `{listener}`: {bind}: ports below 1024 need root or CAP_NET_BIND_SERVICE")]
     Forbidden {
         /// The listener.
@@ -48,42 +47,42 @@ pub enum BindError {
         bind: Bind,
     },
     /// Anything else.
-    #[error("listener `{listener}`: can't listen on {bind}: {source}")]
+    #[error("listener `{listener}`: cannot listen on {bind}: {source}")]
     Other {
         /// The listener.
         listener: String,
         /// Its address.
         bind: Bind,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
 }
 
 /// A bound socket, of which every worker gets a copy.
 #[derive(Debug)]
-pub(crate) enum Bound {
+pub(crate) enum BoundSocket {
     Tcp(std::net::TcpListener, Arc<Registration>),
     Unix(std::os::unix::net::UnixListener, Arc<Registration>),
 }
 
-impl Bound {
+impl BoundSocket {
     /// Returns the registration, which must be held for as long as the socket accepts.
     pub(crate) fn registration(&self) -> Arc<Registration> {
-        let (Bound::Tcp(_, registration) | Bound::Unix(_, registration)) = self;
+        let (BoundSocket::Tcp(_, registration) | BoundSocket::Unix(_, registration)) = self;
         Arc::clone(registration)
     }
 
     pub(crate) fn local(&self) -> Option<SocketAddr> {
         match self {
-            Bound::Tcp(l, _) => l.local_addr().ok(),
-            Bound::Unix(..) => None,
+            BoundSocket::Tcp(l, _) => l.local_addr().ok(),
+            BoundSocket::Unix(..) => None,
         }
     }
 
-    pub(crate) fn try_clone(&self) -> io::Result<Bound> {
+    pub(crate) fn try_clone(&self) -> io::Result<BoundSocket> {
         Ok(match self {
-            Bound::Tcp(l, registration) => Bound::Tcp(l.try_clone()?, Arc::clone(registration)),
-            Bound::Unix(l, registration) => Bound::Unix(l.try_clone()?, Arc::clone(registration)),
+            BoundSocket::Tcp(l, registration) => BoundSocket::Tcp(l.try_clone()?, Arc::clone(registration)),
+            BoundSocket::Unix(l, registration) => BoundSocket::Unix(l.try_clone()?, Arc::clone(registration)),
         })
     }
 }
@@ -92,7 +91,7 @@ fn tcp(address: SocketAddr) -> io::Result<std::net::TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
     socket.set_reuse_address(true)?;
     if address.is_ipv6() {
-        // `[::]` takes both families only where the system says so by itself.
+        // Dual-stack is not the default on every system.
         let _ = socket.set_only_v6(false);
     }
     socket.set_nonblocking(true)?;
@@ -104,7 +103,7 @@ fn tcp(address: SocketAddr) -> io::Result<std::net::TcpListener> {
 fn unix(path: &Path) -> io::Result<std::os::unix::net::UnixListener> {
     let is_socket = std::fs::symlink_metadata(path).is_ok_and(|m| m.file_type().is_socket());
     if is_socket && std::os::unix::net::UnixStream::connect(path).is_err() {
-        // Nobody is behind it any more.
+        // Remove a stale socket.
         std::fs::remove_file(path)?;
     }
     let listener = std::os::unix::net::UnixListener::bind(path)?;
@@ -113,12 +112,12 @@ fn unix(path: &Path) -> io::Result<std::os::unix::net::UnixListener> {
 }
 
 /// Binds an address, or takes over the previous server's socket.
-pub(crate) fn bind(scope: Option<&str>, listener: &str, bind: &Bind) -> Result<Bound, BindError> {
+pub(crate) fn bind(scope: Option<&str>, listener: &str, bind: &Bind) -> Result<BoundSocket, BindError> {
     let result = match bind {
         Bind::Tcp(address) => handover::listen(scope, &format!("{listener} {address}"), || tcp(*address))
-            .map(|(socket, registration)| Bound::Tcp(socket, registration.into())),
+            .map(|(socket, registration)| BoundSocket::Tcp(socket, registration.into())),
         Bind::Unix(path) => handover::listen_at_path(scope, path, || unix(path))
-            .map(|(socket, registration)| Bound::Unix(socket, registration.into())),
+            .map(|(socket, registration)| BoundSocket::Unix(socket, registration.into())),
     };
     result.map_err(|source| {
         let (listener, to) = (listener.to_owned(), bind.clone());
@@ -145,52 +144,51 @@ pub(crate) fn bind(scope: Option<&str>, listener: &str, bind: &Bind) -> Result<B
     })
 }
 
-/// How long a listener sleeps that has no descriptor left, at first and at most.
-const STARVED: Duration = Duration::from_millis(20);
-const STARVED_MOST: Duration = Duration::from_secs(1);
+/// Initial and maximum accept backoff when out of descriptors.
+const MIN_ACCEPT_BACKOFF: Duration = Duration::from_millis(20);
+const MAX_ACCEPT_BACKOFF: Duration = Duration::from_secs(1);
 
-/// A socket that connections are taken from.
-pub(crate) enum Accepting {
+pub(crate) enum AcceptSocket {
     Tcp(TcpListener),
     Unix(UnixListener),
 }
 
-impl Accepting {
-    /// Within a reactor.
-    pub(crate) fn new(bound: Bound) -> io::Result<Accepting> {
+impl AcceptSocket {
+    /// Must be called within a runtime.
+    pub(crate) fn new(bound: BoundSocket) -> io::Result<AcceptSocket> {
         match bound {
-            Bound::Tcp(l, _) => TcpListener::from_std(l).map(Accepting::Tcp),
-            Bound::Unix(l, _) => UnixListener::from_std(l).map(Accepting::Unix),
+            BoundSocket::Tcp(l, _) => TcpListener::from_std(l).map(AcceptSocket::Tcp),
+            BoundSocket::Unix(l, _) => UnixListener::from_std(l).map(AcceptSocket::Unix),
         }
     }
 
     /// Registers a connection that the previous server accepted on this socket.
     fn adopt(&self, socket: OwnedFd) -> io::Result<(Io, Option<SocketAddr>)> {
         match self {
-            Accepting::Tcp(_) => {
+            AcceptSocket::Tcp(_) => {
                 let stream = TcpStream::from_std(socket.into())?;
                 let peer = stream.peer_addr()?;
                 Ok((Io::Tcp(stream), Some(peer)))
             }
-            Accepting::Unix(_) => Ok((Io::Unix(UnixStream::from_std(socket.into())?), None)),
+            AcceptSocket::Unix(_) => Ok((Io::Unix(UnixStream::from_std(socket.into())?), None)),
         }
     }
 
     pub(crate) async fn accept(&self) -> io::Result<(Io, Option<SocketAddr>)> {
         match self {
-            Accepting::Tcp(l) => {
+            AcceptSocket::Tcp(l) => {
                 let (stream, peer) = l.accept().await?;
                 let _ = stream.set_nodelay(true);
                 Ok((Io::Tcp(stream), Some(peer)))
             }
-            Accepting::Unix(l) => Ok((Io::Unix(l.accept().await?.0), None)),
+            AcceptSocket::Unix(l) => Ok((Io::Unix(l.accept().await?.0), None)),
         }
     }
 }
 
 /// Serves a connection in a task of its own, unless the listener's access or limits refuse it.
 fn admit(shared: &Arc<Shared>, worker: usize, slot: &Arc<Slot>, conn: Conn, peer: Option<SocketAddr>, phase: Phase) {
-    let bounds = &slot.stand.load().plan.bounds;
+    let bounds = &slot.state.load().plan.bounds;
     let is_admitted =
         slot.conns.load(Ordering::Relaxed) < bounds.connections && conn.io.is_admitted(shared.session.access);
     let listed = is_admitted.then(|| shared.conns.add(&slot.name, &slot.counted, peer, bounds.per_address));
@@ -209,9 +207,9 @@ fn admit(shared: &Arc<Shared>, worker: usize, slot: &Arc<Slot>, conn: Conn, peer
 }
 
 /// Takes connections until the listener is closed.
-pub(crate) async fn accept(shared: Arc<Shared>, worker: usize, slot: Arc<Slot>, bound: Bound) {
+pub(crate) async fn accept(shared: Arc<Shared>, worker: usize, slot: Arc<Slot>, bound: BoundSocket) {
     let _registration = bound.registration();
-    let Ok(socket) = Accepting::new(bound) else {
+    let Ok(socket) = AcceptSocket::new(bound) else {
         return;
     };
     if let Some(connections) = slot.handover.as_ref().filter(|_| !slot.closed.load(Ordering::Acquire)) {
@@ -225,7 +223,7 @@ pub(crate) async fn accept(shared: Arc<Shared>, worker: usize, slot: Arc<Slot>, 
             }
         }
     }
-    let mut pause = STARVED;
+    let mut pause = MIN_ACCEPT_BACKOFF;
     loop {
         let close = slot.close.notified();
         tokio::pin!(close);
@@ -240,11 +238,11 @@ pub(crate) async fn accept(shared: Arc<Shared>, worker: usize, slot: Arc<Slot>, 
         };
         match taken {
             Ok((io, peer)) => {
-                pause = STARVED;
+                pause = MIN_ACCEPT_BACKOFF;
                 admit(&shared, worker, &slot, Conn::new(io, BytesMut::new()), peer, Phase::New);
             }
             Err(e) => match e.raw_os_error().map(rustix::io::Errno::from_raw_os_error) {
-                // A descriptor will be there when some connection ends; asking at once would only burn time.
+                // Back off until a connection closes, instead of spinning.
                 Some(
                     rustix::io::Errno::MFILE
                     | rustix::io::Errno::NFILE
@@ -253,7 +251,7 @@ pub(crate) async fn accept(shared: Arc<Shared>, worker: usize, slot: Arc<Slot>, 
                 ) => {
                     slot.starved.fetch_add(1, Ordering::Relaxed);
                     tokio::time::sleep(pause).await;
-                    pause = (pause * 2).min(STARVED_MOST);
+                    pause = (pause * 2).min(MAX_ACCEPT_BACKOFF);
                 }
                 // The connection ended before it was taken.
                 _ => tokio::task::yield_now().await,

@@ -1,6 +1,4 @@
-//! Numbers of what passed, added up without locks.
-//!
-//! Each worker counts in a row of its own and readers add the rows up, so that counting costs a few uncontended additions.
+//! Lock-free traffic totals. Each worker updates its own row and readers sum the rows.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},
@@ -29,9 +27,8 @@ struct Row {
     detect_timeouts: AtomicU64,
 }
 
-/// One request, when it is over.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Measured {
+pub(crate) struct RequestSample {
     pub(crate) status: u16,
     pub(crate) faulty: bool,
     pub(crate) attempts: u32,
@@ -41,39 +38,38 @@ pub(crate) struct Measured {
     pub(crate) took: Duration,
 }
 
-/// The numbers of one proxy.
 #[derive(Debug)]
 pub(crate) struct Meter {
     rows: Box<[Row]>,
 }
 
-/// What they add up to.
+/// Traffic totals since the start.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Totals {
-    /// Requests that are over.
+    /// Completed requests.
     pub requests: u64,
     /// By the first digit of the status; 0 for those without one.
     pub classes: [u64; 6],
-    /// Requests that were not answered by their upstream.
+    /// Requests that failed with a proxy error.
     pub faults: u64,
     /// Attempts beyond the first.
     pub retries: u64,
-    /// Requests over a connection that was kept.
+    /// Requests on a reused connection.
     pub reused: u64,
-    /// Bytes of bodies that came.
+    /// Request body bytes.
     pub request_bytes: u64,
-    /// Bytes of bodies that went back.
+    /// Response body bytes.
     pub response_bytes: u64,
-    /// How many took at most as long as [`BUCKETS`] say, and in the end the others.
+    /// Request counts for each of [`BUCKETS`], then the overflow.
     pub latency: Vec<u64>,
-    /// Tunnels that are over.
+    /// Tunnels.
     pub tunnels: u64,
-    /// Connections whose protocol was not found out in time.
+    /// Protocol detection timeouts.
     pub detect_timeouts: u64,
 }
 
 impl Totals {
-    /// The latency that a share of the requests did not pass, in microseconds; the bucket's upper bound.
+    /// Returns the upper bound of the latency bucket at a quantile, in microseconds.
     pub fn quantile(&self, share: f64) -> Option<u64> {
         let all: u64 = self.latency.iter().sum();
         #[allow(
@@ -102,7 +98,7 @@ impl Meter {
         }
     }
 
-    pub(crate) fn request(&self, worker: usize, m: &Measured) {
+    pub(crate) fn request(&self, worker: usize, m: &RequestSample) {
         let Some(row) = self.rows.get(worker) else {
             return;
         };
@@ -171,11 +167,11 @@ mod tests {
         for (worker, micros, status) in [(0, 90, 200), (1, 100, 204), (1, 50_000, 503), (0, 100_000_000, 0)] {
             meter.request(
                 worker,
-                &Measured {
+                &RequestSample {
                     status,
                     took: Duration::from_micros(micros),
                     attempts: 2,
-                    ..Measured::default()
+                    ..RequestSample::default()
                 },
             );
         }

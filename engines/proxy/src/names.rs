@@ -1,5 +1,4 @@
-//! The addresses behind the names of endpoints: asked for when a connection is opened, and again while connections are
-//! kept, so that a host that has moved is followed before they happen to close.
+//! DNS resolution for endpoints. Names are refreshed while connections exist, so a host that moves is followed.
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -11,28 +10,27 @@ use tokio::time::Instant;
 
 use crate::{cluster::Endpoint, fault::Fault, plan::Address, shared::Shared};
 
-/// The least time between two looks at what is old.
-const PACE: Duration = Duration::from_millis(250);
+const MIN_REFRESH_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The addresses of an endpoint, those of the two families in turn.
 pub(crate) async fn addresses(
     endpoint: &Endpoint,
     host: &str,
     port: u16,
-    believed: Duration,
+    ttl: Duration,
 ) -> Result<Arc<[SocketAddr]>, Fault> {
     if let Ok(ip) = host.parse::<IpAddr>() {
         return Ok(Arc::from([SocketAddr::new(ip, port)]));
     }
     if let Some((when, known)) = &*endpoint.resolved.lock()
-        && when.elapsed() < believed
+        && when.elapsed() < ttl
     {
         return Ok(Arc::clone(known));
     }
-    ask(endpoint, host, port).await
+    resolve(endpoint, host, port).await
 }
 
-async fn ask(endpoint: &Endpoint, host: &str, port: u16) -> Result<Arc<[SocketAddr]>, Fault> {
+async fn resolve(endpoint: &Endpoint, host: &str, port: u16) -> Result<Arc<[SocketAddr]>, Fault> {
     let failed = |why: String| Fault::Dns(Arc::clone(&endpoint.name), Arc::from(why));
     let found = tokio::net::lookup_host((host, port))
         .await
@@ -48,23 +46,23 @@ async fn ask(endpoint: &Endpoint, host: &str, port: u16) -> Result<Arc<[SocketAd
         }
     }
     if all.is_empty() {
-        return Err(failed("it has no address".to_owned()));
+        return Err(failed("no addresses found".to_owned()));
     }
     let all: Arc<[SocketAddr]> = Arc::from(all);
     let before = endpoint.resolved.lock().replace((Instant::now(), Arc::clone(&all)));
     if before.is_some_and(|(_, old)| old.iter().any(|a| !all.contains(a))) {
-        // Whoever was at the old address is not the host any more.
+        // Connections to a removed address must not be reused.
         endpoint.purge();
     }
     Ok(all)
 }
 
-/// Asks again for names that are old while connections are kept; gives after what time to look again, if there are names
-/// at all. A name that is not found any more keeps its addresses.
+/// Refreshes expired names of endpoints in use. Returns the time until the next pass. A failed lookup keeps the old
+/// addresses.
 pub(crate) fn refresh(shared: &Shared) -> Option<Duration> {
     let mut next: Option<Duration> = None;
     for cluster in shared.clusters.load().values() {
-        let believed = cluster.plan.resolve.max(PACE);
+        let ttl = cluster.plan.resolve.max(MIN_REFRESH_INTERVAL);
         for endpoint in cluster.members.iter().map(|m| &m.endpoint) {
             let Address::Tcp(host, port) = &endpoint.address else {
                 continue;
@@ -75,19 +73,23 @@ pub(crate) fn refresh(shared: &Shared) -> Option<Duration> {
             let is_used = endpoint.conns.load(Ordering::Relaxed) > 0;
             let left = match &mut *endpoint.resolved.lock() {
                 Some((when, _)) if is_used => {
-                    let left = believed.saturating_sub(when.elapsed());
+                    let left = ttl.saturating_sub(when.elapsed());
                     if left.is_zero() {
                         *when = Instant::now();
                     }
                     left
                 }
-                _ => believed,
+                _ => ttl,
             };
             if left.is_zero() {
                 let (endpoint, host, port) = (Arc::clone(endpoint), host.clone(), *port);
-                tokio::spawn(async move { drop(ask(&endpoint, &host, port).await) });
+                tokio::spawn(async move { drop(resolve(&endpoint, &host, port).await) });
             }
-            let wait = if left.is_zero() { believed } else { left.max(PACE) };
+            let wait = if left.is_zero() {
+                ttl
+            } else {
+                left.max(MIN_REFRESH_INTERVAL)
+            };
             next = Some(next.map_or(wait, |n| n.min(wait)));
         }
     }

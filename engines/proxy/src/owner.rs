@@ -1,7 +1,4 @@
-//! Who holds a port, found in `/proc`.
-//!
-//! `/proc/net/tcp` and `tcp6` name the inode of every listening socket, and each process's `fd` directory the inodes it
-//! holds. What this user may not look into stays unknown.
+//! Finds the process that listens on a port, by matching socket inodes in `/proc`. Other users' processes stay unknown.
 
 use std::{net::SocketAddr, path::Path};
 
@@ -32,7 +29,7 @@ fn holder(inode: u64) -> Option<(u32, String)> {
     None
 }
 
-/// A few words on who listens on the port: `nginx (pid 812)`.
+/// Describes the port's owner, such as `nginx (pid 812)`.
 pub(crate) fn of_port(address: SocketAddr) -> Option<String> {
     let inodes = ["/proc/net/tcp", "/proc/net/tcp6"].into_iter().flat_map(|file| {
         let text = std::fs::read_to_string(file).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! A proxy that runs: its workers, its plan, what it shows and what it can be told.
+//! The running proxy: worker threads, plan changes and control operations.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -24,23 +24,23 @@ use tokio::sync::{mpsc, oneshot};
 use crate::{
     access::AccessError,
     admin::{AdminSlot, LogLevel},
+    background::{BackgroundWorker, WorkerCommand},
     cluster::Cluster,
     flow::Flow,
     handover::SessionOptions,
-    hold::{Held, Hold, HoldError, Release, ReleaseError},
-    keeper::{Errand, Keeper},
-    listener::{self, BindError, Bound},
+    hold::{HeldFlow, Hold, HoldError, Release, ReleaseError},
+    listener::{self, BindError, BoundSocket},
+    listener_state::build_state,
     plan::{Bind, Plan},
     replay::{self, Job, ReplayError, ReplayRequest},
     shared::{Shared, Slot},
-    stand::stand,
+    sinks::TelemetrySinks,
     stats::RouteStats,
     tap::{Tap, TapRequest},
-    tellers::Tellers,
     tls::TlsError,
 };
 
-/// Why a plan can't be taken over. The one before it goes on unchanged.
+/// The reason that a plan was rejected. The current plan stays active.
 #[derive(Debug, thiserror::Error)]
 pub enum PlanError {
     /// An address can't be listened on.
@@ -51,34 +51,34 @@ pub enum PlanError {
     Tls {
         /// The listener or cluster.
         place: String,
-        /// Why.
+        /// The cause.
         source: TlsError,
     },
     /// The access log can't be written.
     #[error(transparent)]
     AccessLog(#[from] AccessError),
-    /// A name that nothing has.
-    #[error("{place}: there is no cluster `{cluster}`")]
+    /// A reference to an unknown cluster.
+    #[error("{place}: cluster `{cluster}` not found")]
     NoCluster {
-        /// Who names it.
+        /// The listener or route that refers to it.
         place: String,
         /// The name.
         cluster: String,
     },
-    /// Two things of one name.
+    /// A duplicate name.
     #[error("two {what} have the name `{name}`")]
     Twice {
-        /// What they are.
+        /// The kind of object, in the plural.
         what: &'static str,
         /// The name.
         name: String,
     },
     /// A thread can't be started, or the proxy has stopped.
-    #[error("the proxy does not run: {0}")]
+    #[error("the proxy is not running: {0}")]
     Stopped(String),
 }
 
-/// How a proxy runs.
+/// Runtime options.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Options {
     /// Threads that do the work; at least one.
@@ -92,8 +92,8 @@ impl Default for Options {
     }
 }
 
-enum Order {
-    Listen(Arc<Slot>, Bound),
+enum DataPlaneCommand {
+    Listen(Arc<Slot>, BoundSocket),
     Replay(Box<Job>),
     /// Drops the sender once the worker has finished the step that it is in.
     Barrier(oneshot::Sender<()>),
@@ -101,42 +101,42 @@ enum Order {
 }
 
 struct Worker {
-    orders: mpsc::UnboundedSender<Order>,
+    commands: mpsc::UnboundedSender<DataPlaneCommand>,
     thread: Option<JoinHandle<()>>,
 }
 
-/// What changed with a plan.
+/// The changes made by applying a plan.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Changes {
     /// Listeners that were opened.
     pub opened: Vec<String>,
-    /// Listeners that were closed; their connections finish what they do.
+    /// Listeners that were closed. Their connections drain.
     pub closed: Vec<String>,
-    /// Listeners that go on with new rules.
+    /// Listeners whose settings changed.
     pub changed: Vec<String>,
     /// Endpoints that are no longer used.
     pub removed_endpoints: usize,
 }
 
-/// How often unused connections are looked through, and files of certificates.
-const SWEEP: Duration = Duration::from_secs(1);
+/// Interval between sweeps of idle connections.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Inner {
     pub(crate) shared: Arc<Shared>,
     workers: Mutex<Vec<Worker>>,
-    keeper: Keeper,
+    background: BackgroundWorker,
 }
 
 impl Drop for Inner {
     fn drop(&mut self) {
         for worker in self.workers.get_mut() {
             let (reply, _) = oneshot::channel();
-            let _ = worker.orders.send(Order::Stop(reply));
+            let _ = worker.commands.send(DataPlaneCommand::Stop(reply));
         }
     }
 }
 
-/// A proxy that runs. Clones are the same one; it ends when the last is gone or [`Proxy::stop`] was called.
+/// A handle to a running proxy. It stops at [`Proxy::stop`] or when the last clone is dropped.
 #[derive(Clone)]
 pub struct Proxy(pub(crate) Arc<Inner>);
 
@@ -148,7 +148,7 @@ impl std::fmt::Debug for Proxy {
     }
 }
 
-fn work(shared: Arc<Shared>, worker: usize, mut orders: mpsc::UnboundedReceiver<Order>) {
+fn work(shared: Arc<Shared>, worker: usize, mut commands: mpsc::UnboundedReceiver<DataPlaneCommand>) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .max_blocking_threads(4)
@@ -158,19 +158,19 @@ fn work(shared: Arc<Shared>, worker: usize, mut orders: mpsc::UnboundedReceiver<
         return;
     };
     let reply = runtime.block_on(async move {
-        let mut sweep = tokio::time::interval(SWEEP);
+        let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
         sweep.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tokio::select! {
-                order = orders.recv() => match order {
-                    Some(Order::Listen(slot, bound)) => {
+                command = commands.recv() => match command {
+                    Some(DataPlaneCommand::Listen(slot, bound)) => {
                         tokio::spawn(listener::accept(Arc::clone(&shared), worker, slot, bound));
                     }
-                    Some(Order::Replay(job)) => {
+                    Some(DataPlaneCommand::Replay(job)) => {
                         tokio::spawn(replay::run(Arc::clone(&shared), worker, *job));
                     }
-                    Some(Order::Barrier(reply)) => drop(reply),
-                    Some(Order::Stop(reply)) => return Some(reply),
+                    Some(DataPlaneCommand::Barrier(reply)) => drop(reply),
+                    Some(DataPlaneCommand::Stop(reply)) => return Some(reply),
                     None => return None,
                 },
                 _ = sweep.tick() => shared.sweep(worker),
@@ -184,16 +184,15 @@ fn work(shared: Arc<Shared>, worker: usize, mut orders: mpsc::UnboundedReceiver<
 }
 
 impl Proxy {
-    /// Starts the workers and takes over the first plan.
+    /// Starts the workers and applies the first plan.
     ///
     /// # Errors
-    /// As [`Proxy::apply`], and a thread that can't be started.
+    /// As [`Proxy::apply`], or if a thread cannot start.
     pub fn start(plan: &Plan, options: Options) -> Result<Proxy, PlanError> {
         Proxy::start_by(plan, options, Arc::new(RealClock::new()))
     }
 
-    /// The same by another clock, which decides about balancing, budgets, limits, breakers and checks; timers of connections
-    /// go by the system's.
+    /// Starts with a custom clock for balancing, budgets, limits, breakers and checks. Timeouts use the system clock.
     ///
     /// # Errors
     /// As [`Proxy::start`].
@@ -212,29 +211,29 @@ impl Proxy {
         *session.running.lock() = Arc::downgrade(&shared);
         let mut workers = Vec::new();
         for number in 0..count {
-            let (orders, receiver) = mpsc::unbounded_channel();
+            let (commands, receiver) = mpsc::unbounded_channel();
             let shared = Arc::clone(&shared);
             let thread = std::thread::Builder::new()
                 .name(format!("proxy-{number}"))
                 .spawn(move || work(shared, number, receiver))
                 .map_err(|e| PlanError::Stopped(e.to_string()))?;
             workers.push(Worker {
-                orders,
+                commands,
                 thread: Some(thread),
             });
         }
-        let keeper = Keeper::start(Arc::clone(&shared)).map_err(|e| PlanError::Stopped(e.to_string()))?;
+        let background = BackgroundWorker::start(Arc::clone(&shared)).map_err(|e| PlanError::Stopped(e.to_string()))?;
         Ok(Proxy(Arc::new(Inner {
             shared,
             workers: Mutex::new(workers),
-            keeper,
+            background,
         })))
     }
 
-    /// Takes over a plan, whole or not at all. Requests on their way finish as they began.
+    /// Applies a plan atomically. Requests in flight finish on the old plan.
     ///
     /// # Errors
-    /// What in the plan can't be.
+    /// Fails if the plan is invalid or a socket or file cannot be opened.
     pub fn apply(&self, plan: &Plan) -> Result<Changes, PlanError> {
         let shared = &self.0.shared;
         let mut slots = shared.slots.lock();
@@ -259,9 +258,9 @@ impl Proxy {
                 });
             }
         }
-        let tellers = Tellers::new(plan, &shared.tellers.lock())?;
+        let sinks = TelemetrySinks::new(plan, &shared.sinks.lock())?;
         let mut names = HashSet::new();
-        let mut stands = Vec::new();
+        let mut states = Vec::new();
         for listener in &plan.listeners {
             if !names.insert(listener.name.as_str()) {
                 return Err(PlanError::Twice {
@@ -269,10 +268,16 @@ impl Proxy {
                     name: listener.name.clone(),
                 });
             }
-            let before = slots.get(&listener.name).map(|s| s.stand.load_full());
-            stands.push(stand(listener, &clusters, before.as_deref(), &tellers, &shared.clock)?);
+            let before = slots.get(&listener.name).map(|s| s.state.load_full());
+            states.push(build_state(
+                listener,
+                &clusters,
+                before.as_deref(),
+                &sinks,
+                &shared.clock,
+            )?);
         }
-        // Sockets last, since they are what can't be taken back unseen.
+        // Bind last, because clients would notice a rollback.
         let mut bound = Vec::new();
         for listener in &plan.listeners {
             let kept = slots.get(&listener.name).filter(|s| s.bind == listener.bind);
@@ -282,7 +287,7 @@ impl Proxy {
                     let socket = listener::bind(shared.session.scope.as_deref(), &listener.name, &listener.bind)?;
                     let workers = self.0.workers.lock();
                     let copies = (1..workers.len()).map(|_| socket.try_clone());
-                    let copies: std::io::Result<Vec<Bound>> = copies.collect();
+                    let copies: std::io::Result<Vec<BoundSocket>> = copies.collect();
                     let mut copies = copies.map_err(|source| BindError::Other {
                         listener: listener.name.clone(),
                         bind: listener.bind.clone(),
@@ -295,20 +300,20 @@ impl Proxy {
         }
         let admin = self.bind_admin(plan)?;
         let mut changes = Changes::default();
-        if let Some(tracer) = &tellers.tracer {
-            self.0.keeper.send(Errand::Export(Arc::clone(tracer)));
+        if let Some(tracer) = &sinks.tracer {
+            self.0.background.send(WorkerCommand::Export(Arc::clone(tracer)));
         }
-        *shared.tellers.lock() = tellers;
+        *shared.sinks.lock() = sinks;
         shared.room.set_limit(plan.max_in_flight);
         shared.clusters.store(Arc::new(clusters));
         let mut next = HashMap::new();
-        for ((listener, stand), bound) in plan.listeners.iter().zip(stands).zip(bound) {
+        for ((listener, state), bound) in plan.listeners.iter().zip(states).zip(bound) {
             match (bound, slots.get(&listener.name)) {
                 (None, Some(slot)) => {
-                    if slot.stand.load().plan != stand.plan {
+                    if slot.state.load().plan != state.plan {
                         changes.changed.push(listener.name.clone());
                     }
-                    slot.stand.store(Arc::new(stand));
+                    slot.state.store(Arc::new(state));
                     next.insert(listener.name.clone(), Arc::clone(slot));
                 }
                 (sockets, _) => {
@@ -326,8 +331,8 @@ impl Proxy {
                         }),
                         name,
                         bind: listener.bind.clone(),
-                        local: sockets.iter().flatten().find_map(Bound::local),
-                        stand: ArcSwap::from_pointee(stand),
+                        local: sockets.iter().flatten().find_map(BoundSocket::local),
+                        state: ArcSwap::from_pointee(state),
                         closed: false.into(),
                         handover: sockets.iter().flatten().find_map(|s| s.registration().connections()),
                         handing_over: false.into(),
@@ -338,7 +343,9 @@ impl Proxy {
                     });
                     let workers = self.0.workers.lock();
                     for (worker, socket) in workers.iter().zip(sockets.into_iter().flatten()) {
-                        let _ = worker.orders.send(Order::Listen(Arc::clone(&slot), socket));
+                        let _ = worker
+                            .commands
+                            .send(DataPlaneCommand::Listen(Arc::clone(&slot), socket));
                     }
                     changes.opened.push(listener.name.clone());
                     next.insert(listener.name.clone(), slot);
@@ -383,7 +390,7 @@ impl Proxy {
     }
 
     /// Binds the admin's address, if it is another one than before.
-    fn bind_admin(&self, plan: &Plan) -> Result<Option<Bound>, PlanError> {
+    fn bind_admin(&self, plan: &Plan) -> Result<Option<BoundSocket>, PlanError> {
         let before = self.0.shared.admin.lock().as_ref().map(|a| a.bind.clone());
         match &plan.admin {
             Some(bind) if before.as_ref() != Some(bind) => Ok(Some(listener::bind(
@@ -395,7 +402,7 @@ impl Proxy {
         }
     }
 
-    fn set_admin(&self, plan: &Plan, bound: Option<Bound>) {
+    fn set_admin(&self, plan: &Plan, bound: Option<BoundSocket>) {
         let mut admin = self.0.shared.admin.lock();
         if (plan.admin.is_none() || bound.is_some())
             && let Some(before) = admin.take()
@@ -405,63 +412,63 @@ impl Proxy {
         if let (Some(bind), Some(bound)) = (&plan.admin, bound) {
             let slot = Arc::new(AdminSlot::new(bind, &bound));
             *admin = Some(Arc::clone(&slot));
-            self.0.keeper.send(Errand::Admin(slot, bound));
+            self.0.background.send(WorkerCommand::Admin(slot, bound));
         }
     }
 
-    /// Where the proxy itself is asked, if it is by TCP.
+    /// Returns the admin endpoint's TCP address.
     pub fn admin_address(&self) -> Option<SocketAddr> {
         self.0.shared.admin.lock().as_ref()?.local
     }
 
-    /// Lets `/proxy-log-level` ask and tell whoever decides what is logged.
+    /// Connects `/proxy-log-level` to the process's log filter.
     pub fn set_log_level(&self, log: Arc<dyn LogLevel>) {
         *self.0.shared.log.lock() = Some(log);
     }
 
-    /// Waits until somebody has asked for the end by `/shutdown`. Whoever runs the proxy stops it then.
-    pub async fn shutdown_asked(&self) {
-        self.0.shared.shutdown_asked().await;
+    /// Waits for a request to `/shutdown`. The caller must then stop the proxy.
+    pub async fn shutdown_requested(&self) {
+        self.0.shared.shutdown_requested().await;
     }
 
-    /// Everything that is counted, as text for Prometheus.
+    /// Renders all metrics in the Prometheus text format.
     pub fn metrics(&self) -> String {
         crate::admin::metrics(&self.0.shared)
     }
 
-    /// Where a listener is bound in fact.
+    /// Returns a listener's bound address.
     pub fn address(&self, listener: &str) -> Option<SocketAddr> {
         self.0.shared.slots.lock().get(listener)?.local
     }
 
-    /// Looks at flows as they pass.
+    /// Subscribes to flows.
     pub fn tap(&self, request: TapRequest) -> Tap {
         self.0.shared.taps.add(request)
     }
 
-    /// Looks at the files of certificates; gives what could not be taken over, with its place.
-    pub fn look_at_files(&self) -> Vec<(String, Result<(), TlsError>)> {
-        let mut said = Vec::new();
+    /// Reloads changed certificate files. Returns the result for each affected listener or cluster.
+    pub fn reload_certificates(&self) -> Vec<(String, Result<(), TlsError>)> {
+        let mut results = Vec::new();
         for (name, slot) in self.0.shared.slots.lock().iter() {
-            let stand = slot.stand.load();
-            if let Some(result) = stand.tls.as_ref().and_then(|t| t.look()) {
-                said.push((format!("listener `{name}`"), result));
+            let state = slot.state.load();
+            if let Some(result) = state.tls.as_ref().and_then(|t| t.look()) {
+                results.push((format!("listener `{name}`"), result));
             }
         }
         for (name, cluster) in self.0.shared.clusters.load().iter() {
             if let Some(result) = cluster.tls.as_ref().and_then(|t| t.look()) {
-                said.push((format!("cluster `{name}`"), result));
+                results.push((format!("cluster `{name}`"), result));
             }
         }
-        said
+        results
     }
 
-    /// Ends a connection now; whether there is one of that number.
+    /// Closes a connection. Returns whether it existed.
     pub fn close(&self, connection: u64) -> bool {
         self.0.shared.conns.close(connection)
     }
 
-    /// Gives an endpoint no more requests, or gives it requests again; whether there is one of that number.
+    /// Drains or restores an endpoint. Returns whether it exists.
     pub fn drain_endpoint(&self, id: u64, drain: Drain) -> bool {
         let clusters = self.0.shared.clusters.load();
         let mut all = clusters.values().flat_map(|c| &c.members);
@@ -469,43 +476,43 @@ impl Proxy {
         found.inspect(|m| m.endpoint.drain(drain == Drain::Begin)).is_some()
     }
 
-    /// Covers by these rules from the next flow on; see [`qd_proxy_content::Rules`].
+    /// Sets the redaction rules for new flows.
     pub fn redact(&self, rules: Rules) {
         self.0.shared.taps.redact(rules);
     }
 
-    /// Holds flows from now on; gives the rule's number.
+    /// Adds a hold rule and returns its ID.
     ///
     /// # Errors
-    /// A rule that can't be.
+    /// Fails if the rule is invalid or there are too many.
     pub fn hold(&self, hold: Hold) -> Result<u64, HoldError> {
         self.0.shared.holds.add(hold)
     }
 
-    /// Ends a rule, and lets go what it holds; whether there was one.
+    /// Removes a hold rule and resumes its flows. Returns whether it existed.
     pub fn end_hold(&self, id: u64) -> bool {
         self.0.shared.holds.remove(id)
     }
 
-    /// What is held under a number.
-    pub fn held(&self, id: u64) -> Option<Held> {
+    /// Returns a held flow by hold ID.
+    pub fn held(&self, id: u64) -> Option<HeldFlow> {
         self.0.shared.holds.held(id)
     }
 
-    /// Says how a held flow goes on.
+    /// Resumes, edits or kills a held flow.
     ///
     /// # Errors
-    /// Why it is not let go so. It stays held, if it is.
+    /// Fails if the flow is not held or the edit is invalid. A held flow then stays held.
     pub fn release(&self, id: u64, release: Release) -> Result<(), ReleaseError> {
         self.0.shared.holds.release(id, release)
     }
 
-    /// Sends a request again; gives its flow when that has ended.
+    /// Replays a request and returns the finished flow.
     ///
     /// # Errors
-    /// Why it is not sent.
+    /// Fails if the request cannot be replayed.
     pub async fn replay(&self, request: ReplayRequest) -> Result<Arc<Flow>, ReplayError> {
-        let (done, told) = oneshot::channel();
+        let (done, receiver) = oneshot::channel();
         let slot = self.0.shared.slots.lock().get(&*request.flow.listener).cloned();
         let number = request.flow.id;
         let job = Box::new(replay::prepare(&self.0.shared, slot, request, done)?);
@@ -515,17 +522,17 @@ impl Proxy {
             let worker = workers.get(usize::try_from(number % count).unwrap_or(0));
             let worker = worker.ok_or(ReplayError::Stopped)?;
             worker
-                .orders
-                .send(Order::Replay(job))
+                .commands
+                .send(DataPlaneCommand::Replay(job))
                 .map_err(|_| ReplayError::Stopped)?;
         }
-        told.await.unwrap_or(Err(ReplayError::Stopped))
+        receiver.await.unwrap_or(Err(ReplayError::Stopped))
     }
 
-    /// Injects a fault from now on, for its life; gives its number.
+    /// Injects a fault until it expires, and returns its ID.
     ///
     /// # Errors
-    /// A fault that can't be.
+    /// Fails if the fault is invalid or there are too many.
     pub fn inject(&self, fault: qd_proxy_policy::Fault) -> Result<u64, FaultError> {
         let shared = &self.0.shared;
         let id = shared.faults.lock().add(fault, shared.clock.now().mono)?;
@@ -533,7 +540,7 @@ impl Proxy {
         Ok(id)
     }
 
-    /// Ends a fault; whether there was one of that number.
+    /// Removes a fault. Returns whether it existed.
     pub fn end_fault(&self, id: u64) -> bool {
         self.0.shared.faults.lock().remove(id)
     }
@@ -551,17 +558,16 @@ impl Proxy {
             slot.close();
         }
         // A connection that is being accepted right now must be listed before the drain starts.
-        let workers: Vec<_> = self.0.workers.lock().iter().map(|w| w.orders.clone()).collect();
-        for orders in workers {
+        let workers: Vec<_> = self.0.workers.lock().iter().map(|w| w.commands.clone()).collect();
+        for commands in workers {
             let (reply, passed) = oneshot::channel();
-            let _ = orders.send(Order::Barrier(reply));
+            let _ = commands.send(DataPlaneCommand::Barrier(reply));
             let _ = passed.await;
         }
         self.stop(DRAIN_TIMEOUT).await
     }
 
-    /// Takes no more connections, waits until those there are have nothing to do, at most `deadline`, and ends the rest;
-    /// gives how many had to be ended.
+    /// Stops accepting, drains connections for up to `deadline`, then closes the rest and returns their number.
     pub async fn stop(&self, deadline: Duration) -> usize {
         let slots: Vec<Arc<Slot>> = self.0.shared.slots.lock().drain().map(|(_, s)| s).collect();
         for slot in &slots {
@@ -582,11 +588,11 @@ impl Proxy {
         if let Some(admin) = self.0.shared.admin.lock().take() {
             admin.close();
         }
-        self.0.keeper.stop().await;
+        self.0.background.stop().await;
         let workers = std::mem::take(&mut *self.0.workers.lock());
         for mut worker in workers {
             let (reply, done) = oneshot::channel();
-            if worker.orders.send(Order::Stop(reply)).is_ok() {
+            if worker.commands.send(DataPlaneCommand::Stop(reply)).is_ok() {
                 let _ = done.await;
             }
             if let Some(thread) = worker.thread.take() {
@@ -603,8 +609,8 @@ impl Proxy {
 /// Whether an endpoint is drained.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Drain {
-    /// From now on.
+    /// Stop sending it new requests.
     Begin,
-    /// No longer.
+    /// Resume sending it requests.
     End,
 }

@@ -1,13 +1,12 @@
-//! Sending a request again that a tap has seen.
+//! Replays captured requests.
 //!
-//! It goes the way of any other request (routes, limits, faults, balancing) or to the endpoint that had it, as a client that
-//! nobody is behind; what comes back is a flow of its own that says what it repeats. A request whose body was not kept whole
-//! is not sent, since it would be another one.
+//! A replay goes through the routes or directly to the original endpoint, and yields a new flow. A request whose body
+//! was only partly captured is not replayed.
 
 use std::sync::{Arc, OnceLock};
 
 use bytes::BytesMut;
-use qd_proxy_wire::{Framing, Known};
+use qd_proxy_wire::{Framing, KnownHeader};
 use tokio::sync::oneshot;
 
 use crate::{
@@ -15,89 +14,87 @@ use crate::{
     conns::Conns,
     exchange::Down,
     flow::Flow,
-    forward::{self, ConnCx, ConnTimes, Desk},
+    forward::{self, ConnCx, ConnTimes, RequestScratch},
     hold::{EditError, RequestEdit},
     io::{Conn, Io},
     shared::{Shared, Slot},
     side::H1,
 };
 
-/// Where a request is sent again.
+/// The destination of a replay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ReplayTo {
     /// Through the listener's routes.
     #[default]
     Routes,
-    /// To the endpoint that had it, past routes and limits; the path and the headers are the client's.
+    /// To the original endpoint, bypassing routes, filters and limits.
     Endpoint,
 }
 
-/// What is to be sent again.
+/// A request to replay a flow.
 #[derive(Debug, Clone)]
 pub struct ReplayRequest {
     /// The flow, which must have ended.
     pub flow: Arc<Flow>,
-    /// What is changed of the request.
+    /// Changes to the request.
     pub edit: Option<RequestEdit>,
-    /// Where it is sent.
+    /// The destination.
     pub to: ReplayTo,
     /// Bytes that are kept of each body of the new flow.
     pub body: usize,
 }
 
-/// Why a request is not sent again.
+/// The reason that a replay failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReplayError {
-    /// It goes on.
-    #[error("the flow goes on; it can be sent again when it has ended")]
+    /// The flow is still in flight.
+    #[error("cannot replay a flow that is still in progress")]
     Running,
-    /// Its body was not kept whole.
-    #[error("only {kept} of {length} bytes of the request's body were kept; give it another body")]
+    /// The body was only partly captured.
+    #[error("cannot replay: only {kept} of {length} request body bytes were captured; supply a new body")]
     Truncated {
         /// Bytes that were kept.
         kept: usize,
         /// Bytes of the body.
         length: u64,
     },
-    /// It is no request.
-    #[error("a tunnel can't be sent again")]
+    /// The flow is a tunnel.
+    #[error("cannot replay a tunnel")]
     Tunnel,
-    /// The edit is none.
+    /// The edit is invalid.
     #[error(transparent)]
     Edit(#[from] EditError),
     /// Its listener is gone.
-    #[error("there is no listener `{0}` any more")]
+    #[error("listener `{0}` no longer exists")]
     NoListener(Arc<str>),
     /// Its endpoint is gone.
-    #[error("the endpoint that had it is gone")]
+    #[error("the original endpoint no longer exists")]
     NoEndpoint,
     /// The proxy stops.
-    #[error("the proxy does not run")]
+    #[error("the proxy is not running")]
     Stopped,
 }
 
-/// What a connection that nobody is behind sends.
 #[derive(Debug)]
-pub(crate) struct Again {
+pub(crate) struct ReplayContext {
     pub(crate) of: u64,
     pub(crate) body: usize,
-    /// The cluster of the one endpoint that it shall go to.
+    /// A cluster of only the target endpoint.
     pub(crate) to: Option<Arc<Cluster>>,
     pub(crate) flow: OnceLock<Arc<Flow>>,
 }
 
-/// A request that is ready to be sent again.
+/// A prepared replay.
 pub(crate) struct Job {
     slot: Arc<Slot>,
-    desk: Desk,
+    scratch: RequestScratch,
     framing: Framing,
-    again: Again,
+    again: ReplayContext,
     peer: Option<std::net::SocketAddr>,
     tls: bool,
     pub(crate) done: oneshot::Sender<Result<Arc<Flow>, ReplayError>>,
 }
 
-/// Makes a job of what is asked.
 pub(crate) fn prepare(
     shared: &Shared,
     slot: Option<Arc<Slot>>,
@@ -111,16 +108,16 @@ pub(crate) fn prepare(
         return Err(ReplayError::Tunnel);
     }
     let slot = slot.ok_or_else(|| ReplayError::NoListener(Arc::clone(&flow.listener)))?;
-    let mut desk = Desk {
+    let mut scratch = RequestScratch {
         head,
         prefilled: true,
-        ..Desk::default()
+        ..RequestScratch::default()
     };
     let body = match request.edit {
         None => None,
         Some(edit) => {
             edit.check()?;
-            edit.apply(&mut desk.head, &flow.rules())
+            edit.apply(&mut scratch.head, &flow.rules())
         }
     };
     let body = match body {
@@ -133,13 +130,13 @@ pub(crate) fn prepare(
             });
         }
     };
-    let fields = &mut desk.head.fields;
+    let fields = &mut scratch.head.fields;
     for gone in [
-        Known::ContentLength,
-        Known::TransferEncoding,
-        Known::Expect,
-        Known::Upgrade,
-        Known::Trailer,
+        KnownHeader::ContentLength,
+        KnownHeader::TransferEncoding,
+        KnownHeader::Expect,
+        KnownHeader::Upgrade,
+        KnownHeader::Trailer,
     ] {
         fields.remove(gone);
     }
@@ -150,16 +147,16 @@ pub(crate) fn prepare(
             Framing::Length(n as u64)
         }
     };
-    desk.replay.replace(body);
+    scratch.replay.replace(body);
     let to = match request.to {
         ReplayTo::Routes => None,
         ReplayTo::Endpoint => Some(alone(shared, ended.cluster.as_deref(), ended.endpoint.as_deref())?),
     };
     Ok(Job {
         slot,
-        desk,
+        scratch,
         framing,
-        again: Again {
+        again: ReplayContext {
             of: flow.id,
             body: request.body,
             to,
@@ -185,10 +182,9 @@ fn alone(shared: &Shared, cluster: Option<&str>, endpoint: Option<&str>) -> Resu
     alone.map(Arc::new).map_err(|_| ReplayError::NoEndpoint)
 }
 
-/// Sends it.
 pub(crate) async fn run(shared: Arc<Shared>, worker: usize, mut job: Job) {
     let again = Arc::new(job.again);
-    let limits = job.slot.stand.load().plan.bounds.head;
+    let limits = job.slot.state.load().plan.bounds.head;
     let cx = ConnCx {
         entry: Conns::apart(&job.slot.name, &job.slot.counted, job.peer),
         local: job.slot.local,
@@ -200,10 +196,10 @@ pub(crate) async fn run(shared: Arc<Shared>, worker: usize, mut job: Job) {
         times: ConnTimes::now(),
         again: Some(Arc::clone(&again)),
         names: Arc::from([]),
-        aim: None,
+        destination: None,
     };
-    let mut side = H1::new(Conn::new(Io::Nobody, BytesMut::new()), limits);
-    forward::serve(&cx, &mut job.desk, &mut Down::H1(&mut side), job.framing).await;
+    let mut side = H1::new(Conn::new(Io::Null, BytesMut::new()), limits);
+    forward::serve(&cx, &mut job.scratch, &mut Down::H1(&mut side), job.framing).await;
     let flow = again.flow.get().cloned().ok_or(ReplayError::Stopped);
     let _ = job.done.send(flow);
 }

@@ -1,4 +1,4 @@
-//! From a route to an endpoint: waiting for one that is ready, and trying again.
+//! Endpoint selection, queueing and the retry loop.
 
 use std::{sync::Arc, time::Duration};
 
@@ -7,7 +7,7 @@ use qd_proxy_policy::{
     breaker::Verdict,
     class, deadline, ketama,
     queue::{Entry, Readiness},
-    retry::{self as policy, Ended},
+    retry::{self as policy, AttemptOutcome},
 };
 use qd_proxy_wire::{Framing, RequestHead};
 use smallvec::SmallVec;
@@ -15,43 +15,43 @@ use tokio::time::Instant;
 
 use crate::{
     account,
-    attempt::{End, Once},
+    attempt::{AttemptResult, AttemptRunner},
     client,
-    cluster::{Cluster, Sent},
+    cluster::{Cluster, Selection},
     exchange::{Down, Times},
     fault::Fault,
     flow::Stage,
-    forward::{After, Asked, ConnCx, Desk, Sum},
+    forward::{ConnAction, ConnCx, HopOptions, RequestScratch, RequestSummary},
     plan::HashOn,
+    route_state::RouteState,
     router,
-    shared::{Shared, Stand},
+    shared::{ListenerState, Shared},
     side::Replay,
-    way::Way,
 };
 
-/// How often a request that waits looks for an endpoint that is ready.
-const LOOK: Duration = Duration::from_millis(10);
+/// Interval at which a queued request checks for a ready endpoint.
+const QUEUE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// A request at an endpoint. What became of it is told to the endpoint's breaker; nothing told is nothing known.
-pub(crate) struct Going<'a> {
-    pub(crate) sent: Sent,
+/// A dispatched request. Dropped without a verdict, it does not affect the breaker.
+pub(crate) struct Dispatched<'a> {
+    pub(crate) sent: Selection,
     cluster: &'a Cluster,
     shared: &'a Shared,
     worker: usize,
 }
 
-impl Going<'_> {
-    /// How the endpoint did.
+impl Dispatched<'_> {
+    /// Reports the result to the breaker.
     pub(crate) fn verdict(&mut self, verdict: Verdict) {
         let now = self.shared.clock.mono();
         let sent = &mut self.sent;
         if verdict == Verdict::Failure && self.cluster.must_keep(&sent.endpoint) {
             return sent.abandon(now);
         }
-        self.shared.roll(self.worker, |dice| sent.verdict(verdict, now, dice));
+        self.shared.with_rng(self.worker, |rng| sent.verdict(verdict, now, rng));
     }
 
-    /// What an answer says of the endpoint.
+    /// Derives the verdict from a response.
     pub(crate) fn answered(&mut self, status: u16, grpc: Option<u16>) {
         self.verdict(match (status, grpc) {
             (429, _) | (_, Some(8)) => Verdict::Throttled,
@@ -62,7 +62,7 @@ impl Going<'_> {
     }
 }
 
-impl Drop for Going<'_> {
+impl Drop for Dispatched<'_> {
     fn drop(&mut self) {
         if self.sent.is_undecided() {
             self.sent.abandon(self.shared.clock.mono());
@@ -70,10 +70,10 @@ impl Drop for Going<'_> {
     }
 }
 
-/// A place in a cluster's queue.
-struct Waiting<'a>(&'a Cluster);
+/// Leaves the cluster's queue on drop.
+struct QueueGuard<'a>(&'a Cluster);
 
-impl Drop for Waiting<'_> {
+impl Drop for QueueGuard<'_> {
     fn drop(&mut self) {
         self.0.queue.lock().leave();
     }
@@ -85,9 +85,9 @@ pub(crate) async fn choose<'a>(
     cluster: &'a Cluster,
     tried: &[u64],
     key: Option<u32>,
-) -> Result<Going<'a>, Fault> {
+) -> Result<Dispatched<'a>, Fault> {
     let shared = &*cx.shared;
-    let going = |sent| Going {
+    let dispatched = |sent| Dispatched {
         sent,
         cluster,
         shared,
@@ -95,9 +95,9 @@ pub(crate) async fn choose<'a>(
     };
     loop {
         let now = shared.clock.mono();
-        let found = shared.roll(cx.worker, |dice| {
-            let found = cluster.pick(tried, key, now, &shared.clock, dice);
-            found.or_else(|| cluster.pick_gone(now, &shared.clock, dice))
+        let found = shared.with_rng(cx.worker, |rng| {
+            let found = cluster.pick(tried, key, now, &shared.clock, rng);
+            found.or_else(|| cluster.pick_gone(now, &shared.clock, rng))
         });
         let readiness = match found.is_some() {
             true => Readiness::Ready,
@@ -105,7 +105,7 @@ pub(crate) async fn choose<'a>(
         };
         if let Some(sent) = found {
             cluster.queue.lock().observe(readiness, now);
-            return Ok(going(sent));
+            return Ok(dispatched(sent));
         }
         if !cluster.has_endpoint() {
             return Err(Fault::NoEndpoint(Arc::clone(&cluster.name)));
@@ -114,8 +114,8 @@ pub(crate) async fn choose<'a>(
         match entry {
             Entry::Pass => {}
             Entry::Wait { .. } => {
-                let _waiting = Waiting(cluster);
-                tokio::time::sleep(LOOK).await;
+                let _waiting = QueueGuard(cluster);
+                tokio::time::sleep(QUEUE_POLL_INTERVAL).await;
             }
             Entry::Refuse(Cause::QueueFull) => return Err(Fault::QueueFull(Arc::clone(&cluster.name))),
             Entry::Refuse(_) => return Err(Fault::FailFast(Arc::clone(&cluster.name))),
@@ -123,7 +123,7 @@ pub(crate) async fn choose<'a>(
     }
 }
 
-/// What a consistent hash goes by.
+/// Returns the consistent hash key.
 fn key(cx: &ConnCx, cluster: &Cluster, head: &RequestHead) -> Option<u32> {
     if cluster.plan.strategy != qd_proxy_policy::Strategy::ConsistentHash {
         return None;
@@ -148,11 +148,11 @@ fn key(cx: &ConnCx, cluster: &Cluster, head: &RequestHead) -> Option<u32> {
     }
 }
 
-/// Whether a request may be tried again.
-pub(crate) struct Chance<'a> {
+/// The inputs of a retry decision.
+pub(crate) struct RetryContext<'a> {
     pub(crate) cx: &'a ConnCx,
-    pub(crate) way: &'a Way,
-    /// When the time of the whole request is over.
+    pub(crate) route_state: &'a RouteState,
+    /// The request's deadline.
     pub(crate) total: Option<Instant>,
     /// Attempts so far.
     pub(crate) tries: u32,
@@ -160,10 +160,15 @@ pub(crate) struct Chance<'a> {
     pub(crate) begun: bool,
 }
 
-impl Chance<'_> {
-    /// How long to wait before another attempt, which is taken out of the budget; or what speaks against it.
-    pub(crate) fn another(&self, ended: Ended, method: &[u8], replay: &Replay) -> Result<Duration, RetryRefusal> {
-        let policy = &self.way.route.retry.policy;
+impl RetryContext<'_> {
+    /// Returns the backoff and charges the budget, or the reason not to retry.
+    pub(crate) fn another(
+        &self,
+        ended: AttemptOutcome,
+        method: &[u8],
+        replay: &Replay,
+    ) -> Result<Duration, RetryRefusal> {
+        let policy = &self.route_state.route.retry.policy;
         let shared = &self.cx.shared;
         let now = shared.clock.mono();
         let timeouts = Timeouts {
@@ -183,16 +188,16 @@ impl Chance<'_> {
             },
         };
         let deadline = Deadline::new(&timeouts, None, now);
-        let mut budget = self.way.budget.lock();
-        shared.roll(self.cx.worker, |dice| {
-            policy.decide(ended, &request, &deadline, &mut budget, now, dice)
+        let mut budget = self.route_state.budget.lock();
+        shared.with_rng(self.cx.worker, |rng| {
+            policy.decide(ended, &request, &deadline, &mut budget, now, rng)
         })
     }
 }
 
-/// When the time of a request is over: the earlier of the route's and what a client of gRPC asks for.
-fn total(way: &Way, head: &mut RequestHead, begun: Instant) -> Option<Instant> {
-    let route = way.route.timeout;
+/// Returns the request's deadline: the earlier of the route's timeout and `grpc-timeout`.
+fn total(route_state: &RouteState, head: &mut RequestHead, begun: Instant) -> Option<Instant> {
+    let route = route_state.route.timeout;
     let asked = match router::is_grpc(head) {
         true => head.fields.get(b"grpc-timeout").and_then(deadline::grpc_timeout),
         false => None,
@@ -200,76 +205,76 @@ fn total(way: &Way, head: &mut RequestHead, begun: Instant) -> Option<Instant> {
     if let (Some(route), Some(asked)) = (route, asked)
         && route < asked
     {
-        // Nobody behind shall take itself to have more time than there is.
+        // The upstream must not assume more time than the route allows.
         head.fields
             .set(b"grpc-timeout", deadline::to_grpc_timeout(route).as_bytes());
     }
     route.into_iter().chain(asked).min().map(|time| begun + time)
 }
 
-/// Sends a request to an endpoint of its route, and copies of it to whoever gets them.
+/// Forwards a request, then mirrors it.
 #[allow(clippy::too_many_arguments)]
 pub(crate) async fn attempts(
     cx: &ConnCx,
-    stand: &Stand,
-    way: &Way,
-    desk: &mut Desk,
+    state: &ListenerState,
+    route_state: &RouteState,
+    scratch: &mut RequestScratch,
     down: &mut Down<'_>,
     framing: Framing,
     begun: Instant,
-    asked: &Asked,
-    sum: &mut Sum,
-) -> Result<After, Fault> {
-    let result = tries(cx, stand, way, desk, down, framing, begun, asked, sum).await;
-    if !way.copies.is_empty() && sum.attempts > 0 {
-        client::copies(cx, way, desk, framing);
+    options: &HopOptions,
+    sum: &mut RequestSummary,
+) -> Result<ConnAction, Fault> {
+    let result = tries(cx, state, route_state, scratch, down, framing, begun, options, sum).await;
+    if !route_state.copies.is_empty() && sum.attempts > 0 {
+        client::copies(cx, route_state, scratch, framing);
     }
     result
 }
 
-/// Tries endpoints until one has answered or nothing speaks for another attempt.
+/// Tries endpoints until one responds or no retry is allowed.
 #[allow(clippy::too_many_arguments)]
 async fn tries(
     cx: &ConnCx,
-    stand: &Stand,
-    way: &Way,
-    desk: &mut Desk,
+    state: &ListenerState,
+    route_state: &RouteState,
+    scratch: &mut RequestScratch,
     down: &mut Down<'_>,
     framing: Framing,
     begun: Instant,
-    asked: &Asked,
-    sum: &mut Sum,
-) -> Result<After, Fault> {
-    let _seat = cx.shared.room.sit().ok_or(Fault::Overloaded)?;
-    let lane = way.lane(|| cx.shared.roll(cx.worker, |dice| dice.bits()));
-    let lane = lane.ok_or_else(|| Fault::NoEndpoint(Arc::clone(&way.route.name)))?;
+    options: &HopOptions,
+    sum: &mut RequestSummary,
+) -> Result<ConnAction, Fault> {
+    let _permit = cx.shared.room.try_acquire().ok_or(Fault::Overloaded)?;
+    let lane = route_state.lane(|| cx.shared.with_rng(cx.worker, |rng| rng.bits()));
+    let lane = lane.ok_or_else(|| Fault::NoEndpoint(Arc::clone(&route_state.route.name)))?;
     let cluster = &lane.cluster;
     sum.cluster = Some(Arc::clone(&cluster.name));
     if !lane.request_headers.is_empty() {
-        lane.request_headers.apply(&mut desk.head.fields);
+        lane.request_headers.apply(&mut scratch.head.fields);
     }
-    match std::mem::take(&mut desk.prefilled) {
-        true => desk.replay.rewind(),
-        false => desk.replay.clear(),
+    match std::mem::take(&mut scratch.prefilled) {
+        true => scratch.replay.rewind(),
+        false => scratch.replay.clear(),
     }
-    let attempts = way.route.retry.policy.attempts;
+    let attempts = route_state.route.retry.policy.attempts;
     if attempts > 0 {
-        way.budget.lock().deposit(cx.shared.clock.mono());
+        route_state.budget.lock().deposit(cx.shared.clock.mono());
     }
-    let key = key(cx, cluster, &desk.head);
-    let total = total(way, &mut desk.head, begun);
+    let key = key(cx, cluster, &scratch.head);
+    let total = total(route_state, &mut scratch.head, begun);
     let mut tried: SmallVec<[u64; 4]> = SmallVec::new();
     let mut stale = 1;
-    // Attempts that the policy did not pay for.
+    // Resends on stale connections, which do not count against the retry policy.
     let mut free = 0;
     loop {
-        let mut going = match total {
+        let mut dispatched = match total {
             None => choose(cx, cluster, &tried, key).await?,
             Some(by) => tokio::time::timeout_at(by, choose(cx, cluster, &tried, key))
                 .await
                 .map_err(|_| Fault::Timeout)??,
         };
-        let endpoint = Arc::clone(&going.sent.endpoint);
+        let endpoint = Arc::clone(&dispatched.sent.endpoint);
         sum.attempts += 1;
         sum.sent_at = match sum.attempts {
             1 => Some(begun),
@@ -280,38 +285,38 @@ async fn tries(
             capture.times.chosen = Some(capture.since());
             capture.flow.set_stage(Stage::Connecting);
         }
-        let once = Once {
+        let runner = AttemptRunner {
             cx,
-            stand,
-            way,
+            state,
+            route_state,
             cluster,
             endpoint: &endpoint,
             framing,
-            asked,
+            options,
             times: Times {
                 total,
-                attempt: way.route.attempt_timeout.map(|t| Instant::now() + t),
-                idle: way.route.idle_timeout.unwrap_or(stand.plan.bounds.idle_timeout),
+                attempt: route_state.route.attempt_timeout.map(|t| Instant::now() + t),
+                idle: route_state.route.idle_timeout.unwrap_or(state.plan.bounds.idle_timeout),
                 now: begun,
             },
             lane,
             tries: sum.attempts - free,
         };
-        let (fault, wait) = match once.run(desk, down, sum, &mut going).await {
-            Ok(End::Done(after)) => return Ok(after),
-            Ok(End::Again(wait)) => (None, wait),
+        let (fault, wait) = match runner.run(scratch, down, sum, &mut dispatched).await {
+            Ok(AttemptResult::Done(after)) => return Ok(after),
+            Ok(AttemptResult::Retry(wait)) => (None, wait),
             Err(fault) => {
-                let again = !sum.started && desk.replay.is_possible() && fault.is_upstream();
-                // A connection that was kept may have been closed by the other end at the very moment; nothing was read then.
+                let again = !sum.started && scratch.replay.is_possible() && fault.is_upstream();
+                // The upstream may have closed a pooled connection just as it was reused.
                 let was_stale =
-                    sum.reused && matches!(fault, Fault::Closed | Fault::Io(_)) && desk.head.is_idempotent();
+                    sum.reused && matches!(fault, Fault::Closed | Fault::Io(_)) && scratch.head.is_idempotent();
                 let never_seen = matches!(fault, Fault::RefusedStream);
                 if again && (was_stale || never_seen) && stale > 0 {
                     stale -= 1;
                     free += 1;
-                    desk.replay.rewind();
+                    scratch.replay.rewind();
                     if let Some(capture) = &mut sum.capture {
-                        capture.again(&endpoint.name, 0, Some(fault.word()));
+                        capture.again(&endpoint.name, 0, Some(fault.as_str()));
                     }
                     continue;
                 }
@@ -319,38 +324,38 @@ async fn tries(
                     return Err(fault);
                 }
                 endpoint.failed();
-                going.verdict(Verdict::Failure);
+                dispatched.verdict(Verdict::Failure);
                 if attempts == 0 {
                     return Err(fault);
                 }
                 let ended = match fault.is_before_request() {
-                    true => Ended::Unsent,
-                    false => Ended::NoAnswer,
+                    true => AttemptOutcome::Unsent,
+                    false => AttemptOutcome::NoAnswer,
                 };
-                let chance = Chance {
+                let retry = RetryContext {
                     cx,
-                    way,
+                    route_state,
                     total,
                     tries: sum.attempts - free,
                     begun: sum.started,
                 };
-                match chance.another(ended, desk.head.method(), &desk.replay) {
+                match retry.another(ended, scratch.head.method(), &scratch.replay) {
                     Ok(wait) => (Some(fault), wait),
                     Err(why) => {
-                        way.stats.not_again(why);
+                        route_state.stats.not_again(why);
                         return Err(fault);
                     }
                 }
             }
         };
         account::again(sum, &endpoint, fault.as_ref());
-        drop(going);
+        drop(dispatched);
         if let Some(capture) = &mut sum.capture {
             let status = if fault.is_none() { sum.status } else { 0 };
-            capture.again(&endpoint.name, status, fault.as_ref().map(Fault::word));
+            capture.again(&endpoint.name, status, fault.as_ref().map(Fault::as_str));
         }
         tried.push(endpoint.id);
-        desk.replay.rewind();
+        scratch.replay.rewind();
         if !wait.is_zero() {
             tokio::time::sleep(wait).await;
         }

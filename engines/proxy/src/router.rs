@@ -1,13 +1,11 @@
-//! Which route a request takes.
-//!
-//! The order is [`qd_proxy_config::Router`]'s; here is what it sees of a request, and what a match does to the path.
+//! Adapts request heads to [`qd_proxy_config::Router`] and rewrites paths.
 
-use qd_proxy_config::{Found, RequestView, Router};
-use qd_proxy_wire::{Known, RequestHead};
+use qd_proxy_config::{RequestView, RouteMatch, Router};
+use qd_proxy_wire::{KnownHeader, RequestHead};
 
 use crate::plan::PathEdit;
 
-/// Whether a pattern of hosts fits; both in lower case.
+/// Whether a host pattern matches, ignoring case.
 pub(crate) fn host_fits(pattern: &str, host: &[u8]) -> bool {
     match pattern.strip_prefix('*') {
         Some("") => true,
@@ -56,14 +54,12 @@ impl RequestView for View<'_> {
     }
 }
 
-/// Whether it is a call of gRPC.
 pub(crate) fn is_grpc(head: &RequestHead) -> bool {
-    let content = head.fields.first(Known::ContentType);
+    let content = head.fields.first(KnownHeader::ContentType);
     content.is_some_and(qd_proxy_policy::class::is_grpc)
 }
 
-/// The place of the route that a request takes, and what matched.
-pub(crate) fn find(router: &Router, head: &RequestHead) -> Option<Found> {
+pub(crate) fn find(router: &Router, head: &RequestHead) -> Option<RouteMatch> {
     router.find(&View(head))
 }
 
@@ -81,7 +77,7 @@ pub(crate) fn edit_path(edit: &PathEdit, prefix: usize, head: &RequestHead) -> V
 mod tests {
     use super::*;
     use crate::plan::{HttpMatch, Match, PathMatch};
-    use qd_proxy_config::Served;
+    use qd_proxy_config::RouterRule;
     use qd_proxy_wire::Limits;
 
     fn head(text: &str) -> RequestHead {
@@ -107,15 +103,15 @@ mod tests {
             })],
         );
         let router = Router::of([
-            Served {
+            RouterRule {
                 hosts: &wild,
                 matches: &[],
             },
-            Served {
+            RouterRule {
                 hosts: &plain,
                 matches: &api,
             },
-            Served {
+            RouterRule {
                 hosts: &[],
                 matches: &header,
             },

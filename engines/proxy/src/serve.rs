@@ -1,4 +1,4 @@
-//! A client's connection from its first byte to its end.
+//! Serves a client connection: PROXY header, TLS, protocol detection and HTTP/1.
 
 use std::{
     future::poll_fn,
@@ -12,7 +12,7 @@ use bytes::BytesMut;
 use qd_os::handover::IDLE_GRACE;
 use qd_proxy_policy::breaker::Verdict;
 use qd_proxy_wire::{
-    Detected, Framing, HeadError, Known, RequestHead, Scan, Version, body,
+    DetectedProtocol, Framing, HeadError, KnownHeader, RequestHead, Scan, Version, body,
     detect::{detect, is_begun_http},
     hello::{self, HelloError},
     preamble::{self, PreambleError},
@@ -22,43 +22,43 @@ use tokio::time::{Instant, timeout};
 use tokio_rustls::{TlsAcceptor, TlsStream};
 
 use crate::{
-    account, aim, answer,
+    account, answer,
     cluster::{Cluster, UpConn},
-    connect::Want,
-    conns::{Listed, Said, Spoken},
+    connect::WantedProtocol,
+    conns::{ConnGuard, ConnProtocol, TlsInfo},
+    destination,
     exchange::{Down, Up},
     fault::Fault,
     flow::Stage,
-    forward::{self, After, ConnCx, ConnTimes, Desk, Sum, acquire},
+    forward::{self, ConnAction, ConnCx, ConnTimes, RequestScratch, RequestSummary, acquire},
     handover::{DrainMode, Phase},
     identity,
     io::{Conn, Io},
     plan::{Protocol, Transparent},
     retries::choose,
+    route_state::{Client, WeightedClusters},
     router, serve_h2,
-    shared::{Shared, Slot, Stand},
+    shared::{ListenerState, Shared, Slot},
     side::H1,
     tunnel::{expect_body, pass, poll_discard},
-    way::{Client, Fork},
 };
 
-/// What is taken of a request after its connection is given up, so that the client reads the answer before it sees the end.
+/// Limits on input discarded before closing, so that the client can read the response first.
 const LINGER: usize = 512 * 1024;
 const LINGER_TIME: Duration = Duration::from_secs(2);
-/// How long a client may be silent before its upstream is asked whether it speaks first.
-pub(crate) const SILENCE: Duration = Duration::from_millis(100);
+/// Wait for a silent client before checking whether the upstream sends first.
+pub(crate) const SERVER_FIRST_DELAY: Duration = Duration::from_millis(100);
 
-/// Serves a connection.
 pub(crate) async fn connection(
     shared: Arc<Shared>,
     worker: usize,
     slot: Arc<Slot>,
     conn: Conn,
     peer: Option<SocketAddr>,
-    listed: Listed,
+    listed: ConnGuard,
     phase: Phase,
 ) {
-    let stand = slot.stand.load_full();
+    let state = slot.state.load_full();
     let mut cx = ConnCx {
         entry: Arc::clone(&listed.entry),
         local: slot.local,
@@ -70,40 +70,40 @@ pub(crate) async fn connection(
         names: Arc::from([]),
         times: ConnTimes::now(),
         again: None,
-        aim: None,
+        destination: None,
     };
     let entry = Arc::clone(&listed.entry);
     let work = async {
         let mut conn = conn;
-        if phase == Phase::Http1 && stand.tls.is_none() {
-            return http1_within(cx, conn, stand.plan.bounds.idle_timeout).await;
+        if phase == Phase::Http1 && state.tls.is_none() {
+            return http1_within(cx, conn, state.plan.bounds.idle_timeout).await;
         }
-        if let Err(fault) = begin(&mut cx, &stand, &mut conn).await {
-            tracing::debug!(connection = cx.entry.id, "not served: {fault}");
+        if let Err(fault) = begin(&mut cx, &state, &mut conn).await {
+            tracing::debug!(connection = cx.entry.id, "connection rejected: {fault}");
             return;
         }
-        if stand.plan.transparent == Transparent::On {
-            return redirected(cx, &stand, conn).await;
+        if state.plan.transparent == Transparent::On {
+            return redirected(cx, &state, conn).await;
         }
-        if stand.tls.is_some() && cx.slot.handover.is_some() && conn.rbuf.is_empty() {
+        if state.tls.is_some() && cx.slot.handover.is_some() && conn.rbuf.is_empty() {
             // A connection can be handed over until its handshake starts.
             tokio::select! {
-                read = timeout(stand.plan.bounds.handshake_timeout, more(&mut conn)) => {
+                read = timeout(state.plan.bounds.handshake_timeout, more(&mut conn)) => {
                     let Ok(Some(_)) = read else { return };
                 }
                 () = cx.handover_due() => return cx.park(&conn, Phase::New),
             }
         }
-        let conn = match &stand.tls {
-            Some(acceptor) => match secure(&stand, acceptor.live.get(), conn).await {
-                Some((conn, h2, names, said)) => {
+        let conn = match &state.tls {
+            Some(acceptor) => match secure(&state, acceptor.live.get(), conn).await {
+                Some((conn, h2, names, tls_info)) => {
                     cx.times.handshake = Some(cx.times.accepted.elapsed());
                     cx.tls = true;
                     cx.names = names;
-                    cx.entry.is_tls(said);
+                    cx.entry.is_tls(tls_info);
                     if h2 {
                         cx.times.detected();
-                        return serve_h2::connection(cx, &stand, conn).await;
+                        return serve_h2::connection(cx, &state, conn).await;
                     }
                     conn
                 }
@@ -111,7 +111,7 @@ pub(crate) async fn connection(
             },
             None => conn,
         };
-        spoken(cx, &stand, conn).await;
+        detect_and_serve(cx, &state, conn).await;
     };
     // The future of a connection is large, and most connections do nothing most of the time.
     entry.unless_killed(Box::pin(work)).await;
@@ -119,9 +119,9 @@ pub(crate) async fn connection(
 }
 
 /// Serves a connection that the system redirected here.
-async fn redirected(mut cx: ConnCx, stand: &Stand, conn: Conn) {
-    let to = match aim::original(&conn.io) {
-        // One that was meant for the listener itself would come round for ever.
+async fn redirected(mut cx: ConnCx, state: &ListenerState, conn: Conn) {
+    let to = match destination::original(&conn.io) {
+        // A connection addressed to the listener itself would loop.
         Ok(to) if cx.slot.local.is_none_or(|l| l.port() != to.port() || !is_own(l, to)) => to,
         other => {
             tracing::debug!(connection = cx.entry.id, "not a redirected connection: {other:?}");
@@ -131,7 +131,7 @@ async fn redirected(mut cx: ConnCx, stand: &Stand, conn: Conn) {
     };
     cx.local = Some(to);
     let host = to.ip().to_canonical().to_string();
-    aim::serve(cx, stand, conn, &host, to.port()).await;
+    destination::serve(cx, state, conn, &host, to.port()).await;
 }
 
 /// Whether an address is one that the listener is bound to.
@@ -145,12 +145,12 @@ pub(crate) async fn more(conn: &mut Conn) -> Option<usize> {
     (n > 0).then_some(n)
 }
 
-/// Takes the PROXY header, of peers that must send it.
-async fn begin(cx: &mut ConnCx, stand: &Stand, conn: &mut Conn) -> Result<(), Fault> {
+/// Reads the PROXY header from peers that must send one.
+async fn begin(cx: &mut ConnCx, state: &ListenerState, conn: &mut Conn) -> Result<(), Fault> {
     let Some(ip) = cx.peer.map(|p| p.ip()) else {
         return Ok(());
     };
-    if !stand.plan.preamble_from.iter().any(|n| n.contains(ip)) {
+    if !state.plan.preamble_from.iter().any(|n| n.contains(ip)) {
         return Ok(());
     }
     let work = async {
@@ -161,11 +161,11 @@ async fn begin(cx: &mut ConnCx, stand: &Stand, conn: &mut Conn) -> Result<(), Fa
                     return Ok(found.addresses);
                 }
                 Err(PreambleError::More) => more(conn).await.ok_or(Fault::ClientGone)?,
-                Err(_) => return Err(Fault::Request("there is no PROXY header")),
+                Err(_) => return Err(Fault::Request("missing or invalid PROXY header")),
             };
         }
     };
-    let addresses = timeout(stand.plan.bounds.detect_timeout, work)
+    let addresses = timeout(state.plan.bounds.detect_timeout, work)
         .await
         .map_err(|_| Fault::SlowClient)??;
     if let Some((from, to)) = addresses {
@@ -176,26 +176,26 @@ async fn begin(cx: &mut ConnCx, stand: &Stand, conn: &mut Conn) -> Result<(), Fa
     Ok(())
 }
 
-pub(crate) type Secured = (Conn, bool, Arc<[String]>, Said);
+pub(crate) type TlsConnection = (Conn, bool, Arc<[String]>, TlsInfo);
 
 pub(crate) async fn secure(
-    stand: &Stand,
+    state: &ListenerState,
     config: Arc<tokio_rustls::rustls::ServerConfig>,
     conn: Conn,
-) -> Option<Secured> {
+) -> Option<TlsConnection> {
     let work = TlsAcceptor::from(config).accept(conn.into_rewound());
-    match timeout(stand.plan.bounds.handshake_timeout, work).await {
+    match timeout(state.plan.bounds.handshake_timeout, work).await {
         Ok(Ok(stream)) => {
             let shaken = stream.get_ref().1;
             let h2 = shaken.alpn_protocol() == Some(b"h2");
             let names = identity::of(shaken);
-            let said = Said {
+            let tls_info = TlsInfo {
                 version: identity::version(shaken),
                 server_name: shaken.server_name().map(str::to_owned),
                 identity: names.first().cloned(),
             };
             let io = Io::Tls(Box::new(TlsStream::Server(stream)));
-            Some((Conn::new(io, BytesMut::new()), h2, Arc::from(names), said))
+            Some((Conn::new(io, BytesMut::new()), h2, Arc::from(names), tls_info))
         }
         Ok(Err(e)) => {
             tracing::debug!("handshake: {e}");
@@ -205,35 +205,35 @@ pub(crate) async fn secure(
     }
 }
 
-/// Finds out what is spoken and goes on with that.
-async fn spoken(mut cx: ConnCx, stand: &Stand, mut conn: Conn) {
-    let target = fork(&cx, stand, stand.opaque.as_ref());
-    if stand.plan.protocol == Protocol::Opaque {
+/// Detects the protocol and serves it.
+async fn detect_and_serve(mut cx: ConnCx, state: &ListenerState, mut conn: Conn) {
+    let target = fork(&cx, state, state.opaque.as_ref());
+    if state.plan.protocol == Protocol::Opaque {
         match target {
-            Some(cluster) => opaque(&cx, stand, cluster, conn, None).await,
+            Some(cluster) => opaque(&cx, state, cluster, conn, None).await,
             None => conn.io.reset_on_close(),
         }
         return;
     }
     let mut early: Option<Box<UpConn>> = None;
-    let by = Instant::now() + stand.plan.bounds.detect_timeout;
+    let by = Instant::now() + state.plan.bounds.detect_timeout;
     let detected = loop {
         match detect(&conn.rbuf) {
-            Detected::More => {}
-            Detected::Tls if !stand.passthrough.is_empty() => match hello::parse(&conn.rbuf) {
+            DetectedProtocol::More => {}
+            DetectedProtocol::Tls if !state.passthrough.is_empty() => match hello::parse(&conn.rbuf) {
                 Err(HelloError::More) => {}
-                Ok(hello) => return by_name(&cx, stand, conn, hello.name.as_deref()).await,
-                Err(HelloError::Invalid) => break Detected::Opaque,
+                Ok(hello) => return by_name(&cx, state, conn, hello.name.as_deref()).await,
+                Err(HelloError::Invalid) => break DetectedProtocol::Opaque,
             },
             other => break other,
         }
         let waits_for_first = conn.rbuf.is_empty() && early.is_none();
-        let may_ask = waits_for_first && target.is_some() && stand.plan.protocol == Protocol::Auto;
+        let may_ask = waits_for_first && target.is_some() && state.plan.protocol == Protocol::Auto;
         if may_ask && let Some(cluster) = target {
-            match timeout(SILENCE, more(&mut conn)).await {
+            match timeout(SERVER_FIRST_DELAY, more(&mut conn)).await {
                 Ok(Some(_)) => continue,
                 Ok(None) => return,
-                Err(_) => early = ask(&cx, cluster).await,
+                Err(_) => early = connect_early(&cx, cluster).await,
             }
             if early.is_some() {
                 continue;
@@ -242,7 +242,7 @@ async fn spoken(mut cx: ConnCx, stand: &Stand, mut conn: Conn) {
         let read = async {
             match &mut early {
                 None => more(&mut conn).await.map(|_| false),
-                // Whoever speaks first decides.
+                // The side that sends first decides.
                 Some(up) => {
                     poll_fn(|cx| {
                         if let Poll::Ready(n) = conn.poll_read(cx) {
@@ -250,7 +250,7 @@ async fn spoken(mut cx: ConnCx, stand: &Stand, mut conn: Conn) {
                         }
                         match up.side.conn.poll_read(cx) {
                             Poll::Ready(Ok(n)) if n > 0 => Poll::Ready(Some(true)),
-                            // It does not want to be spoken to; the client will be told when it asks.
+                            // The upstream closed. The client gets an error when it sends a request.
                             Poll::Ready(_) => Poll::Ready(Some(true)),
                             Poll::Pending => Poll::Pending,
                         }
@@ -267,9 +267,9 @@ async fn spoken(mut cx: ConnCx, stand: &Stand, mut conn: Conn) {
         match read {
             Ok(Some(false)) => {}
             Ok(Some(true)) => {
-                // An upstream that closes unasked has nothing to say; HTTP may still be spoken over another connection.
+                // If the upstream closed without data, HTTP can still use another connection.
                 match early.as_ref().is_some_and(|up| !up.side.conn.rbuf.is_empty()) {
-                    true => break Detected::Opaque,
+                    true => break DetectedProtocol::Opaque,
                     false => early = None,
                 }
             }
@@ -278,17 +278,17 @@ async fn spoken(mut cx: ConnCx, stand: &Stand, mut conn: Conn) {
                 cx.shared.meter.detect_timeout(cx.worker);
                 match conn.rbuf.is_empty() {
                     true => return,
-                    // It is told that it is slow; its upstream has nothing to do with it.
-                    false if is_begun_http(&conn.rbuf) => break Detected::Http1,
-                    false => break Detected::Opaque,
+                    // A slow HTTP client gets a 408 and never reaches the upstream.
+                    false if is_begun_http(&conn.rbuf) => break DetectedProtocol::Http1,
+                    false => break DetectedProtocol::Opaque,
                 }
             }
         }
     };
     cx.times.detected();
     match detected {
-        Detected::Http2 => serve_h2::connection(cx, stand, conn).await,
-        Detected::Http1 => {
+        DetectedProtocol::Http2 => serve_h2::connection(cx, state, conn).await,
+        DetectedProtocol::Http1 => {
             if let (Some(mut up), Some(cluster)) = (early, target)
                 && !up.side.conn.is_stale()
             {
@@ -299,35 +299,35 @@ async fn spoken(mut cx: ConnCx, stand: &Stand, mut conn: Conn) {
             }
             http1(cx, conn).await;
         }
-        _ => match (target, stand.plan.protocol) {
-            (Some(cluster), Protocol::Auto) => opaque(&cx, stand, cluster, conn, early).await,
+        _ => match (target, state.plan.protocol) {
+            (Some(cluster), Protocol::Auto) => opaque(&cx, state, cluster, conn, early).await,
             _ => {
-                // Whatever it is, it is told in the only words there are.
+                // Without an opaque destination, respond with an HTTP error.
                 http1(cx, conn).await;
             }
         },
     }
 }
 
-/// The cluster of bytes, if the client may go there.
-fn fork<'s>(cx: &ConnCx, stand: &'s Stand, fork: Option<&'s Fork>) -> Option<&'s Arc<Cluster>> {
+/// Picks the cluster for opaque traffic, if the access policy allows it.
+fn fork<'s>(cx: &ConnCx, state: &'s ListenerState, fork: Option<&'s WeightedClusters>) -> Option<&'s Arc<Cluster>> {
     let fork = fork?;
     let client = Client {
         address: cx.peer.map(|p| p.ip()),
         names: &cx.names,
     };
-    if !client.may(stand.plan.access.as_ref(), &fork.name) {
+    if !client.may(state.plan.access.as_ref(), &fork.name) {
         tracing::debug!(connection = cx.entry.id, "{}", Fault::Denied);
         return None;
     }
-    fork.cluster(cx.shared.roll(cx.worker, |dice| dice.bits()))
+    fork.cluster(cx.shared.with_rng(cx.worker, |rng| rng.bits()))
 }
 
-/// Opens a connection to the upstream before the client has said anything.
-pub(crate) async fn ask(cx: &ConnCx, cluster: &Cluster) -> Option<Box<UpConn>> {
+/// Connects to the upstream before the client has sent anything.
+pub(crate) async fn connect_early(cx: &ConnCx, cluster: &Cluster) -> Option<Box<UpConn>> {
     let mut going = choose(cx, cluster, &[], None).await.ok()?;
     let endpoint = Arc::clone(&going.sent.endpoint);
-    let asked = acquire(cx, cluster, &endpoint, Want::Opaque, None).await;
+    let asked = acquire(cx, cluster, &endpoint, WantedProtocol::Opaque, None).await;
     going.verdict(match asked {
         Ok(_) => Verdict::Success,
         Err(_) => Verdict::Failure,
@@ -335,13 +335,13 @@ pub(crate) async fn ask(cx: &ConnCx, cluster: &Cluster) -> Option<Box<UpConn>> {
     asked.ok()?.ok()
 }
 
-/// TLS that is passed through goes by the name that the client asks for.
-async fn by_name(cx: &ConnCx, stand: &Stand, conn: Conn, name: Option<&str>) {
+/// Routes TLS passthrough by SNI.
+async fn by_name(cx: &ConnCx, state: &ListenerState, conn: Conn, name: Option<&str>) {
     cx.entry.asks_for(name);
     let name = name.unwrap_or_default().as_bytes();
-    let found = stand.passthrough.iter().find(|(p, _)| router::host_fits(p, name));
-    match fork(cx, stand, found.map(|(_, fork)| fork).or(stand.opaque.as_ref())) {
-        Some(cluster) => opaque(cx, stand, cluster, conn, None).await,
+    let found = state.passthrough.iter().find(|(p, _)| router::host_fits(p, name));
+    match fork(cx, state, found.map(|(_, fork)| fork).or(state.opaque.as_ref())) {
+        Some(cluster) => opaque(cx, state, cluster, conn, None).await,
         None => {
             tracing::debug!(connection = cx.entry.id, "no cluster for this name");
             conn.io.reset_on_close();
@@ -349,14 +349,20 @@ async fn by_name(cx: &ConnCx, stand: &Stand, conn: Conn, name: Option<&str>) {
     }
 }
 
-/// Passes bytes.
-pub(crate) async fn opaque(cx: &ConnCx, stand: &Stand, cluster: &Cluster, conn: Conn, early: Option<Box<UpConn>>) {
-    cx.entry.speaks(Spoken::Opaque);
+/// Tunnels opaque TCP.
+pub(crate) async fn opaque(
+    cx: &ConnCx,
+    state: &ListenerState,
+    cluster: &Cluster,
+    conn: Conn,
+    early: Option<Box<UpConn>>,
+) {
+    cx.entry.speaks(ConnProtocol::Opaque);
     let begun = Instant::now();
-    let mut sum = Sum {
+    let mut sum = RequestSummary {
         capture: forward::begin(cx, &RequestHead::default(), begun, "TCP"),
         cluster: Some(Arc::clone(&cluster.name)),
-        ..Sum::default()
+        ..RequestSummary::default()
     };
     let mut tried: Vec<u64> = Vec::new();
     let mut early = early;
@@ -374,7 +380,7 @@ pub(crate) async fn opaque(cx: &ConnCx, stand: &Stand, cluster: &Cluster, conn: 
         if let Some(capture) = &mut sum.capture {
             capture.times.chosen = Some(capture.since());
         }
-        match acquire(cx, cluster, &endpoint, Want::Opaque, None).await {
+        match acquire(cx, cluster, &endpoint, WantedProtocol::Opaque, None).await {
             Ok(Ok(up)) => {
                 going.verdict(Verdict::Success);
                 going.sent.settle();
@@ -393,7 +399,7 @@ pub(crate) async fn opaque(cx: &ConnCx, stand: &Stand, cluster: &Cluster, conn: 
             }
         }
     };
-    let mut side = H1::new(conn, stand.plan.bounds.head);
+    let mut side = H1::new(conn, state.plan.bounds.head);
     side.tunnel();
     if let Some(capture) = &mut sum.capture {
         let opened = up.opened.take();
@@ -409,7 +415,7 @@ pub(crate) async fn opaque(cx: &ConnCx, stand: &Stand, cluster: &Cluster, conn: 
     }
     let mut alarm = crate::alarm::Alarm::default();
     let mut down = Down::H1(&mut side);
-    let (result, request, response) = pass(cx, stand, &mut down, &mut up, &mut alarm, sum.capture.as_deref_mut()).await;
+    let (result, request, response) = pass(cx, state, &mut down, &mut up, &mut alarm, sum.capture.as_deref_mut()).await;
     if let Some(mut capture) = sum.capture.take() {
         let fault = result.as_ref().err().cloned();
         capture.finish(begun.elapsed(), sum.ended(fault));
@@ -428,8 +434,7 @@ pub(crate) async fn opaque(cx: &ConnCx, stand: &Stand, cluster: &Cluster, conn: 
     }
 }
 
-/// Why no head came.
-enum NoHead {
+enum ReadHeadError {
     /// The connection ended between requests.
     End,
     /// The next server reads the head.
@@ -438,29 +443,29 @@ enum NoHead {
     Slow,
 }
 
-/// Waits for a whole head; gives where it ends.
+/// Reads a complete head and returns its end offset.
 async fn read_head(
     cx: &ConnCx,
     side: &mut H1,
-    desk: &mut Desk,
-    stand: &Stand,
+    scratch: &mut RequestScratch,
+    state: &ListenerState,
     mut idle: Duration,
-) -> Result<usize, NoHead> {
-    let bounds = &stand.plan.bounds;
+) -> Result<usize, ReadHeadError> {
+    let bounds = &state.plan.bounds;
     let mut scan = Scan::default();
     let mut begun = !side.conn.rbuf.is_empty();
     let mut armed = false;
     poll_fn(|task| {
         if cx.entry.poll_drain(task).is_ready() {
             match cx.drain_mode() {
-                Some(DrainMode::HandOver) => return Poll::Ready(Err(NoHead::HandOver)),
+                Some(DrainMode::HandOver) => return Poll::Ready(Err(ReadHeadError::HandOver)),
                 Some(DrainMode::CloseAfterGrace) if idle > IDLE_GRACE => (idle, armed) = (IDLE_GRACE, false),
-                Some(DrainMode::Close) if !begun => return Poll::Ready(Err(NoHead::End)),
+                Some(DrainMode::Close) if !begun => return Poll::Ready(Err(ReadHeadError::End)),
                 _ => {}
             }
         }
         loop {
-            if begun && let Some(end) = scan.find(&side.conn.rbuf, &bounds.head).map_err(NoHead::Bad)? {
+            if begun && let Some(end) = scan.find(&side.conn.rbuf, &bounds.head).map_err(ReadHeadError::Bad)? {
                 return Poll::Ready(Ok(end));
             }
             match side.conn.poll_read(task) {
@@ -470,20 +475,20 @@ async fn read_head(
                         armed = false;
                     }
                 }
-                Poll::Ready(_) => return Poll::Ready(Err(NoHead::End)),
+                Poll::Ready(_) => return Poll::Ready(Err(ReadHeadError::End)),
                 Poll::Pending => {
                     if !armed {
                         armed = true;
-                        desk.alarm.after(if begun { bounds.head_timeout } else { idle });
+                        scratch.alarm.after(if begun { bounds.head_timeout } else { idle });
                         if !begun {
                             side.conn.rest();
-                            desk.head.fields.shrink(4096);
-                            desk.answer.fields.shrink(4096);
+                            scratch.head.fields.shrink(4096);
+                            scratch.answer.fields.shrink(4096);
                         }
                     }
-                    return match desk.alarm.poll(task) {
-                        Poll::Ready(()) if begun => Poll::Ready(Err(NoHead::Slow)),
-                        Poll::Ready(()) => Poll::Ready(Err(NoHead::End)),
+                    return match scratch.alarm.poll(task) {
+                        Poll::Ready(()) if begun => Poll::Ready(Err(ReadHeadError::Slow)),
+                        Poll::Ready(()) => Poll::Ready(Err(ReadHeadError::End)),
                         Poll::Pending => Poll::Pending,
                     };
                 }
@@ -493,64 +498,64 @@ async fn read_head(
     .await
 }
 
-/// What is wrong with a head that could be read.
-fn objection(desk: &Desk) -> Option<Fault> {
-    let head = &desk.head;
-    let hosts = head.fields.all(Known::Host).count();
+/// Validates the `Host` header.
+fn check_host(scratch: &RequestScratch) -> Option<Fault> {
+    let head = &scratch.head;
+    let hosts = head.fields.all(KnownHeader::Host).count();
     if hosts > 1 || (hosts == 0 && head.version == Version::Http11) {
-        return Some(Fault::Request("there must be one Host"));
+        return Some(Fault::Request("expected exactly one Host header"));
     }
     if let Some(host) = head.host()
         && !host.is_empty()
         && qd_proxy_wire::Authority::parse(host).is_none()
     {
-        return Some(Fault::Request("the Host can't be one"));
+        return Some(Fault::Request("invalid Host header"));
     }
     None
 }
 
 /// Serves requests of HTTP/1, one after another.
 pub(crate) fn http1(cx: ConnCx, conn: Conn) -> impl Future<Output = ()> {
-    let first_request = cx.slot.stand.load().plan.bounds.head_timeout;
+    let first_request = cx.slot.state.load().plan.bounds.head_timeout;
     http1_within(cx, conn, first_request)
 }
 
 /// Serves HTTP/1 requests, the first of which must start within `idle`.
 async fn http1_within(cx: ConnCx, conn: Conn, mut idle: Duration) {
-    cx.entry.speaks(Spoken::Http1);
-    let mut stand = cx.slot.stand.load_full();
-    let mut side = H1::new(conn, stand.plan.bounds.head);
-    let mut desk = Desk::default();
+    cx.entry.speaks(ConnProtocol::Http1);
+    let mut state = cx.slot.state.load_full();
+    let mut side = H1::new(conn, state.plan.bounds.head);
+    let mut scratch = RequestScratch::default();
     loop {
-        let read = read_head(&cx, &mut side, &mut desk, &stand, idle).await;
+        let read = read_head(&cx, &mut side, &mut scratch, &state, idle).await;
         let fault = match read {
             Ok(end) => {
                 let text = side.conn.rbuf.get(..end).unwrap_or_default();
-                let parsed = desk.head.parse(text, &stand.plan.bounds.head);
+                let parsed = scratch.head.parse(text, &state.plan.bounds.head);
                 side.conn.consume(end);
                 match parsed {
                     Ok(()) => None,
                     Err(e) => Some(Fault::Head(e)),
                 }
             }
-            Err(NoHead::End) => break,
-            Err(NoHead::HandOver) => return cx.park(&side.conn, Phase::Http1),
-            Err(NoHead::Bad(e)) => Some(Fault::Head(e)),
-            Err(NoHead::Slow) => Some(Fault::SlowClient),
+            Err(ReadHeadError::End) => break,
+            Err(ReadHeadError::HandOver) => return cx.park(&side.conn, Phase::Http1),
+            Err(ReadHeadError::Bad(e)) => Some(Fault::Head(e)),
+            Err(ReadHeadError::Slow) => Some(Fault::SlowClient),
         };
-        desk.alarm.clear();
-        let framing = match fault.or_else(|| objection(&desk)) {
+        scratch.alarm.clear();
+        let framing = match fault.or_else(|| check_host(&scratch)) {
             Some(fault) => Err(fault),
-            None => body::request_framing(&desk.head).map_err(Fault::Body),
+            None => body::request_framing(&scratch.head).map_err(Fault::Body),
         };
         let after = match framing {
             Ok(framing) => {
-                desk.head.scheme = rules::scheme(cx.tls);
+                scratch.head.scheme = rules::scheme(cx.tls);
                 expect_body(&mut side, framing);
-                forward::serve(&cx, &mut desk, &mut Down::H1(&mut side), framing).await
+                forward::serve(&cx, &mut scratch, &mut Down::H1(&mut side), framing).await
             }
             Err(fault) => {
-                // Where this message ends is not known.
+                // The message's end is unknown.
                 expect_body(&mut side, Framing::UntilClose);
                 let kind = answer::Kind {
                     is_grpc: false,
@@ -562,32 +567,32 @@ async fn http1_within(cx: ConnCx, conn: Conn, mut idle: Duration) {
                 answer::fault(&mut Down::H1(&mut side), &fault, kind).await
             }
         };
-        // What was spoken within a tunnel has been counted there.
+        // Bytes inside a tunnel are already counted.
         cx.entry.received.fetch_max(side.conn.received, Ordering::Relaxed);
         cx.entry.sent.fetch_max(side.conn.sent, Ordering::Relaxed);
         match after {
-            After::Keep => {}
-            After::Close => {
+            ConnAction::Keep => {}
+            ConnAction::Close => {
                 linger(&mut side).await;
                 break;
             }
-            After::Cut => break,
+            ConnAction::Cut => break,
         }
-        let now = cx.slot.stand.load();
-        if !Arc::ptr_eq(&now, &stand) {
-            stand = Arc::clone(&now);
-            side.limits = stand.plan.bounds.head;
+        let now = cx.slot.state.load();
+        if !Arc::ptr_eq(&now, &state) {
+            state = Arc::clone(&now);
+            side.limits = state.plan.bounds.head;
         }
-        idle = stand.plan.bounds.idle_timeout;
+        idle = state.plan.bounds.idle_timeout;
     }
 }
 
-/// Ends a connection so that what was said last is read: closing with unread bytes would take it back.
+/// Closes gracefully. Closing with unread input would reset the connection and lose the response.
 async fn linger(side: &mut H1) {
     if poll_fn(|cx| side.conn.poll_shutdown(cx)).await.is_err() {
         return;
     }
-    // What follows a finished message is not wanted either.
+    // Discard everything that follows.
     expect_body(side, Framing::UntilClose);
     let mut left = LINGER;
     let _ = timeout(LINGER_TIME, poll_fn(|cx| poll_discard(cx, side, &mut left))).await;

@@ -1,4 +1,4 @@
-//! A client's connection of HTTP/2: each stream is a request of its own task.
+//! Serves an HTTP/2 client connection, with one task per stream.
 
 use std::{
     future::poll_fn,
@@ -18,23 +18,21 @@ use qd_proxy_wire::{Framing, body};
 use tokio::time::{Instant, timeout};
 
 use crate::{
-    conns::Spoken,
+    conns::ConnProtocol,
     exchange::{Down, DownH2},
     fault::Fault,
-    forward::{self, ConnCx, Desk},
+    forward::{self, ConnCx, RequestScratch},
     io::Conn,
-    shared::Stand,
+    shared::ListenerState,
     side::H2,
     switch, translate,
 };
 
-/// How long the streams of a connection that shall end may take.
-const DRAIN: Duration = Duration::from_secs(30);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Serves a connection.
-pub(crate) async fn connection(cx: ConnCx, stand: &Stand, conn: Conn) {
-    cx.entry.speaks(Spoken::Http2);
-    let bounds = &stand.plan.bounds;
+pub(crate) async fn connection(cx: ConnCx, state: &ListenerState, conn: Conn) {
+    cx.entry.speaks(ConnProtocol::Http2);
+    let bounds = &state.plan.bounds;
     let shake = h2::server::Builder::new()
         .initial_window_size(256 * 1024)
         .initial_connection_window_size(1 << 20)
@@ -58,7 +56,7 @@ pub(crate) async fn connection(cx: ConnCx, stand: &Stand, conn: Conn) {
                 connection.graceful_shutdown();
                 upgrading = cx.slot.handing_over.load(Ordering::Acquire);
                 // An idle client may not read the GOAWAY, and an upgrade must not wait for it.
-                alarm.after(if upgrading { IDLE_GRACE } else { DRAIN });
+                alarm.after(if upgrading { IDLE_GRACE } else { DRAIN_TIMEOUT });
             }
             if let Poll::Ready(next) = connection.poll_accept(task) {
                 return Poll::Ready(next);
@@ -84,38 +82,37 @@ pub(crate) async fn connection(cx: ConnCx, stand: &Stand, conn: Conn) {
         if !draining {
             alarm.after(bounds.idle_timeout);
         }
-        let guard = Counted::new(&streams);
+        let guard = StreamGuard::new(&streams);
         tokio::spawn(stream(cx.clone(), request, respond, guard));
     }
 }
 
 /// A stream that is counted while it lives.
-struct Counted(Arc<AtomicUsize>);
+struct StreamGuard(Arc<AtomicUsize>);
 
-impl Counted {
-    fn new(all: &Arc<AtomicUsize>) -> Counted {
+impl StreamGuard {
+    fn new(all: &Arc<AtomicUsize>) -> StreamGuard {
         all.fetch_add(1, Ordering::Relaxed);
-        Counted(Arc::clone(all))
+        StreamGuard(Arc::clone(all))
     }
 }
 
-impl Drop for Counted {
+impl Drop for StreamGuard {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-/// Serves a stream.
-async fn stream(cx: ConnCx, request: Request<RecvStream>, respond: SendResponse<Bytes>, _counted: Counted) {
+async fn stream(cx: ConnCx, request: Request<RecvStream>, respond: SendResponse<Bytes>, _counted: StreamGuard) {
     let (mut parts, recv) = request.into_parts();
-    let mut desk = Desk {
+    let mut scratch = RequestScratch {
         switch: switch::from_h2(&mut parts),
-        ..Desk::default()
+        ..RequestScratch::default()
     };
-    let told = translate::request_from_h2(&parts, &mut desk.head);
-    desk.head.scheme = qd_proxy_wire::rules::scheme(cx.tls);
+    let translated = translate::request_from_h2(&parts, &mut scratch.head);
+    scratch.head.scheme = qd_proxy_wire::rules::scheme(cx.tls);
     let ended = recv.is_end_stream();
-    let (now, later) = match desk.switch {
+    let (now, later) = match scratch.switch {
         Some(_) => (None, Some(recv)),
         None => (Some(recv), None),
     };
@@ -124,20 +121,20 @@ async fn stream(cx: ConnCx, request: Request<RecvStream>, respond: SendResponse<
         respond,
         later,
     };
-    let framing = match (ended, body::request_framing(&desk.head)) {
+    let framing = match (ended, body::request_framing(&scratch.head)) {
         // What follows is the other protocol's.
-        _ if desk.switch.is_some() => Framing::None,
+        _ if scratch.switch.is_some() => Framing::None,
         (true, _) => Framing::None,
         (false, Ok(Framing::Length(n))) => Framing::Length(n),
         (false, _) => Framing::Chunked,
     };
-    if let Err(e) = told {
+    if let Err(e) = translated {
         let begun = Instant::now();
         let fault = Fault::Translate(e);
-        let kind = crate::answer::Kind::of(&desk.head, true);
+        let kind = crate::answer::Kind::of(&scratch.head, true);
         crate::answer::fault(&mut Down::H2(&mut down), &fault, kind).await;
         crate::account::refused(&cx, &fault, begun);
         return;
     }
-    forward::serve(&cx, &mut desk, &mut Down::H2(&mut down), framing).await;
+    forward::serve(&cx, &mut scratch, &mut Down::H2(&mut down), framing).await;
 }

@@ -1,4 +1,4 @@
-//! What the workers have in common: the plan as it stands, clusters, connections, counters.
+//! State shared by the workers: the active plan, clusters, connections and counters.
 
 use std::{
     collections::HashMap,
@@ -14,7 +14,7 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use qd_core::Clock;
 use qd_proxy_config::Router;
-use qd_proxy_policy::{Dice, FaultSet, Room, shed::MAX_IN_FLIGHT};
+use qd_proxy_policy::{ConcurrencyLimit, FaultSet, Rng, shed::MAX_IN_FLIGHT};
 use qd_proxy_telemetry::{Connections, Metrics};
 use tokio::sync::Notify;
 use tokio_rustls::rustls::ClientConfig;
@@ -27,26 +27,25 @@ use crate::{
     intercept::Authority,
     meter::Meter,
     plan::{self, Address, UpstreamProtocol},
+    route_state::{RouteState, WeightedClusters},
+    sinks::TelemetrySinks,
     stats::{Errors, RouteStats},
     tap::Taps,
-    tellers::Tellers,
     tls::{Acceptor, Connector},
-    way::{Fork, Way},
 };
 
-/// A listener as it stands.
+/// A listener's state under one plan.
 #[derive(Debug)]
-pub(crate) struct Stand {
+pub(crate) struct ListenerState {
     pub(crate) plan: plan::Listener,
-    /// Which of `ways` a request takes.
+    /// Its results index `routes`.
     pub(crate) router: Router,
-    pub(crate) ways: Vec<Arc<Way>>,
-    pub(crate) opaque: Option<Fork>,
-    pub(crate) passthrough: Vec<(String, Fork)>,
+    pub(crate) routes: Vec<Arc<RouteState>>,
+    pub(crate) opaque: Option<WeightedClusters>,
+    pub(crate) passthrough: Vec<(String, WeightedClusters)>,
     pub(crate) tls: Option<Arc<Acceptor>>,
-    /// What is told of requests beside counting them.
-    pub(crate) tellers: Tellers,
-    /// Opens TLS that goes elsewhere.
+    pub(crate) sinks: TelemetrySinks,
+    /// The interception CA.
     pub(crate) authority: Option<Arc<Authority>>,
 }
 
@@ -55,9 +54,9 @@ pub(crate) struct Stand {
 pub(crate) struct Slot {
     pub(crate) name: Arc<str>,
     pub(crate) bind: plan::Bind,
-    /// Where it is bound in fact.
+    /// The bound address.
     pub(crate) local: Option<SocketAddr>,
-    pub(crate) stand: ArcSwap<Stand>,
+    pub(crate) state: ArcSwap<ListenerState>,
     pub(crate) closed: AtomicBool,
     pub(crate) close: Notify,
     /// Passes connections between servers. Absent outside a session.
@@ -82,7 +81,6 @@ impl Slot {
     }
 }
 
-/// What all workers share.
 pub(crate) struct Shared {
     pub(crate) session: crate::SessionOptions,
     pub(crate) conns: Arc<Conns>,
@@ -92,15 +90,14 @@ pub(crate) struct Shared {
     pub(crate) metrics: Metrics,
     pub(crate) errors: Errors,
     pub(crate) slots: Mutex<HashMap<String, Arc<Slot>>>,
-    /// Plans that were taken over.
+    /// Number of plans applied.
     pub(crate) plans: AtomicU64,
-    /// There is something new for the keeper.
+    /// Wakes the background worker.
     pub(crate) changed: Notify,
-    pub(crate) tellers: Mutex<Tellers>,
+    pub(crate) sinks: Mutex<TelemetrySinks>,
     pub(crate) admin: Mutex<Option<Arc<AdminSlot>>>,
     /// Whether it serves: from the first plan on until it stops.
     pub(crate) ready: AtomicBool,
-    /// Somebody has asked for the end.
     shutdown: (AtomicBool, Notify),
     pub(crate) log: Mutex<Option<Arc<dyn LogLevel>>>,
     pub(crate) clusters: ArcSwap<HashMap<String, Arc<Cluster>>>,
@@ -110,16 +107,16 @@ pub(crate) struct Shared {
     pub(crate) pseudonym: String,
     pub(crate) clock: Arc<dyn Clock>,
     /// One for each worker.
-    dice: Box<[Mutex<Dice>]>,
-    pub(crate) room: Arc<Room>,
+    rng: Box<[Mutex<Rng>]>,
+    pub(crate) room: Arc<ConcurrencyLimit>,
     pub(crate) faults: Mutex<FaultSet>,
-    /// Whether there is any fault: what every request asks.
+    /// A fast check for whether `faults` is non-empty.
     pub(crate) any_fault: AtomicBool,
     dynamic: Mutex<HashMap<String, Arc<Cluster>>>,
 }
 
-/// Hosts of forward proxies whose connections are kept.
-const DYNAMIC: usize = 512;
+/// Maximum cached clusters for forward proxy hosts.
+const MAX_DYNAMIC_CLUSTERS: usize = 512;
 
 impl std::fmt::Debug for Shared {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -140,7 +137,7 @@ impl Shared {
             slots: Mutex::default(),
             plans: AtomicU64::new(0),
             changed: Notify::new(),
-            tellers: Mutex::default(),
+            sinks: Mutex::default(),
             admin: Mutex::default(),
             ready: AtomicBool::new(false),
             shutdown: (AtomicBool::new(false), Notify::new()),
@@ -150,24 +147,22 @@ impl Shared {
             workers,
             pseudonym: format!("qd-{:08x}", rand::random::<u32>()),
             clock,
-            dice: (0..workers.max(1))
-                .map(|_| Mutex::new(Dice::new(rand::random())))
+            rng: (0..workers.max(1))
+                .map(|_| Mutex::new(Rng::new(rand::random())))
                 .collect(),
-            room: Room::new(MAX_IN_FLIGHT),
+            room: ConcurrencyLimit::new(MAX_IN_FLIGHT),
             faults: Mutex::default(),
             any_fault: AtomicBool::new(false),
             dynamic: Mutex::default(),
         }
     }
 
-    /// Somebody wants the proxy to end.
-    pub(crate) fn ask_shutdown(&self) {
+    pub(crate) fn request_shutdown(&self) {
         self.shutdown.0.store(true, Ordering::Release);
         self.shutdown.1.notify_waiters();
     }
 
-    /// Waits until somebody does.
-    pub(crate) async fn shutdown_asked(&self) {
+    pub(crate) async fn shutdown_requested(&self) {
         let asked = self.shutdown.1.notified();
         tokio::pin!(asked);
         asked.as_mut().enable();
@@ -176,24 +171,24 @@ impl Shared {
         }
     }
 
-    /// What is counted of each route, in the plan's order; of requests without one only if there were any.
+    /// Returns route statistics in plan order, including unrouted requests if there were any.
     pub(crate) fn route_stats(&self) -> Vec<Arc<RouteStats>> {
         let mut slots: Vec<Arc<Slot>> = self.slots.lock().values().cloned().collect();
         slots.sort_by(|a, b| a.name.cmp(&b.name));
         let mut all = Vec::new();
         for slot in &slots {
-            let stand = slot.stand.load();
-            all.extend(stand.ways.iter().map(|w| Arc::clone(&w.stats)));
+            let state = slot.state.load();
+            all.extend(state.routes.iter().map(|w| Arc::clone(&w.stats)));
             all.extend(Some(&slot.unrouted).filter(|s| s.is_used()).cloned());
         }
         all
     }
 
-    /// Calls with a worker's dice.
-    pub(crate) fn roll<T>(&self, worker: usize, with: impl FnOnce(&mut Dice) -> T) -> T {
-        match self.dice.get(worker).or(self.dice.first()) {
-            Some(dice) => with(&mut dice.lock()),
-            None => with(&mut Dice::new(0)),
+    /// Calls `with` on a worker's RNG.
+    pub(crate) fn with_rng<T>(&self, worker: usize, with: impl FnOnce(&mut Rng) -> T) -> T {
+        match self.rng.get(worker).or(self.rng.first()) {
+            Some(rng) => with(&mut rng.lock()),
+            None => with(&mut Rng::new(0)),
         }
     }
 
@@ -202,12 +197,12 @@ impl Shared {
         self.named(format!("{host}:{port}"), (host, port), UpstreamProtocol::Http1, None)
     }
 
-    /// The same, spoken to in HTTP/2.
+    /// The same over HTTP/2.
     pub(crate) fn host_h2(&self, host: &str, port: u16) -> Option<Arc<Cluster>> {
         self.named(format!("{host}:{port} h2"), (host, port), UpstreamProtocol::Http2, None)
     }
 
-    /// The same by TLS, where it must have this name.
+    /// The same over TLS, verified against `name`.
     pub(crate) fn host_tls(
         &self,
         host: &str,
@@ -236,7 +231,7 @@ impl Shared {
         if let Some(cluster) = all.get(&key) {
             return Some(Arc::clone(cluster));
         }
-        if all.len() >= DYNAMIC {
+        if all.len() >= MAX_DYNAMIC_CLUSTERS {
             all.retain(|_, c| c.members.iter().any(|m| m.endpoint.conns.load(Ordering::Relaxed) > 0));
         }
         let plan = plan::Cluster {
@@ -247,20 +242,20 @@ impl Shared {
         let mut cluster = Cluster::new(&plan, None, self).ok()?;
         cluster.tls = tls.map(|tls| Arc::new(tls()));
         let cluster = Arc::new(cluster);
-        if all.len() < DYNAMIC {
+        if all.len() < MAX_DYNAMIC_CLUSTERS {
             all.insert(key, Arc::clone(&cluster));
         }
         Some(cluster)
     }
 
-    /// Lets windows take turns, and counts bytes of connections that go on.
+    /// Rotates the statistics windows and counts the bytes of open connections.
     fn tick(&self) {
         let now = self.clock.mono();
         self.conns.count_bytes();
         let slots: Vec<Arc<Slot>> = self.slots.lock().values().cloned().collect();
         for slot in slots {
             slot.unrouted.tick(now);
-            slot.stand.load().ways.iter().for_each(|w| w.stats.tick(now));
+            slot.state.load().routes.iter().for_each(|w| w.stats.tick(now));
         }
         for cluster in self.clusters.load().values() {
             cluster.members.iter().for_each(|m| m.endpoint.stats.tick(now));

@@ -1,8 +1,7 @@
-//! The two ends of an exchange, whatever protocol each speaks.
+//! Protocol-independent body streaming.
 //!
-//! A [`Source`] gives the pieces of a body and its trailers; a [`Sink`] takes them; [`poll_pump`] moves as much as both
-//! allow and never holds more than the sink has room for. [`H1`] is either end of a connection of HTTP/1 (or of a tunnel),
-//! [`H2`] one stream of HTTP/2.
+//! [`poll_pump`] moves data and trailers from a [`Source`] to a [`Sink`], never more than the sink can take. [`H1`] is
+//! an HTTP/1 connection or tunnel, and [`H2`] an HTTP/2 stream.
 
 use std::{
     io,
@@ -11,22 +10,20 @@ use std::{
 
 use bytes::Bytes;
 use h2::{Reason, RecvStream, SendStream};
-use qd_proxy_wire::{BodyError, Decoded, Decoder, Fields, Framing, Limits, body, rules};
+use qd_proxy_wire::{BodyError, DecodeStep, Decoder, Fields, Framing, Limits, body, rules};
 
 use crate::{io::Conn, translate};
 
-/// What is at the front of a source.
 #[derive(Debug)]
 pub(crate) enum Filled {
-    /// So many bytes.
+    /// This many bytes are available.
     Data(usize),
     /// Nothing more; trailers come with the end.
     End(Option<Box<Fields>>),
 }
 
-/// Why a body did not come or go.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Broken {
+pub(crate) enum TransferError {
     #[error("{0}")]
     Body(#[from] BodyError),
     #[error("{0}")]
@@ -35,23 +32,22 @@ pub(crate) enum Broken {
     Reset(Reason),
     #[error("{0}")]
     H2(h2::Error),
-    #[error("the body is longer than was said")]
+    #[error("the body is longer than its Content-Length")]
     TooLong,
 }
 
-impl From<h2::Error> for Broken {
-    fn from(e: h2::Error) -> Broken {
+impl From<h2::Error> for TransferError {
+    fn from(e: h2::Error) -> TransferError {
         match e.reason() {
-            Some(reason) if e.is_reset() => Broken::Reset(reason),
-            _ => Broken::H2(e),
+            Some(reason) if e.is_reset() => TransferError::Reset(reason),
+            _ => TransferError::H2(e),
         }
     }
 }
 
 pub(crate) trait Source {
     /// Waits until there is something at the front.
-    fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<Result<Filled, Broken>>;
-    /// What is there.
+    fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<Result<Filled, TransferError>>;
     fn front(&self) -> &[u8];
     /// Takes bytes off the front.
     fn consume(&mut self, n: usize);
@@ -60,23 +56,21 @@ pub(crate) trait Source {
 }
 
 pub(crate) trait Sink {
-    /// Waits until at least one byte may be put; gives how many.
-    fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<Result<usize, Broken>>;
-    /// Takes the first `n` bytes of the source, no more than there was room for.
-    fn put(&mut self, from: &mut dyn Source, n: usize) -> Result<(), Broken>;
-    /// The body is over.
-    fn end(&mut self, trailers: Option<Box<Fields>>) -> Result<(), Broken>;
-    /// Waits until everything has left.
-    fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Broken>>;
+    /// Waits for capacity and returns it in bytes.
+    fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<Result<usize, TransferError>>;
+    /// Moves `n` bytes from the source. `n` must not exceed the capacity.
+    fn put(&mut self, from: &mut dyn Source, n: usize) -> Result<(), TransferError>;
+    /// Ends the body.
+    fn end(&mut self, trailers: Option<Box<Fields>>) -> Result<(), TransferError>;
+    fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), TransferError>>;
 }
 
-/// How a body is written to HTTP/1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Encoder {
     None,
     Length(u64),
     Chunked,
-    /// As it comes, and the connection is closed after it.
+    /// Unframed; closing the connection ends the body.
     Raw,
 }
 
@@ -101,25 +95,25 @@ impl H1 {
         }
     }
 
-    /// Passes bytes as they come from now on, in both directions.
+    /// Switches both directions to raw bytes.
     pub(crate) fn tunnel(&mut self) {
         self.decoder = Decoder::new(Framing::UntilClose);
         self.encoder = Encoder::Raw;
     }
 
-    /// Whether the body that is written lacks nothing.
-    pub(crate) fn said_all(&self) -> bool {
+    /// Whether the outgoing body is complete and flushed.
+    pub(crate) fn is_sent(&self) -> bool {
         matches!(self.encoder, Encoder::None | Encoder::Length(0)) && self.conn.unwritten() == 0
     }
 }
 
 impl Source for H1 {
-    fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<Result<Filled, Broken>> {
+    fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<Result<Filled, TransferError>> {
         loop {
             match self.decoder.decode(&mut self.conn.rbuf, &self.limits)? {
-                Decoded::Data(n) => return Poll::Ready(Ok(Filled::Data(n))),
-                Decoded::End(trailers) => return Poll::Ready(Ok(Filled::End(trailers))),
-                Decoded::More => {
+                DecodeStep::Data(n) => return Poll::Ready(Ok(Filled::Data(n))),
+                DecodeStep::End(trailers) => return Poll::Ready(Ok(Filled::End(trailers))),
+                DecodeStep::More => {
                     if ready!(self.conn.poll_read(cx))? == 0 {
                         self.decoder.finish()?;
                         return Poll::Ready(Ok(Filled::End(None)));
@@ -145,27 +139,27 @@ impl Source for H1 {
 }
 
 impl Sink for H1 {
-    fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<Result<usize, Broken>> {
+    fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<Result<usize, TransferError>> {
         Poll::Ready(Ok(ready!(self.conn.poll_room(cx))?))
     }
 
-    fn put(&mut self, from: &mut dyn Source, n: usize) -> Result<(), Broken> {
+    fn put(&mut self, from: &mut dyn Source, n: usize) -> Result<(), TransferError> {
         let data = from.front().get(..n).unwrap_or_default();
         match &mut self.encoder {
             Encoder::Length(left) => {
-                *left = left.checked_sub(data.len() as u64).ok_or(Broken::TooLong)?;
+                *left = left.checked_sub(data.len() as u64).ok_or(TransferError::TooLong)?;
                 self.conn.wbuf.extend_from_slice(data);
             }
             Encoder::Chunked => body::write_chunk(&mut self.conn.wbuf, data),
             Encoder::Raw => self.conn.wbuf.extend_from_slice(data),
-            // The answer to HEAD: a body that should not be there is dropped.
+            // A response to HEAD must not have a body, so it is dropped.
             Encoder::None => {}
         }
         from.consume(n);
         Ok(())
     }
 
-    fn end(&mut self, trailers: Option<Box<Fields>>) -> Result<(), Broken> {
+    fn end(&mut self, trailers: Option<Box<Fields>>) -> Result<(), TransferError> {
         match self.encoder {
             Encoder::Chunked => {
                 let trailers = trailers.map(|mut t| {
@@ -176,20 +170,20 @@ impl Sink for H1 {
                 self.encoder = Encoder::None;
             }
             Encoder::Length(0) | Encoder::None => {}
-            Encoder::Length(_) => return Err(Broken::Body(BodyError::Cut)),
+            Encoder::Length(_) => return Err(TransferError::Body(BodyError::Cut)),
             Encoder::Raw => self.closing = true,
         }
         Ok(())
     }
 
-    fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Broken>> {
+    fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), TransferError>> {
         match self.closing {
             true => {
                 let done = ready!(self.conn.poll_shutdown(cx));
                 self.closing = false;
                 self.encoder = Encoder::None;
                 match done {
-                    // A peer that has gone needs not be told.
+                    // The peer has already closed.
                     Err(e) if e.kind() == io::ErrorKind::NotConnected => Poll::Ready(Ok(())),
                     done => Poll::Ready(Ok(done?)),
                 }
@@ -217,7 +211,7 @@ impl H2 {
         }
     }
 
-    /// Gives what comes by another stream from now on.
+    /// Replaces the receiving stream.
     pub(crate) fn receive(&mut self, recv: Option<RecvStream>) {
         self.ended = recv.is_none();
         self.recv = recv;
@@ -231,11 +225,11 @@ impl H2 {
         self.recv = None;
     }
 
-    /// Ready when the peer has given the stream up.
-    pub(crate) fn poll_reset(&mut self, cx: &mut Context<'_>) -> Poll<Broken> {
+    /// Resolves when the peer resets the stream.
+    pub(crate) fn poll_reset(&mut self, cx: &mut Context<'_>) -> Poll<TransferError> {
         match &mut self.send {
             Some(send) => match ready!(send.poll_reset(cx)) {
-                Ok(reason) => Poll::Ready(Broken::Reset(reason)),
+                Ok(reason) => Poll::Ready(TransferError::Reset(reason)),
                 Err(e) => Poll::Ready(e.into()),
             },
             None => Poll::Pending,
@@ -249,7 +243,7 @@ impl H2 {
 }
 
 impl Source for H2 {
-    fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<Result<Filled, Broken>> {
+    fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<Result<Filled, TransferError>> {
         loop {
             if !self.current.is_empty() {
                 return Poll::Ready(Ok(Filled::Data(self.current.len())));
@@ -260,10 +254,10 @@ impl Source for H2 {
             };
             match ready!(recv.poll_data(cx)) {
                 Some(Ok(data)) => self.current = data,
-                // What a peer says with NO_ERROR is that it needs no more.
+                // NO_ERROR here means that the peer needs no more data.
                 Some(Err(e)) => return Poll::Ready(Err(e.into())),
                 None => {
-                    let trailers = ready!(recv.poll_trailers(cx)).map_err(Broken::from)?;
+                    let trailers = ready!(recv.poll_trailers(cx)).map_err(TransferError::from)?;
                     self.ended = true;
                     self.recv = None;
                     let fields = trailers.map(|map| Box::new(translate::fields(&map)));
@@ -290,11 +284,11 @@ impl Source for H2 {
     }
 }
 
-/// How much window a stream asks for at once.
+/// Send window reserved at a time.
 const WINDOW: usize = 64 * 1024;
 
 impl Sink for H2 {
-    fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<Result<usize, Broken>> {
+    fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<Result<usize, TransferError>> {
         let Some(send) = &mut self.send else {
             return Poll::Ready(Ok(usize::MAX));
         };
@@ -304,14 +298,14 @@ impl Sink for H2 {
                 0 => match ready!(send.poll_capacity(cx)) {
                     Some(Ok(_)) => {}
                     Some(Err(e)) => return Poll::Ready(Err(e.into())),
-                    None => return Poll::Ready(Err(Broken::Reset(Reason::CANCEL))),
+                    None => return Poll::Ready(Err(TransferError::Reset(Reason::CANCEL))),
                 },
                 n => return Poll::Ready(Ok(n)),
             }
         }
     }
 
-    fn put(&mut self, from: &mut dyn Source, n: usize) -> Result<(), Broken> {
+    fn put(&mut self, from: &mut dyn Source, n: usize) -> Result<(), TransferError> {
         let data = from.take(n);
         match &mut self.send {
             Some(send) => Ok(send.send_data(data, false)?),
@@ -319,7 +313,7 @@ impl Sink for H2 {
         }
     }
 
-    fn end(&mut self, trailers: Option<Box<Fields>>) -> Result<(), Broken> {
+    fn end(&mut self, trailers: Option<Box<Fields>>) -> Result<(), TransferError> {
         let Some(mut send) = self.send.take() else {
             return Ok(());
         };
@@ -334,7 +328,7 @@ impl Sink for H2 {
         Ok(())
     }
 
-    fn poll_flush(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Broken>> {
+    fn poll_flush(&mut self, _: &mut Context<'_>) -> Poll<Result<(), TransferError>> {
         Poll::Ready(Ok(()))
     }
 }
@@ -342,13 +336,13 @@ impl Sink for H2 {
 /// A body that is kept to be sent again.
 #[derive(Debug, Default)]
 pub(crate) struct Replay {
-    /// What was taken from the client so far.
+    /// The bytes read from the client so far.
     pub(crate) data: Vec<u8>,
-    /// How much of it the present attempt has sent.
+    /// Bytes sent in the current attempt.
     pub(crate) sent: usize,
-    /// The end has come.
+    /// The body is complete.
     pub(crate) ended: bool,
-    /// More came than is kept.
+    /// The body exceeded the buffer.
     pub(crate) overflowed: bool,
     trailers: Option<Box<Fields>>,
 }
@@ -359,13 +353,12 @@ impl Replay {
         !self.overflowed
     }
 
-    /// The end has come.
     pub(crate) fn end(&mut self, trailers: Option<Box<Fields>>) {
         self.ended = true;
         self.trailers = trailers;
     }
 
-    /// Another body instead, which is whole.
+    /// Replaces the buffer with a complete body.
     pub(crate) fn replace(&mut self, data: Vec<u8>) {
         *self = Replay {
             data,
@@ -379,7 +372,6 @@ impl Replay {
         self.ended && !self.overflowed
     }
 
-    /// Begins again.
     pub(crate) fn rewind(&mut self) {
         self.sent = 0;
     }
@@ -393,7 +385,7 @@ impl Replay {
     }
 }
 
-/// A source that keeps what it gives, up to a size, and gives it again when asked to.
+/// A source that buffers up to `most` bytes, so that they can be sent again.
 pub(crate) struct Replayed<'a, S> {
     pub(crate) from: &'a mut S,
     pub(crate) kept: &'a mut Replay,
@@ -401,7 +393,7 @@ pub(crate) struct Replayed<'a, S> {
 }
 
 impl<S: Source> Source for Replayed<'_, S> {
-    fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<Result<Filled, Broken>> {
+    fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<Result<Filled, TransferError>> {
         let again = self.kept.data.len().saturating_sub(self.kept.sent);
         if again > 0 && !self.kept.overflowed {
             return Poll::Ready(Ok(Filled::Data(again)));
@@ -449,36 +441,34 @@ impl<S: Source> Source for Replayed<'_, S> {
     }
 }
 
-/// How far a body has gone.
 #[derive(Debug, Default, Clone, Copy)]
-pub(crate) struct Pumped {
+pub(crate) struct PumpState {
     /// Bytes of data.
     pub(crate) bytes: u64,
-    /// The end was put.
+    /// The end was written to the sink.
     pub(crate) ended: bool,
     /// Something moved since this was last cleared.
     pub(crate) moved: bool,
 }
 
-/// Which end of a pump broke.
 #[derive(Debug)]
 pub(crate) enum PumpError {
-    Source(Broken),
-    Sink(Broken),
+    Source(TransferError),
+    Sink(TransferError),
 }
 
-/// Sees what passes.
+/// An observer of a body.
 pub(crate) trait Watch: Send {
     fn data(&mut self, data: &[u8]);
     fn trailers(&mut self, trailers: Option<&Fields>);
 }
 
-/// Moves what can be moved. Ready when the end has been put and everything has left.
+/// Moves available data. Resolves once the whole body is flushed.
 pub(crate) fn poll_pump(
     cx: &mut Context<'_>,
     from: &mut impl Source,
     to: &mut impl Sink,
-    state: &mut Pumped,
+    state: &mut PumpState,
     mut watch: Option<&mut dyn Watch>,
 ) -> Poll<Result<(), PumpError>> {
     while !state.ended {
@@ -491,7 +481,7 @@ pub(crate) fn poll_pump(
                 return Poll::Pending;
             }
             Poll::Ready(Err(e)) => {
-                // What was said before goes on its way, as far as it can at once.
+                // Flush earlier data as far as possible without waiting.
                 let _ = to.poll_flush(cx).map_err(PumpError::Sink)?;
                 return Poll::Ready(Err(PumpError::Source(e)));
             }

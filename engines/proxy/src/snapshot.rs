@@ -1,6 +1,4 @@
-//! A picture of a proxy at one moment, for panes and other processes.
-//!
-//! Taking one looks at counters and at locks that are held for moments; requests never wait for it.
+//! Status snapshots for panes and other processes. Taking one holds locks only briefly.
 
 use std::sync::{
     Arc,
@@ -18,30 +16,30 @@ use crate::{
     meter::Totals,
     proxy::Proxy,
     shared::{Shared, Slot},
-    stats::{ErrorView, Figures, RouteView},
+    stats::{ErrorView, RecentStats, RouteView},
 };
 
-/// A listener as it is shown.
+/// A snapshot of a listener.
 #[derive(Debug, Clone, Serialize)]
 pub struct ListenerView {
     /// Its name.
     pub name: Arc<str>,
-    /// Where it is bound in fact.
+    /// The bound address.
     pub address: String,
     /// Connections.
     pub connections: usize,
-    /// Connections that were refused by a bound.
+    /// Connections refused by a limit.
     pub refused: u64,
-    /// Times that no descriptor was left for a connection.
+    /// Accept failures for lack of descriptors or memory.
     pub starved: u64,
-    /// Why its newest certificate is not used.
+    /// The last certificate reload error.
     pub tls_problem: Option<String>,
 }
 
-/// An endpoint as it is shown.
+/// A snapshot of an endpoint.
 #[derive(Debug, Clone, Serialize)]
 pub struct EndpointView {
-    /// Its number.
+    /// The ID.
     pub id: u64,
     /// The cluster's name.
     pub cluster: Arc<str>,
@@ -49,43 +47,43 @@ pub struct EndpointView {
     pub address: Arc<str>,
     /// Its weight.
     pub weight: u32,
-    /// Requests that wait for the first of their answers.
+    /// Requests waiting for their first response data.
     pub pending: u32,
-    /// The averaged latency by now, in milliseconds.
+    /// The current average latency in milliseconds.
     pub latency_ms: f64,
-    /// What one more request costs, in nanoseconds times requests.
+    /// The cost of one more request, in nanoseconds times requests.
     pub cost: f64,
     /// `closed`, `open` or `probing`.
     pub breaker: &'static str,
-    /// Seconds until the probe may go, of an open breaker.
+    /// Seconds until an open breaker's next probe.
     pub next_probe: Option<f64>,
     /// Failures in a row.
     pub streak: u32,
-    /// Connections, those that are kept unused among them.
+    /// Connections, including idle ones.
     pub connections: usize,
-    /// Connections kept unused.
+    /// Idle pooled connections.
     pub idle: usize,
-    /// Requests and failures so far.
+    /// Total requests.
     pub requests: u64,
     /// Requests that it failed.
     pub failures: u64,
     /// Times that its breaker opened.
     pub trips: u64,
-    /// Connections that were begun.
+    /// Connection attempts.
     pub connects: u64,
-    /// Connections that did not come about.
+    /// Failed connection attempts.
     pub connect_failures: u64,
     /// Whether it gets no new requests.
     pub draining: bool,
-    /// What active checks say of it: `up`, `down`, or `unchecked` where there are none.
+    /// The health check state: `up`, `down` or `unchecked`.
     pub health: &'static str,
-    /// What the last bad check said, until one is good.
+    /// The last health check's error, if it failed.
     pub health_error: Option<String>,
     /// Rate, success and latencies of the last minute.
-    pub recent: Figures,
+    pub recent: RecentStats,
 }
 
-/// A picture of a proxy.
+/// The status of a proxy.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Snapshot {
     /// Sums since the start.
@@ -98,7 +96,7 @@ pub struct Snapshot {
     pub endpoints: Vec<EndpointView>,
     /// Connections, the oldest first, at most 1,000.
     pub connections: Vec<ConnView>,
-    /// How many connections there are.
+    /// The total number of connections.
     pub connection_count: usize,
     /// Faults that are injected.
     pub faults: Vec<FaultView>,
@@ -106,37 +104,36 @@ pub struct Snapshot {
     pub holds: Vec<HoldView>,
     /// Flows that are held.
     pub held: Vec<HeldView>,
-    /// What went wrong, by its cause, the last first.
+    /// Errors by cause, most recent first.
     pub errors: Vec<ErrorView>,
-    /// Requests in flight, and how many there may be.
+    /// Requests in flight.
     pub in_flight: usize,
-    /// The bound of these.
+    /// The limit on requests in flight.
     pub max_in_flight: usize,
-    /// Plans that were taken over.
+    /// Number of plans applied.
     pub plans: u64,
 }
 
-/// A fault as it is shown.
+/// A snapshot of an injected fault.
 #[derive(Debug, Clone, Serialize)]
 pub struct FaultView {
-    /// Its number.
+    /// The ID.
     pub id: u64,
-    /// What happens.
+    /// The effect.
     pub action: String,
-    /// To how many of a hundred requests.
+    /// Percentage of requests affected.
     pub percent: f64,
-    /// On which route.
+    /// The route; `None` for all.
     pub route: Option<Arc<str>>,
     /// Seconds until it ends.
     pub expires: f64,
-    /// Requests that it was for.
+    /// Requests that matched.
     pub matched: u64,
-    /// Requests that met it.
+    /// Requests that were affected.
     pub injected: u64,
 }
 
-/// Connections that a snapshot lists.
-pub(crate) const LISTED: usize = 1000;
+pub(crate) const MAX_LISTED_CONNECTIONS: usize = 1000;
 fn listener_view(slot: &Slot) -> ListenerView {
     ListenerView {
         name: Arc::clone(&slot.name),
@@ -145,7 +142,7 @@ fn listener_view(slot: &Slot) -> ListenerView {
         refused: slot.refused.load(Ordering::Relaxed),
         starved: slot.starved.load(Ordering::Relaxed),
         tls_problem: slot
-            .stand
+            .state
             .load()
             .tls
             .as_ref()
@@ -158,7 +155,7 @@ fn endpoint_views(cluster: &Cluster, clock: &Arc<dyn Clock>) -> Vec<EndpointView
     let now = clock.now();
     let show = |member: &Member| {
         let endpoint = &member.endpoint;
-        // Requests take this lock; it is held for no more than these two.
+        // Requests take this lock too, so hold it briefly.
         let (state, streak) = {
             let breaker = endpoint.breaker.lock();
             (breaker.state(), breaker.streak())
@@ -225,7 +222,6 @@ impl Shared {
         faults.list().iter().map(show).collect()
     }
 
-    /// A picture of now.
     pub(crate) fn snapshot(&self) -> Snapshot {
         let shared = self;
         let now = shared.clock.mono();
@@ -246,7 +242,7 @@ impl Shared {
             totals: shared.meter.totals(),
             listeners,
             endpoints,
-            connections: shared.conns.view(LISTED),
+            connections: shared.conns.view(MAX_LISTED_CONNECTIONS),
             connection_count: shared.conns.count(),
             faults: self.faults(),
             routes,
@@ -259,7 +255,7 @@ impl Shared {
 }
 
 impl Proxy {
-    /// A picture of now.
+    /// Returns the current status.
     pub fn snapshot(&self) -> Snapshot {
         self.0.shared.snapshot()
     }

@@ -1,4 +1,4 @@
-//! Where a plan comes from, and taking over what changed there: what cannot be is refused and the old goes on.
+//! Loads and reloads a plan. If the new one is invalid, the current one stays active.
 
 use std::{
     path::{Path, PathBuf},
@@ -6,35 +6,37 @@ use std::{
 };
 
 use qd_core::EngineHandle;
-use qd_proxy_config::Short;
+use qd_proxy_config::ShortConfig;
 
+#[allow(deprecated)]
+pub use crate::compat::{Read, WATCH};
 use crate::{
     Changes, Plan, ProxyEngine,
     engine::{Command, Reply},
 };
 
-/// How often a file is looked at.
-pub const WATCH: Duration = Duration::from_secs(1);
-/// How long a stop waits, when nothing else is said.
-const DEADLINE: Duration = Duration::from_secs(30);
+/// The polling interval for configuration files.
+pub const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The default shutdown timeout.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Where a plan comes from.
+/// The origin of a plan.
 #[derive(Debug, Clone)]
 pub enum Source {
-    /// A line of arguments.
-    Short(Short),
+    /// Command-line options.
+    Short(ShortConfig),
     /// A configuration file.
     File(PathBuf),
 }
 
-/// What a source says.
+/// A plan loaded from a [`Source`].
 #[derive(Debug, Clone)]
-pub struct Read {
+pub struct LoadedPlan {
     /// The plan.
     pub plan: Plan,
-    /// How long a stop waits for requests.
+    /// The graceful shutdown timeout.
     pub deadline: Duration,
-    /// What is probably not meant, with its place.
+    /// Rendered warnings.
     pub warnings: Vec<String>,
 }
 
@@ -42,11 +44,11 @@ pub struct Read {
 pub type Stamp = Option<(u64, SystemTime)>;
 
 impl Source {
-    /// Reads it.
+    /// Loads the plan.
     ///
     /// # Errors
-    /// Everything that is wrong with it, in words; of a file with the places, one finding below the other.
-    pub fn read(&self) -> Result<Read, String> {
+    /// Returns all errors as text, with file positions.
+    pub fn read(&self) -> Result<LoadedPlan, String> {
         let (config, warnings) = match self {
             Source::Short(short) => (short.config().map_err(|e| e.to_string())?, Vec::new()),
             Source::File(path) => {
@@ -56,10 +58,10 @@ impl Source {
             }
         };
         let deadline = match self {
-            Source::Short(_) => DEADLINE,
+            Source::Short(_) => SHUTDOWN_TIMEOUT,
             Source::File(_) => config.shutdown.deadline,
         };
-        Ok(Read {
+        Ok(LoadedPlan {
             plan: crate::plan_of(&config).map_err(|e| e.to_string())?,
             deadline,
             warnings,
@@ -86,23 +88,23 @@ impl Source {
         Some(stamps.fold(stamp(self.path()?)?, |all, one| (all.0 + one.0, all.1.max(one.1))))
     }
 
-    /// Reads it again and lets the engine take it over.
+    /// Reloads the plan and applies it.
     ///
     /// # Errors
-    /// Why the old plan goes on.
+    /// Fails if the plan is rejected. The current one stays active.
     pub async fn reload(&self, handle: &EngineHandle<ProxyEngine>) -> Result<Changes, String> {
         let read = self.read()?;
         match handle.ask(Command::Apply(Box::new(read.plan))).await {
             Ok(Reply::Applied(result)) => result.map_err(|e| e.to_string()),
-            Ok(_) => Err("the proxy gave a strange answer".to_owned()),
+            Ok(_) => Err("unexpected reply from the proxy".to_owned()),
             Err(e) => Err(e.to_string()),
         }
     }
 }
 
 impl Changes {
-    /// In words, for people.
-    pub fn words(&self) -> String {
+    /// Describes the changes for the user.
+    pub fn summary(&self) -> String {
         let list = |what: &str, names: &[String]| match names {
             [] => None,
             names => Some(format!("{what} {}", names.join(", "))),

@@ -1,7 +1,6 @@
-//! Spans for a collector: one for each request, in the trace that the client began or in a new one.
+//! Exports one span per request as OTLP/HTTP JSON.
 //!
-//! Spans wait in a bounded queue and leave in batches as OTLP in JSON over HTTP. A batch that the collector does not take
-//! is tried once more and then dropped; what is dropped is counted.
+//! Spans are batched from a bounded queue. A failed batch is retried once, then dropped and counted.
 
 use std::{
     sync::{
@@ -14,7 +13,7 @@ use std::{
 use bytes::Bytes;
 use parking_lot::Mutex;
 use qd_core::Timestamp;
-use qd_proxy_policy::Dice;
+use qd_proxy_policy::Rng;
 use qd_proxy_telemetry::TraceContext;
 use qd_proxy_wire::{Authority, Framing, RequestHead, Version};
 use serde_json::{Value, json};
@@ -28,16 +27,12 @@ use crate::{
     tls::ClientTls,
 };
 
-/// Spans that may wait.
-const QUEUE: usize = 4_096;
-/// Spans of one message.
-const BATCH: usize = 512;
-/// How long the first span of a batch waits for others.
-const PACE: Duration = Duration::from_millis(500);
-/// How long a collector may take.
-const PATIENCE: Duration = Duration::from_secs(5);
+const QUEUE_CAPACITY: usize = 4_096;
+const MAX_BATCH_SPANS: usize = 512;
+/// Time to wait for a batch to fill.
+const BATCH_DELAY: Duration = Duration::from_millis(500);
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// One request.
 #[derive(Debug)]
 pub(crate) struct Span {
     pub(crate) context: TraceContext,
@@ -49,7 +44,6 @@ pub(crate) struct Span {
     pub(crate) attributes: Vec<(&'static str, Value)>,
 }
 
-/// Makes spans.
 #[derive(Debug)]
 pub(crate) struct Tracer {
     pub(crate) plan: Tracing,
@@ -67,7 +61,7 @@ struct Counts {
 
 impl Tracer {
     pub(crate) fn new(plan: &Tracing) -> Tracer {
-        let (queue, spans) = mpsc::channel(QUEUE);
+        let (queue, spans) = mpsc::channel(QUEUE_CAPACITY);
         Tracer {
             plan: plan.clone(),
             queue,
@@ -76,43 +70,43 @@ impl Tracer {
         }
     }
 
-    /// The span of a request, whose head is changed to say so; and the span it belongs to, if there is one.
-    pub(crate) fn begin(&self, head: &mut RequestHead, dice: &mut Dice) -> (TraceContext, Option<[u8; 8]>) {
+    /// Starts a span and sets `traceparent`. Also returns the parent span's ID, if any.
+    pub(crate) fn begin(&self, head: &mut RequestHead, rng: &mut Rng) -> (TraceContext, Option<[u8; 8]>) {
         let asked = head
             .fields
             .get(b"traceparent")
             .and_then(|parent| TraceContext::parse(parent, head.fields.get(b"tracestate")));
         let (context, parent) = match asked {
-            Some(asked) => (asked.child(|| dice.bits()), Some(asked.span)),
+            Some(asked) => (asked.child(|| rng.bits()), Some(asked.span)),
             None => {
                 head.fields.remove_name(b"tracestate");
-                let sampled = dice.unit() < self.plan.sample;
-                (TraceContext::new(sampled, || dice.bits()), None)
+                let sampled = rng.unit() < self.plan.sample;
+                (TraceContext::new(sampled, || rng.bits()), None)
             }
         };
         head.fields.set(b"traceparent", context.to_string().as_bytes());
         (context, parent)
     }
 
-    /// Sends a span, if there is room for it.
+    /// Queues a span, or drops it if the queue is full.
     pub(crate) fn offer(&self, span: Span) {
         if self.queue.try_send(span).is_err() {
             self.counts.lost.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    /// Spans that the collector took, and those that were dropped.
+    /// Returns the exported and dropped span counts.
     pub(crate) fn counts(&self) -> (u64, u64) {
         let get = |n: &AtomicU64| n.load(Ordering::Relaxed);
         (get(&self.counts.sent), get(&self.counts.lost))
     }
 
-    /// What sends the spans; once.
+    /// Returns the export task, on the first call only.
     pub(crate) fn exporter(&self, shared: &Shared) -> Option<impl Future<Output = ()> + Send + 'static> {
         let spans = self.spans.lock().take()?;
         let target = Target::new(&self.plan, shared);
         if target.is_none() {
-            tracing::warn!("`{}` is no address of a collector", self.plan.endpoint);
+            tracing::warn!("invalid collector address `{}`", self.plan.endpoint);
         }
         let (counts, service) = (Arc::clone(&self.counts), self.plan.service.clone());
         Some(export(spans, target, service, counts))
@@ -160,7 +154,7 @@ impl Target {
         head.fields.push(b"content-type", b"application/json");
         head.fields.push(b"content-length", body.len().to_string().as_bytes());
         let framing = Framing::Length(body.len() as u64);
-        let answer = ask_within(PATIENCE, &self.cluster, endpoint, &head, framing, body.clone()).await;
+        let answer = ask_within(EXPORT_TIMEOUT, &self.cluster, endpoint, &head, framing, body.clone()).await;
         match answer.map_err(|fault| fault.to_string())?.status {
             200..=299 => Ok(()),
             status => Err(format!("status {status}")),
@@ -170,11 +164,11 @@ impl Target {
 
 async fn export(mut spans: mpsc::Receiver<Span>, target: Option<Target>, service: String, counts: Arc<Counts>) {
     let mut batch = Vec::new();
-    while spans.recv_many(&mut batch, BATCH).await > 0 {
-        if batch.len() < BATCH && !spans.is_closed() {
-            // Others will come; they are cheaper together.
-            tokio::time::sleep(PACE).await;
-            while batch.len() < BATCH
+    while spans.recv_many(&mut batch, MAX_BATCH_SPANS).await > 0 {
+        if batch.len() < MAX_BATCH_SPANS && !spans.is_closed() {
+            // Wait for a fuller batch.
+            tokio::time::sleep(BATCH_DELAY).await;
+            while batch.len() < MAX_BATCH_SPANS
                 && let Ok(span) = spans.try_recv()
             {
                 batch.push(span);
@@ -189,13 +183,13 @@ async fn export(mut spans: mpsc::Receiver<Span>, target: Option<Target>, service
         };
         let mut sent = target.send(&body).await;
         if sent.is_err() {
-            tokio::time::sleep(PACE).await;
+            tokio::time::sleep(BATCH_DELAY).await;
             sent = target.send(&body).await;
         }
         match sent {
             Ok(()) => counts.sent.fetch_add(count, Ordering::Relaxed),
             Err(e) => {
-                tracing::debug!("the collector takes no spans: {e}");
+                tracing::debug!("cannot export spans: {e}");
                 counts.lost.fetch_add(count, Ordering::Relaxed)
             }
         };
@@ -210,7 +204,7 @@ fn hex(bytes: &[u8]) -> String {
 fn any(value: &Value) -> Value {
     match value {
         Value::Bool(b) => json!({ "boolValue": b }),
-        // 64-bit numbers are texts in the JSON of protobuf.
+        // Protobuf JSON encodes 64-bit integers as strings.
         Value::Number(n) if n.is_u64() || n.is_i64() => json!({ "intValue": n.to_string() }),
         Value::Number(n) => json!({ "doubleValue": n }),
         Value::String(s) => json!({ "stringValue": s }),
@@ -227,7 +221,7 @@ fn message(service: &str, spans: &[Span]) -> Value {
             .iter()
             .map(|(key, value)| json!({ "key": key, "value": any(value) }))
             .collect();
-        let mut said = json!({
+        let mut object = json!({
             "traceId": hex(&span.context.trace),
             "spanId": hex(&span.context.span),
             "name": span.name,
@@ -238,13 +232,13 @@ fn message(service: &str, spans: &[Span]) -> Value {
             "attributes": attributes,
             "status": if span.failed { json!({ "code": 2 }) } else { json!({}) },
         });
-        if let (Some(parent), Some(fields)) = (span.parent, said.as_object_mut()) {
+        if let (Some(parent), Some(fields)) = (span.parent, object.as_object_mut()) {
             fields.insert("parentSpanId".to_owned(), Value::from(hex(&parent)));
         }
-        if let (Some(state), Some(fields)) = (&span.context.state, said.as_object_mut()) {
+        if let (Some(state), Some(fields)) = (&span.context.state, object.as_object_mut()) {
             fields.insert("traceState".to_owned(), Value::from(state.as_str()));
         }
-        said
+        object
     };
     json!({ "resourceSpans": [{
         "resource": { "attributes": [{ "key": "service.name", "value": { "stringValue": service } }] },

@@ -1,7 +1,6 @@
-//! What is counted of routes, endpoints and errors, for panes and for Prometheus.
+//! Route, endpoint and error statistics.
 //!
-//! A request adds to handles that its route and its endpoint hold; nothing is looked up by name unless the client asks for
-//! another host than the one before. Errors are rare and take a lock.
+//! Requests update cached handles; a lookup is needed only when the host changes. Errors are rare and take a lock.
 
 use std::{
     collections::BTreeMap,
@@ -19,23 +18,22 @@ use qd_proxy_policy::{Class, GrpcCode, RetryRefusal, class};
 use qd_proxy_telemetry::{
     Direction, Metrics, Requests, TlsState, Windows,
     metrics::RequestLabels,
-    window::{Recent, WINDOWS},
+    window::{WINDOWS, WindowStats},
 };
 use serde::Serialize;
 
 use crate::fault::Fault;
 
-/// How a request or an attempt ended.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Ended {
+pub(crate) struct Outcome {
     pub(crate) status: u16,
     pub(crate) grpc: Option<u16>,
     pub(crate) faulty: bool,
     pub(crate) took: Duration,
 }
 
-impl Ended {
-    /// Success or failure. A client that went away, or asked for what it may not, is no failure of the service.
+impl Outcome {
+    /// Classifies the outcome. Client disconnects and client errors are not failures.
     pub(crate) fn class(&self) -> Class {
         match (self.grpc, self.faulty) {
             (Some(code), _) => GrpcCode(code).class(),
@@ -45,27 +43,26 @@ impl Ended {
     }
 
     /// Counts it under a set of labels.
-    pub(crate) fn tell(&self, to: &Requests) {
+    pub(crate) fn record(&self, to: &Requests) {
         to.end(self.status, self.grpc.map(GrpcCode), self.class(), self.took);
     }
 }
 
 /// The counters of the host that was asked for last.
 #[derive(Debug)]
-struct Counted {
+struct CachedCounters {
     host: Box<[u8]>,
     tls: TlsState,
     requests: Arc<Requests>,
 }
 
-/// What is counted of a route.
 #[derive(Debug)]
 pub(crate) struct RouteStats {
     pub(crate) listener: Arc<str>,
     pub(crate) name: Arc<str>,
-    /// What clients got.
+    /// Responses sent to clients.
     effective: Windows,
-    /// Attempts that were made again.
+    /// Attempts that were retried.
     again: Windows,
     /// Requests that never were sent to an endpoint.
     unsent: Windows,
@@ -78,20 +75,20 @@ pub(crate) struct RouteStats {
     refusals: Mutex<BTreeMap<&'static str, u64>>,
     pub(crate) copied: AtomicU64,
     pub(crate) not_copied: AtomicU64,
-    last: ArcSwapOption<Counted>,
+    last: ArcSwapOption<CachedCounters>,
 }
 
-/// A route as it is shown: rates and latencies of the last minute, sums since the start.
+/// A snapshot of a route: statistics of the last minute, and totals since the start.
 #[derive(Debug, Clone, Serialize)]
 pub struct RouteView {
     /// The listener.
     pub listener: Arc<str>,
     /// Its name; `-` stands for requests that took no route.
     pub name: Arc<str>,
-    /// What clients got.
-    pub effective: Figures,
-    /// What endpoints gave, each attempt counted.
-    pub actual: Figures,
+    /// Responses sent to clients.
+    pub effective: RecentStats,
+    /// Responses from endpoints, counted per attempt.
+    pub actual: RecentStats,
     /// Requests since the start.
     pub requests: u64,
     /// Failures among them.
@@ -100,35 +97,35 @@ pub struct RouteView {
     pub attempts: u64,
     /// Attempts beyond the first.
     pub retries: u64,
-    /// Retries that were not made, by what spoke against them.
+    /// Skipped retries, by reason.
     pub refused_retries: BTreeMap<&'static str, u64>,
-    /// Requests whose time was over.
+    /// Requests that timed out.
     pub timeouts: u64,
-    /// Copies that were sent.
+    /// Mirrored requests.
     pub copies: u64,
-    /// Copies that were not: their body was too long, or too many were on their way.
+    /// Mirrors skipped because the body was too long or too many were in flight.
     pub skipped_copies: u64,
 }
 
 /// Rates and latencies of the last minute.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
-pub struct Figures {
+pub struct RecentStats {
     /// Requests in a second.
     pub rps: f64,
-    /// The share of successes, 0 to 1; `None` when there was nothing.
+    /// The success rate, 0 to 1; `None` without requests.
     pub success: Option<f64>,
-    /// The latency that half of them did not pass, in milliseconds.
+    /// Median latency in milliseconds.
     pub p50_ms: Option<f64>,
-    /// The same for 95 of a hundred.
+    /// 95th percentile latency in milliseconds.
     pub p95_ms: Option<f64>,
-    /// The same for 99 of a hundred.
+    /// 99th percentile latency in milliseconds.
     pub p99_ms: Option<f64>,
 }
 
-impl From<&Recent> for Figures {
-    fn from(recent: &Recent) -> Figures {
+impl From<&WindowStats> for RecentStats {
+    fn from(recent: &WindowStats) -> RecentStats {
         let ms = |share| recent.latencies.quantile(share).map(|l| l.as_secs_f64() * 1e3);
-        Figures {
+        RecentStats {
             rps: recent.rate(),
             success: recent.success(),
             p50_ms: ms(0.5),
@@ -179,7 +176,7 @@ impl RouteStats {
             route: Arc::clone(&self.name),
             endpoint: Arc::from(""),
         });
-        self.last.store(Some(Arc::new(Counted {
+        self.last.store(Some(Arc::new(CachedCounters {
             host: Box::from(host),
             tls,
             requests: Arc::clone(&requests),
@@ -187,8 +184,8 @@ impl RouteStats {
         requests
     }
 
-    /// A request is over; `attempts` were made.
-    pub(crate) fn over(&self, ended: &Ended, attempts: u32) {
+    /// Records a finished request.
+    pub(crate) fn over(&self, ended: &Outcome, attempts: u32) {
         let class = ended.class();
         self.requests.fetch_add(1, Ordering::Relaxed);
         if class == Class::Failure {
@@ -201,26 +198,25 @@ impl RouteStats {
         }
     }
 
-    /// Its time was over.
     pub(crate) fn timed_out(&self) {
         self.timeouts.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// An attempt was not the last.
-    pub(crate) fn again(&self, ended: &Ended) {
+    /// Records an attempt that will be retried.
+    pub(crate) fn again(&self, ended: &Outcome) {
         self.retries.fetch_add(1, Ordering::Relaxed);
         self.again.record(ended.took, ended.class());
     }
 
-    /// Another attempt was not made although the route has retries.
+    /// Records a skipped retry.
     pub(crate) fn not_again(&self, why: RetryRefusal) {
-        // That an answer is good is no refusal.
+        // A response that needs no retry is not a skipped retry.
         if why != RetryRefusal::Final {
-            *self.refusals.lock().entry(why.word()).or_default() += 1;
+            *self.refusals.lock().entry(why.as_str()).or_default() += 1;
         }
     }
 
-    /// Lets windows take turns.
+    /// Rotates the windows.
     pub(crate) fn tick(&self, now: Mono) {
         self.effective.tick(now);
         self.again.tick(now);
@@ -244,8 +240,8 @@ impl RouteStats {
         RouteView {
             listener: Arc::clone(&self.listener),
             name: Arc::clone(&self.name),
-            effective: Figures::from(&effective),
-            actual: Figures::from(&actual),
+            effective: RecentStats::from(&effective),
+            actual: RecentStats::from(&actual),
             requests: get(&self.requests),
             failures: get(&self.failures),
             attempts: (get(&self.requests) + get(&self.retries)).saturating_sub(get(&self.unsent_total)),
@@ -258,7 +254,6 @@ impl RouteStats {
     }
 }
 
-/// What is counted of an endpoint.
 #[derive(Debug)]
 pub(crate) struct EndpointStats {
     windows: Windows,
@@ -295,8 +290,8 @@ impl EndpointStats {
     }
 
     /// An attempt is over.
-    pub(crate) fn over(&self, ended: &Ended) {
-        ended.tell(&self.counted);
+    pub(crate) fn over(&self, ended: &Outcome) {
+        ended.record(&self.counted);
         self.windows.record(ended.took, ended.class());
     }
 
@@ -304,41 +299,41 @@ impl EndpointStats {
         self.windows.tick(now);
     }
 
-    pub(crate) fn figures(&self, now: Mono) -> Figures {
-        Figures::from(&self.windows.recent(WINDOWS, now))
+    pub(crate) fn figures(&self, now: Mono) -> RecentStats {
+        RecentStats::from(&self.windows.recent(WINDOWS, now))
     }
 }
 
-/// An error as it is shown.
+/// A summary of errors with one cause.
 #[derive(Debug, Clone, Serialize)]
 pub struct ErrorView {
-    /// The word of the cause, as in the header `l5d-proxy-error`.
+    /// The cause label, as in `l5d-proxy-error`.
     pub cause: &'static str,
-    /// How often.
+    /// The number of occurrences.
     pub count: u64,
-    /// When it happened last, in milliseconds since 1970.
+    /// The last occurrence, in Unix milliseconds.
     pub last_ms: i64,
-    /// What was said then.
+    /// The last message.
     pub message: String,
-    /// On which route.
+    /// The route of the last occurrence.
     pub route: Option<Arc<str>>,
-    /// At which endpoint.
+    /// The endpoint of the last occurrence.
     pub endpoint: Option<Arc<str>>,
 }
 
-/// Errors by their cause: as many kinds as there are words for them.
+/// Errors by cause label.
 #[derive(Debug, Default)]
 pub(crate) struct Errors(Mutex<BTreeMap<&'static str, ErrorView>>);
 
-/// Messages are made anew only so often, in milliseconds: under a storm of errors they are all the same.
-const FRESH: i64 = 100;
+/// Minimum milliseconds between message updates, which keeps an error storm cheap.
+const MESSAGE_REFRESH_MS: i64 = 100;
 
 impl Errors {
     pub(crate) fn add(&self, fault: &Fault, at: Timestamp, route: Option<&Arc<str>>, endpoint: Option<&Arc<str>>) {
         let now = at.0 / 1_000_000;
         let mut all = self.0.lock();
-        let view = all.entry(fault.word()).or_insert_with(|| ErrorView {
-            cause: fault.word(),
+        let view = all.entry(fault.as_str()).or_insert_with(|| ErrorView {
+            cause: fault.as_str(),
             count: 0,
             last_ms: i64::MIN,
             message: String::new(),
@@ -346,7 +341,7 @@ impl Errors {
             endpoint: None,
         });
         view.count += 1;
-        if now.saturating_sub(view.last_ms) >= FRESH {
+        if now.saturating_sub(view.last_ms) >= MESSAGE_REFRESH_MS {
             view.message = fault.to_string();
             view.route = route.cloned();
             view.endpoint = endpoint.cloned();

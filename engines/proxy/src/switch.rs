@@ -1,12 +1,12 @@
-//! Switching protocols: `Upgrade` of HTTP/1 and extended CONNECT of HTTP/2 (RFC 8441) are the same request told in two ways.
+//! Protocol switches: HTTP/1 `Upgrade` and HTTP/2 extended CONNECT (RFC 8441).
 //!
-//! Within the proxy it is always a request with the protocol it wants to switch to, and an answer of 101. WebSocket adds a
-//! key and its answer in HTTP/1 alone, which are made and checked here where the other side has none.
+//! Internally both are an upgrade request and a 101 response. The WebSocket key exists only in HTTP/1, so the proxy
+//! generates or accepts it when the other side is HTTP/2.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use h2::ext::Protocol;
 use http::{Method, Request};
-use qd_proxy_wire::{Known, RequestHead, ResponseHead, Scheme, Version};
+use qd_proxy_wire::{KnownHeader, RequestHead, ResponseHead, Scheme, Version};
 use sha1::{Digest, Sha1};
 
 use crate::{
@@ -16,10 +16,10 @@ use crate::{
 
 const KEY: &[u8] = b"sec-websocket-key";
 const ACCEPT: &[u8] = b"sec-websocket-accept";
-/// What is put behind a key before it is hashed (RFC 6455).
+/// The GUID appended to a key before hashing (RFC 6455).
 const MAGIC: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
-/// What a key is answered with.
+/// Computes `Sec-WebSocket-Accept`.
 fn accept(key: &[u8]) -> String {
     STANDARD.encode(Sha1::new().chain_update(key).chain_update(MAGIC).finalize())
 }
@@ -28,7 +28,7 @@ fn is_websocket(protocol: &[u8]) -> bool {
     protocol.eq_ignore_ascii_case(b"websocket")
 }
 
-/// Makes an extended CONNECT what it would be in HTTP/1. Gives the protocol.
+/// Converts an extended CONNECT to its HTTP/1 form and returns the protocol.
 pub(crate) fn from_h2(parts: &mut http::request::Parts) -> Option<Vec<u8>> {
     let protocol = parts.extensions.remove::<Protocol>()?;
     if parts.method != Method::CONNECT {
@@ -38,7 +38,7 @@ pub(crate) fn from_h2(parts: &mut http::request::Parts) -> Option<Vec<u8>> {
     Some(protocol.as_str().as_bytes().to_vec())
 }
 
-/// Gives a request what an upstream of HTTP/1 wants to see of it.
+/// Adds the WebSocket headers that an HTTP/1 upstream needs.
 pub(crate) fn for_h1(head: &mut RequestHead, protocol: &[u8]) {
     if is_websocket(protocol) && head.fields.get(KEY).is_none() {
         head.fields
@@ -49,7 +49,7 @@ pub(crate) fn for_h1(head: &mut RequestHead, protocol: &[u8]) {
     }
 }
 
-/// Tells it as extended CONNECT.
+/// Converts an upgrade request to an extended CONNECT.
 pub(crate) fn to_h2(head: &RequestHead, scheme: Scheme, protocol: &[u8]) -> Result<Request<()>, Untranslatable> {
     let mut request = translate::request_to_h2(head, scheme)?;
     let protocol = std::str::from_utf8(protocol).map_err(|_| Untranslatable::Method)?;
@@ -59,7 +59,7 @@ pub(crate) fn to_h2(head: &RequestHead, scheme: Scheme, protocol: &[u8]) -> Resu
     Ok(request)
 }
 
-/// Whether an answer switches; it is made one that the client understands then.
+/// Returns whether the response switches protocols, and if so adapts it to the client's version.
 pub(crate) fn switches(
     head: &RequestHead,
     answer: &mut ResponseHead,
@@ -76,7 +76,7 @@ pub(crate) fn switches(
     let protocol = protocol.ok_or(Fault::Protocol)?;
     let key = head.fields.get(KEY).filter(|_| is_websocket(protocol));
     match (upstream_is_h2, head.version) {
-        // The key was made here, so its answer is looked at here.
+        // The proxy generated the key, so it verifies the reply.
         (false, Version::Http2) => {
             if key.is_some_and(|key| answer.fields.get(ACCEPT) != Some(accept(key).as_bytes())) {
                 return Err(Fault::Protocol);
@@ -90,8 +90,8 @@ pub(crate) fn switches(
         }
         _ => {}
     }
-    answer.fields.remove(Known::ContentLength);
-    answer.fields.remove(Known::TransferEncoding);
+    answer.fields.remove(KnownHeader::ContentLength);
+    answer.fields.remove(KnownHeader::TransferEncoding);
     answer.status = match head.version {
         Version::Http2 => 200,
         _ => 101,
@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_answered_as_the_standard_says() {
+    fn the_accept_value_matches_rfc_6455() {
         assert_eq!(accept(b"dGhlIHNhbXBsZSBub25jZQ=="), "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
     }
 }

@@ -1,9 +1,7 @@
-//! Looking at flows as they pass.
+//! Taps: subscriptions to flows.
 //!
-//! A tap is a bounded queue of flows that have ended: what does not fit is dropped and counted, and traffic never waits for
-//! who looks. Flows that go on are not told but looked up ([`Tap::running`]), so that a request that is over before anybody
-//! could have seen it costs one message and not three. Bodies are kept up to a size for each flow and up to another for all
-//! flows that nobody has taken yet; what is beyond is counted as cut.
+//! A tap is a bounded queue of finished flows. Overflow is dropped and counted, so traffic never waits. Flows in flight
+//! are polled ([`Tap::running`]), so each request costs one message. Captured bodies are limited per flow and in total.
 
 use std::{
     sync::{
@@ -21,16 +19,16 @@ use qd_proxy_wire::{Fields, RequestHead, ResponseHead};
 use tokio::time::Instant;
 
 use crate::{
-    flow::{Attempt, Body, Ended, Flow, Stage, Start, Timings},
+    flow::{Attempt, Body, Flow, FlowOutcome, Stage, Start, Timings},
     side::Watch,
 };
 
-/// What is taken of flows.
+/// The settings of a tap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TapRequest {
-    /// Flows that may wait for the reader.
+    /// Queue capacity in flows.
     pub queue: usize,
-    /// Bytes that are kept of each body.
+    /// Maximum bytes captured per body.
     pub body: usize,
 }
 
@@ -52,12 +50,12 @@ pub struct Tap {
 }
 
 impl Tap {
-    /// The next one that has ended.
+    /// Returns the next finished flow, if one is queued.
     pub fn try_next(&mut self) -> Option<Arc<Flow>> {
         self.flows.try_recv().inspect(|f| f.taken())
     }
 
-    /// Moves up to `max` that have ended to the end of `into`; gives how many. Cheaper than one after the other.
+    /// Appends up to `max` finished flows to `into` and returns their number. Cheaper than single reads.
     pub fn drain(&mut self, into: &mut Vec<Arc<Flow>>, max: usize) -> usize {
         let before = into.len();
         let n = self.flows.drain(into, max);
@@ -70,15 +68,15 @@ impl Tap {
         self.flows.recv().await.inspect(|f| f.taken())
     }
 
-    /// Flows that go on now and are at least `older` old, the oldest first, at most `most`. They are the same values that
-    /// come through the queue when they end, and tell more the further they are: see [`Flow::stage`].
+    /// Returns up to `most` flows in flight that are at least `older` old, oldest first. The same values are queued
+    /// when they end.
     pub fn running(&self, older: Duration, most: usize) -> Vec<Arc<Flow>> {
         self.taps.running(older, most)
     }
 
-    /// The same for who does not read the queue.
-    pub fn going(&self) -> Going {
-        Going(Arc::clone(&self.taps))
+    /// Returns a handle for listing flows in flight without reading the queue.
+    pub fn going(&self) -> RunningFlows {
+        RunningFlows(Arc::clone(&self.taps))
     }
 
     /// Flows that were dropped because the queue was full.
@@ -98,11 +96,11 @@ impl Tap {
     }
 }
 
-/// Looks up flows that go on, while any [`Tap`] is there. Clones are the same.
+/// A cloneable handle that lists flows in flight while any [`Tap`] exists.
 #[derive(Debug, Clone)]
-pub struct Going(Arc<Taps>);
+pub struct RunningFlows(Arc<Taps>);
 
-impl Going {
+impl RunningFlows {
     /// Those that are at least `older` old; see [`Tap::running`].
     pub fn list(&self, older: Duration, most: usize) -> Vec<Arc<Flow>> {
         self.0.running(older, most)
@@ -125,10 +123,10 @@ struct Reader {
 
 static BUILT_IN: LazyLock<Arc<Rules>> = LazyLock::new(Arc::default);
 
-/// Bytes of bodies that all flows may hold which nobody has taken.
-const ALL_BODIES: usize = 64 << 20;
+/// Total body bytes of flows that no reader has taken yet.
+const MAX_CAPTURED_BYTES: usize = 64 << 20;
 
-/// Flows that go on, of one worker.
+/// One worker's flows in flight.
 #[derive(Debug, Default)]
 struct Running {
     places: Vec<Option<Arc<Flow>>>,
@@ -138,12 +136,12 @@ struct Running {
 /// All readers.
 #[derive(Debug)]
 pub(crate) struct Taps {
-    /// Bytes that are kept of each body, and one more; 0 while nobody looks. This is all that a request asks then.
+    /// The body capture limit plus one, or 0 without readers. This is all that an untapped request checks.
     wanted: AtomicUsize,
     readers: ArcSwap<Vec<Arc<Reader>>>,
     changing: Mutex<()>,
     pub(crate) weight: AtomicUsize,
-    /// `None` for those that are there by themselves, which are made when somebody looks.
+    /// `None` for the built-in rules, which are compiled on first use.
     rules: ArcSwapOption<Rules>,
     running: Box<[Mutex<Running>]>,
     numbers: AtomicU64,
@@ -187,7 +185,6 @@ impl Taps {
         self.wanted.store(most, Ordering::Release);
     }
 
-    /// What is covered from now on.
     pub(crate) fn redact(&self, rules: Rules) {
         self.rules.store(Some(Arc::new(rules)));
     }
@@ -196,17 +193,17 @@ impl Taps {
         self.rules.load_full().unwrap_or_else(|| Arc::clone(&BUILT_IN))
     }
 
-    /// A number for a flow.
+    /// Allocates a flow ID.
     pub(crate) fn number(&self) -> u64 {
         self.numbers.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// How much of a body is to be kept, if anyone looks.
+    /// Returns the body capture limit, or `None` without readers.
     pub(crate) fn wanted(&self) -> Option<usize> {
         self.wanted.load(Ordering::Acquire).checked_sub(1)
     }
 
-    /// Begins to take a flow down, and to keep so much of each body.
+    /// Starts capturing a flow, with up to `most` bytes per body.
     pub(crate) fn begin(
         self: &Arc<Taps>,
         worker: usize,
@@ -268,7 +265,7 @@ impl Taps {
         }
     }
 
-    /// Gives a flow to every reader that has room.
+    /// Queues a flow for every reader that has capacity.
     fn offer(&self, flow: &Arc<Flow>) {
         for reader in self.readers.load().iter() {
             if let Err(stream::SendError::Full(_)) = reader.flows.offer(Arc::clone(flow)) {
@@ -278,14 +275,14 @@ impl Taps {
     }
 }
 
-/// A body that is taken down as it passes.
+/// A body being captured.
 #[derive(Debug)]
 pub(crate) struct Recording {
     body: Body,
     most: usize,
     first: Option<Instant>,
     ended: Option<Instant>,
-    /// The first of it came together with the head.
+    /// The first data arrived with the head.
     pub(crate) is_there: bool,
 }
 
@@ -309,16 +306,16 @@ impl Recording {
 }
 
 /// A body's recording, and the flow that it is counted for.
-pub(crate) struct Taking<'c> {
+pub(crate) struct CaptureWatch<'c> {
     to: &'c mut Recording,
     flow: &'c Flow,
-    /// Whether the time of its end is wanted; looking at the clock is not free.
+    /// Whether to record the end time, which costs a clock read.
     timed: bool,
     /// The index of this direction in [`Flow::tunnel`].
     direction: usize,
 }
 
-impl Watch for Taking<'_> {
+impl Watch for CaptureWatch<'_> {
     fn data(&mut self, data: &[u8]) {
         let to = &mut *self.to;
         if to.body.length == 0 && !to.is_there {
@@ -333,7 +330,7 @@ impl Watch for Taking<'_> {
             to.most.saturating_sub(to.body.data.len())
         };
         let part = data.get(..room.min(data.len())).unwrap_or_default();
-        if !part.is_empty() && self.flow.grow(part.len(), ALL_BODIES) {
+        if !part.is_empty() && self.flow.grow(part.len(), MAX_CAPTURED_BYTES) {
             to.body.data.extend_from_slice(part);
         }
         if let Some(tunnel) = self.flow.tunnel.get() {
@@ -352,7 +349,7 @@ impl Watch for Taking<'_> {
     }
 }
 
-/// A flow while it is taken down. One that is dropped before it has ended was cut.
+/// A flow being captured. Dropped before it finishes, it is recorded as cut off.
 #[derive(Debug)]
 pub(crate) struct Capture {
     pub(crate) flow: Arc<Flow>,
@@ -368,18 +365,18 @@ pub(crate) struct Capture {
 }
 
 impl Capture {
-    /// What takes the two bodies down: the request's and the answer's.
-    pub(crate) fn takings(&mut self) -> (Taking<'_>, Taking<'_>) {
+    /// Returns the observers of the request and response bodies.
+    pub(crate) fn observers(&mut self) -> (CaptureWatch<'_>, CaptureWatch<'_>) {
         let flow = &*self.flow;
         let (request, response) = (&mut self.request, &mut self.response);
         (
-            Taking {
+            CaptureWatch {
                 to: request,
                 flow,
                 timed: true,
                 direction: 0,
             },
-            Taking {
+            CaptureWatch {
                 to: response,
                 flow,
                 timed: false,
@@ -388,18 +385,16 @@ impl Capture {
         )
     }
 
-    /// How long it goes on by now.
     pub(crate) fn since(&self) -> Duration {
         self.flow.began.elapsed()
     }
 
-    /// The answer as it goes.
     pub(crate) fn answered(&mut self, head: &ResponseHead) {
         self.flow.answered(head);
         self.flow.set_stage(Stage::Answering);
     }
 
-    /// An attempt is given up and another one follows.
+    /// Records an attempt that will be retried.
     pub(crate) fn again(&mut self, endpoint: &Arc<str>, status: u16, fault: Option<&'static str>) {
         self.earlier.push(Attempt {
             endpoint: Arc::clone(endpoint),
@@ -413,8 +408,8 @@ impl Capture {
         self.times.upstream_handshake = None;
     }
 
-    /// The end. Bodies, times and attempts are filled in here.
-    pub(crate) fn finish(&mut self, took: Duration, ended: Ended) {
+    /// Completes the flow with its bodies, timings and attempts, and publishes it.
+    pub(crate) fn finish(&mut self, took: Duration, ended: FlowOutcome) {
         self.done = true;
         let since = |at: Option<Instant>| at.map(|at| at.into_std().saturating_duration_since(self.flow.began));
         let times = Timings {
@@ -426,7 +421,7 @@ impl Capture {
             end: took,
             ..self.times
         };
-        let _ = self.flow.end.set(Ended {
+        let _ = self.flow.end.set(FlowOutcome {
             timings: times,
             earlier: std::mem::take(&mut self.earlier),
             reused: self.reused,
@@ -446,14 +441,14 @@ impl Drop for Capture {
     fn drop(&mut self) {
         if !self.done {
             let status = self.flow.status().unwrap_or(0);
-            let why = "the connection was closed before the request was over".to_owned();
+            let why = "the connection closed before the request finished".to_owned();
             self.finish(
                 self.flow.began.elapsed(),
-                Ended {
+                FlowOutcome {
                     status,
                     failed: status == 0 || status >= 500,
                     fault: Some(("cut", why)),
-                    ..Ended::default()
+                    ..FlowOutcome::default()
                 },
             );
         }

@@ -1,7 +1,7 @@
-//! TLS by rustls: what a listener presents, what an upstream must present, and taking over changed files.
+//! Server and client TLS settings, with certificate reloading.
 //!
-//! Files are read when a plan is taken over, and looked at again every second. New files that can't be used leave what
-//! was there, and the reason is told. Connections that stand are never touched by a change.
+//! Files are read when a plan is applied and checked every second. Invalid files are reported and the old ones kept.
+//! Established connections are not affected.
 
 use std::{
     path::{Path, PathBuf},
@@ -24,16 +24,16 @@ use tokio_rustls::rustls::{
     sign::CertifiedKey,
 };
 
-/// What a listener presents.
+/// A listener's TLS settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServerTls {
     /// The chain, PEM.
     pub certificate: PathBuf,
     /// Its key, PEM.
     pub key: PathBuf,
-    /// Other chains with their keys; the first of all that fits the name a client asks for is presented, else the one above.
+    /// More chains and keys. The first that matches the SNI is used, else `certificate`.
     pub others: Vec<(PathBuf, PathBuf)>,
-    /// Authorities of clients; clients are asked for a certificate if it is there.
+    /// CA certificates for clients. If set, clients are asked for a certificate.
     pub client_ca: Option<PathBuf>,
     /// Whether clients must have one, if they are asked.
     pub client_auth: ClientAuth,
@@ -55,14 +55,14 @@ impl ServerTls {
     }
 }
 
-/// What an upstream must present, and what is presented to it.
+/// Upstream TLS settings.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ClientTls {
-    /// Authorities; the system's if absent.
+    /// CA certificates; default: the system's.
     pub ca: Option<PathBuf>,
-    /// The name it must have; the endpoint's host if absent.
+    /// The name to verify; default: the endpoint's host.
     pub name: Option<String>,
-    /// Our own chain and key.
+    /// The client certificate chain and key.
     pub identity: Option<(PathBuf, PathBuf)>,
     /// Whether the certificate is checked.
     pub check: Check,
@@ -71,49 +71,49 @@ pub struct ClientTls {
 /// Whether clients must have a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ClientAuth {
-    /// Without one there is no connection.
+    /// Reject clients without one.
     #[default]
     Require,
-    /// One that is presented is checked.
+    /// Verify one if presented.
     Request,
 }
 
 /// Whether a server's certificate is checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Check {
-    /// It is.
+    /// Verify the chain and the name.
     #[default]
     Full,
-    /// It is not: anyone may answer.
+    /// Accept any certificate.
     None,
 }
 
-/// Why TLS can't be set up.
+/// A TLS set-up error.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum TlsError {
     /// A file can't be read.
-    #[error("{what} `{}` can't be read: {reason}", path.display())]
+    #[error("cannot read {what} `{}`: {reason}", path.display())]
     Read {
-        /// Which file.
+        /// The file's role.
         what: &'static str,
         /// Its path.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         reason: String,
     },
-    /// What is in them can't be used.
-    #[error("certificate `{}` and its key can't be used: {reason}", path.display())]
+    /// The certificate or key is invalid.
+    #[error("invalid certificate `{}` or key: {reason}", path.display())]
     Unusable {
         /// The certificate's path.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         reason: String,
     },
-    /// Authorities can't be used.
-    #[error("the authorities can't be used: {0}")]
+    /// The CA certificates are invalid.
+    #[error("invalid CA certificates: {0}")]
     Authorities(String),
-    /// A name that is none.
-    #[error("`{0}` is no name of a server")]
+    /// The server name is invalid.
+    #[error("invalid server name `{0}`")]
     Name(String),
 }
 
@@ -131,7 +131,7 @@ pub(crate) fn certificates(path: &Path, what: &'static str) -> Result<Vec<Certif
     let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
     match all {
         Ok(all) if !all.is_empty() => Ok(all),
-        Ok(_) => Err(error("there is no certificate in it".to_owned())),
+        Ok(_) => Err(error("no certificate found".to_owned())),
         Err(e) => Err(error(e.to_string())),
     }
 }
@@ -148,7 +148,7 @@ fn roots(path: Option<&Path>) -> Result<RootCertStore, TlsError> {
     let mut roots = RootCertStore::empty();
     match path {
         Some(path) => {
-            for c in certificates(path, "the authorities' file")? {
+            for c in certificates(path, "the CA file")? {
                 roots.add(c).map_err(|e| TlsError::Authorities(e.to_string()))?;
             }
         }
@@ -203,7 +203,7 @@ impl ServerTls {
     }
 }
 
-/// Presents the first certificate that fits the name a client asks for and that it can check; else the first one.
+/// Selects the first certificate that matches the SNI and signature schemes, else the first.
 #[derive(Debug)]
 struct ByName(Vec<Arc<CertifiedKey>>);
 
@@ -242,7 +242,7 @@ impl ClientTls {
             }
             Check::None => builder
                 .dangerous()
-                .with_custom_certificate_verifier(Arc::new(Anyone(provider()))),
+                .with_custom_certificate_verifier(Arc::new(NoCertVerifier(provider()))),
         };
         match &self.identity {
             Some((chain, own)) => {
@@ -274,11 +274,11 @@ impl ClientTls {
     }
 }
 
-/// Takes any certificate.
+/// Accepts any certificate.
 #[derive(Debug)]
-struct Anyone(Arc<CryptoProvider>);
+struct NoCertVerifier(Arc<CryptoProvider>);
 
-impl ServerCertVerifier for Anyone {
+impl ServerCertVerifier for NoCertVerifier {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,
@@ -323,7 +323,7 @@ fn stamps(files: &[PathBuf]) -> Stamps {
     files.iter().map(stamp).collect()
 }
 
-/// A configuration of rustls that follows its files.
+/// A rustls configuration that is reloaded when its files change.
 #[derive(Debug)]
 pub(crate) struct Live<C> {
     current: ArcSwap<C>,
@@ -340,12 +340,11 @@ impl<C> Live<C> {
         })
     }
 
-    /// What holds for a connection that begins now.
     pub(crate) fn get(&self) -> Arc<C> {
         self.current.load_full()
     }
 
-    /// Why the newest files were not taken.
+    /// Returns the last reload error.
     pub(crate) fn problem(&self) -> Option<TlsError> {
         self.seen.lock().1.clone()
     }
@@ -363,7 +362,6 @@ impl<C> Live<C> {
     }
 }
 
-/// What a listener presents, as it stands.
 #[derive(Debug)]
 pub(crate) struct Acceptor {
     plan: ServerTls,
@@ -378,13 +376,12 @@ impl Acceptor {
         })
     }
 
-    /// Takes changed files over; `None` if nothing has changed.
+    /// Reloads changed files. Returns `None` if nothing changed.
     pub(crate) fn look(&self) -> Option<Result<(), TlsError>> {
         self.live.look(|| self.plan.load())
     }
 }
 
-/// What is presented to an upstream, as it stands.
 #[derive(Debug)]
 pub(crate) struct Connector {
     pub(crate) plan: ClientTls,
@@ -392,7 +389,7 @@ pub(crate) struct Connector {
 }
 
 impl Connector {
-    /// One for a server of this name, by a configuration that is there already.
+    /// Creates a connector for `name` from an existing configuration.
     pub(crate) fn of(name: &str, config: Arc<ClientConfig>) -> Connector {
         Connector {
             plan: ClientTls {

@@ -1,20 +1,19 @@
-//! Between the fields of HTTP/1 and the header maps of HTTP/2.
+//! Converts between HTTP/1 heads and HTTP/2 header maps.
 
 use bytes::Bytes;
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri,
     uri::{Authority, PathAndQuery},
 };
-use qd_proxy_wire::{Fields, Known, RequestHead, ResponseHead, Scheme, Version};
+use qd_proxy_wire::{Fields, KnownHeader, RequestHead, ResponseHead, Scheme, Version};
 
-/// Why a message can't be told in the other protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Untranslatable {
-    #[error("the method can't be told in HTTP/2")]
+    #[error("invalid method for HTTP/2")]
     Method,
-    #[error("the target can't be told in HTTP/2")]
+    #[error("invalid request target for HTTP/2")]
     Target,
-    #[error("the request names no host, or two")]
+    #[error("missing or conflicting host")]
     Host,
     #[error("the request has a header that HTTP/2 does not allow")]
     Forbidden,
@@ -39,12 +38,12 @@ pub(crate) fn map(fields: &Fields) -> HeaderMap {
     for (known, name, value) in fields.iter_known() {
         if matches!(
             known,
-            Known::Connection
-                | Known::KeepAlive
-                | Known::ProxyConnection
-                | Known::TransferEncoding
-                | Known::Upgrade
-                | Known::Host
+            KnownHeader::Connection
+                | KnownHeader::KeepAlive
+                | KnownHeader::ProxyConnection
+                | KnownHeader::TransferEncoding
+                | KnownHeader::Upgrade
+                | KnownHeader::Host
         ) {
             continue;
         }
@@ -55,7 +54,7 @@ pub(crate) fn map(fields: &Fields) -> HeaderMap {
     map
 }
 
-/// Reads a request of HTTP/2 as HTTP/1 would have told it.
+/// Converts an HTTP/2 request to an HTTP/1 head.
 pub(crate) fn request_from_h2(parts: &http::request::Parts, head: &mut RequestHead) -> Result<(), Untranslatable> {
     head.clear();
     head.version = Version::Http2;
@@ -85,18 +84,18 @@ pub(crate) fn request_from_h2(parts: &http::request::Parts, head: &mut RequestHe
     head.fields.push(b"host", host);
     let mut cookie: Option<Vec<u8>> = None;
     for (name, value) in &parts.headers {
-        match Known::of(name.as_str().as_bytes()) {
-            Known::Host => {}
-            Known::Connection
-            | Known::KeepAlive
-            | Known::ProxyConnection
-            | Known::TransferEncoding
-            | Known::Upgrade => return Err(Untranslatable::Forbidden),
-            Known::Te if !value.as_bytes().eq_ignore_ascii_case(b"trailers") => {
+        match KnownHeader::of(name.as_str().as_bytes()) {
+            KnownHeader::Host => {}
+            KnownHeader::Connection
+            | KnownHeader::KeepAlive
+            | KnownHeader::ProxyConnection
+            | KnownHeader::TransferEncoding
+            | KnownHeader::Upgrade => return Err(Untranslatable::Forbidden),
+            KnownHeader::Te if !value.as_bytes().eq_ignore_ascii_case(b"trailers") => {
                 return Err(Untranslatable::Forbidden);
             }
-            // Clients of HTTP/2 cut the cookie in pieces; HTTP/1 has one line for it.
-            Known::Cookie => match &mut cookie {
+            // HTTP/2 may split cookies; HTTP/1 needs one header.
+            KnownHeader::Cookie => match &mut cookie {
                 Some(all) => {
                     all.extend_from_slice(b"; ");
                     all.extend_from_slice(value.as_bytes());
@@ -112,7 +111,7 @@ pub(crate) fn request_from_h2(parts: &http::request::Parts, head: &mut RequestHe
     Ok(())
 }
 
-/// Tells a request in HTTP/2. Its hop-by-hop fields are gone already.
+/// Converts a request to HTTP/2. Hop-by-hop fields must already be removed.
 pub(crate) fn request_to_h2(head: &RequestHead, scheme: Scheme) -> Result<Request<()>, Untranslatable> {
     let method = Method::from_bytes(head.method()).map_err(|_| Untranslatable::Method)?;
     let host = head.host().ok_or(Untranslatable::Host)?;
@@ -148,7 +147,7 @@ pub(crate) fn response_from_h2(status: StatusCode, headers: &HeaderMap, head: &m
     add(&mut head.fields, headers);
 }
 
-/// Tells a response in HTTP/2; `None` for a status that can't be told.
+/// Converts a response to HTTP/2. Returns `None` for an invalid status.
 pub(crate) fn response_to_h2(head: &ResponseHead) -> Option<Response<()>> {
     let mut response = Response::new(());
     *response.status_mut() = StatusCode::from_u16(head.status).ok()?;

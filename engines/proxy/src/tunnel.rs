@@ -1,4 +1,4 @@
-//! Bytes that are passed as they come: CONNECT, switched protocols, what is not HTTP.
+//! Byte tunnels: CONNECT, upgraded protocols and opaque TCP.
 
 use std::{
     future::poll_fn,
@@ -13,34 +13,34 @@ use qd_proxy_wire::{Authority, Decoder, Framing, ResponseHead, Scan, Version};
 use tokio::time::Instant;
 
 use crate::{
-    aim,
     alarm::Alarm,
-    connect::Want,
+    connect::WantedProtocol,
+    destination,
     exchange::{Down, Exchange, Outgoing, Times, Up, Watches},
     fault::Fault,
     flow::Stage,
-    forward::{After, ConnCx, ConnTimes, Desk, Sum, acquire},
+    forward::{ConnAction, ConnCx, ConnTimes, RequestScratch, RequestSummary, acquire},
     io::{Conn, Io},
     retries::choose,
-    shared::Stand,
-    side::{Filled, H1, Pumped, Replay, Source},
+    shared::ListenerState,
+    side::{Filled, H1, PumpState, Replay, Source},
     tap::Capture,
 };
 
 const ESTABLISHED: &[u8] = b"HTTP/1.1 200 Connection established\r\n\r\n";
 
-/// CONNECT: bytes to the host that the client names.
+/// Serves a CONNECT request.
 pub(crate) async fn connect(
     cx: &ConnCx,
-    stand: &Stand,
-    desk: &mut Desk,
+    state: &ListenerState,
+    scratch: &mut RequestScratch,
     down: &mut Down<'_>,
     authority: &Authority,
-    sum: &mut Sum,
-) -> Result<After, Fault> {
+    sum: &mut RequestSummary,
+) -> Result<ConnAction, Fault> {
     let port = authority.port.ok_or(Fault::Request("CONNECT needs a port"))?;
-    if stand.authority.is_some()
-        && cx.aim.is_none()
+    if state.authority.is_some()
+        && cx.destination.is_none()
         && let Down::H1(side) = down
     {
         side.conn.wbuf.extend_from_slice(ESTABLISHED);
@@ -52,13 +52,13 @@ pub(crate) async fn connect(
         if let Some(capture) = &sum.capture {
             capture.flow.set_stage(Stage::Answering);
         }
-        let conn = std::mem::replace(&mut side.conn, Conn::new(Io::Nobody, BytesMut::new()));
+        let conn = std::mem::replace(&mut side.conn, Conn::new(Io::Null, BytesMut::new()));
         let inner = ConnCx {
             times: ConnTimes::now(),
             ..cx.clone()
         };
-        aim::serve(inner, stand, conn, &authority.host, port).await;
-        return Ok(After::Cut);
+        destination::serve(inner, state, conn, &authority.host, port).await;
+        return Ok(ConnAction::Cut);
     }
     let cluster = cx.shared.host(&authority.host, port);
     let cluster = cluster.ok_or_else(|| Fault::NoEndpoint(Arc::from(authority.to_string())))?;
@@ -67,7 +67,7 @@ pub(crate) async fn connect(
     sum.cluster = Some(Arc::clone(&cluster.name));
     sum.endpoint = Some(Arc::clone(&endpoint));
     sum.attempts = 1;
-    let conn = match acquire(cx, &cluster, &endpoint, Want::Opaque, None).await {
+    let conn = match acquire(cx, &cluster, &endpoint, WantedProtocol::Opaque, None).await {
         Ok(Ok(conn)) => conn,
         Ok(Err(_)) => return Err(Fault::Protocol),
         Err(fault) => {
@@ -100,28 +100,29 @@ pub(crate) async fn connect(
         }
     }
     cx.shared.meter.tunnel(cx.worker);
-    let (result, request, response) = pass(cx, stand, down, &mut up, &mut desk.alarm, sum.capture.as_deref_mut()).await;
+    let (result, request, response) =
+        pass(cx, state, down, &mut up, &mut scratch.alarm, sum.capture.as_deref_mut()).await;
     sum.request_bytes = request;
     sum.response_bytes = response;
     result?;
     Ok(match down {
-        Down::H1(_) => After::Close,
-        Down::H2(_) => After::Keep,
+        Down::H1(_) => ConnAction::Close,
+        Down::H2(_) => ConnAction::Keep,
     })
 }
 
-/// Passes bytes both ways until both ends are done; gives how many went each way.
+/// Relays bytes until both directions close. Returns the byte count of each.
 pub(crate) async fn pass(
     _cx: &ConnCx,
-    stand: &Stand,
+    state: &ListenerState,
     down: &mut Down<'_>,
     up: &mut Up,
     alarm: &mut Alarm,
     capture: Option<&mut Capture>,
 ) -> (Result<(), Fault>, u64, u64) {
     let mut replay = Replay::default();
-    let mut takings = capture.map(Capture::takings);
-    let watches = match &mut takings {
+    let mut observers = capture.map(Capture::observers);
+    let watches = match &mut observers {
         Some((request, response)) => Watches {
             request: Some(request),
             response: Some(response),
@@ -137,13 +138,13 @@ pub(crate) async fn pass(
         times: Times {
             total: None,
             attempt: None,
-            idle: stand.plan.bounds.idle_timeout.max(Duration::from_secs(1)),
+            idle: state.plan.bounds.idle_timeout.max(Duration::from_secs(1)),
             now: Instant::now(),
         },
         watches,
         body_most: None,
-        request: Pumped::default(),
-        response: Pumped::default(),
+        request: PumpState::default(),
+        response: PumpState::default(),
         request_done: false,
         write_failed: None,
         scan: Scan::default(),
@@ -156,12 +157,12 @@ pub(crate) async fn pass(
     (result, exchange.request.bytes, exchange.response.bytes)
 }
 
-/// Gets a client's end ready for a body that comes so.
+/// Sets up the decoder for a request body.
 pub(crate) fn expect_body(side: &mut H1, framing: Framing) {
     side.decoder = Decoder::new(framing);
 }
 
-/// Takes what is left of a body, up to so many bytes; whether it came to its end.
+/// Discards up to `left` bytes of a body. Returns whether it ended.
 pub(crate) fn poll_discard(cx: &mut Context<'_>, source: &mut impl Source, left: &mut usize) -> Poll<bool> {
     loop {
         match ready!(source.poll_fill(cx)) {

@@ -1,4 +1,4 @@
-//! Where requests go.
+//! Clusters of upstream endpoints.
 
 use std::{fmt, path::PathBuf, time::Duration};
 
@@ -42,7 +42,7 @@ impl fmt::Display for Address {
     }
 }
 
-/// What an upstream speaks.
+/// The protocol used toward endpoints.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum UpstreamProtocol {
     /// HTTP/1.1.
@@ -50,7 +50,7 @@ pub enum UpstreamProtocol {
     Http1,
     /// HTTP/2, with prior knowledge where there is no TLS.
     Http2,
-    /// What the request came by; with TLS, what the upstream chooses.
+    /// The client's protocol; with TLS, the one that the upstream negotiates.
     Same,
     /// HTTP/2 for gRPC, and for an HTTP/2 client if TLS negotiates it. Otherwise HTTP/1.1.
     Auto,
@@ -59,48 +59,48 @@ pub enum UpstreamProtocol {
 /// Active checks of endpoints.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HealthCheck {
-    /// What is asked.
+    /// The kind of check.
     pub kind: CheckKind,
     /// The path of a check by HTTP; the service of one by gRPC, empty for the whole server.
     pub path: String,
-    /// How often, and what makes an endpoint healthy or not.
+    /// The interval and thresholds.
     pub config: HealthConfig,
 }
 
-/// Where requests go.
+/// A set of interchangeable endpoints.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Cluster {
     /// Its name.
     pub name: String,
     /// Its endpoints, with weights.
     pub endpoints: Vec<(Address, u32)>,
-    /// What they speak.
+    /// The upstream protocol.
     pub protocol: UpstreamProtocol,
     /// TLS to them.
     pub tls: Option<ClientTls>,
-    /// For a connection to come about.
+    /// The connect timeout.
     pub connect_timeout: Duration,
-    /// Connections to one endpoint.
+    /// Maximum connections per endpoint.
     pub connections: usize,
-    /// Connections to one endpoint that are kept though unused, of each worker.
+    /// Maximum idle connections per endpoint and worker.
     pub idle: usize,
-    /// How long they are kept.
+    /// The idle connection timeout.
     pub idle_timeout: Duration,
-    /// How long a request waits for an endpoint with room before it is refused.
+    /// Maximum wait for an available endpoint.
     pub failfast: Duration,
-    /// Requests that wait at once for an endpoint, or for a connection to one.
+    /// Maximum requests waiting for an endpoint or connection.
     pub queue: usize,
-    /// How often a connection of HTTP/2 with streams on it is asked whether it is still there; zero for never.
+    /// Ping interval for active HTTP/2 connections; zero disables pings.
     pub ping: Duration,
-    /// How long the addresses of a name are believed.
+    /// The DNS refresh interval.
     pub resolve: Duration,
-    /// How latencies are averaged.
+    /// Latency averaging.
     pub ewma: EwmaConfig,
-    /// How an endpoint is chosen.
+    /// The load balancing algorithm.
     pub strategy: Strategy,
-    /// What a consistent hash goes by; the client's address where a request has no such thing.
+    /// The consistent hash key. Requests without it use the client's address.
     pub hash_on: HashOn,
-    /// When an endpoint is left alone for a while.
+    /// The circuit breaker.
     pub breaker: BreakerConfig,
     /// Active checks; none if absent.
     pub health: Option<HealthCheck>,
@@ -109,7 +109,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// One with endpoints of equal weight.
+    /// Creates a cluster of equally weighted endpoints.
     pub fn new(name: impl Into<String>, endpoints: impl IntoIterator<Item = Address>) -> Cluster {
         Cluster {
             name: name.into(),

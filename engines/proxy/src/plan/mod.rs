@@ -1,7 +1,6 @@
-//! What the data plane shall do, as plain values.
+//! The data plane's desired state, as plain values.
 //!
-//! A [`Plan`] is made by the command line or from a configuration file, and is taken over whole: listeners, clusters and
-//! routes that are the same as before keep their connections and their state.
+//! A [`Plan`] is applied atomically. Unchanged listeners, clusters and routes keep their connections and state.
 
 use std::{
     fmt,
@@ -26,27 +25,26 @@ pub use route::{
     Route, Split,
 };
 
-/// Everything that shall run.
+/// The complete desired state of a proxy.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Plan {
-    /// Where clients come in; names differ.
+    /// The listeners, with unique names.
     pub listeners: Vec<Listener>,
-    /// Where requests go; names differ.
+    /// The clusters, with unique names.
     pub clusters: Vec<Cluster>,
-    /// Requests in flight at once; more are turned away.
+    /// Maximum concurrent requests; more are rejected.
     pub max_in_flight: usize,
-    /// How long a stop waits for what is in flight.
+    /// The graceful shutdown timeout.
     pub deadline: Duration,
-    /// Where the proxy itself is asked; nowhere if absent.
+    /// The admin address, if any.
     pub admin: Option<Bind>,
-    /// Where spans go; none are made if absent.
+    /// Span export, if any.
     pub tracing: Option<Tracing>,
-    /// Where a line for each request goes; nowhere if absent.
+    /// The access log, if any.
     pub access_log: Option<AccessLog>,
 }
 
 impl Default for Plan {
-    /// One that does nothing.
     fn default() -> Self {
         Plan {
             listeners: Vec::new(),
@@ -63,9 +61,9 @@ impl Default for Plan {
 /// Spans for a collector.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Tracing {
-    /// The collector, of OTLP over HTTP: `http://127.0.0.1:4318`. Without a path, `/v1/traces` is meant.
+    /// The OTLP/HTTP collector, such as `http://127.0.0.1:4318`. The default path is `/v1/traces`.
     pub endpoint: String,
-    /// The share of new traces that are recorded, 0 to 1; those that a client began go on as it says.
+    /// The fraction of new traces to sample, 0 to 1. A client's own sampling decision is kept.
     pub sample: f64,
     /// The service's name in them.
     pub service: String,
@@ -74,9 +72,9 @@ pub struct Tracing {
 /// A file with a line for each request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AccessLog {
-    /// The file. It is appended to, and opened again when it was moved away.
+    /// The file to append to. It is reopened after rotation.
     pub path: PathBuf,
-    /// How a line is written.
+    /// The format.
     pub format: AccessFormat,
 }
 
@@ -85,7 +83,7 @@ pub struct AccessLog {
 pub enum Bind {
     /// TCP; port 0 lets the system choose.
     Tcp(SocketAddr),
-    /// A unix socket. A file that is left from a process that is gone is replaced.
+    /// A Unix socket. A stale socket file is replaced.
     Unix(PathBuf),
 }
 
@@ -98,49 +96,49 @@ impl fmt::Display for Bind {
     }
 }
 
-/// What is spoken on a listener.
+/// The protocol of a listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Protocol {
-    /// Found out from the first bytes.
+    /// Detected from the first bytes.
     #[default]
     Auto,
     /// HTTP/1 and HTTP/2 only; anything else is refused.
     Http,
-    /// Bytes.
+    /// Opaque TCP.
     Opaque,
 }
 
 /// Whether a listener serves requests to any host, as a forward proxy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Forward {
-    /// It does not: CONNECT and absolute targets get 403 and are routed as others.
+    /// CONNECT gets 403, and absolute targets are routed normally.
     #[default]
     Off,
-    /// It does.
+    /// Forward to the requested host.
     On,
 }
 
-/// Whether a listener serves connections that the system redirected to it, each to where it was going.
+/// Whether a listener forwards redirected connections to their original destination.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Transparent {
-    /// It does not.
+    /// Disabled.
     #[default]
     Off,
-    /// It does. Connections that nobody redirected are refused.
+    /// Enabled. Connections that were not redirected are refused.
     On,
 }
 
-/// Addresses of a network.
+/// An IP network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Network {
     /// Any address of it.
     pub address: IpAddr,
-    /// Bits that are the same for all.
+    /// The prefix length.
     pub bits: u8,
 }
 
 impl Network {
-    /// Whether it holds the address. An address of IPv4 within IPv6 counts as the former.
+    /// Whether the network contains `ip`. IPv4-mapped addresses count as IPv4.
     pub fn contains(&self, ip: IpAddr) -> bool {
         let bits = u32::from(self.bits);
         match (self.address.to_canonical(), ip.to_canonical()) {
@@ -157,42 +155,41 @@ impl Network {
     }
 }
 
-/// Where clients come in.
+/// A listening socket and its routes.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Listener {
     /// Its name.
     pub name: String,
     /// Its address.
     pub bind: Bind,
-    /// What is spoken.
+    /// The protocol.
     pub protocol: Protocol,
-    /// TLS that is ended here.
+    /// TLS termination.
     pub tls: Option<ServerTls>,
-    /// Routes of HTTP; the most exact one that fits is taken.
+    /// HTTP routes. The most specific match wins.
     pub routes: Vec<Route>,
-    /// Where goes what is not HTTP.
+    /// The destination of non-HTTP traffic.
     pub opaque: Option<Split>,
-    /// Where goes TLS that is passed through, by the name that the client asks for; `*.` stands for one label or more. The
-    /// first that fits is taken.
+    /// TLS passthrough destinations by SNI; `*.` matches one or more labels. The first match wins.
     pub passthrough: Vec<(String, Split)>,
     /// Whether it is a forward proxy.
     pub forward: Forward,
     /// Whether it serves connections that the system redirected to it.
     pub transparent: Transparent,
-    /// The authority by which TLS is opened that goes through a forward or a transparent proxy.
+    /// TLS interception, for a forward or transparent proxy.
     pub intercept: Option<Intercept>,
     /// Peers that send a PROXY header first; it is required of them.
     pub preamble_from: Vec<Network>,
-    /// Peers whose `X-Forwarded-For` and `Forwarded` are continued.
+    /// Peers whose `X-Forwarded-For` and `Forwarded` are trusted and appended to.
     pub trusted: Vec<Network>,
-    /// Bounds.
+    /// Limits and timeouts.
     pub bounds: Bounds,
-    /// Who may come in; everybody if absent.
+    /// The access policy; default: allow all.
     pub access: Option<Arc<AccessPolicy>>,
 }
 
 impl Listener {
-    /// One on this address without routes.
+    /// Creates a listener without routes.
     pub fn new(name: impl Into<String>, bind: Bind) -> Listener {
         Listener {
             name: name.into(),
@@ -213,24 +210,24 @@ impl Listener {
     }
 }
 
-/// Bounds of what clients may take.
+/// Client limits and timeouts.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Bounds {
-    /// Sizes of heads.
+    /// Header size limits.
     pub head: Limits,
     /// From the first byte of a head to its last.
     pub head_timeout: Duration,
-    /// For finding out what is spoken.
+    /// For protocol detection.
     pub detect_timeout: Duration,
-    /// For the handshake of TLS.
+    /// For the TLS handshake.
     pub handshake_timeout: Duration,
-    /// Between requests of a connection, and of silence within a body or a tunnel.
+    /// Between requests, and for inactivity in a body or tunnel.
     pub idle_timeout: Duration,
-    /// Connections of one address; 0 is any number.
+    /// Connections per IP address; 0 for unlimited.
     pub per_address: usize,
     /// Connections of the listener.
     pub connections: usize,
-    /// Streams of one connection of HTTP/2.
+    /// Concurrent streams per HTTP/2 connection.
     pub streams: u32,
     /// Bytes of a request's body; more get 413.
     pub body: Option<u64>,
@@ -253,7 +250,7 @@ impl Default for Bounds {
 }
 
 impl Plan {
-    /// `qd proxy --listen A --to B,C`: everything that comes goes to one of the endpoints.
+    /// Builds the plan for `qd proxy --listen A --to B,C`.
     pub fn simple(binds: Vec<Bind>, to: Vec<Address>) -> Plan {
         let listeners = binds.into_iter().enumerate().map(|(i, bind)| {
             let name = if i == 0 {

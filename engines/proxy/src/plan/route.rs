@@ -1,4 +1,4 @@
-//! Which requests a listener takes, and what becomes of them.
+//! Routes: request matches and their actions.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -13,12 +13,12 @@ pub struct HeaderEdit {
     pub set: Vec<(Vec<u8>, Vec<u8>)>,
     /// Added.
     pub add: Vec<(Vec<u8>, Vec<u8>)>,
-    /// Taken away.
+    /// Removed.
     pub remove: Vec<Vec<u8>>,
 }
 
 impl HeaderEdit {
-    /// Applies it.
+    /// Applies the changes to `fields`.
     pub fn apply(&self, fields: &mut qd_proxy_wire::Fields) {
         self.set.iter().for_each(|(n, v)| fields.set(n, v));
         self.add.iter().for_each(|(n, v)| fields.push(n, v));
@@ -38,14 +38,14 @@ pub struct Backend {
     pub cluster: String,
     /// Its share among the route's clusters; 0 for none.
     pub weight: u32,
-    /// Changes of requests that go there, after those of the route.
+    /// Request header changes, applied after the route's.
     pub request_headers: HeaderEdit,
-    /// Changes of responses that come from there, before those of the route.
+    /// Response header changes, applied before the route's.
     pub response_headers: HeaderEdit,
 }
 
 impl Backend {
-    /// One with the weight 1.
+    /// Creates a backend of weight 1.
     pub fn new(cluster: impl Into<String>) -> Backend {
         Backend {
             cluster: cluster.into(),
@@ -56,23 +56,23 @@ impl Backend {
     }
 }
 
-/// A copy of requests for somebody else. What comes back is thrown away.
+/// A request mirror. Its responses are discarded.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Mirror {
     /// The cluster that gets it.
     pub cluster: String,
-    /// How many of a hundred requests.
+    /// Percentage of requests to mirror.
     pub percent: f64,
-    /// Changes of the copy.
+    /// Header changes for the mirrored request.
     pub request_headers: HeaderEdit,
 }
 
-/// What is done with a request that fits.
+/// The action for a matching request.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Action {
-    /// It goes to one of the clusters, by weight.
+    /// Forward to one of the clusters, by weight.
     Forward(Vec<Backend>),
-    /// It is told to go elsewhere.
+    /// Redirect the client.
     Redirect {
         /// 301, 302, 303, 307 or 308.
         status: u16,
@@ -85,7 +85,7 @@ pub enum Action {
         /// Path; the request's own if absent.
         path: Option<PathEdit>,
     },
-    /// It is answered here.
+    /// Send a fixed response.
     Respond {
         /// The status.
         status: u16,
@@ -96,14 +96,14 @@ pub enum Action {
     Cors(Arc<qd_proxy_config::Cors>, Box<Action>),
 }
 
-/// When another attempt is made.
+/// Retry settings.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Retry {
-    /// After what, how often and when.
+    /// The conditions, attempts and backoff.
     pub policy: RetryPolicy,
     /// Bytes of a body that are kept to be sent again.
     pub body: usize,
-    /// How many of all requests may be further attempts.
+    /// The retry budget.
     pub budget: BudgetConfig,
 }
 
@@ -118,48 +118,47 @@ impl Default for Retry {
     }
 }
 
-/// What happens to requests of a route.
+/// A match and its handling.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Route {
     /// Its name in metrics.
     pub name: Arc<str>,
-    /// What access policies call it: the same for all rules of a route in a file.
+    /// The name in access policies, shared by all rules of a configured route.
     pub family: Arc<str>,
     /// Its hosts; any if there is none.
     pub hosts: Vec<Hostname>,
-    /// One of these must fit; any request does if there is none. Which of several routes that fit is taken is said in
-    /// [`qd_proxy_config::Router`]; among equals it is the one that stands first.
+    /// Alternative matches; empty matches every request. See [`qd_proxy_config::Router`] for precedence.
     pub matches: Vec<Match>,
-    /// What is done.
+    /// The action.
     pub action: Action,
-    /// Who gets copies.
+    /// The mirrors.
     pub mirrors: Vec<Mirror>,
-    /// Changes of the request.
+    /// Request header changes.
     pub request_headers: HeaderEdit,
-    /// Changes of the response.
+    /// Response header changes.
     pub response_headers: HeaderEdit,
     /// Replaces the path.
     pub path: Option<PathEdit>,
     /// Replaces the host.
     pub host: Option<String>,
-    /// The whole request, from its head to the end of the response. A gRPC client may ask for less.
+    /// The timeout of the whole request. A gRPC client can shorten it.
     pub timeout: Option<Duration>,
-    /// One attempt, until the head of the response.
+    /// The timeout of one attempt, until the response head.
     pub attempt_timeout: Option<Duration>,
-    /// Silence within a body; the listener's if absent.
+    /// The idle timeout; default: the listener's.
     pub idle_timeout: Option<Duration>,
-    /// Further attempts.
+    /// Retries.
     pub retry: Retry,
-    /// Requests that it takes.
+    /// The total rate limit.
     pub rate: Option<RateLimit>,
-    /// Requests that it takes of one client: by the identity of its certificate, else by its address.
+    /// The rate limit per client, identified by its certificate or else its address.
     pub client_rate: Option<RateLimit>,
-    /// Who may use it, beside those that the listener lets in.
+    /// An access policy, in addition to the listener's.
     pub access: Option<Arc<AccessPolicy>>,
 }
 
 impl Route {
-    /// Everything goes to this cluster.
+    /// Creates a catch-all route to a cluster.
     pub fn to(cluster: impl Into<String>) -> Route {
         Route {
             name: Arc::from("default"),
@@ -183,10 +182,10 @@ impl Route {
     }
 }
 
-/// Where bytes go that nobody looks into: one of the clusters, by weight.
+/// A weighted split of opaque traffic among clusters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Split {
-    /// What access policies and metrics call it.
+    /// The name in access policies and metrics.
     pub name: Arc<str>,
     /// The clusters and their shares.
     pub clusters: Vec<(String, u32)>,

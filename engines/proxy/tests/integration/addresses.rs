@@ -1,4 +1,4 @@
-//! 11: addresses of every kind.
+//! IPv4, IPv6, hostnames, Unix sockets and the PROXY protocol.
 
 use std::{
     io::{Read, Write},
@@ -52,7 +52,7 @@ fn a_name_without_an_address_is_502() {
     let origin = Origin::new();
     let front = front_with(&origin, |p| {
         p.clusters[0].endpoints = vec![(Address::Tcp("no-such-host.invalid".to_owned(), 1), 1)];
-        p.clusters[0].connect_timeout = PATIENCE;
+        p.clusters[0].connect_timeout = TIMEOUT;
     });
     let mut client = front.connect();
     client.send("GET / HTTP/1.1\r\nHost: x\r\n\r\n");
@@ -68,7 +68,7 @@ fn unix_sockets_on_both_sides() {
     let plan = qd_proxy::Plan::simple(vec![Bind::Unix(here.clone())], vec![Address::Unix(there)]);
     let proxy = Proxy::start(&plan, Options { workers: 1 }).unwrap();
     let mut client = UnixStream::connect(&here).unwrap();
-    client.set_read_timeout(Some(PATIENCE)).unwrap();
+    client.set_read_timeout(Some(TIMEOUT)).unwrap();
     client
         .write_all(b"GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
         .unwrap();
@@ -80,7 +80,7 @@ fn unix_sockets_on_both_sides() {
     let mut answer = String::new();
     client.read_to_string(&mut answer).unwrap();
     assert!(answer.ends_with("ok"), "{answer}");
-    // One that is in use is not taken away; one that is left over is.
+    // A socket in use is kept; a stale one is replaced.
     assert!(matches!(
         Proxy::start(&plan, Options { workers: 1 }),
         Err(PlanError::Bind(_))
@@ -101,7 +101,7 @@ fn a_port_in_use_names_its_owner() {
 }
 
 #[test]
-fn a_proxy_header_says_who_the_client_is() {
+fn a_proxy_header_sets_the_client_address() {
     let origin = Origin::new();
     let front = front_with(&origin, |p| {
         p.listeners[0].preamble_from = vec![Network {
@@ -123,7 +123,7 @@ fn a_proxy_header_says_who_the_client_is() {
         upstream.send("HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 0\r\n\r\n");
         client.head();
     }
-    // Who must send one and does not is not served.
+    // A peer that omits a required header is rejected.
     let mut client = front.connect();
     client.send("GET / HTTP/1.1\r\nHost: x\r\n\r\n");
     assert_eq!(client.rest(), "");

@@ -1,4 +1,4 @@
-//! Endpoints that are slow, fail and come back; limits; faults on purpose.
+//! Slow, failing and recovering endpoints; rate limits; injected faults.
 
 use std::{
     sync::{
@@ -16,25 +16,25 @@ use qd_proxy::{
 
 use crate::harness::*;
 
-/// How an origin answers; it may change.
+/// An origin's adjustable status and delay.
 #[derive(Default)]
-struct Manner {
+struct Behavior {
     delay_ms: AtomicU64,
     status: AtomicUsize,
     served: AtomicUsize,
 }
 
-fn origin(status: usize, delay_ms: u64) -> (Origin, Arc<Manner>) {
+fn origin(status: usize, delay_ms: u64) -> (Origin, Arc<Behavior>) {
     let origin = Origin::new();
-    let manner = Arc::new(Manner::default());
+    let manner = Arc::new(Behavior::default());
     manner.status.store(status, Ordering::SeqCst);
     manner.delay_ms.store(delay_ms, Ordering::SeqCst);
     (origin, manner)
 }
 
-fn play(origin: Origin, manner: Arc<Manner>) {
+fn play(origin: Origin, manner: Arc<Behavior>) {
     std::thread::spawn(move || {
-        while let Some(mut wire) = origin.try_accept(PATIENCE) {
+        while let Some(mut wire) = origin.try_accept(TIMEOUT) {
             let manner = Arc::clone(&manner);
             std::thread::spawn(move || {
                 let mut chunk = [0; 4096];
@@ -87,7 +87,7 @@ fn traffic_leaves_the_slow_one_and_the_failing_one_is_left_alone_until_it_has_re
         breaker().breaker == "open"
     });
     assert!(breaker().streak >= 3);
-    // While it is, everybody gets an answer, and mostly of the fast one.
+    // Meanwhile every request succeeds, mostly on the fast endpoint.
     let before = (
         fast_manner.served.load(Ordering::SeqCst),
         slow_manner.served.load(Ordering::SeqCst),
@@ -118,8 +118,8 @@ fn when_no_endpoint_is_ready_requests_wait_and_then_fail_fast() {
     plan.clusters[0].breaker = BreakerConfig {
         consecutive: Some(2),
         backoff: BackoffConfig {
-            min: PATIENCE,
-            max: PATIENCE,
+            min: TIMEOUT,
+            max: TIMEOUT,
             jitter: 0.0,
         },
         ..BreakerConfig::default()
@@ -142,7 +142,7 @@ fn grpc_that_fails_in_its_trailers_counts_as_a_failure() {
     let origin = Origin::new();
     let front = front_with(&origin, |p| {
         p.clusters[0].breaker.consecutive = Some(1);
-        p.clusters[0].breaker.backoff.min = PATIENCE;
+        p.clusters[0].breaker.backoff.min = TIMEOUT;
     });
     let mut client = front.connect();
     client.send("POST /s/m HTTP/1.1\r\nHost: x\r\nContent-Type: application/grpc\r\nContent-Length: 0\r\n\r\n");
@@ -179,7 +179,7 @@ fn a_consistent_hash_keeps_a_client_where_it_was() {
 }
 
 #[test]
-fn too_many_requests_are_told_when_to_come_again() {
+fn rate_limited_requests_get_retry_after() {
     let (only, manner) = origin(200, 0);
     let mut plan = plan(&[&only]);
     plan.listeners[0].routes[0].client_rate = Some(RateLimit {

@@ -1,4 +1,4 @@
-//! 3: bodies that are not there, answers before the answer, HTTP/1.0.
+//! Bodiless messages, interim and early responses, and HTTP/1.0.
 
 use crate::harness::*;
 
@@ -74,7 +74,7 @@ fn an_expectation_can_fail_before_the_body() {
     upstream.send("HTTP/1.1 417 Expectation Failed\r\nContent-Length: 0\r\n\r\n");
     let answer = client.rest();
     assert_eq!(status(&answer), 417);
-    // Nobody knows whether the body comes, so neither connection is used again.
+    // The body may or may not follow, so neither connection is reused.
     assert_eq!(upstream.rest(), "");
 }
 
@@ -209,7 +209,7 @@ fn an_answer_that_is_early_does_not_cost_the_connection() {
 }
 
 #[test]
-fn an_early_answer_that_ends_the_connection_says_so() {
+fn an_early_response_announces_the_close() {
     let origin = Origin::new();
     let front = front(&origin);
     let mut client = front.connect();

@@ -1,4 +1,4 @@
-//! The groups that other modules show with HTTP/1 alone, with HTTP/2 at either end.
+//! Cases from the HTTP/1 modules, repeated with HTTP/2 at either end.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ fn get(path: &str) -> http::request::Builder {
     Request::builder().uri(format!("http://h.example{path}"))
 }
 
-/// Asks without a body; gives the answer's head and its body.
+/// Sends a bodiless request and returns the response.
 async fn ask(client: &SendRequest<Bytes>, request: Request<()>) -> (http::response::Parts, Vec<u8>) {
     let mut ready = client.clone().ready().await.unwrap();
     let (answer, _) = ready.send_request(request, true).unwrap();
@@ -37,10 +37,10 @@ fn cause(headers: &HeaderMap) -> Option<&str> {
     headers.get("l5d-proxy-error").and_then(|v| v.to_str().ok())
 }
 
-/// An upstream of HTTP/1 that gives each request, by its path, an answer as it stands here.
+/// Runs an HTTP/1 upstream that maps each path to a raw response.
 fn answering(origin: Origin, answer: impl Fn(&str) -> String + Send + 'static) {
     std::thread::spawn(move || {
-        while let Some(mut wire) = origin.try_accept(PATIENCE) {
+        while let Some(mut wire) = origin.try_accept(TIMEOUT) {
             let head = wire.head();
             let path = head.split(' ').nth(1).unwrap().to_owned();
             let _gone = std::io::Write::write_all(&mut wire.stream, answer(&path).as_bytes());
@@ -51,7 +51,7 @@ fn answering(origin: Origin, answer: impl Fn(&str) -> String + Send + 'static) {
     });
 }
 
-/// 3: what has no body has none, whatever its length says.
+/// Bodiless responses have no body, whatever their Content-Length.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn head_204_and_304_have_no_body_for_clients_of_http_2() {
     let origin = Origin::new();
@@ -72,13 +72,13 @@ async fn head_204_and_304_have_no_body_for_clients_of_http_2() {
     }
 }
 
-/// 4: what the other end has not begun when it says goodbye is asked again elsewhere.
+/// Streams refused by GOAWAY are resent on another connection.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_goodbye_of_the_upstream_costs_no_request() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let to = qd_proxy::plan::Address::Tcp("127.0.0.1".to_owned(), listener.local_addr().unwrap().port());
     tokio::spawn(async move {
-        // Each connection serves three requests and then says that it takes no more.
+        // Each connection serves three requests, then sends GOAWAY.
         while let Ok((stream, _)) = listener.accept().await {
             tokio::spawn(async move {
                 let mut connection = h2::server::handshake(stream).await.unwrap();
@@ -98,14 +98,14 @@ async fn a_goodbye_of_the_upstream_costs_no_request() {
     plan.clusters[0].protocol = UpstreamProtocol::Http2;
     let front = start(&plan);
     let client = connect(&front).await;
-    // One after the other: of many at once the same one could be sent away each time, and that is bounded.
+    // Sequential, because a concurrent request could be refused repeatedly and resends are limited.
     for n in 0..40 {
         let (head, _) = ask(&client, get(&format!("/{n}")).body(()).unwrap()).await;
         assert_eq!(head.status, StatusCode::OK);
     }
 }
 
-/// 7: nobody waits for ever.
+/// Idle and upstream timeouts apply to HTTP/2 clients.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn silence_ends_for_clients_of_http_2_too() {
     let origin = Origin::new();
@@ -125,13 +125,13 @@ async fn silence_ends_for_clients_of_http_2_too() {
     drop(client);
 }
 
-/// 8: heads have a largest size; 9 and 12: one connection serves all, and each request is counted with its latency.
+/// Header limits, connection reuse and latency metrics.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bounds_pools_and_numbers_hold_for_http_2_at_both_ends() {
     let answers = handler(async |_, mut respond| {
         let mut send = respond.send_response(Response::new(()), false).unwrap();
         send.send_data(Bytes::from_static(b"a"), false).unwrap();
-        // The end of the answer is what its latency counts to.
+        // Latency is measured to the end of the response.
         tokio::time::sleep(SHORT).await;
         send.send_data(Bytes::from_static(b"b"), true).unwrap();
     });

@@ -15,7 +15,7 @@ use qd_proxy::{
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_engine_serves_tells_and_obeys() {
+async fn the_engine_serves_emits_records_and_runs_commands() {
     let origin = TcpListener::bind("127.0.0.1:0").unwrap();
     let to = Address::Tcp("127.0.0.1".to_owned(), origin.local_addr().unwrap().port());
     std::thread::spawn(move || {

@@ -1,8 +1,7 @@
-//! Every key that a configuration file may have changes the plan, or the file is refused for it.
+//! Checks that every configuration key either changes the plan or is rejected.
 //!
-//! The keys are not listed here: each table of the examples is asked what it knows by giving it a key that nothing has, and
-//! every key it names must stand in an example. Then each key and each element of a list is taken away in turn; what comes
-//! out must not be what came out before. So a setting that is read and then forgotten can't come back.
+//! The valid keys of each table come from its "unknown key" error, and each must appear in an example. Then every key
+//! and list element is removed in turn, and the outcome must change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -100,7 +99,7 @@ const WHOLE: &str = r#"{
   ]
 }"#;
 
-/// Keys that stand alone in a small file, of what does not go together with the rest: taken away, they change what comes out.
+/// Keys that conflict with the main example, each in a small file of its own.
 const ALONE: [(&str, &str, &str); 3] = [
     (
         "listeners[].intercept",
@@ -123,17 +122,17 @@ const ALONE: [(&str, &str, &str); 3] = [
     ),
 ];
 
-/// Words of Kubernetes around a reference, which say nothing here.
+/// Kubernetes reference keys that have no effect here.
 const AROUND: [&str; 3] = [
     "routes[].parentRefs[].group",
     "routes[].parentRefs[].kind",
     "routes[].parentRefs[].namespace",
 ];
 
-/// Places whose key says what is found out without it as well: a listener that passes TLS on by name is one by its `tls`.
+/// Redundant keys: a passthrough listener's protocol follows from its `tls`.
 const SAME: [&str; 1] = ["/listeners/4/protocol"];
 
-/// Tables of one kind that stand in several places are one.
+/// Maps all occurrences of one table type to one name.
 fn kind(shape: &str) -> String {
     shape
         .replace(".deny[]", ".allow[]")
@@ -143,7 +142,7 @@ fn kind(shape: &str) -> String {
         .replace("requestRedirect.path", "urlRewrite.path")
 }
 
-/// What comes of a file: a plan, or what is wrong with it.
+/// Returns the plan or the errors.
 fn outcome(value: &Value) -> Result<Plan, String> {
     let text = value.to_string();
     let loaded = config::parse("p.json", &text, qd_tree::Format::Json).map_err(|e| e.to_string())?;
@@ -153,7 +152,7 @@ fn outcome(value: &Value) -> Result<Plan, String> {
     })
 }
 
-/// Every place in a value: as a JSON pointer, and as the same without numbers.
+/// Lists every JSON pointer in a value, with and without array indices.
 fn places(value: &Value, pointer: &str, shape: &str, out: &mut Vec<(String, String)>) {
     match value {
         Value::Object(map) => {
@@ -190,7 +189,7 @@ fn without(value: &Value, pointer: &str) -> Value {
     value
 }
 
-/// The keys that the table at a place knows, from what is said about one it does not know.
+/// Returns a table's valid keys, taken from its "unknown key" error.
 fn known(value: &Value, pointer: &str) -> Vec<String> {
     let mut value = value.clone();
     let table = value.pointer_mut(pointer).unwrap().as_object_mut().unwrap();
@@ -234,7 +233,7 @@ fn every_key_stands_in_an_example() {
             }
         }
     }
-    assert!(tables > 50, "only {tables} tables said what they know");
+    assert!(tables > 50, "only {tables} tables listed their keys");
     assert!(missing.is_empty(), "keys that no example has: {missing:#?}");
 }
 

@@ -1,4 +1,4 @@
-//! 2: a message has one length, or it goes no further.
+//! Messages of ambiguous length are never forwarded.
 
 use crate::harness::*;
 

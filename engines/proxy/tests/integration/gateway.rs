@@ -152,7 +152,7 @@ fn only_a_configured_breaker_ejects_the_last_endpoint() {
             &[&origin],
         );
         std::thread::spawn(move || {
-            while let Some(mut wire) = origin.try_accept(PATIENCE) {
+            while let Some(mut wire) = origin.try_accept(TIMEOUT) {
                 wire.head();
                 wire.send("HTTP/1.1 500 Error\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
             }

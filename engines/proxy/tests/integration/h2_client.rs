@@ -1,4 +1,4 @@
-//! Groups 1 to 10 where the client speaks HTTP/2 and the upstream either protocol.
+//! HTTP/2 clients, with upstreams of either protocol.
 
 use bytes::Bytes;
 use h2::{Reason, RecvStream, SendStream, client::SendRequest};
@@ -13,7 +13,7 @@ pub(crate) async fn connect(front: &Front) -> SendRequest<Bytes> {
     let stream = TcpStream::connect(front.address).await.unwrap();
     let (send, connection) = h2::client::Builder::new()
         .enable_push(false)
-        // A stream that nobody reads must not use up the window of all.
+        // An unread stream must not exhaust the connection window.
         .initial_connection_window_size(1 << 20)
         .handshake(stream)
         .await
@@ -303,7 +303,7 @@ const HEADERS: &[u8] = b"\x82\x86\x84\x41\x01h";
 fn floods(client: &mut Wire, most: usize, mut piece: impl FnMut(usize) -> Vec<u8>) -> bool {
     let mut reader = client.stream.try_clone().unwrap();
     std::thread::spawn(move || {
-        // The other end must not be held up by what it says.
+        // Keep reading, so that the proxy never blocks on a write.
         let mut chunk = [0; 65536];
         while std::io::Read::read(&mut reader, &mut chunk).is_ok_and(|n| n > 0) {}
     });

@@ -250,7 +250,7 @@ async fn a_megabyte_each_way_passes_the_windows() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_upstream_that_does_not_answer_pings_is_given_up() {
-    // It says its settings and then reads no more.
+    // The upstream sends SETTINGS and then stops reading.
     let origin = Origin::new();
     let front = front_with(&origin, |p| {
         p.clusters[0].protocol = UpstreamProtocol::Http2;
@@ -273,7 +273,7 @@ async fn an_upstream_that_does_not_answer_pings_is_given_up() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn grpc_of_browsers_is_told_as_grpc() {
+async fn grpc_web_is_translated_to_grpc() {
     let front = upstream(handler(async |request, mut respond| {
         let headers = request.headers();
         assert_eq!(

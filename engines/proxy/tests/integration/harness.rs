@@ -11,8 +11,8 @@ use qd_proxy::{
     plan::{Address, Bind},
 };
 
-/// How long anything is waited for.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+/// The deadline of every wait.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// One end of a connection.
 pub(crate) struct Wire {
@@ -22,8 +22,8 @@ pub(crate) struct Wire {
 
 impl Wire {
     pub(crate) fn new(stream: TcpStream) -> Wire {
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
-        stream.set_write_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        stream.set_write_timeout(Some(TIMEOUT)).unwrap();
         stream.set_nodelay(true).unwrap();
         Wire {
             stream,
@@ -88,7 +88,7 @@ impl Wire {
         all.iter().map(|b| char::from(*b)).collect()
     }
 
-    /// How the connection ends: `true` if in good order, `false` if by a reset. What came is kept.
+    /// Reads to the end. Returns `true` for a clean close and `false` for a reset.
     pub(crate) fn ends_well(&mut self) -> bool {
         let mut chunk = [0; 16 * 1024];
         loop {
@@ -155,7 +155,7 @@ impl Origin {
 
     /// The next connection.
     pub(crate) fn accept(&self) -> Wire {
-        self.try_accept(PATIENCE).expect("nobody came to the origin")
+        self.try_accept(TIMEOUT).expect("no connection reached the origin")
     }
 
     /// The next connection, if one comes in time.
@@ -222,14 +222,14 @@ pub(crate) fn start(plan: &Plan) -> Front {
 
 /// Waits until something holds.
 pub(crate) fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let by = Instant::now() + PATIENCE;
+    let by = Instant::now() + TIMEOUT;
     while !holds() {
         assert!(Instant::now() < by, "never: {what}");
         std::thread::sleep(Duration::from_millis(2));
     }
 }
 
-/// A request and its answer through an upstream that says `answer`; gives what the upstream and the client saw.
+/// Proxies `request` to an upstream that sends `answer`. Returns what the upstream and the client received.
 pub(crate) fn round(request: &str, answer: &str) -> (String, String) {
     let origin = Origin::new();
     let front = front(&origin);
@@ -242,7 +242,7 @@ pub(crate) fn round(request: &str, answer: &str) -> (String, String) {
     (asked, told)
 }
 
-/// What the proxy says by itself; the upstream must not hear of the request.
+/// Returns the proxy's own response, and asserts that the upstream received nothing.
 pub(crate) fn refused(request: impl AsRef<[u8]>) -> String {
     let origin = Origin::new();
     let front = front(&origin);

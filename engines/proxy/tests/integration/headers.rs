@@ -1,4 +1,4 @@
-//! 10: headers and targets arrive as they were sent.
+//! Headers and targets arrive unchanged.
 
 use qd_proxy::plan::Network;
 
@@ -29,7 +29,7 @@ fn order_case_and_bytes_are_kept() {
 }
 
 #[test]
-fn a_stranger_does_not_say_where_it_comes_from() {
+fn untrusted_forwarding_headers_are_replaced() {
     let (asked, _) = round(
         "GET / HTTP/1.1\r\nHost: x\r\nX-Forwarded-For: 6.6.6.6\r\nX-Forwarded-Proto: https\r\nForwarded: for=6.6.6.6\r\n\r\n",
         OK,

@@ -1,11 +1,11 @@
-//! Flows while they go on: seen, held, edited, killed, sent again.
+//! Observing, holding, editing, killing and replaying flows.
 
 use std::{sync::Arc, time::Duration};
 
 use qd_core::{Filter, Now, Schema, Timestamp, filter::FieldType};
 use qd_proxy::{
-    AnswerEdit, EditError, Flow, Hold, HoldAt, HoldError, Proxy, Release, ReleaseError, ReplayError, ReplayRequest,
-    ReplayTo, RequestEdit, Stage, Tap, TapRequest,
+    EditError, Flow, Hold, HoldAt, HoldError, Proxy, Release, ReleaseError, ReplayError, ReplayRequest, ReplayTo,
+    RequestEdit, ResponseEdit, Stage, Tap, TapRequest,
 };
 
 use crate::harness::*;
@@ -132,7 +132,7 @@ fn bytes_that_are_passed_are_a_flow() {
 }
 
 #[test]
-fn attempts_that_failed_are_told() {
+fn failed_attempts_are_recorded() {
     let (origin, other) = (Origin::new(), Origin::new());
     let mut plan = plan(&[&origin, &other]);
     plan.listeners[0].routes[0].retry.policy.attempts = 1;
@@ -143,13 +143,13 @@ fn attempts_that_failed_are_told() {
     client.send("GET / HTTP/1.1\r\nHost: x\r\n\r\n");
     let play = |origin: Origin, first: &'static str| {
         std::thread::spawn(move || {
-            let mut upstream = origin.try_accept(PATIENCE)?;
+            let mut upstream = origin.try_accept(TIMEOUT)?;
             upstream.head();
             upstream.send(first);
             Some(upstream)
         })
     };
-    // Whichever comes first says 503; nobody is asked twice.
+    // The first endpoint returns 503, and the retry goes to the other.
     let no = "HTTP/1.1 503 No\r\nContent-Length: 0\r\n\r\n";
     let (a, b) = (play(origin, no), play(other, no));
     let (head, _) = client.message();
@@ -190,8 +190,8 @@ fn a_held_request_goes_on_edited() {
     assert!(edit.headers.contains(&(b"Cookie".to_vec(), b"[redacted]".to_vec())));
     edit.target = b"/a b".to_vec();
     let bad = front.proxy.release(number, Release::Request(edit.clone()));
-    assert_eq!(bad, Err(ReleaseError::Edit(EditError("the target is none"))));
-    let other = AnswerEdit {
+    assert_eq!(bad, Err(ReleaseError::Edit(EditError("invalid request target"))));
+    let other = ResponseEdit {
         status: 200,
         headers: vec![],
         body: None,
@@ -207,7 +207,7 @@ fn a_held_request_goes_on_edited() {
     front.proxy.release(number, Release::Request(edit)).unwrap();
     let (head, body) = upstream.message();
     assert!(head.starts_with("PUT /edited?x HTTP/1.1\r\n"), "{head}");
-    // What was covered goes on as it was.
+    // Redacted values are sent as the originals.
     assert_eq!((header(&head, "cookie"), header(&head, "x-a")), (Some("secret"), None));
     assert_eq!(
         (headers(&head, "content-length"), body.as_str()),
@@ -282,7 +282,7 @@ fn a_held_answer_goes_on_edited_or_not_at_all() {
         (head.status, &shown.body[..], head.fields.get(b"set-cookie")),
         (201, &b"old"[..], Some(&b"[redacted]"[..]))
     );
-    let edit = AnswerEdit {
+    let edit = ResponseEdit {
         status: 418,
         headers: vec![
             (b"Set-Cookie".to_vec(), b"[redacted]".to_vec()),
@@ -297,7 +297,7 @@ fn a_held_answer_goes_on_edited_or_not_at_all() {
         (418, Some("s=1"), Some("1"))
     );
     assert_eq!((header(&head, "transfer-encoding"), body.as_str()), (None, "brand new"));
-    // The connection goes on.
+    // The connection stays usable.
     client.send("GET /c HTTP/1.1\r\nHost: x\r\n\r\n");
     let mut upstream = upstream.unwrap();
     upstream.head();
@@ -354,7 +354,7 @@ fn a_client_that_leaves_is_not_held() {
 }
 
 #[test]
-fn only_so_many_are_held() {
+fn held_flows_are_limited() {
     let origin = Origin::new();
     let front = front(&origin);
     front.proxy.hold(rule(HoldAt::Request, "")).unwrap();
@@ -401,7 +401,7 @@ fn a_request_is_sent_again_with_its_secrets_or_edited() {
     let again = replay(&front, request.clone()).unwrap();
     assert_eq!((again.replay_of, again.status()), (Some(flow.id), Some(202)));
     assert_eq!(again.end().unwrap().response_body.data, b"again");
-    // Who looks sees it too.
+    // The tap receives the replay too.
     assert_eq!(ended(&mut tap).id, again.id);
     let mut edit = RequestEdit::of(&flow);
     edit.target = b"/b".to_vec();

@@ -1,4 +1,4 @@
-//! 1: what is for one hop goes no further.
+//! Hop-by-hop headers are not forwarded.
 
 use crate::harness::*;
 

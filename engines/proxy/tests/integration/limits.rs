@@ -1,4 +1,4 @@
-//! 8: bounds.
+//! Size and connection limits.
 
 use crate::harness::*;
 
@@ -16,7 +16,7 @@ fn heads_have_a_largest_size() {
 }
 
 #[test]
-fn so_have_bodies_if_the_plan_says_so() {
+fn bodies_can_be_limited() {
     let origin = Origin::new();
     let front = front_with(&origin, |p| p.listeners[0].bounds.body = Some(10));
     let mut client = front.connect();
@@ -29,7 +29,7 @@ fn so_have_bodies_if_the_plan_says_so() {
 }
 
 #[test]
-fn one_address_has_so_many_connections() {
+fn connections_per_address_are_limited() {
     let origin = Origin::new();
     let front = front_with(&origin, |p| {
         p.listeners[0].bounds.per_address = 2;
@@ -60,7 +60,7 @@ fn a_flood_of_interim_answers_ends() {
 }
 
 #[test]
-fn an_upstream_has_so_many_connections() {
+fn upstream_connections_are_limited() {
     let origin = Origin::new();
     let front = front_with(&origin, |p| {
         p.clusters[0].connections = 1;

@@ -1,8 +1,7 @@
-//! What is easily skipped in a proxy, over raw sockets, as the server of a client and as the client of an upstream.
+//! Integration tests of the proxy, over raw sockets.
 //!
-//! The modules follow the twelve groups of cases: hop-by-hop headers, framing, bodies, trailers and streams, truncation, tunnels,
-//! time, limits, pools, headers, addresses, numbers. Both ends are played by the test, byte by byte where that matters; no
-//! test waits for a time to pass but for something to happen, and every wait gives up after a while.
+//! Each test plays both the client and the upstream, byte by byte where that matters. Tests wait for conditions, with a
+//! deadline.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test may panic")]
 
@@ -28,7 +27,7 @@ mod process;
 mod swap;
 mod switches;
 mod tap;
-mod telling;
+mod telemetry;
 mod times;
 mod tls;
 mod trailers;

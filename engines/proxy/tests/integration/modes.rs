@@ -1,4 +1,4 @@
-//! Where requests go that say so themselves: TLS that is opened on the way, connections that the system redirected.
+//! TLS interception and transparent proxying.
 
 use std::{io::Write, os::unix::fs::PermissionsExt, path::Path, process::Command, sync::Arc};
 
@@ -169,7 +169,7 @@ async fn tls_is_opened_by_an_authority_of_our_own() {
     let (answer, _) = send.ready().await.unwrap().send_request(request, true).unwrap();
     let mut answer = answer.await.unwrap();
     assert_eq!(answer.body_mut().data().await.unwrap().unwrap(), "h2 /two");
-    // An authority that is there is used again.
+    // An existing CA is reused.
     let before = std::fs::read(&own).unwrap();
     let second = intercepting(dir.path(), &[]);
     assert_eq!(std::fs::read(&own).unwrap(), before);
@@ -218,7 +218,7 @@ async fn hosts_may_be_left_closed_and_what_is_no_tls_is_read() {
         assert!(asked.starts_with("GET /plain ") && header(&asked, "via").is_some());
         upstream.send(OK);
         assert_eq!(client.message().1, "ok");
-        // A server that speaks first is heard, whatever it speaks.
+        // Server-first protocols work too.
         let mut client = front.connect();
         client.send(format!("CONNECT {} HTTP/1.1\r\nHost: x\r\n\r\n", origin.address));
         client.head();
@@ -312,7 +312,7 @@ fn redirected() {
         p.clusters.clear();
     });
     let (from, to) = (origin.address, front.address);
-    // What the proxy itself opens has a mark that the rule leaves alone: it goes by the port it comes from.
+    // The rule matches by source port, so it skips the proxy's own connections.
     let rule = format!(
         "iptables -t nat -A OUTPUT -p tcp -d 10.9.8.7 --sport 40000:40009 -j REDIRECT --to-ports {}",
         to.port()
@@ -346,7 +346,7 @@ fn redirected() {
     client.send([0u8, 1, 2, 3]);
     let mut upstream = origin.accept();
     assert_eq!(upstream.exactly(4), [0, 1, 2, 3]);
-    // Who comes unredirected is not served.
+    // A connection that was not redirected is refused.
     let mut direct = front.connect();
     let _ = direct.stream.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n");
     assert_eq!(direct.rest(), "");

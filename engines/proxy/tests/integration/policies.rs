@@ -1,4 +1,4 @@
-//! Policies of a configuration file on the wire: who may, how much, how long, where to, and what is done on the way.
+//! Configured policies on the wire: access, limits, timeouts, balancing and filters.
 
 use std::{
     sync::{
@@ -44,7 +44,7 @@ fn get(front: &Front, path: &str, more: &str) -> (u16, Option<String>) {
 pub(crate) fn play(origin: Origin, name: &'static str, count: &Arc<AtomicUsize>) {
     let count = Arc::clone(count);
     std::thread::spawn(move || {
-        while let Some(mut wire) = origin.try_accept(PATIENCE) {
+        while let Some(mut wire) = origin.try_accept(TIMEOUT) {
             let count = Arc::clone(&count);
             std::thread::spawn(move || {
                 let mut chunk = [0; 4096];
@@ -89,7 +89,7 @@ fn who_may_not_come_in_never_reaches_the_upstream() {
 }
 
 #[test]
-fn a_listener_that_is_shut_says_so_of_every_path_and_takes_no_bytes() {
+fn a_listener_policy_denies_every_path_and_tcp() {
     let origin = Origin::new();
     let text = "access: [{name: far, allow: [{networks: 192.0.2.0/24}]}]\n\
         clusters: [{name: a, endpoints: [{0}]}]\n";
@@ -172,7 +172,7 @@ fn copies_are_sent_aside_with_their_bodies() {
         (None, b"hello".to_vec())
     );
     upstream.send(OK);
-    // Whoever gets the copy has not answered yet.
+    // The mirror has not responded yet.
     assert_eq!(client.message().1, "ok");
     let mut aside = copy.accept();
     let copied = aside.head();
@@ -314,7 +314,7 @@ fn a_route_has_an_idle_time_of_its_own() {
 }
 
 #[test]
-fn on_error_says_which_attempts_without_an_answer_are_made_again() {
+fn on_error_selects_the_retried_failures() {
     for (on_error, asked_again) in [("retry", true), ("ifUnsent", false)] {
         let origin = Origin::new();
         let front = from_file(
@@ -425,7 +425,7 @@ fn checks_take_an_endpoint_out_and_bring_it_back() {
     );
     for (origin, status) in [(sick, Arc::clone(&well)), (sound, Arc::new(AtomicUsize::new(200)))] {
         std::thread::spawn(move || {
-            while let Some(mut wire) = origin.try_accept(PATIENCE) {
+            while let Some(mut wire) = origin.try_accept(TIMEOUT) {
                 let status = Arc::clone(&status);
                 std::thread::spawn(move || {
                     let mut chunk = [0; 4096];
@@ -532,7 +532,7 @@ async fn a_check_by_grpc_asks_for_the_service() {
         eventually("it serves", || state().health == "up");
         serving.store(2, Ordering::SeqCst);
         eventually("it does not", || state().health == "down");
-        assert_eq!(state().health_error.as_deref(), Some("it says NOT_SERVING"));
+        assert_eq!(state().health_error.as_deref(), Some("health status NOT_SERVING"));
         serving.store(1, Ordering::SeqCst);
         eventually("it does again", || state().health == "up");
     })

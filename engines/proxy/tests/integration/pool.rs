@@ -1,4 +1,4 @@
-//! 9: connections that are kept.
+//! Upstream connection pooling.
 
 use qd_proxy::{Plan, plan::Bind};
 
@@ -29,7 +29,7 @@ fn not_after_a_body_that_was_not_read() {
     client.send("GET /1 HTTP/1.1\r\nHost: x\r\n\r\n");
     let mut upstream = origin.accept();
     upstream.head();
-    // More than was announced: whatever follows can't be told from an answer.
+    // Bytes beyond Content-Length would be mistaken for the next response.
     upstream.send("HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nokHTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nevil");
     assert_eq!(client.message().1, "ok");
     client.send("GET /2 HTTP/1.1\r\nHost: x\r\n\r\n");

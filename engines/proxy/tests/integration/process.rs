@@ -1,6 +1,6 @@
-//! 7 and 8: what a proxy takes of its machine. It runs in a process of its own, so that what is measured is the proxy's.
+//! Resource use of a proxy in a process of its own.
 //!
-//! The process is this binary again, asked for the one test that serves; its memory and time are read from `/proc`.
+//! The process is this test binary, running one helper test. Measurements come from `/proc`.
 
 use std::{
     io::{BufRead, BufReader, ErrorKind, Read, Write},
@@ -19,7 +19,7 @@ use crate::harness::*;
 
 const ORIGIN: &str = "QD_PROXY_ORIGIN";
 
-/// Serves until its input ends; says how often it starved when it is asked.
+/// Serves until stdin closes, and prints its accept failure count on request.
 #[test]
 #[ignore = "helper process of other tests"]
 fn a_process_that_serves_when_it_is_asked_to() {
@@ -169,7 +169,7 @@ fn without_descriptors_it_sleeps_and_comes_back() {
     rustix::process::prlimit(pid, Resource::Nofile, limit).unwrap();
     let waiting: Vec<Wire> = (0..20).map(|_| served.connect()).collect();
     eventually("it has no descriptor left", || served.starved().0 >= 3);
-    // Twenty connections wait all the time; whoever asked again at once would have starved a million times by now.
+    // Twenty connections are pending, so an accept loop without backoff would have failed a million times by now.
     std::thread::sleep(Duration::from_millis(500));
     let (starved, _) = served.starved();
     assert!(starved < 100, "{starved}");
@@ -250,7 +250,7 @@ fn ten_thousand_idle_connections_are_small() {
         ..limit
     };
     rustix::process::setrlimit(Resource::Nofile, raised).unwrap();
-    // The process that serves takes the limit over.
+    // The child process inherits the limit.
     let mut served = Served::start(answering());
     ask(&mut served.connect());
     let before = served.memory();

@@ -1,4 +1,4 @@
-//! Plans that change under load, and ends that are waited for.
+//! Plan changes under load, and graceful shutdown.
 
 use std::{
     sync::{
@@ -18,7 +18,7 @@ use crate::harness::*;
 /// An origin that answers every request at once, until the test ends.
 fn busy(origin: Origin) {
     std::thread::spawn(move || {
-        while let Some(mut wire) = origin.try_accept(PATIENCE) {
+        while let Some(mut wire) = origin.try_accept(TIMEOUT) {
             std::thread::spawn(move || {
                 let mut chunk = [0; 4096];
                 // Every request of this test comes in one piece.
@@ -107,7 +107,7 @@ fn listeners_come_go_and_move() {
     upstream.head();
     plan.listeners.pop();
     assert_eq!(front.proxy.apply(&plan).unwrap().closed, ["second"]);
-    // The request that goes on is served; then its connection ends.
+    // The request in flight completes, then its connection closes.
     upstream.send(OK);
     let (head, body) = client.message();
     assert_eq!((header(&head, "connection"), body.as_str()), (Some("close"), "ok"));
@@ -136,7 +136,7 @@ fn a_stop_waits_for_requests_and_not_for_idle_connections() {
     busy.send("GET / HTTP/1.1\r\nHost: x\r\n\r\n");
     upstream.head();
     let proxy = front.proxy.clone();
-    let stop = runtime.spawn(async move { proxy.stop(PATIENCE).await });
+    let stop = runtime.spawn(async move { proxy.stop(TIMEOUT).await });
     assert_eq!(idle.rest(), "");
     upstream.send(OK);
     assert_eq!(busy.message().1, "ok");

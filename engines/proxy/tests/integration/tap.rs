@@ -1,11 +1,11 @@
-//! 12: numbers that are true, and looks that cost nothing.
+//! Taps, latencies and the connection list.
 
 use qd_proxy::TapRequest;
 
 use crate::harness::*;
 
 #[test]
-fn a_flow_tells_what_passed() {
+fn a_flow_records_the_exchange() {
     let origin = Origin::new();
     let front = front(&origin);
     let mut tap = front.proxy.tap(TapRequest { queue: 8, body: 4 });

@@ -1,4 +1,4 @@
-//! 7: nobody waits for ever.
+//! Timeouts.
 
 use std::time::Duration;
 
@@ -100,12 +100,12 @@ fn a_connection_that_does_not_come_about_is_502_or_504() {
     );
     assert!(
         !body.contains(&address.port().to_string()),
-        "the answer tells where the upstream is: {body}"
+        "the response leaks the upstream address: {body}"
     );
 }
 
 #[test]
-fn grpc_hears_of_it_in_its_own_words() {
+fn grpc_clients_get_a_grpc_status() {
     let origin = Origin::new();
     let front = front_with(&origin, |p| p.listeners[0].routes[0].timeout = Some(SHORT));
     let mut client = front.connect();

@@ -93,7 +93,7 @@ async fn get(front: &Front, config: Arc<ClientConfig>, name: &'static str) -> st
 /// Answers every request with what it asked.
 fn echo(origin: Origin) {
     std::thread::spawn(move || {
-        while let Some(mut wire) = origin.try_accept(PATIENCE) {
+        while let Some(mut wire) = origin.try_accept(TIMEOUT) {
             std::thread::spawn(move || {
                 let head = wire.head();
                 wire.send(format!(
@@ -181,7 +181,7 @@ async fn changed_files_are_taken_over_and_broken_ones_are_not() {
     old.issue(dir.path(), "a", "a.example");
     let front = secured(&origin, dir.path(), false);
     echo(origin);
-    // A connection that stands is not touched by what follows.
+    // An established connection is unaffected.
     let stream = TcpStream::connect(front.address).await.unwrap();
     let mut standing = TlsConnector::from(client_config(&old, None, &[]))
         .connect(ServerName::try_from("a.example").unwrap(), stream)
@@ -192,7 +192,7 @@ async fn changed_files_are_taken_over_and_broken_ones_are_not() {
         "-----BEGIN CERTIFICATE-----\nnone\n-----END CERTIFICATE-----\n",
     )
     .unwrap();
-    let said = front.proxy.look_at_files();
+    let said = front.proxy.reload_certificates();
     assert!(
         matches!(&said[..], [(place, Err(_))] if place.contains("listen")),
         "{said:?}"
@@ -200,8 +200,8 @@ async fn changed_files_are_taken_over_and_broken_ones_are_not() {
     assert!(front.proxy.snapshot().listeners[0].tls_problem.is_some());
     get(&front, client_config(&old, None, &[]), "a.example").await.unwrap();
     new.issue(dir.path(), "a", "a.example");
-    assert!(matches!(&front.proxy.look_at_files()[..], [(_, Ok(()))]));
-    assert!(front.proxy.look_at_files().is_empty());
+    assert!(matches!(&front.proxy.reload_certificates()[..], [(_, Ok(()))]));
+    assert!(front.proxy.reload_certificates().is_empty());
     get(&front, client_config(&new, None, &[]), "a.example").await.unwrap();
     assert!(get(&front, client_config(&old, None, &[]), "a.example").await.is_err());
     standing
@@ -257,7 +257,7 @@ async fn an_upstream_of_tls_must_be_who_it_should_be() {
                 vec![to],
             );
             plan.clusters[0].tls = Some(tls);
-            plan.clusters[0].connect_timeout = PATIENCE;
+            plan.clusters[0].connect_timeout = TIMEOUT;
             plan
         };
         tokio::task::spawn_blocking(move || {
@@ -329,19 +329,19 @@ async fn the_certificate_goes_by_the_name_that_is_asked_for() {
         p.clusters[0].protocol = UpstreamProtocol::Http1;
     });
     echo(origin);
-    // Each is known by its authority alone, so whoever is answered was shown the right one.
+    // Each client trusts only one CA, so success proves that it got the right certificate.
     get(&front, client_config(&a, None, &[]), "a.example").await.unwrap();
     get(&front, client_config(&b, None, &[]), "x.b.example").await.unwrap();
     assert!(get(&front, client_config(&b, None, &[]), "a.example").await.is_err());
-    // A name that nobody has is shown the first.
+    // An unknown name gets the first certificate.
     assert!(
         get(&front, client_config(&b, None, &[]), "other.example")
             .await
             .is_err()
     );
-    // The second one is looked after as well.
+    // The second certificate is reloaded too.
     a.issue(dir.path(), "b", "*.b.example");
-    assert!(matches!(&front.proxy.look_at_files()[..], [(_, Ok(()))]));
+    assert!(matches!(&front.proxy.reload_certificates()[..], [(_, Ok(()))]));
     get(&front, client_config(&a, None, &[]), "x.b.example").await.unwrap();
 }
 
@@ -369,7 +369,12 @@ async fn a_certificate_changes_under_load_and_no_request_fails() {
     let mut taken = 0;
     for _ in 0..30 {
         ca.issue(dir.path(), "a", "a.example");
-        taken += front.proxy.look_at_files().iter().filter(|(_, r)| r.is_ok()).count();
+        taken += front
+            .proxy
+            .reload_certificates()
+            .iter()
+            .filter(|(_, r)| r.is_ok())
+            .count();
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     }
     stop.store(true, std::sync::atomic::Ordering::Relaxed);
@@ -417,7 +422,7 @@ async fn a_policy_goes_by_the_name_of_a_certificate() {
     ca.issue(dir.path(), "db", "db.ops.example");
     let text = get(&front, by("db"), "a.example").await.unwrap();
     assert!(text.starts_with("HTTP/1.1 200 "), "{text}");
-    // What the handshake said is shown.
+    // The snapshot shows the handshake details.
     let stream = TcpStream::connect(front.address).await.unwrap();
     let _tls = TlsConnector::from(by("web"))
         .connect(ServerName::try_from("a.example").unwrap(), stream)
@@ -449,7 +454,7 @@ fn plans_and_certificates_change_under_load_and_nothing_fails() {
     let front = start(&plan);
     for origin in origins {
         std::thread::spawn(move || {
-            while let Some(mut wire) = origin.try_accept(PATIENCE) {
+            while let Some(mut wire) = origin.try_accept(TIMEOUT) {
                 std::thread::spawn(move || {
                     let mut chunk = [0; 4096];
                     while std::io::Read::read(&mut wire.stream, &mut chunk).is_ok_and(|n| n > 0) {
@@ -519,7 +524,7 @@ fn plans_and_certificates_change_under_load_and_nothing_fails() {
         front.proxy.apply(&plan).unwrap();
         if n % 50 == 0 {
             ca.issue(dir.path(), "a", "a.example");
-            for (_, result) in front.proxy.look_at_files() {
+            for (_, result) in front.proxy.reload_certificates() {
                 result.unwrap();
             }
         }

@@ -1,4 +1,4 @@
-//! 4: trailers of HTTP/1; those of HTTP/2 are in [`crate::h2_client`] and [`crate::h2_server`].
+//! HTTP/1 trailers. HTTP/2 trailers are tested in [`crate::h2_client`] and [`crate::h2_server`].
 
 use crate::harness::*;
 

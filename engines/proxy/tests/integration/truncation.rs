@@ -1,4 +1,4 @@
-//! 5: what was cut off never looks complete, and a client that leaves takes its request with it.
+//! Truncated responses never look complete, and a client disconnect cancels its request.
 
 use crate::harness::*;
 

@@ -1,4 +1,4 @@
-//! 6: bytes that are not ours to read.
+//! Opaque TCP, upgrades and CONNECT.
 
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ fn the_upstream_may_end_first() {
 }
 
 #[test]
-fn an_upstream_that_speaks_first_is_heard() {
+fn server_first_protocols_work() {
     let origin = Origin::new();
     let front = front(&origin);
     let mut client = front.connect();

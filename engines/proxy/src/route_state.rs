@@ -1,12 +1,10 @@
-//! A route at work: its clusters, and what it remembers from one request to the next.
-//!
-//! What it remembers (budget, limits, figures) is taken over by the route of the same name of the next plan.
+//! The runtime state of a route. Its budget, limits and statistics carry over to the same route in the next plan.
 
 use std::{collections::HashMap, net::IpAddr, sync::Arc};
 
 use parking_lot::Mutex;
 use qd_core::Clock;
-use qd_proxy_policy::{AccessPolicy, Budget, Dice, Limiter, Peer, Verdict};
+use qd_proxy_policy::{AccessPolicy, Budget, Limiter, Peer, Rng, Verdict};
 use qd_proxy_wire::{RequestHead, ResponseHead};
 
 use crate::{
@@ -16,16 +14,15 @@ use crate::{
     stats::RouteStats,
 };
 
-/// Whom a client's limit is for.
+/// The key of a per-client rate limit.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) enum ClientKey {
     /// The first name of its certificate.
     Name(Arc<str>),
-    /// Its address; `None` for all of a unix socket.
+    /// `None` for all Unix socket clients.
     Address(Option<IpAddr>),
 }
 
-/// Who asks.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Client<'a> {
     pub(crate) address: Option<IpAddr>,
@@ -51,57 +48,55 @@ impl Client<'_> {
     }
 }
 
-/// One of the clusters of a route.
 #[derive(Debug)]
-pub(crate) struct Lane {
+pub(crate) struct RouteBackend {
     pub(crate) cluster: Arc<Cluster>,
     weight: u32,
     pub(crate) request_headers: HeaderEdit,
     pub(crate) response_headers: HeaderEdit,
 }
 
-/// Somebody who gets copies.
 #[derive(Debug)]
-pub(crate) struct Copies {
+pub(crate) struct RouteMirror {
     pub(crate) cluster: Arc<Cluster>,
     percent: f64,
     pub(crate) request_headers: HeaderEdit,
-    pub(crate) room: Arc<qd_proxy_policy::Room>,
+    pub(crate) room: Arc<qd_proxy_policy::ConcurrencyLimit>,
 }
 
-/// Copies on their way for one route at once.
-const COPIES: usize = 256;
+/// Maximum mirrored requests in flight per mirror.
+const MAX_MIRRORS_IN_FLIGHT: usize = 256;
 
-impl Copies {
+impl RouteMirror {
     /// Whether a request is copied.
-    pub(crate) fn chosen(&self, dice: &mut Dice) -> bool {
-        self.percent >= 100.0 || dice.unit() * 100.0 < self.percent
+    pub(crate) fn chosen(&self, rng: &mut Rng) -> bool {
+        self.percent >= 100.0 || rng.unit() * 100.0 < self.percent
     }
 }
 
 /// A route with its clusters.
 #[derive(Debug)]
-pub(crate) struct Way {
+pub(crate) struct RouteState {
     /// The route, without the wrapper [`Action::Cors`].
     pub(crate) route: Route,
     pub(crate) cors: Option<Arc<qd_proxy_config::Cors>>,
-    /// Empty if the route answers by itself.
-    lanes: Vec<Lane>,
-    pub(crate) copies: Vec<Arc<Copies>>,
+    /// Empty for redirects and direct responses.
+    lanes: Vec<RouteBackend>,
+    pub(crate) copies: Vec<Arc<RouteMirror>>,
     pub(crate) budget: Arc<Mutex<Budget>>,
     limiter: Option<Arc<Mutex<Limiter<ClientKey>>>>,
     pub(crate) stats: Arc<RouteStats>,
 }
 
-impl Way {
-    /// Everything to one cluster, for a request that has no route of its own.
-    pub(crate) fn direct(cluster: Arc<Cluster>, stats: &Arc<RouteStats>, clock: &Arc<dyn Clock>) -> Way {
+impl RouteState {
+    /// Creates a route to one cluster, for requests that bypass routing.
+    pub(crate) fn direct(cluster: Arc<Cluster>, stats: &Arc<RouteStats>, clock: &Arc<dyn Clock>) -> RouteState {
         let route = Route {
             action: Action::Forward(Vec::new()),
             ..Route::to("")
         };
-        Way {
-            lanes: vec![Lane {
+        RouteState {
+            lanes: vec![RouteBackend {
                 cluster,
                 weight: 1,
                 request_headers: HeaderEdit::default(),
@@ -116,14 +111,14 @@ impl Way {
         }
     }
 
-    /// Finds the clusters; `Err` names one that there is not. `before` is the way of the same name of the plan before.
+    /// Resolves the clusters; `Err` names a missing one. `before` is the same route in the previous plan.
     pub(crate) fn new(
         route: &Route,
         listener: &Arc<str>,
         clusters: &HashMap<String, Arc<Cluster>>,
-        before: Option<&Way>,
+        before: Option<&RouteState>,
         clock: &Arc<dyn Clock>,
-    ) -> Result<Way, String> {
+    ) -> Result<RouteState, String> {
         let (mut route, mut cors) = (route.clone(), None);
         while let Action::Cors(policy, inner) = route.action {
             (cors, route.action) = (Some(policy), *inner);
@@ -134,7 +129,7 @@ impl Way {
             _ => &[],
         };
         let lanes = backends.iter().map(|b| {
-            Ok(Lane {
+            Ok(RouteBackend {
                 cluster: find(&b.cluster)?,
                 weight: b.weight,
                 request_headers: b.request_headers.clone(),
@@ -142,11 +137,11 @@ impl Way {
             })
         });
         let copies = route.mirrors.iter().map(|m| {
-            Ok(Arc::new(Copies {
+            Ok(Arc::new(RouteMirror {
                 cluster: find(&m.cluster)?,
                 percent: m.percent,
                 request_headers: m.request_headers.clone(),
-                room: qd_proxy_policy::Room::new(COPIES),
+                room: qd_proxy_policy::ConcurrencyLimit::new(MAX_MIRRORS_IN_FLIGHT),
             }))
         });
         let kept = before.filter(|b| b.route.retry.budget == route.retry.budget);
@@ -155,7 +150,7 @@ impl Way {
         let limited = route.rate.is_some() || route.client_rate.is_some();
         let limiter = same.and_then(|b| b.limiter.clone());
         let fresh = || Arc::new(Mutex::new(Limiter::new(route.rate, route.client_rate)));
-        Ok(Way {
+        Ok(RouteState {
             lanes: lanes.collect::<Result<_, String>>()?,
             copies: copies.collect::<Result<_, String>>()?,
             budget: budget.unwrap_or_else(|| Arc::new(Mutex::new(Budget::new(route.retry.budget, clock.now().mono)))),
@@ -173,8 +168,8 @@ impl Way {
         })
     }
 
-    /// One of the clusters, by weight; `number` gives any number, evenly spread, and is asked only if there is a choice.
-    pub(crate) fn lane(&self, number: impl FnOnce() -> u64) -> Option<&Lane> {
+    /// Picks a backend by weight. `number` supplies a random number, only if there is a choice.
+    pub(crate) fn lane(&self, number: impl FnOnce() -> u64) -> Option<&RouteBackend> {
         match &self.lanes[..] {
             [only] => (only.weight > 0).then_some(only),
             lanes => by_weight(lanes.iter().map(|l| (l, l.weight)), number()),
@@ -190,7 +185,7 @@ impl Way {
         response
     }
 
-    /// Takes a request out of the limits.
+    /// Charges a request to the rate limits.
     pub(crate) fn limit(&self, client: &Client<'_>, clock: &Arc<dyn Clock>) -> Result<(), Fault> {
         let Some(limiter) = &self.limiter else {
             return Ok(());
@@ -200,7 +195,7 @@ impl Way {
     }
 }
 
-/// One of several things by their weights.
+/// Picks an item by weight.
 fn by_weight<T>(all: impl Iterator<Item = (T, u32)> + Clone, number: u64) -> Option<T> {
     let total: u64 = all.clone().map(|(_, w)| u64::from(w)).sum();
     let mut left = number.checked_rem(total)?;
@@ -213,27 +208,27 @@ fn by_weight<T>(all: impl Iterator<Item = (T, u32)> + Clone, number: u64) -> Opt
     None
 }
 
-/// Where bytes go.
+/// A weighted split of opaque traffic.
 #[derive(Debug)]
-pub(crate) struct Fork {
+pub(crate) struct WeightedClusters {
     pub(crate) name: Arc<str>,
     clusters: Vec<(Arc<Cluster>, u32)>,
 }
 
-impl Fork {
-    /// Finds the clusters; `Err` names one that there is not.
-    pub(crate) fn new(split: &Split, clusters: &HashMap<String, Arc<Cluster>>) -> Result<Fork, String> {
+impl WeightedClusters {
+    /// Resolves the clusters; `Err` names a missing one.
+    pub(crate) fn new(split: &Split, clusters: &HashMap<String, Arc<Cluster>>) -> Result<WeightedClusters, String> {
         let find = |(name, weight): &(String, u32)| match clusters.get(name) {
             Some(cluster) => Ok((Arc::clone(cluster), *weight)),
             None => Err(name.clone()),
         };
-        Ok(Fork {
+        Ok(WeightedClusters {
             name: Arc::clone(&split.name),
             clusters: split.clusters.iter().map(find).collect::<Result<_, _>>()?,
         })
     }
 
-    /// One of them, by weight; `number` is any number, evenly spread.
+    /// Picks a cluster by weight, given a random `number`.
     pub(crate) fn cluster(&self, number: u64) -> Option<&Arc<Cluster>> {
         by_weight(self.clusters.iter().map(|(c, w)| (c, *w)), number)
     }

@@ -1,4 +1,4 @@
-//! What the proxy counts and tells: metrics, the admin listener, access log, spans, snapshots.
+//! Metrics, the admin listener, the access log, spans and snapshots.
 
 use std::{net::SocketAddr, net::TcpStream, time::Duration};
 
@@ -110,13 +110,13 @@ fn hosts_that_clients_invent_are_bounded() {
 }
 
 #[test]
-fn the_admin_listener_answers_tools_and_nobody_else() {
+fn the_admin_listener_serves_tools_but_not_browsers() {
     let origin = Origin::new();
     let front = from_file(ADMIN, &[&origin]);
     assert_eq!(admin(&front, "/live"), (200, "live\n".to_owned()));
     assert_eq!(admin(&front, "/ready"), (200, "ready\n".to_owned()));
     assert_eq!(admin(&front, "/nothing").0, 404);
-    assert_eq!(admin(&front, "/proxy-log-level").0, 404, "nobody has said who decides");
+    assert_eq!(admin(&front, "/proxy-log-level").0, 404, "no log filter is set");
     for path in ["/snapshot", "/stat", "/routes", "/endpoints", "/connections", "/errors"] {
         let (status, body) = admin(&front, path);
         assert_eq!(status, 200);
@@ -138,15 +138,15 @@ fn the_admin_listener_answers_tools_and_nobody_else() {
         .enable_all()
         .build()
         .unwrap();
-    let asked = async { tokio::time::timeout(Duration::from_millis(20), front.proxy.shutdown_asked()).await };
-    assert!(runtime.block_on(asked).is_err(), "nobody has asked for the end");
+    let asked = async { tokio::time::timeout(Duration::from_millis(20), front.proxy.shutdown_requested()).await };
+    assert!(runtime.block_on(asked).is_err(), "shutdown was not requested");
     let (head, _) = told(
         address,
         "POST /shutdown HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n",
     );
     assert_eq!(status(&head), 200);
-    runtime.block_on(front.proxy.shutdown_asked());
-    // What is no request gets an answer too, and a second address takes the place of the first.
+    runtime.block_on(front.proxy.shutdown_requested());
+    // Invalid input gets a response too, and a new admin address replaces the old one.
     let (head, _) = told(address, "GARBAGE\r\n\r\n");
     assert_eq!(status(&head), 400);
     runtime.block_on(front.proxy.stop(Duration::from_secs(5)));
@@ -154,7 +154,7 @@ fn the_admin_listener_answers_tools_and_nobody_else() {
 }
 
 #[test]
-fn whoever_decides_what_is_logged_is_asked_and_told() {
+fn the_log_filter_can_be_read_and_set() {
     struct Level(parking_lot::Mutex<String>);
     impl qd_proxy::LogLevel for Level {
         fn get(&self) -> String {
@@ -311,7 +311,7 @@ fn a_snapshot_has_what_panes_show_of_one_that_is_slow_and_one_that_fails() {
     for (origin, delay, fails) in [(fast, 0, false), (slow, 15, false), (failing, 0, true)] {
         let sick = std::sync::Arc::clone(&sick);
         std::thread::spawn(move || {
-            while let Some(mut wire) = origin.try_accept(PATIENCE) {
+            while let Some(mut wire) = origin.try_accept(TIMEOUT) {
                 let sick = std::sync::Arc::clone(&sick);
                 std::thread::spawn(move || {
                     let mut chunk = [0; 4096];

@@ -1,5 +1,4 @@
-//! The proxy's own thread, for what no request waits for: active checks, names that may have moved, the admin
-//! listener, spans.
+//! The background thread: health checks, DNS refresh, the admin listener and span export.
 
 use std::{sync::Arc, thread::JoinHandle};
 
@@ -9,56 +8,53 @@ use tokio::sync::{mpsc, oneshot};
 use crate::{
     admin::{self, AdminSlot},
     checks,
-    listener::Bound,
+    listener::BoundSocket,
     names,
     shared::Shared,
     spans::Tracer,
 };
 
-/// What it is told.
-pub(crate) enum Errand {
-    /// Answer at an admin socket until it is closed.
-    Admin(Arc<AdminSlot>, Bound),
+pub(crate) enum WorkerCommand {
+    /// Serve an admin socket until it is closed.
+    Admin(Arc<AdminSlot>, BoundSocket),
     /// Send the spans of a tracer until that is gone.
     Export(Arc<Tracer>),
-    /// End.
     Stop(oneshot::Sender<()>),
 }
 
-/// The thread.
 #[derive(Debug)]
-pub(crate) struct Keeper {
-    errands: mpsc::UnboundedSender<Errand>,
+pub(crate) struct BackgroundWorker {
+    commands: mpsc::UnboundedSender<WorkerCommand>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
-impl Drop for Keeper {
+impl Drop for BackgroundWorker {
     fn drop(&mut self) {
         let (reply, _) = oneshot::channel();
-        self.send(Errand::Stop(reply));
+        self.send(WorkerCommand::Stop(reply));
     }
 }
 
-impl Keeper {
-    pub(crate) fn start(shared: Arc<Shared>) -> std::io::Result<Keeper> {
-        let (errands, receiver) = mpsc::unbounded_channel();
+impl BackgroundWorker {
+    pub(crate) fn start(shared: Arc<Shared>) -> std::io::Result<BackgroundWorker> {
+        let (commands, receiver) = mpsc::unbounded_channel();
         let thread = std::thread::Builder::new()
             .name("proxy-keeper".to_owned())
             .spawn(move || run(shared, receiver))?;
-        Ok(Keeper {
-            errands,
+        Ok(BackgroundWorker {
+            commands,
             thread: Mutex::new(Some(thread)),
         })
     }
 
-    pub(crate) fn send(&self, errand: Errand) {
-        let _ = self.errands.send(errand);
+    pub(crate) fn send(&self, command: WorkerCommand) {
+        let _ = self.commands.send(command);
     }
 
-    /// Ends it and waits for that.
+    /// Stops and joins the thread.
     pub(crate) async fn stop(&self) {
         let (reply, done) = oneshot::channel();
-        self.send(Errand::Stop(reply));
+        self.send(WorkerCommand::Stop(reply));
         let _ = done.await;
         let thread = self.thread.lock().take();
         if let Some(thread) = thread {
@@ -67,7 +63,7 @@ impl Keeper {
     }
 }
 
-fn run(shared: Arc<Shared>, mut errands: mpsc::UnboundedReceiver<Errand>) {
+fn run(shared: Arc<Shared>, mut commands: mpsc::UnboundedReceiver<WorkerCommand>) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .max_blocking_threads(2)
@@ -90,16 +86,16 @@ fn run(shared: Arc<Shared>, mut errands: mpsc::UnboundedReceiver<Errand>) {
                 }
             };
             tokio::select! {
-                errand = errands.recv() => match errand {
-                    Some(Errand::Admin(slot, bound)) => {
+                command = commands.recv() => match command {
+                    Some(WorkerCommand::Admin(slot, bound)) => {
                         tokio::spawn(admin::serve(Arc::clone(&shared), slot, bound));
                     }
-                    Some(Errand::Export(tracer)) => {
+                    Some(WorkerCommand::Export(tracer)) => {
                         if let Some(work) = tracer.exporter(&shared) {
                             tokio::spawn(work);
                         }
                     }
-                    Some(Errand::Stop(reply)) => return Some(reply),
+                    Some(WorkerCommand::Stop(reply)) => return Some(reply),
                     None => return None,
                 },
                 () = shared.changed.notified() => {}

@@ -1,52 +1,52 @@
-//! A listener's plan made ready to serve: its router, its routes with their clusters, its TLS.
+//! Builds a listener's runtime state from its plan: router, routes and TLS.
 
 use std::{collections::HashMap, sync::Arc};
 
 use qd_core::Clock;
-use qd_proxy_config::{Router, Served};
+use qd_proxy_config::{Router, RouterRule};
 
 use crate::{
     cluster::Cluster,
     intercept::Authority,
     plan::{self, Split},
     proxy::PlanError,
-    shared::Stand,
-    tellers::Tellers,
+    route_state::{RouteState, WeightedClusters},
+    shared::ListenerState,
+    sinks::TelemetrySinks,
     tls::Acceptor,
-    way::{Fork, Way},
 };
 
-/// Makes a listener's plan ready; `before` is what it did until now.
-pub(crate) fn stand(
+/// Builds the state, reusing unchanged parts of `before`.
+pub(crate) fn build_state(
     plan: &plan::Listener,
     clusters: &HashMap<String, Arc<Cluster>>,
-    before: Option<&Stand>,
-    tellers: &Tellers,
+    before: Option<&ListenerState>,
+    sinks: &TelemetrySinks,
     clock: &Arc<dyn Clock>,
-) -> Result<Stand, PlanError> {
+) -> Result<ListenerState, PlanError> {
     let place = || format!("listener `{}`", plan.name);
     let missing = |cluster: String| PlanError::NoCluster {
         place: place(),
         cluster,
     };
-    let fork = |split: &Split| Fork::new(split, clusters).map_err(missing);
+    let fork = |split: &Split| WeightedClusters::new(split, clusters).map_err(missing);
     let name: Arc<str> = Arc::from(plan.name.as_str());
-    let known: HashMap<&str, &Arc<Way>> = before
+    let known: HashMap<&str, &Arc<RouteState>> = before
         .iter()
-        .flat_map(|b| &b.ways)
+        .flat_map(|b| &b.routes)
         .map(|w| (&*w.route.name, w))
         .collect();
-    let ways = plan.routes.iter().map(|r| {
+    let routes = plan.routes.iter().map(|r| {
         let before = known.get(&*r.name).map(|w| &***w);
-        match Way::new(r, &name, clusters, before, clock) {
-            Ok(way) => Ok(Arc::new(way)),
+        match RouteState::new(r, &name, clusters, before, clock) {
+            Ok(route_state) => Ok(Arc::new(route_state)),
             Err(cluster) => Err(PlanError::NoCluster {
                 place: format!("listener `{}`, route `{}`", plan.name, r.name),
                 cluster,
             }),
         }
     });
-    let router = Router::of(plan.routes.iter().map(|r| Served {
+    let router = Router::of(plan.routes.iter().map(|r| RouterRule {
         hosts: &r.hosts,
         matches: &r.matches,
     }));
@@ -67,14 +67,14 @@ pub(crate) fn stand(
         )),
     };
     let passthrough = plan.passthrough.iter().map(|(p, c)| Ok((p.clone(), fork(c)?)));
-    Ok(Stand {
+    Ok(ListenerState {
         router,
-        ways: ways.collect::<Result<_, _>>()?,
+        routes: routes.collect::<Result<_, _>>()?,
         opaque: plan.opaque.as_ref().map(fork).transpose()?,
         passthrough: passthrough.collect::<Result<_, PlanError>>()?,
         tls,
         authority,
-        tellers: tellers.clone(),
+        sinks: sinks.clone(),
         plan: plan.clone(),
     })
 }

@@ -1,12 +1,12 @@
-//! A flow as filters, exports and panes know it.
+//! Converts a captured flow to the record that filters, exports and panes use.
 
 use std::{sync::OnceLock, time::UNIX_EPOCH};
 
 use qd_core::{Bytes, Timestamp, ValueRef};
 use qd_proxy_policy::Class;
 use qd_proxy_telemetry::{
-    Flow as Told, Message,
-    flow::{Notes, Spoken},
+    Flow as FlowRecord, Message,
+    flow::{FlowProtocol, Notes},
 };
 use qd_proxy_wire::Fields;
 
@@ -33,38 +33,37 @@ fn message(head: Option<&Fields>, trailers: Option<&Fields>, body: Option<&Body>
     }
 }
 
-/// A flow for filters: what its end says is taken from there, and only for all else its heads are read, once.
-pub(crate) struct Sifted<'f> {
+/// Filter input that parses a flow's heads only if a field needs them.
+pub(crate) struct LazyRecord<'f> {
     flow: &'f Flow,
-    told: OnceLock<Told>,
+    record: OnceLock<FlowRecord>,
 }
 
-impl<'f> Sifted<'f> {
-    pub(crate) fn new(flow: &'f Flow) -> Sifted<'f> {
-        Sifted {
+impl<'f> LazyRecord<'f> {
+    pub(crate) fn new(flow: &'f Flow) -> LazyRecord<'f> {
+        LazyRecord {
             flow,
-            told: OnceLock::new(),
+            record: OnceLock::new(),
         }
     }
 
-    /// The flow as filters and exports know it.
-    pub(crate) fn told(&self) -> &Told {
-        self.told.get_or_init(|| self.flow.told())
+    pub(crate) fn to_record(&self) -> &FlowRecord {
+        self.record.get_or_init(|| self.flow.to_record())
     }
 }
 
-impl qd_core::Fields for Sifted<'_> {
+impl qd_core::Fields for LazyRecord<'_> {
     fn field(&self, name: &str) -> Option<ValueRef<'_>> {
-        self.flow.field(name).unwrap_or_else(|| self.told().field(name))
+        self.flow.field(name).unwrap_or_else(|| self.to_record().field(name))
     }
 
     fn search(&self, found: &mut dyn FnMut(&str) -> bool) -> bool {
-        self.told().search(found)
+        self.to_record().search(found)
     }
 }
 
 impl Flow {
-    /// The value of a filter's field, where it can be had without reading heads; `None` where [`Flow::told`] has to be asked.
+    /// Returns a filter field that needs no head parsing, or `None` if [`Flow::to_record`] is needed.
     pub fn field(&self, name: &str) -> Option<Option<ValueRef<'_>>> {
         let end = self.end()?;
         Some(match name {
@@ -80,13 +79,13 @@ impl Flow {
         })
     }
 
-    /// When it began, by the wall clock.
+    /// Returns the wall-clock start time.
     pub fn started(&self) -> Timestamp {
         Timestamp(0).after(self.at().duration_since(UNIX_EPOCH).unwrap_or_default())
     }
 
-    /// The flow as far as it is, with owned texts, that filters and exports take. What is secret in heads is covered.
-    pub fn told(&self) -> Told {
+    /// Returns an owned copy of the flow so far, with redacted heads.
+    pub fn to_record(&self) -> FlowRecord {
         let tunnel = self.tunnel.get().map(|tunnel| tunnel.lock());
         let (request, end) = (self.request(), self.end());
         let grpc = self.grpc_status().map(qd_proxy_policy::GrpcCode);
@@ -96,15 +95,17 @@ impl Flow {
             true => Class::Failure,
             false => Class::Success,
         });
-        Told {
+        FlowRecord {
             id: self.id,
             started: self.started(),
             spoken: match (self.status(), self.version) {
-                (_, "TCP") => Spoken::Tcp,
-                (Some(101), _) => Spoken::WebSocket,
-                _ if tunnel.is_some() && request.fields.get(b"sec-websocket-version").is_some() => Spoken::WebSocket,
-                (_, "HTTP/2.0") => Spoken::Http2,
-                _ => Spoken::Http1,
+                (_, "TCP") => FlowProtocol::Tcp,
+                (Some(101), _) => FlowProtocol::WebSocket,
+                _ if tunnel.is_some() && request.fields.get(b"sec-websocket-version").is_some() => {
+                    FlowProtocol::WebSocket
+                }
+                (_, "HTTP/2.0") => FlowProtocol::Http2,
+                _ => FlowProtocol::Http1,
             },
             method: text(request.method()),
             scheme: if self.tls { "https" } else { "http" }.to_owned(),

@@ -1,8 +1,7 @@
-//! Connections that say where they are going before they say what they speak: those inside a CONNECT that is looked into,
-//! and those that the system redirected to a transparent listener.
+//! Connections whose destination is known before their protocol: intercepted CONNECT tunnels and redirected
+//! connections.
 //!
-//! What is HTTP is served request by request, TLS is opened where the listener has an authority for that, and anything else
-//! is passed as bytes.
+//! HTTP is proxied per request, TLS is decrypted if the listener has a CA, and anything else is tunnelled.
 
 use std::{
     future::{Future, poll_fn},
@@ -14,7 +13,7 @@ use std::{
 };
 
 use qd_proxy_wire::{
-    Detected,
+    DetectedProtocol,
     detect::detect,
     hello::{self, Hello, HelloError},
 };
@@ -25,18 +24,18 @@ use crate::{
     cluster::{Cluster, UpConn},
     forward::ConnCx,
     io::{Conn, Io},
-    serve::{SILENCE, ask, http1, more, opaque, secure},
+    serve::{SERVER_FIRST_DELAY, connect_early, http1, more, opaque, secure},
     serve_h2,
-    shared::Stand,
+    shared::ListenerState,
 };
 
-/// Where the requests of a connection go.
+/// The fixed destination of a connection's requests.
 #[derive(Debug)]
-pub(crate) struct Aim {
+pub(crate) struct Destination {
     pub(crate) cluster: Arc<Cluster>,
 }
 
-/// Where a connection was going before the system redirected it.
+/// Returns the original destination of a redirected connection.
 pub(crate) fn original(io: &Io) -> io::Result<SocketAddr> {
     let Io::Tcp(stream) = io else {
         return Err(io::ErrorKind::Unsupported.into());
@@ -50,37 +49,36 @@ pub(crate) fn original(io: &Io) -> io::Result<SocketAddr> {
     found.as_socket().ok_or_else(|| io::ErrorKind::AddrNotAvailable.into())
 }
 
-/// What a client began with.
-enum Began {
-    Known(Detected),
+enum Opening {
+    Protocol(DetectedProtocol),
     Tls(Hello),
-    /// The upstream spoke first, over this connection.
+    /// The upstream sent data first, on this connection.
     Upstream(Box<UpConn>),
-    /// It left.
+    /// The client disconnected.
     Gone,
 }
 
-async fn begin(cx: &ConnCx, stand: &Stand, conn: &mut Conn, plain: &Cluster) -> Began {
-    let by = Instant::now() + stand.plan.bounds.detect_timeout;
+async fn begin(cx: &ConnCx, state: &ListenerState, conn: &mut Conn, plain: &Cluster) -> Opening {
+    let by = Instant::now() + state.plan.bounds.detect_timeout;
     let mut asked = false;
     let mut early: Option<Box<UpConn>> = None;
     loop {
         match detect(&conn.rbuf) {
-            Detected::More => {}
-            Detected::Tls => match hello::parse(&conn.rbuf) {
-                Ok(hello) => return Began::Tls(hello),
+            DetectedProtocol::More => {}
+            DetectedProtocol::Tls => match hello::parse(&conn.rbuf) {
+                Ok(hello) => return Opening::Tls(hello),
                 Err(HelloError::More) => {}
-                Err(HelloError::Invalid) => return Began::Known(Detected::Opaque),
+                Err(HelloError::Invalid) => return Opening::Protocol(DetectedProtocol::Opaque),
             },
-            known => return Began::Known(known),
+            known => return Opening::Protocol(known),
         }
         if conn.rbuf.is_empty() && !asked {
             asked = true;
-            match timeout(SILENCE, more(conn)).await {
+            match timeout(SERVER_FIRST_DELAY, more(conn)).await {
                 Ok(Some(_)) => {}
-                Ok(None) => return Began::Gone,
+                Ok(None) => return Opening::Gone,
                 // It may be the other end that speaks first.
-                Err(_) => early = ask(cx, plain).await,
+                Err(_) => early = connect_early(cx, plain).await,
             }
             continue;
         }
@@ -99,25 +97,25 @@ async fn begin(cx: &ConnCx, stand: &Stand, conn: &mut Conn, plain: &Cluster) -> 
                 if let Some(up) = early.take()
                     && !up.side.conn.rbuf.is_empty()
                 {
-                    return Began::Upstream(up);
+                    return Opening::Upstream(up);
                 }
             }
-            Ok(None) => return Began::Gone,
+            Ok(None) => return Opening::Gone,
             Err(_) => {
                 cx.shared.meter.detect_timeout(cx.worker);
                 return match conn.rbuf.is_empty() {
-                    true => Began::Gone,
-                    false => Began::Known(Detected::Opaque),
+                    true => Opening::Gone,
+                    false => Opening::Protocol(DetectedProtocol::Opaque),
                 };
             }
         }
     }
 }
 
-/// Serves a connection to its end. It may hold another one of its kind, so its future has no type of its own.
+/// Serves a connection. The future is boxed because tunnels can nest.
 pub(crate) fn serve<'a>(
     mut cx: ConnCx,
-    stand: &'a Stand,
+    state: &'a ListenerState,
     mut conn: Conn,
     host: &'a str,
     port: u16,
@@ -127,43 +125,43 @@ pub(crate) fn serve<'a>(
             conn.io.reset_on_close();
             return;
         };
-        let began = begin(&cx, stand, &mut conn, &plain).await;
+        let began = begin(&cx, state, &mut conn, &plain).await;
         cx.times.detected();
         match began {
-            Began::Gone => {}
-            Began::Upstream(up) => opaque(&cx, stand, &plain, conn, Some(up)).await,
-            Began::Tls(hello) => tls(cx, stand, conn, &plain, (host, port), hello).await,
-            Began::Known(Detected::Http1) => {
-                cx.aim = Some(Arc::new(Aim { cluster: plain }));
+            Opening::Gone => {}
+            Opening::Upstream(up) => opaque(&cx, state, &plain, conn, Some(up)).await,
+            Opening::Tls(hello) => tls(cx, state, conn, &plain, (host, port), hello).await,
+            Opening::Protocol(DetectedProtocol::Http1) => {
+                cx.destination = Some(Arc::new(Destination { cluster: plain }));
                 http1(cx, conn).await;
             }
-            Began::Known(Detected::Http2) => {
+            Opening::Protocol(DetectedProtocol::Http2) => {
                 let cluster = cx.shared.host_h2(host, port).unwrap_or(plain);
-                cx.aim = Some(Arc::new(Aim { cluster }));
-                serve_h2::connection(cx, stand, conn).await;
+                cx.destination = Some(Arc::new(Destination { cluster }));
+                serve_h2::connection(cx, state, conn).await;
             }
-            Began::Known(_) => opaque(&cx, stand, &plain, conn, None).await,
+            Opening::Protocol(_) => opaque(&cx, state, &plain, conn, None).await,
         }
     })
 }
 
-async fn tls(mut cx: ConnCx, stand: &Stand, conn: Conn, plain: &Arc<Cluster>, to: (&str, u16), hello: Hello) {
+async fn tls(mut cx: ConnCx, state: &ListenerState, conn: Conn, plain: &Arc<Cluster>, to: (&str, u16), hello: Hello) {
     let (host, port) = to;
     let name = hello.name.as_deref().unwrap_or(host);
-    let authority = match &stand.authority {
-        Some(authority) if !authority.leaves_closed(name) && !authority.leaves_closed(host) => authority,
-        _ => return opaque(&cx, stand, plain, conn, None).await,
+    let authority = match &state.authority {
+        Some(authority) if !authority.is_exempt(name) && !authority.is_exempt(host) => authority,
+        _ => return opaque(&cx, state, plain, conn, None).await,
     };
     let (Ok(config), Some(cluster)) = (
         authority.present(name),
         cx.shared.host_tls(host, port, name, &authority.upstream),
     ) else {
-        tracing::debug!(connection = cx.entry.id, "no certificate can be made for `{name}`");
+        tracing::debug!(connection = cx.entry.id, "cannot issue a certificate for `{name}`");
         conn.io.reset_on_close();
         return;
     };
     let began = Instant::now();
-    let Some((conn, h2, _, said)) = secure(stand, config, conn).await else {
+    let Some((conn, h2, _, tls_info)) = secure(state, config, conn).await else {
         tracing::debug!(
             connection = cx.entry.id,
             "the client does not trust the certificate for `{name}`"
@@ -172,10 +170,10 @@ async fn tls(mut cx: ConnCx, stand: &Stand, conn: Conn, plain: &Arc<Cluster>, to
     };
     cx.times.handshake = Some(began.elapsed());
     cx.tls = true;
-    cx.entry.is_tls(said);
-    cx.aim = Some(Arc::new(Aim { cluster }));
+    cx.entry.is_tls(tls_info);
+    cx.destination = Some(Arc::new(Destination { cluster }));
     match h2 {
-        true => serve_h2::connection(cx, stand, conn).await,
+        true => serve_h2::connection(cx, state, conn).await,
         false => http1(cx, conn).await,
     }
 }
