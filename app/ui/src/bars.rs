@@ -1,20 +1,20 @@
-//! The one-line bars: tabs at the top, mode and hints at the bottom. They are drawn straight into the frame, since they
-//! change with every key. This module owns what gives way when a line is short, and must never know what a hint does.
+//! The tab bar at the top and the hint bar at the bottom. They are drawn straight into the frame, since they change
+//! with every key.
 
 use qd_frame::{Frame, Style};
 use qd_tty::{Attrs, Rect};
 
 use crate::{
     canvas::{Pen, fit, width, width16},
-    theme::{Look, Role},
+    theme::{ResolvedTheme, Role},
 };
 
-/// What lies under a place on a bar.
+/// A clickable element of a bar.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum HitId {
-    /// The tab with this place in [`TabBar::tabs`]; also the arrows that stand for hidden tabs.
+    /// The tab with this index in [`TabBar::tabs`], or an arrow that stands for hidden tabs.
     Tab(usize),
-    /// The mark that opens a tab.
+    /// The button that opens a tab.
     NewTab,
     /// The session's name.
     Session,
@@ -22,20 +22,20 @@ pub enum HitId {
     Mode,
     /// The hint whose [`Hint::action`] is this.
     Hint(usize),
-    /// The mark that says there are more hints.
+    /// The mark for hints that do not fit.
     MoreHints,
 }
 
-/// A place on a bar that does something when it is clicked.
+/// A clickable area of a bar.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Hit {
-    /// Where.
+    /// The area.
     pub rect: Rect,
-    /// What.
+    /// The element.
     pub id: HitId,
 }
 
-/// What lies at `x`, `y`.
+/// Returns the element at `x`, `y`.
 #[must_use]
 pub fn hit(hits: &[Hit], x: u16, y: u16) -> Option<HitId> {
     hits.iter().find(|h| h.rect.contains(x, y)).map(|h| h.id)
@@ -44,9 +44,9 @@ pub fn hit(hits: &[Hit], x: u16, y: u16) -> Option<HitId> {
 /// A tab on the tab bar.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TabItem {
-    /// Its number, as people count: from 1.
+    /// The displayed number, from 1.
     pub index: usize,
-    /// Its name.
+    /// The name.
     pub name: String,
     /// Whether it is the one that is shown.
     pub active: bool,
@@ -65,17 +65,16 @@ pub struct TabBar<'a> {
     pub session: &'a str,
     /// The tabs, left to right.
     pub tabs: &'a [TabItem],
-    /// Words at the right end; the first to give way.
+    /// Text at the right end, dropped first when space is short.
     pub right: &'a str,
 }
 
-/// The widths that names are tried at, widest first, before tabs are hidden.
+/// The name widths to try, widest first, before tabs are hidden.
 const NAME_WIDTHS: [usize; 4] = [32, 20, 14, 9];
 
 impl TabItem {
-    /// The marks after the name.
-    fn marks(&self, look: &Look) -> [Option<(&'static str, Role)>; 3] {
-        let m = look.marks();
+    fn marks(&self, theme: &ResolvedTheme) -> [Option<(&'static str, Role)>; 3] {
+        let m = theme.marks();
         [
             self.bell.then_some((m.bell, Role::TabBell)),
             self.activity.then_some((m.activity, Role::TabActivity)),
@@ -83,34 +82,34 @@ impl TabItem {
         ]
     }
 
-    /// The columns it takes with its name held to `name` columns: ` 1 shell ! `.
-    fn cols(&self, name: usize, look: &Look) -> usize {
-        let marks = self.marks(look).iter().flatten().count();
+    /// Returns its width with a name of at most `name` columns: ` 1 shell ! `.
+    fn cols(&self, name: usize, theme: &ResolvedTheme) -> usize {
+        let marks = self.marks(theme).iter().flatten().count();
         let name = width(&self.name).min(name);
         2 + width(&self.index.to_string()) + usize::from(name > 0) + name + 2 * marks
     }
 
-    fn draw(&self, pen: &mut Pen<'_>, name: usize, look: &Look) -> Rect {
-        let style = look.style(if self.active {
+    fn draw(&self, pen: &mut Pen<'_>, name: usize, theme: &ResolvedTheme) -> Rect {
+        let style = theme.style(if self.active {
             Role::TabActive
         } else {
             Role::TabInactive
         });
-        // On the last few columns the number is all there is.
+        // With almost no space, only the number is drawn.
         let start = if pen.room() >= 3 {
             pen.put(" ", style)
         } else {
             Rect::new(pen.x, pen.y(), 0, 1)
         };
         pen.put(&self.index.to_string(), style);
-        let shown = look.text(&self.name);
-        let shown = fit(&shown, name, look.marks().ellipsis);
+        let shown = theme.text(&self.name);
+        let shown = fit(&shown, name, theme.marks().ellipsis);
         if !shown.is_empty() {
             pen.put(" ", style);
             pen.put(&shown, style);
         }
-        for (mark, role) in self.marks(look).into_iter().flatten() {
-            let mut s = look.style(role);
+        for (mark, role) in self.marks(theme).into_iter().flatten() {
+            let mut s = theme.style(role);
             if self.active {
                 s = Style {
                     attrs: style.attrs | s.attrs,
@@ -126,35 +125,35 @@ impl TabItem {
 }
 
 impl TabBar<'_> {
-    /// Draws it on the first row of `area`; gives what can be clicked.
-    pub fn draw(&self, frame: &mut Frame, area: Rect, look: &Look) -> Vec<Hit> {
+    /// Draws the bar on the first row of `area` and returns its clickable areas.
+    pub fn draw(&self, frame: &mut Frame, area: Rect, theme: &ResolvedTheme) -> Vec<Hit> {
         let mut hits = Vec::new();
         if area.is_empty() {
             return hits;
         }
         let area = Rect { h: 1, ..area };
-        frame.fill(area, look.blank(Role::BarBackground));
+        frame.fill(area, theme.blank(Role::BarBackground));
         let active = self.tabs.iter().position(|t| t.active).unwrap_or(0);
-        let need: usize = self.tabs.get(active).map_or(0, |t| t.cols(9, look));
-        let mut pen = Pen::new(frame, look, area, area.y);
+        let need: usize = self.tabs.get(active).map_or(0, |t| t.cols(9, theme));
+        let mut pen = Pen::new(frame, theme, area, area.y);
         if usize::from(area.w) >= need + 8 && !self.session.is_empty() {
-            let shown = look.text(self.session);
+            let shown = theme.text(self.session);
             let shown = fit(
                 &shown,
                 usize::from(area.w).saturating_sub(need + 4).min(24),
-                look.marks().ellipsis,
+                theme.marks().ellipsis,
             );
-            let rect = pen.put(&format!(" {shown} "), look.style(Role::BarSession));
+            let rect = pen.put(&format!(" {shown} "), theme.style(Role::BarSession));
             hits.push(Hit {
                 rect,
                 id: HitId::Session,
             });
-            pen.put(" ", look.style(Role::BarBackground));
+            pen.put(" ", theme.style(Role::BarBackground));
         }
-        let plan = Plan::new(self.tabs, active, pen.room().into(), look);
-        let dim = look.style(Role::TabInactive);
+        let plan = Plan::new(self.tabs, active, pen.room().into(), theme);
+        let dim = theme.style(Role::TabInactive);
         if let Some(hidden) = plan.range.start.checked_sub(1).filter(|_| pen.room() >= 5) {
-            let rect = pen.put(look.marks().more_left, dim);
+            let rect = pen.put(theme.marks().more_left, dim);
             hits.push(Hit {
                 rect,
                 id: HitId::Tab(hidden),
@@ -162,14 +161,14 @@ impl TabBar<'_> {
         }
         for i in plan.range.clone() {
             let Some(tab) = self.tabs.get(i) else { break };
-            let rect = tab.draw(&mut pen, plan.name, look);
+            let rect = tab.draw(&mut pen, plan.name, theme);
             hits.push(Hit {
                 rect,
                 id: HitId::Tab(i),
             });
         }
         if plan.range.end < self.tabs.len() {
-            let rect = pen.put(look.marks().more_right, dim);
+            let rect = pen.put(theme.marks().more_right, dim);
             hits.push(Hit {
                 rect,
                 id: HitId::Tab(plan.range.end),
@@ -181,11 +180,11 @@ impl TabBar<'_> {
                 id: HitId::NewTab,
             });
         }
-        let right = look.text(self.right);
+        let right = theme.text(self.right);
         let w = width16(&right);
         if w > 0 && pen.room() >= w.saturating_add(3) {
             let x = area.right().saturating_sub(w + 1);
-            pen.at(x).put(&right, look.style(Role::BarText));
+            pen.at(x).put(&right, theme.style(Role::BarText));
         }
         hits.retain(|h| !h.rect.is_empty());
         hits
@@ -199,9 +198,9 @@ struct Plan {
 }
 
 impl Plan {
-    fn new(tabs: &[TabItem], active: usize, room: usize, look: &Look) -> Self {
+    fn new(tabs: &[TabItem], active: usize, room: usize, theme: &ResolvedTheme) -> Self {
         for name in NAME_WIDTHS {
-            if tabs.iter().map(|t| t.cols(name, look)).sum::<usize>() <= room {
+            if tabs.iter().map(|t| t.cols(name, theme)).sum::<usize>() <= room {
                 return Self {
                     range: 0..tabs.len(),
                     name,
@@ -210,7 +209,7 @@ impl Plan {
         }
         // Some have to hide: keep the active one, then its neighbours in turn while they fit.
         let [.., narrow] = NAME_WIDTHS;
-        let cols = |i: usize| tabs.get(i).map_or(0, |t| t.cols(narrow, look));
+        let cols = |i: usize| tabs.get(i).map_or(0, |t| t.cols(narrow, theme));
         let (mut start, mut end) = (active, (active + 1).min(tabs.len()));
         let mut used = cols(active);
         let arrows = |start: usize, end: usize| usize::from(start > 0) + usize::from(end < tabs.len());
@@ -230,7 +229,7 @@ impl Plan {
                 break;
             }
         }
-        let fixed = tabs.get(active).map_or(0, |t| t.cols(0, look)) + arrows(start, end) + 1;
+        let fixed = tabs.get(active).map_or(0, |t| t.cols(0, theme)) + arrows(start, end) + 1;
         let name = if end - start <= 1 {
             room.saturating_sub(fixed).min(NAME_WIDTHS[0])
         } else {
@@ -246,28 +245,28 @@ impl Plan {
 /// Whether a hint can be used now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum HintState {
-    /// It can.
+    /// Available.
     #[default]
     Ready,
-    /// It can't: it is dimmed and struck through.
+    /// Unavailable: dimmed and struck through.
     Disabled,
 }
 
-/// A key and what it does.
+/// A key and its label.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Hint {
-    /// The key, as people read it.
+    /// The key, as displayed.
     pub key: String,
-    /// What it does, in a word or two.
+    /// The action, in a word or two.
     pub label: String,
-    /// What the caller knows it by.
+    /// The caller's identifier.
     pub action: usize,
     /// Whether it can be used now.
     pub state: HintState,
 }
 
 impl Hint {
-    /// A hint that can be used.
+    /// Creates an available hint.
     #[must_use]
     pub fn new(key: impl Into<String>, label: impl Into<String>, action: usize) -> Self {
         Self {
@@ -279,21 +278,21 @@ impl Hint {
     }
 }
 
-/// Words at the right end of the hint bar.
+/// Text at the right end of the hint bar.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StatusItem {
-    /// The words.
+    /// The text.
     pub text: String,
-    /// Their role.
+    /// The role.
     pub role: Role,
 }
 
 /// The hint bar.
 #[derive(Debug, Clone, Copy)]
 pub struct HintBar<'a> {
-    /// The mode's word.
+    /// The mode's name.
     pub mode: &'a str,
-    /// Its role; see [`Role::for_mode`].
+    /// The mode's role; see [`Role::for_mode`].
     pub mode_role: Role,
     /// The hints, the most useful first.
     pub hints: &'a [Hint],
@@ -302,60 +301,62 @@ pub struct HintBar<'a> {
 }
 
 impl HintBar<'_> {
-    /// Draws it on the first row of `area`; gives what can be clicked. When the line is short, status items go first
-    /// (from the left, until they take at most half and leave room for two hints), then hints from the right.
-    pub fn draw(&self, frame: &mut Frame, area: Rect, look: &Look) -> Vec<Hit> {
+    /// Draws the bar on the first row of `area` and returns its clickable areas.
+    ///
+    /// When space is short, status items are dropped from the left until they take at most half of it and leave room
+    /// for two hints. Then hints are dropped from the right.
+    pub fn draw(&self, frame: &mut Frame, area: Rect, theme: &ResolvedTheme) -> Vec<Hit> {
         let mut hits = Vec::new();
         if area.is_empty() {
             return hits;
         }
         let area = Rect { h: 1, ..area };
-        frame.fill(area, look.blank(Role::BarBackground));
-        let mut pen = Pen::new(frame, look, area, area.y);
+        frame.fill(area, theme.blank(Role::BarBackground));
+        let mut pen = Pen::new(frame, theme, area, area.y);
         let word = if usize::from(area.w) >= width(self.mode) + 2 {
             format!(" {} ", self.mode)
         } else {
             self.mode.into()
         };
-        let rect = pen.put(&word, look.style(self.mode_role));
+        let rect = pen.put(&word, theme.style(self.mode_role));
         hits.push(Hit { rect, id: HitId::Mode });
 
         let room = usize::from(pen.room());
-        let wanted: usize = self.hints.iter().map(|h| hint_cols(h, look)).sum();
+        let wanted: usize = self.hints.iter().map(|h| hint_cols(h, theme)).sum();
         // At most half of the line, and not at the cost of the first hints.
-        let first: usize = self.hints.iter().take(2).map(|h| hint_cols(h, look)).sum::<usize>() + 4;
+        let first: usize = self.hints.iter().take(2).map(|h| hint_cols(h, theme)).sum::<usize>() + 4;
         let most = room
             .saturating_sub(wanted)
             .max(room.saturating_sub(first).min(room / 2));
         let mut right = self.right;
-        while !right.is_empty() && status_cols(right, look) > most {
+        while !right.is_empty() && status_cols(right, theme) > most {
             right = right.get(1..).unwrap_or_default();
         }
-        let left = room.saturating_sub(status_cols(right, look));
-        self.draw_hints(&mut pen, left, look, &mut hits);
+        let left = room.saturating_sub(status_cols(right, theme));
+        self.draw_hints(&mut pen, left, theme, &mut hits);
 
         let x = area
             .right()
-            .saturating_sub(u16::try_from(status_cols(right, look)).unwrap_or(u16::MAX));
+            .saturating_sub(u16::try_from(status_cols(right, theme)).unwrap_or(u16::MAX));
         let mut pen = pen.at(x);
         for (i, item) in right.iter().enumerate() {
-            pen.put(if i == 0 { " " } else { "  " }, look.style(Role::BarBackground));
-            pen.put(&item.text, look.on(item.role, Role::BarBackground));
+            pen.put(if i == 0 { " " } else { "  " }, theme.style(Role::BarBackground));
+            pen.put(&item.text, theme.on(item.role, Role::BarBackground));
         }
         hits.retain(|h| !h.rect.is_empty());
         hits
     }
 
-    fn draw_hints(&self, pen: &mut Pen<'_>, mut room: usize, look: &Look, hits: &mut Vec<Hit>) {
-        let more = format!("{}?", look.marks().ellipsis);
+    fn draw_hints(&self, pen: &mut Pen<'_>, mut room: usize, theme: &ResolvedTheme, hits: &mut Vec<Hit>) {
+        let more = format!("{}?", theme.marks().ellipsis);
         for (i, hint) in self.hints.iter().enumerate() {
-            let cols = hint_cols(hint, look);
+            let cols = hint_cols(hint, theme);
             let rest = if i + 1 < self.hints.len() { width(&more) + 2 } else { 0 };
-            let rest_fits = self.hints.iter().skip(i).map(|h| hint_cols(h, look)).sum::<usize>() <= room;
+            let rest_fits = self.hints.iter().skip(i).map(|h| hint_cols(h, theme)).sum::<usize>() <= room;
             if cols + rest > room && !rest_fits {
                 if width(&more) < room {
-                    pen.put(" ", look.style(Role::BarBackground));
-                    let rect = pen.put(&more, look.style(Role::HintKey));
+                    pen.put(" ", theme.style(Role::BarBackground));
+                    let rect = pen.put(&more, theme.style(Role::HintKey));
                     hits.push(Hit {
                         rect,
                         id: HitId::MoreHints,
@@ -367,14 +368,14 @@ impl HintBar<'_> {
                 HintState::Ready => (Role::HintKey, Role::HintLabel),
                 HintState::Disabled => (Role::HintDisabled, Role::HintDisabled),
             };
-            pen.put("  ", look.style(Role::BarBackground));
+            pen.put("  ", theme.style(Role::BarBackground));
             let at = pen.x;
-            let y = pen.put(&hint.key, look.style(key)).y;
+            let y = pen.put(&hint.key, theme.style(key)).y;
             if !hint.label.is_empty() {
-                let mut gap = look.style(label);
+                let mut gap = theme.style(label);
                 gap.attrs -= Attrs::STRIKE;
                 pen.put(" ", gap);
-                pen.put(&hint.label, look.style(label));
+                pen.put(&hint.label, theme.style(label));
             }
             room -= cols;
             if hint.state == HintState::Ready {
@@ -388,14 +389,14 @@ impl HintBar<'_> {
 }
 
 /// The columns of a hint with the gap before it.
-fn hint_cols(h: &Hint, look: &Look) -> usize {
-    2 + width(&look.text(&h.key)) + usize::from(!h.label.is_empty()) + width(&look.text(&h.label))
+fn hint_cols(h: &Hint, theme: &ResolvedTheme) -> usize {
+    2 + width(&theme.text(&h.key)) + usize::from(!h.label.is_empty()) + width(&theme.text(&h.label))
 }
 
 /// The columns of the status items, with a blank on either side and two between them.
-fn status_cols(items: &[StatusItem], look: &Look) -> usize {
+fn status_cols(items: &[StatusItem], theme: &ResolvedTheme) -> usize {
     if items.is_empty() {
         return 0;
     }
-    items.iter().map(|i| 2 + width(&look.text(&i.text))).sum()
+    items.iter().map(|i| 2 + width(&theme.text(&i.text))).sum()
 }

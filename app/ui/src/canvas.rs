@@ -1,5 +1,4 @@
-//! Putting text and ratatui's buffers on a frame. It owns the rules of cutting (a text that does not fit ends in the
-//! ellipsis) and of folding to ASCII, and must never decide what is drawn.
+//! Measuring, cutting and wrapping text, and copying ratatui buffers to a frame.
 
 use std::{borrow::Cow, ops::Range};
 
@@ -9,9 +8,9 @@ use ratatui::{buffer::Buffer, layout};
 use unicode_segmentation::UnicodeSegmentation;
 use unicode_width::UnicodeWidthStr;
 
-use crate::theme::{Glyphs, Look, cell, fold, from_rat};
+use crate::theme::{Glyphs, ResolvedTheme, cell, fold, from_rat};
 
-/// The columns a text takes; control characters take none.
+/// Returns the width of a text in columns. Control characters have none.
 #[must_use]
 pub fn width(s: &str) -> usize {
     if s.bytes().all(|b| (0x20..0x7f).contains(&b)) {
@@ -23,12 +22,11 @@ pub fn width(s: &str) -> usize {
         .sum()
 }
 
-/// [`width`], held to what a screen can have.
 pub(crate) fn width16(s: &str) -> u16 {
     u16::try_from(width(s)).unwrap_or(u16::MAX)
 }
 
-/// `s` without control characters, cut to `max` columns; what was cut is shown by `ellipsis`.
+/// Removes control characters and cuts a text to `max` columns, ending it with `ellipsis` if it was cut.
 #[must_use]
 pub fn fit<'s>(s: &'s str, max: usize, ellipsis: &str) -> Cow<'s, str> {
     let clean = !s.contains(char::is_control);
@@ -37,7 +35,7 @@ pub fn fit<'s>(s: &'s str, max: usize, ellipsis: &str) -> Cow<'s, str> {
     }
     let mut out = String::new();
     let mut used = 0;
-    // Where to cut if it turns out that the text does not fit.
+    // The end of the text if it turns out not to fit.
     let mut cut = 0;
     let room = max.saturating_sub(width(ellipsis));
     for g in s.graphemes(true).filter(|g| !g.contains(char::is_control)) {
@@ -58,13 +56,15 @@ pub fn fit<'s>(s: &'s str, max: usize, ellipsis: &str) -> Cow<'s, str> {
     Cow::Owned(out)
 }
 
-/// Breaks `s` into rows of at most `cols` columns, at blanks where it can; the byte ranges of the rows. There is always
-/// at least one. Control characters take no room.
-pub(crate) fn wrap(s: &str, cols: usize) -> Vec<Range<usize>> {
+/// Breaks a text into rows of at most `cols` columns, at blanks if possible.
+///
+/// Returns the byte range of each row, and at least one. Control characters have no width.
+#[must_use]
+pub fn wrap(s: &str, cols: usize) -> Vec<Range<usize>> {
     let cols = cols.max(1);
     let mut rows = Vec::new();
     let (mut start, mut used) = (0, 0);
-    // Where the row may be broken (after a blank), and the columns up to there.
+    // The last break opportunity (after a blank), and the width up to it.
     let mut brk: Option<(usize, usize)> = None;
     for (i, g) in s.grapheme_indices(true) {
         if g == "\n" || g == "\r\n" {
@@ -104,15 +104,15 @@ pub(crate) fn wrapped(s: &str, cols: usize) -> Vec<String> {
 /// Draws on one row of a frame, from the left, never past `end`.
 pub(crate) struct Pen<'f> {
     frame: &'f mut Frame,
-    look: &'f Look,
+    theme: &'f ResolvedTheme,
     pub(crate) x: u16,
     y: u16,
     end: u16,
 }
 
 impl<'f> Pen<'f> {
-    /// A pen at the left of row `y` of `area`.
-    pub(crate) fn new(frame: &'f mut Frame, look: &'f Look, area: Rect, y: u16) -> Self {
+    /// Starts at the left of row `y` of `area`.
+    pub(crate) fn new(frame: &'f mut Frame, theme: &'f ResolvedTheme, area: Rect, y: u16) -> Self {
         let area = area.intersect(whole(frame.size()));
         let end = if y >= area.y && y < area.bottom() {
             area.right()
@@ -121,33 +121,31 @@ impl<'f> Pen<'f> {
         };
         Self {
             frame,
-            look,
+            theme,
             x: area.x,
             y,
             end,
         }
     }
 
-    /// The row it draws on.
     pub(crate) const fn y(&self) -> u16 {
         self.y
     }
 
-    /// How many columns are left.
+    /// Returns the number of columns left.
     pub(crate) const fn room(&self) -> u16 {
         self.end.saturating_sub(self.x)
     }
 
-    /// Goes to column `x`.
     pub(crate) const fn at(mut self, x: u16) -> Self {
         self.x = x;
         self
     }
 
-    /// Draws `s`, cut with the ellipsis if it does not fit; gives the cells used.
+    /// Draws text, with an ellipsis if it is cut. Returns the cells used.
     pub(crate) fn put(&mut self, s: &str, style: Style) -> Rect {
-        let s = self.look.text(s);
-        let s = fit(&s, self.room().into(), self.look.marks().ellipsis);
+        let s = self.theme.text(s);
+        let s = fit(&s, self.room().into(), self.theme.marks().ellipsis);
         let w = self.frame.put_str(self.x, self.y, self.room(), &s, style);
         let used = Rect::new(self.x, self.y, w, 1);
         self.x = self.x.saturating_add(w);
@@ -155,12 +153,10 @@ impl<'f> Pen<'f> {
     }
 }
 
-/// The rectangle of a whole screen.
 pub(crate) const fn whole(size: Size) -> Rect {
     Rect::new(0, 0, size.cols, size.rows)
 }
 
-/// Our rectangle as ratatui's.
 pub(crate) const fn rat_rect(r: Rect) -> layout::Rect {
     layout::Rect {
         x: r.x,
@@ -170,8 +166,8 @@ pub(crate) const fn rat_rect(r: Rect) -> layout::Rect {
     }
 }
 
-/// Copies a ratatui buffer onto a frame: the buffer's own area goes where it says, as far as it lies within `area`.
-pub fn blit(buffer: &Buffer, area: Rect, frame: &mut Frame, look: &Look) {
+/// Copies the part of a ratatui buffer that lies within `area` to the same position in a frame.
+pub fn blit(buffer: &Buffer, area: Rect, frame: &mut Frame, theme: &ResolvedTheme) {
     let b = buffer.area;
     let clip = Rect::new(b.x, b.y, b.width, b.height)
         .intersect(area)
@@ -181,7 +177,7 @@ pub fn blit(buffer: &Buffer, area: Rect, frame: &mut Frame, look: &Look) {
         while x < clip.right() {
             let Some(c) = buffer.cell((x, y)) else { break };
             let style = from_rat(c);
-            let symbol = match look.glyphs() {
+            let symbol = match theme.glyphs() {
                 Glyphs::Unicode => c.symbol(),
                 Glyphs::Ascii => fold(c.symbol()),
             };
@@ -203,7 +199,7 @@ pub fn blit(buffer: &Buffer, area: Rect, frame: &mut Frame, look: &Look) {
     }
 }
 
-/// The middle of `area`, at most `w` × `h` cells.
+/// Returns a rectangle of at most `w` × `h` cells in the middle of `area`.
 pub(crate) fn centred(area: Rect, w: u16, h: u16) -> Rect {
     let (w, h) = (w.min(area.w), h.min(area.h));
     Rect::new(area.x + (area.w - w) / 2, area.y + (area.h - h) / 2, w, h)

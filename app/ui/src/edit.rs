@@ -1,5 +1,4 @@
-//! One line of text under a caret, with readline's keys. It owns the text, the caret and the last text that was cut, and
-//! must never know what the line is for.
+//! A single-line text editor with readline's keys.
 
 use std::{borrow::Cow, ops::Range};
 
@@ -8,40 +7,39 @@ use unicode_segmentation::UnicodeSegmentation;
 
 use crate::canvas::width;
 
-/// The longest line, in bytes: a paste past it is cut.
+/// The longest line, in bytes. Longer pastes are truncated.
 const MAX_BYTES: usize = 64 * 1024;
 
-/// What a key did to a line.
+/// The effect of a key on a line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Edit {
-    /// It is none of the line's keys.
+    /// The key is not an editing key.
     Ignored,
-    /// The caret moved, or had nowhere to go.
+    /// Only the caret moved, or nothing changed.
     Moved,
     /// The text changed.
     Changed,
 }
 
-/// One line of text under a caret.
+/// One line of text with a caret.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LineEdit {
     text: String,
-    /// The caret, a byte offset at a grapheme's edge.
+    /// A byte offset at a grapheme boundary.
     caret: usize,
     cut: String,
-    /// Whether the last key cut too, so that the next cut joins it.
+    /// Whether the last key killed text, so that the next kill is joined to it.
     cutting: bool,
 }
 
-/// Which way a cut goes, and so at which end of the last one it joins.
 #[derive(Clone, Copy, PartialEq)]
-enum Way {
+enum KillDirection {
     Back,
     Ahead,
 }
 
 impl LineEdit {
-    /// A line with this text and the caret at its end.
+    /// Creates a line with the caret at its end.
     #[must_use]
     pub fn new(text: &str) -> Self {
         let mut e = Self::default();
@@ -49,19 +47,19 @@ impl LineEdit {
         e
     }
 
-    /// The text.
+    /// Returns the text.
     #[must_use]
     pub fn text(&self) -> &str {
         &self.text
     }
 
-    /// The caret, a byte offset into the text.
+    /// Returns the caret's byte offset.
     #[must_use]
     pub const fn caret(&self) -> usize {
         self.caret
     }
 
-    /// The text before the caret.
+    /// Returns the text before the caret.
     #[must_use]
     pub fn before(&self) -> &str {
         self.text.get(..self.caret).unwrap_or_default()
@@ -71,7 +69,7 @@ impl LineEdit {
         self.text.get(self.caret..).unwrap_or_default()
     }
 
-    /// Replaces the text; the caret goes to its end.
+    /// Replaces the text and moves the caret to its end.
     pub fn set(&mut self, text: &str) {
         self.text.clear();
         self.caret = 0;
@@ -79,7 +77,7 @@ impl LineEdit {
         self.insert(text);
     }
 
-    /// Puts text in at the caret, as one line: breaks and tabs become blanks, other control characters are dropped.
+    /// Inserts text at the caret. Line breaks and tabs become blanks, and other control characters are dropped.
     pub fn insert(&mut self, text: &str) -> Edit {
         let clean: String = text
             .trim_end_matches(['\r', '\n'])
@@ -97,11 +95,11 @@ impl LineEdit {
         }
         self.text.insert_str(self.caret, &clean);
         self.caret += clean.len();
-        self.mend();
+        self.snap_caret();
         Edit::Changed
     }
 
-    /// Puts `text` in place of `range`; a range that is none of the text's does nothing.
+    /// Replaces a range with `text`. An invalid range changes nothing.
     pub fn replace(&mut self, range: Range<usize>, text: &str) -> Edit {
         if self.text.get(range.clone()).is_none() {
             return Edit::Moved;
@@ -112,8 +110,8 @@ impl LineEdit {
         Edit::Changed
     }
 
-    /// Moves the caret on to a grapheme's edge, where an edit joined two.
-    fn mend(&mut self) {
+    /// Moves the caret to the next grapheme boundary, since an edit can join two graphemes.
+    fn snap_caret(&mut self) {
         let edges = self
             .text
             .grapheme_indices(true)
@@ -130,7 +128,7 @@ impl LineEdit {
         self.caret + self.after().graphemes(true).next().map_or(0, str::len)
     }
 
-    /// The start of the word before the caret; a word is what `part` says.
+    /// Returns the start of the word before the caret. `part` selects word characters.
     fn word_left(&self, part: impl Fn(char) -> bool) -> usize {
         let trimmed = self.before().trim_end_matches(|c| !part(c));
         trimmed.trim_end_matches(&part).len()
@@ -154,26 +152,26 @@ impl LineEdit {
         }
         self.caret = range.start;
         self.text.replace_range(range, "");
-        self.mend();
+        self.snap_caret();
         Edit::Changed
     }
 
-    fn kill(&mut self, range: Range<usize>, way: Way) -> Edit {
+    fn kill(&mut self, range: Range<usize>, way: KillDirection) -> Edit {
         let joined = self.cutting;
         let Some(gone) = self.text.get(range.clone()).filter(|s| !s.is_empty()) else {
             return Edit::Moved;
         };
         self.cut = match (joined, way) {
             (false, _) => gone.to_owned(),
-            (true, Way::Back) => format!("{gone}{}", self.cut),
-            (true, Way::Ahead) => format!("{}{gone}", self.cut),
+            (true, KillDirection::Back) => format!("{gone}{}", self.cut),
+            (true, KillDirection::Ahead) => format!("{}{gone}", self.cut),
         };
         self.delete(range);
         self.cutting = true;
         Edit::Changed
     }
 
-    /// What a key does to the line.
+    /// Applies a key.
     pub fn key(&mut self, e: &KeyEvent) -> Edit {
         if e.kind == KeyKind::Release {
             return Edit::Ignored;
@@ -190,9 +188,9 @@ impl LineEdit {
                 Key::Char('f') => self.go(self.right()),
                 Key::Char('h') => self.delete(self.left()..here),
                 Key::Char('d') => self.delete(here..self.right()),
-                Key::Char('w') => self.kill(self.word_left(blank)..here, Way::Back),
-                Key::Char('u') => self.kill(0..here, Way::Back),
-                Key::Char('k') => self.kill(here..end, Way::Ahead),
+                Key::Char('w') => self.kill(self.word_left(blank)..here, KillDirection::Back),
+                Key::Char('u') => self.kill(0..here, KillDirection::Back),
+                Key::Char('k') => self.kill(here..end, KillDirection::Ahead),
                 Key::Char('t') => self.transpose(),
                 Key::Char('y') => {
                     let cut = self.cut.clone();
@@ -200,8 +198,8 @@ impl LineEdit {
                 }
                 Key::Left => self.go(self.word_left(word)),
                 Key::Right => self.go(self.word_right(word)),
-                Key::Backspace => self.kill(self.word_left(word)..here, Way::Back),
-                Key::Delete => self.kill(here..self.word_right(word), Way::Ahead),
+                Key::Backspace => self.kill(self.word_left(word)..here, KillDirection::Back),
+                Key::Delete => self.kill(here..self.word_right(word), KillDirection::Ahead),
                 _ => Edit::Ignored,
             };
         }
@@ -209,8 +207,8 @@ impl LineEdit {
             return match chord.key {
                 Key::Char('b') | Key::Left => self.go(self.word_left(word)),
                 Key::Char('f') | Key::Right => self.go(self.word_right(word)),
-                Key::Char('d') => self.kill(here..self.word_right(word), Way::Ahead),
-                Key::Backspace => self.kill(self.word_left(word)..here, Way::Back),
+                Key::Char('d') => self.kill(here..self.word_right(word), KillDirection::Ahead),
+                Key::Backspace => self.kill(self.word_left(word)..here, KillDirection::Back),
                 _ => Edit::Ignored,
             };
         }
@@ -250,12 +248,11 @@ impl LineEdit {
         let swapped = format!("{b}{a}");
         self.text.replace_range(start..end, &swapped);
         self.go(end);
-        self.mend();
+        self.snap_caret();
         Edit::Changed
     }
 
-    /// The part of the line to show on `cols` columns, so that the caret is among them; the byte it starts at, and the
-    /// caret's column in it.
+    /// Returns the text around the caret that fits `cols` columns, its byte offset, and the caret's column in it.
     #[must_use]
     pub fn view(&self, cols: usize) -> (Cow<'_, str>, usize, usize) {
         let room = cols.saturating_sub(1);
@@ -302,7 +299,7 @@ mod tests {
         format!("{}|{}", e.before(), e.after())
     }
 
-    /// Start text (caret at `|`), keys, and what they make of it.
+    /// Checks the result of keys on a text with the caret at `|`.
     fn case(start: &str, keys: &str, want: &str) {
         let mut e = LineEdit::new(&start.replace('|', ""));
         e.caret = start.find('|').unwrap();

@@ -1,17 +1,21 @@
-//! Themes, and what is drawn with them: the bars, the frames around panes, and the overlays (pickers, prompts, viewers,
-//! questions, toasts). This crate owns how things look and how a person moves within them; it must never act on the
-//! session, read a file, or ask what time it is: it is given data, and answers with cells and choices.
+//! Themes, bars, pane frames and overlays (pickers, prompts, viewers, questions, toasts).
+//!
+//! This crate turns data into cells and input into choices. It never acts on the session, reads a file or reads the
+//! clock.
 
 pub mod bars;
 mod canvas;
+mod compat;
 pub mod edit;
 pub mod overlay;
 pub mod pane_frame;
 pub mod theme;
 
-pub use canvas::{blit, fit, width};
+pub use canvas::{blit, fit, width, wrap};
+#[allow(deprecated)]
+pub use compat::Look;
 pub use overlay::{
     Completer, Completion, Confirm, ConfirmKind, Feed, Level, Multi, Outcome, Overlay, PickItem, Picker, Prompt,
     Submit, Toasts, Turnover, Verb, Viewer, ViewerLine,
 };
-pub use theme::{Glyphs, Look, Marks, Role, RoleKind, Surface, Theme, ThemeError, contrast_ratio};
+pub use theme::{Glyphs, Marks, ResolvedTheme, Role, RoleKind, Surface, Theme, ThemeError, contrast_ratio};

@@ -1,62 +1,62 @@
-//! The frame around a pane: a box, the title in its top edge, the state at the right of it, and a scrollbar in its right
-//! edge. Drawn straight into the frame. It must never touch the cells inside, except where there is no room for a box.
+//! The frame around a pane: a box with the title and state in its top edge and a scrollbar in its right edge. It leaves
+//! the cells inside alone, unless there is no room for a box.
 
 use qd_frame::{Frame, Style};
 use qd_tty::{Attrs, Rect};
 
 use crate::{
     canvas::{Pen, fit, whole, width, width16},
-    theme::{Look, Role, cell},
+    theme::{ResolvedTheme, Role, cell},
 };
 
 /// Below this many columns or rows there is no box.
 const MIN_COLS: u16 = 20;
 const MIN_ROWS: u16 = 5;
-/// The title of a pane that has ended keeps this many columns, blanks included.
-const TITLE_LEAST: usize = 9;
+/// The minimum width of an exited pane's title, blanks included.
+const MIN_TITLE_WIDTH: usize = 9;
 
-/// What state a pane is in, as its frame tells it.
+/// The state that a pane's frame shows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum FrameState {
-    /// Nothing special.
+    /// Unfocused.
     #[default]
     Normal,
-    /// It has the keys.
+    /// Focused.
     Focused,
-    /// It asks for attention.
+    /// Needs attention.
     Alert,
-    /// Its program has ended.
+    /// The program has exited.
     Dead,
-    /// Its program has ended, and it has the keys.
+    /// The program has exited, and the pane is focused.
     DeadFocused,
 }
 
-/// How far a pane is scrolled. Drawn only while something lies below what is shown.
+/// A pane's scroll position. It is drawn only while there are lines below the view.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Scroll {
     /// The first line that is shown, from 0.
     pub top: u64,
-    /// How many lines are shown.
+    /// The number of visible lines.
     pub visible: u64,
-    /// How many there are.
+    /// The number of all lines.
     pub total: u64,
 }
 
 impl Scroll {
-    /// How many lines lie below what is shown.
+    /// Returns the number of lines below the view.
     #[must_use]
     pub const fn below(&self) -> u64 {
         self.total.saturating_sub(self.top.saturating_add(self.visible))
     }
 
-    /// The `[back/history]` of the frame's edge; `None` at the bottom.
+    /// Returns the `[back/history]` label, or `None` at the bottom.
     #[must_use]
     pub fn label(&self) -> Option<String> {
         let below = self.below();
         (below > 0).then(|| format!("[{below}/{}]", self.total.saturating_sub(self.visible)))
     }
 
-    /// Where the thumb lies on a track of `rows` rows: its first row, and how many.
+    /// Returns the thumb's first row and length on a track of `rows` rows.
     fn thumb(&self, rows: u64) -> (u64, u64) {
         let total = self.total.max(1);
         let scale = |v: u64| u64::try_from(u128::from(v) * u128::from(rows) / u128::from(total)).unwrap_or(rows);
@@ -70,7 +70,7 @@ impl Scroll {
 pub struct Tick {
     /// The line it stands for, from 0.
     pub line: u64,
-    /// Its role.
+    /// The role.
     pub role: Role,
 }
 
@@ -83,45 +83,45 @@ pub struct PaneFrame<'a> {
     pub right: &'a str,
     /// The pane's state.
     pub state: FrameState,
-    /// How far it is scrolled.
+    /// The scroll position.
     pub scroll: Option<Scroll>,
     /// Marks on the scrollbar.
     pub ticks: &'a [Tick],
 }
 
 impl PaneFrame<'_> {
-    /// Whether a pane of this size shows its title and state only, in place of a box and contents.
+    /// Returns whether a pane of this size shows only its title and state.
     #[must_use]
     pub const fn is_compact(outer: Rect) -> bool {
         outer.w < MIN_COLS || outer.h < MIN_ROWS
     }
 
-    /// Draws it around the inside of `outer`.
-    pub fn draw(&self, frame: &mut Frame, outer: Rect, look: &Look) {
+    /// Draws the frame along the edge of `outer`.
+    pub fn draw(&self, frame: &mut Frame, outer: Rect, theme: &ResolvedTheme) {
         if outer.is_empty() {
             return;
         }
         if Self::is_compact(outer) {
-            return self.draw_compact(frame, outer, look);
+            return self.draw_compact(frame, outer, theme);
         }
-        let (line, title) = self.styles(look);
-        draw_box(frame, outer, line, look);
-        self.draw_scrollbar(frame, outer, line, look);
+        let (line, title) = self.styles(theme);
+        draw_box(frame, outer, line, theme);
+        self.draw_scrollbar(frame, outer, line, theme);
 
-        // Title and state share the top edge; a line stays between them, and the state gives way last.
-        let m = look.marks();
+        // The title and the state share the top edge, with a line between them. The title is cut first.
+        let m = theme.marks();
         let room = usize::from(outer.w).saturating_sub(6);
-        let name = look.text(self.title).into_owned();
+        let name = theme.text(self.title).into_owned();
         let left_wish = width(&name) + 2 * usize::from(!name.is_empty());
         let right_max = room.saturating_sub((left_wish + 2).min(room * 2 / 5));
         let right_max = match self.state {
-            // What has ended says so, and how to go on, before it says what it was.
+            // The exit status and its keys matter more than the title.
             FrameState::Dead | FrameState::DeadFocused => {
-                right_max.max(room.saturating_sub(left_wish.min(TITLE_LEAST) + 2))
+                right_max.max(room.saturating_sub(left_wish.min(MIN_TITLE_WIDTH) + 2))
             }
             _ => right_max,
         };
-        let right = self.right_within(right_max, look);
+        let right = self.right_within(right_max, theme);
         let right = if right.is_empty() {
             right
         } else {
@@ -129,17 +129,17 @@ impl PaneFrame<'_> {
         };
         let left_max = room.saturating_sub(width(&right));
         if !name.is_empty() && left_max > 0 {
-            let mut pen = Pen::new(frame, look, outer, outer.y).at(outer.x + 2);
+            let mut pen = Pen::new(frame, theme, outer, outer.y).at(outer.x + 2);
             pen.put(&format!(" {} ", fit(&name, left_max, m.ellipsis)), title);
         }
         if !right.is_empty() {
             let x = outer.right().saturating_sub(width16(&right) + 2);
-            Pen::new(frame, look, outer, outer.y).at(x).put(&right, title);
+            Pen::new(frame, theme, outer, outer.y).at(x).put(&right, title);
         }
     }
 
-    /// The styles of the lines and of the words.
-    fn styles(&self, look: &Look) -> (Style, Style) {
+    /// Returns the styles of the lines and of the text.
+    fn styles(&self, theme: &ResolvedTheme) -> (Style, Style) {
         let (line, title) = match self.state {
             FrameState::Normal => (Role::PaneFrame, Role::PaneTitle),
             FrameState::Focused => (Role::PaneFrameFocused, Role::PaneTitleFocused),
@@ -147,14 +147,14 @@ impl PaneFrame<'_> {
             FrameState::Dead => (Role::PaneFrameDead, Role::PaneTitleDead),
             FrameState::DeadFocused => (Role::PaneFrameFocused, Role::PaneTitleDead),
         };
-        (look.style(line), look.style(title))
+        (theme.style(line), theme.style(title))
     }
 
-    /// As many of the words at the right as fit; what says the least is the last.
-    fn right_within(&self, max: usize, look: &Look) -> String {
+    /// Returns the state text, dropping parts from its end until it fits.
+    fn right_within(&self, max: usize, theme: &ResolvedTheme) -> String {
         let mut state = self.right;
         loop {
-            let text = look.text(&self.right_text(state, look)).into_owned();
+            let text = theme.text(&self.right_text(state, theme)).into_owned();
             match state.rsplit_once(" \u{b7} ") {
                 Some((rest, _)) if width(&text) > max => state = rest,
                 _ => return text,
@@ -162,9 +162,9 @@ impl PaneFrame<'_> {
         }
     }
 
-    /// The words at the right, led by a mark where the state has one.
-    fn right_text(&self, state: &str, look: &Look) -> String {
-        let m = look.marks();
+    /// Returns the state text with its mark and scroll position.
+    fn right_text(&self, state: &str, theme: &ResolvedTheme) -> String {
+        let m = theme.marks();
         let mark = match self.state {
             FrameState::Dead | FrameState::DeadFocused => Some(m.failed),
             FrameState::Alert => Some(m.alert),
@@ -180,8 +180,8 @@ impl PaneFrame<'_> {
             .join(" ")
     }
 
-    fn draw_compact(&self, frame: &mut Frame, outer: Rect, look: &Look) {
-        let (_, title) = self.styles(look);
+    fn draw_compact(&self, frame: &mut Frame, outer: Rect, theme: &ResolvedTheme) {
+        let (_, title) = self.styles(theme);
         frame.fill(
             outer,
             cell(
@@ -192,13 +192,13 @@ impl PaneFrame<'_> {
                 },
             ),
         );
-        let right = self.right_within(outer.w.into(), look);
-        let shown = look.text(self.title);
-        let mut pen = Pen::new(frame, look, outer, outer.y);
+        let right = self.right_within(outer.w.into(), theme);
+        let shown = theme.text(self.title);
+        let mut pen = Pen::new(frame, theme, outer, outer.y);
         if outer.h == 1 && !right.is_empty() {
             // One row: the state first, the title in what is left of it.
             let keep = usize::from(outer.w).saturating_sub(width(&right) + 1);
-            let name = fit(&shown, keep, look.marks().ellipsis).into_owned();
+            let name = fit(&shown, keep, theme.marks().ellipsis).into_owned();
             if !name.is_empty() {
                 pen.put(&name, title);
                 pen.put(" ", title);
@@ -208,21 +208,21 @@ impl PaneFrame<'_> {
         }
         pen.put(&shown, title);
         if !right.is_empty() {
-            Pen::new(frame, look, outer, outer.y + 1).put(&right, title);
+            Pen::new(frame, theme, outer, outer.y + 1).put(&right, title);
         }
     }
 
-    fn draw_scrollbar(&self, frame: &mut Frame, outer: Rect, line: Style, look: &Look) {
+    fn draw_scrollbar(&self, frame: &mut Frame, outer: Rect, line: Style, theme: &ResolvedTheme) {
         let Some(scroll) = self.scroll.filter(|s| s.below() > 0) else {
             return;
         };
         let rows = u64::from(outer.h.saturating_sub(2));
         let x = outer.right() - 1;
         let (first, len) = scroll.thumb(rows);
-        let m = look.marks();
+        let m = theme.marks();
         let on_line = |role| Style {
             bg: line.bg,
-            ..look.style(role)
+            ..theme.style(role)
         };
         let row = |n: u64| outer.y + 1 + u16::try_from(n).unwrap_or(u16::MAX - 1 - outer.y);
         for n in first..first + len {
@@ -231,18 +231,18 @@ impl PaneFrame<'_> {
         for tick in self.ticks {
             let at = u128::from(tick.line) * u128::from(rows) / u128::from(scroll.total.max(1));
             let at = u64::try_from(at).unwrap_or(rows).min(rows.saturating_sub(1));
-            frame.set(x, row(at), cell(m.tick, look.style(tick.role)));
+            frame.set(x, row(at), cell(m.tick, theme.style(tick.role)));
         }
     }
 }
 
 /// Draws the lines of a box along the inside of `outer`.
-pub(crate) fn draw_box(frame: &mut Frame, outer: Rect, style: Style, look: &Look) {
+pub(crate) fn draw_box(frame: &mut Frame, outer: Rect, style: Style, theme: &ResolvedTheme) {
     let outer = outer.intersect(whole(frame.size()));
     if outer.w < 2 || outer.h < 2 {
         return;
     }
-    let m = look.marks();
+    let m = theme.marks();
     let [tl, tr, bl, br] = m.corners;
     let (right, bottom) = (outer.right() - 1, outer.bottom() - 1);
     let horizontal = cell(m.horizontal, style);

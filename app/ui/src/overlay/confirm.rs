@@ -1,5 +1,4 @@
-//! A question before something that can't be taken back. It owns the answer so far, and must never do the thing itself.
-//! A small matter is answered with `y`; a large one by typing the name of what will be gone.
+//! The question before an irreversible action. It is confirmed with `y`, or by typing the name of what will be lost.
 
 use qd_frame::Frame;
 use qd_tty::{CursorShape, Key, KeyEvent, KeyKind, Mods, MouseButton, MouseEvent, MouseKind, Rect};
@@ -14,10 +13,10 @@ use super::{Outcome, Overlay, Popup, Submit, draw_input, hint};
 use crate::{
     canvas::{centred, fit, width, width16, wrapped},
     edit::{Edit, LineEdit},
-    theme::{Look, Role},
+    theme::{ResolvedTheme, Role},
 };
 
-/// How a question is answered.
+/// The way to confirm.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConfirmKind {
     /// With yes or no.
@@ -33,13 +32,13 @@ pub struct Confirm {
     detail: String,
     kind: ConfirmKind,
     typed: LineEdit,
-    /// Whether the cursor is on \u{201c}yes\u{201d}.
+    /// Whether the yes button is selected.
     yes: bool,
     buttons: [Rect; 2],
 }
 
 impl Confirm {
-    /// A question with more about what will happen. The cursor starts on \u{201c}no\u{201d}.
+    /// Creates a question with an explanation. The no button is selected.
     #[must_use]
     pub fn new(question: impl Into<String>, detail: impl Into<String>, kind: ConfirmKind) -> Self {
         Self {
@@ -117,15 +116,15 @@ impl Overlay for Confirm {
         Outcome::Changed
     }
 
-    fn draw(&mut self, area: Rect, frame: &mut Frame, look: &Look) {
+    fn draw(&mut self, area: Rect, frame: &mut Frame, theme: &ResolvedTheme) {
         frame.set_cursor(None);
         self.buttons = [Rect::default(); 2];
         if area.is_empty() {
             return;
         }
-        let dim = look.rat_on(Role::TextDim, Role::PopupBackground);
-        let question = look.text(&self.question).into_owned();
-        let detail = look.text(&self.detail).into_owned();
+        let dim = theme.rat_on(Role::TextDim, Role::PopupBackground);
+        let question = theme.text(&self.question).into_owned();
+        let detail = theme.text(&self.detail).into_owned();
         let longest = detail.lines().map(width).chain([width(&question)]).max().unwrap_or(0);
         let wide = u16::try_from(longest + 6).unwrap_or(u16::MAX).clamp(36, 72).min(area.w);
         let cols = usize::from(wide.saturating_sub(4).max(1));
@@ -141,7 +140,7 @@ impl Overlay for Confirm {
             .saturating_add(body_rows)
             .saturating_add(if typing { 5 } else { 4 });
         let outer = centred(area, wide, high);
-        let mut popup = Popup::new(outer, super::boxed(outer), "", "", look);
+        let mut popup = Popup::new(outer, super::boxed(outer), "", "", theme);
         let bordered = popup.inner.width < popup.outer.w;
         let inner = if bordered && popup.inner.width > 4 {
             layout::Rect {
@@ -152,7 +151,7 @@ impl Overlay for Confirm {
         } else {
             popup.inner
         };
-        // From the bottom: the answer is what must never be cut off.
+        // The answer is laid out first, so that it is never cut off.
         let answer_rows = if typing { 2 } else { 1 }.min(inner.height);
         let answer = layout::Rect {
             y: inner.bottom() - answer_rows,
@@ -164,7 +163,7 @@ impl Overlay for Confirm {
             ..inner
         };
         let ask_rows = ask_rows.min(above.height);
-        lines(ask, look.rat(Role::PopupTitle)).render(
+        lines(ask, theme.rat(Role::PopupTitle)).render(
             layout::Rect {
                 height: ask_rows,
                 ..above
@@ -185,7 +184,7 @@ impl Overlay for Confirm {
                 } else {
                     [Role::TextDim, Role::PopupButton]
                 };
-                let [yes, no] = styles.map(|r| look.rat_on(r, Role::PopupBackground));
+                let [yes, no] = styles.map(|r| theme.rat_on(r, Role::PopupBackground));
                 let total = width16(YES) + width16(NO) + 2;
                 let x = answer.x + answer.width.saturating_sub(total);
                 let line = Line::from(vec![
@@ -207,13 +206,13 @@ impl Overlay for Confirm {
                     } else {
                         Role::TextDim
                     };
-                    let text = look.text(&format!("type {name} and press Enter")).into_owned();
+                    let text = theme.text(&format!("type {name} and press Enter")).into_owned();
                     popup.buffer.set_stringn(
                         answer.x,
                         answer.y,
-                        fit(&text, answer.width.into(), look.marks().ellipsis),
+                        fit(&text, answer.width.into(), theme.marks().ellipsis),
                         answer.width.into(),
-                        look.rat_on(ok, Role::PopupBackground),
+                        theme.rat_on(ok, Role::PopupBackground),
                     );
                 }
                 let row = layout::Rect {
@@ -221,11 +220,11 @@ impl Overlay for Confirm {
                     height: answer.height.min(1),
                     ..answer
                 };
-                let x = draw_input(&mut popup.buffer, row, "> ", &self.typed, look);
+                let x = draw_input(&mut popup.buffer, row, "> ", &self.typed, theme);
                 frame.set_cursor(x.map(|x| (x, row.y, CursorShape::SteadyBar)));
             }
         }
-        popup.finish(frame, look);
+        popup.finish(frame, theme);
     }
 
     fn mode(&self) -> &'static str {

@@ -1,5 +1,4 @@
-//! The picker: a list narrowed by typing. It serves commands, panes, tabs, sessions, themes and whatever else has a name.
-//! It owns the query, the order, the cursor and the marks, and must never act on what is chosen.
+//! The picker: a list that is narrowed by typing. It serves commands, panes, tabs, sessions and themes.
 
 use qd_frame::Frame;
 use qd_tty::{CursorShape, Key, KeyEvent, KeyKind, Mods, MouseButton, MouseEvent, MouseKind, Rect};
@@ -11,7 +10,7 @@ use super::{
 };
 use crate::{
     edit::{Edit, LineEdit},
-    theme::Look,
+    theme::ResolvedTheme,
 };
 
 mod draw;
@@ -21,21 +20,21 @@ pub(crate) use draw::{grouped, scrollbar};
 /// A row of a picker.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PickItem {
-    /// What the caller knows it by; unique in the list.
+    /// The caller's identifier, unique in the list.
     pub id: String,
-    /// Its name, matched first.
+    /// The name, which is matched first.
     pub label: String,
-    /// More about it, matched when the name alone does not.
+    /// A description, which is matched if the name alone does not match.
     pub detail: String,
-    /// What it belongs to.
+    /// The category.
     pub group: String,
-    /// The keys that do the same.
+    /// The equivalent keys.
     pub keys: String,
-    /// Why it can't be chosen now; `None` when it can.
+    /// The reason why it cannot be chosen now.
     pub disabled: Option<String>,
-    /// What the preview shows for it.
+    /// The preview text.
     pub preview: Option<String>,
-    /// How often and how lately it was chosen; more is better.
+    /// The frecency. Higher scores rank first.
     pub score: u32,
 }
 
@@ -49,39 +48,39 @@ pub enum Multi {
     No,
 }
 
-/// Where a picker's rows come from, and how that is going. Each state has its own words on the screen.
+/// The state of a picker's data source.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum Feed {
-    /// All rows are there.
+    /// All rows are loaded.
     #[default]
     Ready,
-    /// Rows are still coming.
+    /// Rows are still loading.
     Loading {
-        /// For how long already, in milliseconds.
+        /// The time since loading started, in milliseconds.
         elapsed_ms: u64,
-        /// How many are read, of how many, where that is known.
+        /// The numbers of loaded and of all rows, if known.
         progress: Option<(u64, u64)>,
     },
-    /// The rows may not be read.
+    /// Permission was denied.
     Denied {
-        /// What right is missing and how to get it, in a sentence.
+        /// The missing permission and how to get it.
         reason: String,
     },
-    /// Where they come from can't be reached; the rows are the last known.
+    /// The source is unreachable, and the rows are the last known ones.
     Disconnected {
-        /// How old the rows are, in milliseconds.
+        /// The age of the rows, in milliseconds.
         age_ms: u64,
-        /// When it is tried again, in milliseconds.
+        /// The time until the next attempt, in milliseconds.
         retry_ms: u64,
     },
 }
 
-/// Something other than Enter that can be done with the rows, by Alt and its letter.
+/// An additional action on the rows, bound to Alt and a letter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Verb {
     /// The letter.
     pub key: char,
-    /// What it does, in a word.
+    /// The action, in a word.
     pub label: String,
 }
 
@@ -103,7 +102,7 @@ pub struct Picker {
     /// The first row shown, in `found`.
     first: usize,
     marked: Vec<String>,
-    /// A sentence about the last key, shown until the next.
+    /// A message that is shown until the next key.
     note: Option<String>,
     /// Where the rows were drawn last.
     list: Rect,
@@ -112,7 +111,7 @@ pub struct Picker {
 }
 
 impl Picker {
-    /// A picker of `items`.
+    /// Creates a picker.
     #[must_use]
     pub fn new(title: impl Into<String>, items: Vec<PickItem>, multi: Multi) -> Self {
         let mut p = Self {
@@ -138,28 +137,28 @@ impl Picker {
         p
     }
 
-    /// With these words for a list that has no rows, in place of \u{201c}nothing yet\u{201d}.
+    /// Sets the text of an empty list.
     #[must_use]
     pub fn with_nothing(mut self, words: impl Into<String>) -> Self {
         self.nothing = words.into();
         self
     }
 
-    /// With this word for what Enter does, in place of \u{201c}choose\u{201d}.
+    /// Sets the hint for Enter.
     #[must_use]
     pub fn with_enter(mut self, word: impl Into<String>) -> Self {
         self.enter = word.into();
         self
     }
 
-    /// With more that can be done with the rows.
+    /// Adds actions on the rows.
     #[must_use]
     pub fn with_verbs(mut self, verbs: Vec<Verb>) -> Self {
         self.verbs = verbs;
         self
     }
 
-    /// With this query typed already.
+    /// Sets the initial query.
     #[must_use]
     pub fn with_query(mut self, query: &str) -> Self {
         self.query.set(query);
@@ -167,7 +166,7 @@ impl Picker {
         self
     }
 
-    /// With the cursor on the row of this id, where it is in the list.
+    /// Selects the row with this ID, if there is one.
     #[must_use]
     pub fn with_current(mut self, id: &str) -> Self {
         self.go_to(id);
@@ -187,24 +186,24 @@ impl Picker {
         }
     }
 
-    /// Says how the source of the rows is doing.
+    /// Sets the state of the data source.
     pub fn set_feed(&mut self, feed: Feed) {
         self.feed = feed;
     }
 
-    /// The row under the cursor.
+    /// Returns the selected row.
     #[must_use]
     pub fn current_item(&self) -> Option<&PickItem> {
         self.items.get(self.found.get(self.at)?.item)
     }
 
-    /// What is typed.
+    /// Returns the query.
     #[must_use]
     pub fn query(&self) -> &str {
         self.query.text()
     }
 
-    /// The ids of the rows that match, in their order.
+    /// Returns the IDs of the matching rows, best first.
     pub fn matches(&self) -> impl Iterator<Item = &str> {
         self.found
             .iter()
@@ -348,12 +347,12 @@ impl Overlay for Picker {
         self.edited(edit)
     }
 
-    fn draw(&mut self, area: Rect, frame: &mut Frame, look: &Look) {
+    fn draw(&mut self, area: Rect, frame: &mut Frame, theme: &ResolvedTheme) {
         let rows = draw::layout(self, area);
         self.list = rows.list;
         self.outer = rows.outer;
         self.first = keep_in_view(self.first, self.at, rows.list.h.into(), self.found.len());
-        let caret = draw::draw(self, &rows, frame, look);
+        let caret = draw::draw(self, &rows, frame, theme);
         frame.set_cursor(caret.map(|(x, y)| (x, y, CursorShape::SteadyBar)));
     }
 

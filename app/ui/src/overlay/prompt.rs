@@ -1,5 +1,4 @@
-//! The prompt: one line at the bottom of the screen, with history, completions above it and errors at their place below
-//! it. It owns the line; what the words mean is the caller's, who hands in a completer and sets errors.
+//! The session's prompt: one line at the bottom of the screen, with history, completions above it and errors below it.
 
 use std::ops::Range;
 
@@ -15,24 +14,24 @@ use super::{Outcome, Overlay, Popup, Submit, hint, keep_in_view, on_row};
 use crate::{
     canvas::{Pen, fit, width, width16},
     edit::{Edit, LineEdit},
-    theme::{Look, Role},
+    theme::{ResolvedTheme, Role},
 };
 
 /// The most completions shown at once.
 const MAX_ROWS: usize = 10;
 
-/// A way to go on with what is typed.
+/// A completion.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Completion {
-    /// The bytes of the line that it takes the place of.
+    /// The bytes of the line to replace.
     pub replace: Range<usize>,
-    /// What stands there then.
+    /// The replacement.
     pub text: String,
-    /// What it is, in a line.
+    /// A one-line description.
     pub doc: String,
 }
 
-/// Gives the completions for the text before the caret.
+/// Returns the completions for the text before the caret.
 pub type Completer = Box<dyn Fn(&str) -> Vec<Completion> + Send>;
 
 /// One line at the bottom of the screen.
@@ -41,11 +40,11 @@ pub struct Prompt {
     enter: String,
     line: LineEdit,
     history: Vec<String>,
-    /// The place in the history, and what was typed before it was looked at.
+    /// The history position, and the text before it was recalled.
     recalled: Option<(usize, String)>,
     completer: Option<Completer>,
     completions: Vec<Completion>,
-    /// The completion that stands in the line, and the line without it.
+    /// The applied completion, and the line without it.
     chosen: Option<(usize, LineEdit)>,
     first: usize,
     error: Option<(Range<usize>, String)>,
@@ -54,7 +53,7 @@ pub struct Prompt {
 }
 
 impl Prompt {
-    /// A prompt with a label and text to start from.
+    /// Creates a prompt with a label and an initial text.
     #[must_use]
     pub fn new(label: impl Into<String>, initial: &str) -> Self {
         Self {
@@ -72,14 +71,14 @@ impl Prompt {
         }
     }
 
-    /// With earlier lines, oldest first, for the arrows.
+    /// Sets the history, oldest first.
     #[must_use]
     pub fn with_history(mut self, history: Vec<String>) -> Self {
         self.history = history;
         self
     }
 
-    /// With a completer.
+    /// Sets the completer.
     #[must_use]
     pub fn with_completer(mut self, completer: Completer) -> Self {
         self.completer = Some(completer);
@@ -87,20 +86,20 @@ impl Prompt {
         self
     }
 
-    /// With this word for what Enter does, in place of \u{201c}accept\u{201d}.
+    /// Sets the hint for Enter.
     #[must_use]
     pub fn with_enter(mut self, word: impl Into<String>) -> Self {
         self.enter = word.into();
         self
     }
 
-    /// What is typed.
+    /// Returns the text.
     #[must_use]
     pub fn text(&self) -> &str {
         self.line.text()
     }
 
-    /// Shows a mistake at these bytes of the line, until the line changes.
+    /// Shows an error at these bytes until the line changes.
     pub fn set_error(&mut self, span: Range<usize>, message: impl Into<String>) {
         self.error = Some((span, message.into()));
     }
@@ -187,7 +186,7 @@ impl Prompt {
         Outcome::Changed
     }
 
-    fn draw_completions(&mut self, area: Rect, line_y: u16, frame: &mut Frame, look: &Look) {
+    fn draw_completions(&mut self, area: Rect, line_y: u16, frame: &mut Frame, theme: &ResolvedTheme) {
         self.list = Rect::default();
         let room = usize::from(line_y.saturating_sub(area.y)).saturating_sub(3);
         let rows = self.completions.len().min(MAX_ROWS).min(room);
@@ -215,10 +214,10 @@ impl Prompt {
         } else {
             String::new()
         };
-        let mut popup = Popup::new(outer, super::boxed(outer), "", &counter, look);
+        let mut popup = Popup::new(outer, super::boxed(outer), "", &counter, theme);
         let inner = popup.inner;
         let doc_room = usize::from(inner.width).saturating_sub(name + 4);
-        let m = look.marks();
+        let m = theme.marks();
         let shown = self
             .completions
             .iter()
@@ -228,18 +227,18 @@ impl Prompt {
             .map(|(i, c)| {
                 let on = self.chosen.as_ref().is_some_and(|(at, _)| *at == i);
                 let base = if on { Role::ListSelected } else { Role::PopupBackground };
-                let text = look.text(&c.text);
+                let text = theme.text(&c.text);
                 let text = fit(&text, name, m.ellipsis);
-                let doc = look.text(&c.doc);
+                let doc = theme.text(&c.doc);
                 let doc = fit(&doc, doc_room, m.ellipsis).into_owned();
                 let pad = " ".repeat(name - width(&text).min(name) + 2);
                 let lead = if on { m.pointer } else { " " };
                 let spans = vec![
-                    Span::styled(lead, on_row(Role::PopupTitle, on, look)),
+                    Span::styled(lead, on_row(Role::PopupTitle, on, theme)),
                     Span::raw(format!("{text}{pad}")),
-                    Span::styled(doc, on_row(Role::TextDim, on, look)),
+                    Span::styled(doc, on_row(Role::TextDim, on, theme)),
                 ];
-                ListItem::new(Line::from(spans)).style(look.rat(base))
+                ListItem::new(Line::from(spans)).style(theme.rat(base))
             });
         Widget::render(List::new(shown), inner, &mut popup.buffer);
         if rows < self.completions.len() {
@@ -249,10 +248,10 @@ impl Prompt {
                 width: 1,
                 height: inner.height,
             };
-            super::picker::scrollbar(bar, self.first, rows, self.completions.len(), &mut popup.buffer, look);
+            super::picker::scrollbar(bar, self.first, rows, self.completions.len(), &mut popup.buffer, theme);
         }
         self.list = Rect::new(inner.x, inner.y, inner.width, inner.height);
-        popup.finish(frame, look);
+        popup.finish(frame, theme);
     }
 }
 
@@ -297,7 +296,7 @@ impl Overlay for Prompt {
         self.edited(edit)
     }
 
-    fn draw(&mut self, area: Rect, frame: &mut Frame, look: &Look) {
+    fn draw(&mut self, area: Rect, frame: &mut Frame, theme: &ResolvedTheme) {
         frame.set_cursor(None);
         if area.is_empty() {
             return;
@@ -309,16 +308,16 @@ impl Overlay for Prompt {
         if shows_error {
             y -= 1;
         }
-        self.draw_completions(area, y, frame, look);
+        self.draw_completions(area, y, frame, theme);
 
-        frame.fill(Rect::new(area.x, y, area.w, 1), look.blank(Role::PopupBackground));
-        let label = look.text(&self.label).into_owned();
-        let label = fit(&label, usize::from(area.w).saturating_sub(6), look.marks().ellipsis).into_owned();
-        let mut pen = Pen::new(frame, look, area, y);
-        pen.put(&label, look.style(Role::InputPrompt));
+        frame.fill(Rect::new(area.x, y, area.w, 1), theme.blank(Role::PopupBackground));
+        let label = theme.text(&self.label).into_owned();
+        let label = fit(&label, usize::from(area.w).saturating_sub(6), theme.marks().ellipsis).into_owned();
+        let mut pen = Pen::new(frame, theme, area, y);
+        pen.put(&label, theme.style(Role::InputPrompt));
         let x = pen.x;
         let (text, start, caret) = self.line.view(pen.room().into());
-        pen.put(&text, look.style(Role::PopupBackground));
+        pen.put(&text, theme.style(Role::PopupBackground));
 
         let column = |byte: usize| {
             let shown = self.line.text().get(start..byte.max(start)).map_or(0, width16);
@@ -327,7 +326,7 @@ impl Overlay for Prompt {
         if let (Some((span, message)), true) = (&self.error, shows_error) {
             let len = self.line.text().len();
             let (from, to) = (column(span.start.min(len)), column(span.end.min(len)));
-            let style = look.style(Role::InputError);
+            let style = theme.style(Role::InputError);
             frame.restyle(Rect::new(from, y, to.saturating_sub(from), 1), |c| {
                 c.fg = style.fg;
                 c.ul = style.ul;
@@ -339,12 +338,15 @@ impl Overlay for Prompt {
             });
             let mut plain = style;
             plain.attrs = (plain.attrs & Attrs::BOLD).with_underline(Underline::None);
-            frame.fill(Rect::new(area.x, error_y, area.w, 1), look.blank(Role::PopupBackground));
+            frame.fill(
+                Rect::new(area.x, error_y, area.w, 1),
+                theme.blank(Role::PopupBackground),
+            );
             let carets = "^".repeat(usize::from(to.saturating_sub(from).max(1)));
-            let message = look.text(message).into_owned();
-            // The message follows its carets; where it would be cut, it stands further left in place of them.
+            let message = theme.text(message).into_owned();
+            // The message follows its carets, or replaces them if it would be cut.
             let wish = usize::from(from - area.x) + carets.len() + 1 + width(&message);
-            let mut pen = Pen::new(frame, look, area, error_y);
+            let mut pen = Pen::new(frame, theme, area, error_y);
             if wish <= usize::from(area.w) {
                 pen = pen.at(from);
                 pen.put(&format!("{carets} "), plain);

@@ -1,5 +1,4 @@
-//! Which rows of a picker match a query, in which order, and at which characters. It owns the matcher's scratch memory and
-//! must never know what a row is for.
+//! Fuzzy matching and ranking of a picker's rows.
 
 use nucleo_matcher::{
     Config, Matcher, Utf32Str,
@@ -8,21 +7,21 @@ use nucleo_matcher::{
 
 use super::PickItem;
 
-/// What a match in the label is worth more than one that needs the detail as well.
+/// The bonus for a match within the label.
 const LABEL_BONUS: u32 = 40;
-/// What it is worth that a query is a whole label.
+/// The bonus for a query that equals the label.
 const WHOLE_BONUS: u32 = 64;
-/// The most that having been chosen before is worth: about one character that matches.
+/// The highest bonus for frecency, about that of one matching character.
 const FRECENCY_CAP: u32 = 16;
 
 /// A row that matches.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Ranked {
-    /// The row's place in the list.
+    /// The row's index in the list.
     pub(super) item: usize,
-    /// The characters of the label that match, by count.
+    /// The indexes of the label's matching characters.
     pub(super) label: Vec<u32>,
-    /// The characters of the detail that match, by count.
+    /// The indexes of the detail's matching characters.
     pub(super) detail: Vec<u32>,
 }
 
@@ -40,8 +39,8 @@ impl Ranker {
         }
     }
 
-    /// The rows that match `query`, best first; every row, most used first, for an empty one. Rows that can't be chosen
-    /// stand behind those of the same worth that can.
+    /// Returns the matching rows, best first. An empty query returns all, most used first. Disabled rows come after
+    /// enabled ones with the same score.
     pub(super) fn rank(&mut self, items: &[PickItem], query: &str) -> Vec<Ranked> {
         let pattern = Pattern::parse(query, CaseMatching::Smart, Normalization::Smart);
         let mut found: Vec<(u32, Ranked)> = Vec::new();
@@ -85,7 +84,7 @@ impl Ranker {
         let both = format!("{} {} {}", it.label, it.detail, it.group);
         let score = pattern.indices(Utf32Str::new(&both, &mut self.buf), &mut self.matcher, &mut at)?;
         tidy(&mut at);
-        // The haystack counts graphemes, and so does `split`; a blank stands between the parts.
+        // The haystack counts graphemes, as `split` does. A blank separates the parts.
         let (label, rest): (Vec<u32>, Vec<u32>) = at.into_iter().partition(|i| *i < split);
         Some((
             score,

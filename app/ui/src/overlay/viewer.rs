@@ -1,5 +1,4 @@
-//! The viewer: lines to read, for help and messages. It owns the lines, the cursor and the filter, with the verbs that lists
-//! have everywhere, and must never change what it shows.
+//! The viewer: read-only lines with a filter, for help and messages.
 
 use std::ops::Range;
 
@@ -16,20 +15,20 @@ use super::{Outcome, Overlay, Popup, Submit, draw_input, hint, keep_in_view, on_
 use crate::{
     canvas::{centred, fit, wrap},
     edit::{Edit, LineEdit},
-    theme::{Look, Role},
+    theme::{ResolvedTheme, Role},
 };
 
 /// A line of a viewer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ViewerLine {
-    /// Its words.
+    /// The text.
     pub text: String,
-    /// What they mean.
+    /// The role.
     pub role: Role,
 }
 
 impl ViewerLine {
-    /// A line.
+    /// Creates a line.
     #[must_use]
     pub fn new(text: impl Into<String>, role: Role) -> Self {
         Self {
@@ -46,14 +45,14 @@ enum Typing {
     No,
 }
 
-/// What long lines do.
+/// The treatment of long lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Long {
+enum LongLines {
     Wrap,
     Cut,
 }
 
-/// Lines to read.
+/// A scrollable list of lines.
 #[derive(Debug, Clone)]
 pub struct Viewer {
     title: String,
@@ -61,14 +60,14 @@ pub struct Viewer {
     lines: Vec<ViewerLine>,
     filter: LineEdit,
     typing: Typing,
-    long: Long,
+    long: LongLines,
     /// The lines that pass the filter.
     shown: Vec<usize>,
     /// The line under the cursor, in `shown`.
     at: usize,
     /// The first row on the screen, counted in rows.
     first: usize,
-    /// Whether `g` was pressed, and the next key says where to go.
+    /// Whether `g` was pressed as the first of two keys.
     goto: bool,
     /// Where the lines were drawn last, and which entry of `shown` each row belongs to.
     list: Rect,
@@ -76,7 +75,7 @@ pub struct Viewer {
 }
 
 impl Viewer {
-    /// A viewer of these lines, at the first.
+    /// Creates a viewer at the first line.
     #[must_use]
     pub fn new(title: impl Into<String>, lines: Vec<ViewerLine>) -> Self {
         let shown = (0..lines.len()).collect();
@@ -86,7 +85,7 @@ impl Viewer {
             lines,
             filter: LineEdit::default(),
             typing: Typing::No,
-            long: Long::Wrap,
+            long: LongLines::Wrap,
             shown,
             at: 0,
             first: 0,
@@ -96,14 +95,14 @@ impl Viewer {
         }
     }
 
-    /// At the last line.
+    /// Starts at the last line.
     #[must_use]
     pub fn at_end(mut self) -> Self {
         self.at = self.shown.len().saturating_sub(1);
         self
     }
 
-    /// With these words where there are no lines, in place of \u{201c}nothing yet\u{201d}.
+    /// Sets the text of an empty viewer.
     #[must_use]
     pub fn with_nothing(mut self, words: impl Into<String>) -> Self {
         self.nothing = words.into();
@@ -118,7 +117,7 @@ impl Viewer {
         self.at = if followed { usize::MAX } else { at }.min(self.shown.len().saturating_sub(1));
     }
 
-    /// Lines that hold the filter's words, whatever their case.
+    /// Applies the filter, ignoring case.
     fn refilter(&mut self) {
         let wanted = self.filter.text().to_lowercase();
         let passes = |i: &usize| {
@@ -186,8 +185,8 @@ impl Viewer {
         for (entry, line) in self.shown.iter().enumerate() {
             let Some(l) = self.lines.get(*line) else { continue };
             match self.long {
-                Long::Wrap => wrap_line(entry, &l.text, cols, &mut rows),
-                Long::Cut => {
+                LongLines::Wrap => wrap_line(entry, &l.text, cols, &mut rows),
+                LongLines::Cut => {
                     let range = 0..l.text.find('\n').unwrap_or(l.text.len());
                     rows.push(Row {
                         entry,
@@ -200,47 +199,47 @@ impl Viewer {
         rows
     }
 
-    fn row(&self, row: &Row, cols: usize, look: &Look) -> ListItem<'static> {
+    fn row(&self, row: &Row, cols: usize, theme: &ResolvedTheme) -> ListItem<'static> {
         let selected = row.entry == self.at;
         let under = if selected {
             Role::ListSelected
         } else {
             Role::PopupBackground
         };
-        let pointer = if selected { look.marks().pointer } else { " " };
-        let mut spans = vec![Span::styled(pointer, on_row(Role::PopupTitle, selected, look))];
+        let pointer = if selected { theme.marks().pointer } else { " " };
+        let mut spans = vec![Span::styled(pointer, on_row(Role::PopupTitle, selected, theme))];
         spans.push(Span::raw(" ".repeat(row.indent)));
         if let Some(l) = self.shown.get(row.entry).and_then(|i| self.lines.get(*i)) {
             // Plain words take the row's own style, so that a reversed row stays reversed.
             let style = if l.role == Role::Text {
                 Style::new()
             } else {
-                on_row(l.role, selected, look)
+                on_row(l.role, selected, theme)
             };
             let text = l.text.get(row.range.clone()).unwrap_or_default().replace('\t', "    ");
-            let text = fit(&text, cols.saturating_sub(row.indent), look.marks().ellipsis);
+            let text = fit(&text, cols.saturating_sub(row.indent), theme.marks().ellipsis);
             spans.extend(highlighted(
                 &text,
                 self.filter.text(),
                 style,
-                on_row(Role::SearchMatch, selected, look),
+                on_row(Role::SearchMatch, selected, theme),
             ));
         }
-        ListItem::new(Line::from(spans)).style(look.rat(under))
+        ListItem::new(Line::from(spans)).style(theme.rat(under))
     }
 }
 
 /// A row on the screen: a part of a line.
 struct Row {
-    /// The line's place in `shown`.
+    /// The line's index in `shown`.
     entry: usize,
-    /// The bytes of it that the row shows.
+    /// The bytes of the line that the row shows.
     range: Range<usize>,
     /// The columns before them.
     indent: usize,
 }
 
-/// Breaks a line into rows. Those after the first stand a little further right than the first.
+/// Wraps a line, indenting the rows after the first.
 fn wrap_line(entry: usize, text: &str, cols: usize, rows: &mut Vec<Row>) {
     let lead = text.len() - text.trim_start_matches(' ').len();
     let indent = (lead + 2).min(cols / 3);
@@ -266,7 +265,7 @@ fn wrap_line(entry: usize, text: &str, cols: usize, rows: &mut Vec<Row>) {
     }
 }
 
-/// `text` with the places of `wanted` in another style.
+/// Highlights the occurrences of `wanted`.
 fn highlighted(text: &str, wanted: &str, plain: Style, hit: Style) -> Vec<Span<'static>> {
     let mut spans = Vec::new();
     let mut rest = text;
@@ -334,7 +333,11 @@ impl Overlay for Viewer {
                 Outcome::Changed
             }
             Key::Char('w') => {
-                self.long = if self.long == Long::Wrap { Long::Cut } else { Long::Wrap };
+                self.long = if self.long == LongLines::Wrap {
+                    LongLines::Cut
+                } else {
+                    LongLines::Wrap
+                };
                 Outcome::Changed
             }
             Key::Char('y') => self.copy(self.at..self.at + 1),
@@ -370,7 +373,7 @@ impl Overlay for Viewer {
         Outcome::Changed
     }
 
-    fn draw(&mut self, area: Rect, frame: &mut Frame, look: &Look) {
+    fn draw(&mut self, area: Rect, frame: &mut Frame, theme: &ResolvedTheme) {
         frame.set_cursor(None);
         if area.is_empty() {
             return;
@@ -386,7 +389,7 @@ impl Overlay for Viewer {
             area
         };
         let high = if room.h < 14 { room.h } else { room.h - room.h / 10 };
-        let dot = look.marks().dot;
+        let dot = theme.marks().dot;
         let (n, all) = (self.shown.len(), self.lines.len());
         let grouped = super::picker::grouped;
         let mut counter = format!("{}/{}", grouped((self.at + 1).min(n)), grouped(n));
@@ -394,7 +397,7 @@ impl Overlay for Viewer {
             counter.push_str(&format!(" {dot} of {}", grouped(all)));
         }
         let outer = centred(room, wide, high);
-        let mut popup = Popup::new(outer, super::boxed(outer), &self.title, &counter, look);
+        let mut popup = Popup::new(outer, super::boxed(outer), &self.title, &counter, theme);
         let inner = popup.inner;
         let filtering = self.typing == Typing::Yes || !self.filter.text().is_empty();
         let input_rows = u16::from(filtering && inner.height > 1);
@@ -419,7 +422,7 @@ impl Overlay for Viewer {
         // The whole line under the cursor if it fits, else its beginning.
         self.first = keep_in_view(self.first, cursor(true), visible, rows.len()).min(cursor(false));
         let shown = rows.iter().skip(self.first).take(visible);
-        let items: Vec<_> = shown.map(|row| self.row(row, cols, look)).collect();
+        let items: Vec<_> = shown.map(|row| self.row(row, cols, theme)).collect();
         if items.is_empty() {
             let words = if all == 0 {
                 self.nothing.clone()
@@ -427,8 +430,8 @@ impl Overlay for Viewer {
                 format!("0 of {} match {dot} Esc clears", grouped(all))
             };
             let line = Line::styled(
-                look.text(&words).into_owned(),
-                look.rat_on(Role::TextDim, Role::PopupBackground),
+                theme.text(&words).into_owned(),
+                theme.rat_on(Role::TextDim, Role::PopupBackground),
             );
             Paragraph::new(line.centered()).render(body, &mut popup.buffer);
         }
@@ -440,7 +443,7 @@ impl Overlay for Viewer {
                 width: 1,
                 height: body.height,
             };
-            super::picker::scrollbar(bar, self.first, visible, rows.len(), &mut popup.buffer, look);
+            super::picker::scrollbar(bar, self.first, visible, rows.len(), &mut popup.buffer, theme);
         }
         self.rows = rows.into_iter().map(|r| r.entry).collect();
         if input_rows > 0 {
@@ -449,12 +452,12 @@ impl Overlay for Viewer {
                 height: 1,
                 ..inner
             };
-            let x = draw_input(&mut popup.buffer, row, "/", &self.filter, look);
+            let x = draw_input(&mut popup.buffer, row, "/", &self.filter, theme);
             if self.typing == Typing::Yes {
                 frame.set_cursor(x.map(|x| (x, row.y, CursorShape::SteadyBar)));
             }
         }
-        popup.finish(frame, look);
+        popup.finish(frame, theme);
     }
 
     fn mode(&self) -> &'static str {

@@ -1,5 +1,4 @@
-//! Arithmetic on colours: reading `#rrggbb` and the sixteen names, contrast, and the nearest of the 256 indexed colours.
-//! It owns no state and must never know which role a colour is for.
+//! Colour parsing, contrast, and rounding to the 256 indexed colours.
 
 use qd_tty::Color;
 
@@ -67,7 +66,7 @@ fn luminance((r, g, b): (u8, u8, u8)) -> f64 {
     0.2126 * lin(r) + 0.7152 * lin(g) + 0.0722 * lin(b)
 }
 
-/// The contrast ratio of two colours as WCAG 2.1 defines it: 1.0 for equal ones, 21.0 for black on white.
+/// Returns the WCAG 2.1 contrast ratio: 1.0 for equal colours, 21.0 for black on white.
 #[must_use]
 pub fn contrast_ratio(a: (u8, u8, u8), b: (u8, u8, u8)) -> f64 {
     let (a, b) = (luminance(a), luminance(b));
@@ -77,12 +76,12 @@ pub fn contrast_ratio(a: (u8, u8, u8), b: (u8, u8, u8)) -> f64 {
 /// The levels of the 6×6×6 cube of xterm's indexed colours.
 const CUBE: [u8; 6] = [0, 95, 135, 175, 215, 255];
 
-/// The indexed colour from 16 to 255 that lies nearest.
+/// Returns the nearest indexed colour from 16 to 255.
 #[must_use]
 pub fn nearest_indexed((r, g, b): (u8, u8, u8)) -> u8 {
     let dist = |x: (u8, u8, u8)| {
         let d = |a: u8, b: u8| (i32::from(a) - i32::from(b)).pow(2);
-        // Weights after the eye: green tells most, blue least.
+        // The eye is most sensitive to green and least to blue.
         3 * d(x.0, r) + 6 * d(x.1, g) + d(x.2, b)
     };
     let step = |v: u8| {
@@ -101,6 +100,46 @@ pub fn nearest_indexed((r, g, b): (u8, u8, u8)) -> u8 {
         .unwrap_or(cube);
     let best = if grey.1 < cube.1 { grey.0 } else { cube.0 };
     u8::try_from(best).unwrap_or(u8::MAX)
+}
+
+/// The contrast that text needs (WCAG 2.1, level AA).
+const MIN_CONTRAST: f64 = 4.5;
+
+/// Returns a colour's components. The default colour and the first sixteen depend on the terminal and have none.
+#[must_use]
+pub fn rgb_of(color: Color) -> Option<(u8, u8, u8)> {
+    let level = |index: u8| CUBE[usize::from(index % 6)];
+    match color.as_indexed() {
+        Some(index @ 16..232) => Some((level((index - 16) / 36), level((index - 16) / 6), level(index - 16))),
+        Some(index @ 232..) => Some([8 + 10 * (index - 232); 3].into()),
+        _ => color.as_rgb(),
+    }
+}
+
+/// Moves `fg` towards black or white until it is readable on `bg`. An indexed colour stays indexed.
+pub(super) fn readable(fg: Color, bg: Color) -> Color {
+    let (Some(from), Some(under)) = (rgb_of(fg), rgb_of(bg)) else {
+        return fg;
+    };
+    if contrast_ratio(from, under) >= MIN_CONTRAST {
+        return fg;
+    }
+    let target = if contrast_ratio((0, 0, 0), under) > contrast_ratio((255, 255, 255), under) {
+        0
+    } else {
+        255
+    };
+    let blend = |step: u16| {
+        let mix = |value: u8| ((u16::from(value) * (16 - step) + target * step) / 16) as u8;
+        let (r, g, b) = (mix(from.0), mix(from.1), mix(from.2));
+        if fg.as_indexed().is_some() {
+            Color::indexed(nearest_indexed((r, g, b)))
+        } else {
+            Color::rgb(r, g, b)
+        }
+    };
+    let is_readable = |color: &Color| rgb_of(*color).is_some_and(|rgb| contrast_ratio(rgb, under) >= MIN_CONTRAST);
+    (1..=16).map(blend).find(is_readable).unwrap_or(fg)
 }
 
 #[cfg(test)]

@@ -1,13 +1,12 @@
-//! Reading a theme file: TOML into the raw looks of roles, with the place of each so that a mistake is reported at its
-//! line. It owns no colours of its own and must never fill a gap in silence: what can't be read is an error.
+//! Parses theme files, keeping the position of each value for error messages.
 //!
 //! A file has these parts:
 //!
 //! ```toml
-//! name = "Harbour"            # for people
+//! name = "Harbour"            # the display name
 //! variant = "dark"            # or "light"
 //! inherits = "base"           # another theme, whose palette and roles are taken where this file has none
-//! depth = "true"              # the most colour it wants: "true", "ansi16" or "mono"
+//! depth = "true"              # the highest depth: "true", "ansi16" or "mono"
 //!
 //! [palette]
 //! slate = "#1e1e2e"           # a colour, or the name of another palette entry
@@ -27,9 +26,9 @@ use toml::de::{DeTable, DeValue};
 
 use super::{Role, ThemeError, color};
 
-/// The look of one role as a theme gives it: what is `None` comes from the surface it is drawn on.
+/// A role's style in a theme. `None` inherits from the surface that it is drawn on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct RoleLook {
+pub(super) struct RoleStyle {
     pub(super) fg: Option<Color>,
     pub(super) bg: Option<Color>,
     pub(super) ul: Option<Color>,
@@ -38,47 +37,47 @@ pub(super) struct RoleLook {
 
 /// A colour's name, and where it was written.
 #[derive(Debug, Clone)]
-pub(super) struct Named {
+pub(super) struct ColorName {
     pub(super) name: String,
     pub(super) line: usize,
 }
 
-/// A role's look with its colours still by name.
+/// A role's style with unresolved colour names.
 #[derive(Debug, Clone, Default)]
-pub(super) struct RawLook {
-    pub(super) fg: Option<Named>,
-    pub(super) bg: Option<Named>,
-    pub(super) ul: Option<Named>,
+pub(super) struct RawStyle {
+    pub(super) fg: Option<ColorName>,
+    pub(super) bg: Option<ColorName>,
+    pub(super) ul: Option<ColorName>,
     pub(super) attrs: Attrs,
     pub(super) file: String,
 }
 
-/// The most colour a theme wants.
+/// The highest colour depth that a theme uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Most {
+pub(super) enum MaxDepth {
     True,
     Ansi16,
     Mono,
 }
 
-/// A table of a theme file that gives roles their looks.
-pub(super) type Roles = HashMap<Role, RawLook>;
+/// A table of role styles in a theme file.
+pub(super) type Roles = HashMap<Role, RawStyle>;
 
 /// A theme file as read, before its parent is merged in.
 #[derive(Debug, Default)]
-pub(super) struct Raw {
+pub(super) struct ThemeFile {
     pub(super) name: Option<String>,
     pub(super) light: Option<bool>,
-    pub(super) depth: Option<Most>,
-    pub(super) inherits: Option<Named>,
-    pub(super) palette: HashMap<String, (Named, String)>,
+    pub(super) depth: Option<MaxDepth>,
+    pub(super) inherits: Option<ColorName>,
+    pub(super) palette: HashMap<String, (ColorName, String)>,
     pub(super) roles: Roles,
     pub(super) ansi16: Option<Roles>,
     pub(super) mono: Roles,
 }
 
-impl Raw {
-    /// Takes from `parent` what this file does not say itself.
+impl ThemeFile {
+    /// Copies from `parent` the settings that this file lacks.
     pub(super) fn take_missing(&mut self, parent: Self) {
         self.light = self.light.or(parent.light);
         self.depth = self.depth.or(parent.depth);
@@ -98,7 +97,7 @@ impl Raw {
     }
 }
 
-/// The name among `known` that is most like `word`, when one is like it at all.
+/// Returns the most similar known name, if any is similar enough.
 pub(super) fn closest<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     known
         .map(|k| (strsim::jaro_winkler(word, k), k))
@@ -107,7 +106,6 @@ pub(super) fn closest<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> O
         .map(|(_, k)| k)
 }
 
-/// The sentence that offers `name`.
 pub(super) fn offer(name: Option<&str>) -> Option<String> {
     name.map(|n| format!("did you mean \u{201c}{n}\u{201d}?"))
 }
@@ -120,7 +118,7 @@ struct Reader<'a> {
 const TOP: &[&str] = &[
     "name", "variant", "inherits", "depth", "palette", "roles", "ansi16", "mono",
 ];
-const LOOK: &[&str] = &["fg", "bg", "underline", "modifiers"];
+const STYLE_KEYS: &[&str] = &["fg", "bg", "underline", "modifiers"];
 const MODIFIERS: &[(&str, Attrs)] = &[
     ("bold", Attrs::BOLD),
     ("dim", Attrs::DIM),
@@ -171,7 +169,7 @@ impl Reader<'_> {
             let help = offer(closest(s, names.iter().copied()));
             self.error(
                 span,
-                format!("\u{201c}{s}\u{201d} is no {what}"),
+                format!("invalid {what} \u{201c}{s}\u{201d}"),
                 help.or_else(|| Some(format!("known: {}", names.join(", ")))),
             )
         })
@@ -194,24 +192,24 @@ impl Reader<'_> {
             .ok_or_else(|| self.error(span, format!("{what} must be a table, not {}", value.type_str()), None))
     }
 
-    fn named(&self, value: &DeValue<'_>, span: Range<usize>) -> Result<Named, ThemeError> {
+    fn named(&self, value: &DeValue<'_>, span: Range<usize>) -> Result<ColorName, ThemeError> {
         let name = self.string(value, span.clone(), "a colour")?.to_owned();
-        Ok(Named {
+        Ok(ColorName {
             name,
             line: self.line(span),
         })
     }
 
-    fn look(&self, value: &DeValue<'_>, span: Range<usize>) -> Result<RawLook, ThemeError> {
-        let mut look = RawLook {
+    fn look(&self, value: &DeValue<'_>, span: Range<usize>) -> Result<RawStyle, ThemeError> {
+        let mut look = RawStyle {
             file: self.file.to_owned(),
-            ..RawLook::default()
+            ..RawStyle::default()
         };
         if value.is_str() {
             look.fg = Some(self.named(value, span)?);
             return Ok(look);
         }
-        for (key, v) in self.table(value, span, "a look")?.iter() {
+        for (key, v) in self.table(value, span, "a style")?.iter() {
             let (k, at) = (key.get_ref().as_ref(), v.span());
             let v = v.get_ref();
             match k {
@@ -228,15 +226,15 @@ impl Reader<'_> {
                     }
                 }
                 _ => {
-                    let help = offer(closest(k, LOOK.iter().copied()));
-                    return Err(self.error(key.span(), format!("a look has no \u{201c}{k}\u{201d}"), help));
+                    let help = offer(closest(k, STYLE_KEYS.iter().copied()));
+                    return Err(self.error(key.span(), format!("unknown style key \u{201c}{k}\u{201d}"), help));
                 }
             }
         }
         Ok(look)
     }
 
-    fn underline(&self, value: &DeValue<'_>, span: Range<usize>, look: &mut RawLook) -> Result<(), ThemeError> {
+    fn underline(&self, value: &DeValue<'_>, span: Range<usize>, look: &mut RawStyle) -> Result<(), ThemeError> {
         let mut style = Underline::Single;
         if value.is_str() {
             style = self.word(value, span, "underline style", UNDERLINES)?;
@@ -247,7 +245,7 @@ impl Reader<'_> {
                     "color" => look.ul = Some(self.named(v.get_ref(), v.span())?),
                     k => {
                         let help = offer(closest(k, ["style", "color"].into_iter()));
-                        return Err(self.error(key.span(), format!("an underline has no \u{201c}{k}\u{201d}"), help));
+                        return Err(self.error(key.span(), format!("unknown underline key \u{201c}{k}\u{201d}"), help));
                     }
                 }
             }
@@ -267,18 +265,18 @@ impl Reader<'_> {
                 } else {
                     offer(closest(k, Role::ALL.iter().map(|r| r.name())))
                 };
-                return Err(self.error(key.span(), format!("there is no role \u{201c}{k}\u{201d}"), help));
+                return Err(self.error(key.span(), format!("unknown role \u{201c}{k}\u{201d}"), help));
             };
             roles.insert(role, self.look(v.get_ref(), v.span())?);
         }
         Ok(roles)
     }
 
-    fn palette(&self, value: &DeValue<'_>, span: Range<usize>, raw: &mut Raw) -> Result<(), ThemeError> {
+    fn palette(&self, value: &DeValue<'_>, span: Range<usize>, raw: &mut ThemeFile) -> Result<(), ThemeError> {
         for (key, v) in self.table(value, span, "[palette]")?.iter() {
             let named = self.named(v.get_ref(), v.span())?;
             if named.name.starts_with('#') && color::hex(&named.name).is_none() {
-                let what = format!("\u{201c}{}\u{201d} is no colour", named.name);
+                let what = format!("invalid colour \u{201c}{}\u{201d}", named.name);
                 return Err(self.error(v.span(), what, Some("write it like \"#1e1e2e\"".into())));
             }
             raw.palette
@@ -289,11 +287,11 @@ impl Reader<'_> {
 }
 
 /// Reads a theme file.
-pub(super) fn read(text: &str, file: &str) -> Result<Raw, ThemeError> {
+pub(super) fn read(text: &str, file: &str) -> Result<ThemeFile, ThemeError> {
     let r = Reader { text, file };
     let table =
         DeTable::parse(text).map_err(|e| r.error(e.span().unwrap_or(0..0), e.message().trim().to_owned(), None))?;
-    let mut raw = Raw::default();
+    let mut raw = ThemeFile::default();
     for (key, value) in table.get_ref().iter() {
         let at = value.span();
         let v = value.get_ref();
@@ -302,7 +300,11 @@ pub(super) fn read(text: &str, file: &str) -> Result<Raw, ThemeError> {
             "variant" => raw.light = Some(r.word(v, at, "variant", &[("dark", false), ("light", true)])?),
             "inherits" => raw.inherits = Some(r.named(v, at)?),
             "depth" => {
-                let known = [("true", Most::True), ("ansi16", Most::Ansi16), ("mono", Most::Mono)];
+                let known = [
+                    ("true", MaxDepth::True),
+                    ("ansi16", MaxDepth::Ansi16),
+                    ("mono", MaxDepth::Mono),
+                ];
                 raw.depth = Some(r.word(v, at, "depth", &known)?);
             }
             "palette" => r.palette(v, at, &mut raw)?,
@@ -310,9 +312,9 @@ pub(super) fn read(text: &str, file: &str) -> Result<Raw, ThemeError> {
             "ansi16" => raw.ansi16 = Some(r.roles(v, at, "[ansi16]")?),
             "mono" => raw.mono = r.roles(v, at, "[mono]")?,
             k => {
-                let what = format!("a theme has no \u{201c}{k}\u{201d}");
+                let what = format!("unknown theme key \u{201c}{k}\u{201d}");
                 let help = if Role::ALL.iter().any(|role| role.name() == k) {
-                    Some("roles stand below [roles]".into())
+                    Some("put roles in the [roles] table".into())
                 } else {
                     offer(closest(k, TOP.iter().copied()))
                 };

@@ -1,21 +1,22 @@
-//! Themes: which look each role has, at each depth of colour. This module owns the theme files that ship with the program
-//! and how themes inherit; it must never draw, and never ask the terminal anything.
+//! Themes give each role a style at each colour depth. This module holds the built-in themes and resolves inheritance.
 
 mod color;
 mod file;
-mod look;
+mod resolved;
 mod role;
 
 use qd_frame::ColorDepth;
 use qd_tty::Color;
 
-pub use color::{contrast_ratio, nearest_indexed};
-use file::{Most, Named, Raw, RoleLook, Roles};
-pub use look::{Glyphs, Look, Marks, to_rat};
-pub(crate) use look::{cell, fold, from_rat};
+#[allow(deprecated)]
+pub use crate::compat::Look;
+pub use color::{contrast_ratio, nearest_indexed, rgb_of};
+use file::{ColorName, MaxDepth, RoleStyle, Roles, ThemeFile};
+pub use resolved::{Glyphs, Marks, ResolvedTheme, to_rat};
+pub(crate) use resolved::{cell, fold, from_rat};
 pub use role::{Role, RoleKind, Surface, UnknownRole};
 
-/// How many themes may inherit from each other in a row.
+/// The longest inheritance chain.
 const MAX_DEPTH: usize = 8;
 
 macro_rules! shipped {
@@ -42,10 +43,10 @@ shipped!(
     "mono",
 );
 
-/// What the shipped themes inherit from: the roles, in terms of a palette that each of them gives.
+/// The parent of the built-in themes. It defines the roles by palette names.
 const BASE: &str = include_str!("../../../../themes/base.toml");
 
-/// Why a theme can't be used, and where it says so.
+/// An error in a theme file, with its position.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{file}:{line}: {what}{}", help.as_ref().map(|h| format!(" \u{2014} {h}")).unwrap_or_default())]
 pub struct ThemeError {
@@ -53,35 +54,35 @@ pub struct ThemeError {
     pub file: String,
     /// The line, from 1.
     pub line: usize,
-    /// What is wrong.
+    /// The problem.
     pub what: String,
-    /// What to do about it.
+    /// A suggested fix.
     pub help: Option<String>,
 }
 
-/// Finds the text of the theme that another inherits from: the name of its file, and what is in it.
+/// Returns the file name and text of a parent theme.
 pub type Parents<'a> = dyn Fn(&str) -> Option<(String, String)> + 'a;
 
-/// A theme: a look for every role, in true colour, in sixteen colours and without colour.
+/// A style for every role, in true colour, in sixteen colours and without colour.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Theme {
     name: String,
     title: String,
     light: bool,
     most: ColorDepth,
-    rich: Vec<RoleLook>,
-    ansi16: Vec<RoleLook>,
-    mono: Vec<RoleLook>,
+    rich: Vec<RoleStyle>,
+    ansi16: Vec<RoleStyle>,
+    mono: Vec<RoleStyle>,
 }
 
 impl Theme {
-    /// The names of the themes that ship with the program.
+    /// Returns the names of the built-in themes.
     #[must_use]
     pub fn builtin_names() -> &'static [&'static str] {
         NAMES
     }
 
-    /// The text of a shipped theme's file.
+    /// Returns the file of a built-in theme.
     #[must_use]
     pub fn builtin_text(name: &str) -> Option<&'static str> {
         if name == "base" {
@@ -90,18 +91,17 @@ impl Theme {
         SHIPPED.iter().find(|(n, _)| *n == name).map(|(_, t)| *t)
     }
 
-    /// A theme that ships with the program.
+    /// Returns a built-in theme.
     #[must_use]
     pub fn builtin(name: &str) -> Option<Self> {
         NAMES.iter().find(|n| **n == name)?;
         Self::parse(Self::builtin_text(name)?, &format!("{name}.toml")).ok()
     }
 
-    /// Reads a theme file that may inherit from a shipped theme. The theme's name is the file's, without folder and
-    /// `.toml`.
+    /// Parses a theme that may inherit from a built-in one. Its name is the file name without `.toml`.
     ///
     /// # Errors
-    /// The first mistake in the file, with its line and, where one is near, the name that was probably meant.
+    /// The first error in the file, with its line and, for a misspelt name, a suggestion.
     pub fn parse(text: &str, file: &str) -> Result<Self, ThemeError> {
         Self::parse_with(text, file, &|_| None)
     }
@@ -132,7 +132,7 @@ impl Theme {
                 .or_else(|| Self::builtin_text(&parent.name).map(|t| (format!("{}.toml", parent.name), t.to_owned())));
             let Some((parent_file, parent_text)) = found else {
                 let near = file::closest(&parent.name, NAMES.iter().copied());
-                let what = format!("there is no theme \u{201c}{}\u{201d} to inherit from", parent.name);
+                let what = format!("parent theme \u{201c}{}\u{201d} not found", parent.name);
                 return Err(fail(what, file::offer(near)));
             };
             let mut parent_raw = file::read(&parent_text, &parent_file)?;
@@ -143,7 +143,7 @@ impl Theme {
         Self::resolve(raw, file)
     }
 
-    fn resolve(raw: Raw, file: &str) -> Result<Self, ThemeError> {
+    fn resolve(raw: ThemeFile, file: &str) -> Result<Self, ThemeError> {
         let stem = file.rsplit('/').next().unwrap_or(file);
         let name = stem.strip_suffix(".toml").unwrap_or(stem).to_owned();
         let fail = |what: String, help: &str| ThemeError {
@@ -155,20 +155,20 @@ impl Theme {
         let Some(sixteen) = &raw.ansi16 else {
             return Err(fail(
                 "the [ansi16] table is missing".into(),
-                "give the roles their looks on sixteen colours, or inherit = \"base\"",
+                "define the roles for sixteen colours, or set inherits = \"base\"",
             ));
         };
         let most = match raw.depth {
-            None | Some(Most::True) => ColorDepth::True,
-            Some(Most::Ansi16) => ColorDepth::Ansi16,
-            Some(Most::Mono) => ColorDepth::Mono,
+            None | Some(MaxDepth::True) => ColorDepth::True,
+            Some(MaxDepth::Ansi16) => ColorDepth::Ansi16,
+            Some(MaxDepth::Mono) => ColorDepth::Mono,
         };
         let ansi16 = resolve_roles(sixteen, "[ansi16]", file, &ansi_color)?;
         let mono = resolve_roles(&raw.mono, "[mono]", file, &|n, f| {
             Err(ThemeError {
                 file: f.to_owned(),
                 line: n.line,
-                what: "a look in [mono] has no colours".into(),
+                what: "styles in [mono] cannot have colours".into(),
                 help: Some("use modifiers and underline".into()),
             })
         })?;
@@ -189,26 +189,25 @@ impl Theme {
         })
     }
 
-    /// Its name, as the configuration has it.
+    /// Returns the name that the configuration uses.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Its name for people.
+    /// Returns the display name.
     #[must_use]
     pub fn title(&self) -> &str {
         &self.title
     }
 
-    /// Whether it is made for a light background.
+    /// Returns whether it has a light background.
     #[must_use]
     pub const fn is_light(&self) -> bool {
         self.light
     }
 
-    /// The look of a role where `depth` colours can be shown.
-    fn role_look(&self, role: Role, depth: ColorDepth) -> RoleLook {
+    fn role_style(&self, role: Role, depth: ColorDepth) -> RoleStyle {
         let table = match (depth, self.most) {
             (ColorDepth::Mono, _) | (_, ColorDepth::Mono) => &self.mono,
             (ColorDepth::Ansi16, _) | (_, ColorDepth::Ansi16) => &self.ansi16,
@@ -218,13 +217,13 @@ impl Theme {
     }
 }
 
-/// Turns a table of names into looks, one a role.
+/// Resolves the colour names of each role.
 fn resolve_roles(
     roles: &Roles,
     table: &str,
     file: &str,
-    find: &dyn Fn(&Named, &str) -> Result<Color, ThemeError>,
-) -> Result<Vec<RoleLook>, ThemeError> {
+    find: &dyn Fn(&ColorName, &str) -> Result<Color, ThemeError>,
+) -> Result<Vec<RoleStyle>, ThemeError> {
     let mut out = Vec::with_capacity(Role::COUNT);
     for role in Role::ALL {
         let Some(raw) = roles.get(role) else {
@@ -235,8 +234,8 @@ fn resolve_roles(
                 help: Some("add it, or inherits = \"base\"".into()),
             });
         };
-        let get = |n: &Option<Named>| n.as_ref().map(|n| find(n, &raw.file)).transpose();
-        out.push(RoleLook {
+        let get = |n: &Option<ColorName>| n.as_ref().map(|n| find(n, &raw.file)).transpose();
+        out.push(RoleStyle {
             fg: get(&raw.fg)?,
             bg: get(&raw.bg)?,
             ul: get(&raw.ul)?,
@@ -246,18 +245,18 @@ fn resolve_roles(
     Ok(out)
 }
 
-fn ansi_color(n: &Named, file: &str) -> Result<Color, ThemeError> {
+fn ansi_color(n: &ColorName, file: &str) -> Result<Color, ThemeError> {
     color::ansi(&n.name).ok_or_else(|| ThemeError {
         file: file.to_owned(),
         line: n.line,
-        what: format!("\u{201c}{}\u{201d} is none of the sixteen colours", n.name),
+        what: format!("invalid ANSI colour \u{201c}{}\u{201d}", n.name),
         help: file::offer(file::closest(&n.name, color::ansi_names()))
-            .or_else(|| Some("they are black, red, …, bright-white, and default".into())),
+            .or_else(|| Some("expected black, red, …, bright-white, and default".into())),
     })
 }
 
-/// The colour that a name of the palette stands for: entries may name one another.
-fn palette_color(raw: &Raw, n: &Named, file: &str) -> Result<Color, ThemeError> {
+/// Resolves a palette name. Entries may refer to each other.
+fn palette_color(raw: &ThemeFile, n: &ColorName, file: &str) -> Result<Color, ThemeError> {
     let (mut name, mut line, mut file) = (n.name.as_str(), n.line, file);
     for _ in 0..=raw.palette.len() {
         let fail = |what: String, help| {
@@ -272,7 +271,7 @@ fn palette_color(raw: &Raw, n: &Named, file: &str) -> Result<Color, ThemeError> 
             return match color::hex(name) {
                 Some((r, g, b)) => Ok(Color::rgb(r, g, b)),
                 None => fail(
-                    format!("\u{201c}{name}\u{201d} is no colour"),
+                    format!("invalid colour \u{201c}{name}\u{201d}"),
                     Some("write it like \"#1e1e2e\"".into()),
                 ),
             };
@@ -282,14 +281,17 @@ fn palette_color(raw: &Raw, n: &Named, file: &str) -> Result<Color, ThemeError> 
         }
         let Some((next, at)) = raw.palette.get(name) else {
             let near = file::closest(name, raw.palette.keys().map(String::as_str));
-            return fail(format!("the palette has no \u{201c}{name}\u{201d}"), file::offer(near));
+            return fail(
+                format!("unknown palette entry \u{201c}{name}\u{201d}"),
+                file::offer(near),
+            );
         };
         (name, line, file) = (&next.name, next.line, at);
     }
     Err(ThemeError {
         file: file.to_owned(),
         line,
-        what: format!("the palette entry \u{201c}{}\u{201d} leads back to itself", n.name),
+        what: format!("the palette entry \u{201c}{}\u{201d} refers to itself", n.name),
         help: None,
     })
 }

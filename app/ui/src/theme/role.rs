@@ -1,12 +1,11 @@
-//! The roles a theme gives looks to. This module owns their names and says what each is drawn on; it must never name a
-//! colour.
+//! The roles that a theme styles: their names, surfaces and uses. No colour is named here.
 
 use std::{fmt, str::FromStr};
 
-/// What a role is drawn on when its theme gives it no background of its own.
+/// The background of a role that has none of its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Surface {
-    /// The screen behind the panes: the outer terminal's own background.
+    /// The theme's background, inside panes and their frames.
     Screen,
     /// The tab bar and the hint bar.
     Bar,
@@ -14,25 +13,25 @@ pub enum Surface {
     Popup,
 }
 
-/// How a role is used, which decides how readable it has to be.
+/// The use of a role, which determines the contrast that it needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum RoleKind {
-    /// Words: at least 4.5:1 against what it stands on.
+    /// Text: at least 4.5:1 against its background.
     Text,
-    /// Lines and bars that carry no words.
+    /// Lines and bars.
     Line,
-    /// A wash laid under words that keep their own foreground.
+    /// A background for text that keeps its own colour.
     Wash,
 }
 
-/// A name that is no role's.
+/// An unknown role name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("there is no role \u{201c}{0}\u{201d}")]
+#[error("unknown role \u{201c}{0}\u{201d}")]
 pub struct UnknownRole(pub String);
 
 macro_rules! roles {
     ($($variant:ident $name:literal $surface:ident $kind:ident $doc:literal;)*) => {
-        /// A use of colour, named after what it means. Themes map each one to a look.
+        /// A semantic use of colour. Themes map each one to a style.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
         pub enum Role { $(#[doc = $doc] $variant,)* }
 
@@ -40,25 +39,25 @@ macro_rules! roles {
             /// Every role, in the order of the theme files.
             pub const ALL: &'static [Self] = &[$(Self::$variant,)*];
 
-            /// Its name in theme files.
+            /// Returns the name in theme files.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$variant => $name,)* }
             }
 
-            /// What it is for, in a few words.
+            /// Returns a short description.
             #[must_use]
             pub const fn doc(self) -> &'static str {
                 match self { $(Self::$variant => $doc,)* }
             }
 
-            /// What it is drawn on.
+            /// Returns the surface that it is drawn on.
             #[must_use]
             pub const fn surface(self) -> Surface {
                 match self { $(Self::$variant => Surface::$surface,)* }
             }
 
-            /// How it is used.
+            /// Returns its use.
             #[must_use]
             pub const fn kind(self) -> RoleKind {
                 match self { $(Self::$variant => RoleKind::$kind,)* }
@@ -68,59 +67,59 @@ macro_rules! roles {
 }
 
 roles! {
-    Background "background" Screen Text "The screen behind everything, and plain words on it";
-    Text "text" Screen Text "Plain words";
-    TextDim "text.dim" Screen Text "Words that matter less";
-    TextError "text.error" Screen Text "Something failed";
-    TextWarn "text.warn" Screen Text "Something needs a look";
-    TextOk "text.ok" Screen Text "Something went well";
-    TextInfo "text.info" Screen Text "Something worth knowing";
+    Background "background" Screen Text "The background of panes, and plain text on it";
+    Text "text" Screen Text "Plain text";
+    TextDim "text.dim" Screen Text "Secondary text";
+    TextError "text.error" Screen Text "An error";
+    TextWarn "text.warn" Screen Text "A warning";
+    TextOk "text.ok" Screen Text "A success";
+    TextInfo "text.info" Screen Text "A notice";
     PaneFrame "pane.frame" Screen Line "The frame of a pane";
-    PaneFrameFocused "pane.frame.focused" Screen Line "The frame of the pane that has the keys";
+    PaneFrameFocused "pane.frame.focused" Screen Line "The frame of the focused pane";
     PaneFrameDead "pane.frame.dead" Screen Line "The frame of a pane whose program has ended";
     PaneFrameAlert "pane.frame.alert" Screen Line "The frame of a pane that asks for attention";
-    PaneTitle "pane.title" Screen Text "The words in a pane's frame";
-    PaneTitleFocused "pane.title.focused" Screen Text "The words in the focused pane's frame";
-    PaneTitleDead "pane.title.dead" Screen Text "The words in a dead pane's frame";
-    PaneTitleAlert "pane.title.alert" Screen Text "The words in the frame of a pane that asks for attention";
+    PaneTitle "pane.title" Screen Text "The text in a pane's frame";
+    PaneTitleFocused "pane.title.focused" Screen Text "The text in the focused pane's frame";
+    PaneTitleDead "pane.title.dead" Screen Text "The text in a dead pane's frame";
+    PaneTitleAlert "pane.title.alert" Screen Text "The text in the frame of a pane that asks for attention";
     BarBackground "bar.background" Bar Text "The tab bar and the hint bar";
-    BarText "bar.text" Bar Text "Words at a bar's right end";
+    BarText "bar.text" Bar Text "Text at a bar's right end";
     BarSession "bar.session" Bar Text "The session's name";
     TabActive "tab.active" Bar Text "The tab that is shown";
     TabInactive "tab.inactive" Bar Text "The other tabs";
     TabBell "tab.bell" Bar Text "The mark of a tab whose bell rang";
     TabActivity "tab.activity" Bar Text "The mark of a tab with new output";
-    ModeRaw "mode.raw" Bar Text "The mode word while the program has the keys";
-    ModeNav "mode.nav" Bar Text "The mode word in lists and viewers";
-    ModeInput "mode.input" Bar Text "The mode word in prompts";
-    ModeLeader "mode.leader" Bar Text "The mode word after the leader, and in its menus";
-    ModeCopy "mode.copy" Bar Text "The mode word in copy mode";
-    ModeResize "mode.resize" Bar Text "The mode word while resizing or moving";
-    ModeLock "mode.lock" Bar Text "The mode word while locked";
+    ModeRaw "mode.raw" Bar Text "The mode name while the program has the keys";
+    ModeNav "mode.nav" Bar Text "The mode name in lists and viewers";
+    ModeInput "mode.input" Bar Text "The mode name in prompts";
+    ModeLeader "mode.leader" Bar Text "The mode name after the leader, and in its menus";
+    ModeCopy "mode.copy" Bar Text "The mode name in copy mode";
+    ModeResize "mode.resize" Bar Text "The mode name while resizing or moving";
+    ModeLock "mode.lock" Bar Text "The mode name while locked";
     HintKey "hint.key" Bar Text "The key of a hint";
-    HintLabel "hint.label" Bar Text "What the key does";
+    HintLabel "hint.label" Bar Text "The label of a hint";
     HintDisabled "hint.disabled" Bar Text "A hint that can't be used now";
-    PopupBackground "popup.background" Popup Text "A popup, and plain words on it";
+    PopupBackground "popup.background" Popup Text "A popup, and plain text on it";
     PopupFrame "popup.frame" Popup Line "The frame of a popup";
     PopupTitle "popup.title" Popup Text "The title of a popup";
     PopupButton "popup.button" Popup Text "The button that Enter presses";
-    InputPrompt "input.prompt" Popup Text "The words before what is typed";
-    InputError "input.error" Popup Text "What is wrong with what was typed";
-    ListSelected "list.selected" Popup Wash "The row under the cursor";
+    InputPrompt "input.prompt" Popup Text "The label of a prompt";
+    InputError "input.error" Popup Text "An error in a prompt's input";
+    ListSelected "list.selected" Popup Wash "The selected row";
     ListMatch "list.match" Popup Text "The characters that match the query";
     ListMarked "list.marked" Popup Text "The mark of a chosen row";
     ListDisabled "list.disabled" Popup Text "A row that can't be chosen now";
     ListKeys "list.keys" Popup Text "The keys that do the same as a row";
     Selection "selection" Screen Wash "Selected text";
-    SearchMatch "search.match" Screen Text "What a search found";
-    SearchCurrent "search.current" Screen Text "The find that the cursor is at";
+    SearchMatch "search.match" Screen Text "A search match";
+    SearchCurrent "search.current" Screen Text "The current search match";
     Scrollbar "scrollbar" Screen Line "The track of a scrollbar";
     ScrollbarThumb "scrollbar.thumb" Screen Line "The part of a scrollbar that is in view";
     ScrollbarTick "scrollbar.tick" Screen Line "A mark on a scrollbar";
-    ToastInfo "toast.info" Popup Text "A passing word";
-    ToastOk "toast.ok" Popup Text "A passing word of success";
-    ToastWarn "toast.warn" Popup Text "A passing warning";
-    ToastError "toast.error" Popup Text "A passing error";
+    ToastInfo "toast.info" Popup Text "An informational toast";
+    ToastOk "toast.ok" Popup Text "A success toast";
+    ToastWarn "toast.warn" Popup Text "A warning toast";
+    ToastError "toast.error" Popup Text "An error toast";
     LogTrace "log.trace" Screen Text "A trace line";
     LogDebug "log.debug" Screen Text "A debug line";
     LogInfo "log.info" Screen Text "An informational line";
@@ -128,12 +127,12 @@ roles! {
     LogError "log.error" Screen Text "An error line";
     Http2xx "http.2xx" Screen Text "A request that succeeded";
     Http3xx "http.3xx" Screen Text "A redirect";
-    Http4xx "http.4xx" Screen Text "A request at fault";
-    Http5xx "http.5xx" Screen Text "A server at fault";
+    Http4xx "http.4xx" Screen Text "A client error";
+    Http5xx "http.5xx" Screen Text "A server error";
     RaftLeader "raft.leader" Screen Text "The leader of a group";
     RaftFollower "raft.follower" Screen Text "A follower in a group";
-    DiffAdded "diff.added" Screen Text "A line that came";
-    DiffRemoved "diff.removed" Screen Text "A line that went";
+    DiffAdded "diff.added" Screen Text "An added line";
+    DiffRemoved "diff.removed" Screen Text "A removed line";
     SyntaxComment "syntax.comment" Screen Text "A comment in a program's text";
     SyntaxString "syntax.string" Screen Text "A string in it";
     SyntaxNumber "syntax.number" Screen Text "A number or another constant in it";
@@ -143,16 +142,16 @@ roles! {
 }
 
 impl Role {
-    /// How many roles there are.
+    /// The number of roles.
     pub const COUNT: usize = Self::ALL.len();
 
-    /// Its place in [`Role::ALL`].
+    /// Returns its index in [`Role::ALL`].
     #[must_use]
     pub const fn index(self) -> usize {
         self as usize
     }
 
-    /// The role of a mode's word on the hint bar (`RAW`, `leader`, …). Menus look like the leader that opened them.
+    /// Returns the role of a mode name on the hint bar (`RAW`, `leader`, …). Menus use the leader's.
     #[must_use]
     pub fn for_mode(word: &str) -> Self {
         match word.to_ascii_lowercase().as_str() {

@@ -1,12 +1,11 @@
-//! The shipped themes: every role has its look, words can be read, states differ without colour, and a mistake in a theme
-//! file is told with its place.
+//! The built-in themes: completeness, contrast and states without colour; and the errors of theme files.
 
 use qd_frame::{ColorDepth, Style};
 use qd_tty::{Attrs, Color};
-use qd_ui::{Glyphs, Look, Role, RoleKind, Theme, contrast_ratio};
+use qd_ui::{Glyphs, ResolvedTheme, Role, RoleKind, Theme, contrast_ratio};
 
-/// The least contrast of words with what they stand on (WCAG 2.1, level AA).
-const LEAST: f64 = 4.5;
+/// The minimum contrast of text (WCAG 2.1, level AA).
+const MIN_CONTRAST: f64 = 4.5;
 
 fn themes() -> Vec<Theme> {
     Theme::builtin_names()
@@ -18,11 +17,11 @@ fn themes() -> Vec<Theme> {
         .collect()
 }
 
-fn look(theme: &Theme, depth: ColorDepth) -> Look {
-    Look::new(theme, depth, Glyphs::Unicode)
+fn look(theme: &Theme, depth: ColorDepth) -> ResolvedTheme {
+    ResolvedTheme::new(theme, depth, Glyphs::Unicode)
 }
 
-fn truecolor() -> impl Iterator<Item = (Theme, Look)> {
+fn truecolor() -> impl Iterator<Item = (Theme, ResolvedTheme)> {
     themes()
         .into_iter()
         .filter(|t| !matches!(t.name(), "ansi16" | "mono"))
@@ -83,7 +82,7 @@ fn words_can_be_read_on_whatever_they_stand_on() {
             }
             let bg = if style.bg.is_default() { screen } else { style.bg };
             let r = ratio(style, bg);
-            if r < LEAST {
+            if r < MIN_CONTRAST {
                 bad.push(format!("{} {role}: {r:.2}", theme.name()));
             }
         }
@@ -124,7 +123,7 @@ fn words_can_be_read_on_whatever_they_stand_on() {
             ] {
                 let style = look.on(role, under);
                 let r = ratio(style, style.bg);
-                if r < LEAST {
+                if r < MIN_CONTRAST {
                     bad.push(format!("{} {role} on {under}: {r:.2}", theme.name()));
                 }
             }
@@ -134,7 +133,7 @@ fn words_can_be_read_on_whatever_they_stand_on() {
 }
 
 #[test]
-fn lines_can_be_told_from_the_screen() {
+fn lines_stand_out_from_the_background() {
     for (theme, look) in truecolor() {
         let screen = look.style(Role::Background).bg;
         for role in Role::ALL.iter().filter(|r| r.kind() == RoleKind::Line) {
@@ -155,7 +154,7 @@ fn lines_can_be_told_from_the_screen() {
     }
 }
 
-/// Roles that tell states of one thing apart, so that no two of a group may look the same.
+/// Groups of roles for the states of one thing. No two in a group may look the same.
 const STATES: &[&[Role]] = &[
     &[
         Role::PaneTitle,
@@ -260,53 +259,50 @@ fn mistakes_are_told_with_their_line_and_what_was_probably_meant() {
     let cases = [
         (
             "[roles]\n\"pane.fram\" = \"nord0\"\n",
-            "3: there is no role “pane.fram” — did you mean “pane.frame”?",
+            "3: unknown role “pane.fram” — did you mean “pane.frame”?",
         ),
         (
             "[roles]\npane.frame = \"nord0\"\n",
-            "3: there is no role “pane” — put a role's name in quotes, like \"pane.frame\"",
+            "3: unknown role “pane” — put a role's name in quotes, like \"pane.frame\"",
         ),
         (
             "[roles]\n\n\"text\" = \"nrod4\"\n",
-            "4: the palette has no “nrod4” — did you mean “nord4”?",
+            "4: unknown palette entry “nrod4” — did you mean “nord4”?",
         ),
         (
             "[palette]\nx = \"#12345\"\n",
-            "3: “#12345” is no colour — write it like \"#1e1e2e\"",
+            "3: invalid colour “#12345” — write it like \"#1e1e2e\"",
         ),
         (
             "[palette]\n\"ui.fg\" = \"a\"\na = \"b\"\nb = \"a\"\n",
-            "the palette entry “ui.fg” leads back to itself",
+            "the palette entry “ui.fg” refers to itself",
         ),
         (
             "[roles]\ntext = { fg = \"nord4\", modifiers = [\"bald\"] }\n",
-            "3: “bald” is no modifier — did you mean “bold”?",
+            "3: invalid modifier “bald” — did you mean “bold”?",
         ),
         (
             "[roles]\ntext = { fgg = \"nord4\" }\n",
-            "3: a look has no “fgg” — did you mean “fg”?",
+            "3: unknown style key “fgg” — did you mean “fg”?",
         ),
         (
             "[roles]\ntext = { underline = \"curley\" }\n",
-            "3: “curley” is no underline style — did you mean “curly”?",
+            "3: invalid underline style “curley” — did you mean “curly”?",
         ),
         ("[roles]\ntext = 7\n", "3: a look must be a table, not integer"),
         (
             "[ansi16]\ntext = \"bright-blu\"\n",
-            "3: “bright-blu” is none of the sixteen colours — did you mean “bright-blue”?",
+            "3: invalid ANSI colour “bright-blu” — did you mean “bright-blue”?",
         ),
-        (
-            "[ansi16]\ntext = \"#ff0000\"\n",
-            "3: “#ff0000” is none of the sixteen colours",
-        ),
+        ("[ansi16]\ntext = \"#ff0000\"\n", "3: invalid ANSI colour “#ff0000”"),
         (
             "[mono]\ntext = \"red\"\n",
-            "3: a look in [mono] has no colours — use modifiers and underline",
+            "3: styles in [mono] cannot have colours — use modifiers and underline",
         ),
-        ("[rolls]\n", "2: a theme has no “rolls” — did you mean “roles”?"),
+        ("[rolls]\n", "2: unknown theme key “rolls” — did you mean “roles”?"),
         (
             "variant = \"darkish\"\n",
-            "2: “darkish” is no variant — did you mean “dark”?",
+            "2: invalid variant “darkish” — did you mean “dark”?",
         ),
         ("[roles\n", "2: "),
     ];
@@ -365,7 +361,7 @@ fn themes_that_inherit_in_a_circle_are_refused() {
 fn marks_of_states_differ_and_are_one_column_wide() {
     let theme = Theme::builtin("mono").unwrap();
     for glyphs in [Glyphs::Unicode, Glyphs::Ascii] {
-        let look = Look::new(&theme, ColorDepth::Mono, glyphs);
+        let look = ResolvedTheme::new(&theme, ColorDepth::Mono, glyphs);
         let m = look.marks();
         for (a, b) in [
             (m.bell, m.activity),
@@ -416,7 +412,7 @@ fn words_stay_readable_on_256_colours() {
             let s = look.style(*role);
             let bg = if s.bg.is_default() { screen } else { s.bg };
             let r = contrast_ratio(xterm(s.fg.as_indexed().unwrap()), xterm(bg.as_indexed().unwrap()));
-            if r < 3.5 {
+            if r < MIN_CONTRAST {
                 bad.push(format!("{} {role}: {r:.2}", theme.name()));
             }
         }

@@ -1,4 +1,4 @@
-//! How a picker looks. This module owns its measures and words; it must never change the picker.
+//! Layout and drawing of a picker.
 
 use qd_frame::Frame;
 use qd_tty::Rect;
@@ -15,17 +15,17 @@ use super::{Feed, Multi, PickItem, Picker, Ranked};
 use crate::{
     canvas::{centred, fit, width},
     overlay::{Popup, draw_input, on_row},
-    theme::{Look, Role},
+    theme::{ResolvedTheme, Role},
 };
 
 /// A screen needs this many columns for a preview.
 const PREVIEW_COLS: u16 = 100;
-/// The columns are as wide as the best rows need, this many of them.
-const MEASURED: usize = 1_000;
-/// Loading is shown after this many milliseconds: what is faster needs no words.
+/// The number of top-ranked rows that determine the column widths.
+const MEASURED_ROWS: usize = 1_000;
+/// The delay before the loading message appears.
 const LOADING_AFTER_MS: u64 = 150;
 
-/// Where the parts of a picker lie.
+/// The areas of a picker's parts.
 pub(super) struct Rows {
     pub(super) outer: Rect,
     pub(super) list: Rect,
@@ -47,7 +47,7 @@ pub(super) fn layout(p: &Picker, area: Rect) -> Rows {
     } else {
         (area.h - area.h / 4).min(if split { 40 } else { 28 })
     };
-    // A short list makes a low popup; but not so low that it jumps about while rows come in.
+    // A short list gets a low popup, with a minimum so that it does not jump while rows load.
     let rows = u16::try_from(p.items.len())
         .unwrap_or(u16::MAX)
         .saturating_add(4)
@@ -100,7 +100,7 @@ const fn to_layout(r: Rect) -> layout::Rect {
     crate::canvas::rat_rect(r)
 }
 
-/// Thousands in groups, as people read them.
+/// Formats a number with thousands separators.
 pub(crate) fn grouped(n: usize) -> String {
     let digits = n.to_string();
     let mut out = String::new();
@@ -113,7 +113,6 @@ pub(crate) fn grouped(n: usize) -> String {
     out
 }
 
-/// A length of time in a few characters.
 fn span(ms: u64) -> String {
     match ms {
         0..10_000 => format!("{}.{} s", ms / 1000, ms % 1000 / 100),
@@ -122,14 +121,14 @@ fn span(ms: u64) -> String {
     }
 }
 
-/// What the source of the rows is doing, where that needs words.
-fn feed_words(p: &Picker, look: &Look) -> Option<(String, Role)> {
-    let dot = look.marks().dot;
+/// Returns the message for the data source's state.
+fn feed_message(p: &Picker, theme: &ResolvedTheme) -> Option<(String, Role)> {
+    let dot = theme.marks().dot;
     match &p.feed {
         Feed::Ready => None,
         Feed::Loading { elapsed_ms, .. } if *elapsed_ms < LOADING_AFTER_MS => None,
         Feed::Loading { elapsed_ms, progress } => {
-            let mut s = format!("loading{} {}", look.marks().ellipsis, span(*elapsed_ms));
+            let mut s = format!("loading{} {}", theme.marks().ellipsis, span(*elapsed_ms));
             if let Some((n, of)) = progress {
                 let count = |v: u64| grouped(usize::try_from(v).unwrap_or(usize::MAX));
                 s.push_str(&format!(" {dot} {} of {}", count(*n), count(*of)));
@@ -151,77 +150,80 @@ fn feed_words(p: &Picker, look: &Look) -> Option<(String, Role)> {
     }
 }
 
-/// The words in place of rows.
-fn empty_words(p: &Picker, look: &Look) -> Option<(String, Role)> {
+/// Returns the message of an empty list.
+fn empty_message(p: &Picker, theme: &ResolvedTheme) -> Option<(String, Role)> {
     if !p.found.is_empty() {
         return None;
     }
     if !p.items.is_empty() {
         let all = grouped(p.items.len());
         return Some((
-            format!("0 of {all} match {} Esc clears", look.marks().dot),
+            format!("0 of {all} match {} Esc clears", theme.marks().dot),
             Role::TextDim,
         ));
     }
     match &p.feed {
         Feed::Ready => Some((p.nothing.clone(), Role::TextDim)),
-        _ => feed_words(p, look),
+        _ => feed_message(p, theme),
     }
 }
 
-/// Draws it; gives the caret's place.
-pub(super) fn draw(p: &Picker, rows: &Rows, frame: &mut Frame, look: &Look) -> Option<(u16, u16)> {
+/// Returns the caret's position.
+pub(super) fn draw(p: &Picker, rows: &Rows, frame: &mut Frame, theme: &ResolvedTheme) -> Option<(u16, u16)> {
     if rows.outer.is_empty() {
         return None;
     }
     let mut counter = format!("{}/{}", grouped(p.found.len()), grouped(p.items.len()));
     if !p.marked.is_empty() {
-        counter = format!("{} marked {} {counter}", p.marked.len(), look.marks().dot);
+        counter = format!("{} marked {} {counter}", p.marked.len(), theme.marks().dot);
     }
-    let mut popup = Popup::new(rows.outer, is_boxed(rows.outer), &p.title, &counter, look);
+    let mut popup = Popup::new(rows.outer, is_boxed(rows.outer), &p.title, &counter, theme);
     let top = layout::Rect {
         height: popup.inner.height.min(1),
         ..popup.inner
     };
-    let x = draw_input(&mut popup.buffer, top, &p.prompt, &p.query, look);
+    let x = draw_input(&mut popup.buffer, top, &p.prompt, &p.query, theme);
     let buf = &mut popup.buffer;
     if let Some(y) = rows.rule {
-        let line = look.marks().horizontal.repeat(popup.inner.width.into());
+        let line = theme.marks().horizontal.repeat(popup.inner.width.into());
         buf.set_string(
             popup.inner.x,
             y,
             line,
-            look.rat_on(Role::PaneFrame, Role::PopupBackground),
+            theme.rat_on(Role::PaneFrame, Role::PopupBackground),
         );
     }
-    match empty_words(p, look) {
+    match empty_message(p, theme) {
         Some((words, role)) => {
             let area = to_layout(rows.list);
-            let line = Line::styled(look.text(&words).into_owned(), look.rat_on(role, Role::PopupBackground));
+            let line = Line::styled(
+                theme.text(&words).into_owned(),
+                theme.rat_on(role, Role::PopupBackground),
+            );
             Paragraph::new(line.centered())
                 .wrap(ratatui::widgets::Wrap { trim: true })
                 .render(inset(area), buf);
         }
         None => {
-            draw_list(p, rows, buf, look);
-            draw_scrollbar(p, rows, buf, look);
+            draw_list(p, rows, buf, theme);
+            draw_scrollbar(p, rows, buf, theme);
         }
     }
     if let Some(area) = rows.preview {
-        draw_preview(p, area, buf, look);
+        draw_preview(p, area, buf, theme);
     }
     let below = p
         .note
         .clone()
         .map(|n| (n, Role::TextWarn))
-        .or_else(|| feed_words(p, look));
+        .or_else(|| feed_message(p, theme));
     if let Some((words, role)) = below.filter(|_| is_boxed(rows.outer) && rows.outer.w >= 8 && !p.items.is_empty()) {
-        let words = look.text(&words);
-        let words = fit(&words, usize::from(rows.outer.w) - 6, look.marks().ellipsis);
-        let style = look.rat_on(role, Role::PopupBackground);
+        let words = theme.text(&words);
+        let words = fit(&words, usize::from(rows.outer.w) - 6, theme.marks().ellipsis);
+        let style = theme.rat_on(role, Role::PopupBackground);
         buf.set_string(rows.outer.x + 2, rows.outer.bottom() - 1, format!(" {words} "), style);
     }
-    popup.finish(frame, look);
+    popup.finish(frame, theme);
     x.map(|x| (x, top.y))
 }
 
@@ -239,8 +241,8 @@ const fn inset(a: layout::Rect) -> layout::Rect {
     }
 }
 
-/// The widths of the columns, the same for all rows that are shown. Where the groups do not fit beside the details they
-/// are left out; then a row's detail goes on as far as its own keys let it, and the few longest labels push theirs on.
+/// Column widths. If the groups do not fit, they are omitted, each detail extends up to its row's keys, and the longest
+/// labels push their details to the right.
 struct Columns {
     label: usize,
     /// No label is wider.
@@ -251,11 +253,11 @@ struct Columns {
 }
 
 /// Rows this wide have keys at their end.
-const KEYS_FROM: usize = 48;
-/// Details as wide as this may be cut for the sake of the groups.
-const DETAIL_ENOUGH: usize = 44;
-/// Details that would be narrower than this say nothing.
-const DETAIL_LEAST: usize = 8;
+const MIN_WIDTH_FOR_KEYS: usize = 48;
+/// Details may be cut to this width to make room for the groups.
+const MAX_DETAIL_WIDTH: usize = 44;
+/// Narrower details are omitted.
+const MIN_DETAIL_WIDTH: usize = 8;
 
 const fn gap(w: usize) -> usize {
     if w > 0 { w + 2 } else { 0 }
@@ -263,8 +265,8 @@ const fn gap(w: usize) -> usize {
 
 impl Columns {
     fn new(p: &Picker, room: usize) -> Self {
-        // Measured over more than what is in view, so that columns stand still while scrolling.
-        let measured = p.found.get(..p.found.len().min(MEASURED)).unwrap_or_default();
+        // Rows out of view count too, so that the columns stay put while scrolling.
+        let measured = p.found.get(..p.found.len().min(MEASURED_ROWS)).unwrap_or_default();
         let most = |of: &dyn Fn(&PickItem) -> usize| {
             measured
                 .iter()
@@ -282,11 +284,11 @@ impl Columns {
             group: most(&|i| width(&i.group)).min(room / 6),
             keys: most(&|i| width(&i.keys)).min(room / 3),
         };
-        if room < KEYS_FROM {
+        if room < MIN_WIDTH_FOR_KEYS {
             (c.group, c.keys) = (0, 0);
         }
         let beside = room.saturating_sub(label + 2 + gap(c.group) + gap(c.keys));
-        if beside < detail.min(DETAIL_ENOUGH) {
+        if beside < detail.min(MAX_DETAIL_WIDTH) {
             c.group = 0;
         }
         let left = room.saturating_sub(if c.group > 0 { gap(c.group) + gap(c.keys) } else { 0 });
@@ -307,7 +309,7 @@ impl Columns {
             c.label = widths.get(widths.len() * 9 / 10).map_or(c.label, |w| c.label.min(*w));
         }
         c.detail = left.saturating_sub(c.label + 2).min(detail);
-        if c.detail < detail.min(DETAIL_LEAST) {
+        if c.detail < detail.min(MIN_DETAIL_WIDTH) {
             c.detail = 0;
             c.label = label.min(left);
             c.longest = c.label;
@@ -316,7 +318,7 @@ impl Columns {
     }
 }
 
-fn draw_list(p: &Picker, rows: &Rows, buf: &mut Buffer, look: &Look) {
+fn draw_list(p: &Picker, rows: &Rows, buf: &mut Buffer, theme: &ResolvedTheme) {
     let area = to_layout(rows.list);
     let shown = p.found.get(p.first..).unwrap_or_default();
     let shown = shown.get(..shown.len().min(area.height.into())).unwrap_or_default();
@@ -330,11 +332,11 @@ fn draw_list(p: &Picker, rows: &Rows, buf: &mut Buffer, look: &Look) {
         let item = p.items.get(r.item)?;
         let selected = p.first + i == p.at;
         let base = if selected {
-            look.rat(Role::ListSelected)
+            theme.rat(Role::ListSelected)
         } else {
-            look.rat(Role::PopupBackground)
+            theme.rat(Role::PopupBackground)
         };
-        Some(ListItem::new(row(p, item, r, selected, &columns, room, look)).style(base))
+        Some(ListItem::new(row(p, item, r, selected, &columns, room, theme)).style(base))
     });
     Widget::render(List::new(items), area, buf);
 }
@@ -347,9 +349,9 @@ fn row(
     selected: bool,
     c: &Columns,
     room: usize,
-    look: &Look,
+    theme: &ResolvedTheme,
 ) -> Line<'static> {
-    let m = look.marks();
+    let m = theme.marks();
     let stale = matches!(p.feed, Feed::Disconnected { .. });
     let plain = if item.disabled.is_some() || stale {
         Role::ListDisabled
@@ -360,7 +362,7 @@ fn row(
         if role == Role::PopupBackground {
             Style::new()
         } else {
-            on_row(role, selected, look)
+            on_row(role, selected, theme)
         }
     };
     let mut spans = Vec::new();
@@ -377,12 +379,12 @@ fn row(
         c.longest,
         style(plain),
         style(Role::ListMatch),
-        look,
+        theme,
         &mut spans,
     );
     pad(&mut spans, c.label.saturating_sub(used));
     used = used.max(c.label);
-    let keys = look.text(&item.keys);
+    let keys = theme.text(&item.keys);
     let keys = fit(&keys, c.keys, m.ellipsis);
     // In columns, or with no more than its own keys after it.
     let after = if c.group > 0 {
@@ -395,14 +397,14 @@ fn row(
         spans.push(Span::raw("  "));
         let dim = style(Role::TextDim);
         used += 2 + match &item.disabled {
-            Some(reason) => highlighted(reason, &[], detail, style(Role::TextWarn), dim, look, &mut spans),
+            Some(reason) => highlighted(reason, &[], detail, style(Role::TextWarn), dim, theme, &mut spans),
             None => highlighted(
                 &item.detail,
                 &r.detail,
                 detail,
                 dim,
                 style(Role::ListMatch),
-                look,
+                theme,
                 &mut spans,
             ),
         };
@@ -410,7 +412,7 @@ fn row(
     if c.group > 0 {
         pad(&mut spans, room.saturating_sub(used + after) + 2);
         used += room.saturating_sub(used + after);
-        let group = look.text(&item.group);
+        let group = theme.text(&item.group);
         let group = fit(&group, c.group, m.ellipsis).into_owned();
         used += 2 + width(&group);
         spans.push(Span::styled(group, style(Role::TextDim)));
@@ -426,18 +428,18 @@ fn pad(spans: &mut Vec<Span<'static>>, n: usize) {
     }
 }
 
-/// Pushes `text` cut to `max` columns, with the characters at `hits` in another style; gives the columns used.
+/// Appends `text` cut to `max` columns, with the characters at `hits` highlighted. Returns its width.
 fn highlighted(
     text: &str,
     hits: &[u32],
     max: usize,
     plain: Style,
     hit: Style,
-    look: &Look,
+    theme: &ResolvedTheme,
     spans: &mut Vec<Span<'static>>,
 ) -> usize {
-    let shown = look.text(text);
-    let shown = fit(&shown, max, look.marks().ellipsis);
+    let shown = theme.text(text);
+    let shown = fit(&shown, max, theme.marks().ellipsis);
     let mut run = String::new();
     let mut run_hit = false;
     for (i, g) in shown.graphemes(true).enumerate() {
@@ -457,7 +459,7 @@ fn highlighted(
     width(&shown)
 }
 
-fn draw_scrollbar(p: &Picker, rows: &Rows, buf: &mut Buffer, look: &Look) {
+fn draw_scrollbar(p: &Picker, rows: &Rows, buf: &mut Buffer, theme: &ResolvedTheme) {
     let visible = usize::from(rows.list.h);
     if p.found.len() <= visible || !is_boxed(rows.outer) {
         return;
@@ -469,11 +471,18 @@ fn draw_scrollbar(p: &Picker, rows: &Rows, buf: &mut Buffer, look: &Look) {
         width: 1,
         height: rows.list.h,
     };
-    scrollbar(area, p.first, visible, p.found.len(), buf, look);
+    scrollbar(area, p.first, visible, p.found.len(), buf, theme);
 }
 
 /// Draws the thumb of a scrollbar over a popup's right edge.
-pub(crate) fn scrollbar(area: layout::Rect, first: usize, visible: usize, len: usize, buf: &mut Buffer, look: &Look) {
+pub(crate) fn scrollbar(
+    area: layout::Rect,
+    first: usize,
+    visible: usize,
+    len: usize,
+    buf: &mut Buffer,
+    theme: &ResolvedTheme,
+) {
     let mut state = ScrollbarState::new(len.saturating_sub(visible).saturating_add(1))
         .position(first)
         .viewport_content_length(visible);
@@ -481,26 +490,26 @@ pub(crate) fn scrollbar(area: layout::Rect, first: usize, visible: usize, len: u
         .begin_symbol(None)
         .end_symbol(None)
         .track_symbol(None)
-        .thumb_symbol(look.marks().thumb)
-        .thumb_style(look.rat_on(Role::ScrollbarThumb, Role::PopupBackground))
+        .thumb_symbol(theme.marks().thumb)
+        .thumb_style(theme.rat_on(Role::ScrollbarThumb, Role::PopupBackground))
         .render(area, buf, &mut state);
 }
 
-fn draw_preview(p: &Picker, area: Rect, buf: &mut Buffer, look: &Look) {
-    let rule = look.rat_on(Role::PaneFrame, Role::PopupBackground);
+fn draw_preview(p: &Picker, area: Rect, buf: &mut Buffer, theme: &ResolvedTheme) {
+    let rule = theme.rat_on(Role::PaneFrame, Role::PopupBackground);
     for y in area.y..area.bottom() {
-        buf.set_string(area.x - 2, y, look.marks().vertical, rule);
+        buf.set_string(area.x - 2, y, theme.marks().vertical, rule);
     }
     let text = p.current_item().and_then(|i| i.preview.as_deref()).unwrap_or_default();
     let lines: Vec<Line<'_>> = text
         .lines()
         .take(area.h.into())
         .map(|l| {
-            let l = look.text(l).replace('\t', "    ");
-            Line::raw(fit(&l, area.w.into(), look.marks().ellipsis).into_owned())
+            let l = theme.text(l).replace('\t', "    ");
+            Line::raw(fit(&l, area.w.into(), theme.marks().ellipsis).into_owned())
         })
         .collect();
     Paragraph::new(lines)
-        .style(look.rat(Role::PopupBackground))
+        .style(theme.rat(Role::PopupBackground))
         .render(to_layout(area), buf);
 }

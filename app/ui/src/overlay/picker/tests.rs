@@ -1,4 +1,4 @@
-//! Tests of what a picker does; how it looks is tested in `tests/integration/screens.rs`.
+//! Tests of a picker's behaviour. `tests/integration/screens.rs` tests its appearance.
 
 use super::*;
 
@@ -117,9 +117,9 @@ fn rows_that_come_later_leave_the_cursor_on_its_row() {
 fn a_click_selects_and_a_second_one_chooses() {
     let mut p = picker(Multi::No);
     let theme = crate::Theme::builtin("mono").unwrap();
-    let look = Look::new(&theme, qd_frame::ColorDepth::Mono, crate::Glyphs::Ascii);
+    let theme = ResolvedTheme::new(&theme, qd_frame::ColorDepth::Mono, crate::Glyphs::Ascii);
     let mut frame = Frame::new(qd_tty::Size::new(80, 24));
-    p.draw(Rect::new(0, 0, 80, 24), &mut frame, &look);
+    p.draw(Rect::new(0, 0, 80, 24), &mut frame, &theme);
     let at = |row| MouseEvent {
         kind: MouseKind::Press(MouseButton::Left),
         col: p_col(&p),

@@ -1,23 +1,23 @@
-//! A theme resolved for one client: the style of every role at that client's depth of colour, and the marks it can show.
-//! It owns no theme file and must never change once made: a client that changes gets a new one.
+//! A theme resolved for one client's colour depth and character set. It is immutable: a client that changes gets a new
+//! one.
 
 use std::borrow::Cow;
 
-use qd_frame::{ColorDepth, Style};
-use qd_tty::{Attrs, Cell, Color, Sym, Underline};
+use qd_frame::{ColorDepth, Frame, Style};
+use qd_tty::{Attrs, Cell, Color, Rect, Sym, Underline};
 use ratatui::{style as rat, symbols::border};
 use unicode_segmentation::UnicodeSegmentation;
 use unicode_width::UnicodeWidthStr;
 
-use super::{Role, Surface, Theme, nearest_indexed};
+use super::{Role, RoleKind, Surface, Theme, color::readable, nearest_indexed};
 
-/// Which characters the chrome may be drawn with.
+/// The characters that frames and marks may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum Glyphs {
     /// Box drawing, arrows and dots.
     #[default]
     Unicode,
-    /// Nothing but ASCII: other characters, even those of titles, are replaced.
+    /// Only ASCII. Other characters are replaced, even in titles.
     Ascii,
 }
 
@@ -46,23 +46,23 @@ pub struct Marks {
     pub marked: &'static str,
     /// A bell rang.
     pub bell: &'static str,
-    /// There is new output.
+    /// Output has stopped.
     pub activity: &'static str,
-    /// There was output, and is none any more.
+    /// Output has stopped.
     pub silence: &'static str,
-    /// Stands between two parts of a text.
+    /// Separates two parts of a text.
     pub dot: &'static str,
-    /// Something failed or ended.
+    /// A failure or exit.
     pub failed: &'static str,
-    /// Something went well.
+    /// A success.
     pub done: &'static str,
-    /// Something needs a look.
+    /// A warning.
     pub alert: &'static str,
-    /// Something worth knowing.
+    /// A notice.
     pub info: &'static str,
     /// The left edge of a toast.
     pub edge: &'static str,
-    /// How often something happened.
+    /// Precedes a repeat count.
     pub times: &'static str,
 }
 
@@ -114,7 +114,7 @@ const ASCII: Marks = Marks {
 
 /// A theme as one client shows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Look {
+pub struct ResolvedTheme {
     styles: Vec<Style>,
     /// For each role, whether its background is its own rather than its surface's.
     own_bg: Vec<bool>,
@@ -122,7 +122,7 @@ pub struct Look {
     depth: ColorDepth,
 }
 
-impl Look {
+impl ResolvedTheme {
     /// Resolves `theme` for a client that shows `depth` colours and these characters.
     #[must_use]
     pub fn new(theme: &Theme, depth: ColorDepth, glyphs: Glyphs) -> Self {
@@ -133,16 +133,20 @@ impl Look {
         let mut styles = Vec::with_capacity(Role::COUNT);
         let mut own_bg = Vec::with_capacity(Role::COUNT);
         for role in Role::ALL {
-            let own = theme.role_look(*role, depth);
-            let under = match role.surface() {
-                Surface::Screen => None,
-                Surface::Bar => Some(theme.role_look(Role::BarBackground, depth)),
-                Surface::Popup => Some(theme.role_look(Role::PopupBackground, depth)),
+            let own = theme.role_style(*role, depth);
+            let surface = match role.surface() {
+                Surface::Screen => Role::Background,
+                Surface::Bar => Role::BarBackground,
+                Surface::Popup => Role::PopupBackground,
             };
+            let under = theme.role_style(surface, depth);
             let pick = |own: Option<Color>, under: Option<Color>| own.or(under).map_or(Color::DEFAULT, shade);
+            let (fg, bg) = (pick(own.fg, under.fg), pick(own.bg, under.bg));
+            // Rounding to 256 colours can cost contrast.
+            let is_rounded = depth == ColorDepth::Indexed256 && role.kind() != RoleKind::Line;
             styles.push(Style {
-                fg: pick(own.fg, under.and_then(|u| u.fg)),
-                bg: pick(own.bg, under.and_then(|u| u.bg)),
+                fg: if is_rounded { readable(fg, bg) } else { fg },
+                bg,
                 ul: own.ul.map_or(Color::DEFAULT, shade),
                 attrs: own.attrs,
                 ..Style::default()
@@ -157,35 +161,90 @@ impl Look {
         }
     }
 
-    /// The style of a role on the surface it belongs to.
+    /// Returns a role's style on its usual surface.
     #[must_use]
     pub fn style(&self, role: Role) -> Style {
         self.styles.get(role.index()).copied().unwrap_or_default()
     }
 
-    /// The style of a role on another role's background, unless it brings its own.
+    /// Returns a role's style on another role's background, unless it has its own.
     #[must_use]
     pub fn on(&self, role: Role, surface: Role) -> Style {
         let mut s = self.style(role);
         if !self.own_bg.get(role.index()).copied().unwrap_or_default() {
-            s.bg = self.style(surface).bg;
+            let bg = self.style(surface).bg;
+            if std::mem::replace(&mut s.bg, bg) != bg && role.kind() != RoleKind::Line {
+                s.fg = readable(s.fg, bg);
+            }
         }
         s
     }
 
-    /// The characters that may be used.
+    /// Makes a style with foreign colours, such as those of a log line, readable on the theme's background.
+    ///
+    /// The sixteen ANSI colours become the theme's, since the terminal's palette suits another background.
+    #[must_use]
+    pub fn adapt(&self, mut style: Style) -> Style {
+        use Role::{Http3xx, SyntaxKeyword, Text, TextDim, TextError, TextInfo, TextOk, TextWarn};
+        const ANSI_ROLES: [Role; 8] = [
+            TextDim,
+            TextError,
+            TextOk,
+            TextWarn,
+            TextInfo,
+            SyntaxKeyword,
+            Http3xx,
+            Text,
+        ];
+        if self.style(Role::Background).bg.is_default() {
+            return style;
+        }
+        let convert = |color: Color| match (color.as_indexed(), color.as_rgb()) {
+            (Some(index @ ..16), _) => self.style(ANSI_ROLES[usize::from(index % 8)]).fg,
+            (_, Some(rgb)) if self.depth == ColorDepth::Indexed256 => Color::indexed(nearest_indexed(rgb)),
+            _ => color,
+        };
+        style.bg = convert(style.bg);
+        style.fg = readable(convert(style.fg), style.bg);
+        style
+    }
+
+    /// Highlights drawn cells as the selected row, and keeps their text readable.
+    ///
+    /// Cells with a background of their own, such as search matches, stay as they are.
+    pub fn highlight(&self, frame: &mut Frame, area: Rect) {
+        let plain = self.style(Role::Background).bg;
+        let mut selected = self.style(Role::ListSelected);
+        if selected.bg == plain && !plain.is_default() {
+            // With 256 colours, both can round to the same one.
+            selected = self.style(Role::Selection);
+        }
+        let last = std::cell::Cell::new((Color::DEFAULT, selected.fg));
+        frame.restyle(area, |cell| {
+            if cell.bg != plain {
+                return;
+            }
+            if last.get().0 != cell.fg && !selected.attrs.contains(Attrs::REVERSE) {
+                last.set((cell.fg, readable(cell.fg, selected.bg)));
+            }
+            (cell.fg, cell.bg) = (last.get().1, selected.bg);
+            cell.attrs = (cell.attrs - Attrs::DIM) | selected.attrs;
+        });
+    }
+
+    /// Returns the character set.
     #[must_use]
     pub const fn glyphs(&self) -> Glyphs {
         self.glyphs
     }
 
-    /// The depth of colour it was made for.
+    /// Returns the colour depth.
     #[must_use]
     pub const fn depth(&self) -> ColorDepth {
         self.depth
     }
 
-    /// The marks and lines to draw with.
+    /// Returns the marks and lines to draw with.
     #[must_use]
     pub const fn marks(&self) -> &'static Marks {
         match self.glyphs {
@@ -194,8 +253,7 @@ impl Look {
         }
     }
 
-    /// A text as this client can show it: with [`Glyphs::Ascii`], every other character gives way to one of the same
-    /// width.
+    /// Returns text that the client can show. With [`Glyphs::Ascii`], other characters are replaced at the same width.
     #[must_use]
     pub fn text<'t>(&self, s: &'t str) -> Cow<'t, str> {
         if self.glyphs == Glyphs::Unicode || s.is_ascii() {
@@ -204,25 +262,25 @@ impl Look {
         Cow::Owned(s.graphemes(true).map(fold).collect())
     }
 
-    /// A blank cell in a role's style.
+    /// Returns a blank cell in a role's style.
     #[must_use]
     pub fn blank(&self, role: Role) -> Cell {
         cell(" ", self.style(role))
     }
 
-    /// A role's style for ratatui's widgets.
+    /// Returns a role's style for ratatui's widgets.
     #[must_use]
     pub fn rat(&self, role: Role) -> rat::Style {
         to_rat(self.style(role))
     }
 
-    /// The style of a role on another's background, for ratatui's widgets.
+    /// Like [`Self::on`], for ratatui's widgets.
     #[must_use]
     pub fn rat_on(&self, role: Role, surface: Role) -> rat::Style {
         to_rat(self.on(role, surface))
     }
 
-    /// The lines of a box, for ratatui's blocks.
+    /// Returns the border set for ratatui's blocks.
     #[must_use]
     pub const fn border(&self) -> border::Set<'static> {
         let m = self.marks();
@@ -307,7 +365,7 @@ const PAIRS: [(Attrs, rat::Modifier); 7] = [
     (Attrs::STRIKE, rat::Modifier::CROSSED_OUT),
 ];
 
-/// Our style as ratatui's. Overlines and the kinds and colours of underlines are not carried: it has no words for them.
+/// Converts a style for ratatui, which has no overlines, underline styles or underline colours.
 #[must_use]
 pub fn to_rat(s: Style) -> rat::Style {
     let mut m = rat::Modifier::empty();

@@ -1,0 +1,241 @@
+//! Charts of rates and latencies, one column per second.
+
+use std::{
+    collections::VecDeque,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use parking_lot::Mutex;
+use qd_tty::Rect;
+use qd_ui::Role;
+use ratatui::widgets::Sparkline;
+
+use crate::{
+    Canvas,
+    canvas::{indent, row_at},
+    format,
+};
+
+/// The number of seconds that a series keeps.
+const MAX_SECONDS: usize = 300;
+/// A counter's increase is spread over the time since its previous sample, up to this many seconds. Engines do not
+/// publish while idle, so an increase after a longer pause is recent.
+const MAX_SAMPLE_GAP: f64 = 2.0;
+
+/// The unit of a chart's values.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Unit {
+    /// A count, or a count per second.
+    Number,
+    /// Bytes, or bytes per second.
+    Bytes,
+    /// Seconds.
+    Seconds,
+    /// Percent.
+    Percent,
+}
+
+impl Unit {
+    fn format(self, value: f64) -> String {
+        match self {
+            Self::Number => format::rate(value),
+            Self::Bytes => qd_core::Bytes(value as u64).to_string(),
+            Self::Seconds => format::duration(Duration::try_from_secs_f64(value).unwrap_or_default()),
+            Self::Percent => format!("{value:.0}%"),
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Samples {
+    start: Instant,
+    /// The second, counted from `start`, of the first value.
+    first: u64,
+    values: VecDeque<Option<f64>>,
+    /// The time and value of a counter's last sample.
+    total: Option<(f64, u64)>,
+}
+
+impl Samples {
+    fn slot(&mut self, second: u64) -> Option<&mut Option<f64>> {
+        let first = (second + 1).saturating_sub(MAX_SECONDS as u64).max(self.first);
+        self.values
+            .drain(..self.values.len().min((first - self.first) as usize));
+        self.first = first;
+        let index = second.checked_sub(first)? as usize;
+        self.values.resize(self.values.len().max(index + 1), None);
+        self.values.get_mut(index)
+    }
+
+    fn record_total(&mut self, now: f64, total: u64) {
+        let Some((before, previous)) = self.total.replace((now, total)) else {
+            return;
+        };
+        // A smaller total means that the counter restarted.
+        let increase = total.checked_sub(previous).unwrap_or(total) as f64;
+        let span = if now - before > MAX_SAMPLE_GAP {
+            1.0
+        } else {
+            (now - before).max(1e-6)
+        };
+        let from = now - span;
+        for second in from as u64..=now as u64 {
+            let overlap = now.min(second as f64 + 1.0) - from.max(second as f64);
+            if let Some(slot) = self.slot(second) {
+                *slot.get_or_insert(0.0) += increase * overlap / span;
+            }
+        }
+    }
+
+    /// Returns the values of the last `count` seconds. It ends one second early, since a counter's latest increase is
+    /// only known at its next sample.
+    fn latest(&self, now: f64, count: u16) -> Vec<Option<f64>> {
+        let end = (now as u64).saturating_sub(u64::from(self.total.is_some()));
+        let value = |back: u16| {
+            let index = end.checked_sub(back.into())?.checked_sub(self.first)?;
+            self.values
+                .get(index as usize)
+                .copied()
+                .flatten()
+                .or(self.total.map(|_| 0.0))
+        };
+        (1..=count).rev().map(value).collect()
+    }
+}
+
+/// The last five minutes of one metric. Clones share it.
+///
+/// Record it from the engine's change callback, so that it is complete while the pane is hidden.
+#[derive(Debug, Clone)]
+pub struct Series(Arc<Mutex<Samples>>);
+
+impl Default for Series {
+    fn default() -> Self {
+        Self(Arc::new(Mutex::new(Samples {
+            start: Instant::now(),
+            first: 0,
+            values: VecDeque::new(),
+            total: None,
+        })))
+    }
+}
+
+impl Series {
+    /// Records a counter. The series then holds its rate per second.
+    pub fn record_total(&self, total: u64) {
+        let mut samples = self.0.lock();
+        let now = samples.start.elapsed().as_secs_f64();
+        samples.record_total(now, total);
+    }
+
+    /// Records a gauge. A second keeps its highest value, and one without a value is a gap.
+    pub fn record(&self, value: f64) {
+        let mut samples = self.0.lock();
+        let second = samples.start.elapsed().as_secs();
+        if let Some(slot) = samples.slot(second) {
+            *slot = Some(slot.map_or(value, |old| old.max(value)));
+        }
+    }
+
+    /// Returns the values of the last complete seconds, oldest first.
+    #[must_use]
+    pub fn latest(&self, seconds: u16) -> Vec<Option<f64>> {
+        let samples = self.0.lock();
+        samples.latest(samples.start.elapsed().as_secs_f64(), seconds)
+    }
+
+    /// Returns whether a chart of this many seconds will change as time passes.
+    #[must_use]
+    pub fn is_active(&self, seconds: u16) -> bool {
+        let samples = self.0.lock();
+        let oldest = samples.start.elapsed().as_secs().saturating_sub(u64::from(seconds) + 2);
+        let recent = samples
+            .values
+            .iter()
+            .skip(oldest.saturating_sub(samples.first) as usize);
+        recent.flatten().any(|value| *value > 0.0)
+    }
+}
+
+/// A bar chart of a [`Series`], with its latest and highest value and a time axis.
+#[derive(Debug, Clone)]
+pub struct Chart {
+    title: &'static str,
+    unit: Unit,
+    role: Role,
+    pub(crate) series: Series,
+}
+
+impl Chart {
+    /// Creates a chart whose bars have the colour of `role`.
+    #[must_use]
+    pub fn new(title: &'static str, unit: Unit, role: Role, series: &Series) -> Self {
+        Self {
+            title,
+            unit,
+            role,
+            series: series.clone(),
+        }
+    }
+
+    /// Draws it in at least three rows.
+    pub fn draw(&self, canvas: &mut Canvas<'_>, area: Rect) {
+        let seconds = area.w.min(MAX_SECONDS as u16);
+        let values = self.series.latest(seconds);
+        let max = values.iter().flatten().copied().reduce(f64::max);
+        let text = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), |value| self.unit.format(value));
+        let rest = canvas.text(area, &format!("{} ", self.title), Role::TextDim);
+        let rest = canvas.text(rest, &text(values.last().copied().flatten()), Role::Text);
+        canvas.text_right(
+            Rect { w: rest.w + 1, ..rest },
+            &format!("max {}", text(max)),
+            Role::TextDim,
+        );
+
+        let plot = Rect::new(area.x, area.y + 1, area.w, area.h.saturating_sub(2));
+        let (plot, steps) = (indent(plot, area.w - seconds), u64::from(plot.h) * 8);
+        // Rounding up keeps the smallest value above zero visible.
+        let scale = |value: &Option<f64>| (value.unwrap_or(0.0) / max.unwrap_or(1.0) * steps as f64).ceil() as u64;
+        let bars = Sparkline::default().data(values.iter().map(scale)).max(steps);
+        canvas.widget(plot, bars.style(canvas.theme.rat(self.role)));
+
+        let axis = row_at(area, usize::from(area.h.saturating_sub(1)));
+        let rest = canvas.text(axis, &format!("-{seconds}s "), Role::TextDim);
+        let rule = canvas.theme.marks().horizontal.repeat(rest.w.saturating_sub(4).into());
+        let rest = canvas.text(rest, &rule, Role::PaneFrame);
+        canvas.text(rest, " now", Role::TextDim);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rates(totals: &[(f64, u64)], now: f64, count: u16) -> Vec<Option<u64>> {
+        let series = Series::default();
+        let mut samples = series.0.lock();
+        totals.iter().for_each(|(at, total)| samples.record_total(*at, *total));
+        assert!(samples.values.len() <= MAX_SECONDS);
+        samples
+            .latest(now, count)
+            .into_iter()
+            .map(|value| value.map(|value| value.round() as u64))
+            .collect()
+    }
+
+    #[test]
+    fn a_steady_rate_is_flat_however_it_is_sampled() {
+        let totals = [(0.0, 0), (0.9, 90), (2.1, 210), (2.2, 220), (3.5, 350), (4.4, 440)];
+        assert_eq!(
+            rates(&totals, 5.0, 5),
+            [None, Some(100), Some(100), Some(100), Some(100)]
+        );
+    }
+
+    #[test]
+    fn idle_time_is_zero_and_a_restart_is_no_spike() {
+        let totals = [(0.0, 500), (1000.0, 530), (1001.0, 7)];
+        assert_eq!(rates(&totals, 1003.0, 4), [0, 30, 7, 0].map(Some));
+    }
+}

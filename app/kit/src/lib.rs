@@ -1,0 +1,43 @@
+//! The pane kit: widgets, and a generic pane that combines them. It depends on no engine.
+//!
+//! A pane implements [`View`], which supplies tabs, rows, details and actions. [`ResourcePane`] adds navigation,
+//! filtering, sorting, menus, help, prompts and drawing. The widgets also work on their own, for overlays.
+
+mod action;
+mod canvas;
+mod chart;
+mod confirm;
+mod context;
+mod detail;
+mod editor;
+mod event;
+mod filter;
+mod form;
+pub mod format;
+mod pane;
+pub mod paths;
+mod prompt;
+mod row;
+pub mod scratch;
+mod status;
+mod table;
+mod time;
+mod view;
+
+pub use action::{ActionMenu, ActionSpec};
+pub use canvas::{Canvas, Line, field, indent, line, row_at, split};
+pub use chart::{Chart, Series, Unit};
+pub use confirm::Confirm;
+pub use context::Context;
+pub use detail::{Detail, DetailView};
+pub use editor::{Edited, ExternalEditor, editor_at, file_argument};
+pub use event::{Cursor, Focus, Outcome, PaneEvent, Refused, Scroll};
+pub use filter::FilterPrompt;
+pub use form::{Field, FieldKind, Form};
+pub use pane::ResourcePane;
+pub use prompt::{Choice, InputError, Prompt};
+pub use row::{Column, Row, RowSource};
+pub use status::StatusLine;
+pub use table::Table;
+pub use time::{TimeCursor, now};
+pub use view::{Tab, View};

@@ -1,0 +1,419 @@
+//! The actions that every pane has, and the help and hints that are generated from the action list.
+
+use qd_core::{Timestamp, When};
+use qd_mux::ConsoleOp;
+use qd_ui::Role;
+
+use super::{ResourcePane, rows_of};
+use crate::{
+    ActionSpec, FilterPrompt, Form, InputError, Line, Prompt, Scroll, View,
+    context::{DetailState, Modal},
+};
+
+/// The most hints that come from the view's actions.
+const MAX_VIEW_HINTS: usize = 5;
+const TAB_KEYS: [&str; 9] = ["1", "2", "3", "4", "5", "6", "7", "8", "9"];
+
+#[derive(Clone)]
+pub(super) enum Command<A> {
+    View(A),
+    Scroll(Scroll),
+    Sideways(isize),
+    ShowTab(usize),
+    Open,
+    ToggleDetail,
+    SwitchFocus,
+    Wrap,
+    Filter,
+    FilterByRow,
+    InvertFilter,
+    ClearFilter,
+    Sort,
+    Follow,
+    TimeHere,
+    TimePrompt,
+    TimeLive,
+    Session(ConsoleOp),
+    Restart,
+    Menu,
+    Help,
+    Back,
+}
+
+pub(super) fn movements<A>() -> [ActionSpec<Command<A>>; 8] {
+    [
+        ("j, Down", "move down", Scroll::Rows(1)),
+        ("k, Up", "move up", Scroll::Rows(-1)),
+        ("Ctrl-d", "move half a page down", Scroll::HalfPages(1)),
+        ("Ctrl-u", "move half a page up", Scroll::HalfPages(-1)),
+        ("PageDown, Ctrl-f", "move a page down", Scroll::HalfPages(2)),
+        ("PageUp, Ctrl-b", "move a page up", Scroll::HalfPages(-2)),
+        ("g g, Home", "go to the start", Scroll::Top),
+        ("G, End", "go to the end", Scroll::Bottom),
+    ]
+    .map(|(keys, label, scroll)| {
+        ActionSpec::new(keys, label, Command::Scroll(scroll))
+            .short("start")
+            .keys_only()
+    })
+}
+
+/// Returns the inverse of a filter.
+fn invert(filter: &str) -> String {
+    let inner = filter.strip_prefix("-(").and_then(|rest| rest.strip_suffix(')'));
+    // In `-(a) OR (b)`, the outer parentheses are not a pair.
+    let is_one_group = |inner: &&str| qd_core::filter::parse(inner).is_ok();
+    inner
+        .filter(is_one_group)
+        .map_or_else(|| format!("-({filter})"), str::to_owned)
+}
+
+impl<V: View> ResourcePane<V> {
+    /// Returns the view's actions, followed by the kit's.
+    pub(super) fn commands(&self) -> Vec<ActionSpec<Command<V::Action>>> {
+        let (spec, cx, tab) = (ActionSpec::new, &self.cx, self.tab());
+        if !self.is_running() {
+            return vec![spec("r", "restart the engine", Command::Restart).hint("restart")];
+        }
+        let mut all: Vec<_> = self
+            .view
+            .actions(cx)
+            .into_iter()
+            .map(|own| own.map(Command::View))
+            .collect();
+        all.extend(movements());
+        let has_row = cx.selected_row().is_some();
+        let tabs: Vec<_> = self
+            .view
+            .tabs()
+            .iter()
+            .enumerate()
+            .filter(|(_, tab)| !tab.is_panel)
+            .collect();
+        for (key, (index, tab)) in TAB_KEYS.into_iter().zip(&tabs).filter(|_| tabs.len() > 1) {
+            let label = format!("show {}", tab.name.to_lowercase());
+            all.push(ActionSpec::new(key, label, Command::ShowTab(*index)).keys_only());
+        }
+        if tab.is_table() && !cx.is_detail_focused() {
+            let open = spec("Enter", "open the details", Command::Open);
+            all.push(open.hint("open").keys_only().require(has_row, "no row is selected"));
+        }
+        if tab.is_table() && !tab.has_fixed_detail {
+            let describe = spec("d", "describe the selected row", Command::ToggleDetail);
+            all.push(describe.require(has_row || cx.is_detail_open(), "no row is selected"));
+        }
+        if self.is_detail_visible() {
+            let switch = spec("Tab", "switch between the list and the details", Command::SwitchFocus);
+            all.push(
+                switch
+                    .hint(if cx.is_detail_focused() { "list" } else { "details" })
+                    .keys_only(),
+            );
+            all.push(spec("w", "wrap long lines", Command::Wrap));
+        }
+        if self.has_sections() {
+            all.push(
+                spec("Right", "show the next section", Command::Sideways(1))
+                    .hint("section")
+                    .keys_only(),
+            );
+            all.push(spec("Left", "show the previous section", Command::Sideways(-1)).keys_only());
+        } else if tab.is_table() {
+            all.push(spec("Right", "scroll the columns right", Command::Sideways(1)).keys_only());
+            all.push(spec("Left", "scroll the columns left", Command::Sideways(-1)).keys_only());
+        }
+        if let Some(filter) = self.filter() {
+            all.push(spec("/", "filter", Command::Filter).hint("filter"));
+            all.push(
+                spec("*", "filter by the selected row", Command::FilterByRow).require(has_row, "no row is selected"),
+            );
+            all.push(
+                spec("!", "invert the filter", Command::InvertFilter).require(!filter.is_empty(), "there is no filter"),
+            );
+            all.push(
+                spec("\\", "clear the filter", Command::ClearFilter).require(!filter.is_empty(), "there is no filter"),
+            );
+        }
+        if tab.is_table() {
+            let sort = spec("S", "sort by the next column", Command::Sort);
+            all.push(sort.require(self.view.is_sortable(cx.tab()), "these rows have a fixed order"));
+        }
+        if tab.follows {
+            let hint = if cx.is_following(cx.tab()) { "pause" } else { "follow" };
+            all.push(spec("f", "follow new rows, or pause", Command::Follow).hint(hint));
+        }
+        all.extend([
+            spec("t c", "move all panes to the selection's time", Command::TimeHere).short("selection"),
+            spec("t :", "move all panes to a time\u{2026}", Command::TimePrompt).short("type a time"),
+            spec("t l", "return all panes to live time", Command::TimeLive)
+                .short("live")
+                .keys_only(),
+            spec(
+                "t t",
+                "open the timeline",
+                Command::Session(ConsoleOp::Timeline(String::new())),
+            )
+            .short("timeline")
+            .keys_only(),
+            spec("t b", "go back from a jump in time", Command::Session(ConsoleOp::Back))
+                .short("back")
+                .keys_only(),
+            spec("|", "pipe to\u{2026}", Command::Session(ConsoleOp::PipePicker)),
+            spec("a", "list the actions", Command::Menu).hint("actions").keys_only(),
+            spec("?", "list the keys", Command::Help).hint("keys").keys_only(),
+        ]);
+        let back = spec("Esc", "go back one level", Command::Back).keys_only();
+        all.push(if cx.is_detail_open() || cx.panel.is_some() {
+            back.hint("close")
+        } else {
+            back
+        });
+        all
+    }
+
+    /// Returns the commands without those of the kit whose key the view has taken.
+    pub(super) fn listed_commands(&self) -> Vec<ActionSpec<Command<V::Action>>> {
+        let mut all = self.commands();
+        let is_own = |spec: &ActionSpec<_>| matches!(spec.action, Command::View(_));
+        let taken = all.iter().filter(|spec| is_own(spec) && spec.disabled.is_none());
+        let taken: Vec<_> = taken.flat_map(ActionSpec::bindings).collect();
+        all.retain(|spec| is_own(spec) || !taken.contains(&spec.first_binding()));
+        all
+    }
+
+    /// Returns all actions, for the palette and for tests.
+    #[must_use]
+    pub fn actions(&self) -> Vec<ActionSpec<()>> {
+        self.listed_commands().into_iter().map(|spec| spec.map(drop)).collect()
+    }
+
+    /// Runs the action with this label. Returns false if there is none.
+    pub fn run_action(&mut self, label: &str) -> bool {
+        let matching = self.listed_commands().into_iter().filter(|spec| spec.label == label);
+        let Some(spec) = matching.min_by_key(|spec| spec.disabled.is_some()) else {
+            return false;
+        };
+        self.cancel_dialog();
+        self.run(spec);
+        self.refresh();
+        true
+    }
+
+    fn has_sections(&self) -> bool {
+        self.is_detail_visible() && !self.cx.detail.content.sections.is_empty()
+    }
+
+    /// Runs a command, or shows why it is unavailable. Returns false if it had no effect.
+    pub(super) fn run(&mut self, spec: ActionSpec<Command<V::Action>>) -> bool {
+        let result = match (spec.disabled, spec.action) {
+            (Some(reason), _) => Err(format!("unavailable: {reason}")),
+            (None, Command::Back) => return self.back(),
+            (None, command) => self.execute(command),
+        };
+        if let Err(error) = result {
+            self.cx.error(error);
+        }
+        true
+    }
+
+    fn execute(&mut self, command: Command<V::Action>) -> Result<(), String> {
+        match command {
+            Command::View(action) => self.view.perform(action, &mut self.cx)?,
+            Command::Scroll(scroll) => self.scroll(scroll),
+            Command::Sideways(step) if self.has_sections() => {
+                let (detail, count) = (&mut self.cx.detail.section, self.cx.detail.content.sections.len());
+                *detail = (*detail + count).saturating_add_signed(step) % count;
+            }
+            Command::Sideways(step) => {
+                let columns = &self.view.tabs()[self.cx.tab()].columns;
+                self.cx.state_mut().table.scroll_columns(step, columns);
+            }
+            Command::ShowTab(tab) => self.cx.show_tab(tab),
+            Command::ToggleDetail if self.cx.is_detail_open() => self.cx.close_detail(),
+            Command::ToggleDetail => self.cx.open_detail(),
+            Command::SwitchFocus if self.cx.is_detail_focused() => {
+                self.cx.detail_state = if self.tab().has_fixed_detail {
+                    DetailState::Closed
+                } else {
+                    DetailState::Open
+                };
+            }
+            Command::Open | Command::SwitchFocus => self.cx.focus_detail(),
+            Command::Wrap => self.cx.detail.is_wrapped ^= true,
+            Command::Filter => {
+                let mut filter =
+                    FilterPrompt::new(self.filter().unwrap_or_default(), self.view.filter_help(self.cx.tab()));
+                filter.prompt.history = self.cx.history.get(&filter.prompt.label).cloned().unwrap_or_default();
+                self.cx.modal = Some(Modal::Filter(filter));
+            }
+            Command::FilterByRow => {
+                let filter = self
+                    .view
+                    .row_filter(&self.cx)
+                    .ok_or("this row has no value to filter by")?;
+                self.cx.set_filter(filter);
+            }
+            Command::InvertFilter => self.cx.set_filter(invert(&self.filter().unwrap_or_default())),
+            Command::ClearFilter => self.cx.set_filter(""),
+            Command::Sort => self.sort_by_next_column(),
+            Command::Follow => self.cx.state_mut().table.is_following ^= true,
+            Command::TimeHere => {
+                let at = self
+                    .view
+                    .selected_time(&self.cx)
+                    .ok_or("the selection has no timestamp")?;
+                self.cx.state_mut().table.is_following = false;
+                self.cx.time_version = self.set_time(Some(at));
+            }
+            Command::TimePrompt => {
+                self.cx.modal = Some(Modal::TimePrompt(Prompt::new(
+                    "time: ",
+                    "",
+                    "12:03:41, -5m or 2026-01-31 12:00",
+                )));
+            }
+            Command::TimeLive => drop(self.set_time(None)),
+            Command::Session(op) => self.cx.emit(op),
+            Command::Restart => self.view.restart(&mut self.cx)?,
+            Command::Menu => self.cx.open_menu(),
+            Command::Help => self.cx.show_page("keys", self.help()),
+            Command::Back => {}
+        }
+        Ok(())
+    }
+
+    /// Moves within the part that has the focus.
+    pub fn scroll(&mut self, scroll: Scroll) {
+        let (tab, is_table, follows) = (self.cx.tab(), self.tab().is_table(), self.tab().follows);
+        let is_in_detail = self.cx.is_detail_focused();
+        match &mut self.cx.modal {
+            Some(Modal::Menu(menu)) => menu.scroll(scroll),
+            Some(Modal::Page(page)) => page.scroll(scroll),
+            _ if is_in_detail => self.cx.detail.scroll(scroll),
+            _ if is_table => {
+                let state = &mut self.cx.tabs[tab];
+                let (rows, before) = (rows_of(&self.view, tab, &state.rows), state.table.index());
+                let was_following = state.table.is_following;
+                state.table.scroll(scroll, rows);
+                state.table.is_following = follows && scroll == Scroll::Bottom
+                    || was_following && scroll.rows(2) > 0 && state.table.index() == before;
+            }
+            _ => self.view.scroll_body(scroll, &mut self.cx),
+        }
+    }
+
+    /// Cycles through the columns, the first one last, and then restores the view's order.
+    fn sort_by_next_column(&mut self) {
+        let columns = &self.view.tabs()[self.cx.tab()].columns;
+        let state = self.cx.state_mut();
+        let next = match state.table.sort_column {
+            Some(0) => None,
+            current => Some((current.unwrap_or(0) + 1) % columns.len()),
+        };
+        (state.table.sort_column, state.version) = (next, None);
+        self.cx.info(next.map_or("default order".to_owned(), |index| {
+            format!("sorted by {}", columns[index].name)
+        }));
+    }
+
+    fn set_time(&mut self, at: Option<Timestamp>) -> u64 {
+        if let Some(at) = at {
+            self.cx.info(format!(
+                "all panes are at {}; t l returns to live",
+                at.date_time(&crate::now().zone)
+            ));
+        }
+        let version = self.cx.time.set(at);
+        (self.cx.wake)();
+        version
+    }
+
+    pub(super) fn set_time_from(&mut self, text: &str) -> Result<(), InputError> {
+        let now = crate::now();
+        let when = When::parse(text.trim(), &now).map_err(|error| error.to_string())?;
+        self.set_time(Some(when.start(now.at)));
+        Ok(())
+    }
+
+    fn help(&self) -> Vec<Line> {
+        let mut lines: Vec<Line> = Vec::new();
+        for spec in self.listed_commands().iter().filter(|spec| !spec.keys.is_empty()) {
+            let role = if spec.disabled.is_some() {
+                Role::TextDim
+            } else {
+                Role::Text
+            };
+            lines.push(vec![
+                (format!("{:<17} ", spec.keys), Role::TextInfo),
+                (spec.label.to_string(), role),
+            ]);
+        }
+        lines
+    }
+
+    /// Returns the keys for the hint bar with their labels, the most useful first.
+    #[must_use]
+    pub fn hints(&self) -> Vec<(String, String)> {
+        let fixed: &[(&str, &str)] = match &self.cx.modal {
+            None => match self
+                .view
+                .body_hints()
+                .filter(|_| self.is_body_focused() && self.prefix.is_none())
+            {
+                Some(hints) => hints,
+                None => return self.action_hints(),
+            },
+            Some(Modal::Menu(_)) => &[("j k", "move"), ("Enter", "run"), ("Esc", "close")],
+            Some(Modal::Page(_)) => &[("j k", "scroll"), ("Esc", "close")],
+            Some(Modal::Form(..)) => &Form::HINTS,
+            Some(Modal::Confirm(confirm, _)) if !confirm.is_typing() => &[("y", "yes"), ("Esc", "no")],
+            Some(Modal::Confirm(..) | Modal::TimePrompt(_)) => &[("Enter", "done"), ("Esc", "cancel")],
+            Some(Modal::Filter(_) | Modal::Prompt(..)) => &[("Enter", "done"), ("Tab", "complete"), ("Esc", "cancel")],
+        };
+        fixed
+            .iter()
+            .map(|(key, label)| ((*key).to_owned(), (*label).to_owned()))
+            .collect()
+    }
+
+    fn action_hints(&self) -> Vec<(String, String)> {
+        let mut all = self.listed_commands();
+        all.retain(|spec| spec.disabled.is_none());
+        if let Some(prefix) = &self.prefix {
+            let second = |spec: &ActionSpec<_>| {
+                let key = spec
+                    .bindings()
+                    .find_map(|keys| keys.strip_prefix(prefix.as_str())?.strip_prefix(' '))?;
+                Some((
+                    key.to_owned(),
+                    spec.short_label.map_or_else(|| spec.label.to_string(), str::to_owned),
+                ))
+            };
+            return all.iter().filter_map(second).collect();
+        }
+        all.retain(|spec| spec.hint.is_some());
+        let own = all
+            .iter()
+            .filter(|spec| matches!(spec.action, Command::View(_)))
+            .count();
+        all.drain(own.min(MAX_VIEW_HINTS)..own);
+        all.sort_by_key(|spec| {
+            ["Enter", "/"]
+                .iter()
+                .position(|key| *key == spec.first_binding())
+                .unwrap_or(2)
+        });
+        let mut hints: Vec<(String, String)> = Vec::new();
+        for spec in all {
+            let key = match spec.first_binding() {
+                "Right" => "\u{2190} \u{2192}",
+                // The first key of a two-key binding then lists the second ones.
+                keys => keys.split(' ').next().unwrap_or(keys),
+            };
+            if hints.iter().all(|(listed, _)| listed != key) {
+                hints.push((key.to_owned(), spec.hint.unwrap_or_default().to_owned()));
+            }
+        }
+        hints
+    }
+}

@@ -1,0 +1,282 @@
+//! The generic pane: keeps a view's rows, selection, filter and title up to date.
+
+mod commands;
+mod draw;
+mod input;
+
+use std::time::{Duration, Instant};
+
+use qd_core::{Filter, Wake};
+use qd_frame::Frame;
+use qd_mux::Mode;
+use qd_tty::{Rect, Size};
+
+use crate::{
+    Column, Context, InputError, PaneEvent, RowSource, Tab, TimeCursor, View,
+    context::{DetailState, Modal, TabState},
+    format,
+};
+
+/// How often an external editor is checked for having exited.
+const EDITOR_POLL: Duration = Duration::from_millis(250);
+
+/// The tab, row key and visible detail section.
+type Selection = (usize, Option<String>, Option<usize>);
+
+/// A pane that shows a [`View`].
+pub struct ResourcePane<V: View> {
+    /// The view.
+    pub view: V,
+    /// The kit's state. After changing it, call [`ResourcePane::refresh`].
+    pub cx: Context<V>,
+    /// The first key of a two-key binding.
+    prefix: Option<String>,
+    selection: Selection,
+    /// The width and [`View::detail_version`] of the detail view's contents.
+    detail_key: Option<(u16, u64)>,
+    /// The title, mode and hints that the session has been notified of.
+    announced: (String, Mode, Vec<(String, String)>),
+    /// Where the pane, and each name in its tab bar, was last drawn.
+    area: Rect,
+    tab_areas: Vec<(usize, Rect)>,
+    /// A copy of the cells that were last drawn.
+    screen: Frame,
+}
+
+fn rows_of<'a, V: View>(view: &'a V, tab: usize, stored: &'a dyn RowSource<V::Item>) -> &'a dyn RowSource<V::Item> {
+    view.row_source(tab).unwrap_or(stored)
+}
+
+impl<V: View> ResourcePane<V> {
+    /// Creates a pane on the view's first tab. `wake` makes the session draw again.
+    pub fn new(view: V, time: TimeCursor, wake: Wake) -> Self {
+        Self {
+            cx: Context::new(view.tabs(), time, wake),
+            view,
+            prefix: None,
+            selection: Selection::default(),
+            detail_key: None,
+            announced: (String::new(), Mode::Nav, Vec::new()),
+            area: Rect::default(),
+            tab_areas: Vec::new(),
+            screen: Frame::new(Size::new(0, 0)),
+        }
+    }
+
+    fn tab(&self) -> &Tab {
+        &self.view.tabs()[self.cx.tab()]
+    }
+
+    fn is_running(&self) -> bool {
+        self.view.engine().is_none_or(|engine| engine.state().is_running())
+    }
+
+    fn is_detail_visible(&self) -> bool {
+        self.cx.is_detail_open() || self.tab().has_fixed_detail
+    }
+
+    /// Returns whether a custom tab has the focus.
+    fn is_body_focused(&self) -> bool {
+        self.cx.modal.is_none() && !self.tab().is_table() && !self.cx.is_detail_focused()
+    }
+
+    /// Lets the view collect new data and follow the time cursor.
+    pub fn update(&mut self) {
+        self.view.update(&mut self.cx);
+        let (version, at) = self.cx.time.versioned();
+        if std::mem::replace(&mut self.cx.time_version, version) != version {
+            self.view.time_changed(at, &mut self.cx);
+        }
+        self.poll_editor();
+        self.refresh();
+    }
+
+    fn poll_editor(&mut self) {
+        let is_idle = self.cx.modal.is_none();
+        let Some((editor, _)) = &mut self.cx.editor else { return };
+        let Some(result) = is_idle.then(|| editor.poll()).flatten() else {
+            return self.cx.redraw_in(EDITOR_POLL);
+        };
+        if let Some((_, action)) = self.cx.editor.take()
+            && let Err(error) = result.and_then(|edited| self.view.edited(action, edited, &mut self.cx))
+        {
+            self.cx.error(error);
+        }
+    }
+
+    /// Applies the view's requests and brings the rows, the selection and the title up to date.
+    pub fn refresh(&mut self) {
+        if let Some(text) = self.cx.requested_filter.take()
+            && let Err(error) = self.set_filter(&text)
+        {
+            self.cx.error(error.message);
+        }
+        for tab in [Some(self.cx.main_tab), self.cx.panel].into_iter().flatten() {
+            self.refresh_rows(tab);
+        }
+        let key = self.cx.selected_row().map(|row| row.key.clone());
+        let selection = (
+            self.cx.tab(),
+            key,
+            self.is_detail_visible().then_some(self.cx.detail.section),
+        );
+        if selection != self.selection {
+            (self.selection, self.detail_key) = (selection, None);
+            self.cx.detail.rewind();
+            self.view.selection_changed(&mut self.cx);
+        }
+        let current = (
+            qd_os::text::escape_line(&self.view.title(&self.cx)),
+            self.mode(),
+            self.hints(),
+        );
+        if current != self.announced {
+            self.cx.emit(PaneEvent::Title(current.0.clone()));
+            self.announced = current;
+        }
+    }
+
+    fn refresh_rows(&mut self, tab: usize) {
+        let (view, columns) = (&self.view, &self.view.tabs()[tab].columns);
+        let TabState {
+            table,
+            filter,
+            rows,
+            total,
+            version,
+            selected,
+            ..
+        } = &mut self.cx.tabs[tab];
+        let current = view.rows_version(tab);
+        if !columns.is_empty() && view.row_source(tab).is_none() && (current.is_none() || current != *version) {
+            (*rows, *version) = (view.rows(tab), current);
+            *total = rows.len();
+            if let Some((_, filter)) = filter {
+                rows.retain(|row| filter.matches(&row.fields(columns)));
+                rows.sort_by(|a, b| filter.compare(&a.fields(columns), &b.fields(columns)));
+                rows.truncate(
+                    filter
+                        .limit()
+                        .and_then(|limit| limit.try_into().ok())
+                        .unwrap_or(usize::MAX),
+                );
+            }
+            table.sort_column = table.sort_column.filter(|_| view.is_sortable(tab));
+            if let Some(column) = table.sort_column {
+                rows.sort_by(|a, b| a.compare(b, column));
+            }
+        }
+        let rows = rows_of(view, tab, &*rows);
+        table.sync(rows);
+        *selected = rows.row(table.index()).map(std::borrow::Cow::into_owned);
+    }
+
+    /// Returns the current tab's filter, which may be empty, or `None` if it cannot be filtered.
+    #[must_use]
+    pub fn filter(&self) -> Option<String> {
+        let own = || {
+            self.cx
+                .state()
+                .filter
+                .as_ref()
+                .map(|(text, _)| text.clone())
+                .unwrap_or_default()
+        };
+        self.view
+            .filter(self.cx.tab())
+            .or_else(|| self.tab().is_table().then(own))
+    }
+
+    /// Replaces the current tab's filter. An empty text removes it.
+    ///
+    /// # Errors
+    /// When the text is invalid. The previous filter stays active.
+    pub fn set_filter(&mut self, text: &str) -> Result<(), InputError> {
+        if self.view.filter(self.cx.tab()).is_some() || !self.tab().is_table() {
+            self.view.set_filter(text, &mut self.cx)?;
+            self.cx.detail.rewind();
+        } else {
+            let filter = Filter::new(text, &Column::schema(&self.tab().columns), &crate::now())?;
+            self.cx.state_mut().filter = Some((text.trim().to_owned(), filter)).filter(|(text, _)| !text.is_empty());
+        }
+        self.cx.state_mut().version = None;
+        Ok(())
+    }
+
+    /// Switches to the tab with this name, ignoring case.
+    ///
+    /// # Errors
+    /// When there is none. The message lists the valid names.
+    pub fn show_tab_named(&mut self, name: &str) -> Result<(), String> {
+        let tabs = || self.view.tabs().iter().enumerate().filter(|(_, tab)| !tab.is_panel);
+        let Some((index, _)) = tabs().find(|(_, tab)| tab.name.eq_ignore_ascii_case(name)) else {
+            let names: Vec<_> = tabs().map(|(_, tab)| tab.name.to_lowercase()).collect();
+            return Err(format!(
+                "invalid view `{name}` for a {} pane: expected {}",
+                V::KIND,
+                names.join(", ")
+            ));
+        };
+        self.cx.show_tab(index);
+        Ok(())
+    }
+
+    /// Returns the text at the right end of the pane's frame.
+    #[must_use]
+    pub fn status(&self) -> String {
+        if let Some(engine) = self.view.engine().filter(|_| !self.is_running()) {
+            return engine.state().word().to_owned();
+        }
+        let state = self.cx.state();
+        let filter =
+            |(text, _): &(String, Filter)| format::filter_status(text, state.rows.len() as u64, state.total as u64);
+        let parts = state.filter.iter().map(filter).chain([self.view.status(&self.cx)]);
+        Vec::from_iter(parts.filter(|part| !part.is_empty())).join(" \u{b7} ")
+    }
+
+    /// Returns `Input` while text is typed, `Raw` while a program has the keys, and `Nav` otherwise.
+    #[must_use]
+    pub fn mode(&self) -> Mode {
+        match &self.cx.modal {
+            None if self.is_body_focused() => self.view.body_mode(),
+            None | Some(Modal::Menu(_) | Modal::Page(_)) => Mode::Nav,
+            Some(Modal::Confirm(confirm, _)) if !confirm.is_typing() => Mode::Nav,
+            Some(_) => Mode::Input,
+        }
+    }
+
+    /// Takes the events for the session.
+    pub fn take_events(&mut self) -> Vec<PaneEvent> {
+        std::mem::take(&mut self.cx.events)
+    }
+
+    /// Returns when the pane needs to be drawn again.
+    #[must_use]
+    pub fn due(&self) -> Option<Instant> {
+        self.cx.due
+    }
+
+    /// Returns the text that was last drawn.
+    #[must_use]
+    pub fn screen_text(&self) -> String {
+        self.screen.to_text()
+    }
+
+    /// Leaves one level. Returns false if there is none.
+    fn back(&mut self) -> bool {
+        let filter = self.filter().unwrap_or_default();
+        if self.cx.detail_state != DetailState::Closed {
+            self.cx.close_detail();
+        } else if self.cx.panel.is_some() && filter.is_empty() {
+            self.cx.close_panel();
+        } else if self.cx.panel.is_none() && self.view.back(&mut self.cx) {
+        } else if !filter.is_empty() {
+            self.cx.set_filter("");
+        } else if self.cx.main_tab != 0 {
+            self.cx.show_tab(0);
+        } else {
+            return false;
+        }
+        true
+    }
+}

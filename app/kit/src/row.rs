@@ -1,0 +1,250 @@
+//! Columns and rows of tables. A cell has a text for display and a typed value for filters and sorting.
+
+use std::{borrow::Cow, cmp::Ordering, time::Duration};
+
+use qd_core::{Bytes, Fields, Schema, Timestamp, Value, ValueRef, filter::FieldType};
+use qd_ui::Role;
+
+use crate::format;
+
+/// A table column, which is also a filter field.
+#[derive(Debug, Clone)]
+pub struct Column {
+    pub(crate) name: Cow<'static, str>,
+    pub(crate) width: u16,
+    kind: FieldType,
+    doc: &'static str,
+    alias: Option<&'static str>,
+}
+
+impl Column {
+    /// Creates a column. `width` includes one blank column, and `doc` appears in filter completions.
+    #[must_use]
+    pub const fn new(name: &'static str, width: u16, kind: FieldType, doc: &'static str) -> Self {
+        Self {
+            name: Cow::Borrowed(name),
+            width,
+            kind,
+            doc,
+            alias: None,
+        }
+    }
+
+    /// Creates a column whose name is only known at run time.
+    #[must_use]
+    pub fn named(name: String, width: u16) -> Self {
+        Self {
+            name: name.into(),
+            ..Self::new("", width, FieldType::Any, "")
+        }
+    }
+
+    /// Adds another field name for filters, for a header such as `req/s` that is not a valid one.
+    #[must_use]
+    pub const fn alias(mut self, alias: &'static str) -> Self {
+        self.alias = Some(alias);
+        self
+    }
+
+    pub(crate) fn is_numeric(&self) -> bool {
+        matches!(self.kind, FieldType::Number | FieldType::Duration | FieldType::Bytes)
+    }
+
+    pub(crate) fn field_names(&self) -> impl Iterator<Item = &str> {
+        let is_valid = |name: &&str| name.chars().all(|c| c.is_ascii_alphanumeric() || "_.".contains(c));
+        Some(&*self.name).filter(is_valid).into_iter().chain(self.alias)
+    }
+
+    /// Returns the filter fields of a table.
+    #[must_use]
+    pub fn schema(columns: &[Column]) -> Schema {
+        let fields = columns
+            .iter()
+            .flat_map(|column| column.field_names().map(move |name| (name, column)));
+        fields.fold(Schema::empty(), |schema, (name, column)| {
+            schema.with(name.to_owned(), column.kind, column.doc)
+        })
+    }
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Cell {
+    pub(crate) text: String,
+    pub(crate) value: Value,
+    pub(crate) role: Option<Role>,
+}
+
+/// A table row that stands for an item of type `T`. The builder methods append one cell each.
+#[derive(Debug, Clone)]
+pub struct Row<T> {
+    /// Identifies the row, so that the selection stays on it when other rows change.
+    pub key: String,
+    /// The item, for actions and details.
+    pub item: T,
+    /// The timestamp, for the time cursor and `since:` filters.
+    pub time: Option<Timestamp>,
+    /// Whether a mark is drawn before the row.
+    pub is_marked: bool,
+    pub(crate) role: Role,
+    pub(crate) cells: Vec<Cell>,
+}
+
+impl<T> Row<T> {
+    /// Creates a row without cells.
+    pub fn new(key: impl Into<String>, item: T) -> Self {
+        Self {
+            key: key.into(),
+            item,
+            time: None,
+            is_marked: false,
+            role: Role::Text,
+            cells: Vec::new(),
+        }
+    }
+
+    /// Appends a cell whose text differs from its value.
+    #[must_use]
+    pub fn cell(mut self, text: impl Into<String>, value: impl Into<Value>) -> Self {
+        self.cells.push(Cell {
+            text: text.into(),
+            value: value.into(),
+            role: None,
+        });
+        self
+    }
+
+    /// Appends a text cell.
+    #[must_use]
+    pub fn text(self, text: impl Into<String>) -> Self {
+        let text = text.into();
+        let value = Value::from(text.as_str());
+        self.cell(text, value)
+    }
+
+    /// Appends a formatted value, or a dash if it is unknown.
+    #[must_use]
+    pub fn value<V: Into<Value> + Copy>(self, value: Option<V>, format: impl FnOnce(V) -> String) -> Self {
+        self.cell(value.map_or_else(|| "-".to_owned(), format), value)
+    }
+
+    /// Appends a count.
+    #[must_use]
+    pub fn count(self, n: impl Into<Option<u64>>) -> Self {
+        self.value(n.into(), format::count)
+    }
+
+    /// Appends a size.
+    #[must_use]
+    pub fn bytes(self, n: impl Into<Option<u64>>) -> Self {
+        self.value(n.into().map(Bytes), |size| size.to_string())
+    }
+
+    /// Appends a duration.
+    #[must_use]
+    pub fn duration(self, duration: impl Into<Option<Duration>>) -> Self {
+        self.value(duration.into(), format::duration)
+    }
+
+    /// Appends a rate.
+    #[must_use]
+    pub fn rate(self, n: impl Into<Option<f64>>) -> Self {
+        self.value(n.into(), format::rate)
+    }
+
+    /// Sets the role of the last cell.
+    #[must_use]
+    pub fn accent(mut self, role: Role) -> Self {
+        if let Some(cell) = self.cells.last_mut() {
+            cell.role = Some(role);
+        }
+        self
+    }
+
+    /// Sets the role of the cells without an accent.
+    #[must_use]
+    pub fn role(mut self, role: Role) -> Self {
+        self.role = role;
+        self
+    }
+
+    /// Returns the displayed text of a cell.
+    #[must_use]
+    pub fn cell_text(&self, column: usize) -> &str {
+        self.cells.get(column).map_or("", |cell| &cell.text)
+    }
+
+    /// Returns the row as input for a filter.
+    pub fn fields<'a>(&'a self, columns: &'a [Column]) -> impl Fields + 'a {
+        RowFields(self, columns)
+    }
+
+    /// Orders two rows by a column: numbers descending, then texts ascending.
+    pub(crate) fn compare(&self, other: &Self, column: usize) -> Ordering {
+        let number = |row: &Self| match row.cells.get(column)?.value {
+            Value::Int(n) => Some(n as f64),
+            Value::Uint(n) | Value::Bytes(Bytes(n)) => Some(n as f64),
+            Value::Float(n) => Some(n),
+            Value::Duration(duration) => Some(duration.as_secs_f64()),
+            _ => None,
+        };
+        match (number(self), number(other)) {
+            (Some(a), Some(b)) => b.total_cmp(&a),
+            (a, b) => (a.is_none(), self.cell_text(column)).cmp(&(b.is_none(), other.cell_text(column))),
+        }
+    }
+}
+
+struct RowFields<'a, T>(&'a Row<T>, &'a [Column]);
+
+impl<T> Fields for RowFields<'_, T> {
+    fn field(&self, name: &str) -> Option<ValueRef<'_>> {
+        let index = self
+            .1
+            .iter()
+            .position(|column| column.field_names().any(|field| field == name))?;
+        Some(self.0.cells.get(index)?.value.as_ref())
+    }
+
+    fn search(&self, found: &mut dyn FnMut(&str) -> bool) -> bool {
+        // A cell's text may be an abbreviation of its value.
+        self.0.cells.iter().any(|cell| {
+            found(&cell.text)
+                || matches!(cell.value, Value::Str(_) | Value::Blob(_)) && found(&cell.value.as_ref().text())
+        })
+    }
+
+    fn time(&self) -> Option<Timestamp> {
+        self.0.time
+    }
+}
+
+/// Rows by index. Implement it for lists that are too long to format as a whole.
+pub trait RowSource<T: Clone> {
+    /// Returns the number of rows.
+    fn row_count(&self) -> usize;
+
+    /// Returns a row. Only visible rows are requested.
+    fn row(&self, index: usize) -> Option<Cow<'_, Row<T>>>;
+
+    /// Returns the index of the row with this key.
+    fn position(&self, key: &str) -> Option<usize>;
+
+    /// Returns the index of the row that is selected in follow mode.
+    fn newest(&self) -> usize {
+        self.row_count().saturating_sub(1)
+    }
+}
+
+impl<T: Clone> RowSource<T> for Vec<Row<T>> {
+    fn row_count(&self) -> usize {
+        self.len()
+    }
+
+    fn row(&self, index: usize) -> Option<Cow<'_, Row<T>>> {
+        self.get(index).map(Cow::Borrowed)
+    }
+
+    fn position(&self, key: &str) -> Option<usize> {
+        self.iter().position(|row| row.key == key)
+    }
+}
