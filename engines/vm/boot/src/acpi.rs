@@ -1,8 +1,8 @@
-//! ACPI's tables: which processors there are, how to find the virtio devices, and that the rest of ACPI's hardware is missing.
+//! Hardware-reduced ACPI tables that describe the processors and virtio devices.
 
 use qd_vm_devices::Memory;
 
-use crate::{Announced, BootError, layout, put};
+use crate::{BootError, MmioDevice, layout, put};
 
 fn sum_at(mut bytes: Vec<u8>, at: usize) -> Vec<u8> {
     let sum = bytes.iter().fold(0u8, |a, b| a.wrapping_add(*b));
@@ -12,7 +12,7 @@ fn sum_at(mut bytes: Vec<u8>, at: usize) -> Vec<u8> {
     bytes
 }
 
-/// A table: the common header, its length and sum filled in, and the body.
+/// Builds a table: the common header with length and checksum, then the body.
 fn table(signature: &[u8; 4], revision: u8, body: &[u8]) -> Vec<u8> {
     let mut t = signature.to_vec();
     t.extend(u32::try_from(36 + body.len()).unwrap_or(0).to_le_bytes());
@@ -25,7 +25,7 @@ fn table(signature: &[u8; 4], revision: u8, body: &[u8]) -> Vec<u8> {
     sum_at(t, 9)
 }
 
-/// AML: a package's length in front of its body. It counts itself.
+/// Prefixes an AML body with its PkgLength, which includes its own bytes.
 fn package(op: &[u8], body: &[u8]) -> Vec<u8> {
     let mut out = op.to_vec();
     let n = body.len();
@@ -48,10 +48,10 @@ fn name(id: &[u8; 4], value: &[u8]) -> Vec<u8> {
     [&[0x08], id.as_slice(), value].concat()
 }
 
-/// A device with a name, an id that drivers know, and its resources.
+/// Builds an AML device with a name, a hardware ID and its resources.
 fn device(id: &[u8; 4], hid: &[u8], uid: u8, resources: &[u8]) -> Vec<u8> {
     let mut list = resources.to_vec();
-    // The end tag; a sum of 0 is not looked at.
+    // End tag. A checksum of 0 is ignored.
     list.extend([0x79, 0]);
     let length = u8::try_from(list.len()).unwrap_or(0);
     let buffer = package(&[0x11], &[&[0x0a, length], list.as_slice()].concat());
@@ -66,14 +66,14 @@ fn device(id: &[u8; 4], hid: &[u8], uid: u8, resources: &[u8]) -> Vec<u8> {
     package(&[0x5b, 0x82], &body)
 }
 
-/// An interrupt of our own: edge, active high.
+/// Builds an exclusive, edge-triggered, active-high interrupt descriptor.
 fn line(irq: u32) -> Vec<u8> {
     let mut out = vec![0x89, 6, 0, 0x03, 1];
     out.extend(irq.to_le_bytes());
     out
 }
 
-fn dsdt(devices: &[Announced]) -> Vec<u8> {
+fn dsdt(devices: &[MmioDevice]) -> Vec<u8> {
     let mut inside = Vec::new();
     // The serial port: PNP0501, eight ports from 0x3f8.
     let ports = [&[0x47, 0x01, 0xf8, 0x03, 0xf8, 0x03, 1, 8][..], &line(4)].concat();
@@ -97,7 +97,7 @@ fn dsdt(devices: &[Announced]) -> Vec<u8> {
     table(b"DSDT", 2, &[bus, soft_off].concat())
 }
 
-/// The machine's generation: sixteen bytes that are others in each copy of it, and an event that says so.
+/// Builds the VM generation ID device (16 bytes that differ in each clone) and its change notification.
 fn generation() -> Vec<u8> {
     const TEXT: &[u8] = b"\x0dVM_Gen_Counter\0";
     let dword = |n: u64| [&[0x0c][..], &u32::try_from(n).unwrap_or(0).to_le_bytes()].concat();
@@ -162,9 +162,9 @@ fn madt(cpus: u8) -> Vec<u8> {
     table(b"APIC", 6, &body)
 }
 
-/// Writes all tables: the address of the root pointer.
-pub(crate) fn write(memory: &Memory, cpus: u8, devices: &[Announced]) -> Result<u64, BootError> {
-    // The root pointer is looked for at multiples of 16; it comes first.
+/// Writes all tables and returns the address of the RSDP.
+pub(crate) fn write(memory: &Memory, cpus: u8, devices: &[MmioDevice]) -> Result<u64, BootError> {
+    // The RSDP comes first: kernels scan for it on 16-byte boundaries.
     let mut at = layout::ACPI + 64;
     let mut place = |t: &[u8]| -> Result<u64, BootError> {
         let here = at;
@@ -199,7 +199,7 @@ mod tests {
     fn every_table_sums_to_zero_and_is_reached() {
         let m = qd_vm_devices::allocate(2 << 20).unwrap();
         let devices: Vec<_> = (0..19)
-            .map(|i| Announced {
+            .map(|i| MmioDevice {
                 at: 0xd000_0000 + 0x1000 * i,
                 len: 0x1000,
                 irq: 5,

@@ -1,4 +1,4 @@
-//! Kernels and initial file systems from files: ELF64, with a PVH note or without, and bzImage.
+//! Loaders for kernels (ELF64 with or without a PVH note, and bzImage) and initrds.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -8,7 +8,7 @@ use vm_memory::{GuestAddress, GuestMemoryBackend};
 
 use crate::{BootError, Entry, layout, low_end};
 
-/// How a kernel is entered.
+/// The boot protocol used to enter a kernel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Protocol {
     /// In 64-bit mode, with boot parameters in RSI.
@@ -21,15 +21,14 @@ pub enum Protocol {
 #[derive(Debug)]
 pub(crate) struct Kernel {
     pub(crate) entry: Entry,
-    /// The first address behind it.
+    /// The first address after the kernel.
     pub(crate) end: u64,
     /// The setup header of a bzImage, from 0x1f1 on.
     pub(crate) header: Option<Vec<u8>>,
 }
 
-/// Most program headers that are looked at.
 const MAX_HEADERS: u16 = 64;
-/// Most bytes of notes that are looked at.
+/// Size limit of an ELF note segment. Larger ones are skipped.
 const MAX_NOTES: u64 = 64 << 10;
 
 fn read(what: &'static str) -> impl Fn(std::io::Error) -> BootError {
@@ -47,7 +46,7 @@ fn number<const N: usize>(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(out)
 }
 
-/// Copies a part of a file to memory below the hole.
+/// Copies part of a file into guest memory below the MMIO gap.
 fn copy(
     memory: &Memory,
     what: &'static str,
@@ -97,7 +96,7 @@ fn copy(
     Ok(())
 }
 
-/// Loads a kernel of whatever kind it is.
+/// Detects the kernel's format and loads it.
 pub(crate) fn load(memory: &Memory, file: &File) -> Result<Kernel, BootError> {
     let size = file.metadata().map_err(read("kernel"))?.len();
     let mut start = vec![0; usize::try_from(size.min(0x1000)).unwrap_or(0)];
@@ -109,19 +108,19 @@ pub(crate) fn load(memory: &Memory, file: &File) -> Result<Kernel, BootError> {
     } else if size == 0 {
         bad("the file is empty")
     } else {
-        bad("it begins with neither an ELF header nor a boot sector with a setup header")
+        bad("found neither an ELF header nor a bzImage setup header")
     }
 }
 
 fn elf(memory: &Memory, file: &File, size: u64, start: &[u8]) -> Result<Kernel, BootError> {
     if start.len() < 64 {
-        return bad(format!("the ELF header is cut off after {size} bytes"));
+        return bad(format!("the ELF header is truncated after {size} bytes"));
     }
     if start.get(4..6) != Some(&[2, 1]) {
-        return bad("the ELF image is not one of 64 bits, little-endian");
+        return bad("the ELF image is not 64-bit little-endian");
     }
     if number::<2>(start, 18) != 62 {
-        return bad("the ELF image is for another processor");
+        return bad("the ELF image is not for x86-64");
     }
     let (entry, table) = (number::<8>(start, 24), number::<8>(start, 32));
     let (each, count) = (number::<2>(start, 54), number::<2>(start, 56));
@@ -130,7 +129,7 @@ fn elf(memory: &Memory, file: &File, size: u64, start: &[u8]) -> Result<Kernel, 
     }
     let mut headers = vec![0; usize::try_from(each * count).unwrap_or(0)];
     if table.checked_add(each * count).is_none_or(|end| end > size) {
-        return bad("the ELF program headers lie beyond the file's end");
+        return bad("the ELF program headers extend past the end of the file");
     }
     file.read_exact_at(&mut headers, table).map_err(read("kernel"))?;
     let (mut end, mut pvh, mut loaded, mut entered) = (0, None, false, false);
@@ -142,11 +141,11 @@ fn elf(memory: &Memory, file: &File, size: u64, start: &[u8]) -> Result<Kernel, 
             1 if in_memory == 0 => {}
             1 if !inside => {
                 return bad(format!(
-                    "an ELF segment at {offset:#x} of {in_file} bytes lies beyond the file's end: it is truncated"
+                    "the ELF image is truncated: the segment at {offset:#x} ({in_file} bytes) extends past the end of the file"
                 ));
             }
             1 if in_file > in_memory => return bad("an ELF segment is larger in the file than in memory"),
-            1 if at < layout::HIGH => return bad(format!("an ELF segment lies at {at:#x}, below 1 MiB")),
+            1 if at < layout::HIGH => return bad(format!("an ELF segment starts at {at:#x}, below 1 MiB")),
             1 => {
                 copy(memory, "kernel", file, offset, at, in_file, in_memory)?;
                 loaded = true;
@@ -162,10 +161,10 @@ fn elf(memory: &Memory, file: &File, size: u64, start: &[u8]) -> Result<Kernel, 
         }
     }
     if !loaded {
-        return bad("the ELF image has nothing to load");
+        return bad("the ELF image has no loadable segment");
     }
     if pvh.is_none() && !entered {
-        return bad(format!("the ELF entry {entry:#x} lies in no segment"));
+        return bad(format!("the ELF entry point {entry:#x} is outside all segments"));
     }
     let entry = match pvh {
         Some(at) => Entry {
@@ -225,7 +224,7 @@ fn bzimage(memory: &Memory, file: &File, size: u64, start: &[u8]) -> Result<Kern
     let stated = number::<4>(start, 0x1f4) * 16;
     if stated > len + 15 {
         return bad(format!(
-            "the bzImage is truncated: {len} bytes of code are there and {stated} are needed"
+            "the bzImage is truncated: found {len} bytes of code, expected {stated}"
         ));
     }
     let relocatable = number::<1>(start, 0x234) != 0;
@@ -247,7 +246,7 @@ fn bzimage(memory: &Memory, file: &File, size: u64, start: &[u8]) -> Result<Kern
     })
 }
 
-/// Loads an initial file system as high as it goes below the hole: its address and length.
+/// Loads an initrd as high as possible below the MMIO gap. Returns its address and length.
 pub(crate) fn initrd(memory: &Memory, file: &File, kernel_end: u64) -> Result<Option<(u64, u64)>, BootError> {
     let what = "initrd";
     let len = file.metadata().map_err(read(what))?.len();

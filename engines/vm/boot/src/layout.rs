@@ -1,6 +1,6 @@
-//! Where things lie in guest memory. Addresses are physical.
+//! The layout of guest physical memory.
 
-/// The descriptor table of an entry in 64-bit or PVH mode.
+/// The GDT for a 64-bit or PVH entry.
 pub const GDT: u64 = 0x500;
 /// An empty interrupt table.
 pub const IDT: u64 = 0x540;
@@ -12,25 +12,25 @@ pub const PVH_MODULES: u64 = 0x6040;
 pub const PVH_MEMMAP: u64 = 0x6080;
 /// Boot parameters.
 pub const ZERO_PAGE: u64 = 0x7000;
-/// The stack an entry in 64-bit mode begins with.
+/// The initial stack pointer for a 64-bit entry.
 pub const STACK: u64 = 0x8ff0;
-/// The first of three page tables, which map the first GiB where it lies.
+/// The first of three page tables that identity-map the first GiB.
 pub const PML4: u64 = 0x9000;
 /// The command line.
 pub const CMDLINE: u64 = 0x2_0000;
-/// Bytes of a command line with the ending zero.
+/// Maximum command line length in bytes, including the NUL.
 pub const CMDLINE_MAX: usize = 2048;
-/// The end of conventional memory: from here the tables of firmware are.
+/// The extended BIOS data area, where conventional memory ends.
 pub const EBDA: u64 = 0x9_fc00;
-/// The MP table, in the first KiB of what firmware keeps.
+/// The MP table, in the first KiB of the EBDA.
 pub const MPTABLE: u64 = EBDA;
-/// ACPI's tables, where firmware's read-only memory would be.
+/// The ACPI tables, in the BIOS ROM area.
 pub const ACPI: u64 = 0xe_0000;
-/// Sixteen random bytes that are others in each copy of a machine, in what firmware keeps.
+/// The VM generation ID: 16 random bytes that differ in each clone, in reserved memory.
 pub const GENERATION: u64 = 0xf_0000;
-/// The line by which a kernel hears that they are others.
+/// The IRQ that signals a change of the generation ID.
 pub const GENERATION_IRQ: u32 = 23;
-/// Where memory goes on after the first MiB's end.
+/// The start of high memory (1 MiB).
 pub const HIGH: u64 = 0x10_0000;
 /// The local APICs.
 pub const LAPIC: u64 = 0xfee0_0000;
@@ -48,9 +48,9 @@ pub const BOOT_COMPLETE: u8 = 123;
 pub const SLEEP_PORT: u16 = 0x600;
 /// The sleep type of S5, soft off.
 pub const SLEEP_TYPE_OFF: u8 = 5;
-/// Where the first virtio device is; the others follow.
+/// The MMIO address of the first virtio device. The others follow.
 pub const DEVICES: u64 = 0xd000_0000;
-/// The line of the first virtio device; the others follow.
+/// The IRQ of the first virtio device. The others follow.
 pub const FIRST_IRQ: u32 = 5;
-/// Lines that virtio devices can have: 5 to 22.
+/// The number of IRQs available to virtio devices (5 to 22).
 pub const IRQS: u32 = GENERATION_IRQ - FIRST_IRQ;

@@ -1,13 +1,14 @@
-//! What a kernel finds when it starts.
+//! Prepares guest memory for booting an x86-64 kernel.
 //!
-//! [`load`] puts a kernel, an initial file system and a command line into guest memory, with the tables by which x86-64 kernels
-//! learn of their machine: boot parameters or PVH start information, memory map, MP table, ACPI tables, and for an
-//! entry in 64-bit mode page tables and descriptors. Files are hostile: each number in them is checked before it is used.
+//! [`load`] writes the kernel, initrd and command line, and the tables that describe the machine: boot parameters or
+//! PVH start info, memory map, MP table, ACPI tables and, for a 64-bit entry, page tables and descriptors. Image files
+//! are untrusted: every field is validated before use.
 //!
-//! Facts are from Linux's `Documentation/arch/x86/boot.rst` and `zero-page.rst`, Xen's PVH description, Intel's
+//! References: Linux's `Documentation/arch/x86/boot.rst` and `zero-page.rst`, Xen's PVH description, Intel's
 //! MultiProcessor Specification 1.4 and the ACPI Specification 6.5.
 
 mod acpi;
+mod compat;
 mod image;
 pub mod layout;
 mod mptable;
@@ -21,85 +22,88 @@ use vm_memory::{Bytes, GuestAddress, GuestMemoryBackend};
 
 pub use image::Protocol;
 
-/// Why a machine cannot start what it was given.
+#[allow(deprecated)]
+pub use compat::Announced;
+
+/// An error loading the kernel, initrd or boot tables.
 #[derive(Debug, Error)]
 pub enum BootError {
     /// A file cannot be read.
-    #[error("the {what} cannot be read: {why}")]
+    #[error("cannot read the {what}: {why}")]
     Read {
-        /// Which file.
+        /// The file's role: kernel or initrd.
         what: &'static str,
-        /// What the host says.
+        /// The cause.
         why: std::io::Error,
     },
-    /// The kernel is nothing that can be started.
-    #[error("the kernel is neither an ELF image for x86-64 nor a bzImage: {0}; use a complete vmlinux or bzImage")]
+    /// The kernel image is invalid.
+    #[error("invalid kernel image: {0}; use a complete vmlinux or bzImage")]
     Kernel(String),
-    /// Something does not fit into memory.
+    /// An image does not fit into guest memory.
     #[error(
-        "the {what} does not fit into memory: it needs {from:#x} to {to:#x}, and memory below the device hole ends at {end:#x}; raise mem_size_mib"
+        "the {what} does not fit into memory: it needs {from:#x} to {to:#x}, and memory below the MMIO gap ends at {end:#x}; raise mem_size_mib"
     )]
     Room {
-        /// What does not fit.
+        /// The image's role: kernel or initrd.
         what: &'static str,
-        /// Where it would begin.
+        /// The start address it needs.
         from: u64,
-        /// Where it would end.
+        /// The end address it needs.
         to: u64,
-        /// Where memory ends.
+        /// The end of memory below the MMIO gap.
         end: u64,
     },
-    /// The command line with what the machine adds to it is too long.
-    #[error("the kernel command line has {0} bytes with what the machine adds; {max} is the most", max = layout::CMDLINE_MAX - 1)]
+    /// The command line is too long once device parameters are added.
+    #[error("the kernel command line is too long: {0} bytes with device parameters; the limit is {max}", max = layout::CMDLINE_MAX - 1)]
     Cmdline(usize),
     /// A table cannot be written: memory is too small.
-    #[error("memory of {0} bytes is too small to start anything")]
+    #[error("guest memory of {0} bytes is too small to boot")]
     Small(u64),
 }
 
-/// A device that kernels are told of.
+/// A virtio MMIO device, as described to the kernel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Announced {
-    /// Where its registers are.
+pub struct MmioDevice {
+    /// The base address of its registers.
     pub at: u64,
-    /// How many bytes they take.
+    /// The size of its register window in bytes.
     pub len: u64,
-    /// Its line.
+    /// The interrupt number.
     pub irq: u32,
 }
 
-/// What is to be started.
+/// The inputs of [`load`].
 #[derive(Debug)]
 pub struct Request<'a> {
     /// The kernel's file.
     pub kernel: &'a File,
-    /// The initial file system's; one of no length is none.
+    /// The initrd. An empty file counts as none.
     pub initrd: Option<&'a File>,
     /// The command line.
     pub cmdline: &'a str,
     /// vCPUs, 1 to 32.
     pub cpus: u8,
     /// virtio devices.
-    pub devices: &'a [Announced],
+    pub devices: &'a [MmioDevice],
 }
 
-/// With what the first vCPU begins.
+/// The entry point of the boot vCPU.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Entry {
     /// The address of its first instruction.
     pub at: u64,
-    /// How it is entered.
+    /// The boot protocol.
     pub protocol: Protocol,
 }
 
-/// Writes `bytes` at an address below the hole.
+/// Writes `bytes` at an address below the MMIO gap.
 fn put(memory: &Memory, at: u64, bytes: &[u8]) -> Result<(), BootError> {
     memory
         .write_slice(bytes, GuestAddress(at))
         .map_err(|_| BootError::Small(low_end(memory)))
 }
 
-/// Where memory below the hole ends.
+/// Returns the end of memory below the MMIO gap.
 fn low_end(memory: &Memory) -> u64 {
     use vm_memory::GuestMemoryRegion;
     memory.find_region(GuestAddress(0)).map_or(0, GuestMemoryRegion::len)
@@ -115,10 +119,10 @@ pub fn add_parameter(cmdline: &mut String, parameter: &str) {
     }
 }
 
-/// Puts everything into memory.
+/// Loads the images and boot tables into guest memory.
 ///
 /// # Errors
-/// A file cannot be read or is not what it should be, or memory is too small.
+/// A file is unreadable or invalid, or memory is too small.
 pub fn load(memory: &Memory, request: &Request<'_>) -> Result<Entry, BootError> {
     let end = low_end(memory);
     if end < layout::HIGH + 4096 {

@@ -17,14 +17,14 @@ fn word(n: u64) -> [u8; 4] {
     u32::try_from(n).unwrap_or(0).to_le_bytes()
 }
 
-/// The floating pointer with the table behind it, to lie at [`layout::MPTABLE`].
+/// Builds the floating pointer followed by the table, for [`layout::MPTABLE`].
 pub(crate) fn table(cpus: u8) -> Vec<u8> {
     let io_apic = cpus;
     let mut entries = Vec::new();
     for cpu in 0..cpus {
         let flags = if cpu == 0 { 3 } else { 1 };
         entries.extend([0, cpu, APIC_VERSION, flags]);
-        // Signature and features, as old as the table itself; kernels ask CPUID.
+        // Placeholder signature and features. Kernels use CPUID instead.
         entries.extend(0x600u32.to_le_bytes());
         entries.extend(0x201u32.to_le_bytes());
         entries.extend([0; 8]);
@@ -33,7 +33,7 @@ pub(crate) fn table(cpus: u8) -> Vec<u8> {
     entries.extend([2, io_apic, APIC_VERSION, 1]);
     entries.extend(word(layout::IOAPIC));
     for line in 0..LINES {
-        // An interrupt of the ISA bus, edge and polarity as the bus has them.
+        // An ISA interrupt with the bus's default trigger mode and polarity.
         entries.extend([3, 0, 0, 0, 0, line, io_apic, line]);
     }
     entries.extend([4, 3, 0, 0, 0, 0, 0, 0]);

@@ -30,7 +30,7 @@ fn set(page: &mut [u8], at: usize, bytes: &[u8]) {
 }
 
 fn low(n: u64) -> [u8; 4] {
-    // Everything that is pointed at lies below the hole.
+    // All boot addresses are below the MMIO gap.
     u32::try_from(n).unwrap_or(0).to_le_bytes()
 }
 
@@ -52,7 +52,7 @@ pub(crate) fn zero_page(
             set(&mut page, 0x230, &0x0100_0000u32.to_le_bytes());
         }
     }
-    // A boot loader without a number; the code was loaded high.
+    // Loader type "undefined", and LOADED_HIGH.
     set(&mut page, 0x210, &[0xff]);
     let flags = page.get(0x211).copied().unwrap_or(0) | 1;
     set(&mut page, 0x211, &[flags]);
@@ -107,7 +107,7 @@ pub(crate) fn pvh(memory: &Memory, initrd: Option<(u64, u64)>, rsdp: u64) -> Vec
     out
 }
 
-/// Descriptors: code of 64 bits at 0x10, data at 0x18, a task state at 0x20.
+/// Builds the GDT: code at 0x10, data at 0x18 and a TSS at 0x20.
 fn gdt(code: u64) -> Vec<u8> {
     [0, 0, code, 0x00cf_9300_0000_ffff, 0x008f_8b00_0000_ffff]
         .iter()
@@ -115,7 +115,7 @@ fn gdt(code: u64) -> Vec<u8> {
         .collect()
 }
 
-/// Descriptors of an entry by PVH: code of 32 bits.
+/// Builds the GDT for a PVH entry, with 32-bit code.
 pub(crate) fn gdt_pvh() -> Vec<u8> {
     gdt(0x00cf_9b00_0000_ffff)
 }
@@ -123,7 +123,7 @@ pub(crate) fn gdt_pvh() -> Vec<u8> {
 /// Page tables and descriptors of an entry in 64-bit mode, with their addresses.
 pub(crate) fn long_mode() -> Vec<(u64, Vec<u8>)> {
     let (pdpt, pd) = (layout::PML4 + 0x1000, layout::PML4 + 0x2000);
-    // Present, writable; the last level in pieces of 2 MiB.
+    // Present and writable, with 2 MiB pages at the last level.
     let pieces = (0..512u64).flat_map(|i| (i << 21 | 0x83).to_le_bytes()).collect();
     vec![
         (layout::PML4, (pdpt | 3).to_le_bytes().to_vec()),

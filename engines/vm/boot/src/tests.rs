@@ -1,4 +1,4 @@
-//! Images that are right, and images that are wrong in every field.
+//! Tests with valid images, and with images that have each field corrupted.
 
 use std::io::Write;
 
@@ -18,7 +18,7 @@ fn request<'a>(kernel: &'a File, initrd: Option<&'a File>) -> Request<'a> {
         initrd,
         cmdline: "quiet",
         cpus: 1,
-        devices: &[Announced {
+        devices: &[MmioDevice {
             at: 0xd000_0000,
             len: 4096,
             irq: 5,
@@ -81,7 +81,7 @@ fn text(m: &Memory, at: u64, n: usize) -> Vec<u8> {
 }
 
 #[test]
-fn an_elf_image_is_entered_where_it_says() {
+fn an_elf_image_starts_at_its_entry_point() {
     let m = qd_vm_devices::allocate(16 << 20).unwrap();
     let (k, i) = (file(&elf(b"code", None)), file(&[7; 5000]));
     let entry = load(&m, &request(&k, Some(&i))).unwrap();
@@ -148,18 +148,18 @@ fn what_is_wrong_is_named() {
     for (kernel, says) in [
         (Vec::new(), "the file is empty"),
         (b"#!/bin/sh\n".to_vec(), "neither an ELF header nor"),
-        (good[..40].to_vec(), "cut off"),
+        (good[..40].to_vec(), "header is truncated"),
         (good[..good.len() - 1].to_vec(), "truncated"),
-        (with(4, &[1]), "64 bits"),
-        (with(18, &[0xb7]), "another processor"),
+        (with(4, &[1]), "not 64-bit"),
+        (with(18, &[0xb7]), "not for x86-64"),
         (with(56, &[0]), "0 program headers"),
-        (with(32, &[0xff; 8]), "beyond the file's end"),
-        (with(24, &[0; 8]), "lies in no segment"),
+        (with(32, &[0xff; 8]), "past the end of the file"),
+        (with(24, &[0; 8]), "outside all segments"),
         (with(64 + 24, &[0, 0, 0]), "below 1 MiB"),
         (with(64 + 24, &[0xff; 8]), "does not fit into memory"),
         (with(64 + 40, &[0xff; 8]), "does not fit into memory"),
         (with(64 + 40, &[1, 0]), "larger in the file"),
-        (with(64, &[2]), "nothing to load"),
+        (with(64, &[2]), "no loadable segment"),
         (bzimage(4096)[..1300].to_vec(), "truncated"),
         (bzimage(4096)[..3000].to_vec(), "truncated"),
     ] {
@@ -176,7 +176,12 @@ fn what_is_wrong_is_named() {
         cmdline: &long,
         ..request(&k, None)
     };
-    assert!(load(&m, &request).unwrap_err().to_string().contains("2047 is the most"));
+    assert!(
+        load(&m, &request)
+            .unwrap_err()
+            .to_string()
+            .contains("the limit is 2047")
+    );
     let small = qd_vm_devices::allocate(1 << 20).unwrap();
     assert!(matches!(load(&small, &request), Err(BootError::Small(_))));
 }
