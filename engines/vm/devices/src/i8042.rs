@@ -1,7 +1,7 @@
-//! The keyboard controller, as far as a machine without a keyboard needs one: reset, and Ctrl-Alt-Del.
+//! A minimal i8042 keyboard controller, for reset and Ctrl-Alt-Del.
 //!
-//! A write of 0xfe to the command port pulses the processor's reset line, which is how a Linux guest with `reboot=k` ends.
-//! Keys are scan codes in a small queue; the interrupt is raised when the guest asked for it.
+//! Writing 0xfe to the command port pulses the CPU reset line, which is how a Linux guest with `reboot=k` shuts down.
+//! Scan codes wait in a small queue and raise an interrupt if the guest has enabled it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,12 +10,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::Interrupt;
 
-/// The first of its ports; the command port is 4 above.
+#[allow(deprecated)]
+pub use crate::compat::Asked;
+
+/// The data port. The command port is at offset 4.
 pub const PORT: u16 = 0x60;
-/// Its line.
+/// The interrupt number.
 pub const IRQ: u32 = 1;
-/// Scan codes that may wait.
-const QUEUE: usize = 16;
+/// Capacity of the scan code queue.
+const QUEUE_CAPACITY: usize = 16;
 
 const STATUS_OUT_FULL: u8 = 0x01;
 const STATUS_SYSTEM: u8 = 0x04;
@@ -24,16 +27,16 @@ const STATUS_KEYBOARD_ON: u8 = 0x10;
 const CONTROL_IRQ1: u8 = 0x01;
 const CONTROL_SYSTEM: u8 = 0x04;
 
-/// What a write asked of the machine.
+/// The effect of a port write on the machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Asked {
+pub enum PortEffect {
     /// Nothing.
     Nothing,
-    /// A reset, by which the machine ends.
+    /// A reset, which stops the machine.
     Reset,
 }
 
-/// What of it is kept in a snapshot.
+/// The controller's snapshot state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
     control: u8,
@@ -62,7 +65,7 @@ impl std::fmt::Debug for I8042 {
 }
 
 impl I8042 {
-    /// One after a reset.
+    /// Creates a controller in its reset state.
     pub fn new(irq: Arc<dyn Interrupt>) -> I8042 {
         I8042 {
             control: CONTROL_SYSTEM | CONTROL_IRQ1,
@@ -73,7 +76,7 @@ impl I8042 {
         }
     }
 
-    /// A read of the port `offset` above the first.
+    /// Handles a read of the port at `offset` from [`PORT`].
     pub fn read(&mut self, offset: u16) -> u8 {
         match offset {
             0 => {
@@ -92,18 +95,18 @@ impl I8042 {
         }
     }
 
-    /// A write to the port `offset` above the first.
-    pub fn write(&mut self, offset: u16, value: u8) -> Asked {
+    /// Handles a write to the port at `offset` from [`PORT`].
+    pub fn write(&mut self, offset: u16, value: u8) -> PortEffect {
         match (offset, self.command) {
             (4, _) => {
                 self.command = 0;
                 match value {
-                    0xfe => return Asked::Reset,
-                    0x20 => self.say(self.control),
-                    0xd0 => self.say(self.outport),
+                    0xfe => return PortEffect::Reset,
+                    0x20 => self.push_output(self.control),
+                    0xd0 => self.push_output(self.outport),
                     // Self tests of controller and keyboard line.
-                    0xaa => self.say(0x55),
-                    0xab => self.say(0),
+                    0xaa => self.push_output(0x55),
+                    0xab => self.push_output(0),
                     0x60 | 0xd1..=0xd4 => self.command = value,
                     _ => {}
                 }
@@ -112,25 +115,25 @@ impl I8042 {
             (0, 0xd1) => (self.outport, self.command) = (value, 0),
             (0, 0xd2) => {
                 self.command = 0;
-                self.say(value);
+                self.push_output(value);
             }
             (0, 0) => {
-                // To the keyboard: it acknowledges everything, and says after a reset that it is well.
-                self.say(0xfa);
+                // The keyboard acknowledges every command, and reports a passed self-test after a reset.
+                self.push_output(0xfa);
                 if value == 0xff {
-                    self.say(0xaa);
+                    self.push_output(0xaa);
                 }
             }
             (0, _) => self.command = 0,
             _ => {}
         }
-        Asked::Nothing
+        PortEffect::Nothing
     }
 
-    /// Presses Ctrl-Alt-Del: whether there was room for it.
+    /// Queues Ctrl-Alt-Del. Returns false if the queue is full.
     pub fn ctrl_alt_del(&mut self) -> bool {
         const KEYS: [u8; 3] = [0x14, 0x11, 0x71];
-        if self.queue.len() + KEYS.len() > QUEUE {
+        if self.queue.len() + KEYS.len() > QUEUE_CAPACITY {
             return false;
         }
         self.queue.extend(KEYS);
@@ -138,8 +141,8 @@ impl I8042 {
         true
     }
 
-    fn say(&mut self, byte: u8) {
-        if self.queue.len() < QUEUE {
+    fn push_output(&mut self, byte: u8) {
+        if self.queue.len() < QUEUE_CAPACITY {
             self.queue.push_back(byte);
             self.interrupt();
         }
@@ -151,7 +154,7 @@ impl I8042 {
         }
     }
 
-    /// What is kept in a snapshot.
+    /// Returns the snapshot state.
     pub fn save(&self) -> State {
         State {
             control: self.control,
@@ -161,10 +164,10 @@ impl I8042 {
         }
     }
 
-    /// Becomes what was saved; a queue that is too long is cut.
+    /// Restores a snapshot state. An oversized queue is truncated.
     pub fn restore(&mut self, state: &State) {
         (self.control, self.outport, self.command) = (state.control, state.outport, state.command);
-        self.queue = state.queue.iter().copied().take(QUEUE).collect();
+        self.queue = state.queue.iter().copied().take(QUEUE_CAPACITY).collect();
     }
 }
 
@@ -182,7 +185,7 @@ mod tests {
             m.fetch_add(1, Ordering::Relaxed);
         }));
         assert_eq!(k.read(4) & 1, 0);
-        assert_eq!(k.write(4, 0xfe), Asked::Reset);
+        assert_eq!(k.write(4, 0xfe), PortEffect::Reset);
         assert!(k.ctrl_alt_del());
         assert_eq!(n.load(Ordering::Relaxed), 1);
         let saved = k.save();
@@ -202,6 +205,6 @@ mod tests {
             k.ctrl_alt_del();
         });
         assert_eq!(n.load(Ordering::Relaxed), before);
-        assert!(k.queue.len() <= QUEUE);
+        assert!(k.queue.len() <= QUEUE_CAPACITY);
     }
 }

@@ -1,9 +1,10 @@
-//! A microVM's devices.
+//! Device models for a microVM.
 //!
-//! Everything a guest can reach by a port, an address or a queue, on a [`Memory`] that is plain anonymous memory: nothing
-//! here knows KVM, starts a thread or reads a clock. Time is passed in, interrupts go to an [`Interrupt`], and whoever owns a
-//! device says when it works. Every number that a guest gives (addresses, lengths, indices, chains) is taken as hostile.
+//! The devices work on plain [`Memory`]. They do not use KVM, start threads or read a clock: the owner passes in the
+//! time and decides when they run, and interrupts go to an [`Interrupt`]. All guest input (addresses, lengths, indices,
+//! descriptor chains) is untrusted.
 
+mod compat;
 pub mod i8042;
 pub mod limiter;
 mod memory;
@@ -13,9 +14,9 @@ pub mod virtio;
 
 pub use memory::{Backing, GIB, HOLE, HOLE_END, Mapping, Memory, PAGE, allocate, allocate_on, regions};
 
-/// Where a device's interrupt goes: an edge on its line.
+/// A device's edge-triggered interrupt line.
 pub trait Interrupt: Send + Sync {
-    /// Raises it. What cannot be raised is counted by whoever implements this; a device does not wait for it.
+    /// Raises the interrupt without blocking. The implementation counts failures.
     fn raise(&self);
 }
 

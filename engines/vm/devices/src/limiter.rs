@@ -1,27 +1,26 @@
-//! Token buckets: so many bytes and operations in so much time.
+//! Token-bucket rate limiters for bytes and operations.
 //!
-//! A bucket holds `size` tokens and is full again after `refill_time`; a burst on top is spent first and never comes back.
-//! Refilling keeps the remainder of each division, so that a rate is held however often it is asked. A request larger than
-//! the bucket is let through when the bucket is full, and puts it in debt for as long as it would have needed.
-//! Time is nanoseconds of any clock that does not go back.
+//! A bucket holds `size` tokens and refills completely in `refill_time`. A one-time burst is spent first. Refills carry
+//! the division remainder, so the rate does not depend on how often the bucket is polled. A request larger than the
+//! bucket passes once the bucket is full and leaves a debt. Times are monotonic nanoseconds.
 
 use serde::{Deserialize, Serialize};
 
-/// A bucket.
+/// A token bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bucket {
     size: u64,
     refill_ns: u64,
     burst: u64,
-    // Tokens, below 0 in debt.
+    // Negative while in debt.
     tokens: i128,
-    // The part of a token that is not yet one, in tokens × refill_ns.
+    // Fractional tokens, scaled by `refill_ns`.
     part: u128,
     last: u64,
 }
 
 impl Bucket {
-    /// A full bucket, or none where size or time is 0, which does not limit. `refill_ms` is in milliseconds.
+    /// Creates a full bucket. Returns `None` (unlimited) if `size` or `refill_ms` is 0.
     pub fn new(size: u64, burst: u64, refill_ms: u64, now: u64) -> Option<Bucket> {
         let refill_ns = refill_ms.checked_mul(1_000_000)?;
         (size > 0 && refill_ns > 0).then_some(Bucket {
@@ -47,7 +46,7 @@ impl Bucket {
         }
     }
 
-    /// Nanoseconds until so many tokens can be had; 0 for now.
+    /// Returns the nanoseconds until `wanted` tokens are available.
     fn wait(&self, wanted: u64) -> u64 {
         let beyond = wanted.saturating_sub(self.burst);
         if beyond == 0 {
@@ -82,14 +81,14 @@ pub struct Limiter {
 
 impl Limiter {
     /// Whether nothing is limited.
-    pub const fn is_open(&self) -> bool {
+    pub const fn is_unlimited(&self) -> bool {
         self.bytes.is_none() && self.ops.is_none()
     }
 
-    /// Takes the tokens of one operation of so many bytes.
+    /// Takes the tokens for one operation of `bytes` bytes.
     ///
     /// # Errors
-    /// Nanoseconds after which it can be asked again; nothing was taken then.
+    /// Returns the nanoseconds to wait before retrying. No tokens are taken.
     pub fn take(&mut self, bytes: u64, now: u64) -> Result<(), u64> {
         let mut wait = 0;
         for (bucket, wanted) in [(&mut self.bytes, bytes), (&mut self.ops, 1)] {
@@ -105,10 +104,10 @@ impl Limiter {
         Ok(())
     }
 
-    /// Whether something of a size that is not known yet may pass: [`Limiter::spend`] says its size afterwards.
+    /// Checks whether an operation of unknown size may start. Call [`Limiter::spend`] with its size afterwards.
     ///
     /// # Errors
-    /// Nanoseconds after which it can be asked again.
+    /// Returns the nanoseconds to wait before retrying.
     pub fn ready(&mut self, now: u64) -> Result<(), u64> {
         let mut wait = 0;
         for b in [&mut self.bytes, &mut self.ops].into_iter().flatten() {
@@ -118,7 +117,7 @@ impl Limiter {
         if wait > 0 { Err(wait) } else { Ok(()) }
     }
 
-    /// Takes the tokens of one operation of so many bytes that has passed; what is missing is a debt.
+    /// Charges for a completed operation of `bytes` bytes. Any shortfall becomes debt.
     pub fn spend(&mut self, bytes: u64) {
         if let Some(b) = &mut self.bytes {
             b.take(bytes);
@@ -128,7 +127,7 @@ impl Limiter {
         }
     }
 
-    /// The same with the clock's zero moved, for one that was saved under another clock.
+    /// Moves a restored limiter onto the current clock.
     #[must_use]
     pub fn rebased(mut self, now: u64) -> Limiter {
         for b in [&mut self.bytes, &mut self.ops].into_iter().flatten() {
@@ -189,7 +188,7 @@ mod tests {
                 got += u128::from(wanted);
                 last = u128::from(wanted);
             }
-            // Never more than a full bucket, what time gave, and the last that went into debt.
+            // The bound is a full bucket, plus refills, plus the last request that went into debt.
             let most = u128::from(size) + u128::from(now) * u128::from(size) / u128::from(ms * 1_000_000) + last;
             prop_assert!(got <= most, "{} of {}", got, most);
         }

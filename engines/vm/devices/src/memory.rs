@@ -1,4 +1,4 @@
-//! Guest memory: anonymous, in one region below the hole of the devices and one above 4 GiB.
+//! Guest memory: one region below the MMIO gap and one above 4 GiB.
 
 use std::fs::File;
 use std::io;
@@ -63,12 +63,12 @@ impl Drop for Mapping {
 pub const GIB: u64 = 1 << 30;
 /// The size of a page in bytes.
 pub const PAGE: u64 = 4096;
-/// Where the hole for devices begins.
+/// The start of the MMIO gap.
 pub const HOLE: u64 = 3 * GIB;
-/// Where it ends.
+/// The end of the MMIO gap.
 pub const HOLE_END: u64 = 4 * GIB;
 
-/// Where memory of so many bytes lies: address and length of each region.
+/// Returns the address and length of each region for a memory size of `bytes`.
 pub fn regions(bytes: u64) -> Vec<(u64, u64)> {
     match bytes.checked_sub(HOLE) {
         None | Some(0) => vec![(0, bytes)],
@@ -76,28 +76,28 @@ pub fn regions(bytes: u64) -> Vec<(u64, u64)> {
     }
 }
 
-/// What is behind memory.
+/// The backing of guest memory.
 #[derive(Debug, Clone, Copy)]
 pub enum Backing<'a> {
     /// Pages of 4 KiB.
     Pages,
-    /// Pages that the kernel joins to large ones where it can.
+    /// Transparent huge pages.
     Transparent,
-    /// Pages of 2 MiB that the host has set aside.
+    /// Reserved 2 MiB huge pages.
     Huge,
-    /// A file that has the memory's regions one after the other. What is written stays with the machine.
+    /// A private mapping of a file that holds the regions in order. Guest writes do not reach the file.
     File(&'a File),
 }
 
-/// Memory of so many bytes, none of which is there before it is touched.
+/// Allocates guest memory. Pages are populated on first access.
 ///
 /// # Errors
-/// What the host says: too much, or nothing at all.
+/// The size is zero, or the host refuses the mapping.
 pub fn allocate(bytes: u64) -> Result<Memory, String> {
     allocate_on(bytes, Backing::Pages)
 }
 
-/// Memory of so many bytes on something.
+/// Allocates guest memory with the given backing.
 ///
 /// # Errors
 /// As [`allocate`]. The caller checks that a file is long enough.
@@ -108,7 +108,7 @@ pub fn allocate_on(bytes: u64, backing: Backing<'_>) -> Result<Memory, String> {
         let size = usize::try_from(len).map_err(|e| e.to_string())?;
         let builder = map_region(size, backing, offset).map_err(|e| e.to_string())?;
         let region = builder.build().map_err(|e| e.to_string())?;
-        all.push(GuestRegionMmap::new(region, GuestAddress(at)).ok_or("an address beyond all")?);
+        all.push(GuestRegionMmap::new(region, GuestAddress(at)).ok_or("guest address out of range")?);
         offset += len;
     }
     Memory::from_regions(all).map_err(|e| e.to_string())

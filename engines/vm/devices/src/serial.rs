@@ -1,11 +1,11 @@
-//! The serial port: a 16550A on COM1.
+//! A 16550A UART on COM1.
 //!
-//! The transmitter takes a byte at once, so its holding register is always empty and a guest never waits. Received bytes
-//! come from a backlog of the host, bounded, and go into a FIFO of 16 as the guest makes room; nothing is overrun. An
-//! interrupt is an edge: it is raised whenever a condition arises that the guest asked to hear of, and, as in the original,
-//! reading the identification clears the transmitter's.
+//! Transmission is immediate, so the holding register is always empty and the guest never waits. Input moves from a
+//! bounded host-side backlog into the 16-byte FIFO as the guest reads, so there are no overruns. Interrupts are
+//! edge-triggered and raised whenever an enabled condition arises. As on real hardware, reading the IIR clears the
+//! transmitter interrupt.
 //!
-//! Facts are from National Semiconductor's data sheet of the PC16550D.
+//! Reference: National Semiconductor's PC16550D data sheet.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,11 +16,11 @@ use crate::Interrupt;
 
 /// The first of its eight ports.
 pub const PORT: u16 = 0x3f8;
-/// Its line.
+/// The interrupt number.
 pub const IRQ: u32 = 4;
 /// Bytes the receiver holds while its FIFO is on.
 pub const FIFO: usize = 16;
-/// Bytes that may wait on the host for the guest to make room.
+/// Capacity of the host-side input backlog in bytes.
 pub const BACKLOG: usize = 64 << 10;
 
 const IER_RECEIVED: u8 = 0x01;
@@ -35,9 +35,9 @@ const MCR_LOOP: u8 = 0x10;
 const FCR_ON: u8 = 0x01;
 const FCR_CLEAR_RECEIVER: u8 = 0x02;
 
-/// Where transmitted bytes go. It must not wait: the guest stands still meanwhile.
+/// A sink for transmitted bytes. It runs on the vCPU thread and must not block.
 pub trait Output: Send {
-    /// Takes a byte.
+    /// Receives one byte.
     fn put(&mut self, byte: u8);
 }
 
@@ -47,7 +47,7 @@ impl<F: FnMut(u8) + Send> Output for F {
     }
 }
 
-/// What of it is kept in a snapshot.
+/// The UART's snapshot state.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
     ier: u8,
@@ -83,7 +83,7 @@ impl std::fmt::Debug for Serial {
 }
 
 impl Serial {
-    /// One after a reset, of 9600 baud.
+    /// Creates a UART in its reset state, at 9600 baud.
     pub fn new(irq: Arc<dyn Interrupt>, out: Box<dyn Output>) -> Serial {
         Serial {
             state: State {
@@ -100,7 +100,7 @@ impl Serial {
         }
     }
 
-    /// Input for the guest: how many of the bytes were taken. The others have to be given again when there is room.
+    /// Queues input for the guest and returns the number of bytes accepted. The caller retries the rest.
     pub fn input(&mut self, bytes: &[u8]) -> usize {
         let taken = bytes.len().min(self.room());
         self.backlog.extend(bytes.iter().take(taken));
@@ -108,12 +108,12 @@ impl Serial {
         taken
     }
 
-    /// Bytes that [`Serial::input`] takes now.
+    /// Returns how many bytes [`Serial::input`] can accept now.
     pub fn room(&self) -> usize {
         BACKLOG.saturating_sub(self.backlog.len())
     }
 
-    /// A break on the line, as a terminal sends it.
+    /// Signals a break condition.
     pub fn line_break(&mut self) {
         self.state.line_break = true;
         if self.received.len() < self.capacity() {
@@ -135,7 +135,7 @@ impl Serial {
         let free = self.capacity().saturating_sub(self.received.len());
         let n = free.min(self.backlog.len());
         self.received.extend(self.backlog.drain(..n));
-        // Below the trigger level the time-out interrupt of the original would come; here it comes at once.
+        // Below the trigger level a real UART waits for a timeout. This one interrupts at once.
         if n > 0 && self.state.ier & IER_RECEIVED != 0 {
             self.irq.raise();
         }
@@ -169,11 +169,11 @@ impl Serial {
             // Carrier, ready, clear to send.
             return 0xb0;
         }
-        // In the loop the four outputs are the inputs.
+        // In loopback mode the four outputs drive the inputs.
         (mcr & 0x02) << 3 | (mcr & 0x01) << 5 | (mcr & 0x0c) << 4
     }
 
-    /// A read of the port `offset` above the first.
+    /// Handles a read of the port at `offset` from [`PORT`].
     pub fn read(&mut self, offset: u16) -> u8 {
         let latch = self.state.lcr & LCR_LATCH != 0;
         match offset {
@@ -200,7 +200,7 @@ impl Serial {
         }
     }
 
-    /// A write to the port `offset` above the first.
+    /// Handles a write to the port at `offset` from [`PORT`].
     pub fn write(&mut self, offset: u16, value: u8) {
         let latch = self.state.lcr & LCR_LATCH != 0;
         let [low, high] = self.state.latch.to_le_bytes();
@@ -236,7 +236,7 @@ impl Serial {
         let more = ier & !self.state.ier;
         self.state.ier = ier;
         if more & IER_EMPTY != 0 {
-            // Asked while the register is empty, which it is: that is the interrupt.
+            // The holding register is always empty, so enabling this interrupt triggers it.
             self.state.empty_pending = true;
         }
         let received = more & IER_RECEIVED != 0 && !self.received.is_empty();
@@ -272,7 +272,7 @@ impl Serial {
         self.fill();
     }
 
-    /// What is kept in a snapshot.
+    /// Returns the snapshot state.
     pub fn save(&self) -> State {
         State {
             received: self.received.iter().copied().collect(),
@@ -281,7 +281,7 @@ impl Serial {
         }
     }
 
-    /// Becomes what was saved; what is too long is cut.
+    /// Restores a snapshot state. Oversized buffers are truncated.
     pub fn restore(&mut self, state: &State) {
         self.received = state.received.iter().copied().take(FIFO).collect();
         self.backlog = state.backlog.iter().copied().take(BACKLOG).collect();
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn output_goes_out_and_is_told_once() {
+    fn output_raises_one_interrupt() {
         let (mut s, n, out) = port();
         s.write(0, b'a');
         assert_eq!(n.load(Ordering::Relaxed), 0);
@@ -394,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_saved_goes_on() {
+    fn state_survives_a_restore() {
         let (mut s, _, _) = port();
         s.write(2, 1);
         s.write(1, 5);

@@ -1,26 +1,26 @@
-//! Requests to MMDS and their answers, as bytes.
+//! The HTTP layer of MMDS.
 //!
-//! `GET` reads the document; `PUT /latest/api/token` gives a token. The words and codes are those that clients of EC2's
-//! service and of Firecracker's know.
+//! `GET` reads the document and `PUT /latest/api/token` issues a token. Messages and status codes match EC2's IMDS and
+//! Firecracker.
 
-use super::{Found, MAX_TTL, Mmds, Session};
+use super::{Lookup, MAX_TTL, Mmds, Session};
 
-/// Bytes that a request may have.
+/// Maximum request size in bytes.
 pub const MAX_REQUEST: usize = 8 << 10;
 const TOKEN_PATH: &str = "/latest/api/token";
 
-/// What is to be done with what has come so far.
+/// The result of parsing the bytes received so far.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// More has to come.
+    /// The request is incomplete.
     More,
-    /// A request of so many bytes has this answer.
+    /// A complete request and its response.
     Answer {
         /// Bytes of the request.
         used: usize,
-        /// The answer.
+        /// The response.
         bytes: Vec<u8>,
-        /// Whether the connection ends with it.
+        /// Whether to close the connection afterwards.
         close: bool,
     },
 }
@@ -40,7 +40,7 @@ impl<'a> Head<'a> {
         if first.next().is_some() || !version.starts_with("HTTP/1.") {
             return None;
         }
-        // A client that thinks of a proxy names the host as well.
+        // Clients that use a proxy send an absolute URI.
         let path = match target.strip_prefix("http://") {
             Some(rest) => rest.find('/').and_then(|i| rest.get(i..)).unwrap_or("/"),
             None => target,
@@ -98,7 +98,7 @@ fn get(mmds: &Mmds, head: &Head<'_>, now: u64) -> Reply {
                 "No MMDS token provided. Use `X-metadata-token` or `X-aws-ec2-metadata-token` header to specify the session token.",
             );
         }
-        (session, Some(token)) if !mmds.good(token, now) => {
+        (session, Some(token)) if !mmds.is_valid_token(token, now) => {
             mmds.count(|c| c.bad_token += 1);
             if session == Session::Token {
                 return text(NO, "MMDS token not valid.");
@@ -112,13 +112,13 @@ fn get(mmds: &Mmds, head: &Head<'_>, now: u64) -> Reply {
         first.split(';').next().unwrap_or(first).trim() == "application/json"
     });
     match mmds.find(head.path, json) {
-        Found::Text(body) => text(OK, body),
-        Found::Json(body) => Reply {
+        Lookup::Text(body) => text(OK, body),
+        Lookup::Json(body) => Reply {
             kind: "application/json",
             ..text(OK, body)
         },
-        Found::Missing => text("404 Not Found", format!("Resource not found: {}.", head.path)),
-        Found::Shapeless => text(
+        Lookup::Missing => text("404 Not Found", format!("Resource not found: {}.", head.path)),
+        Lookup::Unsupported => text(
             "501 Not Implemented",
             "Cannot retrieve value. The value has an unsupported type.",
         ),
@@ -155,7 +155,7 @@ fn put(mmds: &Mmds, head: &Head<'_>, now: u64) -> Reply {
     }
 }
 
-/// The answer to what has come on a connection, if it is a whole request. `now` is in nanoseconds.
+/// Handles the first request in `input`, if it is complete. `now` is in nanoseconds.
 pub fn answer(mmds: &Mmds, input: &[u8], now: u64) -> Step {
     let end = input.windows(4).position(|w| w == b"\r\n\r\n");
     let refuse = |why: &str| Step::Answer {
@@ -191,8 +191,9 @@ pub fn answer(mmds: &Mmds, input: &[u8], now: u64) -> Step {
             ..text("405 Method Not Allowed", "Not allowed HTTP method.")
         },
     };
-    let said = head.get(&["Connection"]).unwrap_or("");
-    let close = said.eq_ignore_ascii_case("close") || head.old && !said.eq_ignore_ascii_case("keep-alive");
+    let connection_header = head.get(&["Connection"]).unwrap_or("");
+    let close = connection_header.eq_ignore_ascii_case("close")
+        || head.old && !connection_header.eq_ignore_ascii_case("keep-alive");
     Step::Answer {
         used,
         bytes: render(&reply, close),

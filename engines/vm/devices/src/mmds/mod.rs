@@ -1,8 +1,8 @@
-//! MMDS: a document that a guest reads over HTTP at an address of its own, as clouds offer one.
+//! MMDS, the microVM metadata service: a JSON document that the guest reads over HTTP.
 //!
-//! [`Mmds`] is the document with the rules by which it is asked; whoever owns the machine writes it at any time, before the
-//! start too. [`http`] turns a request's bytes into an answer, and [`stack`] is as much of ARP, IPv4 and TCP as one needs to
-//! be asked through a network device. Nothing of it leaves the machine.
+//! [`Mmds`] holds the document and its access rules. The machine's owner can write it at any time, even before boot.
+//! [`http`] handles requests, and [`stack`] is the minimal ARP, IPv4 and TCP stack that serves them inside a network
+//! device. MMDS traffic never leaves the machine.
 
 pub mod http;
 pub mod stack;
@@ -15,63 +15,63 @@ use thiserror::Error;
 
 use crate::virtio::entropy::Source;
 
-/// The size that the document may have, in bytes of JSON, if nothing else is said.
+/// Default size limit of the document, in bytes of JSON.
 pub const DEFAULT_LIMIT: usize = 51_200;
-/// The longest that a token may be good, in seconds.
+/// Maximum token lifetime in seconds.
 pub const MAX_TTL: u32 = 21_600;
-/// Tokens that are kept. The one that ends first goes when there is another one.
-const TOKENS: usize = 1024;
+/// Maximum number of tokens. When full, the one that expires first is evicted.
+const MAX_TOKENS: usize = 1024;
 
-/// Why the document is not changed.
+/// An error updating the document.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum StoreError {
-    /// There is none that could be changed.
+    /// There is no document to patch.
     #[error("The MMDS data store is not initialized.")]
     Missing,
-    /// It would be too large.
+    /// The result would exceed the size limit.
     #[error("The MMDS patch request doesn't fit.")]
     Full,
-    /// It is no object.
+    /// The value is not a JSON object.
     #[error("The MMDS data store must be a JSON object.")]
     Shape,
 }
 
-/// By which requests it is asked.
+/// The authentication mode.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Session {
-    /// Plain ones (V1). A token is taken and not looked at.
+    /// V1: tokens are optional and not enforced.
     #[default]
     Open,
-    /// Ones with a token (V2).
+    /// V2: a valid token is required.
     Token,
 }
 
-/// In which form it answers.
+/// The response format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Format {
-    /// As the request asks: JSON for `Accept: application/json`, otherwise as EC2's service does.
+    /// JSON for `Accept: application/json`, otherwise EC2's IMDS format.
     #[default]
     AsAsked,
-    /// As EC2's service does, whatever is asked for.
+    /// Always EC2's IMDS format.
     Imds,
 }
 
-/// What was asked of it since it was made.
+/// Cumulative MMDS counters.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Requests that had no token.
     pub no_token: u64,
-    /// Requests with a token that is none, or not any more.
+    /// Requests with an invalid or expired token.
     pub bad_token: u64,
-    /// Frames from the guest that were for it.
+    /// Frames received from the guest.
     pub frames: u64,
-    /// Frames of them that are nothing it knows.
+    /// Received frames that were malformed or unsupported.
     pub frames_bad: u64,
     /// Connections that were opened.
     pub connections: u64,
     /// Frames to the guest.
     pub sent: u64,
-    /// Bytes of them.
+    /// Bytes sent to the guest.
     pub sent_bytes: u64,
 }
 
@@ -80,13 +80,13 @@ struct Inner {
     limit: usize,
     session: Session,
     format: Format,
-    // When each token ends, in nanoseconds of the devices' clock.
+    // Expiry time of each token, in nanoseconds of the device clock.
     tokens: HashMap<String, u64>,
     random: Source,
     counts: Counts,
 }
 
-/// The document and how it is asked. Shared by the API and the machine's network devices.
+/// The metadata store, shared by the API and the machine's network devices.
 pub struct Mmds {
     inner: Mutex<Inner>,
 }
@@ -101,14 +101,14 @@ impl std::fmt::Debug for Mmds {
     }
 }
 
-/// What is found at a path.
+/// The result of a path lookup.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Found {
+pub(crate) enum Lookup {
     Text(String),
     Json(String),
     Missing,
-    /// It has no form in which EC2's service would answer.
-    Shapeless,
+    /// The value has no representation in the IMDS format.
+    Unsupported,
 }
 
 fn merge(old: &mut Value, change: Value) {
@@ -131,7 +131,7 @@ fn merge(old: &mut Value, change: Value) {
 }
 
 impl Mmds {
-    /// An empty one whose document may have so many bytes, with a source of random bytes for its tokens.
+    /// Creates an empty store with a size limit in bytes. `random` supplies the bytes of tokens.
     pub fn new(limit: usize, random: Source) -> Mmds {
         Mmds {
             inner: Mutex::new(Inner {
@@ -146,13 +146,13 @@ impl Mmds {
         }
     }
 
-    /// Says by which requests it is asked and in which form it answers.
+    /// Sets the authentication mode and response format.
     pub fn configure(&self, session: Session, format: Format) {
         let mut inner = self.inner.lock();
         (inner.session, inner.format) = (session, format);
     }
 
-    /// The size that the document may have.
+    /// Sets the document's size limit in bytes.
     pub fn set_limit(&self, limit: usize) {
         self.inner.lock().limit = limit;
     }
@@ -162,10 +162,10 @@ impl Mmds {
         self.inner.lock().document.clone().unwrap_or(Value::Null)
     }
 
-    /// Takes another document.
+    /// Replaces the document.
     ///
     /// # Errors
-    /// It is too large or no object; the old one is kept.
+    /// The new one is too large or not an object. The old one is kept.
     pub fn put(&self, document: Value) -> Result<(), StoreError> {
         if !document.is_object() {
             return Err(StoreError::Shape);
@@ -178,17 +178,17 @@ impl Mmds {
         Ok(())
     }
 
-    /// Changes the document (RFC 7396).
+    /// Applies a JSON merge patch (RFC 7396).
     ///
     /// # Errors
-    /// There is none, or it would be too large or no object; it is as it was.
+    /// There is no document, or the result is too large or not an object. The document is unchanged.
     pub fn patch(&self, change: Value) -> Result<(), StoreError> {
         let mut new = self.inner.lock().document.clone().ok_or(StoreError::Missing)?;
         merge(&mut new, change);
         self.put(new)
     }
 
-    /// Its numbers.
+    /// Returns the counters.
     pub fn counts(&self) -> Counts {
         self.inner.lock().counts
     }
@@ -201,14 +201,14 @@ impl Mmds {
         self.inner.lock().session
     }
 
-    /// A new token that is good for so many seconds.
+    /// Issues a token that is valid for `ttl_s` seconds.
     pub(crate) fn token(&self, ttl_s: u32, now: u64) -> String {
         let mut inner = self.inner.lock();
         let mut raw = [0; 24];
         (inner.random)(&mut raw);
         let token: String = raw.iter().map(|b| format!("{b:02x}")).collect();
         inner.tokens.retain(|_, end| *end > now);
-        if inner.tokens.len() >= TOKENS
+        if inner.tokens.len() >= MAX_TOKENS
             && let Some(first) = inner.tokens.iter().min_by_key(|t| t.1).map(|t| t.0.clone())
         {
             inner.tokens.remove(&first);
@@ -218,33 +218,31 @@ impl Mmds {
         token
     }
 
-    /// Whether a token is good now.
-    pub(crate) fn good(&self, token: &str, now: u64) -> bool {
+    pub(crate) fn is_valid_token(&self, token: &str, now: u64) -> bool {
         self.inner.lock().tokens.get(token).is_some_and(|end| *end > now)
     }
 
-    /// What is at a path, in the form that is asked for.
-    pub(crate) fn find(&self, path: &str, json: bool) -> Found {
+    pub(crate) fn find(&self, path: &str, json: bool) -> Lookup {
         let inner = self.inner.lock();
-        // Slashes in a row are one, and one at the end is none.
+        // Repeated and trailing slashes are ignored.
         let parts = path.split('/').filter(|p| !p.is_empty());
         let pointer: String = parts.flat_map(|p| ["/", p]).collect();
         let Some(value) = inner.document.as_ref().and_then(|d| d.pointer(&pointer)) else {
-            return Found::Missing;
+            return Lookup::Missing;
         };
         if json && inner.format == Format::AsAsked {
-            return Found::Json(value.to_string());
+            return Lookup::Json(value.to_string());
         }
         match value {
-            Value::String(s) => Found::Text(s.clone()),
+            Value::String(s) => Lookup::Text(s.clone()),
             Value::Object(map) => {
                 let line = |(key, value): (&String, &Value)| {
                     let more = if value.is_object() { "/" } else { "" };
                     format!("{key}{more}")
                 };
-                Found::Text(map.iter().map(line).collect::<Vec<_>>().join("\n"))
+                Lookup::Text(map.iter().map(line).collect::<Vec<_>>().join("\n"))
             }
-            _ => Found::Shapeless,
+            _ => Lookup::Unsupported,
         }
     }
 }
@@ -284,14 +282,14 @@ pub(crate) mod tests {
     #[test]
     fn paths_and_forms() {
         let m = store();
-        let text = |s: &str| Found::Text(s.to_owned());
+        let text = |s: &str| Lookup::Text(s.to_owned());
         assert_eq!(m.find("/latest/meta-data/ami-id", false), text("ami-1"));
         assert_eq!(m.find("//latest///meta-data/", false), text("ami-id\nn\nnet/"));
         assert_eq!(m.find("/", false), text("latest/"));
-        assert_eq!(m.find("/latest/meta-data/n", false), Found::Shapeless);
-        assert_eq!(m.find("/latest/meta-data/n", true), Found::Json("5".to_owned()));
+        assert_eq!(m.find("/latest/meta-data/n", false), Lookup::Unsupported);
+        assert_eq!(m.find("/latest/meta-data/n", true), Lookup::Json("5".to_owned()));
         assert_eq!(m.find("/latest/list/1", false), text("y"));
-        assert_eq!(m.find("/latest/none", true), Found::Missing);
+        assert_eq!(m.find("/latest/none", true), Lookup::Missing);
         m.configure(Session::Open, Format::Imds);
         assert_eq!(m.find("/latest/meta-data/ami-id", true), text("ami-1"));
     }
@@ -300,10 +298,12 @@ pub(crate) mod tests {
     fn tokens_end_and_are_bounded() {
         let m = store();
         let t = m.token(2, 0);
-        assert!(m.good(&t, 1_999_999_999) && !m.good(&t, 2_000_000_000) && !m.good("", 0));
+        assert!(
+            m.is_valid_token(&t, 1_999_999_999) && !m.is_valid_token(&t, 2_000_000_000) && !m.is_valid_token("", 0)
+        );
         for i in 0..3000 {
             m.token(100, i);
         }
-        assert!(m.inner.lock().tokens.len() <= TOKENS);
+        assert!(m.inner.lock().tokens.len() <= MAX_TOKENS);
     }
 }

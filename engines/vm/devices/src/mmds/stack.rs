@@ -1,10 +1,10 @@
-//! As much of ARP, IPv4 and TCP as one needs to be asked by a guest.
+//! A minimal ARP, IPv4 and TCP stack for serving MMDS.
 //!
-//! [`Stack::takes`] says which of a guest's frames are for MMDS's address; [`Stack::frame`] takes them and [`Stack::next`]
-//! gives the frames that go back. It keeps to the guest's window and sends again what is not acknowledged; segments that
-//! come out of order are not kept, since the guest sends them again. Connections and their buffers are bounded.
+//! [`Stack::takes`] selects the guest's frames for the MMDS address, [`Stack::frame`] consumes them, and
+//! [`Stack::next`] produces the replies. The stack respects the guest's window and retransmits unacknowledged data. It
+//! drops out-of-order segments, which the guest retransmits. Connections and their buffers are bounded.
 //!
-//! Facts are from RFC 826, RFC 791 and RFC 9293.
+//! References: RFC 826, RFC 791 and RFC 9293.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -12,15 +12,14 @@ use std::sync::Arc;
 use super::Mmds;
 use super::http::{self, MAX_REQUEST, Step};
 
-/// The Ethernet address that it answers from.
+/// The source address of replies.
 const MAC: [u8; 6] = [0x06, 0x01, 0x23, 0x45, 0x67, 0x01];
-/// Connections at a time.
-const CONNECTIONS: usize = 30;
-/// Nanoseconds until something is sent again.
-const RETRY: u64 = 200_000_000;
-/// Times that something is sent again before the guest is thought to be gone.
-const RETRIES: u32 = 15;
-/// Ethernet's head, and the first bytes of a frame that are needed to know for whom it is.
+const MAX_CONNECTIONS: usize = 30;
+/// Retransmission timeout in nanoseconds.
+const RETRANSMIT_TIMEOUT: u64 = 200_000_000;
+/// Retransmissions before a connection is dropped.
+const MAX_RETRIES: u32 = 15;
+/// The number of leading bytes of a frame that [`Stack::takes`] needs.
 pub const PEEK: usize = 14 + 28;
 const ETHERNET: usize = 14;
 const FIN: u8 = 1;
@@ -56,7 +55,6 @@ fn fold(mut sum: u32) -> u16 {
     !u16::try_from(sum).unwrap_or(0)
 }
 
-/// Who is at the other end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Peer {
     mac: [u8; 6],
@@ -64,7 +62,7 @@ struct Peer {
     port: u16,
 }
 
-/// A segment that has come.
+/// A received TCP segment.
 struct Segment<'a> {
     peer: Peer,
     port: u16,
@@ -81,7 +79,7 @@ impl<'a> Segment<'a> {
         let ip = frame.get(ETHERNET..)?;
         let head = usize::from(*ip.first()? & 0x0f) * 4;
         let length = usize::from(word(ip, 2)?);
-        // Pieces of a packet are never sent on one link with one MTU.
+        // Fragments do not occur on a single link with one MTU.
         if *ip.first()? >> 4 != 4 || head < 20 || *ip.get(9)? != 6 || word(ip, 6)? & 0x3fff != 0 {
             return None;
         }
@@ -119,7 +117,7 @@ impl<'a> Segment<'a> {
     }
 }
 
-/// Whether `a` comes before `b`, around the end of numbers.
+/// Compares sequence numbers with wraparound.
 const fn before(a: u32, b: u32) -> bool {
     a != b && b.wrapping_sub(a) < 1 << 31
 }
@@ -134,19 +132,19 @@ struct Connection {
     port: u16,
     mss: usize,
     window: u32,
-    /// The number of the byte that comes next.
+    /// The next sequence number to receive.
     expected: u32,
-    /// The number of the first byte that is not acknowledged.
+    /// The oldest unacknowledged sequence number.
     first: u32,
-    /// The number of the byte that is sent next.
+    /// The next sequence number to send.
     next: u32,
     input: Vec<u8>,
-    /// What is not acknowledged, from `first` on; a SYN in front of it is not in it.
+    /// Unacknowledged data from `first` on, excluding the SYN.
     output: Vec<u8>,
     syn: bool,
-    /// Whether nothing comes after the output.
+    /// Whether a FIN follows the output.
     last: bool,
-    /// Whether the guest knows that.
+    /// Whether the guest has acknowledged the FIN.
     closed: bool,
     peer_done: bool,
     owes_ack: bool,
@@ -156,7 +154,7 @@ struct Connection {
 }
 
 impl Connection {
-    /// The number after all that is to be sent.
+    /// Returns the sequence number after all queued output.
     fn end(&self) -> u32 {
         let ends = u32::from(self.syn) + u32::from(self.last && !self.closed);
         self.first.wrapping_add(len32(self.output.len())).wrapping_add(ends)
@@ -175,14 +173,14 @@ impl Connection {
         let n = usize::try_from(n).unwrap_or(0).min(self.output.len());
         self.output.drain(..n);
         self.first = upto;
-        (self.retries, self.again) = (0, now + RETRY);
+        (self.retries, self.again) = (0, now + RETRANSMIT_TIMEOUT);
     }
 
     const fn over(&self) -> bool {
         self.closed && self.peer_done && !self.owes_ack
     }
 
-    /// Takes a segment that belongs to it.
+    /// Processes a received segment.
     fn take(&mut self, s: &Segment<'_>, mmds: &Mmds, now: u64) {
         self.used = now;
         if s.flags & ACK != 0 {
@@ -190,7 +188,7 @@ impl Connection {
             self.window = u32::from(s.window);
         }
         let new = s.seq == self.expected;
-        // A number that is not expected is a question whether we are still there.
+        // An unexpected sequence number may be a keepalive probe, so acknowledge it.
         if !new || !s.data.is_empty() || s.flags & FIN != 0 {
             self.owes_ack = true;
         }
@@ -216,7 +214,7 @@ impl Connection {
         self.last |= self.peer_done;
     }
 
-    /// The next segment to be sent: flags, number, data.
+    /// Returns the next segment to send: flags, sequence number and data.
     fn give(&mut self, now: u64) -> Option<(u8, u32, Vec<u8>)> {
         if self.first != self.next && now >= self.again {
             self.retries += 1;
@@ -228,7 +226,7 @@ impl Connection {
                 return None;
             }
             self.next = self.next.wrapping_add(1);
-            (self.owes_ack, self.again) = (false, now + RETRY);
+            (self.owes_ack, self.again) = (false, now + RETRANSMIT_TIMEOUT);
             return Some((SYN | ACK, number, Vec::new()));
         }
         let sent = usize::try_from(self.next.wrapping_sub(self.first)).unwrap_or(usize::MAX);
@@ -238,11 +236,11 @@ impl Connection {
         let data = rest.get(..n).unwrap_or(&[]).to_vec();
         let ends = self.last && !self.closed && n == rest.len() && self.next != self.end();
         if n == 0 && !ends {
-            // A window that is shut is opened by a segment of the guest; nothing is lost on this link.
+            // No zero-window probes: this link is lossless, so the guest's window update always arrives.
             return std::mem::take(&mut self.owes_ack).then_some((ACK, number, data));
         }
         if self.next == self.first {
-            self.again = now + RETRY;
+            self.again = now + RETRANSMIT_TIMEOUT;
         }
         self.next = self.next.wrapping_add(len32(n)).wrapping_add(u32::from(ends));
         self.owes_ack = false;
@@ -251,20 +249,20 @@ impl Connection {
     }
 }
 
-/// The other end of a guest's connections to MMDS, on one network device.
+/// The MMDS endpoint on one network device.
 #[derive(Debug)]
 pub struct Stack {
     mmds: Arc<Mmds>,
     ip: [u8; 4],
     connections: Vec<Connection>,
-    // Frames that are whole: answers to ARP, and refusals.
+    // Complete frames to send: ARP replies and resets.
     ready: Vec<Vec<u8>>,
     started: u32,
     turn: usize,
 }
 
 impl Stack {
-    /// One that answers for an address.
+    /// Creates a stack that serves `address`.
     pub fn new(mmds: Arc<Mmds>, address: Ipv4Addr) -> Stack {
         Stack {
             mmds,
@@ -276,7 +274,7 @@ impl Stack {
         }
     }
 
-    /// Whether a frame that begins like this is for it: a question for its address, or a packet to it.
+    /// Returns whether a frame is an ARP request for the MMDS address or an IPv4 packet to it.
     pub fn takes(&self, head: &[u8]) -> bool {
         match word(head, 12) {
             Some(0x0806) => array(head, 38) == Some(self.ip),
@@ -285,7 +283,7 @@ impl Stack {
         }
     }
 
-    /// Takes a frame from the guest.
+    /// Processes a frame from the guest.
     pub fn frame(&mut self, frame: &[u8], now: u64) {
         self.mmds.count(|c| c.frames += 1);
         let known = match word(frame, 12) {
@@ -298,8 +296,8 @@ impl Stack {
     }
 
     fn arp(&mut self, frame: &[u8]) -> Option<()> {
-        // A question, for Ethernet and IPv4.
-        if array(frame, ETHERNET)? != [0, 1, 8, 0, 6, 4, 0, 1] || self.ready.len() >= CONNECTIONS {
+        // Only ARP requests for IPv4 over Ethernet.
+        if array(frame, ETHERNET)? != [0, 1, 8, 0, 6, 4, 0, 1] || self.ready.len() >= MAX_CONNECTIONS {
             return None;
         }
         let (mac, ip): ([u8; 6], [u8; 4]) = (array(frame, 22)?, array(frame, 28)?);
@@ -349,15 +347,15 @@ impl Stack {
     }
 
     fn open(&mut self, s: &Segment<'_>, now: u64) {
-        if self.connections.len() >= CONNECTIONS {
-            // The one that has been quiet for longest gives its place.
+        if self.connections.len() >= MAX_CONNECTIONS {
+            // Evict the connection that has been idle longest.
             let idle = self.connections.iter().enumerate().min_by_key(|c| c.1.used);
             if let Some(i) = idle.map(|c| c.0) {
                 self.connections.swap_remove(i);
             }
         }
         self.mmds.count(|c| c.connections += 1);
-        // The guest cannot be surprised by a number: it is the only one on this link.
+        // A predictable initial sequence number is safe: the guest is the only peer on this link.
         self.started = self.started.wrapping_add(0x0100_0001);
         self.connections.push(Connection {
             peer: s.peer,
@@ -381,7 +379,7 @@ impl Stack {
     }
 
     fn refuse(&mut self, s: &Segment<'_>) {
-        if self.ready.len() >= CONNECTIONS {
+        if self.ready.len() >= MAX_CONNECTIONS {
             return;
         }
         let more = len32(s.data.len()) + u32::from(s.flags & SYN != 0) + u32::from(s.flags & FIN != 0);
@@ -433,7 +431,7 @@ impl Stack {
     }
 
     fn next_segment(&mut self, now: u64) -> Option<Vec<u8>> {
-        self.connections.retain(|c| c.retries <= RETRIES);
+        self.connections.retain(|c| c.retries <= MAX_RETRIES);
         let n = self.connections.len();
         for i in 0..n {
             let i = (self.turn + i) % n;
@@ -452,13 +450,13 @@ impl Stack {
         None
     }
 
-    /// Nanoseconds after which [`Stack::next`] may have something again by itself.
+    /// Returns the nanoseconds until the next retransmission is due.
     pub fn again(&self, now: u64) -> Option<u64> {
         let waiting = self.connections.iter().filter(|c| c.first != c.next);
         waiting.map(|c| c.again.saturating_sub(now).max(1)).min()
     }
 
-    /// Forgets all connections.
+    /// Drops all connections.
     pub fn reset(&mut self) {
         self.connections.clear();
         self.ready.clear();
@@ -474,7 +472,7 @@ mod tests {
 
     const IP: Ipv4Addr = Ipv4Addr::new(169, 254, 169, 254);
 
-    /// A guest's end: what it sends with these numbers.
+    /// Builds a segment from the guest.
     fn sent(flags: u8, seq: u32, ack: u32, port: u16, data: &[u8]) -> Vec<u8> {
         let mut guest = Stack::new(Arc::new(store()), Ipv4Addr::new(10, 0, 0, 2));
         let to = Peer {
@@ -492,7 +490,7 @@ mod tests {
         std::iter::from_fn(|| s.next(now)).collect()
     }
 
-    /// Checks sums, and gives flags, number, acknowledgement and data.
+    /// Verifies checksums and returns flags, sequence number, acknowledgement and data.
     fn read(frame: &[u8]) -> (u8, u32, u32, Vec<u8>) {
         assert_eq!(&frame[..6], [2, 0, 0, 0, 0, 1]);
         assert_eq!(fold(sum(&frame[14..34])), 0);
@@ -536,23 +534,29 @@ mod tests {
         let frames = all(&mut s, 0);
         let (flags, first, ack, _) = read(&frames[0]);
         assert_eq!((frames.len(), flags, ack), (1, SYN | ACK, 101));
-        // It is sent again when nothing comes.
-        assert_eq!(s.again(0), Some(RETRY));
-        assert_eq!(read(&all(&mut s, RETRY)[0]).1, first);
+        // Unacknowledged data is retransmitted.
+        assert_eq!(s.again(0), Some(RETRANSMIT_TIMEOUT));
+        assert_eq!(read(&all(&mut s, RETRANSMIT_TIMEOUT)[0]).1, first);
         let request = b"GET /latest/meta-data/ami-id HTTP/1.0\r\n\r\n";
-        s.frame(&sent(ACK | PSH, 101, first.wrapping_add(1), 80, &request[..20]), RETRY);
-        let frames = all(&mut s, RETRY);
+        s.frame(
+            &sent(ACK | PSH, 101, first.wrapping_add(1), 80, &request[..20]),
+            RETRANSMIT_TIMEOUT,
+        );
+        let frames = all(&mut s, RETRANSMIT_TIMEOUT);
         assert_eq!((frames.len(), read(&frames[0]).0, read(&frames[0]).2), (1, ACK, 121));
-        s.frame(&sent(ACK | PSH, 121, first.wrapping_add(1), 80, &request[20..]), RETRY);
-        let frames = all(&mut s, RETRY);
+        s.frame(
+            &sent(ACK | PSH, 121, first.wrapping_add(1), 80, &request[20..]),
+            RETRANSMIT_TIMEOUT,
+        );
+        let frames = all(&mut s, RETRANSMIT_TIMEOUT);
         let (flags, seq, ack, data) = read(&frames[0]);
         let end = 101 + u32::try_from(request.len()).unwrap();
         assert_eq!((frames.len(), flags, ack), (1, ACK | PSH | FIN, end));
         assert!(data.ends_with(b"\r\n\r\nami-1"), "{data:?}");
-        // The answer is acknowledged with its end, and the guest ends too.
+        // The guest acknowledges the response and its FIN, then closes.
         let seen = seq.wrapping_add(len32(data.len())).wrapping_add(1);
-        s.frame(&sent(ACK | FIN, end, seen, 80, &[]), RETRY);
-        let frames = all(&mut s, RETRY);
+        s.frame(&sent(ACK | FIN, end, seen, 80, &[]), RETRANSMIT_TIMEOUT);
+        let frames = all(&mut s, RETRANSMIT_TIMEOUT);
         assert_eq!((frames.len(), read(&frames[0]).2), (1, end + 1));
         assert!(s.connections.is_empty() && s.again(0).is_none());
     }
@@ -583,7 +587,7 @@ mod tests {
                 }
             }
             s.frame(&sent(ACK, 22, seen, 80, &[]), now);
-            now += RETRY;
+            now += RETRANSMIT_TIMEOUT;
         }
     }
 
@@ -600,9 +604,9 @@ mod tests {
             syn.splice(34..36, port.to_be_bytes());
             s.frame(&syn, u64::from(port));
         }
-        assert_eq!(s.connections.len(), CONNECTIONS);
-        // Nobody answers: they are given up.
-        (0..40).for_each(|i| drop(all(&mut s, i * RETRY + 1000)));
+        assert_eq!(s.connections.len(), MAX_CONNECTIONS);
+        // Unacknowledged connections time out.
+        (0..40).for_each(|i| drop(all(&mut s, i * RETRANSMIT_TIMEOUT + 1000)));
         assert!(s.connections.is_empty());
     }
 

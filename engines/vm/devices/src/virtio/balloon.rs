@@ -1,14 +1,14 @@
-//! virtio-balloon: memory that a guest gives back to the host while it runs.
+//! virtio-balloon: reclaims memory from a running guest.
 //!
-//! The host says how large the balloon shall be; the driver fills it with pages, which are taken from the machine's memory
-//! at once and are empty when the guest touches them again. Optional queues tell statistics, report free pages, and answer
-//! a question for free pages ("hinting"). Which queue has which index depends on the features that the driver took.
+//! The host sets a target size and the driver inflates the balloon with pages. These are released to the host at once
+//! and are empty on the guest's next access. Optional queues carry statistics, free page reporting and free page
+//! hinting. Queue indices depend on the negotiated features.
 
 use serde::{Deserialize, Serialize};
 use vm_memory::{GuestAddress, GuestMemoryBackend, bitmap::Bitmap};
 
-use super::queue::{Broken, Buffer, Chain, Queue};
-use super::{Device, Progress, keep, kept, read_space};
+use super::queue::{Buffer, Chain, Queue, QueueError};
+use super::{Device, Progress, decode_state, encode_state, read_space};
 use crate::{Memory, PAGE};
 
 const F_STATS: u64 = 1 << 1;
@@ -17,85 +17,85 @@ const F_HINTING: u64 = 1 << 3;
 const F_REPORTING: u64 = 1 << 5;
 /// Pages of 4 KiB in a MiB.
 const PER_MIB: u32 = 256;
-/// Page numbers that are taken of one request; a driver sends 256.
-const MOST_PAGES: usize = 16 << 10;
-/// The host's word in hinting that no pages are wanted.
+/// Maximum page numbers read from one request. Drivers send 256.
+const MAX_PAGES: usize = 16 << 10;
+/// Hinting command ID: stop sending hints.
 const HINT_STOP: u32 = 0;
-/// The host's word in hinting that the guest may have its pages back.
+/// Hinting command ID: the guest may reuse the hinted pages.
 const HINT_DONE: u32 = 1;
 
-/// What a balloon is like.
+/// Balloon configuration.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Options {
-    /// MiB that the guest shall give back.
+    /// Target size in MiB.
     pub amount_mib: u32,
-    /// Whether the guest may take memory out of it when it has no other.
+    /// Whether the guest may deflate the balloon when it runs out of memory.
     pub deflate_on_oom: bool,
     /// Seconds between statistics, 0 for none.
     pub polling_s: u16,
-    /// Whether the guest can be asked for free pages.
+    /// Whether free page hinting is offered.
     pub hinting: bool,
-    /// Whether the guest reports free pages by itself.
+    /// Whether free page reporting is offered.
     pub reporting: bool,
 }
 
-/// What the guest said of its memory, as `GET /balloon/statistics` names it. Sizes are in bytes.
+/// Guest memory statistics, as returned by `GET /balloon/statistics`. Sizes are in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Statistics {
-    /// Pages of 4 KiB that the balloon shall have.
+    /// Target size in 4 KiB pages.
     pub target_pages: u32,
-    /// Pages that it has.
+    /// Current size in 4 KiB pages.
     pub actual_pages: u32,
-    /// MiB that it shall have.
+    /// Target size in MiB.
     pub target_mib: u32,
-    /// MiB that it has.
+    /// Current size in MiB.
     pub actual_mib: u32,
-    /// What has been swapped in.
+    /// Memory swapped in.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub swap_in: Option<u64>,
-    /// What has been swapped out.
+    /// Memory swapped out.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub swap_out: Option<u64>,
-    /// Page faults that had to wait for a disk.
+    /// Major page faults.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub major_faults: Option<u64>,
-    /// Page faults that had not.
+    /// Minor page faults.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub minor_faults: Option<u64>,
-    /// Memory that nothing uses.
+    /// Unused memory.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub free_memory: Option<u64>,
     /// All memory.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub total_memory: Option<u64>,
-    /// What programs could have without swapping.
+    /// Memory available without swapping.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub available_memory: Option<u64>,
-    /// What files take that could be read again.
+    /// Reclaimable page cache.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk_caches: Option<u64>,
-    /// Huge pages that were given.
+    /// Successful huge page allocations.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hugetlb_allocations: Option<u64>,
-    /// Huge pages that could not be given.
+    /// Failed huge page allocations.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hugetlb_failures: Option<u64>,
-    /// Programs that were killed because memory was out.
+    /// OOM killer invocations.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub oom_kill: Option<u64>,
-    /// Times that somebody waited for memory.
+    /// Allocation stalls.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub alloc_stall: Option<u64>,
-    /// Pages that were looked at in the background.
+    /// Pages scanned by background reclaim.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub async_scan: Option<u64>,
-    /// Pages that were looked at while somebody waited.
+    /// Pages scanned by direct reclaim.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub direct_scan: Option<u64>,
-    /// Pages that were won in the background.
+    /// Pages freed by background reclaim.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub async_reclaim: Option<u64>,
-    /// Pages that were won while somebody waited.
+    /// Pages freed by direct reclaim.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub direct_reclaim: Option<u64>,
 }
@@ -124,31 +124,31 @@ impl Statistics {
     }
 }
 
-/// How far a question for free pages is, as `GET /balloon/hinting/status` names it.
+/// Free page hinting status, as returned by `GET /balloon/hinting/status`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hinting {
-    /// The number of the host's question; 0 for none, 1 when the guest may have its pages back.
+    /// The host's command ID: 0 for none, 1 once the guest may reuse the pages.
     pub host_cmd: u32,
-    /// The number that the guest answers, if it has answered.
+    /// The last command ID that the guest sent, if any.
     pub guest_cmd: Option<u32>,
 }
 
-/// A balloon's numbers since it was made.
+/// Cumulative balloon counters.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Requests that filled it.
+    /// Inflate requests.
     pub inflates: u64,
-    /// Requests that emptied it.
+    /// Deflate requests.
     pub deflates: u64,
-    /// Statistics that came.
+    /// Statistics updates.
     pub statistics: u64,
-    /// Bytes that were given back to the host, by any way.
+    /// Total bytes released to the host.
     pub freed: u64,
     /// Ranges that the guest reported as free.
     pub reported: u64,
-    /// Ranges that the guest named when it was asked.
+    /// Ranges that the guest sent as hints.
     pub hinted: u64,
-    /// Ranges that could not be given back.
+    /// Ranges that could not be released.
     pub failed: u64,
 }
 
@@ -161,7 +161,7 @@ enum Role {
     Reporting,
 }
 
-/// What of it is kept in a snapshot.
+/// Snapshot state.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 struct State {
     target: u32,
@@ -169,7 +169,7 @@ struct State {
     hinting: Hinting,
     last_hint: u32,
     acknowledge: bool,
-    // The driver's buffer for statistics, which is given back to ask for new ones.
+    // The driver's statistics buffer. Returning it requests an update.
     held: Option<u16>,
 }
 
@@ -180,13 +180,13 @@ pub struct Balloon {
     state: State,
     statistics: Statistics,
     features: u64,
-    // When statistics are asked for next.
+    // The time of the next statistics request.
     due: u64,
     counts: Counts,
 }
 
 impl Balloon {
-    /// One that nothing is in.
+    /// Creates an empty balloon.
     pub fn new(options: Options) -> Balloon {
         Balloon {
             options,
@@ -201,23 +201,23 @@ impl Balloon {
         }
     }
 
-    /// Its numbers.
+    /// Returns the counters.
     pub const fn counts(&self) -> Counts {
         self.counts
     }
 
-    /// Wants another size, in MiB. The driver has to be told to read the configuration.
+    /// Sets the target size in MiB. The caller must raise a configuration change interrupt.
     pub fn resize(&mut self, amount_mib: u32) {
         self.state.target = amount_mib.saturating_mul(PER_MIB);
     }
 
-    /// Wants statistics in other intervals, in seconds. Its queue has to be worked on afterwards.
+    /// Sets the statistics interval in seconds. The caller must process the statistics queue afterwards.
     pub fn poll(&mut self, seconds: u16) {
         self.options.polling_s = seconds;
         self.due = 0;
     }
 
-    /// What the guest said last, with the sizes of now.
+    /// Returns the guest's latest statistics with the current balloon sizes.
     pub fn statistics(&self) -> Statistics {
         Statistics {
             target_pages: self.state.target,
@@ -228,8 +228,8 @@ impl Balloon {
         }
     }
 
-    /// Asks the guest for free pages; with `acknowledge` it has them back when it has named all. The driver has to be told
-    /// to read the configuration, as after [`Balloon::stop_hinting`].
+    /// Starts free page hinting. With `acknowledge`, the guest gets its pages back when it finishes. The caller must
+    /// raise a configuration change interrupt, as after [`Balloon::stop_hinting`].
     pub fn start_hinting(&mut self, acknowledge: bool) {
         let next = self.state.last_hint.wrapping_add(1);
         self.state.last_hint = next.max(HINT_DONE + 1);
@@ -240,17 +240,17 @@ impl Balloon {
         self.state.acknowledge = acknowledge;
     }
 
-    /// Lets the guest have its pages back.
+    /// Stops hinting and lets the guest reuse the pages.
     pub fn stop_hinting(&mut self) {
         self.state.hinting.host_cmd = HINT_DONE;
     }
 
-    /// How far a question for free pages is.
+    /// Returns the hinting status.
     pub const fn hinting(&self) -> Hinting {
         self.state.hinting
     }
 
-    /// What the queue of an index is for: those of features that the driver did not take are left out.
+    /// Maps a queue index to its role. Queues of features that were not negotiated have no index.
     fn role(&self, index: usize) -> Option<Role> {
         let has = |f| self.features & f != 0;
         let all = [
@@ -263,7 +263,7 @@ impl Balloon {
         all.into_iter().filter(|r| r.1).nth(index).map(|r| r.0)
     }
 
-    /// Gives guest memory back to the host.
+    /// Releases guest memory to the host.
     fn free(&mut self, memory: &Memory, at: u64, len: u64) {
         match discard(memory, at, len) {
             Some(bytes) => self.counts.freed += bytes,
@@ -273,7 +273,7 @@ impl Balloon {
 
     fn inflate(&mut self, memory: &Memory, chain: &Chain) {
         self.counts.inflates += 1;
-        let mut raw = vec![0; (MOST_PAGES * 4).min(length(&chain.readable))];
+        let mut raw = vec![0; (MAX_PAGES * 4).min(length(&chain.readable))];
         let n = chain.read(memory, &mut raw);
         let mut pages: Vec<u32> = raw
             .chunks_exact(4)
@@ -306,18 +306,18 @@ impl Balloon {
         self.statistics = new;
     }
 
-    /// One request of the queue for hints: whether the configuration has changed by it.
+    /// Handles one hinting request. Returns whether the configuration changed.
     fn hint(&mut self, memory: &Memory, chain: &Chain) -> bool {
         let mut word = [0; 4];
         if chain.read(memory, &mut word) == 4 {
-            let said = u32::from_le_bytes(word);
-            self.state.hinting.guest_cmd = Some(said);
-            if said == HINT_STOP && self.state.acknowledge && self.state.hinting.host_cmd > HINT_DONE {
+            let command_id = u32::from_le_bytes(word);
+            self.state.hinting.guest_cmd = Some(command_id);
+            if command_id == HINT_STOP && self.state.acknowledge && self.state.hinting.host_cmd > HINT_DONE {
                 self.state.hinting.host_cmd = HINT_DONE;
                 return true;
             }
         }
-        // Pages that come late may be in use again.
+        // Pages from an earlier hinting run may be in use again.
         let asked = self.state.hinting;
         if asked.host_cmd > HINT_DONE && asked.guest_cmd == Some(asked.host_cmd) {
             for b in &chain.writable {
@@ -328,7 +328,7 @@ impl Balloon {
         false
     }
 
-    fn statistics_due(&mut self, queue: &mut Queue, memory: &Memory, now: u64) -> Result<Progress, Broken> {
+    fn statistics_due(&mut self, queue: &mut Queue, memory: &Memory, now: u64) -> Result<Progress, QueueError> {
         let mut progress = Progress::default();
         let every = u64::from(self.options.polling_s) * 1_000_000_000;
         let Some(head) = self.state.held.filter(|_| every > 0) else {
@@ -351,17 +351,18 @@ fn length(buffers: &[Buffer]) -> usize {
     usize::try_from(sum).unwrap_or(usize::MAX)
 }
 
-/// Takes whole pages of guest memory away: how many bytes. `None` where there is no such memory, or the host does not do it.
+/// Discards the whole pages in a range and returns their size in bytes. Returns `None` if the range is invalid or
+/// `madvise` fails.
 fn discard(memory: &Memory, at: u64, len: u64) -> Option<u64> {
     let from = at.checked_next_multiple_of(PAGE)?;
     let end = at.checked_add(len)? / PAGE * PAGE;
     let size = usize::try_from(end.checked_sub(from).filter(|n| *n > 0)?).ok()?;
     let slice = memory.get_slice(GuestAddress(from), size).ok()?;
     #[allow(unsafe_code)]
-    // SAFETY: the range is whole pages of a private mapping that `memory` owns. Nothing but guests and volatile accesses
-    // looks at it, and both take whatever is there afterwards.
+    // SAFETY: the range is whole pages of a private mapping that `memory` owns. Only the guest and volatile accesses
+    // read it, and both tolerate any contents.
     let done = unsafe { libc::madvise(slice.ptr_guard_mut().as_ptr().cast(), size, libc::MADV_DONTNEED) };
-    // KVM does not note it, and a diff snapshot has to have it.
+    // KVM's dirty log misses this change, and a diff snapshot must include it.
     slice.bitmap().mark_dirty(0, size);
     (done == 0).then_some(end - from)
 }
@@ -400,7 +401,7 @@ impl Device for Balloon {
     }
 
     fn set_config(&mut self, offset: u64, data: &[u8]) {
-        // Only the number of pages that the balloon has is the driver's to write.
+        // The driver may write only the `actual` field.
         if let (4, Ok(word)) = (offset, data.try_into()) {
             self.state.actual = u32::from_le_bytes(word);
         }
@@ -418,16 +419,16 @@ impl Device for Balloon {
     }
 
     fn save(&self) -> Vec<u8> {
-        keep(&self.state)
+        encode_state(&self.state)
     }
 
     fn restore(&mut self, state: &[u8], now: u64) -> Result<(), String> {
-        self.state = kept(state)?;
+        self.state = decode_state(state)?;
         self.due = now;
         Ok(())
     }
 
-    fn work(&mut self, index: usize, queue: &mut Queue, memory: &Memory, now: u64) -> Result<Progress, Broken> {
+    fn work(&mut self, index: usize, queue: &mut Queue, memory: &Memory, now: u64) -> Result<Progress, QueueError> {
         let Some(role) = self.role(index) else {
             return Ok(Progress::default());
         };
@@ -446,7 +447,7 @@ impl Device for Balloon {
                     }
                     Role::Statistics => {
                         self.read_statistics(memory, &chain);
-                        // There is one such buffer; another one takes its place.
+                        // Only one buffer is held. A new one replaces it.
                         if let Some(old) = self.state.held.replace(chain.head) {
                             queue.push(memory, old, 0)?;
                             any = true;
@@ -510,7 +511,7 @@ mod tests {
         assert!(all == want);
         let c = b.counts();
         assert_eq!((c.inflates, c.freed, c.failed), (1, 8192, 2));
-        // A list of any length in memory that is not there.
+        // An oversized list outside guest memory.
         one(&mut b, &mut q, &m, 0, (u64::MAX - 9, u32::MAX, 0), 0);
         one(&mut b, &mut q, &m, 1, (0x5000, 20, 0), 0);
         assert_eq!(b.counts().deflates, 1);
@@ -543,7 +544,7 @@ mod tests {
         assert_eq!(b.statistics().free_memory, Some(513));
         let p = one(&mut b, &mut q, &m, 2, (0x5000, 20, 0), 6);
         assert_eq!((p.interrupt, p.again), (false, Some(1_999_999_999)));
-        // What was saved goes on.
+        // The state survives a save and restore.
         let (saved, mut other) = (b.save(), Balloon::new(b.options));
         other.restore(&saved, 0).unwrap();
         other.activate(F_STATS);

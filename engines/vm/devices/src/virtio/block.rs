@@ -1,8 +1,7 @@
-//! virtio-blk on a file, read and written where guest memory lies.
+//! virtio-blk backed by a file, with I/O directly to and from guest memory.
 //!
-//! A request is answered when its system call is done. What the guest may ask is bounded by the file's size when it was
-//! opened, in whole sectors; a file that is shorter by then is an I/O error of that request. A flush is offered where the
-//! drive's cache type says so, and then is one of the file.
+//! Requests are synchronous. The capacity is the file's size when it was opened, in whole sectors. If the file shrinks
+//! later, affected requests fail with an I/O error. With the `Writeback` cache type, a guest flush syncs the file.
 
 use std::fs::File;
 use std::io;
@@ -10,9 +9,9 @@ use std::os::fd::{AsRawFd, RawFd};
 
 use serde::{Deserialize, Serialize};
 
-use super::queue::{Broken, Buffer, Chain, Queue, behind};
+use super::queue::{Buffer, Chain, Queue, QueueError, skip_bytes};
 use super::vector::{self, Call};
-use super::{Device, Progress, keep, kept, read_space};
+use super::{Device, Progress, decode_state, encode_state, read_space};
 use crate::Memory;
 use crate::limiter::Limiter;
 
@@ -28,12 +27,12 @@ const OK: u8 = 0;
 const IO_ERROR: u8 = 1;
 const UNSUPPORTED: u8 = 2;
 
-/// A drive's numbers since it was made.
+/// Cumulative drive counters.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counts {
-    /// Requests that read.
+    /// Read requests.
     pub reads: u64,
-    /// Requests that wrote.
+    /// Write requests.
     pub writes: u64,
     /// Bytes that were read.
     pub read_bytes: u64,
@@ -41,18 +40,18 @@ pub struct Counts {
     pub write_bytes: u64,
     /// Flushes.
     pub flushes: u64,
-    /// Requests that were answered with an error.
+    /// Failed requests.
     pub errors: u64,
-    /// Times that a request had to wait for its rate.
+    /// Requests delayed by the rate limiter.
     pub throttled: u64,
 }
 
-/// How a drive behaves.
+/// Drive configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Options {
-    /// Whether it may only be read.
+    /// Whether the drive is read-only.
     pub read_only: bool,
-    /// Whether a flush of the guest is one of the file.
+    /// Whether a guest flush syncs the file.
     pub writeback: bool,
 }
 
@@ -73,10 +72,10 @@ impl Block {
         &self.file
     }
 
-    /// A drive on a file or a block device, of which the bytes beyond the last whole sector are not seen.
+    /// Creates a drive on a file or block device. A partial last sector is ignored.
     ///
     /// # Errors
-    /// The size cannot be asked.
+    /// The size cannot be determined.
     pub fn new(file: File, name: &str, options: Options, limiter: Limiter) -> io::Result<Block> {
         let mut id = [0; 20];
         id.iter_mut().zip(name.bytes()).for_each(|(d, s)| *d = s);
@@ -90,37 +89,37 @@ impl Block {
         })
     }
 
-    /// Its numbers.
+    /// Returns the counters.
     pub const fn counts(&self) -> Counts {
         self.counts
     }
 
-    /// Its size in sectors.
+    /// Returns the capacity in sectors.
     pub const fn sectors(&self) -> u64 {
         self.sectors
     }
 
-    /// Takes another file.
+    /// Replaces the backing file.
     ///
     /// # Errors
-    /// The size cannot be asked; the old file is kept.
+    /// The size cannot be determined. The old file is kept.
     pub fn swap(&mut self, file: File) -> io::Result<()> {
         self.sectors = size(&file)? / SECTOR;
         self.file = file;
         Ok(())
     }
 
-    /// Its limits.
+    /// Returns the rate limiter.
     pub const fn limits(&self) -> Limiter {
         self.limiter
     }
 
-    /// Takes other limits.
+    /// Replaces the rate limiter.
     pub fn limit(&mut self, limiter: Limiter) {
         self.limiter = limiter;
     }
 
-    /// The status of a request, and the bytes that were written before it.
+    /// Executes a request. Returns its status and the number of bytes written to guest memory.
     fn request(&mut self, memory: &Memory, chain: &Chain, data: &[Buffer]) -> (u8, u32) {
         let mut head = [0; 16];
         if chain.read(memory, &mut head) < head.len() {
@@ -132,7 +131,7 @@ impl Block {
             IN => self.transfer(memory, data, sector, Direction::Read),
             OUT if self.options.read_only => (IO_ERROR, 0),
             OUT => {
-                let data = behind(&chain.readable, 16);
+                let data = skip_bytes(&chain.readable, 16);
                 self.transfer(memory, &data, sector, Direction::Write)
             }
             FLUSH if self.options.writeback => {
@@ -143,7 +142,7 @@ impl Block {
                     (IO_ERROR, 0)
                 }
             }
-            // Not offered, and asked all the same: nothing is cached.
+            // Flush was not offered, so treat it as a no-op.
             FLUSH => (OK, 0),
             GET_ID => {
                 let Some(slice) = data.first().filter(|b| b.len >= 20).and_then(|b| b.slice(memory)) else {
@@ -187,7 +186,7 @@ impl Block {
 
 fn size(file: &File) -> io::Result<u64> {
     use io::{Seek, SeekFrom};
-    // A block device's metadata says 0.
+    // A block device's metadata has a length of 0.
     let mut file = file;
     file.seek(SeekFrom::End(0))
 }
@@ -198,10 +197,10 @@ enum Direction {
     Write,
 }
 
-/// Moves all of the buffers from or to the file, with as few system calls as the kernel needs.
+/// Transfers all buffers from or to the file, retrying after short reads and writes.
 fn all(fd: RawFd, memory: &Memory, data: &[Buffer], mut at: u64, direction: Direction) -> io::Result<()> {
     let mut rest: Vec<Buffer> = data.iter().filter(|b| b.len > 0).copied().collect();
-    // Every buffer is looked at before the first byte moves.
+    // Validate every buffer before transferring anything.
     if rest.iter().any(|b| b.slice(memory).is_none()) {
         return Err(io::ErrorKind::InvalidInput.into());
     }
@@ -215,7 +214,7 @@ fn all(fd: RawFd, memory: &Memory, data: &[Buffer], mut at: u64, direction: Dire
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         at += u64::try_from(n).unwrap_or(0);
-        rest = behind(&rest, n);
+        rest = skip_bytes(&rest, n);
     }
     Ok(())
 }
@@ -247,15 +246,15 @@ impl Device for Block {
     fn reset(&mut self) {}
 
     fn save(&self) -> Vec<u8> {
-        keep(&self.limiter)
+        encode_state(&self.limiter)
     }
 
     fn restore(&mut self, state: &[u8], now: u64) -> Result<(), String> {
-        self.limiter = kept::<Limiter>(state)?.rebased(now);
+        self.limiter = decode_state::<Limiter>(state)?.rebased(now);
         Ok(())
     }
 
-    fn work(&mut self, _index: usize, queue: &mut Queue, memory: &Memory, now: u64) -> Result<Progress, Broken> {
+    fn work(&mut self, _index: usize, queue: &mut Queue, memory: &Memory, now: u64) -> Result<Progress, QueueError> {
         let mut progress = Progress::default();
         let mut any = false;
         'queue: loop {
@@ -278,7 +277,7 @@ impl Device for Block {
                     .chain(&data)
                     .map(|b| u64::from(b.len))
                     .sum::<u64>();
-                if !self.limiter.is_open()
+                if !self.limiter.is_unlimited()
                     && let Err(wait) = self.limiter.take(moved.saturating_sub(16), now)
                 {
                     queue.undo_pop();
@@ -287,11 +286,11 @@ impl Device for Block {
                     break 'queue;
                 }
                 let mut written = 0;
-                // A request whose status cannot be written is given back with nothing done.
+                // A request with no writable status byte is returned unexecuted.
                 if let Some(place) = status.and_then(|s| s.slice(memory)) {
-                    let (said, n) = self.request(memory, &chain, &data);
-                    self.counts.errors += u64::from(said != OK);
-                    place.copy_from(&[said]);
+                    let (code, n) = self.request(memory, &chain, &data);
+                    self.counts.errors += u64::from(code != OK);
+                    place.copy_from(&[code]);
                     written = n.saturating_add(1);
                 } else {
                     self.counts.errors += 1;

@@ -1,23 +1,23 @@
 //! virtio-rng: random bytes from the host.
 
-use super::queue::{Broken, Queue};
-use super::{Device, Progress, keep, kept};
+use super::queue::{Queue, QueueError};
+use super::{Device, Progress, decode_state, encode_state};
 use crate::Memory;
 use crate::limiter::Limiter;
 
-/// Bytes that one request is given at most; the driver asks again for more.
-const MOST: usize = 64 << 10;
+/// Maximum bytes per request. The driver sends another request for more.
+const MAX_REQUEST_BYTES: usize = 64 << 10;
 
-/// Where random bytes come from.
+/// A source of random bytes.
 pub type Source = Box<dyn FnMut(&mut [u8]) + Send>;
 
 /// The device.
 pub struct Entropy {
     limiter: Limiter,
     source: Source,
-    /// Bytes that were given.
+    /// Bytes delivered to the guest.
     pub given: u64,
-    /// Requests that had to wait.
+    /// Requests delayed by the rate limiter.
     pub throttled: u64,
 }
 
@@ -30,12 +30,12 @@ impl std::fmt::Debug for Entropy {
 }
 
 impl Entropy {
-    /// Takes other limits.
+    /// Replaces the rate limiter.
     pub fn limit(&mut self, limiter: Limiter) {
         self.limiter = limiter;
     }
 
-    /// One with a limit, on a source.
+    /// Creates the device.
     pub fn new(limiter: Limiter, source: Source) -> Entropy {
         Entropy {
             limiter,
@@ -72,21 +72,21 @@ impl Device for Entropy {
     fn reset(&mut self) {}
 
     fn save(&self) -> Vec<u8> {
-        keep(&self.limiter)
+        encode_state(&self.limiter)
     }
 
     fn restore(&mut self, state: &[u8], now: u64) -> Result<(), String> {
-        self.limiter = kept::<Limiter>(state)?.rebased(now);
+        self.limiter = decode_state::<Limiter>(state)?.rebased(now);
         Ok(())
     }
 
-    fn work(&mut self, _index: usize, queue: &mut Queue, memory: &Memory, now: u64) -> Result<Progress, Broken> {
+    fn work(&mut self, _index: usize, queue: &mut Queue, memory: &Memory, now: u64) -> Result<Progress, QueueError> {
         let mut progress = Progress::default();
         let mut any = false;
         'queue: loop {
             while let Some(chain) = queue.pop(memory)? {
                 let wanted: u64 = chain.writable.iter().map(|b| u64::from(b.len)).sum();
-                let mut left = usize::try_from(wanted).map_or(MOST, |w| w.min(MOST));
+                let mut left = usize::try_from(wanted).map_or(MAX_REQUEST_BYTES, |w| w.min(MAX_REQUEST_BYTES));
                 if let Err(wait) = self.limiter.take(u64::try_from(left).unwrap_or(0), now) {
                     queue.undo_pop();
                     self.throttled += 1;

@@ -1,8 +1,8 @@
-//! The MMIO transport: a page of registers in front of a device.
+//! The virtio MMIO transport: one page of registers per device.
 //!
-//! A driver sets status bits one after the other; queues can be set up only between `FEATURES_OK` and `DRIVER_OK`, features
-//! chosen only before. What it does in another order is ignored. When a queue turns out to be broken the device says that it
-//! needs a reset and does nothing until it gets one.
+//! The driver sets the status bits in order. It can choose features only before `FEATURES_OK`, and set up queues only
+//! between `FEATURES_OK` and `DRIVER_OK`. Out-of-order writes are ignored. After a queue error the device sets
+//! `NEEDS_RESET` and does nothing until it is reset.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -10,13 +10,16 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::queue::{Broken, Queue};
+use super::queue::{Queue, QueueError};
 use super::{Device, F_EVENT_INDEX, F_INDIRECT, F_VERSION_1};
 use crate::{Interrupt, Memory};
 
+#[allow(deprecated)]
+pub use crate::compat::{Next, Refused};
+
 /// Bytes of address space that a device takes.
 pub const SIZE: u64 = 0x1000;
-/// Where the driver says that there is work; the value is the queue's index.
+/// Offset of the QueueNotify register. The driver writes a queue index to it.
 pub const NOTIFY: u64 = 0x50;
 
 const MAGIC: u32 = 0x7472_6976;
@@ -30,7 +33,7 @@ const FAILED: u32 = 0x80;
 const INT_QUEUE: u32 = 1;
 const INT_CONFIG: u32 = 2;
 
-/// What of the transport is kept in a snapshot.
+/// The transport's snapshot state.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
     status: u32,
@@ -41,39 +44,39 @@ pub struct State {
     generation: u32,
     interrupts: u32,
     queues: Vec<Queue>,
-    // The device's own, only while it is saved.
+    // The device's own state. Empty except in a snapshot.
     device: Vec<u8>,
 }
 
-/// Why a device cannot become what was saved.
+/// An error restoring a device from a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Refused {
-    /// It has other queues.
-    #[error("it was saved with other queues")]
+pub enum RestoreError {
+    /// The saved queues do not match the device's.
+    #[error("the saved queues do not match the device")]
     Queues,
-    /// The rings of a running device cannot be in this memory.
+    /// The saved rings are invalid for this guest memory.
     #[error(transparent)]
-    Rings(#[from] Broken),
-    /// The device's own state is another one's.
-    #[error("its state cannot be read: {0}")]
+    Rings(#[from] QueueError),
+    /// The saved device state cannot be decoded.
+    #[error("invalid saved state: {0}")]
     State(String),
 }
 
-/// Numbers of a device since it was made.
+/// Cumulative transport counters.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Notifications from the driver.
     pub notified: u64,
     /// Interrupts to the driver.
     pub interrupts: u64,
-    /// Queues that turned out to be broken.
+    /// Queue errors.
     pub broken: u64,
 }
 
-/// What is to be done after work on a queue.
+/// Follow-up work after processing a queue.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Next {
-    /// Nanoseconds after which the queue has to be worked on again.
+pub struct FollowUp {
+    /// Nanoseconds until the queue must be processed again.
     pub again: Option<u64>,
     /// Another queue that has work now.
     pub then: Option<usize>,
@@ -83,11 +86,11 @@ struct Inner {
     state: State,
     device: Box<dyn Device>,
     counts: Counts,
-    broken: Option<Broken>,
+    broken: Option<QueueError>,
 }
 
-/// A device behind its registers. Registers are read and written by vCPUs, work is done by whoever the driver's
-/// notifications reach; both take turns, except for the interrupt registers, which never wait.
+/// A device with its MMIO registers. vCPU threads access the registers and the device thread processes the queues. They
+/// share one lock, except for the interrupt registers, which are lock-free.
 pub struct Mmio {
     inner: Mutex<Inner>,
     interrupts: AtomicU32,
@@ -105,7 +108,7 @@ impl std::fmt::Debug for Mmio {
 }
 
 impl Mmio {
-    /// A device that no driver has touched.
+    /// Wraps a device in its reset state.
     pub fn new(device: Box<dyn Device>, irq: Arc<dyn Interrupt>) -> Mmio {
         let queues = device.queues().iter().map(|max| Queue::new(*max)).collect();
         let state = State {
@@ -124,18 +127,18 @@ impl Mmio {
         }
     }
 
-    /// Its queues.
+    /// Returns the number of queues.
     pub fn queues(&self) -> usize {
         self.inner.lock().state.queues.len()
     }
 
-    /// Its numbers.
+    /// Returns the counters.
     pub fn counts(&self) -> Counts {
         self.inner.lock().counts
     }
 
-    /// What broke it last, if it needs a reset.
-    pub fn broken(&self) -> Option<Broken> {
+    /// Returns the queue error, if the device needs a reset.
+    pub fn broken(&self) -> Option<QueueError> {
         self.inner.lock().broken
     }
 
@@ -144,7 +147,7 @@ impl Mmio {
         self.irq.raise();
     }
 
-    /// A read by the driver.
+    /// Handles a register read.
     pub fn read(&self, offset: u64, out: &mut [u8]) {
         if offset == 0x60 && out.len() == 4 {
             return out.copy_from_slice(&self.interrupts.load(Ordering::SeqCst).to_le_bytes());
@@ -175,15 +178,14 @@ impl Mmio {
             0xfc => s.generation,
             _ => 0,
         };
-        // Registers are words; anything else reads nothing.
+        // Only aligned 32-bit reads are valid. Others return zeros.
         match <&mut [u8; 4]>::try_from(&mut *out) {
             Ok(word) if offset.is_multiple_of(4) => *word = value.to_le_bytes(),
             _ => out.fill(0),
         }
     }
 
-    /// A write by the driver. Notifications that come this way, and not by a file descriptor, are given back as the queue's
-    /// index.
+    /// Handles a register write. Returns the queue index for a notification that bypassed the ioeventfd.
     pub fn write(&self, offset: u64, data: &[u8], memory: &Memory) -> Option<usize> {
         if offset >= 0x100 {
             let mut inner = self.inner.lock();
@@ -206,9 +208,9 @@ impl Mmio {
             let reset = inner.set_status(value, memory);
             drop(inner);
             match reset {
-                Told::Reset => self.interrupts.store(0, Ordering::SeqCst),
-                Told::Broken => self.raise(INT_CONFIG),
-                Told::Fine => {}
+                StatusChange::Reset => self.interrupts.store(0, Ordering::SeqCst),
+                StatusChange::QueueError => self.raise(INT_CONFIG),
+                StatusChange::Fine => {}
             }
             return None;
         }
@@ -216,8 +218,8 @@ impl Mmio {
         None
     }
 
-    /// Works on a queue until it is empty or its rate is used up.
-    pub fn work(&self, index: usize, memory: &Memory, now: u64) -> Next {
+    /// Processes a queue until it is empty or rate limited.
+    pub fn work(&self, index: usize, memory: &Memory, now: u64) -> FollowUp {
         let mut guard = self.inner.lock();
         let Inner {
             state,
@@ -227,10 +229,10 @@ impl Mmio {
         } = &mut *guard;
         counts.notified += 1;
         if state.status & (DRIVER_OK | NEEDS_RESET | FAILED) != DRIVER_OK {
-            return Next::default();
+            return FollowUp::default();
         }
         let Some(queue) = state.queues.get_mut(index).filter(|q| q.ready) else {
-            return Next::default();
+            return FollowUp::default();
         };
         match device.work(index, queue, memory, now) {
             Ok(progress) => {
@@ -247,7 +249,7 @@ impl Mmio {
                 if what != 0 {
                     self.raise(what);
                 }
-                Next {
+                FollowUp {
                     again: progress.again,
                     then: progress.then,
                 }
@@ -258,17 +260,17 @@ impl Mmio {
                 state.status |= NEEDS_RESET;
                 drop(guard);
                 self.raise(INT_CONFIG);
-                Next::default()
+                FollowUp::default()
             }
         }
     }
 
-    /// The device, for whoever wants to ask it or to change what the driver does not see.
+    /// Gives access to the device without notifying the driver.
     pub fn device<T>(&self, ask: impl FnOnce(&mut dyn Device) -> T) -> T {
         ask(&mut *self.inner.lock().device)
     }
 
-    /// Changes the device and tells the driver to read its configuration again.
+    /// Changes the device and raises a configuration change interrupt.
     pub fn reconfigure(&self, change: impl FnOnce(&mut dyn Device)) {
         let mut inner = self.inner.lock();
         change(&mut *inner.device);
@@ -280,7 +282,7 @@ impl Mmio {
         }
     }
 
-    /// What is kept in a snapshot.
+    /// Returns the snapshot state.
     pub fn save(&self) -> State {
         let inner = self.inner.lock();
         State {
@@ -290,17 +292,17 @@ impl Mmio {
         }
     }
 
-    /// Becomes what was saved. The interrupt is raised again where one was not acknowledged.
+    /// Restores a snapshot state and raises any unacknowledged interrupt again.
     ///
     /// # Errors
-    /// It was another device, or its rings cannot be in this memory.
-    pub fn restore(&self, state: &State, memory: &Memory, now: u64) -> Result<(), Refused> {
+    /// The state is from a different device, or its rings are invalid for this memory.
+    pub fn restore(&self, state: &State, memory: &Memory, now: u64) -> Result<(), RestoreError> {
         let mut inner = self.inner.lock();
         let kinds: Vec<u16> = inner.device.queues().to_vec();
         if state.queues.iter().map(|q| q.max).ne(kinds) {
-            return Err(Refused::Queues);
+            return Err(RestoreError::Queues);
         }
-        inner.device.restore(&state.device, now).map_err(Refused::State)?;
+        inner.device.restore(&state.device, now).map_err(RestoreError::State)?;
         if state.status & DRIVER_OK != 0 {
             state
                 .queues
@@ -335,11 +337,11 @@ fn set_half(word: &mut u64, high: bool, value: u32) {
     *word = keep | u64::from(value) << if high { 32 } else { 0 };
 }
 
-/// What became of a write to the status.
-enum Told {
+/// The result of a write to the status register.
+enum StatusChange {
     Fine,
     Reset,
-    Broken,
+    QueueError,
 }
 
 impl State {
@@ -371,7 +373,7 @@ impl Inner {
                     return;
                 };
                 match offset {
-                    // What cannot be a size is kept, and found when the driver is ready.
+                    // An invalid size is rejected later, at `DRIVER_OK`.
                     0x38 => q.size = u16::try_from(value).unwrap_or(0),
                     0x44 => q.ready = value == 1,
                     0x80 => set_half(&mut q.descriptors, false, value),
@@ -387,7 +389,7 @@ impl Inner {
         }
     }
 
-    fn set_status(&mut self, value: u32, memory: &Memory) -> Told {
+    fn set_status(&mut self, value: u32, memory: &Memory) -> StatusChange {
         let s = &mut self.state;
         if value == 0 {
             let queues = self.device.queues().iter().map(|max| Queue::new(*max)).collect();
@@ -398,13 +400,13 @@ impl Inner {
             };
             self.device.reset();
             self.broken = None;
-            return Told::Reset;
+            return StatusChange::Reset;
         }
         if value & FAILED != 0 {
             s.status |= FAILED;
-            return Told::Fine;
+            return StatusChange::Fine;
         }
-        // One bit after the other, none taken back.
+        // Bits are set in order and never cleared.
         let next = value & !s.status & !NEEDS_RESET;
         let before = [
             (ACKNOWLEDGE, 0),
@@ -428,7 +430,7 @@ impl Inner {
                             self.broken = Some(why);
                             self.counts.broken += 1;
                             s.status |= NEEDS_RESET;
-                            return Told::Broken;
+                            return StatusChange::QueueError;
                         }
                     }
                     self.device.activate(s.features);
@@ -436,7 +438,7 @@ impl Inner {
                 _ => s.status |= bit,
             }
         }
-        Told::Fine
+        StatusChange::Fine
     }
 }
 
@@ -495,14 +497,14 @@ mod tests {
         assert_eq!(get(&d, 0x70), 15);
         describe(&m, DESC, 0, 0x8000, 100, 2, 0);
         offer(&m, 8, 0);
-        assert_eq!(d.work(0, &m, 0), Next::default());
+        assert_eq!(d.work(0, &m, 0), FollowUp::default());
         assert_eq!(get(&d, 0x60), 1);
         set(&d, &m, 0x64, 1);
         assert_eq!(get(&d, 0x60), 0);
         let mut b = [0; 101];
         vm_memory::Bytes::read_slice(&m, &mut b, vm_memory::GuestAddress(0x8000)).unwrap();
         assert!(b[..100].iter().all(|x| *x == 0x5a) && b[100] == 0);
-        // What was saved goes on elsewhere.
+        // The state can be restored into another device.
         let saved = d.save();
         let other = entropy();
         other.restore(&saved, &m, 0).unwrap();
@@ -540,7 +542,7 @@ mod tests {
         describe(&m, DESC, 0, 0x8000, 1, 2 | 1, 0);
         offer(&m, 8, 0);
         d.work(0, &m, 0);
-        assert_eq!(d.broken(), Some(Broken::Loop(8)));
+        assert_eq!(d.broken(), Some(QueueError::Loop(8)));
         assert_eq!((get(&d, 0x70) & NEEDS_RESET, get(&d, 0x60)), (NEEDS_RESET, INT_CONFIG));
         d.work(0, &m, 0);
         assert_eq!(d.counts().broken, 1);

@@ -1,7 +1,6 @@
-//! virtio 1.x: split queues, the MMIO transport, and devices.
+//! virtio 1.x: split queues, the MMIO transport, and devices. Legacy (pre-1.0) interfaces are unsupported.
 //!
-//! Facts are from the OASIS specification "Virtual I/O Device (VIRTIO) Version 1.2". Nothing of the versions before 1.0 is
-//! offered.
+//! Reference: the OASIS specification "Virtual I/O Device (VIRTIO) Version 1.2".
 
 pub mod balloon;
 pub mod block;
@@ -16,73 +15,71 @@ pub mod vsock;
 use std::os::fd::RawFd;
 
 use crate::Memory;
-use queue::{Broken, Queue};
+use queue::{Queue, QueueError};
 
-/// The driver has to know version 1.
+/// `VIRTIO_F_VERSION_1`, which drivers must accept.
 pub const F_VERSION_1: u64 = 1 << 32;
-/// Chains may be in tables of their own.
+/// `VIRTIO_F_INDIRECT_DESC`: indirect descriptor tables.
 pub const F_INDIRECT: u64 = 1 << 28;
-/// Both sides say at which index they want to hear something.
+/// `VIRTIO_F_EVENT_IDX`: each side sets the ring index at which it is notified.
 pub const F_EVENT_INDEX: u64 = 1 << 29;
 
-/// What came of work on a queue.
+/// The result of processing a queue.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// Whether the driver wants to hear of it.
+    /// Whether to interrupt the driver.
     pub interrupt: bool,
-    /// Nanoseconds after which there is work again, if the rate was limited or something has to happen in time.
+    /// Nanoseconds until the queue must be processed again, because of a rate limit or a timer.
     pub again: Option<u64>,
     /// Another queue of the device that has work now.
     pub then: Option<usize>,
-    /// Whether the driver has to read the configuration again.
+    /// Whether to raise a configuration change interrupt.
     pub configured: bool,
 }
 
-/// What a device is, behind the transport.
+/// A virtio device, independent of the transport.
 pub trait Device: Send {
-    /// The device itself, for whoever knows which one it is.
+    /// Returns the device for downcasting.
     fn as_any(&mut self) -> &mut dyn std::any::Any;
-    /// Its number in the specification.
+    /// Returns the virtio device ID.
     fn kind(&self) -> u32;
-    /// What it offers besides [`F_VERSION_1`], [`F_INDIRECT`] and [`F_EVENT_INDEX`].
+    /// Returns the features offered besides [`F_VERSION_1`], [`F_INDIRECT`] and [`F_EVENT_INDEX`].
     fn features(&self) -> u64;
-    /// The most entries of each of its queues.
+    /// Returns the maximum size of each queue.
     fn queues(&self) -> &'static [u16];
-    /// Reads its configuration; what lies outside of it is 0.
+    /// Reads the configuration space. Bytes past its end are 0.
     fn config(&self, offset: u64, out: &mut [u8]);
-    /// Writes its configuration. Most have none that can be written.
+    /// Writes the configuration space. By default it is read-only.
     fn set_config(&mut self, _offset: u64, _data: &[u8]) {}
-    /// The driver is ready and has chosen these features.
+    /// Activates the device with the negotiated features.
     fn activate(&mut self, features: u64);
-    /// The driver starts over.
+    /// Resets the device.
     fn reset(&mut self);
-    /// A file descriptor of the host that becomes readable when something comes from outside, and the queue that then has
-    /// work. It is looked at by its edges: the device reads until there is nothing more, or has no room and is notified.
+    /// Returns a host descriptor that signals external input, and the queue to process then. It is polled
+    /// edge-triggered, so the device must read until it is drained or the queue has no buffers.
     fn source(&self) -> Option<(RawFd, usize)> {
         None
     }
-    /// What of the device itself is kept in a snapshot, queues and registers apart.
+    /// Serializes the device's own state, without queues and registers.
     fn save(&self) -> Vec<u8>;
-    /// Becomes what was saved, before the driver's features are told again by [`Device::activate`].
+    /// Restores a saved state. Called before [`Device::activate`].
     ///
     /// # Errors
-    /// It was no such device.
+    /// The state is not from this kind of device.
     fn restore(&mut self, state: &[u8], now: u64) -> Result<(), String>;
-    /// Works on one of its queues, `now` being nanoseconds of a clock that does not go back.
+    /// Processes one queue. `now` is in monotonic nanoseconds.
     ///
     /// # Errors
-    /// The queue is broken: the device needs a reset.
-    fn work(&mut self, index: usize, queue: &mut Queue, memory: &Memory, now: u64) -> Result<Progress, Broken>;
+    /// The driver corrupted the queue, and the device needs a reset.
+    fn work(&mut self, index: usize, queue: &mut Queue, memory: &Memory, now: u64) -> Result<Progress, QueueError>;
 }
 
-/// A device's state as bytes.
-pub(crate) fn keep<T: serde::Serialize>(state: &T) -> Vec<u8> {
-    // Nothing of a device's state is of a kind that has no form.
+pub(crate) fn encode_state<T: serde::Serialize>(state: &T) -> Vec<u8> {
+    // Device states contain only serializable types.
     postcard::to_stdvec(state).unwrap_or_default()
 }
 
-/// A device's state from bytes.
-pub(crate) fn kept<T: serde::de::DeserializeOwned>(state: &[u8]) -> Result<T, String> {
+pub(crate) fn decode_state<T: serde::de::DeserializeOwned>(state: &[u8]) -> Result<T, String> {
     postcard::from_bytes(state).map_err(|e| e.to_string())
 }
 

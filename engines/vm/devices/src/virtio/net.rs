@@ -1,17 +1,17 @@
-//! virtio-net: a network interface on a tap.
+//! virtio-net on a tap device.
 //!
-//! Frames go between the tap and guest memory in one system call each, without a copy on the way. Checksums and long
-//! segments are left to the other side only as far as the driver took the feature; the tap is told, and finishes the
-//! others. What the guest sends to MMDS's address is answered here and never reaches the tap.
+//! Each frame moves between the tap and guest memory in one system call, without an intermediate copy. Checksum and
+//! segmentation offloads follow the negotiated features, and the host kernel does the rest. Frames for the MMDS address
+//! are handled here and never reach the tap.
 
 use std::os::fd::RawFd;
 
 use serde::{Deserialize, Serialize};
 
-use super::queue::{Broken, Buffer, Chain, Queue, write};
+use super::queue::{Buffer, Chain, Queue, QueueError, write};
 use super::tap::{HEADER, Offload, Tap};
 use super::vector::{self, Call};
-use super::{Device, Progress, keep, kept, read_space};
+use super::{Device, Progress, decode_state, encode_state, read_space};
 use crate::Memory;
 use crate::limiter::Limiter;
 use crate::mmds::stack::{PEEK, Stack};
@@ -31,23 +31,23 @@ const F_HOST_ECN: u64 = 1 << 13;
 const F_MERGE: u64 = 1 << 15;
 const OFFLOADS: u64 =
     F_CSUM | F_GUEST_CSUM | F_GUEST_TSO4 | F_GUEST_TSO6 | F_GUEST_ECN | F_HOST_TSO4 | F_HOST_TSO6 | F_HOST_ECN;
-/// The longest frame with its header: what IP can say, and Ethernet in front of it.
-const LONGEST: usize = 65_535 + 14 + HEADER;
-/// Frames in one go, so that other devices have their turn.
-const TURN: u32 = 256;
+/// The largest IP packet plus the Ethernet and virtio headers.
+const MAX_FRAME_BYTES: usize = 65_535 + 14 + HEADER;
+/// Frames per call, so that other devices are not starved.
+const BATCH_LIMIT: u32 = 256;
 
-/// An interface's numbers since it was made.
+/// Cumulative interface counters.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counts {
-    /// Frames the guest got.
+    /// Frames delivered to the guest.
     pub rx_frames: u64,
     /// Their bytes.
     pub rx_bytes: u64,
-    /// Frames that it could not be given.
+    /// Frames that could not be delivered.
     pub rx_fails: u64,
-    /// Times that frames for it had to wait for their rate.
+    /// Times the receive rate limiter delayed a frame.
     pub rx_throttled: u64,
-    /// Times that there was no room for frames.
+    /// Times the receive queue had no buffers.
     pub rx_full: u64,
     /// Frames the guest sent.
     pub tx_frames: u64,
@@ -55,20 +55,20 @@ pub struct Counts {
     pub tx_bytes: u64,
     /// Frames that were malformed, or that the tap did not take.
     pub tx_fails: u64,
-    /// Times that frames of it had to wait for their rate.
+    /// Times the transmit rate limiter delayed a frame.
     pub tx_throttled: u64,
 }
 
-/// What an interface is like.
+/// Interface configuration.
 #[derive(Debug, Default)]
 pub struct Options {
-    /// The guest's address. Without one it takes one by chance.
+    /// The guest's MAC address. Without one, the guest picks a random address.
     pub mac: Option<[u8; 6]>,
-    /// The greatest packet that the guest is told of.
+    /// The MTU advertised to the guest.
     pub mtu: Option<u16>,
-    /// What limits what the guest gets.
+    /// The receive rate limiter.
     pub rx: Limiter,
-    /// What limits what it sends.
+    /// The transmit rate limiter.
     pub tx: Limiter,
     /// MMDS, if this interface reaches it.
     pub mmds: Option<Stack>,
@@ -81,12 +81,12 @@ pub struct Net {
     options: Options,
     features: u64,
     counts: Counts,
-    // Requests that are looked at together; kept for its room only.
+    // Receive chains being merged. Kept between calls only to reuse the allocation.
     chains: Vec<Chain>,
 }
 
 impl Net {
-    /// One on a tap.
+    /// Creates an interface on a tap.
     pub const fn new(tap: Tap, options: Options) -> Net {
         Net {
             tap,
@@ -107,42 +107,42 @@ impl Net {
         }
     }
 
-    /// Its numbers.
+    /// Returns the counters.
     pub const fn counts(&self) -> Counts {
         self.counts
     }
 
-    /// Its limits: of what the guest gets, and of what it sends.
+    /// Returns the receive and transmit rate limiters.
     pub const fn limits(&self) -> (Limiter, Limiter) {
         (self.options.rx, self.options.tx)
     }
 
-    /// Takes other limits; `None` keeps what there is.
+    /// Replaces the rate limiters. `None` keeps the current one.
     pub fn limit(&mut self, rx: Option<Limiter>, tx: Option<Limiter>) {
         self.options.rx = rx.unwrap_or(self.options.rx);
         self.options.tx = tx.unwrap_or(self.options.tx);
     }
 
-    /// Bytes that have to be free before a frame is read: the kernel cuts what does not fit.
+    /// Returns the buffer space needed before a read. The kernel truncates a frame that does not fit.
     fn longest(&self) -> usize {
         if self.features & (F_GUEST_TSO4 | F_GUEST_TSO6) != 0 {
-            LONGEST
+            MAX_FRAME_BYTES
         } else {
-            // Ethernet's head with a VLAN's mark.
+            // The Ethernet header with a VLAN tag.
             HEADER + 18 + usize::from(self.options.mtu.unwrap_or(1500).max(1500))
         }
     }
 
-    /// Requests in which one frame may lie.
+    /// Returns how many chains one frame may span.
     fn most(&self, queue: &Queue) -> usize {
         if self.features & F_MERGE == 0 {
             return 1;
         }
-        vector::MOST.min(usize::from(queue.size))
+        vector::MAX_IOVECS.min(usize::from(queue.size))
     }
 
-    /// Takes requests until a longest frame fits: how much fits.
-    fn gather(&mut self, queue: &mut Queue, memory: &Memory) -> Result<usize, Broken> {
+    /// Pops chains until the largest frame fits. Returns their total capacity.
+    fn gather(&mut self, queue: &mut Queue, memory: &Memory) -> Result<usize, QueueError> {
         let (most, wanted) = (self.most(queue), self.longest());
         let room = |c: &Chain| {
             c.writable
@@ -159,8 +159,8 @@ impl Net {
         Ok(free)
     }
 
-    /// Gives back as many requests as a frame of so many bytes with its header lies in.
-    fn give(&mut self, queue: &mut Queue, memory: &Memory, mut bytes: usize) -> Result<(), Broken> {
+    /// Marks as used the chains that hold a frame of `bytes` bytes, header included.
+    fn give(&mut self, queue: &mut Queue, memory: &Memory, mut bytes: usize) -> Result<(), QueueError> {
         let mut used = 0usize;
         for chain in &self.chains {
             let room: usize = chain.writable.iter().map(|b| usize::try_from(b.len).unwrap_or(0)).sum();
@@ -175,7 +175,7 @@ impl Net {
         Ok(())
     }
 
-    /// Says in the header of the frame that was read in how many requests it lies.
+    /// Writes the `num_buffers` field of the frame's header.
     fn count_chains(&self, memory: &Memory, parts: &[Buffer], bytes: usize) {
         let (mut n, mut free) = (0u16, 0usize);
         for chain in &self.chains {
@@ -197,17 +197,17 @@ impl Net {
         all.filter(|b| b.len > 0).copied().collect()
     }
 
-    fn receive(&mut self, queue: &mut Queue, memory: &Memory, now: u64) -> Result<Progress, Broken> {
+    fn receive(&mut self, queue: &mut Queue, memory: &Memory, now: u64) -> Result<Progress, QueueError> {
         let mut progress = Progress::default();
         let mut given = 0;
         loop {
-            if given == TURN {
+            if given == BATCH_LIMIT {
                 progress.again = Some(0);
                 break;
             }
             let free = self.gather(queue, memory)?;
             if free < self.longest() && self.chains.len() < self.most(queue) {
-                // Asked while all that is there is taken, so that the driver's next request is the one that is told.
+                // All available chains are popped, so this requests a notification for the driver's next one.
                 if queue.listen(memory)? {
                     continue;
                 }
@@ -229,7 +229,7 @@ impl Net {
                 given += 1;
                 continue;
             }
-            if !self.options.rx.is_open()
+            if !self.options.rx.is_unlimited()
                 && let Err(wait) = self.options.rx.ready(now)
             {
                 self.counts.rx_throttled += 1;
@@ -251,13 +251,13 @@ impl Net {
                 Ok(_) => self.counts.rx_fails += 1,
                 Err(e) if e.kind() == std::io::ErrorKind::WouldBlock => break,
                 Err(e) if e.kind() == std::io::ErrorKind::InvalidInput => {
-                    // A buffer outside memory: the first request goes back with nothing in it.
+                    // A buffer is outside guest memory. Return the first chain empty.
                     self.counts.rx_fails += 1;
                     self.give(queue, memory, 0)?;
                     given += 1;
                 }
                 Err(_) => {
-                    // The tap is down or gone: it says so again when that changes.
+                    // The tap is down or gone. It becomes readable again when that changes.
                     self.counts.rx_fails += 1;
                     break;
                 }
@@ -270,10 +270,10 @@ impl Net {
         Ok(progress)
     }
 
-    /// Sends a frame: whether it was one for MMDS.
+    /// Sends a frame. Returns whether it was for MMDS.
     fn send(&mut self, memory: &Memory, chain: &Chain, now: u64) -> bool {
         let length: usize = chain.readable.iter().map(|b| usize::try_from(b.len).unwrap_or(0)).sum();
-        if length <= HEADER + 14 || length > LONGEST {
+        if length <= HEADER + 14 || length > MAX_FRAME_BYTES {
             self.counts.tx_fails += 1;
             return false;
         }
@@ -293,19 +293,19 @@ impl Net {
                 self.counts.tx_frames += 1;
                 self.counts.tx_bytes += u64::try_from(length - HEADER).unwrap_or(0);
             }
-            // As on any cable: what cannot be sent is lost.
+            // Frames that cannot be sent are dropped.
             _ => self.counts.tx_fails += 1,
         }
         false
     }
 
-    fn transmit(&mut self, queue: &mut Queue, memory: &Memory, now: u64) -> Result<Progress, Broken> {
+    fn transmit(&mut self, queue: &mut Queue, memory: &Memory, now: u64) -> Result<Progress, QueueError> {
         let mut progress = Progress::default();
         let mut sent = 0;
         'queue: loop {
             while let Some(chain) = queue.pop(memory)? {
                 let length: u64 = chain.readable.iter().map(|b| u64::from(b.len)).sum();
-                if !self.options.tx.is_open()
+                if !self.options.tx.is_unlimited()
                     && let Err(wait) = self.options.tx.take(length.saturating_sub(12), now)
                 {
                     queue.undo_pop();
@@ -318,7 +318,7 @@ impl Net {
                 }
                 queue.push(memory, chain.head, 0)?;
                 sent += 1;
-                if sent == TURN {
+                if sent == BATCH_LIMIT {
                     progress.again = Some(0);
                     break 'queue;
                 }
@@ -352,7 +352,7 @@ impl Device for Net {
     }
 
     fn config(&self, offset: u64, out: &mut [u8]) {
-        // Address, status, pairs of queues, greatest packet.
+        // MAC address, status, queue pairs and MTU.
         let mut space = self.options.mac.unwrap_or_default().to_vec();
         space.extend([0, 0, 1, 0]);
         space.extend(self.options.mtu.unwrap_or(0).to_le_bytes());
@@ -362,7 +362,7 @@ impl Device for Net {
     fn activate(&mut self, features: u64) {
         self.features = features;
         let has = |f| features & f != 0;
-        // What is no tap, as in tests, has nothing to finish.
+        // This fails harmlessly when the descriptor is not a tap, as in tests.
         let _ = self.tap.offload(Offload {
             checksum: has(F_GUEST_CSUM),
             tcp4: has(F_GUEST_TSO4),
@@ -383,16 +383,16 @@ impl Device for Net {
     }
 
     fn save(&self) -> Vec<u8> {
-        keep(&(self.options.rx, self.options.tx))
+        encode_state(&(self.options.rx, self.options.tx))
     }
 
     fn restore(&mut self, state: &[u8], now: u64) -> Result<(), String> {
-        let (rx, tx): (Limiter, Limiter) = kept(state)?;
+        let (rx, tx): (Limiter, Limiter) = decode_state(state)?;
         (self.options.rx, self.options.tx) = (rx.rebased(now), tx.rebased(now));
         Ok(())
     }
 
-    fn work(&mut self, index: usize, queue: &mut Queue, memory: &Memory, now: u64) -> Result<Progress, Broken> {
+    fn work(&mut self, index: usize, queue: &mut Queue, memory: &Memory, now: u64) -> Result<Progress, QueueError> {
         let done = match index {
             RX => self.receive(queue, memory, now),
             TX => self.transmit(queue, memory, now),
@@ -418,12 +418,12 @@ mod tests {
 
     const WRITE: u16 = 2;
 
-    /// An interface on a cable whose other end is in hand.
+    /// Returns an interface on a socket pair, and the pair's other end.
     fn cable(options: Options) -> (Net, UnixDatagram) {
         let (a, b) = UnixDatagram::pair().unwrap();
         a.set_nonblocking(true).unwrap();
         b.set_nonblocking(true).unwrap();
-        (Net::new(Tap::of(OwnedFd::from(a).into()), options), b)
+        (Net::new(Tap::from_file(OwnedFd::from(a).into()), options), b)
     }
 
     fn frame(n: usize) -> Vec<u8> {

@@ -1,9 +1,8 @@
-//! Split queues, with a driver that may be hostile.
+//! Split virtqueues, hardened against an untrusted driver.
 //!
-//! [`Queue::pop`] gives a [`Chain`]: buffers the device may read and buffers it may write, in that order, each still to be
-//! checked against memory when it is used. A chain has no more buffers than the queue has entries, so a loop ends there.
-//! What no driver may do to a queue (an index out of bounds, a loop, more entries than there are) is [`Broken`]; an address
-//! outside memory is an error of that request only.
+//! [`Queue::pop`] returns a [`Chain`] of readable buffers followed by writable ones. Each buffer is checked against
+//! guest memory when it is used, and a bad address fails only that request. A chain cannot be longer than the queue,
+//! which also catches loops. Protocol violations are a [`QueueError`].
 
 use std::sync::atomic::{Ordering, fence};
 
@@ -13,39 +12,42 @@ use vm_memory::{Bytes, GuestAddress, GuestMemoryBackend, VolatileSlice, bitmap::
 
 use crate::Memory;
 
+#[allow(deprecated)]
+pub use crate::compat::{Broken, behind};
+
 const NEXT: u16 = 1;
 const WRITE: u16 = 2;
 const INDIRECT: u16 = 4;
 const DESCRIPTOR: u64 = 16;
 const NO_INTERRUPT: u16 = 1;
 
-/// What a driver did to a queue that none may do.
+/// A driver's violation of the virtqueue protocol. The device needs a reset afterwards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-pub enum Broken {
-    /// The rings cannot be there.
-    #[error("the {0} does not lie in memory, or not aligned")]
+pub enum QueueError {
+    /// A ring is misaligned or outside guest memory.
+    #[error("the {0} is misaligned or outside guest memory")]
     Place(&'static str),
-    /// The size cannot be.
-    #[error("a queue of {0} entries cannot be")]
+    /// The queue size is not a power of two, or is above the maximum.
+    #[error("invalid virtqueue size {0}")]
     Size(u16),
     /// More available entries than the queue has.
-    #[error("{0} entries are said to be available in a queue of {1}")]
+    #[error("invalid available index: {0} entries in a queue of {1}")]
     Runaway(u16, u16),
     /// An index beyond the table.
-    #[error("descriptor {0} is beyond the table's {1}")]
+    #[error("descriptor index {0} is out of range for a table of {1}")]
     Index(u16, u16),
-    /// A chain that does not end.
-    #[error("a chain is longer than the queue's {0} entries, or loops")]
+    /// A chain is too long or loops.
+    #[error("descriptor chain loops or exceeds the queue size {0}")]
     Loop(u16),
-    /// A table within a table, with a chain behind it, of no length or of none that fits.
-    #[error("an indirect table of {0} bytes cannot be")]
+    /// An indirect table is nested, chained, empty or of an invalid length.
+    #[error("invalid indirect descriptor table of {0} bytes")]
     Indirect(u32),
-    /// A buffer for reading behind one for writing.
-    #[error("a buffer to be read follows one to be written")]
+    /// A readable buffer follows a writable one.
+    #[error("a readable descriptor follows a writable one")]
     Order,
 }
 
-/// A part of guest memory, as a driver says.
+/// An unvalidated range of guest memory from a descriptor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Buffer {
     /// Its address.
@@ -58,7 +60,7 @@ pub struct Buffer {
 pub type Slice<'a> = VolatileSlice<'a, BS<'a, vm_memory::bitmap::AtomicBitmap>>;
 
 impl Buffer {
-    /// The memory it names, or `None` where it names none.
+    /// Returns the memory, or `None` if the range is invalid.
     pub fn slice<'a>(&self, memory: &'a Memory) -> Option<Slice<'a>> {
         let len = usize::try_from(self.len).ok()?;
         memory
@@ -68,7 +70,7 @@ impl Buffer {
             .filter(|s| s.len() == len)
     }
 
-    /// The part of it from `from` on.
+    /// Returns the part from offset `from` on.
     pub fn tail(&self, from: u32) -> Option<Buffer> {
         Some(Buffer {
             at: self.at.checked_add(u64::from(from))?,
@@ -77,8 +79,8 @@ impl Buffer {
     }
 }
 
-/// The buffers behind the first `skip` bytes, without empty ones.
-pub fn behind(buffers: &[Buffer], mut skip: usize) -> Vec<Buffer> {
+/// Returns the non-empty buffers that remain after skipping `skip` bytes.
+pub fn skip_bytes(buffers: &[Buffer], mut skip: usize) -> Vec<Buffer> {
     let mut out = Vec::with_capacity(buffers.len());
     for b in buffers {
         let n = u32::try_from(skip).unwrap_or(u32::MAX).min(b.len);
@@ -88,10 +90,10 @@ pub fn behind(buffers: &[Buffer], mut skip: usize) -> Vec<Buffer> {
     out
 }
 
-/// Writes bytes into buffers from their byte `from` on: how many there was room for, up to a buffer outside memory.
+/// Writes `bytes` into the buffers at offset `from`. Returns the number written, stopping at an invalid buffer.
 pub fn write(memory: &Memory, buffers: &[Buffer], from: usize, bytes: &[u8]) -> usize {
     let mut done = 0;
-    for b in behind(buffers, from) {
+    for b in skip_bytes(buffers, from) {
         let Some(rest) = bytes.get(done..).filter(|r| !r.is_empty()) else {
             break;
         };
@@ -103,19 +105,19 @@ pub fn write(memory: &Memory, buffers: &[Buffer], from: usize, bytes: &[u8]) -> 
     done
 }
 
-/// One request: its buffers in the driver's order.
+/// A descriptor chain: the buffers of one request, in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Chain {
-    /// The index by which it is given back.
+    /// The index of the head descriptor.
     pub head: u16,
-    /// What the device may read.
+    /// Device-readable buffers.
     pub readable: Vec<Buffer>,
-    /// What the device may write.
+    /// Device-writable buffers.
     pub writable: Vec<Buffer>,
 }
 
 impl Chain {
-    /// Fills `out` from what the device may read: how many bytes there were.
+    /// Fills `out` from the readable buffers and returns the number of bytes copied.
     pub fn read(&self, memory: &Memory, out: &mut [u8]) -> usize {
         let mut done = 0;
         for b in &self.readable {
@@ -129,33 +131,33 @@ impl Chain {
     }
 }
 
-/// A queue as it is kept and worked on.
+/// The state of a split virtqueue.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Queue {
-    /// The most entries it may have.
+    /// The maximum size.
     pub max: u16,
-    /// Its entries: a power of two.
+    /// The number of entries, a power of two.
     pub size: u16,
     /// Whether the driver has set it up.
     pub ready: bool,
-    /// Where the descriptors are.
+    /// The address of the descriptor table.
     pub descriptors: u64,
-    /// Where the driver's ring is.
+    /// The address of the available ring.
     pub available: u64,
-    /// Where the device's ring is.
+    /// The address of the used ring.
     pub used: u64,
-    /// The index of the entry that is taken next.
+    /// The next index to pop from the available ring.
     pub next_available: u16,
-    /// The index of the entry that is given back next.
+    /// The next index to push to the used ring.
     pub next_used: u16,
-    /// Whether both sides say at which index they want to hear something.
+    /// Whether `VIRTIO_F_EVENT_IDX` was negotiated.
     pub event_index: bool,
-    // The index up to which the driver has been told.
+    // The used index at the last interrupt check.
     told: u16,
 }
 
 impl Queue {
-    /// One that the driver has not set up.
+    /// Creates an unconfigured queue.
     pub fn new(max: u16) -> Queue {
         Queue {
             max,
@@ -168,13 +170,13 @@ impl Queue {
         u64::from(index & self.size.wrapping_sub(1))
     }
 
-    /// Whether the rings can be where the driver says.
+    /// Validates the queue size and ring addresses.
     ///
     /// # Errors
-    /// What is wrong with them.
-    pub fn check(&self, memory: &Memory) -> Result<(), Broken> {
+    /// The size is invalid, or a ring is misaligned or outside guest memory.
+    pub fn check(&self, memory: &Memory) -> Result<(), QueueError> {
         if !self.size.is_power_of_two() || self.size > self.max {
-            return Err(Broken::Size(self.size));
+            return Err(QueueError::Size(self.size));
         }
         let n = u64::from(self.size);
         let parts = [
@@ -184,36 +186,36 @@ impl Queue {
         ];
         for (name, at, align, len) in parts {
             let fits = usize::try_from(len).is_ok_and(|l| {
-                // In one piece: memory has a hole, and a ring does not reach over it.
+                // A ring must be contiguous, so it cannot span the MMIO gap.
                 memory.find_region(GuestAddress(at)).is_some() && memory.get_slice(GuestAddress(at), l).is_ok()
             });
             if at % align != 0 || !fits {
-                return Err(Broken::Place(name));
+                return Err(QueueError::Place(name));
             }
         }
-        // Both indices may be any number, and no more than the queue apart.
+        // The indices may have any value. `pop` checks their distance.
         Ok(())
     }
 
-    fn load16(memory: &Memory, at: u64, name: &'static str) -> Result<u16, Broken> {
+    fn load16(memory: &Memory, at: u64, name: &'static str) -> Result<u16, QueueError> {
         memory
             .load(GuestAddress(at), Ordering::Acquire)
-            .map_err(|_| Broken::Place(name))
+            .map_err(|_| QueueError::Place(name))
     }
 
-    fn available_index(&self, memory: &Memory) -> Result<u16, Broken> {
+    fn available_index(&self, memory: &Memory) -> Result<u16, QueueError> {
         Self::load16(memory, self.available.wrapping_add(2), "available ring").map(u16::from_le)
     }
 
-    /// Takes the next request, if there is one.
+    /// Pops the next available chain, if any.
     ///
     /// # Errors
-    /// The queue is broken.
-    pub fn pop(&mut self, memory: &Memory) -> Result<Option<Chain>, Broken> {
+    /// The driver violated the protocol.
+    pub fn pop(&mut self, memory: &Memory) -> Result<Option<Chain>, QueueError> {
         let index = self.available_index(memory)?;
         let waiting = index.wrapping_sub(self.next_available);
         if waiting > self.size {
-            return Err(Broken::Runaway(waiting, self.size));
+            return Err(QueueError::Runaway(waiting, self.size));
         }
         if waiting == 0 {
             return Ok(None);
@@ -225,20 +227,20 @@ impl Queue {
         Ok(Some(chain))
     }
 
-    /// Puts the request that was taken last back, so that it is the next one again.
+    /// Puts the last popped chain back.
     pub fn undo_pop(&mut self) {
         self.next_available = self.next_available.wrapping_sub(1);
     }
 
-    fn descriptor(memory: &Memory, table: u64, index: u16, size: u16) -> Result<(Buffer, u16, u16), Broken> {
+    fn descriptor(memory: &Memory, table: u64, index: u16, size: u16) -> Result<(Buffer, u16, u16), QueueError> {
         if index >= size {
-            return Err(Broken::Index(index, size));
+            return Err(QueueError::Index(index, size));
         }
         let mut raw = [0; 16];
         let at = GuestAddress(table.wrapping_add(DESCRIPTOR * u64::from(index)));
         memory
             .read_slice(&mut raw, at)
-            .map_err(|_| Broken::Place("descriptor table"))?;
+            .map_err(|_| QueueError::Place("descriptor table"))?;
         let [a, b, c, d, e, f, g, h, l0, l1, l2, l3, f0, f1, n0, n1] = raw;
         let buffer = Buffer {
             at: u64::from_le_bytes([a, b, c, d, e, f, g, h]),
@@ -247,7 +249,7 @@ impl Queue {
         Ok((buffer, u16::from_le_bytes([f0, f1]), u16::from_le_bytes([n0, n1])))
     }
 
-    fn chain(&self, memory: &Memory, head: u16) -> Result<Chain, Broken> {
+    fn chain(&self, memory: &Memory, head: u16) -> Result<Chain, QueueError> {
         let mut chain = Chain {
             head,
             readable: Vec::new(),
@@ -257,23 +259,23 @@ impl Queue {
         let mut indirect = false;
         for seen in 0.. {
             if seen >= self.size {
-                return Err(Broken::Loop(self.size));
+                return Err(QueueError::Loop(self.size));
             }
             let (buffer, flags, next) = Self::descriptor(memory, table, index, size)?;
             if flags & INDIRECT != 0 {
                 let entries = buffer.len / 16;
                 if indirect || seen > 0 || flags & NEXT != 0 || buffer.len % 16 != 0 || entries == 0 {
-                    return Err(Broken::Indirect(buffer.len));
+                    return Err(QueueError::Indirect(buffer.len));
                 }
                 // A chain is never longer than the queue, so neither is its table.
                 size = u16::try_from(entries)
                     .ok()
                     .filter(|e| *e <= self.size)
-                    .ok_or(Broken::Indirect(buffer.len))?;
+                    .ok_or(QueueError::Indirect(buffer.len))?;
                 (table, index, indirect) = (buffer.at, 0, true);
                 let (first, flags, next) = Self::descriptor(memory, table, index, size)?;
                 if flags & INDIRECT != 0 {
-                    return Err(Broken::Indirect(first.len));
+                    return Err(QueueError::Indirect(first.len));
                 }
                 Self::put(&mut chain, first, flags)?;
                 if flags & NEXT == 0 {
@@ -291,23 +293,23 @@ impl Queue {
         Ok(chain)
     }
 
-    fn put(chain: &mut Chain, buffer: Buffer, flags: u16) -> Result<(), Broken> {
+    fn put(chain: &mut Chain, buffer: Buffer, flags: u16) -> Result<(), QueueError> {
         if flags & WRITE != 0 {
             chain.writable.push(buffer);
         } else if chain.writable.is_empty() {
             chain.readable.push(buffer);
         } else {
-            return Err(Broken::Order);
+            return Err(QueueError::Order);
         }
         Ok(())
     }
 
-    /// Gives a request back, into which `written` bytes were written.
+    /// Adds a chain to the used ring, with the number of bytes written into it.
     ///
     /// # Errors
-    /// The ring is not in memory any more: the queue was never checked.
-    pub fn push(&mut self, memory: &Memory, head: u16, written: u32) -> Result<(), Broken> {
-        let place = |_| Broken::Place("used ring");
+    /// The ring is outside guest memory, which means that the queue was never validated.
+    pub fn push(&mut self, memory: &Memory, head: u16, written: u32) -> Result<(), QueueError> {
+        let place = |_| QueueError::Place("used ring");
         let at = self.used.wrapping_add(4 + 8 * self.entry(self.next_used));
         let mut raw = [0; 8];
         let (id, len) = raw.split_at_mut(4);
@@ -321,12 +323,12 @@ impl Queue {
             .map_err(place)
     }
 
-    /// Whether the driver wants to hear of what was given back since it was told last.
+    /// Returns whether the driver wants an interrupt for the chains used since the last call.
     ///
     /// # Errors
     /// As [`Queue::push`].
-    pub fn wants_interrupt(&mut self, memory: &Memory) -> Result<bool, Broken> {
-        // The index that was stored has to be seen before the driver's wish is read.
+    pub fn wants_interrupt(&mut self, memory: &Memory) -> Result<bool, QueueError> {
+        // The used index must be visible before the driver's suppression state is read.
         fence(Ordering::SeqCst);
         if !self.event_index {
             let flags = u16::from_le(Self::load16(memory, self.available, "available ring")?);
@@ -338,17 +340,17 @@ impl Queue {
         Ok(self.next_used.wrapping_sub(event).wrapping_sub(1) < self.next_used.wrapping_sub(old))
     }
 
-    /// Asks to be told of the next request: whether one has come meanwhile.
+    /// Requests a notification for the next chain. Returns whether one has already arrived.
     ///
     /// # Errors
     /// As [`Queue::push`].
-    pub fn listen(&mut self, memory: &Memory) -> Result<bool, Broken> {
+    pub fn listen(&mut self, memory: &Memory) -> Result<bool, QueueError> {
         if self.event_index {
             let at = GuestAddress(self.used.wrapping_add(4 + 8 * u64::from(self.size)));
             let wish = self.next_available.to_le();
             memory
                 .store(wish, at, Ordering::Relaxed)
-                .map_err(|_| Broken::Place("used ring"))?;
+                .map_err(|_| QueueError::Place("used ring"))?;
             fence(Ordering::SeqCst);
         }
         Ok(self.available_index(memory)? != self.next_available)
@@ -434,33 +436,39 @@ pub(crate) mod tests {
     #[test]
     fn what_breaks_a_queue() {
         type Break = fn(&Memory);
-        let cases: &[(Broken, Break)] = &[
-            (Broken::Loop(8), |m| {
+        let cases: &[(QueueError, Break)] = &[
+            (QueueError::Loop(8), |m| {
                 describe(m, DESC, 0, 0, 1, NEXT, 1);
                 describe(m, DESC, 1, 0, 1, NEXT, 0);
             }),
-            (Broken::Index(8, 8), |m| describe(m, DESC, 0, 0, 1, NEXT, 8)),
-            (Broken::Indirect(40), |m| describe(m, DESC, 0, 0x4000, 40, INDIRECT, 0)),
-            (Broken::Indirect(0), |m| describe(m, DESC, 0, 0x4000, 0, INDIRECT, 0)),
-            (Broken::Indirect(16 * 9), |m| {
+            (QueueError::Index(8, 8), |m| describe(m, DESC, 0, 0, 1, NEXT, 8)),
+            (QueueError::Indirect(40), |m| {
+                describe(m, DESC, 0, 0x4000, 40, INDIRECT, 0)
+            }),
+            (QueueError::Indirect(0), |m| {
+                describe(m, DESC, 0, 0x4000, 0, INDIRECT, 0)
+            }),
+            (QueueError::Indirect(16 * 9), |m| {
                 describe(m, DESC, 0, 0x4000, 16 * 9, INDIRECT, 0)
             }),
-            (Broken::Indirect(0xffff_fff0), |m| {
+            (QueueError::Indirect(0xffff_fff0), |m| {
                 describe(m, DESC, 0, 0x4000, 0xffff_fff0, INDIRECT, 0)
             }),
-            (Broken::Indirect(16), |m| {
+            (QueueError::Indirect(16), |m| {
                 describe(m, DESC, 0, 0x4000, 16, INDIRECT | NEXT, 0)
             }),
             // A table in a table: itself.
-            (Broken::Indirect(32), |m| describe(m, DESC, 0, DESC, 32, INDIRECT, 0)),
-            (Broken::Place("descriptor table"), |m| {
+            (QueueError::Indirect(32), |m| {
+                describe(m, DESC, 0, DESC, 32, INDIRECT, 0)
+            }),
+            (QueueError::Place("descriptor table"), |m| {
                 describe(m, DESC, 0, u64::MAX - 7, 32, INDIRECT, 0)
             }),
-            (Broken::Order, |m| {
+            (QueueError::Order, |m| {
                 describe(m, DESC, 0, 0, 1, NEXT | WRITE, 1);
                 describe(m, DESC, 1, 0, 1, 0, 0);
             }),
-            (Broken::Runaway(9, 8), |m| {
+            (QueueError::Runaway(9, 8), |m| {
                 m.write_obj(8u16, GuestAddress(AVAIL + 2)).unwrap()
             }),
         ];
@@ -472,23 +480,26 @@ pub(crate) mod tests {
         }
         let (m, mut q) = (memory(), queue(8));
         offer(&m, 8, 8);
-        assert_eq!(q.pop(&m), Err(Broken::Index(8, 8)));
+        assert_eq!(q.pop(&m), Err(QueueError::Index(8, 8)));
     }
 
     #[test]
     fn rings_where_they_cannot_be() {
         let m = memory();
         type Change = fn(&mut Queue);
-        let cases: &[(Change, Broken)] = &[
-            (|q| q.size = 0, Broken::Size(0)),
-            (|q| q.size = 3, Broken::Size(3)),
-            (|q| q.size = 512, Broken::Size(512)),
-            (|q| q.descriptors = 8, Broken::Place("descriptor table")),
-            (|q| q.descriptors = (1 << 20) - 16, Broken::Place("descriptor table")),
-            (|q| q.descriptors = u64::MAX - 15, Broken::Place("descriptor table")),
-            (|q| q.available = 1, Broken::Place("available ring")),
-            (|q| q.used = 2, Broken::Place("used ring")),
-            (|q| q.used = 1 << 40, Broken::Place("used ring")),
+        let cases: &[(Change, QueueError)] = &[
+            (|q| q.size = 0, QueueError::Size(0)),
+            (|q| q.size = 3, QueueError::Size(3)),
+            (|q| q.size = 512, QueueError::Size(512)),
+            (|q| q.descriptors = 8, QueueError::Place("descriptor table")),
+            (
+                |q| q.descriptors = (1 << 20) - 16,
+                QueueError::Place("descriptor table"),
+            ),
+            (|q| q.descriptors = u64::MAX - 15, QueueError::Place("descriptor table")),
+            (|q| q.available = 1, QueueError::Place("available ring")),
+            (|q| q.used = 2, QueueError::Place("used ring")),
+            (|q| q.used = 1 << 40, QueueError::Place("used ring")),
         ];
         for (change, broken) in cases {
             let mut q = queue(8);
@@ -498,10 +509,10 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn event_indices_tell_once() {
+    fn event_index_interrupts_once() {
         let (m, mut q) = (memory(), queue(4));
         q.event_index = true;
-        // The driver wants to hear of the entry with index 1.
+        // The driver wants an interrupt at index 1.
         m.write_obj(1u16, GuestAddress(AVAIL + 4 + 8)).unwrap();
         q.push(&m, 0, 0).unwrap();
         assert_eq!(q.wants_interrupt(&m), Ok(false));

@@ -1,9 +1,9 @@
-//! A tap: the host's end of a guest's network cable.
+//! Tap devices: the host's end of a guest network interface.
 //!
-//! A frame goes in and out in one call, behind a `virtio_net_hdr_v1` of twelve bytes by which both sides leave checksums and
-//! the cutting of long segments to each other.
+//! Each read or write moves one frame. A 12-byte `virtio_net_hdr_v1` precedes it and carries checksum and segmentation
+//! offload information.
 //!
-//! Facts are from Linux's `Documentation/networking/tuntap.rst` and `if_tun.h`.
+//! References: Linux's `Documentation/networking/tuntap.rst` and `if_tun.h`.
 
 use std::ffi::CString;
 use std::fs::{File, OpenOptions};
@@ -20,48 +20,50 @@ const IFF_TAP: u16 = 0x0002;
 const IFF_NO_PI: u16 = 0x1000;
 const IFF_VNET_HDR: u16 = 0x4000;
 
-/// Bytes in front of each frame.
+/// Size of the virtio header before each frame.
 pub const HEADER: usize = 12;
 
-/// Why a tap cannot be used.
+/// An error opening a tap.
 #[derive(Debug, Error)]
 pub enum TapError {
-    /// There is none of that name.
+    /// The tap does not exist.
     #[error(
-        "the tap {0} does not exist: `sudo ip tuntap add {0} mode tap user $USER && sudo ip link set {0} up` makes it"
+        "the tap {0} does not exist: create it with `sudo ip tuntap add {0} mode tap user $USER && sudo ip link set {0} up`"
     )]
     Missing(String),
-    /// Somebody else has it.
-    #[error("the tap {0} is in use: stop the VM or program that has it open, or name another tap")]
+    /// Another process has it open.
+    #[error("the tap {0} is in use: stop the VM or program that has it open, or use another tap")]
     Busy(String),
-    /// It belongs to somebody else.
-    #[error("the tap {0} may not be opened: make it for yourself (`sudo ip tuntap add {0} mode tap user $USER`)")]
+    /// It belongs to another user.
+    #[error(
+        "cannot open tap {0}: permission denied; create it for your user (`sudo ip tuntap add {0} mode tap user $USER`)"
+    )]
     Permission(String),
-    /// It is something else.
-    #[error("{0} is no tap with one queue, as a machine needs it")]
+    /// The interface is not a single-queue tap.
+    #[error("cannot open tap {0}: not a single-queue tap device")]
     Kind(String),
-    /// The host cannot have taps.
-    #[error("/dev/net/tun cannot be opened: {0}; load the kernel's module (`sudo modprobe tun`)")]
+    /// `/dev/net/tun` is unavailable.
+    #[error("cannot open /dev/net/tun: {0}; load the kernel module (`sudo modprobe tun`)")]
     NoTun(io::Error),
     /// Anything else.
-    #[error("the tap {0} cannot be used: {1}")]
+    #[error("cannot open tap {0}: {1}")]
     Other(String, io::Error),
 }
 
-/// What the guest can do with frames that are not finished.
+/// The receive offloads that the guest supports.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Offload {
-    /// Frames without their checksum.
+    /// Checksum offload.
     pub checksum: bool,
-    /// Segments of TCP over IPv4 that are longer than the link's packets.
+    /// TCP segmentation offload over IPv4.
     pub tcp4: bool,
-    /// The same over IPv6.
+    /// TCP segmentation offload over IPv6.
     pub tcp6: bool,
-    /// Such segments with congestion marks.
+    /// TCP segmentation offload with ECN.
     pub ecn: bool,
 }
 
-/// A tap that is open. It is the machine's alone until it is dropped.
+/// An open tap, held exclusively until dropped.
 #[derive(Debug)]
 pub struct Tap {
     file: File,
@@ -69,8 +71,8 @@ pub struct Tap {
 
 #[allow(unsafe_code)]
 fn ioctl(file: &File, what: libc::Ioctl, value: libc::c_ulong) -> io::Result<()> {
-    // SAFETY: of the three calls made here, one takes a number, and two take a pointer to a value of the caller's that lives
-    // during the call and has the size that the kernel reads or writes.
+    // SAFETY: one of the three requests used here takes an integer. The other two take a pointer to a value that
+    // outlives the call and has the size that the kernel accesses.
     match unsafe { libc::ioctl(file.as_raw_fd(), what, value) } {
         0.. => Ok(()),
         _ => Err(io::Error::last_os_error()),
@@ -91,9 +93,9 @@ impl Tap {
         let own = || name.to_owned();
         let text = CString::new(name).map_err(|_| TapError::Missing(own()))?;
         #[allow(unsafe_code)]
-        // SAFETY: the text ends with a zero and lives during the call.
+        // SAFETY: the string is NUL-terminated and outlives the call.
         let index = unsafe { libc::if_nametoindex(text.as_ptr()) };
-        // Opening one that does not exist would make it, for whoever may, with nothing at its other end.
+        // With enough privilege, TUNSETIFF would create a missing tap that is connected to nothing.
         if index == 0 || name.len() > 15 {
             return Err(TapError::Missing(own()));
         }
@@ -120,8 +122,8 @@ impl Tap {
         Ok(Tap { file })
     }
 
-    /// Any descriptor that gives and takes whole frames and does not wait.
-    pub const fn of(file: File) -> Tap {
+    /// Wraps any non-blocking descriptor that reads and writes whole frames.
+    pub const fn from_file(file: File) -> Tap {
         Tap { file }
     }
 
@@ -130,13 +132,13 @@ impl Tap {
         self.file.as_raw_fd()
     }
 
-    /// Says what the guest can do with frames that are not finished; the kernel finishes the others.
+    /// Sets the offloads that the guest supports. The host kernel does the others.
     ///
     /// # Errors
-    /// It is no tap.
+    /// The descriptor is not a tap.
     pub fn offload(&self, o: Offload) -> io::Result<()> {
         let all = [(1, o.checksum), (2, o.tcp4), (4, o.tcp6), (8, o.ecn)];
-        // Without checksums there is nothing else to leave.
+        // Segmentation offloads require checksum offload.
         let flags: libc::c_ulong = all.into_iter().filter(|f| f.1 && o.checksum).map(|f| f.0).sum();
         ioctl(&self.file, TUNSETOFFLOAD, flags)
     }

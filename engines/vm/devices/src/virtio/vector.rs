@@ -1,7 +1,7 @@
-//! System calls that read and write where guest memory lies.
+//! Vectored I/O directly on guest memory.
 //!
-//! This is the one place where a device gives guest memory to the kernel. Each part is looked at before the call, so a
-//! part outside memory moves nothing.
+//! This is the only place where devices pass guest memory to the kernel for I/O. Every buffer is validated first, so a
+//! call with an invalid one transfers nothing.
 
 use std::io;
 use std::os::fd::RawFd;
@@ -12,17 +12,16 @@ use vm_memory::bitmap::Bitmap;
 use super::queue::{Buffer, Slice};
 use crate::Memory;
 
-/// Parts of one system call; the kernel takes 1024.
-pub(crate) const MOST: usize = 256;
+/// Buffers per system call. The kernel's limit is 1024.
+pub(crate) const MAX_IOVECS: usize = 256;
 
-/// Which call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Call {
     /// From the file into memory.
     Read,
     /// From memory into the file.
     Write,
-    /// From memory into a socket, whose other end may be gone.
+    /// From memory into a socket, without raising `SIGPIPE`.
     Send,
     /// As [`Call::Read`], from this byte of the file on.
     ReadAt(u64),
@@ -34,13 +33,13 @@ fn outside() -> io::Error {
     io::ErrorKind::InvalidInput.into()
 }
 
-/// Does one call over the first [`MOST`] parts: how many bytes moved.
+/// Makes one call over the first [`MAX_IOVECS`] buffers, retrying on `EINTR`. Returns the bytes transferred.
 ///
 /// # Errors
-/// What the kernel says; `InvalidInput` where a part is not in memory. An interrupted call is made again.
+/// The OS error, or `InvalidInput` if a buffer is outside guest memory.
 pub(crate) fn call(fd: RawFd, memory: &Memory, parts: &[Buffer], how: Call) -> io::Result<usize> {
     let mut slices: SmallVec<[Slice<'_>; 64]> = SmallVec::new();
-    for part in parts.iter().take(MOST) {
+    for part in parts.iter().take(MAX_IOVECS) {
         slices.push(part.slice(memory).ok_or_else(outside)?);
     }
     let vector: SmallVec<[libc::iovec; 64]> = slices
@@ -57,8 +56,8 @@ pub(crate) fn call(fd: RawFd, memory: &Memory, parts: &[Buffer], how: Call) -> i
     };
     let n = loop {
         #[allow(unsafe_code)]
-        // SAFETY: each part points into guest memory that `memory` keeps mapped during the call, for exactly its length; the
-        // guest may change it meanwhile, which the kernel's copy does not mind and Rust never sees.
+        // SAFETY: each iovec covers exactly a range of guest memory that `memory` keeps mapped during the call. The
+        // guest may change it concurrently, which the kernel tolerates, and Rust holds no reference to it.
         let n = unsafe {
             match how {
                 Call::Read => libc::readv(fd, vector.as_ptr(), count),
@@ -95,10 +94,7 @@ pub(crate) fn call(fd: RawFd, memory: &Memory, parts: &[Buffer], how: Call) -> i
     Ok(n)
 }
 
-/// Sends bytes to a socket whose other end may be gone: how many went.
-///
-/// # Errors
-/// What the kernel says. An interrupted call is made again.
+/// Sends bytes to a socket without raising `SIGPIPE`, retrying on `EINTR`. Returns the number sent.
 pub(crate) fn send(fd: RawFd, bytes: &[u8]) -> io::Result<usize> {
     loop {
         #[allow(unsafe_code)]

@@ -1,7 +1,7 @@
-//! One connection between a program on the host, at a unix socket, and one in the guest.
+//! One vsock connection between a Unix socket on the host and a program in the guest.
 //!
-//! It knows what is owed to the guest (an answer, data, credit, an end) and what waits for the host. It never keeps more of
-//! the guest's data than [`ROOM`], which the guest is told; a guest that sends more loses the connection.
+//! Tracks the packets pending for the guest and the data buffered for the host. At most [`BUFFER_SIZE`] bytes of guest data
+//! are buffered. That limit is advertised as credit, and a guest that exceeds it gets a reset.
 
 use std::io::{self, Read, Write as _};
 use std::net::Shutdown;
@@ -13,69 +13,68 @@ use super::super::vector::{self, Call};
 use super::packet::{Header, NO_READ, NO_WRITE, Op};
 use crate::Memory;
 
-/// Bytes that may wait for a program of the host that does not read.
-pub(super) const ROOM: u32 = 256 << 10;
-/// The longest first line of a program that wants a port: `CONNECT 4294967295`.
-const LINE: usize = 32;
-/// Nanoseconds that an answer may take, of the host's first line as of the guest.
-const PATIENCE: u64 = 2_000_000_000;
+/// Bytes buffered for a slow host peer.
+pub(super) const BUFFER_SIZE: u32 = 256 << 10;
+/// Maximum length of the host peer's first line, such as `CONNECT 4294967295`.
+const MAX_LINE_BYTES: usize = 32;
+/// Nanoseconds to wait for the host peer's `CONNECT` line or for a response from the guest.
+const RESPONSE_TIMEOUT: u64 = 2_000_000_000;
 
-/// Where a connection is in its life.
+/// The connection state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// A program of the host has come and has not said which port it wants.
-    Asking,
-    /// The guest was asked for the connection.
+    /// Waiting for the host peer's `CONNECT` line.
+    Handshake,
+    /// Waiting for the guest to accept.
     Requested,
     /// Data flows.
     Open,
-    /// Both sides have ended; the guest has to say so.
+    /// Shut down in both directions, and waiting for the guest to confirm.
     Closing,
-    /// The guest has ended, and the host's program has not read all yet.
+    /// The guest has closed, and the host peer has data left to read.
     Draining,
-    /// Nothing is left but to tell the guest.
+    /// Only the reset remains to be sent to the guest.
     Dead,
-    /// It can be forgotten.
+    /// Ready to be removed.
     Gone,
 }
 
-/// A connection.
 #[derive(Debug)]
 pub(super) struct Connection {
     pub(super) stream: UnixStream,
     pub(super) phase: Phase,
-    /// Its ports, once they are known: the host's, the guest's.
+    /// The host and guest ports, once known.
     pub(super) ports: Option<(u32, u32)>,
-    /// When patience ends, if somebody is waited for.
+    /// When the current wait times out.
     pub(super) deadline: Option<u64>,
-    /// Whether the host's program may have written something, or ended.
+    /// Whether the host socket may have data or EOF.
     pub(super) readable: bool,
     line: Vec<u8>,
-    // To the guest: what it has room for, what it took, what was sent.
+    // Credit towards the guest: its buffer size, bytes it has consumed, and bytes sent.
     room: u32,
     taken: u32,
     sent: u32,
-    // From the guest: what waits, what went on, of what it knows.
+    // Data from the guest: buffered bytes, bytes forwarded, and the count last advertised.
     waiting: Vec<u8>,
     forwarded: u32,
-    told: u32,
-    // Packets without data that the guest is owed.
+    advertised: u32,
+    // Control packets pending for the guest.
     owed: Vec<(Op, u32)>,
-    // Which ends are over: said to the guest, and by it.
-    said: u32,
-    heard: u32,
-    /// Whether the host's program has closed its socket.
+    // Shutdown flags sent to and received from the guest.
+    shutdown_sent: u32,
+    shutdown_received: u32,
+    /// Whether the host peer has closed its socket.
     hung_up: bool,
 }
 
 impl Connection {
-    /// A program of the host has come.
+    /// Creates a connection that the host initiated.
     pub(super) fn from_host(stream: UnixStream, now: u64) -> Connection {
         Connection {
             stream,
-            phase: Phase::Asking,
+            phase: Phase::Handshake,
             ports: None,
-            deadline: Some(now + PATIENCE),
+            deadline: Some(now + RESPONSE_TIMEOUT),
             readable: true,
             line: Vec::new(),
             room: 0,
@@ -83,15 +82,15 @@ impl Connection {
             sent: 0,
             waiting: Vec::new(),
             forwarded: 0,
-            told: 0,
+            advertised: 0,
             owed: Vec::new(),
-            said: 0,
-            heard: 0,
+            shutdown_sent: 0,
+            shutdown_received: 0,
             hung_up: false,
         }
     }
 
-    /// The guest asked for one, and there is a program of the host.
+    /// Creates a connection that the guest initiated and the host accepted.
     pub(super) fn from_guest(stream: UnixStream, request: &Header) -> Connection {
         let mut c = Connection::from_host(stream, 0);
         (c.phase, c.deadline) = (Phase::Open, None);
@@ -102,20 +101,20 @@ impl Connection {
     }
 
     fn owe(&mut self, op: Op, flags: u32) {
-        // Credit is said once, with what it is then.
+        // One credit update is enough: its value is filled in when it is sent.
         if !self.owed.contains(&(op, flags)) {
             self.owed.push((op, flags));
         }
     }
 
-    /// Reads the first line of a program of the host: the port it wants, once it is whole.
-    pub(super) fn ask(&mut self) -> Option<u32> {
+    /// Reads the host peer's `CONNECT` line. Returns the port once the line is complete.
+    pub(super) fn read_connect(&mut self) -> Option<u32> {
         let mut byte = [0];
         loop {
-            // One by one: what follows is data.
+            // Read byte by byte, because payload follows the line.
             match self.stream.read(&mut byte) {
                 Ok(1) if byte == [b'\n'] => break,
-                Ok(1) if self.line.len() < LINE => self.line.extend(byte),
+                Ok(1) if self.line.len() < MAX_LINE_BYTES => self.line.extend(byte),
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => {
                     self.readable = false;
                     return None;
@@ -138,15 +137,15 @@ impl Connection {
         port
     }
 
-    /// Asks the guest for the connection.
+    /// Queues a connection request for the guest.
     pub(super) fn request(&mut self, ports: (u32, u32), now: u64) {
         self.ports = Some(ports);
         self.phase = Phase::Requested;
-        self.deadline = Some(now + PATIENCE);
+        self.deadline = Some(now + RESPONSE_TIMEOUT);
         self.owe(Op::Request, 0);
     }
 
-    /// Takes a packet of the guest that belongs to it. `data` is where its data lies; `port` is the host's.
+    /// Handles a packet from the guest. `data` is its payload and `port` is the host port.
     pub(super) fn take(&mut self, h: &Header, data: &[Buffer], memory: &Memory, port: u32, now: u64) {
         (self.room, self.taken) = (h.room, h.forwarded);
         match (h.op, self.phase) {
@@ -157,25 +156,29 @@ impl Connection {
                     self.kill();
                 }
             }
-            (Op::Reset, Phase::Open | Phase::Closing) if self.heard & NO_WRITE != 0 && !self.waiting.is_empty() => {
+            (Op::Reset, Phase::Open | Phase::Closing)
+                if self.shutdown_received & NO_WRITE != 0 && !self.waiting.is_empty() =>
+            {
                 self.phase = Phase::Draining;
                 self.owed.clear();
             }
             (Op::Reset, _) => self.phase = Phase::Gone,
             (Op::Shutdown, Phase::Open | Phase::Closing) => {
-                self.heard |= h.flags & (NO_READ | NO_WRITE);
+                self.shutdown_received |= h.flags & (NO_READ | NO_WRITE);
                 self.ends(now);
             }
-            (Op::Data, Phase::Open) if self.heard & NO_WRITE == 0 => self.forward(h.length, data, memory, now),
+            (Op::Data, Phase::Open) if self.shutdown_received & NO_WRITE == 0 => {
+                self.forward(h.length, data, memory, now)
+            }
             (Op::Credit, _) => {}
             (Op::CreditRequest, _) => self.owe(Op::Credit, 0),
-            // Data that was under way when both sides ended.
+            // Data that was in flight during the shutdown.
             (Op::Data, Phase::Closing | Phase::Dead) => {}
             _ => self.kill(),
         }
     }
 
-    /// The connection is broken: the guest is told, the host sees its socket end.
+    /// Aborts the connection: resets the guest side and shuts down the host socket.
     pub(super) fn kill(&mut self) {
         self.owed.clear();
         self.owe(Op::Reset, 0);
@@ -186,19 +189,21 @@ impl Connection {
     fn forward(&mut self, length: u32, data: &[Buffer], memory: &Memory, now: u64) {
         let held: usize = data.iter().map(|b| usize::try_from(b.len).unwrap_or(usize::MAX)).sum();
         let length = usize::try_from(length).unwrap_or(usize::MAX);
-        let room = usize::try_from(ROOM).unwrap_or(0).saturating_sub(self.waiting.len());
+        let room = usize::try_from(BUFFER_SIZE)
+            .unwrap_or(0)
+            .saturating_sub(self.waiting.len());
         if length > held || length > room || data.iter().any(|b| b.slice(memory).is_none()) {
             return self.kill();
         }
         let mut rest = cut(data, length);
         let mut left = length;
-        // At once, from where it lies, unless something waits already.
+        // Send directly from guest memory unless data is already buffered.
         while self.waiting.is_empty() && left > 0 {
             match vector::call(self.stream.as_raw_fd(), memory, &rest, Call::Send) {
                 Ok(n) => {
-                    rest = super::super::queue::behind(&rest, n);
+                    rest = super::super::queue::skip_bytes(&rest, n);
                     left -= n.min(left);
-                    self.went(n);
+                    self.record_forwarded(n);
                 }
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => break,
                 Err(_) => return self.unread(now),
@@ -214,35 +219,35 @@ impl Connection {
         }
     }
 
-    fn went(&mut self, n: usize) {
+    fn record_forwarded(&mut self, n: usize) {
         self.forwarded = self.forwarded.wrapping_add(u32::try_from(n).unwrap_or(0));
-        // The guest hears of room before it has none.
-        if self.forwarded.wrapping_sub(self.told) >= ROOM / 4 {
+        // Update the guest's credit before it runs out.
+        if self.forwarded.wrapping_sub(self.advertised) >= BUFFER_SIZE / 4 {
             self.owe(Op::Credit, 0);
         }
     }
 
-    /// The host's program reads no more: what waits for it is lost.
+    /// Discards buffered data after the host peer has stopped reading.
     fn unread(&mut self, now: u64) {
         self.waiting.clear();
-        self.say(NO_READ, now);
+        self.send_shutdown(NO_READ, now);
     }
 
-    fn say(&mut self, flags: u32, now: u64) {
-        if self.said & flags != flags && self.phase == Phase::Open {
-            self.said |= flags;
-            self.owe(Op::Shutdown, self.said);
+    fn send_shutdown(&mut self, flags: u32, now: u64) {
+        if self.shutdown_sent & flags != flags && self.phase == Phase::Open {
+            self.shutdown_sent |= flags;
+            self.owe(Op::Shutdown, self.shutdown_sent);
         }
         self.ends(now);
     }
 
-    /// The host's program can take more.
+    /// Writes buffered data to the host socket.
     pub(super) fn flush(&mut self, now: u64) {
         while !self.waiting.is_empty() {
             match vector::send(self.stream.as_raw_fd(), &self.waiting) {
                 Ok(n) => {
                     self.waiting.drain(..n);
-                    self.went(n);
+                    self.record_forwarded(n);
                 }
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => return,
                 Err(_) => return self.unread(now),
@@ -251,46 +256,49 @@ impl Connection {
         self.ends(now);
     }
 
-    /// The host's program has closed its socket. What it wrote before is still read.
+    /// Handles the host peer closing its socket. Data that it already wrote is still read.
     pub(super) fn hang_up(&mut self, now: u64) {
         self.hung_up = true;
-        if self.said & NO_WRITE != 0 || self.heard & NO_READ != 0 {
-            self.say(NO_READ | NO_WRITE, now);
+        if self.shutdown_sent & NO_WRITE != 0 || self.shutdown_received & NO_READ != 0 {
+            self.send_shutdown(NO_READ | NO_WRITE, now);
         }
     }
 
-    /// Looks which ends are over.
+    /// Advances the shutdown state.
     fn ends(&mut self, now: u64) {
         match self.phase {
             Phase::Draining if self.waiting.is_empty() => self.phase = Phase::Gone,
-            Phase::Closing if self.heard == NO_READ | NO_WRITE => self.kill(),
+            Phase::Closing if self.shutdown_received == NO_READ | NO_WRITE => self.kill(),
             _ => {}
         }
-        if self.phase == Phase::Open && self.heard & NO_WRITE != 0 && self.waiting.is_empty() {
-            // All that the guest wrote is there: the host's program sees the end.
+        if self.phase == Phase::Open && self.shutdown_received & NO_WRITE != 0 && self.waiting.is_empty() {
+            // All guest data is delivered, so pass the EOF on.
             let _ = self.stream.shutdown(Shutdown::Write);
-            if self.heard & NO_READ != 0 || self.said & NO_WRITE != 0 {
+            if self.shutdown_received & NO_READ != 0 || self.shutdown_sent & NO_WRITE != 0 {
                 return self.kill();
             }
         }
-        if self.phase == Phase::Open && self.said == NO_READ | NO_WRITE {
+        if self.phase == Phase::Open && self.shutdown_sent == NO_READ | NO_WRITE {
             self.phase = Phase::Closing;
-            self.deadline = Some(now + PATIENCE);
+            self.deadline = Some(now + RESPONSE_TIMEOUT);
         }
     }
 
-    /// Bytes that the guest has room for.
+    /// Returns the free space in the guest's receive buffer.
     fn credit(&self) -> u32 {
         self.room.saturating_sub(self.sent.wrapping_sub(self.taken))
     }
 
-    /// Whether the guest can be given something now.
+    /// Returns whether a packet may be ready for the guest.
     pub(super) fn has(&self) -> bool {
-        let data = self.phase == Phase::Open && self.readable && self.heard & NO_READ == 0 && self.said & NO_WRITE == 0;
+        let data = self.phase == Phase::Open
+            && self.readable
+            && self.shutdown_received & NO_READ == 0
+            && self.shutdown_sent & NO_WRITE == 0;
         !self.owed.is_empty() || data && self.credit() > 0
     }
 
-    /// What the guest is given next: the kind of packet, its flags, and how many bytes of data were put into `place`.
+    /// Returns the next packet for the guest: operation, flags, and the payload length written to `place`.
     pub(super) fn give(&mut self, memory: &Memory, place: &[Buffer], now: u64) -> Option<(Op, u32, u32)> {
         if !self.owed.is_empty() {
             let (op, flags) = self.owed.remove(0);
@@ -303,7 +311,7 @@ impl Connection {
         match vector::call(self.stream.as_raw_fd(), memory, &cut(place, most), Call::Read) {
             Ok(0) => {
                 self.readable = false;
-                self.say(if self.hung_up { NO_READ | NO_WRITE } else { NO_WRITE }, now);
+                self.send_shutdown(if self.hung_up { NO_READ | NO_WRITE } else { NO_WRITE }, now);
                 None
             }
             Ok(n) => {
@@ -322,16 +330,16 @@ impl Connection {
         }
     }
 
-    /// What the guest is told of our room in each packet.
-    pub(super) fn credit_said(&mut self) -> u32 {
-        self.told = self.forwarded;
+    /// Returns the `fwd_cnt` for an outgoing packet and records it as advertised.
+    pub(super) fn advertise_credit(&mut self) -> u32 {
+        self.advertised = self.forwarded;
         self.forwarded
     }
 
-    /// Patience is over.
-    pub(super) fn late(&mut self) {
+    /// Handles an expired deadline.
+    pub(super) fn expire(&mut self) {
         match self.phase {
-            Phase::Asking => self.phase = Phase::Gone,
+            Phase::Handshake => self.phase = Phase::Gone,
             _ => self.kill(),
         }
         self.deadline = None;

@@ -1,10 +1,10 @@
-//! virtio-vsock: connections between guest and host, each a unix socket on the host.
+//! virtio-vsock, with each connection mapped to a Unix socket on the host as in Firecracker.
 //!
-//! A program of the host connects to the machine's socket and says `CONNECT PORT`; the answer is `OK` with the host's port,
-//! and then data flows. A guest that connects to a port of the host (number 2) reaches whoever listens at the machine's
-//! socket's path with `_PORT` behind it. This is how Firecracker does it, so its clients work unchanged.
+//! A host program connects to the machine's socket and sends `CONNECT PORT`. It receives `OK` and the host-side port,
+//! and then data flows. A guest that connects to a port of the host (CID 2) reaches the listener at the machine's
+//! socket path with `_PORT` appended.
 //!
-//! Facts are from the virtio specification, 5.10.
+//! Reference: the virtio specification, section 5.10.
 
 mod connection;
 mod packet;
@@ -20,26 +20,25 @@ use std::path::{Path, PathBuf};
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
 use vmm_sys_util::epoll::{ControlOperation, Epoll, EpollEvent, EventSet};
 
-use super::queue::{Broken, Buffer, Chain, Queue, behind, write};
+use super::queue::{Buffer, Chain, Queue, QueueError, skip_bytes, write};
 use super::{Device, Progress, read_space};
 use crate::Memory;
-use connection::{Connection, Phase, ROOM};
+use connection::{BUFFER_SIZE, Connection, Phase};
 use packet::{HOST, Header, Op, SIZE};
 
 const RX: usize = 0;
 const TX: usize = 1;
 const EVENT: usize = 2;
-/// Connections at a time.
-const CONNECTIONS: usize = 1023;
-/// Refusals that may wait for the guest to make room.
-const REFUSALS: usize = 256;
-/// Packets in one go, so that other devices have their turn.
-const TURN: u32 = 256;
-/// The host's ports of connections that it began, from here on.
+const MAX_CONNECTIONS: usize = 1023;
+/// Maximum resets waiting for receive buffers.
+const MAX_PENDING_RESETS: usize = 256;
+/// Packets per call, so that other devices are not starved.
+const BATCH_LIMIT: u32 = 256;
+/// The first host-side port for host-initiated connections.
 const FIRST_PORT: u32 = 1 << 30;
 const LISTENER: u64 = 0;
 
-/// The device's numbers since it was made.
+/// Cumulative vsock counters.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Packets to the guest.
@@ -50,13 +49,13 @@ pub struct Counts {
     pub tx_packets: u64,
     /// Bytes of data in them.
     pub tx_bytes: u64,
-    /// Packets that were none.
+    /// Malformed packets.
     pub tx_fails: u64,
-    /// Connections that were made.
+    /// Connections opened.
     pub added: u64,
-    /// Connections that are over.
+    /// Connections closed.
     pub removed: u64,
-    /// Connections that could not be made.
+    /// Connections refused.
     pub refused: u64,
 }
 
@@ -68,14 +67,14 @@ pub struct Vsock {
     listener: UnixListener,
     epoll: Epoll,
     connections: BTreeMap<u64, Connection>,
-    // The connection of each pair of ports: the host's, the guest's.
+    // Connection ID by (host port, guest port).
     ports: HashMap<(u32, u32), u64>,
     next_id: u64,
     next_port: u32,
     turn: u64,
     refusals: VecDeque<Header>,
     stalled: bool,
-    // The guest has to hear that its connections are over, since it was restored.
+    // A transport reset event is pending after a restore.
     restored: bool,
     counts: Counts,
 }
@@ -90,7 +89,7 @@ impl std::fmt::Debug for Vsock {
     }
 }
 
-/// Binds a socket. What a killed process has left at the path is taken away.
+/// Binds a socket, replacing a stale one left by a killed process.
 fn bind(path: &Path) -> io::Result<UnixListener> {
     match UnixListener::bind(path) {
         Err(e) if e.kind() == io::ErrorKind::AddrInUse => {
@@ -105,7 +104,7 @@ fn bind(path: &Path) -> io::Result<UnixListener> {
     }
 }
 
-/// Connects without waiting for a program that does not accept.
+/// Connects without blocking.
 fn connect(path: &Path) -> io::Result<UnixStream> {
     let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
     let socket = rustix::net::socket_with(AddressFamily::UNIX, SocketType::STREAM, flags, None)?;
@@ -114,10 +113,10 @@ fn connect(path: &Path) -> io::Result<UnixStream> {
 }
 
 impl Vsock {
-    /// One for a guest with this number, at a unix socket that is made.
+    /// Creates the device for a guest CID and binds its Unix socket.
     ///
     /// # Errors
-    /// The socket cannot be made: another machine has it, or the directory is missing.
+    /// The socket is in use by another machine, or its directory is missing.
     pub fn new(cid: u32, path: &Path) -> io::Result<Vsock> {
         let listener = bind(path)?;
         listener.set_nonblocking(true)?;
@@ -142,12 +141,12 @@ impl Vsock {
         })
     }
 
-    /// Its numbers.
+    /// Returns the counters.
     pub const fn counts(&self) -> Counts {
         self.counts
     }
 
-    /// Connections of now.
+    /// Returns the number of open connections.
     pub fn connections(&self) -> usize {
         self.connections.len()
     }
@@ -165,15 +164,15 @@ impl Vsock {
 
     fn accept(&mut self, now: u64) {
         while let Ok((stream, _)) = self.listener.accept() {
-            // One too many is closed at once, which its program sees.
-            let fits = self.connections.len() < CONNECTIONS && stream.set_nonblocking(true).is_ok();
+            // A connection over the limit is closed at once.
+            let fits = self.connections.len() < MAX_CONNECTIONS && stream.set_nonblocking(true).is_ok();
             if !fits || self.add(Connection::from_host(stream, now)).is_err() {
                 self.counts.refused += 1;
             }
         }
     }
 
-    /// Hears what has happened at the sockets.
+    /// Handles pending socket events.
     fn listen(&mut self, now: u64) {
         let mut events = [EpollEvent::default(); 64];
         loop {
@@ -204,11 +203,11 @@ impl Vsock {
         let asking: Vec<u64> = self
             .connections
             .iter()
-            .filter(|c| c.1.phase == Phase::Asking && c.1.readable)
+            .filter(|c| c.1.phase == Phase::Handshake && c.1.readable)
             .map(|c| *c.0)
             .collect();
         for id in asking {
-            let Some(port) = self.connections.get_mut(&id).and_then(Connection::ask) else {
+            let Some(port) = self.connections.get_mut(&id).and_then(Connection::read_connect) else {
                 continue;
             };
             while self.ports.contains_key(&(self.next_port, port)) {
@@ -223,11 +222,11 @@ impl Vsock {
         }
     }
 
-    /// Forgets what is over, and loses patience where it is time.
+    /// Applies timeouts and removes closed connections. Returns the nanoseconds until the next deadline.
     fn tidy(&mut self, now: u64) -> Option<u64> {
         let late = self.connections.values_mut();
         late.filter(|c| c.deadline.is_some_and(|d| d <= now))
-            .for_each(Connection::late);
+            .for_each(Connection::expire);
         let before = self.connections.len();
         self.connections.retain(|_, c| c.phase != Phase::Gone);
         if self.connections.len() != before {
@@ -252,11 +251,11 @@ impl Vsock {
         });
     }
 
-    /// A guest wants a connection to a port of the host.
+    /// Handles a guest's request to connect to a host port.
     fn open(&mut self, h: &Header) {
         let mut path = self.path.clone().into_os_string();
         path.push(format!("_{}", h.to_port));
-        let made = if self.connections.len() < CONNECTIONS {
+        let made = if self.connections.len() < MAX_CONNECTIONS {
             connect(Path::new(&path)).and_then(|s| self.add(Connection::from_guest(s, h)))
         } else {
             Err(io::ErrorKind::QuotaExceeded.into())
@@ -280,30 +279,30 @@ impl Vsock {
         let known = self.ports.get(&(h.to_port, h.from_port)).copied();
         let connection = known.and_then(|id| self.connections.get_mut(&id));
         match connection.filter(|c| h.to == HOST && c.phase != Phase::Gone) {
-            Some(c) => c.take(&h, &behind(&chain.readable, SIZE), memory, h.to_port, now),
+            Some(c) => c.take(&h, &skip_bytes(&chain.readable, SIZE), memory, h.to_port, now),
             None if h.op == Op::Request && h.to == HOST => self.open(&h),
             None if h.op == Op::Reset => {}
             None => self.refuse(&h),
         }
     }
 
-    fn transmit(&mut self, queue: &mut Queue, memory: &Memory, now: u64) -> Result<Progress, Broken> {
+    fn transmit(&mut self, queue: &mut Queue, memory: &Memory, now: u64) -> Result<Progress, QueueError> {
         let mut progress = Progress::default();
         let mut sent = 0;
         'queue: loop {
-            // A guest that does not take refusals sends nothing more.
-            self.stalled = self.refusals.len() >= REFUSALS;
+            // Stop reading from a guest that does not consume its resets.
+            self.stalled = self.refusals.len() >= MAX_PENDING_RESETS;
             while !self.stalled
                 && let Some(chain) = queue.pop(memory)?
             {
                 self.take(memory, &chain, now);
                 queue.push(memory, chain.head, 0)?;
                 sent += 1;
-                if sent == TURN {
+                if sent == BATCH_LIMIT {
                     progress.again = Some(0);
                     break 'queue;
                 }
-                self.stalled = self.refusals.len() >= REFUSALS;
+                self.stalled = self.refusals.len() >= MAX_PENDING_RESETS;
             }
             if self.stalled || !queue.listen(memory)? {
                 break;
@@ -321,7 +320,7 @@ impl Vsock {
         if let Some(h) = self.refusals.pop_front() {
             return Some(h);
         }
-        // Each connection after the other, from where we were.
+        // Round-robin over the connections.
         let after = (Bound::Excluded(self.turn), Bound::Unbounded);
         let ids: Vec<u64> = self
             .connections
@@ -338,7 +337,7 @@ impl Vsock {
                 continue;
             };
             self.turn = id;
-            let forwarded = c.credit_said();
+            let forwarded = c.advertise_credit();
             let (from_port, to_port) = c.ports?;
             return Some(Header {
                 from: HOST,
@@ -348,19 +347,19 @@ impl Vsock {
                 length,
                 op,
                 flags,
-                room: ROOM,
+                room: BUFFER_SIZE,
                 forwarded,
             });
         }
         None
     }
 
-    fn receive(&mut self, queue: &mut Queue, memory: &Memory, now: u64) -> Result<Progress, Broken> {
+    fn receive(&mut self, queue: &mut Queue, memory: &Memory, now: u64) -> Result<Progress, QueueError> {
         self.listen(now);
         let mut progress = Progress::default();
         let mut given = 0;
         while !self.refusals.is_empty() || self.connections.values().any(Connection::has) {
-            if given == TURN {
+            if given == BATCH_LIMIT {
                 progress.again = Some(0);
                 break;
             }
@@ -370,13 +369,13 @@ impl Vsock {
                 }
                 break;
             };
-            let place = behind(&chain.writable, SIZE);
+            let place = skip_bytes(&chain.writable, SIZE);
             let fits = chain.writable.iter().map(|b| u64::from(b.len)).sum::<u64>() > SIZE as u64
                 && chain.writable.iter().all(|b| b.slice(memory).is_some());
             let mut written = 0;
             if fits {
                 let Some(h) = self.next(memory, &place, now) else {
-                    // Whoever was ready had nothing after all.
+                    // The readiness was spurious.
                     queue.undo_pop();
                     continue;
                 };
@@ -388,15 +387,18 @@ impl Vsock {
             queue.push(memory, chain.head, written)?;
             given += 1;
         }
-        let patience = self.tidy(now);
-        progress.again = progress.again.into_iter().chain(patience).min();
-        progress.then = self.stalled.then_some(TX).filter(|_| self.refusals.len() < REFUSALS);
+        let next_deadline = self.tidy(now);
+        progress.again = progress.again.into_iter().chain(next_deadline).min();
+        progress.then = self
+            .stalled
+            .then_some(TX)
+            .filter(|_| self.refusals.len() < MAX_PENDING_RESETS);
         progress.interrupt = given > 0 && queue.wants_interrupt(memory)?;
         Ok(progress)
     }
 
-    /// Tells the guest that its connections are over.
-    fn event(&mut self, queue: &mut Queue, memory: &Memory) -> Result<Progress, Broken> {
+    /// Sends the transport reset event after a restore.
+    fn event(&mut self, queue: &mut Queue, memory: &Memory) -> Result<Progress, QueueError> {
         let mut progress = Progress::default();
         if self.restored
             && let Some(chain) = queue.pop(memory)?
@@ -455,7 +457,7 @@ impl Device for Vsock {
     }
 
     fn save(&self) -> Vec<u8> {
-        // Connections do not outlive their programs.
+        // Connections are not saved.
         Vec::new()
     }
 
@@ -464,7 +466,7 @@ impl Device for Vsock {
         Ok(())
     }
 
-    fn work(&mut self, index: usize, queue: &mut Queue, memory: &Memory, now: u64) -> Result<Progress, Broken> {
+    fn work(&mut self, index: usize, queue: &mut Queue, memory: &Memory, now: u64) -> Result<Progress, QueueError> {
         match index {
             RX => self.receive(queue, memory, now),
             TX => self.transmit(queue, memory, now),

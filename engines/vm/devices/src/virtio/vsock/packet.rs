@@ -3,29 +3,22 @@
 use super::super::queue::Chain;
 use crate::Memory;
 
-/// Its bytes.
+/// Header size in bytes.
 pub(super) const SIZE: usize = 44;
-/// The host's number.
+/// The host's CID.
 pub(super) const HOST: u64 = 2;
-/// Connections that carry a stream of bytes.
+/// `VIRTIO_VSOCK_TYPE_STREAM`.
 const STREAM: u16 = 1;
 
-/// What a packet is for.
+/// The packet's operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Op {
-    /// Somebody wants a connection.
     Request,
-    /// It is given.
     Response,
-    /// It is refused, or over.
     Reset,
-    /// One side ends, or both do.
     Shutdown,
-    /// Data.
     Data,
-    /// How much may be sent.
     Credit,
-    /// The other side wants to know how much it may send.
     CreditRequest,
 }
 
@@ -44,7 +37,6 @@ pub(super) const NO_READ: u32 = 1;
 /// In a shutdown: the sender writes no more.
 pub(super) const NO_WRITE: u32 = 2;
 
-/// The header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Header {
     pub(super) from: u64,
@@ -54,14 +46,14 @@ pub(super) struct Header {
     pub(super) length: u32,
     pub(super) op: Op,
     pub(super) flags: u32,
-    /// Bytes that the sender keeps for the receiver's data.
+    /// `buf_alloc`: the size of the sender's receive buffer.
     pub(super) room: u32,
-    /// Bytes that have left that room since the connection began.
+    /// `fwd_cnt`: the total bytes consumed from that buffer.
     pub(super) forwarded: u32,
 }
 
 impl Header {
-    /// The header at the beginning of a request, or why there is none: whether an answer makes sense.
+    /// Parses the header at the start of a chain. Returns `None` if it is short or unsupported.
     pub(super) fn read(memory: &Memory, chain: &Chain) -> Option<Header> {
         let mut raw = [0; SIZE];
         if chain.read(memory, &mut raw) < SIZE {

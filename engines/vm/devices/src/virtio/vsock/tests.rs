@@ -1,4 +1,4 @@
-//! A guest's end in a few lines, and real sockets on the host.
+//! Tests with a simulated guest driver and real host sockets.
 
 use std::io::{Read, Write};
 use std::net::Shutdown;
@@ -181,7 +181,7 @@ fn a_guest_connects_and_both_keep_to_their_credit() {
     g.send(Op::Request, ports, 0, (6000, 0), &[]);
     let mut s = listener.accept().unwrap().0;
     let (h, _) = g.packets().remove(0);
-    assert_eq!((h.op, h.room), (Op::Response, ROOM));
+    assert_eq!((h.op, h.room), (Op::Response, BUFFER_SIZE));
     // To the guest: no more than it has room for.
     s.write_all(&[1; 20_000]).unwrap();
     let sum = |p: Vec<(Header, Vec<u8>)>| p.iter().map(|p| p.1.len()).sum::<usize>();
@@ -196,7 +196,7 @@ fn a_guest_connects_and_both_keep_to_their_credit() {
     let (mut sent, mut known, mut got) = (0, 0, Vec::<u8>::new());
     s.set_nonblocking(true).unwrap();
     while got.len() < bytes.len() {
-        while sent < bytes.len() && sent - known + 4096 <= usize::try_from(ROOM).unwrap() {
+        while sent < bytes.len() && sent - known + 4096 <= usize::try_from(BUFFER_SIZE).unwrap() {
             let n = 4096.min(bytes.len() - sent);
             g.send(Op::Data, ports, 0, (1 << 20, 20_000), &bytes[sent..sent + n]);
             sent += n;
@@ -211,13 +211,13 @@ fn a_guest_connects_and_both_keep_to_their_credit() {
         }
     }
     assert!(got == bytes);
-    // The guest's end comes behind its data.
+    // The guest's shutdown arrives after its data.
     g.send(Op::Data, ports, 0, (1 << 20, 20_000), b"x");
     g.send(Op::Shutdown, ports, NO_WRITE, (1 << 20, 20_000), &[]);
     let mut part = [0; 10];
     assert_eq!((s.read(&mut part).unwrap(), s.read(&mut part).unwrap()), (1, 0));
     assert_eq!(g.device.connections(), 1);
-    // Nobody listens.
+    // No listener on this port.
     g.send(Op::Request, (2001, 98), 0, (6000, 0), &[]);
     assert_eq!(g.ops(), [Op::Reset]);
 }
@@ -250,7 +250,7 @@ fn a_guest_that_sends_more_than_there_is_room_for_loses_the_connection() {
 }
 
 #[test]
-fn many_connections_and_patience() {
+fn connection_limit_and_timeouts() {
     let mut g = Guest::new();
     let mut all: Vec<_> = (0..100).map(|_| g.called()).collect();
     for (i, (s, _)) in all.iter_mut().enumerate() {
@@ -261,7 +261,7 @@ fn many_connections_and_patience() {
     for (h, data) in got {
         assert_eq!(all[usize::from(data[0])].1.1, h.from_port);
     }
-    // One says nothing, one asks for nonsense, one is not answered.
+    // One sends nothing, one sends an invalid line, and one gets no response from the guest.
     let mut quiet = UnixStream::connect(g.path()).unwrap();
     let mut nonsense = UnixStream::connect(g.path()).unwrap();
     nonsense.write_all(b"GET / HTTP/1.1\n").unwrap();
