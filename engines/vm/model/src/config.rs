@@ -1,7 +1,7 @@
-//! The things a microVM is made of, as they are written in JSON.
+//! The JSON objects that configure a microVM.
 //!
-//! Each type is one object of the API: unknown keys are refused, keys that may be missing have their defaults. `check`
-//! says whether a value can be at all, without looking at the host.
+//! Each type is one object of the API. Unknown keys are rejected and optional keys have defaults. The `check` methods
+//! validate values without accessing the host.
 
 use std::net::Ipv4Addr;
 
@@ -9,22 +9,22 @@ use serde::{Deserialize, Serialize};
 
 use crate::Fault;
 
-/// Most vCPUs a machine may have.
+/// The maximum number of vCPUs.
 pub const MAX_VCPUS: u8 = 32;
-/// Memory of a machine that was told nothing, in MiB.
+/// The default memory size in MiB.
 pub const DEFAULT_MEM_MIB: u64 = 128;
-/// The most memory a machine may be given, in MiB: what guest physical addresses of 46 bits reach is not all wanted.
+/// The maximum memory size in MiB, well within a 46-bit guest physical address space.
 pub const MAX_MEM_MIB: u64 = 1 << 24;
-/// Longest kernel command line on x86-64 with the ending zero, in bytes.
+/// Maximum length of an x86-64 kernel command line in bytes, including the NUL.
 pub const CMDLINE_MAX: usize = 2048;
-/// The command line of a kernel that was given none.
+/// The default kernel command line.
 pub const DEFAULT_BOOT_ARGS: &str =
     "reboot=k panic=1 nomodule 8250.nr_uarts=0 i8042.noaux i8042.nomux i8042.dumbkbd swiotlb=noforce";
 
 /// Longest id of a drive or interface, in bytes.
 pub const ID_MAX: usize = 64;
 
-/// Whether an id may be: letters, digits and underscores, one at least.
+/// Validates an ID: one or more letters, digits or underscores.
 ///
 /// # Errors
 /// [`Fault::EmptyId`] or [`Fault::BadId`].
@@ -45,13 +45,13 @@ pub(crate) fn check_file_id(id: &str) -> Result<(), Fault> {
     check_id(&id.replace(|c: char| c != '/' && !c.is_control(), "_"))
 }
 
-/// `BootSource`: what the machine starts.
+/// `BootSource`: the kernel to boot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BootSource {
     /// The kernel's file: ELF64 or bzImage.
     pub kernel_image_path: String,
-    /// The initial file system's file.
+    /// The initrd's path.
     pub initrd_path: Option<String>,
     /// The kernel's command line; [`DEFAULT_BOOT_ARGS`] if there is none.
     pub boot_args: Option<String>,
@@ -63,16 +63,16 @@ impl BootSource {
         self.boot_args.as_deref().unwrap_or(DEFAULT_BOOT_ARGS)
     }
 
-    /// Whether the command line can be.
+    /// Validates the command line.
     ///
     /// # Errors
-    /// One that is longer than [`CMDLINE_MAX`] or has other characters than printable ASCII.
+    /// It is longer than [`CMDLINE_MAX`] or is not printable ASCII.
     pub fn check(&self) -> Result<(), Fault> {
         let bad = |why: &str| Err(Fault::BootSource(format!("The kernel command line is invalid: {why}")));
         let args = self.args();
         if args.len() >= CMDLINE_MAX {
             return bad(&format!(
-                "it has {} bytes, and {} is the most.",
+                "it has {} bytes; the limit is {}.",
                 args.len(),
                 CMDLINE_MAX - 1
             ));
@@ -84,7 +84,7 @@ impl BootSource {
     }
 }
 
-/// What backs guest memory.
+/// The page type that backs guest memory.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HugePages {
     /// Pages of 4 KiB.
@@ -130,10 +130,10 @@ pub struct Machine {
     /// A template by name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cpu_template: Option<CpuTemplate>,
-    /// Whether pages that are written are noted, for diff snapshots.
+    /// Whether dirty pages are tracked, for diff snapshots.
     #[serde(default)]
     pub track_dirty_pages: bool,
-    /// What backs memory.
+    /// The page type that backs guest memory.
     #[serde(default)]
     pub huge_pages: HugePages,
 }
@@ -152,10 +152,10 @@ impl Default for Machine {
 }
 
 impl Machine {
-    /// Whether the numbers can be.
+    /// Validates the configuration.
     ///
     /// # Errors
-    /// vCPUs or memory out of bounds, huge pages that do not divide the memory, a template of another architecture.
+    /// vCPUs or memory are out of range, memory is not a multiple of the page size, or the template is for Arm.
     pub fn check(&self) -> Result<(), Fault> {
         let bad = |why: &str| Err(Fault::Machine(why.to_owned()));
         let odd = self.smt && self.vcpu_count > 1 && !self.vcpu_count.is_multiple_of(2);
@@ -172,13 +172,13 @@ impl Machine {
             return bad(&format!("The memory size (MiB) is above {MAX_MEM_MIB}."));
         }
         if self.cpu_template == Some(CpuTemplate::V1N1) {
-            return bad("The CPU template V1N1 is one of aarch64.");
+            return bad("The CPU template V1N1 is only available on aarch64.");
         }
         Ok(())
     }
 }
 
-/// `PATCH /machine-config`: what is missing stays as it is.
+/// `PATCH /machine-config`. Omitted fields keep their values.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MachineUpdate {
@@ -190,9 +190,9 @@ pub struct MachineUpdate {
     pub smt: Option<bool>,
     /// A template by name.
     pub cpu_template: Option<CpuTemplate>,
-    /// Whether pages that are written are noted.
+    /// Whether dirty pages are tracked.
     pub track_dirty_pages: Option<bool>,
-    /// What backs memory.
+    /// The page type that backs guest memory.
     pub huge_pages: Option<HugePages>,
 }
 
@@ -214,7 +214,7 @@ impl MachineUpdate {
     }
 }
 
-/// `TokenBucket`: so much in so much time, and a burst at the beginning.
+/// `TokenBucket`: a sustained rate and an optional initial burst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TokenBucket {
@@ -239,20 +239,20 @@ pub struct RateLimiter {
     pub ops: Option<TokenBucket>,
 }
 
-/// How a drive's writes reach the disk.
+/// A drive's caching mode.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CacheType {
-    /// The guest is not told that there is a cache, and cannot flush it.
+    /// Flush is not offered to the guest.
     #[default]
     Unsafe,
-    /// The guest's flush is a flush of the file.
+    /// A guest flush syncs the file.
     Writeback,
 }
 
-/// How a drive's file is read and written.
+/// A drive's I/O engine.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum IoEngine {
-    /// By system calls, one after the other.
+    /// Blocking system calls.
     #[default]
     Sync,
     /// By io_uring.
@@ -265,30 +265,30 @@ pub enum IoEngine {
 pub struct Drive {
     /// Its name.
     pub drive_id: String,
-    /// Whether it is what the kernel mounts as root.
+    /// Whether the kernel mounts it as the root file system.
     pub is_root_device: bool,
     /// The partition to mount, by its unique id.
     pub partuuid: Option<String>,
-    /// How writes reach the disk.
+    /// The caching mode.
     #[serde(default)]
     pub cache_type: CacheType,
-    /// Whether it may only be read.
+    /// Whether the drive is read-only.
     pub is_read_only: Option<bool>,
     /// Its file.
     pub path_on_host: Option<String>,
-    /// What limits it.
+    /// The rate limiter.
     pub rate_limiter: Option<RateLimiter>,
-    /// How the file is read and written.
+    /// The I/O engine.
     pub io_engine: Option<IoEngine>,
     /// The socket of a vhost-user backend.
     pub socket: Option<String>,
 }
 
 impl Drive {
-    /// Whether it can be, and by this engine.
+    /// Validates the drive.
     ///
     /// # Errors
-    /// Neither or both of file and socket; a vhost-user socket; io_uring.
+    /// Not exactly one of file and socket is given, or it uses vhost-user or io_uring, which are unsupported.
     pub fn check(&self) -> Result<(), Fault> {
         let bad = |why: &str| Err(Fault::Drive(format!("Unable to create the virtio block device: {why}")));
         match (&self.path_on_host, &self.socket) {
@@ -304,7 +304,7 @@ impl Drive {
         Ok(())
     }
 
-    /// Whether it may only be read.
+    /// Returns whether the drive is read-only.
     pub fn read_only(&self) -> bool {
         self.is_read_only.unwrap_or(false)
     }
@@ -316,9 +316,9 @@ impl Drive {
 pub struct DriveUpdate {
     /// Its name.
     pub drive_id: String,
-    /// Another file.
+    /// The new backing file.
     pub path_on_host: Option<String>,
-    /// Other limits.
+    /// The new rate limiter.
     pub rate_limiter: Option<RateLimiter>,
 }
 
@@ -332,12 +332,12 @@ pub struct NetworkInterface {
     pub host_dev_name: String,
     /// The guest's address.
     pub guest_mac: Option<Mac>,
-    /// The greatest packet the guest is told of.
+    /// The MTU advertised to the guest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mtu: Option<u16>,
-    /// What limits what the guest gets.
+    /// The receive rate limiter.
     pub rx_rate_limiter: Option<RateLimiter>,
-    /// What limits what the guest sends.
+    /// The transmit rate limiter.
     pub tx_rate_limiter: Option<RateLimiter>,
 }
 
@@ -347,9 +347,9 @@ pub struct NetworkInterface {
 pub struct NetworkUpdate {
     /// Its name.
     pub iface_id: String,
-    /// What limits what the guest gets.
+    /// The receive rate limiter.
     pub rx_rate_limiter: Option<RateLimiter>,
-    /// What limits what the guest sends.
+    /// The transmit rate limiter.
     pub tx_rate_limiter: Option<RateLimiter>,
 }
 
@@ -368,7 +368,7 @@ impl std::str::FromStr for Mac {
     type Err = String;
 
     fn from_str(s: &str) -> Result<Mac, String> {
-        let bad = || format!("`{s}` is not an Ethernet address of six pairs of hex digits");
+        let bad = || format!("invalid Ethernet address `{s}`: expected six pairs of hex digits");
         let mut out = [0; 6];
         let mut parts = s.split(':');
         for byte in &mut out {
@@ -405,25 +405,25 @@ pub struct Vsock {
     /// Deprecated, and ignored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vsock_id: Option<String>,
-    /// The guest's number, 3 at least.
+    /// The guest's context ID, at least 3.
     pub guest_cid: u32,
     /// The unix socket on the host.
     pub uds_path: String,
 }
 
 impl Vsock {
-    /// Whether the number can be a guest's, and the path a socket's.
+    /// Validates the CID and socket path.
     ///
     /// # Errors
-    /// A number below 3 or the one that means any; a path that is empty or longer than the kernel takes.
+    /// The CID is reserved, or the path is empty or too long for a Unix socket.
     pub fn check(&self) -> Result<(), Fault> {
         if self.guest_cid < 3 || self.guest_cid == u32::MAX {
             return Err(Fault::Vsock(format!(
-                "Cannot create vsock device: the guest_cid {} is reserved; 3 is the least.",
+                "Cannot create vsock device: the guest_cid {} is reserved; the minimum is 3.",
                 self.guest_cid
             )));
         }
-        // sun_path has 108 bytes, one of them the ending zero.
+        // `sun_path` has 108 bytes, including the NUL.
         if self.uds_path.is_empty() || self.uds_path.len() > 107 {
             return Err(Fault::Vsock(
                 "Cannot create backend for vsock device: the path of the socket must have 1 to 107 bytes.".to_owned(),
@@ -433,21 +433,21 @@ impl Vsock {
     }
 }
 
-/// `Balloon`: memory that the guest gives back.
+/// `Balloon`: a device for reclaiming guest memory.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Balloon {
-    /// MiB the guest shall give back.
+    /// Target size in MiB.
     pub amount_mib: u32,
-    /// Whether the guest may take memory out of it when it has no other.
+    /// Whether the guest may deflate the balloon when it runs out of memory.
     pub deflate_on_oom: bool,
     /// Seconds between statistics, 0 for none.
     #[serde(default)]
     pub stats_polling_interval_s: u16,
-    /// Whether the guest is asked for free pages.
+    /// Whether free page hinting is enabled.
     #[serde(default)]
     pub free_page_hinting: bool,
-    /// Whether the guest reports free pages by itself.
+    /// Whether free page reporting is enabled.
     #[serde(default)]
     pub free_page_reporting: bool,
 }
@@ -456,7 +456,7 @@ pub struct Balloon {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BalloonUpdate {
-    /// MiB the guest shall give back.
+    /// Target size in MiB.
     pub amount_mib: u32,
 }
 
@@ -472,7 +472,7 @@ pub struct BalloonStatsUpdate {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Entropy {
-    /// What limits it.
+    /// The rate limiter.
     pub rate_limiter: Option<RateLimiter>,
 }
 
@@ -482,11 +482,11 @@ pub struct Entropy {
 pub struct Serial {
     /// A file or named pipe.
     pub serial_out_path: Option<String>,
-    /// What limits it, in bytes.
+    /// The output rate limit, in bytes.
     pub rate_limiter: Option<TokenBucket>,
 }
 
-/// Which of the two ways of asking MMDS is spoken.
+/// The MMDS protocol version.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MmdsVersion {
     /// Plain requests.
@@ -500,14 +500,14 @@ pub enum MmdsVersion {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Mmds {
-    /// How it is asked.
+    /// The protocol version.
     #[serde(default)]
     pub version: MmdsVersion,
     /// The interfaces that reach it.
     pub network_interfaces: Vec<String>,
     /// Its address; 169.254.169.254 if there is none.
     pub ipv4_address: Option<Ipv4Addr>,
-    /// Whether answers are in the format of EC2's service whatever is asked for.
+    /// Whether responses always use EC2's IMDS format, regardless of `Accept`.
     #[serde(default)]
     pub imds_compat: bool,
 }
@@ -518,10 +518,10 @@ impl Mmds {
         self.ipv4_address.unwrap_or(Ipv4Addr::new(169, 254, 169, 254))
     }
 
-    /// Whether it can be with these interfaces.
+    /// Validates the configuration against the machine's interfaces.
     ///
     /// # Errors
-    /// No interface, one that is not there, an address that is not link-local.
+    /// The interface list is empty or has an unknown ID, or the address is not link-local.
     pub fn check(&self, interfaces: &[NetworkInterface]) -> Result<(), Fault> {
         let bad = |why: &str| Err(Fault::MmdsConfig(why.to_owned()));
         if self.network_interfaces.is_empty() {
@@ -542,19 +542,19 @@ impl Mmds {
     }
 }
 
-/// How much the logger says.
+/// The log level.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Level {
     /// Nothing.
     #[serde(alias = "OFF")]
     Off,
-    /// What went wrong.
+    /// Errors.
     #[serde(alias = "ERROR")]
     Error,
-    /// What looks wrong.
+    /// Warnings.
     #[serde(alias = "WARNING", alias = "WARN", alias = "Warn")]
     Warning,
-    /// What happens.
+    /// Normal events.
     #[default]
     #[serde(alias = "INFO")]
     Info,
@@ -572,13 +572,13 @@ pub enum Level {
 pub struct Logger {
     /// A file or named pipe.
     pub log_path: Option<String>,
-    /// How much is said.
+    /// The log level.
     pub level: Option<Level>,
     /// Whether each line has its level.
     pub show_level: Option<bool>,
-    /// Whether each line has the place in the source it comes from.
+    /// Whether each line includes its origin.
     pub show_log_origin: Option<bool>,
-    /// Only what this module says.
+    /// Log only messages from this module.
     pub module: Option<String>,
 }
 

@@ -1,7 +1,7 @@
-//! The order of things: one request after the other, before the start and after it.
+//! The API's state machine, which decides what is allowed before and after the start.
 //!
-//! A [`Controller`] owns what is configured and the machine's [`Phase`]. What has to be done for real (files looked at, a
-//! machine started, paused, written to a snapshot) goes to a [`Host`]; the phase changes only when the host did it.
+//! A [`Controller`] owns the configuration and the machine's [`Phase`]. Side effects (checking files, starting,
+//! pausing, writing snapshots) go to a [`Host`]. The phase changes only after the host succeeds.
 
 use serde::Serialize;
 use serde_json::Value;
@@ -16,58 +16,58 @@ use crate::request::HintingStart;
 use crate::snapshot::{Create, Load};
 use crate::{Action, Fault, VmConfig};
 
-/// Most drives, and most network interfaces, of a machine.
+/// The maximum number of drives, and of network interfaces.
 pub const MAX_DEVICES: usize = 16;
 
-/// Where a machine is in its life.
+/// The machine's state in the API.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub enum Phase {
-    /// It is being configured.
+    /// Being configured.
     #[default]
     #[serde(rename = "Not started")]
     NotStarted,
-    /// Its vCPUs run.
+    /// The vCPUs are running.
     Running,
-    /// Its vCPUs stand still.
+    /// The vCPUs are paused.
     Paused,
 }
 
-/// `InstanceInfo`: the answer to `GET /`.
+/// `InstanceInfo`: the response to `GET /`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Info {
     /// The machine's name.
     pub id: String,
-    /// Where it is in its life.
+    /// The machine's state.
     pub state: Phase,
     /// The API's version.
     pub vmm_version: String,
-    /// What answers.
+    /// The application name.
     pub app_name: String,
 }
 
-/// What a file is wanted for.
+/// The access that a file must allow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
-    /// To be read.
+    /// Read-only.
     Read,
-    /// To be read and written.
+    /// Read and write.
     Write,
 }
 
-/// What has to be done for real.
+/// A side effect for the [`Host`] to perform.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Work {
-    /// Log like this from now on.
+    /// Configure the logger.
     Logger(Logger),
-    /// Write metrics there from now on.
+    /// Set the metrics output.
     Metrics(Metrics),
-    /// Write the console's output there.
+    /// Set the serial output.
     Serial(Serial),
-    /// Build the machine and let it run.
+    /// Build and start the machine.
     Start(Box<VmConfig>),
-    /// Let the vCPUs stand still.
+    /// Pause the vCPUs.
     Pause,
-    /// Let the vCPUs run.
+    /// Resume the vCPUs.
     Resume,
     /// Press Ctrl-Alt-Del.
     CtrlAltDel,
@@ -75,7 +75,7 @@ pub enum Work {
     FlushMetrics,
     /// Write a snapshot; the machine is paused.
     SnapshotCreate(Create),
-    /// Build a machine from a snapshot, paused. The answer is its configuration.
+    /// Build a paused machine from a snapshot and return its configuration.
     SnapshotLoad(Load),
     /// Change a drive.
     DriveUpdate(DriveUpdate),
@@ -85,57 +85,57 @@ pub enum Work {
     BalloonUpdate(BalloonUpdate),
     /// Change how often the balloon's statistics are taken.
     BalloonStatsUpdate(BalloonStatsUpdate),
-    /// The answer is the balloon's statistics.
+    /// Return the balloon's statistics.
     BalloonStats,
-    /// Ask the guest for free pages.
+    /// Start free page hinting.
     HintingStart(HintingStart),
-    /// Stop asking.
+    /// Stop free page hinting.
     HintingStop,
-    /// The answer is how far the guest is.
+    /// Return the hinting status.
     HintingStatus,
-    /// The answer is what MMDS holds.
+    /// Return the MMDS document.
     GetMmds,
-    /// Let MMDS hold this.
+    /// Replace the MMDS document.
     PutMmds(Value),
-    /// Change what MMDS holds.
+    /// Patch the MMDS document.
     PatchMmds(Value),
 }
 
-/// What work comes to.
+/// The result of a successful request.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub enum Outcome {
-    /// It is done: 204.
+    /// No content (204).
     #[default]
     Done,
-    /// It is done and this is the answer: 200.
+    /// A JSON response (200).
     Answer(Value),
     /// A machine was restored from a snapshot and had this configuration.
     Restored(Box<VmConfig>),
 }
 
-/// The real world, as far as requests need it.
+/// The side effects that requests need.
 pub trait Host {
-    /// Looks whether a file can be opened.
+    /// Checks that a file can be opened.
     ///
     /// # Errors
-    /// Why it cannot, without the path.
+    /// Returns the reason, without the path.
     fn look(&mut self, path: &str, access: Access) -> Result<(), String>;
 
-    /// Does something.
+    /// Performs a side effect.
     ///
     /// # Errors
-    /// Why it was not done; the machine is as it was before.
+    /// The operation failed and the machine is unchanged.
     fn work(&mut self, work: Work) -> Result<Outcome, Fault>;
 }
 
-/// What is configured, and where the machine is in its life.
+/// A machine's configuration and phase.
 #[derive(Debug, Clone, Default)]
 pub struct Controller {
     id: String,
     cwd: std::path::PathBuf,
     config: VmConfig,
     phase: Phase,
-    // After anything that belongs to a start of its own a snapshot cannot be loaded any more.
+    // Set by any boot-specific request. Loading a snapshot is then not allowed.
     configured: bool,
 }
 
@@ -144,7 +144,7 @@ fn answer<T: Serialize>(value: &T) -> Result<Outcome, Fault> {
 }
 
 impl Controller {
-    /// One that nothing was told. `id` is the machine's name.
+    /// Creates an unconfigured controller. `id` is the machine's name.
     pub fn new(id: &str) -> Controller {
         Controller {
             id: id.to_owned(),
@@ -158,17 +158,17 @@ impl Controller {
         Controller { cwd, ..self }
     }
 
-    /// Where the machine is in its life.
+    /// Returns the machine's state.
     pub const fn phase(&self) -> Phase {
         self.phase
     }
 
-    /// What is configured.
+    /// Returns the configuration.
     pub const fn config(&self) -> &VmConfig {
         &self.config
     }
 
-    /// What `GET /` answers.
+    /// Returns the response to `GET /`.
     pub fn info(&self) -> Info {
         Info {
             id: self.id.clone(),
@@ -183,10 +183,10 @@ impl Controller {
         self.config.machine_config.clone().unwrap_or_default()
     }
 
-    /// Takes a whole configuration, as `--config-file` does, and does not start the machine.
+    /// Applies a whole configuration, as `--config-file` does, without starting the machine.
     ///
     /// # Errors
-    /// As the single requests.
+    /// As for the equivalent requests.
     pub fn load(&mut self, file: VmConfig, host: &mut dyn Host) -> Result<(), Fault> {
         if !file.pmem.is_empty() {
             return Err(Fault::NotSupported("persistent memory (pmem)".to_owned()));
@@ -209,7 +209,7 @@ impl Controller {
         }));
         match file.cpu_config {
             Some(CpuSource::Inline(c)) => actions.push(Action::Cpu(c)),
-            // Whoever reads the file reads the other one too: there are no files here.
+            // This crate does no I/O, so the caller must have inlined the template.
             Some(CpuSource::Path(p)) => return Err(Fault::Cpu(format!("the file {p} was not read"))),
             None => {}
         }
@@ -227,16 +227,16 @@ impl Controller {
         Ok(())
     }
 
-    /// The machine ended: the next request finds one that was not started, with the same configuration.
+    /// Returns to the not-started state after the machine stops. The configuration is kept.
     pub fn ended(&mut self) {
         self.phase = Phase::NotStarted;
         self.configured = true;
     }
 
-    /// Takes one request.
+    /// Handles one request.
     ///
     /// # Errors
-    /// The request is wrong, comes at the wrong time, or was not done; everything is as before.
+    /// The request is invalid, is not allowed in this phase, or failed. Nothing is changed.
     pub fn request(&mut self, mut action: Action, host: &mut dyn Host) -> Result<Outcome, Fault> {
         action.resolve_paths(&self.cwd);
         let started = self.phase != Phase::NotStarted;
@@ -270,17 +270,17 @@ impl Controller {
 
     fn configuring(&mut self, action: Action, host: &mut dyn Host) -> Result<Outcome, Fault> {
         match action {
-            Action::Logger(l) => return self.told(host, Work::Logger(l.clone()), |c| c.logger = Some(l)),
+            Action::Logger(l) => return self.run_and_record(host, Work::Logger(l.clone()), |c| c.logger = Some(l)),
             Action::Metrics(m) => {
                 if self.config.metrics.is_some() {
                     return Err(Fault::Metrics(
-                        "Cannot initialize the metrics system due to bad user input: it is initialized already."
+                        "Cannot initialize the metrics system due to bad user input: it is already initialized."
                             .to_owned(),
                     ));
                 }
-                return self.told(host, Work::Metrics(m.clone()), |c| c.metrics = Some(m));
+                return self.run_and_record(host, Work::Metrics(m.clone()), |c| c.metrics = Some(m));
             }
-            Action::Serial(s) => return self.told(host, Work::Serial(s.clone()), |c| c.serial = Some(s)),
+            Action::Serial(s) => return self.run_and_record(host, Work::Serial(s.clone()), |c| c.serial = Some(s)),
             Action::SnapshotLoad(load) => return self.restore(load, host),
             Action::Start => return self.start(host),
             Action::BootSource(b) => {
@@ -320,7 +320,12 @@ impl Controller {
         Ok(Outcome::Done)
     }
 
-    fn told(&mut self, host: &mut dyn Host, work: Work, note: impl FnOnce(&mut VmConfig)) -> Result<Outcome, Fault> {
+    fn run_and_record(
+        &mut self,
+        host: &mut dyn Host,
+        work: Work,
+        note: impl FnOnce(&mut VmConfig),
+    ) -> Result<Outcome, Fault> {
         host.work(work)?;
         note(&mut self.config);
         Ok(Outcome::Done)
@@ -328,7 +333,7 @@ impl Controller {
 
     fn cpu(&mut self, c: CpuConfig) -> Result<(), Fault> {
         self.config.cpu_config = Some(CpuSource::Inline(c));
-        // The newest word counts: a template of one's own takes the place of one by name.
+        // The latest request wins: a custom template replaces a named one.
         if let Some(m) = &mut self.config.machine_config {
             m.cpu_template = None;
         }
@@ -379,7 +384,7 @@ impl Controller {
         match old {
             Some(i) => drives.splice(i..=i, [d]).for_each(drop),
             None if drives.len() == MAX_DEVICES => {
-                return Err(Fault::Drive(format!("{MAX_DEVICES} drives are the most.")));
+                return Err(Fault::Drive(format!("Too many drives: the limit is {MAX_DEVICES}.")));
             }
             None => drives.push(d),
         }
@@ -399,11 +404,11 @@ impl Controller {
         }
         if others().any(|o| o.host_dev_name == n.host_dev_name) {
             return Err(Fault::Network(format!(
-                "Could not create the network device: the tap {} has an interface already.",
+                "Could not create the network device: the tap {} is already used by another interface.",
                 n.host_dev_name
             )));
         }
-        // IFNAMSIZ is 16 with the ending zero.
+        // `IFNAMSIZ` is 16, including the NUL.
         if n.host_dev_name.is_empty() || n.host_dev_name.len() > 15 {
             return Err(Fault::Network(format!(
                 "Could not create the network device: the name of the tap must have 1 to 15 bytes: {}",
@@ -412,14 +417,14 @@ impl Controller {
         }
         if n.mtu.is_some_and(|m| m < 68) {
             return Err(Fault::Network(
-                "Could not create the network device: 68 is the least mtu.".to_owned(),
+                "Could not create the network device: the minimum mtu is 68.".to_owned(),
             ));
         }
         match all.iter().position(|o| o.iface_id == n.iface_id) {
             Some(i) => all.splice(i..=i, [n]).for_each(drop),
             None if all.len() == MAX_DEVICES => {
                 return Err(Fault::Network(format!(
-                    "{MAX_DEVICES} network interfaces are the most."
+                    "Too many network interfaces: the limit is {MAX_DEVICES}."
                 )));
             }
             None => all.push(n),
@@ -508,7 +513,7 @@ impl Controller {
             }
             Action::BalloonStatsUpdate(update) => {
                 let every = update.stats_polling_interval_s;
-                // The device offers statistics at its start or never.
+                // The statistics feature is negotiated at boot and cannot change later.
                 if (self.balloon()?.stats_polling_interval_s == 0) != (every == 0) {
                     return Err(Fault::Balloon(
                         "Statistics cannot be enabled or disabled after the start.".to_owned(),

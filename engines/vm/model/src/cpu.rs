@@ -1,23 +1,23 @@
-//! `CpuConfig`: what a guest's CPU shows, bit by bit.
+//! `CpuConfig`: custom CPU templates that modify CPUID and MSR bits.
 //!
-//! A bitmap is written `0b0011xx01`: a digit sets its bit, an `x` leaves it as the host has it, underscores are for the
-//! eye; digits that are not written leave their bits. Numbers of leaves and MSRs are written as strings, `0x80000001`.
+//! In a bitmap such as `0b0011xx01`, a digit sets its bit and `x` keeps the host's value. Omitted high bits are also
+//! kept, and underscores are ignored. Leaf and MSR numbers are strings, such as `0x80000001`.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
 /// Bits to set and to clear; all others stay. `W` is `u32` for CPUID and `u64` for MSRs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Bitmap<W> {
-    /// The bits that are decided.
+    /// The mask of bits to change.
     pub filter: W,
-    /// What they become; 0 where `filter` is.
+    /// Their new values. Zero outside `filter`.
     pub value: W,
 }
 
 macro_rules! bitmap {
     ($word:ty) => {
         impl Bitmap<$word> {
-            /// The word with the decided bits.
+            /// Applies the bitmap to `word`.
             pub const fn apply(self, word: $word) -> $word {
                 (word & !self.filter) | self.value
             }
@@ -40,7 +40,11 @@ macro_rules! bitmap {
                         'x' => {}
                         '0' => filter |= 1,
                         '1' => (filter, value) = (filter | 1, value | 1),
-                        _ => return Err(format!("the bitmap `{text}` has a `{c}`; 0, 1, x and _ may be")),
+                        _ => {
+                            return Err(format!(
+                                "invalid character `{c}` in the bitmap `{text}`: expected 0, 1, x or _"
+                            ));
+                        }
                     }
                 }
                 if count == 0 {
@@ -96,11 +100,11 @@ impl<'de> Deserialize<'de> for Number {
         };
         parsed
             .map(Number)
-            .map_err(|e| D::Error::custom(format!("`{text}` is not a number of 32 bits: {e}")))
+            .map_err(|e| D::Error::custom(format!("invalid 32-bit number `{text}`: {e}")))
     }
 }
 
-/// One of the registers that CPUID answers in.
+/// A CPUID output register.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Register {
@@ -114,7 +118,7 @@ pub enum Register {
     Edx,
 }
 
-/// What one register becomes.
+/// A change to one CPUID register.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RegisterModifier {
@@ -124,21 +128,21 @@ pub struct RegisterModifier {
     pub bitmap: Bitmap<u32>,
 }
 
-/// What one leaf of CPUID becomes.
+/// Changes to one CPUID leaf.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CpuidModifier {
     /// The leaf.
     pub leaf: Number,
-    /// The leaf's part.
+    /// The subleaf.
     pub subleaf: Number,
     /// KVM's flags of the entry.
     pub flags: u32,
-    /// What becomes of its registers.
+    /// The register changes.
     pub modifiers: Vec<RegisterModifier>,
 }
 
-/// What one MSR begins with.
+/// A change to an MSR's initial value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MsrModifier {
@@ -148,12 +152,12 @@ pub struct MsrModifier {
     pub bitmap: Bitmap<u64>,
 }
 
-/// A capability of KVM that has to be there (`121`) or is not to be looked for (`!121`).
+/// A KVM capability to require (`121`) or not to check (`!121`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Capability {
-    /// It has to be there.
+    /// Required.
     Needed(u32),
-    /// It is not looked for.
+    /// Not checked.
     Ignored(u32),
 }
 
@@ -169,7 +173,7 @@ impl Serialize for Capability {
 impl<'de> Deserialize<'de> for Capability {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Capability, D::Error> {
         let text = String::deserialize(d)?;
-        let bad = |e| D::Error::custom(format!("`{text}` is not the number of a capability: {e}"));
+        let bad = |e| D::Error::custom(format!("invalid capability number `{text}`: {e}"));
         match text.strip_prefix('!') {
             Some(n) => n.parse().map(Capability::Ignored).map_err(bad),
             None => text.parse().map(Capability::Needed).map_err(bad),
@@ -177,11 +181,11 @@ impl<'de> Deserialize<'de> for Capability {
     }
 }
 
-/// `CpuConfig`: a template of one's own.
+/// `CpuConfig`: a custom CPU template.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CpuConfig {
-    /// Capabilities to look for.
+    /// KVM capabilities to check.
     #[serde(default)]
     pub kvm_capabilities: Vec<Capability>,
     /// Changes of CPUID.

@@ -1,16 +1,13 @@
-//! Why a request is refused, in the words a client is told.
-//!
-//! Every refusal is a [`Fault`]: its text is the `fault_message` of the answer, its [`Status`] the class of the status
-//! code. Nothing here says how it is sent.
+//! API errors. A [`Fault`]'s text is the response's `fault_message`, and its [`Status`] gives the status code.
 
 use thiserror::Error;
 
-/// The class of an answer that is a refusal.
+/// The HTTP status of an error response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Status {
-    /// 400: the request is wrong, or comes at the wrong time.
+    /// 400: the request is invalid or not allowed in this state.
     BadRequest,
-    /// 413: what should be stored is too large.
+    /// 413: the data to store is too large.
     TooLarge,
 }
 
@@ -24,7 +21,7 @@ impl Status {
     }
 }
 
-/// Why a request is refused. The text is meant for the client, as `fault_message`.
+/// An API error. Its text is sent to the client as `fault_message`.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Fault {
     /// No such method and path.
@@ -41,10 +38,10 @@ pub enum Fault {
     /// A request that needs a body has none, or one that changes nothing.
     #[error("Empty {0} request.")]
     Empty(&'static str),
-    /// The body is no JSON, or not of the shape that the path takes.
+    /// The body is not JSON, or does not match the endpoint's schema.
     #[error("An error occurred when deserializing the json body of a request: {0}.")]
     Json(String),
-    /// An id of no length.
+    /// An empty ID.
     #[error("The ID cannot be empty.")]
     EmptyId,
     /// An id with other characters than letters, digits and underscores.
@@ -58,55 +55,55 @@ pub enum Fault {
         /// The id in the body.
         body: String,
     },
-    /// It may be said only before the start.
+    /// Allowed only before the start.
     #[error("The requested operation is not supported after starting the microVM.")]
     AfterStart,
-    /// It may be said only after the start.
+    /// Allowed only after the start.
     #[error("The requested operation is not supported before starting the microVM.")]
     BeforeStart,
-    /// It is known, and this engine does not do it.
+    /// A Firecracker feature that this engine does not support.
     #[error("The requested operation is not supported: {0}")]
     NotSupported(String),
-    /// A boot source that cannot be.
+    /// Invalid boot source.
     #[error("Boot source error: {0}")]
     BootSource(String),
-    /// A machine that cannot be.
+    /// Invalid machine configuration.
     #[error("Machine config error: {0}")]
     Machine(String),
-    /// A CPU template that cannot be.
+    /// Invalid CPU template.
     #[error("Configure CPU error: {0}")]
     Cpu(String),
-    /// A drive that cannot be.
+    /// Invalid drive.
     #[error("Drive config error: {0}")]
     Drive(String),
-    /// A network interface that cannot be.
+    /// Invalid network interface.
     #[error("Network config error: {0}")]
     Network(String),
-    /// A vsock device that cannot be.
+    /// Invalid vsock device.
     #[error("Vsock config error: {0}")]
     Vsock(String),
-    /// A balloon that cannot be.
+    /// Invalid balloon.
     #[error("Balloon config error: {0}")]
     Balloon(String),
-    /// An entropy device that cannot be.
+    /// Invalid entropy device.
     #[error("Entropy config error: {0}")]
     Entropy(String),
-    /// A serial port that cannot be.
+    /// Invalid serial configuration.
     #[error("Serial error: {0}")]
     Serial(String),
-    /// MMDS cannot be set up like this.
+    /// Invalid MMDS configuration.
     #[error("MMDS config error: {0}")]
     MmdsConfig(String),
-    /// MMDS does not take this value.
+    /// Invalid MMDS document.
     #[error("MMDS error: {0}")]
     Mmds(String),
     /// MMDS would grow beyond its limit.
     #[error("MMDS limit exceeded error: {0}")]
     MmdsLimit(String),
-    /// The logger cannot be set up like this.
+    /// Invalid logger configuration.
     #[error("Logger error: {0}")]
     Logger(String),
-    /// Metrics cannot be set up like this.
+    /// Invalid metrics configuration.
     #[error("Metrics error: {0}")]
     Metrics(String),
     /// The machine did not start.
@@ -118,13 +115,13 @@ pub enum Fault {
     /// A snapshot was not loaded.
     #[error("Load snapshot error: {0}")]
     SnapshotLoad(String),
-    /// A running machine did not do what was asked.
+    /// An operation on a running machine failed.
     #[error("Internal VMM error: {0}")]
     Vmm(String),
 }
 
 impl Fault {
-    /// The class of the answer.
+    /// Returns the HTTP status.
     pub const fn status(&self) -> Status {
         match self {
             Fault::MmdsLimit(_) => Status::TooLarge,
@@ -132,7 +129,7 @@ impl Fault {
         }
     }
 
-    /// The body of the answer: an object with `fault_message`.
+    /// Returns the response body: an object with `fault_message`.
     pub fn body(&self) -> String {
         serde_json::json!({ "fault_message": self.to_string() }).to_string()
     }

@@ -1,4 +1,4 @@
-//! The whole configuration in one file, as `--config-file` takes it and `GET /vm/config` gives it.
+//! The whole configuration, in the format of `--config-file` and `GET /vm/config`.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -16,7 +16,7 @@ pub struct VmConfig {
     /// Block devices, the root device first.
     #[serde(default)]
     pub drives: Vec<Drive>,
-    /// What is started.
+    /// The kernel to boot.
     pub boot_source: Option<BootSource>,
     /// Processors and memory.
     pub machine_config: Option<Machine>,
@@ -44,7 +44,7 @@ pub struct VmConfig {
     /// Persistent memory: refused unless it is empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pmem: Vec<Value>,
-    /// Memory that can be plugged: refused.
+    /// Memory hotplug, which is unsupported.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory_hotplug: Option<Value>,
 }
@@ -60,10 +60,10 @@ pub enum CpuSource {
 }
 
 impl VmConfig {
-    /// Reads the file's text.
+    /// Parses a configuration file.
     ///
     /// # Errors
-    /// No JSON, unknown or missing keys, with line and column.
+    /// Invalid JSON, or an unknown or missing key. The error includes the line and column.
     pub fn read(text: &str) -> Result<VmConfig, Fault> {
         Ok(serde_json::from_str(text)?)
     }

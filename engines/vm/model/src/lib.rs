@@ -1,13 +1,12 @@
-//! Firecracker's configuration and API as values.
+//! Firecracker's configuration and API as plain data.
 //!
-//! This crate owns what a microVM may be told and in which order: the JSON of every key with its bounds and defaults
-//! ([`config`], [`cpu`], [`snapshot`]), the requests of the REST API ([`request`]), the whole-file configuration
-//! ([`file`]) and the state machine that takes one request after the other ([`controller`]). It reads no file, opens no
-//! device and knows no HTTP; what the host has to be asked is asked by way of [`controller::Host`].
+//! This crate defines the JSON objects with their bounds and defaults ([`config`], [`cpu`], [`snapshot`]), the REST
+//! requests ([`request`]), the configuration file ([`file`]) and the state machine that orders requests
+//! ([`controller`]). It does no I/O: side effects go through [`controller::Host`].
 //!
-//! The source of every key, bound and order rule is Firecracker's OpenAPI description and its documented behaviour
-//! (1.14 and later).
+//! Keys, bounds and ordering rules follow Firecracker's OpenAPI description and documentation (1.14 and later).
 
+mod compat;
 pub mod config;
 pub mod controller;
 pub mod cpu;
@@ -23,5 +22,5 @@ pub use fault::{Fault, Status};
 pub use file::VmConfig;
 pub use request::{Action, Method};
 
-/// The API version that is spoken: what `GET /version` answers.
+/// The API version that `GET /version` returns.
 pub const API_VERSION: &str = "1.14.0";

@@ -1,7 +1,4 @@
-//! Requests: a method, a path and a body become an [`Action`].
-//!
-//! This module knows the paths of the API and nothing of the order in which they may be asked; that is
-//! [`crate::controller`]'s.
+//! Parses a method, path and body into an [`Action`]. [`crate::controller`] decides when an action is allowed.
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
@@ -28,7 +25,7 @@ pub enum Method {
 }
 
 impl Method {
-    /// As it is written on the wire.
+    /// Returns the method's HTTP name.
     pub const fn name(self) -> &'static str {
         match self {
             Method::Get => "GET",
@@ -38,32 +35,32 @@ impl Method {
         }
     }
 
-    /// The method of that name.
-    pub fn of(name: &str) -> Option<Method> {
+    /// Parses an HTTP method name.
+    pub fn from_name(name: &str) -> Option<Method> {
         [Method::Get, Method::Put, Method::Patch, Method::Delete]
             .into_iter()
             .find(|m| m.name() == name)
     }
 }
 
-/// What a client asks for.
+/// A parsed API request.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Action {
-    /// Who is this.
+    /// Get the instance information.
     GetInfo,
-    /// The API's version.
+    /// Get the API version.
     GetVersion,
-    /// Processors and memory.
+    /// Get the machine configuration.
     GetMachine,
-    /// Everything that is configured.
+    /// Get the whole configuration.
     GetConfig,
-    /// The balloon.
+    /// Get the balloon configuration.
     GetBalloon,
-    /// The balloon's statistics.
+    /// Get the balloon statistics.
     GetBalloonStats,
-    /// What MMDS holds.
+    /// Get the MMDS document.
     GetMmds,
-    /// How far free page hinting is.
+    /// Get the free page hinting status.
     GetHinting,
     /// Start the machine.
     Start,
@@ -71,7 +68,7 @@ pub enum Action {
     CtrlAltDel,
     /// Write metrics now.
     FlushMetrics,
-    /// What to start.
+    /// The kernel to boot.
     BootSource(BootSource),
     /// A CPU template.
     Cpu(CpuConfig),
@@ -91,13 +88,13 @@ pub enum Action {
     Logger(Logger),
     /// The metrics.
     Metrics(Metrics),
-    /// Processors and memory, all of them said or some.
+    /// A full or partial machine configuration.
     Machine(MachineUpdate),
     /// MMDS.
     MmdsConfig(Mmds),
-    /// What MMDS shall hold.
+    /// Replace the MMDS document.
     PutMmds(Value),
-    /// What of it changes (RFC 7396).
+    /// Patch the MMDS document (RFC 7396).
     PatchMmds(Value),
     /// Write a snapshot.
     SnapshotCreate(Create),
@@ -105,7 +102,7 @@ pub enum Action {
     SnapshotLoad(Load),
     /// Pause the machine.
     Pause,
-    /// Let it go on.
+    /// Resume the machine.
     Resume,
     /// Change a drive.
     DriveUpdate(DriveUpdate),
@@ -115,11 +112,11 @@ pub enum Action {
     BalloonUpdate(BalloonUpdate),
     /// Change how often the balloon's statistics are taken.
     BalloonStatsUpdate(BalloonStatsUpdate),
-    /// Ask the guest for free pages.
+    /// Start free page hinting.
     HintingStart(HintingStart),
-    /// Stop asking.
+    /// Stop free page hinting.
     HintingStop,
-    /// Something Firecracker does and this engine does not: its name.
+    /// The name of a Firecracker feature that this engine does not support.
     Unsupported(&'static str),
 }
 
@@ -127,7 +124,7 @@ pub enum Action {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct HintingStart {
-    /// Whether the run ends when the guest has said all.
+    /// Whether the run ends automatically when the guest has sent all hints.
     #[serde(default)]
     pub acknowledge_on_stop: bool,
 }
@@ -158,14 +155,14 @@ enum VmState {
 }
 
 fn json<T: DeserializeOwned>(body: &[u8]) -> Result<T, Fault> {
-    // A list of a type's values in order would do for the reader of JSON.
+    // serde would accept an array of the fields in order.
     if body.trim_ascii_start().first() == Some(&b'[') {
         return Err(Fault::Json("invalid type: sequence, expected an object".to_owned()));
     }
     Ok(serde_json::from_slice(body)?)
 }
 
-/// A body whose id has to be the path's.
+/// Parses a body whose ID must match the one in the path.
 fn named<T: DeserializeOwned>(path: Option<&str>, body: &[u8], id: fn(&T) -> &str) -> Result<T, Fault> {
     let path = path.ok_or(Fault::EmptyId)?;
     check_id(path)?;
@@ -204,10 +201,10 @@ impl Action {
         }
     }
 
-    /// What a request asks for. `path` is the absolute path without a query; `body` is `None` where the request has none.
+    /// Parses a request. `path` is absolute and has no query string.
     ///
     /// # Errors
-    /// An unknown path, a body that is missing, not wanted, no JSON or not of the path's shape, a bad id.
+    /// The path is unknown, the ID is invalid, or the body is missing, unexpected or invalid.
     pub fn parse(method: Method, path: &str, body: Option<&[u8]>) -> Result<Action, Fault> {
         let body = body.filter(|b| !b.is_empty());
         let mut parts = path.trim_start_matches('/').split_terminator('/');
@@ -249,7 +246,7 @@ impl Action {
             (Method::Delete, None) => match (first, second) {
                 ("drives" | "pmem" | "network-interfaces", Some(id)) => {
                     check_id(id)?;
-                    Ok(Action::Unsupported("taking devices away while the machine runs"))
+                    Ok(Action::Unsupported("device hot-unplug"))
                 }
                 ("drives" | "pmem" | "network-interfaces", None) => Err(Fault::EmptyId),
                 _ => unknown(),

@@ -4,13 +4,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::Fault;
 
-/// What of the memory is written.
+/// The kind of snapshot.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SnapshotType {
-    /// All of it.
+    /// All of guest memory.
     #[default]
     Full,
-    /// What was written since the last snapshot.
+    /// Only the pages written since the last snapshot.
     Diff,
 }
 
@@ -18,7 +18,7 @@ pub enum SnapshotType {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Create {
-    /// What of the memory is written.
+    /// The kind of snapshot.
     #[serde(default)]
     pub snapshot_type: SnapshotType,
     /// The file that gets the machine's state.
@@ -27,22 +27,22 @@ pub struct Create {
     pub mem_file_path: String,
 }
 
-/// Who gives the memory of a machine that is restored.
+/// The memory backend of a restored machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BackendType {
     /// A file that is mapped.
     File,
-    /// A process that answers page faults, on a unix socket.
+    /// A userfaultfd page fault handler on a Unix socket.
     Uffd,
 }
 
-/// Where the memory of a machine that is restored comes from.
+/// The source of a restored machine's memory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MemBackend {
     /// The file or the socket.
     pub backend_path: String,
-    /// Which of the two.
+    /// The kind of backend.
     pub backend_type: BackendType,
 }
 
@@ -70,14 +70,14 @@ pub struct VsockOverride {
 pub struct Load {
     /// The file with the machine's state.
     pub snapshot_path: String,
-    /// Where its memory comes from.
+    /// The memory backend.
     pub mem_backend: Option<MemBackend>,
-    /// The file with its memory: the older way to say it.
+    /// The memory file. An older alternative to `mem_backend`.
     pub mem_file_path: Option<String>,
     /// The older name of `track_dirty_pages`.
     #[serde(default)]
     pub enable_diff_snapshots: bool,
-    /// Whether pages that are written are noted.
+    /// Whether dirty pages are tracked.
     #[serde(default)]
     pub track_dirty_pages: bool,
     /// Whether the machine runs at once.
@@ -97,10 +97,10 @@ pub struct Load {
 }
 
 impl Load {
-    /// Where the memory comes from, said in either way.
+    /// Returns the memory backend from `mem_backend` or `mem_file_path`.
     ///
     /// # Errors
-    /// Neither way or both.
+    /// Neither or both are set.
     pub fn memory(&self) -> Result<MemBackend, Fault> {
         match (&self.mem_backend, &self.mem_file_path) {
             (Some(b), None) => Ok(b.clone()),
@@ -117,7 +117,7 @@ impl Load {
         }
     }
 
-    /// Whether pages that are written are noted, said in either way.
+    /// Returns whether dirty page tracking is enabled under either field name.
     pub fn dirty(&self) -> bool {
         self.track_dirty_pages || self.enable_diff_snapshots
     }

@@ -1,12 +1,12 @@
-//! CPU templates that are known by name, as changes of CPUID and MSRs.
+//! Named CPU templates, as tables of CPUID and MSR bits.
 //!
-//! Each makes processors of several generations look like one, so that a snapshot goes on where it was not made. What they
-//! hide and show is what Firecracker's templates of the same names do; here it is a table of bits.
+//! Each makes several processor generations look alike, so that snapshots can move between hosts. They expose the same
+//! features as Firecracker's templates of the same names.
 
 use crate::config::CpuTemplate;
 use crate::cpu::{Bitmap, CpuConfig, CpuidModifier, MsrModifier, Number, Register, RegisterModifier};
 
-/// Whose processors a template is for.
+/// The CPU vendor that a template requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Vendor {
     /// Intel's.
@@ -16,7 +16,7 @@ pub enum Vendor {
 }
 
 impl Vendor {
-    /// The words of CPUID's leaf 0, in the order EBX, EDX, ECX.
+    /// Returns the vendor string of CPUID leaf 0 (EBX, EDX, ECX).
     pub const fn name(self) -> &'static [u8; 12] {
         match self {
             Vendor::Intel => b"GenuineIntel",
@@ -25,7 +25,7 @@ impl Vendor {
     }
 }
 
-/// Leaf, subleaf, register, the bits that are decided, and what they become.
+/// Leaf, subleaf, register, mask and value.
 type Row = (u32, u32, Register, u32, u32);
 
 use Register::{Eax, Ebx, Ecx, Edx};
@@ -33,8 +33,7 @@ use Register::{Eax, Ebx, Ecx, Edx};
 /// Family, model and stepping: all of leaf 1's EAX but its reserved bits.
 const VERSION: u32 = 0x0fff_3fff;
 
-/// What all T2 templates have in common: a Haswell without monitoring, transactions, AVX-512, protection keys and clocks
-/// of its own.
+/// The base of all T2 templates: Haswell without monitoring, TSX, AVX-512, protection keys or its own clocks.
 const T2: &[Row] = &[
     (1, 0, Eax, VERSION, 0x0003_06f2),
     (1, 0, Ecx, 0x0004_cdfc, 0),
@@ -43,7 +42,7 @@ const T2: &[Row] = &[
     (7, 0, Ebx, 0xffef_da14, 0x0000_0200),
     (7, 0, Ecx, 0x4041_5f5e, 0),
     (7, 0, Edx, 0x0000_011c, 0),
-    // States of what is hidden, and the newer forms of saving them.
+    // Hide the XSAVE state of hidden features, and the newer XSAVE variants.
     (0xd, 0, Eax, 0x0000_02f8, 0),
     (0xd, 1, Eax, 0x0000_000e, 0),
 ];
@@ -55,7 +54,7 @@ const INTEL: &[Row] = &[
     (0x8000_0008, 0, Ebx, 0x0000_0200, 0),
 ];
 
-/// The same, and what AMD's processors have of their own.
+/// The same, plus AMD-specific features.
 const INTEL_LIKE_AMD: &[Row] = &[
     (0x8000_0001, 0, Ecx, 0x2000_01c0, 0),
     (0x8000_0001, 0, Edx, 0x07c0_0000, 0),
@@ -84,10 +83,10 @@ const C3: &[Row] = &[
 
 const NOTHING: &[Row] = &[];
 
-/// `IA32_ARCH_CAPABILITIES`: which weaknesses a processor does not have.
+/// `IA32_ARCH_CAPABILITIES`, which lists the vulnerabilities that a processor does not have.
 const CAPABILITIES: u32 = 0x10a;
 
-/// What a template changes, and for whose processors it is. `None` where nothing is changed.
+/// Returns a template's vendor and modifiers, or `None` if it changes nothing.
 pub fn named(template: CpuTemplate) -> Option<(Vendor, CpuConfig)> {
     let (vendor, tables, capabilities) = match template {
         CpuTemplate::None | CpuTemplate::V1N1 => return None,
@@ -108,7 +107,7 @@ pub fn named(template: CpuTemplate) -> Option<(Vendor, CpuConfig)> {
             _ => config.cpuid_modifiers.push(CpuidModifier {
                 leaf: Number(leaf),
                 subleaf: Number(subleaf),
-                // KVM's mark of leaves that have parts.
+                // `KVM_CPUID_FLAG_SIGNIFCANT_INDEX`, for leaves with subleaves.
                 flags: u32::from(matches!(leaf, 7 | 0xd)),
                 modifiers: vec![change],
             }),

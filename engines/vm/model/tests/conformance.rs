@@ -1,5 +1,4 @@
-//! The API, request by request: every path, required key, bound, unknown key and wrong order, with the class of the
-//! answer that Firecracker documents.
+//! Checks every path, required key, bound, unknown key and ordering rule against Firecracker's documented API.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test may panic")]
 
@@ -7,7 +6,7 @@ use qd_vm_model::controller::{Access, Outcome};
 use qd_vm_model::{Action, Controller, Fault, Host, Method, Phase, VmConfig, Work};
 use serde_json::{Value, json};
 
-/// A host with a few files on which everything succeeds, unless it is told otherwise.
+/// A fake host with a few files. Operations succeed unless a failure is injected.
 #[derive(Default)]
 struct Fake {
     done: Vec<Work>,
@@ -45,7 +44,7 @@ impl Api {
     }
 
     fn call(&mut self, method: &str, path: &str, body: Option<&str>) -> (u16, Value) {
-        let action = Action::parse(Method::of(method).unwrap(), path, body.map(str::as_bytes));
+        let action = Action::parse(Method::from_name(method).unwrap(), path, body.map(str::as_bytes));
         match action.and_then(|a| self.0.request(a, &mut self.1)) {
             Ok(Outcome::Answer(v)) => (200, v),
             Ok(_) => (204, Value::Null),
@@ -117,7 +116,7 @@ const PUTS: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn everything_can_be_said_before_the_start_and_configuration_not_after_it() {
+fn configuration_is_accepted_only_before_the_start() {
     for (path, body) in PUTS {
         Api::new().ok("PUT", path, body);
         if *path == "/mmds" {
@@ -395,7 +394,7 @@ fn bounds() {
     assert!(
         Api::new()
             .fault("PUT", "/boot-source", Some(&long))
-            .contains("2047 is the most")
+            .contains("the limit is 2047")
     );
     let fits = json!({"kernel_image_path": "/vmlinux", "boot_args": "x".repeat(2047)}).to_string();
     Api::new().ok("PUT", "/boot-source", &fits);
@@ -482,7 +481,7 @@ fn what_is_read() {
     assert_eq!(config["boot-source"]["kernel_image_path"], "/vmlinux");
     assert_eq!(config["drives"][0]["cache_type"], "Unsafe");
     assert!(config["network-interfaces"].is_array());
-    // What is read can be given as a file again.
+    // The returned configuration is a valid configuration file.
     VmConfig::read(&config.to_string()).unwrap();
     let mut fresh = Api::new();
     assert_eq!(fresh.call("GET", "/", None).1["state"], "Not started");
@@ -601,7 +600,7 @@ fn drives_and_interfaces_among_each_other() {
     let tap = r#"{"iface_id": "f", "host_dev_name": "t"}"#;
     assert!(
         api.fault("PUT", "/network-interfaces/f", Some(tap))
-            .contains("has an interface already")
+            .contains("already used by another interface")
     );
     api.ok("PUT", "/balloon", r#"{"amount_mib": 100, "deflate_on_oom": true}"#);
     assert!(
@@ -609,7 +608,7 @@ fn drives_and_interfaces_among_each_other() {
             .contains("balloon")
     );
     assert_eq!(api.0.machine().mem_size_mib, 128);
-    // A template of one's own and one by name: the newest word counts.
+    // Between a custom and a named template, the latest request wins.
     api.ok("PATCH", "/machine-config", r#"{"cpu_template": "T2"}"#)
         .ok("PUT", "/cpu-config", "{}");
     assert_eq!(api.0.machine().cpu_template, None);
