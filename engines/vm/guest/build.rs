@@ -1,7 +1,7 @@
 //! Builds the guests with the C compiler that also links Rust programs.
 //!
-//! The result is the same on every run: no build id, no paths, no times. Where the compiler cannot make code for x86-64
-//! the crate has no guests, and says so; a compiler that can and fails ends the build with what it said.
+//! The output is reproducible: no build ID, paths or timestamps. If the compiler cannot target x86-64, the crate has no
+//! guests and the build warns. Any other compiler failure fails the build.
 
 use std::{
     env,
@@ -57,7 +57,7 @@ fn main() {
         return;
     }
     if !compiles(&cc, &out, &[]) {
-        println!("cargo::warning=no guests are built: `{cc}` makes no code for x86-64");
+        println!("cargo::warning=skipping the guests: `{cc}` cannot target x86-64");
         return;
     }
     let optional: Vec<_> = OPTIONAL_FLAGS
@@ -93,7 +93,7 @@ fn main() {
                 return;
             }
             Err(e) => {
-                println!("cargo::error=`{cc}` cannot be run: {e}");
+                println!("cargo::error=cannot run `{cc}`: {e}");
                 return;
             }
         }

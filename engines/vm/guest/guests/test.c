@@ -1,4 +1,4 @@
-/* The guest of the tests: does what `t=` on its command line names. Each says what it found and ends by a reset. */
+/* The test guest. `t=` on the command line selects a test, which prints its result and resets the machine. */
 #include "lib.h"
 
 static u8 room[8192] __attribute__((aligned(4096)));
@@ -25,7 +25,7 @@ static void initrd(void) {
     for (u64 i = 0; i < len; i++) sum = sum * 31 + ((const u8 *)at)[i];
     putdec(len), puts(" "), puthex(sum), puts(at % 4096 ? " unaligned\n" : "\n");
 }
-/* Says every line again, until an empty one. */
+/* Echoes lines until an empty one. */
 static void echo(void) {
     interrupts_init();
     puts("ready\n");
@@ -36,7 +36,7 @@ static void echo(void) {
         putc('\n'), n = 0;
     }
 }
-/* Reads bytes by interrupt and says how many and what sum, when one of 0 comes. */
+/* Reads bytes by interrupt until a NUL, then prints their count and sum. */
 static void count(void) {
     interrupts_init();
     puts("ready\n");
@@ -59,7 +59,7 @@ static void triple(void) {
     puts("going\n");
     __asm__ volatile("lidt %0\n\tud2" ::"m"(none));
 }
-/* Runs instructions where no memory is: what no KVM can do. */
+/* Jumps to unmapped memory, which KVM cannot execute. */
 static void nowhere(void) {
     puts("going\n");
     map_gib(0xc0000000);
@@ -68,7 +68,7 @@ static void nowhere(void) {
 static void spin(void) { puts("spinning\n"); for (;;) barrier(); }
 static void halt(void) { puts("halting\n"); cli(); for (;;) hlt(); }
 static void idle(void) { interrupts_init(); puts("idle\n"); for (;;) sti_hlt(); }
-/* Counts in memory while it runs, and says the count for each byte that comes. */
+/* Counts in memory while it runs, and prints the count for each input byte. */
 static void counter(void) {
     static volatile u64 n;
     interrupts_init();
@@ -80,7 +80,7 @@ static void counter(void) {
         if (c == '.') return;
     }
 }
-/* Each port and each address that nothing answers: all bits set, and no harm. */
+/* Unmapped ports and addresses read as all ones and are harmless. */
 static void holes(void) {
     map_gib(0xc0000000);
     u64 bad = 0;
@@ -106,7 +106,7 @@ static int blk_up(u64 want) {
     return 1;
 }
 static u64 sum_of(const u8 *p, u64 n) { u64 s = 0; while (n--) s = s * 31 + *p++; return s; }
-/* Reads sector 1, writes it to sector 2 with every bit turned. */
+/* Reads sector 1, writes it to sector 2 with every bit flipped. */
 static void blk(void) {
     if (!blk_up(0)) return;
     putdec(rd32(dev.base + 0x100)), puts(" sectors\n");
@@ -145,8 +145,8 @@ static void blkirq(void) {
     }
     puts(blk_irqs ? "8 read by interrupt\n" : "no interrupt\n");
 }
-/* A ring that is wrong in the way that `how=` says; afterwards the device has to answer a good request again or to say
-   that it needs a reset, and the machine to live on. */
+/* Corrupts a ring as selected by `how=`. Afterwards the device must either serve a valid request or report that it
+ * needs a reset. */
 static void hostile(void) {
     char how[16];
     if (!blk_up(0) || !cmdline_get("how", 0, how, sizeof how)) return;
@@ -267,7 +267,7 @@ static void mmds(void) {
         vq_push(&q, id);
     }
 }
-/* Connects to port 99 of the host and says ping; then answers whoever connects to it, until he ends. */
+/* Connects to port 99 of the host and sends ping, then serves an incoming connection until it closes. */
 struct packet { u64 from, to; u32 from_port, to_port, len; u16 type, op; u32 flags, room, forwarded; u8 data[2004]; } __attribute__((packed));
 static void say(u64 to, u32 from_port, u32 to_port, u16 op, u32 flags, const void *text, u32 len) {
     static struct packet p;
@@ -297,7 +297,7 @@ static void vsock(void) {
         vq_push(&q, id);
     }
 }
-/* Gives the pages back that the balloon wants, and looks whether they are empty afterwards. */
+/* Inflates the balloon to its target and checks that the pages are empty afterwards. */
 static void balloon(void) {
     if (!pair_up(5)) return;
     u32 n = rd32(dev.base + 0x100), empty = 0;
@@ -314,7 +314,7 @@ static void balloon(void) {
     for (u32 i = 0; i < n; i++) empty += !rd32(0x1000000 + i * 4096);
     putdec(n), puts(" given, "), putdec(empty), puts(" empty\n");
 }
-/* Everything a driver may not do, by chance, on every device. Its own memory is kept out of it. */
+/* Fuzzes every device with invalid driver operations, sparing the guest's own memory. */
 static u64 seed;
 static u32 chance(void) { return (u32)((seed = seed * 6364136223846793005 + 1442695040888963407) >> 33); }
 static void garbage(void) {

@@ -1,8 +1,8 @@
-//! Guests without an operating system, as ELF images for x86-64.
+//! Bare-metal guests, as x86-64 ELF images.
 //!
-//! [`demo`] is a shell on the serial port (`assets/guest/demo.c`); [`test`] does what `t=NAME` on its command line says
-//! (`guests/test.c`) and is started by the 64-bit Linux boot protocol, [`test_pvh`] is the same one with a PVH entry. All are
-//! `None` where the C compiler makes no code for x86-64.
+//! [`demo`] is a shell on the serial port (`assets/guest/demo.c`). [`test`] runs the test named by `t=NAME` on its
+//! command line (`guests/test.c`) and uses the 64-bit Linux boot protocol. [`test_pvh`] is the same with a PVH entry.
+//! All return `None` if the C compiler cannot target x86-64.
 
 #[cfg(guests)]
 macro_rules! guest {
@@ -23,12 +23,12 @@ pub const fn demo() -> Option<&'static [u8]> {
     guest!("demo")
 }
 
-/// The guest of the tests.
+/// The test guest.
 pub const fn test() -> Option<&'static [u8]> {
     guest!("test")
 }
 
-/// The guest of the tests with an entry by PVH.
+/// The test guest with a PVH entry.
 pub const fn test_pvh() -> Option<&'static [u8]> {
     guest!("test_pvh")
 }
