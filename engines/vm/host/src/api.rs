@@ -1,7 +1,7 @@
-//! Firecracker's API on a unix socket: HTTP/1.1 with connections that stay, bodies in pieces, and a bound on their size.
+//! Firecracker's API on a Unix socket: HTTP/1.1 with keep-alive, chunked bodies and a body size limit.
 //!
-//! Requests of all clients are done one after the other, as the instance takes them. On a socket of our own directory there
-//! are paths beside Firecracker's, below `/qd/`: what the command line needs to see and to end an instance, and its console.
+//! The instance handles requests from all clients one at a time. Sockets in the runtime directory also serve `/qd/`,
+//! which `qd vm` uses to inspect and stop an instance and to attach to its console.
 
 use std::convert::Infallible;
 use std::io;
@@ -23,27 +23,26 @@ use tokio::sync::Semaphore;
 use crate::Instance;
 use crate::names;
 
-/// Bytes of a body, at the most, if nothing else is said.
+/// Default request body limit in bytes.
 pub const PAYLOAD: usize = 51_200;
-/// Clients at once; others wait.
-const CLIENTS: usize = 64;
-/// How long a client may take to send a head.
-const HEAD: Duration = Duration::from_secs(30);
-/// How long a guest that is asked to end may take.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// Bytes of the console that are sent at once.
-const PIECE: usize = 64 << 10;
+/// Maximum concurrent clients. Further ones wait.
+const MAX_CLIENTS: usize = 64;
+const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a guest has to shut down before it is killed.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Console bytes per write.
+const CHUNK_SIZE: usize = 64 << 10;
 
-/// Which paths there are.
+/// The routes that a socket serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Paths {
-    /// Firecracker's.
+    /// Firecracker's API only.
     Firecracker,
-    /// Also those of the command line.
+    /// Firecracker's API and `/qd/`.
     Ours,
 }
 
-/// The API of an instance on a socket, which goes when this is dropped.
+/// The API server of an instance. Dropping it removes the socket.
 #[derive(Debug)]
 pub struct Api {
     path: PathBuf,
@@ -52,23 +51,23 @@ pub struct Api {
 }
 
 impl Api {
-    /// Where it listens.
+    /// Returns the socket path.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Listens at a path. It must be called within a runtime.
+    /// Listens at `path`. Must be called within a Tokio runtime.
     ///
     /// # Errors
-    /// The path is taken, or the system refuses.
+    /// The path is already in use or cannot be bound.
     pub fn listen(path: &Path, instance: &Arc<Instance>, paths: Paths, payload: usize) -> io::Result<Api> {
         Api::serve(path, names::listen(path)?, instance, paths, payload)
     }
 
-    /// Answers on a socket that listens already. It must be called within a runtime.
+    /// Serves on an existing listener. Must be called within a Tokio runtime.
     ///
     /// # Errors
-    /// What the system refuses.
+    /// The listener cannot be registered with the runtime.
     pub fn serve(
         path: &Path,
         listener: UnixListener,
@@ -78,7 +77,7 @@ impl Api {
     ) -> io::Result<Api> {
         let listener = tokio::net::UnixListener::from_std(listener)?;
         let instance = Arc::clone(instance);
-        let room = Arc::new(Semaphore::new(CLIENTS));
+        let room = Arc::new(Semaphore::new(MAX_CLIENTS));
         let task = tokio::spawn(async move {
             loop {
                 let Ok(seat) = Arc::clone(&room).acquire_owned().await else {
@@ -87,7 +86,7 @@ impl Api {
                 let stream = match listener.accept().await {
                     Ok((stream, _)) => stream,
                     Err(_) => {
-                        // No descriptors are left: others may be closed soon.
+                        // Probably out of file descriptors. Retry once some are closed.
                         tokio::time::sleep(Duration::from_millis(50)).await;
                         continue;
                     }
@@ -100,10 +99,10 @@ impl Api {
                     });
                     let served = hyper::server::conn::http1::Builder::new()
                         .timer(TokioTimer::new())
-                        .header_read_timeout(HEAD)
+                        .header_read_timeout(HEADER_TIMEOUT)
                         .serve_connection(TokioIo::new(stream), answer)
                         .with_upgrades();
-                    // Whoever breaks off, breaks off.
+                    // A client disconnect is not an error.
                     let _ended = served.await;
                     drop(seat);
                 });
@@ -169,7 +168,7 @@ async fn answer(
                 .insert(CONNECTION, hyper::header::HeaderValue::from_static("close"));
             return response;
         }
-        Err(e) => return reply(400, fault(&format!("The request's body cannot be read: {e}"))),
+        Err(e) => return reply(400, fault(&format!("Cannot read the request body: {e}"))),
     };
     if let Some(what) = own_path {
         return own(&method, what, body, instance).await;
@@ -184,11 +183,11 @@ async fn answer(
     }
 }
 
-/// Paths of the command line.
+/// Handles the routes under `/qd/`.
 async fn own(method: &str, what: &str, body: Bytes, instance: Arc<Instance>) -> Response<Full<Bytes>> {
     let what = match (method, what) {
         ("GET", "state") | ("PUT", "stop" | "kill" | "restart" | "snapshot") => what.to_owned(),
-        _ => return reply(400, fault("there is no such path below /qd/")),
+        _ => return reply(400, fault("unknown method or path under /qd/")),
     };
     let done = tokio::task::spawn_blocking(move || match what.as_str() {
         "state" => reply(200, Some(instance.view().json().to_string())),
@@ -198,13 +197,13 @@ async fn own(method: &str, what: &str, body: Bytes, instance: Arc<Instance>) -> 
         },
         "snapshot" => {
             let dir = serde_json::from_slice::<PathBuf>(&body).map_err(|e| e.to_string());
-            match dir.and_then(|dir| crate::shelf::write(&dir, &instance)) {
+            match dir.and_then(|dir| crate::snapshots::write(&dir, &instance)) {
                 Ok(()) => reply(204, None),
                 Err(why) => reply(400, fault(&why)),
             }
         }
         "stop" => {
-            instance.stop(PATIENCE);
+            instance.stop(STOP_TIMEOUT);
             reply(204, None)
         }
         _ => {
@@ -216,14 +215,13 @@ async fn own(method: &str, what: &str, body: Bytes, instance: Arc<Instance>) -> 
         .unwrap_or_else(|e| reply(500, fault(&format!("The request failed: {e}"))))
 }
 
-/// Joins a client that asked for the console.
 async fn console(upgrade: hyper::upgrade::OnUpgrade, instance: Arc<Instance>) {
     if let Ok(upgraded) = upgrade.await {
         join(TokioIo::new(upgraded), instance).await;
     }
 }
 
-/// Joins a stream to an instance's console until one of them ends: first what the console still has, then what comes.
+/// Connects a stream to an instance's console until either closes. Buffered output is sent first.
 pub async fn join(stream: impl AsyncRead + AsyncWrite + Send, instance: Arc<Instance>) {
     let (mut read, mut write) = tokio::io::split(stream);
     let typist = Arc::clone(&instance);
@@ -247,7 +245,7 @@ pub async fn join(stream: impl AsyncRead + AsyncWrite + Send, instance: Arc<Inst
             if out.life != life {
                 (life, from) = (out.life, 0);
             }
-            let piece = out.console.read(from, PIECE);
+            let piece = out.console.read(from, CHUNK_SIZE);
             from = piece.next;
             if !piece.bytes.is_empty() {
                 if write.write_all(&piece.bytes).await.is_err() {
@@ -255,7 +253,7 @@ pub async fn join(stream: impl AsyncRead + AsyncWrite + Send, instance: Arc<Inst
                 }
                 continue;
             }
-            // The console is read to its end before an end is believed.
+            // Drain the console before closing.
             if !instance.life().is_alive() && out.console.end() == from {
                 let _gone = write.shutdown().await;
                 return;

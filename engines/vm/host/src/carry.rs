@@ -18,10 +18,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::resident::resident;
-use crate::shelf::path_of;
-use crate::{Birth, Demo, Instance, Life, NoDemo, Source};
+use crate::snapshots::path_of;
+use crate::{Demo, DemoError, Instance, LifecycleState, Source, VmSpec};
 
-/// Why an instance was not carried across.
+/// An error transferring an instance to the next server.
 #[derive(Debug, thiserror::Error)]
 pub enum CarryError {
     /// The machine cannot be suspended.
@@ -32,12 +32,12 @@ pub enum CarryError {
     Request(#[from] Fault),
     /// The demo guest is unavailable.
     #[error(transparent)]
-    Demo(#[from] NoDemo),
+    Demo(#[from] DemoError),
     /// A file cannot be opened.
     #[error("cannot open {0}: {1}")]
     Open(String, std::io::Error),
     /// The host is short of memory.
-    #[error("its copy needs {0} of memory and {1} are available")]
+    #[error("not enough memory to copy the VM: {0} needed, {1} available")]
     Memory(Bytes, Bytes),
     /// A file did not arrive from the previous server.
     #[error("`{0}` was not handed over")]
@@ -66,7 +66,7 @@ pub struct SuspendedVm {
     unnamed_files: Vec<String>,
     mmds: Value,
     parent_snapshot: Option<String>,
-    /// Why it could not be started.
+    /// The start error, if any.
     refusal: Option<String>,
     /// Absent when no guest was running or paused.
     guest: Option<GuestState>,
@@ -170,8 +170,8 @@ impl SuspendedVm {
         if let Some(live) = live {
             check_memory(&live.machine)?;
             // The lock keeps API requests from resuming the guest between the copy and its end.
-            let _requests = instance.desk.lock();
-            let is_paused = instance.life() == Life::Paused;
+            let _requests = instance.requests.lock();
+            let is_paused = instance.life() == LifecycleState::Paused;
             let input = std::mem::take(&mut *instance.stage.queue.lock()).into();
             let image = live.machine.suspend()?;
             save("state", image.state);
@@ -198,7 +198,7 @@ impl SuspendedVm {
             api_sock: birth.and_then(|birth| birth.api_sock.clone()),
             stop_timeout: birth.map(|birth| birth.patience).unwrap_or_default(),
             refusal: match instance.life() {
-                Life::Refused(reason) => Some(reason),
+                LifecycleState::Refused(reason) => Some(reason),
                 _ => None,
             },
             parent_snapshot: instance.snapshot(),
@@ -216,8 +216,8 @@ impl SuspendedVm {
     }
 
     /// Returns the description of an empty instance for [`SuspendedVm::resume`].
-    pub fn empty_instance(&self) -> Birth {
-        Birth {
+    pub fn empty_instance(&self) -> VmSpec {
+        VmSpec {
             id: self.id.clone(),
             source: Source::Api,
             start: false,
@@ -244,7 +244,7 @@ impl SuspendedVm {
             SavedSource::Snapshot(dir, taps) => Source::Snapshot(dir, taps),
             SavedSource::Api => Source::Api,
         };
-        *instance.birth.lock() = Some(Birth { source, ..empty });
+        *instance.birth.lock() = Some(VmSpec { source, ..empty });
         let take =
             |name: &str| take_file(scope, &format!("{} {name}", self.id)).ok_or(CarryError::Missing(name.to_owned()));
         for path in file_paths(&mut self.config).filter(|path| self.unnamed_files.contains(path)) {
@@ -270,7 +270,7 @@ impl SuspendedVm {
             // A log file that has become unwritable is no reason to lose the guest.
             let _ = output.map(|action| instance.act(action));
         }
-        instance.desk.lock().real.incoming = Some(IncomingMachine {
+        instance.requests.lock().real.incoming = Some(IncomingMachine {
             image: MachineImage {
                 state: take("state")?,
                 memory: take("memory")?,

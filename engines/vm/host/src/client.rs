@@ -1,4 +1,4 @@
-//! Asking an instance that another process runs, by its socket.
+//! A client for the API socket of an instance in another process.
 
 use std::path::Path;
 
@@ -10,21 +10,21 @@ use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use tokio::net::UnixStream;
 
-/// Why there is no answer.
+/// A failed API request.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// Nobody is there.
-    #[error("nobody answers at {path}: {source}")]
+    /// The connection could not be established.
+    #[error("cannot connect to {path}: {source}")]
     Gone {
         /// The socket.
         path: String,
-        /// Why.
+        /// The cause.
         source: std::io::Error,
     },
-    /// The connection broke, or what came is no HTTP.
-    #[error("the connection to the machine broke: {0}")]
+    /// The connection failed or the response was not HTTP.
+    #[error("connection to the VM failed: {0}")]
     Broken(#[from] hyper::Error),
-    /// It refuses.
+    /// The server rejected the request.
     #[error("{0}")]
     Refused(String),
 }
@@ -36,7 +36,7 @@ async fn connect(path: &Path) -> Result<hyper::client::conn::http1::SendRequest<
     })?;
     let (sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     tokio::spawn(async move {
-        // What breaks is told to whoever waits for the answer.
+        // Connection errors also reach the caller through the response future.
         let _ended = connection.with_upgrades().await;
     });
     Ok(sender)
@@ -58,10 +58,10 @@ fn request(method: &str, target: &str, body: Option<&Value>) -> Request<Full<Byt
     request
 }
 
-/// Sends one request; gives the answer's JSON, null where there is none.
+/// Sends one request and returns the JSON response, or null if there is no body.
 ///
 /// # Errors
-/// Nobody answers, or the answer is a refusal.
+/// The connection fails or the server rejects the request.
 pub async fn ask(path: &Path, method: &str, target: &str, body: Option<&Value>) -> Result<Value, ClientError> {
     let response = connect(path).await?.send_request(request(method, target, body)).await?;
     let status = response.status();
@@ -72,15 +72,15 @@ pub async fn ask(path: &Path, method: &str, target: &str, body: Option<&Value>) 
     }
     let why = value.get("fault_message").and_then(Value::as_str);
     Err(ClientError::Refused(why.map_or_else(
-        || format!("the machine answered {status}"),
+        || format!("the VM's API returned {status}"),
         str::to_owned,
     )))
 }
 
-/// Joins the console: what is read is what the guest says, what is written is typed.
+/// Attaches to the console. Reads return guest output, and writes are guest input.
 ///
 /// # Errors
-/// Nobody answers, or the socket has no console.
+/// The connection fails or the socket does not serve a console.
 pub async fn console(path: &Path) -> Result<TokioIo<hyper::upgrade::Upgraded>, ClientError> {
     let mut request = request("GET", "/qd/console", None);
     let headers = request.headers_mut();
@@ -89,7 +89,7 @@ pub async fn console(path: &Path) -> Result<TokioIo<hyper::upgrade::Upgraded>, C
     let response = connect(path).await?.send_request(request).await?;
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
         return Err(ClientError::Refused(format!(
-            "{} has no console to join: it is Firecracker's API alone",
+            "cannot attach to the console: {} serves only the Firecracker API",
             path.display()
         )));
     }

@@ -6,23 +6,23 @@ use std::io::{Seek, Write};
 use qd_vm::model::VmConfig;
 use rustix::fs::MemfdFlags;
 
-use crate::shelf::path_of;
+use crate::snapshots::path_of;
 
 /// Bytes of the demo's drive.
 const DRIVE: u64 = 1 << 20;
 
-/// Why there is no demo.
+/// An error preparing the demo guest.
 #[derive(Debug, thiserror::Error)]
-pub enum NoDemo {
+pub enum DemoError {
     /// The guest was not built.
     #[error("the demo guest is not in this build: it needs a C compiler for x86-64 when Quarterdeck is built")]
     NotBuilt,
     /// There is no memory for it.
-    #[error("the demo guest could not be put into memory: {0}")]
+    #[error("cannot create the demo guest's in-memory files: {0}")]
     Memory(#[from] std::io::Error),
 }
 
-/// The demo guest's files. Its configuration is good as long as this lives.
+/// The demo guest's files. Its configuration is valid while this value exists.
 #[derive(Debug)]
 pub struct Demo {
     kernel: File,
@@ -30,12 +30,12 @@ pub struct Demo {
 }
 
 impl Demo {
-    /// Puts them into memory.
+    /// Creates the in-memory files.
     ///
     /// # Errors
-    /// This build has no guest, or there is no memory.
-    pub fn new() -> Result<Demo, NoDemo> {
-        let image = qd_vm_guest::demo().ok_or(NoDemo::NotBuilt)?;
+    /// This build has no demo guest, or memory is exhausted.
+    pub fn new() -> Result<Demo, DemoError> {
+        let image = qd_vm_guest::demo().ok_or(DemoError::NotBuilt)?;
         let file = |name| rustix::fs::memfd_create(name, MemfdFlags::CLOEXEC).map(File::from);
         let mut kernel = file("qd-demo-kernel").map_err(std::io::Error::from)?;
         kernel.write_all(image)?;

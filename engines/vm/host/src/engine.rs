@@ -1,8 +1,8 @@
-//! Machines as an engine of the session: several instances by name, watched by panes, told what to do by command.
+//! The session's VM engine: named instances that panes observe and control with commands.
 //!
-//! The engine owns the instances, their sockets and the tasks that attend them. It fails for no machine's sake: one that
-//! cannot be started says why in its [`Life`]. What a guest says on its console are the engine's records. The picture it
-//! publishes has numbers that cost something to find, so it is made when somebody looks.
+//! The engine owns the instances, their sockets and their monitor tasks. A failing machine never fails the engine: the
+//! error is reported in its [`LifecycleState`]. Console lines become the engine's records. Statistics are expensive to collect,
+//! so they are refreshed on request.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,27 +12,27 @@ use parking_lot::Mutex;
 use qd_core::filter::FieldType;
 use qd_core::supervise::{Context, Engine, Request};
 use qd_core::{Hub, Record, Schema, Severity, SourceId, Wake};
-use qd_vm::End;
+use qd_vm::StopReason;
 use qd_vm::model::{Action, Fault, VmConfig};
 
 use crate::api::{self, Api, Paths};
-use crate::instance::Told;
-use crate::shelf::{self, Kept, Shelf};
-use crate::view::{Life, View};
+use crate::instance::InstanceEvent;
+use crate::snapshots::{self, SnapshotInfo, SnapshotStore};
+use crate::view::{LifecycleState, View};
 use crate::{Demo, Instance, OnReboot, Settings, names};
 
-/// Where a machine's configuration comes from.
+/// The source of a machine's configuration.
 #[derive(Debug, Clone)]
 pub enum Source {
     /// The demo guest.
     Demo(Arc<Demo>),
-    /// A file as `--config-file` takes it; it is read again at each restart.
+    /// A `--config-file` file, which is read again at each restart.
     File(String),
-    /// This.
+    /// An inline configuration.
     Config(Box<VmConfig>),
     /// A snapshot's directory, and taps to replace those of its network interfaces.
     Snapshot(PathBuf, Vec<String>),
-    /// The API alone.
+    /// No initial configuration. API requests supply it.
     Api,
 }
 
@@ -47,35 +47,35 @@ impl Source {
     }
 }
 
-/// A machine to be.
+/// The specification of a machine to create.
 #[derive(Debug, Clone)]
-pub struct Birth {
-    /// Its name; with a number behind it where another machine has the name.
+pub struct VmSpec {
+    /// The name. A number is appended if it is already in use.
     pub id: String,
     /// Its configuration.
     pub source: Source,
     /// Whether it starts at once.
     pub start: bool,
-    /// A socket for Firecracker's API besides the one of its name.
+    /// An additional socket for Firecracker's API.
     pub api_sock: Option<PathBuf>,
-    /// How long its guest may take to end when it is asked to.
+    /// How long the guest has to shut down before it is killed.
     pub patience: Duration,
 }
 
-/// What the engine is started with.
+/// Engine configuration.
 #[derive(Clone)]
 pub struct EngineConfig {
-    /// The first machines.
-    pub births: Vec<Birth>,
+    /// The machines to create at startup.
+    pub births: Vec<VmSpec>,
     /// The directory of the machines' sockets.
     pub dir: Option<PathBuf>,
-    /// Where snapshots are kept.
-    pub shelf: Shelf,
+    /// The snapshot store.
+    pub shelf: SnapshotStore,
     /// Called when a console has something new.
     pub wake: Wake,
     /// The directory that relative paths in configurations and requests refer to.
     pub cwd: PathBuf,
-    /// What a reset by a guest does.
+    /// The action on a guest reset.
     pub on_reboot: OnReboot,
 }
 
@@ -88,71 +88,71 @@ impl std::fmt::Debug for EngineConfig {
     }
 }
 
-/// What a machine can be told.
+/// An operation on one machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verb {
+pub enum VmAction {
     /// Start.
     Start,
-    /// Let the vCPUs stand still.
+    /// Pause the vCPUs.
     Pause,
-    /// Let them go on.
+    /// Resume the vCPUs.
     Resume,
     /// Press Ctrl-Alt-Del.
     CtrlAltDel,
-    /// Take a snapshot, which is kept.
+    /// Take and store a snapshot.
     Snapshot,
-    /// Ask the guest to end, and end it when it does not.
+    /// Request a shutdown, and kill the guest after the timeout.
     Stop,
-    /// End at once.
+    /// Stop immediately.
     Kill,
-    /// End, and start anew with the configuration read again.
+    /// Kill, reload the configuration and start again.
     Restart,
-    /// End, and be forgotten.
+    /// Kill and remove.
     Remove,
 }
 
-/// What the engine can be asked.
+/// A command to the engine.
 #[derive(Debug)]
 pub enum Command {
-    /// Make a machine. The answer is its name.
-    Create(Box<Birth>),
-    /// Remove the machine of this name, then make another. The answer is its name.
-    Replace(String, Box<Birth>),
-    /// Put the machine that a snapshot was taken of back into that state; it is made if it is gone. The answer is its name.
+    /// Create a machine. Replies with its name.
+    Create(Box<VmSpec>),
+    /// Remove the named machine, then create another. Replies with its name.
+    Replace(String, Box<VmSpec>),
+    /// Restore a snapshot into the machine it was taken from, recreating that if necessary. Replies with its name.
     Restore(String),
     /// Compare a snapshot with its parent.
     Diff(String),
-    /// Tell a machine something.
-    Tell(String, Verb),
-    /// Make a machine of a snapshot that is kept. The answer is its name.
+    /// Apply an operation to the named machine.
+    Tell(String, VmAction),
+    /// Create a machine from a stored snapshot. Replies with its name.
     Clone(String),
-    /// Delete a snapshot that is kept.
+    /// Delete a stored snapshot.
     Forget(String),
-    /// Publish the numbers of now.
+    /// Publish a fresh status.
     Look,
 }
 
-/// What came of a command: words, or why not.
+/// A command's result message or error message.
 pub type Reply = Result<String, String>;
 
-/// A machine as panes see it.
+/// The status of one machine, for panes.
 #[derive(Debug, Clone)]
-pub struct Seen {
-    /// Its console, and the way to type on it.
+pub struct VmStatus {
+    /// The instance, for console input and output.
     pub instance: Arc<Instance>,
-    /// Its numbers, of the last look.
+    /// Statistics as of the last refresh.
     pub view: Arc<View>,
-    /// The socket of its name.
+    /// The path of its named socket.
     pub socket: Option<PathBuf>,
 }
 
-/// All machines of the engine, in the order in which they were made.
+/// The status that the engine publishes.
 #[derive(Debug, Clone, Default)]
-pub struct Picture {
-    /// They.
-    pub machines: Vec<Seen>,
-    /// Snapshots that are kept, each behind the one that its machine came from.
-    pub snapshots: Vec<Kept>,
+pub struct EngineStatus {
+    /// The machines, in creation order.
+    pub machines: Vec<VmStatus>,
+    /// Stored snapshots, each listed after its parent.
+    pub snapshots: Vec<SnapshotInfo>,
 }
 
 struct Entry {
@@ -162,43 +162,44 @@ struct Entry {
     _api: Option<Api>,
     /// Where Firecracker's API is to listen, and the listener once that has worked.
     api_sock: Option<(PathBuf, Option<Api>)>,
-    attends: tokio::task::AbortHandle,
+    monitor_task: tokio::task::AbortHandle,
 }
 
 impl Drop for Entry {
     fn drop(&mut self) {
-        self.attends.abort();
+        self.monitor_task.abort();
     }
 }
 
-/// The instances, with what is needed to make more.
-struct House {
+/// The engine's instances and the settings for creating more.
+struct VmRegistry {
     dir: Option<PathBuf>,
-    shelf: Shelf,
-    /// What is on the shelf.
-    kept: Mutex<Vec<Kept>>,
-    /// Those of every instance, but for the name.
+    shelf: SnapshotStore,
+    /// Cached list of stored snapshots.
+    kept: Mutex<Vec<SnapshotInfo>>,
+    /// Settings shared by all instances, except for the name.
     settings: Settings,
     records: Hub<Record>,
     clock: Arc<dyn qd_core::Clock>,
     source: SourceId,
-    picture: qd_core::Published<Picture>,
+    status: qd_core::Published<EngineStatus>,
     all: Mutex<Vec<Entry>>,
 }
 
-/// How grave it is that a machine is there in its life.
-fn severity(life: &Life) -> Severity {
+/// Returns the severity of the record for a state change.
+fn severity(life: &LifecycleState) -> Severity {
     match life {
-        Life::Ended(End::Reset | End::PowerOff | End::Stopped) | Life::New | Life::Running | Life::Paused => {
-            Severity::Info
-        }
-        Life::Ended(_) | Life::Refused(_) => Severity::Error,
+        LifecycleState::Ended(StopReason::Reset | StopReason::PowerOff | StopReason::Stopped)
+        | LifecycleState::New
+        | LifecycleState::Running
+        | LifecycleState::Paused => Severity::Info,
+        LifecycleState::Ended(_) | LifecycleState::Refused(_) => Severity::Error,
     }
 }
 
-impl House {
-    /// Makes a machine. What is wrong with its configuration is where it is in its life.
-    fn create(self: &Arc<House>, birth: Birth) -> Reply {
+impl VmRegistry {
+    /// Creates a machine. Configuration errors are reported in its state.
+    fn create(self: &Arc<VmRegistry>, birth: VmSpec) -> Reply {
         names::check(&birth.id)?;
         let taken = |name: &str| self.all.lock().iter().any(|e| e.instance.id() == name);
         let (id, own) = match &self.dir {
@@ -207,7 +208,7 @@ impl House {
                     names::enter(dir, &birth.id).map_err(|e| format!("{}: {e}", dir.display()))?;
                 (id, Some((path, listener)))
             }
-            None if taken(&birth.id) => return Err(format!("there is a machine named {} already", birth.id)),
+            None if taken(&birth.id) => return Err(format!("VM {} already exists", birth.id)),
             None => (birth.id.clone(), None),
         };
         let instance = Instance::new(Settings {
@@ -223,15 +224,15 @@ impl House {
         }
         let me = Arc::clone(self);
         let name: Arc<str> = id.as_str().into();
-        let tell = move |told: Told<'_>| {
-            let (severity, body) = match told {
-                Told::Line(line) => (Severity::Info, line.to_owned()),
-                Told::Life(life) => {
+        let dispatch = move |event: InstanceEvent<'_>| {
+            let (severity, body) = match event {
+                InstanceEvent::Line(line) => (Severity::Info, line.to_owned()),
+                InstanceEvent::Life(life) => {
                     let why = life.reason().map(|r| format!(": {r}")).unwrap_or_default();
-                    (severity(life), format!("{}{why}", life.word()))
+                    (severity(life), format!("{}{why}", life.as_str()))
                 }
             };
-            let stream = if matches!(told, Told::Line(_)) {
+            let stream = if matches!(event, InstanceEvent::Line(_)) {
                 "console"
             } else {
                 "life"
@@ -242,48 +243,48 @@ impl House {
                 .body(body);
             me.records.offer(record.finish());
         };
-        let attends = tokio::spawn(Arc::clone(&instance).attend(tell)).abort_handle();
+        let monitor_task = tokio::spawn(Arc::clone(&instance).monitor(dispatch)).abort_handle();
         self.all.lock().push(Entry {
             instance: Arc::clone(&instance),
             patience: birth.patience,
             socket,
             _api: own_api,
             api_sock: birth.api_sock.map(|path| (path, None)),
-            attends,
+            monitor_task,
         });
         self.begin(&instance, &birth.source, birth.start);
         self.publish();
         Ok(id)
     }
 
-    fn tell(&self, id: &str, verb: Verb) -> Reply {
+    fn dispatch(&self, id: &str, verb: VmAction) -> Reply {
         let found = {
             let all = self.all.lock();
             let entry = all.iter().find(|e| e.instance.id() == id);
             entry.map(|e| (Arc::clone(&e.instance), e.patience))
         };
-        let (instance, patience) = found.ok_or_else(|| format!("there is no machine named {id}"))?;
+        let (instance, patience) = found.ok_or_else(|| format!("VM {id} not found"))?;
         let act = |action| instance.act(action).map(drop).map_err(|e| e.to_string());
         let mut snapshot = String::new();
         let done = match verb {
-            Verb::Start => act(Action::Start).map(|()| "started"),
-            Verb::Pause => act(Action::Pause).map(|()| "paused"),
-            Verb::Resume => act(Action::Resume).map(|()| "resumed"),
-            Verb::CtrlAltDel => act(Action::CtrlAltDel).map(|()| "Ctrl-Alt-Del was pressed"),
-            Verb::Snapshot => self.shelf.take(&instance).map(|name| {
+            VmAction::Start => act(Action::Start).map(|()| "started"),
+            VmAction::Pause => act(Action::Pause).map(|()| "paused"),
+            VmAction::Resume => act(Action::Resume).map(|()| "resumed"),
+            VmAction::CtrlAltDel => act(Action::CtrlAltDel).map(|()| "sent Ctrl-Alt-Del"),
+            VmAction::Snapshot => self.shelf.take(&instance).map(|name| {
                 *self.kept.lock() = self.shelf.all();
                 snapshot = name;
-                "a snapshot was taken:"
+                "created snapshot"
             }),
-            Verb::Stop => {
+            VmAction::Stop => {
                 instance.stop(patience);
                 Ok("ended")
             }
-            Verb::Kill => {
+            VmAction::Kill => {
                 instance.kill();
                 Ok("killed")
             }
-            Verb::Restart => {
+            VmAction::Restart => {
                 instance.kill();
                 let source = instance
                     .birth
@@ -294,12 +295,12 @@ impl House {
                 let waits = matches!(source, Source::Api) && instance.config().boot_source.is_none();
                 self.begin(&instance, &source, !waits);
                 match instance.life() {
-                    Life::Refused(why) => Err(why),
-                    Life::New => Ok("waiting for API requests"),
+                    LifecycleState::Refused(why) => Err(why),
+                    LifecycleState::New => Ok("waiting for API requests"),
                     _ => Ok("restarted"),
                 }
             }
-            Verb::Remove => {
+            VmAction::Remove => {
                 instance.kill();
                 self.all.lock().retain(|e| e.instance.id() != id);
                 Ok("removed")
@@ -317,20 +318,20 @@ impl House {
             .iter()
             .find(|k| k.name == snapshot)
             .map(|k| k.vm.clone());
-        vm.ok_or_else(|| format!("there is no snapshot named {snapshot}"))
+        vm.ok_or_else(|| format!("snapshot {snapshot} not found"))
     }
 
-    fn clone_snapshot(self: &Arc<House>, name: &str) -> Reply {
-        self.create(Birth {
+    fn clone_snapshot(self: &Arc<VmRegistry>, name: &str) -> Reply {
+        self.create(VmSpec {
             id: self.origin_of(name)?,
             source: Source::Snapshot(self.shelf.dir(name), Vec::new()),
             start: true,
             api_sock: None,
-            patience: PATIENCE,
+            patience: STOP_TIMEOUT,
         })
     }
 
-    fn restore(self: &Arc<House>, name: &str) -> Reply {
+    fn restore(self: &Arc<VmRegistry>, name: &str) -> Reply {
         let id = self.origin_of(name)?;
         let found = self
             .all
@@ -356,7 +357,7 @@ impl House {
             let opened = Api::listen(path, instance, Paths::Firecracker, api::PAYLOAD);
             let failed = |e| {
                 format!(
-                    "the API socket {} cannot be opened: {e}; free it or name another",
+                    "cannot bind API socket {}: {e}; free it or use another path",
                     path.display()
                 )
             };
@@ -370,9 +371,9 @@ impl House {
     fn begin(&self, instance: &Arc<Instance>, source: &Source, start: bool) {
         let done = self.listen(instance).and_then(|()| {
             let configured = match source {
-                // What its clients have said stays.
+                // Keep what API clients have configured.
                 Source::Api => Ok(()),
-                Source::Snapshot(dir, taps) => return shelf::restore(dir, taps, instance),
+                Source::Snapshot(dir, taps) => return snapshots::restore(dir, taps, instance),
                 source => {
                     instance.forget();
                     source
@@ -385,7 +386,7 @@ impl House {
                 other => other,
             };
             started.map_err(|fault| match fault {
-                // The sentence without the words that a client of the API looks for.
+                // Omit the API's `Start microvm error` prefix.
                 Fault::Start(text) => text,
                 other => other.to_string(),
             })
@@ -399,7 +400,7 @@ impl House {
         self.shelf.remove(name)?;
         *self.kept.lock() = self.shelf.all();
         self.publish();
-        Ok(format!("the snapshot {name} was deleted"))
+        Ok(format!("deleted snapshot {name}"))
     }
 
     fn publish(&self) {
@@ -409,18 +410,18 @@ impl House {
             .iter()
             .map(|e| (Arc::clone(&e.instance), e.socket.clone()))
             .collect();
-        let machines = all.into_iter().map(|(instance, socket)| Seen {
+        let machines = all.into_iter().map(|(instance, socket)| VmStatus {
             view: Arc::new(instance.view()),
             instance,
             socket,
         });
-        self.picture.publish(Picture {
+        self.status.publish(EngineStatus {
             machines: machines.collect(),
             snapshots: self.kept.lock().clone(),
         });
     }
 
-    /// Ends all machines, each within its patience and all at once.
+    /// Stops all machines in parallel, each within its own timeout but at most `most`.
     fn close(&self, most: Duration) {
         let all = std::mem::take(&mut *self.all.lock());
         std::thread::scope(|scope| {
@@ -436,38 +437,40 @@ impl House {
 #[derive(Debug)]
 pub struct VmEngine;
 
-/// Why the engine ends by itself.
+/// A fatal engine error.
 #[derive(Debug, thiserror::Error)]
 pub enum EngineError {
-    /// One of the first machines got no name or no socket.
+    /// An initial machine has an invalid name or its socket cannot be bound.
     #[error("{0}")]
     Create(String),
     /// A task panicked or was cancelled.
-    #[error("the work was cut off: {0}")]
+    #[error("VM task failed: {0}")]
     Task(#[from] tokio::task::JoinError),
 }
 
-/// How long a guest that was restored may take to end when it is asked to.
-const PATIENCE: Duration = Duration::from_secs(2);
-/// How long guests may take when the engine ends.
-const CLOSING: Duration = Duration::from_secs(30);
+/// Shutdown timeout of a restored guest.
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+/// Upper limit on shutdown timeouts when the engine stops.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Engine for VmEngine {
     type Config = EngineConfig;
     type Command = Command;
     type Reply = Reply;
-    type Snapshot = Picture;
+    type Snapshot = EngineStatus;
     type Error = EngineError;
     const KIND: &'static str = "vm";
 
     fn schema() -> Schema {
-        Schema::records()
-            .with("vm", FieldType::Keyword, "the machine's name")
-            .with("stream", FieldType::Keyword, "console, or life")
+        Schema::records().with("vm", FieldType::Keyword, "VM name").with(
+            "stream",
+            FieldType::Keyword,
+            "console (guest output) or life (state changes)",
+        )
     }
 
     async fn run(config: EngineConfig, mut cx: Context<Self>) -> Result<(), EngineError> {
-        let house = Arc::new(House {
+        let registry = Arc::new(VmRegistry {
             dir: config.dir,
             kept: Mutex::new(config.shelf.all()),
             shelf: config.shelf,
@@ -479,41 +482,43 @@ impl Engine for VmEngine {
             records: cx.records(),
             clock: cx.clock(),
             source: cx.source().clone(),
-            picture: cx.snapshot(),
+            status: cx.snapshot(),
             all: Mutex::default(),
         });
-        if let Some(dir) = house.dir.clone() {
-            // What a session that was killed has left goes now.
+        if let Some(dir) = registry.dir.clone() {
+            // Remove stale sockets left by a killed session.
             tokio::task::spawn_blocking(move || names::alive(&dir)).await?;
         }
         cx.running();
         for birth in config.births {
-            let house = Arc::clone(&house);
-            tokio::task::spawn_blocking(move || house.create(birth))
+            let registry = Arc::clone(&registry);
+            tokio::task::spawn_blocking(move || registry.create(birth))
                 .await?
                 .map_err(EngineError::Create)?;
         }
         while let Some(Request { command, reply }) = cx.next().await {
-            let house = Arc::clone(&house);
-            // A command may wait for files, vCPUs and guests; others go on beside it.
+            let registry = Arc::clone(&registry);
+            // A command may block on files, vCPUs or the guest, so commands run concurrently.
             tokio::task::spawn_blocking(move || {
                 let done = match command {
-                    Command::Create(birth) => house.create(*birth),
-                    Command::Replace(old, birth) => house.tell(&old, Verb::Remove).and_then(|_| house.create(*birth)),
-                    Command::Restore(name) => house.restore(&name),
-                    Command::Diff(name) => house.shelf.diff(&name),
-                    Command::Tell(id, verb) => house.tell(&id, verb),
-                    Command::Clone(name) => house.clone_snapshot(&name),
-                    Command::Forget(name) => house.forget(&name),
+                    Command::Create(birth) => registry.create(*birth),
+                    Command::Replace(old, birth) => registry
+                        .dispatch(&old, VmAction::Remove)
+                        .and_then(|_| registry.create(*birth)),
+                    Command::Restore(name) => registry.restore(&name),
+                    Command::Diff(name) => registry.shelf.diff(&name),
+                    Command::Tell(id, verb) => registry.dispatch(&id, verb),
+                    Command::Clone(name) => registry.clone_snapshot(&name),
+                    Command::Forget(name) => registry.forget(&name),
                     Command::Look => {
-                        house.publish();
+                        registry.publish();
                         Ok(String::new())
                     }
                 };
                 reply.send(done);
             });
         }
-        tokio::task::spawn_blocking(move || house.close(CLOSING)).await?;
+        tokio::task::spawn_blocking(move || registry.close(SHUTDOWN_TIMEOUT)).await?;
         Ok(())
     }
 }

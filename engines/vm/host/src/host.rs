@@ -1,4 +1,4 @@
-//! What the API asks for, done for real: files are looked at, a machine is built, changed, paused, written down, restored.
+//! Executes the controller's work on a real machine: checks files, and builds, updates, pauses, saves and restores it.
 
 use std::fs::OpenOptions;
 use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
@@ -13,22 +13,22 @@ use qd_vm::model::{Fault, VmConfig};
 use qd_vm::{Machine, Options, VmError};
 use serde::Serialize;
 
-use crate::instance::{Live, Stage};
+use crate::instance::{ActiveMachine, SharedState};
 use crate::logger::{self, Logger};
 use crate::metrics::Metrics;
-use crate::view::Life;
+use crate::view::LifecycleState;
 
-/// The real world of one instance.
-pub(crate) struct Real {
+/// The [`Host`] implementation of one instance.
+pub(crate) struct MachineHost {
     pub(crate) id: String,
-    pub(crate) stage: Arc<Stage>,
+    pub(crate) stage: Arc<SharedState>,
     pub(crate) logger: Logger,
     pub(crate) metrics: Metrics,
     /// The options of the current request.
     pub(crate) extras: qd_vm::model::extras::Extras,
-    /// What guests are told by MMDS; it outlives them.
+    /// The MMDS store, which outlives each run.
     pub(crate) mmds: Arc<Mmds>,
-    /// Bytes of the console that are kept.
+    /// Console buffer size in bytes.
     pub(crate) console: usize,
     pub(crate) seccomp: qd_vm::Seccomp,
     pub(crate) incoming: Option<crate::carry::IncomingMachine>,
@@ -61,25 +61,24 @@ fn answer(value: &impl Serialize) -> Result<Outcome, Fault> {
     Ok(Outcome::Answer(serde_json::to_value(value)?))
 }
 
-impl Real {
+impl MachineHost {
     pub(crate) fn log(&mut self, level: Level, origin: &str, text: &str) {
-        self.logger.say(&self.id, level, origin, text);
+        self.logger.log(&self.id, level, origin, text);
     }
 
-    /// The machine that runs.
-    fn live(&self) -> Result<Arc<Live>, Fault> {
+    fn live(&self) -> Result<Arc<ActiveMachine>, Fault> {
         self.stage
             .live
             .load_full()
-            .ok_or_else(|| Fault::Vmm("the microVM has ended.".to_owned()))
+            .ok_or_else(|| Fault::Vmm("the microVM has stopped.".to_owned()))
     }
 
-    /// Makes a machine, which is seen from then on.
+    /// Creates a machine and publishes it as the current one.
     fn enter(
         &mut self,
         uptime: Duration,
         make: impl FnOnce(Options) -> Result<Machine, VmError>,
-    ) -> Result<Arc<Live>, VmError> {
+    ) -> Result<Arc<ActiveMachine>, VmError> {
         let since = Instant::now().checked_sub(uptime).unwrap_or_else(Instant::now);
         // The boot time of a machine from another server is unknown.
         let first = Arc::default();
@@ -96,22 +95,22 @@ impl Real {
         };
         let machine = make(options)?;
         self.metrics.restart();
-        Ok(self.stage.enter(Live { machine, since, first }))
+        Ok(self.stage.enter(ActiveMachine { machine, since, first }))
     }
 
     fn start(&mut self, config: VmConfig) -> Result<(), Fault> {
-        self.log(Level::Info, "vmm", "The microVM is being built.");
+        self.log(Level::Info, "vmm", "Building the microVM.");
         let made = self.enter(Duration::ZERO, |options| {
             Machine::build(&config, options).and_then(|m| m.resume().map(|()| m))
         });
         if let Err(e) = made {
             let why = e.to_string();
             self.log(Level::Error, "vmm", &why);
-            *self.stage.last.lock() = Life::Refused(why.clone());
-            self.stage.ring();
+            *self.stage.last.lock() = LifecycleState::Refused(why.clone());
+            self.stage.notify_and_wake();
             return Err(Fault::Start(why));
         }
-        self.log(Level::Info, "vmm", "The microVM runs.");
+        self.log(Level::Info, "vmm", "The microVM is running.");
         Ok(())
     }
 
@@ -127,7 +126,7 @@ impl Real {
     }
 }
 
-impl Host for Real {
+impl Host for MachineHost {
     fn look(&mut self, path: &str, access: Access) -> Result<(), String> {
         let file = OpenOptions::new()
             .read(true)
@@ -137,8 +136,8 @@ impl Host for Real {
             .open(path)
             .map_err(|e| format!("{e}; check the path and its permissions"))?;
         match file.metadata() {
-            Ok(m) if m.is_dir() => Err("it is a directory".to_owned()),
-            Ok(m) if m.file_type().is_fifo() => Err("it is a named pipe".to_owned()),
+            Ok(m) if m.is_dir() => Err("is a directory".to_owned()),
+            Ok(m) if m.file_type().is_fifo() => Err("is a named pipe".to_owned()),
             Ok(_) => Ok(()),
             Err(e) => Err(e.to_string()),
         }
@@ -166,7 +165,7 @@ impl Host for Real {
             Work::CtrlAltDel => {
                 if !self.live()?.machine.ctrl_alt_del() {
                     return Err(Fault::Vmm(
-                        "the guest does not read its keyboard: Ctrl-Alt-Del was not taken.".to_owned(),
+                        "cannot send Ctrl-Alt-Del: the guest is not reading its keyboard buffer.".to_owned(),
                     ));
                 }
             }

@@ -1,8 +1,7 @@
-//! One instance: what is configured, the machine that runs or ran, its console and what was asked of it.
+//! One VM instance: its configuration, current machine, console and request history.
 //!
-//! Requests are done one after the other and may wait for files and vCPUs, so they belong on a thread that may block. What
-//! a pane needs at every drawing (the console, typing) never waits for a request. When a machine has ended its console stays,
-//! and the next start has the same configuration.
+//! Requests run one at a time and may block on files and vCPUs, so call them from a blocking thread. Console input and
+//! output never wait for a request. After a machine stops, its console and configuration are kept.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -19,93 +18,90 @@ use qd_vm::model::controller::{Controller, Outcome};
 use qd_vm::model::extras::{ConfigFile, Extras};
 use qd_vm::model::file::CpuSource;
 use qd_vm::model::{Action, Fault, Method, VmConfig};
-use qd_vm::{Console, End, Machine, State};
+use qd_vm::{Console, Machine, State, StopReason};
 use tokio::sync::watch;
 
-use crate::host::Real;
+use crate::host::MachineHost;
 use crate::lines::Lines;
 use crate::logger::Logger;
 use crate::metrics::Metrics;
 use crate::resident::resident;
 use crate::settings::{OnReboot, Settings};
-use crate::view::{Call, Life, Part, View};
+use crate::view::{DeviceInfo, LifecycleState, RequestRecord, View};
 
 /// The size limit of a configuration file or CPU template.
 const MAX_CONFIG_BYTES: usize = 16 << 20;
-/// Requests that are remembered.
-const CALLS: usize = 100;
-/// Typed bytes that wait for the guest besides those that its serial port holds.
-const QUEUE: usize = 1 << 20;
-/// How often bytes that wait are offered again.
-const AGAIN: Duration = Duration::from_millis(2);
-/// The console is read for lines this often at the most, so that a guest that floods wakes nobody for each byte.
-const REST: Duration = Duration::from_millis(10);
-/// Bytes that are read of a console at once.
-const PIECE: usize = 64 << 10;
+/// Length of the request history.
+const MAX_HISTORY: usize = 100;
+/// Maximum bytes of input queued in addition to the serial port's backlog.
+const MAX_QUEUED_INPUT: usize = 1 << 20;
+const RETRY_INTERVAL: Duration = Duration::from_millis(2);
+/// Minimum interval between console reads, so that a flooding guest does not cause a wakeup per byte.
+const MIN_READ_INTERVAL: Duration = Duration::from_millis(10);
+const CHUNK_SIZE: usize = 64 << 10;
 /// A guest that resets sooner is in a boot loop and is not restarted.
 const MIN_UPTIME: Duration = Duration::from_secs(1);
-/// How long the teardown of a machine waits for other threads to let go of it.
+/// How long teardown waits for other threads to release the machine.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often metrics are written by themselves.
-const METRICS: Duration = Duration::from_secs(60);
+const METRICS_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The console of one life of an instance.
+/// The console of one run of an instance.
 #[derive(Debug)]
 pub struct Output {
-    /// What the guest said.
+    /// The guest's output.
     pub console: Arc<Console>,
-    /// Which life it is, from 1.
+    /// The run number, starting at 1.
     pub life: u64,
     /// Whether it continues a snapshot, whose earlier output is not here.
     pub restored: bool,
 }
 
-/// A machine and when it began.
-pub(crate) struct Live {
+/// A machine and its start time.
+pub(crate) struct ActiveMachine {
     pub(crate) machine: Machine,
     pub(crate) since: Instant,
     /// When its console was first written.
     pub(crate) first: Arc<OnceLock<Instant>>,
 }
 
-/// What can be reached without waiting for a request.
-pub(crate) struct Stage {
-    pub(crate) live: ArcSwapOption<Live>,
+/// State that is accessible without waiting for a request.
+pub(crate) struct SharedState {
+    pub(crate) live: ArcSwapOption<ActiveMachine>,
     output: ArcSwapOption<Output>,
     lives: AtomicU64,
-    /// How the last life ended; meaningless while one goes on.
-    pub(crate) last: Mutex<Life>,
-    /// Uptime and boot time of the last life.
+    /// How the last run ended. Meaningless during a run.
+    pub(crate) last: Mutex<LifecycleState>,
+    /// Uptime and boot time of the last run.
     times: Mutex<(Option<Duration>, Option<Duration>)>,
     pub(crate) queue: Mutex<VecDeque<u8>>,
     unheard: AtomicU64,
-    /// Grows whenever the console has something new or the life changed.
+    /// Incremented on new console output and on state changes.
     news: watch::Sender<u64>,
     wake: Wake,
 }
 
-impl Stage {
-    fn tell(&self) {
+impl SharedState {
+    fn notify(&self) {
         self.news.send_modify(|n| *n += 1);
     }
 
-    /// Says that something changed.
-    pub(crate) fn ring(&self) {
-        self.tell();
+    /// Notifies subscribers and wakes the session.
+    pub(crate) fn notify_and_wake(&self) {
+        self.notify();
         (self.wake)();
     }
 
-    /// What a machine calls.
-    pub(crate) fn watch(self: Arc<Stage>, first: &Arc<OnceLock<Instant>>) -> qd_vm::Watch {
+    /// Returns the change callback for a machine.
+    pub(crate) fn watch(self: Arc<SharedState>, first: &Arc<OnceLock<Instant>>) -> qd_vm::Watch {
         let first = Arc::clone(first);
         Arc::new(move || {
             first.get_or_init(Instant::now);
-            self.ring();
+            self.notify_and_wake();
         })
     }
 
-    /// A machine begins.
-    pub(crate) fn enter(&self, live: Live) -> Arc<Live> {
+    /// Makes `live` the current machine.
+    pub(crate) fn enter(&self, live: ActiveMachine) -> Arc<ActiveMachine> {
         let life = self.lives.fetch_add(1, Ordering::SeqCst) + 1;
         let console = Arc::clone(live.machine.console());
         self.queue.lock().clear();
@@ -116,28 +112,28 @@ impl Stage {
         })));
         let live = Arc::new(live);
         self.live.store(Some(Arc::clone(&live)));
-        self.ring();
+        self.notify_and_wake();
         live
     }
 }
 
-pub(crate) struct Desk {
+pub(crate) struct RequestState {
     controller: Controller,
-    pub(crate) real: Real,
+    pub(crate) real: MachineHost,
 }
 
-/// What [`Instance::attend`] tells.
+/// An event from [`Instance::monitor`].
 #[derive(Debug, Clone, Copy)]
-pub enum Told<'a> {
+pub enum InstanceEvent<'a> {
     /// A line of the console, without control characters.
     Line(&'a str),
-    /// It is there in its life now.
-    Life(&'a Life),
+    /// The lifecycle state changed.
+    Life(&'a LifecycleState),
 }
 
-/// An answer to a request.
+/// An API response.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Answer {
+pub struct ApiResponse {
     /// The HTTP status code: 200, 204, 400 or 413.
     pub status: u16,
     /// JSON; none with 204.
@@ -147,18 +143,18 @@ pub struct Answer {
 /// An instance.
 pub struct Instance {
     settings: Settings,
-    /// The host asked the guest to end, so its next reset is a shutdown.
+    /// The host requested a shutdown, so the next reset does not restart the guest.
     stopping: AtomicBool,
     /// Unnamed copies of a snapshot's drives, which exist as long as they are open.
     pub(crate) scratch_drives: Mutex<Vec<File>>,
     /// How the engine created it, for restarts and upgrades.
-    pub(crate) birth: Mutex<Option<crate::Birth>>,
+    pub(crate) birth: Mutex<Option<crate::VmSpec>>,
     /// Its guest continues in the next server, so its end here is not reported.
     pub(crate) is_suspended: AtomicBool,
-    pub(crate) stage: Arc<Stage>,
-    pub(crate) desk: Mutex<Desk>,
-    calls: Mutex<VecDeque<Call>>,
-    /// What the view shows of the configuration, so that it waits for no request.
+    pub(crate) stage: Arc<SharedState>,
+    pub(crate) requests: Mutex<RequestState>,
+    calls: Mutex<VecDeque<RequestRecord>>,
+    /// A copy of the configuration for views, which must not wait for a request.
     shown: Mutex<VmConfig>,
     /// The snapshot that it was restored from, or that was taken of it last.
     snapshot: Mutex<Option<String>>,
@@ -173,15 +169,14 @@ impl std::fmt::Debug for Instance {
     }
 }
 
-/// Why a file cannot be a configuration.
 fn unreadable(path: &str, why: impl std::fmt::Display) -> Fault {
     Fault::Json(format!("{path}: {why}"))
 }
 
 impl Instance {
-    /// One that was told nothing.
+    /// Creates an unconfigured instance.
     pub fn new(settings: Settings) -> Arc<Instance> {
-        let stage = Arc::new(Stage {
+        let stage = Arc::new(SharedState {
             live: ArcSwapOption::empty(),
             output: ArcSwapOption::empty(),
             lives: AtomicU64::new(0),
@@ -192,9 +187,9 @@ impl Instance {
             news: watch::Sender::new(0),
             wake: Arc::clone(&settings.wake),
         });
-        let desk = Desk {
+        let requests = RequestState {
             controller: Controller::new(&settings.id).with_cwd(settings.cwd.clone()),
-            real: Real {
+            real: MachineHost {
                 id: settings.id.clone(),
                 stage: Arc::clone(&stage),
                 logger: Logger::default(),
@@ -213,22 +208,22 @@ impl Instance {
             birth: Mutex::default(),
             is_suspended: AtomicBool::new(false),
             stage,
-            desk: Mutex::new(desk),
+            requests: Mutex::new(requests),
             calls: Mutex::default(),
             shown: Mutex::default(),
             snapshot: Mutex::default(),
         })
     }
 
-    /// Reads a configuration file as `--config-file` takes it, with the CPU template that it may name.
+    /// Reads a `--config-file` file and any CPU template that it names.
     ///
     /// # Errors
-    /// A file that cannot be read, or is no configuration, with its place.
+    /// A file is unreadable or invalid. The error includes the path and position.
     pub fn read_config(path: &str) -> Result<VmConfig, Fault> {
         Instance::read_config_file(path).map(|file| file.config)
     }
 
-    /// Like [`Instance::read_config`], with the options and unknown keys that [`VmConfig`] has no place for.
+    /// Like [`Instance::read_config`], but also returns the metrics labels and unknown keys.
     ///
     /// # Errors
     /// The same.
@@ -250,37 +245,37 @@ impl Instance {
         Ok(file)
     }
 
-    /// Its name.
+    /// Returns the name.
     pub fn id(&self) -> &str {
         &self.settings.id
     }
 
-    /// Forgets what is configured, unless it runs.
+    /// Clears the configuration, unless the machine is running.
     pub fn forget(&self) {
         self.settle();
-        let mut desk = self.desk.lock();
+        let mut requests = self.requests.lock();
         if self.stage.live.load().is_none() {
-            desk.controller = Controller::new(self.id()).with_cwd(self.settings.cwd.clone());
+            requests.controller = Controller::new(self.id()).with_cwd(self.settings.cwd.clone());
             self.scratch_drives.lock().clear();
             self.set_snapshot(None);
         }
     }
 
-    /// It could not be configured: that is where it is in its life.
+    /// Records a configuration or start error as the lifecycle state.
     pub fn refuse(&self, why: String) {
-        *self.stage.last.lock() = Life::Refused(why);
-        self.stage.ring();
+        *self.stage.last.lock() = LifecycleState::Refused(why);
+        self.stage.notify_and_wake();
     }
 
-    /// Takes back [`Instance::refuse`] before the first start.
+    /// Undoes [`Instance::refuse`] before the first start.
     pub(crate) fn clear_refusal(&self) {
-        *self.stage.last.lock() = Life::New;
+        *self.stage.last.lock() = LifecycleState::New;
     }
 
-    /// Takes a whole configuration, and starts nothing.
+    /// Applies a whole configuration without starting the machine.
     ///
     /// # Errors
-    /// What in it cannot be.
+    /// The configuration is invalid.
     pub fn configure(&self, config: VmConfig) -> Result<(), Fault> {
         self.configure_from(config.into())
     }
@@ -290,44 +285,44 @@ impl Instance {
     /// # Errors
     /// The same.
     pub fn configure_from(&self, file: ConfigFile) -> Result<(), Fault> {
-        let mut desk = self.desk.lock();
-        let desk = &mut *desk;
-        desk.real.extras.labels = file.labels;
-        let done = desk.controller.load(file.config, &mut desk.real);
-        *self.shown.lock() = desk.controller.config().clone();
+        let mut requests = self.requests.lock();
+        let requests = &mut *requests;
+        requests.real.extras.labels = file.labels;
+        let done = requests.controller.load(file.config, &mut requests.real);
+        *self.shown.lock() = requests.controller.config().clone();
         done
     }
 
-    /// Does something, as the API's request of the same meaning would. It may wait.
+    /// Performs an action like the equivalent API request. May block.
     ///
     /// # Errors
-    /// Why not.
+    /// The action is invalid in this state, or fails.
     pub fn act(&self, action: Action) -> Result<Outcome, Fault> {
         self.act_with(action, Extras::default())
     }
 
     fn act_with(&self, action: Action, extras: Extras) -> Result<Outcome, Fault> {
         self.settle();
-        let mut desk = self.desk.lock();
-        let desk = &mut *desk;
-        desk.real.extras = extras;
+        let mut requests = self.requests.lock();
+        let requests = &mut *requests;
+        requests.real.extras = extras;
         match action {
             Action::Start | Action::SnapshotLoad(_) => self.stopping.store(false, Ordering::SeqCst),
             Action::CtrlAltDel => self.stopping.store(true, Ordering::SeqCst),
             _ => {}
         }
-        let done = desk.controller.request(action, &mut desk.real);
+        let done = requests.controller.request(action, &mut requests.real);
         if done.is_ok() {
-            self.shown.lock().clone_from(desk.controller.config());
-            self.stage.ring();
+            self.shown.lock().clone_from(requests.controller.config());
+            self.stage.notify_and_wake();
         }
         done
     }
 
-    /// Takes a request of the API. It may wait.
-    pub fn request(&self, method: &str, path: &str, body: Option<&[u8]>) -> Answer {
+    /// Handles an API request. May block.
+    pub fn request(&self, method: &str, path: &str, body: Option<&[u8]>) -> ApiResponse {
         let (at, since) = (SystemTime::now(), Instant::now());
-        let parsed = match Method::of(method) {
+        let parsed = match Method::from_name(method) {
             Some(m) => Extras::split(path, body.unwrap_or_default())
                 .and_then(|(extras, rest)| Ok((Action::parse(m, path, rest.as_deref().or(body))?, extras))),
             None => Err(Fault::Path {
@@ -339,10 +334,10 @@ impl Instance {
         let (answer, fault) = match done {
             Ok(Outcome::Answer(value)) => {
                 let body = Some(value.to_string());
-                (Answer { status: 200, body }, None)
+                (ApiResponse { status: 200, body }, None)
             }
             Ok(Outcome::Done | Outcome::Restored(_)) => (
-                Answer {
+                ApiResponse {
                     status: 204,
                     body: None,
                 },
@@ -351,29 +346,29 @@ impl Instance {
             Err(fault) => {
                 let body = Some(fault.body());
                 let status = fault.status().code();
-                (Answer { status, body }, Some(fault.to_string()))
+                (ApiResponse { status, body }, Some(fault.to_string()))
             }
         };
         {
-            let real = &mut self.desk.lock().real;
+            let real = &mut self.requests.lock().real;
             real.metrics.call(method, path, fault.is_some());
             let (level, text) = match &fault {
                 None => (
                     Level::Info,
-                    format!("The request {method} {path} was done: {}.", answer.status),
+                    format!("Request {method} {path} succeeded: {}.", answer.status),
                 ),
                 Some(why) => (
                     Level::Error,
-                    format!("The request {method} {path} was refused: {}: {why}", answer.status),
+                    format!("Request {method} {path} failed: {}: {why}", answer.status),
                 ),
             };
             real.log(level, "api", &text);
         }
         let mut calls = self.calls.lock();
-        if calls.len() >= CALLS {
+        if calls.len() >= MAX_HISTORY {
             calls.pop_front();
         }
-        calls.push_back(Call {
+        calls.push_back(RequestRecord {
             at,
             method: method.to_owned(),
             path: path.to_owned(),
@@ -384,38 +379,40 @@ impl Instance {
         answer
     }
 
-    /// Starts it; if it runs, ends it before. It may wait.
+    /// Starts the machine, killing it first if it is running. May block.
     ///
     /// # Errors
-    /// Why it cannot be started.
+    /// The machine cannot be started.
     pub fn restart(&self) -> Result<(), Fault> {
         self.kill();
         self.act(Action::Start).map(drop)
     }
 
-    /// Ends it at once, if it runs, and waits until it is gone.
+    /// Stops the machine immediately and waits for its teardown.
     pub fn kill(&self) {
         self.stopping.store(true, Ordering::SeqCst);
         let stop = || self.stage.live.load().iter().for_each(|live| live.machine.stop());
         // First without the lock, which a request that waits for this machine may hold. Then again, for a machine that was
         // being started meanwhile.
         stop();
-        drop(self.desk.lock());
+        drop(self.requests.lock());
         stop();
         self.settle();
         // Another thread may be the one that tears it down.
-        drop(self.desk.lock());
+        drop(self.requests.lock());
     }
 
-    fn reboots_after(&self, end: &End) -> bool {
-        *end == End::Reset && self.settings.on_reboot == OnReboot::Restart && !self.stopping.load(Ordering::SeqCst)
+    fn reboots_after(&self, end: &StopReason) -> bool {
+        *end == StopReason::Reset
+            && self.settings.on_reboot == OnReboot::Restart
+            && !self.stopping.load(Ordering::SeqCst)
     }
 
-    /// Asks the guest to end, and ends it when it has not within this time. It waits.
+    /// Requests a shutdown and kills the guest if it is still running after `patience`. Blocks.
     pub fn stop(&self, patience: Duration) {
         self.stopping.store(true, Ordering::SeqCst);
         if let Some(live) = self.stage.live.load_full() {
-            // A guest that stands still hears nothing.
+            // A paused guest cannot react to Ctrl-Alt-Del.
             let _ended = live.machine.resume();
             if !patience.is_zero() && live.machine.ctrl_alt_del() {
                 live.machine.wait(patience);
@@ -424,16 +421,16 @@ impl Instance {
         self.kill();
     }
 
-    /// Notices that its machine has ended: then it is as before its start, and its console stays. Answers whether it has.
+    /// Tears down a stopped machine, keeping its console and configuration. Returns whether there was one.
     pub fn settle(&self) -> bool {
-        let ended = |live: &Arc<Live>| match live.machine.state() {
+        let ended = |live: &Arc<ActiveMachine>| match live.machine.state() {
             State::Ended(end) => Some(end),
             _ => None,
         };
         if self.stage.live.load_full().as_ref().and_then(ended).is_none() {
             return false;
         }
-        let mut desk = self.desk.lock();
+        let mut requests = self.requests.lock();
         let Some(live) = self.stage.live.load_full() else {
             return false;
         };
@@ -442,67 +439,67 @@ impl Instance {
         *self.stage.times.lock() = times(&live);
         let reboots = self.reboots_after(&end) && live.since.elapsed() >= MIN_UPTIME;
         *self.stage.last.lock() = if reboots {
-            Life::Running
+            LifecycleState::Running
         } else {
-            Life::Ended(end.clone())
+            LifecycleState::Ended(end.clone())
         };
         self.stage.live.store(None);
-        desk.controller.ended();
+        requests.controller.ended();
         let level = match end {
-            End::Reset | End::PowerOff | End::Stopped => Level::Info,
+            StopReason::Reset | StopReason::PowerOff | StopReason::Stopped => Level::Info,
             _ => Level::Error,
         };
-        desk.real.log(level, "vmm", &format!("The microVM has ended: {end}"));
-        if desk.real.metrics.is_on() {
-            desk.real.metrics.flush(Some(counts));
+        requests.real.log(level, "vmm", &format!("The microVM exited: {end}"));
+        if requests.real.metrics.is_on() {
+            requests.real.metrics.flush(Some(counts));
         }
         // Taps, sockets and drive locks are released under the lock, so that the next start finds them free.
         let deadline = Instant::now() + RELEASE_TIMEOUT;
         while Arc::strong_count(&live) > 1 && Instant::now() < deadline {
-            std::thread::sleep(AGAIN);
+            std::thread::sleep(RETRY_INTERVAL);
         }
         drop(live);
-        let Desk { controller, real } = &mut *desk;
+        let RequestState { controller, real } = &mut *requests;
         if reboots && let Err(why) = controller.request(Action::Start, real) {
             self.refuse(why.to_string());
         }
-        self.stage.ring();
+        self.stage.notify_and_wake();
         true
     }
 
-    /// Where it is in its life.
-    pub fn life(&self) -> Life {
+    /// Returns the lifecycle state.
+    pub fn life(&self) -> LifecycleState {
         match self.stage.live.load().as_ref().map(|l| l.machine.state()) {
-            Some(State::Running) => Life::Running,
-            Some(State::Paused) => Life::Paused,
-            Some(State::Ended(end)) if self.reboots_after(&end) => Life::Running,
-            Some(State::Ended(end)) => Life::Ended(end),
+            Some(State::Running) => LifecycleState::Running,
+            Some(State::Paused) => LifecycleState::Paused,
+            Some(State::Ended(end)) if self.reboots_after(&end) => LifecycleState::Running,
+            Some(State::Ended(end)) => LifecycleState::Ended(end),
             None => self.stage.last.lock().clone(),
         }
     }
 
-    /// Its console: of the machine that runs, or of the last one.
+    /// Returns the console of the current or most recent run.
     pub fn output(&self) -> Option<Arc<Output>> {
         self.stage.output.load_full()
     }
 
-    /// Types on its console. What the guest does not take now it gets later; beyond 1 MiB it is lost and counted.
+    /// Sends console input. Up to 1 MiB is queued for a slow guest. Any excess is dropped and counted.
     pub fn input(&self, bytes: &[u8]) {
         let live = self.stage.live.load_full();
         let Some(live) = live else { return };
         let mut queue = self.stage.queue.lock();
         let taken = if queue.is_empty() { live.machine.input(bytes) } else { 0 };
         let rest = bytes.get(taken..).unwrap_or_default();
-        let room = QUEUE - queue.len().min(QUEUE);
+        let room = MAX_QUEUED_INPUT - queue.len().min(MAX_QUEUED_INPUT);
         queue.extend(rest.iter().take(room));
         let lost = u64::try_from(rest.len().saturating_sub(room)).unwrap_or(u64::MAX);
         self.stage.unheard.fetch_add(lost, Ordering::Relaxed);
         if !rest.is_empty() {
-            self.stage.tell();
+            self.stage.notify();
         }
     }
 
-    /// Offers what waits; answers whether something still does.
+    /// Passes queued input to the guest. Returns whether any remains.
     fn offer(&self) -> bool {
         let mut queue = self.stage.queue.lock();
         if queue.is_empty() {
@@ -517,28 +514,28 @@ impl Instance {
         !queue.is_empty()
     }
 
-    /// Told of everything new on its console, and of changes of its life.
+    /// Subscribes to console output and state changes.
     pub fn news(&self) -> watch::Receiver<u64> {
         self.stage.news.subscribe()
     }
 
-    /// Does what an instance needs while it exists: what is typed reaches the guest, lines of the console are told, metrics
-    /// are written, an end is noticed. It goes on until it is dropped.
-    pub async fn attend(self: Arc<Instance>, tell: impl Fn(Told<'_>) + Send) {
+    /// Runs the instance's background work until dropped: delivers queued input, reports console lines and state
+    /// changes, writes metrics and tears down a stopped machine.
+    pub async fn monitor(self: Arc<Instance>, notify: impl Fn(InstanceEvent<'_>) + Send) {
         let mut news = self.news();
-        // A quick guest may have said all it has to say before this task runs.
+        // A fast guest may finish its output before this task runs.
         news.mark_changed();
         let mut lines = Lines::default();
         let (mut life, mut from) = (0, 0);
-        let mut last = Life::New;
+        let mut last = LifecycleState::New;
         let mut logged_boot = None;
         let mut flushed = Instant::now();
         loop {
             let waits = self.offer();
             tokio::select! {
                 _ = news.changed() => {}
-                () = tokio::time::sleep(AGAIN), if waits => continue,
-                () = tokio::time::sleep(METRICS) => {}
+                () = tokio::time::sleep(RETRY_INTERVAL), if waits => continue,
+                () = tokio::time::sleep(METRICS_INTERVAL) => {}
             }
             if let Some(out) = self.output() {
                 if out.life != life {
@@ -546,16 +543,16 @@ impl Instance {
                     lines = Lines::default();
                 }
                 loop {
-                    let read = out.console.read(from, PIECE);
+                    let read = out.console.read(from, CHUNK_SIZE);
                     from = read.next;
                     if read.bytes.is_empty() {
                         break;
                     }
-                    lines.feed(&read.bytes, |line| tell(Told::Line(line)));
+                    lines.feed(&read.bytes, |line| notify(InstanceEvent::Line(line)));
                 }
             }
             let now = self.life();
-            let due = flushed.elapsed() >= METRICS;
+            let due = flushed.elapsed() >= METRICS_INTERVAL;
             let (ended, boot) = self.stage.live.load().as_ref().map_or((false, None), |live| {
                 let boot = live.machine.boot_complete().map(|at| at - live.since);
                 (matches!(live.machine.state(), State::Ended(_)), boot)
@@ -563,11 +560,11 @@ impl Instance {
             let boot = boot.filter(|time| self.settings.boot_timer && logged_boot.replace(*time) != Some(*time));
             if due || ended || boot.is_some() {
                 let me = Arc::clone(&self);
-                // Joining a machine's threads may wait, and so may a request that is being done.
+                // Joining a machine's threads can block, and so can a request in progress.
                 let _settled = tokio::task::spawn_blocking(move || {
                     if let Some(time) = boot {
                         let text = format!("Guest-boot-time = {:>6} us {} ms", time.as_micros(), time.as_millis());
-                        me.desk.lock().real.log(Level::Info, "vmm", &text);
+                        me.requests.lock().real.log(Level::Info, "vmm", &text);
                     }
                     me.settle();
                     if due {
@@ -580,22 +577,22 @@ impl Instance {
                 }
             }
             if now != last && !self.is_suspended.load(Ordering::SeqCst) {
-                tell(Told::Life(&now));
+                notify(InstanceEvent::Life(&now));
                 last = now;
             }
-            tokio::time::sleep(REST).await;
+            tokio::time::sleep(MIN_READ_INTERVAL).await;
         }
     }
 
     fn flush(&self) {
-        let mut desk = self.desk.lock();
-        if desk.real.metrics.is_on() {
+        let mut requests = self.requests.lock();
+        if requests.real.metrics.is_on() {
             let counts = self.stage.live.load_full().map(|l| l.machine.metrics());
-            desk.real.metrics.flush(counts);
+            requests.real.metrics.flush(counts);
         }
     }
 
-    /// Everything that people see of it. It looks at every page of the guest's memory.
+    /// Returns the current status. This checks the residency of every page of guest memory.
     pub fn view(&self) -> View {
         let live = self.stage.live.load_full();
         let (uptime, boot) = match &live {
@@ -605,7 +602,7 @@ impl Instance {
         let counts = live.as_ref().map(|l| l.machine.counts()).unwrap_or_default();
         let config = self.shown.lock().clone();
         let machine = config.machine_config.clone().unwrap_or_default();
-        let drives = config.drives.iter().map(|d| Part {
+        let drives = config.drives.iter().map(|d| DeviceInfo {
             id: d.drive_id.clone(),
             what: format!(
                 "{}{}",
@@ -614,7 +611,7 @@ impl Instance {
             ),
             limits: Vec::from_iter(d.rate_limiter.map(|l| ("limit", l))),
         });
-        let nets = config.network_interfaces.iter().map(|n| Part {
+        let nets = config.network_interfaces.iter().map(|n| DeviceInfo {
             id: n.iface_id.clone(),
             what: n.host_dev_name.clone(),
             limits: [("rx limit", n.rx_rate_limiter), ("tx limit", n.tx_rate_limiter)]
@@ -653,36 +650,36 @@ impl Instance {
         }
     }
 
-    /// The snapshot that it was restored from, or that was taken of it last.
+    /// Returns the snapshot that was last restored or taken.
     pub fn snapshot(&self) -> Option<String> {
         self.snapshot.lock().clone()
     }
 
-    /// Notes which snapshot it comes from.
+    /// Sets the parent of the next snapshot.
     pub fn set_snapshot(&self, name: Option<String>) {
         *self.snapshot.lock() = name;
     }
 
-    /// Bytes that its MMDS may hold.
+    /// Sets the MMDS size limit in bytes.
     pub fn set_mmds_limit(&self, bytes: usize) {
-        self.desk.lock().real.mmds.set_limit(bytes);
+        self.requests.lock().real.mmds.set_limit(bytes);
     }
 
-    /// What is configured, to make another one of it.
+    /// Returns a copy of the configuration.
     pub fn config(&self) -> VmConfig {
         self.shown.lock().clone()
     }
 }
 
-/// How long a machine runs, and how long it took to say something.
-fn times(live: &Live) -> (Option<Duration>, Option<Duration>) {
-    let said = live.machine.console().end() > 0;
-    let first = live.first.get().filter(|_| said);
+/// Returns the uptime and the time to the first console byte.
+fn times(live: &ActiveMachine) -> (Option<Duration>, Option<Duration>) {
+    let has_output = live.machine.console().end() > 0;
+    let first = live.first.get().filter(|_| has_output);
     let boot = first.map(|at| at.saturating_duration_since(live.since));
     (Some(live.since.elapsed()), boot)
 }
 
-/// A method that the API does not have, as it is written back.
+/// Returns the name of an unsupported method for error messages.
 fn other_method(method: &str) -> &'static str {
     ["POST", "HEAD", "OPTIONS", "TRACE", "CONNECT"]
         .into_iter()

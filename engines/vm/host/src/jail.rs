@@ -1,9 +1,8 @@
-//! A machine as a process of its own that sees nothing but its files: what Firecracker's jailer does.
+//! Runs a machine in an isolated process, like Firecracker's jailer.
 //!
-//! The process that asks ([`Jail::run`]) makes the directory and the control group, starts this program again as the first
-//! process of its own process namespace, waits for it, and cleans up. That one ([`Jail::enter`]) takes namespaces of its own,
-//! puts the machine's files into the directory at their own paths, makes it its root, and gives up being root. What a jail that
-//! was killed has left, the next one takes away.
+//! The parent ([`Jail::run`]) creates the directory and cgroup, re-executes this program as PID 1 of a new PID
+//! namespace, waits for it and cleans up. The child ([`Jail::enter`]) unshares more namespaces, bind-mounts the
+//! machine's files at their original paths, pivots its root and drops privileges. Each new jail removes stale ones.
 
 use std::ffi::CString;
 use std::fs;
@@ -15,31 +14,30 @@ use std::process::{Child, Command};
 
 use qd_vm::model::VmConfig;
 
-/// Where control groups are.
 const CGROUPS: &str = "/sys/fs/cgroup";
 /// Marks a directory as a jail, and names the process that owns it.
 const PID_FILE: &str = "qd-jail.pid";
 /// Devices that a machine opens.
 const DEVICES: [&str; 3] = ["/dev/kvm", "/dev/net/tun", "/dev/urandom"];
 
-/// Why there is no jail.
+/// An error setting up a jail.
 #[derive(Debug, thiserror::Error)]
 pub enum JailError {
-    /// Only root can make one.
+    /// The caller is not root.
     #[error("a jail needs root: sudo qd vm jail …")]
     NotRoot,
-    /// It would keep nothing in.
-    #[error("the machine must run as somebody else than root: --uid and --gid")]
+    /// The target user or group is root.
+    #[error("a jailed VM cannot run as root: set --uid and --gid to non-zero IDs")]
     StillRoot,
-    /// Another one has the name.
-    #[error("a jail named {0} is in use: --id gives this one another name")]
+    /// The name is already in use.
+    #[error("jail name {0} is already in use: choose another with --id")]
     Taken(String),
-    /// Something of the host refused.
+    /// A system call failed.
     #[error("{what}: {why}")]
     Host {
-        /// What was tried, on what.
+        /// The operation or its object.
         what: String,
-        /// What the host said.
+        /// The cause.
         why: io::Error,
     },
 }
@@ -49,7 +47,7 @@ fn host(what: impl Into<String>) -> impl FnOnce(io::Error) -> JailError {
     move |why| JailError::Host { what, why }
 }
 
-/// Calls that have no safe form: their answer is 0, or the error.
+/// Converts a libc return value to a result.
 fn check(result: libc::c_int) -> io::Result<()> {
     if result == 0 {
         Ok(())
@@ -62,28 +60,28 @@ fn text(path: &Path) -> io::Result<CString> {
     Ok(CString::new(path.as_os_str().as_bytes())?)
 }
 
-/// A jail to be.
+/// Jail configuration.
 #[derive(Debug, Clone)]
 pub struct Jail {
     /// The machine's name.
     pub id: String,
     /// The directory that jails are in.
     pub base: PathBuf,
-    /// Who the machine runs as.
+    /// The user ID that the machine runs as.
     pub uid: u32,
-    /// Its group.
+    /// The group ID that the machine runs as.
     pub gid: u32,
-    /// A network namespace to be in: `/run/netns/NAME`.
+    /// A network namespace to join, such as `/run/netns/NAME`.
     pub netns: Option<PathBuf>,
-    /// Limits of its control group: a file's name and what is written there.
+    /// Cgroup limits, as pairs of file name and value.
     pub limits: Vec<(String, String)>,
 }
 
-/// What of a jail is on the host, taken away when this is dropped.
+/// Removes a jail's directory and cgroup when dropped.
 #[derive(Debug)]
-struct Traces(PathBuf, Option<PathBuf>);
+struct CleanupGuard(PathBuf, Option<PathBuf>);
 
-impl Drop for Traces {
+impl Drop for CleanupGuard {
     fn drop(&mut self) {
         if let Some(group) = &self.1 {
             // It is empty: its processes have ended.
@@ -107,7 +105,7 @@ impl Jail {
         Path::new(CGROUPS).join(format!("qd-{}", self.id))
     }
 
-    /// Takes away jails whose process is gone.
+    /// Removes jails whose process has exited.
     fn sweep(&self) {
         for entry in fs::read_dir(&self.base).into_iter().flatten().flatten() {
             // The base directory is the user's choice: whatever has no PID file of ours is not ours to delete.
@@ -120,15 +118,15 @@ impl Jail {
                     id: id.to_owned(),
                     ..self.clone()
                 };
-                drop(Traces(old.dir(), Some(old.group())));
+                drop(CleanupGuard(old.dir(), Some(old.group())));
             }
         }
     }
 
-    /// Makes the jail and runs `command` as its first process. `wait` waits for it, and may tell it of signals.
+    /// Creates the jail and runs `command` as its first process. `wait` waits for it and may forward signals.
     ///
     /// # Errors
-    /// Not root, a name that is taken, and what the host refuses.
+    /// The caller is not root, the name is in use, or a system call fails.
     pub fn run<T>(&self, mut command: Command, wait: impl FnOnce(&mut Child) -> T) -> Result<T, JailError> {
         if !rustix::process::geteuid().is_root() {
             return Err(JailError::NotRoot);
@@ -138,7 +136,7 @@ impl Jail {
         }
         self.sweep();
         let dir = self.dir();
-        let at = || format!("the jail {}", dir.display());
+        let at = || format!("cannot create jail {}", dir.display());
         fs::DirBuilder::new()
             .recursive(true)
             .mode(0o755)
@@ -148,43 +146,43 @@ impl Jail {
             Err(e) if e.kind() == io::ErrorKind::AlreadyExists => return Err(JailError::Taken(self.id.clone())),
             made => made.map_err(host(at()))?,
         }
-        let mut traces = Traces(dir.clone(), None);
+        let mut traces = CleanupGuard(dir.clone(), None);
         fs::write(dir.join(PID_FILE), std::process::id().to_string()).map_err(host(at()))?;
         let root = self.root();
         fs::DirBuilder::new().mode(0o700).create(&root).map_err(host(at()))?;
         std::os::unix::fs::chown(&root, Some(self.uid), Some(self.gid)).map_err(host(at()))?;
         if !self.limits.is_empty() {
             let group = self.group();
-            fs::create_dir(&group).map_err(host(format!("the control group {}", group.display())))?;
+            fs::create_dir(&group).map_err(host(format!("cannot create cgroup {}", group.display())))?;
             traces.1 = Some(group.clone());
             for (file, value) in &self.limits {
                 let path = group.join(file);
-                fs::write(&path, value).map_err(host(format!("{} = {value}", path.display())))?;
+                fs::write(&path, value).map_err(host(format!("cannot set {} to {value}", path.display())))?;
             }
         }
         #[allow(unsafe_code)]
         // SAFETY: the call takes a number and touches no memory; it concerns children that are started after it.
-        check(unsafe { libc::unshare(libc::CLONE_NEWPID) }).map_err(host("a process namespace"))?;
-        let mut child = command.spawn().map_err(host("starting this program again"))?;
+        check(unsafe { libc::unshare(libc::CLONE_NEWPID) }).map_err(host("cannot create a PID namespace"))?;
+        let mut child = command.spawn().map_err(host("cannot start the jailed process"))?;
         let done = wait(&mut child);
-        // Whoever waited has seen its end, or it must not outlive us.
+        // The child must not outlive this process, even if `wait` returned early.
         let _ended = child.kill();
         let _reaped = child.wait();
         drop(traces);
         Ok(done)
     }
 
-    /// Goes into the jail for good. It must be called before there are threads.
+    /// Enters the jail permanently. Must be called before any thread is started.
     ///
     /// # Errors
-    /// What the host refuses.
+    /// A system call fails.
     pub fn enter(&self, config: &VmConfig) -> Result<(), JailError> {
         if !self.limits.is_empty() {
             let procs = self.group().join("cgroup.procs");
             fs::write(&procs, "0").map_err(host(procs.display().to_string()))?;
         }
         if let Some(netns) = &self.netns {
-            let what = format!("the network namespace {}", netns.display());
+            let what = format!("cannot join network namespace {}", netns.display());
             let file = fs::File::open(netns).map_err(host(what.clone()))?;
             #[allow(unsafe_code)]
             // SAFETY: the descriptor is open for the length of the call, which touches no memory.
@@ -197,17 +195,17 @@ impl Jail {
         }
         #[allow(unsafe_code)]
         // SAFETY: the call takes a number and touches no memory.
-        check(unsafe { libc::unshare(spaces) }).map_err(host("namespaces"))?;
+        check(unsafe { libc::unshare(spaces) }).map_err(host("cannot create namespaces"))?;
         let root = self.root();
-        mount(None, Path::new("/"), libc::MS_REC | libc::MS_PRIVATE).map_err(host("mounts of its own"))?;
+        mount(None, Path::new("/"), libc::MS_REC | libc::MS_PRIVATE).map_err(host("cannot make mounts private"))?;
         mount(Some(&root), &root, libc::MS_BIND | libc::MS_REC).map_err(host(root.display().to_string()))?;
-        self.furnish(&root, config)?;
+        self.populate_root(&root, config)?;
         self.pivot(&root)?;
         self.drop_root()
     }
 
     /// Puts the machine's files and devices into the root, at their own paths.
-    fn furnish(&self, root: &Path, config: &VmConfig) -> Result<(), JailError> {
+    fn populate_root(&self, root: &Path, config: &VmConfig) -> Result<(), JailError> {
         let within = |path: &Path| root.join(path.strip_prefix("/").unwrap_or(path));
         let parents = |path: &Path| match path.parent() {
             Some(parent) => fs::create_dir_all(parent),
@@ -219,11 +217,11 @@ impl Jail {
                 continue;
             }
             let to = within(device);
-            let what = || format!("the device {}", to.display());
+            let what = || format!("cannot create device {}", to.display());
             parents(&to).map_err(host(what()))?;
             let name = text(&to).map_err(host(what()))?;
             #[allow(unsafe_code)]
-            // SAFETY: the name is a string with an ending zero that lives as long as the call.
+            // SAFETY: the name is NUL-terminated and outlives the call.
             check(unsafe { libc::mknod(name.as_ptr(), libc::S_IFCHR | 0o600, there.rdev()) }).map_err(host(what()))?;
             std::os::unix::fs::chown(&to, Some(self.uid), Some(self.gid)).map_err(host(what()))?;
         }
@@ -236,7 +234,7 @@ impl Jail {
             .filter_map(|d| Some((d.path_on_host.as_deref()?, d.read_only())));
         for (path, read_only) in kernel.into_iter().chain(initrd).chain(drives) {
             let from = Path::new(path);
-            let what = || format!("{path} in the jail");
+            let what = || format!("cannot mount {path} in the jail");
             let full = fs::canonicalize(from).map_err(host(what()))?;
             let to = within(&std::path::absolute(from).map_err(host(what()))?);
             parents(&to).map_err(host(what()))?;
@@ -255,13 +253,13 @@ impl Jail {
         Ok(())
     }
 
-    /// Makes the directory the root, and lets go of the old one.
+    /// Makes the directory the root and detaches the old one.
     fn pivot(&self, root: &Path) -> Result<(), JailError> {
-        let what = || format!("{} as root", root.display());
+        let what = || format!("cannot change the root directory to {}", root.display());
         std::env::set_current_dir(root).map_err(host(what()))?;
         #[allow(unsafe_code)]
-        // SAFETY: both names are constant strings with an ending zero. The old root comes to lie over the new one, and is taken
-        // off by the call after it.
+        // SAFETY: both names are NUL-terminated constants. The old root is stacked on the new one, and the second call
+        // unmounts it.
         check(unsafe {
             let done = libc::syscall(libc::SYS_pivot_root, c".".as_ptr(), c".".as_ptr());
             if done == 0 {
@@ -274,11 +272,11 @@ impl Jail {
         std::env::set_current_dir("/").map_err(host(what()))
     }
 
-    /// Gives up being root for good, and ends when who started it does.
+    /// Drops root privileges permanently, and arranges to be killed when the parent exits.
     fn drop_root(&self) -> Result<(), JailError> {
         #[allow(unsafe_code)]
-        // SAFETY: the calls take numbers, and a list of no groups that is not read. This is the only thread, so that it is the
-        // whole process whose rights change.
+        // SAFETY: the calls take only integers and an empty group list that is not read. This is the only thread, so
+        // the change applies to the whole process.
         let dropped = unsafe {
             check(libc::setgroups(0, std::ptr::null()))
                 .and_then(|()| check(libc::setresgid(self.gid, self.gid, self.gid)))
@@ -286,18 +284,18 @@ impl Jail {
                 .and_then(|()| check(libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)))
                 .and_then(|()| check(libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL, 0, 0, 0)))
         };
-        dropped.map_err(host("giving up root"))
+        dropped.map_err(host("cannot drop root privileges"))
     }
 }
 
-/// Mounts one place at another, or changes how a place is mounted.
+/// Creates a bind mount or changes a mount's flags.
 fn mount(from: Option<&Path>, to: &Path, flags: libc::c_ulong) -> io::Result<()> {
     let from = from.map(text).transpose()?;
     let to = text(to)?;
     let from = from.as_ref().map_or(std::ptr::null(), |f| f.as_ptr());
     #[allow(unsafe_code)]
-    // SAFETY: the names are strings with an ending zero that live as long as the call, or null, which the kernel takes for
-    // none; so are the kind of file system and its options.
+    // SAFETY: each pointer is either a NUL-terminated string that outlives the call, or null where the kernel allows
+    // it.
     check(unsafe { libc::mount(from, to.as_ptr(), std::ptr::null(), flags, std::ptr::null()) })
 }
 

@@ -1,14 +1,15 @@
-//! Machines as Firecracker runs them.
+//! Runs machines behind Firecracker's API.
 //!
-//! An [`Instance`] is what one `firecracker` process is to its clients: it takes the API's requests, does for real what they
-//! ask of a [`qd_vm::Machine`], and says how that ended. [`api`] gives it a socket, [`VmEngine`] keeps several of them in a
-//! session, [`names`] says where they are found. What a request means, and when it may come, is `engines/vm/model`'s affair.
+//! An [`Instance`] corresponds to one `firecracker` process: it executes API requests on a [`qd_vm::Machine`]. [`api`]
+//! serves it on a socket, [`VmEngine`] manages the instances of a session, and [`names`] locates their sockets.
+//! `engines/vm/model` defines the requests and their allowed order.
 
 #![cfg(target_arch = "x86_64")]
 
 pub mod api;
 pub mod carry;
 pub mod client;
+mod compat;
 mod demo;
 mod engine;
 mod host;
@@ -19,18 +20,21 @@ pub mod linux;
 mod logger;
 mod metrics;
 pub mod names;
+mod quick_config;
 mod resident;
 mod settings;
-pub mod shelf;
-mod short;
+pub mod snapshots;
 mod view;
 
-pub use demo::{Demo, NoDemo};
-pub use engine::{Birth, Command, EngineConfig, Picture, Reply, Seen, Source, Verb, VmEngine};
-pub use instance::{Answer, Instance, Output, Told};
+pub use demo::{Demo, DemoError};
+pub use engine::{Command, EngineConfig, EngineStatus, Reply, Source, VmAction, VmEngine, VmSpec, VmStatus};
+pub use instance::{ApiResponse, Instance, InstanceEvent, Output};
+pub use quick_config::QuickConfig;
 pub use settings::{OnReboot, Settings};
-pub use short::Short;
-pub use view::{Call, Life, Part, View};
+pub use view::{DeviceInfo, LifecycleState, RequestRecord, View};
 
 pub use qd_vm as vm;
 pub use qd_vm::model;
+
+#[allow(deprecated)]
+pub use compat::{Answer, Birth, Call, Life, NoDemo, Part, Picture, Seen, Short, Told, Verb, shelf};

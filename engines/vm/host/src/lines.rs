@@ -1,12 +1,12 @@
-//! A console's bytes as lines, for records. Escape sequences and control characters are left out: what a guest prints must
-//! not reach a terminal by this way.
+//! Splits console output into lines for records. Escape sequences and control characters are stripped, so that a guest
+//! cannot control the user's terminal through a record.
 
-/// Longest line in bytes; a longer one is several.
-const LONGEST: usize = 8 << 10;
+/// Maximum line length in bytes. Longer lines are split.
+const MAX_LINE_BYTES: usize = 8 << 10;
 
-/// Where a byte is in an escape sequence.
+/// The escape sequence parser's state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-enum Place {
+enum ParserState {
     #[default]
     Text,
     /// After ESC.
@@ -17,46 +17,45 @@ enum Place {
     String,
 }
 
-/// Takes bytes, gives lines.
 #[derive(Debug, Default)]
 pub(crate) struct Lines {
     line: Vec<u8>,
-    place: Place,
+    place: ParserState,
 }
 
 impl Lines {
-    /// Takes bytes; `each` gets every line that ends in them, without its end. Empty ones are passed over.
+    /// Calls `each` for every non-empty line that `bytes` completes, without its terminator.
     pub(crate) fn feed(&mut self, bytes: &[u8], mut each: impl FnMut(&str)) {
         for byte in bytes {
             self.place = match (self.place, byte) {
-                (Place::Text, 0x1b) => Place::Escape,
-                (Place::Text, b'\n') => {
+                (ParserState::Text, 0x1b) => ParserState::Escape,
+                (ParserState::Text, b'\n') => {
                     self.end(&mut each);
-                    Place::Text
+                    ParserState::Text
                 }
-                (Place::Text, b'\r' | 0x00..=0x08 | 0x0b..=0x1f | 0x7f) => Place::Text,
-                (Place::Text, _) => {
+                (ParserState::Text, b'\r' | 0x00..=0x08 | 0x0b..=0x1f | 0x7f) => ParserState::Text,
+                (ParserState::Text, _) => {
                     self.line.push(*byte);
-                    if self.line.len() >= LONGEST {
+                    if self.line.len() >= MAX_LINE_BYTES {
                         self.end(&mut each);
                     }
-                    Place::Text
+                    ParserState::Text
                 }
-                (Place::Escape, b'[') => Place::Control,
-                (Place::Escape, b']' | b'P' | b'X' | b'^' | b'_') => Place::String,
+                (ParserState::Escape, b'[') => ParserState::Control,
+                (ParserState::Escape, b']' | b'P' | b'X' | b'^' | b'_') => ParserState::String,
                 // Sequences like ESC ( B have one more byte.
-                (Place::Escape, b' '..=b'/') => Place::Escape,
-                (Place::Escape, _) => Place::Text,
-                (Place::Control, 0x40..=0x7e) => Place::Text,
-                // A guest that ends a sequence with a line end has broken it off.
-                (Place::Control | Place::String, b'\n') => {
+                (ParserState::Escape, b' '..=b'/') => ParserState::Escape,
+                (ParserState::Escape, _) => ParserState::Text,
+                (ParserState::Control, 0x40..=0x7e) => ParserState::Text,
+                // A newline aborts an unfinished sequence.
+                (ParserState::Control | ParserState::String, b'\n') => {
                     self.end(&mut each);
-                    Place::Text
+                    ParserState::Text
                 }
-                (Place::Control, _) => Place::Control,
-                (Place::String, 0x07) => Place::Text,
-                (Place::String, 0x1b) => Place::Escape,
-                (Place::String, _) => Place::String,
+                (ParserState::Control, _) => ParserState::Control,
+                (ParserState::String, 0x07) => ParserState::Text,
+                (ParserState::String, 0x1b) => ParserState::Escape,
+                (ParserState::String, _) => ParserState::String,
             };
         }
     }
@@ -90,7 +89,7 @@ mod tests {
             assert_eq!(out, ["one", "red two", "three", "four"], "{cut}");
         }
         let (mut lines, mut n) = (Lines::default(), 0);
-        lines.feed(&vec![b'x'; 3 * LONGEST], |l| n += l.len());
-        assert_eq!(n, 3 * LONGEST);
+        lines.feed(&vec![b'x'; 3 * MAX_LINE_BYTES], |l| n += l.len());
+        assert_eq!(n, 3 * MAX_LINE_BYTES);
     }
 }

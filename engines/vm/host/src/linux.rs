@@ -20,7 +20,7 @@ setsid cttyhack sh
 reboot -f
 ";
 
-/// Why there is no Linux guest.
+/// An error preparing the Linux guest.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LinuxError {

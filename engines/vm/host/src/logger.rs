@@ -1,5 +1,5 @@
-//! The log file of an instance, as Firecracker's logger writes it: a file or a named pipe that is told by `PUT /logger`.
-//! Writing never waits; what a full pipe does not take is counted.
+//! An instance's log in Firecracker's format, written to the file or named pipe set by `PUT /logger`. Writes never
+//! block. Lines that do not fit into a full pipe are dropped and counted.
 
 use std::fs::File;
 use std::io::Write;
@@ -8,19 +8,18 @@ use std::os::unix::fs::OpenOptionsExt;
 use qd_core::Timestamp;
 use qd_vm::model::config::{Level, Logger as Settings};
 
-/// Opens a file or named pipe for what is written on and on, without waiting for a reader.
+/// Opens a file or named pipe for appending, without waiting for a reader.
 pub(crate) fn open(path: &str) -> Result<File, String> {
     qd_os::private::options()
-        // A pipe that is open for reading too needs nobody at its other end.
+        // Opening a pipe read-write succeeds even without a reader.
         .read(true)
         .append(true)
         .create(true)
         .custom_flags(libc::O_NONBLOCK)
         .open(path)
-        .map_err(|e| format!("{path} cannot be opened for writing: {e}"))
+        .map_err(|e| format!("cannot open {path} for writing: {e}"))
 }
 
-/// Where an instance says what happens.
 #[derive(Debug, Default)]
 pub(crate) struct Logger {
     file: Option<File>,
@@ -29,7 +28,7 @@ pub(crate) struct Logger {
 }
 
 impl Logger {
-    /// Takes what `PUT /logger` says; what it leaves out stays.
+    /// Applies `PUT /logger`. Omitted settings keep their values.
     pub(crate) fn update(&mut self, s: Settings) -> Result<(), String> {
         if let Some(path) = &s.log_path {
             self.file = Some(open(path)?);
@@ -45,11 +44,11 @@ impl Logger {
         Ok(())
     }
 
-    /// Writes a line, if its level is wanted.
-    pub(crate) fn say(&mut self, id: &str, level: Level, origin: &str, text: &str) {
+    /// Writes a line if its level and module are enabled.
+    pub(crate) fn log(&mut self, id: &str, level: Level, origin: &str, text: &str) {
         let s = &self.settings;
         let wanted = s.level.unwrap_or_default();
-        // The levels are in the order of how much is said.
+        // Levels are ordered by increasing verbosity.
         if level as u8 > wanted as u8 || s.module.as_deref().is_some_and(|m| !origin.starts_with(m)) {
             return;
         }

@@ -1,5 +1,4 @@
-//! The metrics of an instance, one JSON object a line, under the names that Firecracker gives them. A line says what
-//! happened since the one before.
+//! An instance's metrics as JSON lines, with Firecracker's names. Each line has the deltas since the previous one.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -10,19 +9,18 @@ use serde_json::{Value, json};
 
 use crate::logger;
 
-/// What an instance counts, and where it is written.
 #[derive(Debug, Default)]
 pub(crate) struct Metrics {
     file: Option<File>,
     calls: BTreeMap<(&'static str, String), u64>,
-    /// The machine's numbers of the last line.
+    /// The machine's counters at the last flush.
     last: Value,
     lost: u64,
     /// Fields that every line gets.
     labels: Vec<(&'static str, Value)>,
 }
 
-/// How Firecracker calls a path in its counts.
+/// Returns Firecracker's metric name for an API path.
 fn name_of(path: &str) -> &'static str {
     let mut parts = path.trim_start_matches('/').split('/');
     match (parts.next().unwrap_or(""), parts.next()) {
@@ -83,12 +81,12 @@ impl Metrics {
         }
     }
 
-    /// Another machine begins, which counts from 0.
+    /// Resets the baseline for a new machine, whose counters start at 0.
     pub(crate) fn restart(&mut self) {
         self.last = json!({});
     }
 
-    /// Writes a line with what happened since the last one. `now` are the machine's numbers, if there is one.
+    /// Writes the deltas since the last flush. `now` has the machine's counters, if one is running.
     pub(crate) fn flush(&mut self, now: Option<Value>) {
         let now = now.unwrap_or_else(|| json!({}));
         let mut line = qd_vm::since(&self.last, &now);

@@ -1,35 +1,35 @@
-//! Where instances are found: each has a socket of its name in one directory that only its owner can enter. A socket that
-//! nobody answers on was left by a process that was killed, and is cleaned up by whoever comes across it.
+//! Instance discovery. Each instance has a socket named after it in a private directory. A socket that refuses
+//! connections was left by a killed process and is removed when found.
 
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileTypeExt};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 
-/// Longest name, as Firecracker has it.
-const LONGEST: usize = 64;
+/// Maximum name length, as in Firecracker.
+const MAX_NAME_LEN: usize = 64;
 
-/// Whether this can be an instance's name: letters, digits and hyphens.
+/// Validates an instance name.
 ///
 /// # Errors
-/// One sentence with the rule.
+/// The name is not 1 to 64 letters, digits or hyphens.
 pub fn check(id: &str) -> Result<(), String> {
     let plain = id.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
-    if plain && (1..=LONGEST).contains(&id.len()) {
+    if plain && (1..=MAX_NAME_LEN).contains(&id.len()) {
         return Ok(());
     }
-    let shown: String = id.chars().filter(|c| !c.is_control()).take(LONGEST).collect();
+    let shown: String = id.chars().filter(|c| !c.is_control()).take(MAX_NAME_LEN).collect();
     Err(format!(
-        "`{shown}` cannot be a machine's name: letters, digits and hyphens, {LONGEST} at the most"
+        "invalid VM name `{shown}`: expected 1-{MAX_NAME_LEN} letters, digits or hyphens"
     ))
 }
 
-/// The socket of a name.
+/// Returns the socket path for a name.
 pub fn socket(dir: &Path, id: &str) -> PathBuf {
     dir.join(format!("{id}.sock"))
 }
 
-/// Takes away what a process that was killed left at this path: a socket that nobody answers on. Whether the path is free.
+/// Removes a stale socket at `path`. Returns whether the path is free.
 pub fn clean(path: &Path) -> bool {
     let Ok(there) = std::fs::symlink_metadata(path) else {
         return true;
@@ -41,7 +41,7 @@ pub fn clean(path: &Path) -> bool {
     left && std::fs::remove_file(path).is_ok()
 }
 
-/// The names that answer, sorted. What was left behind is taken away.
+/// Returns the sorted names of live instances, and removes stale sockets.
 pub fn alive(dir: &Path) -> Vec<String> {
     let mut names: Vec<String> = std::fs::read_dir(dir)
         .into_iter()
@@ -54,10 +54,10 @@ pub fn alive(dir: &Path) -> Vec<String> {
     names
 }
 
-/// Listens at a path, which may be that of a process that was killed.
+/// Listens at `path`, replacing a stale socket.
 ///
 /// # Errors
-/// The path is taken, or the system refuses.
+/// The path is already in use or cannot be bound.
 pub fn listen(path: &Path) -> io::Result<UnixListener> {
     if !clean(path) {
         return Err(io::ErrorKind::AddrInUse.into());
@@ -67,10 +67,10 @@ pub fn listen(path: &Path) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-/// Listens under a name in the directory, or under the name with the next number that is free.
+/// Listens under `id` in `dir`, appending the first free number if the name is in use.
 ///
 /// # Errors
-/// What the system refuses.
+/// The directory or socket cannot be created.
 pub fn enter(dir: &Path, id: &str) -> io::Result<(String, PathBuf, UnixListener)> {
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
     let names = std::iter::once(id.to_owned()).chain((2..1000).map(|n| format!("{id}-{n}")));

@@ -1,4 +1,4 @@
-//! How much of a guest's memory the host holds.
+//! Measures resident guest memory.
 
 use vm_memory::{GuestMemoryBackend, GuestMemoryRegion, MemoryRegionAddress};
 
@@ -6,10 +6,10 @@ use qd_vm::devices::Memory;
 
 /// Bytes of a page on x86-64.
 const PAGE: usize = 4096;
-/// Pages looked at in one call.
+/// Pages per `mincore` call.
 const STEP: usize = 1 << 16;
 
-/// Bytes of guest memory that are backed by pages of the host. It costs about 10 µs for each MiB.
+/// Returns the resident size of guest memory in bytes. Takes about 10 µs per MiB.
 pub(crate) fn resident(memory: &Memory) -> u64 {
     let mut pages = vec![0u8; STEP];
     let mut held = 0u64;

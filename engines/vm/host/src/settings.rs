@@ -5,32 +5,32 @@ use std::path::PathBuf;
 use qd_core::Wake;
 use qd_vm::Seccomp;
 
-/// What an instance is given.
+/// Instance settings.
 #[derive(Clone)]
 pub struct Settings {
     /// Its name.
     pub id: String,
-    /// Called when its console has something new, or it has changed.
+    /// Called on new console output and on state changes.
     pub wake: Wake,
-    /// Bytes of its console that are kept.
+    /// Console buffer size in bytes.
     pub console: usize,
     /// The directory that relative paths refer to; empty for the process's own.
     pub cwd: PathBuf,
-    /// What a reset by the guest does.
+    /// The action on a guest reset.
     pub on_reboot: OnReboot,
-    /// Whether the machine's threads are filtered.
+    /// Whether the machine's threads run under seccomp filters.
     pub seccomp: Seccomp,
     /// Whether the boot time that the guest reports is logged: Firecracker's `--boot-timer`.
     pub boot_timer: bool,
 }
 
-/// What a reset by the guest does.
+/// The action on a guest reset.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum OnReboot {
-    /// The machine ends. This is how Firecracker's guests shut down.
+    /// Stop the machine. This is how Firecracker's guests shut down.
     #[default]
     Stop,
-    /// It boots again, unless the host asked it to shut down or it ran for less than a second.
+    /// Boot again, unless the host requested a shutdown or the guest ran for less than a second.
     Restart,
 }
 
@@ -41,13 +41,15 @@ impl std::str::FromStr for OnReboot {
         match text {
             "stop" => Ok(OnReboot::Stop),
             "restart" => Ok(OnReboot::Restart),
-            _ => Err(format!("on-reboot is `stop` or `restart`, not `{text}`")),
+            _ => Err(format!(
+                "invalid on-reboot value `{text}`: expected `stop` or `restart`"
+            )),
         }
     }
 }
 
 impl Settings {
-    /// A name and what to call; 256 KiB of console.
+    /// Returns the default settings, with a 256 KiB console buffer.
     pub fn new(id: &str, wake: Wake) -> Settings {
         Settings {
             id: id.to_owned(),

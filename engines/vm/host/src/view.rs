@@ -1,92 +1,92 @@
-//! What people see of an instance: where it is in its life, its numbers, what was asked of it.
+//! An instance's status for display: lifecycle state, statistics and recent requests.
 
 use std::time::{Duration, SystemTime};
 
-use qd_vm::{DriveCounts, End, Exits};
+use qd_vm::{DriveCounts, Exits, StopReason};
 use serde_json::{Value, json};
 
-/// Where an instance is in its life.
+/// The lifecycle state of an instance.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub enum Life {
-    /// It was never started.
+pub enum LifecycleState {
+    /// Never started.
     #[default]
     New,
-    /// Its vCPUs run.
+    /// The vCPUs are running.
     Running,
-    /// Its vCPUs stand still.
+    /// The vCPUs are paused.
     Paused,
-    /// It ended.
-    Ended(End),
-    /// It could not be started.
+    /// The machine has stopped or crashed.
+    Ended(StopReason),
+    /// Configuration or startup failed.
     Refused(String),
 }
 
-impl Life {
-    /// One word.
-    pub const fn word(&self) -> &'static str {
+impl LifecycleState {
+    /// Returns the state's name, as shown in panes and JSON.
+    pub const fn as_str(&self) -> &'static str {
         match self {
-            Life::New => "not started",
-            Life::Running => "running",
-            Life::Paused => "paused",
-            Life::Ended(End::Reset | End::PowerOff | End::Stopped) => "ended",
-            Life::Ended(_) => "crashed",
-            Life::Refused(_) => "refused",
+            LifecycleState::New => "not started",
+            LifecycleState::Running => "running",
+            LifecycleState::Paused => "paused",
+            LifecycleState::Ended(StopReason::Reset | StopReason::PowerOff | StopReason::Stopped) => "ended",
+            LifecycleState::Ended(_) => "crashed",
+            LifecycleState::Refused(_) => "refused",
         }
     }
 
-    /// Why it does not run, if there is more to say than the word.
+    /// Returns why the machine stopped or failed to start.
     pub fn reason(&self) -> Option<String> {
         match self {
-            Life::Ended(end) => Some(end.to_string()),
-            Life::Refused(why) => Some(why.clone()),
+            LifecycleState::Ended(end) => Some(end.to_string()),
+            LifecycleState::Refused(why) => Some(why.clone()),
             _ => None,
         }
     }
 
-    /// Whether there is a machine.
+    /// Returns whether the machine is running or paused.
     pub const fn is_alive(&self) -> bool {
-        matches!(self, Life::Running | Life::Paused)
+        matches!(self, LifecycleState::Running | LifecycleState::Paused)
     }
 }
 
-/// A request that came by the API.
+/// An entry in the API request history.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Call {
-    /// When.
+pub struct RequestRecord {
+    /// The time of arrival.
     pub at: SystemTime,
     /// The method.
     pub method: String,
     /// The path.
     pub path: String,
-    /// The answer's status.
+    /// The HTTP status code.
     pub status: u16,
-    /// How long it took.
+    /// The latency.
     pub took: Duration,
-    /// Why it was refused.
+    /// The error message, if it failed.
     pub fault: Option<String>,
 }
 
 /// A drive or an interface, as configured.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Part {
+pub struct DeviceInfo {
     /// Its name.
     pub id: String,
-    /// Its file or tap, and what is special about it.
+    /// Its file or tap, with a note if it is read-only.
     pub what: String,
     /// Its rate limiters, each with a label.
     pub limits: Vec<(&'static str, qd_vm::model::config::RateLimiter)>,
 }
 
-/// An instance at a moment.
+/// The status of an instance at one point in time.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct View {
     /// Its name.
     pub id: String,
-    /// Where it is in its life.
-    pub life: Life,
-    /// How often it was started.
+    /// The lifecycle state.
+    pub life: LifecycleState,
+    /// The number of starts.
     pub lives: u64,
-    /// How long it runs, or ran.
+    /// The duration of the current or last run.
     pub uptime: Option<Duration>,
     /// From its start to the first byte on its console.
     pub boot: Option<Duration>,
@@ -94,14 +94,14 @@ pub struct View {
     pub vcpus: u8,
     /// Memory, in MiB.
     pub mem_mib: u64,
-    /// Bytes of its memory that the host holds.
+    /// Resident guest memory in bytes.
     pub resident: u64,
     /// The kernel's file.
     pub kernel: String,
     /// Its drives.
-    pub drives: Vec<Part>,
+    pub drives: Vec<DeviceInfo>,
     /// Its network interfaces.
-    pub nets: Vec<Part>,
+    pub nets: Vec<DeviceInfo>,
     /// CPU time of each vCPU.
     pub vcpu_times: Vec<Duration>,
     /// Bytes of memory dirtied so far; `None` without `track_dirty_pages`.
@@ -110,26 +110,26 @@ pub struct View {
     pub balloon_mib: Option<(u32, u32)>,
     /// Exits of its vCPUs.
     pub exits: Exits,
-    /// The numbers of its devices.
+    /// Counters for each device.
     pub devices: Vec<DriveCounts>,
-    /// All its numbers by Firecracker's names; null when it does not run.
+    /// All metrics, with Firecracker's names. Null when the machine is not running.
     pub metrics: Value,
-    /// Bytes it has said on its console.
+    /// Bytes of console output.
     pub console: u64,
-    /// Typed bytes that were lost because the guest does not read.
+    /// Input bytes dropped because the guest was not reading.
     pub unheard: u64,
     /// The last requests, the newest last.
-    pub calls: Vec<Call>,
+    pub calls: Vec<RequestRecord>,
 }
 
 impl View {
-    /// As JSON, for programs.
+    /// Returns the status as JSON.
     pub fn json(&self) -> Value {
         let ms = |d: Option<Duration>| d.map(|d| d.as_secs_f64() * 1e3);
         let parts =
-            |all: &[Part]| -> Vec<Value> { all.iter().map(|p| json!({ "id": p.id, "what": p.what })).collect() };
+            |all: &[DeviceInfo]| -> Vec<Value> { all.iter().map(|p| json!({ "id": p.id, "what": p.what })).collect() };
         json!({
-            "id": self.id, "state": self.life.word(), "reason": self.life.reason(), "pid": std::process::id(),
+            "id": self.id, "state": self.life.as_str(), "reason": self.life.reason(), "pid": std::process::id(),
             "starts": self.lives, "uptime_ms": ms(self.uptime), "boot_ms": ms(self.boot),
             "vcpus": self.vcpus, "mem_size_mib": self.mem_mib, "resident_bytes": self.resident, "kernel": self.kernel,
             "vcpu_time_ms": Vec::from_iter(self.vcpu_times.iter().map(|t| ms(Some(*t)))), "dirtied_bytes": self.dirtied,

@@ -1,5 +1,4 @@
-//! The API over its socket, as curl and Firecracker's clients speak it: framing, limits, the class of every answer, and a
-//! machine that is configured, started and changed by requests alone.
+//! Tests the API over its socket: framing, limits, status codes, and a machine driven only by requests.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
@@ -8,10 +7,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use qd_vm_host::api::{Api, PAYLOAD, Paths};
-use qd_vm_host::{Demo, Instance, Life, Settings, client};
+use qd_vm_host::{Demo, Instance, LifecycleState, Settings, client};
 use serde_json::{Value, json};
 
-/// How long anything may take on a machine that others use too.
+/// A generous timeout for loaded hosts.
 const LIMIT: Duration = Duration::from_secs(120);
 
 struct Rig {
@@ -21,7 +20,7 @@ struct Rig {
     _api: Api,
 }
 
-/// One connection that stays.
+/// A keep-alive connection.
 struct Client(BufReader<UnixStream>);
 
 impl Client {
@@ -75,7 +74,7 @@ impl Rig {
         let dir = tempfile::tempdir().unwrap();
         let instance = Instance::new(Settings::new("t", Arc::new(|| ())));
         let api = runtime.block_on(async {
-            tokio::spawn(Arc::clone(&instance).attend(|_| ()));
+            tokio::spawn(Arc::clone(&instance).monitor(|_| ()));
             Api::listen(&dir.path().join("s"), &instance, paths, PAYLOAD).unwrap()
         });
         Rig {
@@ -114,7 +113,7 @@ fn requests_come_in_every_form_of_http() {
         (status, &info["state"], &info["id"]),
         (200, &json!("Not started"), &json!("t"))
     );
-    // The same connection, a body in pieces, and one that waits to be asked for.
+    // On the same connection: a chunked body, then `Expect: 100-continue`.
     let (status, _) = c.raw(
         "PUT /machine-config HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n\
          f\r\n{\"vcpu_count\":2\r\n14\r\n,\"mem_size_mib\":256}\r\n0\r\n\r\n",
@@ -157,7 +156,7 @@ fn requests_come_in_every_form_of_http() {
         status == 400 && v["fault_message"].as_str().unwrap().contains("larger than the limit"),
         "{v}"
     );
-    // What is no HTTP at all ends its connection and nobody else's.
+    // Invalid HTTP closes only its own connection.
     let mut bad = rig.client();
     bad.0.get_mut().write_all(b"\x00\xff nonsense\r\n\r\n").unwrap();
     let _closed = bad.0.read_to_end(&mut Vec::new());
@@ -301,7 +300,7 @@ fn every_request_has_its_class_of_answer_and_a_machine_lives_by_them() {
     }
     let text = std::fs::read_to_string(rig.dir.path().join("log")).unwrap();
     assert!(
-        text.lines().all(|l| l.contains("[t:api")) && text.contains("/metrics was refused"),
+        text.lines().all(|l| l.contains("[t:api")) && text.contains("/metrics failed"),
         "{text}"
     );
     if let Err(e) = qd_vm::host() {
@@ -371,7 +370,7 @@ fn every_request_has_its_class_of_answer_and_a_machine_lives_by_them() {
     until("it is not started again", || {
         c.call("GET", "/", "").1["state"] == "Not started"
     });
-    assert_eq!(rig.instance.life().word(), "crashed");
+    assert_eq!(rig.instance.life().as_str(), "crashed");
     let copied = std::fs::read_to_string(rig.dir.path().join("serial")).unwrap();
     assert_eq!(copied, said, "the file has what the console had");
     let metrics = std::fs::read_to_string(rig.dir.path().join("metrics")).unwrap();
@@ -383,11 +382,11 @@ fn every_request_has_its_class_of_answer_and_a_machine_lives_by_them() {
     // The same configuration starts again.
     assert_eq!(c.call("PUT", "/actions", r#"{"action_type": "InstanceStart"}"#).0, 204);
     assert_eq!(c.call("PUT", "/qd/kill", "").0, 204);
-    assert!(matches!(rig.instance.life(), Life::Ended(_)));
+    assert!(matches!(rig.instance.life(), LifecycleState::Ended(_)));
 }
 
 #[test]
-fn what_cannot_start_says_why() {
+fn start_failure_reports_the_reason() {
     let rig = Rig::new(Paths::Ours);
     let empty = rig.file("empty", b"");
     let mut c = rig.client();
@@ -396,7 +395,7 @@ fn what_cannot_start_says_why() {
     let (status, v) = c.call("PUT", "/actions", r#"{"action_type": "InstanceStart"}"#);
     let why = v["fault_message"].as_str().unwrap();
     assert!(status == 400 && why.starts_with("Start microvm error: "), "{v}");
-    assert_eq!(rig.instance.life().word(), "refused");
+    assert_eq!(rig.instance.life().as_str(), "refused");
     assert_eq!(c.call("GET", "/qd/state", "").1["state"], "refused");
     if Demo::new().is_err() || qd_vm::host().is_err() {
         qd_test_support::skip("needs /dev/kvm and the demo guest");
@@ -406,9 +405,9 @@ fn what_cannot_start_says_why() {
     rig.instance.forget();
     rig.instance.configure(demo.config()).unwrap();
     rig.instance.restart().unwrap();
-    assert_eq!(rig.instance.life(), Life::Running);
+    assert_eq!(rig.instance.life(), LifecycleState::Running);
     until("it speaks", || rig.instance.view().boot.is_some());
     assert!(rig.instance.view().resident > 0);
     rig.instance.stop(Duration::ZERO);
-    assert_eq!(rig.instance.life().word(), "ended");
+    assert_eq!(rig.instance.life().as_str(), "ended");
 }

@@ -1,10 +1,12 @@
-//! Machines as an engine: a supervised life, commands, records of what a console says, and nothing left behind.
+//! Tests the engine: supervision, commands, console records and cleanup.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use qd_core::{EngineHandle, Handle, Overflow, RealClock, Severity, SourceId, Supervisor, supervise::Policy};
-use qd_vm_host::{Birth, Command, Demo, EngineConfig, Life, Source, Verb, VmEngine, names, shelf::Shelf};
+use qd_vm_host::{
+    Command, Demo, EngineConfig, LifecycleState, Source, VmAction, VmEngine, VmSpec, names, snapshots::SnapshotStore,
+};
 
 const LIMIT: Duration = Duration::from_secs(120);
 
@@ -20,14 +22,14 @@ fn ask(h: &EngineHandle<VmEngine>, c: Command) -> Result<String, String> {
     h.call(c).unwrap().wait().unwrap()
 }
 
-fn life(h: &EngineHandle<VmEngine>, id: &str) -> Life {
+fn life(h: &EngineHandle<VmEngine>, id: &str) -> LifecycleState {
     let picture = h.snapshot();
     let m = picture.machines.iter().find(|m| m.instance.id() == id);
     m.map(|m| m.instance.life()).unwrap_or_default()
 }
 
 #[test]
-fn machines_are_made_told_and_gone() {
+fn machines_are_created_controlled_and_removed() {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
@@ -35,7 +37,7 @@ fn machines_are_made_told_and_gone() {
         .unwrap();
     let supervisor = Supervisor::new(runtime.handle().clone(), Arc::new(RealClock::new()));
     let dir = tempfile::tempdir().unwrap();
-    let birth = |id: &str, source, start| Birth {
+    let birth = |id: &str, source, start| VmSpec {
         id: id.to_owned(),
         source,
         start,
@@ -44,13 +46,13 @@ fn machines_are_made_told_and_gone() {
     };
     let shelf = tempfile::tempdir().unwrap();
     let missing = birth("missing", Source::File("/none/vm.json".to_owned()), true);
-    // A session that was killed has left this.
+    // A stale socket from a killed session.
     let _left = std::os::unix::net::UnixListener::bind(dir.path().join("old.sock"));
     drop(_left);
     let config = EngineConfig {
         births: vec![missing],
         dir: Some(dir.path().to_owned()),
-        shelf: Shelf(shelf.path().to_owned()),
+        shelf: SnapshotStore(shelf.path().to_owned()),
         wake: Arc::new(|| ()),
         cwd: shelf.path().to_owned(),
         on_reboot: qd_vm_host::OnReboot::Restart,
@@ -59,10 +61,12 @@ fn machines_are_made_told_and_gone() {
         .start::<VmEngine>(SourceId::new("vms"), config, Policy::default())
         .unwrap();
     let mut records = h.subscribe(1000, Overflow::DropOldest);
-    until("it is refused", || matches!(life(&h, "missing"), Life::Refused(_)));
+    until("it is refused", || {
+        matches!(life(&h, "missing"), LifecycleState::Refused(_))
+    });
     assert!(life(&h, "missing").reason().unwrap().contains("/none/vm.json"));
     assert_eq!(names::alive(dir.path()), ["missing"], "what was left is gone");
-    assert!(ask(&h, Command::Tell("nobody".to_owned(), Verb::Start)).is_err());
+    assert!(ask(&h, Command::Tell("nobody".to_owned(), VmAction::Start)).is_err());
     assert!(ask(&h, Command::Create(Box::new(birth("a b", Source::Api, false)))).is_err());
 
     let demo = match (Demo::new(), qd_vm::host()) {
@@ -73,7 +77,7 @@ fn machines_are_made_told_and_gone() {
     for (name, demo) in [("demo", Arc::clone(&demo)), ("demo-2", Arc::new(Demo::new().unwrap()))] {
         let made = ask(&h, Command::Create(Box::new(birth("demo", Source::Demo(demo), true))));
         assert_eq!(made.as_deref(), Ok(name));
-        assert_eq!(life(&h, name), Life::Running);
+        assert_eq!(life(&h, name), LifecycleState::Running);
     }
     let tell = |id: &str, verb| ask(&h, Command::Tell(id.to_owned(), verb));
     // Two machines never boot from one writable drive.
@@ -88,15 +92,18 @@ fn machines_are_made_told_and_gone() {
         &h,
         Command::Replace("twin".to_owned(), Box::new(birth("twin", limited, true))),
     );
-    assert_eq!((replaced.as_deref(), life(&h, "twin")), (Ok("twin"), Life::Running));
+    assert_eq!(
+        (replaced.as_deref(), life(&h, "twin")),
+        (Ok("twin"), LifecycleState::Running)
+    );
     let twin = Arc::clone(&h.snapshot().machines.last().unwrap().instance);
     until("output is dropped", || {
         twin.view().metrics["uart"]["rate_limiter_dropped_bytes"].as_u64() > Some(0)
     });
-    tell("twin", Verb::Remove).unwrap();
+    tell("twin", VmAction::Remove).unwrap();
     assert_eq!(std::fs::read(shelf.path().join("out")).unwrap(), b"Quarterdeck");
-    assert!(tell("demo", Verb::Pause).is_ok() && life(&h, "demo") == Life::Paused);
-    assert!(tell("demo", Verb::Resume).is_ok() && life(&h, "demo") == Life::Running);
+    assert!(tell("demo", VmAction::Pause).is_ok() && life(&h, "demo") == LifecycleState::Paused);
+    assert!(tell("demo", VmAction::Resume).is_ok() && life(&h, "demo") == LifecycleState::Running);
     let machine = h
         .snapshot()
         .machines
@@ -104,9 +111,9 @@ fn machines_are_made_told_and_gone() {
         .find(|m| m.instance.id() == "demo")
         .unwrap()
         .clone();
-    // A machine of a snapshot goes on where the other one was.
-    assert!(tell("demo", Verb::Snapshot).unwrap().ends_with("demo-s1"));
-    assert_eq!(life(&h, "demo"), Life::Running);
+    // A clone continues from the snapshot's state.
+    assert!(tell("demo", VmAction::Snapshot).unwrap().ends_with("demo-s1"));
+    assert_eq!(life(&h, "demo"), LifecycleState::Running);
     assert_eq!(h.snapshot().snapshots.len(), 1);
     assert_eq!(ask(&h, Command::Clone("demo-s1".to_owned())).as_deref(), Ok("demo-3"));
     let copy = h
@@ -116,7 +123,12 @@ fn machines_are_made_told_and_gone() {
         .find(|m| m.instance.id() == "demo-3")
         .unwrap()
         .clone();
-    assert_eq!(copy.instance.life(), Life::Running, "{:?}", copy.instance.life());
+    assert_eq!(
+        copy.instance.life(),
+        LifecycleState::Running,
+        "{:?}",
+        copy.instance.life()
+    );
     assert_ne!(
         copy.instance.config().drives,
         machine.instance.config().drives,
@@ -127,10 +139,10 @@ fn machines_are_made_told_and_gone() {
         let out = copy.instance.output().unwrap().console.read(0, 1 << 16).bytes;
         String::from_utf8_lossy(&out).contains("\nhello")
     });
-    assert!(tell("demo-3", Verb::Remove).is_ok());
+    assert!(tell("demo-3", VmAction::Remove).is_ok());
     assert!(ask(&h, Command::Forget("demo-s1".to_owned())).is_ok() && h.snapshot().snapshots.is_empty());
     machine.instance.input(b"echo \x1b[31mhi\rcrash\r");
-    until("it crashes", || life(&h, "demo").word() == "crashed");
+    until("it crashes", || life(&h, "demo").as_str() == "crashed");
     let mut told = Vec::new();
     until("its reason is a record", || {
         while let Some(r) = records.try_recv() {
@@ -143,7 +155,7 @@ fn machines_are_made_told_and_gone() {
         told.iter().any(|(_, _, b)| b.contains("Quarterdeck demo guest")),
         "{told:?}"
     );
-    assert!(tell("demo", Verb::Restart).is_ok() && life(&h, "demo") == Life::Running);
+    assert!(tell("demo", VmAction::Restart).is_ok() && life(&h, "demo") == LifecycleState::Running);
     assert_eq!(machine.instance.output().unwrap().life, 2);
     until("a reset is no boot loop", || {
         machine.instance.view().uptime > Some(Duration::from_secs(1))
@@ -161,10 +173,12 @@ fn machines_are_made_told_and_gone() {
             .ends_with(b"demo> ")
     });
     machine.instance.input(b"halt\r");
-    until("it stays off", || life(&h, "demo") == Life::Ended(qd_vm::End::PowerOff));
-    assert!(tell("demo-2", Verb::Remove).is_ok());
+    until("it stays off", || {
+        life(&h, "demo") == LifecycleState::Ended(qd_vm::StopReason::PowerOff)
+    });
+    assert!(tell("demo-2", VmAction::Remove).is_ok());
     assert_eq!(names::alive(dir.path()), ["demo", "missing"]);
     runtime.block_on(h.shutdown(Duration::from_secs(30)));
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0, "no socket is left");
-    assert_eq!(machine.instance.life().word(), "ended");
+    assert_eq!(machine.instance.life().as_str(), "ended");
 }

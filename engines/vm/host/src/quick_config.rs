@@ -1,56 +1,56 @@
-//! A machine in a few words, for people: a kernel, drives, sizes. It becomes the configuration that a file would hold.
+//! A simplified machine description (kernel, drives and sizes) that expands to a full configuration.
 
 use qd_core::Bytes;
 use qd_vm::model::VmConfig;
 use serde_json::{Value, json};
 
-/// The command line of a kernel whose console shall be seen; what a person adds comes behind it.
+/// Default kernel arguments, which enable the serial console. The user's arguments follow.
 const ARGS: &str = "console=ttyS0 reboot=k panic=1";
 
-/// A machine in a few words.
+/// A machine as described by command-line flags or a form.
 #[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(default)]
-pub struct Short {
+pub struct QuickConfig {
     /// The kernel's file.
     pub kernel: String,
-    /// The initial file system's file.
+    /// The initrd's path.
     pub initrd: Option<String>,
-    /// Files of drives, `:ro` behind those that may only be read. Without an initrd the first one is the root.
+    /// Drive paths, with the suffix `:ro` if read-only. Without an initrd, the first is the root device.
     pub drives: Vec<String>,
     /// Taps.
     pub nets: Vec<String>,
-    /// vCPUs; 1 if nothing is said.
+    /// The number of vCPUs (default: 1).
     pub cpus: Option<String>,
-    /// Memory, such as `512M`; 128 MiB if nothing is said.
+    /// Memory size, such as `512M` (default: 128 MiB).
     pub memory: Option<String>,
-    /// More words for the kernel's command line.
+    /// Extra kernel arguments.
     pub append: Option<String>,
 }
 
-/// Memory in MiB, of a number with a unit or of MiB.
+/// Parses a size into MiB. A bare number is in MiB.
 fn mebibytes(text: &str) -> Result<u64, String> {
     let text = text.trim();
     if let Ok(mib) = text.parse::<u64>() {
         return Ok(mib);
     }
-    let bytes: Bytes = text.parse().map_err(|e| format!("memory `{text}`: {e}"))?;
+    let bytes: Bytes = text.parse().map_err(|e| format!("invalid memory size `{text}`: {e}"))?;
     match bytes.0 >> 20 {
-        0 => Err(format!("memory `{text}` is less than 1 MiB")),
+        0 => Err(format!("invalid memory size `{text}`: the minimum is 1 MiB")),
         mib => Ok(mib),
     }
 }
 
-impl Short {
-    /// The configuration.
+impl QuickConfig {
+    /// Builds the full configuration.
     ///
     /// # Errors
-    /// One sentence: what cannot be read as a number or a size, or that there is no kernel.
+    /// The kernel is missing, or a number or size is invalid.
     pub fn config(&self) -> Result<VmConfig, String> {
         if self.kernel.trim().is_empty() {
-            return Err("a machine needs a kernel: an ELF `vmlinux` or a bzImage".to_owned());
+            return Err("a kernel is required: an ELF `vmlinux` or a bzImage".to_owned());
         }
         let cpus: u64 = match &self.cpus {
-            Some(n) => n.trim().parse().map_err(|_| format!("`{n}` is no number of vCPUs"))?,
+            Some(n) => n.trim().parse().map_err(|_| format!("invalid number of vCPUs `{n}`"))?,
             None => 1,
         };
         let memory = self.memory.as_deref().map_or(Ok(128), mebibytes)?;
@@ -92,13 +92,13 @@ mod tests {
 
     #[test]
     fn few_words_become_a_configuration() {
-        let short = Short {
+        let short = QuickConfig {
             kernel: "k".to_owned(),
             drives: vec!["a.img".to_owned(), "b.img:ro".to_owned()],
             nets: vec!["tap0".to_owned()],
             memory: Some("1G".to_owned()),
             append: Some("quiet".to_owned()),
-            ..Short::default()
+            ..QuickConfig::default()
         };
         let c = short.config().unwrap();
         let m = c.machine_config.clone().unwrap();
@@ -107,7 +107,7 @@ mod tests {
         let drives: Vec<_> = c.drives.iter().map(|d| (d.is_root_device, d.read_only())).collect();
         assert_eq!(drives, [(true, false), (false, true)]);
         assert_eq!(c.network_interfaces[0].host_dev_name, "tap0");
-        let with = |change: fn(&mut Short)| {
+        let with = |change: fn(&mut QuickConfig)| {
             let mut s = short.clone();
             change(&mut s);
             s.config()

@@ -1,8 +1,8 @@
-//! Snapshots on disk, each a directory with a state, the memory, and what it was taken of. Those that were taken in panes
-//! are kept together and know from which other one their machine came, which makes a tree of them.
+//! Snapshots on disk. Each is a directory with the state, the memory and metadata. Snapshots taken in panes share one
+//! parent directory and record their parent snapshot, so they form a tree.
 //!
-//! Memory is only consistent with the drives as they were, so a snapshot also holds a copy of each writable drive file. A
-//! restored machine writes to a temporary copy of that: clones never share a writable file.
+//! Memory is only consistent with the drives as they were, so a snapshot also holds a copy of each writable drive file.
+//! A restored machine writes to a temporary copy of that: clones never share a writable file.
 
 use std::fs::{self, File};
 use std::io;
@@ -15,23 +15,26 @@ use qd_vm::model::snapshot::{Create, Load, NetworkOverride, SnapshotType, VsockO
 use qd_vm::model::{Action, VmConfig};
 use serde_json::{Value, json};
 
-use crate::view::Life;
+use crate::view::LifecycleState;
 use crate::{Instance, names};
+
+#[allow(deprecated)]
+pub use crate::compat::{Kept, Shelf};
 
 const STATE: &str = "state";
 const MEMORY: &str = "memory";
 const ABOUT: &str = "about.json";
 
-/// A snapshot that is kept.
+/// Metadata of a stored snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Kept {
+pub struct SnapshotInfo {
     /// Its name.
     pub name: String,
     /// The machine that it was taken of.
     pub vm: String,
-    /// The snapshot that the machine came from.
+    /// The parent snapshot.
     pub parent: Option<String>,
-    /// How many others are above it in the tree.
+    /// The number of ancestors in the tree.
     pub depth: usize,
     /// When it was taken.
     pub at: SystemTime,
@@ -67,18 +70,18 @@ pub(crate) fn path_of(file: &File) -> String {
     format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd())
 }
 
-/// Restores the snapshot in `dir` into an instance that does not run, and resumes it. `taps` replace those of the network
+/// Restores the snapshot in `dir` into a stopped instance and resumes it. `taps` replace those of the network
 /// interfaces, in order. Under another name the machine gets its own vsock socket, `PATH-NAME`.
 ///
 /// # Errors
-/// One sentence: the files are missing or damaged, a drive cannot be copied, or a tap is busy.
+/// The files are missing or corrupt, a drive cannot be copied, or a tap is in use.
 pub fn restore(dir: &Path, taps: &[String], instance: &Instance) -> Result<(), String> {
     instance.forget();
     let (about, id) = (about(dir), instance.id());
     let interfaces = strings(&about["interfaces"]).count();
     if taps.len() > interfaces {
         return Err(format!(
-            "{} taps are given, but {} has {interfaces} network interfaces",
+            "too many taps: {} given, but {} has {interfaces} network interfaces",
             taps.len(),
             dir.display()
         ));
@@ -103,7 +106,7 @@ pub fn restore(dir: &Path, taps: &[String], instance: &Instance) -> Result<(), S
     };
     for drive in strings(&about["drives"]) {
         let path = dir.join(drive_file(drive));
-        let failed = |e| format!("{} cannot be copied: {e}", path.display());
+        let failed = |e| format!("cannot copy {}: {e}", path.display());
         // Beside the original if possible, where a reflink works.
         let copy = tempfile::tempfile_in(dir)
             .or_else(|_| tempfile::tempfile())
@@ -124,7 +127,7 @@ fn save_drives<'c>(dir: &Path, config: &'c VmConfig) -> Result<Vec<&'c str>, Str
     let mut saved = Vec::new();
     for drive in config.drives.iter().filter(|d| !d.read_only()) {
         let path = drive.path_on_host.as_deref().unwrap_or_default();
-        let failed = |e| format!("the drive {path} cannot be copied into {}: {e}", dir.display());
+        let failed = |e| format!("cannot copy drive {path} into {}: {e}", dir.display());
         let from = File::open(path).map_err(failed)?;
         if from.metadata().map_err(failed)?.is_file() {
             let to = qd_os::private::create(dir.join(drive_file(&drive.drive_id))).map_err(failed)?;
@@ -155,10 +158,10 @@ fn changed_bytes(a: &Path, b: &Path) -> io::Result<(u64, u64)> {
     Ok((changed, a_len.max(b_len)))
 }
 
-/// Writes a snapshot of an instance into a new directory. One that runs stands still meanwhile.
+/// Writes a snapshot of an instance into a new directory. A running machine is paused meanwhile.
 ///
 /// # Errors
-/// One sentence; nothing is left then.
+/// The machine cannot be paused or a file cannot be written. The directory is then removed.
 pub fn write(dir: &Path, instance: &Instance) -> Result<(), String> {
     let at = |e: io::Error| format!("{}: {e}", dir.display());
     if let Some(parent) = dir.parent() {
@@ -171,14 +174,14 @@ pub fn write(dir: &Path, instance: &Instance) -> Result<(), String> {
     fs::DirBuilder::new().mode(0o700).create(dir).map_err(at)?;
     let act = |action| instance.act(action).map(drop).map_err(|e| e.to_string());
     let config = instance.config();
-    let runs = instance.life() == Life::Running;
+    let runs = instance.life() == LifecycleState::Running;
     let taken = match runs {
         true => act(Action::Pause),
         false => Ok(()),
     }
     .and_then(|()| act(Action::SnapshotCreate(create(dir))))
     .and_then(|()| save_drives(dir, &config));
-    // It goes on whether or not the snapshot was written.
+    // Resume even if the snapshot failed.
     let goes = if runs { act(Action::Resume) } else { Ok(()) };
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let text = json!({
@@ -196,24 +199,24 @@ pub fn write(dir: &Path, instance: &Instance) -> Result<(), String> {
     done
 }
 
-/// The directory in which snapshots of panes are kept.
+/// The directory that stores the snapshots taken in panes.
 #[derive(Debug, Clone)]
-pub struct Shelf(pub PathBuf);
+pub struct SnapshotStore(pub PathBuf);
 
-impl Shelf {
+impl SnapshotStore {
     /// The directory of a snapshot.
     pub fn dir(&self, name: &str) -> PathBuf {
         self.0.join(name)
     }
 
-    /// All snapshots, each behind the one that its machine came from.
-    pub fn all(&self) -> Vec<Kept> {
+    /// Lists all snapshots, each after its parent.
+    pub fn all(&self) -> Vec<SnapshotInfo> {
         let read = |entry: fs::DirEntry| {
             let (name, dir) = (entry.file_name().into_string().ok()?, entry.path());
             names::check(&name).ok()?;
             let about = about(&dir);
             let files = fs::read_dir(&dir).ok()?.filter_map(|f| f.ok()?.metadata().ok());
-            Some(Kept {
+            Some(SnapshotInfo {
                 vm: about["vm"].as_str()?.to_owned(),
                 parent: about["parent"].as_str().map(str::to_owned),
                 depth: 0,
@@ -222,7 +225,7 @@ impl Shelf {
                 name,
             })
         };
-        let mut rest: Vec<Kept> = fs::read_dir(&self.0)
+        let mut rest: Vec<SnapshotInfo> = fs::read_dir(&self.0)
             .into_iter()
             .flatten()
             .flatten()
@@ -230,15 +233,15 @@ impl Shelf {
             .collect();
         rest.sort_by(|a, b| (a.at, &a.name).cmp(&(b.at, &b.name)));
         let known: Vec<String> = rest.iter().map(|k| k.name.clone()).collect();
-        // One whose parent is gone begins a tree of its own, and so does one that names itself.
-        let roots = |k: &Kept| k.parent.as_ref().is_none_or(|p| !known.contains(p) || *p == k.name);
-        let mut out: Vec<Kept> = Vec::new();
+        // A snapshot is a root if its parent is missing or is itself.
+        let roots = |k: &SnapshotInfo| k.parent.as_ref().is_none_or(|p| !known.contains(p) || *p == k.name);
+        let mut out: Vec<SnapshotInfo> = Vec::new();
         while !rest.is_empty() {
             let first = rest.iter().position(roots).unwrap_or(0);
             let mut stack = vec![(rest.remove(first), 0)];
             while let Some((mut one, depth)) = stack.pop() {
                 one.depth = depth;
-                let children: Vec<Kept> = rest
+                let children: Vec<SnapshotInfo> = rest
                     .extract_if(.., |k| k.parent.as_deref() == Some(one.name.as_str()))
                     .collect();
                 stack.extend(children.into_iter().rev().map(|c| (c, depth + 1)));
@@ -248,21 +251,19 @@ impl Shelf {
         out
     }
 
-    /// Takes a snapshot of an instance; gives its name.
+    /// Takes a snapshot of an instance and returns its name.
     ///
     /// # Errors
-    /// One sentence.
+    /// The snapshot cannot be written.
     pub fn take(&self, instance: &Instance) -> Result<String, String> {
         let mut names = (1..100_000).map(|n| format!("{}-s{n}", instance.id()));
-        let name = names
-            .find(|n| !self.dir(n).exists())
-            .ok_or("there are too many snapshots")?;
+        let name = names.find(|n| !self.dir(n).exists()).ok_or("too many snapshots")?;
         write(&self.dir(&name), instance)?;
         instance.set_snapshot(Some(name.clone()));
         Ok(name)
     }
 
-    /// Says how much memory, and how much of each drive, differs between a snapshot and its parent.
+    /// Summarizes how much of the memory and of each drive differs between a snapshot and its parent.
     ///
     /// # Errors
     /// It has no parent, or a file cannot be read.
@@ -276,7 +277,7 @@ impl Shelf {
             .chain(strings(&about["drives"]).map(drive_file))
         {
             let (changed, total) = changed_bytes(&self.dir(parent).join(&file), &self.dir(name).join(&file))
-                .map_err(|e| format!("{file} of {parent} and {name}: {e}"))?;
+                .map_err(|e| format!("cannot compare {file} of {parent} and {name}: {e}"))?;
             parts.push(format!(
                 "{file} {} of {}",
                 qd_core::Bytes(changed),
@@ -286,13 +287,13 @@ impl Shelf {
         Ok(format!("changed since {parent}: {}", parts.join(", ")))
     }
 
-    /// Deletes a snapshot. Machines that came from it go on.
+    /// Deletes a snapshot. Machines restored from it keep running.
     ///
     /// # Errors
-    /// One sentence.
+    /// The name is invalid or the directory cannot be removed.
     pub fn remove(&self, name: &str) -> Result<(), String> {
         names::check(name)?;
-        fs::remove_dir_all(self.dir(name)).map_err(|e| format!("the snapshot {name}: {e}"))
+        fs::remove_dir_all(self.dir(name)).map_err(|e| format!("cannot delete snapshot {name}: {e}"))
     }
 }
 
@@ -301,9 +302,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn snapshots_are_a_tree_whatever_their_files_say() {
+    fn snapshots_form_a_tree_despite_bad_metadata() {
         let dir = tempfile::tempdir().unwrap();
-        let shelf = Shelf(dir.path().to_owned());
+        let shelf = SnapshotStore(dir.path().to_owned());
         for (name, parent, at) in [
             ("c", "a", 3),
             ("a", "gone", 1),
