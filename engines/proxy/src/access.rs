@@ -148,7 +148,6 @@ pub(crate) struct Line<'a> {
     pub(crate) client: Option<std::net::IpAddr>,
     pub(crate) tls: bool,
     pub(crate) cause: Option<&'static str>,
-    /// Whether it counts as a failure.
     pub(crate) failed: bool,
     pub(crate) sum: &'a RequestSummary,
 }

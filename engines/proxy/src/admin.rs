@@ -47,7 +47,6 @@ pub trait LogLevel: Send + Sync {
     fn set(&self, filter: &str) -> Result<(), String>;
 }
 
-/// An admin socket.
 #[derive(Debug)]
 pub(crate) struct AdminSlot {
     pub(crate) bind: Bind,

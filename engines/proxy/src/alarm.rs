@@ -35,7 +35,6 @@ impl Alarm {
         self.set(Instant::now() + time);
     }
 
-    /// Ready once the deadline has passed.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let Some(deadline) = self.deadline else {
             return Poll::Pending;

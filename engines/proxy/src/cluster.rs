@@ -76,7 +76,6 @@ impl UpConn {
         }
     }
 
-    /// Counts the bytes since the last time.
     fn count(&mut self) {
         let (read, written) = (self.side.conn.received, self.side.conn.sent);
         let endpoint = &self.slot.0;
@@ -141,13 +140,11 @@ struct Shard {
 pub(crate) struct EndpointCounters {
     pub(crate) requests: AtomicU64,
     pub(crate) failures: AtomicU64,
-    /// Times that its breaker opened.
     pub(crate) trips: AtomicU64,
     pub(crate) connects: AtomicU64,
     pub(crate) connect_failures: AtomicU64,
 }
 
-/// One address of a cluster.
 #[derive(Debug)]
 pub(crate) struct Endpoint {
     pub(crate) id: u64,
@@ -213,7 +210,6 @@ impl Endpoint {
         self.tally.failures.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Whether new requests may go there.
     pub(crate) fn is_open(&self) -> bool {
         !self.removed.load(Ordering::Relaxed) && !self.draining.load(Ordering::Relaxed)
     }
@@ -353,7 +349,6 @@ impl Endpoint {
     }
 }
 
-/// An endpoint as a member of a cluster.
 #[derive(Debug, Clone)]
 pub(crate) struct Member {
     pub(crate) endpoint: Arc<Endpoint>,

@@ -93,7 +93,6 @@ impl ConnEntry {
         }
     }
 
-    /// Counts the bytes since the last time for the listener.
     fn count(&self) {
         let news = |now: &AtomicU64, reported: &AtomicU64| {
             let now = now.load(Ordering::Relaxed);
@@ -125,7 +124,6 @@ impl ConnEntry {
         tls_info.get_or_insert_default().server_name = name.map(str::to_owned);
     }
 
-    /// Whether no further request is taken.
     pub(crate) fn is_draining(&self) -> bool {
         self.command.load(Ordering::Acquire) >= DRAIN
     }
@@ -206,7 +204,6 @@ pub(crate) struct Conns {
     gone: Notify,
 }
 
-/// Keeps a connection in the list.
 #[derive(Debug)]
 pub(crate) struct ConnGuard {
     conns: Arc<Conns>,
@@ -290,7 +287,6 @@ impl Conns {
         self.of(listener).iter().for_each(|e| e.command(DRAIN));
     }
 
-    /// Ends connections now.
     pub(crate) fn kill(&self, listener: Option<&str>) {
         self.of(listener).iter().for_each(|e| e.command(KILL));
     }
@@ -301,7 +297,6 @@ impl Conns {
         entry.inspect(|e| e.command(KILL)).is_some()
     }
 
-    /// Waits until there is none.
     pub(crate) async fn empty(&self) {
         loop {
             let gone = self.gone.notified();

@@ -32,7 +32,6 @@ const QUEUE_CAPACITY: usize = 8192;
 /// Pause after a batch of flows. It is short so that a batch is still in the CPU cache when it is freed.
 const BATCH_PAUSE: Duration = Duration::from_millis(4);
 const WRITE_BATCH_BYTES: usize = 64 * 1024;
-/// Bytes of each body that are exported.
 const MAX_BODY_BYTES: usize = 256 * 1024;
 
 /// A request on the control socket.
@@ -192,7 +191,6 @@ fn line(flow: &FlowRecord) -> String {
     format!("{value}\n")
 }
 
-/// A flow as an entry of a HAR file, in one line.
 fn entry(flow: &FlowRecord) -> Option<String> {
     let entry = crate::export::har_entry(flow);
     Some(format!("{}\n", serde_json::to_string(&entry).ok()?))

@@ -56,7 +56,6 @@ impl DiscoveredEndpoints {
     }
 }
 
-/// A plan with the endpoints that were discovered.
 fn overlaid(mut plan: Plan, discovered: &[DiscoveredEndpoints]) -> Plan {
     for found in discovered.iter().filter(|d| !d.endpoints.is_empty()) {
         if let Some(cluster) = plan.clusters.iter_mut().find(|c| found.is_for(c)) {

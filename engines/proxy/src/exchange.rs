@@ -38,7 +38,6 @@ pub(crate) struct DownH2 {
     pub(crate) later: Option<RecvStream>,
 }
 
-/// The client's end.
 #[derive(Debug)]
 pub(crate) enum Down<'a> {
     H1(&'a mut H1),
@@ -63,7 +62,6 @@ impl Drop for UpStream {
     }
 }
 
-/// The upstream's end.
 #[derive(Debug)]
 pub(crate) enum Up {
     H1(Box<UpConn>),
@@ -148,7 +146,6 @@ pub(crate) struct Outgoing<'a> {
     /// Whether to keep the connection alive.
     pub(crate) keep: bool,
     pub(crate) is_head: bool,
-    /// The protocol that is switched to.
     pub(crate) upgrade: Option<&'a [u8]>,
 }
 
@@ -536,7 +533,6 @@ impl Exchange<'_, '_> {
         }
     }
 
-    /// Sends the request and waits for a head.
     pub(crate) fn poll_head(
         &mut self,
         cx: &mut Context<'_>,

@@ -49,7 +49,6 @@ pub(crate) struct ConnCx {
     pub(crate) peer: Option<SocketAddr>,
     pub(crate) local: Option<SocketAddr>,
     pub(crate) tls: bool,
-    /// The names of the client's certificate.
     pub(crate) names: Arc<[String]>,
     pub(crate) times: ConnTimes,
     /// Set for a replayed request.
@@ -114,7 +113,6 @@ pub(crate) struct RequestSummary {
     pub(crate) reused: bool,
     pub(crate) request_bytes: u64,
     pub(crate) response_bytes: u64,
-    /// The route.
     pub(crate) route_state: Option<Arc<RouteState>>,
     pub(crate) cluster: Option<Arc<str>>,
     /// The endpoint of the last attempt, and when that began.
@@ -433,7 +431,6 @@ fn trust(state: &ListenerState, client: Option<IpAddr>) -> Trust {
     }
 }
 
-/// Finds or opens a connection.
 pub(crate) async fn acquire(
     cx: &ConnCx,
     cluster: &Cluster,

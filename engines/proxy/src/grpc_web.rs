@@ -70,7 +70,6 @@ fn message(trailers: &Fields) -> Bytes {
 
 #[derive(Debug, Default)]
 pub(crate) struct Web {
-    /// The last message, once it is known.
     last: Option<Bytes>,
     /// The gRPC status from the trailers.
     pub(crate) status: Option<u16>,

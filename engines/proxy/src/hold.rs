@@ -289,7 +289,6 @@ impl std::fmt::Debug for Holds {
     }
 }
 
-/// A flow that a rule has chosen.
 struct Reservation<'h> {
     holds: &'h Holds,
     rule: u64,
@@ -323,7 +322,6 @@ impl Drop for HeldGuard<'_> {
 }
 
 impl Holds {
-    /// Whether there is any rule.
     pub(crate) fn any(&self) -> bool {
         self.any.load(Ordering::Acquire)
     }
@@ -515,7 +513,6 @@ async fn wait(
     }
 }
 
-/// Sets the length that a body has now.
 fn set_length(fields: &mut Fields, length: usize, expected: bool) -> Framing {
     fields.remove(KnownHeader::ContentLength);
     fields.remove(KnownHeader::TransferEncoding);

@@ -21,7 +21,6 @@ pub(crate) fn of(connection: &CommonState) -> Vec<String> {
     first.map(names).unwrap_or_default()
 }
 
-/// The version that was agreed on.
 pub(crate) fn version(connection: &CommonState) -> Option<&'static str> {
     Some(match connection.protocol_version()? {
         ProtocolVersion::TLSv1_2 => "TLSv1.2",

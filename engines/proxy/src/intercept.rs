@@ -51,7 +51,6 @@ const CA_VALIDITY: Duration = Duration::from_secs(5 * 365 * 24 * 3600);
 #[derive(Default)]
 struct Leaves {
     by_name: HashMap<String, (Arc<ServerConfig>, SystemTime)>,
-    /// The oldest first.
     order: VecDeque<String>,
 }
 

@@ -214,7 +214,6 @@ impl Conn {
         Poll::Ready(Ok(n))
     }
 
-    /// Bytes that wait to be written.
     pub(crate) fn unwritten(&self) -> usize {
         self.wbuf.len() - self.written
     }
@@ -278,12 +277,10 @@ impl Conn {
         }
     }
 
-    /// Takes `n` bytes off the front.
     pub(crate) fn consume(&mut self, n: usize) {
         self.rbuf.advance(n.min(self.rbuf.len()));
     }
 
-    /// The stream with what was read ahead.
     pub(crate) fn into_rewound(self) -> Rewound {
         Rewound {
             prefix: self.rbuf.freeze(),

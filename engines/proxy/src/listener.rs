@@ -206,7 +206,6 @@ fn admit(shared: &Arc<Shared>, worker: usize, slot: &Arc<Slot>, conn: Conn, peer
     });
 }
 
-/// Takes connections until the listener is closed.
 pub(crate) async fn accept(shared: Arc<Shared>, worker: usize, slot: Arc<Slot>, bound: BoundSocket) {
     let _registration = bound.registration();
     let Ok(socket) = AcceptSocket::new(bound) else {

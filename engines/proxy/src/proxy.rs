@@ -202,7 +202,6 @@ impl Proxy {
         Ok(proxy)
     }
 
-    /// A proxy with its threads and no listener yet.
     pub(crate) fn idle(options: Options, clock: Arc<dyn Clock>, session: &SessionOptions) -> Result<Proxy, PlanError> {
         let count = options.workers.clamp(1, 64);
         let mut shared = Shared::new(count, clock);

@@ -168,7 +168,6 @@ pub(crate) fn prepare(
     })
 }
 
-/// A cluster of this endpoint alone.
 fn alone(shared: &Shared, cluster: Option<&str>, endpoint: Option<&str>) -> Result<Arc<Cluster>, ReplayError> {
     let (cluster, endpoint) = cluster.zip(endpoint).ok_or(ReplayError::NoEndpoint)?;
     let clusters = shared.clusters.load();

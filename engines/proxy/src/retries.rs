@@ -79,7 +79,6 @@ impl Drop for QueueGuard<'_> {
     }
 }
 
-/// Waits for an endpoint that is ready.
 pub(crate) async fn choose<'a>(
     cx: &'a ConnCx,
     cluster: &'a Cluster,
@@ -154,9 +153,7 @@ pub(crate) struct RetryContext<'a> {
     pub(crate) route_state: &'a RouteState,
     /// The request's deadline.
     pub(crate) total: Option<Instant>,
-    /// Attempts so far.
     pub(crate) tries: u32,
-    /// Whether the client has got anything.
     pub(crate) begun: bool,
 }
 

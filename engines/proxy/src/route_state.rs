@@ -17,7 +17,6 @@ use crate::{
 /// The key of a per-client rate limit.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) enum ClientKey {
-    /// The first name of its certificate.
     Name(Arc<str>),
     /// `None` for all Unix socket clients.
     Address(Option<IpAddr>),
@@ -26,12 +25,10 @@ pub(crate) enum ClientKey {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Client<'a> {
     pub(crate) address: Option<IpAddr>,
-    /// The names of its certificate.
     pub(crate) names: &'a [String],
 }
 
 impl Client<'_> {
-    /// Whether a policy lets it use a route.
     pub(crate) fn may(&self, policy: Option<&Arc<AccessPolicy>>, route: &str) -> bool {
         let peer = Peer {
             address: self.address,
@@ -68,13 +65,11 @@ pub(crate) struct RouteMirror {
 const MAX_MIRRORS_IN_FLIGHT: usize = 256;
 
 impl RouteMirror {
-    /// Whether a request is copied.
     pub(crate) fn chosen(&self, rng: &mut Rng) -> bool {
         self.percent >= 100.0 || rng.unit() * 100.0 < self.percent
     }
 }
 
-/// A route with its clusters.
 #[derive(Debug)]
 pub(crate) struct RouteState {
     /// The route, without the wrapper [`Action::Cors`].

@@ -19,7 +19,6 @@ pub(crate) fn host_fits(pattern: &str, host: &[u8]) -> bool {
     }
 }
 
-/// The host without its port.
 pub(crate) fn bare_host(host: &[u8]) -> &[u8] {
     if host.first() == Some(&b'[') {
         let end = host.iter().position(|b| *b == b']').unwrap_or(host.len());
@@ -29,7 +28,6 @@ pub(crate) fn bare_host(host: &[u8]) -> &[u8] {
     host.get(..end).unwrap_or_default()
 }
 
-/// A request as the router sees it.
 struct View<'a>(&'a RequestHead);
 
 impl RequestView for View<'_> {

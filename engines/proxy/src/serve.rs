@@ -118,7 +118,6 @@ pub(crate) async fn connection(
     drop(listed);
 }
 
-/// Serves a connection that the system redirected here.
 async fn redirected(mut cx: ConnCx, state: &ListenerState, conn: Conn) {
     let to = match destination::original(&conn.io) {
         // A connection addressed to the listener itself would loop.
@@ -134,7 +133,6 @@ async fn redirected(mut cx: ConnCx, state: &ListenerState, conn: Conn) {
     destination::serve(cx, state, conn, &host, to.port()).await;
 }
 
-/// Whether an address is one that the listener is bound to.
 fn is_own(listener: SocketAddr, to: SocketAddr) -> bool {
     listener.ip().is_unspecified() && to.ip().is_loopback() || listener.ip().to_canonical() == to.ip().to_canonical()
 }
@@ -514,7 +512,6 @@ fn check_host(scratch: &RequestScratch) -> Option<Fault> {
     None
 }
 
-/// Serves requests of HTTP/1, one after another.
 pub(crate) fn http1(cx: ConnCx, conn: Conn) -> impl Future<Output = ()> {
     let first_request = cx.slot.state.load().plan.bounds.head_timeout;
     http1_within(cx, conn, first_request)

@@ -87,7 +87,6 @@ pub(crate) async fn connection(cx: ConnCx, state: &ListenerState, conn: Conn) {
     }
 }
 
-/// A stream that is counted while it lives.
 struct StreamGuard(Arc<AtomicUsize>);
 
 impl StreamGuard {

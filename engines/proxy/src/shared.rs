@@ -69,12 +69,10 @@ pub(crate) struct Slot {
     pub(crate) starved: AtomicU64,
     /// Requests that took no route.
     pub(crate) unrouted: Arc<RouteStats>,
-    /// Its connections.
     pub(crate) counted: Arc<Connections>,
 }
 
 impl Slot {
-    /// Takes no more connections.
     pub(crate) fn close(&self) {
         self.closed.store(true, Ordering::Release);
         self.close.notify_waiters();
@@ -106,7 +104,6 @@ pub(crate) struct Shared {
     /// This hop's name in `Via`.
     pub(crate) pseudonym: String,
     pub(crate) clock: Arc<dyn Clock>,
-    /// One for each worker.
     rng: Box<[Mutex<Rng>]>,
     pub(crate) room: Arc<ConcurrencyLimit>,
     pub(crate) faults: Mutex<FaultSet>,
@@ -262,7 +259,6 @@ impl Shared {
         }
     }
 
-    /// Closes connections that were unused for too long.
     pub(crate) fn sweep(&self, worker: usize) {
         if worker == 0 {
             self.tick();

@@ -46,12 +46,9 @@ impl From<h2::Error> for TransferError {
 }
 
 pub(crate) trait Source {
-    /// Waits until there is something at the front.
     fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<Result<Filled, TransferError>>;
     fn front(&self) -> &[u8];
-    /// Takes bytes off the front.
     fn consume(&mut self, n: usize);
-    /// Takes bytes off the front to keep.
     fn take(&mut self, n: usize) -> Bytes;
 }
 
@@ -74,7 +71,6 @@ pub(crate) enum Encoder {
     Raw,
 }
 
-/// A connection of HTTP/1, or of plain bytes.
 #[derive(Debug)]
 pub(crate) struct H1 {
     pub(crate) conn: Conn,
@@ -193,7 +189,6 @@ impl Sink for H1 {
     }
 }
 
-/// A stream of HTTP/2.
 #[derive(Debug, Default)]
 pub(crate) struct H2 {
     pub(crate) send: Option<SendStream<Bytes>>,
@@ -217,7 +212,6 @@ impl H2 {
         self.recv = recv;
     }
 
-    /// Ends the stream at once.
     pub(crate) fn reset(&mut self, reason: Reason) {
         if let Some(send) = &mut self.send {
             send.send_reset(reason);
@@ -236,7 +230,6 @@ impl H2 {
         }
     }
 
-    /// Whether both directions are over.
     pub(crate) fn is_over(&self) -> bool {
         self.ended && self.send.is_none()
     }
@@ -348,7 +341,6 @@ pub(crate) struct Replay {
 }
 
 impl Replay {
-    /// Whether another attempt can send everything again.
     pub(crate) fn is_possible(&self) -> bool {
         !self.overflowed
     }
@@ -367,7 +359,6 @@ impl Replay {
         };
     }
 
-    /// Whether all of the body is here.
     pub(crate) fn is_whole(&self) -> bool {
         self.ended && !self.overflowed
     }
@@ -443,7 +434,6 @@ impl<S: Source> Source for Replayed<'_, S> {
 
 #[derive(Debug, Default, Clone, Copy)]
 pub(crate) struct PumpState {
-    /// Bytes of data.
     pub(crate) bytes: u64,
     /// The end was written to the sink.
     pub(crate) ended: bool,

@@ -199,7 +199,6 @@ fn endpoint_views(cluster: &Cluster, clock: &Arc<dyn Clock>) -> Vec<EndpointView
 }
 
 impl Shared {
-    /// Faults that are injected now.
     fn faults(&self) -> Vec<FaultView> {
         let shared = self;
         let now = shared.clock.now().mono;

@@ -113,7 +113,6 @@ impl Tracer {
     }
 }
 
-/// A collector.
 struct Target {
     cluster: Cluster,
     host: String,
@@ -200,7 +199,6 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|b| format!("{b:02x}")).collect()
 }
 
-/// A value as OTLP writes it.
 fn any(value: &Value) -> Value {
     match value {
         Value::Bool(b) => json!({ "boolValue": b }),

@@ -42,7 +42,6 @@ impl Outcome {
         }
     }
 
-    /// Counts it under a set of labels.
     pub(crate) fn record(&self, to: &Requests) {
         to.end(self.status, self.grpc.map(GrpcCode), self.class(), self.took);
     }
@@ -69,7 +68,6 @@ pub(crate) struct RouteStats {
     requests: AtomicU64,
     failures: AtomicU64,
     retries: AtomicU64,
-    /// Requests that never were sent, since the start.
     unsent_total: AtomicU64,
     timeouts: AtomicU64,
     refusals: Mutex<BTreeMap<&'static str, u64>>,
@@ -157,7 +155,6 @@ impl RouteStats {
         stats
     }
 
-    /// The counters of requests for a host.
     pub(crate) fn counted(&self, metrics: &Metrics, host: &[u8], tls: bool) -> Arc<Requests> {
         let tls = match tls {
             true => TlsState::True,
@@ -223,7 +220,6 @@ impl RouteStats {
         self.unsent.tick(now);
     }
 
-    /// Whether anything came.
     pub(crate) fn is_used(&self) -> bool {
         self.requests.load(Ordering::Relaxed) > 0
     }
@@ -289,7 +285,6 @@ impl EndpointStats {
         self.counted.begin();
     }
 
-    /// An attempt is over.
     pub(crate) fn over(&self, ended: &Outcome) {
         ended.record(&self.counted);
         self.windows.record(ended.took, ended.class());

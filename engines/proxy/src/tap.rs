@@ -133,7 +133,6 @@ struct Running {
     free: Vec<usize>,
 }
 
-/// All readers.
 #[derive(Debug)]
 pub(crate) struct Taps {
     /// The body capture limit plus one, or 0 without readers. This is all that an untapped request checks.
@@ -297,7 +296,6 @@ impl Recording {
         }
     }
 
-    /// Begins again, for another attempt.
     pub(crate) fn restart(&mut self) {
         if self.body.length > 0 {
             self.body = Body::default();
@@ -305,7 +303,6 @@ impl Recording {
     }
 }
 
-/// A body's recording, and the flow that it is counted for.
 pub(crate) struct CaptureWatch<'c> {
     to: &'c mut Recording,
     flow: &'c Flow,

@@ -267,14 +267,12 @@ impl ClientTls {
         files
     }
 
-    /// The name that the server must have.
     pub(crate) fn server_name(&self, host: &str) -> Result<ServerName<'static>, TlsError> {
         let name = self.name.as_deref().unwrap_or(host);
         ServerName::try_from(name.to_owned()).map_err(|_| TlsError::Name(name.to_owned()))
     }
 }
 
-/// Accepts any certificate.
 #[derive(Debug)]
 struct NoCertVerifier(Arc<CryptoProvider>);
 
@@ -407,7 +405,6 @@ impl Connector {
         })
     }
 
-    /// As [`Acceptor::look`].
     pub(crate) fn look(&self) -> Option<Result<(), TlsError>> {
         self.live.look(|| self.plan.load())
     }

@@ -19,7 +19,6 @@ pub(crate) enum Untranslatable {
     Forbidden,
 }
 
-/// Fields of a map, in its order.
 pub(crate) fn fields(map: &HeaderMap) -> Fields {
     let mut fields = Fields::new();
     add(&mut fields, map);
@@ -139,7 +138,6 @@ pub(crate) fn request_to_h2(head: &RequestHead, scheme: Scheme) -> Result<Reques
     Ok(request)
 }
 
-/// Reads a response of HTTP/2.
 pub(crate) fn response_from_h2(status: StatusCode, headers: &HeaderMap, head: &mut ResponseHead) {
     head.clear();
     head.version = Version::Http2;

@@ -228,7 +228,6 @@ pub struct HttpMatch {
 }
 
 impl Default for HttpMatch {
-    /// Every request.
     fn default() -> Self {
         HttpMatch {
             path: PathMatch::Prefix(String::new()),
@@ -295,7 +294,6 @@ pub enum Match {
 }
 
 impl Default for Match {
-    /// Every request.
     fn default() -> Self {
         Match::Http(HttpMatch::default())
     }

@@ -20,7 +20,6 @@ pub struct Retry {
     pub budget: BudgetConfig,
 }
 
-/// One status, or a range of them.
 fn statuses(node: &Node) -> Result<std::ops::RangeInclusive<u16>, ConfigError> {
     let text = value::text(node)?;
     let wrong = || {

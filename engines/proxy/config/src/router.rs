@@ -74,7 +74,6 @@ impl Entry {
         }
     }
 
-    /// The order among entries of one host.
     fn rank(&self) -> impl Ord + use<> {
         let (kind, length) = match self.place() {
             PathKey::Exact(_) => (0, 0),
@@ -152,7 +151,6 @@ fn unescape(text: &[u8]) -> Cow<'_, [u8]> {
     Cow::Owned(plain)
 }
 
-/// The entries of one host.
 #[derive(Debug, Clone, Default)]
 struct Bucket {
     exact: HashMap<Vec<u8>, Vec<Entry>>,

@@ -23,7 +23,6 @@ pub(crate) fn unescape(text: &[u8]) -> String {
     String::from_utf8_lossy(&plain).into_owned()
 }
 
-/// One line for each field.
 pub(crate) fn show(body: &[u8], out: &mut LineWriter<'_>) -> Result<(), Full> {
     for pair in body.split(|b| *b == b'&').filter(|p| !p.is_empty()) {
         let at = pair.iter().position(|b| *b == b'=').unwrap_or(pair.len());

@@ -12,7 +12,6 @@ const MAX_DEPTH: usize = 256;
 pub(crate) enum NotJson {
     /// Invalid syntax.
     Other,
-    /// The output is full.
     Full,
 }
 

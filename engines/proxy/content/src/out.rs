@@ -25,7 +25,6 @@ impl Default for Limits {
     }
 }
 
-/// The output is full.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Full;
 

@@ -129,7 +129,6 @@ pub(crate) fn hex(data: &[u8]) -> String {
     format!("{} bytes: {}{more}", data.len(), shown.join(" "))
 }
 
-/// A message alone.
 pub(crate) fn show(bytes: &[u8], out: &mut LineWriter<'_>) -> Result<bool, Full> {
     if !is_message(bytes) {
         return Ok(false);

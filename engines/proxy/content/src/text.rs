@@ -23,7 +23,6 @@ pub(crate) fn charset(content_type: &str) -> &'static encoding_rs::Encoding {
     named.unwrap_or(encoding_rs::UTF_8)
 }
 
-/// A text in its lines.
 pub(crate) fn show(text: &str, out: &mut LineWriter<'_>) -> Result<(), Full> {
     // Some secrets span lines.
     out.rules

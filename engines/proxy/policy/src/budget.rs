@@ -11,7 +11,6 @@ use crate::time::nanos;
 
 /// Slots that the time to live is divided into.
 const SLOTS: usize = 10;
-/// One deposit.
 const ONE: i64 = 1_000;
 
 /// Retry budget settings.
@@ -71,7 +70,6 @@ impl Budget {
         }
     }
 
-    /// Forgets what is older than the time to live.
     fn turn(&mut self, now: Mono) {
         let current = (now.0 / self.slot).max(self.current);
         let steps = current - self.current;

@@ -49,13 +49,11 @@ pub struct Health {
     up: bool,
     /// Consecutive results that contradict the current state.
     against: u32,
-    /// Whether there was any check.
     known: bool,
     next: Mono,
     last_error: Option<String>,
 }
 
-/// The longest error that is kept, in bytes.
 const MAX_ERROR: usize = 200;
 
 impl Health {

@@ -10,7 +10,6 @@ use qd_core::filter::FieldType;
 use qd_core::{Bytes, Fields, Record, Schema, Severity, SourceId, Timestamp, ValueRef};
 use qd_proxy_policy::{Class, GrpcCode};
 
-/// Bytes of one body that a filter looks at.
 const MAX_SEARCHED_BYTES: usize = 64 * 1024;
 
 /// The fields that flows and access records have, for checking and completing filters.

@@ -8,7 +8,6 @@ use tokio::net::TcpStream;
 
 use crate::harness::*;
 
-/// A client's connection.
 pub(crate) async fn connect(front: &Front) -> SendRequest<Bytes> {
     let stream = TcpStream::connect(front.address).await.unwrap();
     let (send, connection) = h2::client::Builder::new()
@@ -280,7 +279,6 @@ async fn a_stalled_stream_does_not_hold_the_others_up() {
     assert_eq!(body(answer.await.unwrap().unwrap().body_mut()).await.unwrap().0, "ok");
 }
 
-/// A frame of HTTP/2 as bytes.
 fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     let mut out = u32::try_from(payload.len()).unwrap().to_be_bytes()[1..].to_vec();
     out.extend_from_slice(&[kind, flags]);

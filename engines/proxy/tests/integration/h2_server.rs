@@ -21,7 +21,6 @@ async fn upstream(handler: Handler) -> Front {
     upstream_with(h2::server::Builder::new(), handler).await
 }
 
-/// The same with settings of its own.
 pub(crate) async fn upstream_with(server: h2::server::Builder, handler: Handler) -> Front {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let to = Address::Tcp("127.0.0.1".to_owned(), listener.local_addr().unwrap().port());

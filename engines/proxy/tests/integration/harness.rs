@@ -14,7 +14,6 @@ use qd_proxy::{
 /// The deadline of every wait.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// One end of a connection.
 pub(crate) struct Wire {
     pub(crate) stream: TcpStream,
     buffer: Vec<u8>,
@@ -81,7 +80,6 @@ impl Wire {
         std::mem::replace(&mut self.buffer, rest)
     }
 
-    /// Everything up to the end of the connection.
     pub(crate) fn rest(&mut self) -> String {
         while self.more() > 0 {}
         let all = std::mem::take(&mut self.buffer);
@@ -114,12 +112,10 @@ impl Wire {
     }
 }
 
-/// The value of a header in a head.
 pub(crate) fn header<'h>(head: &'h str, name: &str) -> Option<&'h str> {
     headers(head, name).into_iter().next()
 }
 
-/// All values of a header in a head.
 pub(crate) fn headers<'h>(head: &'h str, name: &str) -> Vec<&'h str> {
     head.lines()
         .skip(1)
@@ -129,12 +125,10 @@ pub(crate) fn headers<'h>(head: &'h str, name: &str) -> Vec<&'h str> {
         .collect()
 }
 
-/// The status of an answer.
 pub(crate) fn status(head: &str) -> u16 {
     head.split(' ').nth(1).unwrap().parse().unwrap()
 }
 
-/// An upstream.
 pub(crate) struct Origin {
     listener: TcpListener,
     pub(crate) address: SocketAddr,
@@ -153,12 +147,10 @@ impl Origin {
         }
     }
 
-    /// The next connection.
     pub(crate) fn accept(&self) -> Wire {
         self.try_accept(TIMEOUT).expect("no connection reached the origin")
     }
 
-    /// The next connection, if one comes in time.
     pub(crate) fn try_accept(&self, within: Duration) -> Option<Wire> {
         self.listener.set_nonblocking(true).unwrap();
         let by = Instant::now() + within;
@@ -220,7 +212,6 @@ pub(crate) fn start(plan: &Plan) -> Front {
     Front { proxy, address }
 }
 
-/// Waits until something holds.
 pub(crate) fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     let by = Instant::now() + TIMEOUT;
     while !holds() {
@@ -253,5 +244,4 @@ pub(crate) fn refused(request: impl AsRef<[u8]>) -> String {
     answer
 }
 
-/// A small answer.
 pub(crate) const OK: &str = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";

@@ -300,7 +300,6 @@ fn run(command: &str) -> bool {
     Command::new(program).args(words).status().is_ok_and(|s| s.success())
 }
 
-/// Within a network of its own.
 fn redirected() {
     assert!(run("ip link set lo up"));
     assert!(run("ip addr add 10.9.8.7/32 dev lo"));

@@ -18,7 +18,6 @@ fn admin(front: &Front, path: &str) -> (u16, String) {
     (status(&head), body)
 }
 
-/// The value of a line of metrics.
 fn value(page: &str, start: &str) -> f64 {
     let line = page.lines().find(|l| l.starts_with(start));
     let line = line.unwrap_or_else(|| panic!("there is no {start} in\n{page}"));

@@ -418,7 +418,6 @@ mod tests {
         assert_eq!(response_framing(&head, b"GET"), Ok(Framing::UntilClose));
     }
 
-    /// The data, the trailers, and what is left over.
     type Taken = (Vec<u8>, Option<Fields>, Vec<u8>);
 
     /// Feeds the text in pieces of `step` bytes; gives the data, the trailers and what is left over.

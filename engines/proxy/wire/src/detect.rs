@@ -24,7 +24,6 @@ pub enum DetectedProtocol {
 /// The HTTP/2 connection preface.
 pub const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// The longest first line that is waited for.
 const MAX_LINE: usize = 16 * 1024;
 
 /// Detects the protocol.

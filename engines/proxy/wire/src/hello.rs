@@ -27,7 +27,6 @@ pub enum HelloError {
 
 const MAX_LENGTH: usize = 64 * 1024;
 
-/// Reads through bytes and fails instead of passing the end.
 struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
