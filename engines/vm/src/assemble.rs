@@ -1,4 +1,4 @@
-//! Machines are put together here, from a configuration or from a snapshot.
+//! Builds a machine from a configuration or a snapshot.
 
 use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -7,7 +7,7 @@ use std::time::Instant;
 use kvm_bindings::{KVM_MEM_LOG_DIRTY_PAGES, KVM_PIT_SPEAKER_DUMMY, kvm_pit_config, kvm_userspace_memory_region};
 use kvm_ioctls::{VcpuFd, VmFd};
 use parking_lot::Mutex;
-use qd_vm_boot::{Announced, Request, layout};
+use qd_vm_boot::{MmioDevice, Request, layout};
 use qd_vm_devices::i8042::{self, I8042};
 use qd_vm_devices::serial::{self, Serial};
 use qd_vm_devices::virtio::mmio::{self, Mmio};
@@ -18,12 +18,12 @@ use qd_vm_model::{VmConfig, cpu::CpuConfig};
 use vm_memory::{Address, Bytes, GuestAddress, GuestMemoryBackend, GuestMemoryRegion};
 
 use crate::console::Console;
-use crate::copy::Copy;
 use crate::error::kvm;
 use crate::machine::{Machine, Options, Threads};
-use crate::setup::{self, Kind, Named};
-use crate::vcpu::{self, Shared};
-use crate::wiring::{Bus, Line, Slot};
+use crate::output_file::OutputFile;
+use crate::setup::{self, Kind, NamedDevice};
+use crate::vcpu::{self, SharedState};
+use crate::wiring::{Bus, IrqLine, Slot};
 use crate::{VmError, cpu, probe, worker};
 
 /// A machine without vCPUs and threads.
@@ -33,9 +33,9 @@ pub(crate) struct Parts {
     pub(crate) bus: Bus,
     names: Vec<(Kind, String)>,
     console: Arc<Console>,
-    copy: Option<Copy>,
-    /// The line by which the guest hears that it is a copy.
-    pub(crate) generation: Arc<Line>,
+    copy: Option<OutputFile>,
+    /// The interrupt that signals a new generation ID.
+    pub(crate) generation: Arc<IrqLine>,
 }
 
 /// Bytes of the host's memory and swap.
@@ -52,18 +52,18 @@ fn host_memory() -> Option<u64> {
     Some((of("MemTotal")? + of("SwapTotal").unwrap_or(0)) << 10)
 }
 
-/// Guest memory as the machine is configured.
+/// Allocates guest memory for a configuration.
 pub(crate) fn memory(machine: &MachineConfig) -> Result<Memory, VmError> {
     let mib = machine.mem_size_mib;
     let failed = |why: String| VmError::Memory { mib, why };
     let bytes = mib
         .checked_mul(1 << 20)
-        .ok_or_else(|| failed("it is more than addresses reach".to_owned()))?;
+        .ok_or_else(|| failed("the size exceeds the address space".to_owned()))?;
     if let Some(all) = host_memory()
         && bytes > all
     {
         return Err(failed(format!(
-            "the host has {} MiB with its swap; lower mem_size_mib",
+            "the host has {} MiB including swap; lower mem_size_mib",
             all >> 20
         )));
     }
@@ -72,13 +72,13 @@ pub(crate) fn memory(machine: &MachineConfig) -> Result<Memory, VmError> {
         HugePages::Transparent => (Backing::Transparent, ""),
         HugePages::TwoMiB => (
             Backing::Huge,
-            "; set pages of 2 MiB aside with `sudo sysctl vm.nr_hugepages=N`",
+            "; reserve 2 MiB huge pages with `sudo sysctl vm.nr_hugepages=N`",
         ),
     };
     allocate_on(bytes, backing).map_err(|e| failed(e + hint))
 }
 
-/// Connects guest memory to a machine.
+/// Registers guest memory with KVM.
 pub(crate) fn connect(vm: &VmFd, memory: &Memory, dirty: bool) -> Result<(), VmError> {
     for (slot, region) in memory.iter().enumerate() {
         let failed = |why: String| VmError::Memory {
@@ -98,7 +98,7 @@ pub(crate) fn connect(vm: &VmFd, memory: &Memory, dirty: bool) -> Result<(), VmE
         #[allow(unsafe_code)]
         // SAFETY: the range is a mapping of exactly this length that `memory` owns. A machine drops its `VmFd` and vCPUs
         // before its memory, and the kernel keeps no reference to the range after them.
-        unsafe { vm.set_user_memory_region(region) }.map_err(kvm("take guest memory"))?;
+        unsafe { vm.set_user_memory_region(region) }.map_err(kvm("register guest memory"))?;
     }
     Ok(())
 }
@@ -110,7 +110,7 @@ fn serial_output(config: &VmConfig, console: Arc<Console>, dropped: Arc<AtomicU6
     let start = Instant::now();
     move |byte| {
         let now = || u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX);
-        if limiter.is_open() || limiter.take(1, now()).is_ok() {
+        if limiter.is_unlimited() || limiter.take(1, now()).is_ok() {
             console.put(byte);
         } else {
             dropped.fetch_add(1, Ordering::Relaxed);
@@ -119,39 +119,38 @@ fn serial_output(config: &VmConfig, console: Arc<Console>, dropped: Arc<AtomicU6
 }
 
 impl Parts {
-    /// Makes the machine around its memory and devices.
+    /// Creates the KVM VM and attaches memory and devices.
     pub(crate) fn new(
         host: &probe::Host,
         config: &VmConfig,
-        devices: Vec<Named>,
+        devices: Vec<NamedDevice>,
         memory: Memory,
         options: &Options,
     ) -> Result<Parts, VmError> {
         vcpu::install_kick()?;
-        let vm = host.kvm.create_vm().map_err(kvm("make a machine"))?;
+        let vm = host.kvm.create_vm().map_err(kvm("create a VM"))?;
         let tss = usize::try_from(layout::TSS).map_err(|e| VmError::Config(e.to_string()))?;
         vm.set_identity_map_address(layout::IDENTITY_MAP)
-            .map_err(kvm("take the address of its page table"))?;
-        vm.set_tss_address(tss)
-            .map_err(kvm("take the address of its task state"))?;
+            .map_err(kvm("set the identity map address"))?;
+        vm.set_tss_address(tss).map_err(kvm("set the TSS address"))?;
         // Before the in-kernel devices: they start SRCU grace periods, which a new memory slot would have to wait for.
         let dirty = config.machine_config.as_ref().is_some_and(|m| m.track_dirty_pages);
         connect(&vm, &memory, dirty)?;
-        vm.create_irq_chip().map_err(kvm("make interrupt controllers"))?;
+        vm.create_irq_chip().map_err(kvm("create the interrupt controllers"))?;
         let pit = kvm_pit_config {
             flags: KVM_PIT_SPEAKER_DUMMY,
             ..Default::default()
         };
-        vm.create_pit2(pit).map_err(kvm("make a timer"))?;
+        vm.create_pit2(pit).map_err(kvm("create the timer"))?;
 
         let console = Console::new(options.console, Arc::clone(&options.watch));
-        let copy = Copy::open(config.serial.as_ref(), &console)?;
+        let copy = OutputFile::open(config.serial.as_ref(), &console)?;
         let serial_dropped = Arc::default();
         let output = serial_output(config, Arc::clone(&console), Arc::clone(&serial_dropped));
-        let serial = Serial::new(Line::new(&vm, serial::IRQ)?, Box::new(output));
+        let serial = Serial::new(IrqLine::new(&vm, serial::IRQ)?, Box::new(output));
         let mut bus = Bus {
             serial: Arc::new(Mutex::new(serial)),
-            keyboard: Arc::new(Mutex::new(I8042::new(Line::new(&vm, i8042::IRQ)?))),
+            keyboard: Arc::new(Mutex::new(I8042::new(IrqLine::new(&vm, i8042::IRQ)?))),
             slots: Vec::new(),
             serial_dropped,
             boot_complete: OnceLock::new(),
@@ -160,18 +159,18 @@ impl Parts {
         let (mut names, mut irq) = (Vec::new(), layout::FIRST_IRQ);
         let mut at = layout::DEVICES;
         for named in devices {
-            let place = Announced {
+            let place = MmioDevice {
                 at,
                 len: mmio::SIZE,
                 irq,
             };
-            let mmio = Arc::new(Mmio::new(named.device, Line::new(&vm, irq)?));
+            let mmio = Arc::new(Mmio::new(named.device, IrqLine::new(&vm, irq)?));
             bus.slots.push(Slot::new(&vm, mmio, place)?);
             names.push((named.kind, named.id));
             (at, irq) = (at + mmio::SIZE, irq + 1);
         }
         Ok(Parts {
-            generation: Line::new(&vm, layout::GENERATION_IRQ)?,
+            generation: IrqLine::new(&vm, layout::GENERATION_IRQ)?,
             vm,
             memory,
             bus,
@@ -181,12 +180,11 @@ impl Parts {
         })
     }
 
-    /// Gives the machine a generation that no other has: a kernel mixes it into its random numbers, and draws others when it
-    /// is told that it has changed.
+    /// Writes a new random generation ID. The guest kernel reseeds its RNG when notified of the change.
     pub(crate) fn generate(&self) {
         let mut id = [0; 16];
         setup::random(&mut id);
-        // Memory that is too small to have it starts nothing.
+        // This can fail only if memory is too small to boot anyway.
         let _ = self.memory.write_slice(&id, GuestAddress(layout::GENERATION));
     }
 
@@ -215,7 +213,7 @@ impl Parts {
             bus,
             names: self.names,
             console: self.console,
-            shared: Arc::new(Shared::new(options.watch)),
+            shared: Arc::new(SharedState::new(options.watch)),
             control,
             threads: Mutex::new(Threads {
                 handles: Vec::new(),
@@ -237,8 +235,7 @@ impl Machine {
     /// Builds a machine, paused before its first instruction.
     ///
     /// # Errors
-    /// The host cannot run machines, a file cannot be opened or is not what it should be, or something is configured that
-    /// this engine does not have.
+    /// KVM is unavailable, a file is unreadable or invalid, or the configuration is unsupported.
     pub fn build(config: &VmConfig, options: Options) -> Result<Machine, VmError> {
         let start = Instant::now();
         let host = probe::host()?;
@@ -264,7 +261,7 @@ impl Machine {
         let devices = setup::devices(config, &options.mmds, setup::Startup::Boot)?;
         let parts = Parts::new(&host, config, devices, memory(&machine)?, &options)?;
 
-        let places: Vec<Announced> = parts.bus.slots.iter().map(|s| s.place).collect();
+        let places: Vec<MmioDevice> = parts.bus.slots.iter().map(|s| s.place).collect();
         let cmdline = setup::command_line(config, source.args());
         let request = Request {
             kernel: &kernel,
@@ -278,9 +275,9 @@ impl Machine {
 
         let mut cpus = Vec::new();
         for id in 0..machine.vcpu_count {
-            let fd = parts.vm.create_vcpu(u64::from(id)).map_err(kvm("make a vCPU"))?;
+            let fd = parts.vm.create_vcpu(u64::from(id)).map_err(kvm("create a vCPU"))?;
             let cpuid = cpu::cpuid(&host.kvm, id, machine.vcpu_count, machine.smt, template)?;
-            fd.set_cpuid2(&cpuid).map_err(kvm("take CPUID"))?;
+            fd.set_cpuid2(&cpuid).map_err(kvm("set CPUID"))?;
             cpu::set_msrs(&fd, template)?;
             cpu::set_lapic(&fd)?;
             if id == 0 {

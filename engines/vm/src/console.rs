@@ -1,7 +1,7 @@
-//! The console: what a guest said, in a bounded ring, and who hears of it.
+//! A bounded ring buffer of the guest's serial output.
 //!
-//! Writing never waits. When the ring is full its oldest bytes go, and a reader who comes too late is told how many. Bytes
-//! are numbered from the machine's start, so every reader keeps its own place.
+//! Writes never wait for readers. When the ring is full the oldest bytes are dropped, and a late reader gets the number
+//! it missed. Offsets count from the machine's start, so each reader tracks its own position.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,18 +15,18 @@ use crate::machine::Watch;
 #[derive(Default)]
 struct Ring {
     bytes: VecDeque<u8>,
-    // The number of the first byte in the ring.
+    // The offset of the first byte in the ring.
     first: u64,
 }
 
-/// What a reader gets.
+/// The result of a console read.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Read {
+pub struct ConsoleChunk {
     /// The bytes.
     pub bytes: Vec<u8>,
-    /// Bytes that were gone before.
+    /// Bytes dropped before they were read.
     pub lost: u64,
-    /// The number of the byte that comes next.
+    /// The offset for the next read.
     pub next: u64,
 }
 
@@ -34,9 +34,9 @@ pub struct Read {
 pub struct Console {
     ring: Mutex<Ring>,
     room: usize,
-    told: AtomicBool,
+    notified: AtomicBool,
     watch: Watch,
-    // Who copies the output, and whether it was woken since it looked.
+    // Wakes the output file's writer, and whether it was signalled since its last read.
     bell: OnceLock<EventFd>,
     rung: AtomicBool,
 }
@@ -51,19 +51,19 @@ impl std::fmt::Debug for Console {
 }
 
 impl Console {
-    /// One that keeps `room` bytes and calls `watch` at the first byte after each [`Console::read`].
+    /// Creates a console that holds `room` bytes and calls `watch` at the first byte after each [`Console::read`].
     pub fn new(room: usize, watch: Watch) -> Arc<Console> {
         Arc::new(Console {
             ring: Mutex::default(),
             room: room.max(1),
-            told: AtomicBool::new(false),
+            notified: AtomicBool::new(false),
             watch,
             bell: OnceLock::new(),
             rung: AtomicBool::new(false),
         })
     }
 
-    /// Takes a byte from the guest.
+    /// Appends a byte from the guest.
     pub fn put(&self, byte: u8) {
         let mut ring = self.ring.lock();
         if ring.bytes.len() >= self.room {
@@ -72,44 +72,44 @@ impl Console {
         }
         ring.bytes.push_back(byte);
         drop(ring);
-        if !self.told.swap(true, Ordering::AcqRel) {
+        if !self.notified.swap(true, Ordering::AcqRel) {
             (self.watch)();
         }
         if let Some(bell) = self.bell.get()
             && !self.rung.swap(true, Ordering::AcqRel)
         {
-            // A counter that is full has been written before.
+            // This fails only if the eventfd is already signalled.
             let _ = bell.write(1);
         }
     }
 
-    /// Wakes this event at the first byte after each [`Console::peek`].
+    /// Registers an eventfd to signal at the first byte after each [`Console::peek`].
     pub(crate) fn wake(&self, bell: EventFd) {
         let _ = self.bell.set(bell);
     }
 
-    /// As [`Console::read`], for the one that is woken by the event.
-    pub(crate) fn peek(&self, from: u64, most: usize) -> Read {
+    /// Like [`Console::read`], but rearms the eventfd instead of the callback.
+    pub(crate) fn peek(&self, from: u64, most: usize) -> ConsoleChunk {
         self.rung.store(false, Ordering::Release);
         self.since(from, most)
     }
 
-    /// What the guest said from the byte with this number on, `most` bytes at the most.
-    pub fn read(&self, from: u64, most: usize) -> Read {
-        self.told.store(false, Ordering::Release);
+    /// Reads at most `most` bytes from offset `from`.
+    pub fn read(&self, from: u64, most: usize) -> ConsoleChunk {
+        self.notified.store(false, Ordering::Release);
         self.since(from, most)
     }
 
-    fn since(&self, from: u64, most: usize) -> Read {
+    fn since(&self, from: u64, most: usize) -> ConsoleChunk {
         let ring = self.ring.lock();
         let lost = ring.first.saturating_sub(from);
         let skip = usize::try_from(from.saturating_sub(ring.first)).unwrap_or(usize::MAX);
         let bytes: Vec<u8> = ring.bytes.iter().skip(skip).take(most).copied().collect();
         let next = from.max(ring.first) + u64::try_from(bytes.len()).unwrap_or(0);
-        Read { bytes, lost, next }
+        ConsoleChunk { bytes, lost, next }
     }
 
-    /// The number of the byte that comes next.
+    /// Returns the offset after the last byte.
     pub fn end(&self) -> u64 {
         let ring = self.ring.lock();
         ring.first + u64::try_from(ring.bytes.len()).unwrap_or(0)
@@ -138,7 +138,7 @@ mod tests {
         assert_eq!((r.bytes.as_slice(), r.lost, r.next), (&b"cde"[..], 2, 5));
         assert_eq!(
             c.read(r.next, 9),
-            Read {
+            ConsoleChunk {
                 bytes: b"f".to_vec(),
                 lost: 0,
                 next: 6
@@ -146,7 +146,7 @@ mod tests {
         );
         assert_eq!(
             c.read(6, 9),
-            Read {
+            ConsoleChunk {
                 bytes: Vec::new(),
                 lost: 0,
                 next: 6

@@ -1,4 +1,4 @@
-//! What a vCPU begins with: CPUID, MSRs, registers, the local APIC's lines.
+//! Initial vCPU state: CPUID, MSRs, registers and the local APIC.
 
 use kvm_bindings::{
     CpuId, KVM_MAX_CPUID_ENTRIES, Msrs, kvm_cpuid_entry2, kvm_fpu, kvm_msr_entry, kvm_regs, kvm_segment,
@@ -21,19 +21,19 @@ const EFER_LMA: u64 = 1 << 10;
 const MSR_MISC_ENABLE: u32 = 0x1a0;
 const MSR_MTRR_DEFAULT: u32 = 0x2ff;
 
-/// The template of a name, without leaves that this host does not have: there is nothing to hide in them.
+/// Returns a named template, without the leaves that this host lacks.
 pub(crate) fn named(host: &Kvm, name: Option<CpuTemplate>) -> Result<Option<CpuConfig>, VmError> {
     let Some((name, (vendor, mut config))) = name.and_then(|n| Some((n, template::named(n)?))) else {
         return Ok(None);
     };
     let all = host
         .get_supported_cpuid(KVM_MAX_CPUID_ENTRIES)
-        .map_err(kvm("say what its CPU can"))?;
+        .map_err(kvm("read the supported CPUID"))?;
     let first = all.as_slice().iter().find(|e| e.function == 0);
-    let said = first.map(|e| [e.ebx, e.edx, e.ecx].map(u32::to_le_bytes).concat());
-    if said.as_deref() != Some(vendor.name().as_slice()) {
+    let host_vendor = first.map(|e| [e.ebx, e.edx, e.ecx].map(u32::to_le_bytes).concat());
+    if host_vendor.as_deref() != Some(vendor.name().as_slice()) {
         return Err(VmError::Config(format!(
-            "the CPU template {name:?} is for processors of {vendor:?}, and this host's is another one"
+            "the CPU template {name:?} requires an {vendor:?} processor, which this host does not have"
         )));
     }
     config.cpuid_modifiers.retain(|m| {
@@ -43,7 +43,7 @@ pub(crate) fn named(host: &Kvm, name: Option<CpuTemplate>) -> Result<Option<CpuC
     Ok(Some(config))
 }
 
-/// Looks whether KVM can what a template needs.
+/// Checks that KVM has the capabilities that a template requires.
 pub(crate) fn capabilities(host: &Kvm, template: Option<&CpuConfig>) -> Result<(), VmError> {
     for c in template.into_iter().flat_map(|t| &t.kvm_capabilities) {
         if let Capability::Needed(n) = c
@@ -61,11 +61,11 @@ fn bits(word: &mut u32, mask: u32, shift: u32, value: u32) {
     *word = *word & !(mask << shift) | (value & mask) << shift;
 }
 
-/// CPUID of a vCPU: what KVM can, with this vCPU's number and the machine's topology in it, changed by a template.
+/// Builds a vCPU's CPUID from KVM's supported set, the vCPU's ID, the topology and the template.
 pub(crate) fn cpuid(host: &Kvm, id: u8, count: u8, smt: bool, template: Option<&CpuConfig>) -> Result<CpuId, VmError> {
     let mut all = host
         .get_supported_cpuid(KVM_MAX_CPUID_ENTRIES)
-        .map_err(kvm("say what its CPU can"))?;
+        .map_err(kvm("read the supported CPUID"))?;
     let deadline = host.check_extension(Cap::TscDeadlineTimer);
     let (id, count) = (u32::from(id), u32::from(count));
     let width = |n: u32| n.next_power_of_two().trailing_zeros();
@@ -77,12 +77,12 @@ pub(crate) fn cpuid(host: &Kvm, id: u8, count: u8, smt: bool, template: Option<&
                 bits(&mut e.ebx, 0xff, 16, count);
                 bits(&mut e.ebx, 0xff, 8, 8);
                 bits(&mut e.edx, 1, 28, u32::from(count > 1));
-                // There is a hypervisor, and the timer's deadline where KVM has it.
+                // Set the hypervisor bit, and TSC deadline support if KVM has it.
                 e.ecx |= 1 << 31;
                 bits(&mut e.ecx, 1, 24, u32::from(deadline));
             }
             4 if e.eax & 0x1f != 0 => {
-                // The first two levels belong to a core, others to all.
+                // L1 and L2 caches are per core. Higher levels are shared.
                 let level = e.eax >> 5 & 7;
                 bits(&mut e.eax, 0xfff, 14, if level < 3 { threads - 1 } else { count - 1 });
                 bits(&mut e.eax, 0x3f, 26, count / threads - 1);
@@ -124,14 +124,14 @@ pub(crate) fn cpuid(host: &Kvm, id: u8, count: u8, smt: bool, template: Option<&
     Ok(all)
 }
 
-/// MSRs that a vCPU begins with, changed by a template.
+/// Sets a vCPU's initial MSRs and applies the template.
 pub(crate) fn set_msrs(cpu: &VcpuFd, template: Option<&CpuConfig>) -> Result<(), VmError> {
     let entry = |index, data| kvm_msr_entry {
         index,
         data,
         ..Default::default()
     };
-    // String instructions are fast; memory is cached unless something else is said.
+    // Enable fast string operations, and make write-back the default memory type.
     let mut list = vec![entry(MSR_MISC_ENABLE, 1), entry(MSR_MTRR_DEFAULT, 1 << 11 | 6)];
     for change in template.into_iter().flat_map(|t| &t.msr_modifiers) {
         let mut one = Msrs::from_entries(&[entry(change.addr.0, 0)]).map_err(|e| VmError::Config(format!("{e:?}")))?;
@@ -147,12 +147,12 @@ pub(crate) fn set_msrs(cpu: &VcpuFd, template: Option<&CpuConfig>) -> Result<(),
     let msrs = Msrs::from_entries(&list).map_err(|e| VmError::Config(format!("{e:?}")))?;
     let n = cpu.set_msrs(&msrs).map_err(kvm("set MSRs"))?;
     match list.get(n) {
-        Some(refused) => Err(VmError::Config(format!("KVM does not take MSR {:#x}", refused.index))),
+        Some(refused) => Err(VmError::Config(format!("KVM rejected MSR {:#x}", refused.index))),
         None => Ok(()),
     }
 }
 
-/// The local APIC's two lines: the old interrupt controller, and non-maskable interrupts.
+/// Routes LINT0 to the legacy PIC and LINT1 to NMI.
 pub(crate) fn set_lapic(cpu: &VcpuFd) -> Result<(), VmError> {
     let mut lapic = cpu.get_lapic().map_err(kvm("read a local APIC"))?;
     for (at, mode) in [(0x350, 7u8), (0x360, 4)] {
@@ -180,7 +180,7 @@ fn segment(selector: u16, kind: u8, long: bool) -> kvm_segment {
     }
 }
 
-/// Registers of the first vCPU. The others wait until it wakes them.
+/// Sets the boot vCPU's registers. The other vCPUs wait for its startup IPI.
 pub(crate) fn set_entry(cpu: &VcpuFd, entry: Entry) -> Result<(), VmError> {
     let mut s = cpu.get_sregs().map_err(kvm("read registers"))?;
     let long = entry.protocol == Protocol::Linux64;

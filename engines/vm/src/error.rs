@@ -1,46 +1,46 @@
-//! Why a machine cannot be built or does not do what was asked.
+//! The engine's error type.
 
 use qd_vm_boot::BootError;
 use thiserror::Error;
 
-use crate::probe::Missing;
+use crate::probe::ProbeError;
 
-/// Why a machine cannot be built or does not do what was asked.
+/// An error building or operating a machine.
 #[derive(Debug, Error)]
 pub enum VmError {
     /// The host cannot run machines.
     #[error(transparent)]
-    Host(#[from] Missing),
-    /// A call of KVM failed.
-    #[error("KVM did not {what}: {why}")]
+    Host(#[from] ProbeError),
+    /// A KVM ioctl failed.
+    #[error("KVM failed to {what}: {why}")]
     Kvm {
-        /// What was asked of it.
+        /// The operation.
         what: &'static str,
-        /// What it said.
+        /// The cause.
         why: std::io::Error,
     },
-    /// The host does not have the memory, or does not give it.
-    #[error("{mib} MiB of guest memory cannot be had: {why}")]
+    /// Guest memory cannot be allocated.
+    #[error("cannot allocate {mib} MiB of guest memory: {why}")]
     Memory {
-        /// How much was asked for.
+        /// The requested size in MiB.
         mib: u64,
-        /// What the host said.
+        /// The cause.
         why: String,
     },
     /// A file cannot be opened.
-    #[error("the {what} {path} cannot be opened: {why}")]
+    #[error("cannot open {what} {path}: {why}")]
     Open {
-        /// What it is for.
+        /// The file's role.
         what: &'static str,
         /// Its path.
         path: String,
-        /// What the host said.
+        /// The cause.
         why: std::io::Error,
     },
-    /// An image is shorter than its own headers say.
+    /// An image is shorter than the length in its headers.
     #[error("the {what} {path} is truncated ({len} of at least {needed} bytes): copy or build it again")]
     Truncated {
-        /// What it is for.
+        /// The file's role.
         what: &'static str,
         /// Its path.
         path: String,
@@ -56,38 +56,38 @@ pub enum VmError {
     #[error(transparent)]
     Tap(#[from] qd_vm_devices::virtio::tap::TapError),
     /// A snapshot cannot be written or read.
-    #[error("the snapshot's {what} {path} cannot be used: {why}")]
+    #[error("cannot use snapshot {what} {path}: {why}")]
     Snapshot {
         /// Which file.
         what: &'static str,
         /// Its path.
         path: String,
-        /// What is wrong.
+        /// The cause.
         why: String,
     },
-    /// What should be started cannot be.
+    /// The kernel or initrd cannot be loaded.
     #[error(transparent)]
     Boot(#[from] BootError),
-    /// There is nothing to start.
-    #[error("the machine has no boot source: there is nothing to start")]
+    /// No boot source is configured.
+    #[error("cannot start the VM: no boot source is configured")]
     NoKernel,
-    /// Something that cannot be, or that this engine does not do.
+    /// The configuration is invalid or unsupported.
     #[error("{0}")]
     Config(String),
-    /// A thread, an event or a timer could not be had.
-    #[error("the host did not give {what}: {why}")]
+    /// A host resource, such as a thread or eventfd, cannot be created.
+    #[error("cannot create {what}: {why}")]
     System {
-        /// What was asked for.
+        /// The resource.
         what: &'static str,
-        /// What the host said.
+        /// The cause.
         why: std::io::Error,
     },
     /// The machine has ended.
-    #[error("the machine has ended")]
+    #[error("the VM has stopped")]
     Ended,
 }
 
-/// Names what KVM was asked for.
+/// Returns a function that wraps a KVM error with the name of the operation.
 pub(crate) fn kvm(what: &'static str) -> impl Fn(kvm_ioctls::Error) -> VmError {
     move |e| VmError::Kvm {
         what,
@@ -95,7 +95,7 @@ pub(crate) fn kvm(what: &'static str) -> impl Fn(kvm_ioctls::Error) -> VmError {
     }
 }
 
-/// Names what the host was asked for.
+/// Returns a function that wraps an OS error with the name of the resource.
 pub(crate) fn system(what: &'static str) -> impl Fn(std::io::Error) -> VmError {
     move |why| VmError::System { what, why }
 }

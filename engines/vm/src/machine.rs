@@ -1,7 +1,7 @@
-//! A machine: built, run, paused, ended.
+//! The machine's lifecycle: run, pause and stop.
 //!
-//! A machine is made paused and stays so until it is resumed. It owns its threads and joins them when it is dropped; a
-//! guest that spins does not keep it, since a signal takes its vCPUs out of the guest.
+//! A machine is created paused. It owns its threads and joins them when dropped. A spinning guest cannot prevent that,
+//! because a signal forces its vCPUs to exit.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
@@ -20,25 +20,25 @@ use crate::error::system;
 use crate::metrics::Latencies;
 use crate::seccomp::{self, Role};
 use crate::setup::{self, Kind};
-use crate::snapshot::Dirty;
-use crate::vcpu::{self, End, Shared, Wanted};
-use crate::wiring::{Bus, Line, Slot};
+use crate::snapshot::DirtyPages;
+use crate::vcpu::{self, RunState, SharedState, StopReason};
+use crate::wiring::{Bus, IrqLine, Slot};
 use crate::{VmError, worker};
 
-/// Called when something has changed. It must be quick and must not block, and is called from threads that may use memory,
-/// locks and open descriptors only: waking somebody is what it is for.
+/// A change callback, meant for waking another thread. It must be fast and must not block. It runs on seccomp-filtered
+/// threads that can use only memory, locks and open descriptors.
 pub type Watch = Arc<dyn Fn() + Send + Sync>;
 
-/// What a machine is built with besides its configuration.
+/// Machine options that are not part of its configuration.
 #[derive(Clone)]
 pub struct Options {
-    /// Bytes of the console that are kept.
+    /// Console buffer size in bytes.
     pub console: usize,
-    /// Called when the console has something new, and when the machine ends.
+    /// Called on new console output and when the machine stops.
     pub watch: Watch,
-    /// What guests are told by MMDS. Whoever writes it (the API) shares it with the machine, before its start too.
+    /// The MMDS store. It is shared with the API, which can write it before the start.
     pub mmds: Arc<Mmds>,
-    /// Whether its threads are filtered.
+    /// Whether its threads run under seccomp filters.
     pub seccomp: Seccomp,
 }
 
@@ -70,15 +70,15 @@ impl std::fmt::Debug for Options {
     }
 }
 
-/// Where a machine is in its life.
+/// A machine's run state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum State {
-    /// Its vCPUs stand still.
+    /// The vCPUs are paused.
     Paused,
-    /// Its vCPUs run.
+    /// The vCPUs are running.
     Running,
-    /// It is over.
-    Ended(End),
+    /// The machine has stopped.
+    Ended(StopReason),
 }
 
 /// Exits of all vCPUs, by kind.
@@ -98,25 +98,25 @@ pub struct Exits {
     pub other: u64,
 }
 
-/// The numbers of one virtio device.
+/// The counters of one virtio device.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DriveCounts {
     /// Its name.
     pub id: String,
-    /// What its transport counted.
+    /// The MMIO transport's counters.
     pub transport: mmio::Counts,
-    /// Why its queue is broken, if it needs a reset.
+    /// The queue error, if the device needs a reset.
     pub broken: Option<String>,
 }
 
-/// A machine's numbers since it was made.
+/// Cumulative machine counters.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Exits of its vCPUs.
     pub exits: Exits,
     /// Its virtio devices.
     pub devices: Vec<DriveCounts>,
-    /// Bytes the guest has said on its console.
+    /// Bytes of console output.
     pub console: u64,
 }
 
@@ -134,18 +134,18 @@ pub struct Machine {
     pub(crate) bus: Arc<Bus>,
     pub(crate) names: Vec<(Kind, String)>,
     pub(crate) console: Arc<Console>,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<SharedState>,
     pub(crate) control: Arc<worker::Control>,
     pub(crate) threads: Mutex<Threads>,
     pub(crate) config: VmConfig,
-    /// The configuration with what was changed since.
+    /// The configuration, including updates made since the start.
     pub(crate) current: Mutex<VmConfig>,
     pub(crate) mmds: Arc<Mmds>,
-    pub(crate) dirty: Mutex<Dirty>,
+    pub(crate) dirty: Mutex<DirtyPages>,
     pub(crate) page_fault_handler: Mutex<Option<crate::snapshot::Handler>>,
     pub(crate) latencies: Latencies,
-    // Kept, because KVM forgets a line whose event is closed.
-    pub(crate) _generation: Arc<Line>,
+    // Held because KVM unregisters an irqfd when it is closed.
+    pub(crate) _generation: Arc<IrqLine>,
 }
 
 impl std::fmt::Debug for Machine {
@@ -161,14 +161,14 @@ impl Machine {
     pub(crate) fn spawn(&self, worker: worker::Worker, filter: Seccomp) -> Result<(), VmError> {
         let restrict = move |role| {
             if filter == Seccomp::Enabled {
-                // A kernel without filters runs machines all the same.
+                // Machines still run on a kernel without seccomp.
                 let _ = seccomp::restrict(role);
             }
         };
         let mut threads = self.threads.lock();
         let (ids, control) = (Arc::clone(&threads.ids), Arc::clone(&self.control));
         *self.shared.on_end.lock() = Some(Box::new(move || {
-            control.want(Wanted::Stop);
+            control.want(RunState::Stop);
             kick(&ids);
         }));
         let handle = std::thread::Builder::new()
@@ -203,72 +203,72 @@ impl Machine {
         Ok(())
     }
 
-    /// Lets its vCPUs run.
+    /// Resumes the vCPUs.
     ///
     /// # Errors
-    /// It has ended.
+    /// The machine has stopped.
     pub fn resume(&self) -> Result<(), VmError> {
         let start = Instant::now();
         let mut wanted = self.shared.wanted.lock();
-        if *wanted == Wanted::Stop {
+        if *wanted == RunState::Stop {
             return Err(VmError::Ended);
         }
-        self.control.want(Wanted::Run);
-        *wanted = Wanted::Run;
+        self.control.want(RunState::Run);
+        *wanted = RunState::Run;
         self.shared.changed.notify_all();
         Latencies::note(&self.latencies.resume, start);
         Ok(())
     }
 
-    /// Lets its vCPUs and devices stand still, and waits until they do.
+    /// Pauses the vCPUs and devices, and waits until they are idle.
     ///
     /// # Errors
-    /// It has ended.
+    /// The machine has stopped.
     pub fn pause(&self) -> Result<(), VmError> {
         let start = Instant::now();
         {
             let mut wanted = self.shared.wanted.lock();
-            if *wanted == Wanted::Stop {
+            if *wanted == RunState::Stop {
                 return Err(VmError::Ended);
             }
-            *wanted = Wanted::Pause;
+            *wanted = RunState::Pause;
         }
         let ids = Arc::clone(&self.threads.lock().ids);
         kick(&ids);
         let mut resting = self.shared.resting.lock();
         while *resting < self.cpus.len() {
-            if *self.shared.wanted.lock() == Wanted::Stop {
+            if *self.shared.wanted.lock() == RunState::Stop {
                 return Err(VmError::Ended);
             }
-            // An end while we wait is heard at the next look.
+            // Wake periodically to detect a stop during the wait.
             self.shared.rested.wait_for(&mut resting, Duration::from_millis(5));
         }
         drop(resting);
-        self.control.want(Wanted::Pause);
+        self.control.want(RunState::Pause);
         Latencies::note(&self.latencies.pause, start);
         Ok(())
     }
 
-    /// Ends it, if it has not ended by itself.
+    /// Stops the machine, unless it has already stopped.
     pub fn stop(&self) {
-        self.shared.end(End::Stopped);
+        self.shared.end(StopReason::Stopped);
         // Releases threads that wait for a page from a handler that has died.
         self.page_fault_handler.lock().take();
     }
 
-    /// Where it is in its life.
+    /// Returns the run state.
     pub fn state(&self) -> State {
         if let Some(end) = self.shared.end.lock().clone() {
             return State::Ended(end);
         }
         match *self.shared.wanted.lock() {
-            Wanted::Run => State::Running,
-            Wanted::Pause | Wanted::Stop => State::Paused,
+            RunState::Run => State::Running,
+            RunState::Pause | RunState::Stop => State::Paused,
         }
     }
 
-    /// Waits until it ends, or as long as this.
-    pub fn wait(&self, most: Duration) -> Option<End> {
+    /// Waits up to `most` for the machine to stop.
+    pub fn wait(&self, most: Duration) -> Option<StopReason> {
         let deadline = Instant::now() + most;
         let mut end = self.shared.end.lock();
         while end.is_none() {
@@ -284,34 +284,33 @@ impl Machine {
         &self.console
     }
 
-    /// Input for its console: how many of the bytes were taken. The others have to be given again later.
+    /// Queues console input and returns the number of bytes accepted. The caller retries the rest.
     pub fn input(&self, bytes: &[u8]) -> usize {
         self.bus.serial.lock().input(bytes)
     }
 
-    /// Presses Ctrl-Alt-Del: whether there was room for it.
+    /// Sends Ctrl-Alt-Del. Returns false if the keyboard buffer is full.
     pub fn ctrl_alt_del(&self) -> bool {
         self.bus.keyboard.lock().ctrl_alt_del()
     }
 
-    /// Changes one of its virtio devices by its name, and tells the driver to read its configuration again; `None` where
-    /// there is no such device.
+    /// Changes a virtio device and raises a configuration change interrupt. Returns `None` if `id` is unknown.
     pub fn change<T>(&self, id: &str, change: impl FnOnce(&mut dyn Device) -> T) -> Option<T> {
         let i = self.names.iter().position(|n| n.1 == id)?;
         let slot = self.bus.slots.get(i)?;
         let mut out = None;
         slot.mmio.reconfigure(|device| out = Some(change(device)));
-        // What waited for its rate may go on.
+        // Throttled requests may be able to continue now.
         slot.notify_all();
         out
     }
 
-    /// What it was built from; a machine of a snapshot: what the snapshot was made with.
+    /// Returns the configuration that the machine was built or restored with.
     pub const fn config(&self) -> &VmConfig {
         &self.config
     }
 
-    /// What its guest is told by MMDS.
+    /// Returns the MMDS store.
     pub const fn mmds(&self) -> &Arc<Mmds> {
         &self.mmds
     }
@@ -321,7 +320,7 @@ impl Machine {
         &self.memory
     }
 
-    /// KVM's handle of it.
+    /// Returns the KVM VM descriptor.
     pub const fn vm(&self) -> &VmFd {
         &self.vm
     }
@@ -356,7 +355,7 @@ impl Machine {
         Some(dirty.total * qd_vm_devices::PAGE)
     }
 
-    /// Its numbers.
+    /// Returns the counters.
     pub fn counts(&self) -> Counts {
         let e = &self.shared.exits;
         let n = |a: &std::sync::atomic::AtomicU64| a.load(Ordering::Relaxed);
@@ -381,15 +380,15 @@ impl Machine {
     }
 }
 
-/// Takes all vCPUs out of the guest.
+/// Forces all vCPUs to exit the guest.
 fn kick(ids: &[AtomicI32]) {
     let process = i32::try_from(std::process::id()).unwrap_or(0);
     for id in ids {
         let id = id.load(Ordering::SeqCst);
         if id != 0 {
             #[allow(unsafe_code)]
-            // SAFETY: the call has no memory in it. A thread that has ended meanwhile is an error that nobody minds; if its
-            // number were given to another thread of this process, the handler would find no vCPU there.
+            // SAFETY: the call takes no pointers. If the thread has exited, the error is harmless. If its ID was reused
+            // in this process, the handler finds no vCPU there.
             unsafe {
                 libc::syscall(libc::SYS_tgkill, process, id, vcpu::kick_signal());
             }
@@ -401,10 +400,10 @@ impl Drop for Machine {
     fn drop(&mut self) {
         self.stop();
         let mut threads = self.threads.lock();
-        // A thread that began after the end was said looks at the word before it enters the guest.
+        // A thread that starts after the stop request checks it before entering the guest.
         kick(&threads.ids);
         for handle in threads.handles.drain(..) {
-            // A thread that panicked has said so by itself.
+            // The panic hook has already reported any panic.
             let _ = handle.join();
         }
     }

@@ -1,7 +1,7 @@
-//! A machine's numbers by Firecracker's names.
+//! Machine metrics, with Firecracker's names.
 //!
-//! [`Machine::metrics`] counts from the machine's start. Firecracker writes what was added since the last line, which is
-//! [`since`]. A number that is not counted here is not there, rather than 0.
+//! [`Machine::metrics`] is cumulative. [`since`] computes the deltas that Firecracker writes. Metrics that are not
+//! collected are omitted rather than 0.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
@@ -34,10 +34,10 @@ impl Latencies {
     }
 }
 
-/// Groups whose numbers are the last ones and no sums.
+/// Groups that hold latest values rather than counters.
 const LAST: &[&str] = &["latencies_us", "utc_timestamp_ms"];
 
-/// What was added between two answers of [`Machine::metrics`].
+/// Returns the deltas between two results of [`Machine::metrics`].
 pub fn since(old: &Value, new: &Value) -> Value {
     match (old, new) {
         (Value::Object(old), Value::Object(new)) => {
@@ -49,14 +49,14 @@ pub fn since(old: &Value, new: &Value) -> Value {
         }
         (Value::Number(old), Value::Number(new)) => {
             let (old, new) = (old.as_u64().unwrap_or(0), new.as_u64().unwrap_or(0));
-            // A machine that was started anew counts from 0.
+            // A restarted machine counts from 0.
             new.checked_sub(old).unwrap_or(new).into()
         }
         _ => new.clone(),
     }
 }
 
-/// Adds the numbers of one device to those of all of its kind.
+/// Adds one device's counters to the totals for its kind.
 fn add(all: &mut Value, one: &Value) {
     let (Value::Object(all), Value::Object(one)) = (all, one) else {
         return;
@@ -135,8 +135,8 @@ fn entropy(e: &Entropy, t: mmio::Counts) -> Value {
 }
 
 impl Machine {
-    /// Its numbers since its start, in Firecracker's groups: `vcpu`, `uart`, `block`, `block_ID`, `net`, `net_ID`, `mmds`,
-    /// `vsock`, `balloon`, `entropy`, `latencies_us`.
+    /// Returns cumulative metrics in Firecracker's groups: `vcpu`, `uart`, `block`, `block_ID`, `net`, `net_ID`,
+    /// `mmds`, `vsock`, `balloon`, `entropy`, `latencies_us`.
     pub fn metrics(&self) -> Value {
         let mut out = Map::new();
         let counts = self.counts();
@@ -196,7 +196,7 @@ impl Machine {
     }
 }
 
-/// The group of a device, the group of its own if there may be more of its kind, and its numbers.
+/// Returns a device's aggregate group, its per-device group if it has one, and its counters.
 fn device(slot: &Slot, id: &str) -> Option<(&'static str, Option<String>, Value)> {
     let t = slot.mmio.counts();
     slot.mmio.device(|d| {
@@ -223,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sums_are_told_as_what_was_added() {
+    fn counters_are_reported_as_deltas() {
         let old = json!({"net": {"rx": 5}, "latencies_us": {"pause_vm": 9}});
         let new = json!({"net": {"rx": 7, "tx": 1}, "latencies_us": {"pause_vm": 4}, "vsock": {"a": 2}});
         let want = json!({"net": {"rx": 2, "tx": 1}, "latencies_us": {"pause_vm": 4}, "vsock": {"a": 2}});

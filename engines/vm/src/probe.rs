@@ -1,4 +1,4 @@
-//! What the host can do: whether there is a KVM that can be used, and the sentence with the fix where there is none.
+//! Checks that the host has a usable KVM. Errors include the fix.
 
 use kvm_bindings::{KVM_GUESTDBG_ENABLE, KVM_GUESTDBG_SINGLESTEP, kvm_guest_debug, kvm_regs};
 use kvm_ioctls::{Cap, Kvm, VcpuExit};
@@ -8,31 +8,31 @@ use vm_memory::{Bytes, GuestAddress};
 use crate::VmError;
 use crate::error::kvm;
 
-/// Why no machine can run here.
+/// The reason why KVM is unavailable.
 #[derive(Debug, Error)]
-pub enum Missing {
-    /// There is no device.
+pub enum ProbeError {
+    /// `/dev/kvm` does not exist.
     #[error(
-        "/dev/kvm is missing: load the kernel module (`modprobe kvm_intel` or `kvm_amd`), and turn virtualisation on in the firmware or, inside a virtual machine, nested virtualisation on its host"
+        "/dev/kvm not found: load the kernel module (`modprobe kvm_intel` or `kvm_amd`), and turn virtualisation on in the firmware or, inside a virtual machine, nested virtualisation on its host"
     )]
     Device,
-    /// It may not be opened.
-    #[error("/dev/kvm may not be opened: add yourself to its group (`sudo usermod -aG kvm $USER`) and log in again")]
-    Permission,
-    /// It is there and cannot be used.
-    #[error("/dev/kvm cannot be used: {0}")]
-    Broken(std::io::Error),
-    /// It speaks another version.
+    /// Access to `/dev/kvm` is denied.
     #[error(
-        "/dev/kvm speaks version {0} of its interface, and 12 is the only one that is spoken today: the kernel is too old"
+        "cannot open /dev/kvm: permission denied; add yourself to its group (`sudo usermod -aG kvm $USER`) and log in again"
     )]
+    Permission,
+    /// `/dev/kvm` cannot be opened for another reason.
+    #[error("cannot open /dev/kvm: {0}")]
+    Broken(std::io::Error),
+    /// The KVM API version is unsupported.
+    #[error("/dev/kvm has unsupported API version {0} (expected 12): the kernel is too old")]
     Version(i32),
-    /// Something that machines need is not there.
-    #[error("this host's KVM has no {0}: use a kernel of version 5.10 or later")]
+    /// A required capability is missing.
+    #[error("this host's KVM lacks {0}: use Linux 5.10 or later")]
     Capability(&'static str),
 }
 
-/// A KVM that can be used.
+/// A usable KVM handle.
 #[derive(Debug)]
 pub struct Host {
     /// The device.
@@ -40,36 +40,36 @@ pub struct Host {
 }
 
 const NEEDED: [(Cap, &str); 12] = [
-    (Cap::Irqchip, "interrupt controllers in the kernel"),
-    (Cap::Pit2, "timer in the kernel"),
-    (Cap::PitState2, "timer's state"),
-    (Cap::Ioeventfd, "ioeventfd"),
-    (Cap::Irqfd, "irqfd"),
-    (Cap::ImmediateExit, "immediate exit"),
-    (Cap::UserMemory, "user memory"),
-    (Cap::SetTssAddr, "task state address"),
-    (Cap::ExtCpuid, "CPUID"),
-    (Cap::MpState, "state of processors"),
-    (Cap::VcpuEvents, "events of vCPUs"),
-    (Cap::AdjustClock, "clock"),
+    (Cap::Irqchip, "KVM_CAP_IRQCHIP"),
+    (Cap::Pit2, "KVM_CAP_PIT2"),
+    (Cap::PitState2, "KVM_CAP_PIT_STATE2"),
+    (Cap::Ioeventfd, "KVM_CAP_IOEVENTFD"),
+    (Cap::Irqfd, "KVM_CAP_IRQFD"),
+    (Cap::ImmediateExit, "KVM_CAP_IMMEDIATE_EXIT"),
+    (Cap::UserMemory, "KVM_CAP_USER_MEMORY"),
+    (Cap::SetTssAddr, "KVM_CAP_SET_TSS_ADDR"),
+    (Cap::ExtCpuid, "KVM_CAP_EXT_CPUID"),
+    (Cap::MpState, "KVM_CAP_MP_STATE"),
+    (Cap::VcpuEvents, "KVM_CAP_VCPU_EVENTS"),
+    (Cap::AdjustClock, "KVM_CAP_ADJUST_CLOCK"),
 ];
 
-/// Opens KVM and looks whether all is there that machines need.
+/// Opens KVM and checks the required capabilities.
 ///
 /// # Errors
-/// What is missing, with the fix.
-pub fn host() -> Result<Host, Missing> {
+/// KVM is missing, inaccessible or too old.
+pub fn host() -> Result<Host, ProbeError> {
     let kvm = Kvm::new().map_err(|e| match e.errno() {
-        libc::ENOENT | libc::ENXIO | libc::ENODEV => Missing::Device,
-        libc::EACCES | libc::EPERM => Missing::Permission,
-        n => Missing::Broken(std::io::Error::from_raw_os_error(n)),
+        libc::ENOENT | libc::ENXIO | libc::ENODEV => ProbeError::Device,
+        libc::EACCES | libc::EPERM => ProbeError::Permission,
+        n => ProbeError::Broken(std::io::Error::from_raw_os_error(n)),
     })?;
     match kvm.get_api_version() {
         12 => {}
-        n => return Err(Missing::Version(n)),
+        n => return Err(ProbeError::Version(n)),
     }
     match NEEDED.iter().find(|(cap, _)| !kvm.check_extension(*cap)) {
-        Some((_, name)) => Err(Missing::Capability(name)),
+        Some((_, name)) => Err(ProbeError::Capability(name)),
         None => Ok(Host { kvm }),
     }
 }

@@ -1,8 +1,8 @@
-//! What a machine's threads may ask of the kernel.
+//! Seccomp filters for a machine's threads.
 //!
-//! A guest that took over a vCPU's or the devices' thread could ask for little more than these threads need: no files are
-//! opened, no program is started. What is not allowed fails with `EPERM` and harms nobody else, since the threads live in
-//! a process that has other things to do. Filters hold for the thread that sets them, for its whole life.
+//! A guest that compromises a vCPU or device thread cannot open files or start programs. A forbidden call fails with
+//! `EPERM` rather than killing the process, which also hosts the session. A filter applies to the calling thread for
+//! its whole lifetime.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use seccompiler::{
     BpfProgram, SeccompAction, SeccompCmpArgLen, SeccompCmpOp, SeccompCondition, SeccompFilter, SeccompRule, TargetArch,
 };
 
-/// What every thread needs: memory, locks, events, its end.
+/// Calls that every thread needs: memory, locks, events and exit.
 const COMMON: &[libc::c_long] = &[
     libc::SYS_read,
     libc::SYS_write,
@@ -40,7 +40,7 @@ const COMMON: &[libc::c_long] = &[
     libc::SYS_exit,
 ];
 
-/// Files, taps and sockets that are open, and connections of vsock.
+/// I/O on open files, taps and sockets, and new vsock connections.
 const DEVICES: &[libc::c_long] = &[
     libc::SYS_readv,
     libc::SYS_preadv,
@@ -62,17 +62,15 @@ const DEVICES: &[libc::c_long] = &[
     libc::SYS_fcntl,
 ];
 
-/// `KVM_RUN`, `KVM_GET_REGS` and `KVM_TRANSLATE`; what a tap does for the guest.
+/// `KVM_RUN`, `KVM_GET_REGS`, `KVM_TRANSLATE` and `TUNSETOFFLOAD`.
 const VCPU_IOCTLS: &[u64] = &[0xae80, 0x8090_ae81, 0xc018_ae85, 0x4004_54d0];
-/// What a tap does for the guest; sockets that do not wait.
+/// `TUNSETOFFLOAD` and `FIONBIO`.
 const DEVICE_IOCTLS: &[u64] = &[0x4004_54d0, 0x5421];
 
-/// Which thread.
+/// The kind of thread to filter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// A vCPU's.
     Vcpu,
-    /// The devices'.
     Devices,
 }
 
@@ -105,10 +103,10 @@ fn program(role: Role) -> Result<BpfProgram, seccompiler::BackendError> {
     SeccompFilter::new(rules, no, SeccompAction::Allow, TargetArch::x86_64)?.try_into()
 }
 
-/// Restricts the thread that calls.
+/// Installs the filter on the calling thread.
 ///
 /// # Errors
-/// The kernel has no filters, as in some sandboxes.
+/// Seccomp is unavailable, as in some sandboxes.
 pub(crate) fn restrict(role: Role) -> Result<(), String> {
     let program = program(role).map_err(|e| e.to_string())?;
     seccompiler::apply_filter(&program).map_err(|e| e.to_string())

@@ -1,4 +1,4 @@
-//! From a configuration to devices: files, taps and sockets are opened here, before anything of KVM is made.
+//! Creates devices from a configuration. Files, taps and sockets are opened here, before the KVM VM is created.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::path::Path;
@@ -19,7 +19,7 @@ use qd_vm_model::config::{CacheType, Drive, MmdsVersion, NetworkInterface, RateL
 
 use crate::VmError;
 
-/// What a device is, for whoever looks for one by its kind and name.
+/// The kind of a virtio device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// A drive.
@@ -35,18 +35,18 @@ pub enum Kind {
 }
 
 /// A device with its name.
-pub(crate) struct Named {
+pub(crate) struct NamedDevice {
     pub(crate) kind: Kind,
     pub(crate) id: String,
     pub(crate) device: Box<dyn Device>,
 }
 
-/// A bucket as it is configured; none where it does not limit.
+/// Converts a bucket's configuration. Returns `None` if it is unlimited.
 pub(crate) fn bucket(b: &TokenBucket) -> Option<Bucket> {
     Bucket::new(b.size, b.one_time_burst.unwrap_or(0), b.refill_time, 0)
 }
 
-/// What limits a device, or nothing.
+/// Builds a rate limiter from its configuration.
 pub fn limiter(limits: Option<RateLimiter>) -> Limiter {
     let limits = limits.unwrap_or_default();
     Limiter {
@@ -55,7 +55,7 @@ pub fn limiter(limits: Option<RateLimiter>) -> Limiter {
     }
 }
 
-/// Opens a file that is no directory.
+/// Opens a file and rejects directories.
 pub(crate) fn open(what: &'static str, path: &str, write: bool) -> Result<File, VmError> {
     let failed = |why| VmError::Open {
         what,
@@ -69,7 +69,7 @@ pub(crate) fn open(what: &'static str, path: &str, write: bool) -> Result<File, 
     Ok(file)
 }
 
-/// How a machine comes to run.
+/// Whether a machine is booted or restored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Startup {
     Boot,
@@ -122,7 +122,7 @@ fn interface(n: &NetworkInterface, config: &VmConfig, mmds: &Arc<Mmds>) -> Resul
     Ok(Net::new(Tap::open(&n.host_dev_name)?, options))
 }
 
-/// Random bytes of the host's kernel. What it does not give stays 0, which it does only before its generator is ready.
+/// Fills `out` from `getrandom`. On failure, which happens only before the kernel's RNG is ready, the rest stays 0.
 pub(crate) fn random(out: &mut [u8]) {
     let mut done = 0;
     while let Some(rest) = out.get_mut(done..).filter(|r| !r.is_empty()) {
@@ -137,11 +137,11 @@ pub(crate) fn random(out: &mut [u8]) {
     }
 }
 
-/// All devices that are configured, in the order in which kernels find them.
-pub(crate) fn devices(config: &VmConfig, mmds: &Arc<Mmds>, startup: Startup) -> Result<Vec<Named>, VmError> {
+/// Creates the configured devices in the order in which the kernel discovers them.
+pub(crate) fn devices(config: &VmConfig, mmds: &Arc<Mmds>, startup: Startup) -> Result<Vec<NamedDevice>, VmError> {
     let mut all = Vec::new();
     let mut add = |kind, id: &str, device: Box<dyn Device>| {
-        all.push(Named {
+        all.push(NamedDevice {
             kind,
             id: id.to_owned(),
             device,
@@ -185,14 +185,14 @@ pub(crate) fn devices(config: &VmConfig, mmds: &Arc<Mmds>, startup: Startup) -> 
     let most = usize::try_from(layout::IRQS).unwrap_or(0);
     if all.len() > most {
         return Err(VmError::Config(format!(
-            "a machine has lines for {most} devices, and {} are configured",
+            "too many devices: {} are configured, but there are IRQs for only {most}",
             all.len()
         )));
     }
     Ok(all)
 }
 
-/// The kernel's command line with what the root drive adds to it.
+/// Returns the kernel command line with the root device's parameters added.
 pub(crate) fn command_line(config: &VmConfig, given: &str) -> String {
     let mut line = given.to_owned();
     if let Some(root) = config.drives.iter().find(|d| d.is_root_device) {

@@ -1,6 +1,6 @@
-//! What KVM keeps of a machine: taken out for a snapshot, put back into a new one.
+//! Saves and restores the state that KVM holds for a machine.
 //!
-//! The order of both is KVM's own: what a later call would change comes first.
+//! The order of the ioctls matters, because some of them change the state that others access.
 
 use kvm_bindings::{
     CpuId, KVM_CLOCK_TSC_STABLE, KVM_IRQCHIP_IOAPIC, KVM_IRQCHIP_PIC_MASTER, KVM_IRQCHIP_PIC_SLAVE,
@@ -13,12 +13,12 @@ use serde::{Deserialize, Serialize};
 use crate::VmError;
 use crate::error::kvm;
 
-/// The timer of the local APIC by the time stamp counter: it has to be set after the counter.
+/// The local APIC's TSC deadline. It must be restored after the TSC.
 const MSR_TSC_DEADLINE: u32 = 0x6e0;
-/// Parts in a million by which clocks may differ before the guest's has to be scaled.
-const DRIFT: u64 = 250;
+/// The TSC frequency difference, in parts per million, above which the guest's TSC is scaled.
+const MAX_TSC_DRIFT_PPM: u64 = 250;
 
-/// A vCPU.
+/// A vCPU's saved state.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Cpu {
     cpuid: Vec<kvm_cpuid_entry2>,
@@ -26,7 +26,7 @@ pub(crate) struct Cpu {
     regs: kvm_regs,
     sregs: kvm_sregs,
     xsave: kvm_xsave,
-    // What newer processors have beyond the first page.
+    // The XSAVE area beyond the first page, on newer processors.
     more: Vec<u32>,
     xcrs: Option<kvm_xcrs>,
     debug: kvm_debugregs,
@@ -36,7 +36,7 @@ pub(crate) struct Cpu {
     tsc_khz: Option<u32>,
 }
 
-/// What the vCPUs share.
+/// The saved state of the interrupt controllers, timer and clock.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Chips {
     chips: Vec<kvm_irqchip>,
@@ -48,7 +48,7 @@ fn wrapped<T>(made: Result<T, vmm_sys_util::fam::Error>) -> Result<T, VmError> {
     made.map_err(|e| VmError::Config(format!("a list for KVM is too long: {e:?}")))
 }
 
-/// Bytes beyond the first page that an XSAVE area has on this host, in words.
+/// Returns the size of this host's XSAVE area beyond the first page, in 32-bit words.
 fn beyond(vm: &VmFd) -> usize {
     let all = usize::try_from(vm.check_extension_int(Cap::Xsave2)).unwrap_or(0);
     all.saturating_sub(size_of::<kvm_xsave>()).div_ceil(4)
@@ -81,11 +81,11 @@ fn write_msrs(cpu: &VcpuFd, list: &[kvm_msr_entry]) -> Result<(), VmError> {
         let some = wrapped(Msrs::from_entries(&rest))?;
         let n = cpu.set_msrs(&some).map_err(kvm("set MSRs"))?;
         if let Some(refused) = rest.get(n) {
-            // One that can only be read does no harm where it says the same.
+            // A read-only MSR is harmless if it already has the saved value.
             let now = read_msrs(cpu, &[refused.index])?;
             if now.first().is_none_or(|m| m.data != refused.data) {
                 return Err(VmError::Config(format!(
-                    "this host's KVM does not take MSR {:#x} with {:#x}, as the snapshot has it: it was made on another processor or kernel",
+                    "KVM rejected MSR {:#x} with the saved value {:#x}: the snapshot is from a different processor or kernel",
                     refused.index, refused.data
                 )));
             }
@@ -96,22 +96,22 @@ fn write_msrs(cpu: &VcpuFd, list: &[kvm_msr_entry]) -> Result<(), VmError> {
 }
 
 impl Cpu {
-    /// Takes a vCPU's state, which does not run.
+    /// Saves the state of a paused vCPU.
     pub(crate) fn save(host: &Kvm, vm: &VmFd, cpu: &VcpuFd) -> Result<Cpu, VmError> {
         // The local APIC's pending events are settled by the first call.
-        let mp = cpu.get_mp_state().map_err(kvm("say what a vCPU does"))?;
+        let mp = cpu.get_mp_state().map_err(kvm("read a vCPU's run state"))?;
         let regs = cpu.get_regs().map_err(kvm("read registers"))?;
         let sregs = cpu.get_sregs().map_err(kvm("read registers"))?;
         let mut area = wrapped(Xsave::new(beyond(vm)))?;
         let (xsave, more) = if vm.check_extension_int(Cap::Xsave2) > 0 {
             #[allow(unsafe_code)]
-            // SAFETY: the area has the size that KVM says it needs.
+            // SAFETY: the area has the size that KVM reported.
             unsafe { cpu.get_xsave2(&mut area) }.map_err(kvm("read the FPU"))?;
             (area.as_fam_struct_ref().xsave.region, area.as_slice().to_vec())
         } else {
             (cpu.get_xsave().map_err(kvm("read the FPU"))?.region, Vec::new())
         };
-        let list = host.get_msr_index_list().map_err(kvm("say which MSRs it has"))?;
+        let list = host.get_msr_index_list().map_err(kvm("list the supported MSRs"))?;
         Ok(Cpu {
             mp,
             regs,
@@ -128,7 +128,7 @@ impl Cpu {
             tsc_khz: cpu.get_tsc_khz().ok(),
             cpuid: cpu
                 .get_cpuid2(KVM_MAX_CPUID_ENTRIES)
-                .map_err(kvm("say what a vCPU shows"))?
+                .map_err(kvm("read a vCPU's CPUID"))?
                 .as_slice()
                 .to_vec(),
             msrs: read_msrs(cpu, list.as_slice())?,
@@ -136,18 +136,17 @@ impl Cpu {
         })
     }
 
-    /// Puts it into a vCPU that has not run.
+    /// Restores the state into a vCPU that has not run yet.
     pub(crate) fn restore(&self, vm: &VmFd, cpu: &VcpuFd) -> Result<(), VmError> {
         let cpuid = wrapped(CpuId::from_entries(&self.cpuid))?;
-        cpu.set_cpuid2(&cpuid).map_err(kvm("take CPUID"))?;
+        cpu.set_cpuid2(&cpuid).map_err(kvm("set CPUID"))?;
         if let (Some(then), Ok(now)) = (self.tsc_khz, cpu.get_tsc_khz())
-            && u64::from(then.abs_diff(now)) * 1_000_000 > u64::from(then) * DRIFT
+            && u64::from(then.abs_diff(now)) * 1_000_000 > u64::from(then) * MAX_TSC_DRIFT_PPM
         {
-            cpu.set_tsc_khz(then).map_err(kvm(
-                "scale the time stamp counter to the speed that it had where the snapshot was made",
-            ))?;
+            cpu.set_tsc_khz(then)
+                .map_err(kvm("scale the TSC to the snapshot's frequency"))?;
         }
-        cpu.set_mp_state(self.mp).map_err(kvm("set what a vCPU does"))?;
+        cpu.set_mp_state(self.mp).map_err(kvm("set a vCPU's run state"))?;
         cpu.set_regs(&self.regs).map_err(kvm("set registers"))?;
         cpu.set_sregs(&self.sregs).map_err(kvm("set registers"))?;
         let mut words = self.more.clone();
@@ -156,7 +155,7 @@ impl Cpu {
         area.as_mut_slice().copy_from_slice(&words);
         let head = area.as_mut_fam_struct_ptr();
         #[allow(unsafe_code)]
-        // SAFETY: the pointer is that of the area's head, which is ours alone; the area has the size that KVM says it reads.
+        // SAFETY: the pointer is to the header of an area that we own exclusively, with the size that KVM reported.
         unsafe {
             (*head).xsave.region = self.xsave.region;
             cpu.set_xsave2(&area).map_err(kvm("set the FPU"))?;
@@ -168,14 +167,13 @@ impl Cpu {
         cpu.set_lapic(&self.lapic).map_err(kvm("set a local APIC"))?;
         write_msrs(cpu, &self.msrs)?;
         cpu.set_vcpu_events(&self.events).map_err(kvm("set a vCPU's events"))?;
-        // The guest's watchdog must not think that it stood still. A guest without KVM's clock has nothing to tell.
+        // Keeps the guest's watchdog from reporting a lockup. Fails harmlessly if the guest does not use kvmclock.
         let _ = cpu.kvmclock_ctrl();
         Ok(())
     }
 }
 
 impl Chips {
-    /// Takes the state of interrupt controllers, timer and clock.
     pub(crate) fn save(vm: &VmFd) -> Result<Chips, VmError> {
         let mut chips = Vec::new();
         for chip_id in [KVM_IRQCHIP_PIC_MASTER, KVM_IRQCHIP_PIC_SLAVE, KVM_IRQCHIP_IOAPIC] {
@@ -187,7 +185,7 @@ impl Chips {
             chips.push(chip);
         }
         let mut clock = vm.get_clock().map_err(kvm("read the clock"))?;
-        // A mark of how it was read; set, it would not be taken.
+        // `KVM_SET_CLOCK` rejects this flag.
         clock.flags &= !KVM_CLOCK_TSC_STABLE;
         Ok(Chips {
             chips,
@@ -208,10 +206,10 @@ impl Chips {
             .map_err(kvm("advance the clock"))
     }
 
-    /// Puts it into a machine whose vCPUs are there.
+    /// Restores the state. The vCPUs must already exist.
     pub(crate) fn restore(&self, vm: &VmFd) -> Result<(), VmError> {
         vm.set_pit2(&self.pit).map_err(kvm("set the timer"))?;
-        // Time goes on from the moment of the snapshot.
+        // Guest time continues from the time of the snapshot.
         let clock = kvm_clock_data {
             clock: self.clock.clock,
             ..Default::default()

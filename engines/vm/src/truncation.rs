@@ -55,7 +55,7 @@ fn squashfs_len(file: &File) -> Option<u64> {
     read(file, 40).map(u64::from_le_bytes)
 }
 
-/// Fails if a regular file is shorter than its content says. `what` names its role in the error.
+/// Fails if a regular file is shorter than the length in its headers. `what` names its role in the error.
 pub(crate) fn check(what: &'static str, path: &str, file: &File) -> Result<(), VmError> {
     let len = file.metadata().ok().filter(|m| m.is_file()).map(|m| m.len());
     let needed = || cpio_len(file).or_else(|| squashfs_len(file)).or_else(|| ext_len(file));

@@ -1,8 +1,8 @@
-//! A vCPU's thread: it runs the guest, and answers what the guest asks of ports and addresses.
+//! The vCPU thread, which runs the guest and handles its port and MMIO accesses.
 //!
-//! A thread is asked to stop by a word ([`Wanted`]) and a signal. The handler sets `immediate_exit` of the vCPU that the thread
-//! runs, so a signal that comes just before the guest is entered is not lost. A vCPU's file descriptor is behind a lock
-//! that its thread holds while it runs; who wants the registers of a paused machine takes the lock.
+//! To stop a thread, set [`RunState`] and send a signal. The handler sets `immediate_exit` on the thread's vCPU, so a
+//! signal that arrives just before guest entry is not lost. The thread locks its vCPU descriptor while it runs. Take
+//! that lock to read the registers of a paused machine.
 
 use std::cell::Cell;
 use std::ptr;
@@ -16,62 +16,62 @@ use vm_memory::{Bytes, GuestAddress};
 
 use crate::wiring::Bus;
 
-/// How a machine ended.
+/// The reason why a machine stopped.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum End {
-    /// The guest asked for a reset (i8042, `reboot`): machines of this kind end by it.
+pub enum StopReason {
+    /// The guest requested a reset (i8042, `reboot`), which is how Firecracker guests shut down.
     Reset,
     /// The guest entered ACPI S5 (`poweroff`).
     PowerOff,
     /// Its owner stopped it.
     Stopped,
-    /// A triple fault: the processor gave up.
+    /// A triple fault.
     TripleFault {
         /// The address of the instruction, where it is known.
         rip: u64,
     },
-    /// KVM could not go on.
+    /// A KVM internal error.
     Internal {
-        /// KVM's number of the reason; 1 is an instruction that it cannot do.
+        /// KVM's suberror code. 1 means that it could not emulate an instruction.
         suberror: u32,
         /// The address of the instruction.
         rip: u64,
         /// Its bytes, as far as they can be read.
         code: Vec<u8>,
     },
-    /// The processor refused to enter the guest.
+    /// VM entry failed.
     FailedEntry {
-        /// The processor's reason.
+        /// The hardware failure code.
         reason: u64,
     },
-    /// The host failed, or KVM said something unknown.
+    /// `KVM_RUN` failed or returned an unknown exit reason.
     Failed(String),
 }
 
-impl std::fmt::Display for End {
+impl std::fmt::Display for StopReason {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            End::Reset => write!(f, "the guest reset the machine"),
-            End::PowerOff => write!(f, "the guest powered off"),
-            End::Stopped => write!(f, "stopped"),
-            End::TripleFault { rip } => write!(f, "triple fault: the guest's processor shut down at {rip:#x}"),
-            End::Internal { suberror, rip, code } => {
-                write!(f, "KVM cannot go on (internal error, suberror {suberror}) at {rip:#x}")?;
+            StopReason::Reset => write!(f, "the guest reset the machine"),
+            StopReason::PowerOff => write!(f, "the guest powered off"),
+            StopReason::Stopped => write!(f, "stopped"),
+            StopReason::TripleFault { rip } => write!(f, "triple fault: the guest's processor shut down at {rip:#x}"),
+            StopReason::Internal { suberror, rip, code } => {
+                write!(f, "KVM internal error (suberror {suberror}) at {rip:#x}")?;
                 if !code.is_empty() {
                     write!(f, ", instruction bytes")?;
                     code.iter().try_for_each(|b| write!(f, " {b:02x}"))?;
                 }
                 Ok(())
             }
-            End::FailedEntry { reason } => write!(f, "the processor refused to enter the guest, reason {reason:#x}"),
-            End::Failed(why) => write!(f, "{why}"),
+            StopReason::FailedEntry { reason } => write!(f, "VM entry failed with hardware reason {reason:#x}"),
+            StopReason::Failed(why) => write!(f, "{why}"),
         }
     }
 }
 
-/// What vCPUs are to do.
+/// The requested run state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Wanted {
+pub(crate) enum RunState {
     Run,
     Pause,
     Stop,
@@ -88,24 +88,24 @@ pub(crate) struct ExitCounts {
     pub(crate) other: AtomicU64,
 }
 
-/// What all vCPUs of a machine have in common.
-pub(crate) struct Shared {
-    pub(crate) wanted: Mutex<Wanted>,
+/// State shared by a machine's vCPU threads.
+pub(crate) struct SharedState {
+    pub(crate) wanted: Mutex<RunState>,
     pub(crate) changed: Condvar,
-    /// vCPUs that stand still, with the word they heard.
+    /// The number of parked vCPUs.
     pub(crate) resting: Mutex<usize>,
     pub(crate) rested: Condvar,
-    pub(crate) end: Mutex<Option<End>>,
+    pub(crate) end: Mutex<Option<StopReason>>,
     pub(crate) ended: Condvar,
     pub(crate) exits: ExitCounts,
     pub(crate) watch: crate::machine::Watch,
     pub(crate) on_end: Mutex<Option<Box<dyn FnOnce() + Send>>>,
 }
 
-impl Shared {
-    pub(crate) fn new(watch: crate::machine::Watch) -> Shared {
-        Shared {
-            wanted: Mutex::new(Wanted::Pause),
+impl SharedState {
+    pub(crate) fn new(watch: crate::machine::Watch) -> SharedState {
+        SharedState {
+            wanted: Mutex::new(RunState::Pause),
             changed: Condvar::new(),
             resting: Mutex::new(0),
             rested: Condvar::new(),
@@ -117,10 +117,10 @@ impl Shared {
         }
     }
 
-    /// The machine ends; the first reason counts.
-    pub(crate) fn end(&self, how: End) {
+    /// Stops the machine. The first reason wins.
+    pub(crate) fn end(&self, how: StopReason) {
         self.end.lock().get_or_insert(how);
-        *self.wanted.lock() = Wanted::Stop;
+        *self.wanted.lock() = RunState::Stop;
         self.changed.notify_all();
         self.ended.notify_all();
         let then = self.on_end.lock().take();
@@ -145,16 +145,15 @@ extern "C" fn on_kick(_: libc::c_int, _: *mut libc::siginfo_t, _: *mut libc::c_v
     let run = RUNNING.with(Cell::get);
     if !run.is_null() {
         #[allow(unsafe_code)]
-        // SAFETY: the pointer is set by this very thread to the run area of a vCPU that it holds, and cleared before it lets go
-        // of it. The byte is one that the kernel reads and userspace may write at any time; the handler of a signal of the same
-        // thread cannot run beside another write of it.
+        // SAFETY: this thread sets the pointer to the run area of a vCPU that it holds, and clears it before releasing
+        // the vCPU. Userspace may write this byte at any time. The handler runs on the same thread, so it cannot race
+        // with another write.
         unsafe {
             ptr::write_volatile(ptr::addr_of_mut!((*run).immediate_exit), 1);
         }
     }
 }
 
-/// The kernel's number of this thread.
 pub(crate) fn thread_id() -> i32 {
     #[allow(unsafe_code)]
     // SAFETY: the call takes nothing and cannot fail.
@@ -172,41 +171,41 @@ pub(crate) fn install_kick() -> Result<(), crate::VmError> {
 }
 
 /// Clears the handler's pointer however the thread leaves.
-struct Running;
+struct RunAreaGuard;
 
-impl Running {
-    fn set(cpu: &mut VcpuFd) -> Running {
+impl RunAreaGuard {
+    fn set(cpu: &mut VcpuFd) -> RunAreaGuard {
         let run: *mut kvm_bindings::kvm_run = cpu.get_kvm_run();
         RUNNING.with(|r| r.set(run));
-        Running
+        RunAreaGuard
     }
 }
 
-impl Drop for Running {
+impl Drop for RunAreaGuard {
     fn drop(&mut self) {
         RUNNING.with(|r| r.set(ptr::null_mut()));
     }
 }
 
 /// The thread of one vCPU.
-pub(crate) fn run(cpu: &Mutex<VcpuFd>, bus: &Bus, memory: &Memory, shared: &Arc<Shared>) {
+pub(crate) fn run(cpu: &Mutex<VcpuFd>, bus: &Bus, memory: &Memory, shared: &Arc<SharedState>) {
     loop {
         {
             let mut wanted = shared.wanted.lock();
-            if *wanted != Wanted::Run {
+            if *wanted != RunState::Run {
                 *shared.resting.lock() += 1;
                 shared.rested.notify_all();
-                while *wanted == Wanted::Pause {
+                while *wanted == RunState::Pause {
                     shared.changed.wait(&mut wanted);
                 }
                 *shared.resting.lock() -= 1;
-                if *wanted == Wanted::Stop {
+                if *wanted == RunState::Stop {
                     return;
                 }
             }
         }
         let mut cpu = cpu.lock();
-        let running = Running::set(&mut cpu);
+        let running = RunAreaGuard::set(&mut cpu);
         let how = enter(&mut cpu, bus, memory, shared);
         drop(running);
         drop(cpu);
@@ -216,16 +215,16 @@ pub(crate) fn run(cpu: &Mutex<VcpuFd>, bus: &Bus, memory: &Memory, shared: &Arc<
     }
 }
 
-/// Runs the guest until something else is wanted, or it ends.
-fn enter(cpu: &mut VcpuFd, bus: &Bus, memory: &Memory, shared: &Shared) -> Option<End> {
+/// Runs the guest until it stops or another state is requested.
+fn enter(cpu: &mut VcpuFd, bus: &Bus, memory: &Memory, shared: &SharedState) -> Option<StopReason> {
     let exits = &shared.exits;
     let count = |n: &AtomicU64| n.fetch_add(1, Ordering::Relaxed);
     loop {
-        // First the flag is cleared, then the word is read: a signal after it is seen by the kernel.
+        // Clear the flag before reading the requested state, so that a later signal is not lost.
         cpu.set_kvm_immediate_exit(0);
-        let leaving = *shared.wanted.lock() != Wanted::Run;
+        let leaving = *shared.wanted.lock() != RunState::Run;
         if leaving {
-            // An access that the guest has begun is finished first, so that its registers are those of an instruction's end.
+            // Enter once more to complete any pending I/O, so that the registers are at an instruction boundary.
             cpu.set_kvm_immediate_exit(1);
         }
         let exit = match cpu.run() {
@@ -239,7 +238,7 @@ fn enter(cpu: &mut VcpuFd, bus: &Bus, memory: &Memory, shared: &Shared) -> Optio
             }
             Err(e) => {
                 let why = std::io::Error::from_raw_os_error(e.errno());
-                return Some(End::Failed(format!("KVM did not run the guest: {why}")));
+                return Some(StopReason::Failed(format!("KVM failed to run the guest: {why}")));
             }
         };
         match exit {
@@ -265,24 +264,22 @@ fn enter(cpu: &mut VcpuFd, bus: &Bus, memory: &Memory, shared: &Shared) -> Optio
                 count(&exits.interrupted);
             }
             VcpuExit::Shutdown => {
-                return Some(End::TripleFault {
+                return Some(StopReason::TripleFault {
                     rip: cpu.get_regs().map_or(0, |r| r.rip),
                 });
             }
-            VcpuExit::SystemEvent(_, _) => return Some(End::Reset),
-            VcpuExit::FailEntry(reason, _) => return Some(End::FailedEntry { reason }),
+            VcpuExit::SystemEvent(_, _) => return Some(StopReason::Reset),
+            VcpuExit::FailEntry(reason, _) => return Some(StopReason::FailedEntry { reason }),
             VcpuExit::InternalError => return Some(internal(cpu, memory)),
             other => {
                 count(&exits.other);
-                return Some(End::Failed(format!(
-                    "KVM left the guest for a reason that is not known: {other:?}"
-                )));
+                return Some(StopReason::Failed(format!("unexpected KVM exit reason: {other:?}")));
             }
         }
     }
 }
 
-fn internal(cpu: &mut VcpuFd, memory: &Memory) -> End {
+fn internal(cpu: &mut VcpuFd, memory: &Memory) -> StopReason {
     let run = cpu.get_kvm_run();
     #[allow(unsafe_code)]
     // SAFETY: the exit reason is an internal error, so this is the member of the union that the kernel has written.
@@ -290,7 +287,7 @@ fn internal(cpu: &mut VcpuFd, memory: &Memory) -> End {
     let rip = cpu.get_regs().map_or(0, |r| r.rip);
     let mut code = vec![0; 15];
     let mut n = 0;
-    // An instruction may lie on two pages.
+    // An instruction may span two pages.
     while let Some(byte) = code.get_mut(n) {
         let at = cpu
             .translate_gva(rip.wrapping_add(u64::try_from(n).unwrap_or(0)))
@@ -306,5 +303,5 @@ fn internal(cpu: &mut VcpuFd, memory: &Memory) -> End {
         n += 1;
     }
     code.truncate(n);
-    End::Internal { suberror, rip, code }
+    StopReason::Internal { suberror, rip, code }
 }

@@ -1,4 +1,4 @@
-//! Which device answers at which port and address, and how their events reach KVM.
+//! Routes port and MMIO accesses to devices, and connects their irqfds and ioeventfds to KVM.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -6,15 +6,15 @@ use std::time::Instant;
 
 use kvm_ioctls::{IoEventAddress, VmFd};
 use parking_lot::Mutex;
-use qd_vm_boot::{Announced, layout};
-use qd_vm_devices::i8042::{self, Asked, I8042};
+use qd_vm_boot::{MmioDevice, layout};
+use qd_vm_devices::i8042::{self, I8042, PortEffect};
 use qd_vm_devices::serial::{self, Serial};
 use qd_vm_devices::virtio::mmio::{self, Mmio};
 use qd_vm_devices::{Interrupt, Memory};
 use vmm_sys_util::eventfd::{EFD_CLOEXEC, EFD_NONBLOCK, EventFd};
 
 use crate::error::{kvm, system};
-use crate::{End, VmError, Watch};
+use crate::{StopReason, VmError, Watch};
 
 /// `SLP_EN` with the sleep type of S5.
 const POWER_OFF: u8 = 1 << 5 | layout::SLEEP_TYPE_OFF << 2;
@@ -24,25 +24,25 @@ pub(crate) fn eventfd() -> Result<EventFd, VmError> {
     EventFd::new(EFD_NONBLOCK | EFD_CLOEXEC).map_err(system("an eventfd"))
 }
 
-/// A line into the guest: an event that KVM turns into an edge.
-pub(crate) struct Line {
+/// An edge-triggered guest interrupt, backed by an irqfd.
+pub(crate) struct IrqLine {
     event: EventFd,
-    /// Edges that could not be raised. An event's counter that is full is none: the edge is due already.
+    /// Interrupts that could not be raised. A full eventfd does not count: one is already pending.
     lost: AtomicU64,
 }
 
-impl Line {
-    pub(crate) fn new(vm: &VmFd, line: u32) -> Result<Arc<Line>, VmError> {
+impl IrqLine {
+    pub(crate) fn new(vm: &VmFd, line: u32) -> Result<Arc<IrqLine>, VmError> {
         let event = eventfd()?;
-        vm.register_irqfd(&event, line).map_err(kvm("connect an interrupt"))?;
-        Ok(Arc::new(Line {
+        vm.register_irqfd(&event, line).map_err(kvm("register an irqfd"))?;
+        Ok(Arc::new(IrqLine {
             event,
             lost: AtomicU64::new(0),
         }))
     }
 }
 
-impl Interrupt for Line {
+impl Interrupt for IrqLine {
     fn raise(&self) {
         if let Err(e) = self.event.write(1)
             && e.kind() != std::io::ErrorKind::WouldBlock
@@ -52,45 +52,45 @@ impl Interrupt for Line {
     }
 }
 
-/// A virtio device with its place and the events of its queues.
+/// A virtio device with its MMIO address and one eventfd per queue.
 pub(crate) struct Slot {
     pub(crate) mmio: Arc<Mmio>,
-    pub(crate) place: Announced,
+    pub(crate) place: MmioDevice,
     pub(crate) events: Vec<EventFd>,
 }
 
 impl Slot {
-    /// Connects the events of its queues: a notification wakes the worker and not the vCPU.
-    pub(crate) fn new(vm: &VmFd, mmio: Arc<Mmio>, place: Announced) -> Result<Slot, VmError> {
+    /// Registers an ioeventfd for each queue, so that notifications go directly to the device thread.
+    pub(crate) fn new(vm: &VmFd, mmio: Arc<Mmio>, place: MmioDevice) -> Result<Slot, VmError> {
         let mut events = Vec::new();
         for q in 0..mmio.queues() {
             let event = eventfd()?;
             let at = IoEventAddress::Mmio(place.at + mmio::NOTIFY);
             let index = u32::try_from(q).map_err(|e| VmError::Config(e.to_string()))?;
             vm.register_ioevent(&event, &at, index)
-                .map_err(kvm("connect a notification"))?;
+                .map_err(kvm("register an ioeventfd"))?;
             events.push(event);
         }
         Ok(Slot { mmio, place, events })
     }
 
-    /// Says that a queue has work.
+    /// Schedules a queue for processing.
     pub(crate) fn notify(&self, queue: usize) {
         if let Some(event) = self.events.get(queue) {
-            // A counter that is full has been written before.
+            // This fails only if the eventfd is already signalled.
             let _ = event.write(1);
         }
     }
 }
 
 impl Slot {
-    /// Says that all queues have work.
+    /// Schedules all queues for processing.
     pub(crate) fn notify_all(&self) {
         (0..self.events.len()).for_each(|q| self.notify(q));
     }
 }
 
-/// Everything that answers.
+/// All port and MMIO devices.
 pub(crate) struct Bus {
     pub(crate) serial: Arc<Mutex<Serial>>,
     pub(crate) keyboard: Arc<Mutex<I8042>>,
@@ -106,8 +106,8 @@ pub(crate) struct Bus {
 const KEYBOARD_END: u16 = i8042::PORT + 5;
 
 impl Bus {
-    pub(crate) fn port_write(&self, port: u16, data: &[u8]) -> Option<End> {
-        // Both devices have ports of a byte; more bytes are one after the other, as `rep outs` has them.
+    pub(crate) fn port_write(&self, port: u16, data: &[u8]) -> Option<StopReason> {
+        // Both devices have 8-bit ports. Multiple bytes are successive writes, as from `rep outs`.
         match port {
             serial::PORT..0x400 => {
                 let mut serial = self.serial.lock();
@@ -116,12 +116,12 @@ impl Bus {
             i8042::PORT..KEYBOARD_END => {
                 let mut keyboard = self.keyboard.lock();
                 for byte in data {
-                    if keyboard.write(port - i8042::PORT, *byte) == Asked::Reset {
-                        return Some(End::Reset);
+                    if keyboard.write(port - i8042::PORT, *byte) == PortEffect::Reset {
+                        return Some(StopReason::Reset);
                     }
                 }
             }
-            layout::SLEEP_PORT if data == [POWER_OFF] => return Some(End::PowerOff),
+            layout::SLEEP_PORT if data == [POWER_OFF] => return Some(StopReason::PowerOff),
             _ => {}
         }
         None
@@ -147,7 +147,7 @@ impl Bus {
             .iter()
             .find(|s| (s.place.at..s.place.at + s.place.len).contains(&at))?;
         let offset = at - slot.place.at;
-        // An access over the end of a device is nobody's.
+        // An access that crosses the end of a device is treated as unmapped.
         (offset + u64::try_from(len).ok()? <= slot.place.len).then_some((slot, offset))
     }
 

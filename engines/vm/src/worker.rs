@@ -1,7 +1,7 @@
-//! The thread on which a machine's devices work.
+//! The device thread.
 //!
-//! It sleeps in epoll until a queue's event, something from outside (a frame, a connection), a deadline of a device, or a
-//! word of the machine's owner. While the machine is paused it touches no guest memory.
+//! It waits in epoll for queue notifications, external input (a frame or a connection), device deadlines and control
+//! requests. While the machine is paused it does not touch guest memory.
 
 use std::os::fd::{AsRawFd, RawFd};
 use std::sync::Arc;
@@ -13,22 +13,22 @@ use vmm_sys_util::epoll::{ControlOperation, Epoll, EpollEvent, EventSet};
 use vmm_sys_util::eventfd::EventFd;
 
 use crate::VmError;
-use crate::copy::Copy;
 use crate::error::system;
-use crate::vcpu::Wanted;
+use crate::output_file::OutputFile;
+use crate::vcpu::RunState;
 use crate::wiring::Bus;
 
-/// Data of epoll's entries: the owner's word, the console's copy, and otherwise a queue: its device, its index, and whether
-/// it is woken from outside.
-const WORD: u64 = u64::MAX;
-const COPY: u64 = u64::MAX - 1;
-const OUTSIDE: u64 = 1 << 48;
-/// Queues of one device that follow from each other, before others have their turn.
-const ROUNDS: usize = 16;
+/// Epoll tokens for control requests and console output. Other tokens encode a device, a queue, and whether the event
+/// is external.
+const CONTROL_TOKEN: u64 = u64::MAX;
+const OUTPUT_TOKEN: u64 = u64::MAX - 1;
+const EXTERNAL_FLAG: u64 = 1 << 48;
+/// Maximum follow-up queues of one device before other devices get a turn.
+const MAX_ROUNDS: usize = 16;
 
-/// How the worker is told.
+/// Controls the device thread from other threads.
 pub(crate) struct Control {
-    wanted: Mutex<(Wanted, bool)>,
+    wanted: Mutex<(RunState, bool)>,
     changed: Condvar,
     event: EventFd,
 }
@@ -36,85 +36,84 @@ pub(crate) struct Control {
 impl Control {
     pub(crate) fn new() -> Result<Control, VmError> {
         Ok(Control {
-            wanted: Mutex::new((Wanted::Pause, false)),
+            wanted: Mutex::new((RunState::Pause, false)),
             changed: Condvar::new(),
             event: crate::wiring::eventfd()?,
         })
     }
 
-    /// Says what is wanted, and waits until a pause has begun.
-    pub(crate) fn want(&self, what: Wanted) {
+    /// Requests a state. For a pause, waits until the thread has parked.
+    pub(crate) fn want(&self, what: RunState) {
         let mut wanted = self.wanted.lock();
-        if wanted.0 != Wanted::Stop {
+        if wanted.0 != RunState::Stop {
             wanted.0 = what;
         }
         self.changed.notify_all();
         let _ = self.event.write(1);
-        while what == Wanted::Pause && wanted.0 == Wanted::Pause && !wanted.1 {
+        while what == RunState::Pause && wanted.0 == RunState::Pause && !wanted.1 {
             self.changed.wait(&mut wanted);
         }
     }
 
-    /// Stays while a pause is wanted: whether to go on.
+    /// Blocks while paused. Returns false if the thread must exit.
     fn pass(&self) -> bool {
         let mut wanted = self.wanted.lock();
-        while wanted.0 == Wanted::Pause {
+        while wanted.0 == RunState::Pause {
             wanted.1 = true;
             self.changed.notify_all();
             self.changed.wait(&mut wanted);
         }
         wanted.1 = false;
-        wanted.0 == Wanted::Run
+        wanted.0 == RunState::Run
     }
 }
 
-/// A queue that has work later.
-struct Later {
+/// A queue that is scheduled for later.
+struct ScheduledWork {
     at: Instant,
     slot: usize,
     queue: usize,
 }
 
-/// What the thread works with.
 pub(crate) struct Worker {
     epoll: Epoll,
     bus: Arc<Bus>,
     memory: Memory,
     control: Arc<Control>,
     start: Instant,
-    copy: Option<Copy>,
-    later: Vec<Later>,
+    copy: Option<OutputFile>,
+    later: Vec<ScheduledWork>,
 }
 
 impl Worker {
-    /// One that sleeps on all that can happen. `start` is when the devices' clock was 0.
+    /// Creates the worker and registers all event sources. `start` is the zero of the device clock.
     pub(crate) fn new(
         bus: Arc<Bus>,
         memory: Memory,
         control: Arc<Control>,
-        copy: Option<Copy>,
+        copy: Option<OutputFile>,
         start: Instant,
     ) -> Result<Worker, VmError> {
-        let epoll = Epoll::new().map_err(system("an epoll"))?;
+        let epoll = Epoll::new().map_err(system("an epoll instance"))?;
         let add = |fd: RawFd, how: EventSet, data| {
             epoll
                 .ctl(ControlOperation::Add, fd, EpollEvent::new(how, data))
-                .map_err(system("an epoll's entry"))
+                .map_err(system("an epoll registration"))
         };
-        add(control.event.as_raw_fd(), EventSet::IN, WORD)?;
+        add(control.event.as_raw_fd(), EventSet::IN, CONTROL_TOKEN)?;
         if let Some(copy) = &copy {
-            add(copy.bell.as_raw_fd(), EventSet::IN, COPY)?;
+            add(copy.bell.as_raw_fd(), EventSet::IN, OUTPUT_TOKEN)?;
         }
         let mut later = Vec::new();
         for (slot, s) in bus.slots.iter().enumerate() {
-            let data = |queue: usize| u64::try_from(slot << 16 | queue).unwrap_or(WORD);
+            let data = |queue: usize| u64::try_from(slot << 16 | queue).unwrap_or(CONTROL_TOKEN);
             for (queue, event) in s.events.iter().enumerate() {
                 add(event.as_raw_fd(), EventSet::IN, data(queue))?;
-                // A machine that was restored may have work in its queues of which nobody tells.
-                later.push(Later { at: start, slot, queue });
+                // A restored machine may have queued requests whose notifications were already consumed.
+                later.push(ScheduledWork { at: start, slot, queue });
             }
             if let Some((fd, queue)) = s.mmio.device(|d| d.source()) {
-                add(fd, EventSet::IN | EventSet::EDGE_TRIGGERED, OUTSIDE | data(queue))?;
+                add(fd, EventSet::IN | EventSet::EDGE_TRIGGERED, EXTERNAL_FLAG | data(queue))?;
             }
         }
         Ok(Worker {
@@ -133,16 +132,16 @@ impl Worker {
     }
 
     fn after(&mut self, ns: u64, slot: usize, queue: usize) {
-        // A year is never.
+        // Cap the delay at one year to avoid overflow.
         let wait = Duration::from_nanos(ns).min(Duration::from_secs(365 * 86400));
         let at = Instant::now() + wait;
-        self.later.push(Later { at, slot, queue });
+        self.later.push(ScheduledWork { at, slot, queue });
     }
 
     fn work(&mut self, slot: usize, mut queue: usize) {
         let bus = Arc::clone(&self.bus);
         let Some(s) = bus.slots.get(slot) else { return };
-        for _ in 0..ROUNDS {
+        for _ in 0..MAX_ROUNDS {
             self.later.retain(|l| (l.slot, l.queue) != (slot, queue));
             let next = s.mmio.work(queue, &self.memory, self.now());
             if let Some(ns) = next.again {
@@ -158,22 +157,22 @@ impl Worker {
 
     fn event(&mut self, data: u64) {
         match data {
-            WORD => {
+            CONTROL_TOKEN => {
                 let _ = self.control.event.read();
             }
-            COPY => {
+            OUTPUT_TOKEN => {
                 if let Some(copy) = &self.copy {
                     let _ = copy.bell.read();
                 }
                 self.copy();
             }
             _ => {
-                let (slot, queue) = ((data & !OUTSIDE) >> 16, data & 0xffff);
+                let (slot, queue) = ((data & !EXTERNAL_FLAG) >> 16, data & 0xffff);
                 let (Ok(slot), Ok(queue)) = (usize::try_from(slot), usize::try_from(queue)) else {
                     return;
                 };
                 let event = self.bus.slots.get(slot).and_then(|s| s.events.get(queue));
-                if data & OUTSIDE != 0 || event.is_some_and(|e| e.read().is_ok()) {
+                if data & EXTERNAL_FLAG != 0 || event.is_some_and(|e| e.read().is_ok()) {
                     self.work(slot, queue);
                 }
             }
@@ -181,20 +180,19 @@ impl Worker {
     }
 
     fn copy(&mut self) {
-        // Its place in the list is one that no device has.
+        // `usize::MAX` is the pseudo-slot of the console output file.
         self.later.retain(|l| l.slot != usize::MAX);
-        if let Some(wait) = self.copy.as_mut().and_then(Copy::work) {
+        if let Some(wait) = self.copy.as_mut().and_then(OutputFile::work) {
             self.after(wait, usize::MAX, 0);
         }
     }
 
-    /// The thread.
     pub(crate) fn run(mut self) {
         let mut events = [EpollEvent::default(); 32];
         while self.control.pass() {
             let next = self.later.iter().map(|l| l.at).min();
             let timeout = next.map_or(-1, |at| {
-                // Rounded up: a deadline that is not quite there would spin.
+                // Round up, or the loop would spin just before a deadline.
                 let ms = at.saturating_duration_since(Instant::now()).as_micros().div_ceil(1000);
                 i32::try_from(ms).unwrap_or(i32::MAX)
             });
@@ -206,7 +204,7 @@ impl Worker {
                 self.event(event.data());
             }
             let now = Instant::now();
-            let due: Vec<Later> = self.later.extract_if(.., |l| l.at <= now).collect();
+            let due: Vec<ScheduledWork> = self.later.extract_if(.., |l| l.at <= now).collect();
             for l in due {
                 if l.slot == usize::MAX {
                     self.copy();

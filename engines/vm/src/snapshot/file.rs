@@ -1,7 +1,7 @@
-//! The state file, and files that take their name when they are complete.
+//! The state file format, and atomic file replacement.
 //!
-//! A state file is a magic word, a version, the length of what follows, that, and a CRC-32C of all before it. Numbers are
-//! little-endian. A version is read by engines of that version only.
+//! A state file holds a magic string, a version, the body's length, the body, and a CRC-32C of all preceding bytes.
+//! Integers are little-endian. Only the current version can be read.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -12,11 +12,10 @@ use serde::{Serialize, de::DeserializeOwned};
 use crate::VmError;
 
 const MAGIC: &[u8; 8] = b"QDVMSNAP";
-/// The version of what is in the file.
 pub(super) const VERSION: u32 = 1;
 const HEAD: usize = 20;
-/// No machine's state is larger.
-const MOST: u64 = 64 << 20;
+/// Size limit of a state file.
+const MAX_FILE_BYTES: u64 = 64 << 20;
 
 pub(super) fn damaged(path: &str, why: &str) -> VmError {
     VmError::Snapshot {
@@ -26,7 +25,7 @@ pub(super) fn damaged(path: &str, why: &str) -> VmError {
     }
 }
 
-/// The file's bytes.
+/// Encodes a state file.
 pub(super) fn bytes<T: Serialize>(state: &T) -> Result<Vec<u8>, VmError> {
     let body = postcard::to_stdvec(state).map_err(|e| VmError::Config(e.to_string()))?;
     let mut out = MAGIC.to_vec();
@@ -54,48 +53,49 @@ pub(super) fn read<T: DeserializeOwned>(path: &str) -> Result<T, VmError> {
     let no = |why: &str| damaged(path, why);
     let mut all = Vec::new();
     File::open(path)
-        .and_then(|f| f.take(MOST).read_to_end(&mut all))
+        .and_then(|f| f.take(MAX_FILE_BYTES).read_to_end(&mut all))
         .map_err(|e| no(&e.to_string()))?;
     parse(&all).map_err(|e| no(&e))
 }
 
 pub(super) fn parse<T: DeserializeOwned>(all: &[u8]) -> Result<T, String> {
-    let (head, rest) = all.split_at_checked(HEAD).ok_or("it is too short")?;
+    let (head, rest) = all.split_at_checked(HEAD).ok_or("the file is too short")?;
     let (magic, rest_of_head) = head.split_at(8);
     if magic != MAGIC {
-        return Err("it is no snapshot of this engine".to_owned());
+        return Err("not a Quarterdeck snapshot".to_owned());
     }
     let (version, length) = rest_of_head.split_at(4);
     let version = version.try_into().map_or(0, u32::from_le_bytes);
     if version != VERSION {
         return Err(format!(
-            "it has version {version}, and this engine reads {VERSION}: restore it with the engine that made it"
+            "unsupported version {version} (expected {VERSION}): restore it with the release that created it"
         ));
     }
     let length = length.try_into().map_or(0, u64::from_le_bytes);
     let length = usize::try_from(length).map_err(|e| e.to_string())?;
     let sum = rest.split_at_checked(length).filter(|s| s.1.len() == 4);
-    let (body, sum) = sum.ok_or("it is cut short")?;
+    let (body, sum) = sum.ok_or("the file is truncated")?;
     let counted = crc32c::crc32c(all.get(..HEAD + length).unwrap_or(&[]));
     if sum != counted.to_le_bytes() {
-        return Err("its sum is wrong: it is damaged".to_owned());
+        return Err("checksum mismatch: the file is damaged".to_owned());
     }
     postcard::from_bytes(body).map_err(|e| e.to_string())
 }
 
-/// A file that is written beside its place and takes it when it is complete. What is no plain file is written where it is.
+/// A temporary file that is renamed to its target when complete. Targets that are not regular files are written in
+/// place.
 #[derive(Debug)]
-pub(super) struct Pending {
+pub(super) struct PendingFile {
     pub(super) file: File,
     at: Option<PathBuf>,
     path: PathBuf,
 }
 
-impl Pending {
-    pub(super) fn create(path: &str) -> io::Result<Pending> {
+impl PendingFile {
+    pub(super) fn create(path: &str) -> io::Result<PendingFile> {
         let path = Path::new(path);
         if std::fs::metadata(path).is_ok_and(|m| !m.is_file()) {
-            return Ok(Pending {
+            return Ok(PendingFile {
                 file: File::options().write(true).open(path)?,
                 at: None,
                 path: path.to_owned(),
@@ -104,14 +104,14 @@ impl Pending {
         let mut name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?.to_owned();
         name.push(format!(".{}.new", std::process::id()));
         let at = path.with_file_name(name);
-        // What a killed process with the same number has left is nothing.
+        // Overwrite any leftover from a killed process with the same PID.
         let file = qd_os::private::options()
             .read(true)
             .write(true)
             .create(true)
             .truncate(true)
             .open(&at)?;
-        Ok(Pending {
+        Ok(PendingFile {
             file,
             at: Some(at),
             path: path.to_owned(),
@@ -126,7 +126,7 @@ impl Pending {
         }
     }
 
-    /// Gives it its name.
+    /// Renames the file to its target.
     pub(super) fn finish(mut self) -> io::Result<()> {
         match self.at.take() {
             Some(at) => std::fs::rename(at, &self.path),
@@ -135,7 +135,7 @@ impl Pending {
     }
 }
 
-impl Drop for Pending {
+impl Drop for PendingFile {
     fn drop(&mut self) {
         if let Some(at) = &self.at {
             let _ = std::fs::remove_file(at);
@@ -168,15 +168,15 @@ mod tests {
         let path = dir.path().join("state");
         let name = path.to_str().unwrap();
         std::fs::write(&path, "old").unwrap();
-        drop(Pending::create(name).unwrap());
+        drop(PendingFile::create(name).unwrap());
         assert_eq!(std::fs::read(&path).unwrap(), b"old");
-        let mut p = Pending::create(name).unwrap();
+        let mut p = PendingFile::create(name).unwrap();
         p.write(b"new").unwrap();
         assert_eq!(std::fs::read(&path).unwrap(), b"old");
         p.finish().unwrap();
         assert_eq!(std::fs::read(&path).unwrap(), b"new");
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
-        let mut null = Pending::create("/dev/null").unwrap();
+        let mut null = PendingFile::create("/dev/null").unwrap();
         null.write(b"x").unwrap();
         null.finish().unwrap();
         assert!(!std::fs::metadata("/dev/null").unwrap().is_file());

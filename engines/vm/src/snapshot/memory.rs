@@ -1,4 +1,4 @@
-//! The memory file, and which pages of memory have been written.
+//! The memory file and dirty page tracking.
 
 use std::fs::File;
 use std::io::{self, Read, Seek};
@@ -9,32 +9,29 @@ use qd_vm_devices::{Backing, Memory, PAGE, allocate_on};
 use rustix::fs::SeekFrom;
 use vm_memory::{Bytes, GuestMemoryBackend, GuestMemoryRegion, GuestRegionMmap, MemoryRegionAddress};
 
-use super::file::Pending;
+use super::file::PendingFile;
 use crate::VmError;
 use crate::error::kvm;
 
-/// Bytes that are looked at and written together.
-const PIECE: usize = 256 << 10;
+const CHUNK_SIZE: usize = 256 << 10;
 const SIZE: usize = 4096;
 
-/// Pages that are in no snapshot yet: a bit for each, for each region.
+/// One bitmap per region of the pages written since the last snapshot.
 #[derive(Debug, Default)]
-pub(crate) struct Dirty {
+pub(crate) struct DirtyPages {
     pub(super) regions: Vec<Vec<u64>>,
-    /// Pages found dirty, summed over all calls of [`Dirty::gather`].
+    /// Pages found dirty, summed over all calls of [`DirtyPages::gather`].
     pub(crate) total: u64,
 }
 
-impl Dirty {
-    /// Adds what vCPUs and devices have written since it was asked last.
+impl DirtyPages {
+    /// Adds the pages that vCPUs and devices have written since the last call.
     pub(crate) fn gather(&mut self, vm: &VmFd, memory: &Memory) -> Result<(), VmError> {
         self.regions.resize(memory.num_regions(), Vec::new());
         for (i, (region, bits)) in memory.iter().zip(&mut self.regions).enumerate() {
             let slot = u32::try_from(i).unwrap_or(u32::MAX);
             let size = usize::try_from(region.len()).unwrap_or(usize::MAX);
-            let log = vm
-                .get_dirty_log(slot, size)
-                .map_err(kvm("say which pages were written"))?;
+            let log = vm.get_dirty_log(slot, size).map_err(kvm("read the dirty page log"))?;
             let ours = region.get_mmap().bitmap().take_dirty();
             self.total += log
                 .iter()
@@ -49,7 +46,7 @@ impl Dirty {
         Ok(())
     }
 
-    /// All that was written is in a snapshot.
+    /// Clears the bitmaps after a successful snapshot.
     pub(super) fn clear(&mut self) {
         self.regions.clear();
     }
@@ -95,10 +92,10 @@ fn region(
     base: u64,
     wanted: impl Fn(usize, &[u8]) -> bool,
 ) -> io::Result<()> {
-    let mut piece = vec![0; PIECE];
+    let mut piece = vec![0; CHUNK_SIZE];
     let mut at = 0u64;
     while at < from.len() {
-        let n = usize::try_from(from.len() - at).unwrap_or(PIECE).min(PIECE);
+        let n = usize::try_from(from.len() - at).unwrap_or(CHUNK_SIZE).min(CHUNK_SIZE);
         let Some(bytes) = piece.get_mut(..n) else { break };
         from.read_slice(bytes, MemoryRegionAddress(at))
             .map_err(io::Error::other)?;
@@ -128,10 +125,10 @@ fn put(file: &File, bytes: &[u8], from: usize, to: usize, at: u64) -> io::Result
     file.write_all_at(part, at + u64::try_from(from).unwrap_or(0))
 }
 
-/// Writes memory beside its place: all of it, or some pages. Pages of zeros are holes where all is written.
-pub(super) fn write(memory: &Memory, pages: Option<&Dirty>, path: &str) -> io::Result<Pending> {
+/// Writes all memory, or only `pages`, to a temporary file. In a full snapshot, zero pages become holes.
+pub(super) fn write(memory: &Memory, pages: Option<&DirtyPages>, path: &str) -> io::Result<PendingFile> {
     let size: u64 = memory.iter().map(GuestMemoryRegion::len).sum();
-    let out = Pending::create(path)?;
+    let out = PendingFile::create(path)?;
     if pages.is_some()
         && let Ok(old) = File::open(path)
         && old.metadata().is_ok_and(|m| m.is_file() && m.len() == size)
@@ -144,7 +141,7 @@ pub(super) fn write(memory: &Memory, pages: Option<&Dirty>, path: &str) -> io::R
 }
 
 /// Writes the given pages, or all that are not zero, into an open file.
-pub(super) fn write_to(memory: &Memory, pages: Option<&Dirty>, file: &File) -> io::Result<()> {
+pub(super) fn write_to(memory: &Memory, pages: Option<&DirtyPages>, file: &File) -> io::Result<()> {
     file.set_len(memory.iter().map(GuestMemoryRegion::len).sum())?;
     let mut base = 0;
     for (i, r) in memory.iter().enumerate() {
@@ -159,7 +156,7 @@ pub(super) fn write_to(memory: &Memory, pages: Option<&Dirty>, file: &File) -> i
 
 /// Copies a memory file into zeroed memory. Holes are skipped, so that their pages stay unallocated.
 pub(super) fn read_from(file: &File, memory: &Memory) -> io::Result<()> {
-    let mut buffer = vec![0; PIECE];
+    let mut buffer = vec![0; CHUNK_SIZE];
     let mut base = 0;
     for region in memory.iter() {
         let (mut at, end) = (base, base + region.len());
@@ -169,8 +166,9 @@ pub(super) fn read_from(file: &File, memory: &Memory) -> io::Result<()> {
                 other => other?,
             };
             at = rustix::fs::seek(file, SeekFrom::Hole(data))?.min(end);
-            for offset in (data..at).step_by(PIECE) {
-                let (chunk, _) = buffer.split_at_mut(usize::try_from(at - offset).unwrap_or(PIECE).min(PIECE));
+            for offset in (data..at).step_by(CHUNK_SIZE) {
+                let (chunk, _) =
+                    buffer.split_at_mut(usize::try_from(at - offset).unwrap_or(CHUNK_SIZE).min(CHUNK_SIZE));
                 file.read_exact_at(chunk, offset)?;
                 region
                     .write_slice(chunk, MemoryRegionAddress(offset - base))
@@ -182,7 +180,7 @@ pub(super) fn read_from(file: &File, memory: &Memory) -> io::Result<()> {
     Ok(())
 }
 
-/// Memory of so many bytes that begins as the file says. What is written stays with the machine.
+/// Maps a memory file privately, so that guest writes do not reach it.
 pub(super) fn open(path: &str, bytes: u64) -> Result<Memory, VmError> {
     let no = |why: String| VmError::Snapshot {
         what: "memory file",
@@ -192,7 +190,7 @@ pub(super) fn open(path: &str, bytes: u64) -> Result<Memory, VmError> {
     let file = File::open(path).map_err(|e| no(e.to_string()))?;
     let has = file.metadata().map_err(|e| no(e.to_string()))?.len();
     if has != bytes {
-        return Err(no(format!("it has {has} bytes, and the machine's memory {bytes}")));
+        return Err(no(format!("the file has {has} bytes, expected {bytes}")));
     }
     allocate_on(bytes, Backing::File(&file)).map_err(no)
 }

@@ -1,9 +1,9 @@
-//! Snapshots: a paused machine in two files, and machines that go on from them.
+//! Saves a paused machine to two files and restores machines from them.
 //!
-//! The state file has what KVM and the devices keep, with a version and a sum; the memory file is the memory's regions one
-//! after the other, as Firecracker writes them. Both are complete before either takes its name, and a machine that was
-//! restored from files that are replaced keeps the old ones. A diff has only pages that were written since the last
-//! snapshot: alone in a new file, whose other pages are holes, or put into a copy of the one that has the name.
+//! The state file holds KVM and device state, with a version and a checksum. The memory file holds the regions in
+//! order, as in Firecracker. Both are complete before either is renamed into place, so a machine restored from older
+//! files keeps using those. A diff snapshot has only the pages written since the last snapshot. They go into a copy of
+//! the existing memory file, or else into a new sparse file.
 
 mod file;
 mod memory;
@@ -28,14 +28,14 @@ use crate::metrics::Latencies;
 use crate::state::{Chips, Cpu};
 use crate::{VmError, probe, setup};
 
-pub(crate) use memory::Dirty;
+pub(crate) use memory::DirtyPages;
 pub use memory::copy_sparse;
 pub use suspend::MachineImage;
 pub(crate) use uffd::Handler;
 
-/// What is in a state file.
+/// The body of a state file.
 #[derive(Debug, Serialize, Deserialize)]
-struct Saved {
+struct SavedState {
     /// The configuration, as JSON.
     config: String,
     /// Bytes of memory.
@@ -48,13 +48,13 @@ struct Saved {
     devices: Vec<(String, mmio::State)>,
 }
 
-impl Saved {
+impl SavedState {
     /// Creates the vCPUs and gives them and the devices their state. `path` names the state file in errors.
     fn apply(&self, parts: &Parts, path: &str) -> Result<Vec<kvm_ioctls::VcpuFd>, VmError> {
         let mut cpus = Vec::new();
         for id in 0..self.cpus.len() {
             let id = u64::try_from(id).unwrap_or(u64::MAX);
-            cpus.push(parts.vm.create_vcpu(id).map_err(kvm("make a vCPU"))?);
+            cpus.push(parts.vm.create_vcpu(id).map_err(kvm("create a vCPU"))?);
         }
         for (fd, state) in cpus.iter().zip(&self.cpus) {
             state.restore(&parts.vm, fd)?;
@@ -63,12 +63,15 @@ impl Saved {
         parts.bus.serial.lock().restore(&self.serial);
         parts.bus.keyboard.lock().restore(&self.keyboard);
         if self.devices.len() != parts.bus.slots.len() {
-            return Err(file::damaged(path, "it has other devices than its configuration"));
+            return Err(file::damaged(
+                path,
+                "the saved devices do not match the saved configuration",
+            ));
         }
         for (slot, (name, state)) in parts.bus.slots.iter().zip(&self.devices) {
             slot.mmio
                 .restore(state, &parts.memory, 0)
-                .map_err(|e| file::damaged(path, &format!("the device {name}: {e}")))?;
+                .map_err(|e| file::damaged(path, &format!("device {name}: {e}")))?;
         }
         Ok(cpus)
     }
@@ -83,16 +86,16 @@ fn failed(what: &'static str, path: &str) -> impl Fn(std::io::Error) -> VmError 
 }
 
 impl Machine {
-    /// Writes a snapshot. The machine has to be paused, and can go on afterwards.
+    /// Writes a snapshot. The machine must be paused and can be resumed afterwards.
     ///
     /// # Errors
-    /// It is not paused, a diff is wanted and writes are not tracked, or the files cannot be written; the files that were
-    /// there are as they were.
+    /// It is not paused, a diff is requested without dirty page tracking, or the files cannot be written. Existing
+    /// files are unchanged.
     pub fn snapshot(&self, create: &Create) -> Result<(), VmError> {
         let start = Instant::now();
         if self.state() != State::Paused {
             return Err(VmError::Config(
-                "a snapshot can be made of a paused machine only".to_owned(),
+                "cannot take a snapshot: the VM must be paused first".to_owned(),
             ));
         }
         let tracked = self
@@ -117,7 +120,7 @@ impl Machine {
         let saved = file::bytes(&self.saved()?)?;
         let memory = memory::write(&self.memory, pages, &create.mem_file_path)
             .map_err(failed("memory file", &create.mem_file_path))?;
-        let state = file::Pending::create(&create.snapshot_path)
+        let state = file::PendingFile::create(&create.snapshot_path)
             .and_then(|mut f| f.write(&saved).map(|()| f))
             .map_err(failed("state file", &create.snapshot_path))?;
         memory.finish().map_err(failed("memory file", &create.mem_file_path))?;
@@ -131,7 +134,7 @@ impl Machine {
         Ok(())
     }
 
-    fn saved(&self) -> Result<Saved, VmError> {
+    fn saved(&self) -> Result<SavedState, VmError> {
         let host = probe::host()?;
         let mut cpus = Vec::new();
         for cpu in &self.cpus {
@@ -139,7 +142,7 @@ impl Machine {
         }
         let config = serde_json::to_string(&*self.current.lock()).map_err(|e| VmError::Config(e.to_string()))?;
         let device = |(slot, name): (&crate::wiring::Slot, &(setup::Kind, String))| (name.1.clone(), slot.mmio.save());
-        Ok(Saved {
+        Ok(SavedState {
             config,
             memory: self.memory.iter().map(GuestMemoryRegion::len).sum(),
             cpus,
@@ -150,12 +153,11 @@ impl Machine {
         })
     }
 
-    /// Builds a machine from a snapshot, paused where it was. Its configuration is [`Machine::config`]; `resume_vm` is not
-    /// looked at.
+    /// Builds a paused machine from a snapshot, ignoring `resume_vm`. [`Machine::config`] returns its configuration.
     ///
     /// # Errors
-    /// The files are no snapshot of this version or damaged, a device's file, tap or socket cannot be had, or the host's
-    /// processor cannot go on where the other one was.
+    /// The files are corrupt or of another version, a device's file, tap or socket cannot be opened, or this host's
+    /// processor is incompatible with the snapshot.
     pub fn restore(load: &Load, options: Options) -> Result<Machine, VmError> {
         Machine::restore_with(load, RestoreOptions::default(), options)
     }
@@ -166,7 +168,7 @@ impl Machine {
     /// The same, and an option that the snapshot or its memory backend cannot have.
     pub fn restore_with(load: &Load, restore: RestoreOptions, options: Options) -> Result<Machine, VmError> {
         let start = Instant::now();
-        let saved: Saved = file::read(&load.snapshot_path)?;
+        let saved: SavedState = file::read(&load.snapshot_path)?;
         let mut config = configured(&saved, load)?;
         let machine = config.machine_config.get_or_insert_default();
         machine.huge_pages = restore.huge_pages.unwrap_or(machine.huge_pages);
@@ -218,8 +220,8 @@ pub fn snapshot_version(path: Option<&str>) -> Result<String, VmError> {
     Ok(format!("v{}.0.0", path.map_or(Ok(file::VERSION), file::version)?))
 }
 
-/// The configuration of the machine that goes on: the saved one with what is said to be different.
-fn configured(saved: &Saved, load: &Load) -> Result<VmConfig, VmError> {
+/// Returns the saved configuration with the request's overrides applied.
+fn configured(saved: &SavedState, load: &Load) -> Result<VmConfig, VmError> {
     let mut config = VmConfig::read(&saved.config).map_err(|e| file::damaged(&load.snapshot_path, &e.to_string()))?;
     for change in &load.network_overrides {
         let known = config
@@ -228,7 +230,7 @@ fn configured(saved: &Saved, load: &Load) -> Result<VmConfig, VmError> {
             .find(|n| n.iface_id == change.iface_id);
         let Some(n) = known else {
             return Err(VmError::Config(format!(
-                "the snapshot has no network interface {}, which should have another tap",
+                "cannot override the tap: the snapshot has no network interface {}",
                 change.iface_id
             )));
         };
@@ -244,7 +246,7 @@ fn configured(saved: &Saved, load: &Load) -> Result<VmConfig, VmError> {
         (Some(change), Some(v)) => v.uds_path.clone_from(&change.uds_path),
         (Some(_), None) => {
             return Err(VmError::Config(
-                "the snapshot has no vsock device, which should have another socket".to_owned(),
+                "cannot override the vsock socket: the snapshot has no vsock device".to_owned(),
             ));
         }
         _ => {}

@@ -10,7 +10,7 @@ use std::time::Instant;
 use qd_os::descriptors::{memory_file, read_whole};
 use qd_vm_model::VmConfig;
 
-use super::{Saved, failed, file, memory};
+use super::{SavedState, failed, file, memory};
 use crate::machine::{Machine, Options};
 use crate::{VmError, assemble, setup};
 
@@ -55,7 +55,7 @@ impl Machine {
     pub fn from_image(image: &MachineImage, config: VmConfig, options: Options) -> Result<Machine, VmError> {
         let start = Instant::now();
         let state = read_whole(&image.state).map_err(failed("state file", IN_MEMORY))?;
-        let (saved, dirty_pages): (Saved, _) = file::parse(&state).map_err(|e| file::damaged(IN_MEMORY, &e))?;
+        let (saved, dirty_pages): (SavedState, _) = file::parse(&state).map_err(|e| file::damaged(IN_MEMORY, &e))?;
         let devices = setup::devices(&config, &options.mmds, setup::Startup::Restore)?;
         let memory = assemble::memory(&config.machine_config.clone().unwrap_or_default())?;
         memory::read_from(&image.memory, &memory).map_err(failed("memory file", IN_MEMORY))?;

@@ -1,7 +1,7 @@
-//! Memory that another process fills, page by page, when it is touched.
+//! Guest memory that another process populates on demand through userfaultfd.
 //!
-//! The process listens on a unix socket. It gets a description of the memory as JSON and a userfaultfd with it, and from then
-//! on answers page faults with pages of the memory file. Words and order are Firecracker's, so its handlers work.
+//! The handler listens on a Unix socket. It receives a JSON description of the regions along with the userfaultfd, and
+//! then serves page faults from the memory file. The protocol is Firecracker's, so its handlers work unchanged.
 
 use std::fs::File;
 use std::io;
@@ -20,14 +20,14 @@ const UFFDIO_API: libc::Ioctl = 0xc018_aa3f_u32 as libc::Ioctl;
 const UFFDIO_REGISTER: libc::Ioctl = 0xc020_aa00_u32 as libc::Ioctl;
 const USERFAULTFD_IOC_NEW: libc::Ioctl = 0xaa00;
 const MISSING: u64 = 1;
-/// The handler hears of pages that the balloon took away.
+/// Notifies the handler of pages that the balloon discards.
 const EVENT_REMOVE: u64 = 1 << 3;
 
 #[allow(unsafe_code)]
 fn make() -> io::Result<OwnedFd> {
     let flags = libc::O_CLOEXEC | libc::O_NONBLOCK;
-    // The device is for whoever may open it; the system call for root, or where the host allows it to all.
-    // SAFETY: neither call has memory in it, and a descriptor that is not negative is new and ours.
+    // The device needs only file permissions. The system call needs root, unless the host allows it for all users.
+    // SAFETY: neither call takes a pointer, and a non-negative result is a new descriptor that we own.
     unsafe {
         let mut fd = match File::open("/dev/userfaultfd") {
             Ok(device) => libc::ioctl(device.as_raw_fd(), USERFAULTFD_IOC_NEW, flags),
@@ -43,26 +43,26 @@ fn make() -> io::Result<OwnedFd> {
     }
 }
 
-fn ask(fd: &OwnedFd, what: libc::Ioctl, words: &mut [u64]) -> io::Result<()> {
+fn uffd_ioctl(fd: &OwnedFd, what: libc::Ioctl, words: &mut [u64]) -> io::Result<()> {
     #[allow(unsafe_code)]
-    // SAFETY: both requests read and write as many words as their callers here give, three and four.
+    // SAFETY: the two requests access three and four words, which is what their callers pass.
     match unsafe { libc::ioctl(fd.as_raw_fd(), what, words.as_mut_ptr()) } {
         0.. => Ok(()),
         _ => Err(io::Error::last_os_error()),
     }
 }
 
-/// What must stay open while the machine runs: the userfaultfd, or the guest would read zeros once the handler died, and the
-/// socket, whose end tells the handler that the machine is gone.
+/// Descriptors that must stay open while the machine runs. Without the userfaultfd, the guest would read zeros after
+/// the handler died. Closing the socket signals to the handler that the machine is gone.
 pub(crate) struct Handler {
     _uffd: OwnedFd,
     _socket: UnixStream,
 }
 
-/// Empty memory whose pages come from the process that listens at `path`.
+/// Allocates memory whose pages come from the handler at `path`.
 pub(super) fn open(path: &str, bytes: u64, pages: HugePages) -> Result<(Memory, Handler), VmError> {
     let no = |why: String| VmError::Snapshot {
-        what: "page fault handler's socket",
+        what: "page fault handler socket",
         path: path.to_owned(),
         why,
     };
@@ -74,18 +74,18 @@ pub(super) fn open(path: &str, bytes: u64, pages: HugePages) -> Result<(Memory, 
     let memory = allocate_on(bytes, backing).map_err(no)?;
     let fd = make().map_err(|e| {
         no(format!(
-            "userfaultfd cannot be had: {e}; `sudo setfacl -m u:$USER:rw /dev/userfaultfd` allows it"
+            "cannot create a userfaultfd: {e}; allow it with `sudo setfacl -m u:$USER:rw /dev/userfaultfd`"
         ))
     })?;
-    let said = |e: io::Error| no(e.to_string());
-    ask(&fd, UFFDIO_API, &mut [UFFD_API, EVENT_REMOVE, 0]).map_err(said)?;
+    let io_error = |e: io::Error| no(e.to_string());
+    uffd_ioctl(&fd, UFFDIO_API, &mut [UFFD_API, EVENT_REMOVE, 0]).map_err(io_error)?;
     let (mut list, mut offset) = (Vec::new(), 0);
     for region in memory.iter() {
         let host = region
             .get_host_address(MemoryRegionAddress(0))
             .map_err(|e| no(e.to_string()))?;
         let at = u64::try_from(host.addr()).unwrap_or(0);
-        ask(&fd, UFFDIO_REGISTER, &mut [at, region.len(), MISSING, 0]).map_err(said)?;
+        uffd_ioctl(&fd, UFFDIO_REGISTER, &mut [at, region.len(), MISSING, 0]).map_err(io_error)?;
         list.push(serde_json::json!({
             "base_host_virt_addr": at,
             "size": region.len(),
@@ -96,14 +96,14 @@ pub(super) fn open(path: &str, bytes: u64, pages: HugePages) -> Result<(Memory, 
         }));
         offset += region.len();
     }
-    let socket = UnixStream::connect(path).map_err(said)?;
+    let socket = UnixStream::connect(path).map_err(io_error)?;
     let text = serde_json::Value::from(list).to_string();
-    // The handler keeps its copy of the descriptor; pages that are asked for meanwhile wait.
+    // The handler keeps its own copy of the descriptor. Faults wait until it is ready.
     let sent = socket
         .send_with_fd(text.as_bytes(), fd.as_raw_fd())
         .map_err(|e| no(io::Error::from_raw_os_error(e.errno()).to_string()))?;
     if sent != text.len() {
-        return Err(no("it did not take the description".to_owned()));
+        return Err(no("short write while sending the memory layout".to_owned()));
     }
     Ok((
         memory,

@@ -9,9 +9,9 @@ use std::process::Command;
 use crate::common::{Rig, can};
 use qd_vm::model::VmConfig;
 use qd_vm::model::config::{BalloonUpdate, DriveUpdate, NetworkUpdate, RateLimiter, TokenBucket};
-use qd_vm::{End, Machine, Options};
+use qd_vm::{Machine, Options, StopReason};
 
-/// Runs a test in a network of its own with a tap, or says why it cannot.
+/// Runs a test in a new network namespace with a tap, or reports a skip.
 fn in_a_network(test: impl FnOnce() + Send + 'static) {
     if !can() {
         return;
@@ -19,7 +19,7 @@ fn in_a_network(test: impl FnOnce() + Send + 'static) {
     let run = move || {
         // Only this thread, and what it starts, is in the new network.
         #[allow(unsafe_code)]
-        // SAFETY: the call has no memory in it.
+        // SAFETY: the call takes no pointers.
         if unsafe { libc::unshare(libc::CLONE_NEWNET) } != 0 {
             qd_test_support::skip(format!(
                 "cannot create a network namespace: {}",
@@ -88,7 +88,7 @@ fn frames_go_through_a_tap() {
         assert!(rig.machine.update_network(&update("other")).is_err());
         socket.send_to(b".", "10.0.0.2:7").unwrap();
         socket.recv_from(&mut got).unwrap();
-        assert_eq!(rig.end(), (End::Reset, "4 came back\n".to_owned()));
+        assert_eq!(rig.end(), (StopReason::Reset, "4 came back\n".to_owned()));
     });
 }
 
@@ -106,7 +106,7 @@ fn a_guest_asks_mmds() {
         });
         let (end, said) = rig.end();
         assert!(
-            end == End::Reset && said.starts_with("HTTP/1.1 200 OK") && said.ends_with("\n\nfound\n"),
+            end == StopReason::Reset && said.starts_with("HTTP/1.1 200 OK") && said.ends_with("\n\nfound\n"),
             "{end} {said}"
         );
     });
@@ -141,7 +141,7 @@ fn vsock_carries_data_both_ways() {
     s.read_exact(&mut got).unwrap();
     assert_eq!(got, sent);
     drop(s);
-    assert_eq!(rig.end(), (End::Reset, "3000 echoed\ngone\n".to_owned()));
+    assert_eq!(rig.end(), (StopReason::Reset, "3000 echoed\ngone\n".to_owned()));
     drop(rig);
     assert!(!path.exists());
 }
@@ -153,7 +153,7 @@ fn a_balloon_takes_memory_away() {
     }
     let more = r#", "balloon": {"amount_mib": 1, "deflate_on_oom": false}"#;
     let mut rig = Rig::test("balloon", more);
-    assert_eq!(rig.end(), (End::Reset, "256 given, 256 empty\n".to_owned()));
+    assert_eq!(rig.end(), (StopReason::Reset, "256 given, 256 empty\n".to_owned()));
     let s = rig.machine.balloon_statistics().unwrap();
     assert_eq!((s.target_mib, s.actual_mib), (1, 1));
     rig.machine.update_balloon(&BalloonUpdate { amount_mib: 3 }).unwrap();
@@ -189,7 +189,7 @@ fn a_drive_gets_another_file_and_the_console_one_as_well() {
     rig.expect("restoring it: ok");
     rig.say("halt\r");
     let (end, _) = rig.end();
-    assert_eq!(end, End::PowerOff);
+    assert_eq!(end, StopReason::PowerOff);
     let all = rig.machine.console().read(0, 1 << 20).bytes;
     drop(rig);
     assert_eq!(std::fs::read(&out).unwrap(), all, "all that was said is in the file");
@@ -213,7 +213,7 @@ fn whatever_a_driver_does_the_machine_lives_on() {
                 dir,
                 &more,
             );
-            assert_eq!(rig.end(), (End::Reset, "alive\n".to_owned()), "seed {seed}");
+            assert_eq!(rig.end(), (StopReason::Reset, "alive\n".to_owned()), "seed {seed}");
         }
     });
 }

@@ -1,11 +1,11 @@
-//! Machines with guests that have no operating system: each way to start, to say something and to end.
+//! Tests booting, console I/O and shutdown with bare-metal guests.
 
 use crate::common;
 use std::time::Duration;
 
 use crate::common::{LIMIT, Rig, can};
 use qd_vm::model::VmConfig;
-use qd_vm::{End, Machine, Options, State};
+use qd_vm::{Machine, Options, State, StopReason};
 
 fn sum(bytes: &[u8]) -> u64 {
     bytes
@@ -20,11 +20,11 @@ fn a_guest_is_started_by_the_linux_protocol_and_by_pvh() {
     }
     assert_eq!(
         Rig::test("hello", "").end(),
-        (End::Reset, "hello by linux\n".to_owned())
+        (StopReason::Reset, "hello by linux\n".to_owned())
     );
     let dir = tempfile::tempdir().unwrap();
     let mut pvh = Rig::boot(qd_vm_guest::test_pvh().unwrap(), "t=hello", dir, "");
-    assert_eq!(pvh.end(), (End::Reset, "hello by pvh\n".to_owned()));
+    assert_eq!(pvh.end(), (StopReason::Reset, "hello by pvh\n".to_owned()));
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn what_is_typed_comes_by_interrupt_and_is_not_lost() {
     rig.say("hello\n");
     rig.expect("hello\n");
     rig.say("\n");
-    assert_eq!(rig.end().0, End::Reset);
+    assert_eq!(rig.end().0, StopReason::Reset);
     let mut rig = Rig::test("count", "");
     rig.expect("ready");
     let bytes: Vec<u8> = (0..5000u32).map(|i| (i % 255 + 1) as u8).collect();
@@ -83,7 +83,7 @@ fn a_flood_of_output_is_whole() {
     let wanted: String = (0..4000)
         .map(|i| format!("{i}{}", if i % 10 == 9 { "\n" } else { " " }))
         .collect();
-    assert_eq!((end, said), (End::Reset, wanted + "end\n"));
+    assert_eq!((end, said), (StopReason::Reset, wanted + "end\n"));
 }
 
 #[test]
@@ -91,29 +91,35 @@ fn the_timer_ticks_and_holes_answer_nothing() {
     if !can() {
         return;
     }
-    assert_eq!(Rig::test("tick", "").end(), (End::Reset, "20 ticks\n".to_owned()));
-    assert_eq!(Rig::test("holes", "").end(), (End::Reset, "0 wrong\n".to_owned()));
+    assert_eq!(
+        Rig::test("tick", "").end(),
+        (StopReason::Reset, "20 ticks\n".to_owned())
+    );
+    assert_eq!(
+        Rig::test("holes", "").end(),
+        (StopReason::Reset, "0 wrong\n".to_owned())
+    );
     let mut keys = Rig::test("keyboard", "");
     keys.expect("waiting");
     assert!(keys.machine.ctrl_alt_del());
-    assert_eq!(keys.end(), (End::Reset, "\n0x141171\n".to_owned()));
+    assert_eq!(keys.end(), (StopReason::Reset, "\n0x141171\n".to_owned()));
 }
 
 #[test]
-fn the_reason_of_an_end_is_told() {
+fn stop_reason_is_reported() {
     if !can() {
         return;
     }
     let (end, said) = Rig::test("triple", "").end();
-    assert!(matches!(end, End::TripleFault { .. }), "{end}");
+    assert!(matches!(end, StopReason::TripleFault { .. }), "{end}");
     assert_eq!(said, "going\n");
     let (end, _) = Rig::test("nowhere", "").end();
     match &end {
-        End::Internal { suberror, rip, .. } => assert_eq!((*suberror, *rip), (1, 0xc800_0000)),
+        StopReason::Internal { suberror, rip, .. } => assert_eq!((*suberror, *rip), (1, 0xc800_0000)),
         // A KVM that fetches all ones from there makes a fault of it.
-        other => assert!(matches!(other, End::TripleFault { .. }), "{other}"),
+        other => assert!(matches!(other, StopReason::TripleFault { .. }), "{other}"),
     }
-    assert!(end.to_string().contains("0x") || matches!(end, End::TripleFault { .. }));
+    assert!(end.to_string().contains("0x") || matches!(end, StopReason::TripleFault { .. }));
 }
 
 #[test]
@@ -131,10 +137,10 @@ fn a_guest_that_spins_or_halts_is_stopped_and_paused() {
             rig.machine.resume().unwrap();
         }
         rig.machine.stop();
-        assert_eq!(rig.end().0, End::Stopped);
+        assert_eq!(rig.end().0, StopReason::Stopped);
         assert!(rig.machine.resume().is_err() && rig.machine.pause().is_err());
     }
-    // One that was never let run.
+    // A machine that was never resumed.
     let dir = tempfile::tempdir().unwrap();
     let kernel = common::write(dir.path(), "k", qd_vm_guest::test().unwrap());
     let config = VmConfig::read(&format!(r#"{{"boot-source": {{"kernel_image_path": {kernel:?}}}}}"#)).unwrap();
@@ -142,7 +148,7 @@ fn a_guest_that_spins_or_halts_is_stopped_and_paused() {
 }
 
 #[test]
-fn a_paused_guest_says_nothing_and_goes_on_where_it_was() {
+fn a_paused_guest_is_silent_and_resumes() {
     if !can() {
         return;
     }
@@ -159,7 +165,7 @@ fn a_paused_guest_says_nothing_and_goes_on_where_it_was() {
         rig.expect("\n");
     }
     rig.say(".");
-    assert_eq!(rig.end().0, End::Reset);
+    assert_eq!(rig.end().0, StopReason::Reset);
 }
 
 #[test]
@@ -168,7 +174,10 @@ fn two_processors() {
         return;
     }
     let two = r#", "machine-config": {"vcpu_count": 2, "mem_size_mib": 32}"#;
-    assert_eq!(Rig::test("smp", two).end(), (End::Reset, "two processors\n".to_owned()));
+    assert_eq!(
+        Rig::test("smp", two).end(),
+        (StopReason::Reset, "two processors\n".to_owned())
+    );
 }
 
 #[test]
@@ -185,7 +194,7 @@ fn a_drive_is_read_and_written() {
         );
         let mut rig = Rig::boot(qd_vm_guest::test().unwrap(), &format!("t={name}"), dir, &drive);
         let (end, said) = rig.end();
-        assert_eq!(end, End::Reset);
+        assert_eq!(end, StopReason::Reset);
         if name == "blkirq" {
             assert_eq!(said, "8 read by interrupt\n");
             continue;
@@ -229,13 +238,20 @@ fn hostile_rings_hurt_nobody_but_their_device() {
         );
         let (end, said) = rig.end();
         let wanted = if broken { "needs reset\n" } else { "goes on\n" };
-        assert_eq!((end, said), (End::Reset, format!("{wanted}works again\n")), "{how}");
+        assert_eq!(
+            (end, said),
+            (StopReason::Reset, format!("{wanted}works again\n")),
+            "{how}"
+        );
     }
     let dir = tempfile::tempdir().unwrap();
     let disk = common::write(dir.path(), "disk", &[3; 8192]);
     let drive = format!(r#", "drives": [{{"drive_id": "d", "is_root_device": false, "path_on_host": {disk:?}}}]"#);
     let (end, said) = Rig::boot(qd_vm_guest::test().unwrap(), "t=hostile how=config", dir, &drive).end();
-    assert!(end == End::Reset && said.ends_with("works again\n"), "{end} {said}");
+    assert!(
+        end == StopReason::Reset && said.ends_with("works again\n"),
+        "{end} {said}"
+    );
 }
 
 #[test]
@@ -245,12 +261,12 @@ fn entropy_is_random() {
     }
     assert_eq!(
         Rig::test("rng", r#", "entropy": {}"#).end(),
-        (End::Reset, "256 random\n".to_owned())
+        (StopReason::Reset, "256 random\n".to_owned())
     );
 }
 
 #[test]
-fn what_cannot_be_built_is_said_in_one_sentence() {
+fn build_errors_are_one_line() {
     if !can() {
         return;
     }
@@ -258,14 +274,14 @@ fn what_cannot_be_built_is_said_in_one_sentence() {
     let kernel = common::write(dir.path(), "k", qd_vm_guest::test().unwrap());
     let boot = format!(r#""boot-source": {{"kernel_image_path": {kernel:?}}}"#);
     for (text, says) in [
-        ("{}".to_owned(), "nothing to start"),
+        ("{}".to_owned(), "no boot source"),
         (
             r#"{"boot-source": {"kernel_image_path": "/none"}}"#.to_owned(),
-            "kernel /none cannot be opened",
+            "cannot open kernel /none",
         ),
         (
             r#"{"boot-source": {"kernel_image_path": "/"}}"#.to_owned(),
-            "kernel / cannot be opened",
+            "cannot open kernel /:",
         ),
         (
             r#"{"boot-source": {"kernel_image_path": "/etc/passwd"}}"#.to_owned(),
@@ -273,15 +289,15 @@ fn what_cannot_be_built_is_said_in_one_sentence() {
         ),
         (
             format!(r#"{{{boot}, "drives": [{{"drive_id": "d", "is_root_device": false, "path_on_host": "/none"}}]}}"#),
-            "drive /none cannot be opened",
+            "cannot open drive /none",
         ),
         (
             format!(r#"{{{boot}, "machine-config": {{"vcpu_count": 1, "mem_size_mib": 16000000}}}}"#),
-            "guest memory cannot be had",
+            "cannot allocate 16000000 MiB of guest memory",
         ),
         (
             format!(r#"{{{boot}, "vsock": {{"guest_cid": 3, "uds_path": "/none/v"}}}}"#),
-            "vsock socket /none/v cannot be opened",
+            "cannot open vsock socket /none/v",
         ),
         (
             format!(r#"{{{boot}, "network-interfaces": [{{"iface_id": "n", "host_dev_name": "nosuchtap"}}]}}"#),
@@ -324,13 +340,13 @@ fn the_demo_guest_answers() {
         "the self-test restores what it wrote"
     );
     rig.say("crash\r");
-    assert!(matches!(rig.end().0, End::TripleFault { .. }));
+    assert!(matches!(rig.end().0, StopReason::TripleFault { .. }));
     let mut rig = Rig::boot(qd_vm_guest::demo().unwrap(), "", tempfile::tempdir().unwrap(), "");
     rig.expect("demo> ");
     rig.say("blk\rhalt\r");
     let (end, said) = rig.end();
     assert!(
-        end == End::PowerOff && said.contains("no drive") && said.ends_with("bye\n"),
+        end == StopReason::PowerOff && said.contains("no drive") && said.ends_with("bye\n"),
         "{end} {said}"
     );
     assert!(rig.machine.wait(LIMIT).is_some());

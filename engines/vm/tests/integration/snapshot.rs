@@ -1,4 +1,4 @@
-//! Machines that are written to files and go on elsewhere.
+//! Tests saving and restoring snapshots.
 
 use crate::common;
 use std::fs::File;
@@ -9,7 +9,7 @@ use std::path::Path;
 
 use crate::common::{Rig, can};
 use qd_vm::model::snapshot::{BackendType, Create, Load, MemBackend, SnapshotType};
-use qd_vm::{End, Machine, Options, State};
+use qd_vm::{Machine, Options, State, StopReason};
 use vm_memory::{Bytes, GuestAddress};
 
 const TRACKED: &str = r#", "machine-config": {"vcpu_count": 1, "mem_size_mib": 16, "track_dirty_pages": true}"#;
@@ -41,7 +41,7 @@ fn memory(m: &Machine) -> Vec<u8> {
     all
 }
 
-/// Memory but for the bytes that are others in each copy.
+/// Compares memory, except for the generation ID.
 fn same(m: &Machine, wanted: &[u8]) {
     let mut all = memory(m);
     all[0xf_0000..0xf_0010].copy_from_slice(&wanted[0xf_0000..0xf_0010]);
@@ -49,7 +49,7 @@ fn same(m: &Machine, wanted: &[u8]) {
     assert_eq!(first, None, "memory differs");
 }
 
-/// What the counter says when it is asked.
+/// Returns the guest counter's current value.
 fn asked(rig: &mut Rig) -> u64 {
     rig.say("?");
     rig.expect("at ");
@@ -58,7 +58,7 @@ fn asked(rig: &mut Rig) -> u64 {
 
 fn ends(rig: &mut Rig) {
     rig.say(".");
-    assert_eq!(rig.end().0, End::Reset);
+    assert_eq!(rig.end().0, StopReason::Reset);
 }
 
 #[test]
@@ -76,7 +76,7 @@ fn a_machine_goes_on_where_it_was_and_where_it_is() {
     rig.machine.snapshot(&full).unwrap();
     let then = memory(&rig.machine);
     assert!(std::fs::read(&full.mem_file_path).unwrap() == then);
-    // The same machine goes on, and is written as a diff onto a copy of the first.
+    // The original resumes, and a diff is written onto a copy of the first snapshot.
     rig.machine.resume().unwrap();
     let middle = asked(&mut rig);
     rig.machine.pause().unwrap();
@@ -163,7 +163,7 @@ fn devices_go_on_with_their_queues() {
     rig.say("blk\r");
     rig.expect("demo> ");
     rig.machine.pause().unwrap();
-    // What was typed and not read comes with it.
+    // Unread input is part of the snapshot.
     rig.say("echo later\r");
     let files = create(dir.path(), "s", SnapshotType::Full);
     rig.machine.snapshot(&files).unwrap();
@@ -207,7 +207,7 @@ fn files_that_are_none_are_named() {
     l.snapshot_path = "/none".to_owned();
     says(&l, "/none");
     l.snapshot_path = files.mem_file_path.clone();
-    says(&l, "no snapshot of this engine");
+    says(&l, "not a Quarterdeck snapshot");
     File::options()
         .write(true)
         .open(&files.mem_file_path)
@@ -222,7 +222,7 @@ fn files_that_are_none_are_named() {
     says(&load(&files), "damaged");
 }
 
-/// A process that fills pages when they are asked for, as a thread. It ends with the test.
+/// Runs a userfaultfd handler on a thread until the test ends.
 fn handler(listener: UnixListener, path: String) {
     use vmm_sys_util::sock_ctrl_msg::ScmSocket;
     let stream = listener.accept().unwrap().0;

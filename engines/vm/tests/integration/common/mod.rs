@@ -1,4 +1,4 @@
-//! What the tests of machines have in common: guests as files, a machine, and waiting for what it says.
+//! Shared helpers for booting a test guest and waiting for its output.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -6,12 +6,12 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
 
 use qd_vm::model::VmConfig;
-use qd_vm::{End, Machine, Options, VmError};
+use qd_vm::{Machine, Options, StopReason, VmError};
 
-/// How long anything may take on a machine that others use too.
+/// A generous timeout for loaded hosts.
 pub(crate) const LIMIT: Duration = Duration::from_secs(300);
 
-/// Whether machines can run here; says why not.
+/// Returns whether machines can run here, and reports a skip otherwise.
 pub(crate) fn can() -> bool {
     if let Err(e) = qd_vm::host() {
         qd_test_support::skip(e);
@@ -51,7 +51,7 @@ impl Rig {
         Rig::config(&VmConfig::read(&text).unwrap(), dir)
     }
 
-    /// Boots what a configuration says.
+    /// Boots a machine from a configuration.
     pub(crate) fn config(config: &VmConfig, dir: tempfile::TempDir) -> Rig {
         Rig::with(dir, |options| Machine::build(config, options))
     }
@@ -79,7 +79,7 @@ impl Rig {
         }
     }
 
-    /// The guest of the tests doing one of its things.
+    /// Boots the test guest with the named test.
     pub(crate) fn test(name: &str, more: &str) -> Rig {
         let dir = tempfile::tempdir().unwrap();
         Rig::boot(qd_vm_guest::test().unwrap(), &format!("t={name}"), dir, more)
@@ -91,7 +91,7 @@ impl Rig {
         self.text.push_str(&String::from_utf8_lossy(&r.bytes));
     }
 
-    /// Waits until the guest has said something, and gives what came before it and it.
+    /// Waits for `wanted` in the output, and returns the output up to and including it.
     pub(crate) fn expect(&mut self, wanted: &str) -> String {
         let deadline = Instant::now() + LIMIT;
         let mut seen = self.news.0.lock().map(|n| *n).unwrap();
@@ -118,8 +118,8 @@ impl Rig {
         }
     }
 
-    /// Waits for the end: how it ended, and what the guest said until then.
-    pub(crate) fn end(&mut self) -> (End, String) {
+    /// Waits for the machine to stop. Returns the reason and the remaining output.
+    pub(crate) fn end(&mut self) -> (StopReason, String) {
         let end = self
             .machine
             .wait(LIMIT)

@@ -1,7 +1,7 @@
-//! The console's output in a file or named pipe, besides the console itself.
+//! Copies console output to a file or named pipe.
 //!
-//! The devices' thread writes, so a guest never waits for a disk. A reader of a pipe that is slow makes the copy late; what
-//! the console has forgotten by then is missing in it and counted.
+//! The device thread does the writing, so vCPUs never wait for a disk. If a pipe's reader is slow, output that has left
+//! the console's ring is skipped and counted.
 
 use std::fs::File;
 use std::io::Write;
@@ -15,24 +15,22 @@ use crate::VmError;
 use crate::console::Console;
 use crate::error::system;
 
-/// Bytes that are written at a time.
-const PIECE: usize = 16 << 10;
-/// Nanoseconds until a pipe that was full is asked again.
-const FULL: u64 = 20_000_000;
+const CHUNK_SIZE: usize = 16 << 10;
+/// Nanoseconds before retrying a full pipe.
+const RETRY_INTERVAL: u64 = 20_000_000;
 
-/// The copy.
-pub(crate) struct Copy {
+pub(crate) struct OutputFile {
     console: Arc<Console>,
     file: File,
     from: u64,
     lost: u64,
-    /// What wakes the devices' thread when there is something to write.
+    /// Wakes the device thread when there is output.
     pub(crate) bell: EventFd,
 }
 
-impl Copy {
-    /// One where the configuration says so.
-    pub(crate) fn open(config: Option<&Serial>, console: &Arc<Console>) -> Result<Option<Copy>, VmError> {
+impl OutputFile {
+    /// Opens the output file, if one is configured.
+    pub(crate) fn open(config: Option<&Serial>, console: &Arc<Console>) -> Result<Option<OutputFile>, VmError> {
         let Some(path) = config.and_then(|s| s.serial_out_path.as_ref()) else {
             return Ok(None);
         };
@@ -40,17 +38,17 @@ impl Copy {
             .create(true)
             .append(true)
             .read(true)
-            // A pipe that nobody reads must not hold anybody up.
+            // A pipe without a reader must not block the thread.
             .custom_flags(libc::O_NONBLOCK)
             .open(path)
             .map_err(|why| VmError::Open {
-                what: "file for the serial port's output",
+                what: "serial output file",
                 path: path.clone(),
                 why,
             })?;
         let bell = crate::wiring::eventfd()?;
-        console.wake(bell.try_clone().map_err(system("an event"))?);
-        Ok(Some(Copy {
+        console.wake(bell.try_clone().map_err(system("an eventfd"))?);
+        Ok(Some(OutputFile {
             bell,
             console: Arc::clone(console),
             file,
@@ -59,10 +57,10 @@ impl Copy {
         }))
     }
 
-    /// Writes what is new: nanoseconds after which there is more to do, if it could not write all.
+    /// Writes new output. Returns the nanoseconds until a retry if the pipe is full.
     pub(crate) fn work(&mut self) -> Option<u64> {
         loop {
-            let new = self.console.peek(self.from, PIECE);
+            let new = self.console.peek(self.from, CHUNK_SIZE);
             self.lost += new.lost;
             if new.bytes.is_empty() {
                 return None;
@@ -74,10 +72,10 @@ impl Copy {
                     let n = u64::try_from(n).unwrap_or(0);
                     self.from = start + n;
                 }
-                Err(e) if e.kind() == std::io::ErrorKind::WouldBlock => return Some(FULL),
+                Err(e) if e.kind() == std::io::ErrorKind::WouldBlock => return Some(RETRY_INTERVAL),
                 Err(e) if e.kind() == std::io::ErrorKind::Interrupted => {}
                 Err(_) => {
-                    // A disk that is full, a pipe that is gone: the console goes on.
+                    // After a full disk or broken pipe, drop the data and continue.
                     let all = u64::try_from(new.bytes.len()).unwrap_or(0);
                     (self.lost, self.from) = (self.lost + all, start + all);
                 }
@@ -86,9 +84,9 @@ impl Copy {
     }
 }
 
-impl std::fmt::Debug for Copy {
+impl std::fmt::Debug for OutputFile {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Copy")
+        f.debug_struct("OutputFile")
             .field("from", &self.from)
             .field("lost", &self.lost)
             .finish_non_exhaustive()

@@ -1,4 +1,4 @@
-//! What can be changed of a machine that runs, and asked of its devices: as the API's `PATCH` requests say it.
+//! Updates and queries the devices of a running machine, for the API's `PATCH` requests.
 
 use qd_vm_devices::limiter::Limiter;
 use qd_vm_devices::virtio::Device;
@@ -14,7 +14,7 @@ use crate::machine::Machine;
 use crate::setup::{self, Kind};
 use crate::{VmError, setup::bucket};
 
-/// The limits with those that are said anew; a bucket that does not limit takes one away.
+/// Merges new rate limits into `old`. An unlimited bucket removes that limit.
 fn limits(old: Limiter, new: RateLimiter) -> Limiter {
     Limiter {
         bytes: new.bandwidth.as_ref().map_or(old.bytes, bucket),
@@ -22,32 +22,32 @@ fn limits(old: Limiter, new: RateLimiter) -> Limiter {
     }
 }
 
-/// Whether the driver has to look at the configuration again.
+/// Whether to raise a configuration change interrupt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Tell {
+enum Notify {
     Driver,
-    Nobody,
+    Skip,
 }
 
 impl Machine {
-    /// Works on a device of a kind.
+    /// Runs `work` on the device with this kind and ID.
     fn with<D: Device + 'static, T>(
         &self,
         kind: Kind,
         id: &str,
-        tell: Tell,
+        notify: Notify,
         work: impl FnOnce(&mut D) -> T,
     ) -> Result<T, VmError> {
-        let missing = || VmError::Config(format!("the machine has no device {id} of this kind"));
+        let missing = || VmError::Config(format!("device {id} not found"));
         let i = self.names.iter().position(|n| n.0 == kind && n.1 == id);
         let slot = i.and_then(|i| self.bus.slots.get(i)).ok_or_else(missing)?;
         let mut out = None;
         let ask = |device: &mut dyn Device| out = device.as_any().downcast_mut::<D>().map(work);
-        match tell {
-            Tell::Driver => slot.mmio.reconfigure(ask),
-            Tell::Nobody => slot.mmio.device(ask),
+        match notify {
+            Notify::Driver => slot.mmio.reconfigure(ask),
+            Notify::Skip => slot.mmio.device(ask),
         }
-        // What waited for its rate or for time may go on.
+        // Throttled or timed work may be able to continue now.
         slot.notify_all();
         out.ok_or_else(missing)
     }
@@ -61,7 +61,7 @@ impl Machine {
         for drive in self.current().drives {
             let path = drive.path_on_host.as_deref().unwrap_or_default();
             let is_same = |block: &mut Block| qd_os::socket::is_same_file(block.file(), path.as_ref());
-            if !self.with(Kind::Drive, &drive.drive_id, Tell::Nobody, is_same)? {
+            if !self.with(Kind::Drive, &drive.drive_id, Notify::Skip, is_same)? {
                 return Err(VmError::Config(format!(
                     "its drive {path} was moved, replaced or deleted"
                 )));
@@ -88,21 +88,21 @@ impl Machine {
         if self.page_fault_handler.lock().is_some() {
             return Some("its memory belongs to a page fault handler".to_owned());
         }
-        if let Ok(open @ 1..) = self.with(Kind::Vsock, "vsock", Tell::Nobody, |v: &mut Vsock| v.connections()) {
+        if let Ok(open @ 1..) = self.with(Kind::Vsock, "vsock", Notify::Skip, |v: &mut Vsock| v.connections()) {
             return Some(format!("{open} vsock connections would be closed"));
         }
         crate::probe::host().err().map(|e| e.to_string())
     }
 
-    /// The configuration with all that was changed since the start.
+    /// Returns the configuration, including updates made since the start.
     pub fn current(&self) -> VmConfig {
         self.current.lock().clone()
     }
 
-    /// Gives a drive another file or other limits.
+    /// Replaces a drive's backing file or rate limits.
     ///
     /// # Errors
-    /// There is no such drive, or the file cannot be opened; the drive is as it was.
+    /// The drive is not found or the file cannot be opened. The drive is unchanged.
     pub fn update_drive(&self, update: &DriveUpdate) -> Result<(), VmError> {
         let id = &update.drive_id;
         if let Some(path) = &update.path_on_host {
@@ -110,7 +110,7 @@ impl Machine {
             let drive = known.drives.iter().find(|d| d.drive_id == *id);
             let file = setup::open("drive", path, !drive.is_some_and(|d| d.read_only()))?;
             let to_lock = file.try_clone();
-            let swapped = self.with(Kind::Drive, id, Tell::Driver, |b: &mut Block| b.swap(file))?;
+            let swapped = self.with(Kind::Drive, id, Notify::Driver, |b: &mut Block| b.swap(file))?;
             swapped.map_err(|why| VmError::Open {
                 what: "drive",
                 path: path.clone(),
@@ -122,7 +122,7 @@ impl Machine {
             }
         }
         if let Some(new) = update.rate_limiter {
-            self.with(Kind::Drive, id, Tell::Nobody, |b: &mut Block| {
+            self.with(Kind::Drive, id, Notify::Skip, |b: &mut Block| {
                 b.limit(limits(b.limits(), new))
             })?;
         }
@@ -135,13 +135,13 @@ impl Machine {
         Ok(())
     }
 
-    /// Gives a network interface other limits.
+    /// Updates a network interface's rate limits.
     ///
     /// # Errors
     /// There is no such interface.
     pub fn update_network(&self, update: &NetworkUpdate) -> Result<(), VmError> {
         let id = &update.iface_id;
-        self.with(Kind::Network, id, Tell::Nobody, |n: &mut Net| {
+        self.with(Kind::Network, id, Notify::Skip, |n: &mut Net| {
             let (rx, tx) = n.limits();
             n.limit(
                 update.rx_rate_limiter.map(|new| limits(rx, new)),
@@ -157,16 +157,16 @@ impl Machine {
         Ok(())
     }
 
-    fn balloon<T>(&self, tell: Tell, work: impl FnOnce(&mut Balloon) -> T) -> Result<T, VmError> {
-        self.with(Kind::Balloon, "balloon", tell, work)
+    fn balloon<T>(&self, notify: Notify, work: impl FnOnce(&mut Balloon) -> T) -> Result<T, VmError> {
+        self.with(Kind::Balloon, "balloon", notify, work)
     }
 
-    /// Wants another size of the balloon.
+    /// Sets the balloon's target size.
     ///
     /// # Errors
-    /// There is none, as with all that follows.
+    /// There is no balloon.
     pub fn update_balloon(&self, update: &BalloonUpdate) -> Result<(), VmError> {
-        self.balloon(Tell::Driver, |b| b.resize(update.amount_mib))?;
+        self.balloon(Notify::Driver, |b| b.resize(update.amount_mib))?;
         self.note(|c| {
             if let Some(b) = &mut c.balloon {
                 b.amount_mib = update.amount_mib;
@@ -175,12 +175,12 @@ impl Machine {
         Ok(())
     }
 
-    /// Wants the balloon's statistics in other intervals.
+    /// Sets the balloon's statistics interval.
     ///
     /// # Errors
     /// There is no balloon.
     pub fn update_balloon_statistics(&self, update: &BalloonStatsUpdate) -> Result<(), VmError> {
-        self.balloon(Tell::Nobody, |b| b.poll(update.stats_polling_interval_s))?;
+        self.balloon(Notify::Skip, |b| b.poll(update.stats_polling_interval_s))?;
         self.note(|c| {
             if let Some(b) = &mut c.balloon {
                 b.stats_polling_interval_s = update.stats_polling_interval_s;
@@ -189,35 +189,35 @@ impl Machine {
         Ok(())
     }
 
-    /// What the guest said last of its memory.
+    /// Returns the guest's latest memory statistics.
     ///
     /// # Errors
     /// There is no balloon.
     pub fn balloon_statistics(&self) -> Result<Statistics, VmError> {
-        self.balloon(Tell::Nobody, |b| b.statistics())
+        self.balloon(Notify::Skip, |b| b.statistics())
     }
 
-    /// Asks the guest for free pages.
+    /// Starts free page hinting.
     ///
     /// # Errors
     /// There is no balloon.
     pub fn start_hinting(&self, start: &HintingStart) -> Result<(), VmError> {
-        self.balloon(Tell::Driver, |b| b.start_hinting(start.acknowledge_on_stop))
+        self.balloon(Notify::Driver, |b| b.start_hinting(start.acknowledge_on_stop))
     }
 
-    /// Lets the guest have the pages back that it named.
+    /// Stops free page hinting and lets the guest reuse the pages.
     ///
     /// # Errors
     /// There is no balloon.
     pub fn stop_hinting(&self) -> Result<(), VmError> {
-        self.balloon(Tell::Driver, Balloon::stop_hinting)
+        self.balloon(Notify::Driver, Balloon::stop_hinting)
     }
 
-    /// How far a question for free pages is.
+    /// Returns the free page hinting status.
     ///
     /// # Errors
     /// There is no balloon.
     pub fn hinting(&self) -> Result<Hinting, VmError> {
-        self.balloon(Tell::Nobody, |b| b.hinting())
+        self.balloon(Notify::Skip, |b| b.hinting())
     }
 }
