@@ -1,34 +1,33 @@
-//! Comparing what an index says of files with what is in them.
+//! Verifies an index against the current contents of its files.
 
 use std::collections::{BTreeSet, HashSet};
 
-use crate::build::{self, Scratch, Stop};
+use crate::build::{self, CancelFlag, Scratch};
+use crate::cancel::CancelToken;
 use crate::error::Error;
-use crate::fresh;
+use crate::freshness;
 use crate::merge::{Input, Source};
 use crate::segment::{Entry, Postings, Segment};
 use crate::store::Index;
-use crate::wanted::Wanted;
 
-/// What an audit found.
+/// The result of an audit.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Audit {
     /// Files that were compared.
     pub compared: u64,
-    /// Files that changed in the meantime, or of which the index says nothing.
+    /// Files that have changed since indexing, or have no reliable index data.
     pub skipped: u64,
-    /// Files that have something of which the index says they have not. Relative to the root.
+    /// Files that contain trigrams missing from the index, relative to the root.
     pub wrong: Vec<Vec<u8>>,
-    /// Files that changed without the watcher telling. Relative to the root.
+    /// Changed files that the watcher did not report, relative to the root.
     pub unnoticed: Vec<Vec<u8>>,
 }
 
-/// Compares all of an index with its checksums, then reads `samples` of its files again, chosen by `seed`, and looks for each
-/// of their grams in the index. Where there is a watcher, what it says has changed is compared with what looking at every
-/// file finds.
+/// Verifies all checksums, then rereads `samples` files, chosen by `seed`, and looks up each of their trigrams. If a
+/// watcher is running, its list of changes is also compared with a full sweep.
 ///
 /// # Errors
-/// [`Error::Corrupt`] when the index is damaged; others when it cannot be read, or its directory cannot be written to.
+/// [`Error::Corrupt`] if the index is corrupt. Other errors if it is unreadable or its directory is not writable.
 pub fn audit(index: &Index, samples: usize, seed: u64) -> Result<Audit, Error> {
     index.verify()?;
     let mut audit = Audit {
@@ -42,7 +41,7 @@ pub fn audit(index: &Index, samples: usize, seed: u64) -> Result<Audit, Error> {
     audit.skipped = (chosen.len() - sure.len()) as u64;
     let scratch = Scratch::new(index.place.dir.join(format!("audit-{}", std::process::id())))?;
     let files: Vec<_> = sure.iter().map(|e| (e.2.path.clone(), e.2.stamp)).collect();
-    let inputs = build::index(&index.place.root, &files, &scratch.0, &Stop::new(false))?;
+    let inputs = build::index(&index.place.root, &files, &scratch.0, &CancelFlag::new(false))?;
     let mut known = sure.iter().peekable();
     for mut input in inputs {
         // The file of each block of this input, with the block's number in its segment.
@@ -52,7 +51,7 @@ pub fn audit(index: &Index, samples: usize, seed: u64) -> Result<Audit, Error> {
             let entry = loop {
                 match known.next() {
                     Some(entry) if entry.2.path == file.path => break Some(entry),
-                    // It is not there any more.
+                    // The file was deleted.
                     Some(_) => audit.skipped += 1,
                     None => break None,
                 }
@@ -103,10 +102,15 @@ fn first_block(segment: &Segment, id: u32) -> Result<u32, Error> {
     Ok(first)
 }
 
-type At<'a> = Option<(usize, u32, &'a [u8])>;
+type BlockLocation<'a> = Option<(usize, u32, &'a [u8])>;
 
-/// Looks for each gram of an input in the index; the files for which it is not there go to `wrong`.
-fn look_up(index: &Index, input: Input, places: &[At<'_>], wrong: &mut BTreeSet<Vec<u8>>) -> Result<(), Error> {
+/// Looks up each trigram of an input, and adds files with missing ones to `wrong`.
+fn look_up(
+    index: &Index,
+    input: Input,
+    places: &[BlockLocation<'_>],
+    wrong: &mut BTreeSet<Vec<u8>>,
+) -> Result<(), Error> {
     let mut opaque: Vec<HashSet<u32>> = Vec::new();
     for segment in &index.segments {
         let mut set = HashSet::new();
@@ -155,25 +159,25 @@ fn look_up(index: &Index, input: Input, places: &[At<'_>], wrong: &mut BTreeSet<
     Ok(())
 }
 
-/// What a sweep finds changed and the watcher, asked afterwards, does not know of.
+/// Returns the changes that a sweep finds but the watcher, queried afterwards, does not report.
 fn unnoticed(index: &Index) -> Result<Vec<Vec<u8>>, Error> {
-    let Ok(found) = fresh::sweep(index, b"", Wanted::ALWAYS)? else {
+    let Ok(found) = freshness::sweep(index, b"", CancelToken::NEVER)? else {
         return Ok(Vec::new());
     };
-    let Some(Ok(told)) = fresh::ask(index).and_then(|pending| pending.answer(Wanted::ALWAYS)) else {
+    let Some(Ok(reported)) = freshness::ask(index).and_then(|pending| pending.answer(CancelToken::NEVER)) else {
         return Ok(Vec::new());
     };
-    let told: HashSet<Vec<u8>> = told.dirty.into_iter().chain(told.gone).collect();
+    let reported: HashSet<Vec<u8>> = reported.dirty.into_iter().chain(reported.gone).collect();
     let mut unsure = HashSet::new();
     for (_, _, entry) in index.entries()? {
         if entry.unsure {
             unsure.insert(entry.path);
         }
     }
-    let is_told = |path: &[u8]| {
+    let is_reported = |path: &[u8]| {
         let mut part = path;
         loop {
-            if told.contains(part) {
+            if reported.contains(part) {
                 return true;
             }
             if part.is_empty() {
@@ -184,6 +188,6 @@ fn unnoticed(index: &Index) -> Result<Vec<Vec<u8>>, Error> {
     };
     let changed = found.dirty.into_iter().chain(found.gone);
     Ok(changed
-        .filter(|path| !is_told(path) && !unsure.contains(path))
+        .filter(|path| !is_reported(path) && !unsure.contains(path))
         .collect())
 }

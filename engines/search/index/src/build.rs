@@ -1,4 +1,4 @@
-//! Reads files and notes the grams of their blocks, on all processors and in bounded memory.
+//! Reads files and records the trigrams of their blocks, in parallel and in bounded memory.
 
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -16,26 +16,30 @@ use crate::segment::Entry;
 use crate::stamp::{Stamp, Writers, now, writers};
 use crate::tree::{below, threads};
 
-/// Bytes that all threads together may hold as pairs of gram and block.
+/// Memory for (trigram, block) pairs across all threads, in bytes.
 const MEMORY: usize = 192 << 20;
 
-/// Bytes of pieces of runs that are held while they are merged.
-const PIECES: usize = 32 << 20;
+/// Total size of the read buffers for runs during a merge, in bytes.
+const MERGE_BUFFER_BYTES: usize = 32 << 20;
 
-/// Bytes of files that are one piece of work.
+/// Total file size per batch, in bytes.
 const BATCH: u64 = 32 << 20;
 
-/// Files that are one piece of work, however small.
-const MOST_FILES: usize = 4096;
+/// Maximum files per batch.
+const MAX_BATCH_FILES: usize = 4096;
 
-/// Bytes that are read at once.
 const READ: usize = 256 << 10;
 
-/// A stop that others can ask for.
-pub(crate) type Stop = AtomicBool;
+/// A cancellation flag.
+pub(crate) type CancelFlag = AtomicBool;
 
-/// Reads `files` below `root` and leaves their grams in runs in the directory `scratch`.
-pub(crate) fn index(root: &Path, files: &[(Vec<u8>, Stamp)], scratch: &Path, stop: &Stop) -> Result<Vec<Input>, Error> {
+/// Reads `files` under `root` and writes their trigrams as sorted runs into `scratch`.
+pub(crate) fn index(
+    root: &Path,
+    files: &[(Vec<u8>, Stamp)],
+    scratch: &Path,
+    stop: &CancelFlag,
+) -> Result<Vec<Input>, Error> {
     let batches = batches(files);
     let threads = threads().min(batches.len()).max(1);
     let (next, done) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
@@ -69,7 +73,7 @@ pub(crate) fn index(root: &Path, files: &[(Vec<u8>, Stamp)], scratch: &Path, sto
     let mut done = done.into_inner().unwrap_or_else(PoisonError::into_inner);
     done.sort_unstable_by_key(|(number, _)| *number);
     let runs: usize = done.iter().map(|(_, batch)| batch.runs.len()).sum();
-    let piece = (PIECES / runs.max(1)).clamp(4 << 10, 256 << 10);
+    let piece = (MERGE_BUFFER_BYTES / runs.max(1)).clamp(4 << 10, 256 << 10);
     done.into_iter()
         .map(|(_, batch)| {
             let runs = batch.runs.into_iter().map(|path| Run::open(path, piece));
@@ -88,7 +92,7 @@ fn batches(files: &[(Vec<u8>, Stamp)]) -> Vec<&[(Vec<u8>, Stamp)]> {
     let (mut start, mut size) = (0, 0_u64);
     for (number, (_, stamp)) in files.iter().enumerate() {
         size = size.saturating_add(stamp.size);
-        if size >= BATCH || number + 1 - start >= MOST_FILES {
+        if size >= BATCH || number + 1 - start >= MAX_BATCH_FILES {
             batches.push(&files[start..=number]);
             (start, size) = (number + 1, 0);
         }
@@ -99,7 +103,7 @@ fn batches(files: &[(Vec<u8>, Stamp)]) -> Vec<&[(Vec<u8>, Stamp)]> {
     batches
 }
 
-/// What became of a piece of work.
+/// The result of indexing one batch.
 #[derive(Default)]
 struct Batch {
     files: Vec<Entry>,
@@ -118,11 +122,11 @@ struct Worker<'a> {
     most_pairs: usize,
 }
 
-/// What ended the reading of a file early.
-enum Halt {
-    /// It cannot be read.
+/// The reason why reading a file stopped early.
+enum ReadError {
+    /// This file is unreadable.
     File,
-    /// Nothing can be done any more.
+    /// The whole build has failed.
     All(Error),
 }
 
@@ -139,11 +143,11 @@ impl<'a> Worker<'a> {
         }
     }
 
-    fn batch(&mut self, number: usize, files: &[(Vec<u8>, Stamp)], stop: &Stop) -> Result<Batch, Error> {
+    fn batch(&mut self, number: usize, files: &[(Vec<u8>, Stamp)], stop: &CancelFlag) -> Result<Batch, Error> {
         let mut batch = Batch::default();
         for (path, stamp) in files {
             if stop.load(Relaxed) {
-                return Err(Error::unsuitable(self.root, "the building of the index was ended"));
+                return Err(Error::unsuitable(self.root, "the index build was cancelled"));
             }
             if let Some(entry) = self.file(number, path, *stamp, &mut batch)? {
                 batch.blocks += entry.blocks;
@@ -154,7 +158,7 @@ impl<'a> Worker<'a> {
         Ok(batch)
     }
 
-    /// Reads one file. None when there is no such file any more.
+    /// Indexes one file. Returns `None` if it no longer exists.
     fn file(&mut self, number: usize, path: &[u8], seen: Stamp, batch: &mut Batch) -> Result<Option<Entry>, Error> {
         let mut entry = Entry {
             path: path.to_vec(),
@@ -166,7 +170,7 @@ impl<'a> Worker<'a> {
         let file = match rustix::fs::open(below(self.root, path), flags, Mode::empty()) {
             Ok(fd) => std::fs::File::from(fd),
             Err(rustix::io::Errno::NOENT) => return Ok(None),
-            // A search will say why.
+            // A search will report the error.
             Err(_) => return Ok(Some(entry)),
         };
         let look = || rustix::fs::fstat(&file).ok().map(|s| Stamp::new(&s));
@@ -176,8 +180,8 @@ impl<'a> Worker<'a> {
         };
         match self.read(number, &file, batch) {
             Ok(split) => (entry.blocks, entry.head) = (split.blocks, split.head),
-            Err(Halt::All(error)) => return Err(error),
-            Err(Halt::File) => {
+            Err(ReadError::All(error)) => return Err(error),
+            Err(ReadError::File) => {
                 entry.blocks = self.splitter.abandon();
                 entry.head = entry.blocks;
                 return Ok(Some(entry));
@@ -194,8 +198,8 @@ impl<'a> Worker<'a> {
         number: usize,
         mut file: &std::fs::File,
         batch: &mut Batch,
-    ) -> Result<crate::grams::Split, Halt> {
-        let mut filled = fill(&mut file, &mut self.buffer).map_err(|_| Halt::File)?;
+    ) -> Result<crate::grams::Split, ReadError> {
+        let mut filled = fill(&mut file, &mut self.buffer).map_err(|_| ReadError::File)?;
         let mut buffer = std::mem::take(&mut self.buffer);
         let is_wide = matches!(buffer[..filled], [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..]);
         let result = if is_wide {
@@ -213,7 +217,7 @@ impl<'a> Worker<'a> {
                             break Err(halt);
                         }
                     }
-                    Err(_) => break Err(Halt::File),
+                    Err(_) => break Err(ReadError::File),
                 }
             }
         } else {
@@ -226,7 +230,7 @@ impl<'a> Worker<'a> {
                 }
                 match fill(&mut file, &mut buffer) {
                     Ok(n) => filled = n,
-                    Err(_) => break Err(Halt::File),
+                    Err(_) => break Err(ReadError::File),
                 }
             }
         };
@@ -234,34 +238,34 @@ impl<'a> Worker<'a> {
         result
     }
 
-    fn feed(&mut self, number: usize, bytes: &[u8], batch: &mut Batch) -> Result<(), Halt> {
+    fn feed(&mut self, number: usize, bytes: &[u8], batch: &mut Batch) -> Result<(), ReadError> {
         let (pairs, opaque) = (&mut self.pairs, &mut batch.opaque);
         let mut block = batch.blocks + self.splitter.blocks();
-        let mut emit = |content: Content<'_>| -> Result<(), Halt> {
+        let mut emit = |content: Content<'_>| -> Result<(), ReadError> {
             note(content, &mut block, pairs, opaque);
             Ok(())
         };
         self.splitter.feed(bytes, &mut emit)?;
         if self.pairs.len() >= self.most_pairs {
-            self.run(number, batch).map_err(Halt::All)?;
+            self.run(number, batch).map_err(ReadError::All)?;
         }
         Ok(())
     }
 
-    fn end(&mut self, number: usize, batch: &mut Batch) -> Result<crate::grams::Split, Halt> {
+    fn end(&mut self, number: usize, batch: &mut Batch) -> Result<crate::grams::Split, ReadError> {
         let (pairs, opaque) = (&mut self.pairs, &mut batch.opaque);
         let mut block = batch.blocks + self.splitter.blocks();
-        let split = self.splitter.end(&mut |content| -> Result<(), Halt> {
+        let split = self.splitter.end(&mut |content| -> Result<(), ReadError> {
             note(content, &mut block, pairs, opaque);
             Ok(())
         })?;
         if self.pairs.len() >= self.most_pairs {
-            self.run(number, batch).map_err(Halt::All)?;
+            self.run(number, batch).map_err(ReadError::All)?;
         }
         Ok(split)
     }
 
-    /// Writes what is held as a run.
+    /// Writes the buffered pairs as a sorted run.
     fn run(&mut self, number: usize, batch: &mut Batch) -> Result<(), Error> {
         if self.pairs.is_empty() {
             return Ok(());
@@ -283,7 +287,7 @@ fn note(content: Content<'_>, block: &mut u32, pairs: &mut Vec<u64>, opaque: &mu
     *block += 1;
 }
 
-/// Sorts pairs by their grams. Blocks of a gram are in order already and stay so.
+/// Radix-sorts pairs by trigram. The sort is stable, so each trigram's blocks stay in order.
 fn sort(pairs: &mut Vec<u64>, spare: &mut Vec<u64>) {
     spare.clear();
     spare.resize(pairs.len(), 0);
@@ -320,25 +324,25 @@ fn fill(from: &mut impl Read, buffer: &mut [u8]) -> io::Result<usize> {
     Ok(filled)
 }
 
-/// A directory for runs that is gone when it is not needed any more.
+/// A temporary directory for runs, removed on drop.
 pub(crate) struct Scratch(pub(crate) PathBuf);
 
 impl Scratch {
     pub(crate) fn new(path: PathBuf) -> Result<Scratch, Error> {
         match std::fs::remove_dir_all(&path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                return Err(at(&path, "cannot be removed")(error));
+                return Err(at(&path, "cannot remove")(error));
             }
             _ => {}
         }
-        qd_os::private::create_dir_all(&path).map_err(at(&path, "cannot be made"))?;
+        qd_os::private::create_dir_all(&path).map_err(at(&path, "cannot create"))?;
         Ok(Scratch(path))
     }
 }
 
 impl Drop for Scratch {
     fn drop(&mut self) {
-        // What is left is removed when the index is built the next time.
+        // The next build removes any leftovers.
         let _ = std::fs::remove_dir_all(&self.0);
     }
 }
@@ -375,6 +379,6 @@ mod tests {
             .collect();
         let batches = batches(&files);
         assert_eq!(batches.concat(), files);
-        assert!(batches.iter().all(|b| !b.is_empty() && b.len() <= MOST_FILES));
+        assert!(batches.iter().all(|b| !b.is_empty() && b.len() <= MAX_BATCH_FILES));
     }
 }

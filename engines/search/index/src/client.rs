@@ -1,7 +1,7 @@
-//! Asking the watcher of an index what has changed.
+//! The client side of the watcher protocol.
 //!
-//! The watcher listens on a socket in the directory of the index, which only the owner may enter. A question is a byte and the
-//! generation of the manifest it is about; an answer is its length in four bytes and a [`Reply`].
+//! The watcher listens on a socket in the index's private directory. A request is one type byte and the manifest
+//! generation. A response is a four-byte length and a [`Reply`].
 
 use std::io::{ErrorKind, Read, Write};
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -12,95 +12,91 @@ use std::time::{Duration, Instant};
 use rustix::fs::{Mode, OFlags};
 use serde::{Deserialize, Serialize};
 
+use crate::cancel::CancelToken;
 use crate::error::{Error, at};
-use crate::fresh::Changes;
-use crate::store::Place;
-use crate::wanted::Wanted;
+use crate::freshness::Changes;
+use crate::store::IndexLocation;
 
-/// How long a search waits for the watcher before it looks for itself.
-const PATIENCE: Duration = Duration::from_millis(100);
+/// How long a search waits for the watcher before it checks the files itself.
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// How long it waits before it looks whether the answer is still wanted.
-const GLANCE: Duration = Duration::from_millis(3);
+/// The interval between cancellation checks while waiting.
+const POLL_INTERVAL: Duration = Duration::from_millis(3);
 
-/// The longest answer.
-const LONGEST: u32 = 64 << 20;
+const MAX_RESPONSE_BYTES: u32 = 64 << 20;
 
 /// The socket's name in the directory of the index.
 const SOCKET: &str = "watch";
 
-/// The longest path a socket can have.
-const LONGEST_SOCKET: usize = 100;
+const MAX_SOCKET_PATH: usize = 100;
 
-/// What can be asked.
+/// A request to the watcher.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[repr(u8)]
-pub(crate) enum Question {
-    /// What has changed.
+pub(crate) enum Request {
+    /// List the changed files.
     Changes = b'c',
-    /// The index was brought up to date by somebody else, or is to be.
+    /// Update the index, or reload it after another process did.
     Renew = b'r',
-    /// Nothing; to end.
+    /// Exit.
     End = b'e',
 }
 
-impl Question {
-    pub(crate) fn of(byte: u8) -> Option<Question> {
-        [Question::Changes, Question::Renew, Question::End]
+impl Request {
+    pub(crate) fn of(byte: u8) -> Option<Request> {
+        [Request::Changes, Request::Renew, Request::End]
             .into_iter()
             .find(|q| *q as u8 == byte)
     }
 }
 
-/// Bytes of a question.
-pub(crate) const ASKED: usize = 9;
+pub(crate) const REQUEST_BYTES: usize = 9;
 
-/// What the watcher says.
+/// The watcher's response.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub(crate) struct Reply {
-    /// The process.
     pub(crate) pid: u32,
-    /// The generation that the changes are about.
+    /// The generation that the changes are relative to.
     pub(crate) generation: u64,
-    /// Why they are not all, if so.
+    /// The reason why the list of changes is incomplete, if it is.
     pub(crate) behind: Option<String>,
-    /// What an audit found to be wrong.
+    /// The mismatch that an audit found, if any.
     pub(crate) alarm: Option<String>,
-    /// The index is wrong, and is being made anew.
+    /// The index failed an audit and is being rebuilt.
     pub(crate) distrusted: bool,
     /// How many directories are watched.
     pub(crate) watched: u64,
     pub(crate) changes: Changes,
 }
 
-/// A path for the socket that is short enough, and what has to stay open while it is used.
+/// Returns a short enough socket path, and a descriptor that must stay open while the path is used.
 pub(crate) fn socket(dir: &Path) -> Result<(PathBuf, Option<OwnedFd>), Error> {
     let path = dir.join(SOCKET);
-    if path.as_os_str().len() <= LONGEST_SOCKET {
+    if path.as_os_str().len() <= MAX_SOCKET_PATH {
         return Ok((path, None));
     }
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-    let fd = rustix::fs::open(dir, flags, Mode::empty()).map_err(at(dir, "cannot be opened"))?;
+    let fd = rustix::fs::open(dir, flags, Mode::empty()).map_err(at(dir, "cannot open"))?;
     Ok((
         PathBuf::from(format!("/proc/self/fd/{}/{SOCKET}", fd.as_raw_fd())),
         Some(fd),
     ))
 }
 
-/// A question that was asked and is not answered yet.
+/// A request that is waiting for its response.
 #[derive(Debug)]
-pub(crate) struct Pending {
+pub(crate) struct PendingRequest {
     stream: UnixStream,
     generation: u64,
 }
 
-/// Asks the watcher of a place what has changed since `generation`; none when there is no watcher.
-pub(crate) fn ask(place: &Place, generation: u64) -> Option<Pending> {
-    let stream = send(place, Question::Changes, generation, PATIENCE)?;
-    Some(Pending { stream, generation })
+/// Requests the changes since `generation`. Returns `None` if there is no watcher.
+pub(crate) fn ask(place: &IndexLocation, generation: u64) -> Option<PendingRequest> {
+    let stream = send(place, Request::Changes, generation, RESPONSE_TIMEOUT)?;
+    Some(PendingRequest { stream, generation })
 }
 
-/// Connects at once or not at all: where the queue of a watcher that was stopped is full, connecting would wait for ever.
+/// Connects without blocking. A stopped watcher with a full accept queue would otherwise block forever.
 fn connect(path: &Path) -> rustix::io::Result<UnixStream> {
     use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
@@ -110,25 +106,25 @@ fn connect(path: &Path) -> rustix::io::Result<UnixStream> {
     Ok(UnixStream::from(socket))
 }
 
-fn send(place: &Place, question: Question, generation: u64, patience: Duration) -> Option<UnixStream> {
+fn send(place: &IndexLocation, question: Request, generation: u64, timeout: Duration) -> Option<UnixStream> {
     let (path, _open) = socket(&place.dir).ok()?;
     let mut stream = connect(&path).ok()?;
-    stream.set_read_timeout(Some(patience)).ok()?;
-    stream.set_write_timeout(Some(patience)).ok()?;
-    let mut bytes = [question as u8; ASKED];
+    stream.set_read_timeout(Some(timeout)).ok()?;
+    stream.set_write_timeout(Some(timeout)).ok()?;
+    let mut bytes = [question as u8; REQUEST_BYTES];
     bytes[1..].copy_from_slice(&generation.to_le_bytes());
     stream.write_all(&bytes).ok()?;
     Some(stream)
 }
 
-/// A stream that is read until its time is up or nobody wants what it says.
-struct Patient<'a> {
+/// A stream whose reads give up at a deadline or on cancellation.
+struct DeadlineReader<'a> {
     stream: UnixStream,
     until: Instant,
-    wanted: Wanted<'a>,
+    wanted: CancelToken<'a>,
 }
 
-impl Read for Patient<'_> {
+impl Read for DeadlineReader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
         loop {
             match self.stream.read(buffer) {
@@ -146,7 +142,7 @@ fn receive(mut stream: impl Read) -> Option<Reply> {
     let mut length = [0; 4];
     stream.read_exact(&mut length).ok()?;
     let length = u32::from_le_bytes(length);
-    if length > LONGEST {
+    if length > MAX_RESPONSE_BYTES {
         return None;
     }
     let mut bytes = Vec::new();
@@ -157,54 +153,55 @@ fn receive(mut stream: impl Read) -> Option<Reply> {
     postcard::from_bytes(&bytes).ok()
 }
 
-impl Pending {
-    /// What has changed; none when the watcher does not know or does not say. The error is that the index is not to be used.
-    pub(crate) fn answer(self, wanted: Wanted<'_>) -> Option<Result<Changes, &'static str>> {
-        self.stream.set_read_timeout(Some(GLANCE)).ok()?;
-        let until = Instant::now() + PATIENCE;
-        let reply = receive(Patient {
+impl PendingRequest {
+    /// Returns the changes, or `None` if the watcher is behind or does not reply. An error means that the index must
+    /// not be used.
+    pub(crate) fn answer(self, wanted: CancelToken<'_>) -> Option<Result<Changes, &'static str>> {
+        self.stream.set_read_timeout(Some(POLL_INTERVAL)).ok()?;
+        let until = Instant::now() + RESPONSE_TIMEOUT;
+        let reply = receive(DeadlineReader {
             stream: self.stream,
             until,
             wanted,
         })?;
         if reply.distrusted {
-            return Some(Err("an audit found the index wrong, and it is being made anew"));
+            return Some(Err("the index failed an audit and is being rebuilt"));
         }
         (reply.generation == self.generation && reply.behind.is_none()).then_some(Ok(reply.changes))
     }
 }
 
-/// Asks the watcher of a place something; none when there is none, or when it says nothing for so long.
-pub(crate) fn call(place: &Place, question: Question, patience: Duration) -> Option<Reply> {
-    receive(send(place, question, 0, patience)?)
+/// Sends a request to the watcher. Returns `None` if there is no watcher or it times out.
+pub(crate) fn call(place: &IndexLocation, question: Request, timeout: Duration) -> Option<Reply> {
+    receive(send(place, question, 0, timeout)?)
 }
 
-/// Lets the watcher of a place, if there is one, bring the index up to date: it is damaged, or somebody else did.
-pub fn renew(place: &Place) {
-    // Without a watcher the next build finds out for itself.
-    let _ = send(place, Question::Renew, 0, PATIENCE);
+/// Requests an update from the watcher, if there is one, after corruption or an update by another process.
+pub fn renew(place: &IndexLocation) {
+    // Without a watcher, the next build detects the problem.
+    let _ = send(place, Request::Renew, 0, RESPONSE_TIMEOUT);
 }
 
-/// What the watcher of a place says of itself.
+/// The status of a watcher.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Watching {
-    /// Its process.
+pub struct WatcherStatus {
+    /// The process ID.
     pub pid: u32,
-    /// Directories it watches.
+    /// The number of watched directories.
     pub directories: u64,
     /// Files that are searched because they changed.
     pub changed: u64,
-    /// Why it cannot say what has changed, if so.
+    /// The reason why its list of changes is incomplete, if it is.
     pub behind: Option<String>,
-    /// What an audit found to be wrong with the index, before it was made anew.
+    /// The mismatch that an audit found before the index was rebuilt.
     pub alarm: Option<String>,
 }
 
-/// Asks the watcher of a place how it is; none when there is none.
+/// Returns the watcher's status, or `None` if there is no watcher.
 #[must_use]
-pub fn watching(place: &Place) -> Option<Watching> {
-    let reply = call(place, Question::Changes, Duration::from_secs(2))?;
-    Some(Watching {
+pub fn watching(place: &IndexLocation) -> Option<WatcherStatus> {
+    let reply = call(place, Request::Changes, Duration::from_secs(2))?;
+    Some(WatcherStatus {
         pid: reply.pid,
         directories: reply.watched,
         changed: reply.changes.dirty.len() as u64,
@@ -213,13 +210,13 @@ pub fn watching(place: &Place) -> Option<Watching> {
     })
 }
 
-/// Ends the watcher of a place, if there is one, and waits until it is gone.
-pub fn end_watch(place: &Place) {
-    let patience = Duration::from_secs(10);
-    if call(place, Question::End, patience).is_none() {
+/// Stops the watcher, if there is one, and waits for it to exit.
+pub fn end_watch(place: &IndexLocation) {
+    let timeout = Duration::from_secs(10);
+    if call(place, Request::End, timeout).is_none() {
         return;
     }
-    let until = Instant::now() + patience;
+    let until = Instant::now() + timeout;
     let Ok((path, _open)) = socket(&place.dir) else { return };
     while path.exists() && Instant::now() < until {
         std::thread::sleep(Duration::from_millis(5));

@@ -1,12 +1,12 @@
-//! Numbers in few bytes: variable-length integers, and ascending lists as Rice codes of their gaps.
+//! Compact integer encodings: varints, and Rice-coded gaps for ascending lists.
 
-/// So many gaps share a parameter.
+/// The number of gaps that share a Rice parameter.
 const CHUNK: usize = 64;
 
 /// The largest parameter.
-const MOST_LOW_BITS: u32 = 31;
+const MAX_LOW_BITS: u32 = 31;
 
-/// What was read is not what a list can be.
+/// The input is not a valid encoding.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Malformed;
 
@@ -98,14 +98,14 @@ pub(crate) fn put_list(list: &[u32], to: &mut Vec<u8>) {
 /// The parameter with the fewest bits, of those near the mean.
 fn parameter(gaps: &[u64]) -> u32 {
     let mean = gaps.iter().sum::<u64>() / gaps.len().max(1) as u64;
-    let near = (64 - mean.leading_zeros()).min(MOST_LOW_BITS);
+    let near = (64 - mean.leading_zeros()).min(MAX_LOW_BITS);
     let cost = |low: u32| u64::from(low) * gaps.len() as u64 + gaps.iter().map(|g| g >> low).sum::<u64>();
     (near.saturating_sub(2)..=near)
         .min_by_key(|low| cost(*low))
         .unwrap_or(near)
 }
 
-/// Calls `each` with the `count` values of a list. What follows it in `bytes` is left alone.
+/// Calls `each` with the `count` values of a list. Trailing bytes are ignored.
 pub(crate) fn list(bytes: &[u8], count: usize, mut each: impl FnMut(u32)) -> Result<(), Malformed> {
     let (mut held, mut have, mut at) = (0_u64, 0_u32, 0_usize);
     let mut fill = |held: &mut u64, have: &mut u32| {

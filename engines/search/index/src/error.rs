@@ -1,53 +1,53 @@
-//! What can go wrong with an index.
+//! Index errors.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Why an index could not be made, read or used.
+/// An error building, reading or querying an index.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The system refused something.
-    #[error("{}: {what}: {source}", .path.display())]
+    /// An I/O operation failed.
+    #[error("{what} {}: {source}", .path.display())]
     Io {
         /// The file or directory.
         path: PathBuf,
-        /// What was to be done.
+        /// The operation.
         what: &'static str,
-        /// What the system says.
+        /// The cause.
         source: io::Error,
     },
-    /// A file of the index does not hold what was written to it.
-    #[error("{}: the index is damaged: {what}", .path.display())]
+    /// An index file is corrupt.
+    #[error("{}: corrupt index: {what}", .path.display())]
     Corrupt {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The kind of corruption.
         what: &'static str,
     },
-    /// The tree is not one that can be indexed.
+    /// The tree cannot be indexed.
     #[error("{}: {why}", .path.display())]
     Unsuitable {
-        /// The root, or the place in it.
+        /// The root, or the offending path in it.
         path: PathBuf,
-        /// Why not.
+        /// The reason.
         why: &'static str,
     },
     /// There is no index of this tree.
-    #[error("{}: there is no index of it", .0.display())]
+    #[error("{}: index not found", .0.display())]
     Missing(PathBuf),
-    /// Another process builds the index.
-    #[error("{}: its index is being built by another process", .0.display())]
+    /// Another process is building the index.
+    #[error("{}: the index is being built by another process", .0.display())]
     Busy(PathBuf),
-    /// Nobody waits for the answer any more.
-    #[error("the answer of the index is not wanted any more")]
+    /// The query was cancelled.
+    #[error("the index query was cancelled")]
     Unwanted,
-    /// There is no place for indexes.
-    #[error("there is no directory for indexes: neither XDG_STATE_HOME nor HOME is an absolute path")]
+    /// No state directory is available.
+    #[error("cannot locate the index directory: neither XDG_STATE_HOME nor HOME is an absolute path")]
     NoHome,
 }
 
 impl Error {
-    /// Whether files of the index are damaged, so that it has to be built again.
+    /// Returns whether the index is corrupt and must be rebuilt.
     #[must_use]
     pub fn is_corrupt(&self) -> bool {
         matches!(self, Error::Corrupt { .. })
@@ -68,7 +68,7 @@ impl Error {
     }
 }
 
-/// Names the place and the deed of an I/O error.
+/// Returns a function that wraps an I/O error with its path and operation.
 pub(crate) fn at<E: Into<io::Error>>(path: &Path, what: &'static str) -> impl FnOnce(E) -> Error {
     move |source| Error::Io {
         path: path.to_owned(),

@@ -1,22 +1,24 @@
-//! The persistent index of n-grams: which files a search need not read.
+//! A persistent trigram index that rules out files before a search reads them.
 //!
-//! The law: a search with the index finds what a search without it finds, byte for byte. The index only takes files away of
-//! which it is proven that they cannot match; whatever is left is searched by the real searcher in the real file.
+//! Invariant: a search with the index gives the same output, byte for byte, as one without it. The index removes only
+//! files that provably cannot match. The normal searcher reads the rest.
 //!
-//! - [`plan`] reads from a pattern which grams (three bytes in a row) a match must have.
-//! - [`update`] reads files in blocks of about 16 KiB that end with lines, notes which block has which gram, and writes that
-//!   as an immutable segment; later it reads only what has changed.
-//! - [`Index::ask`] gives the files that can match: those with a block that has the grams, those that have changed since, and
-//!   those of which nothing is known. What has changed is what a watcher says ([`watch`]), or what looking at every file finds.
-//! - [`audit`] compares what the index says of files with what is in them.
+//! - [`plan`] derives from a pattern the trigrams that a match must contain.
+//! - [`update`] splits files into line-aligned blocks of about 16 KiB and writes their trigrams as an immutable
+//!   segment. Later updates read only changed files.
+//! - [`Index::ask`] returns the candidates: files with a matching block, changed files, and files without reliable
+//!   index data. Changes come from the watcher ([`watch`]) or from checking every file.
+//! - [`audit`] verifies the index against the files.
 
 mod audit;
-mod below;
 mod build;
+mod cancel;
 mod client;
 mod codec;
+mod compat;
+mod directory;
 mod error;
-mod fresh;
+mod freshness;
 mod grams;
 mod merge;
 mod pages;
@@ -26,15 +28,17 @@ mod segment;
 mod stamp;
 mod store;
 mod tree;
-mod wanted;
 mod watch;
 
 pub use audit::{Audit, audit};
-pub use below::Below;
-pub use client::{Watching, end_watch, renew, watching};
+pub use cancel::CancelToken;
+pub use client::{WatcherStatus, end_watch, renew, watching};
+pub use directory::DirectoryIndex;
 pub use error::Error;
-pub use plan::{Query, Syntax, of_hir, plan};
-pub use query::{Answer, Ask, Scope};
-pub use store::{Home, Index, Place, Summary, update};
-pub use wanted::Wanted;
-pub use watch::{Manners, detach, watch};
+pub use plan::{Query, Syntax, plan, plan_hir};
+pub use query::{QueryRequest, QueryResult, Scope};
+pub use store::{Index, IndexHome, IndexLocation, Summary, update};
+pub use watch::{WatcherConfig, detach, watch};
+
+#[allow(deprecated)]
+pub use compat::{Answer, Ask, Below, Home, Manners, Place, Wanted, Watching, of_hir};

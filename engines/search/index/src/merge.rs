@@ -1,4 +1,4 @@
-//! From runs and segments to one segment.
+//! Merges sorted runs and existing segments into one segment.
 
 use std::fs::File;
 use std::io::{BufWriter, Write};
@@ -12,24 +12,24 @@ use crate::pages::Writer;
 use crate::segment::{BUCKETS, Contents, Entry, GROUP, Postings, Segment, entry, put_entry, put_file};
 use crate::tree::order;
 
-/// A gram that more than one in so many blocks have has no list, where there are many blocks.
-const MOST_SHARE: u64 = 2;
+/// In a large segment, a trigram that occurs in more than 1/N of the blocks has no posting list.
+const COMMON_GRAM_DIVISOR: u64 = 2;
 
 /// With fewer blocks every gram has a list.
 const MANY_BLOCKS: u64 = 1024;
 
-/// What comes after the last gram.
+/// The sentinel after the last trigram.
 const END: u32 = GRAMS as u32;
 
-/// Where posting lists come from, in the order of grams. Blocks are numbered as in the files of the input.
+/// A source of posting lists in trigram order. Block numbers follow the input's files.
 pub(crate) trait Source {
-    /// The gram that is next, or one past the last.
+    /// Returns the next trigram, or [`END`].
     fn gram(&self) -> u32;
-    /// Appends the blocks of that gram, ascending, and goes on to the next.
+    /// Appends that trigram's blocks in ascending order, and advances.
     fn take(&mut self, to: &mut Vec<u32>) -> Result<(), Error>;
 }
 
-/// Files and what is known of their blocks.
+/// Files and their posting lists, as input to a merge.
 pub(crate) struct Input {
     /// In order; `false` for those that are left out.
     pub(crate) files: Vec<(Entry, bool)>,
@@ -90,7 +90,7 @@ pub(crate) fn merge(inputs: Vec<Input>, path: &Path) -> Result<(Contents, Vec<En
     writer.write(&directory)?;
     write_files(&files, &mut contents, &mut writer)?;
     let table_of_contents =
-        postcard::to_stdvec(&contents).map_err(|_| Error::unsuitable(path, "there is too much for one segment"))?;
+        postcard::to_stdvec(&contents).map_err(|_| Error::unsuitable(path, "too much data for one segment"))?;
     writer.finish(&table_of_contents)?;
     Ok((contents, files))
 }
@@ -133,7 +133,7 @@ fn lists(
         }
         // Ascending already, or a few ascending parts.
         global.sort();
-        let most = u64::from(blocks) >= MANY_BLOCKS && global.len() as u64 * MOST_SHARE > u64::from(blocks);
+        let most = u64::from(blocks) >= MANY_BLOCKS && global.len() as u64 * COMMON_GRAM_DIVISOR > u64::from(blocks);
         let postings = match &global[..] {
             [] => continue,
             _ if most => Postings::Most,
@@ -179,7 +179,7 @@ fn write_files(files: &[Entry], contents: &mut Contents, writer: &mut Writer) ->
 
 /// Writes pairs of gram (the upper 32 bits) and block, sorted, as a run.
 pub(crate) fn write_run(pairs: &[u64], path: &Path) -> Result<(), Error> {
-    let file = qd_os::private::create(path).map_err(at(path, "cannot be made"))?;
+    let file = qd_os::private::create(path).map_err(at(path, "cannot create"))?;
     let mut to = BufWriter::with_capacity(1 << 17, file);
     let (mut bytes, mut next) = (Vec::new(), 0);
     for same in pairs.chunk_by(|a, b| a >> 32 == b >> 32) {
@@ -194,12 +194,12 @@ pub(crate) fn write_run(pairs: &[u64], path: &Path) -> Result<(), Error> {
             codec::put(block - before, &mut bytes);
             before = block;
         }
-        to.write_all(&bytes).map_err(at(path, "cannot be written"))?;
+        to.write_all(&bytes).map_err(at(path, "cannot write"))?;
     }
-    to.flush().map_err(at(path, "cannot be written"))
+    to.flush().map_err(at(path, "cannot write"))
 }
 
-/// A run that is read again. Its file is open only while a piece of it is read, so there can be many.
+/// A reader for a sorted run. Its file is open only during a read, so many can exist at once.
 pub(crate) struct Run {
     path: PathBuf,
     place: u64,
@@ -210,7 +210,7 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    /// The run at `path`, to be read in pieces of so many bytes.
+    /// Opens the run at `path` with a buffer of `piece` bytes.
     pub(crate) fn open(path: PathBuf, piece: usize) -> Result<Run, Error> {
         let mut run = Run {
             path,
@@ -240,7 +240,7 @@ impl Run {
             self.buffer.resize(self.piece, 0);
             let read = File::open(&self.path)
                 .and_then(|f| f.read_at(&mut self.buffer[filled..], self.place))
-                .map_err(at(&self.path, "cannot be read"))?;
+                .map_err(at(&self.path, "cannot read"))?;
             self.place += read as u64;
             self.buffer.truncate(filled + read);
         }
@@ -248,7 +248,7 @@ impl Run {
         if rest.is_empty() {
             return Ok(None);
         }
-        let number = codec::get32(&mut rest).map_err(|_| Error::corrupt(&self.path, "a run cannot be read"))?;
+        let number = codec::get32(&mut rest).map_err(|_| Error::corrupt(&self.path, "malformed run"))?;
         self.at = self.buffer.len() - rest.len();
         Ok(Some(number))
     }
@@ -264,7 +264,7 @@ impl Source for Run {
         let mut block = 0_u32;
         for _ in 0..count {
             let step = self.number()?;
-            block = block.saturating_add(step.ok_or_else(|| Error::corrupt(&self.path, "a run is cut"))?);
+            block = block.saturating_add(step.ok_or_else(|| Error::corrupt(&self.path, "truncated run"))?);
             to.push(block);
         }
         self.next()
@@ -308,7 +308,7 @@ impl Lists {
         }
         let mut rest = &self.entries[self.at..];
         let (last, postings) =
-            entry(&mut rest, &mut self.lists).map_err(|_| self.segment.corrupt("a list cannot be read"))?;
+            entry(&mut rest, &mut self.lists).map_err(|_| self.segment.corrupt("malformed posting list"))?;
         self.at = self.entries.len() - rest.len();
         self.next = Some(((self.bucket as u32) << 8 | u32::from(last), postings));
         Ok(())

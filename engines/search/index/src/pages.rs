@@ -1,8 +1,8 @@
-//! Files that notice when they are damaged: a checksum for every page, checksums of the checksums at the end.
+//! Files with a checksum for every page.
 //!
-//! A file is its data, filled up to whole pages, the checksum (CRC-32C) of each page, and a footer of [`FOOTER`] bytes that has
-//! a checksum too. Nothing is taken from a page before its checksum was compared. Files are read, not mapped: what was cut or
-//! overwritten under a map would end the process.
+//! A file holds its data padded to whole pages, a CRC-32C for each page, and a checksummed footer of [`FOOTER`] bytes.
+//! Every page is verified before use. Files are read rather than mapped, because truncating a mapped file would kill
+//! the process.
 
 use std::fs::File;
 use std::io::{BufWriter, Write};
@@ -11,16 +11,16 @@ use std::path::{Path, PathBuf};
 
 use crate::error::{Error, at};
 
-/// Bytes with a checksum of their own.
 const PAGE: usize = 4096;
 
-/// The footer: magic, number of data bytes, place and length of the table of contents, checksum of checksums, its own checksum.
+/// The footer: magic, data length, offset and length of the table of contents, checksum of the checksums, and its own
+/// checksum.
 const FOOTER: usize = 8 + 8 + 8 + 8 + 4 + 4;
 
-/// Of another format or version this is different.
+/// Identifies the format and its version.
 const MAGIC: &[u8; 8] = b"qdngram1";
 
-/// Writes such a file from its beginning to its end.
+/// Writes a checksummed file sequentially.
 pub(crate) struct Writer {
     to: BufWriter<File>,
     path: PathBuf,
@@ -30,14 +30,13 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    /// A new file at `path`.
     pub(crate) fn create(path: &Path) -> Result<Writer, Error> {
         let file = qd_os::private::options()
             .read(true)
             .write(true)
             .create_new(true)
             .open(path)
-            .map_err(at(path, "cannot be made"))?;
+            .map_err(at(path, "cannot create"))?;
         Ok(Writer {
             to: BufWriter::with_capacity(1 << 18, file),
             path: path.to_owned(),
@@ -68,14 +67,12 @@ impl Writer {
     fn page_out(&mut self) -> Result<(), Error> {
         self.page.resize(PAGE, 0);
         self.sums.extend(crc32c::crc32c(&self.page).to_le_bytes());
-        self.to
-            .write_all(&self.page)
-            .map_err(at(&self.path, "cannot be written"))?;
+        self.to.write_all(&self.page).map_err(at(&self.path, "cannot write"))?;
         self.page.clear();
         Ok(())
     }
 
-    /// Writes the table of contents and what makes the file whole, and waits until it is on the disk. Returns its size.
+    /// Writes the table of contents, checksums and footer, and syncs the file. Returns its size.
     pub(crate) fn finish(mut self, contents: &[u8]) -> Result<u64, Error> {
         let place = self.length;
         self.write(contents)?;
@@ -90,7 +87,7 @@ impl Writer {
         }
         footer.extend(crc32c::crc32c(&self.sums).to_le_bytes());
         footer.extend(crc32c::crc32c(&footer).to_le_bytes());
-        let cannot = "cannot be written";
+        let cannot = "cannot write";
         self.to.write_all(&self.sums).map_err(at(&self.path, cannot))?;
         self.to.write_all(&footer).map_err(at(&self.path, cannot))?;
         let file = self
@@ -103,7 +100,7 @@ impl Writer {
     }
 }
 
-/// Reads such a file, any part of it.
+/// Reads ranges of a checksummed file.
 #[derive(Debug)]
 pub(crate) struct Reader {
     file: File,
@@ -118,16 +115,18 @@ impl Reader {
         let bad = |what| Error::corrupt(path, what);
         let file = File::open(path).map_err(|e| match e.kind() {
             std::io::ErrorKind::NotFound => bad("a segment is missing"),
-            _ => at(path, "cannot be opened")(e),
+            _ => at(path, "cannot open")(e),
         })?;
-        let size = file.metadata().map_err(at(path, "cannot be looked at"))?.len();
+        let size = file.metadata().map_err(at(path, "cannot stat"))?.len();
         let mut footer = [0; FOOTER];
-        let place = size.checked_sub(FOOTER as u64).ok_or_else(|| bad("it is cut"))?;
+        let place = size
+            .checked_sub(FOOTER as u64)
+            .ok_or_else(|| bad("the file is truncated"))?;
         file.read_exact_at(&mut footer, place)
-            .map_err(at(path, "cannot be read"))?;
+            .map_err(at(path, "cannot read"))?;
         let (body, sum) = footer.split_at(FOOTER - 4);
         if crc32c::crc32c(body).to_le_bytes() != sum || !body.starts_with(MAGIC) {
-            return Err(bad("its end is not that of a whole file"));
+            return Err(bad("invalid footer"));
         }
         let number = |n: usize| {
             let mut bytes = [0; 8];
@@ -140,13 +139,13 @@ impl Reader {
             .checked_mul(PAGE as u64 + 4)
             .and_then(|n| n.checked_add(FOOTER as u64));
         if whole != Some(size) || contents.checked_add(contents_length) != Some(length) {
-            return Err(bad("its size is not what it was"));
+            return Err(bad("unexpected file size"));
         }
         let mut sums = vec![0; pages as usize * 4];
         file.read_exact_at(&mut sums, pages * PAGE as u64)
-            .map_err(at(path, "cannot be read"))?;
+            .map_err(at(path, "cannot read"))?;
         if crc32c::crc32c(&sums).to_le_bytes() != body[32..36] {
-            return Err(bad("the checksums are not what they were"));
+            return Err(bad("invalid checksum table"));
         }
         let reader = Reader {
             file,
@@ -162,7 +161,7 @@ impl Reader {
         &self.path
     }
 
-    /// Something that was read is not what it can be.
+    /// Returns a corruption error for this file.
     pub(crate) fn corrupt(&self, what: &'static str) -> Error {
         Error::corrupt(&self.path, what)
     }
@@ -170,7 +169,7 @@ impl Reader {
     /// The `length` bytes at `place`.
     pub(crate) fn read(&self, place: u64, length: usize) -> Result<Vec<u8>, Error> {
         let end = place.checked_add(length as u64).filter(|end| *end <= self.length);
-        let end = end.ok_or_else(|| self.corrupt("it refers to what is not in it"))?;
+        let end = end.ok_or_else(|| self.corrupt("offset out of range"))?;
         if length == 0 {
             return Ok(Vec::new());
         }
@@ -178,11 +177,11 @@ impl Reader {
         let mut bytes = vec![0; (last - first) as usize * PAGE];
         self.file
             .read_exact_at(&mut bytes, first * PAGE as u64)
-            .map_err(at(&self.path, "cannot be read"))?;
+            .map_err(at(&self.path, "cannot read"))?;
         let sums = self.sums[first as usize * 4..last as usize * 4].chunks_exact(4);
         for (page, sum) in bytes.chunks_exact(PAGE).zip(sums) {
             if crc32c::crc32c(page).to_le_bytes() != sum {
-                return Err(self.corrupt("a page is not what was written"));
+                return Err(self.corrupt("page checksum mismatch"));
             }
         }
         let skip = (place - first * PAGE as u64) as usize;

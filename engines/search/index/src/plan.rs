@@ -1,8 +1,8 @@
-//! Which grams a match must have, read from a pattern's HIR.
+//! Derives the trigrams that a match must contain from a pattern's HIR.
 //!
-//! The HIR is taken after case folding, so `-i` is a matter of classes. For every part of it four things are computed: all the
-//! strings it can match while they are few, how its matches can begin and end while those are few, and what else is known of
-//! them. Anything that is given up becomes "anything": a plan may accept too much and never too little.
+//! The HIR is already case-folded, so `-i` appears as character classes. For each node this computes the exact set of
+//! strings, the prefixes and the suffixes (each only while small), and a trigram query. Whatever exceeds a limit
+//! becomes "anything", so a plan can have false positives but never false negatives.
 
 use std::collections::BTreeSet;
 
@@ -10,28 +10,28 @@ use regex_syntax::hir::{Class, Hir, HirKind};
 
 use crate::grams::{counts, gram};
 
-/// More strings than this are given up for their beginnings and ends.
-const MOST_STRINGS: usize = 64;
+/// Larger exact sets are reduced to prefixes and suffixes.
+const MAX_STRINGS: usize = 64;
 
-/// Of longer strings only beginnings and ends are kept.
-const LONGEST_STRING: usize = 256;
+/// Longer exact strings are reduced to prefixes and suffixes.
+const MAX_STRING_LEN: usize = 256;
 
-/// A longer beginning or end is cut, after its grams were noted.
-const LONGEST_EDGE: usize = 24;
+/// A longer prefix or suffix is shortened after its trigrams are recorded.
+const MAX_AFFIX_LEN: usize = 24;
 
-/// A class of more characters is any character.
-const LARGEST_CLASS: usize = 24;
+/// A larger class is treated as any character.
+const MAX_CLASS_SIZE: usize = 24;
 
-/// Repetitions are written out so many times.
-const MOST_COPIES: u32 = 3;
+/// Maximum number of times that a repetition is unrolled.
+const MAX_COPIES: u32 = 3;
 
-/// A plan of more parts says nothing.
-const LARGEST_PLAN: usize = 20_000;
+/// A plan with more nodes matches everything.
+const MAX_PLAN_SIZE: usize = 20_000;
 
-/// What a block must have to be worth searching.
+/// A boolean query over trigrams that selects the blocks to search.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Query {
-    /// Nothing in particular: every block is.
+    /// Matches every block.
     All,
     /// This gram: three bytes, the first in the highest of the lower 24 bits.
     Gram(u32),
@@ -57,7 +57,7 @@ impl Query {
         }
     }
 
-    /// Without doubles; one part stands for itself.
+    /// Removes duplicates and unwraps single-element groups.
     fn tidy(self) -> Query {
         let (parts, is_and) = match self {
             Query::And(parts) => (parts, true),
@@ -98,15 +98,15 @@ impl Query {
     }
 }
 
-/// How patterns are to be read; the fields are the flags of the same names.
+/// Pattern syntax options. The fields correspond to ripgrep's flags.
 #[derive(Clone, Copy, Debug)]
 #[allow(clippy::struct_excessive_bools)]
 pub struct Syntax {
-    /// Patterns are strings.
+    /// Patterns are literal strings.
     pub fixed_strings: bool,
-    /// Case does not matter, or perhaps not (smart case).
+    /// Matching is, or may be (smart case), case-insensitive.
     pub any_case: bool,
-    /// Classes are of Unicode.
+    /// Classes are Unicode-aware.
     pub unicode: bool,
     /// `.` matches a line feed.
     pub dot_matches_new_line: bool,
@@ -114,8 +114,8 @@ pub struct Syntax {
     pub crlf: bool,
 }
 
-/// What a block must have so that one of the patterns can match in it. [`Query::All`] when the patterns are not understood:
-/// the real engine will say what is wrong with them.
+/// Returns the query for blocks that can match any of the patterns. Invalid patterns give [`Query::All`], which leaves
+/// the error to the regex engine.
 #[must_use]
 pub fn plan<P: AsRef<str>>(patterns: &[P], syntax: Syntax) -> Query {
     let mut alternatives = Vec::with_capacity(patterns.len());
@@ -142,12 +142,12 @@ pub fn plan<P: AsRef<str>>(patterns: &[P], syntax: Syntax) -> Query {
                 .build()
                 .parse(pattern);
             match parsed {
-                Ok(hir) => of_hir(&hir),
+                Ok(hir) => plan_hir(&hir),
                 Err(_) => return Query::All,
             }
         };
         size += query.size();
-        if query == Query::All || size > LARGEST_PLAN {
+        if query == Query::All || size > MAX_PLAN_SIZE {
             return Query::All;
         }
         alternatives.push(query);
@@ -158,44 +158,44 @@ pub fn plan<P: AsRef<str>>(patterns: &[P], syntax: Syntax) -> Query {
     Query::Or(alternatives).tidy()
 }
 
-/// What a block must have so that this can match in it.
+/// Returns the query for blocks that can match `hir`.
 #[must_use]
-pub fn of_hir(hir: &Hir) -> Query {
-    Facts::of(hir).all().tidy()
+pub fn plan_hir(hir: &Hir) -> Query {
+    MatchInfo::of(hir).all().tidy()
 }
 
 type Strings = BTreeSet<Vec<u8>>;
 
-/// What is known of all strings that a part matches.
+/// Properties of all strings that an HIR node matches.
 #[derive(Clone, Debug)]
-struct Facts {
+struct MatchInfo {
     /// All of them, if they are few.
     exact: Option<Strings>,
     /// Each begins with one of these.
     prefix: Strings,
     /// Each ends with one of these.
     suffix: Strings,
-    /// Each has what this says.
+    /// Each satisfies this query.
     query: Query,
     /// How large `query` is.
     weight: usize,
 }
 
-impl Facts {
-    fn exact(strings: Strings) -> Facts {
-        Facts {
+impl MatchInfo {
+    fn exact(strings: Strings) -> MatchInfo {
+        MatchInfo {
             exact: Some(strings),
-            ..Facts::anything()
+            ..MatchInfo::anything()
         }
         .bounded()
     }
 
-    fn one(string: &[u8]) -> Facts {
-        Facts::exact(Strings::from([string.to_vec()]))
+    fn one(string: &[u8]) -> MatchInfo {
+        MatchInfo::exact(Strings::from([string.to_vec()]))
     }
 
-    fn anything() -> Facts {
-        Facts {
+    fn anything() -> MatchInfo {
+        MatchInfo {
             exact: None,
             prefix: Strings::from([Vec::new()]),
             suffix: Strings::from([Vec::new()]),
@@ -204,28 +204,31 @@ impl Facts {
         }
     }
 
-    fn of(hir: &Hir) -> Facts {
+    fn of(hir: &Hir) -> MatchInfo {
         match hir.kind() {
-            HirKind::Empty | HirKind::Look(_) => Facts::one(b""),
-            HirKind::Literal(literal) => Facts::one(&literal.0),
+            HirKind::Empty | HirKind::Look(_) => MatchInfo::one(b""),
+            HirKind::Literal(literal) => MatchInfo::one(&literal.0),
             HirKind::Class(class) => of_class(class),
-            HirKind::Capture(capture) => Facts::of(&capture.sub),
-            HirKind::Concat(parts) => parts.iter().map(Facts::of).fold(Facts::one(b""), Facts::then),
+            HirKind::Capture(capture) => MatchInfo::of(&capture.sub),
+            HirKind::Concat(parts) => parts
+                .iter()
+                .map(MatchInfo::of)
+                .fold(MatchInfo::one(b""), MatchInfo::then),
             HirKind::Alternation(parts) => {
-                let mut parts = parts.iter().map(Facts::of);
-                let first = parts.next().unwrap_or_else(Facts::anything);
-                parts.fold(first, Facts::or)
+                let mut parts = parts.iter().map(MatchInfo::of);
+                let first = parts.next().unwrap_or_else(MatchInfo::anything);
+                parts.fold(first, MatchInfo::or)
             }
             HirKind::Repetition(repetition) => {
-                let sub = Facts::of(&repetition.sub);
-                let copies = |n: u32| (0..n).fold(Facts::one(b""), |done, _| done.then(sub.clone()));
+                let sub = MatchInfo::of(&repetition.sub);
+                let copies = |n: u32| (0..n).fold(MatchInfo::one(b""), |done, _| done.then(sub.clone()));
                 match (repetition.min, repetition.max) {
-                    (0, Some(1)) => sub.or(Facts::one(b"")),
-                    (min, Some(max)) if min == max && min <= MOST_COPIES => copies(min),
-                    (0, _) => Facts::anything(),
+                    (0, Some(1)) => sub.or(MatchInfo::one(b"")),
+                    (min, Some(max)) if min == max && min <= MAX_COPIES => copies(min),
+                    (0, _) => MatchInfo::anything(),
                     // Some copies at both ends, which may be the same ones, and anything between them.
                     (min, _) => {
-                        let mut some = copies(min.min(MOST_COPIES)).inexact();
+                        let mut some = copies(min.min(MAX_COPIES)).inexact();
                         some.note(strings(&some.prefix));
                         some.note(strings(&some.suffix));
                         some
@@ -235,10 +238,10 @@ impl Facts {
         }
     }
 
-    /// Adds what is known, unless that makes it too much.
+    /// Adds a constraint, unless the plan would become too large.
     fn note(&mut self, more: Query) {
         let weight = more.size();
-        if more != Query::All && self.weight + weight <= LARGEST_PLAN {
+        if more != Query::All && self.weight + weight <= MAX_PLAN_SIZE {
             self.weight += weight;
             self.query = std::mem::replace(&mut self.query, Query::All).and(more);
         }
@@ -264,11 +267,11 @@ impl Facts {
         self.query
     }
 
-    fn then(self, next: Facts) -> Facts {
-        let mut both = Facts {
+    fn then(self, next: MatchInfo) -> MatchInfo {
+        let mut both = MatchInfo {
             query: self.query.clone(),
             weight: self.weight,
-            ..Facts::anything()
+            ..MatchInfo::anything()
         };
         both.note(next.query.clone());
         if let (Some(a), Some(b)) = (&self.exact, &next.exact)
@@ -277,13 +280,13 @@ impl Facts {
             both.exact = Some(exact);
             return both.bounded();
         }
-        // What stands where the two meet.
+        // Trigrams that span the boundary.
         if let Some(meeting) = pairs(&tails(self.ends()), &heads(next.begins())) {
             both.note(strings(&meeting));
         }
         let prefix = self.exact.as_ref().and_then(|exact| pairs(exact, next.begins()));
         let suffix = next.exact.as_ref().and_then(|exact| pairs(self.ends(), exact));
-        // What is not part of an edge from here on is noted now.
+        // Record the strings that will no longer be part of a prefix or suffix.
         if prefix.is_none() {
             both.note(strings(next.begins()));
         }
@@ -295,18 +298,18 @@ impl Facts {
         both.bounded()
     }
 
-    fn or(self, other: Facts) -> Facts {
+    fn or(self, other: MatchInfo) -> MatchInfo {
         if let (Some(a), Some(b)) = (&self.exact, &other.exact)
             && self.query == Query::All
             && other.query == Query::All
-            && a.len() + b.len() <= MOST_STRINGS
+            && a.len() + b.len() <= MAX_STRINGS
         {
-            return Facts::exact(a | b);
+            return MatchInfo::exact(a | b);
         }
-        let mut either = Facts {
+        let mut either = MatchInfo {
             prefix: self.begins() | other.begins(),
             suffix: self.ends() | other.ends(),
-            ..Facts::anything()
+            ..MatchInfo::anything()
         };
         either.note(match (self.all(), other.all()) {
             (Query::All, _) | (_, Query::All) => Query::All,
@@ -323,7 +326,7 @@ impl Facts {
         either.bounded()
     }
 
-    fn inexact(mut self) -> Facts {
+    fn inexact(mut self) -> MatchInfo {
         if let Some(exact) = self.exact.take() {
             self.prefix.clone_from(&exact);
             self.suffix = exact;
@@ -331,15 +334,15 @@ impl Facts {
         self.bounded()
     }
 
-    /// Gives up what has become too much, after noting what it says.
-    fn bounded(mut self) -> Facts {
+    /// Enforces the size limits, first recording the trigrams of whatever is dropped.
+    fn bounded(mut self) -> MatchInfo {
         if let Some(exact) = &self.exact {
-            if exact.len() <= MOST_STRINGS && exact.iter().all(|s| s.len() <= LONGEST_STRING) {
+            if exact.len() <= MAX_STRINGS && exact.iter().all(|s| s.len() <= MAX_STRING_LEN) {
                 return self;
             }
             return self.inexact();
         }
-        let too_much = |edge: &Strings| edge.len() > MOST_STRINGS / 2 || edge.iter().any(|s| s.len() > LONGEST_EDGE);
+        let too_much = |edge: &Strings| edge.len() > MAX_STRINGS / 2 || edge.iter().any(|s| s.len() > MAX_AFFIX_LEN);
         if too_much(&self.prefix) {
             self.note(strings(&self.prefix));
             self.prefix = few(heads(&self.prefix));
@@ -353,7 +356,7 @@ impl Facts {
 }
 
 fn few(edge: Strings) -> Strings {
-    if edge.len() > MOST_STRINGS / 2 {
+    if edge.len() > MAX_STRINGS / 2 {
         return Strings::from([Vec::new()]);
     }
     edge
@@ -361,7 +364,7 @@ fn few(edge: Strings) -> Strings {
 
 /// All concatenations, unless there are too many.
 fn pairs(a: &Strings, b: &Strings) -> Option<Strings> {
-    if a.len().saturating_mul(b.len()) > MOST_STRINGS {
+    if a.len().saturating_mul(b.len()) > MAX_STRINGS {
         return None;
     }
     Some(
@@ -371,12 +374,12 @@ fn pairs(a: &Strings, b: &Strings) -> Option<Strings> {
     )
 }
 
-/// As much of the beginnings as a gram with something before them needs.
+/// Returns the first two bytes of each string.
 fn heads(strings: &Strings) -> Strings {
     strings.iter().map(|s| s[..s.len().min(2)].to_vec()).collect()
 }
 
-/// As much of the ends as a gram with something after them needs.
+/// Returns the last two bytes of each string.
 fn tails(strings: &Strings) -> Strings {
     strings
         .iter()
@@ -384,7 +387,7 @@ fn tails(strings: &Strings) -> Strings {
         .collect()
 }
 
-/// One of the strings, by its grams.
+/// Returns the query for containing any of the strings.
 fn strings<S: AsRef<[u8]>>(strings: impl IntoIterator<Item = S>) -> Query {
     let mut alternatives = Vec::new();
     for string in strings {
@@ -402,31 +405,31 @@ fn strings<S: AsRef<[u8]>>(strings: impl IntoIterator<Item = S>) -> Query {
     Query::Or(alternatives).tidy()
 }
 
-fn of_class(class: &Class) -> Facts {
+fn of_class(class: &Class) -> MatchInfo {
     let mut set = Strings::new();
     match class {
         Class::Unicode(class) => {
             for range in class.ranges() {
-                if set.len() + range.len() > LARGEST_CLASS {
-                    return Facts::anything();
+                if set.len() + range.len() > MAX_CLASS_SIZE {
+                    return MatchInfo::anything();
                 }
                 set.extend((range.start()..=range.end()).map(|c| c.to_string().into_bytes()));
             }
         }
         Class::Bytes(class) => {
             for range in class.ranges() {
-                if set.len() + range.len() > LARGEST_CLASS {
-                    return Facts::anything();
+                if set.len() + range.len() > MAX_CLASS_SIZE {
+                    return MatchInfo::anything();
                 }
                 set.extend((range.start()..=range.end()).map(|b| vec![b]));
             }
         }
     }
     if set.is_empty() {
-        // A class of nothing matches nothing, which is no reason to be clever.
-        return Facts::anything();
+        // An empty class never matches. Treating it as "anything" is still safe.
+        return MatchInfo::anything();
     }
-    Facts::exact(set)
+    MatchInfo::exact(set)
 }
 
 #[cfg(test)]

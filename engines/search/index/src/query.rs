@@ -1,80 +1,80 @@
-//! From a plan to the files that are worth searching.
+//! Evaluates a trigram query to get the candidate files.
 
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
 
+use crate::cancel::CancelToken;
 use crate::error::Error;
-use crate::fresh::{self, Changes};
+use crate::freshness::{self, Changes};
 use crate::plan::Query;
 use crate::segment::{GROUP, GROUPS_AT_ONCE, Postings, Segment};
 use crate::store::Index;
 use crate::tree;
-use crate::wanted::Wanted;
 
-/// Where more of the blocks than this many in a hundred are candidates, all files are searched.
-const MOST_CANDIDATES: u64 = 40;
+/// Above this percentage of candidate blocks, all files are searched.
+const MAX_CANDIDATE_PERCENT: u64 = 40;
 
-/// With fewer files to search, they are searched.
-const FEW_FILES: u64 = 64;
+/// Below this number of files, the index is not used.
+const MIN_FILES: u64 = 64;
 
-/// What looking into a file costs, in values of a list that could be read meanwhile.
+/// The cost of searching a block, in posting list entries that could be decoded instead.
 const COST_OF_A_BLOCK: u64 = 2000;
 
-/// Within what the grams of a match must be.
+/// The unit that must contain all trigrams of a match.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Scope {
-    /// A line, before the first NUL byte of its file: where a search ends that stops at NUL bytes.
+    /// A line before the file's first NUL byte, for searches that stop at NUL.
     LinesOfText,
     /// A file.
     Files,
 }
 
-/// A question to an index.
+/// The parameters of [`Index::ask`].
 #[derive(Clone, Copy, Debug)]
-pub struct Ask<'a> {
-    /// What is searched for.
+pub struct QueryRequest<'a> {
+    /// The trigram query.
     pub query: &'a Query,
     /// The directory that is searched, relative to the root of the index; empty for the root.
     pub dir: &'a [u8],
-    /// Within what a match is.
+    /// The unit that must contain a match.
     pub scope: Scope,
-    /// Whether the answer is still waited for.
-    pub wanted: Wanted<'a>,
+    /// Cancels the query.
+    pub wanted: CancelToken<'a>,
 }
 
-/// What an index says.
+/// The result of an index query.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub enum Answer {
+pub enum QueryResult {
     /// All files have to be searched, for this reason.
     Scan(&'static str),
-    /// In no other files than these can there be a match. Paths are relative to the root of the index, in the order of a
-    /// sorted walk. Some may not be files any more.
+    /// Only these files can match. Paths are relative to the index root, in sorted walk order. Some may no longer be
+    /// regular files.
     Files(Vec<Vec<u8>>),
 }
 
 impl Index {
-    /// Asks which files have to be searched.
+    /// Returns the files to search.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] when the index is damaged, others when it cannot be read: everything is to be searched then.
-    /// [`Error::Unwanted`] when nobody waits any more.
-    pub fn ask(&self, ask: Ask<'_>) -> Result<Answer, Error> {
+    /// [`Error::Unwanted`] after cancellation. If the index is corrupt ([`Error::Corrupt`]) or unreadable, the caller
+    /// must search all files.
+    pub fn ask(&self, ask: QueryRequest<'_>) -> Result<QueryResult, Error> {
         if *ask.query == Query::All {
-            return Ok(Answer::Scan("the pattern has no gram that a match must have"));
+            return Ok(QueryResult::Scan("the pattern has no required trigram"));
         }
         if let Some(reason) = self.unfit(ask.dir)? {
-            return Ok(Answer::Scan(reason));
+            return Ok(QueryResult::Scan(reason));
         }
         let mut files = 0;
         for segment in &self.segments {
             let (from, to) = segment.groups_in(ask.dir)?;
             files += ((to - from.min(to)) * GROUP) as u64;
         }
-        if files < FEW_FILES {
-            return Ok(Answer::Scan("there are few files"));
+        if files < MIN_FILES {
+            return Ok(QueryResult::Scan("too few files to benefit"));
         }
-        // The watcher answers while the lists are read.
-        let asked = fresh::ask(self);
+        // The watcher prepares its reply while the posting lists are read.
+        let asked = freshness::ask(self);
         let (mut candidates, mut found, mut all) = (Vec::new(), 0, 0);
         for (segment, named) in self.segments.iter().zip(&self.manifest.segments) {
             ask.wanted.check()?;
@@ -83,16 +83,16 @@ impl Index {
             found += part.blocks;
             all += part.all_blocks;
         }
-        if found * 100 > all * MOST_CANDIDATES {
-            return Ok(Answer::Scan("too many files could match"));
+        if found * 100 > all * MAX_CANDIDATE_PERCENT {
+            return Ok(QueryResult::Scan("too many files could match"));
         }
-        let mut changes = match fresh::changes(self, ask.dir, asked, ask.wanted)? {
+        let mut changes = match freshness::changes(self, ask.dir, asked, ask.wanted)? {
             Ok(changes) => changes,
-            Err(reason) => return Ok(Answer::Scan(reason)),
+            Err(reason) => return Ok(QueryResult::Scan(reason)),
         };
         self.drop_behind_links(&mut changes.dirty, ask.wanted)?;
         if let Some(reason) = self.unfit_now(&changes) {
-            return Ok(Answer::Scan(reason));
+            return Ok(QueryResult::Scan(reason));
         }
         let mut files = changed(candidates, changes, ask.dir);
         if let Some(own) = self
@@ -110,19 +110,19 @@ impl Index {
                     .filter(|f| tree::is_in(f, ask.dir)),
             );
         }
-        // They are a few lists that are sorted, which this kind of sorting puts together in one pass.
+        // The input is a few sorted runs, which the stable sort merges in one pass.
         files.sort_by(|a, b| tree::order(a, b));
         files.dedup();
-        Ok(Answer::Files(files))
+        Ok(QueryResult::Files(files))
     }
 
-    /// Why the index cannot speak for a directory.
+    /// Returns the reason why the index cannot be used for `dir`, if any.
     fn unfit(&self, dir: &[u8]) -> Result<Option<&'static str>, Error> {
         use std::os::unix::fs::MetadataExt;
         let root = &self.place.root;
-        let about = root.metadata().map_err(crate::error::at(root, "cannot be looked at"))?;
+        let about = root.metadata().map_err(crate::error::at(root, "cannot stat"))?;
         if (about.dev(), about.ino()) != (self.manifest.device, self.manifest.inode) {
-            return Ok(Some("the root is another directory now"));
+            return Ok(Some("the root directory was replaced"));
         }
         if has_mounts(root) {
             return Ok(Some("a file system is mounted in the tree"));
@@ -133,11 +133,11 @@ impl Index {
             .trouble
             .iter()
             .any(near)
-            .then_some("a directory in the tree cannot be read, or has rules that are not understood"))
+            .then_some("a directory in the tree is unreadable or has invalid ignore rules"))
     }
 
-    /// A path stays dirty when one of its directories is replaced by a link, and may then name a file that no walk comes to.
-    fn drop_behind_links(&self, dirty: &mut Vec<Vec<u8>>, wanted: Wanted<'_>) -> Result<(), Error> {
+    /// Drops dirty paths under a directory that was replaced by a symlink, because a walk would not reach them.
+    fn drop_behind_links(&self, dirty: &mut Vec<Vec<u8>>, wanted: CancelToken<'_>) -> Result<(), Error> {
         let (mut seen, mut links) = (HashSet::new(), Vec::new());
         for path in dirty.iter() {
             let mut dir = tree::parent(path);
@@ -155,15 +155,11 @@ impl Index {
 
     fn unfit_now(&self, changes: &Changes) -> Option<&'static str> {
         let bad = |path: &Vec<u8>| tree::has_rules(path) && tree::has_bad_rules(&tree::below(&self.place.root, path));
-        changes
-            .dirty
-            .iter()
-            .any(bad)
-            .then_some("a file of ignore rules is not understood")
+        changes.dirty.iter().any(bad).then_some("an ignore file is invalid")
     }
 }
 
-/// The candidates, without what is gone and with what has changed.
+/// Removes deleted files from the candidates and adds changed ones.
 fn changed(candidates: Vec<Vec<u8>>, changes: Changes, dir: &[u8]) -> Vec<Vec<u8>> {
     let mut files = candidates;
     if !changes.gone.is_empty() {
@@ -183,7 +179,7 @@ fn changed(candidates: Vec<Vec<u8>>, changes: Changes, dir: &[u8]) -> Vec<Vec<u8
     files
 }
 
-/// Whether a file system is mounted somewhere below `root`, as far as the system says.
+/// Returns whether `/proc/self/mountinfo` lists a mount point below `root`.
 pub(crate) fn has_mounts(root: &Path) -> bool {
     use std::os::unix::ffi::OsStrExt;
     let Ok(mounts) = std::fs::read("/proc/self/mountinfo") else {
@@ -200,7 +196,7 @@ pub(crate) fn has_mounts(root: &Path) -> bool {
     })
 }
 
-/// A path as it was before blanks and the like became `\040` and the like.
+/// Decodes the octal escapes of mountinfo, such as `\040`.
 fn unescaped(text: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(text.len());
     let mut rest = text;
@@ -279,13 +275,13 @@ struct Part {
 struct Lookup<'a> {
     segment: &'a Segment,
     grams: HashMap<u32, Postings>,
-    /// The file of each block, when files are what is asked for.
+    /// The file of each block, for [`Scope::Files`].
     file_of: Option<Vec<u32>>,
-    wanted: Wanted<'a>,
+    wanted: CancelToken<'a>,
 }
 
 impl<'a> Lookup<'a> {
-    fn new(segment: &'a Segment, ask: Ask<'a>) -> Result<Self, Error> {
+    fn new(segment: &'a Segment, ask: QueryRequest<'a>) -> Result<Self, Error> {
         let mut file_of = None;
         if ask.scope == Scope::Files {
             let blocks = segment.contents.blocks as usize;
@@ -322,7 +318,7 @@ impl<'a> Lookup<'a> {
         }
     }
 
-    /// How many values have to be read for this, about.
+    /// Estimates the number of posting list entries to decode.
     fn cost(&mut self, query: &Query) -> Result<u64, Error> {
         self.wanted.check()?;
         let all = self.segment.contents.blocks;
@@ -383,7 +379,7 @@ impl<'a> Lookup<'a> {
                 let (mut bits, mut left) = (Bits::all(size), size as u64);
                 let all = u64::from(self.segment.contents.blocks).max(1);
                 for (number, (cost, part)) in costs.into_iter().enumerate() {
-                    // What it would rule out is worth less than reading it.
+                    // Skip a list that costs more to read than the blocks it would rule out.
                     let ruled_out = left.saturating_mul(all.saturating_sub(cost)) / all;
                     if number > 0 && ruled_out.saturating_mul(COST_OF_A_BLOCK) < cost {
                         continue;
@@ -399,7 +395,7 @@ impl<'a> Lookup<'a> {
         }
     }
 
-    fn files(mut self, ask: Ask<'_>, dead: &[u32]) -> Result<Part, Error> {
+    fn files(mut self, ask: QueryRequest<'_>, dead: &[u32]) -> Result<Part, Error> {
         let mut bits = self.eval(ask.query)?;
         match &self.file_of {
             Some(files) => self.segment.opaque(|b| {
@@ -458,7 +454,7 @@ mod tests {
 
     #[test]
     fn what_a_watcher_remembers_is_not_looked_for_behind_a_link() {
-        use crate::client::{ASKED, Reply};
+        use crate::client::{REQUEST_BYTES, Reply};
         use std::io::{Read, Write};
 
         let dir = tempfile::tempdir().unwrap();
@@ -468,9 +464,9 @@ mod tests {
             std::fs::write(root.join(format!("real/deep/{n}")), "").unwrap();
         }
         std::os::unix::fs::symlink("real", root.join("link")).unwrap();
-        let place = crate::Home::new(dir.path().join("indexes")).place(&root).unwrap();
+        let place = crate::IndexHome::new(dir.path().join("indexes")).place(&root).unwrap();
         let built = crate::update(&place, &HashSet::new(), false, &false.into()).unwrap();
-        // A watcher answers so while an update is under way that began before the directory was replaced.
+        // A watcher replies like this during an update that started before the directory was replaced.
         let (behind_link, real) = (b"link/deep/1".to_vec(), b"real/deep/new".to_vec());
         let reply = Reply {
             pid: 0,
@@ -490,22 +486,22 @@ mod tests {
             let framed = [&(bytes.len() as u32).to_le_bytes()[..], &bytes].concat();
             for mut stream in watcher.incoming().flatten() {
                 let _ = stream
-                    .read_exact(&mut [0; ASKED])
+                    .read_exact(&mut [0; REQUEST_BYTES])
                     .and_then(|()| stream.write_all(&framed));
             }
         });
-        let ask = Ask {
+        let ask = QueryRequest {
             query: &Query::Gram(1),
             dir: b"",
             scope: Scope::Files,
-            wanted: Wanted::ALWAYS,
+            wanted: CancelToken::NEVER,
         };
-        // A late answer is done without.
-        let heard = (0..20).find_map(|_| match Index::open(&place).unwrap().ask(ask).unwrap() {
-            Answer::Files(files) if files.contains(&real) => Some(files),
+        // Retry, because a late reply is ignored.
+        let received = (0..20).find_map(|_| match Index::open(&place).unwrap().ask(ask).unwrap() {
+            QueryResult::Files(files) if files.contains(&real) => Some(files),
             _ => None,
         });
-        assert!(!heard.unwrap().contains(&behind_link));
+        assert!(!received.unwrap().contains(&behind_link));
     }
 
     #[test]

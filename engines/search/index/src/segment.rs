@@ -1,33 +1,33 @@
-//! A segment: the grams of many files, written once and never changed.
+//! A segment: an immutable index of many files.
 //!
-//! It has, in this order: the posting lists of all grams; the table of grams, in buckets by their first two bytes; the directory
-//! of buckets; the files in groups, their paths relative to the one before; the directory of groups; the files' stamps. A
-//! gram that most blocks have is in the table without a list. Blocks are numbered in the order of the files.
+//! Layout, in order: the posting lists; the trigram table, bucketed by the first two bytes; the bucket directory; the
+//! files in groups, with prefix-compressed paths; the group directory; the file stamps. A trigram that occurs in most
+//! blocks has a table entry but no list. Blocks are numbered in file order.
 
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
+use crate::cancel::CancelToken;
 use crate::codec::{self, Malformed};
 use crate::error::Error;
 use crate::pages::Reader;
 use crate::stamp::{STORED, Stamp};
 use crate::tree::{is_in, order};
-use crate::wanted::Wanted;
 
 /// Files whose paths are stored together.
 pub(crate) const GROUP: usize = 16;
 
-/// Groups that are read before it is looked whether they are still wanted.
+/// Groups to read between cancellation checks.
 pub(crate) const GROUPS_AT_ONCE: usize = 64;
 
 /// Buckets of grams.
 pub(crate) const BUCKETS: usize = 1 << 16;
 
-/// Bytes of a bucket in the directory: the place of its entries in the table, and of its lists.
+/// Size of a bucket's directory entry: the offsets of its table entries and of its lists.
 pub(crate) const BUCKET: usize = 4 + 8;
 
-/// Bytes of a group in its directory: its first block and the place of its files.
+/// Size of a group's directory entry: its first block and the offset of its files.
 pub(crate) const GROUP_ENTRY: usize = 4 + 4;
 
 /// The table of contents.
@@ -43,7 +43,7 @@ pub(crate) struct Contents {
     pub(crate) groups_length: u64,
     pub(crate) group_directory: u64,
     pub(crate) stamps: u64,
-    /// Blocks that say nothing, as a list.
+    /// The encoded list of opaque blocks.
     pub(crate) opaque: Vec<u8>,
     pub(crate) opaque_count: u32,
     /// Numbers of the files that are unsure, as a list.
@@ -59,24 +59,24 @@ pub(crate) struct Entry {
     pub(crate) blocks: u32,
     /// Blocks before the first NUL byte.
     pub(crate) head: u32,
-    /// What the segment says of it is not to be trusted: it could not be read, or may have changed since.
+    /// The index data is unreliable, because the file was unreadable or may have changed since.
     pub(crate) unsure: bool,
 }
 
-/// What a segment knows of a gram.
+/// The blocks that contain a trigram.
 pub(crate) enum Postings {
     /// No block has it.
     None,
-    /// So many blocks have it that they are not listed.
+    /// Too many blocks to list.
     Most,
-    /// These do.
+    /// Exactly this block.
     One(u32),
-    /// So many do.
+    /// An encoded list of `count` blocks.
     List { count: u32, place: u64, length: usize },
 }
 
 impl Postings {
-    /// How many blocks of `all` have it, about.
+    /// Estimates the number of blocks, out of `all`.
     pub(crate) fn count(&self, all: u32) -> u32 {
         match self {
             Postings::None => 0,
@@ -87,12 +87,12 @@ impl Postings {
     }
 }
 
-/// One that is open for reading.
+/// An open segment.
 #[derive(Debug)]
 pub(crate) struct Segment {
     reader: Reader,
     pub(crate) contents: Contents,
-    /// First block and place of each group.
+    /// The first block and the offset of each group.
     groups: Vec<(u32, u32)>,
 }
 
@@ -100,7 +100,7 @@ impl Segment {
     pub(crate) fn open(path: &Path) -> Result<Segment, Error> {
         let (reader, contents) = Reader::open(path)?;
         let contents: Contents =
-            postcard::from_bytes(&contents).map_err(|_| reader.corrupt("the table of contents cannot be read"))?;
+            postcard::from_bytes(&contents).map_err(|_| reader.corrupt("malformed table of contents"))?;
         let count = (contents.files as usize).div_ceil(GROUP);
         let bytes = reader.read(contents.group_directory, count * GROUP_ENTRY)?;
         let groups: Vec<(u32, u32)> = bytes
@@ -108,7 +108,7 @@ impl Segment {
             .map(|e| (word(e, 0), word(e, 4)))
             .collect();
         if !groups.is_sorted() || groups.last().is_some_and(|g| g.0 > contents.blocks) {
-            return Err(reader.corrupt("its files are not in order"));
+            return Err(reader.corrupt("file table out of order"));
         }
         Ok(Segment {
             reader,
@@ -131,7 +131,7 @@ impl Segment {
     }
 
     fn malformed<T>(&self, result: Result<T, Malformed>) -> Result<T, Error> {
-        result.map_err(|_| self.corrupt("a list cannot be read"))
+        result.map_err(|_| self.corrupt("malformed posting list"))
     }
 
     /// The entries of a bucket, and where its lists are.
@@ -141,7 +141,7 @@ impl Segment {
         let (start, end) = (word(&bytes, 0), word(&bytes, BUCKET));
         let length = end
             .checked_sub(start)
-            .ok_or_else(|| self.corrupt("its grams are not in order"))?;
+            .ok_or_else(|| self.corrupt("trigram table out of order"))?;
         let lists = u64::from(word(&bytes, 4)) | u64::from(word(&bytes, 8)) << 32;
         Ok((
             self.reader
@@ -150,7 +150,6 @@ impl Segment {
         ))
     }
 
-    /// What is known of a gram.
     pub(crate) fn postings(&self, gram: u32) -> Result<Postings, Error> {
         let (entries, mut lists) = self.bucket(gram as usize >> 8)?;
         let mut rest = &entries[..];
@@ -183,11 +182,11 @@ impl Segment {
         if within {
             Ok(())
         } else {
-            Err(self.corrupt("a list has a block that is not there"))
+            Err(self.corrupt("block number out of range"))
         }
     }
 
-    /// Calls `each` with the blocks that say nothing.
+    /// Calls `each` with the opaque blocks.
     pub(crate) fn opaque(&self, each: impl FnMut(u32)) -> Result<(), Error> {
         self.malformed(codec::list(
             &self.contents.opaque,
@@ -216,7 +215,7 @@ impl Segment {
         (self.groups.get(group).map_or(end, |g| g.0), end)
     }
 
-    /// The files of groups `from` to before `to`, without their stamps, into `each` with their numbers and first blocks.
+    /// Calls `each` with the number, first block and entry (without its stamp) of each file in groups `from..to`.
     pub(crate) fn groups(&self, from: usize, to: usize, mut each: impl FnMut(u32, u32, &Entry)) -> Result<(), Error> {
         let Some(&(mut block, start)) = self.groups.get(from).filter(|_| from < to) else {
             return Ok(());
@@ -227,7 +226,7 @@ impl Segment {
             .map_or(self.contents.groups_length, |g| u64::from(g.1));
         let length = end
             .checked_sub(u64::from(start))
-            .ok_or_else(|| self.corrupt("its files are not in order"))?;
+            .ok_or_else(|| self.corrupt("file table out of order"))?;
         let bytes = self
             .reader
             .read(self.contents.groups + u64::from(start), length as usize)?;
@@ -254,7 +253,7 @@ impl Segment {
         Ok((from.saturating_sub(1), to))
     }
 
-    /// The number of groups, from the first on, of whose first files `before` is true.
+    /// Binary-searches for the number of leading groups whose first path satisfies `before`.
     fn partition(&self, before: impl Fn(&[u8]) -> bool) -> Result<usize, Error> {
         let (mut low, mut high) = (0, self.groups.len());
         while low < high {
@@ -274,7 +273,7 @@ impl Segment {
     }
 
     /// All files with their stamps.
-    pub(crate) fn files(&self, wanted: Wanted<'_>) -> Result<Vec<Entry>, Error> {
+    pub(crate) fn files(&self, wanted: CancelToken<'_>) -> Result<Vec<Entry>, Error> {
         let stamps = self
             .reader
             .read(self.contents.stamps, self.contents.files as usize * STORED)?;
@@ -300,7 +299,7 @@ fn word(bytes: &[u8], at: usize) -> u32 {
     u32::from_le_bytes(word)
 }
 
-/// Appends what the table says of a gram. `list` is the length of its list, if it has one.
+/// Appends a trigram's table entry.
 pub(crate) fn put_entry(gram: u32, postings: &Postings, to: &mut Vec<u8>) {
     to.push(gram as u8);
     match postings {
@@ -316,7 +315,7 @@ pub(crate) fn put_entry(gram: u32, postings: &Postings, to: &mut Vec<u8>) {
     }
 }
 
-/// Takes an entry of the table: the gram's last byte and what is known of it. `lists` moves on to the next list.
+/// Decodes a table entry into the trigram's last byte and its postings, and advances `lists`.
 pub(crate) fn entry(bytes: &mut &[u8], lists: &mut u64) -> Result<(u8, Postings), Malformed> {
     let last = codec::take(bytes, 1)?[0];
     let postings = match codec::get32(bytes)? {
@@ -342,7 +341,7 @@ pub(crate) fn put_file(entry: &Entry, before: &[u8], to: &mut Vec<u8>) {
     codec::put(u64::from(entry.blocks - entry.head.min(entry.blocks)), to);
 }
 
-/// Takes a file; `entry` is the one before it and becomes it.
+/// Decodes a file entry in place over the previous one.
 fn file(bytes: &mut &[u8], entry: &mut Entry) -> Result<(), Malformed> {
     let same = codec::get(bytes)? as usize;
     let more = codec::get(bytes)? as usize;

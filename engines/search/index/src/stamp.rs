@@ -1,4 +1,4 @@
-//! Stamps: what the system says of a file, and when that proves that its bytes are those that were indexed.
+//! File stamps, and the conditions under which an unchanged stamp proves unchanged contents.
 
 use std::os::fd::{AsFd, AsRawFd};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -6,17 +6,17 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use rustix::fs::Stat;
 use serde::{Deserialize, Serialize};
 
-/// A change this short before a snapshot may be followed by another one with the same time, in nanoseconds.
+/// A file changed within this many nanoseconds may change again without a new timestamp.
 const TOO_FRESH: i128 = 2_000_000_000;
 
-/// What tells one state of a file from another, besides its device.
+/// The metadata that identifies one version of a file on a device.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub(crate) struct Stamp {
     pub(crate) inode: u64,
     pub(crate) size: u64,
     /// Nanoseconds since 1970.
     pub(crate) modified: i128,
-    /// Nanoseconds since 1970 at which anything about the file changed.
+    /// The ctime, in nanoseconds since 1970.
     pub(crate) changed: i128,
 }
 
@@ -77,28 +77,26 @@ pub(crate) fn now() -> i128 {
         .map_or(0, |d| i128::try_from(d.as_nanos()).unwrap_or(i128::MAX))
 }
 
-/// Who may write to a file.
+/// Whether any process has a file open for writing.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Writers {
-    /// Nobody has it open for writing, nor mapped.
     None,
-    /// Somebody has.
     Some,
-    /// The system does not say.
+    /// Leases are unavailable.
     Unknown,
 }
 
-/// The command of fcntl that says which signal is sent, the same on every processor that Linux runs on and Rust knows.
+/// The `fcntl` command that sets the lease-break signal. It has this value on all supported architectures.
 const F_SETSIG: libc::c_int = 10;
 
-/// Asks whether anybody has this file, which is open for reading, open for writing or mapped so: bytes that are written to a
-/// map change neither a time nor raise an event as they are written. The kernel gives a read lease only when nobody has.
+/// Checks whether any process has the file open or mapped for writing. Writes through a map update no timestamp and
+/// raise no event, but the kernel grants a read lease only if there is no writer.
 #[allow(unsafe_code)]
 pub(crate) fn writers(file: impl AsFd) -> Writers {
     let file = file.as_fd().as_raw_fd();
-    // SAFETY: these commands of fcntl take an integer and touch no memory of ours; the descriptor is open, as it is borrowed.
-    // Whoever opens the file for writing meanwhile lets the kernel send us SIGURG, which is ignored unless it is waited for,
-    // and has to wait the moment until the lease is given back.
+    // SAFETY: these `fcntl` commands take an integer and access no memory, and the borrowed descriptor is open. A
+    // process that opens the file for writing meanwhile waits until the lease is released, and we get SIGURG, which is
+    // ignored by default.
     let result = unsafe {
         if libc::fcntl(file, F_SETSIG, libc::SIGURG) == -1 {
             return Writers::Unknown;

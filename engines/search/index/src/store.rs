@@ -1,8 +1,8 @@
-//! Where an index lies on the disk, and how it goes from one state to the next.
+//! The on-disk layout of an index, and atomic updates.
 //!
-//! The index of a tree is a directory of its own, which only its owner may enter: immutable segments, and a manifest that
-//! names those that count. A new state is written beside the old one and takes effect when the new manifest is renamed over
-//! the old; whatever is not named in it is left over from something that was ended, and is removed by the next build.
+//! Each tree's index is a private directory of immutable segments and a manifest that lists the live ones. An update
+//! writes new files and takes effect when its manifest is renamed into place. Unlisted files are leftovers of an
+//! interrupted build, and the next build removes them.
 
 use std::collections::{HashMap, HashSet};
 use std::fs::{self, DirBuilder, File};
@@ -14,63 +14,63 @@ use std::path::{Path, PathBuf};
 use rustix::fs::FlockOperation;
 use serde::{Deserialize, Serialize};
 
-use crate::build::{self, Scratch, Stop};
+use crate::build::{self, CancelFlag, Scratch};
+use crate::cancel::CancelToken;
 use crate::error::{Error, at};
 use crate::merge::{Input, Lists, merge};
 use crate::segment::{Entry, Segment};
 use crate::stamp::{Stamp, now};
 use crate::tree::{self, Tree};
-use crate::wanted::Wanted;
 
-/// Another number is another format.
+/// The format version.
 const FORMAT: u32 = 2;
 
 /// The file that names the segments.
 const MANIFEST: &str = "manifest";
 
-/// With more segments than this all become one.
-const MOST_SEGMENTS: usize = 8;
+/// At this count, all segments are merged into one.
+const MAX_SEGMENTS: usize = 8;
 
-/// Where the indexes of all trees are.
+/// The directory that holds the indexes of all trees.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Home(PathBuf);
+pub struct IndexHome(PathBuf);
 
-impl Home {
+impl IndexHome {
     /// `$XDG_STATE_HOME/quarterdeck/index`, or the same below `~/.local/state`.
     ///
     /// # Errors
     /// [`Error::NoHome`] when neither variable is an absolute path.
-    pub fn from_env() -> Result<Home, Error> {
+    pub fn from_env() -> Result<IndexHome, Error> {
         let absolute = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|p| p.is_absolute());
         absolute("XDG_STATE_HOME")
             .or_else(|| absolute("HOME").map(|home| home.join(".local/state")))
-            .map(|state| Home(state.join("quarterdeck/index")))
+            .map(|state| IndexHome(state.join("quarterdeck/index")))
             .ok_or(Error::NoHome)
     }
 
-    /// Indexes are in `dir`.
+    /// Uses `dir` as the index directory.
     #[must_use]
-    pub fn new(dir: PathBuf) -> Home {
-        Home(dir)
+    pub fn new(dir: PathBuf) -> IndexHome {
+        IndexHome(dir)
     }
 
-    /// The place of the index of the tree at `root`, whether there is one or not.
+    /// Returns the location of the index for `root`, whether or not it exists.
     ///
     /// # Errors
-    /// When `root` is no directory that can be reached.
-    pub fn place(&self, root: &Path) -> Result<Place, Error> {
-        let root = root.canonicalize().map_err(at(root, "cannot be found"))?;
+    /// `root` is not an accessible directory.
+    pub fn place(&self, root: &Path) -> Result<IndexLocation, Error> {
+        let root = root.canonicalize().map_err(at(root, "cannot resolve"))?;
         if !root.is_dir() {
-            return Err(Error::unsuitable(&root, "it is not a directory"));
+            return Err(Error::unsuitable(&root, "not a directory"));
         }
         Ok(self.place_of(&root))
     }
 
-    fn place_of(&self, root: &Path) -> Place {
+    fn place_of(&self, root: &Path) -> IndexLocation {
         let name = format!("{:016x}", seahash::hash(root.as_os_str().as_bytes()));
         let home = self.0.canonicalize().unwrap_or_else(|_| self.0.clone());
         let own = home.strip_prefix(root).ok();
-        Place {
+        IndexLocation {
             dir: self.0.join(name),
             own: own.map(|own| own.as_os_str().as_bytes().to_vec()),
             root: root.to_owned(),
@@ -79,7 +79,7 @@ impl Home {
 
     /// The nearest index that covers `path`, which is absolute and without links.
     #[must_use]
-    pub fn covering(&self, path: &Path) -> Option<Place> {
+    pub fn covering(&self, path: &Path) -> Option<IndexLocation> {
         if !self.0.is_dir() {
             return None;
         }
@@ -100,16 +100,16 @@ impl Home {
     }
 }
 
-/// Where the index of one tree is.
+/// The location of one tree's index.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Place {
+pub struct IndexLocation {
     pub(crate) dir: PathBuf,
     pub(crate) root: PathBuf,
-    /// The home of indexes, if it is in the tree.
+    /// The relative path of the index directory, if it is inside the tree.
     pub(crate) own: Option<Vec<u8>>,
 }
 
-impl Place {
+impl IndexLocation {
     /// The root of the tree.
     #[must_use]
     pub fn root(&self) -> &Path {
@@ -130,10 +130,10 @@ impl Place {
         if !self.dir.exists() {
             return Err(Error::Missing(self.root.clone()));
         }
-        // First what makes it count, then all of it.
+        // Remove the manifest first, so that a partly removed index is never used.
         match fs::remove_file(self.dir.join(MANIFEST)) {
-            Err(error) if error.kind() != ErrorKind::NotFound => Err(at(&self.dir, "cannot be removed")(error)),
-            _ => fs::remove_dir_all(&self.dir).map_err(at(&self.dir, "cannot be removed")),
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(at(&self.dir, "cannot remove")(error)),
+            _ => fs::remove_dir_all(&self.dir).map_err(at(&self.dir, "cannot remove")),
         }
     }
 }
@@ -145,86 +145,87 @@ pub(crate) struct Manifest {
     pub(crate) device: u64,
     pub(crate) inode: u64,
     pub(crate) generation: u64,
-    pub(crate) segments: Vec<Named>,
+    pub(crate) segments: Vec<SegmentRef>,
     pub(crate) trouble: Vec<Vec<u8>>,
-    /// When it was made, in nanoseconds since 1970.
+    /// Creation time, in nanoseconds since 1970.
     pub(crate) made: i128,
 }
 
-/// A segment, by name.
+/// A manifest's reference to a segment.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub(crate) struct Named {
+pub(crate) struct SegmentRef {
     name: String,
-    /// Numbers of the files in it that do not count any more.
+    /// The numbers of its files that were deleted or superseded.
     pub(crate) dead: Vec<u32>,
 }
 
 impl Manifest {
     pub(crate) fn read(dir: &Path) -> Result<Manifest, Error> {
         let path = dir.join(MANIFEST);
-        let bytes = fs::read(&path).map_err(at(&path, "cannot be read"))?;
+        let bytes = fs::read(&path).map_err(at(&path, "cannot read"))?;
         let (body, sum) = bytes
             .split_last_chunk::<4>()
-            .ok_or_else(|| Error::corrupt(&path, "it is cut"))?;
+            .ok_or_else(|| Error::corrupt(&path, "the manifest is truncated"))?;
         if crc32c::crc32c(body).to_le_bytes() != *sum {
-            return Err(Error::corrupt(&path, "it is not what was written"));
+            return Err(Error::corrupt(&path, "manifest checksum mismatch"));
         }
-        let manifest: Manifest = postcard::from_bytes(body).map_err(|_| Error::corrupt(&path, "it cannot be read"))?;
+        let manifest: Manifest = postcard::from_bytes(body).map_err(|_| Error::corrupt(&path, "malformed manifest"))?;
         if manifest.format != FORMAT {
-            return Err(Error::corrupt(&path, "it is of another version"));
+            return Err(Error::corrupt(&path, "unsupported format version"));
         }
         Ok(manifest)
     }
 
     fn write(&self, dir: &Path) -> Result<(), Error> {
         let (path, new) = (dir.join(MANIFEST), dir.join("manifest.new"));
-        let mut bytes = postcard::to_stdvec(self).map_err(|_| Error::unsuitable(&path, "it cannot be written"))?;
+        let mut bytes =
+            postcard::to_stdvec(self).map_err(|_| Error::unsuitable(&path, "cannot encode the manifest"))?;
         bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
-        let mut file = qd_os::private::create(&new).map_err(at(&new, "cannot be made"))?;
-        file.write_all(&bytes).map_err(at(&new, "cannot be written"))?;
-        file.sync_data().map_err(at(&new, "cannot be written"))?;
-        fs::rename(&new, &path).map_err(at(&path, "cannot be renamed to"))?;
+        let mut file = qd_os::private::create(&new).map_err(at(&new, "cannot create"))?;
+        file.write_all(&bytes).map_err(at(&new, "cannot write"))?;
+        file.sync_data().map_err(at(&new, "cannot write"))?;
+        fs::rename(&new, &path).map_err(at(&path, "cannot replace"))?;
         File::open(dir)
             .and_then(|d| d.sync_all())
-            .map_err(at(dir, "cannot be written"))
+            .map_err(at(dir, "cannot write"))
     }
 }
 
-/// An index that is open.
+/// An open index.
 #[derive(Debug)]
 pub struct Index {
-    pub(crate) place: Place,
+    pub(crate) place: IndexLocation,
     pub(crate) manifest: Manifest,
     pub(crate) segments: Vec<Segment>,
 }
 
-/// What is in an index.
+/// Index statistics.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Summary {
     /// Files that are indexed.
     pub files: u64,
-    /// Their size in bytes, when they were.
+    /// Their total size in bytes when they were indexed.
     pub text: u64,
-    /// Bytes the index takes on the disk.
+    /// Size on disk in bytes.
     pub size: u64,
-    /// How many times it was brought up to date.
+    /// The number of updates.
     pub generation: u64,
-    /// Segments it is made of.
+    /// The number of segments.
     pub segments: usize,
-    /// Files of which nothing is known that could be relied upon, so that they are always searched.
+    /// Files without reliable index data, which are always searched.
     pub unsure: u64,
-    /// Files that were read for the last update, when this is the answer of one.
+    /// Files read by the update that returned this summary.
     pub read: u64,
-    /// Directories that could not be read or have rules that are not understood: what is around them is not narrowed.
+    /// Directories that are unreadable or have invalid ignore rules. Searches that overlap them do not use the index.
     pub trouble: Vec<PathBuf>,
 }
 
 impl Index {
-    /// Opens the index at a place.
+    /// Opens an index.
     ///
     /// # Errors
-    /// [`Error::Missing`] when there is none, [`Error::Corrupt`] when it is damaged.
-    pub fn open(place: &Place) -> Result<Index, Error> {
+    /// [`Error::Missing`] if there is none, or [`Error::Corrupt`].
+    pub fn open(place: &IndexLocation) -> Result<Index, Error> {
         for _ in 0..3 {
             let manifest = match Manifest::read(&place.dir) {
                 Err(Error::Io { source, .. }) if source.kind() == ErrorKind::NotFound => {
@@ -233,7 +234,7 @@ impl Index {
                 other => other?,
             };
             if manifest.root != place.root.as_os_str().as_bytes() {
-                return Err(Error::corrupt(&place.dir, "it is the index of another tree"));
+                return Err(Error::corrupt(&place.dir, "it belongs to a different tree"));
             }
             let names = manifest.segments.iter();
             let segments: Result<Vec<_>, _> = names.map(|s| Segment::open(&place.dir.join(&s.name))).collect();
@@ -245,7 +246,7 @@ impl Index {
                         segments,
                     });
                 }
-                // It may have been brought up to date between the two.
+                // An update may have replaced the segments after the manifest was read.
                 Err(_) if Manifest::read(&place.dir).is_ok_and(|m| m.generation != manifest.generation) => {}
                 Err(error) => return Err(error),
             }
@@ -253,24 +254,24 @@ impl Index {
         Err(Error::Busy(place.root.clone()))
     }
 
-    /// Where it is.
+    /// Returns the index's location.
     #[must_use]
-    pub fn place(&self) -> &Place {
+    pub fn place(&self) -> &IndexLocation {
         &self.place
     }
 
-    /// Compares all of it with its checksums.
+    /// Verifies all checksums.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] at the first difference.
+    /// [`Error::Corrupt`] at the first mismatch.
     pub fn verify(&self) -> Result<(), Error> {
         self.segments.iter().try_for_each(Segment::verify)
     }
 
-    /// What is in it.
+    /// Returns the index's statistics.
     ///
     /// # Errors
-    /// When it cannot be read.
+    /// The index cannot be read.
     pub fn summary(&self) -> Result<Summary, Error> {
         let entries = self.entries()?;
         let mut summary = Summary {
@@ -291,23 +292,23 @@ impl Index {
             summary.size += segment
                 .path()
                 .metadata()
-                .map_err(at(segment.path(), "cannot be looked at"))?
+                .map_err(at(segment.path(), "cannot stat"))?
                 .len();
         }
         Ok(summary)
     }
 
-    /// All files that count, with the segment and the number they have there.
+    /// Returns all live files in path order, each with its segment and number.
     pub(crate) fn entries(&self) -> Result<Vec<(usize, u32, Entry)>, Error> {
-        let mut all = self.entries_in_segments(Wanted::ALWAYS)?;
+        let mut all = self.entries_in_segments(CancelToken::NEVER)?;
         if self.segments.len() > 1 {
             all.sort_by(|a, b| tree::order(&a.2.path, &b.2.path));
         }
         Ok(all)
     }
 
-    /// The same, in the order of the segments.
-    pub(crate) fn entries_in_segments(&self, wanted: Wanted<'_>) -> Result<Vec<(usize, u32, Entry)>, Error> {
+    /// Returns all live files in segment order.
+    pub(crate) fn entries_in_segments(&self, wanted: CancelToken<'_>) -> Result<Vec<(usize, u32, Entry)>, Error> {
         let mut all = Vec::new();
         for (number, (segment, named)) in self.segments.iter().zip(&self.manifest.segments).enumerate() {
             let files = (0..)
@@ -319,17 +320,22 @@ impl Index {
     }
 }
 
-/// Makes the index of a place, or brings it up to date: files are read that are new or not what they were, and those in
-/// `changed`. An index that is damaged is made anew, and so is any with `anew`.
+/// Creates or updates an index, reading new files, modified files and those in `changed`. Rebuilds it from scratch if
+/// it is corrupt or `anew` is set.
 ///
 /// # Errors
-/// [`Error::Busy`] while another process does the same; [`Error::Unsuitable`] when another file system begins in the tree.
-pub fn update(place: &Place, changed: &HashSet<Vec<u8>>, anew: bool, stop: &Stop) -> Result<Summary, Error> {
+/// [`Error::Busy`] during another process's update. [`Error::Unsuitable`] if the tree contains a mount point.
+pub fn update(
+    place: &IndexLocation,
+    changed: &HashSet<Vec<u8>>,
+    anew: bool,
+    stop: &CancelFlag,
+) -> Result<Summary, Error> {
     make_dir(&place.dir)?;
     let lock = lock(place)?;
     let root = &place.root;
-    let about_root = root.metadata().map_err(at(root, "cannot be looked at"))?;
-    // What there is stays in use until the new manifest takes its place.
+    let about_root = root.metadata().map_err(at(root, "cannot stat"))?;
+    // The old index stays in use until the new manifest replaces it.
     let before = Manifest::read(&place.dir).ok();
     let old = Index::open(place).and_then(|index| index.verify().map(|()| index));
     let old = old
@@ -370,7 +376,7 @@ pub fn update(place: &Place, changed: &HashSet<Vec<u8>>, anew: bool, stop: &Stop
         }
         let name = format!("segment-{}", manifest.generation);
         merge(inputs, &place.dir.join(&name))?;
-        manifest.segments.push(Named { name, dead: Vec::new() });
+        manifest.segments.push(SegmentRef { name, dead: Vec::new() });
     }
     manifest.write(&place.dir)?;
     drop(scratch);
@@ -385,28 +391,28 @@ pub fn update(place: &Place, changed: &HashSet<Vec<u8>>, anew: bool, stop: &Stop
 fn make_dir(dir: &Path) -> Result<(), Error> {
     let mut builder = DirBuilder::new();
     builder.recursive(true).mode(0o700);
-    builder.create(dir).map_err(at(dir, "cannot be made"))?;
-    let about = fs::symlink_metadata(dir).map_err(at(dir, "cannot be looked at"))?;
+    builder.create(dir).map_err(at(dir, "cannot create"))?;
+    let about = fs::symlink_metadata(dir).map_err(at(dir, "cannot stat"))?;
     if !about.is_dir() || about.uid() != rustix::process::geteuid().as_raw() || about.mode() & 0o077 != 0 {
         return Err(Error::unsuitable(
             dir,
-            "it is not a directory that only its owner may enter",
+            "must be a directory that you own, with mode 0700",
         ));
     }
     Ok(())
 }
 
-fn lock(place: &Place) -> Result<qd_os::lock::LockGuard, Error> {
+fn lock(place: &IndexLocation) -> Result<qd_os::lock::LockGuard, Error> {
     let path = place.dir.join("lock");
-    let file = qd_os::private::create(&path).map_err(at(&path, "cannot be made"))?;
+    let file = qd_os::private::create(&path).map_err(at(&path, "cannot create"))?;
     match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(qd_os::lock::LockGuard(file)),
         Err(rustix::io::Errno::WOULDBLOCK) => Err(Error::Busy(place.root.clone())),
-        Err(error) => Err(at(&path, "cannot be locked")(error)),
+        Err(error) => Err(at(&path, "cannot lock")(error)),
     }
 }
 
-/// Removes what an update left behind that was ended, and segments that do not count any more.
+/// Removes unlisted segments and the leftovers of interrupted updates.
 fn remove_leftovers(dir: &Path, manifest: Option<&Manifest>) {
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         let name = entry.file_name();
@@ -417,13 +423,13 @@ fn remove_leftovers(dir: &Path, manifest: Option<&Manifest>) {
             continue;
         };
         if !manifest.is_some_and(|m| m.segments.iter().any(|s| s.name == name)) {
-            // What stays takes space and nothing else.
+            // A file that stays only wastes space.
             let _ = fs::remove_file(entry.path());
         }
     }
 }
 
-/// The directories with rules that are not understood.
+/// Returns the directories with invalid ignore rules.
 fn bad_rules(root: &Path, tree: &Tree) -> Vec<Vec<u8>> {
     let rules = tree
         .files
@@ -437,7 +443,7 @@ fn bad_rules(root: &Path, tree: &Tree) -> Vec<Vec<u8>> {
 
 type Files = Vec<(Vec<u8>, Stamp)>;
 
-/// Which files have to be read, and which numbers do not count any more, for each segment.
+/// Returns the files to read, and the newly dead file numbers of each segment.
 fn compare(old: &Index, tree: Tree, changed: &HashSet<Vec<u8>>) -> Result<(Files, Vec<Vec<u32>>), Error> {
     let entries = old.entries()?;
     let known: HashMap<&[u8], &(usize, u32, Entry)> = entries.iter().map(|e| (&e.2.path[..], e)).collect();
@@ -459,11 +465,11 @@ fn compare(old: &Index, tree: Tree, changed: &HashSet<Vec<u8>>) -> Result<(Files
     Ok((read, dead))
 }
 
-/// Whether there are so many segments, or so much in them that does not count, that they should become one.
+/// Returns whether there are enough segments or dead files to merge.
 fn is_scattered(old: &Index, manifest: &Manifest) -> bool {
     let dead: usize = manifest.segments.iter().map(|s| s.dead.len()).sum();
     let files: usize = old.segments.iter().map(|s| s.contents.files as usize).sum();
-    manifest.segments.len() >= MOST_SEGMENTS || dead * 5 > files
+    manifest.segments.len() >= MAX_SEGMENTS || dead * 5 > files
 }
 
 fn segments_as_inputs(old: &Index, manifest: &Manifest) -> Result<Vec<Input>, Error> {
@@ -471,7 +477,7 @@ fn segments_as_inputs(old: &Index, manifest: &Manifest) -> Result<Vec<Input>, Er
     for (segment, named) in old.segments.iter().zip(&manifest.segments) {
         let mut opaque = Vec::new();
         segment.opaque(|b| opaque.push(b))?;
-        let files = (0..).zip(segment.files(Wanted::ALWAYS)?);
+        let files = (0..).zip(segment.files(CancelToken::NEVER)?);
         inputs.push(Input {
             files: files
                 .map(|(id, f)| (f, named.dead.binary_search(&id).is_err()))

@@ -1,4 +1,4 @@
-//! Everything that is below a root, with stamps: what an index covers, and what it is compared with.
+//! Lists everything under a root, with stamps, for indexing and change detection.
 
 use std::cmp::Ordering;
 use std::ffi::OsStr;
@@ -9,9 +9,9 @@ use std::sync::{Condvar, Mutex, PoisonError};
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags};
 use rustix::io::Errno;
 
+use crate::cancel::CancelToken;
 use crate::error::{Error, at};
 use crate::stamp::Stamp;
-use crate::wanted::Wanted;
 
 /// Directories and files below a root; paths are relative to it, and sorted.
 #[derive(Debug, Default)]
@@ -19,7 +19,7 @@ pub(crate) struct Tree {
     /// With the root itself, as the empty path.
     pub(crate) dirs: Vec<(Vec<u8>, Stamp)>,
     pub(crate) files: Vec<(Vec<u8>, Stamp)>,
-    /// Directories that could not be read, and those with rules that are not understood.
+    /// Directories that are unreadable or have invalid ignore rules.
     pub(crate) trouble: Vec<Vec<u8>>,
 }
 
@@ -31,7 +31,7 @@ pub(crate) fn below(root: &Path, relative: &[u8]) -> PathBuf {
     root.join(OsStr::from_bytes(relative))
 }
 
-/// The order of paths: by their parts, so that what is in one directory stands together.
+/// Compares paths by component, so that a directory's entries are adjacent.
 pub(crate) fn order(a: &[u8], b: &[u8]) -> Ordering {
     let same = a.iter().zip(b).take_while(|(a, b)| a == b).count();
     let part = |path: &[u8]| path.get(same).map(|b| if *b == b'/' { 0 } else { u16::from(*b) + 1 });
@@ -68,7 +68,7 @@ struct Queue {
 /// Lists everything in the directory `start` below `root`, which must all be on `device`, except the directory `except`; in
 /// order.
 pub(crate) fn list(root: &Path, start: &[u8], device: u64, except: Option<&[u8]>) -> Result<Tree, Error> {
-    let mut tree = gather(root, start, device, except, Wanted::ALWAYS)?;
+    let mut tree = gather(root, start, device, except, CancelToken::NEVER)?;
     tree.dirs.sort_unstable_by(|a, b| order(&a.0, &b.0));
     tree.files.sort_unstable_by(|a, b| order(&a.0, &b.0));
     Ok(tree)
@@ -80,7 +80,7 @@ pub(crate) fn gather(
     start: &[u8],
     device: u64,
     except: Option<&[u8]>,
-    wanted: Wanted<'_>,
+    wanted: CancelToken<'_>,
 ) -> Result<Tree, Error> {
     let queue = Mutex::new(Queue {
         waiting: vec![start.to_vec()],
@@ -142,7 +142,7 @@ fn one(
     root: &Path,
     dir: &[u8],
     device: u64,
-    wanted: Wanted<'_>,
+    wanted: CancelToken<'_>,
     tree: &mut Tree,
     found: &mut Vec<Vec<u8>>,
 ) -> Result<(), Error> {
@@ -153,21 +153,18 @@ fn one(
         Ok(fd) => fd,
         // It is gone, or is something else now.
         Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) if !dir.is_empty() => return Ok(()),
-        Err(error) if dir.is_empty() => return Err(at(&path, "cannot be opened")(error)),
+        Err(error) if dir.is_empty() => return Err(at(&path, "cannot open")(error)),
         Err(_) => {
             tree.trouble.push(dir.to_vec());
             return Ok(());
         }
     };
-    let stat = rustix::fs::fstat(&fd).map_err(at(&path, "cannot be looked at"))?;
+    let stat = rustix::fs::fstat(&fd).map_err(at(&path, "cannot stat"))?;
     if stat.st_dev != device {
-        return Err(Error::unsuitable(
-            &path,
-            "another file system begins here, and an index does not reach over it",
-        ));
+        return Err(Error::unsuitable(&path, "cannot index across a mount point"));
     }
     tree.dirs.push((dir.to_vec(), Stamp::new(&stat)));
-    let entries = Dir::read_from(&fd).map_err(at(&path, "cannot be read"))?;
+    let entries = Dir::read_from(&fd).map_err(at(&path, "cannot read"))?;
     for (number, entry) in entries.enumerate() {
         if number % 256 == 255 {
             wanted.check()?;
@@ -190,7 +187,7 @@ fn one(
                 if stat.st_dev != device {
                     return Err(Error::unsuitable(
                         &path,
-                        "a file of another file system is mounted here, and an index does not reach over it",
+                        "cannot index a directory that contains a mounted file",
                     ));
                 }
                 tree.files.push((join(dir, name.to_bytes()), Stamp::new(&stat)));
@@ -211,7 +208,7 @@ pub(crate) fn has_rules(path: &[u8]) -> bool {
         || path.ends_with(b"/.git/info/exclude")
 }
 
-/// Whether anything is wrong with a file of ignore rules: a walk would say so, whichever files are searched.
+/// Returns whether an ignore file has errors, which a walk would report regardless of the files searched.
 pub(crate) fn has_bad_rules(path: &Path) -> bool {
     ignore::gitignore::GitignoreBuilder::new("/").add(path).is_some()
 }

@@ -1,14 +1,12 @@
-//! The watcher of an index: it hears of every change in the tree and tells searches which files those are.
+//! The watcher process, which tracks changes with inotify and reports them to searches.
 //!
-//! It watches every directory. What the kernel tells of a change is waiting before the call that made the change returns, so
-//! whoever asks after that hears of it: all that waits is taken in before a question is answered. Where events are lost
-//! (more than the kernel keeps), it says that it is behind until it has looked at every file again; searches look for
-//! themselves meanwhile.
+//! The kernel queues an event before the call that caused it returns, and the watcher drains the queue before each
+//! reply. A reply therefore covers all earlier changes. After a queue overflow the watcher reports that it is behind
+//! until it has rescanned the tree. Meanwhile searches check the files themselves.
 //!
-//! Writing to a memory map raises no event. A file that somebody has open for writing when it is indexed is noted as one that
-//! is always searched. One that is mapped later is found in the maps of the processes, at every question (`mapped`), or when its
-//! writer lets go of it, which is an event. Maps that are not for this process to see show in the times, which the watcher
-//! compares for all files after searches.
+//! Writes through a memory map raise no event. A file that is open for writing during indexing is always searched. One
+//! that is mapped later is found in the processes' maps at each request (`mapped`), or by the event when it is closed.
+//! Maps that this process cannot read are caught by the timestamp sweep that follows searches.
 
 mod listen;
 mod mapped;
@@ -27,46 +25,44 @@ use rustix::fs::inotify::{self, CreateFlags};
 use rustix::io::Errno;
 
 use crate::audit::{Audit, audit};
-use crate::build::Stop;
-use crate::client::{ASKED, Question, Reply, socket};
+use crate::build::CancelFlag;
+use crate::cancel::CancelToken;
+use crate::client::{REQUEST_BYTES, Reply, Request, socket};
 use crate::error::{Error, at};
-use crate::fresh::{self, Changes};
-use crate::store::{Index, Place, Summary, update};
+use crate::freshness::{self, Changes};
+use crate::store::{Index, IndexLocation, Summary, update};
 use crate::tree::{self, below};
-use crate::wanted::Wanted;
 
-/// With so many files changed the index is brought up to date.
-const MANY_FILES: usize = 500;
+/// The number of changed files that triggers an update.
+const UPDATE_FILES: usize = 500;
 
-/// With so many bytes in changed files it is, too.
-const MANY_BYTES: u64 = 64 << 20;
+/// The total size of changed files that triggers an update.
+const UPDATE_BYTES: u64 = 64 << 20;
 
-/// No two updates follow each other faster.
-const BETWEEN_UPDATES: Duration = Duration::from_secs(5);
+/// The minimum interval between updates.
+const UPDATE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How long after a search the times of all files are compared again, at the earliest after the last time.
-const BETWEEN_SWEEPS: Duration = Duration::from_secs(10);
+/// The minimum interval between the timestamp sweeps that follow searches.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How long between two audits, when nobody asks.
-const BETWEEN_AUDITS: Duration = Duration::from_secs(1800);
+/// The interval between audits, which run only while idle.
+const AUDIT_INTERVAL: Duration = Duration::from_secs(1800);
 
-/// Files that are read again for an audit.
-const AUDITED: usize = 100;
+const AUDIT_SAMPLES: usize = 100;
 
-/// Updates that fail are tried again after this at the latest.
-const LONGEST_PAUSE: Duration = Duration::from_secs(600);
+/// The maximum backoff after failed updates.
+const MAX_BACKOFF: Duration = Duration::from_secs(600);
 
-/// How long the tree must be quiet before everything is looked at again after events were lost.
+/// How long the tree must be quiet before the rescan after lost events.
 const QUIET: Duration = Duration::from_millis(200);
 
-/// How long processes are looked at for files they have mapped, at each question.
-const LONGEST_LOOK: Duration = Duration::from_millis(20);
+/// The time limit for scanning process maps on each request.
+const MAP_SCAN_TIMEOUT: Duration = Duration::from_millis(20);
 
-/// How long a client may take for its question.
-const PATIENCE: Duration = Duration::from_millis(200);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// File systems that change elsewhere too, where events say little: the network's, and those of programs.
-const FOREIGN: [u64; 8] = [
+/// File systems that can change without local events, such as network and FUSE file systems.
+const UNWATCHABLE_FILE_SYSTEMS: [u64; 8] = [
     0x6969,      // NFS
     0x517B,      // SMB
     0xFE53_4D42, // SMB 2
@@ -77,38 +73,38 @@ const FOREIGN: [u64; 8] = [
     0x794C_7630, // overlay: a file may change below it
 ];
 
-/// How a watcher behaves.
+/// Watcher configuration.
 #[derive(Clone, Copy, Debug)]
-pub struct Manners {
-    /// It ends when nobody asked for so long.
+pub struct WatcherConfig {
+    /// The watcher exits after this long without a request.
     pub idle: Duration,
-    /// Whether it brings the index up to date by itself.
+    /// Whether it updates the index automatically.
     pub updates: bool,
 }
 
-impl Default for Manners {
+impl Default for WatcherConfig {
     fn default() -> Self {
-        Manners {
+        WatcherConfig {
             idle: Duration::from_secs(24 * 3600),
             updates: true,
         }
     }
 }
 
-/// Watches the tree of an index until the index is dropped, nobody asks for long, or it is told to end.
+/// Watches the tree until the index is dropped, the idle timeout expires or a stop is requested.
 ///
 /// # Errors
-/// [`Error::Busy`] when there is a watcher already; [`Error::Unsuitable`] when the tree cannot be watched.
-pub fn watch(place: &Place, manners: Manners) -> Result<(), Error> {
-    let mut watcher = Watcher::new(place, manners)?;
+/// [`Error::Busy`] if a watcher is already running. [`Error::Unsuitable`] if the tree cannot be watched.
+pub fn watch(place: &IndexLocation, config: WatcherConfig) -> Result<(), Error> {
+    let mut watcher = Watcher::new(place, config)?;
     watcher.catch_up()?;
     watcher.run()
 }
 
 struct Update {
     result: Receiver<Result<Summary, Error>>,
-    stop: Arc<Stop>,
-    /// What it was started for; it stays dirty until the update is done.
+    stop: Arc<CancelFlag>,
+    /// The changes being indexed. They stay dirty until the update completes.
     changes: Sets,
 }
 
@@ -119,8 +115,8 @@ struct Sets {
 }
 
 struct Watcher {
-    place: Place,
-    manners: Manners,
+    place: IndexLocation,
+    config: WatcherConfig,
     device: u64,
     generation: u64,
     events: OwnedFd,
@@ -129,17 +125,17 @@ struct Watcher {
     paths: HashMap<i32, Vec<u8>>,
     watches: BTreeMap<Vec<u8>, i32>,
     changes: Sets,
-    /// Files that are mapped, as of the last question.
+    /// Mapped files, as of the last request.
     mapped: Vec<Vec<u8>>,
     behind: Option<&'static str>,
-    /// Looking at everything again did not help.
+    /// The last rescan did not catch up.
     stuck: bool,
     update: Option<Update>,
     sweep: Option<Receiver<(u64, Changes)>>,
     audit: Option<Receiver<Audit>>,
-    /// What an audit found to be wrong.
+    /// The mismatch that an audit found.
     alarm: Option<String>,
-    /// Files that are always searched, and may be certain once they are read again.
+    /// The number of unsure files, which reindexing may resolve.
     unsure: usize,
     pause: Duration,
     last_update: Option<Instant>,
@@ -152,37 +148,37 @@ struct Watcher {
 }
 
 impl Watcher {
-    fn new(place: &Place, manners: Manners) -> Result<Watcher, Error> {
+    fn new(place: &IndexLocation, config: WatcherConfig) -> Result<Watcher, Error> {
         use std::os::unix::fs::MetadataExt;
         let index = Index::open(place)?;
-        let system = rustix::fs::statfs(&place.root).map_err(at(&place.root, "cannot be looked at"))?;
+        let system = rustix::fs::statfs(&place.root).map_err(at(&place.root, "cannot stat"))?;
         #[allow(clippy::cast_sign_loss, clippy::unnecessary_cast)]
         let kind = system.f_type as u64 & 0xFFFF_FFFF;
-        if FOREIGN.contains(&kind) {
+        if UNWATCHABLE_FILE_SYSTEMS.contains(&kind) {
             return Err(Error::unsuitable(
                 &place.root,
-                "its file system may change without the kernel telling, so it is not watched",
+                "cannot watch this file system: it can change without inotify events",
             ));
         }
         let (path, _open) = socket(&place.dir)?;
-        if crate::client::call(place, Question::Changes, PATIENCE).is_some() {
+        if crate::client::call(place, Request::Changes, REQUEST_TIMEOUT).is_some() {
             return Err(Error::Busy(place.root.clone()));
         }
         match std::fs::remove_file(&path) {
-            Err(error) if error.kind() != ErrorKind::NotFound => return Err(at(&path, "cannot be removed")(error)),
+            Err(error) if error.kind() != ErrorKind::NotFound => return Err(at(&path, "cannot remove")(error)),
             _ => {}
         }
-        let listener = UnixListener::bind(&path).map_err(at(&place.dir, "cannot be listened in"))?;
+        let listener = UnixListener::bind(&path).map_err(at(&place.dir, "cannot listen on a socket in"))?;
         listener
             .set_nonblocking(true)
-            .map_err(at(&place.dir, "cannot be listened in"))?;
-        let socket_inode = path.metadata().map_err(at(&path, "cannot be looked at"))?.ino();
-        let events = inotify::init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC)
-            .map_err(at(&place.root, "cannot be watched"))?;
+            .map_err(at(&place.dir, "cannot listen on a socket in"))?;
+        let socket_inode = path.metadata().map_err(at(&path, "cannot stat"))?.ino();
+        let events =
+            inotify::init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC).map_err(at(&place.root, "cannot watch"))?;
         let now = Instant::now();
         Ok(Watcher {
             place: place.clone(),
-            manners,
+            config,
             device: index.manifest.device,
             generation: index.manifest.generation,
             events,
@@ -192,14 +188,14 @@ impl Watcher {
             watches: BTreeMap::new(),
             changes: Sets::default(),
             mapped: Vec::new(),
-            behind: Some("the watcher has not looked at all files yet"),
+            behind: Some("the initial scan is still running"),
             stuck: false,
             update: None,
             sweep: None,
             audit: None,
             alarm: None,
             unsure: 0,
-            pause: BETWEEN_UPDATES,
+            pause: UPDATE_INTERVAL,
             last_update: None,
             last_audit: now,
             last_sweep: now,
@@ -210,16 +206,16 @@ impl Watcher {
         })
     }
 
-    /// Watches everything that is there, and finds out what is not as it was indexed.
+    /// Adds watches for all directories and finds the changes since indexing.
     fn catch_up(&mut self) -> Result<(), Error> {
         if self.behind.take().is_some() {
-            // Which directory a watch belongs to may have been among what was lost.
+            // The lost events may include directory moves, so recreate all watches.
             self.events = inotify::init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC)
-                .map_err(at(&self.place.root, "cannot be watched"))?;
+                .map_err(at(&self.place.root, "cannot watch"))?;
             self.paths.clear();
             self.watches.clear();
         }
-        // What comes up while directories are listed is listed the next time round.
+        // Repeat until a listing finds no new directory.
         let tree = loop {
             let tree = tree::list(&self.place.root, b"", self.device, self.place.own.as_deref())?;
             let mut new = false;
@@ -238,7 +234,7 @@ impl Watcher {
         let entries = index.entries()?;
         self.unsure = entries.iter().filter(|e| e.2.unsure).count();
         // Those that are unsure are candidates anyway.
-        let changes = fresh::compare(entries.iter().map(|e| &e.2), &tree.files, Wanted::ALWAYS)?;
+        let changes = freshness::compare(entries.iter().map(|e| &e.2), &tree.files, CancelToken::NEVER)?;
         let unsure: HashSet<&[u8]> = entries.iter().filter(|e| e.2.unsure).map(|e| &e.2.path[..]).collect();
         self.changes.gone.extend(changes.gone);
         self.changes
@@ -264,11 +260,11 @@ impl Watcher {
             let pause = Timespec::try_from(pause).ok();
             match poll(&mut fds, pause.as_ref()) {
                 Ok(_) | Err(Errno::INTR) => {}
-                Err(error) => return Err(at(&self.place.root, "cannot be watched")(error)),
+                Err(error) => return Err(at(&self.place.root, "cannot watch")(error)),
             }
             self.drain()?;
             self.answer_all()?;
-            self.look_after()?;
+            self.maintain()?;
         }
         if let Some(update) = &self.update {
             update.stop.store(true, Relaxed);
@@ -277,11 +273,11 @@ impl Watcher {
     }
 
     fn has_much(&self) -> bool {
-        self.manners.updates && self.changes.dirty.len() + self.unsure >= MANY_FILES
+        self.config.updates && self.changes.dirty.len() + self.unsure >= UPDATE_FILES
     }
 
-    /// What is not for anybody who waits.
-    fn look_after(&mut self) -> Result<(), Error> {
+    /// Runs background maintenance: updates, sweeps, audits and the idle timeout.
+    fn maintain(&mut self) -> Result<(), Error> {
         self.end_update()?;
         if let Some(Ok((generation, changes))) = self.sweep.as_ref().map(Receiver::try_recv) {
             self.sweep = None;
@@ -294,30 +290,30 @@ impl Watcher {
             self.audit = None;
             if let Some(path) = audit.wrong.first() {
                 let path = below(&self.place.root, path);
-                self.alarm = Some(format!("{}: the index does not say what is in it", path.display()));
+                self.alarm = Some(format!("{}: the index does not match the file", path.display()));
                 self.start_update(true);
             }
         }
         let quiet = self.last_event.elapsed() >= QUIET;
         let since_sweep = self.last_sweep.elapsed();
         if self.behind.is_some() {
-            let wait = if self.stuck { BETWEEN_SWEEPS } else { QUIET };
+            let wait = if self.stuck { SWEEP_INTERVAL } else { QUIET };
             if quiet && self.update.is_none() && since_sweep >= wait {
                 self.catch_up()?;
             }
-        } else if self.asked_since_sweep && since_sweep >= BETWEEN_SWEEPS && self.update.is_none() {
+        } else if self.asked_since_sweep && since_sweep >= SWEEP_INTERVAL && self.update.is_none() {
             self.start_sweep();
-        } else if self.last_audit.elapsed() >= BETWEEN_AUDITS && self.last_question.elapsed() >= BETWEEN_SWEEPS {
+        } else if self.last_audit.elapsed() >= AUDIT_INTERVAL && self.last_question.elapsed() >= SWEEP_INTERVAL {
             self.start_audit();
         }
         self.update_if_much();
-        if self.last_question.elapsed() > self.manners.idle || !self.is_mine() {
+        if self.last_question.elapsed() > self.config.idle || !self.is_mine() {
             self.ended = true;
         }
         Ok(())
     }
 
-    /// Takes over what an update has made, if it is done.
+    /// Applies the result of a finished update.
     fn end_update(&mut self) -> Result<(), Error> {
         let Some(result) = self.update.as_ref().map(|u| u.result.try_recv()) else {
             return Ok(());
@@ -326,12 +322,12 @@ impl Watcher {
             Err(TryRecvError::Empty) => {}
             Ok(Ok(summary)) => {
                 self.update = None;
-                self.pause = BETWEEN_UPDATES;
+                self.pause = UPDATE_INTERVAL;
                 self.generation = summary.generation;
             }
-            // It is tried again later; until then what it was for stays changed.
+            // Retry later. Until then its changes stay dirty.
             Ok(Err(_)) | Err(TryRecvError::Disconnected) => {
-                self.pause = (self.pause * 2).min(LONGEST_PAUSE);
+                self.pause = (self.pause * 2).min(MAX_BACKOFF);
                 if let Some(update) = self.update.take() {
                     self.changes.dirty.extend(update.changes.dirty);
                     self.changes.gone.extend(update.changes.gone);
@@ -346,7 +342,7 @@ impl Watcher {
         let place = self.place.clone();
         self.sweep = in_background(move || {
             let index = Index::open(&place).ok()?;
-            let changes = fresh::sweep(&index, b"", Wanted::ALWAYS).ok()?.ok()?;
+            let changes = freshness::sweep(&index, b"", CancelToken::NEVER).ok()?.ok()?;
             Some((index.manifest.generation, changes))
         });
     }
@@ -354,10 +350,10 @@ impl Watcher {
     fn start_audit(&mut self) {
         self.last_audit = Instant::now();
         let (place, seed) = (self.place.clone(), crate::stamp::now() as u64);
-        self.audit = in_background(move || audit(&Index::open(&place).ok()?, AUDITED, seed).ok());
+        self.audit = in_background(move || audit(&Index::open(&place).ok()?, AUDIT_SAMPLES, seed).ok());
     }
 
-    /// Whether the index is there still, and nobody else watches it.
+    /// Returns whether the index still exists and the socket is still this watcher's.
     fn is_mine(&self) -> bool {
         use std::os::unix::fs::MetadataExt;
         let socket = socket(&self.place.dir);
@@ -366,13 +362,13 @@ impl Watcher {
 
     fn update_if_much(&mut self) {
         let recent = self.last_update.is_some_and(|t| t.elapsed() < self.pause);
-        if !self.manners.updates || self.update.is_some() || self.behind.is_some() || recent {
+        if !self.config.updates || self.update.is_some() || self.behind.is_some() || recent {
             return;
         }
         let mut much = self.has_much();
         if !much && !self.changes.dirty.is_empty() && self.last_event.elapsed() >= QUIET {
             let size = |path: &Vec<u8>| below(&self.place.root, path).symlink_metadata().map_or(0, |m| m.len());
-            much = self.changes.dirty.iter().map(size).sum::<u64>() >= MANY_BYTES;
+            much = self.changes.dirty.iter().map(size).sum::<u64>() >= UPDATE_BYTES;
         }
         if much {
             self.start_update(false);
@@ -381,17 +377,17 @@ impl Watcher {
 
     fn start_update(&mut self, anew: bool) {
         let changes = std::mem::take(&mut self.changes);
-        let (stop, place) = (Arc::new(Stop::new(false)), self.place.clone());
+        let (stop, place) = (Arc::new(CancelFlag::new(false)), self.place.clone());
         let (theirs, changed) = (Arc::clone(&stop), changes.dirty.clone());
         let (send, result) = channel();
         let work = move || {
-            // Nobody waits for it any more when this fails.
+            // Sending fails only if the watcher has exited.
             let _ = send.send(update(&place, &changed, anew, &theirs));
         };
-        // A thread that cannot be started shows in its channel.
+        // A failed spawn appears as a disconnected channel.
         let _ = std::thread::Builder::new().name("index".to_owned()).spawn(work);
         self.last_update = Some(Instant::now());
-        // Those that are not certain after this are left so.
+        // Files that are still unsure afterwards do not trigger another update.
         self.unsure = 0;
         self.update = Some(Update { result, stop, changes });
     }
@@ -407,34 +403,34 @@ impl Watcher {
     }
 
     fn answer(&mut self, mut stream: UnixStream) -> Result<(), Error> {
-        let mut asked = [0; ASKED];
+        let mut asked = [0; REQUEST_BYTES];
         let patient = stream
             .set_nonblocking(false)
-            .and_then(|()| stream.set_read_timeout(Some(PATIENCE)));
-        let heard = patient
-            .and_then(|()| stream.set_write_timeout(Some(PATIENCE)))
+            .and_then(|()| stream.set_read_timeout(Some(REQUEST_TIMEOUT)));
+        let received = patient
+            .and_then(|()| stream.set_write_timeout(Some(REQUEST_TIMEOUT)))
             .and_then(|()| stream.read_exact(&mut asked));
-        if heard.is_err() {
+        if received.is_err() {
             return Ok(());
         }
         self.last_question = Instant::now();
-        match Question::of(asked[0]) {
-            Some(Question::Changes) => {
-                // After the question was asked: what happened before it is told now. The maps come first, as a map that ends
-                // meanwhile is an event.
-                self.mapped = mapped::mapped(&self.place.root, Instant::now() + LONGEST_LOOK);
+        match Request::of(asked[0]) {
+            Some(Request::Changes) => {
+                // Collect all changes that precede the request. Scan the maps first, because an unmap during the scan
+                // raises an event.
+                self.mapped = mapped::mapped(&self.place.root, Instant::now() + MAP_SCAN_TIMEOUT);
                 self.drain()?;
                 self.end_update()?;
                 self.asked_since_sweep = true;
             }
-            Some(Question::Renew) if self.update.is_none() => self.start_update(false),
-            Some(Question::Renew) => {}
-            Some(Question::End) => self.ended = true,
+            Some(Request::Renew) if self.update.is_none() => self.start_update(false),
+            Some(Request::Renew) => {}
+            Some(Request::End) => self.ended = true,
             None => return Ok(()),
         }
         let bytes = postcard::to_stdvec(&self.reply()).unwrap_or_default();
         let length = (bytes.len() as u32).to_le_bytes();
-        // Whoever asked has gone away when this fails.
+        // Writing fails only if the client has disconnected.
         let _ = stream.write_all(&length).and_then(|()| stream.write_all(&bytes));
         Ok(())
     }
@@ -468,18 +464,18 @@ impl Drop for Watcher {
         if self.is_mine()
             && let Ok((path, _open)) = socket(&self.place.dir)
         {
-            // A socket that stays is taken for that of a watcher that does not answer.
+            // Clients treat a leftover socket like a missing watcher.
             let _ = std::fs::remove_file(path);
         }
     }
 }
 
-/// Does something on a thread of its own; nothing is received when it does not come to an end.
+/// Runs `work` on a new thread. The channel receives nothing if it fails.
 fn in_background<T: Send + 'static>(work: impl FnOnce() -> Option<T> + Send + 'static) -> Option<Receiver<T>> {
     let (send, result) = channel();
     let work = move || {
         if let Some(done) = work() {
-            // Nobody waits for it any more when this fails.
+            // Sending fails only if the watcher has exited.
             let _ = send.send(done);
         }
     };
@@ -490,8 +486,8 @@ fn in_background<T: Send + 'static>(work: impl FnOnce() -> Option<T> + Send + 's
         .map(|_| result)
 }
 
-/// Makes this process one that does not end with the terminal it was started from.
+/// Detaches this process from its controlling terminal.
 pub fn detach() {
-    // It leads a session already when this fails.
+    // This fails only if the process is already a group leader.
     let _ = rustix::process::setsid();
 }

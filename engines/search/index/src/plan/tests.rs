@@ -74,7 +74,7 @@ fn without_regard_to_case_every_fold_is_accepted() {
 }
 
 #[test]
-fn what_says_nothing_is_everything() {
+fn patterns_without_trigrams_match_every_block() {
     for pattern in [
         "",
         "a",
@@ -114,7 +114,7 @@ fn hostile_patterns_are_planned_in_bounded_time_and_space() {
         "(foo|bar|baz)+".repeat(100),
         "[a-c]{2,9}".repeat(50),
     ] {
-        assert!(plan(&[pattern], PLAIN).size() <= 3 * LARGEST_PLAN);
+        assert!(plan(&[pattern], PLAIN).size() <= 3 * MAX_PLAN_SIZE);
     }
 }
 

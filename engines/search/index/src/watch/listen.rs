@@ -1,4 +1,4 @@
-//! What the kernel tells of the tree, and which directories it is asked about.
+//! Manages inotify watches and handles their events.
 
 use std::mem::MaybeUninit;
 use std::os::unix::ffi::OsStrExt;
@@ -27,7 +27,7 @@ impl Watcher {
             | WatchFlags::DONT_FOLLOW;
         match inotify::add_watch(&self.events, &path, flags) {
             Ok(number) => {
-                // A directory that was moved keeps its number.
+                // A moved directory keeps its watch descriptor.
                 if let Some(before) = self.paths.insert(number, dir.to_vec())
                     && before != dir
                 {
@@ -43,9 +43,9 @@ impl Watcher {
             }
             Err(Errno::NOSPC) => Err(Error::unsuitable(
                 &path,
-                "there are more directories than may be watched (fs.inotify.max_user_watches)",
+                "too many directories to watch: raise fs.inotify.max_user_watches",
             )),
-            Err(error) => Err(at(&path, "cannot be watched")(error)),
+            Err(error) => Err(at(&path, "cannot watch")(error)),
         }
     }
 
@@ -54,42 +54,42 @@ impl Watcher {
         for dir in inside {
             if let Some(number) = self.watches.remove(&dir) {
                 self.paths.remove(&number);
-                // It is gone already where the directory is.
+                // A deleted directory has already lost its watch.
                 let _ = inotify::remove_watch(&self.events, number);
             }
         }
     }
 
-    /// Takes in all that the kernel has to tell.
+    /// Handles all queued inotify events.
     pub(super) fn drain(&mut self) -> Result<(), Error> {
         let mut buffer = [MaybeUninit::uninit(); 1 << 16];
-        let mut heard = Vec::new();
+        let mut received = Vec::new();
         {
             let mut reader = inotify::Reader::new(&self.events, &mut buffer);
             loop {
                 match reader.next() {
                     Ok(event) => {
                         let name = event.file_name().map(|n| n.to_bytes().to_vec());
-                        heard.push((event.wd(), event.events(), name));
+                        received.push((event.wd(), event.events(), name));
                     }
                     Err(Errno::AGAIN) => break,
                     Err(Errno::INTR) => {}
-                    Err(error) => return Err(at(&self.place.root, "cannot be watched")(error)),
+                    Err(error) => return Err(at(&self.place.root, "cannot watch")(error)),
                 }
             }
         }
-        if !heard.is_empty() {
+        if !received.is_empty() {
             self.last_event = Instant::now();
         }
-        for (number, events, name) in heard {
-            self.hear(number, events, name.as_deref())?;
+        for (number, events, name) in received {
+            self.handle_event(number, events, name.as_deref())?;
         }
         Ok(())
     }
 
-    fn hear(&mut self, number: i32, events: ReadFlags, name: Option<&[u8]>) -> Result<(), Error> {
+    fn handle_event(&mut self, number: i32, events: ReadFlags, name: Option<&[u8]>) -> Result<(), Error> {
         if events.contains(ReadFlags::QUEUE_OVERFLOW) {
-            self.behind = Some("more happened than the watcher was told");
+            self.behind = Some("the inotify queue overflowed");
             return Ok(());
         }
         let Some(dir) = self.paths.get(&number).cloned() else {
@@ -98,10 +98,10 @@ impl Watcher {
         let Some(name) = name else {
             let lost = ReadFlags::DELETE_SELF | ReadFlags::MOVE_SELF | ReadFlags::UNMOUNT;
             if dir.is_empty() && events.intersects(lost) {
-                // What is there now is another tree.
+                // The root was deleted, moved or unmounted.
                 self.ended = true;
             } else if dir.is_empty() && events.contains(ReadFlags::ATTRIB) {
-                self.behind = Some("the rights to a directory were changed");
+                self.behind = Some("a directory's permissions changed");
             } else if events.contains(ReadFlags::IGNORED) {
                 self.paths.remove(&number);
                 if self.watches.get(&dir) == Some(&number) {
@@ -125,13 +125,13 @@ impl Watcher {
         } else if events.intersects(ReadFlags::MOVED_TO | ReadFlags::CREATE) {
             self.adopt(path)?;
         } else if events.contains(ReadFlags::ATTRIB) {
-            // Perhaps it can be read now, or cannot any more.
-            self.behind = Some("the rights to a directory were changed");
+            // The directory may have become readable or unreadable.
+            self.behind = Some("a directory's permissions changed");
         }
         Ok(())
     }
 
-    /// Watches a directory that has come to be, and takes everything in it for new.
+    /// Watches a new directory and marks all files in it as dirty.
     fn adopt(&mut self, dir: Vec<u8>) -> Result<(), Error> {
         let mut waiting = vec![dir];
         while let Some(dir) = waiting.pop() {

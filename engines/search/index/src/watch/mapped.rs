@@ -1,8 +1,8 @@
-//! Files that a process has mapped so that it may write to them, asked of the system when somebody searches.
+//! Finds files that processes have mapped shared, and so may be writing to.
 //!
-//! Writing to a map raises no event; only its end does. An event at its beginning there would be, that a file was opened, but
-//! the kernel raises the same one for everybody who reads: each search by another program would fill the queue with all files.
-//! So the maps of the processes are looked at, which takes about a microsecond for each.
+//! Writes through a map raise no inotify event until the map ends. Watching for opens would not help: readers raise the
+//! same event, so any other search tool would flood the queue. Each request therefore scans `/proc/*/maps`, which takes
+//! about a microsecond per mapping.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -11,12 +11,11 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::time::Instant;
 
-/// The longest list of maps that is read of one process, in bytes.
-const LONGEST: u64 = 16 << 20;
+const MAX_MAPS_BYTES: u64 = 16 << 20;
 
-/// Files below `root`, relative to it, that are mapped by processes whose maps may be read, and shared, as a map must be
-/// through which a file is written. A map may be protected from writing by now, so that does not matter. Nothing more is looked
-/// at after `until`, the newest processes come first.
+/// Returns the files under `root`, relative to it, that are mapped shared by processes whose maps are readable.
+/// Read-only maps count too, as they may have been writable earlier. Scans the newest processes first and stops at
+/// `until`.
 pub(super) fn mapped(root: &Path, until: Instant) -> Vec<Vec<u8>> {
     let Ok(entries) = std::fs::read_dir("/proc") else {
         return Vec::new();
@@ -30,8 +29,9 @@ pub(super) fn mapped(root: &Path, until: Instant) -> Vec<Vec<u8>> {
             break;
         }
         maps.clear();
-        // It has ended, or its maps are not for us to see.
-        let read = File::open(format!("/proc/{process}/maps")).and_then(|f| f.take(LONGEST).read_to_end(&mut maps));
+        // This fails if the process has exited or belongs to another user.
+        let read =
+            File::open(format!("/proc/{process}/maps")).and_then(|f| f.take(MAX_MAPS_BYTES).read_to_end(&mut maps));
         if read.is_ok() {
             found.extend(shared(&maps, root.as_os_str().as_bytes()));
         }
@@ -45,7 +45,7 @@ pub(super) fn mapped(root: &Path, until: Instant) -> Vec<Vec<u8>> {
 fn shared<'a>(maps: &'a [u8], root: &'a [u8]) -> impl Iterator<Item = Vec<u8>> + 'a {
     let root = root.strip_suffix(b"/").unwrap_or(root);
     maps.split(|b| *b == b'\n').filter_map(move |map| {
-        // Addresses, rights, place, device, inode, and the path, which begins with the first slash.
+        // Fields: addresses, permissions, offset, device, inode, and the path, which starts at the first slash.
         let rights = memchr::memchr(b' ', map).map(|i| &map[i + 1..])?;
         if rights.get(3) != Some(&b's') {
             return None;
@@ -56,7 +56,7 @@ fn shared<'a>(maps: &'a [u8], root: &'a [u8]) -> impl Iterator<Item = Vec<u8>> +
     })
 }
 
-/// A path as it is: what ends a line is written with its number there.
+/// Decodes the `\012` escape that the kernel writes for a newline.
 fn unescaped(path: &[u8]) -> Vec<u8> {
     let (mut out, mut rest) = (Vec::with_capacity(path.len()), path);
     while let Some(i) = memchr::memmem::find(rest, b"\\012") {
@@ -116,7 +116,7 @@ mod tests {
         drop(file);
         assert_eq!(mapped(&root, until()), [b"file"]);
         assert!(mapped(&root, Instant::now()).is_empty(), "there was no time");
-        // SAFETY: the map from above, which nobody refers to.
+        // SAFETY: this is the mapping created above, and no references to it remain.
         unsafe { libc::munmap(map, 5000) };
         assert!(mapped(&root, until()).is_empty());
     }

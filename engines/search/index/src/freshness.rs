@@ -1,58 +1,63 @@
-//! What has changed since an index was brought up to date: asked of the watcher, or found out by looking at every file.
+//! Finds the files changed since the last index update, through the watcher or by checking every file.
 
 use std::collections::HashMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::cancel::CancelToken;
 use crate::error::Error;
 use crate::segment::Entry;
 use crate::store::Index;
 use crate::tree;
-use crate::wanted::Wanted;
 
-/// File systems whose files change by way of memory maps without their times telling.
+/// tmpfs and ramfs, where writes through a memory map do not update timestamps.
 const MEMORY_FILE_SYSTEMS: [u64; 2] = [0x0102_1994, 0x8584_58F6];
 
-/// What an index does not know about.
+/// Changes since the last index update.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub(crate) struct Changes {
-    /// Files that may be others than those that were indexed, or were not indexed.
+    /// Files that are new or may have changed.
     pub(crate) dirty: Vec<Vec<u8>>,
-    /// Files and directories that are not there any more. What is dirty in them is there again.
+    /// Deleted files and directories. Dirty paths under them have been recreated.
     pub(crate) gone: Vec<Vec<u8>>,
 }
 
-/// A question to the watcher that was asked.
-pub(crate) type Asked = Option<crate::client::Pending>;
+/// A pending request to the watcher, if there is one.
+pub(crate) type MaybePending = Option<crate::client::PendingRequest>;
 
-/// Asks the watcher, if there is one.
-pub(crate) fn ask(index: &Index) -> Asked {
+pub(crate) fn ask(index: &Index) -> MaybePending {
     crate::client::ask(&index.place, index.manifest.generation)
 }
 
-/// What has changed in the directory `dir`. The inner error says why that cannot be known.
+/// Returns the changes under `dir`. The inner error is the reason why they cannot be determined.
 pub(crate) fn changes(
     index: &Index,
     dir: &[u8],
-    asked: Asked,
-    wanted: Wanted<'_>,
+    asked: MaybePending,
+    wanted: CancelToken<'_>,
 ) -> Result<Result<Changes, &'static str>, Error> {
-    let told = asked.and_then(|pending| pending.answer(wanted));
+    let reported = asked.and_then(|pending| pending.answer(wanted));
     wanted.check()?;
-    if let Some(changes) = told {
+    if let Some(changes) = reported {
         return Ok(changes);
     }
     let root = &index.place.root;
-    let system = rustix::fs::statfs(root).map_err(crate::error::at(root, "cannot be looked at"))?;
+    let system = rustix::fs::statfs(root).map_err(crate::error::at(root, "cannot stat"))?;
     #[allow(clippy::cast_sign_loss, clippy::unnecessary_cast)]
     if MEMORY_FILE_SYSTEMS.contains(&(system.f_type as u64)) {
-        return Ok(Err("nobody watches, and files in memory change without a trace"));
+        return Ok(Err(
+            "no watcher is running, and timestamps on an in-memory file system are unreliable",
+        ));
     }
     sweep(index, dir, wanted)
 }
 
-/// Looks at every file in the directory `dir`. The inner error says why that cannot be done.
-pub(crate) fn sweep(index: &Index, dir: &[u8], wanted: Wanted<'_>) -> Result<Result<Changes, &'static str>, Error> {
+/// Checks the stamp of every file under `dir`. The inner error is the reason why that is impossible.
+pub(crate) fn sweep(
+    index: &Index,
+    dir: &[u8],
+    wanted: CancelToken<'_>,
+) -> Result<Result<Changes, &'static str>, Error> {
     let place = &index.place;
     let tree = tree::gather(&place.root, dir, index.manifest.device, place.own.as_deref(), wanted)?;
     if !tree.trouble.is_empty() {
@@ -63,11 +68,11 @@ pub(crate) fn sweep(index: &Index, dir: &[u8], wanted: Wanted<'_>) -> Result<Res
     compare(entries, &tree.files, wanted).map(Ok)
 }
 
-/// What of `files` is not what `entries` say.
+/// Compares the current `files` with the indexed `entries`.
 pub(crate) fn compare<'a>(
     entries: impl Iterator<Item = &'a Entry>,
     files: &[(Vec<u8>, crate::stamp::Stamp)],
-    wanted: Wanted<'_>,
+    wanted: CancelToken<'_>,
 ) -> Result<Changes, Error> {
     let mut known: HashMap<&[u8], &Entry> = HashMap::with_capacity(files.len());
     for (number, entry) in entries.enumerate() {

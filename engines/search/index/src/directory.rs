@@ -1,29 +1,29 @@
-//! Asking the index that covers a directory, wherever its root is.
+//! Queries the index that covers a directory, which may be rooted at an ancestor.
 
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
+use crate::cancel::CancelToken;
 use crate::client::renew;
 use crate::error::Error;
 use crate::plan::Query;
-use crate::query::{Answer, Ask, Scope};
-use crate::store::{Home, Index};
-use crate::wanted::Wanted;
+use crate::query::{QueryRequest, QueryResult, Scope};
+use crate::store::{Index, IndexHome};
 
 /// A directory in a tree that has an index.
 #[derive(Debug)]
-pub struct Below {
+pub struct DirectoryIndex {
     index: Index,
     dir: Vec<u8>,
 }
 
-impl Below {
-    /// The directory `path` and the nearest index that covers it; none when there is none, or `path` is no directory. A
-    /// damaged index is told to its watcher, which makes it anew.
+impl DirectoryIndex {
+    /// Opens the nearest index that covers `path`. Returns `None` if there is none or `path` is not a directory. A
+    /// corrupt index is reported to its watcher, which rebuilds it.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] when the index is damaged, others when it cannot be read: everything is to be searched then.
-    pub fn find(home: &Home, path: &Path) -> Result<Option<Below>, Error> {
+    /// The index is corrupt ([`Error::Corrupt`]) or unreadable. The caller must then search all files.
+    pub fn find(home: &IndexHome, path: &Path) -> Result<Option<DirectoryIndex>, Error> {
         let Some(path) = path.canonicalize().ok().filter(|p| p.is_dir()) else {
             return Ok(None);
         };
@@ -35,7 +35,7 @@ impl Below {
         };
         let dir = dir.as_os_str().as_bytes().to_vec();
         match Index::open(&place) {
-            Ok(index) => Ok(Some(Below { index, dir })),
+            Ok(index) => Ok(Some(DirectoryIndex { index, dir })),
             Err(error) => {
                 if error.is_corrupt() {
                     renew(&place);
@@ -45,24 +45,24 @@ impl Below {
         }
     }
 
-    /// Asks which files of the directory have to be searched. Paths in the answer are relative to the directory.
+    /// Returns the files to search, relative to the directory.
     ///
     /// # Errors
-    /// As those of [`Index::ask`]; a damaged index is told to its watcher.
-    pub fn ask(&self, query: &Query, scope: Scope, wanted: Wanted<'_>) -> Result<Answer, Error> {
-        let answer = self.index.ask(Ask {
+    /// As [`Index::ask`]. A corrupt index is reported to its watcher.
+    pub fn ask(&self, query: &Query, scope: Scope, wanted: CancelToken<'_>) -> Result<QueryResult, Error> {
+        let answer = self.index.ask(QueryRequest {
             query,
             dir: &self.dir,
             scope,
             wanted,
         });
         match answer {
-            Ok(Answer::Files(mut files)) => {
+            Ok(QueryResult::Files(mut files)) => {
                 let skip = if self.dir.is_empty() { 0 } else { self.dir.len() + 1 };
                 for file in files.iter_mut().filter(|_| skip > 0) {
                     file.drain(..skip.min(file.len()));
                 }
-                Ok(Answer::Files(files))
+                Ok(QueryResult::Files(files))
             }
             Err(error) if error.is_corrupt() => {
                 renew(self.index.place());
@@ -82,9 +82,9 @@ mod tests {
     use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
     #[test]
-    fn an_answer_that_nobody_wants_is_not_worked_out() {
+    fn a_cancelled_query_stops() {
         let dir = tempfile::tempdir().unwrap();
-        let (root, home) = (dir.path().join("tree"), Home::new(dir.path().join("indexes")));
+        let (root, home) = (dir.path().join("tree"), IndexHome::new(dir.path().join("indexes")));
         for d in 0..4 {
             let sub = root.join(format!("d{d}"));
             std::fs::create_dir_all(&sub).unwrap();
@@ -102,16 +102,16 @@ mod tests {
             crlf: false,
         };
         let query = plan(&["word7"], syntax);
-        // Somebody who listens to the questions of searches and never answers.
+        // A fake watcher that accepts connections and never replies.
         for silent in [false, true] {
             let _watcher = silent.then(|| std::os::unix::net::UnixListener::bind(place.dir().join("watch")).unwrap());
-            let below = Below::find(&home, &root).unwrap().unwrap();
-            // It is looked again and again, and each time it may be the last.
+            let below = DirectoryIndex::find(&home, &root).unwrap().unwrap();
+            // Cancel at each check in turn.
             let mut looks = 0;
             loop {
                 let left = AtomicUsize::new(looks);
                 let is_wanted = || left.fetch_update(Relaxed, Relaxed, |n| n.checked_sub(1)).is_ok();
-                match below.ask(&query, Scope::LinesOfText, Wanted::so_long(&is_wanted)) {
+                match below.ask(&query, Scope::LinesOfText, CancelToken::from_fn(&is_wanted)) {
                     Err(Error::Unwanted) => looks += 1,
                     Ok(_) => break,
                     Err(error) => panic!("{error}"),
