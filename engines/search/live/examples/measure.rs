@@ -1,8 +1,7 @@
-//! Measures searching as one types: the time to the first find, the time until a cancelled query's threads are idle, and the
-//! memory of many matches.
+//! Measures live search: time to the first match, time until a cancelled query is idle, and memory use.
 //!
-//! `measure DIR [TEXT…]` searches for each text over the files below DIR, lets it run and cancels it; `measure --index …` does
-//! so with the index that covers DIR, if there is one; `measure --matches N` finds N matches.
+//! `measure DIR [TEXT…]` runs and cancels a search for each text under DIR. `measure --index …` also uses the index
+//! that covers DIR, if any. `measure --matches N` finds N matches.
 
 #![allow(clippy::print_stdout, reason = "a program that prints figures")]
 
@@ -57,7 +56,7 @@ fn matches(n: usize) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// One query: the time to its first find, if it is let run; and the time until it is idle after it was cancelled.
+/// Measures one query's time to its first match, and its time to become idle after cancellation.
 fn typed(sources: &[Arc<dyn Source>], text: &str, stop_after: Option<Duration>) -> Result<Times, Box<dyn Error>> {
     let compiled = query(text).compile()?;
     let (results, progress) = (Results::default(), Progress::default());
@@ -75,7 +74,7 @@ fn typed(sources: &[Arc<dyn Source>], text: &str, stop_after: Option<Duration>) 
             all.cancel();
             at
         });
-        // A thread that panicked has said so.
+        // The panic hook has already reported any panic.
         let ended = running.join().ok();
         ended
             .zip(at)
@@ -131,7 +130,7 @@ fn measure(files: Files, words: &[String]) -> Result<(), Box<dyn Error>> {
             wholes.push(t.whole);
             found = t.matches;
         }
-        // All through the time that it takes.
+        // Spread the cancellations over the whole duration.
         let step = (wholes.iter().min().copied().unwrap_or_default() / 40).min(Duration::from_millis(4));
         for i in 0..40 {
             let t = typed(&sources, w, Some(step * i))?;

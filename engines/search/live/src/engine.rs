@@ -1,7 +1,7 @@
-//! Search as an engine of the session: it is told what is searched for, runs the newest query only, and publishes how far
-//! that is and the part of the list that is looked at. While nothing is asked of it, it does nothing at all.
+//! The session's search engine. It runs only the newest query and publishes its progress and the visible part of the
+//! results. It does no work while idle.
 
-mod life;
+mod state;
 
 use std::{
     collections::BTreeSet,
@@ -18,36 +18,36 @@ use qd_core::{
 };
 use tokio::{sync::mpsc, task::JoinError, time::MissedTickBehavior};
 
-use self::life::Life;
+use self::state::EngineState;
 use crate::{
-    files::Silence,
+    files::IndexUnavailable,
     haystack::Source,
-    look::{Look, Page},
-    query::{Compiled, Query, QueryError},
+    paging::{Page, PageRequest},
+    query::{CompiledQuery, Query, QueryError},
     replace::{Plan, Report},
     results::{Results, Totals},
     work::Fault,
 };
 
-/// How often the numbers of a running query are published.
-const PACE: Duration = Duration::from_millis(33);
-/// How long what was found before stays in sight while a query has found nothing yet.
+/// The interval between progress updates of a running query.
+const PUBLISH_INTERVAL: Duration = Duration::from_millis(33);
+/// How long the previous results stay visible while a new query has no match yet.
 const LINGER: Duration = Duration::from_millis(150);
-/// How long what a query has found may stand for what its extension can find: files change.
+/// How long a query's results may be reused to narrow an extended query. Files can change meanwhile.
 const FRESH: Duration = Duration::from_secs(10);
 
-/// What the engine is started with.
+/// Engine configuration.
 #[derive(Clone)]
 pub struct Config {
-    /// What is searched.
+    /// The sources to search.
     pub sources: Vec<Arc<dyn Source>>,
-    /// Where journals of replacements are kept.
+    /// The directory for undo journals.
     pub state: PathBuf,
 }
 
 impl fmt::Debug for Config {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let kinds: Vec<&str> = self.sources.iter().map(|s| s.kind().word()).collect();
+        let kinds: Vec<&str> = self.sources.iter().map(|s| s.kind().as_str()).collect();
         f.debug_struct("Config")
             .field("sources", &kinds)
             .field("state", &self.state)
@@ -55,25 +55,25 @@ impl fmt::Debug for Config {
     }
 }
 
-/// What the engine can be asked.
+/// A command to the engine.
 pub enum Command {
-    /// Search for this from now on. What runs is cancelled.
+    /// Start this query and cancel the running one.
     Search(Query),
-    /// Search for the same again, everywhere.
+    /// Repeat the query over all haystacks.
     Again,
-    /// Stop; what was found stays.
+    /// Stop the query and keep its results.
     Cancel,
-    /// Show this part of the list; it is shown anew whenever it changes.
-    Look(Look),
-    /// Search in these from now on.
+    /// Set the visible part of the list. It is republished whenever it changes.
+    Look(PageRequest),
+    /// Replace the sources.
     Sources(Vec<Arc<dyn Source>>),
-    /// Work out what would be replaced by this.
+    /// Preview a replacement with this template.
     Plan(String),
-    /// Replace, but for these hunks: a file's place in the plan, and the hunk's in the file.
+    /// Apply the plan, except for these hunks: (file index, hunk index).
     Apply(BTreeSet<(u32, u32)>),
-    /// Take the last replacement back.
+    /// Undo the last replacement.
     Undo,
-    /// Forget the plan.
+    /// Discard the plan.
     Leave,
 }
 
@@ -93,88 +93,88 @@ impl fmt::Debug for Command {
     }
 }
 
-/// Where the query is.
+/// The state of the query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum State {
-    /// Nothing is searched for.
+    /// There is no query.
     #[default]
     Idle,
-    /// It runs.
+    /// The query is running.
     Running,
-    /// It has searched everything.
+    /// The query has completed.
     Done,
-    /// It was stopped.
+    /// The query was cancelled.
     Cancelled,
 }
 
-/// What a replacement is at.
+/// The state of a replacement.
 #[derive(Debug, Clone, Default)]
 pub enum Replace {
-    /// There is none.
+    /// No replacement is in progress.
     #[default]
     Off,
-    /// Something is being done, in a word.
+    /// A step is running, with its label.
     Working(&'static str),
-    /// This would be replaced.
+    /// The preview is ready.
     Planned(Arc<Plan>),
-    /// It cannot be worked out, and why.
+    /// The step failed, with the error message.
     Refused(String),
-    /// It was done.
+    /// The replacement was applied.
     Applied(Arc<Report>),
-    /// It was taken back.
+    /// The replacement was undone.
     Undone(Arc<Report>),
 }
 
-/// What panes see.
+/// The state that the engine publishes for panes.
 #[derive(Debug, Clone, Default)]
 pub struct View {
-    /// The query whose finds are shown.
+    /// The query whose results are shown.
     pub query: Query,
-    /// Its number; another number is another list.
+    /// The query's generation. It changes with the result list.
     pub number: u64,
-    /// Where it is.
+    /// The query's state.
     pub state: State,
-    /// Why what was asked for last cannot run. The list is that of the query before.
+    /// The error in the latest query, if any. The list then belongs to the previous query.
     pub error: Option<QueryError>,
-    /// What was found.
+    /// The results.
     pub results: Arc<Results>,
-    /// The numbers of it.
+    /// The result counts.
     pub totals: Totals,
     /// Haystacks that were searched.
     pub files: u64,
     /// Bytes that were read.
     pub bytes: u64,
-    /// How long it has taken.
+    /// The elapsed time.
     pub elapsed: Duration,
-    /// How long it took to the first find.
+    /// The time to the first match.
     pub first: Option<Duration>,
-    /// How much could not be searched.
+    /// The number of haystacks that could not be searched.
     pub fault_count: u64,
-    /// The first thousand of these.
+    /// The first thousand of these errors.
     pub faults: Arc<Vec<Fault>>,
-    /// How many files the index left to be searched, or why it was not used; `None` where none was asked.
-    pub index: Option<Result<usize, Silence>>,
-    /// The part of the list that is looked at.
+    /// The number of candidates from the index, or why it was not used. `None` if no index was queried.
+    pub index: Option<Result<usize, IndexUnavailable>>,
+    /// The visible part of the list.
     pub page: Option<Arc<Page>>,
-    /// What a replacement is at.
+    /// The state of the replacement.
     pub replace: Replace,
-    /// What is searched.
+    /// The sources being searched.
     pub sources: Arc<Vec<Arc<dyn Source>>>,
-    /// The query as it finds.
-    pub compiled: Option<Compiled>,
+    /// The compiled query.
+    pub compiled: Option<CompiledQuery>,
 }
 
 impl fmt::Debug for dyn Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.kind().word())
+        f.write_str(self.kind().as_str())
     }
 }
 
-/// Why the engine fails.
+/// A fatal engine error.
 #[derive(Debug, thiserror::Error)]
 pub enum LiveError {
     /// One of its threads panicked.
-    #[error("a thread of the search ended: {0}")]
+    #[error("a search thread failed: {0}")]
     Thread(String),
 }
 
@@ -188,11 +188,11 @@ impl From<JoinError> for LiveError {
 #[derive(Debug)]
 pub struct LiveEngine;
 
-/// Says what has become of work on files.
-fn say(cx: &Context<LiveEngine>, done: &Replace) {
+/// Emits a record for a finished replacement or undo.
+fn emit_record(cx: &Context<LiveEngine>, done: &Replace) {
     let (word, report) = match done {
         Replace::Applied(r) => ("replaced", r),
-        Replace::Undone(r) => ("taken back", r),
+        Replace::Undone(r) => ("undone", r),
         _ => return,
     };
     let severity = if report.refused.is_empty() {
@@ -201,7 +201,7 @@ fn say(cx: &Context<LiveEngine>, done: &Replace) {
         Severity::Warn
     };
     let text = format!(
-        "{word} in {} files, {} left as they are",
+        "{word} in {} files, {} skipped",
         report.done.len(),
         report.refused.len()
     );
@@ -218,29 +218,29 @@ impl Engine for LiveEngine {
 
     fn schema() -> Schema {
         Schema::records()
-            .with("query", FieldType::Keyword, "what was searched for")
-            .with("matches", FieldType::Number, "how many matches were found")
-            .with("files", FieldType::Number, "how many files were searched")
+            .with("query", FieldType::Keyword, "query text")
+            .with("matches", FieldType::Number, "number of matches")
+            .with("files", FieldType::Number, "number of files searched")
     }
 
     async fn run(config: Config, mut cx: Context<Self>) -> Result<(), LiveError> {
-        let (tell, mut told) = mpsc::unbounded_channel();
-        let mut life = Life::new(config, tell);
-        let first = life.picture();
+        let (notify, mut notified) = mpsc::unbounded_channel();
+        let mut state = EngineState::new(config, notify);
+        let first = state.snapshot();
         cx.publish(first);
         cx.running();
-        let mut tick = tokio::time::interval(PACE);
+        let mut tick = tokio::time::interval(PUBLISH_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            let running = life.running();
+            let running = state.running();
             let looking = async {
-                match &mut life.looking {
+                match &mut state.looking {
                     Some((n, task)) => (*n, task.await),
                     None => std::future::pending().await,
                 }
             };
             let job = async {
-                match &mut life.job {
+                match &mut state.job {
                     Some(job) => job.await,
                     None => std::future::pending().await,
                 }
@@ -248,23 +248,23 @@ impl Engine for LiveEngine {
             tokio::select! {
                 request = cx.next() => {
                     let Some(Request { command, reply }) = request else {
-                        life.generations.cancel();
-                        while let Some(ended) = life.threads.join_next().await {
+                        state.generations.cancel();
+                        while let Some(ended) = state.threads.join_next().await {
                             ended?;
                         }
                         return Ok(());
                     };
-                    answer(&mut life, command, reply);
+                    answer(&mut state, command, reply);
                 }
-                Some(number) = told.recv() => {
-                    // The first find is shown at once.
-                    if life.run_mut(number).is_none() {
+                Some(number) = notified.recv() => {
+                    // The first match is shown at once.
+                    if state.run_mut(number).is_none() {
                         continue;
                     }
                 }
-                Some(ended) = life.threads.join_next() => {
+                Some(ended) = state.threads.join_next() => {
                     let (number, whole) = ended?;
-                    let Some(run) = life.run_mut(number) else { continue };
+                    let Some(run) = state.run_mut(number) else { continue };
                     run.ended = Some((Instant::now(), whole));
                     if whole {
                         let t = run.results.totals();
@@ -275,34 +275,34 @@ impl Engine for LiveEngine {
                             .body("searched");
                         cx.records().offer(record.finish());
                     }
-                    if life.next.as_ref().is_some_and(|r| r.token.number() == number && r.results.version() == 0) {
-                        life.switch();
+                    if state.next.as_ref().is_some_and(|r| r.token.number() == number && r.results.version() == 0) {
+                        state.switch();
                     }
                 }
                 (number, done) = looking => {
-                    life.looking = None;
-                    life.took(number, done?);
+                    state.looking = None;
+                    state.took(number, done?);
                 }
                 done = job => {
-                    life.job = None;
+                    state.job = None;
                     let done = done?;
-                    say(&cx, &done);
-                    life.view.replace = done;
+                    emit_record(&cx, &done);
+                    state.view.replace = done;
                 }
                 _ = tick.tick(), if running => {
-                    if life.next.as_ref().is_some_and(|r| r.elapsed() >= LINGER && r.results.version() == 0) {
-                        life.switch();
+                    if state.next.as_ref().is_some_and(|r| r.elapsed() >= LINGER && r.results.version() == 0) {
+                        state.switch();
                     }
                 }
             }
-            life.plan_on();
-            life.relook();
-            let picture = life.picture();
-            cx.publish(picture);
+            state.plan_on();
+            state.refresh_page();
+            let snapshot = state.snapshot();
+            cx.publish(snapshot);
         }
     }
 }
 
-fn answer(life: &mut Life, command: Command, reply: ReplyTo<Result<(), QueryError>>) {
-    reply.send(life.obey(command));
+fn answer(state: &mut EngineState, command: Command, reply: ReplyTo<Result<(), QueryError>>) {
+    reply.send(state.execute(command));
 }

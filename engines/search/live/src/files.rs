@@ -13,7 +13,7 @@ use std::{
 };
 
 use ignore::{IncrementalIgnore, WalkBuilder, WalkState};
-use qd_search_index::Home;
+use qd_search_index::IndexHome;
 use rustix::fs::{Mode, OFlags};
 
 use crate::{
@@ -21,7 +21,7 @@ use crate::{
     index::TreeIndex,
     query::Query,
     token::Token,
-    work::{Go, Work},
+    work::{VisitResult, Work},
 };
 
 /// The most threads that walk and search.
@@ -30,23 +30,23 @@ const THREADS: usize = 8;
 /// Candidates that a thread takes at once.
 const BATCH: usize = 8;
 
-/// What may know which files can match at all, an index of the tree for one. It may only leave files out that are proven
-/// not to match; what it names is searched if a walk would come to it.
+/// A provider of candidate files, such as an index. It may omit only files that provably cannot match. Candidates are
+/// still subject to the ignore rules.
 pub trait Candidates: Send + Sync {
-    /// The candidates of a query, as paths below the root. It returns soon after the token says stop.
+    /// Returns the candidates as paths relative to the root. Must return soon after the token is cancelled.
     ///
     /// # Errors
-    /// When it cannot tell: all files are walked.
-    fn candidates(&self, query: &Query, token: &Token) -> Result<Vec<Vec<u8>>, Silence>;
+    /// The candidates are unknown, so all files are walked.
+    fn candidates(&self, query: &Query, token: &Token) -> Result<Vec<Vec<u8>>, IndexUnavailable>;
 }
 
-/// Why an index does not say which files can match.
+/// The reason why an index was not used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Silence {
-    /// There is none.
-    #[error("there is none of this tree; `qd search index build` makes it")]
+pub enum IndexUnavailable {
+    /// The tree has no index.
+    #[error("this tree has no index; create one with `qd search index build`")]
     Missing,
-    /// It cannot speak for the query, or for the files as they are now.
+    /// The index is unusable for this query or for the current state of the files.
     #[error("{0}")]
     Because(String),
 }
@@ -80,11 +80,11 @@ impl Files {
         }
     }
 
-    /// The same, and where an index of the person's covers `root` it is asked before anything is walked.
+    /// Like [`Files::new`], but queries the user's index for `root`, if there is one, before walking.
     #[must_use]
     pub fn indexed(root: impl Into<PathBuf>) -> Self {
         let files = Self::new(root);
-        match Home::from_env() {
+        match IndexHome::from_env() {
             Ok(home) => {
                 let index = TreeIndex::new(home, &files.root);
                 files.with_index(Arc::new(index))
@@ -93,7 +93,7 @@ impl Files {
         }
     }
 
-    /// Asks this for candidates before it walks.
+    /// Sets the provider that is queried for candidates before walking.
     #[must_use]
     pub fn with_index(mut self, index: Arc<dyn Candidates>) -> Self {
         self.index = Some(index);
@@ -106,7 +106,7 @@ impl Files {
         &self.root
     }
 
-    /// The walk over everything that the query is about, if its globs are any.
+    /// Builds the directory walk. Returns `None` if the query's globs are invalid.
     fn walker(&self, scope: Scope<'_>, work: &Work<'_>) -> Option<WalkBuilder> {
         let q = &scope.query.query;
         let mut b = WalkBuilder::new(&self.root);
@@ -146,19 +146,19 @@ impl Files {
                 }
                 let file = OneFile::below(&self.root, entry.into_path());
                 match visitor.visit(&file) {
-                    Go::On => WalkState::Continue,
-                    Go::Stop => WalkState::Quit,
+                    VisitResult::On => WalkState::Continue,
+                    VisitResult::Stop => WalkState::Quit,
                 }
             })
         });
     }
 
-    /// Searches those candidates that the walk would come to; not so when it has to be done after all.
+    /// Searches the candidates that the walk would visit. Returns false if a full walk is needed after all.
     fn search_candidates(&self, ids: &[Vec<u8>], walker: &WalkBuilder, work: &Work<'_>) -> bool {
         let Some(mut rules) = walker.build_matchers().into_iter().next() else {
             return false;
         };
-        // Rules around the tree that are not understood are for the walk to tell.
+        // Leave invalid ignore rules in parent directories for the walk to report.
         if rules.matched_with_errors("x", true).1.is_some() {
             return false;
         }
@@ -174,7 +174,7 @@ impl Files {
                         return;
                     }
                     if let Some(file) = self.admit(id, &mut rules, work)
-                        && visitor.visit(&file) == Go::Stop
+                        && visitor.visit(&file) == VisitResult::Stop
                     {
                         return;
                     }
@@ -192,7 +192,7 @@ impl Files {
         true
     }
 
-    /// The file, if a walk would come to it.
+    /// Returns the file if a walk would visit it.
     fn admit(&self, id: &[u8], rules: &mut IncrementalIgnore, work: &Work<'_>) -> Option<OneFile> {
         let file = self.file(id);
         let (verdict, error) = rules.matched_with_errors(OsStr::from_bytes(id), false);
@@ -209,7 +209,7 @@ impl Files {
         let share = || {
             let mut visitor = work.visitor();
             while let Some(id) = ids.get(next.fetch_add(1, Ordering::Relaxed)) {
-                if visitor.visit(&self.file(id)) == Go::Stop {
+                if visitor.visit(&self.file(id)) == VisitResult::Stop {
                     return;
                 }
             }
@@ -248,7 +248,8 @@ impl Source for Files {
         let done = match asked {
             Some(Ok(ids)) => {
                 let done = self.search_candidates(&ids, &walker, work);
-                let why = || Silence::Because("ignore rules around the tree are not understood".to_owned());
+                let why =
+                    || IndexUnavailable::Because("the root or a parent directory has invalid ignore rules".to_owned());
                 work.index(done.then_some(ids.len()).ok_or_else(why));
                 done
             }
@@ -300,17 +301,17 @@ impl Haystack for OneFile {
     }
 }
 
-/// Opens a regular file. What has become a FIFO or a device since it was listed does not hold anybody up.
+/// Opens a regular file, without blocking if it was replaced by a FIFO or device since it was listed.
 pub(crate) fn open_regular(path: &Path) -> io::Result<File> {
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC | OFlags::NOCTTY;
     let file = File::from(rustix::fs::open(path, flags, Mode::empty())?);
     if !file.metadata()?.is_file() {
-        return Err(io::Error::other("it is no regular file"));
+        return Err(io::Error::other("not a regular file"));
     }
     Ok(file)
 }
 
-/// A file from a byte on.
+/// Seeks to offset `at`.
 pub(crate) fn from(mut file: File, at: u64) -> io::Result<File> {
     if at > 0 {
         file.seek(SeekFrom::Start(at))?;

@@ -1,4 +1,4 @@
-//! What can be searched: a haystack is one text with a name, a source is a set of them.
+//! Searchable inputs. A haystack is one named text, and a source is a set of haystacks.
 
 use std::{
     io::{self, Read},
@@ -6,14 +6,14 @@ use std::{
     sync::Arc,
 };
 
-use crate::{query::Compiled, token::Token, work::Work};
+use crate::{query::CompiledQuery, token::Token, work::Work};
 
-/// What a source is made of: what a person is shown, and what can be done with a find in it.
+/// The kind of a source, which determines its label and the actions on a match.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Kind {
     /// Files on disk.
     Files,
-    /// What programs have written in terminals.
+    /// Terminal scrollback.
     Scrollback,
     /// Logs that are open in panes.
     Logs,
@@ -23,14 +23,14 @@ pub enum Kind {
     Bodies,
     /// Keys and values of a store.
     Keys,
-    /// What the flight recorder has of past sessions.
+    /// Past sessions in the flight recorder.
     Recorded,
 }
 
 impl Kind {
-    /// Its word.
+    /// Returns the kind's label.
     #[must_use]
-    pub const fn word(self) -> &'static str {
+    pub const fn as_str(self) -> &'static str {
         match self {
             Self::Files => "file",
             Self::Scrollback => "scrollback",
@@ -45,50 +45,50 @@ impl Kind {
 
 /// One text that can be searched.
 pub trait Haystack: Send + Sync {
-    /// What its source knows it by; of a file, its path below the root, as bytes.
+    /// Returns its ID within the source. For a file, this is the path relative to the root.
     fn id(&self) -> &[u8];
 
-    /// Opens it at a byte. What is past the end is empty.
+    /// Opens it at a byte offset. An offset past the end gives an empty reader.
     ///
     /// # Errors
-    /// When it is gone or may not be read.
+    /// It no longer exists or is unreadable.
     fn open(&self, at: u64) -> io::Result<Box<dyn Read + Send>>;
 }
 
-/// What is wanted of a source.
+/// The parameters of a search in one source.
 #[derive(Debug, Clone, Copy)]
 pub struct Scope<'a> {
     /// The query.
-    pub query: &'a Compiled,
-    /// Only these haystacks, by their ids: no other can match. `None` is all of them.
+    pub query: &'a CompiledQuery,
+    /// The IDs of the only haystacks that can match, or `None` for all.
     pub only: Option<&'a [Vec<u8>]>,
-    /// Asked before every haystack.
+    /// The cancellation token, to check before each haystack.
     pub token: &'a Token,
 }
 
 /// A set of haystacks.
 pub trait Source: Send + Sync {
-    /// What it is made of.
+    /// Returns the source's kind.
     fn kind(&self) -> Kind;
 
-    /// Gives every haystack to a visitor of `work`, on as many threads as it likes, until the token says stop. What cannot
-    /// be given is told by [`Work::fault`].
+    /// Passes every haystack to a visitor of `work`, on any number of threads, until the token is cancelled. Errors go
+    /// to [`Work::fault`].
     fn search(&self, scope: Scope<'_>, work: &Work<'_>);
 
-    /// A haystack by its id.
+    /// Looks up a haystack by its ID.
     fn again(&self, id: &[u8]) -> Option<Arc<dyn Haystack>>;
 
-    /// What a person is shown for an id.
+    /// Returns the display name for an ID.
     fn title(&self, id: &[u8]) -> String {
         String::from_utf8_lossy(id).into_owned()
     }
 
-    /// The number that a line of a haystack (from 1) has where it comes from, for going there.
+    /// Maps a haystack's line number (from 1) to the line number in its origin, for navigation.
     fn number(&self, _id: &[u8], line: u64) -> u64 {
         line
     }
 
-    /// The file it is, where it is one.
+    /// Returns the haystack's path, if it is a file.
     fn path(&self, _id: &[u8]) -> Option<PathBuf> {
         None
     }

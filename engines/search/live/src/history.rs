@@ -1,5 +1,5 @@
-//! Commands that were run, as shells have written them down: the history files of bash, zsh and fish. What a running shell
-//! has not written yet is not in them; bash writes when it ends, unless it is told otherwise.
+//! The history files of bash, zsh and fish as a source. They lack commands that a running shell has not written yet. By
+//! default, bash writes its history only on exit.
 
 use std::{
     io::Read,
@@ -14,10 +14,10 @@ use crate::{
     work::Work,
 };
 
-/// The most of a history file that is read, its end.
-const LONGEST: u64 = 16 << 20;
+/// Only this many bytes at the end of a history file are read.
+const MAX_FILE_BYTES: u64 = 16 << 20;
 
-/// Which shell writes a file so.
+/// The format of a history file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Shell {
     Bash,
@@ -25,14 +25,14 @@ enum Shell {
     Fish,
 }
 
-/// The history files of a person, read anew by every search.
+/// The user's history files, reread on every search.
 #[derive(Debug, Clone)]
 pub struct ShellHistory {
     files: Vec<(Shell, PathBuf)>,
 }
 
 impl ShellHistory {
-    /// Those that belong to this home directory; `histfile` is what the variable `HISTFILE` names, if it is set.
+    /// Uses the history files in `home`, and `histfile` (the value of `HISTFILE`) if given.
     #[must_use]
     pub fn new(home: &Path, histfile: Option<&Path>) -> Self {
         let mut files = vec![
@@ -54,9 +54,9 @@ impl ShellHistory {
         let texts = self.files.iter().filter_map(|(shell, path)| {
             let file = open_regular(path).ok()?;
             let len = file.metadata().ok()?.len();
-            let mut reader = crate::files::from(file, len.saturating_sub(LONGEST)).ok()?;
+            let mut reader = crate::files::from(file, len.saturating_sub(MAX_FILE_BYTES)).ok()?;
             let mut bytes = Vec::new();
-            reader.by_ref().take(LONGEST).read_to_end(&mut bytes).ok()?;
+            reader.by_ref().take(MAX_FILE_BYTES).read_to_end(&mut bytes).ok()?;
             let name = path.file_name()?.to_string_lossy().into_owned();
             Some(Text::new(
                 path.as_os_str().as_encoded_bytes(),
@@ -73,7 +73,7 @@ fn commands(shell: Shell, bytes: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(bytes.len());
     for line in bytes.split(|b| *b == b'\n') {
         let command = match shell {
-            // Times stand in lines of their own.
+            // Skip timestamp lines.
             Shell::Bash => Some(line).filter(|l| !(l.starts_with(b"#") && l.get(1..).is_some_and(is_number))),
             Shell::Zsh => Some(without_time(line)),
             Shell::Fish => line.strip_prefix(b"- cmd: "),

@@ -1,41 +1,41 @@
-//! The index of n-grams as what knows which files can match.
+//! The trigram index as a provider of candidate files.
 
 use std::path::PathBuf;
 
-use qd_search_index::{Answer, Below, Error, Home, Scope, Syntax, Wanted, plan};
+use qd_search_index::{CancelToken, DirectoryIndex, Error, IndexHome, QueryResult, Scope, Syntax, plan};
 
 use crate::{
-    files::{Candidates, Silence},
+    files::{Candidates, IndexUnavailable},
     query::{Case, Query},
     token::Token,
 };
 
-/// The index that covers a directory, if there is one. It is opened for each query: it may have been made, brought up to date
-/// or dropped meanwhile. Where it is missing, damaged or cannot speak for a query, all files are walked.
+/// The index that covers a directory. It is reopened for each query, because it may have been built, updated or
+/// dropped. If it is missing, corrupt or unusable for a query, all files are walked.
 #[derive(Debug, Clone)]
 pub struct TreeIndex {
-    home: Home,
+    home: IndexHome,
     root: PathBuf,
 }
 
 impl TreeIndex {
     /// The index among those in `home` that covers `root`.
     #[must_use]
-    pub fn new(home: Home, root: impl Into<PathBuf>) -> Self {
+    pub fn new(home: IndexHome, root: impl Into<PathBuf>) -> Self {
         Self {
             home,
             root: root.into(),
         }
     }
 
-    /// The answer to a query; none where there is no index.
-    fn ask(&self, query: &Query, token: &Token) -> Result<Option<Answer>, Error> {
-        let Some(below) = Below::find(&self.home, &self.root)? else {
+    /// Queries the index. Returns `None` if there is none.
+    fn ask(&self, query: &Query, token: &Token) -> Result<Option<QueryResult>, Error> {
+        let Some(below) = DirectoryIndex::find(&self.home, &self.root)? else {
             return Ok(None);
         };
         let syntax = Syntax {
             fixed_strings: !query.regex,
-            // Whether smart case minds it is left open: without it there are only more candidates.
+            // Treat smart case as case-insensitive, which can only add candidates.
             any_case: query.case != Case::Sensitive,
             unicode: true,
             dot_matches_new_line: false,
@@ -47,19 +47,19 @@ impl TreeIndex {
             .ask(
                 &plan(&[&query.text], syntax),
                 Scope::LinesOfText,
-                Wanted::so_long(&is_live),
+                CancelToken::from_fn(&is_live),
             )
             .map(Some)
     }
 }
 
 impl Candidates for TreeIndex {
-    fn candidates(&self, query: &Query, token: &Token) -> Result<Vec<Vec<u8>>, Silence> {
+    fn candidates(&self, query: &Query, token: &Token) -> Result<Vec<Vec<u8>>, IndexUnavailable> {
         match self.ask(query, token) {
-            Ok(Some(Answer::Files(files))) => Ok(files),
-            Ok(Some(Answer::Scan(why))) => Err(Silence::Because(why.to_owned())),
-            Ok(None) => Err(Silence::Missing),
-            Err(error) => Err(Silence::Because(error.to_string())),
+            Ok(Some(QueryResult::Files(files))) => Ok(files),
+            Ok(Some(QueryResult::Scan(why))) => Err(IndexUnavailable::Because(why.to_owned())),
+            Ok(None) => Err(IndexUnavailable::Missing),
+            Err(error) => Err(IndexUnavailable::Because(error.to_string())),
         }
     }
 }

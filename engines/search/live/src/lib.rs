@@ -1,31 +1,35 @@
-//! Search while one types. One query runs over any set of sources (files, scrollback, logs, history, or what else is a
-//! [`Haystack`]), is cancelled by the next keystroke, and leaves what it found in a store that stays small however much
-//! that is. Replacing, with a preview and an undo over all files, is in [`replace`].
+//! Search as you type. A query runs over any set of sources (files, scrollback, logs, history or any other
+//! [`Haystack`]), is cancelled by the next keystroke, and stores its results in bounded memory. [`replace`] adds
+//! replacement with a preview and a multi-file undo.
 //!
-//! This crate knows no screen. [`engine::LiveEngine`] is the engine a pane talks to; everything it does can be used without
-//! it: [`Query::compile`], then [`run::search`] on a thread of the caller's, then [`look::page`].
+//! This crate has no UI. Panes use [`engine::LiveEngine`]. Without it, call [`Query::compile`], then [`run::search`] on
+//! your own thread, then [`paging::page`].
 
+mod compat;
 pub mod engine;
 mod files;
 mod haystack;
 mod history;
 mod index;
-pub mod keep;
-pub mod look;
+pub mod paging;
 mod query;
 pub mod replace;
 pub mod results;
 pub mod run;
+pub mod saved;
 mod text;
 mod token;
 mod work;
 
-pub use files::{Candidates, Files, Silence};
+pub use files::{Candidates, Files, IndexUnavailable};
 pub use haystack::{Haystack, Kind, Scope, Source};
 pub use history::ShellHistory;
 pub use index::TreeIndex;
-pub use query::{Case, Compiled, Field, Query, QueryError, shell_quote};
-pub use results::{Entry, Place, Results};
+pub use query::{Case, CompiledQuery, Field, Query, QueryError, shell_quote};
+pub use results::{Entry, Position, Results};
 pub use text::{Text, Texts};
 pub use token::{Generations, Token};
-pub use work::{Fault, Go, Progress, Visitor, Work};
+pub use work::{Fault, Progress, VisitResult, Visitor, Work};
+
+#[allow(deprecated)]
+pub use compat::{Compiled, Go, Place, Silence, keep, look};

@@ -1,4 +1,4 @@
-//! What is searched for, as a person sets it, and what becomes of that: a matcher, and errors with their place.
+//! The user's query, its compiled matcher, and errors with their positions.
 
 use std::{ops::Range, path::Path};
 
@@ -10,21 +10,21 @@ use ignore::{
 };
 use serde::{Deserialize, Serialize};
 
-/// Whether upper and lower case are the same.
+/// Case sensitivity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Case {
-    /// They are, unless the text has an upper case letter.
+    /// Case-insensitive unless the text has an uppercase letter.
     #[default]
     Smart,
-    /// They are.
+    /// Case-insensitive.
     Insensitive,
-    /// They are not.
+    /// Case-sensitive.
     Sensitive,
 }
 
 impl Case {
-    /// The next one, in turn.
+    /// Returns the next mode in the cycle.
     #[must_use]
     pub const fn next(self) -> Self {
         match self {
@@ -34,9 +34,9 @@ impl Case {
         }
     }
 
-    /// Its word.
+    /// Returns the mode's label.
     #[must_use]
-    pub const fn word(self) -> &'static str {
+    pub const fn as_str(self) -> &'static str {
         match self {
             Self::Smart => "smart",
             Self::Insensitive => "ignore",
@@ -45,7 +45,7 @@ impl Case {
     }
 }
 
-/// What is searched for.
+/// A search query with its options.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Query {
@@ -53,19 +53,19 @@ pub struct Query {
     pub text: String,
     /// Whether it is a regular expression.
     pub regex: bool,
-    /// Whether it has to stand as a word.
+    /// Whether only whole words match.
     pub word: bool,
-    /// Upper and lower case.
+    /// Case sensitivity.
     pub case: Case,
     /// Whether hidden files are searched too.
     pub hidden: bool,
-    /// Globs with blanks between, each as after `rg -g`: `*.rs !target/**`.
+    /// Space-separated globs, as for `rg -g`: `*.rs !target/**`.
     pub globs: String,
-    /// File types with blanks between, as after `rg -t`; with `!` before it, as after `-T`: `rust !js`.
+    /// Space-separated file types, as for `rg -t`, or `rg -T` with a leading `!`: `rust !js`.
     pub types: String,
 }
 
-/// The part of a query in which something is wrong.
+/// The query field that has an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Field {
     /// The text.
@@ -76,29 +76,29 @@ pub enum Field {
     Types,
 }
 
-/// Why a query cannot run.
+/// An invalid query.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct QueryError {
-    /// Where.
+    /// The invalid field.
     pub field: Field,
-    /// What is wrong, in one line.
+    /// A one-line message.
     pub message: String,
-    /// The bytes of the field that are wrong.
+    /// The invalid byte range in the field.
     pub span: Range<usize>,
 }
 
-/// A query that can run. Clones share what was compiled.
+/// A compiled query. Clones share the matcher.
 #[derive(Debug, Clone)]
-pub struct Compiled {
-    /// What it was made of.
+pub struct CompiledQuery {
+    /// The source query.
     pub query: Query,
-    /// What finds.
+    /// The matcher.
     pub matcher: RegexMatcher,
     types: Types,
 }
 
-/// The words of a field, with where they stand.
+/// Splits a field into words with their byte ranges.
 fn words(text: &str) -> impl Iterator<Item = (Range<usize>, &str)> {
     text.split([' ', '\t', ',']).filter(|w| !w.is_empty()).map(|w| {
         let from = w.as_ptr() as usize - text.as_ptr() as usize;
@@ -106,7 +106,7 @@ fn words(text: &str) -> impl Iterator<Item = (Range<usize>, &str)> {
     })
 }
 
-/// The first sentence of an error that may take several lines.
+/// Returns the last non-empty line of a multi-line error.
 fn one_line(text: &str) -> String {
     let line = text
         .lines()
@@ -117,14 +117,14 @@ fn one_line(text: &str) -> String {
 }
 
 impl Query {
-    /// Whether its text means itself.
+    /// Returns whether the text is matched literally.
     #[must_use]
     pub fn is_literal(&self) -> bool {
         !self.regex || !self.text.chars().any(regex_syntax::is_meta_character)
     }
 
-    /// Whether whatever matches this matches `other` too, on the same line, so that only what `other` found has to be looked
-    /// at again.
+    /// Returns whether every line that matches `self` also matches `other`, so that only `other`'s results need to be
+    /// searched.
     #[must_use]
     pub fn narrows(&self, other: &Self) -> bool {
         !other.text.is_empty()
@@ -142,18 +142,18 @@ impl Query {
         self.text.contains('\r') || self.regex && escapes.iter().any(|escape| self.text.contains(escape))
     }
 
-    /// Makes a matcher of it.
+    /// Compiles the query.
     ///
     /// # Errors
-    /// When the expression, a glob or a type is none, with its place.
-    pub fn compile(&self) -> Result<Compiled, QueryError> {
+    /// The expression, a glob or a type is invalid. The error includes its position.
+    pub fn compile(&self) -> Result<CompiledQuery, QueryError> {
         let wrong = |message: String, span: Range<usize>| QueryError {
             field: Field::Text,
             message,
             span,
         };
         if self.regex {
-            // Parsed first by itself: only so is the place known.
+            // Parse separately first, because only the parser reports error positions.
             let parsed = regex_syntax::ParserBuilder::new().utf8(false).build().parse(&self.text);
             match parsed {
                 Ok(_) => {}
@@ -184,7 +184,7 @@ impl Query {
             .build(&self.text)
             .map_err(|e| wrong(one_line(&e.to_string()), 0..self.text.len()))?;
         self.overrides(Path::new("/"))?;
-        Ok(Compiled {
+        Ok(CompiledQuery {
             types: self.compile_types()?,
             query: self.clone(),
             matcher,
@@ -203,7 +203,7 @@ impl Query {
             if name != "all" && !known.iter().any(|k| k == name) {
                 return Err(QueryError {
                     field: Field::Types,
-                    message: format!("there is no file type \u{201c}{name}\u{201d}"),
+                    message: format!("unknown file type \u{201c}{name}\u{201d}"),
                     span,
                 });
             }
@@ -220,7 +220,7 @@ impl Query {
         })
     }
 
-    /// The globs, as they are meant below `root`.
+    /// Compiles the globs relative to `root`.
     pub(crate) fn overrides(&self, root: &Path) -> Result<Override, QueryError> {
         let mut b = OverrideBuilder::new(root);
         for (span, w) in words(&self.globs) {
@@ -237,7 +237,7 @@ impl Query {
         })
     }
 
-    /// The command line of ripgrep that finds the same below `root`.
+    /// Returns the equivalent ripgrep command line.
     #[must_use]
     pub fn rg_command(&self, root: Option<&str>) -> String {
         let mut out = vec!["rg".to_owned()];
@@ -273,13 +273,12 @@ impl Query {
     }
 }
 
-impl Compiled {
-    /// The types that are wanted.
+impl CompiledQuery {
     pub(crate) const fn types(&self) -> &Types {
         &self.types
     }
 
-    /// The matches in a line, the first so many.
+    /// Returns the first `most` matches in a line.
     #[must_use]
     pub fn marks(&self, line: &[u8], most: usize) -> Vec<Range<usize>> {
         let mut marks = Vec::new();
@@ -292,7 +291,7 @@ impl Compiled {
     }
 }
 
-/// A word as a shell reads it back.
+/// Quotes a word for a shell.
 #[must_use]
 pub fn shell_quote(word: &str) -> String {
     qd_os::text::shell_quote(word).into_owned()
@@ -373,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn the_command_line_says_the_same() {
+    fn rg_command_is_equivalent() {
         let query = Query {
             text: "it's".into(),
             word: true,

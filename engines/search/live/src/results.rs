@@ -1,6 +1,6 @@
-//! What was found, small: of every line its number, its place and the first match's column, as differences of a few bytes
-//! each, in blocks. Blocks stay in memory up to a bound and go to a file without a name beyond it; texts are not kept, they are
-//! read again when they are looked at. Names of files stay in memory, up to a bound of their own.
+//! A compact store of search results. Each line's number, offset and first match column are delta-encoded in blocks,
+//! which spill to an anonymous file above a memory limit. Line texts are not stored but reread for display. Names stay
+//! in memory, with their own limit.
 
 use std::{
     cmp::Ordering,
@@ -11,6 +11,9 @@ use std::{
 };
 
 use parking_lot::Mutex;
+
+#[allow(deprecated)]
+pub use crate::compat::Place;
 
 /// Lines in a block.
 pub(crate) const BLOCK_LINES: usize = 1024;
@@ -26,31 +29,31 @@ const GROUPS: usize = 1_000_000;
 pub struct Entry {
     /// Its number, from 1.
     pub line: u64,
-    /// Where it begins, in bytes of the decoded text.
+    /// The line's byte offset in the decoded text.
     pub offset: u64,
-    /// Where in it the first match begins, in bytes.
+    /// The byte offset of the first match in the line.
     pub column: u64,
     /// How many matches are in it.
     pub matches: u32,
 }
 
-/// A row of the list: a haystack's heading, or one of its lines. It stays what it is while more is found.
+/// A position in the result list: a haystack's heading or one of its lines. It stays valid as results are added.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Place {
+pub struct Position {
     /// The haystack, in the order in which they were found.
     pub group: u32,
     /// Which of its lines, from 0; `None` is the heading.
     pub line: Option<u32>,
 }
 
-/// What is known of a haystack in which something was found.
+/// A haystack with at least one match.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Group {
     /// Its number.
     pub id: u32,
-    /// The source it is of, by its place in the list of sources.
+    /// The index of its source.
     pub source: u16,
-    /// What its source knows it by.
+    /// Its ID within the source.
     pub name: Vec<u8>,
     /// Lines that match.
     pub lines: u32,
@@ -58,7 +61,7 @@ pub struct Group {
     pub matches: u64,
 }
 
-/// The numbers of a store at one moment.
+/// Result counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Totals {
     /// Haystacks in which something was found.
@@ -67,12 +70,12 @@ pub struct Totals {
     pub lines: u64,
     /// Matches.
     pub matches: u64,
-    /// Lines that were counted but could not be kept.
+    /// Lines that were counted but not stored, because a limit was reached.
     pub unlisted: u64,
 }
 
 #[derive(Debug)]
-struct Kept {
+struct GroupRecord {
     name_at: u32,
     name_len: u32,
     lines: u32,
@@ -92,10 +95,10 @@ struct Block {
     lines: u16,
 }
 
-/// No block, and the number of a haystack that is only counted.
+/// Marks the end of a block chain, and a haystack that is only counted.
 const NONE: u32 = u32::MAX;
 
-/// Bytes that are appended and read by their place; what is too much for memory is in a file.
+/// An append-only byte store that spills to a file.
 #[derive(Debug, Default)]
 struct Spill {
     memory: Vec<u8>,
@@ -110,7 +113,7 @@ impl Spill {
             return None;
         }
         if self.memory.len() + bytes.len() > bound && self.write_out().is_err() {
-            // There is no room on disk either: what was kept stays, the rest is counted.
+            // The disk is full too. Keep the stored results and only count the rest.
             self.full = true;
             return None;
         }
@@ -143,17 +146,17 @@ impl Spill {
 
 #[derive(Debug, Default)]
 struct Store {
-    groups: Vec<Kept>,
+    groups: Vec<GroupRecord>,
     blocks: Vec<Block>,
     names: Vec<u8>,
     data: Spill,
-    /// The groups in the order of the list, and each one's place in it.
+    /// The groups in display order, and each group's index in that order.
     order: Vec<u32>,
     rank: Vec<u32>,
     totals: Totals,
 }
 
-/// What a query has found. Threads add to it while others read.
+/// The results of a query. Threads can add and read concurrently.
 #[derive(Debug)]
 pub struct Results {
     store: Mutex<Store>,
@@ -188,14 +191,14 @@ fn get(bytes: &mut &[u8]) -> Option<u64> {
     }
 }
 
-/// Paths in the order of a listing: what is in a directory stands together.
+/// Compares paths by component, so that a directory's entries are adjacent.
 fn by_path(a: &[u8], b: &[u8]) -> Ordering {
     let key = |c: &u8| if *c == b'/' { 0 } else { u16::from(*c) + 1 };
     a.iter().map(key).cmp(b.iter().map(key))
 }
 
 impl Results {
-    /// A store that keeps so many bytes of lines in memory and the rest on disk.
+    /// Creates a store that keeps `bound` bytes in memory and the rest on disk.
     #[must_use]
     pub fn with_memory(bound: usize) -> Self {
         Self {
@@ -205,8 +208,7 @@ impl Results {
         }
     }
 
-    /// Adds lines of a haystack, which must be in order and come after those before. Answers the haystack's number, to be
-    /// given with its next lines.
+    /// Appends lines of a haystack in ascending order. Returns the group number to pass with its next lines.
     pub(crate) fn push(&self, group: Option<u32>, source: u16, name: &[u8], lines: &[Entry]) -> Option<u32> {
         let first = lines.first()?;
         let mut bytes = Vec::with_capacity(lines.len() * 5);
@@ -259,7 +261,7 @@ impl Results {
             None => {
                 let name_at = u32::try_from(s.names.len()).unwrap_or(0);
                 s.names.extend_from_slice(name);
-                s.groups.push(Kept {
+                s.groups.push(GroupRecord {
                     name_at,
                     name_len: u32::try_from(name.len()).unwrap_or(0),
                     lines: count,
@@ -274,25 +276,25 @@ impl Results {
         Some(id)
     }
 
-    /// Grows with everything that is added.
+    /// Returns a counter that increases with every addition.
     #[must_use]
     pub fn version(&self) -> u64 {
         self.version.load(Atomic::Relaxed)
     }
 
-    /// The numbers.
+    /// Returns the result counts.
     #[must_use]
     pub fn totals(&self) -> Totals {
         self.store.lock().totals
     }
 
-    /// Puts what was added since the last time into its place in the list.
+    /// Merges newly added haystacks into the sorted list.
     pub fn settle(&self) {
         let mut s = self.store.lock();
         s.settle();
     }
 
-    /// The haystacks in the order of the list, from place `from` on, at most `n`.
+    /// Returns at most `n` haystacks in list order, starting at index `from`.
     #[must_use]
     pub fn groups(&self, from: usize, n: usize) -> Vec<Group> {
         let s = self.store.lock();
@@ -311,7 +313,7 @@ impl Results {
         self.store.lock().group(id)
     }
 
-    /// The haystack at the place after this one's in the list, or before it.
+    /// Returns the next or previous haystack in the list.
     #[must_use]
     pub fn neighbour(&self, id: u32, forward: bool) -> Option<Group> {
         let s = self.store.lock();
@@ -363,29 +365,29 @@ impl Results {
 
     /// The first row of the list.
     #[must_use]
-    pub fn first(&self) -> Option<Place> {
+    pub fn first(&self) -> Option<Position> {
         let s = self.store.lock();
-        Some(Place {
+        Some(Position {
             group: *s.order.first()?,
             line: None,
         })
     }
 
-    /// The last row of the list, where these haystacks are folded.
+    /// Returns the last row, given the set of folded haystacks.
     #[must_use]
-    pub fn last(&self, folded: &BTreeSet<u32>) -> Option<Place> {
+    pub fn last(&self, folded: &BTreeSet<u32>) -> Option<Position> {
         let s = self.store.lock();
         let group = *s.order.last()?;
         let lines = s.shown(group, folded);
-        Some(Place {
+        Some(Position {
             group,
             line: lines.checked_sub(1),
         })
     }
 
-    /// The row that stands so many rows below another, or above it; at the ends it stops.
+    /// Moves `by` rows down, or up if negative, stopping at the ends.
     #[must_use]
-    pub fn step(&self, from: Place, by: i64, folded: &BTreeSet<u32>) -> Place {
+    pub fn step(&self, from: Position, by: i64, folded: &BTreeSet<u32>) -> Position {
         let s = self.store.lock();
         let Some(rank) = s.rank.get(from.group as usize) else {
             return from;
@@ -418,15 +420,15 @@ impl Results {
                 break;
             }
         }
-        Place {
+        Position {
             group: s.order.get(rank).copied().unwrap_or(from.group),
             line: u32::try_from(row - 1).ok(),
         }
     }
 
-    /// How many rows stand above one, and how many there are.
+    /// Returns the number of rows above `at`, and the total.
     #[must_use]
-    pub fn rows(&self, at: Place, folded: &BTreeSet<u32>) -> (u64, u64) {
+    pub fn rows(&self, at: Position, folded: &BTreeSet<u32>) -> (u64, u64) {
         let s = self.store.lock();
         let (mut above, mut all) = (0u64, 0u64);
         for g in &s.order {
@@ -438,7 +440,7 @@ impl Results {
         (above, all)
     }
 
-    /// The names of everything that was found in, by source; `None` when not all of it is listed.
+    /// Returns the IDs of the matching haystacks of each source, or `None` if some were not stored.
     #[must_use]
     pub fn names(&self, sources: usize) -> Option<Vec<Vec<Vec<u8>>>> {
         let s = self.store.lock();
@@ -454,7 +456,7 @@ impl Results {
 }
 
 impl Store {
-    fn name(&self, k: &Kept) -> &[u8] {
+    fn name(&self, k: &GroupRecord) -> &[u8] {
         let from = k.name_at as usize;
         self.names.get(from..from + k.name_len as usize).unwrap_or_default()
     }

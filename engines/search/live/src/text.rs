@@ -1,5 +1,5 @@
-//! Texts in memory as a source: scrollback, history, captured bodies, keys. They are taken when the search begins and are
-//! shared, never copied.
+//! In-memory texts as a source: scrollback, history, captured bodies and keys. They are captured when the search starts
+//! and are shared rather than copied.
 
 use std::{
     io::{self, Cursor, Read},
@@ -8,23 +8,23 @@ use std::{
 
 use crate::{
     haystack::{Haystack, Kind, Scope, Source},
-    work::{Go, Work},
+    work::{VisitResult, Work},
 };
 
-/// Bytes, and the number that each of their lines has where it comes from, when that is not the one it has here.
+/// The bytes, and each line's original number if the numbering differs.
 type Body = (Arc<[u8]>, Option<Arc<[u64]>>);
-type Make = Box<dyn FnOnce() -> Body + Send>;
+type BodyFn = Box<dyn FnOnce() -> Body + Send>;
 
 /// One text with a name.
 #[derive(Debug, Clone)]
 pub struct Text {
     id: Vec<u8>,
     title: String,
-    body: Arc<LazyLock<Body, Make>>,
+    body: Arc<LazyLock<Body, BodyFn>>,
 }
 
 impl Text {
-    fn with(id: Vec<u8>, title: String, make: Make) -> Self {
+    fn with(id: Vec<u8>, title: String, make: BodyFn) -> Self {
         Self {
             id,
             title,
@@ -32,15 +32,14 @@ impl Text {
         }
     }
 
-    /// A text; `id` is what the caller finds it by again.
+    /// Creates a text that the caller can later look up by `id`.
     #[must_use]
     pub fn new(id: impl Into<Vec<u8>>, title: impl Into<String>, bytes: impl Into<Arc<[u8]>>) -> Self {
         let bytes = bytes.into();
         Self::with(id.into(), title.into(), Box::new(move || (bytes, None)))
     }
 
-    /// A text that is made when it is first searched, on the thread that searches: its bytes, and the number that each of
-    /// its lines has where it comes from.
+    /// Creates a text lazily, on the search thread. `make` returns the bytes and each line's original number.
     #[must_use]
     pub fn later(
         id: impl Into<Vec<u8>>,
@@ -56,7 +55,7 @@ impl Text {
 }
 
 impl Text {
-    /// The number that a line (from 1) has where it comes from.
+    /// Maps a line number (from 1) to the original one.
     #[must_use]
     pub fn number(&self, line: u64) -> u64 {
         let at = usize::try_from(line.saturating_sub(1)).unwrap_or(usize::MAX);
@@ -64,10 +63,10 @@ impl Text {
     }
 }
 
-/// What is left of shared bytes.
-struct Rest(Cursor<Arc<[u8]>>);
+/// A reader over shared bytes.
+struct SharedReader(Cursor<Arc<[u8]>>);
 
-impl Read for Rest {
+impl Read for SharedReader {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         self.0.read(buf)
     }
@@ -82,7 +81,7 @@ impl Haystack for Text {
         let bytes = &self.body.0;
         let mut c = Cursor::new(Arc::clone(bytes));
         c.set_position(at.min(bytes.len() as u64));
-        Ok(Box::new(Rest(c)))
+        Ok(Box::new(SharedReader(c)))
     }
 }
 
@@ -94,7 +93,7 @@ pub struct Texts {
 }
 
 impl Texts {
-    /// These texts.
+    /// Creates a source from `texts`.
     #[must_use]
     pub fn new(kind: Kind, texts: Vec<Text>) -> Self {
         Self { kind, texts }
@@ -114,7 +113,7 @@ impl Source for Texts {
         let mut visitor = work.visitor();
         for t in &self.texts {
             let wanted = scope.only.is_none_or(|ids| ids.contains(&t.id));
-            if wanted && visitor.visit(t) == Go::Stop {
+            if wanted && visitor.visit(t) == VisitResult::Stop {
                 return;
             }
         }

@@ -1,17 +1,17 @@
-//! Which query is the newest. Every query has a number; one whose number has been passed is to stop, and everything that
-//! works for it asks often enough that it does within milliseconds.
+//! Query cancellation. Each query has a generation number and stops once it is no longer the newest. Workers check
+//! often enough to stop within milliseconds.
 
 use std::sync::{
     Arc,
     atomic::{AtomicU64, Ordering},
 };
 
-/// The numbers of queries. Clones count on together.
+/// A generation counter for queries. Clones share it.
 #[derive(Debug, Clone, Default)]
 pub struct Generations(Arc<AtomicU64>);
 
 impl Generations {
-    /// Begins a query: all before it are to stop.
+    /// Starts a query and cancels all earlier ones.
     #[must_use]
     pub fn begin(&self) -> Token {
         Token {
@@ -20,13 +20,13 @@ impl Generations {
         }
     }
 
-    /// Lets every query that runs stop.
+    /// Cancels all running queries.
     pub fn cancel(&self) {
         self.0.fetch_add(1, Ordering::AcqRel);
     }
 }
 
-/// One query's number. Clones are the same query.
+/// The cancellation token of one query.
 #[derive(Debug, Clone)]
 pub struct Token {
     own: u64,
@@ -34,13 +34,13 @@ pub struct Token {
 }
 
 impl Token {
-    /// Whether it is still the newest.
+    /// Returns whether the query is still the newest.
     #[must_use]
     pub fn is_live(&self) -> bool {
         self.newest.load(Ordering::Relaxed) == self.own
     }
 
-    /// Its number.
+    /// Returns the generation number.
     #[must_use]
     pub const fn number(&self) -> u64 {
         self.own

@@ -1,4 +1,4 @@
-//! Searching one haystack after another: what each thread of a query does, and where it looks whether it is still wanted.
+//! The per-thread search loop and its cancellation checks.
 
 use std::{
     io::{self, Read},
@@ -12,81 +12,81 @@ use grep_searcher::{BinaryDetection, Searcher, SearcherBuilder, Sink, SinkMatch}
 use parking_lot::Mutex;
 
 use crate::{
-    files::Silence,
+    files::IndexUnavailable,
     haystack::Haystack,
-    query::Compiled,
+    query::CompiledQuery,
     results::{BLOCK_LINES, Entry, Results},
     token::Token,
 };
 
-/// The longest line that is searched, in bytes: a longer one is told as a fault. The engine goes over a line in one step, which
-/// nothing interrupts, so this bounds the memory and how long a query works on that nobody wants any more.
+/// Longer lines are reported as errors. Matching a line cannot be interrupted, so this bounds both memory and
+/// cancellation latency.
 const LINE_LIMIT: usize = 4 << 20;
-/// Bytes that are read at once: so much is searched before the query's number is looked at again.
+/// Bytes read and searched between cancellation checks.
 const READ: usize = 64 * 1024;
-/// Faults that are kept; the others are counted.
-const FAULTS: usize = 1000;
-/// What was found in a haystack is handed over at least so often.
+/// Errors that are stored. Further ones are only counted.
+const MAX_FAULTS: usize = 1000;
+/// The maximum delay before a haystack's matches are published.
 const HAND_OVER: Duration = Duration::from_millis(20);
 /// The most matches that are counted in one line.
 const LINE_MATCHES: u32 = 10_000;
 
-/// Whether to go on.
+/// Whether to continue with the next haystack.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Go {
-    /// There may be more.
+pub enum VisitResult {
+    /// Continue.
     On,
-    /// The query is over.
+    /// The query was cancelled.
     Stop,
 }
 
-/// Something that could not be searched.
+/// An error searching one haystack.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fault {
-    /// What.
+    /// The haystack's name.
     pub what: String,
-    /// Why, in one line.
+    /// A one-line message.
     pub why: String,
 }
 
-/// How far a query is. All of it may be read while it runs.
+/// A query's progress, readable while it runs.
 #[derive(Debug, Default)]
 pub struct Progress {
     /// Haystacks that were searched.
     pub files: AtomicU64,
     /// Bytes that were read.
     pub bytes: AtomicU64,
-    /// Nanoseconds from the beginning to the first find; 0 while there is none.
+    /// Nanoseconds from the start to the first match, or 0 before that.
     pub first: AtomicU64,
     faults: AtomicU64,
     kept: Mutex<Vec<Fault>>,
-    index: Mutex<Option<Result<usize, Silence>>>,
+    index: Mutex<Option<Result<usize, IndexUnavailable>>>,
 }
 
 impl Progress {
-    /// How much could not be searched.
+    /// Returns the number of errors.
     #[must_use]
     pub fn fault_count(&self) -> u64 {
         self.faults.load(Ordering::Relaxed)
     }
 
-    /// The first thousand of these.
+    /// Returns the first thousand errors.
     #[must_use]
     pub fn faults(&self) -> Vec<Fault> {
         self.kept.lock().clone()
     }
 
-    /// How many files the index left to be searched, or why it was not used; `None` where none was asked.
+    /// Returns the number of candidates from the index, or why it was not used. `None` if no index was queried.
     #[must_use]
-    pub fn index(&self) -> Option<Result<usize, Silence>> {
+    pub fn index(&self) -> Option<Result<usize, IndexUnavailable>> {
         self.index.lock().clone()
     }
 
-    /// Counts one that could not be searched, and keeps it while there is room.
+    /// Counts an error, and stores it if it is among the first thousand.
     pub fn fault(&self, what: impl Into<String>, why: impl Into<String>) {
         self.faults.fetch_add(1, Ordering::Relaxed);
         let mut kept = self.kept.lock();
-        if kept.len() < FAULTS {
+        if kept.len() < MAX_FAULTS {
             kept.push(Fault {
                 what: what.into(),
                 why: why.into(),
@@ -95,29 +95,29 @@ impl Progress {
     }
 }
 
-/// What all threads of a query share, for one source.
+/// State shared by the threads that search one source.
 pub struct Work<'a> {
-    compiled: &'a Compiled,
+    compiled: &'a CompiledQuery,
     token: &'a Token,
     results: &'a Results,
     progress: &'a Progress,
     source: u16,
     started: Instant,
-    told: AtomicBool,
-    tell: &'a (dyn Fn() + Sync),
-    /// Whether a file ends where a NUL is: texts of terminals may hold any.
+    notified: AtomicBool,
+    notify: &'a (dyn Fn() + Sync),
+    /// Whether a NUL byte ends a haystack.
     binary: bool,
 }
 
 impl<'a> Work<'a> {
-    /// The work of a query on one source; `tell` is called once, when something is found.
+    /// Prepares the search of one source. `notify` is called once, at the first match.
     pub(crate) fn new(
-        compiled: &'a Compiled,
+        compiled: &'a CompiledQuery,
         token: &'a Token,
         results: &'a Results,
         progress: &'a Progress,
         source: u16,
-        tell: &'a (dyn Fn() + Sync),
+        notify: &'a (dyn Fn() + Sync),
     ) -> Self {
         Self {
             compiled,
@@ -126,19 +126,19 @@ impl<'a> Work<'a> {
             progress,
             source,
             started: Instant::now(),
-            told: AtomicBool::new(false),
-            tell,
+            notified: AtomicBool::new(false),
+            notify,
             binary: true,
         }
     }
 
-    /// Since when it runs: also before it, other sources may have been searched.
+    /// Sets the query's start time, which precedes any sources searched earlier.
     pub(crate) const fn since(mut self, started: Instant) -> Self {
         self.started = started;
         self
     }
 
-    /// One thread's share. It is costly to make and cheap to use again.
+    /// Creates the searcher for one thread. This is expensive, so reuse it.
     #[must_use]
     pub fn visitor(&self) -> Visitor<'_> {
         let mut b = SearcherBuilder::new();
@@ -154,35 +154,35 @@ impl<'a> Work<'a> {
         }
     }
 
-    /// Tells of something that cannot be searched.
+    /// Reports a haystack that cannot be searched.
     pub fn fault(&self, what: impl Into<String>, why: impl Into<String>) {
         self.progress.fault(what, why);
     }
 
-    /// Tells what an index said.
-    pub(crate) fn index(&self, said: Result<usize, Silence>) {
+    /// Records the outcome of the index query.
+    pub(crate) fn index(&self, said: Result<usize, IndexUnavailable>) {
         *self.progress.index.lock() = Some(said);
     }
 
-    /// The query's number.
+    /// Returns the cancellation token.
     #[must_use]
     pub const fn token(&self) -> &Token {
         self.token
     }
 
     fn found(&self) {
-        if !self.told.swap(true, Ordering::Relaxed) {
+        if !self.notified.swap(true, Ordering::Relaxed) {
             let nanos = u64::try_from(self.started.elapsed().as_nanos()).unwrap_or(u64::MAX);
             let _ = self
                 .progress
                 .first
                 .compare_exchange(0, nanos.max(1), Ordering::Relaxed, Ordering::Relaxed);
-            (self.tell)();
+            (self.notify)();
         }
     }
 }
 
-/// One thread's share of a query.
+/// A searcher for one thread.
 pub struct Visitor<'a> {
     work: &'a Work<'a>,
     searcher: Searcher,
@@ -192,25 +192,25 @@ pub struct Visitor<'a> {
 
 impl Visitor<'_> {
     /// Searches one haystack.
-    pub fn visit(&mut self, hay: &dyn Haystack) -> Go {
+    pub fn visit(&mut self, hay: &dyn Haystack) -> VisitResult {
         let work = self.work;
         if !work.token.is_live() {
-            return Go::Stop;
+            return VisitResult::Stop;
         }
         let reader = match hay.open(0) {
             Ok(r) => r,
             Err(e) => {
                 work.fault(String::from_utf8_lossy(hay.id()), e.to_string());
-                return Go::On;
+                return VisitResult::On;
             }
         };
-        let reader = Watched {
+        let reader = CancellableReader {
             inner: reader,
             token: work.token,
             bytes: &work.progress.bytes,
         };
         self.lines.clear();
-        let mut sink = Found {
+        let mut sink = MatchSink {
             work,
             matcher: &self.matcher,
             id: hay.id(),
@@ -222,7 +222,7 @@ impl Visitor<'_> {
         let done = self.searcher.search_reader(&self.matcher, reader, &mut sink);
         sink.hand_over();
         if !work.token.is_live() {
-            return Go::Stop;
+            return VisitResult::Stop;
         }
         work.progress.files.fetch_add(1, Ordering::Relaxed);
         if let Err(e) = done {
@@ -233,18 +233,18 @@ impl Visitor<'_> {
             };
             work.fault(String::from_utf8_lossy(hay.id()), why);
         }
-        Go::On
+        VisitResult::On
     }
 }
 
-/// A reader that stops when the query is over.
-struct Watched<'a> {
+/// A reader that fails once the query is cancelled.
+struct CancellableReader<'a> {
     inner: Box<dyn Read + Send>,
     token: &'a Token,
     bytes: &'a AtomicU64,
 }
 
-impl Read for Watched<'_> {
+impl Read for CancellableReader<'_> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         if !self.token.is_live() {
             return Err(io::Error::other("cancelled"));
@@ -256,8 +256,8 @@ impl Read for Watched<'_> {
     }
 }
 
-/// Takes what is found in one haystack.
-struct Found<'a> {
+/// A sink that collects the matches of one haystack.
+struct MatchSink<'a> {
     work: &'a Work<'a>,
     matcher: &'a RegexMatcher,
     id: &'a [u8],
@@ -267,12 +267,12 @@ struct Found<'a> {
     fresh: bool,
 }
 
-impl Found<'_> {
+impl MatchSink<'_> {
     fn hand_over(&mut self) {
         if self.lines.is_empty() {
             return;
         }
-        // What an old query still finds is nobody's business.
+        // Discard the matches of a cancelled query.
         if self.work.token.is_live() {
             let w = self.work;
             self.group = w.results.push(self.group, w.source, self.id, self.lines);
@@ -283,7 +283,7 @@ impl Found<'_> {
     }
 }
 
-impl Sink for Found<'_> {
+impl Sink for MatchSink<'_> {
     type Error = io::Error;
 
     fn matched(&mut self, _searcher: &Searcher, m: &SinkMatch<'_>) -> io::Result<bool> {

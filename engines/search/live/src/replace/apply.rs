@@ -1,4 +1,4 @@
-//! Carrying a plan out, and taking it back.
+//! Applies and undoes replacement plans.
 
 use std::{
     collections::BTreeSet,
@@ -14,20 +14,20 @@ use super::{
 };
 use crate::files::open_regular;
 
-/// Where journals are kept, and what is done with them.
+/// Applies and undoes replacements, with journals in a state directory.
 #[derive(Debug, Clone)]
-pub struct Work {
+pub struct Replacer {
     state: PathBuf,
 }
 
-/// A file as it is now.
-struct Now {
+/// A file's current contents and metadata.
+struct CurrentFile {
     file: File,
     meta: fs::Metadata,
     text: Vec<u8>,
 }
 
-impl Now {
+impl CurrentFile {
     fn read(path: &Path) -> io::Result<Self> {
         let mut file = open_regular(path)?;
         let meta = file.metadata()?;
@@ -36,7 +36,7 @@ impl Now {
         Ok(Self { file, meta, text })
     }
 
-    /// Puts another text in its place: written beside it, synced, given what belongs to it, renamed.
+    /// Replaces the file atomically through a synced temporary file with the same metadata.
     fn replace(&self, path: &Path, beside: &Path, text: &[u8]) -> io::Result<()> {
         let mut new = OpenOptions::new()
             .write(true)
@@ -47,7 +47,7 @@ impl Now {
             new.write_all(text)?;
             attributes::keep(&self.file, &self.meta, &new)?;
             new.sync_all()?;
-            // The last look before it is done.
+            // Check once more for a concurrent change.
             if Stamp::of(&fs::symlink_metadata(path)?) != Stamp::of(&self.meta) {
                 return Err(changed());
             }
@@ -61,7 +61,7 @@ impl Now {
 }
 
 fn changed() -> io::Error {
-    io::Error::other("it has changed since the preview")
+    io::Error::other("changed since the preview")
 }
 
 /// The path of a file's new text while it is written.
@@ -69,16 +69,16 @@ fn beside(path: &Path, n: usize) -> PathBuf {
     path.with_file_name(format!(".qd-replace-{}-{n}", std::process::id()))
 }
 
-/// Makes renames last.
+/// Makes the renames durable.
 fn sync_dirs(dirs: BTreeSet<PathBuf>) {
     for d in dirs {
-        // A directory that cannot be synced is as whole as it was before.
+        // The files are consistent even if this fails.
         let _ = File::open(d).and_then(|d| d.sync_all());
     }
 }
 
-impl Work {
-    /// Journals are kept below this directory.
+impl Replacer {
+    /// Creates a replacer that stores its journals under `state`.
     #[must_use]
     pub fn new(state: &Path) -> Self {
         Self {
@@ -86,11 +86,11 @@ impl Work {
         }
     }
 
-    /// Replaces what is planned but for the hunks in `off` (a file's place in the plan, the hunk's place in the file). A
-    /// file that has changed since the plan was made is left as it is, as is one with several names, and told.
+    /// Applies the plan, except for the (file index, hunk index) pairs in `off`. Files that changed since the plan was
+    /// made, or that have hard links, are skipped and reported.
     ///
     /// # Errors
-    /// When the journal cannot be written; nothing is changed then.
+    /// The journal cannot be written. No file is changed.
     pub fn apply(&self, plan: &Plan, off: &BTreeSet<(u32, u32)>) -> Result<Report, ReplaceError> {
         let mut report = Report::default();
         let mut journal = Journal::begin(&self.state)?;
@@ -120,7 +120,7 @@ impl Work {
         let mut dirs = BTreeSet::new();
         for ((i, file), entry) in wanted.into_iter().zip(&journal.entries) {
             let done = (|| {
-                let now = Now::read(&file.path)?;
+                let now = CurrentFile::read(&file.path)?;
                 if Stamp::of(&now.meta) != file.stamp {
                     return Err(changed());
                 }
@@ -142,7 +142,7 @@ impl Work {
         Ok(report)
     }
 
-    /// Keeps the old text of a file, if it can be replaced at all.
+    /// Saves a file's old text to the journal, if the file can be replaced.
     fn prepare(
         &self,
         journal: &Journal,
@@ -150,7 +150,7 @@ impl Work {
         n: usize,
         on: impl Fn(usize) -> bool,
     ) -> Result<io::Result<Entry>, ReplaceError> {
-        let now = match Now::read(&file.path) {
+        let now = match CurrentFile::read(&file.path) {
             Ok(n) => n,
             Err(e) => return Ok(Err(e)),
         };
@@ -158,7 +158,7 @@ impl Work {
             return Ok(Err(changed()));
         }
         if now.meta.nlink() > 1 {
-            let why = format!("it has {} names, which would no longer be one file", now.meta.nlink());
+            let why = format!("has {} hard links, which replacing would break", now.meta.nlink());
             return Ok(Err(io::Error::other(why)));
         }
         let Some(new) = file.changed(&now.text, on) else {
@@ -170,27 +170,27 @@ impl Work {
         Ok(Ok(Entry::new(&file.path, &beside(&file.path, n), name, old, new)))
     }
 
-    /// Takes the newest replacement back, whatever part of it was done. A file that was changed since is left as it is, told,
-    /// and stays in the journal.
+    /// Undoes the latest replacement, even a partial one. A file that has changed since is skipped, reported and kept
+    /// in the journal.
     ///
     /// # Errors
-    /// When there is none, or its journal cannot be read.
+    /// There is nothing to undo, or the journal is unreadable.
     pub fn undo(&self) -> Result<Report, ReplaceError> {
         let mut journal = Journal::newest(&self.state)?;
         let mut report = Report::default();
         let (mut dirs, mut left) = (BTreeSet::new(), Vec::new());
         for entry in journal.entries.iter().rev() {
             let path = entry.path();
-            // What a process that was killed left behind.
+            // Remove any temporary file left by a killed process.
             let _ = fs::remove_file(entry.beside());
             let done = (|| {
-                let now = Now::read(&path)?;
+                let now = CurrentFile::read(&path)?;
                 let is = Digest::of(&now.text);
                 if is == entry.old {
                     return Ok(false);
                 }
                 if is != entry.new {
-                    return Err(io::Error::other("it was changed after the replacement"));
+                    return Err(io::Error::other("changed after the replacement"));
                 }
                 let old = journal.old_text(entry)?;
                 now.replace(&path, &entry.beside(), &old)?;

@@ -1,4 +1,4 @@
-//! What belongs to a file beside its text: owner, mode, extended attributes.
+//! Copies a file's owner, mode and extended attributes.
 
 use std::{
     fs::{File, Metadata},
@@ -11,18 +11,18 @@ use rustix::{
     io::Errno,
 };
 
-/// The longest list of names, and the longest value, that Linux has.
-const LONGEST: usize = 64 * 1024;
+/// Linux's size limit for an attribute list or value.
+const MAX_XATTR_BYTES: usize = 64 * 1024;
 
-/// Makes the new file what the old one is.
+/// Copies the old file's metadata to the new file.
 pub(super) fn keep(old: &File, meta: &Metadata, new: &File) -> io::Result<()> {
     let fresh = new.metadata()?;
     if (fresh.uid(), fresh.gid()) != (meta.uid(), meta.gid()) {
         let (uid, gid) = (Uid::from_raw(meta.uid()), Gid::from_raw(meta.gid()));
-        rustix::fs::fchown(new, Some(uid), Some(gid)).map_err(|e| named("its owner cannot be kept", e.into()))?;
+        rustix::fs::fchown(new, Some(uid), Some(gid)).map_err(|e| named("cannot preserve the owner", e.into()))?;
     }
     attributes(old, new)?;
-    // After the owner: a change of that takes bits away.
+    // Set the mode last, because `chown` clears the setuid and setgid bits.
     let mode = meta.permissions().mode() & 0o7777;
     new.set_permissions(std::fs::Permissions::from_mode(mode))
 }
@@ -41,14 +41,14 @@ fn value(file: &File, name: &[u8], buf: &mut [u8]) -> io::Result<Option<Vec<u8>>
 }
 
 fn attributes(old: &File, new: &File) -> io::Result<()> {
-    let mut list = vec![0u8; LONGEST];
+    let mut list = vec![0u8; MAX_XATTR_BYTES];
     let n = match rustix::fs::flistxattr(old, &mut list[..]) {
         Ok(n) => n,
         // A file system without them.
         Err(Errno::NOTSUP | Errno::NOSYS) => return Ok(()),
-        Err(e) => return Err(named("its attributes cannot be read", e.into())),
+        Err(e) => return Err(named("cannot read extended attributes", e.into())),
     };
-    let mut buf = vec![0u8; LONGEST];
+    let mut buf = vec![0u8; MAX_XATTR_BYTES];
     for name in list
         .get(..n)
         .unwrap_or_default()
@@ -59,11 +59,11 @@ fn attributes(old: &File, new: &File) -> io::Result<()> {
             continue;
         };
         if value(new, name, &mut buf)?.as_ref() == Some(&want) {
-            // The system has given it the same already.
+            // Already inherited.
             continue;
         }
         rustix::fs::fsetxattr(new, name, &want, XattrFlags::empty()).map_err(|e| {
-            let what = format!("its attribute {} cannot be kept", String::from_utf8_lossy(name));
+            let what = format!("cannot preserve attribute {}", String::from_utf8_lossy(name));
             named(&what, e.into())
         })?;
     }

@@ -1,5 +1,5 @@
-//! The journal of a replacement: a directory with the old text of every file, and a list of what was to become of them. It
-//! is whole on disk before the first file changes, and so takes back whatever part of it was done.
+//! The undo journal: a directory with each file's old text and a list of the planned changes. It is durable before the
+//! first file changes, so a partial replacement can be undone too.
 
 use std::{
     ffi::OsString,
@@ -16,8 +16,7 @@ use super::ReplaceError;
 
 /// The list's name.
 const LIST: &str = "journal.json";
-/// Journals that are kept.
-const KEPT: usize = 10;
+const MAX_JOURNALS: usize = 10;
 
 /// A text by its length and hash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,7 +34,7 @@ impl Digest {
     }
 }
 
-/// What is to become of one file.
+/// The planned change to one file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Entry {
     /// Its path, byte by byte.
@@ -69,14 +68,13 @@ impl Entry {
     }
 }
 
-/// A journal.
 #[derive(Debug)]
 pub(super) struct Journal {
     pub(super) dir: PathBuf,
     pub(super) entries: Vec<Entry>,
 }
 
-/// Writes a file such that it is whole or not there.
+/// Writes a file atomically.
 fn write_whole(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let beside = path.with_extension("new");
     let mut f = qd_os::private::create(&beside)?;
@@ -86,7 +84,7 @@ fn write_whole(path: &Path, bytes: &[u8]) -> io::Result<()> {
 }
 
 impl Journal {
-    /// Begins one below `state`; the oldest beyond ten go.
+    /// Creates a journal under `state` and removes all but the ten newest.
     pub(super) fn begin(state: &Path) -> Result<Self, ReplaceError> {
         let all = state.join("replaced");
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -97,7 +95,7 @@ impl Journal {
             error,
         })?;
         let old = list(&all);
-        for gone in old.iter().rev().skip(KEPT) {
+        for gone in old.iter().rev().skip(MAX_JOURNALS) {
             let _ = fs::remove_dir_all(gone);
         }
         Ok(Self {
@@ -123,7 +121,7 @@ impl Journal {
         write().map_err(|e| self.failed(e))
     }
 
-    /// Writes the list; from then on the journal counts.
+    /// Commits the journal by writing its list.
     pub(super) fn seal(&self) -> Result<(), ReplaceError> {
         let write = || {
             let text = serde_json::to_vec(&self.entries).map_err(io::Error::other)?;
@@ -134,7 +132,7 @@ impl Journal {
         write().map_err(|e| self.failed(e))
     }
 
-    /// The newest one that counts.
+    /// Opens the newest committed journal.
     pub(super) fn newest(state: &Path) -> Result<Self, ReplaceError> {
         let dirs = list(&state.join("replaced"));
         let dir = dirs.into_iter().rev().find(|d| d.join(LIST).is_file());
@@ -145,18 +143,17 @@ impl Journal {
         Ok(Self { dir, entries })
     }
 
-    /// A file's old text; an error when it is not what was kept.
+    /// Reads a file's old text and verifies its digest.
     pub(super) fn old_text(&self, e: &Entry) -> io::Result<Vec<u8>> {
-        // Only a plain name is below the directory.
+        // Use only the file name, so that the path stays inside the journal.
         let name = Path::new(&e.backup).file_name().unwrap_or_default();
         let text = fs::read(self.dir.join(name))?;
         if Digest::of(&text) != e.old {
-            return Err(io::Error::other("its old text in the journal is damaged"));
+            return Err(io::Error::other("the backup in the journal is corrupt"));
         }
         Ok(text)
     }
 
-    /// Takes it away.
     pub(super) fn remove(self) {
         let _ = fs::remove_dir_all(&self.dir);
     }

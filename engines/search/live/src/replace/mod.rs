@@ -1,6 +1,5 @@
-//! Replacing what was found, in files. First a plan: every line that would change, as it is and as it would be. Then each file
-//! is written beside itself and renamed, after what it is now was compared with what was planned on; before the first of
-//! them a journal is on disk that takes everything back, also after the process was killed in between.
+//! Replaces matches in files. A plan lists every changed line before and after. Applying it first writes an undo
+//! journal, which also works after a crash. Each file is then checked against the plan and replaced atomically.
 
 mod apply;
 mod attributes;
@@ -10,42 +9,45 @@ mod stamp;
 
 use std::path::PathBuf;
 
-pub use apply::Work;
+pub use apply::Replacer;
 pub use plan::{FilePlan, Hunk, Plan};
 pub use stamp::Stamp;
 
-/// Why nothing was replaced, or nothing taken back.
+#[allow(deprecated)]
+pub use crate::compat::Work;
+
+/// An error that prevented a replacement or an undo.
 #[derive(Debug, thiserror::Error)]
 pub enum ReplaceError {
-    /// More would change than can be shown.
+    /// Too many lines would change to preview.
     #[error("{0} lines would change, which is more than {1}: narrow the search")]
     TooMuch(usize, usize),
     /// The lines that would change do not fit into memory.
     #[error("the lines that would change take more than {0} MiB: narrow the search")]
     TooLong(usize),
-    /// The expression matches nothing at all, between any two characters.
-    #[error("the expression matches the empty text, which cannot be replaced")]
+    /// The expression matches the empty string.
+    #[error("cannot replace: the expression matches the empty string")]
     Empty,
-    /// Nothing that was found is a file.
-    #[error("nothing that was found is in a file")]
+    /// None of the matches is in a file.
+    #[error("cannot replace: none of the matches is in a file")]
     NoFiles,
-    /// The journal cannot be written: without it nothing is touched.
-    #[error("nothing was changed: the journal {path} could not be written: {error}")]
+    /// The journal cannot be written, so no file is changed.
+    #[error("nothing was changed: cannot write journal {path}: {error}")]
     Journal {
-        /// Its place.
+        /// The journal's path.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         error: std::io::Error,
     },
     /// There is no journal.
-    #[error("there is nothing to take back")]
+    #[error("nothing to undo")]
     NothingToUndo,
     /// The journal is damaged.
-    #[error("the journal {path} cannot be read: {why}")]
+    #[error("cannot read journal {path}: {why}")]
     Damaged {
-        /// Its place.
+        /// The journal's path.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         why: String,
     },
     /// Matching failed.
@@ -53,11 +55,11 @@ pub enum ReplaceError {
     Matcher(String),
 }
 
-/// What was done.
+/// The result of a replacement or an undo.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Report {
     /// Files that were changed.
     pub done: Vec<PathBuf>,
-    /// Files that were left as they are, and why.
+    /// Files that were skipped, each with the reason.
     pub refused: Vec<(PathBuf, String)>,
 }

@@ -1,14 +1,14 @@
-//! What would be replaced, worked out on the files as they are.
+//! Computes a replacement plan from the current contents of the files.
 
 use std::{collections::HashSet, io::Read, path::PathBuf, sync::Arc};
 
 use grep_matcher::{Captures, Matcher};
 
 use super::{ReplaceError, Stamp};
-use crate::{files::open_regular, haystack::Source, query::Compiled, results::Results};
+use crate::{files::open_regular, haystack::Source, query::CompiledQuery, results::Results};
 
 /// Lines that may change in one plan.
-const HUNKS: usize = 200_000;
+const MAX_HUNKS: usize = 200_000;
 /// Bytes of lines that may change in one plan.
 const BYTES: usize = 128 << 20;
 /// The largest file that is changed.
@@ -22,11 +22,11 @@ const CHUNK: usize = 1024;
 pub struct Hunk {
     /// Its number, from 1.
     pub line: u64,
-    /// Where it begins in the file.
+    /// The line's byte offset in the file.
     pub at: usize,
-    /// As it is, without its end.
+    /// The current line, without its terminator.
     pub old: Vec<u8>,
-    /// As it would be.
+    /// The line after replacement.
     pub new: Vec<u8>,
 }
 
@@ -35,35 +35,35 @@ pub struct Hunk {
 pub struct FilePlan {
     /// Its path.
     pub path: PathBuf,
-    /// What it is called in the list.
+    /// The display name.
     pub title: String,
-    /// What it was when the plan was made.
+    /// The file's stamp when the plan was made.
     pub stamp: Stamp,
     /// Its lines that would change, in order.
     pub hunks: Vec<Hunk>,
 }
 
-/// What would be replaced.
+/// The preview of a replacement.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
-    /// What is put in the place of each match.
+    /// The replacement text for each match.
     pub template: String,
     /// The files, in the order of the list.
     pub files: Vec<FilePlan>,
-    /// Files in which something was found that cannot be changed, and why.
+    /// Files with matches that cannot be changed, each with the reason.
     pub skipped: Vec<(PathBuf, String)>,
 }
 
 impl Plan {
-    /// Works it out for everything that was found in files. In the template of a regular expression `$1`, `$name` and
-    /// `${name}` are what its groups have matched, and `$$` is a dollar sign; in that of a fixed text everything means itself.
+    /// Plans the replacement of all matches in files. For a regular expression, `$1`, `$name` and `${name}` in the
+    /// template expand to capture groups, and `$$` to a dollar sign. For a literal query the template is literal too.
     ///
     /// # Errors
-    /// When it is too much, or the expression matches the empty text.
+    /// The plan is too large, or the expression matches the empty string.
     pub fn make(
         results: &Results,
         sources: &[Arc<dyn Source>],
-        compiled: &Compiled,
+        compiled: &CompiledQuery,
         template: &str,
     ) -> Result<Self, ReplaceError> {
         let mut plan = Self {
@@ -95,11 +95,11 @@ impl Plan {
                             plan.files.push(file);
                         }
                     }
-                    Err(Why::Skip(why)) => plan.skipped.push((path, why)),
-                    Err(Why::Stop(e)) => return Err(e),
+                    Err(PlanError::Skip(why)) => plan.skipped.push((path, why)),
+                    Err(PlanError::Stop(e)) => return Err(e),
                 }
-                if hunks > HUNKS {
-                    return Err(ReplaceError::TooMuch(hunks, HUNKS));
+                if hunks > MAX_HUNKS {
+                    return Err(ReplaceError::TooMuch(hunks, MAX_HUNKS));
                 }
                 if bytes > BYTES {
                     return Err(ReplaceError::TooLong(BYTES >> 20));
@@ -116,36 +116,36 @@ impl Plan {
     }
 }
 
-/// Why a file is not in the plan, or there is no plan.
-enum Why {
+/// An error that skips one file or aborts the plan.
+enum PlanError {
     Skip(String),
     Stop(ReplaceError),
 }
 
-fn of_file(path: PathBuf, title: String, compiled: &Compiled, template: &str) -> Result<FilePlan, Why> {
-    let skip = |e: std::io::Error| Why::Skip(e.to_string());
+fn of_file(path: PathBuf, title: String, compiled: &CompiledQuery, template: &str) -> Result<FilePlan, PlanError> {
+    let skip = |e: std::io::Error| PlanError::Skip(e.to_string());
     let mut file = open_regular(&path).map_err(skip)?;
     let meta = file.metadata().map_err(skip)?;
     if meta.len() > FILE {
-        return Err(Why::Skip(format!("it is larger than {} MiB", FILE >> 20)));
+        return Err(PlanError::Skip(format!("larger than {} MiB", FILE >> 20)));
     }
     let mut text = Vec::new();
     (&mut file).take(FILE).read_to_end(&mut text).map_err(skip)?;
     if matches!(text.as_slice(), [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
-        return Err(Why::Skip("it is UTF-16".to_owned()));
+        return Err(PlanError::Skip("UTF-16 is unsupported".to_owned()));
     }
     if memchr::memchr(0, &text).is_some() {
-        return Err(Why::Skip("it is binary".to_owned()));
+        return Err(PlanError::Skip("binary file".to_owned()));
     }
     let hunks = hunks(&text, compiled, template)?;
     let is_utf8 = |bytes: &[u8]| std::str::from_utf8(bytes).is_ok();
     match is_utf8(&text) {
         true if !hunks.iter().all(|hunk| is_utf8(&hunk.new)) => {
-            return Err(Why::Skip("the result would not be valid UTF-8".to_owned()));
+            return Err(PlanError::Skip("the result would not be valid UTF-8".to_owned()));
         }
         false if !template.is_ascii() && !hunks.is_empty() => {
-            return Err(Why::Skip(
-                "it is not UTF-8, and the replacement is not ASCII".to_owned(),
+            return Err(PlanError::Skip(
+                "the file is not UTF-8, and the replacement is not ASCII".to_owned(),
             ));
         }
         _ => {}
@@ -165,9 +165,9 @@ fn of_file(path: PathBuf, title: String, compiled: &Compiled, template: &str) ->
 }
 
 /// Returns the lines that change. A byte order mark and the line ends are outside of every match.
-fn hunks(text: &[u8], compiled: &Compiled, template: &str) -> Result<Vec<Hunk>, Why> {
+fn hunks(text: &[u8], compiled: &CompiledQuery, template: &str) -> Result<Vec<Hunk>, PlanError> {
     let matcher = &compiled.matcher;
-    let stop = |e: grep_matcher::NoError| Why::Stop(ReplaceError::Matcher(e.to_string()));
+    let stop = |e: grep_matcher::NoError| PlanError::Stop(ReplaceError::Matcher(e.to_string()));
     let mut captures = matcher.new_captures().map_err(stop)?;
     let keeps_carriage_return = !compiled.query.names_carriage_return();
     let body = text.strip_prefix(UTF8_BOM).unwrap_or(text);
@@ -197,7 +197,7 @@ fn hunks(text: &[u8], compiled: &Compiled, template: &str) -> Result<Vec<Hunk>, 
         };
         matcher.captures_iter(content, &mut captures, replace).map_err(stop)?;
         if is_empty {
-            return Err(Why::Stop(ReplaceError::Empty));
+            return Err(PlanError::Stop(ReplaceError::Empty));
         }
         if copied == 0 {
             continue;
@@ -213,14 +213,14 @@ fn hunks(text: &[u8], compiled: &Compiled, template: &str) -> Result<Vec<Hunk>, 
             });
         }
         if bytes > BYTES {
-            return Err(Why::Stop(ReplaceError::TooLong(BYTES >> 20)));
+            return Err(PlanError::Stop(ReplaceError::TooLong(BYTES >> 20)));
         }
     }
     Ok(hunks)
 }
 
 impl FilePlan {
-    /// The file's text with the hunks that `on` wants; `None` when it is not the text that the plan was made of.
+    /// Applies the hunks that `on` selects. Returns `None` if the text no longer matches the plan.
     pub(super) fn changed(&self, text: &[u8], on: impl Fn(usize) -> bool) -> Option<Vec<u8>> {
         let mut out = Vec::with_capacity(text.len());
         let mut at = 0;
@@ -287,7 +287,7 @@ mod tests {
             ..Query::default()
         };
         let got = hunks(b"aaa", &q.compile().unwrap(), "y");
-        assert!(matches!(got, Err(Why::Stop(ReplaceError::Empty))));
+        assert!(matches!(got, Err(PlanError::Stop(ReplaceError::Empty))));
     }
 
     proptest! {

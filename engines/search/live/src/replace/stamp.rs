@@ -1,4 +1,4 @@
-//! What a file is at one moment: enough to see that it has changed.
+//! File stamps for detecting changes.
 
 use std::{fs::Metadata, os::unix::fs::MetadataExt};
 
@@ -13,7 +13,7 @@ pub struct Stamp {
 }
 
 impl Stamp {
-    /// Of what the file system says.
+    /// Builds a stamp from file metadata.
     #[must_use]
     pub fn of(m: &Metadata) -> Self {
         Self {

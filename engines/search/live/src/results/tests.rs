@@ -1,4 +1,4 @@
-//! What is put into a store comes out of it, from memory and from disk, and the list is walked as it is shown.
+//! Tests storing results in memory and on disk, and navigating the list.
 
 use super::*;
 use proptest::prelude::*;
@@ -72,9 +72,9 @@ proptest! {
         let r = filled(MEMORY, &list);
         let mut rows = Vec::new();
         for g in r.groups(0, 99) {
-            rows.push(Place { group: g.id, line: None });
+            rows.push(Position { group: g.id, line: None });
             if !fold.contains(&g.id) {
-                rows.extend((0..g.lines).map(|l| Place { group: g.id, line: Some(l) }));
+                rows.extend((0..g.lines).map(|l| Position { group: g.id, line: Some(l) }));
             }
         }
         let from = from.min(rows.len() - 1);

@@ -1,4 +1,4 @@
-//! What is still done for a query after it was cancelled, counted rather than timed: a read is the longest step.
+//! Tests how much work continues after cancellation, counted in reads rather than time.
 
 use std::{
     fs,
@@ -10,10 +10,10 @@ use std::{
 };
 
 use qd_search_live::{
-    Files, Generations, Go, Haystack, Kind, Progress, Query, Results, Scope, Source, Token, Work, run,
+    Files, Generations, Haystack, Kind, Progress, Query, Results, Scope, Source, Token, VisitResult, Work, run,
 };
 
-/// The largest step: so much is read and searched before it is looked whether the query is still wanted.
+/// Bytes read and searched between cancellation checks.
 const STEP: u64 = 64 << 10;
 
 /// The longest line that is searched.
@@ -78,7 +78,7 @@ impl Source for Many {
 
     fn search(&self, _scope: Scope<'_>, work: &Work<'_>) {
         let mut visitor = work.visitor();
-        while visitor.visit(&One(Arc::clone(&self.0))) == Go::On && self.0.reads.load(SeqCst) < 10_000 {}
+        while visitor.visit(&One(Arc::clone(&self.0))) == VisitResult::On && self.0.reads.load(SeqCst) < 10_000 {}
     }
 
     fn again(&self, _id: &[u8]) -> Option<Arc<dyn Haystack>> {
@@ -86,7 +86,7 @@ impl Source for Many {
     }
 }
 
-fn search(source: impl Source + 'static, token: &Token, progress: &Progress, tell: &(dyn Fn() + Sync)) {
+fn search(source: impl Source + 'static, token: &Token, progress: &Progress, notify: &(dyn Fn() + Sync)) {
     let query = Query {
         text: "needle".to_owned(),
         ..Query::default()
@@ -100,7 +100,7 @@ fn search(source: impl Source + 'static, token: &Token, progress: &Progress, tel
         token,
         &results,
         progress,
-        tell,
+        notify,
     );
 }
 
@@ -142,11 +142,11 @@ fn in_a_long_line_too() {
 }
 
 #[test]
-fn a_line_that_would_be_a_long_step_is_told_and_left() {
+fn an_overlong_line_is_reported_and_skipped() {
     let (counted, progress) = counting(200_000, false, LONGEST_LINE + (1 << 20));
     let files = progress.fault_count();
     assert!(files > 0);
-    // It is left as soon as it is known to be so long; what is searched in one step is no longer.
+    // The line is abandoned as soon as it exceeds the limit.
     assert!(counted.bytes.load(SeqCst) / files <= LONGEST_LINE + STEP);
     assert!(
         progress.faults()[0].why.contains("longer than 4 MiB"),

@@ -1,5 +1,4 @@
-//! The law of the index for the search as one types: with it a query finds what it finds without it, whatever the tree, what
-//! happens to it and the query.
+//! Tests that live search gives the same results with and without the index, for any tree, edits and query.
 
 use std::{
     collections::{BTreeSet, HashSet},
@@ -14,9 +13,10 @@ use std::{
 };
 
 use proptest::{prelude::*, sample::select, test_runner::TestCaseError};
-use qd_search_index::{Home, Manners, Place, update, watch, watching};
+use qd_search_index::{IndexHome, IndexLocation, WatcherConfig, update, watch, watching};
 use qd_search_live::{
-    Candidates, Case, Entry, Files, Generations, Progress, Query, Results, Silence, Source, Token, TreeIndex, run,
+    Candidates, Case, Entry, Files, Generations, IndexUnavailable, Progress, Query, Results, Source, Token, TreeIndex,
+    run,
 };
 
 const WORDS: &[&str] = &[
@@ -47,7 +47,7 @@ const RULES: &[&str] = &[
     "# none",
     "**/aft",
 ];
-/// A rule that is none.
+/// An invalid ignore rule.
 const BAD: &str = "a[";
 const TEXTS: &[&str] = &[
     "anchor",
@@ -75,7 +75,7 @@ const TEXTS: &[&str] = &[
     "past the nul",
 ];
 
-/// What stands in a file: lines of words, by their numbers, and how it is written.
+/// Returns a file's contents from its word numbers and encoding.
 #[derive(Debug, Clone)]
 struct Body {
     lines: Vec<Vec<usize>>,
@@ -183,7 +183,7 @@ fn write(path: &Path, bytes: &[u8]) {
 }
 
 impl Edit {
-    /// What cannot be done is not done.
+    /// Applies the edit, ignoring failures.
     fn make(&self, root: &Path) {
         match self {
             Self::Write(p, b) => write(&root.join(p), &b.bytes()),
@@ -229,7 +229,7 @@ fn newest(dir: &Path) -> SystemTime {
     entries.fold(own, std::cmp::Ord::max)
 }
 
-/// An index, and how often it spoke and how often not.
+/// Wraps an index and counts how often it was usable.
 struct Counted {
     index: TreeIndex,
     spoke: AtomicUsize,
@@ -237,7 +237,7 @@ struct Counted {
 }
 
 impl Counted {
-    fn new(home: &Home, root: &Path) -> Arc<Self> {
+    fn new(home: &IndexHome, root: &Path) -> Arc<Self> {
         Arc::new(Self {
             index: TreeIndex::new(home.clone(), root),
             spoke: AtomicUsize::new(0),
@@ -247,7 +247,7 @@ impl Counted {
 }
 
 impl Candidates for Counted {
-    fn candidates(&self, query: &Query, token: &Token) -> Result<Vec<Vec<u8>>, Silence> {
+    fn candidates(&self, query: &Query, token: &Token) -> Result<Vec<Vec<u8>>, IndexUnavailable> {
         let files = self.index.candidates(query, token);
         self.asked.fetch_add(1, Ordering::Relaxed);
         self.spoke.fetch_add(usize::from(files.is_ok()), Ordering::Relaxed);
@@ -258,7 +258,7 @@ impl Candidates for Counted {
 type Lines = Vec<(u64, u64, u64, u32)>;
 type Finds = (BTreeSet<(Vec<u8>, Lines)>, BTreeSet<(String, String)>);
 
-/// Everything that a query finds, and what it tells.
+/// Returns all matches and errors of a query.
 fn finds(files: Files, query: &Query) -> Finds {
     let (results, progress) = (Results::default(), Progress::default());
     let token = Generations::default().begin();
@@ -286,13 +286,13 @@ fn finds(files: Files, query: &Query) -> Finds {
 /// A tree with an index that is removed with it.
 struct Bench {
     dir: tempfile::TempDir,
-    home: Home,
+    home: IndexHome,
 }
 
 impl Bench {
     fn new(files: &[(PathBuf, Body)], rules: &[(PathBuf, &'static str)]) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let home = Home::new(dir.path().join("indexes"));
+        let home = IndexHome::new(dir.path().join("indexes"));
         let bench = Self { dir, home };
         for (path, body) in files {
             write(&bench.root().join(path), &body.bytes());
@@ -307,11 +307,11 @@ impl Bench {
         self.dir.path().join("tree")
     }
 
-    fn place(&self) -> Place {
+    fn place(&self) -> IndexLocation {
         self.home.place(&self.root()).unwrap()
     }
 
-    /// Makes the index when nothing is so new that it may change unseen.
+    /// Builds the index once no file is too recent to trust its timestamp.
     fn build(&self) {
         let newest = newest(&self.root());
         while newest.elapsed().is_ok_and(|e| e < Duration::from_millis(2050)) {
@@ -320,7 +320,8 @@ impl Bench {
         update(&self.place(), &HashSet::new(), false, &AtomicBool::new(false)).unwrap();
     }
 
-    /// Compares all queries with the index and without, over the tree and over a directory in it; how often the index spoke.
+    /// Runs each query with and without the index, on the tree and on a subdirectory. Returns how often the index was
+    /// used.
     fn compare(&self, queries: &[Query], when: &str) -> Result<usize, TestCaseError> {
         let mut spoke = 0;
         for root in [self.root(), self.root().join("hold")] {
@@ -336,12 +337,12 @@ impl Bench {
         Ok(spoke)
     }
 
-    /// Does this while a watcher answers.
+    /// Runs `then` while a watcher is running.
     fn watched<T>(&self, then: impl FnOnce() -> T) -> T {
         let place = self.place();
         let watcher = std::thread::spawn({
             let place = place.clone();
-            move || watch(&place, Manners::default())
+            move || watch(&place, WatcherConfig::default())
         });
         let end = Instant::now() + Duration::from_secs(60);
         while watching(&place).is_none_or(|w| w.behind.is_some()) {
@@ -404,7 +405,7 @@ proptest! {
     }
 }
 
-/// Enough files for an index to speak.
+/// Returns enough files for the index to be used.
 fn some_files() -> Vec<(PathBuf, Body)> {
     let body = |n: usize| Body {
         lines: vec![vec![if n == 77 { 0 } else { 1000 + n }]],
@@ -433,7 +434,7 @@ fn only_what_can_match_is_read_and_a_query_that_is_over_gets_no_answer() {
     assert_eq!(candidates(), Ok(vec![b"f77.txt".to_vec()]));
     assert_eq!(bench.watched(candidates), Ok(vec![b"f77.txt".to_vec()]));
     all.cancel();
-    assert!(matches!(candidates(), Err(Silence::Because(_))));
+    assert!(matches!(candidates(), Err(IndexUnavailable::Because(_))));
     let (results, progress) = (Results::default(), Progress::default());
     let token = all.begin();
     let files: Arc<dyn Source> = Arc::new(Files::new(bench.root()).with_index(Arc::new(index)));
@@ -445,7 +446,7 @@ fn only_what_can_match_is_read_and_a_query_that_is_over_gets_no_answer() {
 }
 
 #[test]
-fn it_is_told_why_the_index_was_not_used() {
+fn the_reason_for_not_using_the_index_is_reported() {
     let bench = Bench::new(&some_files(), &[]);
     let why = |query: &Query| {
         let (results, progress) = (Results::default(), Progress::default());
@@ -459,13 +460,13 @@ fn it_is_told_why_the_index_was_not_used() {
             other => panic!("{other:?}"),
         }
     };
-    assert_eq!(why(&q("anchor")), Silence::Missing);
+    assert_eq!(why(&q("anchor")), IndexUnavailable::Missing);
     bench.build();
-    assert!(why(&q("an")).to_string().contains("no gram"));
+    assert!(why(&q("an")).to_string().contains("no required trigram"));
 }
 
 #[test]
-fn a_line_that_is_too_long_is_told_with_the_index_too() {
+fn an_overlong_line_is_reported_with_the_index_too() {
     let bench = Bench::new(&some_files(), &[]);
     fs::write(bench.root().join("long"), b"ab".repeat(9 << 20)).unwrap();
     bench.build();

@@ -1,4 +1,4 @@
-//! Searching as one types, by the engine: what is found, what is cancelled, what is looked at again.
+//! Tests the live search engine: results, cancellation and narrowing.
 
 use std::{
     fs,
@@ -17,13 +17,12 @@ use qd_core::{
     supervise::{EngineHandle, Policy},
 };
 use qd_search_live::{
-    Field, Files, Go, Haystack, Kind, Place, Query, Scope, Source, Text, Texts, Work,
+    Field, Files, Haystack, Kind, Position, Query, Scope, Source, Text, Texts, VisitResult, Work,
     engine::{Command, Config, LiveEngine, Replace, State, View},
-    look::{Look, Row},
+    paging::{PageRequest, Row},
 };
 
-/// How long a condition may take before the test fails.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct House {
     _runtime: tokio::runtime::Runtime,
@@ -62,7 +61,7 @@ impl House {
     }
 
     fn until(&self, what: &str, cond: impl Fn(&View) -> bool) -> Arc<View> {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         loop {
             let v = self.handle.snapshot();
             if cond(&v) {
@@ -188,7 +187,7 @@ fn what_is_found_is_listed_by_file_with_its_places() {
 }
 
 #[test]
-fn a_half_typed_expression_keeps_the_list_and_says_where_it_is_wrong() {
+fn an_invalid_expression_keeps_the_list_and_reports_its_position() {
     let (dir, state) = (tree(), tempfile::tempdir().unwrap());
     let house = House::new(files(&dir), state.path());
     let re = |t: &str| Query { regex: true, ..q(t) };
@@ -224,7 +223,7 @@ fn context_stands_around_lines_once() {
     house.search("hit");
     let v = house.done("hit");
     let top = v.results.first().unwrap();
-    let look = Look {
+    let look = PageRequest {
         top,
         rows: 50,
         context: 2,
@@ -236,7 +235,7 @@ fn context_stands_around_lines_once() {
     let want = "f (3)|1- 1|2- 2|3:0: hit 3 [hit]|4- 4|5:0: hit 5 [hit]|6- 6|7- 7|--|18- 18|19- 19|20:0: hit 20 [hit]|21- 21|22- 22";
     assert_eq!(rows.join("|"), want);
     // Folded, only the heading is left.
-    let look = Look {
+    let look = PageRequest {
         top,
         rows: 50,
         context: 0,
@@ -246,14 +245,14 @@ fn context_stands_around_lines_once() {
     let v = house.until("it is folded", |v| v.page.as_ref().is_some_and(|p| p.rows.len() == 1));
     assert_eq!(
         v.results.last(&[top.group].into()),
-        Some(Place {
+        Some(Position {
             group: top.group,
             line: None
         })
     );
 }
 
-/// Text without end in which nothing matches, and which tells when nobody reads it any more.
+/// An endless text without matches that counts its open readers.
 struct Endless(Arc<AtomicUsize>);
 
 struct Reading(Arc<AtomicUsize>);
@@ -322,7 +321,7 @@ fn a_query_that_finds_nothing_in_what_never_ends_is_cancelled_too() {
     );
 }
 
-/// Files that count how often they are looked at.
+/// A source that counts the haystacks searched.
 struct Counted(Texts, AtomicUsize);
 
 impl Source for Counted {
@@ -359,7 +358,7 @@ fn an_extended_text_is_looked_for_where_the_shorter_one_was() {
     house.search("foob");
     assert_eq!(house.done("foob").totals.lines, 3);
     assert_eq!(source.1.load(Ordering::SeqCst), 3);
-    // Asked for again, it is looked for everywhere; so is what does not extend it.
+    // A repeated or unrelated query searches everything.
     house.ask(Command::Again).unwrap();
     house.until("everywhere", |v| {
         v.state == State::Done && source.1.load(Ordering::SeqCst) == 99
@@ -397,7 +396,7 @@ fn what_cannot_be_searched_is_listed_and_holds_nothing_up() {
     assert!(rows.contains(&"2:2: x needle y [needle]".to_owned()), "{rows:?}");
     assert!(rows.contains(&"2:0: needle [needle]".to_owned()), "{rows:?}");
     assert!(rows.contains(&"odd\u{fffd} name (1)".to_owned()), "{rows:?}");
-    // A file that is gone when it is looked at says so.
+    // A file that was deleted before display is shown as gone.
     fs::remove_file(p(b"good")).unwrap();
     let group = v
         .results
@@ -406,8 +405,8 @@ fn what_cannot_be_searched_is_listed_and_holds_nothing_up() {
         .find(|g| g.name == b"good")
         .unwrap()
         .id;
-    let look = Look {
-        top: Place { group, line: Some(0) },
+    let look = PageRequest {
+        top: Position { group, line: Some(0) },
         rows: 1,
         context: 0,
         folded: Arc::default(),
@@ -445,12 +444,12 @@ fn replacing_is_planned_done_and_taken_back() {
     house.ask(Command::Undo).unwrap();
     house.until(
         "nothing is left",
-        |v| matches!(&v.replace, Replace::Refused(e) if e.contains("nothing to take back")),
+        |v| matches!(&v.replace, Replace::Refused(e) if e.contains("nothing to undo")),
     );
 }
 
 #[test]
-fn work_says_stop_when_the_query_is_over() {
+fn the_visitor_stops_after_cancellation() {
     let all = qd_search_live::Generations::default();
     let token = all.begin();
     let c = q("x").compile().unwrap();
@@ -462,7 +461,10 @@ fn work_says_stop_when_the_query_is_over() {
             Kind::Keys
         }
         fn search(&self, _s: Scope<'_>, work: &Work<'_>) {
-            assert_eq!(work.visitor().visit(&Text::new("a", "a", b"x".to_vec())), Go::Stop);
+            assert_eq!(
+                work.visitor().visit(&Text::new("a", "a", b"x".to_vec())),
+                VisitResult::Stop
+            );
         }
         fn again(&self, _id: &[u8]) -> Option<Arc<dyn Haystack>> {
             None

@@ -1,4 +1,4 @@
-//! Replacing in files: what is kept of them, what is refused, and what is left when the process is killed in between.
+//! Tests replacement: preserved metadata, skipped files and crash recovery.
 
 use std::{
     collections::BTreeSet,
@@ -12,7 +12,7 @@ use std::{
 
 use qd_search_live::{
     Files, Generations, Progress, Query, Results, Source,
-    replace::{Plan, Work},
+    replace::{Plan, Replacer},
     run,
 };
 
@@ -49,7 +49,7 @@ fn a_file_keeps_what_belongs_to_it() {
     let attribute = rustix::fs::setxattr(&path, "user.note", b"mine", rustix::fs::XattrFlags::empty()).is_ok();
     let before = fs::metadata(&path).unwrap();
     let p = plan(dir.path(), "old (one|two)", true, "new $1");
-    let done = Work::new(state.path()).apply(&p, &BTreeSet::new()).unwrap();
+    let done = Replacer::new(state.path()).apply(&p, &BTreeSet::new()).unwrap();
     assert_eq!((done.done.len(), done.refused.len()), (1, 0), "{done:?}");
     assert_eq!(fs::read(&path).unwrap(), b"new one\r\nkeep\nnew two");
     let after = fs::metadata(&path).unwrap();
@@ -63,7 +63,7 @@ fn a_file_keeps_what_belongs_to_it() {
         assert_eq!(&buf[..n], b"mine");
     }
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
-    Work::new(state.path()).undo().unwrap();
+    Replacer::new(state.path()).undo().unwrap();
     assert_eq!(fs::read(&path).unwrap(), b"old one\r\nkeep\nold two");
     assert_eq!(fs::metadata(&path).unwrap().mode(), before.mode());
 }
@@ -82,13 +82,13 @@ fn what_has_changed_since_the_preview_is_refused() {
     // The same text in another file of the same name.
     put("d2", "old\n");
     fs::rename(dir.path().join("d2"), dir.path().join("d")).unwrap();
-    let work = Work::new(state.path());
+    let work = Replacer::new(state.path());
     let r = work.apply(&p, &BTreeSet::new()).unwrap();
     assert_eq!(names(&r.done), ["a"]);
     let refused: Vec<PathBuf> = r.refused.iter().map(|(p, _)| p.clone()).collect();
     assert_eq!(names(&refused), ["b", "c", "d", "e", "e2"]);
     assert_eq!(fs::read_to_string(dir.path().join("b")).unwrap(), "old, and more\n");
-    // What was changed after the replacement is not taken back, and can be tried again.
+    // A file edited after the replacement is not undone, and the undo can be retried.
     put("a", "new and edited\n");
     let r = work.undo().unwrap();
     assert_eq!(
@@ -130,7 +130,7 @@ fn replacing_child() {
     let dir = PathBuf::from(dir);
     let p = plan(&dir.join("tree"), "old", false, "new");
     assert_eq!(p.files.len(), MANY);
-    Work::new(&dir.join("state")).apply(&p, &BTreeSet::new()).unwrap();
+    Replacer::new(&dir.join("state")).apply(&p, &BTreeSet::new()).unwrap();
 }
 
 #[test]
@@ -172,7 +172,7 @@ fn killed_in_the_middle_every_file_is_whole_and_all_is_taken_back() {
         .count();
     assert_eq!(n + old, MANY, "a file is neither old nor new");
     assert!(n > 0);
-    let report = Work::new(&dir.path().join("state")).undo().unwrap();
+    let report = Replacer::new(&dir.path().join("state")).undo().unwrap();
     assert_eq!((report.done.len(), report.refused.len()), (n, 0));
     for i in 0..MANY {
         assert_eq!(fs::read_to_string(path(i)).unwrap(), text(i, "old"));
@@ -187,7 +187,7 @@ fn a_symbolic_link_stays_and_its_target_changes() {
     let (real, link) = (dir.path().join("real"), dir.path().join("link"));
     fs::write(&real, "old\n").unwrap();
     std::os::unix::fs::symlink("real", &link).unwrap();
-    let work = Work::new(state.path());
+    let work = Replacer::new(state.path());
     assert_eq!(
         work.apply(&plan(&link, "old", false, "new"), &BTreeSet::new())
             .unwrap()
@@ -215,7 +215,7 @@ proptest::proptest! {
         let path = dir.path().join("file");
         fs::write(&path, [&before[..], b"k=ab \nk=b\n"].concat()).unwrap();
         let plan = plan(dir.path(), pattern, true, template);
-        Work::new(state.path()).apply(&plan, &BTreeSet::new()).unwrap();
+        Replacer::new(state.path()).apply(&plan, &BTreeSet::new()).unwrap();
 
         let split = |bytes: &[u8]| -> Vec<Vec<u8>> {
             bytes.strip_prefix(bom.as_bytes()).unwrap().split(|b| *b == b'\n').take(lines.len()).map(Vec::from).collect()

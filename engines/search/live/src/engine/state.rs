@@ -1,4 +1,4 @@
-//! One life of the engine: the query that runs, the one that is shown, and what is asked of them.
+//! The engine's state: the running query, the displayed query and the pending work on them.
 
 use std::{
     collections::BTreeSet,
@@ -15,9 +15,9 @@ use tokio::{
 use super::{Command, Config, FRESH, Replace, State, View};
 use crate::{
     haystack::Source,
-    look::{Look, Page, page},
-    query::{Compiled, Query, QueryError},
-    replace::{Plan, Work as Replacing},
+    paging::{Page, PageRequest, page},
+    query::{CompiledQuery, Query, QueryError},
+    replace::{Plan, Replacer},
     results::Results,
     run,
     token::{Generations, Token},
@@ -26,7 +26,7 @@ use crate::{
 
 /// A query that runs or has run.
 pub(super) struct Run {
-    pub(super) compiled: Compiled,
+    pub(super) compiled: CompiledQuery,
     pub(super) token: Token,
     pub(super) results: Arc<Results>,
     pub(super) progress: Arc<Progress>,
@@ -51,31 +51,30 @@ impl Run {
     }
 }
 
-/// Everything of one life.
-pub(super) struct Life {
+/// The state of one run of the engine.
+pub(super) struct EngineState {
     pub(super) sources: Arc<Vec<Arc<dyn Source>>>,
     pub(super) state: PathBuf,
     pub(super) generations: Generations,
-    /// Whose finds are shown.
+    /// The query whose results are shown.
     pub(super) shown: Option<Run>,
-    /// What runs, while it has nothing to show.
+    /// The running query, until it has results to show.
     pub(super) next: Option<Run>,
     pub(super) threads: JoinSet<(u64, bool)>,
-    pub(super) tell: mpsc::UnboundedSender<u64>,
-    pub(super) look: Option<Look>,
-    /// What is to be replaced by, when the search is done.
+    pub(super) notify: mpsc::UnboundedSender<u64>,
+    pub(super) look: Option<PageRequest>,
+    /// The replacement template to plan once the search completes.
     pub(super) template: Option<String>,
-    /// A look that is being read, and of which query.
+    /// The page being loaded, and its query's generation.
     pub(super) looking: Option<(u64, JoinHandle<Page>)>,
-    /// What the newest page is of: the query and the version of its list.
-    pub(super) looked: Option<(u64, u64, Look)>,
+    /// Cache key of the newest page: generation, result version and viewport.
+    pub(super) looked: Option<(u64, u64, PageRequest)>,
     pub(super) job: Option<JoinHandle<Replace>>,
     pub(super) view: View,
 }
 
-impl Life {
-    /// A life that begins.
-    pub(super) fn new(config: Config, tell: mpsc::UnboundedSender<u64>) -> Self {
+impl EngineState {
+    pub(super) fn new(config: Config, notify: mpsc::UnboundedSender<u64>) -> Self {
         Self {
             sources: Arc::new(config.sources),
             state: config.state,
@@ -83,7 +82,7 @@ impl Life {
             shown: None,
             next: None,
             threads: JoinSet::new(),
-            tell,
+            notify,
             look: None,
             template: None,
             looking: None,
@@ -107,7 +106,7 @@ impl Life {
             .any(|r| r.ended.is_none())
     }
 
-    /// Begins a query. `whole` searches everything, whatever was found before.
+    /// Starts a query. With `whole`, previous results are not used to narrow it.
     pub(super) fn begin(&mut self, query: Query, whole: bool) -> Result<(), QueryError> {
         if query.text.is_empty() {
             self.generations.cancel();
@@ -143,16 +142,24 @@ impl Life {
             started: Instant::now(),
             ended: None,
         };
-        let (sources, tell) = (Arc::clone(&self.sources), self.tell.clone());
+        let (sources, notify) = (Arc::clone(&self.sources), self.notify.clone());
         self.threads.spawn_blocking(move || {
             let number = token.number();
-            let tell = || {
-                let _ = tell.send(number);
+            let notify = || {
+                let _ = notify.send(number);
             };
-            run::search(&compiled, &sources, only.as_deref(), &token, &results, &progress, &tell);
+            run::search(
+                &compiled,
+                &sources,
+                only.as_deref(),
+                &token,
+                &results,
+                &progress,
+                &notify,
+            );
             (number, token.is_live())
         });
-        // A query that has shown nothing yet is forgotten; one that has, stays in sight until this one has something.
+        // Drop a pending query. The displayed one stays until the new one has results.
         if let Some(old) = self.shown.as_mut().filter(|r| r.ended.is_none()) {
             old.ended = Some((Instant::now(), false));
         }
@@ -160,7 +167,7 @@ impl Life {
         Ok(())
     }
 
-    /// What can match at all, when what was found last is fresh and this extends it.
+    /// Returns the haystacks of the last completed query, if it is recent and `query` extends it.
     pub(super) fn candidates(&self, query: &Query) -> Option<Vec<Vec<Vec<u8>>>> {
         let base = [&self.next, &self.shown]
             .into_iter()
@@ -182,8 +189,8 @@ impl Life {
         }
     }
 
-    /// Reads the part of the list that is wanted, if it is not what was read last.
-    pub(super) fn relook(&mut self) {
+    /// Loads the visible page if it is out of date.
+    pub(super) fn refresh_page(&mut self) {
         if self.looking.is_some() {
             return;
         }
@@ -193,7 +200,7 @@ impl Life {
                 let rows = self.look.as_ref().map_or(100, |l| l.rows);
                 let context = self.look.as_ref().map_or(0, |l| l.context);
                 let top = run.results.first();
-                let look = top.map(|top| Look {
+                let look = top.map(|top| PageRequest {
                     top,
                     rows,
                     context,
@@ -205,7 +212,7 @@ impl Life {
                 let Some(run) = &self.shown else { return };
                 run.results.settle();
                 let look = self.look.clone().or_else(|| {
-                    Some(Look {
+                    Some(PageRequest {
                         top: run.results.first()?,
                         rows: 100,
                         context: 0,
@@ -228,7 +235,7 @@ impl Life {
         self.looking = Some((number, task));
     }
 
-    /// A page was read.
+    /// Publishes a loaded page.
     pub(super) fn took(&mut self, number: u64, page: Page) {
         if self.next.as_ref().is_some_and(|r| r.token.number() == number) {
             self.switch();
@@ -238,8 +245,8 @@ impl Life {
         }
     }
 
-    /// What panes see, as it is now.
-    pub(super) fn picture(&mut self) -> View {
+    /// Returns the current state for panes.
+    pub(super) fn snapshot(&mut self) -> View {
         let v = &mut self.view;
         v.sources = Arc::clone(&self.sources);
         if let Some(run) = &self.shown {
@@ -270,7 +277,7 @@ impl Life {
         v.clone()
     }
 
-    /// Starts a piece of work on files; one at a time.
+    /// Starts a replacement step, unless one is already running.
     pub(super) fn start_job(&mut self, word: &'static str, job: impl FnOnce() -> Replace + Send + 'static) -> bool {
         if self.job.is_some() {
             return false;
@@ -282,17 +289,17 @@ impl Life {
 
     pub(super) fn plan(&mut self, template: String) {
         let Some(run) = &self.shown else {
-            self.view.replace = Replace::Refused("nothing was found that could be replaced".to_owned());
+            self.view.replace = Replace::Refused("no matches to replace".to_owned());
             return;
         };
         if run.ended.is_none() || self.next.is_some() {
             self.template = Some(template);
-            self.view.replace = Replace::Working("waiting for the search to end");
+            self.view.replace = Replace::Working("waiting for the search to finish");
             return;
         }
         let (results, sources) = (Arc::clone(&run.results), Arc::clone(&self.sources));
         let compiled = run.compiled.clone();
-        self.start_job("working out what would change", move || {
+        self.start_job("preparing the preview", move || {
             match Plan::make(&results, &sources, &compiled, &template) {
                 Ok(plan) => Replace::Planned(Arc::new(plan)),
                 Err(e) => Replace::Refused(e.to_string()),
@@ -304,7 +311,7 @@ impl Life {
         let Replace::Planned(plan) = self.view.replace.clone() else {
             return;
         };
-        let work = Replacing::new(&self.state);
+        let work = Replacer::new(&self.state);
         self.start_job("replacing", move || match work.apply(&plan, &off) {
             Ok(report) => Replace::Applied(Arc::new(report)),
             Err(e) => Replace::Refused(e.to_string()),
@@ -312,14 +319,14 @@ impl Life {
     }
 
     pub(super) fn undo(&mut self) {
-        let work = Replacing::new(&self.state);
-        self.start_job("taking back", move || match work.undo() {
+        let work = Replacer::new(&self.state);
+        self.start_job("undoing", move || match work.undo() {
             Ok(report) => Replace::Undone(Arc::new(report)),
             Err(e) => Replace::Refused(e.to_string()),
         });
     }
 
-    /// Works out the plan that waited for the search, when that is done.
+    /// Starts a deferred plan once the search has completed.
     pub(super) fn plan_on(&mut self) {
         if !self.running()
             && self.next.is_none()
@@ -329,8 +336,7 @@ impl Life {
         }
     }
 
-    /// Does what is asked.
-    pub(super) fn obey(&mut self, command: Command) -> Result<(), QueryError> {
+    pub(super) fn execute(&mut self, command: Command) -> Result<(), QueryError> {
         match command {
             Command::Search(query) => return self.begin(query, false),
             Command::Again => {

@@ -1,4 +1,4 @@
-//! What a person keeps of searches: those of before, and those with a name. Two small files in a state directory.
+//! Search history and saved searches, stored as two small files in a state directory.
 
 use std::{
     fs,
@@ -10,30 +10,30 @@ use serde::{Deserialize, Serialize};
 
 use crate::query::Query;
 
-/// Searches that are remembered.
-const REMEMBERED: usize = 200;
-/// Searches that may have a name.
-const NAMED: usize = 500;
-/// The longest file that is read.
-const LONGEST: u64 = 4 << 20;
+#[allow(deprecated)]
+pub use crate::compat::{Keep, Saved};
+
+const MAX_HISTORY: usize = 200;
+const MAX_SAVED: usize = 500;
+const MAX_FILE_BYTES: u64 = 4 << 20;
 
 /// A search with a name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Saved {
+pub struct SavedSearch {
     /// Its name.
     pub name: String,
-    /// What is searched for.
+    /// The query.
     pub query: Query,
 }
 
-/// Searches that are kept, in a directory.
+/// The on-disk store of search history and saved searches.
 #[derive(Debug, Clone)]
-pub struct Keep {
+pub struct SearchStore {
     dir: PathBuf,
 }
 
-impl Keep {
-    /// Those in this directory, which need not be there yet.
+impl SearchStore {
+    /// Uses `dir`, which need not exist yet.
     #[must_use]
     pub fn new(dir: &Path) -> Self {
         Self { dir: dir.to_owned() }
@@ -41,10 +41,10 @@ impl Keep {
 
     fn read<T: for<'a> Deserialize<'a>>(&self, name: &str) -> Vec<T> {
         let path = self.dir.join(name);
-        if fs::metadata(&path).map_or(true, |m| m.len() > LONGEST) {
+        if fs::metadata(&path).map_or(true, |m| m.len() > MAX_FILE_BYTES) {
             return Vec::new();
         }
-        // A damaged file is as good as none: it holds nothing that cannot be typed again.
+        // Treat a corrupt file as empty. Its contents are easy to retype.
         fs::read(&path)
             .ok()
             .and_then(|t| serde_json::from_slice(&t).ok())
@@ -60,16 +60,16 @@ impl Keep {
         Ok(())
     }
 
-    /// The searches of before, the newest last.
+    /// Returns the search history, newest last.
     #[must_use]
     pub fn history(&self) -> Vec<Query> {
         self.read("history.json")
     }
 
-    /// Remembers a search; the same one is remembered once.
+    /// Adds a search to the history, without duplicates.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// The file cannot be written.
     pub fn remember(&self, query: &Query) -> io::Result<()> {
         let mut all = self.history();
         if all.last() == Some(query) {
@@ -77,27 +77,29 @@ impl Keep {
         }
         all.retain(|q| q != query);
         all.push(query.clone());
-        let from = all.len().saturating_sub(REMEMBERED);
+        let from = all.len().saturating_sub(MAX_HISTORY);
         self.write("history.json", all.get(from..).unwrap_or_default())
     }
 
-    /// The searches with a name, in the order of the names.
+    /// Returns the saved searches, sorted by name.
     #[must_use]
-    pub fn saved(&self) -> Vec<Saved> {
+    pub fn saved(&self) -> Vec<SavedSearch> {
         self.read("saved.json")
     }
 
-    /// Gives a search a name; one that has it already gives way.
+    /// Saves a search, replacing any with the same name.
     ///
     /// # Errors
-    /// When there are too many, or it cannot be written.
+    /// There are too many, or the file cannot be written.
     pub fn save(&self, name: &str, query: &Query) -> io::Result<()> {
         let mut all = self.saved();
         all.retain(|s| s.name != name);
-        if all.len() >= NAMED {
-            return Err(io::Error::other(format!("there are {NAMED} saved searches already")));
+        if all.len() >= MAX_SAVED {
+            return Err(io::Error::other(format!(
+                "too many saved searches: the limit is {MAX_SAVED}"
+            )));
         }
-        all.push(Saved {
+        all.push(SavedSearch {
             name: name.to_owned(),
             query: query.clone(),
         });
@@ -105,10 +107,10 @@ impl Keep {
         self.write("saved.json", &all)
     }
 
-    /// Takes a name away.
+    /// Deletes a saved search.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// The file cannot be written.
     pub fn forget(&self, name: &str) -> io::Result<()> {
         let mut all = self.saved();
         all.retain(|s| s.name != name);
@@ -130,14 +132,14 @@ mod tests {
     #[test]
     fn searches_are_kept_once_and_not_without_end() {
         let dir = tempfile::tempdir().unwrap();
-        let k = Keep::new(&dir.path().join("deep/search"));
+        let k = SearchStore::new(&dir.path().join("deep/search"));
         assert!(k.history().is_empty() && k.saved().is_empty());
-        for i in 0..REMEMBERED + 5 {
+        for i in 0..MAX_HISTORY + 5 {
             k.remember(&q(&i.to_string())).unwrap();
         }
         k.remember(&q("50")).unwrap();
         let h = k.history();
-        assert_eq!((h.len(), h.last()), (REMEMBERED, Some(&q("50"))));
+        assert_eq!((h.len(), h.last()), (MAX_HISTORY, Some(&q("50"))));
         assert_eq!(h.iter().filter(|x| **x == q("50")).count(), 1);
         k.save("b", &q("one")).unwrap();
         k.save("a", &q("two")).unwrap();

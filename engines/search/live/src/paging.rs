@@ -1,4 +1,4 @@
-//! A look at a part of the list: the rows with their texts, read from the haystacks as they are now.
+//! Loads a page of results, reading each row's text from the current contents of its haystack.
 
 use std::{
     collections::BTreeSet,
@@ -11,25 +11,28 @@ use encoding_rs_io::DecodeReaderBytesBuilder;
 
 use crate::{
     haystack::{Haystack, Source},
-    query::Compiled,
-    results::{Entry, Group, Place, Results},
+    query::CompiledQuery,
+    results::{Entry, Group, Position, Results},
 };
 
+#[allow(deprecated)]
+pub use crate::compat::Look;
+
 /// The most bytes of a line that are shown.
-const SHOWN: usize = 1024;
+const MAX_LINE_BYTES: usize = 1024;
 /// Bytes before the first match that are shown when it is far to the right.
 const BEFORE: u64 = 60;
 /// The most bytes that are read around a line for its context, in each direction.
-const AROUND: u64 = 16 * 1024;
+const MAX_CONTEXT_BYTES: u64 = 16 * 1024;
 /// The most matches that are marked in one line.
-const MARKS: usize = 200;
+const MAX_MARKS: usize = 200;
 
-/// What is to be looked at.
+/// The part of the result list to load.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Look {
+pub struct PageRequest {
     /// The first row.
-    pub top: Place,
-    /// How many rows are wanted; a page may have more, for a line keeps its context.
+    pub top: Position,
+    /// The number of rows. A page may have more, so that a line keeps its context.
     pub rows: usize,
     /// Lines of context before and after each.
     pub context: u8,
@@ -44,22 +47,22 @@ pub enum Row {
     Heading {
         /// The haystack.
         group: Group,
-        /// What a person is shown for it.
+        /// The display name.
         title: String,
         /// Whether its lines are hidden.
         folded: bool,
     },
     /// A line that matches.
     Line {
-        /// Its place in the list.
-        place: Place,
-        /// Where it is.
+        /// The position in the list.
+        place: Position,
+        /// The location in the haystack.
         entry: Entry,
-        /// Its text, or a part of it; broken bytes are replaced.
+        /// The text or part of it. Invalid UTF-8 is replaced.
         text: String,
-        /// Whether the text begins after the beginning of the line.
+        /// Whether the start of the line is omitted.
         cut: bool,
-        /// The matches, as bytes of the text. None when the line has changed since.
+        /// The matches, as byte ranges of the text. Empty if the line has changed since the search.
         marks: Vec<Range<usize>>,
     },
     /// A line of context.
@@ -75,21 +78,21 @@ pub enum Row {
     Gap,
     /// The haystack cannot be read now.
     Gone {
-        /// The line's place in the list.
-        place: Place,
-        /// Where it was.
+        /// The line's position in the list.
+        place: Position,
+        /// The former location in the haystack.
         entry: Entry,
-        /// Why.
+        /// The error message.
         why: String,
     },
 }
 
 impl Row {
-    /// Its place in the list; context has none.
+    /// Returns the row's position in the list. Context lines and gaps have none.
     #[must_use]
-    pub const fn place(&self) -> Option<Place> {
+    pub const fn place(&self) -> Option<Position> {
         match self {
-            Self::Heading { group, .. } => Some(Place {
+            Self::Heading { group, .. } => Some(Position {
                 group: group.id,
                 line: None,
             }),
@@ -99,50 +102,50 @@ impl Row {
     }
 }
 
-/// A part of the list as it was looked at.
+/// A loaded part of the result list.
 #[derive(Debug, Clone)]
 pub struct Page {
-    /// What was asked for.
-    pub look: Look,
+    /// The request that produced it.
+    pub look: PageRequest,
     /// The rows, from `look.top` on.
     pub rows: Vec<Row>,
 }
 
-/// How the bytes of a haystack become the text that offsets count in.
+/// A haystack's encoding, which determines how offsets are counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Code {
+enum Encoding {
     Plain,
-    /// It begins with the mark of UTF-8, which is no part of the text.
+    /// UTF-8 with a byte order mark, which offsets exclude.
     Utf8Mark,
     /// UTF-16: offsets are those of the decoded text.
     Utf16,
 }
 
-/// A haystack, opened wherever it is wanted.
-struct Opened<'a> {
+/// Random access to a haystack's decoded text.
+struct TextReader<'a> {
     hay: &'a dyn Haystack,
-    code: Code,
+    code: Encoding,
 }
 
-impl<'a> Opened<'a> {
+impl<'a> TextReader<'a> {
     fn new(hay: &'a dyn Haystack) -> io::Result<Self> {
         let mut head = Vec::new();
         hay.open(0)?.take(3).read_to_end(&mut head)?;
         let code = match head.as_slice() {
-            [0xef, 0xbb, 0xbf] => Code::Utf8Mark,
-            [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => Code::Utf16,
-            _ => Code::Plain,
+            [0xef, 0xbb, 0xbf] => Encoding::Utf8Mark,
+            [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => Encoding::Utf16,
+            _ => Encoding::Plain,
         };
         Ok(Self { hay, code })
     }
 
-    /// So many bytes of the text, from one on.
+    /// Reads `n` bytes of decoded text from offset `at`.
     fn read(&self, at: u64, n: u64) -> io::Result<Vec<u8>> {
         let mut out = Vec::new();
         match self.code {
-            Code::Plain => self.hay.open(at)?.take(n).read_to_end(&mut out)?,
-            Code::Utf8Mark => self.hay.open(at + 3)?.take(n).read_to_end(&mut out)?,
-            Code::Utf16 => {
+            Encoding::Plain => self.hay.open(at)?.take(n).read_to_end(&mut out)?,
+            Encoding::Utf8Mark => self.hay.open(at + 3)?.take(n).read_to_end(&mut out)?,
+            Encoding::Utf16 => {
                 let raw = self.hay.open(0)?;
                 let mut text = DecodeReaderBytesBuilder::new()
                     .bom_override(true)
@@ -156,21 +159,21 @@ impl<'a> Opened<'a> {
     }
 }
 
-/// The whole text of a haystack, decoded, up to a bound. Answers whether there is more.
+/// Returns up to `bound` bytes of a haystack's decoded text, and whether there is more.
 ///
 /// # Errors
-/// When it cannot be read.
+/// The haystack cannot be read.
 pub fn whole(hay: &dyn Haystack, bound: u64) -> io::Result<(Vec<u8>, bool)> {
-    let mut bytes = Opened::new(hay)?.read(0, bound + 1)?;
+    let mut bytes = TextReader::new(hay)?.read(0, bound + 1)?;
     let more = bytes.len() as u64 > bound;
     bytes.truncate(usize::try_from(bound).unwrap_or(usize::MAX));
     Ok((bytes, more))
 }
 
-/// The text of a line that was found, or the beginning of it; empty when it cannot be read any more.
+/// Returns the start of a matching line, or an empty string if it can no longer be read.
 #[must_use]
 pub fn text_of(hay: &dyn Haystack, entry: Entry) -> String {
-    let bytes = Opened::new(hay).and_then(|o| o.read(entry.offset, SHOWN as u64));
+    let bytes = TextReader::new(hay).and_then(|o| o.read(entry.offset, MAX_LINE_BYTES as u64));
     let bytes = bytes.unwrap_or_default();
     let end = memchr::memchr(b'\n', &bytes).unwrap_or(bytes.len());
     to_text(trimmed(bytes.get(..end).unwrap_or_default()), &[]).0
@@ -203,13 +206,13 @@ fn to_text(bytes: &[u8], marks: &[Range<usize>]) -> (String, Vec<Range<usize>>) 
 }
 
 /// A matching line with its text.
-fn line_row(opened: &Opened<'_>, compiled: &Compiled, place: Place, entry: Entry) -> Row {
-    let skip = if entry.column > SHOWN as u64 / 2 {
+fn line_row(opened: &TextReader<'_>, compiled: &CompiledQuery, place: Position, entry: Entry) -> Row {
+    let skip = if entry.column > MAX_LINE_BYTES as u64 / 2 {
         entry.column - BEFORE
     } else {
         0
     };
-    let bytes = match opened.read(entry.offset + skip, SHOWN as u64) {
+    let bytes = match opened.read(entry.offset + skip, MAX_LINE_BYTES as u64) {
         Ok(b) => b,
         Err(e) => {
             return Row::Gone {
@@ -221,7 +224,7 @@ fn line_row(opened: &Opened<'_>, compiled: &Compiled, place: Place, entry: Entry
     };
     let end = memchr::memchr(b'\n', &bytes).map_or(bytes.len(), |i| i + 1);
     let line = trimmed(bytes.get(..end).unwrap_or_default());
-    let (text, marks) = to_text(line, &compiled.marks(line, MARKS));
+    let (text, marks) = to_text(line, &compiled.marks(line, MAX_MARKS));
     Row::Line {
         place,
         entry,
@@ -232,20 +235,20 @@ fn line_row(opened: &Opened<'_>, compiled: &Compiled, place: Place, entry: Entry
 }
 
 /// The lines before and after one, the nearest first.
-fn around(opened: &Opened<'_>, entry: Entry, n: u8) -> io::Result<(Vec<String>, Vec<String>)> {
+fn around(opened: &TextReader<'_>, entry: Entry, n: u8) -> io::Result<(Vec<String>, Vec<String>)> {
     let text = |l: &[u8]| {
         let l = trimmed(l);
-        to_text(l.get(..SHOWN.min(l.len())).unwrap_or_default(), &[]).0
+        to_text(l.get(..MAX_LINE_BYTES.min(l.len())).unwrap_or_default(), &[]).0
     };
-    let from = entry.offset.saturating_sub(AROUND);
+    let from = entry.offset.saturating_sub(MAX_CONTEXT_BYTES);
     let head = opened.read(from, entry.offset - from)?;
     let mut before: Vec<&[u8]> = head.split_inclusive(|b| *b == b'\n').collect();
     if from > 0 && !before.is_empty() {
-        // The first one is cut.
+        // The first line may be partial.
         before.remove(0);
     }
     let before = before.iter().rev().take(n.into()).map(|l| text(l)).collect();
-    let tail = opened.read(entry.offset, AROUND)?;
+    let tail = opened.read(entry.offset, MAX_CONTEXT_BYTES)?;
     let after = tail
         .split_inclusive(|b| *b == b'\n')
         .skip(1)
@@ -255,9 +258,9 @@ fn around(opened: &Opened<'_>, entry: Entry, n: u8) -> io::Result<(Vec<String>, 
     Ok((before, after))
 }
 
-/// Reads the rows that are asked for. What it reads are files: it is nothing for a thread that must not wait.
+/// Loads the requested rows. This blocks on file I/O.
 #[must_use]
-pub fn page(results: &Results, sources: &[Arc<dyn Source>], compiled: &Compiled, look: Look) -> Page {
+pub fn page(results: &Results, sources: &[Arc<dyn Source>], compiled: &CompiledQuery, look: PageRequest) -> Page {
     let mut rows = Vec::new();
     let mut group = results.group(look.top.group);
     let mut from = look.top.line;
@@ -295,24 +298,24 @@ pub fn page(results: &Results, sources: &[Arc<dyn Source>], compiled: &Compiled,
 fn lines_of(
     results: &Results,
     hay: Option<&dyn Haystack>,
-    compiled: &Compiled,
-    look: &Look,
+    compiled: &CompiledQuery,
+    look: &PageRequest,
     g: &Group,
     from: u32,
     rows: &mut Vec<Row>,
 ) {
     let room = look.rows.saturating_sub(rows.len());
     let entries = results.entries(g.id, from, room);
-    let opened = match hay.map(Opened::new) {
+    let opened = match hay.map(TextReader::new) {
         Some(Ok(o)) => Ok(o),
         Some(Err(e)) => Err(e.to_string()),
-        None => Err("it is gone".to_owned()),
+        None => Err("no longer exists".to_owned()),
     };
     // Lines up to here are on the page.
     let mut shown = 0u64;
     for (i, entry) in entries.iter().enumerate() {
         let index = from.saturating_add(u32::try_from(i).unwrap_or(u32::MAX));
-        let place = Place {
+        let place = Position {
             group: g.id,
             line: Some(index),
         };
