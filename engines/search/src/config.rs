@@ -10,7 +10,7 @@ use crate::report::Report;
 /// The environment variable that names the file.
 const VARIABLE: &str = "RIPGREP_CONFIG_PATH";
 
-/// The arguments in the configuration file, none when there is no file. What is wrong with it is said and left out.
+/// Returns the arguments from the configuration file, if any. Errors are reported and skipped.
 pub(crate) fn arguments(report: &Report) -> Vec<OsString> {
     let Some(path) = std::env::var_os(VARIABLE).filter(|p| !p.is_empty()).map(PathBuf::from) else {
         log::debug!("{VARIABLE} is not set, so there is no configuration file");
@@ -30,7 +30,7 @@ pub(crate) fn arguments(report: &Report) -> Vec<OsString> {
         Err(error) => {
             let path = path.display();
             report.note(format_args!(
-                "the configuration file of {VARIABLE} cannot be read: {path}: {error}"
+                "cannot read the configuration file {path} (from {VARIABLE}): {error}"
             ));
             Vec::new()
         }

@@ -1,4 +1,4 @@
-//! The choice of the engine that matches, and how it is set up.
+//! Selects and configures the regex engine.
 
 use grep_pcre2::{RegexMatcher as Pcre2, RegexMatcherBuilder as Pcre2Builder};
 use grep_regex::{RegexMatcher as Regex, RegexMatcherBuilder as RegexBuilder};
@@ -20,7 +20,7 @@ pub(crate) enum Engine {
 }
 
 impl Engine {
-    /// The plan's patterns in the engine it wants.
+    /// Compiles the plan's patterns with the requested engine.
     pub(crate) fn new(plan: &Plan) -> Result<Engine, Error> {
         match plan.low.engine {
             EngineChoice::Default => match regex(plan) {
@@ -34,10 +34,10 @@ impl Engine {
             EngineChoice::Auto => match regex(plan) {
                 Ok(engine) => Ok(Engine::Regex(engine)),
                 Err(ours) => {
-                    log::debug!("the default engine does not take the pattern:\n{ours}");
+                    log::debug!("the default engine rejected the pattern:\n{ours}");
                     pcre2(plan).map(Engine::Pcre2).map_err(|theirs| {
                         Error::Pattern(format!(
-                            "neither regex engine takes the pattern.\n\nThe default one says:\n{ours}\n\nPCRE2 says:\n{theirs}"
+                            "neither regex engine can compile the pattern.\n\nDefault engine error:\n{ours}\n\nPCRE2 error:\n{theirs}"
                         ))
                     })
                 }
@@ -64,7 +64,7 @@ fn regex(plan: &Plan) -> Result<Regex, String> {
             builder.crlf(true).line_terminator(None);
         }
     } else {
-        // A matcher that knows it cannot go over a line is allowed to look at many lines at once.
+        // A matcher that cannot match across lines may search many lines at once.
         builder.line_terminator(Some(b'\n'));
         if low.crlf {
             builder.crlf(true);
@@ -95,7 +95,7 @@ fn pcre2(plan: &Plan) -> Result<Pcre2, String> {
         .case_smart(low.case == Case::Smart)
         .whole_line(low.boundary == Some(Boundary::Line))
         .word(low.boundary == Some(Boundary::Word));
-    // The compiler's stack is address space, which only 64 bits have plenty of.
+    // The JIT stack uses address space, which is plentiful only on 64-bit targets.
     if cfg!(target_pointer_width = "64") {
         builder.jit_if_available(true).max_jit_stack_size(Some(PCRE2_STACK));
     }
@@ -111,14 +111,14 @@ fn pcre2(plan: &Plan) -> Result<Pcre2, String> {
     builder.build_many(&plan.patterns).map_err(|e| e.to_string())
 }
 
-/// An error of the default engine, with what would help.
+/// Adds a hint to an error from the default engine.
 fn advise(error: String) -> String {
     let advice = if error.contains("backreferences") || error.contains("look-around") {
-        "PCRE2 has look-around and backreferences: the flag --pcre2 (-P) matches with it."
+        "Use --pcre2 (-P) for look-around and backreferences."
     } else if error.contains("the literal") && error.contains("not allowed") {
-        "With the flag --multiline (-U) a pattern can match the end of a line."
+        "Use --multiline (-U) to match line terminators."
     } else if error.contains("pattern contains \"\\0\"") {
-        "With the flag --text (-a) a pattern can match a NUL byte, and no file is taken for binary."
+        "Use --text (-a) to match NUL bytes. This disables binary file detection."
     } else {
         return error;
     };

@@ -1,130 +1,127 @@
-//! What can be wrong with a command line, and what can stop a search.
+//! Command-line and search errors.
 
 use std::io;
 
-/// Why a command line could not be run, or not to its end.
+/// An error that prevents or aborts a search.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The arguments do not follow the syntax of a command line.
-    #[error("the arguments cannot be read: {0}")]
+    /// The arguments have invalid syntax.
+    #[error("invalid arguments: {0}")]
     Syntax(lexopt::Error),
     /// There is no flag of this name.
-    #[error("there is no flag {flag}{}", similar_flags(.similar))]
+    #[error("unrecognized flag {flag}{}", similar_flags(.similar))]
     UnknownFlag {
         /// The flag as it was given, with its dashes.
         flag: String,
-        /// Flags with a name like it.
+        /// Flags with similar names.
         similar: Vec<&'static str>,
     },
     /// A flag needs a value and none follows it.
-    #[error("flag {flag} lacks its value: {source}")]
+    #[error("missing value for flag {flag}: {source}")]
     MissingValue {
         /// The flag as it was given, with its dashes.
         flag: String,
-        /// What the reader of the arguments says.
+        /// The parser's error.
         source: lexopt::Error,
     },
-    /// A flag's value is not one it takes.
+    /// A flag's value is invalid.
     #[error("error parsing flag {flag}: {source}")]
     BadValue {
         /// The flag as it was given, with its dashes.
         flag: String,
-        /// What is wrong with the value.
+        /// The cause.
         source: ValueError,
     },
     /// No pattern was given and the mode needs one.
-    #[error("there is nothing to search for: a pattern is needed")]
+    #[error("at least one pattern is required")]
     NoPattern,
-    /// The pattern is not text.
+    /// The pattern is not valid UTF-8.
     #[error("the pattern is not valid UTF-8")]
     PatternNotUtf8,
-    /// Standard input is asked for twice.
-    #[error("standard input cannot be read twice: {0}")]
+    /// Standard input is used twice.
+    #[error("cannot read standard input twice: {0}")]
     StdinTwice(&'static str),
-    /// The pattern is not one the engine takes.
+    /// The regex engine rejected the pattern.
     #[error("{0}")]
     Pattern(String),
     /// The working directory is gone.
-    #[error("the current directory cannot be found, perhaps it was deleted: {0}")]
+    #[error("cannot get the current directory (was it deleted?): {0}")]
     CurrentDir(io::Error),
     /// The file system does not keep the time to sort by.
-    #[error("the file system does not tell the {what} time: {source}")]
+    #[error("sorting by {what} time is unsupported: {source}")]
     Sort {
-        /// The time that was to be sorted by.
+        /// The timestamp to sort by.
         what: &'static str,
-        /// What the system says.
+        /// The cause.
         source: io::Error,
     },
-    /// A glob or a file type is wrong.
+    /// A glob or file type is invalid.
     #[error(transparent)]
     Ignore(#[from] ignore::Error),
-    /// A program that files are to be sent through cannot be found.
+    /// A preprocessor or helper program was not found.
     #[error(transparent)]
     Command(#[from] grep_cli::CommandError),
-    /// There is something wrong with an index.
+    /// An index operation failed.
     #[error(transparent)]
     Index(#[from] qd_search_index::Error),
-    /// A file of patterns holds something that is not text.
+    /// An I/O error, or a pattern file that is not valid UTF-8.
     #[error(transparent)]
     Io(#[from] io::Error),
 }
 
 impl Error {
-    /// Whether the reader of our output has gone away.
+    /// Returns whether the reader closed the output pipe.
     #[must_use]
     pub fn is_broken_pipe(&self) -> bool {
         matches!(self, Error::Io(e) if e.kind() == io::ErrorKind::BrokenPipe)
     }
 }
 
-/// Why a value is not one a flag takes.
+/// An invalid flag value.
 #[derive(Debug, thiserror::Error)]
 pub enum ValueError {
-    /// It is not text.
+    /// Invalid UTF-8.
     #[error("the value is not valid UTF-8")]
     NotUtf8,
-    /// It is not text, and there is another way to say it.
+    /// Invalid UTF-8 in a separator, where escapes can be used instead.
     #[error("separator must be valid UTF-8; other bytes can be written as escapes, like \\xFF")]
     SeparatorNotUtf8,
-    /// It is not a number.
-    #[error("not a number: {0}")]
+    /// An invalid number.
+    #[error("invalid number: {0}")]
     Number(#[from] std::num::ParseIntError),
-    /// It is not a size.
-    #[error("not a size: {0}")]
+    /// An invalid size.
+    #[error("invalid size: {0}")]
     Size(#[from] grep_cli::ParseSizeError),
-    /// It is a size this machine cannot count to.
-    #[error("the size is more than this machine can count")]
+    /// A size that overflows `usize`.
+    #[error("the size is too large")]
     TooBig,
-    /// It is not one of the choices.
+    /// A value that is not among the choices.
     #[error("'{given}' is not one of: {}", .choices.join(", "))]
     Choice {
-        /// What was given.
+        /// The given value.
         given: String,
-        /// What could have been given.
+        /// The valid values.
         choices: &'static [&'static str],
     },
-    /// It is not a colour or style.
+    /// An invalid colour or style.
     #[error(transparent)]
     Color(#[from] grep_printer::ColorError),
-    /// It is not the name of an encoding.
+    /// An unknown encoding.
     #[error(transparent)]
     Encoding(#[from] grep_searcher::ConfigError),
-    /// It is not a format of hyperlinks.
-    #[error("not a format of links: {0}")]
+    /// An invalid hyperlink format.
+    #[error("invalid hyperlink format: {0}")]
     Hyperlink(#[from] grep_printer::HyperlinkFormatError),
-    /// A path separator is one byte.
-    #[error(
-        "'{given}' is {length} bytes, and the parts of a path are separated by one; \
-         where a shell makes something else of '/', write '//'"
-    )]
+    /// A path separator that is not exactly one byte.
+    #[error("a path separator must be one byte, but '{given}' is {length} bytes; if your shell expands '/', use '//'")]
     PathSeparator {
-        /// What was given.
+        /// The given value.
         given: String,
-        /// How many bytes that is.
+        /// Its length in bytes.
         length: usize,
     },
     /// The flag was given more often than it has levels.
-    #[error("it may be given {0} times at most")]
+    #[error("the flag can be given at most {0} times")]
     TooOften(u8),
 }
 

@@ -1,4 +1,4 @@
-//! What is written from the table of flags: help, versions, the manual page, completions.
+//! Generates help, version output, the man page and shell completions from the flag table.
 
 mod bash;
 mod fish;
@@ -12,7 +12,7 @@ use crate::flags::Flag;
 use crate::flags::low::{Generate, Special};
 
 /// The version of ripgrep whose command line this is.
-const SPOKEN: &str = "15.2.0";
+const RIPGREP_VERSION: &str = "15.2.0";
 
 /// The text that a flag such as `--help` asks for, and the exit code with it.
 pub(crate) fn special(special: Special, name: &str) -> (String, u8) {
@@ -37,9 +37,9 @@ pub(crate) fn file(kind: Generate, name: &str) -> String {
     }
 }
 
-/// The version in a line. Programs that run `rg` look at its beginning.
+/// Returns the one-line version. Programs that run `rg` parse its prefix.
 pub(crate) fn version() -> String {
-    format!("ripgrep {SPOKEN} (Quarterdeck {})", env!("CARGO_PKG_VERSION"))
+    format!("ripgrep {RIPGREP_VERSION} (Quarterdeck {})", env!("CARGO_PKG_VERSION"))
 }
 
 fn version_long() -> String {
@@ -76,7 +76,7 @@ fn pcre2() -> String {
     format!("PCRE2 {major}.{minor} is available (JIT is {jit})")
 }
 
-/// Names of encodings that a shell offers; there are more that are taken.
+/// Encodings offered for completion. More are accepted.
 const ENCODINGS: [&str; 24] = [
     "auto",
     "none",
@@ -114,7 +114,7 @@ fn names(flag: &Flag) -> Vec<String> {
     short.into_iter().chain(longs.map(|l| format!("--{l}"))).collect()
 }
 
-/// The values of a flag that can be counted.
+/// Returns a flag's fixed set of values.
 fn choices(flag: &Flag) -> Vec<String> {
     if flag.long == "hyperlink-format" {
         return grep_printer::hyperlink_aliases()
@@ -125,7 +125,7 @@ fn choices(flag: &Flag) -> Vec<String> {
     flag.choices.iter().map(|c| (*c).to_owned()).collect()
 }
 
-/// The program that `name` calls, and the word that must follow it, if one must.
+/// Splits `name` into the program and an optional subcommand.
 fn program(name: &str) -> (&str, Option<&str>) {
     match name.split_once(' ') {
         Some((program, word)) => (program, Some(word)),

@@ -1,4 +1,4 @@
-//! One thing to search: a file that the walk came across, or one that was named.
+//! A file to search, either found by the walk or named explicitly.
 
 use std::path::{Path, PathBuf};
 
@@ -16,8 +16,8 @@ pub(crate) struct Haystack {
 }
 
 impl Haystack {
-    /// What the walk found, if it is to be searched. Errors of the walk are said here. With `strip`, the path is shown
-    /// without the `./` that the walk began with.
+    /// Converts a walk result into a haystack if it should be searched, and reports walk errors. `strip` removes the
+    /// leading `./` from the displayed path.
     pub(crate) fn found(result: Result<DirEntry, ignore::Error>, strip: bool, report: &Report) -> Option<Haystack> {
         let entry = match result {
             Ok(entry) => entry,
@@ -31,7 +31,8 @@ impl Haystack {
         }
         let stdin = entry.is_stdin();
         let named = stdin || (entry.depth() == 0 && !is_dir(&entry));
-        // What was named is searched whatever it is. Of the rest only files: a link is followed by the walk or not at all.
+        // Explicit paths are searched whatever their type, and others only if they are files. Only the walk follows
+        // links.
         if named || entry.file_type().is_some_and(|t| t.is_file()) {
             return Some(Haystack {
                 path: entry.into_path(),
@@ -42,7 +43,7 @@ impl Haystack {
         }
         if !is_dir(&entry) {
             log::debug!(
-                "ignoring {}: it is not a file but {:?}",
+                "ignoring {}: not a regular file ({:?})",
                 entry.path().display(),
                 entry.file_type()
             );
@@ -74,7 +75,7 @@ impl Haystack {
         self.stdin
     }
 
-    /// Whether a person named this very file.
+    /// Returns whether the user named this file explicitly.
     pub(crate) fn is_named(&self) -> bool {
         self.named
     }

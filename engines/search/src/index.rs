@@ -1,4 +1,4 @@
-//! `index build`, `status`, `drop`, `audit` and `watch`: the index as a person sees it.
+//! The `index` subcommands: `build`, `status`, `drop`, `audit` and `watch`.
 
 use std::collections::HashSet;
 use std::ffi::OsString;
@@ -7,30 +7,29 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use qd_search_index::{Home, Index, Manners, Place, Summary};
+use qd_search_index::{Index, IndexHome, IndexLocation, Summary, WatcherConfig};
 
 use crate::error::Error;
 
 /// The words that follow `index`.
 const VERBS: [&str; 5] = ["build", "status", "drop", "audit", "watch"];
 
-/// How long a watcher may take until it answers.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WATCHER_START_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Files that an audit reads, unless it is told otherwise.
+/// The default number of files that an audit reads.
 const SAMPLES: usize = 200;
 
 const HELP: &str = "\
-The index of a tree: which files a search need not read.
+Manage the trigram index, which lets searches skip files that cannot match.
 
-    index build [--anew] [--no-watch] [ROOT]   make it or bring it up to date, and watch the tree for changes
-    index status [ROOT]                        what there is, and whether it is whole; without ROOT all indexes
-    index drop [ROOT]                          remove it
-    index audit [--samples N] [ROOT]           compare it with the files (N of them, 200)
-    index watch [--idle SECONDS] [ROOT]        be the watcher: until the index is dropped, or nobody asked for so long
+    index build [--anew] [--no-watch] [ROOT]   Build or update the index (--anew: from scratch) and start its watcher
+    index status [ROOT]                        Show and verify the index (default: all indexes)
+    index drop [ROOT]                          Delete the index
+    index audit [--samples N] [ROOT]           Compare the index with N files (default: 200)
+    index watch [--idle SECONDS] [ROOT]        Run the watcher until the index is dropped or idle (default: 86400 s)
 
-ROOT is the current directory where it is not given. Searches below it use the index by themselves and find the same as
-without it; --no-index leaves it aside.
+ROOT defaults to the current directory. Searches under it use the index automatically, with identical results.
+Pass --no-index to bypass it.
 ";
 
 /// Whether the arguments are about the index, rather than a search for the word.
@@ -51,7 +50,7 @@ struct Options {
     idle: Option<u64>,
 }
 
-/// Does what the arguments after `index` say. `program` are the arguments that bring this program to [`crate::search`].
+/// Runs an `index` subcommand. `program` has the arguments that route this executable to [`crate::search`].
 pub(crate) fn run(arguments: Vec<OsString>, program: &[&str]) -> Result<u8, Error> {
     let mut parser = lexopt::Parser::from_args(arguments);
     let mut verb = None;
@@ -73,7 +72,7 @@ pub(crate) fn run(arguments: Vec<OsString>, program: &[&str]) -> Result<u8, Erro
             other => return Err(Error::Syntax(other.unexpected())),
         }
     }
-    let home = Home::from_env()?;
+    let home = IndexHome::from_env()?;
     let root = options.root.as_deref();
     let place = || home.place(root.unwrap_or(Path::new(".")));
     let mut out = io::stdout().lock();
@@ -87,21 +86,21 @@ pub(crate) fn run(arguments: Vec<OsString>, program: &[&str]) -> Result<u8, Erro
         }
         Some("audit") => audit(&place()?, options.samples.unwrap_or(SAMPLES), &mut out),
         Some("watch") => {
-            let mut manners = Manners::default();
+            let mut config = WatcherConfig::default();
             if let Some(seconds) = options.idle {
-                manners.idle = Duration::from_secs(seconds);
+                config.idle = Duration::from_secs(seconds);
             }
             if options.detached {
                 qd_search_index::detach();
             }
-            qd_search_index::watch(&place()?, manners)?;
+            qd_search_index::watch(&place()?, config)?;
             Ok(0)
         }
         _ if root.is_some() => status(&place()?, &mut out),
         _ => {
             let roots = home.roots();
             if roots.is_empty() {
-                writeln!(out, "there is no index")?;
+                writeln!(out, "no indexes found")?;
                 return Ok(1);
             }
             let mut worst = 0;
@@ -119,9 +118,9 @@ pub(crate) fn run(arguments: Vec<OsString>, program: &[&str]) -> Result<u8, Erro
     }
 }
 
-fn build(place: &Place, options: &Options, program: &[&str], out: &mut dyn Write) -> Result<u8, Error> {
+fn build(place: &IndexLocation, options: &Options, program: &[&str], out: &mut dyn Write) -> Result<u8, Error> {
     let started = Instant::now();
-    // One that watches the old state would have to look at everything again.
+    // A watcher of the old index would have to rescan everything.
     qd_search_index::end_watch(place);
     let summary = qd_search_index::update(place, &HashSet::new(), options.anew, &false.into())?;
     writeln!(
@@ -137,13 +136,16 @@ fn build(place: &Place, options: &Options, program: &[&str], out: &mut dyn Write
     }
     match start_watcher(place, program)? {
         Ok(directories) => writeln!(out, "watched: {directories} directories")?,
-        Err(why) => writeln!(out, "not watched: {why}; searches look at every file's times instead")?,
+        Err(why) => writeln!(
+            out,
+            "not watched: {why}; searches check every file's timestamps instead"
+        )?,
     }
     Ok(0)
 }
 
-/// Starts a watcher and waits until it knows what there is. The inner error says why it does not watch.
-fn start_watcher(place: &Place, program: &[&str]) -> Result<Result<u64, String>, Error> {
+/// Starts a watcher and waits for its initial scan. The inner error is the reason why it failed.
+fn start_watcher(place: &IndexLocation, program: &[&str]) -> Result<Result<u64, String>, Error> {
     let mut child = Command::new(std::env::current_exe()?)
         .args(program)
         .args(["index", "watch", "--detached", "--"])
@@ -153,7 +155,7 @@ fn start_watcher(place: &Place, program: &[&str]) -> Result<Result<u64, String>,
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
         .spawn()?;
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + WATCHER_START_TIMEOUT;
     while Instant::now() < until {
         if let Some(watching) = qd_search_index::watching(place).filter(|w| w.behind.is_none()) {
             return Ok(Ok(watching.directories));
@@ -169,7 +171,7 @@ fn start_watcher(place: &Place, program: &[&str]) -> Result<Result<u64, String>,
         }
         std::thread::sleep(Duration::from_millis(10));
     }
-    Ok(Err("the watcher does not answer".to_owned()))
+    Ok(Err("timed out waiting for the watcher".to_owned()))
 }
 
 fn described(summary: &Summary) -> String {
@@ -184,8 +186,8 @@ fn described(summary: &Summary) -> String {
     )
 }
 
-/// Says what there is at a place: 0 when it is whole, 1 when there is none, 2 when it is damaged.
-fn status(place: &Place, out: &mut dyn Write) -> Result<u8, Error> {
+/// Prints an index's status. Returns 0 if it is valid, 1 if it is missing and 2 if it is corrupt.
+fn status(place: &IndexLocation, out: &mut dyn Write) -> Result<u8, Error> {
     let root = place.root().display();
     let summary = Index::open(place).and_then(|index| {
         index.verify()?;
@@ -195,39 +197,39 @@ fn status(place: &Place, out: &mut dyn Write) -> Result<u8, Error> {
         Ok(summary) => {
             writeln!(out, "{root}: {}", described(&summary))?;
             if summary.unsure > 0 {
-                writeln!(out, "    {} files are searched always", summary.unsure)?;
+                writeln!(out, "    {} files are always searched", summary.unsure)?;
             }
             for trouble in summary.trouble {
                 let trouble = trouble.display();
                 writeln!(
                     out,
-                    "    not used near {trouble}: it cannot be read, or its ignore rules are not understood"
+                    "    not used near {trouble}: it is unreadable or has invalid ignore rules"
                 )?;
             }
             0
         }
         Err(qd_search_index::Error::Missing(_)) => {
-            writeln!(out, "{root}: there is no index")?;
+            writeln!(out, "{root}: index not found")?;
             return Ok(1);
         }
         Err(error) => {
-            writeln!(out, "{error}; it is not used, and the next build makes it anew")?;
+            writeln!(out, "{error}; the index is not used until `index build` rebuilds it")?;
             2
         }
     };
     match qd_search_index::watching(place) {
-        None => writeln!(out, "    not watched: searches look at every file's times")?,
+        None => writeln!(out, "    not watched: searches check every file's timestamps")?,
         Some(watching) => {
             let (pid, directories, changed) = (watching.pid, watching.directories, watching.changed);
             writeln!(
                 out,
-                "    watched by process {pid}: {directories} directories, {changed} files changed since"
+                "    watched by process {pid}: {directories} directories, {changed} files changed since the last update"
             )?;
             if let Some(why) = watching.behind {
                 writeln!(out, "    the watcher is behind: {why}")?;
             }
             if let Some(alarm) = watching.alarm {
-                writeln!(out, "    WRONG, and made anew: {alarm}")?;
+                writeln!(out, "    audit failed, index rebuilt: {alarm}")?;
                 return Ok(2);
             }
         }
@@ -235,14 +237,14 @@ fn status(place: &Place, out: &mut dyn Write) -> Result<u8, Error> {
     Ok(code)
 }
 
-fn audit(place: &Place, samples: usize, out: &mut dyn Write) -> Result<u8, Error> {
+fn audit(place: &IndexLocation, samples: usize, out: &mut dyn Write) -> Result<u8, Error> {
     let seed = std::time::SystemTime::now()
         .duration_since(std::time::UNIX_EPOCH)
         .map_or(0, |d| d.as_nanos() as u64);
     let audit = qd_search_index::audit(&Index::open(place)?, samples, seed)?;
     for (paths, what) in [
-        (&audit.wrong, "WRONG: the index does not say what is in it"),
-        (&audit.unnoticed, "WRONG: it changed and the watcher does not know"),
+        (&audit.wrong, "MISMATCH: the index does not match the file"),
+        (&audit.unnoticed, "MISMATCH: the watcher missed a change"),
     ] {
         for path in paths {
             let path = place
@@ -254,7 +256,7 @@ fn audit(place: &Place, samples: usize, out: &mut dyn Write) -> Result<u8, Error
     let wrong = audit.wrong.len() + audit.unnoticed.len();
     writeln!(
         out,
-        "{}: {} files compared, {} left out because they changed, {wrong} wrong",
+        "{}: {} files compared, {} skipped because they changed, {wrong} mismatched",
         place.root().display(),
         audit.compared,
         audit.skipped

@@ -1,4 +1,4 @@
-//! The paths that `--files` lists, from many threads.
+//! Parallel output for `--files`.
 
 use std::io::{self, Write};
 use std::sync::{Mutex, PoisonError};
@@ -8,10 +8,10 @@ use termcolor::{Buffer, BufferWriter};
 use crate::haystack::Haystack;
 use crate::plan::Plan;
 
-/// A thread passes on the paths it has listed when they fill this.
+/// A thread flushes its buffer above this size.
 const LISTED: usize = 16 << 10;
 
-/// The paths that one thread lists: passed on in pieces, each of whole paths.
+/// One thread's buffer of paths, flushed only at path boundaries.
 pub(crate) struct List<'a> {
     plan: &'a Plan,
     writer: &'a BufferWriter,
@@ -34,7 +34,7 @@ impl<'a> List<'a> {
         }
     }
 
-    /// Adds a path. Says whether more can be written.
+    /// Adds a path. Returns false if output has failed.
     pub(crate) fn add(&mut self, haystack: &Haystack) -> bool {
         let written = if self.plain {
             let path = haystack.path().as_os_str().as_encoded_bytes();

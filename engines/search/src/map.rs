@@ -1,9 +1,9 @@
-//! A file as memory, for searches that need all of it in one piece.
+//! Memory-mapped files that survive truncation.
 //!
-//! To read hundreds of megabytes into memory takes several times as long as to search them, since every page has to be found and
-//! cleared before; a map has the pages that the system holds already. What speaks against maps is that a process dies when it
-//! touches a page that the file no longer has. Here it does not: the signal is caught, the rest of the map becomes zeros, and
-//! whoever searched is told. The process must be a command of its own: what it does about the signal goes for all of it.
+//! Reading hundreds of megabytes takes several times as long as searching them, because every page must be allocated
+//! and cleared. A map reuses the page cache, but truncating the file raises `SIGBUS`. This module catches the signal,
+//! replaces the rest of the map with zeros and reports an error. The handler is process-wide, so only standalone
+//! commands may use this.
 
 use std::fs::File;
 use std::ops::Deref;
@@ -12,33 +12,32 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 
 use memmap2::{Mmap, MmapOptions, UncheckedAdvice};
 
-/// Maps there can be at once.
-const MOST: usize = 64;
+const MAX_MAPS: usize = 64;
 
-/// A place among [`MAPS`] that is being taken.
+/// Marks a slot of [`MAPS`] that is being claimed.
 const TAKEN: usize = usize::MAX;
 
-/// Where maps are, for the handler of the signal, which may neither lock nor allocate.
-static MAPS: [Place; MOST] = [const { Place::free() }; MOST];
+/// The active maps, for the signal handler, which can neither lock nor allocate.
+static MAPS: [Slot; MAX_MAPS] = [const { Slot::free() }; MAX_MAPS];
 
-/// The size of a page; zero until the signal is caught.
+/// The page size, or 0 until the handler is installed.
 static PAGE: AtomicUsize = AtomicUsize::new(0);
 
-/// What the signal did before.
+/// The previous `SIGBUS` action.
 static BEFORE: OnceLock<libc::sigaction> = OnceLock::new();
 
-struct Place {
-    /// The first byte; zero when there is no map here.
+struct Slot {
+    /// The start address, or 0 for a free slot.
     start: AtomicUsize,
-    /// Behind the last byte.
+    /// The end address (exclusive).
     end: AtomicUsize,
-    /// A page was not there any more.
+    /// Set when the file was truncated under the map.
     cut: AtomicBool,
 }
 
-impl Place {
-    const fn free() -> Place {
-        Place {
+impl Slot {
+    const fn free() -> Slot {
+        Slot {
             start: AtomicUsize::new(0),
             end: AtomicUsize::new(0),
             cut: AtomicBool::new(false),
@@ -46,28 +45,27 @@ impl Place {
     }
 }
 
-/// The beginning of a file in memory.
-pub(crate) struct Mapped {
+/// A memory map of the start of a file.
+pub(crate) struct MappedFile {
     map: Mmap,
-    place: &'static Place,
+    place: &'static Slot,
 }
 
-impl Mapped {
-    /// The first `size` bytes of a file, which should have them. None when the system does not give a map, or there are too many.
+impl MappedFile {
+    /// Maps the first `size` bytes of a file. Returns `None` if mapping fails or all slots are in use.
     #[allow(unsafe_code)]
-    pub(crate) fn new(file: &File, size: usize) -> Option<Mapped> {
+    pub(crate) fn new(file: &File, size: usize) -> Option<MappedFile> {
         if !catches() {
             return None;
         }
-        let free = |p: &&Place| p.start.compare_exchange(0, TAKEN, SeqCst, SeqCst).is_ok();
+        let free = |p: &&Slot| p.start.compare_exchange(0, TAKEN, SeqCst, SeqCst).is_ok();
         let place = MAPS.iter().find(free)?;
-        // SAFETY: others may change the file while it is mapped. What searches these bytes takes them as they come: it expects no
-        // encoding of them, nor to see the same twice, and keeps to places within the slice whatever is there. Where the file has
-        // become shorter, the handler below puts zeros.
+        // SAFETY: other processes may change the file while it is mapped. The searcher assumes neither an encoding nor
+        // stable contents, and stays within the slice. If the file shrinks, the handler below substitutes zeros.
         let map = match unsafe { MmapOptions::new().len(size).map(file) } {
             Ok(map) => map,
             Err(error) => {
-                log::debug!("no map: {error}");
+                log::debug!("mmap failed: {error}");
                 place.start.store(0, SeqCst);
                 return None;
             }
@@ -75,7 +73,7 @@ impl Mapped {
         place.cut.store(false, SeqCst);
         place.end.store(map.as_ptr().addr() + map.len(), SeqCst);
         place.start.store(map.as_ptr().addr(), SeqCst);
-        Some(Mapped { map, place })
+        Some(MappedFile { map, place })
     }
 
     /// Drops the page table entries of one of `shares` equal stretches, so that threads can share what unmapping costs.
@@ -83,14 +81,14 @@ impl Mapped {
     pub(crate) fn release(&self, share: usize, shares: usize) {
         let length = self.map.len() / shares;
         let start = share % shares * length;
-        // SAFETY: the stretch lies in the map, which nobody writes to: a page that is touched again comes back from the file.
+        // SAFETY: the range is inside the map, which is read-only, so discarded pages are reloaded from the file.
         let _ = unsafe {
             self.map
                 .unchecked_advise_range(UncheckedAdvice::DontNeed, start, length)
         };
     }
 
-    /// Whether a part of the file could not be had any more, and zeros were seen instead.
+    /// Returns whether the file was truncated and zeros were read instead.
     pub(crate) fn was_cut(&self) -> bool {
         self.place.cut.load(SeqCst)
     }
@@ -98,13 +96,13 @@ impl Mapped {
     /// Fails if the file [was cut](Self::was_cut).
     pub(crate) fn intact(&self) -> std::io::Result<()> {
         match self.was_cut() {
-            true => Err(std::io::Error::other("it lost its end while it was searched")),
+            true => Err(std::io::Error::other("the file was truncated during the search")),
             false => Ok(()),
         }
     }
 }
 
-impl Deref for Mapped {
+impl Deref for MappedFile {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
@@ -112,15 +110,15 @@ impl Deref for Mapped {
     }
 }
 
-impl Drop for Mapped {
+impl Drop for MappedFile {
     fn drop(&mut self) {
-        // Nobody touches the map from here on.
+        // The map is no longer accessed.
         self.place.end.store(0, SeqCst);
         self.place.start.store(0, SeqCst);
     }
 }
 
-/// Sees to it that the signal is caught. Says whether it is.
+/// Installs the `SIGBUS` handler once. Returns whether it is installed.
 #[allow(unsafe_code)]
 fn catches() -> bool {
     static CAUGHT: OnceLock<bool> = OnceLock::new();
@@ -143,12 +141,12 @@ fn catches() -> bool {
     })
 }
 
-/// Puts zeros where a map has lost its file. It runs in the middle of anything, so it only reads atomics and asks the kernel.
+/// Maps zeros over the truncated part of a file. As a signal handler, it uses only atomics and system calls.
 #[allow(unsafe_code)]
 extern "C" fn on_missing_page(signal: libc::c_int, about: *mut libc::siginfo_t, _: *mut libc::c_void) {
-    // SAFETY: the kernel gives a valid `siginfo_t`, and for this signal it has an address. The pages that are replaced are those of a
-    // map that is registered, from the missing one to its end, and nobody writes to them. `mmap`, `sigaction` and `raise` may be
-    // called in a handler; what they leave in `errno` is put back.
+    // SAFETY: the kernel passes a valid `siginfo_t`, which has an address for this signal. The replaced pages belong to
+    // a registered read-only map, from the faulting page to its end. `mmap`, `sigaction` and `raise` may be called in a
+    // handler, and `errno` is restored.
     unsafe {
         let errno = *libc::__errno_location();
         let at = (*about).si_addr().addr();
@@ -166,7 +164,7 @@ extern "C" fn on_missing_page(signal: libc::c_int, about: *mut libc::siginfo_t, 
                 return;
             }
         }
-        // It is none of ours: what was to happen before happens now.
+        // The fault is not in our maps, so restore the previous action and raise it again.
         let none: libc::sigaction = std::mem::zeroed();
         libc::sigaction(signal, BEFORE.get().unwrap_or(&none), std::ptr::null_mut());
         libc::raise(signal);
@@ -184,7 +182,10 @@ mod tests {
         let size = 40 * PAGE.load(SeqCst).max(1 << 16);
         std::fs::write(&path, vec![b'x'; size]).unwrap();
         let open = || File::open(&path).unwrap();
-        let (map, other) = (Mapped::new(&open(), size).unwrap(), Mapped::new(&open(), size).unwrap());
+        let (map, other) = (
+            MappedFile::new(&open(), size).unwrap(),
+            MappedFile::new(&open(), size).unwrap(),
+        );
         assert!(map.iter().all(|b| *b == b'x') && !map.was_cut());
         File::options().write(true).open(&path).unwrap().set_len(10).unwrap();
         // On several threads, as they may come to it.
@@ -199,13 +200,15 @@ mod tests {
         drop(map);
         assert_eq!(other[size - 1], 0);
         assert!(other.was_cut());
-        // There are so many at once, and no more.
+        // The number of concurrent maps is limited.
         let file = tempfile::tempfile().unwrap();
         file.set_len(10).unwrap();
-        let all: Vec<_> = std::iter::from_fn(|| Mapped::new(&file, 10)).take(MOST + 1).collect();
-        assert!(all.len() <= MOST);
+        let all: Vec<_> = std::iter::from_fn(|| MappedFile::new(&file, 10))
+            .take(MAX_MAPS + 1)
+            .collect();
+        assert!(all.len() <= MAX_MAPS);
         drop(all);
-        assert!(Mapped::new(&file, 10).is_some());
-        assert!(Mapped::new(&File::open("/").unwrap(), 10).is_none());
+        assert!(MappedFile::new(&file, 10).is_some());
+        assert!(MappedFile::new(&File::open("/").unwrap(), 10).is_none());
     }
 }

@@ -1,8 +1,7 @@
-//! Output of a piece of a file, in which the numbers that depend on where the piece lies can be told from all else.
+//! Captures a chunk's output so that its line numbers and byte offsets can be adjusted.
 //!
-//! A printer counts lines and bytes from the beginning of what is searched. It announces each number by a colour, so line and
-//! byte numbers are given colours that nobody can ask for, and are known by them: byte numbers are put right at once, line
-//! numbers when it is known how many lines come before.
+//! The printer counts from the start of the chunk and sets a colour before each number. Giving the numbers reserved
+//! colours identifies them. Offsets are adjusted at once, and line numbers when the preceding line count is known.
 
 use std::io::{self, Write};
 
@@ -33,53 +32,53 @@ pub(crate) fn marks(list: &[UserColorSpec]) -> Option<ColorSpecs> {
     (!others.iter().any(|o| marks.contains(o))).then_some(specs)
 }
 
-/// What is written next.
+/// The kind of the next write.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-enum Next {
+enum NextWrite {
     #[default]
     Text,
     LineNumber,
     ByteNumber,
 }
 
-/// Takes what a printer with the colours of [`marks`] writes.
+/// A writer for a printer that uses the colours from [`marks`].
 #[derive(Debug)]
-pub(crate) struct Marked {
+pub(crate) struct MarkingWriter {
     text: Buffer,
     line: (ColorSpec, ColorSpec),
     column: (ColorSpec, ColorSpec),
-    /// The second kind of number is that of a byte, not of a column.
+    /// Whether the column colour marks byte offsets rather than columns.
     bytes: bool,
-    /// Bytes before the piece.
+    /// Bytes before the chunk.
     before: u64,
-    next: Next,
-    /// Where in the text a line number belongs, and the number in the piece.
+    next: NextWrite,
+    /// The output position and chunk-relative value of each line number.
     lines: Vec<(usize, u64)>,
 }
 
-impl Marked {
-    /// Writes to `text` with the colours of `real`, when it is given those of `marked`. With `bytes` there are numbers of bytes
-    /// and none of columns.
+impl MarkingWriter {
+    /// Writes to `text`, translating the `marked` colours to the `real` ones. With `bytes`, the output has byte offsets
+    /// and no columns.
     pub(crate) fn new(text: Buffer, real: &ColorSpecs, marked: &ColorSpecs, bytes: bool) -> Self {
-        Marked {
+        MarkingWriter {
             text,
             line: (marked.line().clone(), real.line().clone()),
             column: (marked.column().clone(), real.column().clone()),
             bytes,
             before: 0,
-            next: Next::Text,
+            next: NextWrite::Text,
             lines: Vec::new(),
         }
     }
 
-    /// Begins a piece that has so many bytes before it.
+    /// Starts a chunk at file offset `before`.
     pub(crate) fn begin(&mut self, before: u64) {
         self.text.clear();
         self.lines.clear();
         self.before = before;
     }
 
-    /// What was written since the piece began.
+    /// Returns the current chunk's output.
     pub(crate) fn take(&mut self) -> Text {
         Text {
             bytes: self.text.as_slice().to_vec(),
@@ -88,12 +87,12 @@ impl Marked {
     }
 }
 
-impl Write for Marked {
+impl Write for MarkingWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match std::mem::take(&mut self.next) {
-            Next::Text => return self.text.write(bytes),
-            Next::LineNumber => self.lines.push((self.text.len(), number(bytes))),
-            Next::ByteNumber => {
+            NextWrite::Text => return self.text.write(bytes),
+            NextWrite::LineNumber => self.lines.push((self.text.len(), number(bytes))),
+            NextWrite::ByteNumber => {
                 let mut digits = [0; 20];
                 self.text.write_all(decimal(self.before + number(bytes), &mut digits))?;
             }
@@ -128,7 +127,7 @@ fn number(digits: &[u8]) -> u64 {
         .fold(0, |n, d| n * 10 + u64::from(d - b'0'))
 }
 
-impl WriteColor for Marked {
+impl WriteColor for MarkingWriter {
     fn supports_color(&self) -> bool {
         self.text.supports_color()
     }
@@ -139,11 +138,11 @@ impl WriteColor for Marked {
 
     fn set_color(&mut self, spec: &ColorSpec) -> io::Result<()> {
         if *spec == self.line.0 {
-            self.next = Next::LineNumber;
+            self.next = NextWrite::LineNumber;
             self.text.set_color(&self.line.1)
         } else if *spec == self.column.0 {
             if self.bytes {
-                self.next = Next::ByteNumber;
+                self.next = NextWrite::ByteNumber;
             }
             self.text.set_color(&self.column.1)
         } else {
@@ -164,7 +163,7 @@ impl WriteColor for Marked {
     }
 }
 
-/// What was written of one piece, without its line numbers.
+/// A chunk's output, with its line numbers still to be inserted.
 #[derive(Debug, Default)]
 pub(crate) struct Text {
     bytes: Vec<u8>,
@@ -172,7 +171,6 @@ pub(crate) struct Text {
 }
 
 impl Text {
-    /// Nothing yet, with room for so many bytes.
     pub(crate) fn with_capacity(bytes: usize) -> Self {
         Text {
             bytes: Vec::with_capacity(bytes),
@@ -186,22 +184,22 @@ impl Text {
         self.bytes.extend_from_slice(decimal(number, &mut digits));
     }
 
-    /// Adds a line number, counted from the beginning of the piece.
+    /// Adds a line number, counted from the beginning of the chunk.
     pub(crate) fn push_line_number(&mut self, number: u64) {
         self.lines.push((self.bytes.len(), number));
     }
 
-    /// How much memory it takes, in bytes.
+    /// Returns the memory use in bytes.
     pub(crate) fn size(&self) -> usize {
         self.bytes.len() + self.lines.len() * size_of::<(usize, u64)>()
     }
 
-    /// Adds what has no line numbers.
+    /// Appends literal bytes.
     pub(crate) fn push(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
     }
 
-    /// Writes it to `out`, where so many lines come before the piece.
+    /// Writes the text to `out`, adding `before` to each line number.
     pub(crate) fn write(&self, before: u64, out: &mut impl Write) -> io::Result<()> {
         let mut start = 0;
         for &(at, line) in &self.lines {
@@ -242,7 +240,7 @@ mod tests {
     fn line_numbers_are_put_in_later_and_byte_numbers_at_once() {
         let real = ColorSpecs::new(&list(&["line:fg:green"]));
         let marked = marks(&list(&["line:fg:green"])).unwrap();
-        let mut out = Marked::new(Buffer::ansi(), &real, &marked, true);
+        let mut out = MarkingWriter::new(Buffer::ansi(), &real, &marked, true);
         out.begin(100);
         out.set_color(marked.line()).unwrap();
         out.write_all(b"7").unwrap();

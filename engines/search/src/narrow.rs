@@ -1,8 +1,8 @@
-//! Leaving out what an index says cannot match.
+//! Narrows a search to the candidate files from an index.
 //!
-//! An index covers everything below its root, whatever ignore rules say. So the files it leaves are put through the rules of
-//! their directories, one by one, which finds the same files as a walk and reads far less. Where there is no index, or it
-//! cannot speak for the search, the walk is done.
+//! An index covers everything under its root, regardless of ignore rules, so each candidate is checked against the
+//! rules of its directories. This selects the same files as a walk with far less I/O. Without a usable index, the
+//! search walks.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -12,9 +12,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use grep_searcher::BinaryDetection;
 use ignore::{IncrementalIgnore, WalkBuilder};
-use qd_search_index::{Answer, Below, Home, Query, Scope, Syntax, Wanted};
+use qd_search_index::{CancelToken, DirectoryIndex, IndexHome, Query, QueryResult, Scope, Syntax};
 
-use crate::flags::low::{Case, Context, Encoding, EngineChoice, Mode, Show};
+use crate::flags::low::{Case, Context, Encoding, EngineChoice, Mode, OutputMode};
 use crate::haystack::Haystack;
 use crate::plan::Plan;
 use crate::report::Report;
@@ -22,8 +22,8 @@ use crate::report::Report;
 /// Files that a thread takes at once.
 const BATCH: usize = 8;
 
-/// What is left to be searched.
-pub(crate) struct Narrowed {
+/// The candidate files and unindexed paths to search.
+pub(crate) struct CandidateSet {
     /// In the order of the paths that were asked for.
     parts: Vec<Part>,
     /// The device and inode of the file that results are written to.
@@ -41,27 +41,27 @@ enum Part {
     },
 }
 
-impl Narrowed {
-    /// Asks the indexes of all paths. None when the walk has to be done.
-    pub(crate) fn new(plan: &Plan, report: &Report) -> Option<Narrowed> {
+impl CandidateSet {
+    /// Queries the index of each path. Returns `None` if no index is usable.
+    pub(crate) fn new(plan: &Plan, report: &Report) -> Option<CandidateSet> {
         if let Some(reason) = bypass(plan) {
-            log::debug!("no index is asked: {reason}");
+            log::debug!("not using an index: {reason}");
             return None;
         }
-        let home = Home::from_env().ok()?;
+        let home = IndexHome::from_env().ok()?;
         let (mut found, mut query) = (Vec::with_capacity(plan.paths.all.len()), None);
         for path in &plan.paths.all {
             let answer = covered(&home, path).and_then(|below| {
                 let Some(below) = below else { return Ok(None) };
                 let query = query.get_or_insert_with(|| query_of(plan));
-                below.ask(query, scope(plan), Wanted::ALWAYS).map(Some)
+                below.ask(query, scope(plan), CancelToken::NEVER).map(Some)
             });
             let files = match answer {
-                Ok(Some(Answer::Files(files))) => {
+                Ok(Some(QueryResult::Files(files))) => {
                     log::debug!("{}: the index leaves {} files", path.display(), files.len());
                     Some(files)
                 }
-                Ok(Some(Answer::Scan(reason))) => {
+                Ok(Some(QueryResult::Scan(reason))) => {
                     log::debug!("{}: all files are searched: {reason}", path.display());
                     None
                 }
@@ -91,7 +91,7 @@ impl Narrowed {
                     files,
                 },
             });
-        Some(Narrowed {
+        Some(CandidateSet {
             parts: parts.collect(),
             output: output(),
         })
@@ -123,7 +123,7 @@ impl Narrowed {
             })
     }
 
-    /// Gives all files that come from an index to workers on the plan's threads. A worker says whether to go on; so does this.
+    /// Passes all candidates to workers on the plan's threads. Returns false if a worker stopped the search.
     pub(crate) fn each<F: FnMut(&Haystack) -> bool + Send>(
         &self,
         plan: &Plan,
@@ -169,7 +169,7 @@ impl Narrowed {
         !stopped.load(Relaxed)
     }
 
-    /// The walk over what no index covers, if there is such.
+    /// Returns the walk over the unindexed paths, if there are any.
     pub(crate) fn walk(&self, plan: &Plan) -> Option<WalkBuilder> {
         let paths = self.parts.iter().filter_map(|part| match part {
             Part::Walk(path) => Some(path.clone()),
@@ -197,7 +197,7 @@ impl Narrowed {
             }
             return None;
         }
-        // What is not there any more, a walk would not have come across.
+        // A walk would not have found a deleted file.
         let about = path.symlink_metadata().ok().filter(std::fs::Metadata::is_file)?;
         if let Some(error) = error {
             report.ignore_rule(error);
@@ -206,7 +206,7 @@ impl Narrowed {
     }
 }
 
-/// Reads the rules of the root, which a walk does in any case, and says what is wrong with them.
+/// Loads the root's ignore rules and reports their errors, as a walk always does.
 fn warm(rules: &mut IncrementalIgnore, report: &Report) {
     if let (_, Some(error)) = rules.matched_with_errors("x", true) {
         report.ignore_rule(error);
@@ -221,46 +221,43 @@ pub(crate) fn finds_any(plan: &Plan) -> bool {
     walk.into_iter().any(|r| Haystack::found(r, false, &silent).is_some())
 }
 
-/// Why an index has nothing to say of a search.
+/// Returns the reason why this search cannot use an index, if any.
 fn bypass(plan: &Plan) -> Option<&'static str> {
     let low = &plan.low;
     let reasons = [
         (low.no_index, "--no-index"),
-        (!matches!(plan.low.mode, Mode::Search(_)), "nothing is searched for"),
+        (!matches!(plan.low.mode, Mode::Search(_)), "this mode does not search"),
         (
-            plan.low.mode == Mode::Search(Show::PathsWithout),
-            "files without a match are asked for",
+            plan.low.mode == Mode::Search(OutputMode::PathsWithout),
+            "--files-without-match",
         ),
-        (low.invert_match, "lines without a match are asked for"),
-        (low.include_zero, "files without a match are counted"),
-        (low.context == Context::Everything, "all lines are asked for"),
+        (low.invert_match, "--invert-match"),
+        (low.include_zero, "--include-zero"),
+        (low.context == Context::Everything, "--passthru"),
         (plan.stats, "statistics count all files"),
-        (low.engine != EngineChoice::Default, "the pattern is for another engine"),
-        (
-            low.search_zip || low.pre.is_some(),
-            "files are not searched as they are",
-        ),
-        (low.encoding != Encoding::Auto, "files are read in another encoding"),
-        (low.follow, "links are followed"),
+        (low.engine != EngineChoice::Default, "the pattern may use PCRE2"),
+        (low.search_zip || low.pre.is_some(), "--pre or --search-zip"),
+        (low.encoding != Encoding::Auto, "--encoding"),
+        (low.follow, "--follow"),
         (plan.paths.one_file, "one file is searched"),
         (!plan.can_match(), "nothing can match"),
     ];
     reasons.iter().find(|(is_so, _)| *is_so).map(|(_, reason)| *reason)
 }
 
-/// The index that covers a path. Standard input is no matter for an index, nor is a path that is not a directory.
-fn covered(home: &Home, path: &Path) -> Result<Option<Below>, qd_search_index::Error> {
+/// Returns the index that covers a path. Standard input and non-directories have none.
+fn covered(home: &IndexHome, path: &Path) -> Result<Option<DirectoryIndex>, qd_search_index::Error> {
     if path == Path::new("-") {
         return Ok(None);
     }
-    Below::find(home, path)
+    DirectoryIndex::find(home, path)
 }
 
 fn query_of(plan: &Plan) -> Query {
     let low = &plan.low;
     let syntax = Syntax {
         fixed_strings: low.fixed_strings,
-        // Whether smart case minds it is left open: without it there are only more candidates.
+        // Treat smart case as case-insensitive, which can only add candidates.
         any_case: low.case != Case::Sensitive,
         unicode: !low.no_unicode,
         dot_matches_new_line: low.multiline && low.multiline_dotall,
@@ -269,11 +266,11 @@ fn query_of(plan: &Plan) -> Query {
     qd_search_index::plan(&plan.patterns, syntax)
 }
 
-/// Where the grams of one match are together.
+/// Returns the unit that contains all trigrams of a match.
 fn scope(plan: &Plan) -> Scope {
     let low = &plan.low;
     let by_line = !low.multiline && !low.null_data;
-    // In one piece, NUL bytes are looked for at the beginning only.
+    // A whole-file search checks only the start of the file for NUL bytes.
     if by_line && !plan.whole_files && plan.binary.found == BinaryDetection::quit(0) {
         Scope::LinesOfText
     } else {

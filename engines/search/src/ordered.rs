@@ -1,22 +1,22 @@
-//! Work that is done by several threads and comes out in the order it went in.
+//! A parallel work queue that emits results in input order.
 //!
-//! One thread hands in batches; workers take them, and what each makes of one is passed on when everything before it has
-//! been. Memory is bounded by the number of batches under way, where who hands in waits until there is room, and by the size of
-//! what waits for its turn, where workers take nothing new. What is due has been taken by then, so it will not wait for long.
+//! Memory has two bounds. The producer blocks when too many batches are in flight, and workers stop taking batches when
+//! too much finished output is waiting. The next batch in order is already being processed by then, so this cannot
+//! deadlock.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
-/// The belt between one thread that hands in `T`s, workers, and whoever takes `D`s in order.
-pub(crate) struct Belt<T, D> {
+/// A queue from one producer of `T`s, through workers, to an in-order consumer of `D`s.
+pub(crate) struct OrderedQueue<T, D> {
     room: usize,
     most_held: usize,
     state: Mutex<State<T, D>>,
-    /// There is something to work on, or nothing will come any more.
+    /// Signalled when work is available or the queue is closed.
     work: Condvar,
-    /// There is room for more, or nothing is wanted any more.
+    /// Signalled when there is capacity or the queue is stopped.
     space: Condvar,
-    /// Somebody's turn may have come.
+    /// Signalled when a waiting worker may be next in order.
     turn: Condvar,
 }
 
@@ -29,16 +29,16 @@ struct State<T, D> {
     next_in: u64,
     /// The number of the next one that comes out.
     next_out: u64,
-    /// Somebody is passing results on.
+    /// Whether a thread is emitting results.
     emitting: bool,
-    /// So many wait for their turn.
-    impatient: usize,
+    /// The number of threads in `wait_for_turn`.
+    waiters: usize,
     closed: bool,
     stopped: bool,
 }
 
-impl<T, D> Belt<T, D> {
-    /// A belt with room for so many batches between going in and coming out, whose results are held back up to a size.
+impl<T, D> OrderedQueue<T, D> {
+    /// Creates a queue for `room` batches in flight and `most_held` bytes of waiting results.
     pub(crate) fn new(room: usize, most_held: usize) -> Self {
         let state = State {
             waiting: VecDeque::new(),
@@ -47,11 +47,11 @@ impl<T, D> Belt<T, D> {
             next_in: 0,
             next_out: 0,
             emitting: false,
-            impatient: 0,
+            waiters: 0,
             closed: false,
             stopped: false,
         };
-        Belt {
+        OrderedQueue {
             room: room.max(1),
             most_held,
             state: Mutex::new(state),
@@ -61,18 +61,18 @@ impl<T, D> Belt<T, D> {
         }
     }
 
-    /// A belt on which all that will ever be handed in is waiting, with room for all of it. It takes the memory it takes.
+    /// Creates a closed queue that already holds all batches.
     pub(crate) fn full(batches: impl Iterator<Item = T>, most_held: usize) -> Self {
-        let belt = Belt::new(usize::MAX, most_held);
-        let mut state = belt.lock();
+        let queue = OrderedQueue::new(usize::MAX, most_held);
+        let mut state = queue.lock();
         state.waiting = (0..).zip(batches).collect();
         state.next_in = state.waiting.len() as u64;
         state.closed = true;
         drop(state);
-        belt
+        queue
     }
 
-    /// Hands a batch in, when there is room. Says whether more is wanted.
+    /// Adds a batch, blocking while the queue is full. Returns false if it was stopped.
     pub(crate) fn put(&self, batch: T) -> bool {
         let room = self.room as u64;
         let state = self.lock();
@@ -91,13 +91,13 @@ impl<T, D> Belt<T, D> {
         true
     }
 
-    /// Nothing more will be handed in.
+    /// Marks the end of the input.
     pub(crate) fn close(&self) {
         self.lock().closed = true;
         self.work.notify_all();
     }
 
-    /// Nothing more is wanted: what waits is dropped.
+    /// Stops the queue and drops pending batches.
     pub(crate) fn stop(&self) {
         let mut state = self.lock();
         state.stopped = true;
@@ -108,16 +108,16 @@ impl<T, D> Belt<T, D> {
         self.turn.notify_all();
     }
 
-    /// Waits until everything before batch `number`, which is not finished, has been passed on. Until it is finished, nobody else
-    /// passes anything on. Says whether more is wanted.
+    /// Waits until everything before the unfinished batch `number` has been emitted. The caller then has exclusive use
+    /// of the output until it finishes the batch. Returns false if the queue was stopped.
     pub(crate) fn wait_for_turn(&self, number: u64) -> bool {
         let mut state = self.lock();
-        state.impatient += 1;
+        state.waiters += 1;
         let mut state = self
             .turn
             .wait_while(state, |s| !s.stopped && (s.next_out != number || s.emitting))
             .unwrap_or_else(PoisonError::into_inner);
-        state.impatient -= 1;
+        state.waiters -= 1;
         !state.stopped
     }
 
@@ -134,8 +134,8 @@ impl<T, D> Belt<T, D> {
         state.waiting.pop_front()
     }
 
-    /// What became of batch `number`, and its size. If its turn has come, it and what waited for it is given to `emit`, by one thread at a
-    /// time and without the others having to wait for it.
+    /// Submits the result of batch `number`. Results that are next in order go to `emit`, on one thread at a time and
+    /// without holding the lock.
     pub(crate) fn finish(&self, number: u64, size: usize, result: D, mut emit: impl FnMut(D)) {
         let mut state = self.lock();
         state.done.insert(number, (size, result));
@@ -150,12 +150,13 @@ impl<T, D> Belt<T, D> {
             state = self.lock();
         }
         state.emitting = false;
-        if state.impatient > 0 {
+        if state.waiters > 0 {
             self.turn.notify_all();
         }
     }
 
-    /// What is due, if it is done. Who waits because of it is told: to wake somebody is dear, so only they are.
+    /// Takes the next result in order, if it is ready. Wakeups are expensive, so only threads that it unblocks are
+    /// woken.
     fn ready(&self, state: &mut State<T, D>) -> Option<D> {
         if state.stopped {
             return None;
@@ -183,23 +184,23 @@ mod tests {
 
     /// Sends numbers through `workers` threads that are slow in different ways, and returns them as they come out.
     fn through(workers: usize, room: usize, count: u64) -> Vec<u64> {
-        let belt = Belt::new(room, 5);
+        let queue = OrderedQueue::new(room, 5);
         let out = Mutex::new(Vec::new());
         std::thread::scope(|scope| {
             for _ in 0..workers {
                 scope.spawn(|| {
-                    while let Some((number, value)) = belt.take() {
+                    while let Some((number, value)) = queue.take() {
                         for _ in 0..(value * 7919 % 13) {
                             std::thread::yield_now();
                         }
-                        belt.finish(number, 1, value, |v| out.lock().unwrap().push(v));
+                        queue.finish(number, 1, value, |v| out.lock().unwrap().push(v));
                     }
                 });
             }
             for value in 0..count {
-                assert!(belt.put(value));
+                assert!(queue.put(value));
             }
-            belt.close();
+            queue.close();
         });
         out.into_inner().unwrap()
     }
@@ -213,16 +214,16 @@ mod tests {
 
     #[test]
     fn there_is_no_more_under_way_than_there_is_room_for() {
-        let belt = Belt::new(2, 9);
-        assert!(belt.put('a') && belt.put('b'));
+        let queue = OrderedQueue::new(2, 9);
+        assert!(queue.put('a') && queue.put('b'));
         std::thread::scope(|scope| {
-            let third = scope.spawn(|| belt.put('c'));
-            let (number, _) = belt.take().unwrap();
-            let (second, _) = belt.take().unwrap();
-            belt.finish(second, 1, (), |()| panic!("the first is not done"));
+            let third = scope.spawn(|| queue.put('c'));
+            let (number, _) = queue.take().unwrap();
+            let (second, _) = queue.take().unwrap();
+            queue.finish(second, 1, (), |()| panic!("the first is not done"));
             assert!(!third.is_finished());
             let mut emitted = 0;
-            belt.finish(number, 1, (), |()| emitted += 1);
+            queue.finish(number, 1, (), |()| emitted += 1);
             assert_eq!(emitted, 2);
             assert!(third.join().unwrap());
         });
@@ -230,34 +231,34 @@ mod tests {
 
     #[test]
     fn whoever_waits_for_its_turn_has_it_alone() {
-        let belt = Belt::full(0..3, 9);
+        let queue = OrderedQueue::full(0..3, 9);
         let out = Mutex::new(Vec::new());
-        let (first, second, third) = (belt.take().unwrap(), belt.take().unwrap(), belt.take().unwrap());
+        let (first, second, third) = (queue.take().unwrap(), queue.take().unwrap(), queue.take().unwrap());
         std::thread::scope(|scope| {
             let turn = scope.spawn(|| {
-                assert!(belt.wait_for_turn(second.0));
+                assert!(queue.wait_for_turn(second.0));
                 out.lock().unwrap().push('b');
-                belt.finish(third.0, 1, 'd', |v| out.lock().unwrap().push(v));
+                queue.finish(third.0, 1, 'd', |v| out.lock().unwrap().push(v));
                 out.lock().unwrap().push('c');
-                belt.finish(second.0, 1, 'C', |v| out.lock().unwrap().push(v));
+                queue.finish(second.0, 1, 'C', |v| out.lock().unwrap().push(v));
             });
-            belt.finish(first.0, 1, 'a', |v| out.lock().unwrap().push(v));
+            queue.finish(first.0, 1, 'a', |v| out.lock().unwrap().push(v));
             turn.join().unwrap();
         });
         assert_eq!(out.into_inner().unwrap(), ['a', 'b', 'c', 'C', 'd']);
-        belt.stop();
-        assert!(!belt.wait_for_turn(7));
+        queue.stop();
+        assert!(!queue.wait_for_turn(7));
     }
 
     #[test]
     fn a_stop_frees_everybody() {
-        let belt: Belt<char, ()> = Belt::new(1, 9);
-        assert!(belt.put('a'));
+        let queue: OrderedQueue<char, ()> = OrderedQueue::new(1, 9);
+        assert!(queue.put('a'));
         std::thread::scope(|scope| {
-            let blocked = scope.spawn(|| belt.put('b'));
-            belt.stop();
+            let blocked = scope.spawn(|| queue.put('b'));
+            queue.stop();
             assert!(!blocked.join().unwrap());
         });
-        assert!(belt.take().is_none());
+        assert!(queue.take().is_none());
     }
 }

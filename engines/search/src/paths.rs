@@ -1,4 +1,4 @@
-//! What is searched for and where: patterns and paths, and what is meant when they are not given.
+//! Resolves patterns and paths, including their defaults.
 
 use std::collections::HashSet;
 use std::ffi::OsString;
@@ -34,7 +34,7 @@ pub(crate) fn patterns(
             PatternSource::Given(pattern) => vec![pattern.clone()],
             PatternSource::File(path) if path == Path::new("-") => {
                 if std::mem::replace(&mut stdin.used, true) {
-                    return Err(Error::StdinTwice("-f/--file is given it more than once"));
+                    return Err(Error::StdinTwice("'-f -' is given more than once"));
                 }
                 grep_cli::patterns_from_stdin()?
             }
@@ -49,20 +49,20 @@ pub(crate) fn patterns(
     Ok(patterns)
 }
 
-/// Where a search goes.
+/// The paths to search.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Paths {
     /// At least one path; `-` is standard input.
     pub(crate) all: Vec<PathBuf>,
-    /// None was given, so this is a guess.
+    /// Whether no path was given and the default applies.
     pub(crate) implicit: bool,
     /// It is a single file or standard input, rather than a tree.
     pub(crate) one_file: bool,
 }
 
 impl Paths {
-    /// The paths that are given; without any, standard input where there is something to read and the mode searches, and
-    /// the current directory otherwise. `readable` says whether standard input is worth reading.
+    /// Uses the given paths. The default is standard input if `searching` and `readable` are true, and otherwise the
+    /// current directory.
     pub(crate) fn new(
         given: Vec<OsString>,
         stdin: Stdin,
@@ -72,7 +72,9 @@ impl Paths {
         let all: Vec<PathBuf> = given.into_iter().map(PathBuf::from).collect();
         let is_stdin = |p: &PathBuf| p == Path::new("-");
         if stdin.used && all.iter().any(is_stdin) {
-            return Err(Error::StdinTwice("patterns come from it, and it is to be searched"));
+            return Err(Error::StdinTwice(
+                "it is used both for patterns and as a file to search",
+            ));
         }
         if let [first, rest @ ..] = &all[..] {
             let one_file = rest.is_empty() && (is_stdin(first) || !first.is_dir());

@@ -1,4 +1,4 @@
-//! What a command line means here and now: the flags, after the terminal, standard input and the paths were looked at.
+//! Resolves the parsed flags against the terminal, standard input and the paths.
 
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
@@ -15,22 +15,24 @@ use ignore::types::{Types, TypesBuilder};
 use termcolor::WriteColor;
 
 use crate::error::Error;
-use crate::flags::Low;
-use crate::flags::low::{Binary, Buffering, ColorChoice, Context, Encoding, Mmap, Mode, Show, SortBy, TypeChange};
+use crate::flags::LowArgs;
+use crate::flags::low::{
+    Binary, Buffering, ColorChoice, Context, Encoding, Mmap, Mode, OutputMode, SortBy, TypeChange,
+};
 use crate::paths::{Paths, Stdin, patterns};
 use crate::report::Report;
 use crate::worker::Printer;
 
-/// The most threads that are used without being asked for.
-const MOST_THREADS: usize = 12;
+/// The maximum default thread count.
+const MAX_THREADS: usize = 12;
 
 /// With more paths than this, files are read in blocks.
 const FEW_PATHS: usize = 10;
 
-/// Everything a search needs to know.
+/// The resolved settings of a search.
 pub(crate) struct Plan {
-    /// What was asked for. Its patterns and arguments have been used up.
-    pub(crate) low: Low,
+    /// The parsed flags. Their patterns and positional arguments have been consumed.
+    pub(crate) low: LowArgs,
     pub(crate) patterns: Vec<String>,
     pub(crate) paths: Paths,
     pub(crate) binary: BinaryFiles,
@@ -40,15 +42,15 @@ pub(crate) struct Plan {
     /// How many threads search.
     pub(crate) threads: usize,
     /// How many threads there may be for one file.
-    pub(crate) hands: usize,
-    /// Whether files are searched in one piece.
+    pub(crate) file_threads: usize,
+    /// Whether files are mapped or read whole, rather than streamed.
     pub(crate) whole_files: bool,
-    /// What stands on a line of its own between the results of two files.
+    /// The line printed between the results of two files.
     pub(crate) file_separator: Option<Vec<u8>>,
     /// Whether statistics are kept.
     pub(crate) stats: bool,
     pub(crate) colors: ColorSpecs,
-    /// What those colours were made from.
+    /// The specifications that `colors` was built from.
     pub(crate) color_list: Vec<UserColorSpec>,
     /// Whether paths or lines are links.
     pub(crate) links: bool,
@@ -62,7 +64,7 @@ pub(crate) struct Plan {
     hyperlinks: HyperlinkConfig,
 }
 
-/// What is done about NUL bytes.
+/// Binary detection settings.
 #[derive(Clone, Debug)]
 pub(crate) struct BinaryFiles {
     /// In files that were named.
@@ -72,7 +74,7 @@ pub(crate) struct BinaryFiles {
 }
 
 impl BinaryFiles {
-    fn new(low: &Low) -> BinaryFiles {
+    fn new(low: &LowArgs) -> BinaryFiles {
         let convert = BinaryDetection::convert(0);
         let none = BinaryDetection::none();
         match low.binary {
@@ -95,15 +97,14 @@ impl BinaryFiles {
         }
     }
 
-    /// Whether NUL bytes mean anything at all.
+    /// Returns whether binary detection is enabled for any file.
     pub(crate) fn looked_for(&self) -> bool {
         self.named != BinaryDetection::none() || self.found != BinaryDetection::none()
     }
 }
 
 impl Plan {
-    /// What `low` means here and now.
-    pub(crate) fn new(mut low: Low) -> Result<Plan, Error> {
+    pub(crate) fn new(mut low: LowArgs) -> Result<Plan, Error> {
         sortable(&low)?;
         low.mode = mode(&low);
         let searching = matches!(low.mode, Mode::Search(_));
@@ -120,14 +121,14 @@ impl Plan {
         let paths = Paths::new(positional, stdin, searching, grep_cli::is_readable_stdin)?;
         log::debug!("paths: {:?}, one file: {}", paths.all, paths.one_file);
 
-        let json = low.mode == Mode::Search(Show::Json);
+        let json = low.mode == Mode::Search(OutputMode::Json);
         let heading = low.heading.unwrap_or(terminal) && !low.vimgrep;
         let column = low.column.unwrap_or(low.vimgrep);
-        let hands = low.threads.unwrap_or_else(|| {
+        let file_threads = low.threads.unwrap_or_else(|| {
             let processors = std::thread::available_parallelism();
-            processors.map_or(1, |n| n.get()).min(MOST_THREADS)
+            processors.map_or(1, |n| n.get()).min(MAX_THREADS)
         });
-        let threads = if paths.one_file { 1 } else { hands };
+        let threads = if paths.one_file { 1 } else { file_threads };
         log::debug!("using {threads} thread(s)");
         let mut colors = grep_printer::default_color_specs();
         colors.append(&mut low.colors);
@@ -144,7 +145,7 @@ impl Plan {
             pre_globs: globs(&cwd, &low.pre_glob, false, &[])?,
             globs: globs(&cwd, &low.globs, low.glob_case_insensitive, &low.iglobs)?,
             threads,
-            hands,
+            file_threads,
             links: !low.hyperlink_format.is_empty(),
             whole_files: match low.mmap {
                 Mmap::Always => true,
@@ -159,8 +160,10 @@ impl Plan {
             heading,
             column,
             line_number: low.line_number.unwrap_or_else(|| match low.mode {
-                Mode::Search(Show::Json) => !low.quiet,
-                Mode::Search(Show::Lines) => !low.quiet && ((terminal && !paths.only_stdin()) || column || low.vimgrep),
+                Mode::Search(OutputMode::Json) => !low.quiet,
+                Mode::Search(OutputMode::Lines) => {
+                    !low.quiet && ((terminal && !paths.only_stdin()) || column || low.vimgrep)
+                }
                 _ => false,
             }),
             with_filename: low.with_filename.unwrap_or(low.vimgrep || !paths.one_file),
@@ -196,12 +199,12 @@ impl Plan {
         }
     }
 
-    /// Whether what is written should be seen at once.
+    /// Returns whether output must be flushed immediately.
     pub(crate) fn is_watched(&self) -> bool {
         self.low.buffer == Buffering::Line || (self.terminal && self.low.buffer == Buffering::Auto)
     }
 
-    /// What makes buffers for results, and writes them.
+    /// Returns the writer that creates and prints result buffers.
     pub(crate) fn buffers(&self) -> termcolor::BufferWriter {
         let mut writer = termcolor::BufferWriter::stdout(self.color);
         writer.separator(self.file_separator.clone());
@@ -224,7 +227,6 @@ impl Plan {
         self.searcher_builder().build()
     }
 
-    /// What builds searchers.
     pub(crate) fn searcher_builder(&self) -> SearcherBuilder {
         let low = &self.low;
         let (before, after) = low.context.lines();
@@ -251,17 +253,17 @@ impl Plan {
         builder
     }
 
-    /// A printer of what `show` says. One that writes to standard output itself, `direct`, also separates files.
-    pub(crate) fn printer<W: WriteColor>(&self, show: Show, to: W, direct: bool) -> Printer<W> {
+    /// Builds the printer for an output mode. A `direct` printer also writes the separators between files.
+    pub(crate) fn printer<W: WriteColor>(&self, show: OutputMode, to: W, direct: bool) -> Printer<W> {
         let kind = match show {
-            Show::PathsWithout if self.low.quiet => SummaryKind::QuietWithoutMatch,
+            OutputMode::PathsWithout if self.low.quiet => SummaryKind::QuietWithoutMatch,
             _ if self.low.quiet => SummaryKind::QuietWithMatch,
-            Show::Paths => SummaryKind::PathWithMatch,
-            Show::PathsWithout => SummaryKind::PathWithoutMatch,
-            Show::Count => SummaryKind::Count,
-            Show::CountMatches => SummaryKind::CountMatches,
-            Show::Json => return Printer::Json(self.json().build(to)),
-            Show::Lines => {
+            OutputMode::Paths => SummaryKind::PathWithMatch,
+            OutputMode::PathsWithout => SummaryKind::PathWithoutMatch,
+            OutputMode::Count => SummaryKind::Count,
+            OutputMode::CountMatches => SummaryKind::CountMatches,
+            OutputMode::Json => return Printer::Json(self.json().build(to)),
+            OutputMode::Lines => {
                 let mut builder = self.standard();
                 if direct {
                     builder.separator_search(self.file_separator.clone());
@@ -272,7 +274,6 @@ impl Plan {
         Printer::Summary(self.summary(kind).build(to))
     }
 
-    /// What builds printers of messages in JSON.
     pub(crate) fn json(&self) -> JSONBuilder {
         let mut builder = JSONBuilder::new();
         builder
@@ -282,7 +283,6 @@ impl Plan {
         builder
     }
 
-    /// What builds printers of lines.
     pub(crate) fn standard(&self) -> StandardBuilder {
         let low = &self.low;
         let mut builder = StandardBuilder::new();
@@ -344,7 +344,7 @@ impl Plan {
         self.walk_over(&self.paths.all, Some(report))
     }
 
-    /// The walk over some paths. What is wrong with files of rules that were named is reported, if there is a report.
+    /// Builds the walk over `paths`. Errors in `--ignore-file` files go to `report`, if given.
     pub(crate) fn walk_over(&self, paths: &[PathBuf], report: Option<&Report>) -> WalkBuilder {
         let low = &self.low;
         let (first, rest) = match paths {
@@ -391,18 +391,18 @@ impl Plan {
     }
 }
 
-/// What is shown, where two flags together mean a third.
-fn mode(low: &Low) -> Mode {
+/// Resolves flag combinations that imply another mode.
+fn mode(low: &LowArgs) -> Mode {
     match low.mode {
-        // What does not match has no matches that could be counted.
-        Mode::Search(Show::CountMatches) if low.invert_match => Mode::Search(Show::Count),
-        Mode::Search(Show::Count) if low.only_matching => Mode::Search(Show::CountMatches),
+        // Inverted lines have no matches to count.
+        Mode::Search(OutputMode::CountMatches) if low.invert_match => Mode::Search(OutputMode::Count),
+        Mode::Search(OutputMode::Count) if low.only_matching => Mode::Search(OutputMode::CountMatches),
         mode => mode,
     }
 }
 
-fn file_separator(low: &Low, heading: bool) -> Option<Vec<u8>> {
-    if low.mode != Mode::Search(Show::Lines) {
+fn file_separator(low: &LowArgs, heading: bool) -> Option<Vec<u8>> {
+    if low.mode != Mode::Search(OutputMode::Lines) {
         return None;
     }
     if heading {
@@ -414,8 +414,8 @@ fn file_separator(low: &Low, heading: bool) -> Option<Vec<u8>> {
     }
 }
 
-/// Whether the system keeps the times that are to be sorted by; asked of a file that is certainly there.
-fn sortable(low: &Low) -> Result<(), Error> {
+/// Checks that the system supports the timestamp to sort by, using this executable as the probe.
+fn sortable(low: &LowArgs) -> Result<(), Error> {
     let Some(sort) = low.sort else { return Ok(()) };
     let own = || std::env::current_exe().and_then(|p| p.metadata());
     let (what, time) = match sort.by {
@@ -470,7 +470,7 @@ fn globs(cwd: &Path, globs: &[String], any_case: bool, iglobs: &[String]) -> Res
     Ok(builder.build()?)
 }
 
-fn hyperlinks(low: &mut Low) -> HyperlinkConfig {
+fn hyperlinks(low: &mut LowArgs) -> HyperlinkConfig {
     let mut environment = HyperlinkEnvironment::new();
     let format = std::mem::take(&mut low.hyperlink_format);
     environment.host(hostname(low.hostname_bin.as_deref()));
@@ -480,15 +480,12 @@ fn hyperlinks(low: &mut Low) -> HyperlinkConfig {
     HyperlinkConfig::new(environment, format)
 }
 
-/// This machine's name: what the program says, or the system when there is none or it fails.
+/// Returns the hostname from `program`, falling back to the system's.
 fn hostname(program: Option<&Path>) -> Option<String> {
     let asked = program.and_then(|program| match ask(program) {
         Ok(name) => Some(name).filter(|n| !n.is_empty()),
         Err(error) => {
-            log::debug!(
-                "{}: {error}; the system is asked for the host's name",
-                program.display()
-            );
+            log::debug!("{}: {error}; using the system hostname", program.display());
             None
         }
     });
@@ -518,7 +515,7 @@ mod tests {
             let plan = plan(arguments);
             (plan.with_filename, plan.line_number, plan.column)
         };
-        // The tests' standard output is not a terminal unless somebody looks; color and headings are left aside for that.
+        // Colour and headings are not checked, because they depend on whether stdout is a terminal.
         assert!(shown("-N x src").0);
         assert_eq!(shown("-N x Cargo.toml"), (false, false, false));
         assert_eq!(shown("-HN x Cargo.toml"), (true, false, false));
@@ -531,9 +528,12 @@ mod tests {
 
     #[test]
     fn counting_follows_what_is_shown() {
-        assert_eq!(plan("-co x src").low.mode, Mode::Search(Show::CountMatches));
-        assert_eq!(plan("-v --count-matches x src").low.mode, Mode::Search(Show::Count));
-        assert_eq!(plan("-vco x src").low.mode, Mode::Search(Show::CountMatches));
+        assert_eq!(plan("-co x src").low.mode, Mode::Search(OutputMode::CountMatches));
+        assert_eq!(
+            plan("-v --count-matches x src").low.mode,
+            Mode::Search(OutputMode::Count)
+        );
+        assert_eq!(plan("-vco x src").low.mode, Mode::Search(OutputMode::CountMatches));
     }
 
     #[test]
@@ -565,7 +565,7 @@ mod tests {
     fn one_file_takes_one_thread_and_sorting_takes_many() {
         assert_eq!(plan("-j7 x Cargo.toml").threads, 1);
         assert_eq!(plan("-j7 --sort path x src").threads, 7);
-        assert!((1..=MOST_THREADS).contains(&plan("-j0 x src").threads));
+        assert!((1..=MAX_THREADS).contains(&plan("-j0 x src").threads));
     }
 
     #[test]

@@ -1,38 +1,38 @@
-//! Messages on standard error, and whether there was one that matters for the exit code.
+//! Writes messages to standard error and tracks errors for the exit code.
 
 use std::fmt::Display;
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, OnceLock, PoisonError};
 
-/// Where one command line's messages go.
+/// The message sink of one command line.
 pub(crate) struct Report {
     name: String,
     errors: AtomicBool,
     about_ignore_files: AtomicBool,
     errored: AtomicBool,
-    /// What was said, if it is kept rather than written.
-    held: Option<Mutex<Vec<Said>>>,
+    /// Buffered messages, if this report defers them.
+    held: Option<Mutex<Vec<Message>>>,
 }
 
-/// A message that is kept until its turn comes.
+/// A message that is deferred to keep the output in order.
 #[derive(Clone, Debug)]
-pub(crate) struct Said {
-    /// None if nobody wants it.
+pub(crate) struct Message {
+    /// `None` if messages are suppressed.
     text: Option<String>,
-    /// It matters for the exit code.
+    /// Whether it affects the exit code.
     error: bool,
 }
 
-impl Said {
-    /// How much memory it takes, in bytes.
+impl Message {
+    /// Returns the memory use in bytes.
     pub(crate) fn size(&self) -> usize {
-        size_of::<Said>() + self.text.as_ref().map_or(0, String::len)
+        size_of::<Message>() + self.text.as_ref().map_or(0, String::len)
     }
 }
 
 impl Report {
-    /// Messages that begin with `name`; none are held back yet.
+    /// Creates a report that prefixes messages with `name` and writes them immediately.
     pub(crate) fn new(name: &str) -> Self {
         Report {
             name: name.to_owned(),
@@ -43,7 +43,7 @@ impl Report {
         }
     }
 
-    /// A report of the same kind that keeps what it is told.
+    /// Returns a report with the same settings that buffers its messages.
     pub(crate) fn holding(&self) -> Report {
         Report {
             name: self.name.clone(),
@@ -54,71 +54,71 @@ impl Report {
         }
     }
 
-    /// What was kept since this was asked last.
-    pub(crate) fn take(&self) -> Vec<Said> {
+    /// Takes the buffered messages.
+    pub(crate) fn take(&self) -> Vec<Message> {
         let held = self.held.as_ref();
         held.map_or_else(Vec::new, |h| {
             std::mem::take(&mut *h.lock().unwrap_or_else(PoisonError::into_inner))
         })
     }
 
-    /// Says what another report kept.
-    pub(crate) fn say(&self, said: Said) {
-        if said.error {
+    /// Writes a message that another report buffered.
+    pub(crate) fn emit(&self, message: Message) {
+        if message.error {
             self.errored.store(true, Relaxed);
         }
-        if let Some(text) = said.text {
-            say(&self.name, &text);
+        if let Some(text) = message.text {
+            emit(&self.name, &text);
         }
     }
 
-    /// What the program is called.
+    /// Returns the program name.
     pub(crate) fn name(&self) -> &str {
         &self.name
     }
 
-    /// Says which messages are wanted.
+    /// Enables or suppresses each kind of message.
     pub(crate) fn want(&self, errors: bool, about_ignore_files: bool) {
         self.errors.store(errors, Relaxed);
         self.about_ignore_files.store(about_ignore_files, Relaxed);
     }
 
-    /// Something went wrong and the search goes on; the exit code will tell.
+    /// Reports a non-fatal error, which affects the exit code.
     pub(crate) fn error(&self, what: impl Display) {
         self.errored.store(true, Relaxed);
-        self.tell(what, true);
+        self.submit(what, true);
     }
 
-    /// Something worth a message that does not change the exit code.
+    /// Reports a warning, which does not affect the exit code.
     pub(crate) fn note(&self, what: impl Display) {
-        self.tell(what, false);
+        self.submit(what, false);
     }
 
-    fn tell(&self, what: impl Display, error: bool) {
+    fn submit(&self, what: impl Display, error: bool) {
         let wanted = self.errors.load(Relaxed);
         match &self.held {
-            None if wanted => say(&self.name, &what),
+            None if wanted => emit(&self.name, &what),
             None => {}
             Some(held) if wanted || error => {
                 let text = wanted.then(|| what.to_string());
                 held.lock()
                     .unwrap_or_else(PoisonError::into_inner)
-                    .push(Said { text, error });
+                    .push(Message { text, error });
             }
             Some(_) => {}
         }
     }
 
-    /// Something is wrong with a file of ignore rules.
+    /// Reports an error in an ignore file.
     pub(crate) fn ignore_rule(&self, what: impl Display) {
         if self.about_ignore_files.load(Relaxed) {
             self.note(what);
         }
     }
 
-    /// Why nothing could be done at all; this is said whatever is wanted.
+    /// Reports a fatal error, even if messages are suppressed.
     pub(crate) fn fatal(&self, what: impl Display) {
-        say(&self.name, &what);
+        emit(&self.name, &what);
     }
 
     /// Whether there was an error.
@@ -135,10 +135,10 @@ impl Report {
     }
 }
 
-/// One message, whole: results of other threads are written under the lock of standard output, so it is taken here too.
-fn say(name: &str, what: &dyn Display) {
+/// Writes one message. It locks standard output too, so that it does not interleave with other threads' results.
+fn emit(name: &str, what: &dyn Display) {
     let _results = io::stdout().lock();
-    // There is nowhere left to say that standard error is closed.
+    // A failure to write to standard error cannot be reported.
     let _ = writeln!(io::stderr().lock(), "{name}: {what}");
 }
 
@@ -154,9 +154,9 @@ impl log::Log for Logger {
     fn log(&self, record: &log::Record<'_>) {
         let (level, target, what) = (record.level(), record.target(), record.args());
         match (record.file(), record.line()) {
-            (Some(file), Some(line)) => say(&self.0, &format_args!("{level}|{target}|{file}:{line}: {what}")),
-            (Some(file), None) => say(&self.0, &format_args!("{level}|{target}|{file}: {what}")),
-            _ => say(&self.0, &format_args!("{level}|{target}: {what}")),
+            (Some(file), Some(line)) => emit(&self.0, &format_args!("{level}|{target}|{file}:{line}: {what}")),
+            (Some(file), None) => emit(&self.0, &format_args!("{level}|{target}|{file}: {what}")),
+            _ => emit(&self.0, &format_args!("{level}|{target}: {what}")),
         }
     }
 

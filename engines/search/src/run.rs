@@ -1,4 +1,4 @@
-//! From arguments to an exit code: the walk, the threads, and what is written when all is done.
+//! Runs a command line: the walk, the threads, the summary and the exit code.
 
 use std::ffi::OsString;
 use std::io::{self, ErrorKind, Write};
@@ -10,40 +10,40 @@ use grep_printer::Stats;
 use ignore::WalkState;
 use termcolor::{Buffer, BufferWriter, WriteColor};
 
+use crate::chunks::{ChunkedOutcome, ChunkedSearch};
 use crate::error::Error;
 use crate::flags;
-use crate::flags::low::{Mode, Show, Sort, SortBy};
+use crate::flags::low::{Mode, OutputMode, Sort, SortBy};
 use crate::generate;
 use crate::haystack::Haystack;
 use crate::list::List;
-use crate::narrow::{self, Narrowed};
-use crate::ordered::Belt;
-use crate::pieces::{Pieces, Searched};
+use crate::narrow::{self, CandidateSet};
+use crate::ordered::OrderedQueue;
 use crate::plan::Plan;
-use crate::report::{Report, Said};
-use crate::sheet::{Results, Sheet};
+use crate::report::{Message, Report};
+use crate::sorted_writer::{Results, SortedWriter};
 use crate::sorting::sorted;
 use crate::spool::Spool;
 use crate::summary;
 use crate::worker::{Outcome, Worker};
 
-const MATCHED: u8 = 0;
-const NOTHING: u8 = 1;
-pub(crate) const TROUBLE: u8 = 2;
+const EXIT_MATCH: u8 = 0;
+const EXIT_NO_MATCH: u8 = 1;
+pub(crate) const EXIT_ERROR: u8 = 2;
 
-/// Of sorted files, so many are searched as one piece of work once there are many.
-const LARGEST_BATCH: usize = 128;
+/// Maximum files per batch in a sorted search.
+const MAX_BATCH: usize = 128;
 
-/// Of sorted results, so much may wait for its turn before no new files are searched.
-const MOST_HELD: usize = 32 << 20;
+/// Bytes of finished sorted output that may wait before workers pause.
+const MAX_HELD_BYTES: usize = 32 << 20;
 
-/// Of one piece of work so much is held; what is more is written when its turn comes.
-const MOST_SPOOLED: usize = 8 << 20;
+/// Bytes buffered per batch. Beyond this, the batch waits for its turn and writes directly.
+const MAX_SPOOLED_BYTES: usize = 8 << 20;
 
-/// Pieces of work under way for each thread, when output is sorted.
+/// Batches in flight per thread in a sorted search.
 const BATCHES_AHEAD: usize = 16;
 
-/// Does what the arguments say.
+/// Runs a command line and returns its exit code.
 pub(crate) fn command_line(arguments: Vec<OsString>, report: &Report) -> Result<u8, Error> {
     let low = flags::read(arguments, report)?;
     if let Some(special) = low.special {
@@ -51,12 +51,12 @@ pub(crate) fn command_line(arguments: Vec<OsString>, report: &Report) -> Result<
         return write_text(&text, code);
     }
     let plan = Plan::new(low)?;
-    // Not before the other arguments turned out to be right.
+    // Only after the other arguments have been validated.
     if let Mode::Generate(kind) = plan.low.mode {
-        return write_text(&generate::file(kind, report.name()), MATCHED);
+        return write_text(&generate::file(kind, report.name()), EXIT_MATCH);
     }
     let run = Run {
-        narrowed: Narrowed::new(&plan, report),
+        narrowed: CandidateSet::new(&plan, report),
         plan,
         report,
         started: Instant::now(),
@@ -74,13 +74,13 @@ fn write_text(text: &str, code: u8) -> Result<u8, Error> {
 
 struct Run<'a> {
     plan: Plan,
-    /// What an index leaves to be searched, where there is one.
-    narrowed: Option<Narrowed>,
+    /// The candidates from an index, if one is usable.
+    narrowed: Option<CandidateSet>,
     report: &'a Report,
     started: Instant,
 }
 
-/// What the threads of one search find out together.
+/// Results shared by the threads of one search.
 #[derive(Default)]
 struct Tally {
     matched: AtomicBool,
@@ -96,20 +96,20 @@ impl Tally {
     }
 }
 
-/// What the threads of a sorted search are given, in order.
+/// An item in the ordered work queue.
 enum Item {
     Haystack(Haystack),
-    Said(Said),
+    Message(Message),
 }
 
-/// Output of which the beginning has been printed.
-struct Rest<W> {
+/// A writer that skips output that was already printed.
+struct SkipWriter<W> {
     out: W,
-    /// So many bytes are still left out.
+    /// The number of bytes left to skip.
     printed: u64,
 }
 
-impl<W: Write> Write for Rest<W> {
+impl<W: Write> Write for SkipWriter<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.printed == 0 {
             return self.out.write(bytes);
@@ -131,7 +131,7 @@ impl Run<'_> {
             Mode::Types => return self.types(),
             Mode::Search(_) if !plan.can_match() => false,
             Mode::Search(show) if plan.threads == 1 => self.one_by_one(show)?,
-            // The first file that matches ends the search, and nothing is said of those after it.
+            // The first match ends the search, and later files must not produce messages.
             Mode::Search(show) if plan.low.sort.is_some() && plan.stops_at_match() => self.one_by_one(show)?,
             Mode::Search(show) if plan.low.sort.is_some() => self.in_order(show)?,
             Mode::Search(show) => self.as_found(show)?,
@@ -140,13 +140,13 @@ impl Run<'_> {
         };
         let errored = self.report.errored();
         Ok(match matched {
-            true if plan.low.quiet || !errored => MATCHED,
-            _ if errored => TROUBLE,
-            _ => NOTHING,
+            true if plan.low.quiet || !errored => EXIT_MATCH,
+            _ if errored => EXIT_ERROR,
+            _ => EXIT_NO_MATCH,
         })
     }
 
-    /// The haystacks in the order they are to be searched in. What is wrong with the walk is told `report`.
+    /// Returns the haystacks in search order. Walk errors go to `report`.
     fn haystacks<'a>(&'a self, report: &'a Report) -> Box<dyn Iterator<Item = Haystack> + 'a> {
         let strip = self.plan.paths.implicit;
         let found: Box<dyn Iterator<Item = Haystack> + 'a> = match &self.narrowed {
@@ -167,17 +167,17 @@ impl Run<'_> {
     }
 
     /// Searches on this thread, straight to standard output.
-    fn one_by_one(&self, show: Show) -> Result<bool, Error> {
+    fn one_by_one(&self, show: OutputMode) -> Result<bool, Error> {
         let plan = &self.plan;
         let mut worker = Worker::new(plan, show, plan.stdout(), true)?;
         let (mut matched, mut searched) = (false, false);
         let mut stats = Stats::new();
         for haystack in self.haystacks(self.report) {
             searched = true;
-            let outcome = match Pieces::of(plan, show, &haystack, &worker) {
-                Some(pieces) => match pieces.search(worker.engine(), &mut io::stdout()) {
-                    Ok(Searched::All(outcome)) => Ok(outcome),
-                    Ok(Searched::Begun(printed)) => self.rest(show, &haystack, printed)?,
+            let outcome = match ChunkedSearch::of(plan, show, &haystack, &worker) {
+                Some(chunks) => match chunks.search(worker.engine(), &mut io::stdout()) {
+                    Ok(ChunkedOutcome::All(outcome)) => Ok(outcome),
+                    Ok(ChunkedOutcome::Begun(printed)) => self.rest(show, &haystack, printed)?,
                     Err(error) => Err(error),
                 },
                 None => worker.search(&haystack),
@@ -198,14 +198,14 @@ impl Run<'_> {
                 break;
             }
         }
-        self.say_if_nothing(searched);
+        self.warn_if_nothing_searched(searched);
         self.summarize(show, &stats, worker.output());
         Ok(matched)
     }
 
-    /// Searches a haystack as a whole of which so many bytes of output have been printed.
-    fn rest(&self, show: Show, haystack: &Haystack, printed: u64) -> Result<io::Result<Outcome>, Error> {
-        let out = Rest {
+    /// Searches a whole haystack, skipping the first `printed` bytes of output.
+    fn rest(&self, show: OutputMode, haystack: &Haystack, printed: u64) -> Result<io::Result<Outcome>, Error> {
+        let out = SkipWriter {
             out: io::BufWriter::new(io::stdout()),
             printed,
         };
@@ -221,7 +221,7 @@ impl Run<'_> {
     }
 
     /// Searches on many threads and prints each file's results as they come.
-    fn as_found(&self, show: Show) -> Result<bool, Error> {
+    fn as_found(&self, show: OutputMode) -> Result<bool, Error> {
         let plan = &self.plan;
         let (writer, tally) = (plan.buffers(), Tally::default());
         let mut first = Worker::new(plan, show, writer.buffer(), false)?;
@@ -251,7 +251,7 @@ impl Run<'_> {
                 })
             })
         });
-        self.say_if_nothing(tally.searched.load(Relaxed));
+        self.warn_if_nothing_searched(tally.searched.load(Relaxed));
         let stats = tally.stats.into_inner().unwrap_or_else(PoisonError::into_inner);
         first.output().clear();
         self.summarize(show, &stats, first.output());
@@ -259,7 +259,7 @@ impl Run<'_> {
         Ok(tally.matched.load(Relaxed))
     }
 
-    /// Searches one haystack and prints what was found. Says whether to go on.
+    /// Searches one haystack and prints its results. Returns whether to continue.
     fn found(&self, haystack: &Haystack, worker: &mut Worker<Buffer>, tally: &Tally, writer: &BufferWriter) -> bool {
         worker.output().clear();
         if self.search_for(haystack, worker, tally, self.report).is_none() {
@@ -275,7 +275,7 @@ impl Run<'_> {
         !(self.plan.stops_at_match() && tally.matched.load(Relaxed))
     }
 
-    /// Searches one haystack into the worker's buffer. Says whether it matched, if it could be searched to the end.
+    /// Searches one haystack into the worker's buffer. Returns whether it matched, or `None` after an error.
     fn search_for<W: WriteColor>(
         &self,
         haystack: &Haystack,
@@ -300,68 +300,67 @@ impl Run<'_> {
     }
 
     /// Searches on many threads and prints in the order of the haystacks.
-    fn in_order(&self, show: Show) -> Result<bool, Error> {
+    fn in_order(&self, show: OutputMode) -> Result<bool, Error> {
         let plan = &self.plan;
         let (buffers, tally) = (plan.buffers(), Tally::default());
-        let belt: Belt<Vec<Item>, Results> = Belt::new(BATCHES_AHEAD * plan.threads, MOST_HELD);
-        let sheet = Mutex::new(Sheet::new(plan, io::stdout()));
+        let queue: OrderedQueue<Vec<Item>, Results> = OrderedQueue::new(BATCHES_AHEAD * plan.threads, MAX_HELD_BYTES);
+        let writer = Mutex::new(SortedWriter::new(plan, io::stdout()));
         let write = |results| {
-            let mut sheet = sheet.lock().unwrap_or_else(PoisonError::into_inner);
-            sheet.write(results, self.report).inspect_err(|error| {
+            let mut writer = writer.lock().unwrap_or_else(PoisonError::into_inner);
+            writer.write(results, self.report).inspect_err(|error| {
                 if error.kind() != ErrorKind::BrokenPipe {
                     self.report.error(error);
                 }
-                belt.stop();
+                queue.stop();
             })
         };
-        let pass = |number, results| match belt.wait_for_turn(number) {
+        let pass = |number, results| match queue.wait_for_turn(number) {
             true => write(results),
             false => Err(ErrorKind::BrokenPipe.into()),
         };
-        let mut first = Worker::new(plan, show, Spool::new(buffers.buffer(), MOST_SPOOLED, &pass), true)?;
+        let mut first = Worker::new(plan, show, Spool::new(buffers.buffer(), MAX_SPOOLED_BYTES, &pass), true)?;
         first.separate_all()?;
         std::thread::scope(|scope| {
             for _ in 0..plan.threads {
                 let mut worker = first.clone();
-                let (belt, tally, write) = (&belt, &tally, &write);
+                let (queue, tally, write) = (&queue, &tally, &write);
                 scope.spawn(move || {
                     let held = self.report.holding();
-                    while let Some((number, batch)) = belt.take() {
+                    while let Some((number, batch)) = queue.take() {
                         worker.output().begin(number);
                         self.batch(batch, &mut worker, tally, &held);
                         let results = worker.output().take();
-                        // What went wrong has been said.
-                        belt.finish(number, results.size(), results, |results| drop(write(results)));
+                        // `write` has already reported any error.
+                        queue.finish(number, results.size(), results, |results| drop(write(results)));
                     }
                 });
             }
-            self.hand_in(&belt);
+            self.enqueue_all(&queue);
         });
         drop(first);
-        self.say_if_nothing(tally.searched.load(Relaxed));
+        self.warn_if_nothing_searched(tally.searched.load(Relaxed));
         let stats = tally.stats.into_inner().unwrap_or_else(PoisonError::into_inner);
-        let sheet = sheet.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let writer = writer.into_inner().unwrap_or_else(PoisonError::into_inner);
         let mut last = buffers.buffer();
-        self.summarize(show, &summary::less_printed(&stats, sheet.left_out), &mut last);
-        let matched = sheet.matched;
-        let _ = sheet.end(last.as_slice());
+        self.summarize(show, &summary::less_printed(&stats, writer.left_out), &mut last);
+        let matched = writer.matched;
+        let _ = writer.end(last.as_slice());
         Ok(matched)
     }
 
-    /// Puts all haystacks on the belt, and what the walk complains of between them: the first ones singly, so that results begin
-    /// at once, then more and more together.
-    fn hand_in(&self, belt: &Belt<Vec<Item>, Results>) {
+    /// Queues all haystacks and walk errors in order. Batches start at one item, for fast first results, and then grow.
+    fn enqueue_all(&self, queue: &OrderedQueue<Vec<Item>, Results>) {
         let held = self.report.holding();
         let mut haystacks = self.haystacks(&held);
         let (mut size, mut batch) = (1, Vec::new());
         loop {
             let haystack = haystacks.next();
             let ended = haystack.is_none();
-            batch.extend(held.take().into_iter().map(Item::Said));
+            batch.extend(held.take().into_iter().map(Item::Message));
             batch.extend(haystack.map(Item::Haystack));
             if batch.len() >= size || (ended && !batch.is_empty()) {
-                size = (size + 1).min(LARGEST_BATCH);
-                if !belt.put(std::mem::replace(&mut batch, Vec::with_capacity(size))) {
+                size = (size + 1).min(MAX_BATCH);
+                if !queue.put(std::mem::replace(&mut batch, Vec::with_capacity(size))) {
                     break;
                 }
             }
@@ -369,14 +368,14 @@ impl Run<'_> {
                 break;
             }
         }
-        belt.close();
+        queue.close();
     }
 
-    /// Searches a batch. What is said of its files is kept by `held`, and goes with the results.
+    /// Searches a batch. `held` buffers its messages, which are emitted with the results.
     fn batch(&self, batch: Vec<Item>, worker: &mut Worker<Spool<'_>>, tally: &Tally, held: &Report) {
         for item in batch {
-            let (matched, said) = match item {
-                Item::Said(said) => (false, vec![said]),
+            let (matched, messages) = match item {
+                Item::Message(message) => (false, vec![message]),
                 Item::Haystack(haystack) => {
                     let matched = self.search_for(&haystack, worker, tally, held);
                     (matched == Some(true), held.take())
@@ -385,7 +384,7 @@ impl Run<'_> {
             if worker.output().is_left() {
                 return;
             }
-            worker.output().end(matched, said);
+            worker.output().end(matched, messages);
         }
     }
 
@@ -440,11 +439,15 @@ impl Run<'_> {
             writeln!(stdout, "{}: {}", definition.name(), definition.globs().join(", "))?;
         }
         stdout.flush()?;
-        Ok(if definitions.is_empty() { NOTHING } else { MATCHED })
+        Ok(if definitions.is_empty() {
+            EXIT_NO_MATCH
+        } else {
+            EXIT_MATCH
+        })
     }
 
-    fn say_if_nothing(&self, searched: bool) {
-        // What an index left out would have been searched.
+    fn warn_if_nothing_searched(&self, searched: bool) {
+        // Files that the index ruled out count as searched.
         let any = || self.narrowed.is_some() && narrow::finds_any(&self.plan);
         if self.plan.paths.implicit && !searched && !any() {
             self.report.error(
@@ -454,8 +457,8 @@ impl Run<'_> {
         }
     }
 
-    /// Writes the statistics, if they are wanted. There is nothing to do when nobody reads them.
-    fn summarize(&self, show: Show, stats: &Stats, to: &mut dyn Write) {
+    /// Writes the statistics if requested, ignoring write errors.
+    fn summarize(&self, show: OutputMode, stats: &Stats, to: &mut dyn Write) {
         if self.plan.stats {
             let _ = summary::write(show, stats, self.started.elapsed(), to);
         }

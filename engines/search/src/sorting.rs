@@ -1,4 +1,4 @@
-//! The order of haystacks, where one is asked for that is not that of the walk.
+//! Sorts haystacks when the requested order differs from the walk's.
 
 use std::io;
 use std::time::SystemTime;
@@ -6,7 +6,7 @@ use std::time::SystemTime;
 use crate::flags::low::{Sort, SortBy};
 use crate::haystack::Haystack;
 
-/// Sorts by what `sort` says. Files whose time is not known come last in ascending order.
+/// Sorts haystacks. Files with an unknown timestamp come last in ascending order.
 pub(crate) fn sorted(mut haystacks: Vec<Haystack>, sort: Sort) -> Vec<Haystack> {
     let time: fn(&std::fs::Metadata) -> io::Result<SystemTime> = match sort.by {
         SortBy::Path => {

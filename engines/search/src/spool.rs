@@ -1,17 +1,16 @@
-//! Where one thread of a sorted search prints: into memory up to a size, and what is more straight to where results go, once
-//! its turn has come.
+//! One thread's output buffer in a sorted search. Above a size limit it waits for its turn and writes directly.
 
 use std::io::{self, Write};
 
 use termcolor::{Buffer, ColorSpec, HyperlinkSpec, WriteColor};
 
-use crate::report::Said;
-use crate::sheet::Results;
+use crate::report::Message;
+use crate::sorted_writer::Results;
 
-/// Passes results on that belong to a piece of work, when its turn has come. After an error nothing more is wanted.
+/// Writes a batch's results once it is next in order. An error ends the search.
 pub(crate) type Pass<'a> = &'a (dyn Fn(u64, Results) -> io::Result<()> + Sync);
 
-/// What is printed of one piece of work. A clone is for another thread.
+/// The output buffer for one batch. Each thread uses its own clone.
 #[derive(Clone)]
 pub(crate) struct Spool<'a> {
     buffer: Buffer,
@@ -23,7 +22,7 @@ pub(crate) struct Spool<'a> {
 }
 
 impl<'a> Spool<'a> {
-    /// Holds so many bytes in `buffer`, and a little more.
+    /// Creates a spool that buffers about `limit` bytes.
     pub(crate) fn new(buffer: Buffer, limit: usize, pass: Pass<'a>) -> Self {
         Spool {
             buffer,
@@ -35,18 +34,18 @@ impl<'a> Spool<'a> {
         }
     }
 
-    /// Begins the piece of work of this number, with nothing.
+    /// Starts batch `number`.
     pub(crate) fn begin(&mut self, number: u64) {
         self.buffer.clear();
         (self.results, self.number, self.left) = (Results::default(), number, false);
     }
 
     /// Ends a haystack, or what comes between two.
-    pub(crate) fn end(&mut self, matched: bool, said: Vec<Said>) {
-        self.results.add(self.buffer.len(), matched, said);
+    pub(crate) fn end(&mut self, matched: bool, messages: Vec<Message>) {
+        self.results.add(self.buffer.len(), matched, messages);
     }
 
-    /// What has not been passed on.
+    /// Takes the buffered results.
     pub(crate) fn take(&mut self) -> Results {
         let mut results = std::mem::take(&mut self.results);
         results.print(self.buffer.as_slice());
@@ -54,7 +53,7 @@ impl<'a> Spool<'a> {
         results
     }
 
-    /// Nobody wants what comes now.
+    /// Returns whether output has failed or was stopped.
     pub(crate) fn is_left(&self) -> bool {
         self.left
     }
@@ -113,7 +112,7 @@ mod tests {
     use crate::flags::parse;
     use crate::plan::Plan;
     use crate::report::Report;
-    use crate::sheet::Sheet;
+    use crate::sorted_writer::SortedWriter;
     use std::sync::Mutex;
 
     #[test]
@@ -121,7 +120,7 @@ mod tests {
         let plan = Plan::new(parse(["--heading", "x", "src"].map(Into::into).into_iter()).unwrap()).unwrap();
         let (report, mut out) = (Report::new("test"), Vec::new());
         {
-            let sheet = Mutex::new(Sheet::new(&plan, &mut out));
+            let sheet = Mutex::new(SortedWriter::new(&plan, &mut out));
             let passed = Mutex::new(Vec::new());
             let pass = |number, results: Results| {
                 passed.lock().unwrap().push((number, results.size() < 200));

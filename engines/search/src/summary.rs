@@ -5,17 +5,17 @@ use std::time::Duration;
 
 use grep_printer::Stats;
 
-use crate::flags::low::Show;
+use crate::flags::low::OutputMode;
 
 /// Writes the statistics of a whole run, as text or as a message in JSON.
-pub(crate) fn write(show: Show, stats: &Stats, elapsed: Duration, to: &mut dyn Write) -> io::Result<()> {
+pub(crate) fn write(show: OutputMode, stats: &Stats, elapsed: Duration, to: &mut dyn Write) -> io::Result<()> {
     match show {
-        Show::Json => json(stats, elapsed, to),
+        OutputMode::Json => json(stats, elapsed, to),
         _ => text(stats, elapsed, to),
     }
 }
 
-/// The statistics, with so many bytes less printed.
+/// Returns the statistics with `bytes` subtracted from the bytes printed.
 pub(crate) fn less_printed(stats: &Stats, bytes: u64) -> Stats {
     let mut less = Stats::new();
     less.add_elapsed(stats.elapsed());

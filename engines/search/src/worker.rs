@@ -1,4 +1,4 @@
-//! One thread's means of searching: the engine, the searcher and the printer, and how a file's bytes get to them.
+//! One thread's matcher, searcher and printer, and the choice of how to read each file.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -15,20 +15,20 @@ use termcolor::WriteColor;
 
 use crate::engine::Engine;
 use crate::error::Error;
-use crate::flags::low::Show;
+use crate::flags::low::OutputMode;
 use crate::haystack::Haystack;
-use crate::map::Mapped;
+use crate::map::MappedFile;
 use crate::plan::{BinaryFiles, Plan};
 use crate::spool::Spool;
 
-/// Files of this size and larger are mapped when they are searched in one piece.
-const SMALLEST_MAP: u64 = 256 << 10;
+/// Files of this size and larger are mapped when they are searched whole.
+const MIN_MAP_BYTES: u64 = 256 << 10;
 
-/// What cannot be mapped and is larger than this is searched in blocks, so that memory stays flat.
-const LARGEST_WHOLE_FILE: u64 = 1 << 30;
+/// Larger files that cannot be mapped are streamed, to bound memory.
+const MAX_WHOLE_FILE_BYTES: u64 = 1 << 30;
 
-/// A buffer that grew larger than this for a file is given back after it.
-const KEPT_BUFFER: usize = 64 << 20;
+/// A buffer that grew beyond this size for one file is freed afterwards.
+const MAX_RETAINED_BUFFER: usize = 64 << 20;
 
 /// Prints what a search finds.
 #[derive(Clone, Debug)]
@@ -39,7 +39,6 @@ pub(crate) enum Printer<W> {
 }
 
 impl<W: WriteColor> Printer<W> {
-    /// What it writes to.
     pub(crate) fn output(&mut self) -> &mut W {
         match self {
             Printer::Standard(p) => p.get_mut(),
@@ -49,14 +48,14 @@ impl<W: WriteColor> Printer<W> {
     }
 }
 
-/// What became of one search.
+/// The result of searching one haystack.
 #[derive(Debug)]
 pub(crate) struct Outcome {
     pub(crate) matched: bool,
     pub(crate) stats: Option<Stats>,
 }
 
-/// Where the bytes of a haystack come from.
+/// The input of one search.
 enum Source<'a> {
     File(File),
     Bytes(&'a [u8]),
@@ -79,8 +78,8 @@ pub(crate) struct Worker<W> {
 }
 
 impl<W: WriteColor> Worker<W> {
-    /// A worker that writes what `show` says to `to`; `direct` as in [`Plan::printer`].
-    pub(crate) fn new(plan: &Plan, show: Show, to: W, direct: bool) -> Result<Self, Error> {
+    /// Creates a worker that writes to `to`. See [`Plan::printer`] for `direct`.
+    pub(crate) fn new(plan: &Plan, show: OutputMode, to: W, direct: bool) -> Result<Self, Error> {
         let mut commands = CommandReaderBuilder::new();
         commands.async_stderr(true);
         let unpackers = plan.low.search_zip.then(|| {
@@ -102,17 +101,16 @@ impl<W: WriteColor> Worker<W> {
         })
     }
 
-    /// What the printer writes to.
+    /// Returns the printer's writer.
     pub(crate) fn output(&mut self) -> &mut W {
         self.printer.output()
     }
 
-    /// What matches.
     pub(crate) fn engine(&self) -> &Engine {
         &self.engine
     }
 
-    /// Whether the file's own bytes are searched, not what a program makes of them.
+    /// Returns whether the file is read directly, without a preprocessor or decompressor.
     pub(crate) fn reads_itself(&self, path: &Path) -> bool {
         let program = self.program.is_some() && self.is_for_program(path);
         !program
@@ -154,28 +152,28 @@ impl<W: WriteColor> Worker<W> {
         }
     }
 
-    /// Searches a file in one piece if it can be had so, and in blocks otherwise.
+    /// Maps or reads the whole file if possible, and streams it otherwise.
     fn whole_file(&mut self, path: &Path, mut file: File) -> io::Result<Outcome> {
         let size = file
             .metadata()
             .ok()
             .filter(std::fs::Metadata::is_file)
             .map_or(0, |m| m.len());
-        if size >= SMALLEST_MAP
-            && let Some(map) = usize::try_from(size).ok().and_then(|size| Mapped::new(&file, size))
+        if size >= MIN_MAP_BYTES
+            && let Some(map) = usize::try_from(size).ok().and_then(|size| MappedFile::new(&file, size))
         {
             let outcome = self.run(path, Source::Bytes(&map))?;
             return map.intact().map(|()| outcome);
         }
-        if size == 0 || size > LARGEST_WHOLE_FILE {
+        if size == 0 || size > MAX_WHOLE_FILE_BYTES {
             return self.run(path, Source::File(file));
         }
         let mut buffer = std::mem::take(&mut self.buffer);
-        // It is no larger than the bound above. What is added to the file from here on is not searched.
+        // The size is bounded above. Data appended from now on is not searched.
         buffer.grow(size as usize);
         let read = fill(&mut file, &mut buffer[..size as usize]);
         let outcome = read.and_then(|n| self.run(path, Source::Bytes(&buffer[..n])));
-        if buffer.len() <= KEPT_BUFFER {
+        if buffer.len() <= MAX_RETAINED_BUFFER {
             self.buffer = buffer;
         }
         outcome
@@ -191,7 +189,7 @@ impl<W: WriteColor> Worker<W> {
         let mut reader = self
             .commands
             .build(&mut command)
-            .map_err(|error| io::Error::other(format!("{command:?} cannot be started: {error}")))?;
+            .map_err(|error| io::Error::other(format!("cannot start {command:?}: {error}")))?;
         let outcome = self
             .run(path, Source::Reader(&mut reader))
             .map_err(|error| io::Error::other(format!("{command:?} failed: {error}")));
@@ -209,8 +207,7 @@ impl<W: WriteColor> Worker<W> {
 }
 
 impl Worker<Spool<'_>> {
-    /// Lets the printer print something that is thrown away. It separates a file from those before it, and only it knows when;
-    /// from here on it takes no file for the first one.
+    /// Primes the printer with discarded output, so that it writes a separator before every file.
     pub(crate) fn separate_all(&mut self) -> Result<(), Error> {
         if let Printer::Standard(printer) = &mut self.printer {
             let matcher = grep_regex::RegexMatcher::new("x").map_err(|e| Error::Pattern(e.to_string()))?;

@@ -1,17 +1,16 @@
-//! What a command line asks for, flag by flag, before anything is looked at.
+//! The parsed command line, before the environment is considered.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
 
 use grep_printer::{HyperlinkFormat, UserColorSpec};
 
-/// Everything the flags say, with their defaults.
+/// The values of all flags, with their defaults.
 #[derive(Debug, Default)]
 #[allow(clippy::struct_excessive_bools)]
-pub(crate) struct Low {
-    /// An answer that needs no search.
+pub(crate) struct LowArgs {
+    /// A request for help or version output.
     pub(crate) special: Option<Special>,
-    /// What is to be done.
     pub(crate) mode: Mode,
     /// Arguments that are not flags: a pattern, perhaps, and paths.
     pub(crate) positional: Vec<OsString>,
@@ -91,7 +90,7 @@ pub(crate) struct Low {
     pub(crate) with_filename: Option<bool>,
 }
 
-/// An answer that needs neither a search nor the configuration file.
+/// Help or version output, which needs neither a search nor the configuration file.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Special {
     HelpShort,
@@ -101,11 +100,11 @@ pub(crate) enum Special {
     VersionPcre2,
 }
 
-/// What is to be done.
+/// The operation to perform.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Mode {
-    /// Search, and show this of what is found.
-    Search(Show),
+    /// Search, with this output mode.
+    Search(OutputMode),
     /// List the files that would be searched.
     Files,
     /// List the file types.
@@ -116,13 +115,13 @@ pub(crate) enum Mode {
 
 impl Default for Mode {
     fn default() -> Self {
-        Mode::Search(Show::Lines)
+        Mode::Search(OutputMode::Lines)
     }
 }
 
-/// What is shown of matches.
+/// The output mode of a search.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Show {
+pub(crate) enum OutputMode {
     Lines,
     Paths,
     PathsWithout,
@@ -131,7 +130,7 @@ pub(crate) enum Show {
     Json,
 }
 
-/// What can be written for others to read.
+/// The output of `--generate`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Generate {
     Man,
@@ -150,26 +149,26 @@ pub(crate) enum PatternSource {
     File(PathBuf),
 }
 
-/// What to do with files that hold NUL bytes.
+/// The handling of files with NUL bytes.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) enum Binary {
-    /// Leave the file, unless it was named.
+    /// Skip the file unless it was named explicitly.
     #[default]
     Auto,
-    /// Search to the first match and say that there is one.
+    /// Search up to the first match and report that the file matches.
     Search,
     /// Treat it as text.
     Text,
 }
 
-/// What must surround a match.
+/// The boundary required around a match.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Boundary {
     Line,
     Word,
 }
 
-/// When output is passed on.
+/// Output buffering.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) enum Buffering {
     #[default]
@@ -202,7 +201,7 @@ pub(crate) enum ColorChoice {
 pub(crate) enum Context {
     /// All lines of the file.
     Everything,
-    /// So many; `before` and `after` win over `both`, whatever order they were given in.
+    /// Line counts. `before` and `after` override `both`, regardless of flag order.
     Lines {
         before: Option<usize>,
         after: Option<usize>,
@@ -221,7 +220,7 @@ impl Default for Context {
 }
 
 impl Context {
-    /// The lines before and after; none of both when everything is shown anyway.
+    /// Returns the line counts before and after a match. Both are 0 for `--passthru`.
     pub(crate) fn lines(self) -> (usize, usize) {
         match self {
             Context::Everything => (0, 0),
@@ -232,7 +231,7 @@ impl Context {
         }
     }
 
-    /// Changes the numbers of lines; if everything was to be shown, that is forgotten.
+    /// Updates the line counts, cancelling `--passthru`.
     pub(crate) fn set(&mut self, change: impl FnOnce(&mut Option<usize>, &mut Option<usize>, &mut Option<usize>)) {
         let (mut b, mut a, mut c) = match *self {
             Context::Everything => (None, None, None),
@@ -247,7 +246,7 @@ impl Context {
     }
 }
 
-/// Bytes between parts of the output: `N` times `C` unless a flag says otherwise, or nothing at all.
+/// An output separator, or `None` if disabled. The default is `N` repetitions of `C`.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Separator<const C: u8, const N: usize>(pub(crate) Option<Vec<u8>>);
 
@@ -278,14 +277,14 @@ pub(crate) enum EngineChoice {
     Auto,
 }
 
-/// How much is told of the work.
+/// The log level.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Logging {
     Debug,
     Trace,
 }
 
-/// When files are searched in one piece.
+/// The `--mmap` setting.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) enum Mmap {
     #[default]

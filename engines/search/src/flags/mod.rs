@@ -1,11 +1,11 @@
-//! The flags: tables of what there is, and reading arguments by them.
+//! The flag tables and the argument parser.
 
 pub(crate) mod low;
 mod parse;
 mod table;
 mod values;
 
-pub(crate) use low::Low;
+pub(crate) use low::LowArgs;
 #[cfg(test)]
 pub(crate) use parse::parse;
 pub(crate) use parse::read;

@@ -1,4 +1,4 @@
-//! Reading arguments into a [`Low`], with those of the configuration file before them.
+//! Reading arguments into a [`LowArgs`], with those of the configuration file before them.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ffi::OsString;
@@ -6,16 +6,16 @@ use std::sync::LazyLock;
 
 use lexopt::Arg;
 
-use super::low::{Logging, Low, Special};
+use super::low::{Logging, LowArgs, Special};
 use super::table::{Flag, all};
 use super::values::Value;
 use crate::error::Error;
 use crate::report::Report;
 
-/// What the arguments ask for. Messages and logging are as the arguments want them from here on.
-pub(crate) fn read(arguments: Vec<OsString>, report: &Report) -> Result<Low, Error> {
+/// Parses the arguments and configuration file, and applies their message and logging settings.
+pub(crate) fn read(arguments: Vec<OsString>, report: &Report) -> Result<LowArgs, Error> {
     let low = parse(arguments.iter().cloned())?;
-    // Already now, so that what happens with the configuration file can be seen.
+    // Apply these first, so that `--debug` covers reading the configuration file.
     settle(&low, report);
     if low.special.is_some() {
         return Ok(low);
@@ -30,13 +30,13 @@ pub(crate) fn read(arguments: Vec<OsString>, report: &Report) -> Result<Low, Err
     }
     together.extend(arguments);
     let mut low = parse(together.into_iter())?;
-    // Help and versions are asked for by a person, not by a file.
+    // Ignore help and version flags in the configuration file.
     low.special = None;
     settle(&low, report);
     Ok(low)
 }
 
-fn settle(low: &Low, report: &Report) {
+fn settle(low: &LowArgs, report: &Report) {
     report.want(!low.no_messages, !low.no_ignore_messages);
     report.log(match low.logging {
         Some(Logging::Trace) => log::LevelFilter::Trace,
@@ -46,8 +46,8 @@ fn settle(low: &Low, report: &Report) {
 }
 
 /// Reads one sequence of arguments.
-pub(crate) fn parse(arguments: impl Iterator<Item = OsString>) -> Result<Low, Error> {
-    let mut low = Low::default();
+pub(crate) fn parse(arguments: impl Iterator<Item = OsString>) -> Result<LowArgs, Error> {
+    let mut low = LowArgs::default();
     let mut parser = lexopt::Parser::from_args(arguments);
     while let Some(argument) = parser.next().map_err(Error::Syntax)? {
         let (given, found) = match argument {
@@ -85,7 +85,7 @@ pub(crate) fn parse(arguments: impl Iterator<Item = OsString>) -> Result<Low, Er
     Ok(low)
 }
 
-/// Every name of every flag; the second says whether it is the negation.
+/// Flags by long and short name. The bool marks a negation.
 struct Names(
     HashMap<&'static str, (&'static Flag, bool)>,
     HashMap<char, &'static Flag>,
@@ -111,7 +111,7 @@ impl Names {
     }
 }
 
-/// The flags whose names share many runs of three letters with `name`.
+/// Returns the flags whose names share many trigrams with `name`.
 fn similar(name: &str) -> Vec<&'static str> {
     let wanted = triples(name);
     let close = |candidate: &&str| {
@@ -139,7 +139,7 @@ mod tests {
     use super::*;
     use crate::flags::low::*;
 
-    fn low(arguments: &str) -> Low {
+    fn low(arguments: &str) -> LowArgs {
         parse(arguments.split(' ').filter(|a| !a.is_empty()).map(OsString::from)).unwrap()
     }
 
@@ -205,9 +205,9 @@ mod tests {
         assert_eq!(low("-w -x").boundary, Some(Boundary::Line));
         assert_eq!(low("-a --binary").binary, Binary::Search);
         assert_eq!(low("--binary --no-text").binary, Binary::Auto);
-        assert_eq!(low("-c -l").mode, Mode::Search(Show::Paths));
-        assert_eq!(low("-l --no-json").mode, Mode::Search(Show::Paths));
-        assert_eq!(low("--json --no-json").mode, Mode::Search(Show::Lines));
+        assert_eq!(low("-c -l").mode, Mode::Search(OutputMode::Paths));
+        assert_eq!(low("-l --no-json").mode, Mode::Search(OutputMode::Paths));
+        assert_eq!(low("--json --no-json").mode, Mode::Search(OutputMode::Lines));
         assert_eq!(low("-P --engine=default").engine, EngineChoice::Default);
         assert_eq!(low("--sort path --sort none").sort, None);
         let (crlf, null) = (low("--null-data --crlf"), low("--crlf --null-data"));
@@ -219,7 +219,7 @@ mod tests {
 
     #[test]
     fn unrestricted_has_three_levels() {
-        let levels = |low: &Low| (low.no_ignore_vcs, low.hidden, low.binary == Binary::Search);
+        let levels = |low: &LowArgs| (low.no_ignore_vcs, low.hidden, low.binary == Binary::Search);
         assert_eq!(levels(&low("-u")), (true, false, false));
         assert_eq!(levels(&low("-uu")), (true, true, false));
         assert_eq!(levels(&low("-u -uu")), (true, true, true));
@@ -241,11 +241,11 @@ mod tests {
 
     #[test]
     fn errors_name_the_flag_as_it_was_given() {
-        assert!(error("-A x").starts_with("error parsing flag -A: not a number"));
+        assert!(error("-A x").starts_with("error parsing flag -A: invalid number"));
         assert!(error("--sort up").starts_with("error parsing flag --sort: 'up' is not one of"));
-        assert!(error("--max-filesize 1X").starts_with("error parsing flag --max-filesize: not a size"));
-        assert!(error("foo -e").starts_with("flag -e lacks its value"));
-        assert!(error("-?").starts_with("there is no flag -?"));
+        assert!(error("--max-filesize 1X").starts_with("error parsing flag --max-filesize: invalid size"));
+        assert!(error("foo -e").starts_with("missing value for flag -e"));
+        assert!(error("-?").starts_with("unrecognized flag -?"));
         assert!(error("--hiden").contains("--hidden"));
         assert!(!error("--zzzzz").contains("mean"));
     }

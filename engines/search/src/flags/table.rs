@@ -1,4 +1,4 @@
-//! What a flag is, and all of them by group.
+//! The flag type and the list of all flags.
 
 mod filter;
 mod input;
@@ -6,14 +6,14 @@ mod others;
 mod output;
 mod search;
 
-use super::low::Low;
+use super::low::LowArgs;
 use super::values::Value;
 use crate::error::ValueError;
 
-/// What a flag does to what is asked for.
-pub(crate) type Effect = fn(&mut Low, Value) -> Result<(), ValueError>;
+/// Applies a flag to the parsed options.
+pub(crate) type Effect = fn(&mut LowArgs, Value) -> Result<(), ValueError>;
 
-/// The part of the help a flag stands in.
+/// A section of the help.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Group {
     Input,
@@ -51,7 +51,7 @@ impl Group {
     }
 }
 
-/// What a shell can offer for a flag's value.
+/// The shell completion for a flag's value.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Completion {
     Nothing,
@@ -68,23 +68,20 @@ pub(crate) struct Flag {
     pub(crate) long: &'static str,
     /// The letter after one dash.
     pub(crate) short: Option<char>,
-    /// The name that takes it back.
+    /// The name of the negating flag.
     pub(crate) no: Option<&'static str>,
     /// Other long names.
     pub(crate) aliases: &'static [&'static str],
-    /// What its value is called; a switch has none.
+    /// The value's placeholder. Switches have none.
     pub(crate) value: Option<&'static str>,
-    /// The part of the help it stands in.
     pub(crate) group: Group,
-    /// The values it takes, where they can be counted.
+    /// The valid values, if they form a fixed set.
     pub(crate) choices: &'static [&'static str],
-    /// What a shell can offer for its value.
     pub(crate) completion: Completion,
     /// One line of help.
     pub(crate) brief: &'static str,
-    /// The whole help: paragraphs with an empty line between. A paragraph indented by four blanks is shown as it is.
+    /// The long help. Blank lines separate paragraphs, and those indented by four spaces are shown verbatim.
     pub(crate) text: &'static str,
-    /// What it does.
     pub(crate) effect: Effect,
 }
 
@@ -167,7 +164,7 @@ mod tests {
         let count = |g| all().filter(|f| f.group == g).count();
         let counts = Group::ALL.map(count);
         assert_eq!(counts.iter().sum::<usize>(), all().count());
-        // One of ours: what has an index can be searched without it.
+        // The only flag that ripgrep lacks.
         let ours = ["no-index"];
         assert_eq!(all().filter(|f| !ours.contains(&f.long)).count(), 104);
     }

@@ -1,4 +1,4 @@
-//! The value of a flag, and what it can be read as.
+//! Flag values and their conversions.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -7,10 +7,10 @@ use bstr::ByteVec;
 
 use crate::error::ValueError;
 
-/// What a flag came with.
+/// The value given with a flag.
 #[derive(Debug)]
 pub(crate) enum Value {
-    /// It was given, and takes no value.
+    /// A switch, which has no value.
     On,
     /// Its negation was given.
     Off,
@@ -50,12 +50,12 @@ impl Value {
         Ok(self.text()?.parse()?)
     }
 
-    /// The value as a number of bytes, with K, M or G behind it.
+    /// Parses a byte count with an optional K, M or G suffix.
     pub(crate) fn size(self) -> Result<u64, ValueError> {
         Ok(grep_cli::parse_human_readable_size(&self.text()?)?)
     }
 
-    /// The same, for what is kept in memory.
+    /// Parses a byte count that must fit into `usize`.
     pub(crate) fn memory(self) -> Result<usize, ValueError> {
         usize::try_from(self.size()?).map_err(|_| ValueError::TooBig)
     }
@@ -71,7 +71,7 @@ impl Value {
         }
     }
 
-    /// The meaning that `meanings` has for the value.
+    /// Returns the element of `meanings` at the value's index in `choices`.
     pub(crate) fn choice<T: Copy>(self, choices: &'static [&'static str], meanings: &[T]) -> Result<T, ValueError> {
         let given = self.text()?;
         let found = choices.iter().zip(meanings).find(|(c, _)| **c == given);

@@ -29,7 +29,7 @@ pub(super) fn script(name: &str) -> String {
         Some(word) => {
             let others = super::function(program);
             let wrapper = format!(
-                "# To be read after what completes the other words.\n{function}_first() {{\n  \
+                "# Source this after the completions for the other subcommands.\n{function}_first() {{\n  \
                  if [[ ${{COMP_WORDS[1]}} == {word} && $COMP_CWORD -gt 1 ]]; then\n    {function} \"$@\"\n  \
                  elif declare -F {others} >/dev/null; then\n    {others} \"$@\"\n  fi\n}}\n\n"
             );

@@ -18,7 +18,7 @@ pub(super) fn script(name: &str) -> String {
             .collect();
         out.push_str(&format!("{command}{short}{longs} -d {brief}{}\n", value(flag, name)));
         if let Some(no) = flag.no {
-            let taken_back = quoted(&format!("Take back --{}.", flag.long));
+            let taken_back = quoted(&format!("Negate --{}.", flag.long));
             out.push_str(&format!("{command} -l {no} -d {taken_back}\n"));
         }
     }

@@ -20,7 +20,7 @@ pub(super) fn short(name: &str) -> String {
     out
 }
 
-/// Everything there is to say.
+/// Returns the long help.
 pub(super) fn long(name: &str) -> String {
     let mut out = head(name);
     for group in Group::ALL {
@@ -36,12 +36,11 @@ fn head(name: &str) -> String {
         "{}\n\n{}\n\n\
          USAGE:\n  {name} [OPTIONS] PATTERN [PATH ...]\n  {name} [OPTIONS] -e PATTERN ... [PATH ...]\n  \
          {name} [OPTIONS] --files [PATH ...]\n  COMMAND | {name} [OPTIONS] PATTERN\n\n\
-         POSITIONAL ARGUMENTS:\n  <PATTERN>   What to search for, a regular expression.\n  \
+         POSITIONAL ARGUMENTS:\n  <PATTERN>   The regular expression to search for.\n  \
          <PATH>...   Files and directories to search; - is standard input.\n",
         version(),
         paragraphs(
-            "Searches directories for lines that match a pattern. What git ignores, what is hidden and what is not text \
-             is left out. The command line is ripgrep's.\n\n-h is short help, --help is all of it.",
+            "Searches directories for lines that match a pattern. Ignored, hidden and binary files are skipped. The command line is compatible with ripgrep.\n\nUse -h for short help and --help for details.",
             0,
             WIDTH
         )
@@ -76,7 +75,7 @@ fn long_flag(flag: &Flag) -> String {
     }
     let mut out = format!("{names}\n{}\n", paragraphs(flag.text, 8, WIDTH));
     if let (Some(no), None) = (flag.no, flag.value) {
-        out.push_str(&format!("\n        This is taken back by --{no}.\n"));
+        out.push_str(&format!("\n        Disable this with --{no}.\n"));
     }
     out
 }

@@ -1,4 +1,4 @@
-//! The manual page, in the language of `man`.
+//! The man page, in roff.
 
 use super::version;
 use crate::flags::{Flag, Group, all};
@@ -21,9 +21,7 @@ pub(super) fn page(name: &str) -> String {
     }
     out.push_str(&section(
         "DESCRIPTION",
-        "Searches files and directories for lines that match a regular expression. Without a path it is the current \
-         directory, or standard input when something is piped in. What .gitignore, .ignore and .rgignore leave out is left \
-         out, and so are hidden files and files that are not text; -uuu searches everything.\n\n\
+        "Searches files and directories for lines that match a regular expression. The default path is the current directory, or standard input if it is piped. Files matched by .gitignore, .ignore or .rgignore are skipped, as are hidden and binary files; -uuu searches everything.\n\n\
          On a terminal, results are coloured, have line numbers, and are grouped under the paths of their files.",
     ));
     for group in Group::ALL {
@@ -39,9 +37,7 @@ pub(super) fn page(name: &str) -> String {
     ));
     out.push_str(&section(
         "CONFIGURATION FILE",
-        "The environment variable RIPGREP_CONFIG_PATH names a file with arguments, one a line, that stand before those of the \
-         command line. Blanks around a line, empty lines and lines that begin with # do not count. A flag and its value are \
-         two lines, or one with = between.",
+        "The environment variable RIPGREP_CONFIG_PATH names a file with arguments, one per line, that are inserted before the command-line arguments. Surrounding whitespace, empty lines and lines that start with # are ignored. Put a flag and its value on two lines, or join them with =.",
     ));
     out
 }
@@ -66,7 +62,7 @@ fn entry(flag: &Flag) -> String {
     }
     let mut out = format!(".PP\n{names}\n.RS 4\n{}", paragraphs(flag.text));
     if let (Some(no), None) = (flag.no, flag.value) {
-        out.push_str(&format!(".sp\nThis is taken back by \\fB\\-\\-{}\\fP.\n", escaped(no)));
+        out.push_str(&format!(".sp\nDisable this with \\fB\\-\\-{}\\fP.\n", escaped(no)));
     }
     out.push_str(".RE\n");
     out

@@ -1,7 +1,6 @@
-//! Text in lines of a width.
+//! Word wrapping.
 
-/// The paragraphs of `text`, each line behind `indent` blanks and at most `width` wide with them. A paragraph that is
-/// indented itself is kept as it is.
+/// Indents `text` by `indent` spaces and wraps it at `width` columns. Indented paragraphs are not wrapped.
 pub(super) fn paragraphs(text: &str, indent: usize, width: usize) -> String {
     let blanks = " ".repeat(indent);
     let mut out = Vec::new();

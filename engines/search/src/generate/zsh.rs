@@ -18,7 +18,7 @@ pub(super) fn script(name: &str) -> String {
                 _ => ("", String::new()),
             };
             let brief = if negation {
-                format!("take back --{}", flag.long)
+                format!("negate --{}", flag.long)
             } else {
                 brief.clone()
             };
@@ -33,7 +33,7 @@ pub(super) fn script(name: &str) -> String {
         Some(word) => {
             let others = super::function(program);
             format!(
-                "# To be read after what completes the other words.\n{function}_first() {{\n  \
+                "# Source this after the completions for the other subcommands.\n{function}_first() {{\n  \
                  if (( CURRENT > 2 )) && [[ $words[2] == {word} ]]; then\n    shift words\n    (( CURRENT-- ))\n    \
                  {function} \"$@\"\n  elif (( $+functions[{others}] )); then\n    {others} \"$@\"\n  fi\n}}\n\
                  compdef {function}_first {program}\n"

@@ -1,4 +1,4 @@
-//! The command line as a program: what is easily forgotten. The program is the example `rg`, which `cargo test` builds.
+//! Tests edge cases of the command line through the `rg` example, which `cargo test` builds.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -72,7 +72,7 @@ fn a_program_that_fails_is_named_and_the_rest_is_searched() {
 }
 
 #[test]
-fn a_loop_of_links_is_said_and_left() {
+fn a_symlink_loop_is_reported_and_skipped() {
     let Some(rg) = program() else { return };
     let dir = files(&[("a", "x\n")]);
     std::os::unix::fs::symlink(".", dir.path().join("loop")).unwrap();
@@ -117,7 +117,7 @@ fn a_pipe_is_read_when_it_is_named_and_left_when_it_is_found() {
     assert_eq!(said(child.wait_with_output().unwrap()).1, "x!\n");
 }
 
-/// A file that is searched in pieces, on more than one thread.
+/// A file that is searched in chunks, on more than one thread.
 fn large(line: &str) -> (tempfile::TempDir, usize) {
     let lines = (9 << 20) / line.len();
     (files(&[("large", &line.repeat(lines))]), lines)
@@ -214,7 +214,7 @@ fn interrupt(child: &Child) {
     assert!(killed.unwrap().success());
 }
 
-/// Whether who started the tests lets them ignore an interrupt, which their children do too then.
+/// Returns whether the tests inherited an ignored SIGINT, which their children then inherit too.
 fn ignores_interrupts() -> bool {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status.lines().find_map(|l| l.strip_prefix("SigIgn:"));

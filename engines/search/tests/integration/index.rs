@@ -1,7 +1,7 @@
-//! The law of the index: with it a search says what it says without it, whatever the tree, what happens to it, the flags and
-//! the pattern. Also when the index is damaged, and when its building was ended.
+//! Tests that a search gives the same output with and without the index, for any tree, edits, flags and pattern,
+//! including a corrupt index and an interrupted build.
 //!
-//! `QD_INDEX_ROUNDS` says how many trees (4), `QD_INDEX_SEED` where to begin.
+//! `QD_INDEX_ROUNDS` sets the number of trees (default: 4) and `QD_INDEX_SEED` the first seed.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,10 +11,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant, SystemTime};
 
-/// A small generator of numbers (SplitMix64), so that a seed says everything about a round.
-struct Dice(u64);
+/// SplitMix64, so that a seed reproduces a round.
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut z = self.0;
@@ -192,29 +192,29 @@ struct Tree {
 }
 
 impl Tree {
-    fn new(dice: &mut Dice) -> Tree {
+    fn new(rng: &mut Rng) -> Tree {
         let tree = Tree {
             dir: tempfile::tempdir().unwrap(),
         };
         fs::create_dir(tree.root()).unwrap();
         fs::write(tree.root().join("rules"), "*.md\n").unwrap();
         for _ in 0..120 {
-            let path = tree.some_path(dice);
-            write(&path, &text(dice));
+            let path = tree.some_path(rng);
+            write(&path, &text(rng));
         }
         for name in [".gitignore", ".ignore", ".rgignore"] {
             for _ in 0..2 {
-                if dice.one_in(2) {
-                    let rules: String = (0..dice.below(4)).map(|_| format!("{}\n", dice.pick(RULES))).collect();
-                    write(&tree.some_dir(dice).join(name), rules.as_bytes());
+                if rng.one_in(2) {
+                    let rules: String = (0..rng.below(4)).map(|_| format!("{}\n", rng.pick(RULES))).collect();
+                    write(&tree.some_dir(rng).join(name), rules.as_bytes());
                 }
             }
         }
-        if dice.one_in(2) {
+        if rng.one_in(2) {
             fs::create_dir_all(tree.root().join(".git/info")).unwrap();
             write(
                 &tree.root().join(".git/info/exclude"),
-                format!("{}\n", dice.pick(RULES)).as_bytes(),
+                format!("{}\n", rng.pick(RULES)).as_bytes(),
             );
         }
         let _ = std::os::unix::fs::symlink("src", tree.root().join("link"));
@@ -226,21 +226,21 @@ impl Tree {
         self.dir.path().join("tree")
     }
 
-    fn some_dir(&self, dice: &mut Dice) -> PathBuf {
+    fn some_dir(&self, rng: &mut Rng) -> PathBuf {
         let mut dir = self.root();
-        for _ in 0..dice.below(4) {
-            dir.push(dice.pick(DIRS));
+        for _ in 0..rng.below(4) {
+            dir.push(rng.pick(DIRS));
         }
         dir
     }
 
-    fn some_path(&self, dice: &mut Dice) -> PathBuf {
-        let name = if dice.one_in(3) {
-            format!("{}{}", dice.below(100), dice.pick(NAMES))
+    fn some_path(&self, rng: &mut Rng) -> PathBuf {
+        let name = if rng.one_in(3) {
+            format!("{}{}", rng.below(100), rng.pick(NAMES))
         } else {
-            dice.pick(NAMES).to_owned()
+            rng.pick(NAMES).to_owned()
         };
-        self.some_dir(dice).join(name)
+        self.some_dir(rng).join(name)
     }
 
     /// All files and directories that are there.
@@ -268,9 +268,9 @@ impl Tree {
         }
     }
 
-    fn edit(&self, dice: &mut Dice) {
+    fn edit(&self, rng: &mut Rng) {
         let all: Vec<(PathBuf, bool)> = self.all().into_iter().map(|(p, m)| (p, m.is_dir())).collect();
-        let (some, is_dir) = all[dice.below(all.len())].clone();
+        let (some, is_dir) = all[rng.below(all.len())].clone();
         let gone = |path: &Path| {
             if path.is_dir() {
                 fs::remove_dir_all(path)
@@ -278,18 +278,18 @@ impl Tree {
                 fs::remove_file(path)
             }
         };
-        // What cannot be done is not done: a name may be taken by a directory.
-        let _ = match dice.below(9) {
+        // Ignore failures: a directory may already have the name.
+        let _ = match rng.below(9) {
             0 => gone(&some),
-            1 => fs::rename(&some, self.some_path(dice)),
-            2 if is_dir => fs::rename(&some, self.some_dir(dice)),
+            1 => fs::rename(&some, self.some_path(rng)),
+            2 if is_dir => fs::rename(&some, self.some_dir(rng)),
             3 if is_dir => {
                 // Another directory takes its place.
                 let aside = self.dir.path().join("aside");
                 let _ = fs::remove_dir_all(&aside);
                 fs::rename(&some, &aside)
                     .and_then(|()| fs::create_dir(&some))
-                    .map(|()| write(&some.join("new.c"), &text(dice)))
+                    .map(|()| write(&some.join("new.c"), &text(rng)))
             }
             4 if is_dir => gone(&some).and_then(|()| std::os::unix::fs::symlink(self.root(), &some)),
             5 => {
@@ -305,13 +305,13 @@ impl Tree {
             6 => {
                 let rules = [".gitignore", ".ignore", ".rgignore"];
                 write(
-                    &self.some_dir(dice).join(dice.pick(&rules)),
-                    format!("{}\n", dice.pick(RULES)).as_bytes(),
+                    &self.some_dir(rng).join(rng.pick(&rules)),
+                    format!("{}\n", rng.pick(RULES)).as_bytes(),
                 );
                 Ok(())
             }
             _ => {
-                write(&self.some_path(dice), &text(dice));
+                write(&self.some_path(rng), &text(rng));
                 Ok(())
             }
         };
@@ -325,26 +325,26 @@ fn write(path: &Path, bytes: &[u8]) {
     }
 }
 
-fn text(dice: &mut Dice) -> Vec<u8> {
+fn text(rng: &mut Rng) -> Vec<u8> {
     let mut text = Vec::new();
-    let lines = if dice.one_in(12) { 3000 } else { dice.below(12) };
-    let common = dice.one_in(6);
+    let lines = if rng.one_in(12) { 3000 } else { rng.below(12) };
+    let common = rng.one_in(6);
     for _ in 0..lines {
-        for _ in 0..dice.below(6) {
+        for _ in 0..rng.below(6) {
             // Words are rare in most files, so that an index has something to leave out.
-            if common || dice.one_in(40) {
-                text.extend(dice.pick(WORDS).bytes());
+            if common || rng.one_in(40) {
+                text.extend(rng.pick(WORDS).bytes());
             } else {
-                text.extend(format!("w{:x}", dice.next() & 0xFFF).bytes());
+                text.extend(format!("w{:x}", rng.next() & 0xFFF).bytes());
             }
             text.push(b' ');
         }
-        if dice.one_in(60) {
+        if rng.one_in(60) {
             text.extend(b"\0NUL");
         }
-        text.extend(if dice.one_in(9) { &b"\r\n"[..] } else { b"\n" });
+        text.extend(if rng.one_in(9) { &b"\r\n"[..] } else { b"\n" });
     }
-    match dice.below(14) {
+    match rng.below(14) {
         0 => {
             let wide = format!("\u{FEFF}wide needle {}\n", String::from_utf8_lossy(&text));
             wide.encode_utf16().flat_map(u16::to_le_bytes).collect()
@@ -460,24 +460,24 @@ fn find(haystack: &[u8], needle: &[u8]) -> Option<usize> {
     haystack.windows(needle.len()).position(|w| w == needle)
 }
 
-fn query(dice: &mut Dice, tree: &Tree) -> Vec<String> {
+fn query(rng: &mut Rng, tree: &Tree) -> Vec<String> {
     let mut arguments = Vec::new();
-    for _ in 0..dice.below(4) {
-        arguments.push(dice.pick(FLAGS).to_owned());
+    for _ in 0..rng.below(4) {
+        arguments.push(rng.pick(FLAGS).to_owned());
     }
-    // Where lines do not end with line feeds they cannot be told apart, and what stands between files depends on their order.
-    if dice.one_in(2) || arguments.iter().any(|a| a == "--null-data" || a == "--heading") {
+    // Without line feeds the output cannot be split into lines, and separators depend on the file order.
+    if rng.one_in(2) || arguments.iter().any(|a| a == "--null-data" || a == "--heading") {
         arguments.push("--sort=path".to_owned());
     }
     arguments.push("-e".to_owned());
-    arguments.push(dice.pick(PATTERNS).to_owned());
-    if dice.one_in(8) {
+    arguments.push(rng.pick(PATTERNS).to_owned());
+    if rng.one_in(8) {
         arguments.push("-e".to_owned());
-        arguments.push(dice.pick(PATTERNS).to_owned());
+        arguments.push(rng.pick(PATTERNS).to_owned());
     }
-    for _ in 0..dice.below(3) {
-        let dir = tree.some_dir(dice);
-        let path = match dice.below(5) {
+    for _ in 0..rng.below(3) {
+        let dir = tree.some_dir(rng);
+        let path = match rng.below(5) {
             0 => "./".to_owned(),
             1 => dir.to_str().unwrap().to_owned(),
             2 => "link".to_owned(),
@@ -497,12 +497,12 @@ fn number(variable: &str, otherwise: u64) -> u64 {
 }
 
 #[test]
-fn with_the_index_a_search_says_what_it_says_without() {
+fn results_are_the_same_with_the_index() {
     let seed = number("QD_INDEX_SEED", 1);
     let mut used = 0;
     for round in 0..number("QD_INDEX_ROUNDS", 4) {
-        let mut dice = Dice(seed + round);
-        let tree = Tree::new(&mut dice);
+        let mut rng = Rng(seed + round);
+        let tree = Tree::new(&mut rng);
         let bench = Bench {
             tree: &tree,
             state: tree.dir.path().join("state"),
@@ -517,12 +517,12 @@ fn with_the_index_a_search_says_what_it_says_without() {
                     "round {}, watched: {watched}, step {step}, query {number}",
                     seed + round
                 );
-                let arguments = query(&mut dice, &tree);
+                let arguments = query(&mut rng, &tree);
                 bench.compare(&arguments, &context);
                 used += u32::from(number < 4 && bench.is_used(&arguments));
             }
-            for _ in 0..1 + dice.below(12) {
-                tree.edit(&mut dice);
+            for _ in 0..1 + rng.below(12) {
+                tree.edit(&mut rng);
             }
             if step == 3 {
                 bench.build(flags);
@@ -536,8 +536,8 @@ fn with_the_index_a_search_says_what_it_says_without() {
 
 #[test]
 fn what_is_searched_is_less_than_everything() {
-    let mut dice = Dice(77);
-    let tree = Tree::new(&mut dice);
+    let mut rng = Rng(77);
+    let tree = Tree::new(&mut rng);
     for number in 0..100 {
         fs::write(tree.root().join(format!("plain{number}")), "nothing of note\n").unwrap();
     }
@@ -554,7 +554,7 @@ fn what_is_searched_is_less_than_everything() {
         "{}",
         bench.debug(&arguments)
     );
-    // What nobody watched is found by its times.
+    // Without a watcher, changes are found by their timestamps.
     fs::write(tree.root().join("two"), "there is a second unicorn here\n").unwrap();
     assert!(
         bench.debug(&arguments).contains("the index leaves 2 files"),
@@ -562,7 +562,7 @@ fn what_is_searched_is_less_than_everything() {
         bench.debug(&arguments)
     );
     bench.compare(&arguments, "two");
-    // Nothing is left of such a search, and it says nothing.
+    // The filters exclude every candidate, so there is no output.
     bench.compare(&["--max-filesize=20K".to_owned(), "dragons".to_owned()], "none");
     bench.compare(&["-tcsv".to_owned(), "unicorn".to_owned()], "no file of that type");
     bench.compare(&["-g*.none".to_owned(), "unicorn".to_owned()], "no file of that name");
@@ -587,8 +587,8 @@ fn index_dir(state: &Path) -> PathBuf {
 
 #[test]
 fn a_damaged_index_is_noticed_not_used_and_made_anew() {
-    let mut dice = Dice(5);
-    let tree = Tree::new(&mut dice);
+    let mut rng = Rng(5);
+    let tree = Tree::new(&mut rng);
     let bench = Bench {
         tree: &tree,
         state: tree.dir.path().join("state"),
@@ -626,11 +626,11 @@ fn a_damaged_index_is_noticed_not_used_and_made_anew() {
 
 #[test]
 fn a_build_that_is_killed_leaves_nothing_that_is_used() {
-    let mut dice = Dice(9);
-    let tree = Tree::new(&mut dice);
+    let mut rng = Rng(9);
+    let tree = Tree::new(&mut rng);
     for number in 0..400 {
         let lines: String = (0..2000)
-            .map(|_| format!("{:x} {:x}\n", dice.next(), dice.next()))
+            .map(|_| format!("{:x} {:x}\n", rng.next(), rng.next()))
             .collect();
         fs::write(tree.root().join(format!("noise{number}")), lines).unwrap();
     }
@@ -680,8 +680,8 @@ fn a_build_that_is_killed_leaves_nothing_that_is_used() {
 
 #[test]
 fn the_watcher_knows_at_once_and_brings_the_index_up_to_date() {
-    let mut dice = Dice(3);
-    let tree = Tree::new(&mut dice);
+    let mut rng = Rng(3);
+    let tree = Tree::new(&mut rng);
     let bench = Bench {
         tree: &tree,
         state: tree.dir.path().join("state"),
@@ -734,8 +734,8 @@ fn the_watcher_knows_at_once_and_brings_the_index_up_to_date() {
 #[allow(unsafe_code)]
 fn what_is_written_to_a_map_is_found_at_once() {
     use std::os::fd::AsRawFd;
-    let mut dice = Dice(9);
-    let tree = Tree::new(&mut dice);
+    let mut rng = Rng(9);
+    let tree = Tree::new(&mut rng);
     let path = tree.root().join("mapped");
     fs::write(&path, "nothing of note\n".repeat(1000)).unwrap();
     let bench = Bench {
@@ -760,18 +760,18 @@ fn what_is_written_to_a_map_is_found_at_once() {
         )
     };
     assert_ne!(map, libc::MAP_FAILED);
-    // What is open for writing is not what the watcher goes by.
+    // Close the descriptor, so that only the map remains.
     drop(file);
     for (number, text) in [&b"unicorn one\n"[..], b"unicorn two\n"].into_iter().enumerate() {
         // SAFETY: it is in the map, and nothing else refers to that.
         unsafe { std::ptr::copy_nonoverlapping(text.as_ptr(), map.cast::<u8>().add(8000 * number), text.len()) };
-        // Nobody says that it was written, and nobody waits.
+        // The write raises no event, and the search follows immediately.
         let found = String::from_utf8(bench.search(&arguments, true).stdout).unwrap();
         assert_eq!(found.matches("unicorn").count(), number + 1, "{found}");
         assert!(bench.is_used(&arguments));
         bench.compare(&arguments, "mapped");
     }
-    // SAFETY: the map from above, which nobody refers to any more.
+    // SAFETY: this is the mapping created above, and no references to it remain.
     unsafe { libc::munmap(map, length) };
     bench.compare(&arguments, "after");
 }

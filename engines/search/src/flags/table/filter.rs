@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use super::{Completion, Flag, Group::Filter, switch, valued};
 use crate::error::ValueError;
-use crate::flags::low::{Binary, Low, TypeChange};
+use crate::flags::low::{Binary, LowArgs, TypeChange};
 
-fn no_ignore(low: &mut Low, yes: bool) {
+fn no_ignore(low: &mut LowArgs, yes: bool) {
     low.no_ignore_dot = yes;
     low.no_ignore_exclude = yes;
     low.no_ignore_global = yes;
@@ -21,10 +21,10 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .no("no-binary")
     .help(
-        "Say of binary files whether they match.",
-        "Search files that hold NUL bytes too, and only say that they match. Without it, a file that the walk came across is \
-         left at its first NUL byte; a file that was named is always searched as with this flag. This flag and --text \
-         override each other.",
+        "Search binary files and report whether they match.",
+        "Search files that contain NUL bytes, and report only that they match. By default, a file found by the \
+         directory walk is abandoned at its first NUL byte. Explicitly named files are always searched as with this \
+         flag. This flag and --text override each other.",
     ),
     switch("follow", Filter, |low, v| {
         low.follow = v.on();
@@ -33,8 +33,8 @@ pub(super) const FLAGS: &[Flag] = &[
     .short('L')
     .no("no-follow")
     .help(
-        "Go where symbolic links lead.",
-        "Follow symbolic links to files and directories. Links that lead into a circle, or nowhere, are reported.",
+        "Follow symbolic links.",
+        "Follow symbolic links to files and directories. Link loops and broken links are reported.",
     ),
     valued("glob", Filter, "GLOB", |low, v| {
         low.globs.push(v.text()?);
@@ -42,9 +42,10 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .short('g')
     .help(
-        "Search paths that GLOB lets in, or with ! not.",
-        "Search only files whose paths match GLOB; with a ! before it, only those that do not. It wins over every other rule. \
-         Globs are written as in .gitignore, and of several the last that matches decides:\n\n    rg foo -g '*.c' -g '!test/**'",
+        "Include paths matching GLOB, or exclude with !GLOB.",
+        "Search only files whose paths match GLOB, or exclude them if GLOB starts with !. This overrides all other \
+         ignore rules. Globs use .gitignore syntax, and the last matching glob wins:\n\n    \
+         rg foo -g '*.c' -g '!test/**'",
     ),
     switch("glob-case-insensitive", Filter, |low, v| {
         low.glob_case_insensitive = v.on();
@@ -52,8 +53,8 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .no("no-glob-case-insensitive")
     .help(
-        "Let --glob be as --iglob.",
-        "Upper and lower case are the same in the globs of --glob, as they are in those of --iglob.",
+        "Match --glob patterns case-insensitively.",
+        "Match --glob patterns case-insensitively, like those of --iglob.",
     ),
     switch("hidden", Filter, |low, v| {
         low.hidden = v.on();
@@ -62,17 +63,17 @@ pub(super) const FLAGS: &[Flag] = &[
     .short('.')
     .no("no-hidden")
     .help(
-        "Search what begins with a dot, too.",
-        "Search what has a name with a dot at its beginning. Without it that is left out, unless it is named or \
-         a glob or a rule lets it in.",
+        "Search hidden files and directories.",
+        "Search files and directories whose names start with a dot. By default they are skipped, unless named \
+         explicitly or included by a glob or an ignore rule.",
     ),
     valued("iglob", Filter, "GLOB", |low, v| {
         low.iglobs.push(v.text()?);
         Ok(())
     })
     .help(
-        "As --glob, in upper and lower case.",
-        "The same as --glob, with upper and lower case being the same.",
+        "Like --glob, but case-insensitive.",
+        "Like --glob, but case-insensitive.",
     ),
     valued("ignore-file", Filter, "PATH", |low, v| {
         low.ignore_file.push(PathBuf::from(v.raw()));
@@ -80,9 +81,9 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .completes(Completion::File)
     .help(
-        "A file with more ignore rules.",
-        "A file with more rules, written as in .gitignore and applied from the current directory. It can be given several \
-         times; a later file wins over an earlier one, and the files in the tree win over all of these.",
+        "Read extra ignore rules from PATH.",
+        "Read extra rules in .gitignore syntax, relative to the current directory. Can be repeated. Later files \
+         override earlier ones, and ignore files in the tree override all of them.",
     ),
     switch("ignore-file-case-insensitive", Filter, |low, v| {
         low.ignore_file_case_insensitive = v.on();
@@ -90,8 +91,8 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .no("no-ignore-file-case-insensitive")
     .help(
-        "Match ignore rules in any case.",
-        "Upper and lower case are the same in .gitignore and all other files of rules.",
+        "Match ignore rules case-insensitively.",
+        "Match the rules in .gitignore and all other ignore files case-insensitively.",
     ),
     valued("max-depth", Filter, "NUM", |low, v| {
         low.max_depth = Some(v.number()?);
@@ -100,18 +101,17 @@ pub(super) const FLAGS: &[Flag] = &[
     .short('d')
     .alias(&["maxdepth"])
     .help(
-        "Go no more than NUM levels deep.",
-        "How deep the walk goes below each path that is given. With 0, only those paths themselves are searched, which for a \
-         directory is nothing.",
+        "Descend at most NUM directory levels.",
+        "Limit the depth of the directory walk below each given path. With 0, only the given paths themselves are \
+         searched, so directories yield nothing.",
     ),
     valued("max-filesize", Filter, "NUM+SUFFIX?", |low, v| {
         low.max_filesize = Some(v.size()?);
         Ok(())
     })
     .help(
-        "Leave out files of more bytes.",
-        "Leave out files that are larger, unless they are named. The suffixes K, M and G are taken; without one the number is \
-         of bytes.",
+        "Skip files larger than NUM.",
+        "Skip files larger than NUM bytes, unless they are named explicitly. Accepts the suffixes K, M and G.",
     ),
     switch("no-ignore", Filter, |low, v| {
         no_ignore(low, v.on());
@@ -119,37 +119,46 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .no("ignore")
     .help(
-        "Heed no file of ignore rules.",
-        "Heed no .gitignore, .ignore, .rgignore, nor any of git's other rules. It stands for --no-ignore-dot, \
-         --no-ignore-exclude, --no-ignore-global, --no-ignore-parent and --no-ignore-vcs. Files given with --ignore-file \
-         are heeded still.",
+        "Do not use ignore files.",
+        "Do not use .gitignore, .ignore, .rgignore or git's other ignore rules. This implies --no-ignore-dot, \
+         --no-ignore-exclude, --no-ignore-global, --no-ignore-parent and --no-ignore-vcs. Files given with \
+         --ignore-file still apply.",
     ),
     switch("no-ignore-dot", Filter, |low, v| {
         low.no_ignore_dot = v.on();
         Ok(())
     })
     .no("ignore-dot")
-    .help("Heed no .ignore and no .rgignore.", "Heed no .ignore and no .rgignore."),
+    .help(
+        "Do not use .ignore or .rgignore files.",
+        "Do not use .ignore or .rgignore files.",
+    ),
     switch("no-ignore-exclude", Filter, |low, v| {
         low.no_ignore_exclude = v.on();
         Ok(())
     })
     .no("ignore-exclude")
-    .help("Heed no .git/info/exclude.", "Do not heed a repository's own rules in .git/info/exclude."),
+    .help(
+        "Do not use .git/info/exclude.",
+        "Do not use a repository's local rules in .git/info/exclude.",
+    ),
     switch("no-ignore-files", Filter, |low, v| {
         low.no_ignore_files = v.on();
         Ok(())
     })
     .no("ignore-files")
-    .help("Heed no file given with --ignore-file.", "Heed none of the files given with --ignore-file, before or after."),
+    .help(
+        "Do not use --ignore-file arguments.",
+        "Do not use any file given with --ignore-file, before or after this flag.",
+    ),
     switch("no-ignore-global", Filter, |low, v| {
         low.no_ignore_global = v.on();
         Ok(())
     })
     .no("ignore-global")
     .help(
-        "Heed no rules for all of a person's repositories.",
-        "Do not heed the rules that git has for all repositories of a person (core.excludesFile).",
+        "Do not use git's global ignore file.",
+        "Do not use git's global ignore file (core.excludesFile).",
     ),
     switch("no-ignore-parent", Filter, |low, v| {
         low.no_ignore_parent = v.on();
@@ -157,8 +166,8 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .no("ignore-parent")
     .help(
-        "Heed no rules of the directories above.",
-        "Do not heed files of rules in the directories above those that are searched.",
+        "Do not use ignore files in parent directories.",
+        "Do not use ignore files in the parent directories of the searched paths.",
     ),
     switch("no-ignore-vcs", Filter, |low, v| {
         low.no_ignore_vcs = v.on();
@@ -166,8 +175,8 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .no("ignore-vcs")
     .help(
-        "Heed no rules of git.",
-        "Do not heed .gitignore, nor git's other rules. .ignore and .rgignore are heeded still.",
+        "Do not use git's ignore rules.",
+        "Do not use .gitignore or git's other ignore rules. .ignore and .rgignore still apply.",
     ),
     switch("no-require-git", Filter, |low, v| {
         low.no_require_git = v.on();
@@ -175,8 +184,8 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .no("require-git")
     .help(
-        "Heed .gitignore where there is no repository, too.",
-        "Heed .gitignore also where there is no git repository around it.",
+        "Use .gitignore outside git repositories too.",
+        "Use .gitignore files even outside a git repository.",
     ),
     switch("one-file-system", Filter, |low, v| {
         low.one_file_system = v.on();
@@ -184,8 +193,8 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .no("no-one-file-system")
     .help(
-        "Stay on the file system of each path.",
-        "Do not go over to another file system, as seen from each path that is given. It is what find calls -xdev.",
+        "Do not cross file system boundaries.",
+        "Stay on the file system of each given path, like find -xdev.",
     ),
     valued("type", Filter, "TYPE", |low, v| {
         low.types.push(TypeChange::Select(v.text()?));
@@ -194,9 +203,9 @@ pub(super) const FLAGS: &[Flag] = &[
     .short('t')
     .completes(Completion::FileType)
     .help(
-        "Search files of this type.",
-        "Search only files of this type; given several times, of any of them. --type-list shows all types. The type all \
-         stands for every file whose type is known.",
+        "Search only files of type TYPE.",
+        "Search only files of this type. Can be repeated. --type-list shows all types. The special type all selects \
+         every file of a known type.",
     ),
     valued("type-not", Filter, "TYPE", |low, v| {
         low.types.push(TypeChange::Negate(v.text()?));
@@ -205,26 +214,26 @@ pub(super) const FLAGS: &[Flag] = &[
     .short('T')
     .completes(Completion::FileType)
     .help(
-        "Leave out files of this type.",
-        "Leave out files of this type. --type-list shows all types.",
+        "Skip files of type TYPE.",
+        "Skip files of this type. --type-list shows all types.",
     ),
     valued("type-add", Filter, "TYPESPEC", |low, v| {
         low.types.push(TypeChange::Add(v.text()?));
         Ok(())
     })
     .help(
-        "Give a type one more glob, or make a type.",
-        "Add a glob to a type, or make a new type. It is for this command line only; the configuration file is the place to \
+        "Add a glob to a new or existing file type.",
+        "Add a glob to a new or existing file type. This applies to one invocation; use the configuration file to \
          keep it:\n\n    rg --type-add 'conf:*.{ini,conf,cnf}' -tconf port\n\n\
-         A type can also be made of others:\n\n    rg --type-add 'back:include:go,sql' -tback port",
+         A type can also include other types:\n\n    rg --type-add 'back:include:go,sql' -tback port",
     ),
     valued("type-clear", Filter, "TYPE", |low, v| {
         low.types.push(TypeChange::Clear(v.text()?));
         Ok(())
     })
     .help(
-        "Take all globs from a type.",
-        "Forget all globs of a type. New ones can be given to it with --type-add.",
+        "Remove all globs from a file type.",
+        "Remove all globs from a file type. New ones can be added with --type-add.",
     ),
     switch("unrestricted", Filter, |low, _| {
         low.unrestricted = low.unrestricted.saturating_add(1);
@@ -238,8 +247,8 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .short('u')
     .help(
-        "Leave out less; up to three times.",
-        "Leave out less. Once it is --no-ignore, twice --hidden too, three times --binary too: rg -uuu searches about \
-         what grep -r does.",
+        "Reduce filtering; repeat up to three times.",
+        "Reduce filtering. Once means --no-ignore, twice adds --hidden, and three times adds --binary, so rg -uuu \
+         searches about the same files as grep -r.",
     ),
 ];

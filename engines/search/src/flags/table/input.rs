@@ -1,4 +1,4 @@
-//! Flags about what is read.
+//! Flags that control the input.
 
 use std::path::PathBuf;
 
@@ -12,10 +12,10 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .short('e')
     .help(
-        "A pattern; lines that match any one are found.",
-        "A pattern to search for. Given several times, lines that match any of the patterns are found. With this flag or \
-         --file, every argument that is not a flag is a path.\n\n\
-         It is also the way to search for a pattern that begins with a dash:\n\n    rg -e -foo",
+        "Search for PATTERN; can be repeated.",
+        "Search for PATTERN. If repeated, lines that match any of the patterns are printed. With this flag or \
+         --file, all positional arguments are paths.\n\n\
+         Use it for a pattern that starts with a dash:\n\n    rg -e -foo",
     ),
     valued("file", Input, "PATTERNFILE", |low, v| {
         low.patterns.push(PatternSource::File(PathBuf::from(v.raw())));
@@ -24,9 +24,9 @@ pub(super) const FLAGS: &[Flag] = &[
     .short('f')
     .completes(Completion::File)
     .help(
-        "Take patterns from the lines of a file.",
-        "Take patterns from a file, one a line; - reads them from standard input. It can be given several times, and \
-         together with --regexp. An empty line is a pattern that matches everything.",
+        "Read patterns from a file, one per line.",
+        "Read patterns from a file, one per line, or from standard input for -. Can be repeated and combined with \
+         --regexp. An empty line matches everything.",
     ),
     valued("pre", Input, "COMMAND", |low, v| {
         low.pre = v.program();
@@ -38,20 +38,19 @@ pub(super) const FLAGS: &[Flag] = &[
     .no("no-pre")
     .completes(Completion::Program)
     .help(
-        "Search what COMMAND makes of each file.",
-        "Run COMMAND on every file and search what it prints. It gets the path as its only argument and the file as its \
-         standard input. A command that fails is an error for that file. An empty COMMAND is none.\n\n\
-         Starting a process for every file is slow; --pre-glob says for which files it is worth it. This flag overrides \
-         --search-zip. --no-pre takes it back.",
+        "Search the output of COMMAND for each file.",
+        "Run COMMAND on every file and search its output. It gets the path as its only argument and the file as its \
+         standard input. A failing command is an error for that file. An empty COMMAND, or --no-pre, disables this.\n\n\
+         Starting a process per file is slow, so use --pre-glob to limit it. This flag overrides --search-zip.",
     ),
     valued("pre-glob", Input, "GLOB", |low, v| {
         low.pre_glob.push(v.text()?);
         Ok(())
     })
     .help(
-        "Which files go through the command of --pre.",
-        "Send only files that match GLOB through the command of --pre; the others are searched as they are. It can be given \
-         several times. A glob that begins with ! excludes.",
+        "Apply --pre only to files matching GLOB.",
+        "Run the --pre command only on files that match GLOB, and search the others directly. Can be repeated. A \
+         glob that starts with ! excludes files.",
     ),
     switch("search-zip", Input, |low, v| {
         low.search_zip = v.on();
@@ -63,8 +62,8 @@ pub(super) const FLAGS: &[Flag] = &[
     .short('z')
     .no("no-search-zip")
     .help(
-        "Look into compressed files.",
-        "Search what is in compressed files. gzip, bzip2, xz, LZ4, LZMA, Brotli, Zstandard and compress are known, by the \
-         name of the file; the program that unpacks each must be installed. This flag overrides --pre.",
+        "Search compressed files.",
+        "Search the contents of gzip, bzip2, xz, LZ4, LZMA, Brotli, Zstandard and compress files, recognized by \
+         file name. The matching decompression program must be installed. This flag overrides --pre.",
     ),
 ];

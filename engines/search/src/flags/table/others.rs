@@ -1,7 +1,7 @@
 //! Flags that do something other than printing lines, and flags about messages.
 
 use super::{Flag, Group::*, switch, valued};
-use crate::flags::low::{Generate, Logging as Level, Mode, Show, Special};
+use crate::flags::low::{Generate, Logging as Level, Mode, OutputMode, Special};
 
 const KINDS: &[&str] = &[
     "man",
@@ -13,35 +13,35 @@ const KINDS: &[&str] = &[
 
 pub(super) const FLAGS: &[Flag] = &[
     switch("count", Modes, |low, _| {
-        low.mode = Mode::Search(Show::Count);
+        low.mode = Mode::Search(OutputMode::Count);
         Ok(())
     })
     .short('c')
     .help(
-        "Print how many lines match, file by file.",
-        "Print how many lines match in each file, for files where any does. With --only-matching it is --count-matches. \
-         The other output modes and this one override each other.",
+        "Print the number of matching lines per file.",
+        "Print the number of matching lines for each file that has any. With --only-matching this acts like \
+         --count-matches. Output modes override each other.",
     ),
     switch("count-matches", Modes, |low, _| {
-        low.mode = Mode::Search(Show::CountMatches);
+        low.mode = Mode::Search(OutputMode::CountMatches);
         Ok(())
     })
     .help(
-        "Print how many matches there are, file by file.",
-        "Print how many matches there are in each file, for files that have any; a line may have several. With \
-         --invert-match it is --count.",
+        "Print the number of matches per file.",
+        "Print the number of matches for each file that has any. A line may have several. With --invert-match this \
+         acts like --count.",
     ),
     switch("files-with-matches", Modes, |low, _| {
-        low.mode = Mode::Search(Show::Paths);
+        low.mode = Mode::Search(OutputMode::Paths);
         Ok(())
     })
     .short('l')
     .help(
         "Print the paths of files that match.",
-        "Print only the paths of files that have a match, and leave each file at its first.",
+        "Print only the paths of files that match, stopping at the first match in each.",
     ),
     switch("files-without-match", Modes, |low, _| {
-        low.mode = Mode::Search(Show::PathsWithout);
+        low.mode = Mode::Search(OutputMode::PathsWithout);
         Ok(())
     })
     .help(
@@ -50,25 +50,25 @@ pub(super) const FLAGS: &[Flag] = &[
     ),
     switch("json", Modes, |low, v| {
         if v.on() {
-            low.mode = Mode::Search(Show::Json);
-        } else if low.mode == Mode::Search(Show::Json) {
+            low.mode = Mode::Search(OutputMode::Json);
+        } else if low.mode == Mode::Search(OutputMode::Json) {
             low.mode = Mode::default();
         }
         Ok(())
     })
     .no("no-json")
     .help(
-        "Print results as JSON, an object a line.",
-        "Print results for other programs, a JSON object a line. Its type is begin or end (of a file with a match), match, \
-         context or summary. Paths and lines are {\"text\": ...}, or {\"bytes\": ...} in base64 where they are not UTF-8.",
+        "Print results as JSON lines.",
+        "Print one JSON object per line. Its type is begin or end (of a file with a match), match, context or \
+         summary. Paths and lines are {\"text\": ...}, or {\"bytes\": ...} in base64 if they are not UTF-8.",
     ),
     switch("debug", Logging, |low, _| {
         low.logging = Some(Level::Debug);
         Ok(())
     })
     .help(
-        "Say what is done and left out.",
-        "Say on standard error what is done and why files are left out.",
+        "Print debug messages.",
+        "Print debug messages to standard error, including why files are skipped.",
     ),
     switch("no-ignore-messages", Logging, |low, v| {
         low.no_ignore_messages = v.on();
@@ -76,8 +76,8 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .no("ignore-messages")
     .help(
-        "Do not complain of ignore rules.",
-        "Do not say what is wrong with files of ignore rules.",
+        "Suppress errors about ignore files.",
+        "Suppress error messages about invalid ignore files.",
     ),
     switch("no-messages", Logging, |low, v| {
         low.no_messages = v.on();
@@ -85,9 +85,9 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .no("messages")
     .help(
-        "Do not complain of files.",
-        "Do not say which files could not be read. What is wrong with the command line is said still, and the exit code \
-         is the same.",
+        "Suppress errors about unreadable files.",
+        "Suppress error messages about files that cannot be read. Command-line errors are still shown, and the exit \
+         code is unaffected.",
     ),
     switch("stats", Logging, |low, v| {
         low.stats = v.on();
@@ -95,44 +95,50 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .no("no-stats")
     .help(
-        "Print totals at the end.",
-        "Print at the end how many matches, lines, files and bytes there were and how long it took. It is always part of \
-         --json, and has no effect with --files.",
+        "Print statistics at the end.",
+        "Print the numbers of matches, lines, files and bytes, and the elapsed time. This is implied by --json and \
+         has no effect with --files.",
     ),
     switch("trace", Logging, |low, _| {
         low.logging = Some(Level::Trace);
         Ok(())
     })
     .help(
-        "Say everything that is done.",
-        "Say even more than with --debug. It is a lot.",
+        "Print very verbose debug messages.",
+        "Print much more detailed messages than --debug.",
     ),
     switch("files", Other, |low, _| {
         low.mode = Mode::Files;
         Ok(())
     })
     .help(
-        "List the files, without searching them.",
-        "Print the paths of the files that would be searched, and search none. There is no pattern then: every argument is \
-         a path.",
+        "List the files that would be searched.",
+        "Print the paths of the files that would be searched, without searching them. All positional arguments are \
+         paths.",
     ),
     valued("generate", Other, "KIND", |low, v| {
-        let all = [Generate::Man, Generate::Bash, Generate::Zsh, Generate::Fish, Generate::PowerShell];
+        let all = [
+            Generate::Man,
+            Generate::Bash,
+            Generate::Zsh,
+            Generate::Fish,
+            Generate::PowerShell,
+        ];
         low.mode = Mode::Generate(v.choice(KINDS, &all)?);
         Ok(())
     })
     .choices(KINDS)
     .help(
-        "Write a manual page or a shell's completions.",
-        "Write a manual page, or what a shell needs to complete flags, to standard output.",
+        "Generate a man page or shell completions.",
+        "Write a man page or a shell completion script to standard output.",
     ),
     switch("no-config", Other, |low, _| {
         low.no_config = true;
         Ok(())
     })
     .help(
-        "Leave the configuration file unread.",
-        "Do not read the file that RIPGREP_CONFIG_PATH names. It has no effect in that file itself.",
+        "Do not read the configuration file.",
+        "Do not read the file named by RIPGREP_CONFIG_PATH. This flag has no effect inside that file.",
     ),
     switch("no-index", Other, |low, v| {
         low.no_index = v.on();
@@ -141,13 +147,16 @@ pub(super) const FLAGS: &[Flag] = &[
     .no("index")
     .help(
         "Search every file, without the index.",
-        "Do not ask the index of the tree, if there is one, which files can match. The results are the same.",
+        "Do not use the tree's index to skip files. The results are the same.",
     ),
     switch("pcre2-version", Other, |low, _| {
         low.special = Some(Special::VersionPcre2);
         Ok(())
     })
-    .help("Print which PCRE2 is used.", "Print the version of PCRE2 and whether it compiles patterns."),
+    .help(
+        "Print the PCRE2 version.",
+        "Print the PCRE2 version and whether JIT compilation is available.",
+    ),
     switch("type-list", Other, |low, _| {
         low.mode = Mode::Types;
         Ok(())
@@ -161,5 +170,8 @@ pub(super) const FLAGS: &[Flag] = &[
         Ok(())
     })
     .short('V')
-    .help("Print the version.", "Print the version; with --version also what it was built with."),
+    .help(
+        "Print the version.",
+        "Print the version. --version also lists the build features.",
+    ),
 ];

@@ -1,15 +1,15 @@
-//! Flags about what is printed.
+//! Flags that control the output.
 
 use super::{Completion, Flag, Group::Output, switch, valued};
 use crate::error::ValueError;
-use crate::flags::low::{Buffering, ColorChoice, Context, Low, Separator, Sort, SortBy, Special};
+use crate::flags::low::{Buffering, ColorChoice, Context, LowArgs, Separator, Sort, SortBy, Special};
 use crate::flags::values::Value;
 use bstr::ByteVec;
 
 const WHEN: &[&str] = &["never", "auto", "always", "ansi"];
 const ORDERS: &[&str] = &["none", "path", "modified", "accessed", "created"];
 
-fn sort(low: &mut Low, v: Value, reverse: bool) -> Result<(), ValueError> {
+fn sort(low: &mut LowArgs, v: Value, reverse: bool) -> Result<(), ValueError> {
     let by = [
         None,
         Some(SortBy::Path),
@@ -29,8 +29,8 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .short('A')
     .help(
-        "Print NUM lines behind a match, too.",
-        "Show so many lines after each match. It wins over what --context says for them, and overrides --passthru.",
+        "Print NUM lines after each match.",
+        "Print NUM lines after each match. This takes precedence over --context, and overrides --passthru.",
     ),
     valued("before-context", Output, "NUM", |low, v| {
         let lines = v.number()?;
@@ -39,8 +39,8 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .short('B')
     .help(
-        "Print NUM lines ahead of a match, too.",
-        "Show so many lines before each match. It wins over what --context says for them, and overrides --passthru.",
+        "Print NUM lines before each match.",
+        "Print NUM lines before each match. This takes precedence over --context, and overrides --passthru.",
     ),
     switch("block-buffered", Output, |low, v| {
         low.buffer = if v.on() { Buffering::Block } else { Buffering::Auto };
@@ -48,8 +48,8 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .no("no-block-buffered")
     .help(
-        "Pass output on in large blocks.",
-        "Pass output on in large blocks, as is done by itself when it does not go to a terminal. This flag and \
+        "Force block buffering.",
+        "Write output in large blocks. This is the default when output is not a terminal. This flag and \
          --line-buffered override each other.",
     ),
     switch("byte-offset", Output, |low, v| {
@@ -59,8 +59,8 @@ pub(super) const FLAGS: &[Flag] = &[
     .short('b')
     .no("no-byte-offset")
     .help(
-        "Print where in the file a line begins.",
-        "Print before each line where in the file it begins, in bytes from 0; with --only-matching, where the match begins.",
+        "Print the byte offset of each line.",
+        "Print the 0-based byte offset of each line in its file, or of each match with --only-matching.",
     ),
     valued("color", Output, "WHEN", |low, v| {
         let all = [ColorChoice::Never, ColorChoice::Auto, ColorChoice::Always, ColorChoice::Ansi];
@@ -69,19 +69,20 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .choices(WHEN)
     .help(
-        "When colours are used.",
-        "never, always, auto (when output goes to a terminal that can, the default), or ansi (always, by escape sequences).",
+        "When to use colour.",
+        "One of never, always, auto (the default: when output is a terminal that supports colour), or ansi (always, \
+         with ANSI escape sequences).",
     ),
     valued("colors", Output, "COLOR_SPEC", |low, v| {
         low.colors.push(v.text()?.parse()?);
         Ok(())
     })
     .help(
-        "Which colours and styles are used.",
-        "Which colours and styles are used, as {type}:{attribute}:{value}. The type is path, line, column, highlight or \
-         match; the attribute is fg, bg or style; the value is a colour (red, blue, green, cyan, magenta, yellow, white, black, a \
-         number to 255, or three of them with commas between) or a style (bold, intense, underline, italic, each also with \
-         no before it). {type}:none forgets everything for that type. It can be given several times:\n\n    \
+        "Configure colours and styles.",
+        "Set a colour or style as {type}:{attribute}:{value}. The type is path, line, column, highlight or match. \
+         The attribute is fg, bg or style. The value is a colour (red, blue, green, cyan, magenta, yellow, white, \
+         black, a number up to 255, or three comma-separated numbers) or a style (bold, intense, underline or \
+         italic, each with an optional no prefix). {type}:none clears all settings of a type. Can be repeated:\n\n    \
          rg --colors 'path:fg:blue' --colors 'match:style:underline' error",
     ),
     switch("column", Output, |low, v| {
@@ -91,7 +92,7 @@ pub(super) const FLAGS: &[Flag] = &[
     .no("no-column")
     .help(
         "Print the column of the first match.",
-        "Print the column of the first match of each line, in bytes from 1. Line numbers come with it.",
+        "Print the 1-based byte column of the first match in each line. This implies --line-number.",
     ),
     valued("context", Output, "NUM", |low, v| {
         let lines = v.number()?;
@@ -100,8 +101,9 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .short('C')
     .help(
-        "Print NUM lines on both sides of a match, too.",
-        "Show so many lines around each match. --before-context and --after-context win over it. It overrides --passthru.",
+        "Print NUM lines before and after each match.",
+        "Print NUM lines around each match. --before-context and --after-context take precedence. This overrides \
+         --passthru.",
     ),
     valued("context-separator", Output, "SEPARATOR", |low, v| {
         low.context_separator = Separator(v.separator()?);
@@ -109,27 +111,27 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .no("no-context-separator")
     .help(
-        "What stands between pieces of a file.",
-        "What stands on a line of its own between pieces of a file that do not touch; -- by default. Escapes like \\x7F and \
-         \\t are understood. An empty one leaves an empty line; --no-context-separator leaves nothing.",
+        "Set the separator between context groups.",
+        "Set the line printed between non-adjacent groups of context (default: --). Escapes such as \\x7F and \\t \
+         are supported. An empty value prints an empty line, and --no-context-separator prints nothing.",
     ),
     valued("field-context-separator", Output, "SEPARATOR", |low, v| {
         low.field_context_separator = Separator(v.separator()?);
         Ok(())
     })
     .help(
-        "What ends the fields before a line of context.",
-        "What stands between path, line number and the like and a line of context; - by default. Escapes like \\x7F and \\t \
-         are understood, and it may be empty.",
+        "Set the field separator for context lines.",
+        "Set the separator between the path, line number and text of a context line (default: -). Escapes such as \
+         \\x7F and \\t are supported, and it may be empty.",
     ),
     valued("field-match-separator", Output, "SEPARATOR", |low, v| {
         low.field_match_separator = Separator(v.separator()?);
         Ok(())
     })
     .help(
-        "What ends the fields before a matching line.",
-        "What stands between path, line number and the like and a line that matches; : by default. Escapes like \\x7F and \
-         \\t are understood, and it may be empty.",
+        "Set the field separator for matching lines.",
+        "Set the separator between the path, line number and text of a matching line (default: :). Escapes such as \
+         \\x7F and \\t are supported, and it may be empty.",
     ),
     switch("heading", Output, |low, v| {
         low.heading = Some(v.on());
@@ -137,9 +139,8 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .no("no-heading")
     .help(
-        "Print a path once, above its matches.",
-        "Print the path once above the matches of a file, rather than on every line. It is done by itself when output goes to \
-         a terminal.",
+        "Print each path once, above its matches.",
+        "Print the path once above a file's matches, rather than on every line. This is the default on a terminal.",
     ),
     switch("help", Output, |low, _| {
         low.special = Some(Special::HelpLong);
@@ -147,8 +148,8 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .short('h')
     .help(
-        "Print this; with --help, all of it.",
-        "Show help: a line for each flag with -h, all there is to say with --help.",
+        "Show help; --help shows the details.",
+        "Show help: one line per flag with -h, and full descriptions with --help.",
     ),
     valued("hostname-bin", Output, "COMMAND", |low, v| {
         low.hostname_bin = v.program();
@@ -156,20 +157,19 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .completes(Completion::Program)
     .help(
-        "A program that knows this machine's name.",
-        "A program that prints the name of this machine for hyperlinks, where the system's own answer is not the right one. \
-         It is run at most once, without arguments. When it fails, the system is asked.",
+        "Get the hostname for hyperlinks from COMMAND.",
+        "Run COMMAND to get the hostname for hyperlinks, if the system's is unsuitable. It runs at most once, \
+         without arguments. If it fails, the system's hostname is used.",
     ),
     valued("hyperlink-format", Output, "FORMAT", |low, v| {
         low.hyperlink_format = v.text()?.parse()?;
         Ok(())
     })
     .help(
-        "Make paths links, in this form.",
-        "Make paths links that a terminal can open. FORMAT is an address with {path}, {host}, {line}, {column} and \
-         {wslprefix} in it, or a name for one: none (the default), default, or the name of an editor such as vscode. An \
-         address with {column} must have {line}, and one with {line} is used for line numbers too. Links are only \
-         printed when output is coloured.",
+        "Set the format of hyperlinks.",
+        "Print paths as terminal hyperlinks. FORMAT is a URL with the variables {path}, {host}, {line}, {column} \
+         and {wslprefix}, or an alias: none (the default), default, or an editor such as vscode. {column} requires \
+         {line}, and with {line} the line numbers are links too. Links are printed only when colour is enabled.",
     ),
     switch("include-zero", Output, |low, v| {
         low.include_zero = v.on();
@@ -177,8 +177,8 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .no("no-include-zero")
     .help(
-        "Count files without a match, too.",
-        "With --count or --count-matches, print the files without a match too.",
+        "Include files without matches in counts.",
+        "With --count or --count-matches, also print files that have no match.",
     ),
     switch("line-buffered", Output, |low, v| {
         low.buffer = if v.on() { Buffering::Line } else { Buffering::Auto };
@@ -186,33 +186,30 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .no("no-line-buffered")
     .help(
-        "Pass every line on at once.",
-        "Pass every line on at once, as is done by itself when output goes to a terminal. It is for tail -f before it and \
-         another program behind it. This flag and --block-buffered override each other.",
+        "Force line buffering.",
+        "Flush output after every line, for example in a pipeline after tail -f. This is the default on a terminal. \
+         This flag and --block-buffered override each other.",
     ),
     switch("line-number", Output, |low, _| {
         low.line_number = Some(true);
         Ok(())
     })
     .short('n')
-    .help(
-        "Print the numbers of lines.",
-        "Print the number of each line, from 1. It is done by itself when output goes to a terminal.",
-    ),
+    .help("Print line numbers.", "Print 1-based line numbers. This is the default on a terminal."),
     switch("no-line-number", Output, |low, _| {
         low.line_number = Some(false);
         Ok(())
     })
     .short('N')
-    .help("Print no numbers of lines.", "Print no line numbers, also not to a terminal."),
+    .help("Do not print line numbers.", "Do not print line numbers, even on a terminal."),
     valued("max-columns", Output, "NUM", |low, v| {
         low.max_columns = Some(v.number()?).filter(|n| *n != 0);
         Ok(())
     })
     .short('M')
     .help(
-        "Leave out lines of more bytes.",
-        "Do not print lines with more bytes than this, but only that there is a match. 0 is no limit.",
+        "Omit lines longer than NUM bytes.",
+        "Replace lines longer than NUM bytes with a note that they match. 0 means no limit.",
     ),
     switch("max-columns-preview", Output, |low, v| {
         low.max_columns_preview = v.on();
@@ -220,8 +217,8 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .no("no-max-columns-preview")
     .help(
-        "Print the beginning of lines that -M leaves out.",
-        "Of lines that --max-columns leaves out, print as much as it allows. Without --max-columns this has no effect.",
+        "Print the start of lines omitted by -M.",
+        "Print the part of a long line that fits within --max-columns. This has no effect without that flag.",
     ),
     switch("null", Output, |low, _| {
         low.null = true;
@@ -229,8 +226,8 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .short('0')
     .help(
-        "End paths with NUL.",
-        "Let a NUL byte follow every path, instead of a colon or the end of the line, so that xargs -0 can read any path.",
+        "Print a NUL byte after each path.",
+        "Follow every path with a NUL byte instead of a colon or line terminator, for use with xargs -0.",
     ),
     switch("only-matching", Output, |low, _| {
         low.only_matching = true;
@@ -238,8 +235,8 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .short('o')
     .help(
-        "Print what matched, not the line around it.",
-        "Print only what matched, each match on a line of its own; empty matches are left out.",
+        "Print only the matched parts of lines.",
+        "Print only the matched text, with each match on its own line. Empty matches are omitted.",
     ),
     valued("path-separator", Output, "SEPARATOR", |low, v| {
         let given = v.text()?;
@@ -252,9 +249,9 @@ pub(super) const FLAGS: &[Flag] = &[
         Ok(())
     })
     .help(
-        "The byte between the parts of a path.",
-        "The byte between the parts of a path that is printed; the system's own by default. Escapes like \\x7F are \
-         understood. An empty one is the default again.",
+        "Set the path separator for output.",
+        "Set the single byte that separates the components of printed paths (default: the system's). Escapes such \
+         as \\x7F are supported. An empty value restores the default.",
     ),
     switch("passthru", Output, |low, _| {
         low.context = Context::Everything;
@@ -263,8 +260,8 @@ pub(super) const FLAGS: &[Flag] = &[
     .alias(&["passthrough"])
     .help(
         "Print all lines, matching or not.",
-        "Print every line of each file, with the matches in colour. It and --after-context, --before-context and \
-         --context override each other.",
+        "Print every line of each file and highlight the matches. This flag and the context flags (--after-context, \
+         --before-context and --context) override each other.",
     ),
     switch("pretty", Output, |low, _| {
         low.color = ColorChoice::Always;
@@ -274,8 +271,9 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .short('p')
     .help(
-        "Print as to a terminal.",
-        "Print as to a terminal, for a pager: it stands for --color=always --heading --line-number.",
+        "Use colours, headings and line numbers.",
+        "Format output as on a terminal, for example for a pager. Equivalent to --color=always --heading \
+         --line-number.",
     ),
     switch("quiet", Output, |low, _| {
         low.quiet = true;
@@ -283,9 +281,9 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .short('q')
     .help(
-        "Print nothing; the exit code tells.",
-        "Print nothing, and stop at the first match; the exit code says whether there was one. With --files it says whether \
-         there is a file to search.",
+        "Print nothing; only set the exit code.",
+        "Print nothing and stop at the first match. The exit code shows whether there was one. With --files, it \
+         shows whether there is any file to search.",
     ),
     valued("replace", Output, "REPLACEMENT", |low, v| {
         low.replace = Some(v.text()?.into_bytes());
@@ -293,38 +291,35 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .short('r')
     .help(
-        "Print this in place of each match.",
-        "Print REPLACEMENT instead of each match; no file is changed. $0 is the whole match, $1 the first group, $name or \
-         ${name} the group of that name, $$ a dollar. With --only-matching nothing else is printed.\n\n    \
+        "Replace each match in the output.",
+        "Print REPLACEMENT instead of each match. Files are not modified. $0 is the whole match, $1 the first \
+         group, $name or ${name} a named group, and $$ a dollar sign. With --only-matching nothing else is printed.\n\n    \
          rg '(\\w+)@(\\w+)' -or '$2'",
     ),
     valued("sort", Output, "SORTBY", |low, v| sort(low, v, false)).choices(ORDERS).help(
-        "Put files in order.",
-        "The order of files: none (the default), path, modified, accessed or created. Files whose time is not known come \
-         last. Sorted by path, results come while the search goes on; by a time, all files are listed first. Unlike in \
-         ripgrep, sorting does not keep the search from using several threads.",
+        "Sort results in ascending order.",
+        "Sort files by none (the default), path, modified, accessed or created. Files with an unknown timestamp \
+         come last. Results sorted by path appear during the search, while sorting by time lists all files first. \
+         Unlike in ripgrep, a sorted search still uses multiple threads.",
     ),
     valued("sortr", Output, "SORTBY", |low, v| sort(low, v, true)).choices(ORDERS).help(
-        "Put files in order, last first.",
-        "The same as --sort, the other way round. All files are listed first.",
+        "Sort results in descending order.",
+        "Like --sort, in descending order. All files are listed first.",
     ),
     switch("trim", Output, |low, v| {
         low.trim = v.on();
         Ok(())
     })
     .no("no-trim")
-    .help(
-        "Leave out blanks at the beginning of lines.",
-        "Leave out blanks at the beginning of lines that are printed; only those of ASCII.",
-    ),
+    .help("Trim leading whitespace from lines.", "Remove leading ASCII whitespace from printed lines."),
     switch("vimgrep", Output, |low, _| {
         low.vimgrep = true;
         Ok(())
     })
     .help(
-        "Print a line for each match, as editors read it.",
-        "Print each match on a line of its own with its path, line and column, as editors read it. A line with many matches \
-         is printed as often.",
+        "Print one line per match, for editors.",
+        "Print each match on its own line with its path, line and column. A line with several matches is printed \
+         once per match.",
     ),
     switch("with-filename", Output, |low, _| {
         low.with_filename = Some(true);
@@ -332,18 +327,16 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .short('H')
     .help(
-        "Print paths, even of a single file.",
-        "Print the path of each file, also when only one was named. This flag and --no-filename override each other.",
+        "Print paths, even for a single file.",
+        "Print the path of each file, even if only one is searched. This flag and --no-filename override each \
+         other.",
     ),
     switch("no-filename", Output, |low, _| {
         low.with_filename = Some(false);
         Ok(())
     })
     .short('I')
-    .help(
-        "Print no paths.",
-        "Print no paths. This flag and --with-filename override each other.",
-    ),
+    .help("Do not print paths.", "Do not print paths. This flag and --with-filename override each other."),
     switch("sort-files", Output, |low, v| {
         low.sort = v.on().then_some(Sort { by: SortBy::Path, reverse: false });
         Ok(())

@@ -1,4 +1,4 @@
-//! Flags about how is searched.
+//! Flags that control matching.
 
 use super::{Completion, Flag, Group::Search, switch, valued};
 use crate::flags::low::{Binary, Boundary, Case, Encoding, EngineChoice, Mmap};
@@ -12,8 +12,8 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .short('s')
     .help(
-        "Tell upper from lower case (the default).",
-        "Upper and lower case are different. This is the default; it overrides --ignore-case and --smart-case.",
+        "Search case-sensitively (the default).",
+        "Search case-sensitively. This is the default, and overrides --ignore-case and --smart-case.",
     ),
     switch("crlf", Search, |low, v| {
         low.crlf = v.on();
@@ -22,18 +22,18 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .no("no-crlf")
     .help(
-        "Let lines end with CR LF, as on Windows.",
-        "A carriage return before a line feed belongs to the end of the line, so that $ matches before it. This overrides \
-         --null-data.",
+        "Treat CRLF as the line terminator.",
+        "Treat a carriage return before a line feed as part of the line terminator, so that $ matches before it. \
+         This overrides --null-data.",
     ),
     valued("dfa-size-limit", Search, "NUM+SUFFIX?", |low, v| {
         low.dfa_size_limit = Some(v.memory()?);
         Ok(())
     })
     .help(
-        "How much memory the engine's tables may take.",
-        "How large the tables may grow that the regex engine makes while it searches. Raise it when a large pattern is slow. \
-         The suffixes K, M and G are taken; without one the number is of bytes.",
+        "Set the size limit of the regex DFA.",
+        "Limit the memory of the DFA that the regex engine builds during a search, in bytes. Raise it if a large \
+         pattern is slow. Accepts the suffixes K, M and G.",
     ),
     valued("encoding", Search, "ENCODING", |low, v| {
         if !v.on() {
@@ -52,21 +52,24 @@ pub(super) const FLAGS: &[Flag] = &[
     .no("no-encoding")
     .completes(Completion::Encoding)
     .help(
-        "How bytes are read as text.",
-        "How the bytes of files become text. With auto, the default, files with a byte order mark are read as UTF-8 or \
-         UTF-16 as it says, and all others are taken for something like UTF-8. With none, no byte is interpreted, not even \
-         a byte order mark. Otherwise it is a label of the WHATWG Encoding Standard, such as latin1 or shift_jis.\n\n\
-         --no-encoding goes back to auto.",
+        "Set the text encoding of files.",
+        "Set the text encoding. With auto, the default, a byte order mark selects UTF-8 or UTF-16, and other files \
+         are assumed to be UTF-8 compatible. With none, raw bytes are searched, including any byte order mark. \
+         Other values are labels of the WHATWG Encoding Standard, such as latin1 or shift_jis.\n\n\
+         --no-encoding restores auto.",
     ),
     valued("engine", Search, "ENGINE", |low, v| {
-        low.engine = v.choice(ENGINES, &[EngineChoice::Default, EngineChoice::Pcre2, EngineChoice::Auto])?;
+        low.engine = v.choice(
+            ENGINES,
+            &[EngineChoice::Default, EngineChoice::Pcre2, EngineChoice::Auto],
+        )?;
         Ok(())
     })
     .choices(ENGINES)
     .help(
-        "Which regex engine matches.",
-        "The engine that matches. default is fast on everything and knows neither look-around nor backreferences; pcre2 knows \
-         both; auto takes PCRE2 only for patterns that the default one does not take. This flag, --pcre2 and \
+        "Choose the regex engine.",
+        "Choose the regex engine. default is consistently fast but lacks look-around and backreferences. pcre2 \
+         supports both. auto uses PCRE2 only for patterns that the default engine rejects. This flag, --pcre2 and \
          --auto-hybrid-regex override each other.",
     ),
     switch("fixed-strings", Search, |low, v| {
@@ -76,8 +79,8 @@ pub(super) const FLAGS: &[Flag] = &[
     .short('F')
     .no("no-fixed-strings")
     .help(
-        "Take patterns as plain text.",
-        "Patterns are plain text: no character in them has a meaning of its own.",
+        "Treat patterns as literal strings.",
+        "Treat patterns as literal strings rather than regular expressions.",
     ),
     switch("ignore-case", Search, |low, _| {
         low.case = Case::Insensitive;
@@ -85,8 +88,8 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .short('i')
     .help(
-        "Do not tell upper from lower case.",
-        "Upper and lower case are the same, by Unicode's simple case folding. This overrides --case-sensitive and \
+        "Search case-insensitively.",
+        "Search case-insensitively, using Unicode's simple case folding. This overrides --case-sensitive and \
          --smart-case.",
     ),
     switch("invert-match", Search, |low, v| {
@@ -95,7 +98,10 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .short('v')
     .no("no-invert-match")
-    .help("Find the lines that do not match.", "Find the lines that do not match any of the patterns."),
+    .help(
+        "Print lines that do not match.",
+        "Print the lines that do not match any of the patterns.",
+    ),
     switch("line-regexp", Search, |low, _| {
         low.boundary = Some(Boundary::Line);
         Ok(())
@@ -103,7 +109,7 @@ pub(super) const FLAGS: &[Flag] = &[
     .short('x')
     .help(
         "Match whole lines only.",
-        "A match must be a whole line, as if every pattern stood between ^ and $. This overrides --word-regexp.",
+        "Match only whole lines, as if every pattern were enclosed in ^ and $. This overrides --word-regexp.",
     ),
     valued("max-count", Search, "NUM", |low, v| {
         low.max_count = Some(v.number()?);
@@ -111,9 +117,9 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .short('m')
     .help(
-        "Leave a file after NUM matching lines.",
-        "Stop in each file after so many matching lines. With --multiline a match of several lines counts once. With 0 \
-         nothing is searched at all.",
+        "Stop after NUM matching lines per file.",
+        "Stop searching a file after NUM matching lines. With --multiline, a match that spans lines counts once. \
+         With 0, nothing is searched.",
     ),
     switch("mmap", Search, |low, v| {
         low.mmap = if v.on() { Mmap::Always } else { Mmap::Never };
@@ -121,9 +127,9 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .no("no-mmap")
     .help(
-        "Search files in one piece.",
-        "Search files in one piece, mapped into memory, rather than in blocks. It is done by itself for a few files that \
-         are named. A file that is cut short meanwhile is an error like any other.",
+        "Search with memory maps.",
+        "Map files into memory instead of reading them in blocks. This is the default when only a few files are \
+         named. A file that is truncated during the search is reported as an ordinary error.",
     ),
     switch("multiline", Search, |low, v| {
         low.multiline = v.on();
@@ -133,9 +139,9 @@ pub(super) const FLAGS: &[Flag] = &[
     .short('U')
     .no("no-multiline")
     .help(
-        "Let matches go over several lines.",
-        "Matches may go over several lines: \\n may stand in a pattern, and \\s and [^a] match the end of a line. Each file is \
-         held in memory as a whole. This overrides --stop-on-nonmatch.",
+        "Allow matches to span lines.",
+        "Allow matches to span lines: patterns may contain \\n, and \\s and [^a] match line terminators. Each file \
+         is held in memory in full. This overrides --stop-on-nonmatch.",
     ),
     switch("multiline-dotall", Search, |low, v| {
         low.multiline_dotall = v.on();
@@ -143,9 +149,9 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .no("no-multiline-dotall")
     .help(
-        "With -U, let a dot match the end of a line.",
-        "With --multiline, let a dot match the end of a line too. (?s) does the same within a pattern. Without --multiline \
-         this has no effect.",
+        "With -U, let a dot match line terminators.",
+        "With --multiline, let a dot match line terminators, like (?s) in a pattern. This has no effect without \
+         --multiline.",
     ),
     switch("no-unicode", Search, |low, v| {
         low.no_unicode = v.on();
@@ -153,10 +159,9 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .no("unicode")
     .help(
-        "Know ASCII only in classes and case.",
-        "Classes like \\w, \\d and \\s, a dot, and case know ASCII only. It can be faster, and lets patterns match bytes that \
-         are not UTF-8. (?-u) does the same within a pattern.\n\nThis is for both engines. It can be taken back with \
-         --unicode.",
+        "Disable Unicode mode.",
+        "Restrict classes such as \\w, \\d and \\s, the dot and case folding to ASCII, like (?-u) in a pattern. \
+         This can be faster, and lets patterns match invalid UTF-8. It applies to both regex engines.",
     ),
     switch("null-data", Search, |low, _| {
         low.crlf = false;
@@ -164,29 +169,33 @@ pub(super) const FLAGS: &[Flag] = &[
         Ok(())
     })
     .help(
-        "Let lines end with NUL.",
-        "Lines end with a NUL byte, in what is read and in what is written; it is for lists such as find -print0 writes. \
-         Files are then never taken for binary. This overrides --crlf.",
+        "Use NUL as the line terminator.",
+        "Use NUL as the line terminator in input and output, for example for the output of find -print0. This \
+         disables binary file detection and overrides --crlf.",
     ),
     switch("pcre2", Search, |low, v| {
-        low.engine = if v.on() { EngineChoice::Pcre2 } else { EngineChoice::Default };
+        low.engine = if v.on() {
+            EngineChoice::Pcre2
+        } else {
+            EngineChoice::Default
+        };
         Ok(())
     })
     .short('P')
     .no("no-pcre2")
     .help(
-        "Match with PCRE2.",
-        "Match with PCRE2, which knows look-around and backreferences:\n\n    rg -P '(\\w+) \\1'\n\n\
-         It is the same as --engine=pcre2.",
+        "Use the PCRE2 regex engine.",
+        "Use PCRE2, which supports look-around and backreferences:\n\n    rg -P '(\\w+) \\1'\n\n\
+         Equivalent to --engine=pcre2.",
     ),
     valued("regex-size-limit", Search, "NUM+SUFFIX?", |low, v| {
         low.regex_size_limit = Some(v.memory()?);
         Ok(())
     })
     .help(
-        "How large a compiled pattern may be.",
-        "How large a compiled pattern may be, so that a mistake does not fill the memory. The suffixes K, M and G are taken; \
-         without one the number is of bytes.",
+        "Set the size limit of a compiled regex.",
+        "Limit the size of a compiled pattern in bytes, so that a mistake does not exhaust memory. Accepts the \
+         suffixes K, M and G.",
     ),
     switch("smart-case", Search, |low, _| {
         low.case = Case::Smart;
@@ -194,8 +203,8 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .short('S')
     .help(
-        "Heed case if a pattern has upper case.",
-        "Case matters only when there is an upper case letter among the pattern's literal characters. This overrides \
+        "Ignore case unless the pattern has uppercase.",
+        "Search case-insensitively unless the pattern has a literal uppercase letter. This overrides \
          --case-sensitive and --ignore-case.",
     ),
     switch("stop-on-nonmatch", Search, |low, _| {
@@ -204,9 +213,9 @@ pub(super) const FLAGS: &[Flag] = &[
         Ok(())
     })
     .help(
-        "Leave a file where its matches end.",
-        "Once a line of a file has matched, leave the file at the first line that does not. It saves time in sorted files. \
-         This overrides --multiline.",
+        "Stop at the first non-match after a match.",
+        "Stop searching a file at the first non-matching line after a match. This saves time on sorted files. It \
+         overrides --multiline.",
     ),
     switch("text", Search, |low, v| {
         low.binary = if v.on() { Binary::Text } else { Binary::Auto };
@@ -215,9 +224,9 @@ pub(super) const FLAGS: &[Flag] = &[
     .short('a')
     .no("no-text")
     .help(
-        "Take every file for text.",
-        "Treat every file as text, also those with NUL bytes. What is printed may then hold anything, control sequences for \
-         the terminal included. This flag and --binary override each other.",
+        "Search binary files as text.",
+        "Treat every file as text, even if it has NUL bytes. The output may then contain arbitrary bytes, including \
+         terminal control sequences. This flag and --binary override each other.",
     ),
     valued("threads", Search, "NUM", |low, v| {
         low.threads = Some(v.number()?).filter(|n| *n != 0);
@@ -225,8 +234,8 @@ pub(super) const FLAGS: &[Flag] = &[
     })
     .short('j')
     .help(
-        "How many threads search.",
-        "How many threads search. 0, the default, lets the number of processors decide.",
+        "Set the number of search threads.",
+        "Set the number of search threads. The default, 0, chooses it from the number of CPUs.",
     ),
     switch("word-regexp", Search, |low, _| {
         low.boundary = Some(Boundary::Word);
@@ -235,25 +244,22 @@ pub(super) const FLAGS: &[Flag] = &[
     .short('w')
     .help(
         "Match whole words only.",
-        "A match must begin and end where a word could: no character of a word may stand directly before or after it. This \
-         overrides --line-regexp.",
+        "Match only where no word character directly precedes or follows the match. This overrides --line-regexp.",
     ),
     switch("auto-hybrid-regex", Search, |low, v| {
-        low.engine = if v.on() { EngineChoice::Auto } else { EngineChoice::Default };
+        low.engine = if v.on() {
+            EngineChoice::Auto
+        } else {
+            EngineChoice::Default
+        };
         Ok(())
     })
     .no("no-auto-hybrid-regex")
-    .help(
-        "Old name of --engine=auto.",
-        "An old name for --engine=auto.",
-    ),
+    .help("Old name of --engine=auto.", "An old name for --engine=auto."),
     switch("no-pcre2-unicode", Search, |low, v| {
         low.no_unicode = v.on();
         Ok(())
     })
     .no("pcre2-unicode")
-    .help(
-        "Old name of --no-unicode.",
-        "An old name for --no-unicode.",
-    ),
+    .help("Old name of --no-unicode.", "An old name for --no-unicode."),
 ];

@@ -1,12 +1,11 @@
-//! Random command lines on random trees, compared with a real `rg`: standard output, whether there was anything on standard
-//! error, and the exit code.
+//! Compares random command lines on random trees with a real `rg`: standard output, the presence of standard error
+//! output, and the exit code.
 //!
-//! The reference is the program that `QD_RG` names, or `rg` on the path; without either nothing is compared. `QD_RG_CASES` says
-//! how many trees (60), with ten command lines each; `QD_RG_SEED` says where to begin. The program under test is the example
-//! `rg`, or what `QD_RG_OURS` names. As root, both run as the user `nobody` where that is possible, so that some files cannot
-//! be read.
+//! The reference is `QD_RG`, or `rg` on the path. Without either, nothing is compared. `QD_RG_CASES` sets the number of
+//! trees (default: 60), each with ten command lines, and `QD_RG_SEED` sets the first seed. The program under test is
+//! `QD_RG_OURS` or the `rg` example. As root, both run as `nobody` if possible, so that some files are unreadable.
 
-mod dice;
+mod rng;
 mod trees;
 mod words;
 
@@ -20,24 +19,24 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use dice::Dice;
+use rng::Rng;
 use words::{FLAGS, PATTERNS, VALUED};
 
 /// The user and group of `nobody`.
 const NOBODY: u32 = 65534;
 
-/// Flags that are answered before anything is searched, in own words.
+/// Flags whose output differs from ripgrep's by design.
 const ANSWERS: [&str; 6] = ["--generate", "--version", "--help", "-h", "-V", "--pcre2-version"];
 
-/// So much output is compared, in bytes. A line may be printed for each of its matches.
+/// Maximum bytes of output to compare. A line may be printed once per match.
 const LONGEST: u64 = 64 << 20;
 
-/// One question for both programs.
+/// One invocation of both programs.
 struct Case {
     arguments: Vec<OsString>,
     config: bool,
     input: Input,
-    /// Nobody reads what they print.
+    /// Whether standard output is closed.
     closed: bool,
 }
 
@@ -49,20 +48,20 @@ enum Input {
 }
 
 impl Case {
-    fn new(dice: &mut Dice) -> Case {
-        let mut arguments = arguments(dice);
-        if dice.one_in(100) {
+    fn new(rng: &mut Rng) -> Case {
+        let mut arguments = arguments(rng);
+        if rng.one_in(100) {
             arguments.push(OsString::from_vec(b"a\xFF".to_vec()));
         }
         Case {
             arguments,
-            config: dice.one_in(8),
-            input: match dice.below(16) {
+            config: rng.one_in(8),
+            input: match rng.below(16) {
                 0 => Input::File,
                 1 => Input::Pipe,
                 _ => Input::Nothing,
             },
-            closed: dice.one_in(40),
+            closed: rng.one_in(40),
         }
     }
 
@@ -70,42 +69,42 @@ impl Case {
         self.arguments.iter().any(|a| list.iter().any(|l| a == l))
     }
 
-    /// Whether the arguments say in which order files come. Where it is hard to tell the answer is no.
+    /// Returns whether the arguments certainly determine the file order.
     fn has_order(&self) -> bool {
         let unclear = self.has(&["none", "--no-sort-files", "-j", "--threads", "accessed", "created"]);
         !unclear && self.has(&["--sort=path", "--sort-files", "-j1", "modified"])
     }
 
-    /// Whether it is left to chance what is complained of before the search ends.
+    /// Returns whether the errors reported before the search ends are nondeterministic.
     fn may_complain(&self) -> bool {
         self.closed || (!self.has_order() && self.has(&["-q", "--quiet"]))
     }
 }
 
-fn arguments(dice: &mut Dice) -> Vec<OsString> {
+fn arguments(rng: &mut Rng) -> Vec<OsString> {
     // Without one of these the order of files may differ from run to run, and less can be compared.
-    let mut arguments: Vec<String> = match dice.below(3) {
+    let mut arguments: Vec<String> = match rng.below(3) {
         0 => vec!["--sort=path".to_owned()],
         1 => vec!["-j1".to_owned()],
         _ => Vec::new(),
     };
-    for _ in 0..dice.below(5) {
-        if dice.one_in(2) {
-            arguments.push(dice.pick(FLAGS).to_owned());
+    for _ in 0..rng.below(5) {
+        if rng.one_in(2) {
+            arguments.push(rng.pick(FLAGS).to_owned());
         } else {
-            let (flag, values) = VALUED[dice.below(VALUED.len())];
+            let (flag, values) = VALUED[rng.below(VALUED.len())];
             arguments.push(flag.to_owned());
-            arguments.push(dice.pick(values).to_owned());
+            arguments.push(rng.pick(values).to_owned());
         }
     }
-    if dice.one_in(8) {
+    if rng.one_in(8) {
         arguments.push("--".to_owned());
     }
-    if !dice.one_in(30) {
-        arguments.push(dice.pick(PATTERNS).to_owned());
+    if !rng.one_in(30) {
+        arguments.push(rng.pick(PATTERNS).to_owned());
     }
-    for _ in 0..[0, 0, 0, 1, 1, 2][dice.below(6)] {
-        let path = dice.pick(&[
+    for _ in 0..[0, 0, 0, 1, 1, 2][rng.below(6)] {
+        let path = rng.pick(&[
             "a.rs", "src", ".", "./", "./src", "absent", "d.txt", "-", "c.py", ".hidden", "a.rs/", "z.gz", "link",
             "y.bz2", "a.rs", "e.md", "src/..",
         ]);
@@ -163,7 +162,7 @@ fn ask(program: &Path, root: &Path, case: &Case, nobody: bool) -> io::Result<Ans
     })
 }
 
-/// What may differ from run to run is taken out: times, and the order of files where nothing sorts them.
+/// Removes nondeterminism: timings, and the file order of unsorted output.
 fn settled(stdout: &[u8], sorted: bool) -> Vec<u8> {
     let mut lines: Vec<Vec<u8>> = Vec::new();
     // With --null and --null-data, lines and paths end with NUL.
@@ -194,10 +193,10 @@ fn same(case: &Case, theirs: &Answer, ours: &Answer) -> bool {
         return theirs.long == ours.long && (!sorted || theirs.stdout == ours.stdout);
     }
     let answered = case.has(&ANSWERS);
-    // Where one begins to say what it does, there is always something.
+    // Debug logging always produces output.
     let output = answered || case.closed || settled(&theirs.stdout, sorted) == settled(&ours.stdout, sorted);
     let complaints = case.may_complain() || theirs.stderr.is_empty() == ours.stderr.is_empty();
-    // Where nobody reads, it ends somewhere, before or after an error.
+    // With closed output, the search may stop before or after an error.
     let code = (case.closed && !sorted) || theirs.code == ours.code;
     output && complaints && code && theirs.stdout.is_empty() == ours.stdout.is_empty()
 }
@@ -246,15 +245,15 @@ fn the_same_as_ripgrep() {
     fs::write(dir.path().join("file"), "").unwrap();
     let nobody = as_nobody([&reference, &ours], dir.path());
     for seed in first..first + cases {
-        let mut dice = Dice(seed);
+        let mut rng = Rng(seed);
         let root = dir.path().join(seed.to_string());
         fs::create_dir(&root).unwrap();
-        trees::tree(&mut dice, &root);
+        trees::tree(&mut rng, &root);
         for _ in 0..10 {
-            let case = Case::new(&mut dice);
+            let case = Case::new(&mut rng);
             let theirs = ask(&reference, &root, &case, nobody).unwrap();
             let mine = ask(&ours, &root, &case, nobody).unwrap();
-            // Of a damaged archive ripgrep prints what it got to before the error, which depends on who was faster.
+            // How much ripgrep prints of a corrupt archive depends on timing.
             let also = || (0..12).any(|_| same(&case, &ask(&reference, &root, &case, nobody).unwrap(), &mine));
             if !same(&case, &theirs, &mine) && !also() {
                 different += 1;

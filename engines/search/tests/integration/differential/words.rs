@@ -1,4 +1,4 @@
-//! What command lines are made of.
+//! The patterns and flags for random command lines.
 
 /// Patterns, good and bad.
 pub(crate) const PATTERNS: &[&str] = &[

@@ -1,4 +1,4 @@
-//! One thread's means of searching pieces.
+//! The per-thread worker of a chunked search.
 
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -12,87 +12,86 @@ use qd_core::PageBuffer;
 use termcolor::NoColor;
 
 use super::load::Window;
-use super::own::{Counter, Nul, Own};
-use super::total::{Found, Shown, Total};
-use super::{Pieces, Wanted, json};
-use crate::marked::Marked;
-use crate::ordered::Belt;
+use super::own::{ChunkSink, Counter, Nul};
+use super::total::{ChunkOutput, ChunkResult, Total};
+use super::{ChunkedSearch, OutputKind, json};
+use crate::marked::MarkingWriter;
+use crate::ordered::OrderedQueue;
 
-/// A buffer that a long line made larger than this is given back after it.
-const KEPT_BUFFER: usize = 16 << 20;
+/// A buffer that grew beyond this size for a long line is freed afterwards.
+const MAX_RETAINED_BUFFER: usize = 16 << 20;
 
-/// One thread's means.
-pub(super) struct Hand<'a, M> {
-    pieces: &'a Pieces<'a>,
+pub(super) struct ChunkWorker<'a, M> {
+    chunks: &'a ChunkedSearch<'a>,
     matcher: M,
     searcher: Searcher,
     printer: Printer,
     buffer: PageBuffer,
 }
 
-/// Prints what is shown of a piece.
+/// Prints what is shown of a chunk.
 enum Printer {
-    Lines(Box<Standard<Marked>>),
+    Lines(Box<Standard<MarkingWriter>>),
     Json(JSON<Vec<u8>>),
 }
 
-/// What the threads count together.
+/// Shared state of a counting search.
 #[derive(Default)]
 pub(super) struct Count {
-    /// The next piece.
+    /// The next chunk.
     pub(super) next: AtomicU64,
     pub(super) count: AtomicU64,
-    /// It is known what was asked.
+    /// Set when the result is known and workers can stop.
     pub(super) enough: AtomicBool,
     /// The file has to be searched as a whole.
     pub(super) alone: AtomicBool,
     pub(super) failure: Mutex<Option<io::Error>>,
 }
 
-impl<'a, M: Matcher> Hand<'a, M> {
-    pub(super) fn new(pieces: &'a Pieces<'a>, matcher: M) -> Self {
-        let plan = pieces.plan;
-        let printer = if pieces.wanted == Wanted::Json {
+impl<'a, M: Matcher> ChunkWorker<'a, M> {
+    pub(super) fn new(chunks: &'a ChunkedSearch<'a>, matcher: M) -> Self {
+        let plan = chunks.plan;
+        let printer = if chunks.wanted == OutputKind::Json {
             Printer::Json(plan.json().build(Vec::new()))
         } else {
-            let (real, marked) = (&plan.colors, &pieces.marked);
-            let to = Marked::new(plan.buffers().buffer(), real, marked, plan.low.byte_offset);
+            let (real, marked) = (&plan.colors, &chunks.marked);
+            let to = MarkingWriter::new(plan.buffers().buffer(), real, marked, plan.low.byte_offset);
             Printer::Lines(Box::new(plan.standard().color_specs(marked.clone()).build(to)))
         };
-        Hand {
-            pieces,
+        ChunkWorker {
+            chunks,
             matcher,
-            searcher: pieces.searcher(plan.low.max_count, BinaryDetection::none()),
+            searcher: chunks.searcher(plan.low.max_count, BinaryDetection::none()),
             printer,
             buffer: PageBuffer::default(),
         }
     }
 
-    /// Searches pieces as long as there are any, and passes on what they show.
-    pub(super) fn show<W: Write>(mut self, belt: &Belt<u64, Found>, total: &Mutex<Total<W>>) {
-        while let Some((number, part)) = belt.take() {
+    /// Searches chunks until none is left, and emits their output in order.
+    pub(super) fn show<W: Write>(mut self, queue: &OrderedQueue<u64, ChunkResult>, total: &Mutex<Total<W>>) {
+        while let Some((number, part)) = queue.take() {
             let found = self.one(part);
             let size = match &found {
-                Found::Lines(shown) => shown.text.size(),
+                ChunkResult::Lines(shown) => shown.text.size(),
                 _ => 0,
             };
-            belt.finish(number, size, found, |found| {
+            queue.finish(number, size, found, |found| {
                 let mut total = total.lock().unwrap_or_else(PoisonError::into_inner);
                 match self.add(found, &mut total) {
                     Ok(true) => {}
-                    Ok(false) => belt.stop(),
+                    Ok(false) => queue.stop(),
                     Err(error) => {
                         total.failure = Some(error);
-                        belt.stop();
+                        queue.stop();
                     }
                 }
             });
         }
     }
 
-    /// Searches pieces as long as there are any, and counts what is asked for.
+    /// Searches chunks until none is left, and adds up their counts.
     pub(super) fn count(mut self, parts: u64, total: &Count) {
-        let most = self.pieces.most();
+        let most = self.chunks.most();
         while !total.enough.load(Relaxed) {
             let part = total.next.fetch_add(1, Relaxed);
             if part >= parts {
@@ -117,22 +116,22 @@ impl<'a, M: Matcher> Hand<'a, M> {
         }
     }
 
-    /// Adds what became of a piece to those before it. Says whether more are wanted.
-    fn add<W: Write>(&mut self, found: Found, total: &mut Total<W>) -> io::Result<bool> {
+    /// Adds a chunk's result to the total. Returns whether to continue.
+    fn add<W: Write>(&mut self, found: ChunkResult, total: &mut Total<W>) -> io::Result<bool> {
         let mut shown = match found {
-            Found::Failed(error) => return Err(error),
-            Found::Alone => {
+            ChunkResult::Failed(error) => return Err(error),
+            ChunkResult::Alone => {
                 total.alone = true;
                 return Ok(false);
             }
-            Found::Lines(shown) => shown,
+            ChunkResult::Lines(shown) => shown,
         };
-        let left = self.pieces.plan.low.max_count.map(|m| m.saturating_sub(total.matched));
+        let left = self.chunks.plan.low.max_count.map(|m| m.saturating_sub(total.matched));
         let last = left.is_some_and(|l| shown.matched >= l);
         if let Some(left) = left.filter(|_| last) {
             let mut buffer = PageBuffer::default();
-            if let Some(window) = self.pieces.load(shown.number, &mut buffer)? {
-                shown = self.shown(shown.number, self.pieces.text(&window, &buffer), &window, Some(left))?;
+            if let Some(window) = self.chunks.load(shown.number, &mut buffer)? {
+                shown = self.shown(shown.number, self.chunks.text(&window, &buffer), &window, Some(left))?;
             }
         }
         let go_on = !last && !shown.cut;
@@ -140,58 +139,58 @@ impl<'a, M: Matcher> Hand<'a, M> {
         Ok(go_on)
     }
 
-    /// Searches one piece for what it shows.
-    fn one(&mut self, part: u64) -> Found {
+    /// Searches one chunk for printing.
+    fn one(&mut self, part: u64) -> ChunkResult {
         let mut buffer = std::mem::take(&mut self.buffer);
-        let found = match self.pieces.load(part, &mut buffer) {
+        let found = match self.chunks.load(part, &mut buffer) {
             Ok(Some(window)) => {
-                let text = self.pieces.text(&window, &buffer);
-                match self.pieces.wanted {
-                    Wanted::Json => self.messages(text, &window),
+                let text = self.chunks.text(&window, &buffer);
+                match self.chunks.wanted {
+                    OutputKind::Json => self.messages(text, &window),
                     _ => self.shown(part, text, &window, None),
                 }
             }
-            Ok(None) => return Found::Alone,
+            Ok(None) => return ChunkResult::Alone,
             Err(error) => Err(error),
         };
         self.keep(buffer);
         match found {
-            // Where there is context, it depends on the lines around it what a NUL byte ends.
-            Ok(shown) if shown.cut && self.pieces.around != (0, 0) => Found::Alone,
-            Ok(shown) => Found::Lines(shown),
-            Err(error) => Found::Failed(error),
+            // With context, the effect of a NUL byte depends on the surrounding lines.
+            Ok(shown) if shown.cut && self.chunks.around != (0, 0) => ChunkResult::Alone,
+            Ok(shown) => ChunkResult::Lines(shown),
+            Err(error) => ChunkResult::Failed(error),
         }
     }
 
-    /// Searches one piece for what is counted in it. None if it cannot be searched by itself.
+    /// Counts the matches in one chunk. Returns `None` if it needs a whole-file search.
     fn counted(&mut self, part: u64) -> io::Result<Option<u64>> {
         let mut buffer = std::mem::take(&mut self.buffer);
-        let Some(window) = self.pieces.load(part, &mut buffer)? else {
+        let Some(window) = self.chunks.load(part, &mut buffer)? else {
             return Ok(None);
         };
-        let count = self.count_in(self.pieces.text(&window, &buffer));
+        let count = self.count_in(self.chunks.text(&window, &buffer));
         self.keep(buffer);
         count.map(Some)
     }
 
     fn keep(&mut self, buffer: PageBuffer) {
-        if buffer.len() <= KEPT_BUFFER {
+        if buffer.len() <= MAX_RETAINED_BUFFER {
             self.buffer = buffer;
         }
     }
 
-    /// The lines that a piece shows, `limit` at most.
-    fn shown(&mut self, number: u64, text: &[u8], window: &Window, limit: Option<u64>) -> io::Result<Shown> {
-        let plan = self.pieces.plan;
+    /// Prints at most `limit` matching lines of a chunk.
+    fn shown(&mut self, number: u64, text: &[u8], window: &Window, limit: Option<u64>) -> io::Result<ChunkOutput> {
+        let plan = self.chunks.plan;
         let Printer::Lines(printer) = &mut self.printer else {
-            return Ok(Shown::default());
+            return Ok(ChunkOutput::default());
         };
         printer.get_mut().begin(window.at);
         let mut limited;
         let searcher = match limit {
             None => &mut self.searcher,
             Some(_) => {
-                limited = self.pieces.searcher(limit, BinaryDetection::none());
+                limited = self.chunks.searcher(limit, BinaryDetection::none());
                 &mut limited
             }
         };
@@ -199,14 +198,14 @@ impl<'a, M: Matcher> Hand<'a, M> {
             true => Nul::Byte,
             false => Nul::Ends,
         };
-        let mut sink = Own::new(printer.sink_with_path(&self.matcher, self.pieces.path), window, nul);
+        let mut sink = ChunkSink::new(printer.sink_with_path(&self.matcher, self.chunks.path), window, nul);
         searcher.search_slice(&self.matcher, text, &mut sink)?;
         let (matched, seen) = (sink.to.match_count(), sink.seen);
         let mut out = printer.get_mut().take();
-        if let Some((_, line)) = seen.nul.clone().filter(|_| self.pieces.around == (0, 0)) {
+        if let Some((_, line)) = seen.nul.clone().filter(|_| self.chunks.around == (0, 0)) {
             out.push(&self.binary_message(&text[line.clone()], window.at + line.start as u64)?);
         }
-        Ok(Shown {
+        Ok(ChunkOutput {
             number,
             text: out,
             any: seen.any,
@@ -216,25 +215,25 @@ impl<'a, M: Matcher> Hand<'a, M> {
             before: window.before,
             size: window.own.len() as u64,
             cut: seen.nul.is_some(),
-            ..Shown::default()
+            ..ChunkOutput::default()
         })
     }
 
-    /// The messages of a piece.
-    fn messages(&mut self, text: &[u8], window: &Window) -> io::Result<Shown> {
+    /// Prints a chunk's JSON messages.
+    fn messages(&mut self, text: &[u8], window: &Window) -> io::Result<ChunkOutput> {
         let Printer::Json(printer) = &mut self.printer else {
-            return Ok(Shown::default());
+            return Ok(ChunkOutput::default());
         };
-        let nul = match self.pieces.plan.binary.named == BinaryDetection::none() {
+        let nul = match self.chunks.plan.binary.named == BinaryDetection::none() {
             true => Nul::Byte,
-            false => Nul::Told,
+            false => Nul::Record,
         };
-        let mut sink = Own::new(printer.sink_with_path(&self.matcher, self.pieces.path), window, nul);
+        let mut sink = ChunkSink::new(printer.sink_with_path(&self.matcher, self.chunks.path), window, nul);
         self.searcher.search_slice(&self.matcher, text, &mut sink)?;
         let (stats, seen) = (sink.to.stats().clone(), sink.seen);
         let printed = std::mem::take(printer.get_mut());
         let (begin, rest) = json::split(&printed);
-        Ok(Shown {
+        Ok(ChunkOutput {
             text: json::renumbered(rest, window.at),
             any: seen.any,
             joined: seen.joined,
@@ -245,32 +244,32 @@ impl<'a, M: Matcher> Hand<'a, M> {
             size: window.own.len() as u64,
             nul: seen.nul.map(|(place, _)| window.at + place as u64),
             begin: begin.to_vec(),
-            ..Shown::default()
+            ..ChunkOutput::default()
         })
     }
 
-    /// How many lines the piece has, if they are numbered. The searcher has counted them up to the last one that is shown.
+    /// How many lines the chunk has, if they are numbered. The searcher has counted them up to the last one that is shown.
     fn lines(&self, text: &[u8], window: &Window, last: Option<(u64, usize)>) -> u64 {
-        if !self.pieces.plan.line_number {
+        if !self.chunks.plan.line_number {
             return 0;
         }
         let (lines, from) = match last {
             Some((number, place)) => (number.saturating_sub(1 + window.before), place),
             None => (0, window.own.start),
         };
-        let end = self.pieces.plan.line_terminator().as_byte();
+        let end = self.chunks.plan.line_terminator().as_byte();
         lines + memchr::memchr_iter(end, &text[from..window.own.end]).count() as u64
     }
 
-    /// What is printed instead of a line that has a NUL byte.
+    /// Returns the message that replaces a line with a NUL byte.
     fn binary_message(&self, line: &[u8], at: u64) -> io::Result<Vec<u8>> {
-        let plan = self.pieces.plan;
+        let plan = self.chunks.plan;
         let mut printer = plan.standard().build(plan.buffers().buffer());
-        let mut searcher = self.pieces.searcher(None, plan.binary.named.clone());
-        let sink = printer.sink_with_path(&self.matcher, self.pieces.path);
+        let mut searcher = self.chunks.searcher(None, plan.binary.named.clone());
+        let sink = printer.sink_with_path(&self.matcher, self.chunks.path);
         searcher.search_slice(&self.matcher, line, sink)?;
         let mut message = printer.into_inner().into_inner();
-        // It ends with the number of the byte in what was searched.
+        // The message ends with an offset relative to the line, which must become a file offset.
         let place = line.find_byte(0).unwrap_or(0) as u64;
         if let Some(rest) = message.strip_suffix(format!("{place})\n").as_bytes()) {
             let length = rest.len();
@@ -281,10 +280,10 @@ impl<'a, M: Matcher> Hand<'a, M> {
     }
 
     fn count_in(&mut self, text: &[u8]) -> io::Result<u64> {
-        if self.pieces.wanted != Wanted::CountMatches {
+        if self.chunks.wanted != OutputKind::CountMatches {
             let mut sink = Counter {
                 count: 0,
-                one: self.pieces.wanted == Wanted::Any,
+                one: self.chunks.wanted == OutputKind::Any,
             };
             self.searcher.search_slice(&self.matcher, text, &mut sink)?;
             return Ok(sink.count);
@@ -292,7 +291,7 @@ impl<'a, M: Matcher> Hand<'a, M> {
         let mut builder = grep_printer::SummaryBuilder::new();
         builder.kind(SummaryKind::CountMatches).path(false).exclude_zero(false);
         let mut printer = builder.build(NoColor::new(Vec::new()));
-        let mut sink = printer.sink_with_path(&self.matcher, self.pieces.path);
+        let mut sink = printer.sink_with_path(&self.matcher, self.chunks.path);
         self.searcher.search_slice(&self.matcher, text, &mut sink)?;
         let digits = printer.into_inner().into_inner();
         let digits = digits.iter().filter(|d| d.is_ascii_digit());

@@ -1,9 +1,9 @@
-//! Chance.
+//! A seeded random number generator.
 
-/// A small generator of numbers (SplitMix64), so that a seed says everything about a case.
-pub(crate) struct Dice(pub(crate) u64);
+/// SplitMix64, so that a seed reproduces a case.
+pub(crate) struct Rng(pub(crate) u64);
 
-impl Dice {
+impl Rng {
     fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut z = self.0;

@@ -1,33 +1,32 @@
-//! Sorted results on their way out: what files printed, and what was said of them, in the order of the files.
+//! Writes the results and messages of a sorted search in file order.
 
 use std::io::{self, Write};
 
 use crate::plan::Plan;
-use crate::report::{Report, Said};
+use crate::report::{Message, Report};
 
-/// What one batch of haystacks came to.
+/// The output of one batch.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Results {
-    /// What all of them printed.
     bytes: Vec<u8>,
     entries: Vec<Entry>,
 }
 
-/// What one haystack came to, or what was said between two.
+/// The result of one haystack, or the messages between two.
 #[derive(Clone, Debug)]
 struct Entry {
     /// The end of what it printed.
     end: usize,
     matched: bool,
-    said: Vec<Said>,
+    messages: Vec<Message>,
 }
 
 impl Results {
     /// Adds a haystack that printed the bytes up to `end`, and messages that come after them.
-    pub(crate) fn add(&mut self, end: usize, matched: bool, said: Vec<Said>) {
+    pub(crate) fn add(&mut self, end: usize, matched: bool, messages: Vec<Message>) {
         let start = self.entries.last().map_or(0, |e| e.end);
-        if end > start || matched || !said.is_empty() {
-            self.entries.push(Entry { end, matched, said });
+        if end > start || matched || !messages.is_empty() {
+            self.entries.push(Entry { end, matched, messages });
         }
     }
 
@@ -36,33 +35,37 @@ impl Results {
         self.bytes = bytes.to_vec();
     }
 
-    /// How much memory it takes, in bytes.
+    /// Returns the memory use in bytes.
     pub(crate) fn size(&self) -> usize {
-        let said = self.entries.iter().flat_map(|e| &e.said).map(Said::size).sum::<usize>();
-        self.bytes.len() + self.entries.len() * size_of::<Entry>() + said
+        let messages = self
+            .entries
+            .iter()
+            .flat_map(|e| &e.messages)
+            .map(Message::size)
+            .sum::<usize>();
+        self.bytes.len() + self.entries.len() * size_of::<Entry>() + messages
     }
 }
 
-/// Standard output of sorted results. What each file printed begins with the separator, as if there were something before it.
-pub(crate) struct Sheet<W: Write> {
+/// The writer for sorted results. Every file's output starts with the separator, which is dropped for the first file.
+pub(crate) struct SortedWriter<W: Write> {
     out: io::BufWriter<W>,
     separator: Option<Vec<u8>>,
     watched: bool,
     begun: bool,
-    /// The size of the separator that the first file printed for nothing.
+    /// The length of the dropped separator.
     pub(crate) left_out: u64,
     /// A haystack matched, and all it printed was passed on.
     pub(crate) matched: bool,
 }
 
-impl<W: Write> Sheet<W> {
-    /// A sheet for what the plan prints, on `out`.
+impl<W: Write> SortedWriter<W> {
     pub(crate) fn new(plan: &Plan, out: W) -> Self {
         let separator = plan.file_separator.clone().map(|mut line| {
             line.extend_from_slice(plan.line_terminator().as_bytes());
             line
         });
-        Sheet {
+        SortedWriter {
             out: io::BufWriter::with_capacity(1 << 16, out),
             separator,
             watched: plan.is_watched(),
@@ -72,7 +75,7 @@ impl<W: Write> Sheet<W> {
         }
     }
 
-    /// Writes results and says what there is to say, in order. After an error nothing more is written or said.
+    /// Writes results and messages in order, stopping at the first error.
     pub(crate) fn write(&mut self, results: Results, report: &Report) -> io::Result<()> {
         let mut start = 0;
         for entry in results.entries {
@@ -92,8 +95,8 @@ impl<W: Write> Sheet<W> {
                 }
             }
             self.matched |= entry.matched;
-            for said in entry.said {
-                report.say(said);
+            for message in entry.messages {
+                report.emit(message);
             }
         }
         Ok(())
@@ -111,7 +114,7 @@ mod tests {
     use super::*;
     use crate::flags::parse;
 
-    /// Takes so many bytes, and then nobody reads any more.
+    /// A pipe that breaks after this many bytes.
     struct Pipe(usize);
 
     impl Write for Pipe {
@@ -141,14 +144,14 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_after_the_reader_left_is_not_said() {
+    fn no_messages_follow_a_broken_pipe() {
         let plan = Plan::new(parse(["--line-buffered", "x", "src"].map(Into::into).into_iter()).unwrap()).unwrap();
         let report = Report::new("test");
         report.want(false, false);
-        let mut sheet = Sheet::new(&plan, Pipe(0));
+        let mut sheet = SortedWriter::new(&plan, Pipe(0));
         assert!(sheet.write(results(&report), &report).is_err());
         assert!(!sheet.matched && !report.errored(), "the first file was not read");
-        let mut sheet = Sheet::new(&plan, Pipe(2));
+        let mut sheet = SortedWriter::new(&plan, Pipe(2));
         assert!(sheet.write(results(&report), &report).is_err());
         assert!(
             sheet.matched && report.errored(),
@@ -164,7 +167,7 @@ mod tests {
         results.add(6, true, Vec::new());
         results.print(b"\na\n\nb\n");
         let mut out = Vec::new();
-        let mut sheet = Sheet::new(&plan, &mut out);
+        let mut sheet = SortedWriter::new(&plan, &mut out);
         sheet.write(results, &report).unwrap();
         assert_eq!(sheet.left_out, 1);
         sheet.end(b"end").unwrap();

@@ -1,4 +1,4 @@
-//! What is found in a piece and around it, without what belongs to other pieces.
+//! Filters search results down to the lines that belong to a chunk.
 
 use std::io;
 use std::ops::Range;
@@ -8,60 +8,58 @@ use grep_searcher::{Searcher, Sink, SinkContext, SinkMatch};
 
 use super::load::Window;
 
-/// What is done about NUL bytes in lines that are shown.
+/// The handling of NUL bytes in printed lines.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Nul {
-    /// They are as good as any other.
+    /// Treat them as ordinary bytes.
     Byte,
-    /// The first one is told.
-    Told,
-    /// Nothing is shown from the first one on.
+    /// Report the first one.
+    Record,
+    /// Stop printing at the first one.
     Ends,
 }
 
-/// Passes a piece's own lines on.
-pub(super) struct Own<S> {
-    /// Where they go.
+/// A sink that forwards only a chunk's own lines.
+pub(super) struct ChunkSink<S> {
     pub(super) to: S,
     own: Range<u64>,
     nul: Nul,
-    /// Where the last line ends that was passed on or left out.
+    /// The end of the last line that was forwarded or skipped.
     visited: u64,
     /// There is a gap before the next line.
     gap: bool,
-    /// What was seen of the piece's own lines.
-    pub(super) seen: Seen,
+    pub(super) seen: ChunkSummary,
 }
 
-/// What there was in a piece. Places are in the text that was searched.
+/// A summary of a chunk's lines. Offsets are relative to the searched text.
 #[derive(Debug, Default)]
-pub(super) struct Seen {
+pub(super) struct ChunkSummary {
     /// There was a line that is shown.
     pub(super) any: bool,
-    /// The line before the first one is shown too, by another piece.
+    /// The line before the first one is shown too, by another chunk.
     pub(super) joined: bool,
-    /// The number and the place of the last line.
+    /// The line number and offset of the last line.
     pub(super) last: Option<(u64, usize)>,
-    /// The place of the first NUL byte, and the line it is in.
+    /// The offset of the first NUL byte, and its line's range.
     pub(super) nul: Option<(usize, Range<usize>)>,
 }
 
-/// What happens with a line.
+/// The action for one line.
 enum Line {
     Passed,
     LeftOut,
     TheEnd,
 }
 
-impl<S: Sink<Error = io::Error>> Own<S> {
+impl<S: Sink<Error = io::Error>> ChunkSink<S> {
     pub(super) fn new(to: S, window: &Window, nul: Nul) -> Self {
-        Own {
+        ChunkSink {
             to,
             own: window.own.start as u64..window.own.end as u64,
             nul,
             visited: 0,
             gap: false,
-            seen: Seen::default(),
+            seen: ChunkSummary::default(),
         }
     }
 
@@ -74,7 +72,7 @@ impl<S: Sink<Error = io::Error>> Own<S> {
         if at < self.own.start {
             return Line::LeftOut;
         }
-        // Texts are in memory, so that places in them are small enough.
+        // The text is in memory, so its offsets fit into `usize`.
         let place = at as usize;
         if self.nul != Nul::Byte
             && self.seen.nul.is_none()
@@ -87,14 +85,14 @@ impl<S: Sink<Error = io::Error>> Own<S> {
         }
         if !self.seen.any {
             (self.seen.any, self.seen.joined) = (true, before == at);
-            // Whether there is one before the first own line depends on other pieces.
+            // Whether there is one before the first own line depends on other chunks.
             self.gap = false;
         }
         self.seen.last = number.map(|number| (number, place));
         Line::Passed
     }
 
-    /// Says that there is a gap, now that a line of its own comes behind it.
+    /// Emits a pending context break before one of the chunk's own lines.
     fn end_gap(&mut self, searcher: &Searcher) -> io::Result<()> {
         if std::mem::take(&mut self.gap) {
             self.to.context_break(searcher)?;
@@ -103,7 +101,7 @@ impl<S: Sink<Error = io::Error>> Own<S> {
     }
 }
 
-impl<S: Sink<Error = io::Error>> Sink for Own<S> {
+impl<S: Sink<Error = io::Error>> Sink for ChunkSink<S> {
     type Error = io::Error;
 
     fn matched(&mut self, searcher: &Searcher, found: &SinkMatch<'_>) -> io::Result<bool> {

@@ -1,4 +1,4 @@
-//! Reading one piece, with as many lines around it as its context may need.
+//! Loads one chunk and the surrounding lines that its context may need.
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -7,37 +7,37 @@ use std::os::unix::fs::FileExt;
 
 use qd_core::pages::{PAGE, PageBuffer};
 
-use super::Pieces;
+use super::ChunkedSearch;
 
-/// Behind a part so much is read with it, in bytes: most lines that go beyond their part end there.
-const BEHIND: usize = 4 << 10;
+/// Extra bytes read after a part. Most lines that cross its end finish within them.
+const READ_AHEAD: usize = 4 << 10;
 
 /// A line that goes further is read in steps that grow up to this.
-const LARGEST_STEP: usize = 256 << 10;
+const MAX_STEP: usize = 256 << 10;
 
-/// A line that goes on for longer than this, in bytes, is for a search of the whole file, which need not read it into memory.
-const LONGEST_LINE: usize = 16 << 20;
+/// Longer lines fall back to a whole-file search, which need not read them into memory.
+const MAX_LINE_BYTES: usize = 16 << 20;
 
-/// In front of a part so much is read for each line of context at first.
+/// Initial estimate of the bytes per context line before a part.
 const LINE: u64 = 128;
 
 /// Lines of context reach no further than this, on each side, in bytes.
-const FURTHEST: usize = 1 << 20;
+const MAX_CONTEXT_BYTES: usize = 1 << 20;
 
-/// The text in which one piece is searched.
+/// The text in which one chunk is searched.
 #[derive(Debug, Default)]
 pub(super) struct Window {
     /// Where it is in the buffer.
     pub(super) text: Range<usize>,
-    /// The lines of the piece, in the text. Those around them belong to other pieces.
+    /// The lines of the chunk, in the text. Those around them belong to other chunks.
     pub(super) own: Range<usize>,
-    /// How many lines of the text come before the piece's own.
+    /// How many lines of the text come before the chunk's own.
     pub(super) before: u64,
-    /// The place in the file of the text's first byte.
+    /// The file offset of the text's first byte.
     pub(super) at: u64,
 }
 
-impl Pieces<'_> {
+impl ChunkedSearch<'_> {
     /// The text of a window that was loaded with this buffer.
     pub(super) fn text<'t>(&'t self, window: &Window, buffer: &'t PageBuffer) -> &'t [u8] {
         match &self.map {
@@ -47,40 +47,40 @@ impl Pieces<'_> {
         }
     }
 
-    /// Reads the lines that begin in a part, and what is around them. The rest of the buffer is of no use, but clearing it would
-    /// take time. None if lines are so long that the file is to be searched as a whole.
+    /// Loads the lines that start in a part, and their surroundings. The rest of the buffer is left uncleared for
+    /// speed. Returns `None` if long lines require a whole-file search.
     pub(super) fn load(&self, part: u64, buffer: &mut PageBuffer) -> io::Result<Option<Window>> {
         let (start, end) = (part * self.part, ((part + 1) * self.part).min(self.size));
         let (before, after) = self.around;
-        // Whether a line begins with the part is said by the byte before it.
+        // The preceding byte shows whether a line starts at the part's boundary.
         let mut back = 1 + before as u64 * LINE;
         loop {
-            // Pages of the file come to the beginnings of pages, where they are copied fastest.
+            // Page-aligned copies are fastest.
             let from = start.saturating_sub(back) / PAGE as u64 * PAGE as u64;
-            // A part and what is in front of it are of a moderate size.
+            // A part and its context are small enough for `usize`.
             let (begin, stop) = ((start - from) as usize, (end - from) as usize);
-            let mut read = Reading {
+            let mut read = RangeReader {
                 file: &self.file,
                 map: self.map.as_deref().map(|map| &map[from as usize..]),
                 size: self.size,
                 from,
                 filled: 0,
-                step: BEHIND,
+                step: READ_AHEAD,
                 end_of_line: self.plan.line_terminator().as_byte(),
                 buffer,
             };
-            read.more(stop + BEHIND)?;
+            read.more(stop + READ_AHEAD)?;
             let Some(first) = read.first_line(begin, stop) else {
                 return Ok(Some(Window::default()));
             };
-            let Some(end) = read.line_end(stop - 1, LONGEST_LINE)? else {
+            let Some(end) = read.line_end(stop - 1, MAX_LINE_BYTES)? else {
                 return Ok(None);
             };
             let own = first..end;
             let mut last = own.end;
             for _ in 0..after {
-                match read.line_end(last, FURTHEST)? {
-                    Some(end) if end - own.end <= FURTHEST => last = end,
+                match read.line_end(last, MAX_CONTEXT_BYTES)? {
+                    Some(end) if end - own.end <= MAX_CONTEXT_BYTES => last = end,
                     _ => return Ok(None),
                 }
             }
@@ -93,29 +93,29 @@ impl Pieces<'_> {
                         at: from + first as u64,
                     }));
                 }
-                None if back > FURTHEST as u64 => return Ok(None),
+                None if back > MAX_CONTEXT_BYTES as u64 => return Ok(None),
                 None => back *= 8,
             }
         }
     }
 }
 
-/// A stretch of the file that is read on as it is needed.
-struct Reading<'a> {
+/// A range of the file that is extended on demand.
+struct RangeReader<'a> {
     file: &'a File,
     /// The mapped file from `from` on, which stands in for the buffer.
     map: Option<&'a [u8]>,
     size: u64,
-    /// The place of the buffer's first byte.
+    /// The file offset of the buffer's first byte.
     from: u64,
-    /// So much of the buffer was read.
+    /// The number of valid bytes in the buffer.
     filled: usize,
     step: usize,
     end_of_line: u8,
     buffer: &'a mut PageBuffer,
 }
 
-impl Reading<'_> {
+impl RangeReader<'_> {
     fn bytes(&self) -> &[u8] {
         match self.map {
             Some(map) => map,
@@ -123,7 +123,7 @@ impl Reading<'_> {
         }
     }
 
-    /// Reads so many more bytes, up to the end of the file. Says whether there were any.
+    /// Reads up to `bytes` more bytes. Returns false at the end of the file.
     fn more(&mut self, bytes: usize) -> io::Result<bool> {
         let at = self.from + self.filled as u64;
         let bytes = bytes.min(usize::try_from(self.size.saturating_sub(at)).unwrap_or(bytes));
@@ -137,7 +137,7 @@ impl Reading<'_> {
         Ok(read > 0)
     }
 
-    /// Where the first line begins that begins in a part.
+    /// Returns the start of the first line that begins in a part.
     fn first_line(&self, begin: usize, stop: usize) -> Option<usize> {
         match begin {
             0 => (self.filled > 0).then_some(0),
@@ -149,7 +149,7 @@ impl Reading<'_> {
         }
     }
 
-    /// The end of the line that goes on at `place`, or of the file. None if it is further away than that.
+    /// Returns the end of the line at `place`, or `None` if it is more than `furthest` bytes away.
     fn line_end(&mut self, place: usize, furthest: usize) -> io::Result<Option<usize>> {
         let mut at = place.min(self.filled);
         loop {
@@ -163,12 +163,12 @@ impl Reading<'_> {
             if !self.more(self.step)? {
                 return Ok(Some(self.filled));
             }
-            self.step = (2 * self.step).min(LARGEST_STEP);
+            self.step = (2 * self.step).min(MAX_STEP);
         }
     }
 
-    /// Where the line begins that comes `lines` before the one that begins at `place`, or the first one of the file; and how many
-    /// they are. None if that is not in the buffer.
+    /// Goes back up to `lines` lines from `place`. Returns the position and the number of lines, or `None` if they are
+    /// not all in the buffer.
     fn lines_back(&self, place: usize, lines: usize) -> Option<(usize, u64)> {
         let (mut at, mut count) = (place, 0);
         while count < lines as u64 && (at > 0 || self.from > 0) {

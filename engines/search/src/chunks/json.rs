@@ -1,4 +1,4 @@
-//! The messages of `--json` for a piece: numbers in them are counted from the piece's beginning, and are put right here.
+//! Converts the chunk-relative numbers in `--json` messages to file-relative ones.
 
 use std::io::{self, Write};
 
@@ -7,12 +7,12 @@ use memchr::memmem;
 
 use crate::marked::Text;
 
-/// In a message this is the key and no part of a text, in which quotes are escaped.
+/// This can only be a key, because quotes inside strings are escaped.
 const LINE_NUMBER: &[u8] = b",\"line_number\":";
 const OFFSET: &[u8] = b",\"absolute_offset\":";
 const BEGIN: &[u8] = b"{\"type\":\"begin\",\"data\":{\"path\":";
 
-/// The message that begins a file's results, if there are any, and the rest.
+/// Splits off the leading `begin` message, if any.
 pub(super) fn split(messages: &[u8]) -> (&[u8], &[u8]) {
     match memchr::memchr(b'\n', messages) {
         Some(i) if messages.starts_with(BEGIN) => messages.split_at(i + 1),
@@ -20,7 +20,7 @@ pub(super) fn split(messages: &[u8]) -> (&[u8], &[u8]) {
     }
 }
 
-/// The messages of a piece whose text begins at byte `at`. Line numbers are left to [`Text::write`].
+/// The messages of a chunk whose text begins at byte `at`. Line numbers are left to [`Text::write`].
 pub(super) fn renumbered(messages: &[u8], at: u64) -> Text {
     let (line_number, offset) = (memmem::Finder::new(LINE_NUMBER), memmem::Finder::new(OFFSET));
     let mut text = Text::with_capacity(messages.len() + messages.len() / 16);
@@ -57,7 +57,7 @@ pub(super) fn end(begin: &[u8], binary: Option<u64>, stats: &Stats, out: &mut im
     out.write_all(b"}}\n")
 }
 
-/// The number that the text begins with, and what comes after it.
+/// Splits off a leading decimal number.
 fn decimal(text: &[u8]) -> (Option<u64>, &[u8]) {
     let length = text.iter().take_while(|b| b.is_ascii_digit()).count();
     let (digits, rest) = text.split_at(length);

@@ -1,22 +1,21 @@
-//! What the pieces of a file add up to, in their order.
+//! Combines the results of a file's chunks in order.
 
 use std::io::{self, Write};
 
 use crate::marked::Text;
 
-/// What became of one piece.
-pub(super) enum Found {
-    /// What it shows.
-    Lines(Shown),
-    /// It cannot be searched by itself.
+/// The result of one chunk.
+pub(super) enum ChunkResult {
+    Lines(ChunkOutput),
+    /// The chunk needs a whole-file search.
     Alone,
     Failed(io::Error),
 }
 
-/// What a piece shows.
+/// A chunk's output and statistics.
 #[derive(Debug, Default)]
-pub(super) struct Shown {
-    /// The piece's number.
+pub(super) struct ChunkOutput {
+    /// The chunk's number.
     pub(super) number: u64,
     pub(super) text: Text,
     /// It shows a line.
@@ -35,18 +34,18 @@ pub(super) struct Shown {
     pub(super) size: u64,
     /// A NUL byte ended it.
     pub(super) cut: bool,
-    /// The place of the first NUL byte in the file.
+    /// The file offset of the first NUL byte.
     pub(super) nul: Option<u64>,
-    /// What begins the file's results, if it shows a line.
+    /// The JSON `begin` message, if the chunk prints a line.
     pub(super) begin: Vec<u8>,
 }
 
-/// What the pieces add up to.
+/// The combined output and statistics.
 pub(super) struct Total<W> {
-    pub(super) out: Counted<W>,
-    /// What separates lines that are not next to each other.
+    pub(super) out: CountingWriter<W>,
+    /// The context separator.
     pub(super) gap: Vec<u8>,
-    /// Each piece is to be seen at once.
+    /// Whether to flush after each chunk.
     pub(super) watched: bool,
     pub(super) any: bool,
     pub(super) lines: u64,
@@ -63,7 +62,7 @@ pub(super) struct Total<W> {
 impl<W: Write> Total<W> {
     pub(super) fn new(out: W, gap: Vec<u8>, watched: bool) -> Self {
         Total {
-            out: Counted { to: out, count: 0 },
+            out: CountingWriter { to: out, count: 0 },
             gap,
             watched,
             any: false,
@@ -78,8 +77,8 @@ impl<W: Write> Total<W> {
         }
     }
 
-    /// Adds what the next piece shows, `last` if nothing is shown of those after it.
-    pub(super) fn add(&mut self, shown: Shown, last: bool) -> io::Result<()> {
+    /// Adds the next chunk's output. `last` is set if later chunks print nothing.
+    pub(super) fn add(&mut self, shown: ChunkOutput, last: bool) -> io::Result<()> {
         if shown.any {
             if !self.any {
                 self.out.write_all(&shown.begin)?;
@@ -96,7 +95,7 @@ impl<W: Write> Total<W> {
             self.out.flush()?;
         }
         self.lines += shown.lines;
-        // A line that is not shown because of what is in it is a match all the same.
+        // A line that is suppressed as binary still counts as a match.
         self.matched += shown.matched + u64::from(shown.cut && !last);
         self.matches += shown.matches;
         self.size += shown.size;
@@ -106,12 +105,12 @@ impl<W: Write> Total<W> {
 }
 
 /// Counts what is written.
-pub(super) struct Counted<W> {
+pub(super) struct CountingWriter<W> {
     to: W,
     pub(super) count: u64,
 }
 
-impl<W: Write> Write for Counted<W> {
+impl<W: Write> Write for CountingWriter<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.to.write(bytes)?;
         self.count += written as u64;

@@ -1,9 +1,9 @@
-//! One large file, searched in pieces by several threads.
+//! Searches one large file in parallel chunks.
 //!
-//! A piece is the lines that begin in a part of the file of a fixed size. Each is searched by itself, as if it were a file, and
-//! what is printed comes out in order. That gives what a search of the whole gives as long as lines have nothing to do with
-//! each other; where they have (matches over several lines), the file is searched by one thread. For context a piece is searched
-//! with the lines around it, as many as can matter to its own, and only those are printed.
+//! The file is divided into fixed-size parts, and a chunk is the lines that start in one part. Each chunk is searched
+//! like a separate file and the output is emitted in order. This equals a whole-file search as long as lines are
+//! independent, so multiline searches use one thread. For context, a chunk is searched with its surrounding lines but
+//! prints only its own.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Write};
@@ -19,48 +19,48 @@ use grep_searcher::{BinaryDetection, Searcher};
 use rustix::thread::{CpuSet, sched_getaffinity, sched_getcpu, sched_setaffinity};
 use termcolor::WriteColor;
 
-use self::hand::{Count, Hand};
 use self::load::read_at;
 use self::total::Total;
+use self::worker::{ChunkWorker, Count};
 use crate::engine::Engine;
-use crate::flags::low::{Context, Encoding, EngineChoice, Show};
+use crate::flags::low::{Context, Encoding, EngineChoice, OutputMode};
 use crate::haystack::Haystack;
-use crate::map::Mapped;
+use crate::map::MappedFile;
 use crate::marked::marks;
-use crate::ordered::Belt;
+use crate::ordered::OrderedQueue;
 use crate::plan::Plan;
 use crate::worker::{Outcome, Worker};
 
-mod hand;
 mod json;
 mod load;
 mod own;
 mod total;
+mod worker;
 
 /// Smaller files are searched by one thread.
-const SMALLEST_FILE: u64 = 8 << 20;
+const MIN_FILE_BYTES: u64 = 8 << 20;
 
 /// The size of a part, in bytes: small enough to stay in the processor's cache between searching it and counting its lines.
 const PART: u64 = 512 << 10;
 
-/// What one page table maps. Threads that fault within the same one wait for each other, so a file with many has parts of this size.
+/// The range of one page table. Faults within one contend for its lock, so large files use parts of this size.
 const TABLE: u64 = 2 << 20;
 
-/// Of a very large file parts are larger, so that there are no more than this.
-const MOST_PARTS: u64 = 1 << 16;
+/// Parts of a very large file grow so that there are at most this many.
+const MAX_PARTS: u64 = 1 << 16;
 
-/// Results that wait for their turn take so much memory at most, and what the parts under way print.
-const MOST_HELD: usize = 32 << 20;
+/// Memory limit for finished results that are waiting to be written, excluding parts in progress.
+const MAX_HELD_BYTES: usize = 32 << 20;
 
-/// So much at the beginning of a file is looked at for bytes that text does not have.
+/// The number of leading bytes checked for binary data.
 const HEAD: usize = 64 << 10;
 
 /// With more lines of context than this on one side, a file is searched by one thread.
-const MOST_CONTEXT: usize = 1 << 10;
+const MAX_CONTEXT_LINES: usize = 1 << 10;
 
-/// What is wanted of the matches.
+/// The kind of output.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Wanted {
+enum OutputKind {
     Lines,
     Json,
     Count,
@@ -69,96 +69,96 @@ enum Wanted {
     Any,
 }
 
-/// A file that can be searched in pieces.
-pub(crate) struct Pieces<'a> {
+/// A file that can be searched in chunks.
+pub(crate) struct ChunkedSearch<'a> {
     plan: &'a Plan,
-    show: Show,
-    wanted: Wanted,
+    show: OutputMode,
+    wanted: OutputKind,
     path: &'a Path,
     file: File,
-    /// The whole file; without a map, each piece is read into a buffer.
-    map: Option<Mapped>,
+    /// The whole file. Without a map, each chunk is read into a buffer.
+    map: Option<MappedFile>,
     size: u64,
     part: u64,
-    /// How many lines before and after its own a piece is searched with.
+    /// The number of extra lines searched before and after a chunk.
     around: (usize, usize),
-    /// The colours by which numbers are known in what is printed.
+    /// The colours that mark numbers in the output.
     marked: ColorSpecs,
 }
 
-/// How far a search in pieces came.
+/// The outcome of a chunked search.
 #[derive(Debug)]
-pub(crate) enum Searched {
-    /// To the end.
+pub(crate) enum ChunkedOutcome {
+    /// The search completed.
     All(Outcome),
-    /// So many bytes of output are written. What follows takes a search of the whole.
+    /// The rest needs a whole-file search. This many bytes of output are already written.
     Begun(u64),
 }
 
-impl<'a> Pieces<'a> {
-    /// The pieces of a haystack, if it is a file that gains by it and loses nothing.
+impl<'a> ChunkedSearch<'a> {
+    /// Prepares a chunked search, if the file is large enough and the output would be identical.
     pub(crate) fn of<W: WriteColor>(
         plan: &'a Plan,
-        show: Show,
+        show: OutputMode,
         haystack: &'a Haystack,
         worker: &Worker<W>,
     ) -> Option<Self> {
         let path = haystack.path();
-        let one = plan.hands > 1 && plan.whole_files && haystack.is_named() && !haystack.is_stdin();
+        let one = plan.file_threads > 1 && plan.whole_files && haystack.is_named() && !haystack.is_stdin();
         if !one || !worker.reads_itself(path) {
             return None;
         }
         let file = File::open(path).ok()?;
         let data = file.metadata().ok().filter(std::fs::Metadata::is_file)?;
-        let least = if data.len() >= 16 * TABLE * plan.hands as u64 {
+        let least = if data.len() >= 16 * TABLE * plan.file_threads as u64 {
             TABLE
         } else {
             PART
         };
-        let pieces = Self::new(plan, show, path, file, data.len(), least.max(data.len() / MOST_PARTS))?;
-        (pieces.size >= SMALLEST_FILE).then(|| pieces.mapped())
+        let chunks = Self::new(plan, show, path, file, data.len(), least.max(data.len() / MAX_PARTS))?;
+        (chunks.size >= MIN_FILE_BYTES).then(|| chunks.mapped())
     }
 
     /// Maps the file if the system allows: copying it costs about as much as searching it for a literal.
     fn mapped(mut self) -> Self {
         self.map = usize::try_from(self.size)
             .ok()
-            .and_then(|size| Mapped::new(&self.file, size));
+            .and_then(|size| MappedFile::new(&self.file, size));
         self
     }
 
-    fn new(plan: &'a Plan, show: Show, path: &'a Path, file: File, size: u64, part: u64) -> Option<Self> {
+    fn new(plan: &'a Plan, show: OutputMode, path: &'a Path, file: File, size: u64, part: u64) -> Option<Self> {
         let low = &plan.low;
         let wanted = match show {
-            Show::Json if low.quiet => return None,
-            Show::Json => Wanted::Json,
-            _ if low.quiet => Wanted::Any,
-            Show::Lines => Wanted::Lines,
-            Show::Count => Wanted::Count,
-            Show::CountMatches => Wanted::CountMatches,
-            Show::Paths | Show::PathsWithout => Wanted::Any,
+            OutputMode::Json if low.quiet => return None,
+            OutputMode::Json => OutputKind::Json,
+            _ if low.quiet => OutputKind::Any,
+            OutputMode::Lines => OutputKind::Lines,
+            OutputMode::Count => OutputKind::Count,
+            OutputMode::CountMatches => OutputKind::CountMatches,
+            OutputMode::Paths | OutputMode::PathsWithout => OutputKind::Any,
         };
-        let shows = matches!(wanted, Wanted::Lines | Wanted::Json);
+        let shows = matches!(wanted, OutputKind::Lines | OutputKind::Json);
         let around = match low.context.lines() {
             (0, 0) => (0, 0),
             _ if !shows => (0, 0),
-            // One more says whether there is a gap before the piece.
-            (before, after) if before.max(after) <= MOST_CONTEXT => (after + 1, before),
+            // One extra line shows whether there is a gap before the chunk.
+            (before, after) if before.max(after) <= MAX_CONTEXT_LINES => (after + 1, before),
             _ => return None,
         };
         let lines_alone = !low.multiline && !low.crlf && !low.stop_on_nonmatch && low.context != Context::Everything;
-        let told_apart = wanted != Wanted::Lines
+        let told_apart = wanted != OutputKind::Lines
             || !((plan.heading && plan.with_filename) || plan.links || (plan.column && low.byte_offset));
-        let limited =
-            low.max_count.is_some() && (around != (0, 0) || matches!(wanted, Wanted::CountMatches | Wanted::Json));
+        let limited = low.max_count.is_some()
+            && (around != (0, 0) || matches!(wanted, OutputKind::CountMatches | OutputKind::Json));
         let each_match = match wanted {
-            Wanted::Lines => sees_matches(plan),
-            wanted => matches!(wanted, Wanted::CountMatches | Wanted::Json),
+            OutputKind::Lines => sees_matches(plan),
+            wanted => matches!(wanted, OutputKind::CountMatches | OutputKind::Json),
         };
         let looks_back =
             low.null_data || low.engine != EngineChoice::Default || plan.patterns.iter().any(|p| has_anchor(p));
         let decoded = matches!(low.encoding, Encoding::Named(_));
-        let counted = plan.stats && wanted != Wanted::Json;
+        let counted = plan.stats && wanted != OutputKind::Json;
         if !lines_alone || !told_apart || limited || (each_match && looks_back) || decoded || counted {
             return None;
         }
@@ -172,7 +172,7 @@ impl<'a> Pieces<'a> {
         if plan.binary.named != BinaryDetection::none() && head.find_byte(0).is_some() {
             return None;
         }
-        Some(Pieces {
+        Some(ChunkedSearch {
             marked: marks(&plan.color_list)?,
             plan,
             show,
@@ -186,61 +186,66 @@ impl<'a> Pieces<'a> {
         })
     }
 
-    /// Searches all pieces and writes what is found to `out`.
-    pub(crate) fn search(&self, engine: &Engine, out: &mut (impl Write + Send)) -> io::Result<Searched> {
+    /// Searches all chunks and writes the results to `out`.
+    pub(crate) fn search(&self, engine: &Engine, out: &mut (impl Write + Send)) -> io::Result<ChunkedOutcome> {
         match engine {
             Engine::Regex(matcher) => self.all(matcher, out),
             Engine::Pcre2(matcher) => self.all(matcher, out),
         }
     }
 
-    fn all<M: Matcher + Clone + Send>(&self, matcher: &M, out: &mut (impl Write + Send)) -> io::Result<Searched> {
+    fn all<M: Matcher + Clone + Send>(&self, matcher: &M, out: &mut (impl Write + Send)) -> io::Result<ChunkedOutcome> {
         let parts = self.size.div_ceil(self.part);
-        let hands = self.plan.hands.min(usize::try_from(parts).unwrap_or(usize::MAX));
-        log::trace!("{}: searching {parts} parts on {hands} threads", self.path.display());
+        let file_threads = self.plan.file_threads.min(usize::try_from(parts).unwrap_or(usize::MAX));
+        log::trace!(
+            "{}: searching {parts} parts on {file_threads} threads",
+            self.path.display()
+        );
         let mut out = io::BufWriter::with_capacity(1 << 16, out);
         let searched = match self.wanted {
-            Wanted::Lines | Wanted::Json => self.show(matcher, parts, hands, &mut out),
-            _ => self.count(matcher, parts, hands, &mut out),
+            OutputKind::Lines | OutputKind::Json => self.show(matcher, parts, file_threads, &mut out),
+            _ => self.count(matcher, parts, file_threads, &mut out),
         };
         if let Some(map) = &self.map {
             let next = &std::sync::atomic::AtomicUsize::new(0);
-            on_all(hands, || move || map.release(next.fetch_add(1, Relaxed), hands.max(1)));
+            on_all(file_threads, || {
+                move || map.release(next.fetch_add(1, Relaxed), file_threads.max(1))
+            });
         }
-        let searched = self.map.as_ref().map_or(Ok(()), Mapped::intact).and(searched);
+        let searched = self.map.as_ref().map_or(Ok(()), MappedFile::intact).and(searched);
         match out.flush() {
             Err(error) if error.kind() != ErrorKind::BrokenPipe => searched.and(Err(error)),
             _ => searched,
         }
     }
 
-    /// Shows what is found.
+    /// Searches and prints lines or JSON messages.
     fn show<M: Matcher + Clone + Send>(
         &self,
         matcher: &M,
         parts: u64,
-        hands: usize,
+        file_threads: usize,
         out: &mut (impl Write + Send),
-    ) -> io::Result<Searched> {
+    ) -> io::Result<ChunkedOutcome> {
         let started = Instant::now();
         let total = Mutex::new(Total::new(out, self.gap(), self.plan.is_watched()));
-        // A part is but a number, so all may wait at once.
-        let belt = Belt::full(0..parts, MOST_HELD);
-        on_all(hands, || {
-            let (hand, belt, total) = (Hand::new(self, matcher.clone()), &belt, &total);
-            move || hand.show(belt, total)
+        // A part is only a number, so all can be queued at once.
+        let queue = OrderedQueue::full(0..parts, MAX_HELD_BYTES);
+        on_all(file_threads, || {
+            let (worker, queue, total) = (ChunkWorker::new(self, matcher.clone()), &queue, &total);
+            move || worker.show(queue, total)
         });
         let mut total = total.into_inner().unwrap_or_else(PoisonError::into_inner);
         match total.failure {
             Some(error) if error.kind() != ErrorKind::BrokenPipe => return Err(error),
-            // Whoever read the output has what it wanted.
+            // The reader closed the pipe.
             Some(_) => total.alone = false,
             None => {}
         }
         if total.alone {
-            return Ok(Searched::Begun(total.out.count));
+            return Ok(ChunkedOutcome::Begun(total.out.count));
         }
-        let stats = (self.wanted == Wanted::Json).then(|| {
+        let stats = (self.wanted == OutputKind::Json).then(|| {
             let mut stats = Stats::new();
             stats.add_elapsed(started.elapsed());
             stats.add_searches(1);
@@ -261,63 +266,63 @@ impl<'a> Pieces<'a> {
                 }
             })?;
         }
-        Ok(Searched::All(Outcome {
+        Ok(ChunkedOutcome::All(Outcome {
             matched: total.matched > 0,
             stats,
         }))
     }
 
-    /// Counts what is found, and says it.
+    /// Counts the matches and prints the result.
     fn count<M: Matcher + Clone + Send>(
         &self,
         matcher: &M,
         parts: u64,
-        hands: usize,
+        file_threads: usize,
         out: &mut impl Write,
-    ) -> io::Result<Searched> {
+    ) -> io::Result<ChunkedOutcome> {
         let total = Count::default();
-        on_all(hands, || {
-            let (hand, total) = (Hand::new(self, matcher.clone()), &total);
-            move || hand.count(parts, total)
+        on_all(file_threads, || {
+            let (worker, total) = (ChunkWorker::new(self, matcher.clone()), &total);
+            move || worker.count(parts, total)
         });
         if let Some(error) = total.failure.into_inner().unwrap_or_else(PoisonError::into_inner) {
             return Err(error);
         }
         if total.alone.load(Relaxed) {
-            return Ok(Searched::Begun(0));
+            return Ok(ChunkedOutcome::Begun(0));
         }
         let count = total.count.load(Relaxed).min(self.most());
         self.conclude(count, out)?;
-        Ok(Searched::All(Outcome {
-            matched: (count > 0) != (self.show == Show::PathsWithout),
+        Ok(ChunkedOutcome::All(Outcome {
+            matched: (count > 0) != (self.show == OutputMode::PathsWithout),
             stats: None,
         }))
     }
 
-    /// What is counted no further.
+    /// Returns the count at which to stop.
     fn most(&self) -> u64 {
         match self.wanted {
-            Wanted::Any => 1,
+            OutputKind::Any => 1,
             _ => self.plan.low.max_count.unwrap_or(u64::MAX),
         }
     }
 
-    /// What stands between lines that are not next to each other.
+    /// Returns the context separator.
     fn gap(&self) -> Vec<u8> {
         let separator = self.plan.low.context_separator.0.as_ref();
         let line = |text: &Vec<u8>| [text.as_slice(), self.plan.line_terminator().as_bytes()].concat();
-        let gaps = self.wanted == Wanted::Lines && self.around != (0, 0);
+        let gaps = self.wanted == OutputKind::Lines && self.around != (0, 0);
         separator.filter(|_| gaps).map(line).unwrap_or_default()
     }
 
-    /// Writes what is known only at the end.
+    /// Writes the count or the path, which are known only at the end.
     fn conclude(&self, count: u64, out: &mut impl Write) -> io::Result<()> {
         let low = &self.plan.low;
         let end = self.plan.line_terminator();
         let mut text = self.plan.buffers().buffer();
         match self.show {
             _ if low.quiet => {}
-            Show::Count | Show::CountMatches if count > 0 || low.include_zero => {
+            OutputMode::Count | OutputMode::CountMatches if count > 0 || low.include_zero => {
                 if self.plan.with_filename {
                     let mut printer = self.plan.path_printer();
                     printer.terminator(if low.null { 0 } else { b':' });
@@ -326,7 +331,7 @@ impl<'a> Pieces<'a> {
                 write!(text, "{count}")?;
                 text.write_all(end.as_bytes())?;
             }
-            Show::Paths | Show::PathsWithout if (count > 0) == (self.show == Show::Paths) => {
+            OutputMode::Paths | OutputMode::PathsWithout if (count > 0) == (self.show == OutputMode::Paths) => {
                 let mut printer = self.plan.path_printer();
                 printer.terminator(if low.null { 0 } else { end.as_byte() });
                 printer.build(&mut text).write(self.path)?;
@@ -337,10 +342,10 @@ impl<'a> Pieces<'a> {
     }
 }
 
-impl Pieces<'_> {
+impl ChunkedSearch<'_> {
     fn searcher(&self, limit: Option<u64>, binary: BinaryDetection) -> Searcher {
         let mut builder = self.plan.searcher_builder();
-        // What looks like a mark at the beginning of a piece is in the middle of the file.
+        // A byte order mark at the start of a chunk is really in the middle of the file.
         builder.bom_sniffing(false).binary_detection(binary).max_matches(limit);
         if self.around == (0, 0) {
             builder.before_context(0).after_context(0);
@@ -349,11 +354,11 @@ impl Pieces<'_> {
     }
 }
 
-/// Does the work on so many threads, of which this is one.
-fn on_all<F: FnOnce() + Send>(hands: usize, mut work: impl FnMut() -> F) {
+/// Runs the work on `file_threads` threads, including this one.
+fn on_all<F: FnOnce() + Send>(file_threads: usize, mut work: impl FnMut() -> F) {
     std::thread::scope(|scope| {
         let here = sched_getcpu();
-        for _ in 1..hands {
+        for _ in 1..file_threads {
             let work = work();
             scope.spawn(move || {
                 leave_processor(here);
@@ -365,8 +370,8 @@ fn on_all<F: FnOnce() + Send>(hands: usize, mut work: impl FnMut() -> F) {
     });
 }
 
-/// Moves this thread off a processor without binding it. A new thread may be put behind its parent until the scheduler's next
-/// tick, which is a quarter of the time that 300 MB take.
+/// Moves this thread off a CPU without pinning it. A new thread may otherwise wait behind its parent until the next
+/// scheduler tick, which is a quarter of the time needed to search 300 MB.
 fn leave_processor(cpu: usize) {
     if sched_getcpu() == cpu
         && cpu < CpuSet::MAX_CPU
@@ -385,7 +390,7 @@ fn sees_matches(plan: &Plan) -> bool {
     colored || plan.column || low.replace.is_some() || low.vimgrep || low.only_matching
 }
 
-/// Whether the pattern may ask for the beginning of the text, rather than of a line.
+/// Returns whether the pattern may anchor to the start of the text rather than of a line.
 fn has_anchor(pattern: &str) -> bool {
     let flags = pattern.split("(?").skip(1).filter_map(|p| p.split([':', ')']).next());
     pattern.contains("\\A")

@@ -1,13 +1,13 @@
-//! The pieces against the whole.
+//! Compares chunked searches with whole-file searches.
 
 use super::*;
 use crate::flags::{low::Mode, parse};
 use crate::report::Report;
 
 /// A small generator of numbers (xorshift).
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn below(&mut self, n: usize) -> usize {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -133,7 +133,7 @@ impl Dice {
     }
 }
 
-/// What one thread finds, and what pieces with parts of this size do. None where it is not searched in pieces.
+/// Returns the single-threaded and the chunked result, or `None` if the search cannot be chunked.
 fn both(arguments: &[std::ffi::OsString], path: &Path, part: u64) -> Option<[(bool, Vec<u8>); 2]> {
     let plan = Plan::new(parse(arguments.iter().cloned()).unwrap()).unwrap();
     let Mode::Search(show) = plan.low.mode else {
@@ -147,26 +147,26 @@ fn both(arguments: &[std::ffi::OsString], path: &Path, part: u64) -> Option<[(bo
     let mut worker = Worker::new(&plan, show, plan.buffers().buffer(), true).ok()?;
     let file = File::open(path).unwrap();
     let size = file.metadata().unwrap().len();
-    let pieces = Pieces::new(&plan, show, path, file, size, part)?;
+    let chunks = ChunkedSearch::new(&plan, show, path, file, size, part)?;
     // About half of the files are mapped, the others read.
-    let pieces = if size % 2 == 1 { pieces.mapped() } else { pieces };
+    let chunks = if size % 2 == 1 { chunks.mapped() } else { chunks };
     let mut ours = Vec::new();
-    let searched = pieces.search(worker.engine(), &mut ours).unwrap();
+    let searched = chunks.search(worker.engine(), &mut ours).unwrap();
     let whole = worker.search(&found.unwrap()).unwrap();
     let whole = (whole.matched, timeless(worker.output().as_slice()));
-    let pieces = match searched {
-        Searched::All(outcome) => (outcome.matched, timeless(&ours)),
+    let chunks = match searched {
+        ChunkedOutcome::All(outcome) => (outcome.matched, timeless(&ours)),
         // The rest is what the whole has after that.
-        Searched::Begun(printed) => {
+        ChunkedOutcome::Begun(printed) => {
             assert_eq!(printed, ours.len() as u64);
             ours.extend_from_slice(whole.1.get(ours.len()..).unwrap());
             (whole.0, ours)
         }
     };
-    Some([whole, pieces])
+    Some([whole, chunks])
 }
 
-/// Output without the times in messages, and what they change in it.
+/// Removes timings, and the values that depend on them, from the output.
 fn timeless(output: &[u8]) -> Vec<u8> {
     let Some(at) = output.find(b"{\"type\":\"end\"") else {
         return output.to_vec();
@@ -177,29 +177,29 @@ fn timeless(output: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn pieces_give_what_the_whole_gives() {
+fn chunked_output_equals_whole_file_output() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("f");
-    let (mut dice, mut compared) = (Dice(88_172_645_463_325_252), 0);
+    let (mut rng, mut compared) = (Rng(88_172_645_463_325_252), 0);
     for case in 0..1500 {
-        let mut text = dice.text();
-        // Bytes that text does not have are looked for at the beginning of a file, and only there in lines without match.
-        if dice.below(2) == 0 {
+        let mut text = rng.text();
+        // In non-matching lines, binary data is detected only at the start of a file.
+        if rng.below(2) == 0 {
             text.splice(0..0, b"some line\n".repeat(HEAD / 10 + 1));
         }
         std::fs::write(&path, &text).unwrap();
-        let part = [3, 17, 64, 1000, 1 << 20][dice.below(if text.len() > HEAD { 5 } else { 3 })];
+        let part = [3, 17, 64, 1000, 1 << 20][rng.below(if text.len() > HEAD { 5 } else { 3 })];
         let part = if text.len() > HEAD { part * 1000 } else { part };
-        let arguments = dice.arguments(&path);
+        let arguments = rng.arguments(&path);
         // To print one line of this length for each of its matches takes long.
         if text.len() > HEAD && arguments.iter().any(|a| a == "--null-data") {
             continue;
         }
-        if let Some([whole, pieces]) = both(&arguments, &path, part) {
+        if let Some([whole, chunks]) = both(&arguments, &path, part) {
             compared += 1;
             assert_eq!(
                 (whole.0, whole.1.as_bstr()),
-                (pieces.0, pieces.1.as_bstr()),
+                (chunks.0, chunks.1.as_bstr()),
                 "{case}: {arguments:?}, parts of {part}, {} bytes ending with {:?}",
                 text.len(),
                 text[text.len().saturating_sub(900)..].as_bstr()
@@ -213,14 +213,14 @@ fn pieces_give_what_the_whole_gives() {
 fn lines_that_depend_on_others_are_left_to_one_thread() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("f");
-    let pieces = |text: &[u8], flags: &str| {
+    let chunks = |text: &[u8], flags: &str| {
         std::fs::write(&path, text).unwrap();
         let list = flags.split(' ').filter(|f| !f.is_empty()).map(Into::into);
         let arguments: Vec<_> = list.chain(["-ex".into(), path.clone().into()]).collect();
         both(&arguments, &path, 9).is_some()
     };
-    assert!(pieces(b"x\n", "") && pieces(b"x\n", "-n -o -c"));
-    assert!(pieces(b"x\n", "-C1") && pieces(b"x\n", "--json -A3"));
+    assert!(chunks(b"x\n", "") && chunks(b"x\n", "-n -o -c"));
+    assert!(chunks(b"x\n", "-C1") && chunks(b"x\n", "--json -A3"));
     for flags in [
         "-C1 -m1",
         "-A2000",
@@ -232,10 +232,10 @@ fn lines_that_depend_on_others_are_left_to_one_thread() {
         "--stop-on-nonmatch",
         "-Elatin1",
     ] {
-        assert!(!pieces(b"x\n", flags), "{flags}");
+        assert!(!chunks(b"x\n", flags), "{flags}");
     }
-    assert!(!pieces(b"\xEF\xBB\xBFx\n", "") && pieces(b"\xEF\xBB\xBFx\n", "-Enone"));
-    assert!(!pieces(b"\0x\n", "") && pieces(b"\0x\n", "-a"));
+    assert!(!chunks(b"\xEF\xBB\xBFx\n", "") && chunks(b"\xEF\xBB\xBFx\n", "-Enone"));
+    assert!(!chunks(b"\0x\n", "") && chunks(b"\0x\n", "-a"));
 }
 
 #[test]
@@ -245,10 +245,10 @@ fn a_file_that_shrinks_is_searched_as_far_as_it_goes() {
     std::fs::write(&path, "x1\nx2\nx3").unwrap();
     let arguments = ["-nex".into(), path.clone().into()];
     let plan = Plan::new(parse(arguments.into_iter()).unwrap()).unwrap();
-    let worker = Worker::new(&plan, Show::Lines, plan.buffers().buffer(), true).unwrap();
-    let pieces = Pieces::new(&plan, Show::Lines, &path, File::open(&path).unwrap(), 1000, 4).unwrap();
+    let worker = Worker::new(&plan, OutputMode::Lines, plan.buffers().buffer(), true).unwrap();
+    let chunks = ChunkedSearch::new(&plan, OutputMode::Lines, &path, File::open(&path).unwrap(), 1000, 4).unwrap();
     let mut out = Vec::new();
-    let searched = pieces.search(worker.engine(), &mut out).unwrap();
-    assert!(matches!(searched, Searched::All(Outcome { matched: true, .. })));
+    let searched = chunks.search(worker.engine(), &mut out).unwrap();
+    assert!(matches!(searched, ChunkedOutcome::All(Outcome { matched: true, .. })));
     assert_eq!(out, b"1:x1\n2:x2\n3:x3\n");
 }
