@@ -109,7 +109,6 @@ pub(crate) fn open(cli: &Cli) -> Result<(), Failure> {
     attach(cli, &args)
 }
 
-/// `qd attach`.
 pub(crate) fn attach(cli: &Cli, a: &AttachArgs) -> Result<(), Failure> {
     if let Some((mut host, session)) = a.name.as_ref().and_then(|n| Host::parse(n, &a.remote_qd, cli)) {
         host.offer_install(Installer::from_args(a));
@@ -209,7 +208,6 @@ pub(crate) fn welcome(cli: &Cli) -> Result<(), Failure> {
     )
 }
 
-/// `qd replay`.
 pub(crate) fn replay(cli: &Cli, file: &str, at: Option<String>) -> Result<(), Failure> {
     let found = [file.into(), qd_recorder::place(&paths()?.state_dir, file)]
         .into_iter()
@@ -281,7 +279,6 @@ pub(crate) fn ensure(cli: &Cli, name: &str) -> Result<(), Failure> {
     }
 }
 
-/// `qd watch`.
 pub(crate) fn watch(cli: &Cli, name: Option<&str>, remote_qd: &str) -> Result<(), Failure> {
     if let Some((host, session)) = name.and_then(|n| Host::parse(n, remote_qd, cli)) {
         return attach_remote(cli, &AttachArgs::default(), host, session, AttachMode::ReadOnly);
@@ -408,7 +405,6 @@ pub(crate) fn list(l: &LsArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `qd kill`.
 pub(crate) fn kill(k: &KillArgs) -> Result<(), Failure> {
     let dir = sockets()?;
     let names = if k.all {
@@ -461,7 +457,6 @@ pub(crate) fn run(cli: &Cli, r: RunArgs) -> Result<(), Failure> {
     action(cli, words)
 }
 
-/// `qd action`.
 pub(crate) fn action(cli: &Cli, words: Vec<String>) -> Result<(), Failure> {
     let mut flags = words.iter().skip(1).take_while(|word| *word != "--");
     if let Some(command) = words.first().and_then(|name| qd_mux::command(name))

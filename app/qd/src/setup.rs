@@ -8,7 +8,6 @@ use crate::{
     connect, print, print_stderr,
 };
 
-/// `qd setup`.
 pub(crate) fn run(cli: &Cli, s: &SetupArgs) -> Result<(), Failure> {
     let paths = connect::paths()?;
     let file = cli.config.clone().unwrap_or_else(|| paths.config_file());

@@ -68,7 +68,6 @@ pub(super) fn run_command(at: &ClusterArgs, order: &Order) -> Result<(), Failure
     Ok(())
 }
 
-/// `qd kv mvcc`.
 pub(super) fn mvcc(a: &MvccArgs) -> Result<(), Failure> {
     let kind = KeyspaceArgs { raw: false, hex: a.hex };
     let key = kind.read(&a.key)?;
@@ -116,7 +115,6 @@ fn key(digits: &str) -> String {
     }
 }
 
-/// `qd kv status`.
 pub(super) fn status(at: &ClusterArgs) -> Result<(), Failure> {
     let s = fetch_status(at)?;
     if at.json {
@@ -196,7 +194,6 @@ pub(super) fn status(at: &ClusterArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `qd kv members`.
 pub(super) fn members(at: &ClusterArgs) -> Result<(), Failure> {
     let all = with(at, async |c| c.stores().await)?;
     if at.json {
@@ -217,7 +214,6 @@ pub(super) fn members(at: &ClusterArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `qd kv regions`.
 pub(super) fn regions(at: &ClusterArgs) -> Result<(), Failure> {
     let all = with(at, async |c| c.regions().await)?;
     let mut rows = Vec::new();
@@ -244,7 +240,6 @@ pub(super) fn regions(at: &ClusterArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `qd kv split`.
 pub(super) fn split(a: &SplitArgs) -> Result<(), Failure> {
     for k in &a.keys {
         let o = Order::Split {
@@ -256,7 +251,6 @@ pub(super) fn split(a: &SplitArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `qd kv check`.
 pub(super) fn check(a: &CheckArgs) -> Result<(), Failure> {
     let mut regions = a.regions.clone();
     if regions.is_empty() {
@@ -268,7 +262,6 @@ pub(super) fn check(a: &CheckArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `qd kv node`.
 pub(super) fn node(a: &NodeArgs) -> Result<(), Failure> {
     let node = a.node;
     let o = match a.act {

@@ -39,7 +39,6 @@ fn resource_usage(pids: &[u32]) -> Result<(u64, u64), Failure> {
     Ok(sum)
 }
 
-/// `qd kv bench`.
 pub(super) fn run(a: &BenchArgs) -> Result<(), Failure> {
     let time = parse_duration(&a.time).map_err(Failure::usage)?;
     let size: Bytes = a.value.parse().map_err(Failure::usage)?;

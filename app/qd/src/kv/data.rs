@@ -61,7 +61,6 @@ impl KeyspaceArgs {
     }
 }
 
-/// `qd kv get`.
 pub(super) fn get(GetArgs { of: a, read }: &GetArgs) -> Result<(), Failure> {
     let key = a.kind.read(&a.key)?;
     let value = a.store.with(a.kind.space(), async |s| s.get(&key, read).await)?;
@@ -81,7 +80,6 @@ pub(super) fn get(GetArgs { of: a, read }: &GetArgs) -> Result<(), Failure> {
     }
 }
 
-/// `qd kv put`.
 pub(super) fn put(a: &PutArgs) -> Result<(), Failure> {
     let key = a.kind.read(&a.key)?;
     let value = match &a.value {
@@ -105,7 +103,6 @@ pub(super) fn put(a: &PutArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `qd kv delete`.
 pub(super) fn delete(a: &KeyArgs) -> Result<(), Failure> {
     let key = a.kind.read(&a.key)?;
     a.store.with(a.kind.space(), async |s| s.delete(key).await)?;
@@ -115,7 +112,6 @@ pub(super) fn delete(a: &KeyArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `qd kv scan`.
 pub(super) fn scan(a: &ScanArgs) -> Result<(), Failure> {
     let (start, end) = match &a.prefix {
         Some(p) => {
@@ -174,7 +170,6 @@ pub(super) fn scan(a: &ScanArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `qd kv cas`.
 pub(super) fn cas(a: &CasArgs) -> Result<(), Failure> {
     let (key, value) = (a.kind.read(&a.key)?, a.kind.read(&a.value)?);
     let expected = a.expect.as_ref().map(|e| a.kind.read(e)).transpose()?;
@@ -207,7 +202,6 @@ fn step(text: &str) -> Result<Step, Failure> {
     })
 }
 
-/// `qd kv txn`.
 pub(super) fn txn(a: &TxnArgs) -> Result<(), Failure> {
     let mut lines = a.steps.clone();
     if lines.is_empty() {

@@ -17,7 +17,6 @@ use qd_kv_serve::Order;
 
 use crate::{Failure, cli::Cli};
 
-/// `qd kv …`.
 pub(crate) fn run(cli: &Cli, mut command: KvCommand) -> Result<(), Failure> {
     locate::fill_address(cli, &mut command)?;
     match command {

@@ -42,7 +42,6 @@ fn others(a: &ServeArgs) -> Result<Option<Others>, Failure> {
     )))
 }
 
-/// `qd kv serve`.
 pub(super) fn run(a: &ServeArgs) -> Result<(), Failure> {
     let root = match &a.data {
         Some(d) => d.clone(),
@@ -151,7 +150,6 @@ async fn transfer_leaderships(cluster: &Cluster) {
     let _ = tokio::time::timeout(Duration::from_millis(500), all.join_all()).await;
 }
 
-/// `qd kv unsafe-recover`.
 pub(super) fn unsafe_recover(a: &RecoverArgs) -> Result<(), Failure> {
     let (node, dir) = (a.node, a.data.join(a.node.to_string()));
     if !dir.is_dir() {

@@ -14,7 +14,6 @@ use crate::{Failure, output};
 const BATCH_PAIRS: usize = 128;
 const BATCH_BYTES: usize = 1 << 20;
 
-/// `qd kv snapshot …`.
 pub(super) fn run(command: &SnapshotCommand) -> Result<(), Failure> {
     super::runtime(1)?.block_on(async {
         match command {
@@ -39,7 +38,6 @@ pub(super) fn run(command: &SnapshotCommand) -> Result<(), Failure> {
     })
 }
 
-/// `qd kv export`.
 pub(super) fn export(a: &ExportArgs) -> Result<(), Failure> {
     let prefix = a.kind.read(&a.prefix)?;
     a.store.with(a.kind.space(), async |store| {
@@ -69,7 +67,6 @@ pub(super) fn export(a: &ExportArgs) -> Result<(), Failure> {
     })
 }
 
-/// `qd kv import`.
 pub(super) fn import(a: &ImportArgs) -> Result<(), Failure> {
     let pair = |line: std::io::Result<String>| -> Result<_, String> {
         let line: Value = serde_json::from_str(&line.map_err(|e| e.to_string())?).map_err(|_| "invalid JSON")?;

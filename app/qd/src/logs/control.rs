@@ -126,7 +126,6 @@ async fn serve_client(stream: Stream, pipeline: &Pipeline) -> std::io::Result<()
     }
 }
 
-/// `qd logs tap`.
 pub(super) fn tap(a: &TapArgs) -> Result<(), Failure> {
     let mut outputs: Vec<&String> = a.patterns.iter().chain(&a.outputs_of).collect();
     let all = "*".to_owned();
@@ -148,7 +147,6 @@ pub(super) fn tap(a: &TapArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `qd logs top`.
 pub(super) fn top(a: &TopArgs) -> Result<(), Failure> {
     let is_live = std::io::stdout().is_terminal() && !a.once;
     let request = json!({"ask": "snapshots", "every_ms": a.interval});

@@ -12,7 +12,6 @@ pub(crate) use args::LogsCommand;
 
 use crate::{Failure, cli::Cli};
 
-/// `qd logs …`.
 pub(crate) fn run(cli: &Cli, command: LogsCommand) -> Result<(), Failure> {
     match command {
         LogsCommand::Run(a) => pipeline::run(&a),

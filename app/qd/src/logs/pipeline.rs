@@ -81,7 +81,6 @@ pub(super) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
     crate::runtime("qd-logs", 2)
 }
 
-/// `qd logs validate`.
 pub(crate) fn validate(a: &ValidateArgs) -> Result<(), Failure> {
     let (plan, files, warnings) = plan(&a.config)?;
     for w in &warnings {
@@ -152,7 +151,6 @@ async fn build_all(plan: &Plan, files: &Files, has_environment: bool) -> Vec<Str
     errors
 }
 
-/// `qd logs graph`.
 pub(crate) fn graph(a: &GraphArgs) -> Result<(), Failure> {
     let (plan, ..) = plan(&a.config)?;
     let language = match a.format {
@@ -163,7 +161,6 @@ pub(crate) fn graph(a: &GraphArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `qd logs test`.
 pub(crate) fn test(a: &ConfigArgs) -> Result<(), Failure> {
     let results = facade::test(&a.paths(), &a.options(), &facade::full_catalog())
         .map_err(|r| Failure::failed(r.errors.join("\n")))?;
@@ -196,7 +193,6 @@ pub(crate) fn test(a: &ConfigArgs) -> Result<(), Failure> {
     )))
 }
 
-/// `qd logs vrl`.
 pub(crate) fn vrl(a: &VrlArgs) -> Result<(), Failure> {
     let mut program = a.program.clone();
     if let Some(file) = &a.file {
@@ -297,7 +293,6 @@ enum PipelineCommand {
     Reload,
 }
 
-/// `qd logs run`.
 pub(crate) fn run(a: &RunArgs) -> Result<(), Failure> {
     crate::raise_descriptor_limit();
     let (mut plan, files, warnings) = plan(&a.config)?;

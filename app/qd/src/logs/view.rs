@@ -14,7 +14,6 @@ use crate::{Failure, cli::Cli, connect, pane};
 /// Maximum number of bytes spooled from standard input.
 const SPOOL_LIMIT: u64 = 4 << 30;
 
-/// `qd logs view`.
 pub(crate) fn run(cli: &Cli, a: &ViewArgs) -> Result<(), Failure> {
     qd_server::log_options(&qd_config::LogConfig::default(), |key| a.reading.get(key)).map_err(Failure::usage)?;
     let mut paths = Vec::new();

@@ -71,7 +71,6 @@ fn number(v: &Value, digits: usize) -> String {
     v.as_f64().map_or_else(|| "-".to_owned(), |n| format!("{n:.digits$}"))
 }
 
-/// `qd proxy stat`.
 pub(super) fn stat(a: &TargetArgs) -> Result<(), Failure> {
     let s = snapshot(a)?;
     if a.json {
@@ -157,7 +156,6 @@ fn endpoint_rows(s: &Value) -> String {
     table(&head, &rows, 1..head.len())
 }
 
-/// `qd proxy endpoints`.
 pub(super) fn endpoints(a: &TargetArgs) -> Result<(), Failure> {
     let s = snapshot(a)?;
     if a.json {
@@ -168,7 +166,6 @@ pub(super) fn endpoints(a: &TargetArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `qd proxy top`.
 pub(super) fn top(a: &TopArgs) -> Result<(), Failure> {
     let every_ms = a.interval.max(50);
     let mut responses = match a.which.admin {
@@ -212,7 +209,6 @@ pub(super) fn top(a: &TopArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `qd proxy tap`.
 pub(super) fn tap(a: &TapArgs) -> Result<(), Failure> {
     if a.which.admin.is_some() {
         return Err(Failure::usage(
@@ -256,7 +252,6 @@ pub(super) fn tap(a: &TapArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `qd proxy routes`.
 pub(super) fn routes(a: &TargetArgs) -> Result<(), Failure> {
     let s = snapshot(a)?;
     if a.json {
@@ -295,7 +290,6 @@ pub(super) fn routes(a: &TargetArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `qd proxy har`.
 pub(super) fn har(a: &HarArgs) -> Result<(), Failure> {
     let follow = a.count.is_some() || a.duration.is_some();
     let request = Ask::Har {

@@ -10,7 +10,6 @@ use args::ProxyCommand;
 
 use crate::{Failure, cli::Cli};
 
-/// `qd proxy …`.
 pub(crate) fn run(cli: &Cli, a: ProxyArgs) -> Result<(), Failure> {
     match &a.verb {
         None => run::run(cli, &a),

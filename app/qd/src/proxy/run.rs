@@ -55,7 +55,6 @@ impl ProxyArgs {
     }
 }
 
-/// `qd proxy check`.
 pub(super) fn check(a: &CheckArgs) -> Result<(), Failure> {
     let read = Source::File(a.file.clone()).read().map_err(Failure::failed)?;
     for w in &read.warnings {
@@ -77,7 +76,6 @@ pub(super) fn check(a: &CheckArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `qd proxy`.
 pub(super) fn run(cli: &Cli, a: &ProxyArgs) -> Result<(), Failure> {
     let source = a.source()?;
     // Validate before opening a pane, so that errors are printed here.

@@ -71,7 +71,6 @@ fn server_info(dir: &SocketDir, name: &str) -> Result<ServerInfo, Failure> {
     })
 }
 
-/// `qd upgrade`.
 pub(crate) fn run(a: &UpgradeArgs) -> Result<(), Failure> {
     let dir = connect::sockets()?;
     let names = if a.names.is_empty() {

@@ -39,7 +39,6 @@ fn jail(a: &JailArgs) -> Jail {
     }
 }
 
-/// `qd vm jail`.
 pub(super) fn run(a: &JailArgs) -> Result<(), Failure> {
     names::check(&a.id).map_err(Failure::usage)?;
     // Validate before creating the jail.

@@ -88,7 +88,6 @@ pub(super) fn send_command(w: &TargetArgs, what: &str) -> Result<(), Failure> {
     request(w.name.as_deref(), "PUT", &format!("/qd/{what}"), None).map(drop)
 }
 
-/// `qd vm snapshot`.
 pub(super) fn snapshot(a: &SnapshotArgs) -> Result<(), Failure> {
     let (name, socket) = VMS.find(a.name.as_deref())?;
     if socket.is_symlink() {
@@ -100,14 +99,12 @@ pub(super) fn snapshot(a: &SnapshotArgs) -> Result<(), Failure> {
     request(Some(&name), "PUT", "/qd/snapshot", Some(&json!(dir))).map(drop)
 }
 
-/// `qd vm metrics`.
 pub(super) fn metrics(w: &TargetArgs) -> Result<(), Failure> {
     let (_, v) = request(w.name.as_deref(), "GET", "/qd/state", None)?;
     print_json(&format_args!("{v:#}"));
     Ok(())
 }
 
-/// `qd vm api`.
 pub(super) fn api(a: &ApiArgs) -> Result<(), Failure> {
     let (Some(method), Some(path)) = (&a.method, &a.path) else {
         let (_, socket) = VMS.find(a.name.as_deref())?;
@@ -131,7 +128,6 @@ pub(super) fn api(a: &ApiArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `qd vm console`.
 pub(super) fn console(w: &TargetArgs) -> Result<(), Failure> {
     let (name, path) = VMS.find(w.name.as_deref())?;
     let runtime = runtime()?;

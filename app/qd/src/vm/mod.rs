@@ -14,7 +14,6 @@ use std::path::PathBuf;
 
 use crate::{Failure, cli::Cli, control};
 
-/// `qd vm …`.
 pub(crate) fn run(cli: &Cli, c: VmCommand) -> Result<(), Failure> {
     match c {
         VmCommand::Run(a) => run::run(cli, &a),

@@ -36,7 +36,6 @@ pub(super) fn absolute_path(path: &Path) -> Result<String, Failure> {
     Ok(full.display().to_string())
 }
 
-/// `qd vm run`.
 pub(super) fn run(cli: &Cli, a: &RunArgs) -> Result<(), Failure> {
     let short = a.short();
     // Validate before opening a pane, so that errors are printed here.
@@ -83,7 +82,6 @@ pub(super) fn run(cli: &Cli, a: &RunArgs) -> Result<(), Failure> {
     open_pane(cli, &a.place, &settings)
 }
 
-/// `qd vm linux`.
 pub(super) fn linux(cli: &Cli, a: LinuxArgs) -> Result<(), Failure> {
     let host = qd_vm_host::vm::host().map_err(Failure::failed)?;
     let kernel = linux::find_kernel(a.kernel.as_deref()).map_err(Failure::failed)?;
@@ -125,7 +123,6 @@ pub(super) fn read_config(path: &Path) -> Result<ConfigFile, Failure> {
     Ok(file)
 }
 
-/// `qd vm demo`.
 pub(super) fn demo(cli: &Cli, place: &PlacementArgs) -> Result<(), Failure> {
     if pane::should_open(place.headless) {
         return open_pane(cli, place, &[]);
@@ -134,7 +131,6 @@ pub(super) fn demo(cli: &Cli, place: &PlacementArgs) -> Result<(), Failure> {
     headless("demo", OnReboot::Stop, None, |vm| boot(vm, demo.config().into()))
 }
 
-/// `qd vm restore`.
 pub(super) fn restore(cli: &Cli, a: &RestoreArgs) -> Result<(), Failure> {
     names::check(&a.id).map_err(Failure::usage)?;
     let dir = absolute_path(&a.dir)?;
