@@ -52,7 +52,6 @@ fn host_memory() -> Option<u64> {
     Some((of("MemTotal")? + of("SwapTotal").unwrap_or(0)) << 10)
 }
 
-/// Allocates guest memory for a configuration.
 pub(crate) fn memory(machine: &MachineConfig) -> Result<Memory, VmError> {
     let mib = machine.mem_size_mib;
     let failed = |why: String| VmError::Memory { mib, why };
@@ -96,8 +95,8 @@ pub(crate) fn connect(vm: &VmFd, memory: &Memory, dirty: bool) -> Result<(), VmE
             userspace_addr: u64::try_from(host.addr()).map_err(|e| failed(e.to_string()))?,
         };
         #[allow(unsafe_code)]
-        // SAFETY: the range is a mapping of exactly this length that `memory` owns. A machine drops its `VmFd` and vCPUs
-        // before its memory, and the kernel keeps no reference to the range after them.
+        // SAFETY: the range is a mapping of exactly this length that `memory` owns. A machine drops its `VmFd` and
+        // vCPUs before its memory, and the kernel keeps no reference to the range after them.
         unsafe { vm.set_user_memory_region(region) }.map_err(kvm("register guest memory"))?;
     }
     Ok(())

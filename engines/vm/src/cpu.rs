@@ -124,7 +124,6 @@ pub(crate) fn cpuid(host: &Kvm, id: u8, count: u8, smt: bool, template: Option<&
     Ok(all)
 }
 
-/// Sets a vCPU's initial MSRs and applies the template.
 pub(crate) fn set_msrs(cpu: &VcpuFd, template: Option<&CpuConfig>) -> Result<(), VmError> {
     let entry = |index, data| kvm_msr_entry {
         index,

@@ -1,9 +1,9 @@
 //! The microVM engine: Firecracker-compatible machines on KVM.
 //!
 //! A [`Machine`] owns its memory, its KVM descriptors, one thread per vCPU and one thread for all devices. It is built
-//! from a [`qd_vm_model::VmConfig`], can be paused, and stops with an [`StopReason`]. A guest can never stop anything but its
-//! own machine. Serial output goes to a [`Console`]. The owner is notified of changes through a [`Watch`] callback, and
-//! the machine never waits for an observer.
+//! from a [`qd_vm_model::VmConfig`], can be paused, and stops with an [`StopReason`]. A guest can never stop anything
+//! but its own machine. Serial output goes to a [`Console`]. The owner is notified of changes through a [`Watch`]
+//! callback, and the machine never waits for an observer.
 //!
 //! Devices are in `engines/vm/devices`, kernel loading in `engines/vm/boot`, and the configuration and API in
 //! `engines/vm/model`. None of them depends on KVM.

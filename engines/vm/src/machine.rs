@@ -346,8 +346,8 @@ impl Machine {
         ids.iter().map_while(time).collect()
     }
 
-    /// Bytes of guest memory dirtied so far; a page counts once between two calls. `None` without `track_dirty_pages`, and
-    /// while a snapshot is written.
+    /// Bytes of guest memory dirtied so far; a page counts once between two calls. `None` without `track_dirty_pages`,
+    /// and while a snapshot is written.
     pub fn dirtied_bytes(&self) -> Option<u64> {
         self.config.machine_config.as_ref().filter(|m| m.track_dirty_pages)?;
         let mut dirty = self.dirty.try_lock()?;

@@ -67,7 +67,6 @@ const VCPU_IOCTLS: &[u64] = &[0xae80, 0x8090_ae81, 0xc018_ae85, 0x4004_54d0];
 /// `TUNSETOFFLOAD` and `FIONBIO`.
 const DEVICE_IOCTLS: &[u64] = &[0x4004_54d0, 0x5421];
 
-/// The kind of thread to filter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
     Vcpu,

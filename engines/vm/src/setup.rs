@@ -34,7 +34,6 @@ pub enum Kind {
     Entropy,
 }
 
-/// A device with its name.
 pub(crate) struct NamedDevice {
     pub(crate) kind: Kind,
     pub(crate) id: String,
@@ -69,7 +68,6 @@ pub(crate) fn open(what: &'static str, path: &str, write: bool) -> Result<File, 
     Ok(file)
 }
 
-/// Whether a machine is booted or restored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Startup {
     Boot,

@@ -18,7 +18,6 @@ const MSR_TSC_DEADLINE: u32 = 0x6e0;
 /// The TSC frequency difference, in parts per million, above which the guest's TSC is scaled.
 const MAX_TSC_DRIFT_PPM: u64 = 250;
 
-/// A vCPU's saved state.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Cpu {
     cpuid: Vec<kvm_cpuid_entry2>,

@@ -1,7 +1,7 @@
 //! Detects truncated initrds and drive images before boot, where a guest would only panic.
 //!
-//! Only formats that state their own length are checked: uncompressed cpio, ext2/3/4 and squashfs. Anything else passes.
-//! Layouts are from Linux's `Documentation/filesystems` and `driver-api/early-userspace/buffer-format.rst`.
+//! Only formats that state their own length are checked: uncompressed cpio, ext2/3/4 and squashfs. Anything else
+//! passes. Layouts are from Linux's `Documentation/filesystems` and `driver-api/early-userspace/buffer-format.rst`.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;

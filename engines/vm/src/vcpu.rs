@@ -69,7 +69,6 @@ impl std::fmt::Display for StopReason {
     }
 }
 
-/// The requested run state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RunState {
     Run,
@@ -77,7 +76,6 @@ pub(crate) enum RunState {
     Stop,
 }
 
-/// Exits of all vCPUs, by kind.
 #[derive(Debug, Default)]
 pub(crate) struct ExitCounts {
     pub(crate) io_in: AtomicU64,
@@ -88,7 +86,6 @@ pub(crate) struct ExitCounts {
     pub(crate) other: AtomicU64,
 }
 
-/// State shared by a machine's vCPU threads.
 pub(crate) struct SharedState {
     pub(crate) wanted: Mutex<RunState>,
     pub(crate) changed: Condvar,
@@ -162,7 +159,6 @@ pub(crate) fn thread_id() -> i32 {
     }
 }
 
-/// Installs the handler of the signal.
 pub(crate) fn install_kick() -> Result<(), crate::VmError> {
     vmm_sys_util::signal::register_signal_handler(kick_signal(), on_kick).map_err(|e| crate::VmError::System {
         what: "a signal handler",
@@ -187,7 +183,6 @@ impl Drop for RunAreaGuard {
     }
 }
 
-/// The thread of one vCPU.
 pub(crate) fn run(cpu: &Mutex<VcpuFd>, bus: &Bus, memory: &Memory, shared: &Arc<SharedState>) {
     loop {
         {

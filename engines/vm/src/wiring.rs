@@ -84,7 +84,6 @@ impl Slot {
 }
 
 impl Slot {
-    /// Schedules all queues for processing.
     pub(crate) fn notify_all(&self) {
         (0..self.events.len()).for_each(|q| self.notify(q));
     }

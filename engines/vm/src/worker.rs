@@ -68,7 +68,6 @@ impl Control {
     }
 }
 
-/// A queue that is scheduled for later.
 struct ScheduledWork {
     at: Instant,
     slot: usize,

@@ -17,7 +17,6 @@ pub enum Protocol {
     Pvh,
 }
 
-/// A kernel in memory.
 #[derive(Debug)]
 pub(crate) struct Kernel {
     pub(crate) entry: Entry,
@@ -96,7 +95,6 @@ fn copy(
     Ok(())
 }
 
-/// Detects the kernel's format and loads it.
 pub(crate) fn load(memory: &Memory, file: &File) -> Result<Kernel, BootError> {
     let size = file.metadata().map_err(read("kernel"))?.len();
     let mut start = vec![0; usize::try_from(size.min(0x1000)).unwrap_or(0)];

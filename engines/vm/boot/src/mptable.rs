@@ -2,7 +2,6 @@
 
 use crate::layout;
 
-/// Lines of the I/O APIC.
 const LINES: u8 = 24;
 const APIC_VERSION: u8 = 0x14;
 

@@ -17,7 +17,6 @@ pub use crate::compat::Asked;
 pub const PORT: u16 = 0x60;
 /// The interrupt number.
 pub const IRQ: u32 = 1;
-/// Capacity of the scan code queue.
 const QUEUE_CAPACITY: usize = 16;
 
 const STATUS_OUT_FULL: u8 = 0x01;

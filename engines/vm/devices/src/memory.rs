@@ -16,7 +16,8 @@ const GUARD: usize = 2 << 20;
 
 /// Owns the host address range of one region, guard pages included, and the region's dirty bitmap.
 ///
-/// `vm-memory` cannot place a mapping between guard pages, and the bitmap is the only value that it drops with a region.
+/// `vm-memory` cannot place a mapping between guard pages, and the bitmap is the only value that it drops with a
+/// region.
 #[derive(Debug)]
 pub struct Mapping {
     start: usize,
@@ -52,7 +53,8 @@ impl Bitmap for Mapping {
 impl Drop for Mapping {
     fn drop(&mut self) {
         #[allow(unsafe_code)]
-        // SAFETY: `map_region` reserved exactly this range, and the only region that points into it is dropped with `self`.
+        // SAFETY: `map_region` reserved exactly this range, and the only region that points into it is dropped with
+        // `self`.
         unsafe {
             libc::munmap(ptr::with_exposed_provenance_mut(self.start), self.len);
         }
@@ -114,7 +116,8 @@ pub fn allocate_on(bytes: u64, backing: Backing<'_>) -> Result<Memory, String> {
     Memory::from_regions(all).map_err(|e| e.to_string())
 }
 
-/// Maps `size` bytes between guard pages, so that an overrun faults instead of reaching the host's or another guest's memory.
+/// Maps `size` bytes between guard pages, so that an overrun faults instead of reaching the host's or another guest's
+/// memory.
 #[allow(unsafe_code)]
 fn map_region(size: usize, backing: Backing<'_>, file_offset: u64) -> io::Result<MmapRegionBuilder<Mapping>> {
     const LAZY: libc::c_int = libc::MAP_PRIVATE | libc::MAP_NORESERVE;
@@ -139,8 +142,8 @@ fn map_region(size: usize, backing: Backing<'_>, file_offset: u64) -> io::Result
     };
     let inner = reserved.map_addr(|start| (start + GUARD).next_multiple_of(GUARD));
     let protection = libc::PROT_READ | libc::PROT_WRITE;
-    // SAFETY: `inner` is less than two guards into the reservation, so `size` bytes from it replace reserved pages only. They
-    // stay mapped as long as `mapping`, which the region owns.
+    // SAFETY: `inner` is less than two guards into the reservation, so `size` bytes from it replace reserved pages
+    // only. They stay mapped as long as `mapping`, which the region owns.
     unsafe {
         checked(libc::mmap(inner, size, protection, flags | libc::MAP_FIXED, fd, offset))?;
         // The session forks for shells, which must not make guest memory copy-on-write.

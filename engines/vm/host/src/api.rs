@@ -30,7 +30,6 @@ const MAX_CLIENTS: usize = 64;
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a guest has to shut down before it is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
-/// Console bytes per write.
 const CHUNK_SIZE: usize = 64 << 10;
 
 /// The routes that a socket serves.

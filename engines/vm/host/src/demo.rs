@@ -8,7 +8,6 @@ use rustix::fs::MemfdFlags;
 
 use crate::snapshots::path_of;
 
-/// Bytes of the demo's drive.
 const DRIVE: u64 = 1 << 20;
 
 /// An error preparing the demo guest.

@@ -1,8 +1,8 @@
 //! The session's VM engine: named instances that panes observe and control with commands.
 //!
 //! The engine owns the instances, their sockets and their monitor tasks. A failing machine never fails the engine: the
-//! error is reported in its [`LifecycleState`]. Console lines become the engine's records. Statistics are expensive to collect,
-//! so they are refreshed on request.
+//! error is reported in its [`LifecycleState`]. Console lines become the engine's records. Statistics are expensive to
+//! collect, so they are refreshed on request.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -182,7 +182,7 @@ struct VmRegistry {
     records: Hub<Record>,
     clock: Arc<dyn qd_core::Clock>,
     source: SourceId,
-    status: qd_core::Published<EngineStatus>,
+    status: qd_core::WatchCell<EngineStatus>,
     all: Mutex<Vec<Entry>>,
 }
 

@@ -31,7 +31,6 @@ use crate::view::{DeviceInfo, LifecycleState, RequestRecord, View};
 
 /// The size limit of a configuration file or CPU template.
 const MAX_CONFIG_BYTES: usize = 16 << 20;
-/// Length of the request history.
 const MAX_HISTORY: usize = 100;
 /// Maximum bytes of input queued in addition to the serial port's backlog.
 const MAX_QUEUED_INPUT: usize = 1 << 20;
@@ -56,7 +55,6 @@ pub struct Output {
     pub restored: bool,
 }
 
-/// A machine and its start time.
 pub(crate) struct ActiveMachine {
     pub(crate) machine: Machine,
     pub(crate) since: Instant,
@@ -392,8 +390,8 @@ impl Instance {
     pub fn kill(&self) {
         self.stopping.store(true, Ordering::SeqCst);
         let stop = || self.stage.live.load().iter().for_each(|live| live.machine.stop());
-        // First without the lock, which a request that waits for this machine may hold. Then again, for a machine that was
-        // being started meanwhile.
+        // First without the lock, which a request that waits for this machine may hold. Then again, for a machine that
+        // was being started meanwhile.
         stop();
         drop(self.requests.lock());
         stop();

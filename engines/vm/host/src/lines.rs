@@ -4,7 +4,6 @@
 /// Maximum line length in bytes. Longer lines are split.
 const MAX_LINE_BYTES: usize = 8 << 10;
 
-/// The escape sequence parser's state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum ParserState {
     #[default]

@@ -74,7 +74,6 @@ impl Logger {
     }
 }
 
-/// The wall clock.
 pub(crate) fn timestamp() -> Timestamp {
     let at = std::time::SystemTime::now()
         .duration_since(std::time::UNIX_EPOCH)

@@ -61,12 +61,10 @@ impl Metrics {
             .collect();
     }
 
-    /// Whether there is a file.
     pub(crate) const fn is_on(&self) -> bool {
         self.file.is_some()
     }
 
-    /// Counts a request.
     pub(crate) fn call(&mut self, method: &str, path: &str, refused: bool) {
         let group = match method {
             "GET" => "get_api_requests",

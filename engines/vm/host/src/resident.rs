@@ -4,7 +4,6 @@ use vm_memory::{GuestMemoryBackend, GuestMemoryRegion, MemoryRegionAddress};
 
 use qd_vm::devices::Memory;
 
-/// Bytes of a page on x86-64.
 const PAGE: usize = 4096;
 /// Pages per `mincore` call.
 const STEP: usize = 1 << 16;
@@ -22,8 +21,9 @@ pub(crate) fn resident(memory: &Memory) -> u64 {
         while done < len {
             let n = (len - done).min(STEP * PAGE);
             #[allow(unsafe_code)]
-            // SAFETY: the range lies within a mapping that `memory` owns and keeps for the length of this borrow; the kernel
-            // writes one byte for each of its pages, of which there are `STEP` at the most, and reads none of the memory.
+            // SAFETY: the range lies within a mapping that `memory` owns and keeps for the length of this borrow; the
+            // kernel writes one byte for each of its pages, of which there are `STEP` at the most, and reads none of
+            // the memory.
             let failed = unsafe { libc::mincore(start.wrapping_add(done).cast(), n, pages.as_mut_ptr()) } != 0;
             if failed {
                 break;

@@ -56,7 +56,6 @@ fn create(dir: &Path) -> Create {
     }
 }
 
-/// The strings of a JSON array.
 fn strings(list: &Value) -> impl Iterator<Item = &str> {
     list.as_array().into_iter().flatten().filter_map(Value::as_str)
 }

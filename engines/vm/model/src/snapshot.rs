@@ -91,7 +91,8 @@ pub struct Load {
     /// Other backing files, by drive id. Not part of the API.
     #[serde(skip)]
     pub drive_overrides: std::collections::BTreeMap<String, String>,
-    /// What `PUT /serial` configured before the load; a snapshot's own setting is not restored. Not part of the request.
+    /// What `PUT /serial` configured before the load; a snapshot's own setting is not restored. Not part of the
+    /// request.
     #[serde(skip)]
     pub serial: Option<crate::config::Serial>,
 }

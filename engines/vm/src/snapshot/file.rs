@@ -14,7 +14,6 @@ use crate::VmError;
 const MAGIC: &[u8; 8] = b"QDVMSNAP";
 pub(super) const VERSION: u32 = 1;
 const HEAD: usize = 20;
-/// Size limit of a state file.
 const MAX_FILE_BYTES: u64 = 64 << 20;
 
 pub(super) fn damaged(path: &str, why: &str) -> VmError {

@@ -212,7 +212,8 @@ fn advise_huge_pages(memory: &qd_vm_devices::Memory) {
     }
 }
 
-/// Returns the format version of a state file, as Firecracker prints one. Without a file, returns the one that is written.
+/// Returns the format version of a state file, as Firecracker prints one. Without a file, returns the one that is
+/// written.
 ///
 /// # Errors
 /// The file cannot be read or is not a state file.

@@ -1,7 +1,7 @@
 //! Moves a machine to another process of this host through files in memory.
 //!
-//! Unlike a restored snapshot, the result is the same machine: it keeps its generation ID, its drives, its kind of memory
-//! and the pages that its next diff snapshot must contain.
+//! Unlike a restored snapshot, the result is the same machine: it keeps its generation ID, its drives, its kind of
+//! memory and the pages that its next diff snapshot must contain.
 
 use std::fs::File;
 use std::io;

@@ -101,7 +101,6 @@ impl std::fmt::Debug for Mmds {
     }
 }
 
-/// The result of a path lookup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Lookup {
     Text(String),

@@ -62,7 +62,6 @@ struct Peer {
     port: u16,
 }
 
-/// A received TCP segment.
 struct Segment<'a> {
     peer: Peer,
     port: u16,
@@ -180,7 +179,6 @@ impl Connection {
         self.closed && self.peer_done && !self.owes_ack
     }
 
-    /// Processes a received segment.
     fn take(&mut self, s: &Segment<'_>, mmds: &Mmds, now: u64) {
         self.used = now;
         if s.flags & ACK != 0 {

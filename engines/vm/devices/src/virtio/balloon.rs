@@ -161,7 +161,6 @@ enum Role {
     Reporting,
 }
 
-/// Snapshot state.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 struct State {
     target: u32,

@@ -337,7 +337,6 @@ fn set_half(word: &mut u64, high: bool, value: u32) {
     *word = keep | u64::from(value) << if high { 32 } else { 0 };
 }
 
-/// The result of a write to the status register.
 enum StatusChange {
     Fine,
     Reset,

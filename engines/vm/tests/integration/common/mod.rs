@@ -51,7 +51,6 @@ impl Rig {
         Rig::config(&VmConfig::read(&text).unwrap(), dir)
     }
 
-    /// Boots a machine from a configuration.
     pub(crate) fn config(config: &VmConfig, dir: tempfile::TempDir) -> Rig {
         Rig::with(dir, |options| Machine::build(config, options))
     }
@@ -79,7 +78,6 @@ impl Rig {
         }
     }
 
-    /// Boots the test guest with the named test.
     pub(crate) fn test(name: &str, more: &str) -> Rig {
         let dir = tempfile::tempdir().unwrap();
         Rig::boot(qd_vm_guest::test().unwrap(), &format!("t={name}"), dir, more)

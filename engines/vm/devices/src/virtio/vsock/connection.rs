@@ -1,7 +1,7 @@
 //! One vsock connection between a Unix socket on the host and a program in the guest.
 //!
-//! Tracks the packets pending for the guest and the data buffered for the host. At most [`BUFFER_SIZE`] bytes of guest data
-//! are buffered. That limit is advertised as credit, and a guest that exceeds it gets a reset.
+//! Tracks the packets pending for the guest and the data buffered for the host. At most [`BUFFER_SIZE`] bytes of guest
+//! data are buffered. That limit is advertised as credit, and a guest that exceeds it gets a reset.
 
 use std::io::{self, Read, Write as _};
 use std::net::Shutdown;
@@ -20,7 +20,6 @@ const MAX_LINE_BYTES: usize = 32;
 /// Nanoseconds to wait for the host peer's `CONNECT` line or for a response from the guest.
 const RESPONSE_TIMEOUT: u64 = 2_000_000_000;
 
-/// The connection state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Phase {
     /// Waiting for the host peer's `CONNECT` line.
@@ -68,7 +67,6 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Creates a connection that the host initiated.
     pub(super) fn from_host(stream: UnixStream, now: u64) -> Connection {
         Connection {
             stream,
@@ -336,7 +334,6 @@ impl Connection {
         self.forwarded
     }
 
-    /// Handles an expired deadline.
     pub(super) fn expire(&mut self) {
         match self.phase {
             Phase::Handshake => self.phase = Phase::Gone,

@@ -30,7 +30,6 @@ const RX: usize = 0;
 const TX: usize = 1;
 const EVENT: usize = 2;
 const MAX_CONNECTIONS: usize = 1023;
-/// Maximum resets waiting for receive buffers.
 const MAX_PENDING_RESETS: usize = 256;
 /// Packets per call, so that other devices are not starved.
 const BATCH_LIMIT: u32 = 256;

@@ -10,7 +10,6 @@ pub(super) const HOST: u64 = 2;
 /// `VIRTIO_VSOCK_TYPE_STREAM`.
 const STREAM: u16 = 1;
 
-/// The packet's operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Op {
     Request,
