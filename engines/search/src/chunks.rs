@@ -33,14 +33,15 @@ use crate::worker::{Outcome, Worker};
 
 mod json;
 mod load;
-mod own;
+mod sink;
 mod total;
 mod worker;
 
 /// Smaller files are searched by one thread.
 const MIN_FILE_BYTES: u64 = 8 << 20;
 
-/// The size of a part, in bytes: small enough to stay in the processor's cache between searching it and counting its lines.
+/// The size of a part, in bytes: small enough to stay in the processor's cache between searching it and counting its
+/// lines.
 const PART: u64 = 512 << 10;
 
 /// The range of one page table. Faults within one contend for its lock, so large files use parts of this size.
@@ -58,7 +59,6 @@ const HEAD: usize = 64 << 10;
 /// With more lines of context than this on one side, a file is searched by one thread.
 const MAX_CONTEXT_LINES: usize = 1 << 10;
 
-/// The kind of output.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum OutputKind {
     Lines,
@@ -69,7 +69,6 @@ enum OutputKind {
     Any,
 }
 
-/// A file that can be searched in chunks.
 pub(crate) struct ChunkedSearch<'a> {
     plan: &'a Plan,
     show: OutputMode,
@@ -86,7 +85,6 @@ pub(crate) struct ChunkedSearch<'a> {
     marked: ColorSpecs,
 }
 
-/// The outcome of a chunked search.
 #[derive(Debug)]
 pub(crate) enum ChunkedOutcome {
     /// The search completed.
@@ -186,7 +184,6 @@ impl<'a> ChunkedSearch<'a> {
         })
     }
 
-    /// Searches all chunks and writes the results to `out`.
     pub(crate) fn search(&self, engine: &Engine, out: &mut (impl Write + Send)) -> io::Result<ChunkedOutcome> {
         match engine {
             Engine::Regex(matcher) => self.all(matcher, out),
@@ -228,7 +225,7 @@ impl<'a> ChunkedSearch<'a> {
         out: &mut (impl Write + Send),
     ) -> io::Result<ChunkedOutcome> {
         let started = Instant::now();
-        let total = Mutex::new(Total::new(out, self.gap(), self.plan.is_watched()));
+        let total = Mutex::new(Total::new(out, self.gap(), self.plan.flushes_immediately()));
         // A part is only a number, so all can be queued at once.
         let queue = OrderedQueue::full(0..parts, MAX_HELD_BYTES);
         on_all(file_threads, || {

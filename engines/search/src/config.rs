@@ -7,7 +7,6 @@ use bstr::ByteSlice;
 
 use crate::report::Report;
 
-/// The environment variable that names the file.
 const VARIABLE: &str = "RIPGREP_CONFIG_PATH";
 
 /// Returns the arguments from the configuration file, if any. Errors are reported and skipped.

@@ -7,10 +7,8 @@ use crate::error::Error;
 use crate::flags::low::{Boundary, Case, EngineChoice};
 use crate::plan::Plan;
 
-/// The largest stack that PCRE2's compiled patterns may use.
 const PCRE2_STACK: usize = 10 << 20;
 
-/// The patterns, ready to match.
 #[derive(Clone, Debug)]
 pub(crate) enum Engine {
     /// By the default engine.
@@ -20,7 +18,6 @@ pub(crate) enum Engine {
 }
 
 impl Engine {
-    /// Compiles the plan's patterns with the requested engine.
     pub(crate) fn new(plan: &Plan) -> Result<Engine, Error> {
         match plan.low.engine {
             EngineChoice::Default => match regex(plan) {

@@ -11,7 +11,6 @@ mod zsh;
 use crate::flags::Flag;
 use crate::flags::low::{Generate, Special};
 
-/// The version of ripgrep whose command line this is.
 const RIPGREP_VERSION: &str = "15.2.0";
 
 /// The text that a flag such as `--help` asks for, and the exit code with it.
@@ -26,7 +25,6 @@ pub(crate) fn special(special: Special, name: &str) -> (String, u8) {
     (text, 0)
 }
 
-/// The file that `--generate` asks for.
 pub(crate) fn file(kind: Generate, name: &str) -> String {
     match kind {
         Generate::Man => man::page(name),

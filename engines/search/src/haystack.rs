@@ -70,7 +70,6 @@ impl Haystack {
         }
     }
 
-    /// Whether this is standard input.
     pub(crate) fn is_stdin(&self) -> bool {
         self.stdin
     }

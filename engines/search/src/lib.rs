@@ -53,7 +53,7 @@ pub fn rg(args: impl IntoIterator<Item = OsString>, name: &str) -> u8 {
 /// `name` is as for [`rg`]. Its words after the first are passed as arguments when starting a watcher.
 pub fn search(args: impl IntoIterator<Item = OsString>, name: &str) -> u8 {
     let mut args: Vec<OsString> = args.into_iter().collect();
-    if !index::is_asked(&args) {
+    if !index::is_index_command(&args) {
         return rg(args, name);
     }
     let program: Vec<&str> = name.split(' ').skip(1).collect();

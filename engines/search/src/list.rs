@@ -9,7 +9,7 @@ use crate::haystack::Haystack;
 use crate::plan::Plan;
 
 /// A thread flushes its buffer above this size.
-const LISTED: usize = 16 << 10;
+const FLUSH_BYTES: usize = 16 << 10;
 
 /// One thread's buffer of paths, flushed only at path boundaries.
 pub(crate) struct List<'a> {
@@ -29,7 +29,7 @@ impl<'a> List<'a> {
             writer,
             failure,
             buffer: writer.buffer(),
-            limit: if plan.is_watched() { 0 } else { LISTED },
+            limit: if plan.flushes_immediately() { 0 } else { FLUSH_BYTES },
             plain: plan.color == termcolor::ColorChoice::Never && plan.low.path_separator.is_none(),
         }
     }

@@ -45,7 +45,6 @@ impl Slot {
     }
 }
 
-/// A memory map of the start of a file.
 pub(crate) struct MappedFile {
     map: Mmap,
     place: &'static Slot,
@@ -123,8 +122,9 @@ impl Drop for MappedFile {
 fn catches() -> bool {
     static CAUGHT: OnceLock<bool> = OnceLock::new();
     *CAUGHT.get_or_init(|| {
-        // SAFETY: `sysconf` has no conditions. A `sigaction` of zeros is a valid one, with the default action and an empty mask. The
-        // pointers are to values that live through the calls, and the handler is of the form that `SA_SIGINFO` asks for.
+        // SAFETY: `sysconf` has no conditions. A `sigaction` of zeros is a valid one, with the default action and an
+        // empty mask. The pointers are to values that live through the calls, and the handler is of the form that
+        // `SA_SIGINFO` asks for.
         unsafe {
             let page = libc::sysconf(libc::_SC_PAGESIZE);
             let mut before: libc::sigaction = std::mem::zeroed();

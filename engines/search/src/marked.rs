@@ -32,7 +32,6 @@ pub(crate) fn marks(list: &[UserColorSpec]) -> Option<ColorSpecs> {
     (!others.iter().any(|o| marks.contains(o))).then_some(specs)
 }
 
-/// The kind of the next write.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 enum NextWrite {
     #[default]
@@ -178,7 +177,6 @@ impl Text {
         }
     }
 
-    /// Adds a number.
     pub(crate) fn push_number(&mut self, number: u64) {
         let mut digits = [0; 20];
         self.bytes.extend_from_slice(decimal(number, &mut digits));
@@ -194,7 +192,6 @@ impl Text {
         self.bytes.len() + self.lines.len() * size_of::<(usize, u64)>()
     }
 
-    /// Appends literal bytes.
     pub(crate) fn push(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
     }

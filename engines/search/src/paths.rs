@@ -14,8 +14,8 @@ pub(crate) struct Stdin {
     pub(crate) used: bool,
 }
 
-/// The patterns of a search. Without `--regexp` and `--file` the first argument that is not a flag is the pattern, and is
-/// taken out of `positional`.
+/// The patterns of a search. Without `--regexp` and `--file` the first argument that is not a flag is the pattern, and
+/// is taken out of `positional`.
 pub(crate) fn patterns(
     sources: &[PatternSource],
     positional: &mut Vec<OsString>,
@@ -49,7 +49,6 @@ pub(crate) fn patterns(
     Ok(patterns)
 }
 
-/// The paths to search.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Paths {
     /// At least one path; `-` is standard input.
@@ -97,7 +96,6 @@ impl Paths {
         })
     }
 
-    /// Whether only standard input is searched.
     pub(crate) fn only_stdin(&self) -> bool {
         matches!(&self.all[..], [path] if path == Path::new("-"))
     }

@@ -23,7 +23,6 @@ use crate::paths::{Paths, Stdin, patterns};
 use crate::report::Report;
 use crate::worker::Printer;
 
-/// The maximum default thread count.
 const MAX_THREADS: usize = 12;
 
 /// With more paths than this, files are read in blocks.
@@ -64,7 +63,6 @@ pub(crate) struct Plan {
     hyperlinks: HyperlinkConfig,
 }
 
-/// Binary detection settings.
 #[derive(Clone, Debug)]
 pub(crate) struct BinaryFiles {
     /// In files that were named.
@@ -175,17 +173,14 @@ impl Plan {
         })
     }
 
-    /// Whether anything can match at all.
     pub(crate) fn can_match(&self) -> bool {
         (!self.patterns.is_empty() || self.low.invert_match) && self.low.max_count != Some(0)
     }
 
-    /// Whether the first match ends the search.
     pub(crate) fn stops_at_match(&self) -> bool {
         self.low.quiet && !self.stats
     }
 
-    /// Standard output, buffered as it should be.
     pub(crate) fn stdout(&self) -> grep_cli::StandardStream {
         let line = match self.low.buffer {
             Buffering::Auto => self.terminal,
@@ -200,7 +195,7 @@ impl Plan {
     }
 
     /// Returns whether output must be flushed immediately.
-    pub(crate) fn is_watched(&self) -> bool {
+    pub(crate) fn flushes_immediately(&self) -> bool {
         self.low.buffer == Buffering::Line || (self.terminal && self.low.buffer == Buffering::Auto)
     }
 
@@ -222,7 +217,6 @@ impl Plan {
         }
     }
 
-    /// A searcher for one thread.
     pub(crate) fn searcher(&self) -> Searcher {
         self.searcher_builder().build()
     }
@@ -324,7 +318,6 @@ impl Plan {
         builder
     }
 
-    /// A printer of paths.
     pub(crate) fn path_printer(&self) -> PathPrinterBuilder {
         let mut builder = PathPrinterBuilder::new();
         builder
@@ -339,7 +332,6 @@ impl Plan {
         self.low.null.then_some(0)
     }
 
-    /// The walk over everything that is to be searched.
     pub(crate) fn walk(&self, report: &Report) -> WalkBuilder {
         self.walk_over(&self.paths.all, Some(report))
     }

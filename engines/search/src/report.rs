@@ -54,7 +54,6 @@ impl Report {
         }
     }
 
-    /// Takes the buffered messages.
     pub(crate) fn take(&self) -> Vec<Message> {
         let held = self.held.as_ref();
         held.map_or_else(Vec::new, |h| {
@@ -72,7 +71,6 @@ impl Report {
         }
     }
 
-    /// Returns the program name.
     pub(crate) fn name(&self) -> &str {
         &self.name
     }
@@ -121,7 +119,6 @@ impl Report {
         emit(&self.name, &what);
     }
 
-    /// Whether there was an error.
     pub(crate) fn errored(&self) -> bool {
         self.errored.load(Relaxed)
     }

@@ -31,7 +31,6 @@ const EXIT_MATCH: u8 = 0;
 const EXIT_NO_MATCH: u8 = 1;
 pub(crate) const EXIT_ERROR: u8 = 2;
 
-/// Maximum files per batch in a sorted search.
 const MAX_BATCH: usize = 128;
 
 /// Bytes of finished sorted output that may wait before workers pause.
@@ -96,7 +95,6 @@ impl Tally {
     }
 }
 
-/// An item in the ordered work queue.
 enum Item {
     Haystack(Haystack),
     Message(Message),
@@ -381,14 +379,13 @@ impl Run<'_> {
                     (matched == Some(true), held.take())
                 }
             };
-            if worker.output().is_left() {
+            if worker.output().is_closed() {
                 return;
             }
             worker.output().end(matched, messages);
         }
     }
 
-    /// Lists files on this thread.
     fn list_one_by_one(&self) -> Result<bool, Error> {
         let mut printer = self.plan.path_printer().build(self.plan.stdout());
         let mut any = false;

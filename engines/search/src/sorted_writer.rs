@@ -5,7 +5,6 @@ use std::io::{self, Write};
 use crate::plan::Plan;
 use crate::report::{Message, Report};
 
-/// The output of one batch.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Results {
     bytes: Vec<u8>,
@@ -30,7 +29,6 @@ impl Results {
         }
     }
 
-    /// Adds all that was printed.
     pub(crate) fn print(&mut self, bytes: &[u8]) {
         self.bytes = bytes.to_vec();
     }
@@ -68,7 +66,7 @@ impl<W: Write> SortedWriter<W> {
         SortedWriter {
             out: io::BufWriter::with_capacity(1 << 16, out),
             separator,
-            watched: plan.is_watched(),
+            watched: plan.flushes_immediately(),
             begun: false,
             left_out: 0,
             matched: false,

@@ -34,7 +34,6 @@ impl<'a> Spool<'a> {
         }
     }
 
-    /// Starts batch `number`.
     pub(crate) fn begin(&mut self, number: u64) {
         self.buffer.clear();
         (self.results, self.number, self.left) = (Results::default(), number, false);
@@ -45,7 +44,6 @@ impl<'a> Spool<'a> {
         self.results.add(self.buffer.len(), matched, messages);
     }
 
-    /// Takes the buffered results.
     pub(crate) fn take(&mut self) -> Results {
         let mut results = std::mem::take(&mut self.results);
         results.print(self.buffer.as_slice());
@@ -54,7 +52,7 @@ impl<'a> Spool<'a> {
     }
 
     /// Returns whether output has failed or was stopped.
-    pub(crate) fn is_left(&self) -> bool {
+    pub(crate) fn is_closed(&self) -> bool {
         self.left
     }
 
@@ -136,7 +134,7 @@ mod tests {
             spool.end(true, Vec::new());
             assert_eq!(*passed.lock().unwrap(), [(7, true); 2]);
             sheet.lock().unwrap().write(spool.take(), &report).unwrap();
-            assert!(sheet.lock().unwrap().matched && !spool.is_left());
+            assert!(sheet.lock().unwrap().matched && !spool.is_closed());
             sheet.into_inner().unwrap().end(b"").unwrap();
         }
         assert_eq!(out, ["first\n".to_owned(), "\nsecond\n".repeat(5)].concat().as_bytes());
@@ -148,6 +146,6 @@ mod tests {
         let mut spool = Spool::new(Buffer::no_color(), 1, &pass);
         spool.begin(0);
         spool.write_all(b"one").unwrap();
-        assert!(spool.write_all(b"two").is_err() && spool.is_left());
+        assert!(spool.write_all(b"two").is_err() && spool.is_closed());
     }
 }

@@ -30,7 +30,6 @@ const MAX_WHOLE_FILE_BYTES: u64 = 1 << 30;
 /// A buffer that grew beyond this size for one file is freed afterwards.
 const MAX_RETAINED_BUFFER: usize = 64 << 20;
 
-/// Prints what a search finds.
 #[derive(Clone, Debug)]
 pub(crate) enum Printer<W> {
     Standard(Standard<W>),
@@ -48,14 +47,12 @@ impl<W: WriteColor> Printer<W> {
     }
 }
 
-/// The result of searching one haystack.
 #[derive(Debug)]
 pub(crate) struct Outcome {
     pub(crate) matched: bool,
     pub(crate) stats: Option<Stats>,
 }
 
-/// The input of one search.
 enum Source<'a> {
     File(File),
     Bytes(&'a [u8]),
@@ -101,7 +98,6 @@ impl<W: WriteColor> Worker<W> {
         })
     }
 
-    /// Returns the printer's writer.
     pub(crate) fn output(&mut self) -> &mut W {
         self.printer.output()
     }
@@ -120,7 +116,6 @@ impl<W: WriteColor> Worker<W> {
                 .is_some_and(|u| u.get_matcher().has_command(path))
     }
 
-    /// Searches one haystack.
     pub(crate) fn search(&mut self, haystack: &Haystack) -> io::Result<Outcome> {
         let binary = if haystack.is_named() {
             &self.binary.named

@@ -25,12 +25,10 @@ const MERGE_BUFFER_BYTES: usize = 32 << 20;
 /// Total file size per batch, in bytes.
 const BATCH: u64 = 32 << 20;
 
-/// Maximum files per batch.
 const MAX_BATCH_FILES: usize = 4096;
 
 const READ: usize = 256 << 10;
 
-/// A cancellation flag.
 pub(crate) type CancelFlag = AtomicBool;
 
 /// Reads `files` under `root` and writes their trigrams as sorted runs into `scratch`.
@@ -103,7 +101,6 @@ fn batches(files: &[(Vec<u8>, Stamp)]) -> Vec<&[(Vec<u8>, Stamp)]> {
     batches
 }
 
-/// The result of indexing one batch.
 #[derive(Default)]
 struct Batch {
     files: Vec<Entry>,
@@ -122,7 +119,6 @@ struct Worker<'a> {
     most_pairs: usize,
 }
 
-/// The reason why reading a file stopped early.
 enum ReadError {
     /// This file is unreadable.
     File,

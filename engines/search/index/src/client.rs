@@ -25,12 +25,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(3);
 
 const MAX_RESPONSE_BYTES: u32 = 64 << 20;
 
-/// The socket's name in the directory of the index.
 const SOCKET: &str = "watch";
 
 const MAX_SOCKET_PATH: usize = 100;
 
-/// A request to the watcher.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[repr(u8)]
 pub(crate) enum Request {
@@ -52,7 +50,6 @@ impl Request {
 
 pub(crate) const REQUEST_BYTES: usize = 9;
 
-/// The watcher's response.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub(crate) struct Reply {
     pub(crate) pid: u32,
@@ -83,7 +80,6 @@ pub(crate) fn socket(dir: &Path) -> Result<(PathBuf, Option<OwnedFd>), Error> {
     ))
 }
 
-/// A request that is waiting for its response.
 #[derive(Debug)]
 pub(crate) struct PendingRequest {
     stream: UnixStream,

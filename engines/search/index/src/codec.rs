@@ -3,10 +3,8 @@
 /// The number of gaps that share a Rice parameter.
 const CHUNK: usize = 64;
 
-/// The largest parameter.
 const MAX_LOW_BITS: u32 = 31;
 
-/// The input is not a valid encoding.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Malformed;
 
@@ -71,8 +69,8 @@ impl Bits<'_> {
     }
 }
 
-/// Appends an ascending list: for every [`CHUNK`] gaps five bits with a parameter, then for each gap less one its high part in
-/// unary and its low bits.
+/// Appends an ascending list: for every [`CHUNK`] gaps five bits with a parameter, then for each gap less one its high
+/// part in unary and its low bits.
 pub(crate) fn put_list(list: &[u32], to: &mut Vec<u8>) {
     let mut bits = Bits { to, held: 0, count: 0 };
     let mut next = 0_u64;

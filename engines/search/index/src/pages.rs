@@ -20,7 +20,6 @@ const FOOTER: usize = 8 + 8 + 8 + 8 + 4 + 4;
 /// Identifies the format and its version.
 const MAGIC: &[u8; 8] = b"qdngram1";
 
-/// Writes a checksummed file sequentially.
 pub(crate) struct Writer {
     to: BufWriter<File>,
     path: PathBuf,
@@ -46,7 +45,6 @@ impl Writer {
         })
     }
 
-    /// How many bytes were written.
     pub(crate) fn position(&self) -> u64 {
         self.length
     }
@@ -100,7 +98,6 @@ impl Writer {
     }
 }
 
-/// Reads ranges of a checksummed file.
 #[derive(Debug)]
 pub(crate) struct Reader {
     file: File,
@@ -161,12 +158,10 @@ impl Reader {
         &self.path
     }
 
-    /// Returns a corruption error for this file.
     pub(crate) fn corrupt(&self, what: &'static str) -> Error {
         Error::corrupt(&self.path, what)
     }
 
-    /// The `length` bytes at `place`.
     pub(crate) fn read(&self, place: u64, length: usize) -> Result<Vec<u8>, Error> {
         let end = place.checked_add(length as u64).filter(|end| *end <= self.length);
         let end = end.ok_or_else(|| self.corrupt("offset out of range"))?;
@@ -192,7 +187,6 @@ impl Reader {
         Ok(bytes)
     }
 
-    /// Compares every page with its checksum.
     pub(crate) fn verify(&self) -> Result<(), Error> {
         let step = 256 * PAGE as u64;
         for place in (0..self.length).step_by(step as usize) {

@@ -255,7 +255,6 @@ impl MatchInfo {
         self.exact.as_ref().unwrap_or(&self.suffix)
     }
 
-    /// Everything known as a query.
     fn all(mut self) -> Query {
         match self.exact.take() {
             Some(exact) => self.note(strings(&exact)),

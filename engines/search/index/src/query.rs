@@ -216,7 +216,6 @@ fn unescaped(text: &[u8]) -> Vec<u8> {
     out
 }
 
-/// A set of blocks, or of files.
 #[derive(Clone, Debug)]
 struct Bits(Vec<u64>);
 

@@ -21,7 +21,6 @@ pub(crate) const GROUP: usize = 16;
 /// Groups to read between cancellation checks.
 pub(crate) const GROUPS_AT_ONCE: usize = 64;
 
-/// Buckets of grams.
 pub(crate) const BUCKETS: usize = 1 << 16;
 
 /// Size of a bucket's directory entry: the offsets of its table entries and of its lists.
@@ -30,7 +29,6 @@ pub(crate) const BUCKET: usize = 4 + 8;
 /// Size of a group's directory entry: its first block and the offset of its files.
 pub(crate) const GROUP_ENTRY: usize = 4 + 4;
 
-/// The table of contents.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub(crate) struct Contents {
     pub(crate) blocks: u32,
@@ -51,7 +49,6 @@ pub(crate) struct Contents {
     pub(crate) unsure_count: u32,
 }
 
-/// A file in a segment.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Entry {
     pub(crate) path: Vec<u8>,
@@ -87,7 +84,6 @@ impl Postings {
     }
 }
 
-/// An open segment.
 #[derive(Debug)]
 pub(crate) struct Segment {
     reader: Reader,
@@ -121,7 +117,6 @@ impl Segment {
         self.reader.path()
     }
 
-    /// Compares every page with its checksum.
     pub(crate) fn verify(&self) -> Result<(), Error> {
         self.reader.verify()
     }
@@ -186,7 +181,6 @@ impl Segment {
         }
     }
 
-    /// Calls `each` with the opaque blocks.
     pub(crate) fn opaque(&self, each: impl FnMut(u32)) -> Result<(), Error> {
         self.malformed(codec::list(
             &self.contents.opaque,
@@ -204,7 +198,6 @@ impl Segment {
         ))
     }
 
-    /// How many groups of files there are.
     pub(crate) fn group_count(&self) -> usize {
         self.groups.len()
     }
@@ -272,7 +265,6 @@ impl Segment {
         Ok(low)
     }
 
-    /// All files with their stamps.
     pub(crate) fn files(&self, wanted: CancelToken<'_>) -> Result<Vec<Entry>, Error> {
         let stamps = self
             .reader
@@ -299,7 +291,6 @@ fn word(bytes: &[u8], at: usize) -> u32 {
     u32::from_le_bytes(word)
 }
 
-/// Appends a trigram's table entry.
 pub(crate) fn put_entry(gram: u32, postings: &Postings, to: &mut Vec<u8>) {
     to.push(gram as u8);
     match postings {

@@ -77,7 +77,6 @@ pub(crate) fn now() -> i128 {
         .map_or(0, |d| i128::try_from(d.as_nanos()).unwrap_or(i128::MAX))
 }
 
-/// Whether any process has a file open for writing.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Writers {
     None,

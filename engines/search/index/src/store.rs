@@ -22,10 +22,8 @@ use crate::segment::{Entry, Segment};
 use crate::stamp::{Stamp, now};
 use crate::tree::{self, Tree};
 
-/// The format version.
 const FORMAT: u32 = 2;
 
-/// The file that names the segments.
 const MANIFEST: &str = "manifest";
 
 /// At this count, all segments are merged into one.
@@ -151,7 +149,6 @@ pub(crate) struct Manifest {
     pub(crate) made: i128,
 }
 
-/// A manifest's reference to a segment.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub(crate) struct SegmentRef {
     name: String,
@@ -307,7 +304,6 @@ impl Index {
         Ok(all)
     }
 
-    /// Returns all live files in segment order.
     pub(crate) fn entries_in_segments(&self, wanted: CancelToken<'_>) -> Result<Vec<(usize, u32, Entry)>, Error> {
         let mut all = Vec::new();
         for (number, (segment, named)) in self.segments.iter().zip(&self.manifest.segments).enumerate() {
@@ -429,7 +425,6 @@ fn remove_leftovers(dir: &Path, manifest: Option<&Manifest>) {
     }
 }
 
-/// Returns the directories with invalid ignore rules.
 fn bad_rules(root: &Path, tree: &Tree) -> Vec<Vec<u8>> {
     let rules = tree
         .files

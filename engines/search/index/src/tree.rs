@@ -23,7 +23,6 @@ pub(crate) struct Tree {
     pub(crate) trouble: Vec<Vec<u8>>,
 }
 
-/// The path below a root.
 pub(crate) fn below(root: &Path, relative: &[u8]) -> PathBuf {
     if relative.is_empty() {
         return root.to_owned();
@@ -46,7 +45,6 @@ pub(crate) fn is_in(path: &[u8], dir: &[u8]) -> bool {
     }
 }
 
-/// `dir` and `name` as a path.
 pub(crate) fn join(dir: &[u8], name: &[u8]) -> Vec<u8> {
     if dir.is_empty() {
         return name.to_vec();
@@ -54,7 +52,6 @@ pub(crate) fn join(dir: &[u8], name: &[u8]) -> Vec<u8> {
     [dir, b"/", name].concat()
 }
 
-/// The directory a path is in.
 pub(crate) fn parent(path: &[u8]) -> &[u8] {
     memchr::memrchr(b'/', path).map_or(b"", |slash| &path[..slash])
 }
@@ -65,8 +62,8 @@ struct Queue {
     failure: Option<Error>,
 }
 
-/// Lists everything in the directory `start` below `root`, which must all be on `device`, except the directory `except`; in
-/// order.
+/// Lists everything in the directory `start` below `root`, which must all be on `device`, except the directory
+/// `except`; in order.
 pub(crate) fn list(root: &Path, start: &[u8], device: u64, except: Option<&[u8]>) -> Result<Tree, Error> {
     let mut tree = gather(root, start, device, except, CancelToken::NEVER)?;
     tree.dirs.sort_unstable_by(|a, b| order(&a.0, &b.0));

@@ -39,7 +39,6 @@ const UPDATE_FILES: usize = 500;
 /// The total size of changed files that triggers an update.
 const UPDATE_BYTES: u64 = 64 << 20;
 
-/// The minimum interval between updates.
 const UPDATE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The minimum interval between the timestamp sweeps that follow searches.
@@ -50,7 +49,6 @@ const AUDIT_INTERVAL: Duration = Duration::from_secs(1800);
 
 const AUDIT_SAMPLES: usize = 100;
 
-/// The maximum backoff after failed updates.
 const MAX_BACKOFF: Duration = Duration::from_secs(600);
 
 /// How long the tree must be quiet before the rescan after lost events.

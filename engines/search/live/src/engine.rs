@@ -29,12 +29,11 @@ use crate::{
     work::Fault,
 };
 
-/// The interval between progress updates of a running query.
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(33);
 /// How long the previous results stay visible while a new query has no match yet.
 const LINGER: Duration = Duration::from_millis(150);
 /// How long a query's results may be reused to narrow an extended query. Files can change meanwhile.
-const FRESH: Duration = Duration::from_secs(10);
+const MAX_RESULT_AGE: Duration = Duration::from_secs(10);
 
 /// Engine configuration.
 #[derive(Clone)]
@@ -188,7 +187,6 @@ impl From<JoinError> for LiveError {
 #[derive(Debug)]
 pub struct LiveEngine;
 
-/// Emits a record for a finished replacement or undo.
 fn emit_record(cx: &Context<LiveEngine>, done: &Replace) {
     let (word, report) = match done {
         Replace::Applied(r) => ("replaced", r),
@@ -281,7 +279,7 @@ impl Engine for LiveEngine {
                 }
                 (number, done) = looking => {
                     state.looking = None;
-                    state.took(number, done?);
+                    state.publish_page(number, done?);
                 }
                 done = job => {
                     state.job = None;
@@ -295,7 +293,7 @@ impl Engine for LiveEngine {
                     }
                 }
             }
-            state.plan_on();
+            state.start_deferred_plan();
             state.refresh_page();
             let snapshot = state.snapshot();
             cx.publish(snapshot);

@@ -24,8 +24,7 @@ use crate::{
     work::{VisitResult, Work},
 };
 
-/// The most threads that walk and search.
-const THREADS: usize = 8;
+const MAX_THREADS: usize = 8;
 
 /// Candidates that a thread takes at once.
 const BATCH: usize = 8;
@@ -76,7 +75,7 @@ impl Files {
         Self {
             root: root.into(),
             index: None,
-            threads: cores.clamp(1, THREADS),
+            threads: cores.clamp(1, MAX_THREADS),
         }
     }
 
@@ -273,7 +272,6 @@ impl Source for Files {
     }
 }
 
-/// One file.
 struct OneFile {
     path: PathBuf,
     id: Vec<u8>,
@@ -311,7 +309,6 @@ pub(crate) fn open_regular(path: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-/// Seeks to offset `at`.
 pub(crate) fn from(mut file: File, at: u64) -> io::Result<File> {
     if at > 0 {
         file.seek(SeekFrom::Start(at))?;

@@ -17,7 +17,6 @@ use crate::{
 /// Only this many bytes at the end of a history file are read.
 const MAX_FILE_BYTES: u64 = 16 << 20;
 
-/// The format of a history file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Shell {
     Bash,

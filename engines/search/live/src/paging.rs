@@ -24,7 +24,6 @@ const MAX_LINE_BYTES: usize = 1024;
 const BEFORE: u64 = 60;
 /// The most bytes that are read around a line for its context, in each direction.
 const MAX_CONTEXT_BYTES: u64 = 16 * 1024;
-/// The most matches that are marked in one line.
 const MAX_MARKS: usize = 200;
 
 /// The part of the result list to load.
@@ -205,7 +204,6 @@ fn to_text(bytes: &[u8], marks: &[Range<usize>]) -> (String, Vec<Range<usize>>) 
     (text, out)
 }
 
-/// A matching line with its text.
 fn line_row(opened: &TextReader<'_>, compiled: &CompiledQuery, place: Position, entry: Entry) -> Row {
     let skip = if entry.column > MAX_LINE_BYTES as u64 / 2 {
         entry.column - BEFORE

@@ -220,7 +220,6 @@ impl Query {
         })
     }
 
-    /// Compiles the globs relative to `root`.
     pub(crate) fn overrides(&self, root: &Path) -> Result<Override, QueryError> {
         let mut b = OverrideBuilder::new(root);
         for (span, w) in words(&self.globs) {

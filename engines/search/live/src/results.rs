@@ -15,14 +15,13 @@ use parking_lot::Mutex;
 #[allow(deprecated)]
 pub use crate::compat::Place;
 
-/// Lines in a block.
 pub(crate) const BLOCK_LINES: usize = 1024;
 /// Bytes of blocks that are kept in memory.
-const MEMORY: usize = 16 << 20;
+const MAX_MEMORY_BYTES: usize = 16 << 20;
 /// Bytes of names that are kept.
-const NAMES: usize = 48 << 20;
+const MAX_NAME_BYTES: usize = 48 << 20;
 /// Haystacks that are listed.
-const GROUPS: usize = 1_000_000;
+const MAX_GROUPS: usize = 1_000_000;
 
 /// A line that matches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -166,7 +165,7 @@ pub struct Results {
 
 impl Default for Results {
     fn default() -> Self {
-        Self::with_memory(MEMORY)
+        Self::with_memory(MAX_MEMORY_BYTES)
     }
 }
 
@@ -229,7 +228,7 @@ impl Results {
         s.totals.groups += u64::from(group.is_none());
         let fits = match group {
             Some(g) => g != NONE,
-            None => s.groups.len() < GROUPS && s.names.len() + name.len() <= NAMES,
+            None => s.groups.len() < MAX_GROUPS && s.names.len() + name.len() <= MAX_NAME_BYTES,
         };
         let at = if fits { s.data.append(&bytes, self.bound) } else { None };
         let Some(at) = at else {

@@ -63,7 +63,6 @@ impl Text {
     }
 }
 
-/// A reader over shared bytes.
 struct SharedReader(Cursor<Arc<[u8]>>);
 
 impl Read for SharedReader {

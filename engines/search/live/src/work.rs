@@ -23,13 +23,13 @@ use crate::{
 /// cancellation latency.
 const LINE_LIMIT: usize = 4 << 20;
 /// Bytes read and searched between cancellation checks.
-const READ: usize = 64 * 1024;
+const READ_SIZE: usize = 64 * 1024;
 /// Errors that are stored. Further ones are only counted.
 const MAX_FAULTS: usize = 1000;
 /// The maximum delay before a haystack's matches are published.
-const HAND_OVER: Duration = Duration::from_millis(20);
+const FLUSH_INTERVAL: Duration = Duration::from_millis(20);
 /// The most matches that are counted in one line.
-const LINE_MATCHES: u32 = 10_000;
+const MAX_LINE_MATCHES: u32 = 10_000;
 
 /// Whether to continue with the next haystack.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -159,7 +159,6 @@ impl<'a> Work<'a> {
         self.progress.fault(what, why);
     }
 
-    /// Records the outcome of the index query.
     pub(crate) fn index(&self, said: Result<usize, IndexUnavailable>) {
         *self.progress.index.lock() = Some(said);
     }
@@ -220,7 +219,7 @@ impl Visitor<'_> {
             fresh: true,
         };
         let done = self.searcher.search_reader(&self.matcher, reader, &mut sink);
-        sink.hand_over();
+        sink.flush();
         if !work.token.is_live() {
             return VisitResult::Stop;
         }
@@ -249,7 +248,7 @@ impl Read for CancellableReader<'_> {
         if !self.token.is_live() {
             return Err(io::Error::other("cancelled"));
         }
-        let room = buf.len().min(READ);
+        let room = buf.len().min(READ_SIZE);
         let n = self.inner.read(buf.get_mut(..room).unwrap_or_default())?;
         self.bytes.fetch_add(n as u64, Ordering::Relaxed);
         Ok(n)
@@ -268,7 +267,7 @@ struct MatchSink<'a> {
 }
 
 impl MatchSink<'_> {
-    fn hand_over(&mut self) {
+    fn flush(&mut self) {
         if self.lines.is_empty() {
             return;
         }
@@ -297,7 +296,7 @@ impl Sink for MatchSink<'_> {
                     column = found.start() as u64;
                 }
                 count += 1;
-                count < LINE_MATCHES && self.work.token.is_live()
+                count < MAX_LINE_MATCHES && self.work.token.is_live()
             })
             .map_err(io::Error::other)?;
         self.lines.push(Entry {
@@ -307,9 +306,9 @@ impl Sink for MatchSink<'_> {
             matches: count.max(1),
         });
         let often = std::mem::take(&mut self.fresh) && self.work.progress.first.load(Ordering::Relaxed) == 0;
-        let late = || self.lines.len().is_multiple_of(64) && self.handed.elapsed() >= HAND_OVER;
+        let late = || self.lines.len().is_multiple_of(64) && self.handed.elapsed() >= FLUSH_INTERVAL;
         if often || self.lines.len() >= BLOCK_LINES || late() {
-            self.hand_over();
+            self.flush();
         }
         Ok(true)
     }

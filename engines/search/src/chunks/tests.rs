@@ -4,7 +4,6 @@ use super::*;
 use crate::flags::{low::Mode, parse};
 use crate::report::Report;
 
-/// A small generator of numbers (xorshift).
 struct Rng(u64);
 
 impl Rng {

@@ -4,7 +4,6 @@ use std::io::{self, Write};
 
 use crate::marked::Text;
 
-/// The result of one chunk.
 pub(super) enum ChunkResult {
     Lines(ChunkOutput),
     /// The chunk needs a whole-file search.
@@ -12,7 +11,6 @@ pub(super) enum ChunkResult {
     Failed(io::Error),
 }
 
-/// A chunk's output and statistics.
 #[derive(Debug, Default)]
 pub(super) struct ChunkOutput {
     /// The chunk's number.
@@ -40,7 +38,6 @@ pub(super) struct ChunkOutput {
     pub(super) begin: Vec<u8>,
 }
 
-/// The combined output and statistics.
 pub(super) struct Total<W> {
     pub(super) out: CountingWriter<W>,
     /// The context separator.
@@ -104,7 +101,6 @@ impl<W: Write> Total<W> {
     }
 }
 
-/// Counts what is written.
 pub(super) struct CountingWriter<W> {
     to: W,
     pub(super) count: u64,

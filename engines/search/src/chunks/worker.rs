@@ -12,7 +12,7 @@ use qd_core::PageBuffer;
 use termcolor::NoColor;
 
 use super::load::Window;
-use super::own::{ChunkSink, Counter, Nul};
+use super::sink::{ChunkSink, Counter, Nul};
 use super::total::{ChunkOutput, ChunkResult, Total};
 use super::{ChunkedSearch, OutputKind, json};
 use crate::marked::MarkingWriter;
@@ -29,7 +29,6 @@ pub(super) struct ChunkWorker<'a, M> {
     buffer: PageBuffer,
 }
 
-/// Prints what is shown of a chunk.
 enum Printer {
     Lines(Box<Standard<MarkingWriter>>),
     Json(JSON<Vec<u8>>),
@@ -248,7 +247,8 @@ impl<'a, M: Matcher> ChunkWorker<'a, M> {
         })
     }
 
-    /// How many lines the chunk has, if they are numbered. The searcher has counted them up to the last one that is shown.
+    /// How many lines the chunk has, if they are numbered. The searcher has counted them up to the last one that is
+    /// shown.
     fn lines(&self, text: &[u8], window: &Window, last: Option<(u64, usize)>) -> u64 {
         if !self.chunks.plan.line_number {
             return 0;

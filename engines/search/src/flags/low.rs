@@ -100,7 +100,6 @@ pub(crate) enum Special {
     VersionPcre2,
 }
 
-/// The operation to perform.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Mode {
     /// Search, with this output mode.
@@ -119,7 +118,6 @@ impl Default for Mode {
     }
 }
 
-/// The output mode of a search.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum OutputMode {
     Lines,
@@ -140,7 +138,6 @@ pub(crate) enum Generate {
     PowerShell,
 }
 
-/// Where a pattern comes from.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum PatternSource {
     /// The command line.
@@ -168,7 +165,6 @@ pub(crate) enum Boundary {
     Word,
 }
 
-/// Output buffering.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) enum Buffering {
     #[default]
@@ -177,7 +173,6 @@ pub(crate) enum Buffering {
     Block,
 }
 
-/// Whether case matters.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) enum Case {
     #[default]
@@ -186,7 +181,6 @@ pub(crate) enum Case {
     Smart,
 }
 
-/// When output is coloured.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) enum ColorChoice {
     Never,
@@ -256,7 +250,6 @@ impl<const C: u8, const N: usize> Default for Separator<C, N> {
     }
 }
 
-/// How bytes become text.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) enum Encoding {
     /// By the byte order mark, UTF-8 without one.
@@ -268,7 +261,6 @@ pub(crate) enum Encoding {
     Named(grep_searcher::Encoding),
 }
 
-/// Which engine matches.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) enum EngineChoice {
     #[default]
@@ -277,14 +269,12 @@ pub(crate) enum EngineChoice {
     Auto,
 }
 
-/// The log level.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Logging {
     Debug,
     Trace,
 }
 
-/// The `--mmap` setting.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) enum Mmap {
     #[default]
@@ -293,14 +283,12 @@ pub(crate) enum Mmap {
     Never,
 }
 
-/// The order of the output.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Sort {
     pub(crate) by: SortBy,
     pub(crate) reverse: bool,
 }
 
-/// What files are sorted by.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum SortBy {
     Path,

@@ -45,7 +45,6 @@ fn settle(low: &LowArgs, report: &Report) {
     });
 }
 
-/// Reads one sequence of arguments.
 pub(crate) fn parse(arguments: impl Iterator<Item = OsString>) -> Result<LowArgs, Error> {
     let mut low = LowArgs::default();
     let mut parser = lexopt::Parser::from_args(arguments);

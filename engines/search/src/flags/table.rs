@@ -37,7 +37,6 @@ impl Group {
         Group::Other,
     ];
 
-    /// The heading in the help.
     pub(crate) fn heading(self) -> &'static str {
         match self {
             Group::Input => "INPUT OPTIONS",
@@ -51,7 +50,6 @@ impl Group {
     }
 }
 
-/// The shell completion for a flag's value.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Completion {
     Nothing,
@@ -61,7 +59,6 @@ pub(crate) enum Completion {
     Encoding,
 }
 
-/// One flag under all its names.
 #[derive(Debug)]
 pub(crate) struct Flag {
     /// The name after two dashes.
@@ -134,12 +131,10 @@ impl Flag {
     }
 }
 
-/// A flag without a value.
 const fn switch(long: &'static str, group: Group, effect: Effect) -> Flag {
     Flag::new(long, group, None, effect)
 }
 
-/// A flag with a value.
 const fn valued(long: &'static str, group: Group, value: &'static str, effect: Effect) -> Flag {
     Flag::new(long, group, Some(value), effect)
 }

@@ -7,7 +7,6 @@ use bstr::ByteVec;
 
 use crate::error::ValueError;
 
-/// The value given with a flag.
 #[derive(Debug)]
 pub(crate) enum Value {
     /// A switch, which has no value.
@@ -37,12 +36,10 @@ impl Value {
         Some(PathBuf::from(self.raw())).filter(|p| !p.as_os_str().is_empty())
     }
 
-    /// The value as text.
     pub(crate) fn text(self) -> Result<String, ValueError> {
         self.raw().into_string().map_err(|_| ValueError::NotUtf8)
     }
 
-    /// The value as a number.
     pub(crate) fn number<T>(self) -> Result<T, ValueError>
     where
         T: std::str::FromStr<Err = std::num::ParseIntError>,

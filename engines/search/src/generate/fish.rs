@@ -2,7 +2,6 @@
 
 use crate::flags::{Completion, Flag, all};
 
-/// The script.
 pub(super) fn script(name: &str) -> String {
     let (program, word) = super::program(name);
     let condition = word.map(|w| format!(" -n '__fish_seen_subcommand_from {w}'"));

@@ -7,7 +7,6 @@ use crate::flags::{Flag, Group, all};
 /// Lines of the long help are at most this wide.
 const WIDTH: usize = 79;
 
-/// A line for each flag.
 pub(super) fn short(name: &str) -> String {
     let width = all().map(|f| short_names(f).len()).max().unwrap_or(0);
     let mut out = head(name);
@@ -20,7 +19,6 @@ pub(super) fn short(name: &str) -> String {
     out
 }
 
-/// Returns the long help.
 pub(super) fn long(name: &str) -> String {
     let mut out = head(name);
     for group in Group::ALL {

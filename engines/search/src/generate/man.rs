@@ -3,7 +3,6 @@
 use super::version;
 use crate::flags::{Flag, Group, all};
 
-/// The whole page.
 pub(super) fn page(name: &str) -> String {
     let title = name.to_uppercase();
     let (bold, synopsis) = (

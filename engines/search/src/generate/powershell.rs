@@ -2,7 +2,6 @@
 
 use crate::flags::all;
 
-/// The script.
 pub(super) fn script(name: &str) -> String {
     let (program, word) = super::program(name);
     let only = word.map(|w| format!("  if (\"$($command.CommandElements[1])\" -ne '{w}') {{ return }}\n"));

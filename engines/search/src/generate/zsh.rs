@@ -2,7 +2,6 @@
 
 use crate::flags::{Completion, Flag, all};
 
-/// The script.
 pub(super) fn script(name: &str) -> String {
     let function = super::function(name);
     let mut arguments = Vec::new();

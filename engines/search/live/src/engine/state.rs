@@ -12,7 +12,7 @@ use tokio::{
     task::{JoinHandle, JoinSet},
 };
 
-use super::{Command, Config, FRESH, Replace, State, View};
+use super::{Command, Config, MAX_RESULT_AGE, Replace, State, View};
 use crate::{
     haystack::Source,
     paging::{Page, PageRequest, page},
@@ -51,7 +51,6 @@ impl Run {
     }
 }
 
-/// The state of one run of the engine.
 pub(super) struct EngineState {
     pub(super) sources: Arc<Vec<Arc<dyn Source>>>,
     pub(super) state: PathBuf,
@@ -172,7 +171,7 @@ impl EngineState {
         let base = [&self.next, &self.shown]
             .into_iter()
             .flatten()
-            .find(|r| matches!(r.ended, Some((at, true)) if at.elapsed() < FRESH))?;
+            .find(|r| matches!(r.ended, Some((at, true)) if at.elapsed() < MAX_RESULT_AGE))?;
         if !query.narrows(&base.compiled.query) || base.progress.fault_count() > 0 {
             return None;
         }
@@ -236,7 +235,7 @@ impl EngineState {
     }
 
     /// Publishes a loaded page.
-    pub(super) fn took(&mut self, number: u64, page: Page) {
+    pub(super) fn publish_page(&mut self, number: u64, page: Page) {
         if self.next.as_ref().is_some_and(|r| r.token.number() == number) {
             self.switch();
         }
@@ -245,7 +244,6 @@ impl EngineState {
         }
     }
 
-    /// Returns the current state for panes.
     pub(super) fn snapshot(&mut self) -> View {
         let v = &mut self.view;
         v.sources = Arc::clone(&self.sources);
@@ -327,7 +325,7 @@ impl EngineState {
     }
 
     /// Starts a deferred plan once the search has completed.
-    pub(super) fn plan_on(&mut self) {
+    pub(super) fn start_deferred_plan(&mut self) {
         if !self.running()
             && self.next.is_none()
             && let Some(template) = self.template.take()

@@ -20,7 +20,6 @@ pub struct Replacer {
     state: PathBuf,
 }
 
-/// A file's current contents and metadata.
 struct CurrentFile {
     file: File,
     meta: fs::Metadata,

@@ -14,7 +14,6 @@ use serde::{Deserialize, Serialize};
 
 use super::ReplaceError;
 
-/// The list's name.
 const LIST: &str = "journal.json";
 const MAX_JOURNALS: usize = 10;
 
@@ -111,7 +110,6 @@ impl Journal {
         }
     }
 
-    /// Keeps a file's old text.
     pub(super) fn keep(&self, name: &str, text: &[u8]) -> Result<(), ReplaceError> {
         let write = || {
             let mut f = qd_os::private::create(self.dir.join(name))?;

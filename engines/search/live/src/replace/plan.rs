@@ -7,12 +7,11 @@ use grep_matcher::{Captures, Matcher};
 use super::{ReplaceError, Stamp};
 use crate::{files::open_regular, haystack::Source, query::CompiledQuery, results::Results};
 
-/// Lines that may change in one plan.
 const MAX_HUNKS: usize = 200_000;
 /// Bytes of lines that may change in one plan.
-const BYTES: usize = 128 << 20;
+const MAX_PLAN_BYTES: usize = 128 << 20;
 /// The largest file that is changed.
-const FILE: u64 = 256 << 20;
+const MAX_FILE_BYTES: u64 = 256 << 20;
 const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
 /// Haystacks that are read from the list at once.
 const CHUNK: usize = 1024;
@@ -101,8 +100,8 @@ impl Plan {
                 if hunks > MAX_HUNKS {
                     return Err(ReplaceError::TooMuch(hunks, MAX_HUNKS));
                 }
-                if bytes > BYTES {
-                    return Err(ReplaceError::TooLong(BYTES >> 20));
+                if bytes > MAX_PLAN_BYTES {
+                    return Err(ReplaceError::TooLong(MAX_PLAN_BYTES >> 20));
                 }
             }
         }
@@ -126,11 +125,11 @@ fn of_file(path: PathBuf, title: String, compiled: &CompiledQuery, template: &st
     let skip = |e: std::io::Error| PlanError::Skip(e.to_string());
     let mut file = open_regular(&path).map_err(skip)?;
     let meta = file.metadata().map_err(skip)?;
-    if meta.len() > FILE {
-        return Err(PlanError::Skip(format!("larger than {} MiB", FILE >> 20)));
+    if meta.len() > MAX_FILE_BYTES {
+        return Err(PlanError::Skip(format!("larger than {} MiB", MAX_FILE_BYTES >> 20)));
     }
     let mut text = Vec::new();
-    (&mut file).take(FILE).read_to_end(&mut text).map_err(skip)?;
+    (&mut file).take(MAX_FILE_BYTES).read_to_end(&mut text).map_err(skip)?;
     if matches!(text.as_slice(), [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
         return Err(PlanError::Skip("UTF-16 is unsupported".to_owned()));
     }
@@ -193,7 +192,7 @@ fn hunks(text: &[u8], compiled: &CompiledQuery, template: &str) -> Result<Vec<Hu
             } else {
                 new.extend_from_slice(template.as_bytes());
             }
-            !is_empty && new.len() <= BYTES
+            !is_empty && new.len() <= MAX_PLAN_BYTES
         };
         matcher.captures_iter(content, &mut captures, replace).map_err(stop)?;
         if is_empty {
@@ -212,8 +211,8 @@ fn hunks(text: &[u8], compiled: &CompiledQuery, template: &str) -> Result<Vec<Hu
                 new,
             });
         }
-        if bytes > BYTES {
-            return Err(PlanError::Stop(ReplaceError::TooLong(BYTES >> 20)));
+        if bytes > MAX_PLAN_BYTES {
+            return Err(PlanError::Stop(ReplaceError::TooLong(MAX_PLAN_BYTES >> 20)));
         }
     }
     Ok(hunks)

@@ -27,7 +27,7 @@ fn filled(memory: usize, files: &[(&str, u64)]) -> Results {
 
 #[test]
 fn what_was_put_in_comes_out_from_memory_and_from_disk() {
-    for memory in [MEMORY, 100] {
+    for memory in [MAX_MEMORY_BYTES, 100] {
         let r = filled(memory, &[("b", 5000), ("a", 1), ("c", 70_000)]);
         assert_eq!(r.totals().lines, 75_001);
         assert_eq!(r.totals().unlisted, 0);
@@ -49,7 +49,7 @@ fn directories_stand_together() {
 
 #[test]
 fn the_list_takes_in_what_comes_later() {
-    let r = filled(MEMORY, &[("m", 1), ("c", 2)]);
+    let r = filled(MAX_MEMORY_BYTES, &[("m", 1), ("c", 2)]);
     r.push(None, 0, b"a", &[entry(1)]);
     r.push(None, 0, b"z", &[entry(1)]);
     assert_eq!(r.listed(), 2);
@@ -69,7 +69,7 @@ proptest! {
     {
         let files: Vec<(String, u64)> = sizes.iter().enumerate().map(|(i, n)| (format!("f{i}"), *n)).collect();
         let list: Vec<(&str, u64)> = files.iter().map(|(n, c)| (n.as_str(), *c)).collect();
-        let r = filled(MEMORY, &list);
+        let r = filled(MAX_MEMORY_BYTES, &list);
         let mut rows = Vec::new();
         for g in r.groups(0, 99) {
             rows.push(Position { group: g.id, line: None });

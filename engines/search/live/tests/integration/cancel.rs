@@ -16,7 +16,6 @@ use qd_search_live::{
 /// Bytes read and searched between cancellation checks.
 const STEP: u64 = 64 << 10;
 
-/// The longest line that is searched.
 const LONGEST_LINE: u64 = 4 << 20;
 
 /// Many texts of lines, or of one line, without a match. A certain read cancels the query.

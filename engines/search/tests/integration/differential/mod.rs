@@ -22,7 +22,6 @@ use std::process::{Command, Stdio};
 use rng::Rng;
 use words::{FLAGS, PATTERNS, VALUED};
 
-/// The user and group of `nobody`.
 const NOBODY: u32 = 65534;
 
 /// Flags whose output differs from ripgrep's by design.
@@ -40,7 +39,6 @@ struct Case {
     closed: bool,
 }
 
-/// What standard input is.
 enum Input {
     Nothing,
     File,

@@ -44,7 +44,6 @@ pub(super) struct ChunkSummary {
     pub(super) nul: Option<(usize, Range<usize>)>,
 }
 
-/// The action for one line.
 enum Line {
     Passed,
     LeftOut,
@@ -136,7 +135,6 @@ impl<S: Sink<Error = io::Error>> Sink for ChunkSink<S> {
     }
 }
 
-/// Counts lines that match.
 pub(super) struct Counter {
     pub(super) count: u64,
     /// The first one is enough.
