@@ -1,4 +1,4 @@
-//! Machines in a pane and from the command line: the demo guest at its prompt, its end and its next life.
+//! VMs in a pane and from the command line: the demo guest's console, crashes, restarts and snapshots.
 
 use crate::{
     harness::{House, until},
@@ -12,7 +12,7 @@ fn layout(house: &House, pane: &str) {
     );
 }
 
-/// A terminal with the demo guest at its prompt. Where no machine can run, the pane says why, and so does this.
+/// Opens a terminal at the demo guest's prompt. Skips the test with the pane's error if no VM can run here.
 pub(crate) fn demo(house: &House) -> Option<Term> {
     layout(house, "pane kind=\"vm\"");
     let t = house.term(&["--layout", "v"], 80, 24);
@@ -33,7 +33,7 @@ pub(crate) fn demo(house: &House) -> Option<Term> {
 }
 
 #[test]
-fn a_guest_is_spoken_with_crashes_and_lives_again() {
+fn a_guest_runs_commands_crashes_and_restarts() {
     let house = House::new();
     let Some(t) = demo(&house) else { return };
     t.wait_mode("RAW");
@@ -52,12 +52,14 @@ fn a_guest_is_spoken_with_crashes_and_lives_again() {
     house.ok(&["vm", "resume", "demo"]);
     t.wait_text("running");
     assert_eq!(house.ok(&["vm", "api", "get", "/"]).matches("Running").count(), 1);
-    // The menu of the pane, by the one key that is ours.
+    // The leader is the only key that the guest does not get.
     t.leader("a");
     t.wait_text("press Ctrl-Alt-Del");
     t.wait_mode("NAV");
     t.send("d");
     t.wait_text("to the first byte");
+    t.send("l");
+    t.wait_text("[api]");
     t.send("\x1b");
     t.wait_mode("RAW");
     t.send("crash\r");
@@ -77,11 +79,16 @@ fn a_guest_is_spoken_with_crashes_and_lives_again() {
     t.leader("a");
     t.wait_text("press Ctrl-Alt-Del");
     t.send("D");
-    t.wait_text("type demo and Enter");
+    t.wait_text("type demo to confirm");
     t.send("no\r");
-    t.wait_text("not its name");
+    t.wait_text("the name does not match demo");
+    t.send("\x1b");
+    t.wait_mode("RAW");
+    assert!(house.ok(&["vm", "ls"]).contains("running"));
+    t.leader("a");
+    t.wait_text("press Ctrl-Alt-Del");
     t.send("D");
-    t.wait_text("type demo and Enter");
+    t.wait_text("type demo to confirm");
     t.send("demo\r");
     t.wait_text("ended: stopped");
     house.ok(&["kill", "--all"]);
@@ -92,7 +99,7 @@ fn a_guest_is_spoken_with_crashes_and_lives_again() {
 }
 
 #[test]
-fn what_cannot_run_says_so_in_its_pane() {
+fn a_start_failure_is_shown_in_the_pane() {
     let house = House::new();
     let no_kernel = house.file("k", "no kernel");
     layout(
@@ -105,16 +112,16 @@ fn what_cannot_run_says_so_in_its_pane() {
     let t = house.term(&["--layout", "v"], 100, 24);
     t.wait_text("refused: ");
     t.wait_text("r tries again");
-    // The form for another one is filled with what there is.
+    // The form starts with the machine's settings.
     t.send("e");
     t.wait_text("vcpus");
     t.wait_text("32M");
     t.send("\x1b");
     t.wait_gone("vcpus");
-    let said = house.fails(&["vm", "run", "--kernel", "/none", "--cpus", "x"], 2);
-    assert!(said.contains("vCPUs"), "{said}");
-    let said = house.fails(&["vm", "run", "--config-file", "/none"], 1);
-    assert!(said.contains("/none"), "{said}");
+    let error = house.fails(&["vm", "run", "--kernel", "/none", "--cpus", "x"], 2);
+    assert!(error.contains("vCPUs"), "{error}");
+    let error = house.fails(&["vm", "run", "--config-file", "/none"], 1);
+    assert!(error.contains("/none"), "{error}");
 }
 
 #[test]
@@ -128,6 +135,7 @@ fn a_snapshot_becomes_another_machine() {
     t.leader("a");
     t.wait_text("take a snapshot");
     t.send("x");
+    t.wait_text("snapshots \u{b7} Esc closes");
     t.wait_text("demo-s1");
     t.send("\r");
     t.wait_text("restored from a snapshot");
@@ -136,7 +144,7 @@ fn a_snapshot_becomes_another_machine() {
     t.wait_text("\u{2502}from the copy");
     let list = house.ok(&["vm", "ls"]);
     assert!(list.contains("demo ") && list.contains("demo-2 "), "{list}");
-    // A snapshot of the clone is a child of the first, and its machine can be put back to it.
+    // The clone's snapshot is a child of the first one, and can be restored into the clone.
     t.leader("a");
     t.wait_text("take a snapshot");
     t.send("W");
@@ -150,7 +158,7 @@ fn a_snapshot_becomes_another_machine() {
     t.wait_mode("RAW");
     t.send("blk\r");
     t.wait_text("restoring it: ok");
-    // By the command line into a directory of one's own, and back.
+    // The command line writes a snapshot to any directory, but never overwrites one.
     let dir = house.path().join("snap").display().to_string();
     house.ok(&["vm", "snapshot", &dir, "--name", "demo"]);
     assert!(house.path().join("snap/memory").exists());

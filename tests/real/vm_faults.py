@@ -91,11 +91,11 @@ os.chown("disk", 65534, 65534)
 os.makedirs("jails/unrelated")
 m = Machine([QD, "vm", "jail", "--config-file", "vm.json", "--uid", "65534", "--gid", "65534", "--chroot-base-dir", f"{home}/jails"])
 m.expect("demo> ")
-m.say("blk\r")
+m.send("blk\r")
 m.expect("restoring it: ok")
 child = int(open(f"/proc/{m.process.pid}/task/{m.process.pid}/children").read())
 c.check("a jailed VM runs as nobody in its own root", "Uid:\t65534" in status_of(child) and not os.path.exists(f"/proc/{child}/root/etc"))
-m.say("halt\r")
+m.send("halt\r")
 c.check("its jail is removed, and nothing else", m.process.wait() == 0 and os.listdir("jails") == ["unrelated"])
 
 NOBODY = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"]

@@ -42,7 +42,7 @@ load = {"snapshot_path": "state", "mem_file_path": "memory", "resume_vm": True}
 count.check("2M pages need Uffd", "Uffd" in machine.request("PUT", "/snapshot/load", **load, huge_pages="2M")[1]["fault_message"])
 status, fault = machine.request("PUT", "/snapshot/load", **load, huge_pages="Transparent", clock_realtime=True)
 if status != 204:
-    count.check("a host without a real-time clock says so", "clock_realtime" in fault["fault_message"])
+    count.check("a host without a real-time clock reports it", "clock_realtime" in fault["fault_message"])
     machine.api("PUT", "/snapshot/load", **load, huge_pages="Transparent", clock_realtime=False)
 count.check("a restore takes other pages", machine.api("GET", "/machine-config")["huge_pages"] == "Transparent")
 machine.kill()
@@ -59,7 +59,7 @@ with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as
 machine = Machine([QD, "vm", "linux", "--kernel", "vmlinux", "--memory", "96M"])
 machine.expect("with busybox")
 machine.expect("# ")
-machine.say("echo $((6 * 7))-$(uname); exit\n")
+machine.send("echo $((6 * 7))-$(uname); exit\n")
 machine.expect("42-Linux")
 count.check("qd vm linux ends with its shell", machine.process.wait() == 0)
 count.end("vm_firecracker")

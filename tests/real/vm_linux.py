@@ -72,15 +72,15 @@ m.sh("ip addr add 10.0.0.2/24 dev eth0; ip link set eth0 up; ip route add 169.25
 c.check("the guest pings the host", " 0% packet loss" in m.sh("ping -c 3 10.0.0.1")[1])
 c.check("the host pings the guest", run("ping -c 3 -i 0.2 10.0.0.2").returncode == 0)
 begin = time.time()
-said = m.sh(f"/tmp/download /{download_mib}", 2400)[1]
-c.check(f"{download_mib} MiB over HTTP arrive intact", said == f"{len(big)} {zlib.crc32(big)}", f"{download_mib / (time.time() - begin):.1f} MiB/s")
+output = m.sh(f"/tmp/download /{download_mib}", 2400)[1]
+c.check(f"{download_mib} MiB over HTTP arrive intact", output == f"{len(big)} {zlib.crc32(big)}", f"{download_mib / (time.time() - begin):.1f} MiB/s")
 
 # Entropy, MMDS.
 c.check("/dev/hwrng gives bytes", m.sh("dd if=/dev/hwrng bs=64 count=4 2>/dev/null | wc -c")[1] == "256")
 m.api("PUT", "/mmds", latest={"meta-data": {"ami-id": "ami-7", "net": {"a": "b"}}})
 get = lambda path: m.sh(f"wget -q -O - http://169.254.169.254/latest/{path}")
 c.check("MMDS answers V1", get("meta-data/ami-id") == (0, "ami-7") and get("meta-data/")[1] == "ami-id\nnet/")
-c.check("MMDS knows what it has not", get("none")[0] != 0)
+c.check("MMDS rejects an unknown path", get("none")[0] != 0)
 
 # vsock, both ways.
 listener = socket.socket(socket.AF_UNIX)
@@ -122,7 +122,7 @@ m.api("PATCH", "/balloon", amount_mib=40)
 inflated = until(lambda: statistics()["actual_mib"] == 40)
 c.check("the balloon inflates", inflated and before - total() > 30 << 10, f"resident {guest:.0f} -> {resident(pane.pid)[0]:.0f} MiB")
 c.check("it reports statistics", statistics().get("total_memory", 0) > 50 << 20)
-c.check("the side panel shows it", pane.wait("40 MiB, target 40 MiB"))
+c.check("the sidebar shows it", pane.wait("40 MiB, target 40 MiB"))
 m.api("PATCH", "/balloon", amount_mib=0)
 c.check("it deflates", until(lambda: statistics()["actual_mib"] == 0) and before - total() < 4 << 10)
 
@@ -137,7 +137,7 @@ for path, device, key, group, counter, command in [
     sample = lambda: (m.api("GET", "/qd/state")["metrics"][group][counter], time.monotonic())
     m.api("PATCH", path, **device, **{key: {"bandwidth": {"size": RATE, "refill_time": 1000}}})
     start = sample()[0]
-    m.say(command + "\n")
+    m.send(command + "\n")
     until(lambda: sample()[0] > start + 3 * RATE)
     first = sample()
     time.sleep(10)
@@ -146,7 +146,7 @@ for path, device, key, group, counter, command in [
     c.check(f"{group}: the rate is held within 5 % over 10 s", abs(share - 1) < 0.05, f"{share:.1%} of the limit")
     m.api("PATCH", path, **device, **{key: {"bandwidth": {"size": 0, "refill_time": 0}}})
     m.sh("true")
-c.check("the side panel shows load, dirty rate, limits and interrupts", all(w in screen for w in ("load", "dirty", "limit", "throttled", "interrupts")))
+c.check("the sidebar shows load, dirty rate, limits and interrupts", all(w in screen for w in ("load", "dirty", "limit", "throttled", "interrupts")))
 
 
 def snapshot(machine, name, kind="Full"):
@@ -247,6 +247,6 @@ ask = lambda text: m.sh(f"printf '{text}' | nc 169.254.169.254 80")[1]
 c.check("MMDS V2 wants a token", "401" in ask("GET /a HTTP/1.0\\r\\n\\r\\n"))
 token = ask("PUT /latest/api/token HTTP/1.0\\r\\nX-metadata-token-ttl-seconds: 60\\r\\n\\r\\n").split()[-1]
 c.check("MMDS V2 answers with one", ask(f"GET /a HTTP/1.0\\r\\nX-metadata-token: {token}\\r\\n\\r\\n").endswith("\nb"))
-m.say("reboot -f\n")
+m.send("reboot -f\n")
 c.check("a reboot ends the machine", pane.wait("the guest reset the machine"))
 c.end("vm_linux")

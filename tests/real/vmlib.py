@@ -1,4 +1,4 @@
-"""What the VM scripts have in common: a VM's API, its serial console, and its memory map."""
+"""Helpers for the VM scripts: a VM's API, its serial console, and its memory map."""
 import atexit, http.client, json, os, re, shutil, socket, subprocess, sys, threading, time
 from session import QD, enter_home, until
 
@@ -19,7 +19,7 @@ def ready():
     if not os.path.exists(QD):
         sys.exit(f"there is no {QD}: cargo build --release")
     if not all(os.path.exists(f"{GUEST}/{f}") for f in ("vmlinux", "initrd.cpio")):
-        skip("GUEST names no directory with `vmlinux` (virtio-mmio, ext4, vsock) and a busybox `initrd.cpio` that says GUEST-READY")
+        skip("GUEST names no directory with `vmlinux` (virtio-mmio, ext4, vsock) and a busybox `initrd.cpio` that prints GUEST-READY")
     if os.geteuid() != 0 or not os.access("/dev/kvm", os.W_OK):
         skip("needs root for a tap, and /dev/kvm")
     missing = [p for p in ("ip", "cc", "mkfs.ext4", "debugfs", "unshare", "ping", "tmux", "curl", "cpio") if not shutil.which(p)]
@@ -41,7 +41,7 @@ def run(command, **more):
 
 
 class Count:
-    """Counts checks, and says which went wrong."""
+    """Counts checks and prints those that fail."""
 
     def __init__(self):
         self.good, self.bad = 0, []
@@ -88,7 +88,7 @@ class Machine:
             self.news.notify_all()
 
     def expect(self, pattern, seconds=300):
-        """Waits for it: what came before, and the match."""
+        """Waits for a pattern. Returns the output before it, and the match."""
         end = time.time() + seconds
         with self.news:
             while not (m := re.search(pattern, self.text)):
@@ -97,7 +97,7 @@ class Machine:
             before, self.text = self.text[:m.start()], self.text[m.end():]
             return before, m
 
-    def say(self, text):
+    def send(self, text):
         self.process.stdin.write(text.encode())
         self.process.stdin.flush()
 
@@ -107,18 +107,18 @@ class Machine:
         self.expect("[#$] ")
         # What is typed before the loop reads would be the line editor's. (`cat | sh` would not do: a splice from a terminal keeps
         # the pipe locked until the next line comes.)
-        self.say("stty -echo; echo NEW''SHELL; while IFS= read -r l; do eval \"$l\"; done\n")
+        self.send("stty -echo; echo NEW''SHELL; while IFS= read -r l; do eval \"$l\"; done\n")
         self.expect("NEWSHELL")
 
     def sh(self, command, seconds=300):
         """Runs a command in the guest's shell: its status and what it printed."""
         self.marks += 1
-        self.say(f"{command}; echo END-$?-{self.marks}\n")
+        self.send(f"{command}; echo END-$?-{self.marks}\n")
         before, m = self.expect(rf"END-(\d+)-{self.marks}\r?\n", seconds)
         return int(m[1]), before.replace("\r", "").strip()
 
     def request(self, method, path, **body):
-        """The status and the JSON of the answer."""
+        """Returns the status and JSON body of the response."""
         client = http.client.HTTPConnection("localhost")
         with socket.socket(socket.AF_UNIX) as client.sock:
             until(lambda: client.sock.connect_ex(self.api_sock) == 0)
@@ -142,7 +142,7 @@ def extract_demo_guest():
     demo = Machine([QD, "vm", "demo"], "run/quarterdeck/vm/demo.sock")
     demo.expect("demo> ")
     shutil.copyfile(demo.api("GET", "/vm/config")["boot-source"]["kernel_image_path"], "demo")
-    demo.say("halt\r")
+    demo.send("halt\r")
     demo.process.wait()
 
 

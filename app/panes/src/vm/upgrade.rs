@@ -4,24 +4,24 @@ use std::collections::BTreeMap;
 
 use qd_os::handover::{save_state, take_state};
 use qd_terminal::{ScrollbackLimits, Vt};
-use qd_vm_host::{Command, Short, carry::SuspendedVm};
+use qd_vm_host::{Command, QuickConfig, carry::SuspendedVm};
 use serde::{Deserialize, Serialize};
 
-use super::VmPane;
+use super::VmView;
 
 const STATE_NAME: &str = "vm-pane";
 
-/// A pane between two servers. Later builds read this, so fields are only added, each with a default.
+/// The pane's state during an upgrade. Later builds read this, so fields are only added, each with a default.
 #[derive(Serialize, Deserialize)]
 pub(super) struct SuspendedPane {
     machines: Vec<SuspendedVm>,
     selected: String,
     starts_when_shown: bool,
-    forms: BTreeMap<String, Short>,
+    forms: BTreeMap<String, QuickConfig>,
 }
 
 impl SuspendedPane {
-    /// Takes what the previous server left in `scope`.
+    /// Takes the state that the previous server stored in `scope`.
     pub(super) fn take(scope: &str) -> Option<Self> {
         serde_json::from_slice(&take_state(scope, STATE_NAME)?).ok()
     }
@@ -31,23 +31,23 @@ fn console_name(id: &str) -> String {
     format!("{id} console")
 }
 
-impl VmPane {
+impl VmView {
     /// Suspends all machines into `scope`. Returns what was lost.
     pub(super) fn suspend_machines(&mut self, scope: &str) -> Vec<String> {
-        // The engine answers once it has created its first machines.
+        // The engine replies once it has created its first machines.
         let _ = self.handle.call(Command::Look).map(|reply| reply.wait());
-        self.poll();
+        self.sync();
         let (mut machines, mut losses) = (Vec::new(), Vec::new());
-        for instance in self.seen.iter().map(|seen| &seen.instance) {
+        for instance in self.status.machines.iter().map(|machine| &machine.instance) {
             match SuspendedVm::suspend(instance, scope) {
                 Ok(machine) => machines.push(machine),
                 Err(e) => losses.push(format!("VM {} was shut down: {e}", instance.id())),
             }
         }
-        for (id, desk) in &mut self.desks {
-            while desk.read() {}
+        for (id, console) in &mut self.consoles {
+            while console.read() {}
             let mut screen = Vec::new();
-            desk.vt.portable(&mut screen);
+            console.vt.portable(&mut screen);
             if let Err(e) = save_state(scope, &console_name(id), &screen) {
                 losses.push(format!("the console of VM {id} was cleared: {e}"));
             }
@@ -57,9 +57,9 @@ impl VmPane {
         }
         let pane = SuspendedPane {
             machines,
-            selected: self.at.clone(),
-            starts_when_shown: self.waits,
-            forms: self.shorts.clone(),
+            selected: self.current.clone(),
+            starts_when_shown: self.starts_when_shown,
+            forms: self.configs.clone(),
         };
         let json = serde_json::to_vec(&pane).map_err(std::io::Error::from);
         if let Err(e) = json.and_then(|json| save_state(scope, STATE_NAME, &json)) {
@@ -76,11 +76,11 @@ impl VmPane {
                 self.upgrade_losses.push(format!("cannot resume VM {id}: {e}"));
             }
         }
-        if self.desks.contains_key(&pane.selected) {
-            self.at = pane.selected;
+        if self.consoles.contains_key(&pane.selected) {
+            self.current = pane.selected;
         }
-        (self.waits, self.shorts) = (pane.starts_when_shown, pane.forms);
-        self.look();
+        (self.starts_when_shown, self.configs) = (pane.starts_when_shown, pane.forms);
+        self.refresh_stats();
     }
 
     fn resume_machine(&mut self, machine: SuspendedVm, scope: &str) -> Result<(), Box<dyn std::error::Error>> {
@@ -88,12 +88,12 @@ impl VmPane {
             .handle
             .call(Command::Create(Box::new(machine.empty_instance())))?
             .wait()??;
-        self.poll();
-        let desk = self.desks.get_mut(&name).ok_or("the instance was not created")?;
+        self.sync();
+        let console = self.consoles.get_mut(&name).ok_or("the instance was not created")?;
         let screen = take_state(scope, &console_name(machine.id())).unwrap_or_default();
         if let Ok(restored) = Vt::restore(&screen, [], ScrollbackLimits::default()) {
-            desk.vt = restored.vt;
+            console.vt = restored.vt;
         }
-        Ok(machine.resume(&desk.instance, scope)?)
+        Ok(machine.resume(&console.instance, scope)?)
     }
 }

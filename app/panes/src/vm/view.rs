@@ -1,0 +1,224 @@
+//! The pane's tabs, rows and details.
+
+use qd_core::{Bytes, Handle, filter::FieldType};
+use qd_kit::{ActionSpec, Canvas, Column, Cursor, Detail, Focus, Form, Row, Scroll, Tab, View, field, format, line};
+use qd_mux::Mode;
+use qd_tty::{InputEvent, Key, Rect};
+use qd_ui::Role;
+use qd_vm_host::{Command, VmAction, VmStatus, snapshots::SnapshotInfo};
+
+use super::{
+    CONSOLE, Context, MACHINES, SNAPSHOTS, VmView,
+    actions::{API_SECTION, Action, SECTIONS},
+    form, stats,
+};
+
+const MACHINE_COLUMNS: &[Column] = &[
+    Column::new("name", 14, FieldType::Keyword, "VM name"),
+    Column::new("state", 12, FieldType::Keyword, "lifecycle state"),
+    Column::new("uptime", 8, FieldType::Duration, "time since the start"),
+    Column::new("vcpus", 6, FieldType::Number, "number of vCPUs"),
+    Column::new("memory", 9, FieldType::Bytes, "guest memory"),
+    Column::new("reason", 26, FieldType::Text, "why it stopped or failed to start"),
+];
+const SNAPSHOT_COLUMNS: &[Column] = &[
+    Column::new("name", 20, FieldType::Keyword, "snapshot name"),
+    Column::new("vm", 16, FieldType::Keyword, "the machine it was taken of"),
+    Column::new("taken", 9, FieldType::Text, "time of day"),
+    Column::new("size", 10, FieldType::Bytes, "size on disk"),
+];
+const TABS: &[Tab] = &[
+    Tab::custom("console"),
+    Tab::table("machines", MACHINE_COLUMNS).panel(),
+    Tab::table("snapshots", SNAPSHOT_COLUMNS).panel(),
+];
+/// Snapshots with more ancestors are not indented further.
+const MAX_INDENT: usize = 12;
+
+fn machine_row(machine: &VmStatus, current: &str) -> Row<String> {
+    let (id, state, view) = (machine.instance.id(), machine.instance.life(), &machine.view);
+    let mut row = Row::new(id, id.to_owned())
+        .text(id)
+        .text(state.as_str())
+        .accent(stats::state_role(&state))
+        .value(view.uptime.filter(|_| state.is_alive()), stats::uptime)
+        .count(u64::from(view.vcpus))
+        .bytes(view.mem_mib.saturating_mul(1 << 20))
+        .text(state.reason().unwrap_or_default());
+    row.is_marked = id == current;
+    row
+}
+
+fn snapshot_row(snapshot: &SnapshotInfo) -> Row<String> {
+    let (name, at) = (snapshot.name.as_str(), stats::timestamp(snapshot.at));
+    let mut row = Row::new(name, name.to_owned())
+        .cell("  ".repeat(snapshot.depth.min(MAX_INDENT)) + name, name)
+        .text(&snapshot.vm)
+        .text(format::clock(at))
+        .bytes(snapshot.bytes);
+    row.time = Some(at);
+    row
+}
+
+fn snapshot_detail(snapshot: &SnapshotInfo) -> Detail {
+    let lines = vec![
+        field("vm", &snapshot.vm),
+        field("parent", snapshot.parent.as_deref().unwrap_or("-")),
+        field(
+            "taken",
+            stats::timestamp(snapshot.at).date_time(&qd_kit::now().zone).to_string(),
+        ),
+        field("size", Bytes(snapshot.bytes).to_string()),
+    ];
+    Detail::new(&snapshot.name, lines)
+}
+
+impl View for VmView {
+    /// The name of a machine or a snapshot.
+    type Item = String;
+    type Action = Action;
+    const KIND: &'static str = "vm";
+
+    fn title(&self, _: &Context) -> String {
+        format!("vm \u{25b8} {}", self.current)
+    }
+
+    fn tabs(&self) -> &[Tab] {
+        TABS
+    }
+
+    fn actions(&self, cx: &Context) -> Vec<ActionSpec<Action>> {
+        self.action_specs(cx)
+    }
+
+    fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {
+        self.run(action, cx)
+    }
+
+    fn engine(&self) -> Option<&dyn Handle> {
+        Some(&self.handle)
+    }
+
+    fn restart(&mut self, _: &mut Context) -> Result<(), String> {
+        if self.handle.state().failure().is_some() {
+            self.handle.restart();
+            return Ok(());
+        }
+        self.send(Command::Tell(self.current.clone(), VmAction::Restart))
+    }
+
+    fn update(&mut self, cx: &mut Context) {
+        self.poll(cx);
+        if self.sidebar_width() > 0 || cx.tab() != CONSOLE || cx.is_detail_open() {
+            let next = self.refresh_stats();
+            if self.is_alive() || cx.tab() == MACHINES && self.consoles.keys().any(|id| self.state(id).is_alive()) {
+                cx.redraw_in(next);
+            }
+        }
+    }
+
+    fn back(&mut self, cx: &mut Context) -> bool {
+        self.scroll_body(Scroll::Bottom, cx);
+        false
+    }
+
+    fn rows(&self, tab: usize) -> Vec<Row<String>> {
+        match tab {
+            MACHINES => self
+                .status
+                .machines
+                .iter()
+                .map(|machine| machine_row(machine, &self.current))
+                .collect(),
+            _ => self.status.snapshots.iter().map(snapshot_row).collect(),
+        }
+    }
+
+    fn is_sortable(&self, tab: usize) -> bool {
+        tab == MACHINES
+    }
+
+    fn empty_text(&self, tab: usize) -> String {
+        if tab == SNAPSHOTS {
+            "no snapshots yet; W takes one of a running machine"
+        } else {
+            "no machines; + creates one"
+        }
+        .to_owned()
+    }
+
+    fn detail(&self, _: u16, cx: &Context) -> Option<Detail> {
+        if cx.tab() == SNAPSHOTS {
+            return self.selected_snapshot(cx).map(snapshot_detail);
+        }
+        let (machine, rates) = self.machine(self.target(cx))?;
+        let lines = match cx.detail.section {
+            API_SECTION if machine.view.calls.is_empty() => vec![line("no API requests yet", Role::TextDim)],
+            API_SECTION => machine.view.calls.iter().rev().map(stats::request_line).collect(),
+            _ => stats::lines(machine, rates),
+        };
+        Some(Detail {
+            sections: SECTIONS,
+            ..Detail::new(machine.instance.id(), lines)
+        })
+    }
+
+    fn status(&self, _: &Context) -> String {
+        let copy_mode = self.console().and_then(|console| console.view.status());
+        copy_mode.unwrap_or_else(|| self.state(&self.current).as_str().to_owned())
+    }
+
+    fn summary(&self, _: &Context) -> Option<qd_kit::Line> {
+        None
+    }
+
+    fn submit_form(&mut self, action: &Action, form: &Form, _: &mut Context) -> Result<(), String> {
+        let Action::Save(replaced) = action else { return Ok(()) };
+        let (spec, config) = form::parse(form, &self.base_dir)?;
+        let id = spec.id.clone();
+        if self.consoles.contains_key(&id) && replaced.as_ref() != Some(&id) {
+            return Err(format!("VM {id} already exists: choose another name"));
+        }
+        // Failing to store the values only loses the next form's defaults.
+        drop(form::save(form, &self.state_dir));
+        self.send(match replaced {
+            Some(old) => Command::Replace(old.clone(), Box::new(spec)),
+            None => Command::Create(Box::new(spec)),
+        })?;
+        self.configs.retain(|name, _| Some(name) != replaced.as_ref());
+        self.configs.insert(id, config);
+        Ok(())
+    }
+
+    fn draw_body(&mut self, canvas: &mut Canvas<'_>, area: Rect, focus: Focus, cx: &mut Context) -> Cursor {
+        if self.console().is_some()
+            && std::mem::take(&mut self.starts_when_shown)
+            && self.state(&self.current) == qd_vm_host::LifecycleState::New
+            && let Err(error) = self.send(Command::Tell(self.current.clone(), VmAction::Start))
+        {
+            cx.error(error);
+        }
+        self.draw(canvas, area, focus, cx)
+    }
+
+    fn scroll_body(&mut self, scroll: Scroll, _: &mut Context) {
+        let Some(vt) = self.console_mut().map(|console| &mut console.vt) else {
+            return;
+        };
+        match scroll {
+            Scroll::Top => vt.scroll_to_top(),
+            Scroll::Bottom => vt.scroll_to_bottom(),
+            _ => vt.scroll_by(-scroll.rows(vt.size().rows)),
+        }
+    }
+
+    fn body_input(&mut self, event: &InputEvent, _: &mut Context) -> bool {
+        // Enter belongs to the panels. At a stopped guest's prompt it would only show an error.
+        self.console_mut().is_some_and(|console| console.input(event))
+            || matches!(event, InputEvent::Key(key) if key.key == Key::Enter)
+    }
+
+    fn body_mode(&self) -> Mode {
+        if self.is_alive() { Mode::Raw } else { Mode::Nav }
+    }
+}
