@@ -1,63 +1,64 @@
-//! A pane's screen as it was at a moment, played back from its tape.
+//! A pane's screen at a past time, replayed from its recording.
 
 use qd_core::Timestamp;
 use qd_frame::Frame;
+use qd_kit::Canvas;
 use qd_mux::{Action, Mode};
-use qd_recorder::{Piece, Reader, Track, picture_size};
+use qd_recorder::{Reader, TapeEntry, Track, parse_keyframe};
 use qd_terminal::{ScrollbackLimits, Vt};
-use qd_tty::{Attrs, Cell, InputEvent, Rect, Size};
-use qd_ui::{Look, Role};
+use qd_tty::{InputEvent, Rect, Size};
+use qd_ui::{ResolvedTheme, Role};
 
-use crate::{Cursor, Focus, Pane, PaneEvent, Refused, put_wrapped};
+use crate::{Cursor, Focus, Pane, PaneEvent, Refused, screen::copy_rows};
 
-/// A recorded screen, or the sentence that stands for one. It takes no input.
-pub struct Still {
+/// A recorded screen, or a message in its place. It takes no input.
+pub struct RecordedScreen {
     screen: Result<Frame, String>,
-    /// The row that is kept in sight where there is not room for all.
+    /// The row that stays visible in a smaller area.
     cursor_row: u16,
     title: String,
     status: String,
 }
 
-/// A size of a file that anybody may have made.
+/// Limits a size from an untrusted file.
 fn bounded(cols: u16, rows: u16) -> Size {
     Size::new(cols.clamp(1, 1000), rows.clamp(1, 500))
 }
 
-impl Still {
-    /// One that only says something.
+impl RecordedScreen {
+    /// Creates one that shows a message.
     #[must_use]
-    pub fn saying(words: &str) -> Self {
+    pub fn from_message(message: &str) -> Self {
         Self {
-            screen: Err(words.to_owned()),
+            screen: Err(message.to_owned()),
             cursor_row: 0,
             title: String::new(),
             status: String::new(),
         }
     }
 
-    /// Plays a tape up to a moment. It reads the disk, so it is not for the session's thread.
+    /// Replays a track up to a timestamp. It reads the disk, so do not call it on the session's thread.
     #[must_use]
     pub fn play(reader: &Reader, track: Track, at: Timestamp) -> Self {
-        let still = Self::try_play(reader, track, at).unwrap_or_else(|why| Self::saying(&why));
+        let screen = Self::try_play(reader, track, at).unwrap_or_else(|error| Self::from_message(&error));
         Self {
-            status: format!("as at {}", at.time_of_day(&crate::moment::now().zone)),
-            ..still
+            status: format!("as at {}", at.time_of_day(&qd_kit::now().zone)),
+            ..screen
         }
     }
 
     fn try_play(reader: &Reader, track: Track, at: Timestamp) -> Result<Self, String> {
-        let moment = reader
+        let replay = reader
             .moment(track, at)
             .map_err(|e| e.to_string())?
-            .ok_or("Nothing of this pane is recorded at this time.")?;
-        let (cols, rows, picture) = picture_size(&moment.picture).ok_or("The recording of this moment is damaged.")?;
+            .ok_or("This pane has no recording at this time.")?;
+        let (cols, rows, keyframe) = parse_keyframe(&replay.picture).ok_or("The recording is damaged at this time.")?;
         let mut vt = Vt::new(bounded(cols, rows), ScrollbackLimits::default());
-        vt.feed(picture);
-        for (_, piece) in &moment.after {
-            match piece {
-                Piece::Size { cols, rows } => vt.resize(bounded(*cols, *rows)),
-                Piece::Output(bytes) | Piece::Picture(bytes) => vt.feed(bytes),
+        vt.feed(keyframe);
+        for (_, entry) in &replay.after {
+            match entry {
+                TapeEntry::Size { cols, rows } => vt.resize(bounded(*cols, *rows)),
+                TapeEntry::Output(bytes) | TapeEntry::Picture(bytes) => vt.feed(bytes),
             }
         }
         let mut screen = Frame::new(vt.size());
@@ -70,36 +71,26 @@ impl Still {
         })
     }
 
-    /// What the pane called itself then; may be empty.
+    /// Returns the pane's title at that time, which may be empty.
     #[must_use]
     pub fn title(&self) -> &str {
         &self.title
     }
 }
 
-impl Pane for Still {
+impl Pane for RecordedScreen {
     fn kind(&self) -> &str {
         "recorded"
     }
 
-    fn draw(&mut self, frame: &mut Frame, area: Rect, look: &Look, _focus: Focus) -> Cursor {
+    fn draw(&mut self, frame: &mut Frame, area: Rect, theme: &ResolvedTheme, _focus: Focus) -> Cursor {
         let area = area.intersect(frame.area());
-        frame.fill(area, Cell::BLANK);
         match &self.screen {
-            _ if area.is_empty() => {}
-            Err(words) => drop(put_wrapped(frame, area, words, look.style(Role::TextDim))),
-            Ok(screen) => {
-                let (top, width) = (
-                    (self.cursor_row + 1).saturating_sub(area.h),
-                    usize::from(area.w.min(screen.size().cols)),
-                );
-                for (y, from) in (area.y..area.bottom()).zip(top..screen.size().rows) {
-                    let row = &mut frame.row_mut(y)[usize::from(area.x)..][..width];
-                    row.copy_from_slice(&screen.row(from)[..width]);
-                    if let Some(cut) = row.last_mut().filter(|c| c.attrs.contains(Attrs::WIDE)) {
-                        *cut = Cell::BLANK;
-                    }
-                }
+            Ok(screen) => copy_rows(screen, (self.cursor_row + 1).saturating_sub(area.h), frame, area),
+            Err(message) => {
+                let mut canvas = Canvas { frame, theme };
+                canvas.clear(area);
+                canvas.paragraph(area, message, Role::TextDim);
             }
         }
         None
@@ -124,7 +115,7 @@ impl Pane for Still {
     }
 
     fn restart(&mut self) -> Result<(), Refused> {
-        Err(Refused("this is a recorded screen".to_owned()))
+        Err(Refused("a recorded screen is read-only".to_owned()))
     }
 
     fn is_dead(&self) -> bool {

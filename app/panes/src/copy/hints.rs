@@ -1,16 +1,15 @@
-//! Hints: the URLs and paths on the screen, each with a letter that opens or copies it. It finds them by how they look and
-//! asks no file system: one that hangs must not hold the session up.
+//! Hints label the URLs and paths on the screen with letters that open or copy them. Paths are recognised by their form
+//! alone, since a hung file system must not block the session.
 
 use std::collections::HashSet;
 
 use qd_terminal::{Pos, Vt};
 use qd_tty::{Cell, LinkId};
 
-use super::text::{Logical, first_row};
+use super::text::{LogicalLine, first_row};
 
-/// The letters of the hints, those under the fingers first.
+/// The hint letters, home row first.
 const LETTERS: &[u8] = b"asdfjklghqwertyuiopzxcvbnm";
-/// What a link to somewhere begins with.
 const SCHEMES: [&str; 9] = [
     "https://",
     "http://",
@@ -23,38 +22,32 @@ const SCHEMES: [&str; 9] = [
     "gemini://",
 ];
 
-/// Something on the screen that can be opened.
+/// A URL or path on the screen.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Target {
-    /// A URL, or a path.
     pub(crate) text: String,
-    /// The line in the file, from 1.
+    /// The line in the file, counted from 1.
     pub(crate) line: Option<u64>,
-    /// The column there, from 1.
+    /// The column in that line, counted from 1.
     pub(crate) column: Option<u64>,
 }
 
 impl Target {
-    /// Whether it is a URL.
     pub(crate) fn is_url(&self) -> bool {
         SCHEMES.iter().any(|s| self.text.starts_with(s))
     }
 }
 
-/// A target with its place and its letters.
+/// A target with the letters that select it and its first and last cell.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Hint {
-    /// What is typed for it.
     pub(crate) letters: String,
-    /// Its first cell.
     pub(crate) start: Pos,
-    /// Its last cell.
     pub(crate) end: Pos,
-    /// What it leads to.
     pub(crate) target: Target,
 }
 
-/// All that can be opened on the screen, the lowest with the nearest letters.
+/// Returns the hints of the visible rows. The lowest targets get the easiest letters.
 pub(super) fn on_screen(vt: &Vt) -> Vec<Hint> {
     let top = vt.view_top_line();
     let end = top + u64::from(vt.size().rows);
@@ -62,11 +55,11 @@ pub(super) fn on_screen(vt: &Vt) -> Vec<Hint> {
     let taken: HashSet<u64> = found.iter().map(|(a, ..)| a.line).collect();
     let mut line = first_row(vt, top);
     while line < end {
-        let l = Logical::at(vt, line);
+        let l = LogicalLine::at(vt, line);
         line = l.last + 1;
         let text: Vec<char> = l.chars.iter().map(|(_, c)| *c).collect();
         for (from, to, target) in targets(&text) {
-            let (a, b) = (l.place(from), l.place(to - 1));
+            let (a, b) = (l.position(from), l.position(to - 1));
             let linked = taken.contains(&a.line) && found.iter().any(|(x, y, _)| *x <= b && a <= *y);
             if b.line >= top && a.line < end && !linked {
                 found.push((a, b, target));
@@ -90,7 +83,7 @@ pub(super) fn on_screen(vt: &Vt) -> Vec<Hint> {
     found.into_iter().enumerate().map(hint).collect()
 }
 
-/// What programs marked as links (OSC 8).
+/// Returns the OSC 8 hyperlinks in a range of lines.
 fn links(vt: &Vt, top: u64, end: u64) -> Vec<(Pos, Pos, Target)> {
     let mut out: Vec<(Pos, Pos, Target)> = Vec::new();
     let mut row = vec![Cell::BLANK; usize::from(vt.size().cols)];
@@ -119,7 +112,7 @@ fn links(vt: &Vt, top: u64, end: u64) -> Vec<(Pos, Pos, Target)> {
     out
 }
 
-/// The URLs and paths in a line: where each begins and ends, and what it is.
+/// Returns the URLs and paths in a line, each with its character range.
 fn targets(text: &[char]) -> Vec<(usize, usize, Target)> {
     let parts = |c: &char| c.is_whitespace() || "\"'`|<>\u{2502}\u{201c}\u{201d}\u{2018}\u{2019}".contains(*c);
     let mut out = Vec::new();
@@ -146,7 +139,7 @@ fn targets(text: &[char]) -> Vec<(usize, usize, Target)> {
     out
 }
 
-/// A URL at the beginning of a word, without the marks of the sentence around it.
+/// Parses a URL at the start of a word, without trailing punctuation.
 fn url_in(piece: &[char]) -> Option<(usize, Target)> {
     let mut len = piece.len();
     let count = |len: usize, c: char| piece[..len].iter().filter(|x| **x == c).count();
@@ -170,13 +163,13 @@ fn url_in(piece: &[char]) -> Option<(usize, Target)> {
 
 const BRACKETS: &[(char, char)] = &[('(', ')'), ('[', ']'), ('{', '}')];
 
-/// A path in a word, with the place in the file as compilers say it: `src/main.rs:10:5`.
+/// Finds a path in a word, with an optional line and column: `src/main.rs:10:5`.
 fn path_in(piece: &[char]) -> Option<(usize, usize, Target)> {
     let inside = |c: &char| c.is_alphanumeric() || "/._-~+@%=,#:".contains(*c);
     let skip = piece.iter().position(inside)?;
     let len = piece[skip..].iter().take_while(|c| inside(c)).count();
     let word: String = piece[skip..skip + len].iter().collect();
-    // What stands before an equals sign is a name: --file=src/main.rs.
+    // Skip an option's name: --file=src/main.rs.
     let cut = word
         .find("=/")
         .or_else(|| word.find('=').filter(|i| word[i + 1..].contains('/')));
@@ -212,14 +205,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn urls_and_paths_are_seen_as_people_see_them() {
+    fn urls_and_paths_are_recognised() {
         let all = |line: &str| {
             let text: Vec<char> = line.chars().collect();
             let show = |(a, b, t): (usize, usize, Target)| {
                 let seen: String = text[a..b].iter().collect();
-                let place = t.line.map(|l| format!("@{l}")).unwrap_or_default();
+                let position = t.line.map(|l| format!("@{l}")).unwrap_or_default();
                 assert!(seen.starts_with(&t.text), "{seen} and {}", t.text);
-                format!("{}{place}", t.text)
+                format!("{}{position}", t.text)
             };
             targets(&text).into_iter().map(show).collect::<Vec<_>>().join(" ")
         };

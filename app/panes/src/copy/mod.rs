@@ -1,10 +1,9 @@
-//! Copy mode: a cursor over the screen and the scrollback, selections by characters, words, lines and rectangles, marks,
-//! search, jumps between prompts, and hints that open what is on the screen. It owns the cursor, the anchor and what is to
-//! be remembered from one time to the next ([`Memory`]); the lines belong to the emulator.
+//! Copy mode: a cursor over the screen and the scrollback, with selections, marks, search, prompt jumps and hints. The
+//! text belongs to the emulator.
 
 mod hints;
 mod motion;
-mod places;
+mod positions;
 mod search;
 mod text;
 
@@ -16,45 +15,41 @@ use qd_tty::{Key, KeyEvent, Mods};
 
 pub(crate) use self::{
     hints::{Hint, Target},
-    places::word_at,
+    positions::word_at,
 };
 use self::{
-    places::{Find, before},
-    text::{Logical, first_row, last_row},
+    positions::{CharSearch, before},
+    text::{LogicalLine, first_row, last_row},
 };
 use crate::terminal::SearchDirection;
 
-/// The most that a count says.
-const TIMES_MAX: u32 = 99_999_999;
+const MAX_REPEAT: u32 = 99_999_999;
 
-/// What an operation leads to.
+/// The result of an operation. All but `Stay` and `Prompt` end copy mode.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// Copy mode goes on.
     Stay,
-    /// It ends, and this text is copied.
+    /// Copies the text.
     Yank(String),
-    /// It ends, and this text is added to what was copied before.
+    /// Appends the text to the previous copy.
     Append(String),
-    /// It ends, and this is opened.
     Open(Target),
-    /// A search text is wanted.
+    /// Prompts for a search pattern.
     Prompt(SearchDirection),
-    /// It ends.
     Leave,
 }
 
-/// What is remembered when copy mode is left and entered again.
+/// The state that is kept from one use of copy mode to the next.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Memory {
+pub(crate) struct SavedState {
     query: Query,
-    /// A search stops at the ends of the text.
-    ends: bool,
+    /// Whether a search stops at the ends of the text instead of wrapping.
+    stops_at_ends: bool,
     marks: BTreeMap<char, Pos>,
-    find: Option<Find>,
+    find: Option<CharSearch>,
 }
 
-/// What a selection grows by.
+/// The unit that a selection grows by.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Unit {
     Characters,
@@ -65,47 +60,45 @@ enum Unit {
 
 /// An operation that waits for one more key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Pending {
-    Find { back: bool, till: bool },
+enum PendingOp {
+    CharSearch { back: bool, till: bool },
     SetMark,
     GoToMark,
 }
 
-/// The hints that are shown, and what was typed of one.
+/// The visible hints and the letters typed so far.
 #[derive(Debug, Clone, Default)]
 struct Hints {
     all: Vec<Hint>,
     typed: String,
 }
 
-/// The state of copy mode.
 #[derive(Debug, Clone)]
 pub(crate) struct CopyMode {
     keys: CopyKeys,
     cursor: Pos,
     want_col: u16,
     anchor: Option<(Pos, Unit)>,
-    memory: Memory,
+    saved: SavedState,
     direction: SearchDirection,
     current: Option<(Pos, Pos)>,
     count: Option<MatchCount>,
     /// Where the cursor was before the last jump.
     jumped: Option<Pos>,
-    /// How often the next operation is done, or the number that it takes.
+    /// The count typed for the next operation.
     times: Option<u32>,
-    pending: Option<Pending>,
+    pending: Option<PendingOp>,
     hints: Option<Hints>,
 }
 
 impl CopyMode {
-    /// Copy mode with its cursor at `at`, remembering what it knew last time.
-    pub(crate) fn new(at: Pos, memory: Memory, keys: CopyKeys) -> Self {
+    pub(crate) fn new(at: Pos, saved: SavedState, keys: CopyKeys) -> Self {
         Self {
             keys,
             cursor: at,
             want_col: at.col,
             anchor: None,
-            memory,
+            saved,
             direction: SearchDirection::Older,
             current: None,
             count: None,
@@ -116,22 +109,20 @@ impl CopyMode {
         }
     }
 
-    /// What is to be remembered.
-    pub(crate) fn into_memory(self) -> Memory {
-        self.memory
+    pub(crate) fn into_saved_state(self) -> SavedState {
+        self.saved
     }
 
-    /// Where the cursor stands.
     pub(crate) fn cursor(&self) -> Pos {
         self.cursor
     }
 
-    /// The match the cursor was taken to.
+    /// Returns the match that the cursor last moved to.
     pub(crate) fn current_match(&self) -> Option<(Pos, Pos)> {
         self.current
     }
 
-    /// The hints that what was typed leaves.
+    /// Returns the hints that start with the letters typed so far.
     pub(crate) fn hints(&self) -> impl Iterator<Item = &Hint> {
         let (all, typed) = match &self.hints {
             Some(h) => (h.all.as_slice(), h.typed.as_str()),
@@ -140,8 +131,8 @@ impl CopyMode {
         all.iter().filter(move |x| x.letters.starts_with(typed))
     }
 
-    /// The selection in reading order, both ends included. emacs' point is before the character that the cursor is on, so
-    /// that one is not in it.
+    /// Returns the selection in reading order, including both ends. With emacs keys the point is before the cursor's
+    /// character, which is therefore excluded.
     pub(crate) fn selection(&self, vt: &Vt) -> Option<(Pos, Pos, Shape)> {
         let (a, unit) = self.anchor?;
         let (mut a, mut b) = if a <= self.cursor {
@@ -170,7 +161,7 @@ impl CopyMode {
             Unit::Characters => Shape::Stream,
             Unit::Block => {
                 let (left, right) = (a.col.min(b.col), a.col.max(b.col));
-                // To the ends of the lines, however long each is.
+                // After `$`, the block extends to the end of each line.
                 let right = if self.want_col == u16::MAX {
                     vt.size().cols
                 } else {
@@ -188,11 +179,10 @@ impl CopyMode {
         Some((a, b, shape))
     }
 
-    /// The selected text.
     fn selected(&self, vt: &Vt) -> Option<String> {
         let (a, b, shape) = self.selection(vt)?;
         let mut text = vt.text_range(a, b, shape);
-        // A point at the beginning of a line has the end of the line before in it.
+        // A point at the start of a line includes the preceding newline.
         let point = self.anchor.map_or(self.cursor, |(a, _)| a.max(self.cursor));
         if self.keys == CopyKeys::Emacs && shape == Shape::Stream && point.col == 0 && !vt.line_wrapped(b.line) {
             text.push('\n');
@@ -200,10 +190,10 @@ impl CopyMode {
         Some(text)
     }
 
-    /// What the frame says of it.
+    /// Returns the text for the pane's frame.
     pub(crate) fn status(&self) -> String {
         if let Some(h) = &self.hints {
-            return format!("{} links \u{b7} a letter opens, with Shift it copies", h.all.len());
+            return format!("{} links \u{b7} a letter opens, Shift copies", h.all.len());
         }
         let mut parts = Vec::new();
         parts.extend(self.search_status());
@@ -221,9 +211,9 @@ impl CopyMode {
         parts.extend(self.times.map(|n| n.to_string()));
         parts.extend(self.pending.map(|p| {
             match p {
-                Pending::Find { .. } => "find which character?",
-                Pending::SetMark => "set which mark?",
-                Pending::GoToMark => "go to which mark?",
+                PendingOp::CharSearch { .. } => "find which character?",
+                PendingOp::SetMark => "set which mark?",
+                PendingOp::GoToMark => "go to which mark?",
             }
             .to_owned()
         }));
@@ -234,8 +224,8 @@ impl CopyMode {
         }
     }
 
-    /// Takes a key that no keymap can hold: the letter of a mark, of a hint, a character to find, a digit of a count.
-    /// `bound` says that the keymap has the key; then it is no digit.
+    /// Handles a key that a keymap cannot bind: a mark, a hint letter, a character to find, or a digit of a count. A
+    /// `bound` key is in the keymap and does not start a count.
     pub(crate) fn key(&mut self, k: &KeyEvent, bound: bool, vt: &mut Vt) -> Option<Result<Outcome, String>> {
         let chord = k.chord();
         let plain = match chord.key {
@@ -248,7 +238,7 @@ impl CopyMode {
         if let Some(pending) = self.pending.take() {
             let times = self.times.take().unwrap_or(1);
             return Some(match plain {
-                Some(c) => self.go_on(pending, c, times, vt).map(|()| Outcome::Stay),
+                Some(c) => self.finish_pending(pending, c, times, vt).map(|()| Outcome::Stay),
                 None => Ok(Outcome::Stay),
             });
         }
@@ -262,7 +252,7 @@ impl CopyMode {
         };
         if counts {
             let n = self.times.unwrap_or(0).saturating_mul(10).saturating_add(digit);
-            self.times = Some(n.min(TIMES_MAX));
+            self.times = Some(n.min(MAX_REPEAT));
         }
         counts.then_some(Ok(Outcome::Stay))
     }
@@ -291,23 +281,23 @@ impl CopyMode {
         Outcome::Stay
     }
 
-    fn go_on(&mut self, pending: Pending, c: char, times: u32, vt: &mut Vt) -> Result<(), String> {
+    fn finish_pending(&mut self, pending: PendingOp, c: char, times: u32, vt: &mut Vt) -> Result<(), String> {
         match pending {
-            Pending::Find { back, till } => {
-                let find = Find { what: c, back, till };
-                self.memory.find = Some(find);
+            PendingOp::CharSearch { back, till } => {
+                let find = CharSearch { target: c, back, till };
+                self.saved.find = Some(find);
                 self.find(find, false, times, vt)
             }
-            Pending::SetMark => {
-                self.memory.marks.insert(c, self.cursor);
+            PendingOp::SetMark => {
+                self.saved.marks.insert(c, self.cursor);
                 Ok(())
             }
-            Pending::GoToMark => {
+            PendingOp::GoToMark => {
                 let to = match c {
                     '\'' | '`' => self.jumped,
-                    _ => self.memory.marks.get(&c).copied(),
+                    _ => self.saved.marks.get(&c).copied(),
                 };
-                let to = to.ok_or_else(|| format!("there is no mark {c}: m sets one"))?;
+                let to = to.ok_or_else(|| format!("mark {c} is not set; m sets a mark"))?;
                 self.jump(to, vt);
                 Ok(())
             }
@@ -323,11 +313,10 @@ impl CopyMode {
         };
     }
 
-    /// Carries an operation out.
     pub(crate) fn apply(&mut self, op: CopyOp, vt: &mut Vt) -> Result<Outcome, String> {
         self.pending = None;
         let times = self.times.take();
-        if self.moves(op, times, vt)? || self.searches(op, times, vt)? {
+        if self.apply_motion(op, times, vt)? || self.apply_search(op, times, vt)? {
             return Ok(Outcome::Stay);
         }
         let at = self.cursor;
@@ -361,7 +350,7 @@ impl CopyMode {
             CopyOp::YankAppend => return selected(self, vt).map(Outcome::Append),
             CopyOp::YankLine => return Ok(Outcome::Yank(line(self, times, vt))),
             CopyOp::YankLineEnd => {
-                let end = Logical::at(vt, at.line).end();
+                let end = LogicalLine::at(vt, at.line).end();
                 return Ok(Outcome::Yank(vt.text_range(at, end.max(at), Shape::Stream)));
             }
             CopyOp::YankOutput => {
@@ -377,7 +366,7 @@ impl CopyMode {
             CopyOp::Hints => {
                 let all = hints::on_screen(vt);
                 if all.is_empty() {
-                    return Err("there is no link and no path on the screen".to_owned());
+                    return Err("no links or paths on the screen".to_owned());
                 }
                 self.hints = Some(Hints {
                     all,
@@ -385,26 +374,26 @@ impl CopyMode {
                 });
             }
             CopyOp::FindRight => {
-                self.pending = Some(Pending::Find {
+                self.pending = Some(PendingOp::CharSearch {
                     back: false,
                     till: false,
                 })
             }
             CopyOp::FindLeft => {
-                self.pending = Some(Pending::Find {
+                self.pending = Some(PendingOp::CharSearch {
                     back: true,
                     till: false,
                 })
             }
             CopyOp::TillRight => {
-                self.pending = Some(Pending::Find {
+                self.pending = Some(PendingOp::CharSearch {
                     back: false,
                     till: true,
                 })
             }
-            CopyOp::TillLeft => self.pending = Some(Pending::Find { back: true, till: true }),
-            CopyOp::SetMark => self.pending = Some(Pending::SetMark),
-            CopyOp::GoToMark => self.pending = Some(Pending::GoToMark),
+            CopyOp::TillLeft => self.pending = Some(PendingOp::CharSearch { back: true, till: true }),
+            CopyOp::SetMark => self.pending = Some(PendingOp::SetMark),
+            CopyOp::GoToMark => self.pending = Some(PendingOp::GoToMark),
             CopyOp::SearchPrompt => return Ok(Outcome::Prompt(SearchDirection::Newer)),
             CopyOp::SearchBackPrompt => return Ok(Outcome::Prompt(SearchDirection::Older)),
             CopyOp::Cancel => {
@@ -413,30 +402,30 @@ impl CopyMode {
                     return Ok(Outcome::Leave);
                 }
             }
-            // The others have been done above.
+            // Motions and searches were handled above.
             _ => {}
         }
-        if matches!(self.pending, Some(Pending::Find { .. })) {
+        if matches!(self.pending, Some(PendingOp::CharSearch { .. })) {
             self.times = times;
         }
         Ok(Outcome::Stay)
     }
 }
 
-/// What the command printed whose output begins on a line or above it.
+/// Returns the range of the last command output that starts at or above a line.
 fn output(vt: &Vt, line: u64) -> Result<(Pos, Pos), String> {
-    let found = vt.output(line).ok_or(
-        "the shell does not say where output begins (OSC 133): qd setup --shell-integration bash prints what makes it",
-    )?;
+    let found = vt
+        .output(line)
+        .ok_or("the shell does not mark command output (OSC 133); see qd setup --shell-integration bash")?;
     if found.0 == found.1 {
         return Err("the last command printed nothing".to_owned());
     }
     Ok(found)
 }
 
-/// How a copied text is announced: its size in lines and characters.
+/// Returns the notification for a copied text, with its size in lines or characters.
 #[must_use]
-pub fn copied_words(text: &str) -> String {
+pub fn copied_message(text: &str) -> String {
     let lines = text.lines().count();
     let chars = text.chars().count();
     if lines > 1 {

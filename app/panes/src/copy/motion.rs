@@ -1,45 +1,45 @@
-//! The motions of copy mode: where each operation takes the cursor. vi's cursor is on a character and stays on the text of
-//! a line; emacs' point is before one, and may be behind the last.
+//! The cursor motions of copy mode. The vi cursor is on a character and stays within a line's text. The emacs point is
+//! before a character and may follow the last one.
 
 use qd_mux::{CopyKeys, CopyOp};
 use qd_terminal::{Pos, Vt};
 
 use super::{
     CopyMode, Unit,
-    places::{self, Find, Words},
-    text::{Logical, last_pos},
+    positions::{self, CharSearch, WordKind},
+    text::{LogicalLine, last_pos},
 };
 
-/// Where a motion leads.
+/// The destination of a motion.
 enum Step {
-    /// To a place, whose column the next lines are entered at.
+    /// A position, whose column is kept by later vertical motions.
     To(Pos),
-    /// To the end of the line, and of those that are entered next.
+    /// The end of a line. Later vertical motions also go to line ends.
     End(Pos),
-    /// So many rows down, or up.
+    /// A number of rows down, or up if negative.
     Rows(i64),
-    /// To a place that one wants to come back from.
+    /// A position that the user can jump back from.
     Jump(Pos),
 }
 
 impl CopyMode {
-    /// The farthest column that the cursor may stand at in a row.
+    /// Returns the last column that the cursor may occupy in a row.
     fn limit(&self, line: u64, vt: &Vt) -> u16 {
         let cols = vt.size().cols;
         if matches!(self.anchor, Some((_, Unit::Block))) {
             return cols.saturating_sub(1);
         }
-        let l = Logical::at(vt, line);
+        let l = LogicalLine::at(vt, line);
         let last = l.chars.iter().rposition(|(p, _)| p.line == line);
         match (last, self.keys) {
             (None, _) => 0,
-            (Some(i), CopyKeys::Vi) => l.place(i).col,
-            (Some(i), CopyKeys::Emacs) if i + 1 < l.chars.len() => l.place(i).col,
-            (Some(_), CopyKeys::Emacs) => l.place(l.chars.len()).col.min(cols),
+            (Some(i), CopyKeys::Vi) => l.position(i).col,
+            (Some(i), CopyKeys::Emacs) if i + 1 < l.chars.len() => l.position(i).col,
+            (Some(_), CopyKeys::Emacs) => l.position(l.chars.len()).col.min(cols),
         }
     }
 
-    /// Moves the cursor, and the view so that it is seen.
+    /// Moves the cursor and scrolls it into view.
     pub(super) fn go(&mut self, to: Pos, vt: &mut Vt) {
         let rows = u64::from(vt.size().rows.max(1));
         self.cursor = Pos {
@@ -54,12 +54,12 @@ impl CopyMode {
         }
     }
 
-    /// Puts the cursor on a place, in the middle of the screen if it is not on it.
+    /// Moves the cursor, and centres it if it was off the screen.
     pub(crate) fn visit(&mut self, to: Pos, vt: &mut Vt) {
         let rows = u64::from(vt.size().rows.max(1));
         let top = vt.view_top_line();
         if !(top..top + rows).contains(&to.line) {
-            // Half a screen further on first, so that the lines on both sides of it are seen.
+            // Overshoot by half a screen, so that the lines on both sides are visible.
             let line = if to.line < top {
                 to.line.saturating_sub(rows / 2)
             } else {
@@ -76,7 +76,7 @@ impl CopyMode {
         self.want_col = self.cursor.col;
     }
 
-    /// Goes to a place from which one wants to come back.
+    /// Moves the cursor and stores its previous position for jumping back.
     pub(super) fn jump(&mut self, to: Pos, vt: &mut Vt) {
         self.jumped = Some(self.cursor);
         self.horizontal(to, vt);
@@ -90,29 +90,26 @@ impl CopyMode {
     }
 
     /// Finds a character in the line.
-    pub(super) fn find(&mut self, find: Find, again: bool, times: u32, vt: &mut Vt) -> Result<(), String> {
+    pub(super) fn find(&mut self, find: CharSearch, again: bool, times: u32, vt: &mut Vt) -> Result<(), String> {
         for i in 0..times.min(u32::from(u16::MAX)) {
-            let to = places::find(vt, self.cursor, find, again || i > 0);
-            let to = to.ok_or_else(|| format!("no {} there", find.what))?;
+            let to = positions::find(vt, self.cursor, find, again || i > 0);
+            let to = to.ok_or_else(|| format!("`{}` not found in this line", find.target))?;
             self.horizontal(to, vt);
         }
         Ok(())
     }
 
-    /// Carries a motion out; false when the operation is none.
-    pub(super) fn moves(&mut self, op: CopyOp, times: Option<u32>, vt: &mut Vt) -> Result<bool, String> {
+    /// Performs a motion. Returns false if the operation is not one.
+    pub(super) fn apply_motion(&mut self, op: CopyOp, times: Option<u32>, vt: &mut Vt) -> Result<bool, String> {
         if let (CopyOp::Top | CopyOp::Bottom, Some(n)) = (op, times) {
             let line = vt.first_line() + u64::from(n.max(1)) - 1;
             self.jump(Pos { line, col: 0 }, vt);
             return Ok(true);
         }
         if let CopyOp::FindAgain | CopyOp::FindAgainBack = op {
-            let find = self
-                .memory
-                .find
-                .ok_or("no character was looked for yet: f looks for one")?;
+            let find = self.saved.find.ok_or("no character search to repeat; f starts one")?;
             let back = find.back != (op == CopyOp::FindAgainBack);
-            self.find(Find { back, ..find }, true, times.unwrap_or(1), vt)?;
+            self.find(CharSearch { back, ..find }, true, times.unwrap_or(1), vt)?;
             return Ok(true);
         }
         for _ in 0..times.unwrap_or(1).max(1) {
@@ -143,28 +140,28 @@ impl CopyMode {
             let line = top.saturating_add_signed(row);
             Step::Jump(Pos {
                 line,
-                col: Logical::at(vt, line).first_word().col.min(self.limit(line, vt)),
+                col: LogicalLine::at(vt, line).first_word().col.min(self.limit(line, vt)),
             })
         };
         let vi = self.keys == CopyKeys::Vi;
-        let small = if vi { Words::Small } else { Words::Plain };
+        let small = if vi { WordKind::Small } else { WordKind::Plain };
         Ok(Some(match op {
             CopyOp::Left => Step::To(self.left(vt)),
             CopyOp::Right => Step::To(self.right(vt)),
             CopyOp::Up => Step::Rows(-1),
             CopyOp::Down => Step::Rows(1),
-            CopyOp::WordLeft => Step::To(places::word_left(vt, at, small)),
-            CopyOp::WordRight => Step::To(places::word_right(vt, at, small)),
-            CopyOp::WordEnd if vi => Step::To(places::word_end(vt, at, small)),
-            CopyOp::WordEnd => Step::To(places::word_after(vt, at)),
-            CopyOp::BigWordLeft => Step::To(places::word_left(vt, at, Words::Big)),
-            CopyOp::BigWordRight => Step::To(places::word_right(vt, at, Words::Big)),
-            CopyOp::BigWordEnd => Step::To(places::word_end(vt, at, Words::Big)),
-            CopyOp::LineStart => Step::To(Logical::at(vt, at.line).start()),
-            CopyOp::FirstCharacter => Step::To(Logical::at(vt, at.line).first_word()),
+            CopyOp::WordLeft => Step::To(positions::word_left(vt, at, small)),
+            CopyOp::WordRight => Step::To(positions::word_right(vt, at, small)),
+            CopyOp::WordEnd if vi => Step::To(positions::word_end(vt, at, small)),
+            CopyOp::WordEnd => Step::To(positions::word_after(vt, at)),
+            CopyOp::BigWordLeft => Step::To(positions::word_left(vt, at, WordKind::Big)),
+            CopyOp::BigWordRight => Step::To(positions::word_right(vt, at, WordKind::Big)),
+            CopyOp::BigWordEnd => Step::To(positions::word_end(vt, at, WordKind::Big)),
+            CopyOp::LineStart => Step::To(LogicalLine::at(vt, at.line).start()),
+            CopyOp::FirstCharacter => Step::To(LogicalLine::at(vt, at.line).first_word()),
             CopyOp::LineEnd => {
-                let l = Logical::at(vt, at.line);
-                Step::End(if vi { l.end() } else { l.place(l.chars.len()) })
+                let l = LogicalLine::at(vt, at.line);
+                Step::End(if vi { l.end() } else { l.position(l.chars.len()) })
             }
             CopyOp::Top => Step::Jump(start(vt.first_line())),
             CopyOp::Bottom => Step::Jump(start(last_pos(vt).line)),
@@ -181,14 +178,14 @@ impl CopyMode {
                 let line = at.line.clamp(top, top.saturating_add_signed(rows - 1));
                 Step::Rows(i64::try_from(line).unwrap_or(0) - i64::try_from(at.line).unwrap_or(0))
             }
-            CopyOp::ParagraphUp => Step::Jump(places::paragraph(vt, at, true)),
-            CopyOp::ParagraphDown => Step::Jump(places::paragraph(vt, at, false)),
+            CopyOp::ParagraphUp => Step::Jump(positions::paragraph(vt, at, true)),
+            CopyOp::ParagraphDown => Step::Jump(positions::paragraph(vt, at, false)),
             CopyOp::Bracket => {
-                let to = places::bracket(vt, at).ok_or("no bracket here that has another")?;
-                let l = Logical::at(vt, to.line);
-                // emacs' point is behind what it has passed.
+                let to = positions::bracket(vt, at).ok_or("no matching bracket")?;
+                let l = LogicalLine::at(vt, to.line);
+                // The emacs point ends up after the closing bracket.
                 let behind = if vi || to < at { 0 } else { 1 };
-                Step::Jump(l.index(to).map_or(to, |i| l.place(i + behind)))
+                Step::Jump(l.index(to).map_or(to, |i| l.position(i + behind)))
             }
             CopyOp::PreviousPrompt => {
                 let found = vt.prompts().into_iter().rev().find(|l| *l < at.line);
@@ -210,19 +207,19 @@ impl CopyMode {
                 ..at
             };
         }
-        match (places::left(vt, at), self.keys) {
+        match (positions::left(vt, at), self.keys) {
             (Some(to), _) => to,
             (None, CopyKeys::Vi) => at,
-            (None, CopyKeys::Emacs) => Logical::at(vt, at.line)
+            (None, CopyKeys::Emacs) => LogicalLine::at(vt, at.line)
                 .previous(vt)
-                .map_or(at, |l| l.place(l.chars.len())),
+                .map_or(at, |l| l.position(l.chars.len())),
         }
     }
 
     fn right(&self, vt: &Vt) -> Pos {
         let at = self.cursor;
         if matches!(self.anchor, Some((_, Unit::Block))) {
-            let col = places::right(vt, at)
+            let col = positions::right(vt, at)
                 .filter(|p| p.line == at.line)
                 .map_or(at.col + 1, |p| p.col);
             return Pos {
@@ -230,12 +227,12 @@ impl CopyMode {
                 ..at
             };
         }
-        match (places::right(vt, at), self.keys) {
+        match (positions::right(vt, at), self.keys) {
             (Some(to), _) => to,
             (None, CopyKeys::Vi) => at,
             (None, CopyKeys::Emacs) => {
-                let l = Logical::at(vt, at.line);
-                let behind = l.place(l.chars.len());
+                let l = LogicalLine::at(vt, at.line);
+                let behind = l.position(l.chars.len());
                 if at < behind {
                     behind
                 } else {

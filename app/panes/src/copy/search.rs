@@ -1,12 +1,12 @@
-//! Searching in copy mode: what is searched for with its switches, the next match in either direction, and the matches on
-//! the screen. The search itself is the emulator's.
+//! Search in copy mode: the query and its options, navigation between matches, and highlighting. The emulator does the
+//! matching.
 
 use qd_mux::CopyOp;
-use qd_terminal::{Case, Direction, MatchCount, Pos, Query, QueryKind, Vt, Words};
+use qd_terminal::{Case, Direction, MatchCount, Pos, Query, QueryKind, Vt, WordMatch};
 
 use super::{
     CopyMode,
-    places::{after, before, word_text},
+    positions::{after, before, word_text},
     text::last_pos,
 };
 use crate::terminal::SearchDirection;
@@ -27,10 +27,10 @@ impl SearchDirection {
 
 impl CopyMode {
     fn query(&self) -> Option<&Query> {
-        Some(&self.memory.query).filter(|q| !q.text.is_empty())
+        Some(&self.saved.query).filter(|q| !q.text.is_empty())
     }
 
-    /// What the frame says of the search: the text, its switches, how many matches there are.
+    /// Returns the query, its options and the match count, for the pane's frame.
     pub(super) fn search_status(&self) -> Option<String> {
         let q = self.query()?;
         let mut out = format!("/{}", q.text);
@@ -38,8 +38,8 @@ impl CopyMode {
             (q.case == Case::Sensitive, " case"),
             (q.case == Case::Insensitive, " nocase"),
             (q.kind == QueryKind::Regex, " regex"),
-            (q.words == Words::Whole, " words"),
-            (self.memory.ends, " no wrap"),
+            (q.words == WordMatch::Whole, " words"),
+            (self.saved.stops_at_ends, " no wrap"),
         ] {
             if on {
                 out.push_str(word);
@@ -53,20 +53,20 @@ impl CopyMode {
         Some(out)
     }
 
-    /// Sets what is searched for; the switches stay.
+    /// Sets the search text and keeps the options.
     pub(crate) fn set_query(&mut self, text: &str, direction: SearchDirection) {
         self.direction = direction;
-        text.clone_into(&mut self.memory.query.text);
-        self.searched_anew();
+        text.clone_into(&mut self.saved.query.text);
+        self.reset_matches();
     }
 
-    fn searched_anew(&mut self) {
+    fn reset_matches(&mut self) {
         self.count = None;
         self.current = None;
     }
 
-    /// The operations of the search; false when the operation is none.
-    pub(super) fn searches(&mut self, op: CopyOp, times: Option<u32>, vt: &mut Vt) -> Result<bool, String> {
+    /// Performs a search operation. Returns false if the operation is not one.
+    pub(super) fn apply_search(&mut self, op: CopyOp, times: Option<u32>, vt: &mut Vt) -> Result<bool, String> {
         match op {
             CopyOp::SearchNext | CopyOp::SearchPrevious => {
                 let direction = match op {
@@ -78,54 +78,54 @@ impl CopyMode {
                 }
             }
             CopyOp::SearchWord | CopyOp::SearchWordBack => {
-                let (start, word) = word_text(vt, self.cursor).ok_or("there is no word here")?;
+                let (start, word) = word_text(vt, self.cursor).ok_or("no word under the cursor")?;
                 let direction = match op {
                     CopyOp::SearchWord => SearchDirection::Newer,
                     _ => SearchDirection::Older,
                 };
-                self.memory.query.words = Words::Whole;
-                self.memory.query.kind = QueryKind::Literal;
+                self.saved.query.words = WordMatch::Whole;
+                self.saved.query.kind = QueryKind::Literal;
                 self.set_query(&word, direction);
-                // The word under the cursor is a match itself, whichever of its letters the cursor is on.
+                // Skip the word under the cursor, which is itself a match.
                 self.cursor = start;
                 self.current = Some((start, start));
                 self.search_again(vt, direction)?;
             }
             CopyOp::ToggleCase => {
-                let q = &mut self.memory.query;
+                let q = &mut self.saved.query;
                 q.case = match q.case {
                     Case::Smart => Case::Sensitive,
                     Case::Sensitive => Case::Insensitive,
                     Case::Insensitive => Case::Smart,
                 };
-                self.searched_anew();
+                self.reset_matches();
             }
             CopyOp::ToggleRegex => {
-                let q = &mut self.memory.query;
+                let q = &mut self.saved.query;
                 q.kind = match q.kind {
                     QueryKind::Regex => QueryKind::Literal,
                     QueryKind::Literal => QueryKind::Regex,
                 };
-                self.searched_anew();
+                self.reset_matches();
             }
             CopyOp::ToggleWords => {
-                let q = &mut self.memory.query;
+                let q = &mut self.saved.query;
                 q.words = match q.words {
-                    Words::Whole => Words::Part,
-                    Words::Part => Words::Whole,
+                    WordMatch::Whole => WordMatch::Part,
+                    WordMatch::Part => WordMatch::Whole,
                 };
-                self.searched_anew();
+                self.reset_matches();
             }
-            CopyOp::ToggleWrap => self.memory.ends = !self.memory.ends,
+            CopyOp::ToggleWrap => self.saved.stops_at_ends = !self.saved.stops_at_ends,
             _ => return Ok(false),
         }
         Ok(true)
     }
 
-    /// Goes to the next match in `direction`, round the ends where that is wanted.
+    /// Moves to the next match in `direction`, wrapping around if that is enabled.
     pub(crate) fn search_again(&mut self, vt: &mut Vt, direction: SearchDirection) -> Result<(), String> {
         let Some(q) = self.query().cloned() else {
-            return Err("nothing was searched for yet: / searches".to_owned());
+            return Err("no search to repeat; / starts one".to_owned());
         };
         let dir = match direction {
             SearchDirection::Older => Direction::Backward,
@@ -141,7 +141,7 @@ impl CopyMode {
                 col: 0,
             },
         };
-        // A search counts the place it begins at: the match the cursor is on is passed over.
+        // A search includes its starting position, so skip the current match.
         let from = if self.current.is_some_and(|(start, _)| start == self.cursor) {
             match direction {
                 SearchDirection::Older => before(vt, self.cursor),
@@ -151,13 +151,13 @@ impl CopyMode {
             self.cursor
         };
         let mut found = vt.search(&q, from, dir).map_err(|e| e.to_string())?;
-        if found.is_none() && !self.memory.ends {
+        if found.is_none() && !self.saved.stops_at_ends {
             found = vt.search(&q, wrap_from, dir).map_err(|e| e.to_string())?;
         }
         let Some(m) = found else {
-            let more = self.memory.ends && self.count != Some(MatchCount::Exact(0));
+            let more = self.saved.stops_at_ends && self.count != Some(MatchCount::Exact(0));
             self.current = self.current.filter(|_| more);
-            let no = if more { "no more" } else { "no match for" };
+            let no = if more { "no more matches for" } else { "no match for" };
             return Err(format!("{no} \u{201c}{}\u{201d}", q.text));
         };
         self.current = Some((m.start, m.end));
@@ -165,7 +165,7 @@ impl CopyMode {
         Ok(())
     }
 
-    /// The matches on the screen that begins at line `top`.
+    /// Returns the matches in `rows` lines from `top`.
     pub(crate) fn visible_matches(&self, vt: &Vt, top: u64, rows: u16) -> Vec<(Pos, Pos)> {
         let Some(q) = self.query() else { return Vec::new() };
         vt.matches_in(q, top..top + u64::from(rows))

@@ -1,4 +1,4 @@
-//! Tests of copy mode: its parts here, and the keys as people type them in `keys`.
+//! Tests of copy mode's operations. `keys` tests them through the keymaps.
 
 mod keys;
 
@@ -18,10 +18,10 @@ fn at(line: u64, col: u16) -> Pos {
 }
 
 fn vi(at: Pos) -> CopyMode {
-    CopyMode::new(at, Memory::default(), CopyKeys::Vi)
+    CopyMode::new(at, SavedState::default(), CopyKeys::Vi)
 }
 
-/// Applies operations one after the other; gives the last outcome.
+/// Applies operations in order and returns the last outcome.
 fn run(c: &mut CopyMode, vt: &mut Vt, ops: &[CopyOp]) -> Outcome {
     ops.iter().map(|op| c.apply(*op, vt).unwrap()).last().unwrap()
 }
@@ -166,6 +166,6 @@ fn prompts_are_jumped_between() {
 
 #[test]
 fn copied_text_is_announced_by_its_size() {
-    assert_eq!(copied_words("ab\u{6f22}"), "copied 3 characters");
-    assert_eq!(copied_words("a\nb\n"), "copied 2 lines");
+    assert_eq!(copied_message("ab\u{6f22}"), "copied 3 characters");
+    assert_eq!(copied_message("a\nb\n"), "copied 2 lines");
 }

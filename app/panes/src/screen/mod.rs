@@ -1,5 +1,5 @@
-//! An emulator's screen under a person's hands: drawing it, scrolling, selecting with the mouse, copy mode and search. It is
-//! the same for a shell's terminal and a machine's console; the emulator, and who writes to it, belong to the pane.
+//! Drawing, scrolling, mouse selection, copy mode and search on a terminal emulator's screen. Terminals and VM consoles
+//! share this, and each owns its emulator.
 
 mod select;
 
@@ -9,53 +9,53 @@ use qd_frame::Frame;
 use qd_mux::{Action, CopyOp, PaneSpec};
 use qd_terminal::{Palette, Pos, Rgb, Scheme, Vt, VtEvent};
 use qd_tty::{Attrs, Cell, Rect};
-use qd_ui::{Look, pane_frame::Scroll};
+use qd_ui::{ResolvedTheme, pane_frame::Scroll};
 
 use self::select::Selection;
 use crate::{
     Cursor, Focus, PaneEvent, Refused, SearchDirection, TerminalOptions,
-    copy::{CopyMode, Memory, Outcome},
+    copy::{CopyMode, Outcome, SavedState},
 };
 
-/// What the session does with a pane that has a program's screen in it, whoever runs the program.
+/// A pane that shows a program's screen.
 pub trait Screen {
-    /// Whether copy mode is on.
+    /// Returns whether copy mode is on.
     fn in_copy_mode(&self) -> bool;
 
-    /// Enters copy mode, with the cursor where the program's is.
+    /// Enters copy mode at the program's cursor.
     fn enter_copy(&mut self);
 
-    /// Leaves copy mode; the view returns to the newest line.
+    /// Leaves copy mode and scrolls to the newest line.
     fn leave_copy(&mut self);
 
-    /// Starts a search from copy mode or from the newest line; enters copy mode.
+    /// Enters copy mode if necessary and searches from its cursor.
     ///
     /// # Errors
-    /// One sentence, when the text is no valid expression or nothing matches.
+    /// When the pattern is invalid or nothing matches.
     fn search(&mut self, text: &str, back: SearchDirection) -> Result<(), Refused>;
 
-    /// A key in copy mode that takes more than a keymap to understand: a letter of a mark or a hint, a count. `bound` says
-    /// that the keymap has it. Answers whether it was used.
+    /// Handles a copy mode key that a keymap cannot bind: a mark, a hint letter or a count. `bound` is whether the
+    /// keymap has the key. Returns whether it was used.
     ///
     /// # Errors
-    /// One sentence, when it leads nowhere.
+    /// When the mark or character is not found.
     fn copy_key(&mut self, key: &qd_tty::KeyEvent, bound: bool) -> Result<bool, Refused>;
 
-    /// Whether a paste of this text would run commands the person may not mean to: more than one line, for a program
-    /// that did not ask for bracketed paste.
+    /// Returns whether a paste could run commands by accident: it has several lines, and the program has not enabled
+    /// bracketed paste.
     fn paste_needs_confirmation(&self, text: &[u8]) -> bool;
 
-    /// Answers a program that asked for the clipboard.
+    /// Responds to the program's clipboard query.
     fn answer_clipboard(&mut self, data: &[u8]);
 
-    /// Tells the program whether the surroundings are light or dark, for when it asks.
+    /// Sets the light or dark scheme that is reported to the program.
     fn set_scheme(&mut self, scheme: Scheme);
 
-    /// Takes other options from now on.
+    /// Replaces the options.
     fn set_options(&mut self, options: TerminalOptions);
 }
 
-/// The colours that a program is told, when it asks.
+/// Returns the colours that are reported in response to a program's queries.
 pub(crate) fn palette(scheme: Scheme) -> Palette {
     let (dark, light) = (Rgb::new(0x1e, 0x1e, 0x2e), Rgb::new(0xef, 0xf1, 0xf5));
     let (foreground, background) = if scheme == Scheme::Light {
@@ -72,13 +72,12 @@ pub(crate) fn palette(scheme: Scheme) -> Palette {
     }
 }
 
-/// Whether a paste of this text into this program is to be confirmed.
 pub(crate) fn paste_is_risky(vt: &Vt, text: &[u8]) -> bool {
     let body = text.strip_suffix(b"\n").unwrap_or(text);
     !vt.modes().bracketed_paste && body.iter().any(|b| matches!(b, b'\n' | b'\r'))
 }
 
-/// What the session hears of what a program asks its terminal for.
+/// Converts an emulator event that concerns the session.
 pub(crate) fn event(e: VtEvent) -> Option<PaneEvent> {
     match e {
         VtEvent::Title(t) => Some(PaneEvent::Title(t)),
@@ -91,23 +90,21 @@ pub(crate) fn event(e: VtEvent) -> Option<PaneEvent> {
     }
 }
 
-/// Whether the program that owns a screen goes on.
+/// The state of a screen's program. One that has exited has no cursor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Program {
-    /// It does.
-    Runs,
-    /// It has ended: it wants no mouse and has no cursor.
-    Ended,
+pub(crate) enum ProgramState {
+    Running,
+    Exited,
 }
 
-/// What a person does with a screen.
+/// The user's selection and copy mode on a screen.
 #[derive(Default)]
 pub(crate) struct ScreenView {
     pub(crate) options: TerminalOptions,
     copy: Option<CopyMode>,
     selection: Option<Selection>,
     clicks: (Option<Instant>, u16, u16, u8),
-    copy_memory: Memory,
+    saved_copy_state: SavedState,
     events: Vec<PaneEvent>,
     row: Vec<Cell>,
 }
@@ -120,17 +117,16 @@ impl ScreenView {
         }
     }
 
-    /// What is to be said to the session since the last call.
+    /// Takes the events for the session.
     pub(crate) fn events(&mut self) -> Vec<PaneEvent> {
         std::mem::take(&mut self.events)
     }
 
-    /// Forgets what is selected; the lines are other ones.
     pub(crate) fn deselect(&mut self) {
         self.selection = None;
     }
 
-    /// Forgets everything but what copy mode remembers: another program begins.
+    /// Clears the selection and copy mode when another program starts.
     pub(crate) fn reset(&mut self) {
         self.copy = None;
         self.selection = None;
@@ -145,14 +141,14 @@ impl ScreenView {
             let bottom = vt.size().rows.saturating_sub(1);
             let (x, y) = vt.cursor().map_or((0, bottom), |(x, y, _)| (x, y));
             let line = vt.view_top_line() + u64::from(y);
-            let memory = std::mem::take(&mut self.copy_memory);
+            let memory = std::mem::take(&mut self.saved_copy_state);
             self.copy = Some(CopyMode::new(Pos { line, col: x }, memory, self.options.copy_keys));
         }
     }
 
     pub(crate) fn leave_copy(&mut self, vt: &mut Vt) {
         if let Some(c) = self.copy.take() {
-            self.copy_memory = c.into_memory();
+            self.saved_copy_state = c.into_saved_state();
             vt.scroll_to_bottom();
         }
     }
@@ -164,7 +160,7 @@ impl ScreenView {
         copy.search_again(vt, back).map_err(Refused)
     }
 
-    /// Puts the cursor of copy mode on a line.
+    /// Enters copy mode and moves its cursor to a line.
     pub(crate) fn visit(&mut self, vt: &mut Vt, line: u64) {
         self.enter_copy(vt);
         if let Some(copy) = self.copy.as_mut() {
@@ -172,7 +168,7 @@ impl ScreenView {
         }
     }
 
-    /// How many matches the search has, and which one the cursor is on (1-based), for the frame.
+    /// Returns copy mode's text for the pane's frame.
     pub(crate) fn status(&self) -> Option<String> {
         self.copy.as_ref().map(CopyMode::status)
     }
@@ -182,7 +178,7 @@ impl ScreenView {
         self.enter_copy(vt);
         let Some(copy) = self.copy.as_mut() else { return Ok(()) };
         let outcome = copy.apply(op, vt);
-        // What is done from outside of the copy mode leaves nothing of it behind when it fails.
+        // A failed operation must not leave copy mode on if it was off before.
         if outcome.is_err() && !was {
             self.leave_copy(vt);
         }
@@ -226,7 +222,7 @@ impl ScreenView {
         self.leave_copy(vt);
     }
 
-    /// An action that needs nobody but the emulator: copy mode, search, scrolling, clearing.
+    /// Performs an action that only needs the emulator: copy mode, search, scrolling or clearing.
     pub(crate) fn act(&mut self, vt: &mut Vt, action: &Action) -> Result<(), Refused> {
         let page = i64::from(vt.size().rows.max(2) - 1);
         match action {
@@ -234,7 +230,7 @@ impl ScreenView {
             Action::SearchScrollback(text) => return self.search(vt, text, SearchDirection::Older),
             Action::GoToLine(n) => self.visit(vt, n.saturating_sub(1)),
             Action::ClearScrollback => vt.clear_scrollback(),
-            Action::PaneMenu => return Err(Refused("this pane has no menu of its own".to_owned())),
+            Action::PaneMenu => return Err(Refused("this pane has no action menu".to_owned())),
             Action::ScrollUp => vt.scroll_by(1),
             Action::ScrollDown => vt.scroll_by(-1),
             Action::PageScrollUp => vt.scroll_by(page),
@@ -247,15 +243,15 @@ impl ScreenView {
         Ok(())
     }
 
-    /// Draws the screen with what is marked on it; says where the cursor stands.
+    /// Draws the screen with its highlights and returns the cursor.
     pub(crate) fn draw(
         &mut self,
         vt: &Vt,
         frame: &mut Frame,
         area: Rect,
-        look: &Look,
+        theme: &ResolvedTheme,
         focus: Focus,
-        program: Program,
+        program: ProgramState,
     ) -> Cursor {
         let cols = vt.size().cols;
         self.row.resize(usize::from(cols), Cell::BLANK);
@@ -288,7 +284,7 @@ impl ScreenView {
             }
         }
         if self.copy.is_some() || self.selection.is_some() {
-            self.paint_marks(vt, frame, area, look);
+            self.draw_highlights(vt, frame, area, theme);
         }
         if focus == Focus::Unfocused {
             return None;
@@ -300,25 +296,56 @@ impl ScreenView {
                 let x = at.col.min(area.w.saturating_sub(1));
                 (x, u16::try_from(y).ok()?, qd_tty::CursorShape::SteadyBlock)
             }
-            None if program == Program::Ended => return None,
+            None if program == ProgramState::Exited => return None,
             None => vt.cursor()?,
         };
         (x < area.w && y < area.h).then_some((area.x + x, area.y + y, shape))
     }
 }
 
-/// The visible text.
+/// Fills an area with a screen's rows from `top` on, and the rest with the terminal's default colours.
+pub(crate) fn copy_rows(screen: &Frame, top: u16, frame: &mut Frame, area: Rect) {
+    let area = area.intersect(frame.area());
+    frame.fill(area, Cell::BLANK);
+    let width = usize::from(area.w.min(screen.size().cols));
+    for (y, from) in (area.y..area.bottom())
+        .zip(top..screen.size().rows)
+        .filter(|_| width > 0)
+    {
+        let row = &mut frame.row_mut(y)[usize::from(area.x)..][..width];
+        row.copy_from_slice(&screen.row(from)[..width]);
+        if let Some(cut) = row.last_mut().filter(|cell| cell.attrs.contains(Attrs::WIDE)) {
+            *cut = Cell::BLANK;
+        }
+    }
+}
+
+/// Returns the newest rows of the scrollback as a search source.
+#[cfg(feature = "search")]
+pub(crate) fn search_source(
+    vt: &mut Vt,
+    id: qd_mux::PaneId,
+    title: &str,
+) -> std::sync::Arc<dyn qd_search_live::Source> {
+    use qd_search_live::{Kind, Text, Texts};
+    const MAX_ROWS: u64 = 500_000;
+    let copy = vt.copy_lines(MAX_ROWS);
+    let text = Text::later(crate::part_id(id, 0), title, move || copy.text());
+    std::sync::Arc::new(Texts::new(Kind::Scrollback, vec![text]))
+}
+
+/// Returns the visible text.
 pub(crate) fn screen_text(vt: &Vt) -> String {
     let top = vt.view_top_line();
     lines(vt, top, top + u64::from(vt.size().rows))
 }
 
-/// The whole text, with scrollback.
+/// Returns the whole text, with scrollback.
 pub(crate) fn full_text(vt: &Vt) -> String {
     lines(vt, vt.first_line(), vt.screen_top_line() + u64::from(vt.size().rows))
 }
 
-/// Where the view stands, when it is scrolled back.
+/// Returns the scroll position, unless the view is at the bottom.
 pub(crate) fn scroll(vt: &Vt) -> Option<Scroll> {
     let total = vt.history_len() + u64::from(vt.size().rows);
     (vt.scroll_offset() > 0).then(|| Scroll {
@@ -328,7 +355,7 @@ pub(crate) fn scroll(vt: &Vt) -> Option<Scroll> {
     })
 }
 
-/// Lines `from` up to `to`, each with its blanks at the end cut, and no blank lines at the end.
+/// Returns the lines `from..to` without trailing blanks and trailing empty lines.
 fn lines(vt: &Vt, from: u64, to: u64) -> String {
     let mut out = String::new();
     for n in from..to {

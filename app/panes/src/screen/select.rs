@@ -1,17 +1,16 @@
-//! The mouse on a program's screen: what the program does not want of it selects text and scrolls. And the marks of what is
-//! selected and found.
+//! Mouse selection and scrolling on a program's screen, and the highlights of selections and matches.
 
 use std::time::Instant;
 
 use qd_frame::Frame;
 use qd_terminal::{Pos, Shape, Vt};
 use qd_tty::{Attrs, Mods, MouseButton, MouseEvent, MouseKind, Rect};
-use qd_ui::{Look, Role};
+use qd_ui::{ResolvedTheme, Role};
 
 use super::ScreenView;
 use crate::{CopyOnSelect, PaneEvent, copy::CopyMode};
 
-/// Lines a turn of the wheel moves.
+/// The lines per step of the mouse wheel.
 const WHEEL_LINES: i64 = 3;
 
 /// A selection made with the mouse.
@@ -23,7 +22,7 @@ pub(super) struct Selection {
 }
 
 impl ScreenView {
-    /// What is selected, in reading order.
+    /// Returns the selection in reading order.
     pub(crate) fn selection_range(&self, vt: &Vt) -> Option<(Pos, Pos, Shape)> {
         if let Some(c) = &self.copy {
             return c.selection(vt);
@@ -43,7 +42,7 @@ impl ScreenView {
         (!text.is_empty()).then_some(text)
     }
 
-    /// A mouse event that the program does not want: for the scrollback and the selection.
+    /// Scrolls or selects with a mouse event that the program does not track.
     pub(crate) fn mouse(&mut self, vt: &mut Vt, m: &MouseEvent) -> bool {
         let at = Pos {
             line: vt.view_top_line() + u64::from(m.row),
@@ -80,7 +79,7 @@ impl ScreenView {
         true
     }
 
-    /// One click starts a selection, two take the word, three the line.
+    /// Starts a selection. A double click selects the word, and a triple click the line.
     fn press(&mut self, vt: &Vt, at: Pos, m: &MouseEvent) {
         let now = Instant::now();
         let (when, x, y, n) = self.clicks;
@@ -96,16 +95,16 @@ impl ScreenView {
             _ if m.mods.contains(Mods::ALT) => (at, at, Shape::Block),
             _ => (at, at, Shape::Stream),
         };
-        // A stream selection of one cell is a click; mark a word of one letter by its shape instead.
+        // A stream selection of one cell counts as a click, so a one-letter word uses a block.
         let shape = if n == 2 && anchor == head { Shape::Block } else { shape };
         self.selection = Some(Selection { anchor, head, shape });
     }
 
-    /// Marks what is selected and what the search found.
-    pub(super) fn paint_marks(&self, vt: &Vt, frame: &mut Frame, area: Rect, look: &Look) {
+    /// Highlights the selection, search matches and hints.
+    pub(super) fn draw_highlights(&self, vt: &Vt, frame: &mut Frame, area: Rect, theme: &ResolvedTheme) {
         let top = vt.view_top_line();
         let mark = |frame: &mut Frame, a: Pos, b: Pos, shape: Shape, role: Role| {
-            let style = look.style(role);
+            let style = theme.style(role);
             for y in 0..area.h {
                 let line = top + u64::from(y);
                 if line < a.line || line > b.line {
@@ -144,7 +143,7 @@ impl ScreenView {
         }
         for h in self.copy.iter().flat_map(CopyMode::hints) {
             mark(frame, h.start, h.end, Shape::Stream, Role::SearchMatch);
-            // What begins above the screen has its letters where it comes into view.
+            // A target that starts above the screen is labelled at its first visible cell.
             let at = if h.start.line < top {
                 Pos { line: top, col: 0 }
             } else {
@@ -152,7 +151,7 @@ impl ScreenView {
             };
             let y = u16::try_from(at.line - top).unwrap_or(u16::MAX);
             if y < area.h && at.col < area.w {
-                let style = look.style(Role::SearchCurrent);
+                let style = theme.style(Role::SearchCurrent);
                 frame.put_str(area.x + at.col, area.y + y, area.w - at.col, &h.letters, style);
             }
         }

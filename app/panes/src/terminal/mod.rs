@@ -1,62 +1,58 @@
-//! The terminal pane: a program on a PTY, its screen, its scrollback, and copy mode over both. The emulation and the
-//! process belong to the engine (`qd-terminal`); this module places cells in the frame and turns input into the bytes
-//! that the program expects.
+//! The terminal pane: a program on a PTY, with scrollback and copy mode. `qd-terminal` owns the emulator and the
+//! process. This module draws the screen and forwards input.
 
 use std::{os::fd::BorrowedFd, path::PathBuf, sync::Arc, time::Instant};
 
 use qd_frame::Frame;
 use qd_mux::{Action, CopyKeys, PaneId};
 #[cfg(feature = "search")]
-use qd_search_live::{Kind, Source, Text, Texts};
+use qd_search_live::{Source, Text};
 use qd_terminal::{
-    Adopted, ExitStatus, Focus as TermFocus, Link, LinkError, Look as Remains, More, Progress, Rgb, Scheme, SpawnSpec,
-    Terminal, TerminalError, Turn, VtEvent,
+    ExitStatus, Focus as TermFocus, InheritedTerminal, Link, LinkError, Progress, ReadOutcome, ReadStatus, RestoreMode,
+    Rgb, Scheme, SpawnSpec, Terminal, TerminalError, VtEvent,
 };
 use qd_tty::{InputEvent, Mods, MouseEvent, Rect, Size};
-use qd_ui::{Look, pane_frame::Scroll};
+use qd_ui::{ResolvedTheme, pane_frame::Scroll};
 
 use crate::{
     Cursor, Focus, Pane, PaneEvent, Refused, Screen,
-    screen::{self, Program, ScreenView},
+    screen::{self, ProgramState, ScreenView},
 };
 
-/// The newest rows of a terminal that can be searched from outside.
-const SEARCHED: u64 = 500_000;
-
-/// How a terminal pane behaves, from the configuration.
+/// The configurable behaviour of a terminal pane.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct TerminalOptions {
     /// Whether a mouse selection is copied when the button is released.
     pub copy_on_select: CopyOnSelect,
-    /// Whose manners the copy mode has.
+    /// The key style of copy mode.
     pub copy_keys: CopyKeys,
 }
 
 /// Whether a mouse selection is copied at once.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum CopyOnSelect {
-    /// At once.
+    /// Copy when the button is released.
     #[default]
     Yes,
-    /// When asked.
+    /// Copy only on request.
     No,
 }
 
-/// Who starts a pane's program, and keeps it.
+/// The process that starts and owns a pane's program.
 #[derive(Debug, Clone)]
-pub enum Keeper {
-    /// This process: the program ends with it.
+pub enum ProcessOwner {
+    /// This process. The program exits with it.
     Own,
-    /// A holder, to which the pane is known by a number.
+    /// A holder, with the pane's ID.
     Holder(Link, u32),
 }
 
-impl Keeper {
+impl ProcessOwner {
     fn spawn(&self, spec: &SpawnSpec) -> Result<Terminal, Refused> {
         match self {
             Self::Own => Terminal::spawn(spec),
             Self::Holder(link, meta) => match Terminal::spawn_held(link, *meta, spec) {
-                // Without its holder a session goes on as it can.
+                // A session that has lost its holder starts programs itself.
                 Err(TerminalError::Holder(LinkError::Gone | LinkError::Io(_))) => Terminal::spawn(spec),
                 other => other,
             },
@@ -65,96 +61,101 @@ impl Keeper {
     }
 }
 
-/// A program on a PTY and what is seen of it.
+/// A program on a PTY, with its screen.
 pub struct TerminalPane {
     term: Terminal,
-    keeper: Keeper,
+    owner: ProcessOwner,
     spec: SpawnSpec,
     exit: Option<ExitStatus>,
     view: ScreenView,
     events: Vec<PaneEvent>,
-    /// What the program printed since [`TerminalPane::take_printed`].
+    /// The output since [`TerminalPane::take_printed`].
     printed: Vec<u8>,
-    /// When the shell's command began.
-    since: Option<Instant>,
-    /// How far a long job is, as the program tells it.
+    /// When the shell's current command started.
+    command_started_at: Option<Instant>,
+    /// The progress that the program last reported.
     progress: Progress,
     size: Size,
     scheme: Scheme,
-    /// The colours of text and ground that were chosen for this pane.
-    own: (Option<Rgb>, Option<Rgb>),
+    /// The pane's own foreground and background colours.
+    colors: (Option<Rgb>, Option<Rgb>),
 }
 
 impl TerminalPane {
     /// Starts the program of `spec`.
     ///
     /// # Errors
-    /// One sentence, when it cannot be started.
-    pub fn spawn(spec: SpawnSpec, options: TerminalOptions, keeper: Keeper) -> Result<Self, Refused> {
-        let term = keeper.spawn(&spec)?;
-        Ok(Self::new(term, spec, options, keeper))
+    /// When it cannot be started.
+    pub fn spawn(spec: SpawnSpec, options: TerminalOptions, owner: ProcessOwner) -> Result<Self, Refused> {
+        let term = owner.spawn(&spec)?;
+        Ok(Self::new(term, spec, options, owner))
     }
 
-    /// Takes over a terminal that the server before this one left.
+    /// Takes over a terminal from the previous server.
     ///
     /// # Errors
-    /// One sentence, when what it left cannot be read.
-    pub fn adopt(link: &Link, adopted: Adopted, look: Remains, options: TerminalOptions) -> Result<Self, Refused> {
-        let keeper = Keeper::Holder(link.clone(), adopted.meta);
+    /// When its saved state cannot be read.
+    pub fn adopt(
+        link: &Link,
+        adopted: InheritedTerminal,
+        mode: RestoreMode,
+        options: TerminalOptions,
+    ) -> Result<Self, Refused> {
+        let owner = ProcessOwner::Holder(link.clone(), adopted.meta);
         let spec = adopted.spec.clone();
-        let term = Terminal::adopt(link, adopted, look).map_err(|e| Refused(e.to_string()))?;
-        let mut pane = Self::new(term, spec, options, keeper);
+        let term = Terminal::adopt(link, adopted, mode).map_err(|e| Refused(e.to_string()))?;
+        let mut pane = Self::new(term, spec, options, owner);
         pane.size = pane.term.vt().size();
         pane.collect();
-        // What happened before this server was told by the one before; names stay.
+        // The previous server has reported the other events already.
         pane.events
             .retain(|e| matches!(e, PaneEvent::Title(_) | PaneEvent::Cwd(_)));
         Ok(pane)
     }
 
-    fn new(term: Terminal, spec: SpawnSpec, options: TerminalOptions, keeper: Keeper) -> Self {
+    fn new(term: Terminal, spec: SpawnSpec, options: TerminalOptions, owner: ProcessOwner) -> Self {
         let size = spec.size;
         Self {
             term,
-            keeper,
+            owner,
             spec,
             exit: None,
             view: ScreenView::new(options),
             events: Vec::new(),
-            since: None,
+            command_started_at: None,
             printed: Vec::new(),
             progress: Progress::Clear,
             size,
             scheme: Scheme::Dark,
-            own: (None, None),
+            colors: (None, None),
         }
     }
 
-    /// What its terminal's holder knows it by.
+    /// Returns the key that identifies the terminal to its holder.
     #[must_use]
     pub fn holder_key(&self) -> Option<u64> {
         self.term.holder_key()
     }
 
-    /// Whether [`TerminalPane::settle`] has something to do.
+    /// Returns whether [`TerminalPane::settle`] has memory to release.
     #[must_use]
     pub fn unsettled(&self) -> bool {
         self.term.unsettled()
     }
 
-    /// Gives back memory that only a lively program needs.
+    /// Releases memory that is only needed while the program is active.
     pub fn settle(&mut self) {
         self.term.settle();
     }
 
-    /// Reads what the program has written, at most about `budget` bytes.
-    pub fn read_turn(&mut self, budget: usize) -> Turn {
+    /// Reads about `budget` bytes of the program's output at most.
+    pub fn read_turn(&mut self, budget: usize) -> ReadOutcome {
         let turn = self
             .term
             .read_turn_with(budget, &mut |bytes| self.printed.extend_from_slice(bytes))
-            .unwrap_or(Turn {
+            .unwrap_or(ReadOutcome {
                 bytes: 0,
-                more: More::Eof,
+                more: ReadStatus::Eof,
             });
         if turn.bytes > 0 {
             self.collect();
@@ -162,42 +163,42 @@ impl TerminalPane {
         turn
     }
 
-    /// What was read since the last call, which is due after every round of turns.
+    /// Takes the output read since the last call. Call it after every round of reads.
     pub fn take_printed(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.printed)
     }
 
-    /// The screen as the recorder keeps it.
-    pub fn picture(&mut self) -> Vec<u8> {
+    /// Returns the screen as a keyframe for the recorder.
+    pub fn keyframe(&mut self) -> Vec<u8> {
         let size = self.term.vt().size();
-        let mut picture = qd_recorder::picture_header(size.cols, size.rows);
-        self.term.vt_mut().redraw(0, &mut picture);
-        picture
+        let mut keyframe = qd_recorder::keyframe_header(size.cols, size.rows);
+        self.term.vt_mut().redraw(0, &mut keyframe);
+        keyframe
     }
 
     fn collect(&mut self) {
         for e in self.term.take_events() {
             match e {
                 VtEvent::CommandStart => {
-                    self.since = Some(Instant::now());
+                    self.command_started_at = Some(Instant::now());
                     self.events.push(PaneEvent::CommandStarted);
                 }
                 VtEvent::CommandEnd { exit } => {
-                    // A prompt that is drawn anew ends nothing.
-                    if let Some(since) = self.since.take() {
-                        let lasted = Some(since.elapsed());
+                    // A redrawn prompt does not end a command.
+                    if let Some(command_started_at) = self.command_started_at.take() {
+                        let lasted = Some(command_started_at.elapsed());
                         self.events.push(PaneEvent::CommandEnded { exit, lasted });
                     }
                 }
                 VtEvent::Progress(p) => self.progress = p,
-                // Whatever told how far it is, it is over.
+                // A new prompt means that the job has finished.
                 VtEvent::PromptStart => self.progress = Progress::Clear,
                 e => self.events.extend(screen::event(e)),
             }
         }
     }
 
-    /// Looks whether the program has ended; reaps it.
+    /// Reaps the program if it has exited, and returns its status.
     pub fn poll_exit(&mut self) -> Option<ExitStatus> {
         if self.exit.is_none() {
             self.exit = self.term.try_wait();
@@ -208,42 +209,42 @@ impl TerminalPane {
         self.exit
     }
 
-    /// How the program ended, if it has.
+    /// Returns the exit status, if the program has exited.
     #[must_use]
     pub fn exit(&self) -> Option<ExitStatus> {
         self.exit
     }
 
-    /// Whether bytes for the program wait for room in the PTY.
+    /// Returns whether input is queued because the PTY is full.
     #[must_use]
     pub fn wants_write(&self) -> bool {
         self.term.wants_write()
     }
 
-    /// Writes what waits, as far as the PTY takes it.
+    /// Writes as much queued input as the PTY accepts.
     pub fn flush(&mut self) {
         let _ = self.term.flush();
     }
 
-    /// Bytes for the program, as they are.
+    /// Sends raw bytes to the program.
     pub fn write(&mut self, bytes: &[u8]) {
         self.term.write(bytes);
     }
 
-    /// Tells the program which colours of text and ground were chosen for its pane, for when it asks.
-    pub fn set_colors(&mut self, text: Option<Rgb>, ground: Option<Rgb>) {
-        if self.own != (text, ground) {
-            self.own = (text, ground);
+    /// Sets the foreground and background colours that are reported to the program.
+    pub fn set_colors(&mut self, foreground: Option<Rgb>, background: Option<Rgb>) {
+        if self.colors != (foreground, background) {
+            self.colors = (foreground, background);
             self.set_scheme(self.scheme);
         }
     }
 
-    /// Lets somebody hear what the program prints from now on, or nobody.
+    /// Sets or removes the tap that receives the program's output.
     pub fn set_tap(&mut self, tap: Option<qd_terminal::Tap>) {
         self.term.set_tap(tap);
     }
 
-    /// The newest lines above the cursor with their looks, as they are printed; of an empty or an alternate screen nothing.
+    /// Returns the last lines above the cursor with their SGR sequences. It is empty on the alternate screen.
     #[must_use]
     pub fn past_text(&self, lines: u64) -> String {
         let vt = self.term.vt();
@@ -255,13 +256,13 @@ impl TerminalPane {
         String::from_utf8_lossy(&bytes).into_owned()
     }
 
-    /// Shows such text again, before what the program prints.
+    /// Shows the result of [`TerminalPane::past_text`] above the program's output.
     pub fn show_past(&mut self, text: &str) {
         self.term
-            .show(format!("{text}\r\n\x1b[2m[until here from before]\x1b[0m\r\n").as_bytes());
+            .show(format!("{text}\r\n\x1b[2m[end of restored output]\x1b[0m\r\n").as_bytes());
     }
 
-    /// The visible rows, or all rows, with SGR sequences for their colours and attributes.
+    /// Returns the visible rows, or all rows, with SGR sequences for their colours and attributes.
     #[must_use]
     pub fn styled_text(&self, extent: qd_mux::Extent) -> String {
         let vt = self.term.vt();
@@ -273,28 +274,28 @@ impl TerminalPane {
         String::from_utf8_lossy(&bytes).trim_end().replace("\r\n", "\n") + "\n"
     }
 
-    /// Leaves the terminal to a server of another build ([`Terminal::hand_over`]).
+    /// Hands the terminal over to a server of another build ([`Terminal::hand_over`]).
     pub fn hand_over(&mut self, form: Option<u8>) {
         self.term.hand_over(form);
     }
 
-    /// Tells the program that its terminal goes away.
+    /// Sends SIGHUP to the program.
     pub fn hang_up(&mut self) {
         self.term.hangup();
     }
 
-    /// Ends the program without asking it.
+    /// Kills the program.
     pub fn kill(&mut self) {
         self.term.kill();
     }
 
-    /// The engine.
+    /// Returns the underlying terminal.
     #[must_use]
     pub fn engine(&self) -> &Terminal {
         &self.term
     }
 
-    /// A mouse event: the program's when it wants it, else for the scrollback and the selection.
+    /// Sends a mouse event to a program that tracks the mouse, and otherwise scrolls or selects.
     fn mouse(&mut self, m: &MouseEvent) -> bool {
         let bypass = m.mods.contains(Mods::SHIFT);
         if !bypass && self.exit.is_none() && !self.view.in_copy_mode() && self.term.mouse(m) {
@@ -337,8 +338,8 @@ impl Screen for TerminalPane {
     fn set_scheme(&mut self, scheme: Scheme) {
         self.scheme = scheme;
         let mut palette = screen::palette(scheme);
-        palette.foreground = self.own.0.unwrap_or(palette.foreground);
-        palette.background = self.own.1.unwrap_or(palette.background);
+        palette.foreground = self.colors.0.unwrap_or(palette.foreground);
+        palette.background = self.colors.1.unwrap_or(palette.background);
         palette.cursor = palette.foreground;
         self.term.vt_mut().set_palette(palette);
         self.term.send_replies();
@@ -349,7 +350,7 @@ impl Screen for TerminalPane {
     }
 }
 
-/// Towards which end a search runs.
+/// The direction of a search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SearchDirection {
     /// Towards older lines.
@@ -358,7 +359,6 @@ pub enum SearchDirection {
     Newer,
 }
 
-/// Progress in words.
 fn describe_progress(p: Progress) -> String {
     let percent = |n: Option<u8>| n.map(|n| format!(" at {n}%")).unwrap_or_default();
     match p {
@@ -370,7 +370,6 @@ fn describe_progress(p: Progress) -> String {
     }
 }
 
-/// An exit status in words.
 fn describe_exit(s: ExitStatus) -> String {
     match (s.code, s.signal) {
         (_, Some(sig)) => format!("killed by signal {sig}"),
@@ -384,13 +383,13 @@ impl Pane for TerminalPane {
         "terminal"
     }
 
-    fn draw(&mut self, frame: &mut Frame, area: Rect, look: &Look, focus: Focus) -> Cursor {
+    fn draw(&mut self, frame: &mut Frame, area: Rect, theme: &ResolvedTheme, focus: Focus) -> Cursor {
         let program = if self.exit.is_some() {
-            Program::Ended
+            ProgramState::Exited
         } else {
-            Program::Runs
+            ProgramState::Running
         };
-        self.view.draw(self.term.vt(), frame, area, look, focus, program)
+        self.view.draw(self.term.vt(), frame, area, theme, focus, program)
     }
 
     fn resize(&mut self, size: Size) {
@@ -449,9 +448,7 @@ impl Pane for TerminalPane {
 
     #[cfg(feature = "search")]
     fn source(&mut self, id: PaneId, title: &str) -> Option<Arc<dyn Source>> {
-        let copy = self.term.vt_mut().copy_lines(SEARCHED);
-        let text = Text::later(crate::part_id(id, 0), title, move || copy.text());
-        Some(Arc::new(Texts::new(Kind::Scrollback, vec![text])))
+        Some(screen::search_source(self.term.vt_mut(), id, title))
     }
 
     fn status(&self) -> String {
@@ -476,7 +473,7 @@ impl Pane for TerminalPane {
         }
         let mut spec = self.spec.clone();
         spec.size = self.size;
-        self.term = self.keeper.spawn(&spec)?;
+        self.term = self.owner.spawn(&spec)?;
         self.exit = None;
         self.view.reset();
         Ok(())
@@ -484,7 +481,7 @@ impl Pane for TerminalPane {
 
     fn upgrade_blocker(&self) -> Option<String> {
         (self.holder_key().is_none() && !self.is_dead())
-            .then(|| "its program would end with this server (see `ulimit -f`)".to_owned())
+            .then(|| "its program would exit with this server (see `ulimit -f`)".to_owned())
     }
 
     fn is_dead(&self) -> bool {
@@ -529,7 +526,7 @@ impl Pane for TerminalPane {
 }
 
 impl TerminalPane {
-    /// The commands that were run in it, one a line, where its shell marks them; `title` is what a person is shown for them.
+    /// Returns the commands that the shell has marked, one per line, as a search source named `title`.
     #[must_use]
     #[cfg(feature = "search")]
     pub fn commands(&self, id: PaneId, title: &str) -> Option<Text> {
@@ -542,7 +539,7 @@ impl TerminalPane {
     }
 }
 
-/// The directory a pane's process works in, by the process table.
+/// Returns a process's working directory.
 #[must_use]
 pub fn process_cwd(pid: u32) -> Option<PathBuf> {
     std::fs::read_link(format!("/proc/{pid}/cwd")).ok()

@@ -17,14 +17,15 @@ fn screen(text: &str) -> Vt {
     vt
 }
 
-/// Types keys, divided by blanks, from the first cell on; `=text` answers the question for a search. Gives what is copied.
+/// Types space-separated keys, starting at the first cell, and returns the copied text. `=text` fills in the search
+/// prompt.
 fn typed(text: &str, style: CopyKeys, keymap: &Keymap, keys: &str) -> String {
     let mut vt = screen(text);
     let first = Pos {
         line: vt.first_line(),
         col: 0,
     };
-    let mut copy = CopyMode::new(first, Memory::default(), style);
+    let mut copy = CopyMode::new(first, SavedState::default(), style);
     let mut asked = SearchDirection::Newer;
     for key in keys.split(' ') {
         if let Some(text) = key.strip_prefix('=').filter(|t| !t.is_empty()) {
@@ -99,7 +100,7 @@ fn what_commands_printed_is_one_key_away() {
     let mut vt = screen(SHELL);
     let last = |vt: &mut Vt| {
         let first = Pos::default();
-        CopyMode::new(first, Memory::default(), CopyKeys::Vi).apply(CopyOp::YankOutput, vt)
+        CopyMode::new(first, SavedState::default(), CopyKeys::Vi).apply(CopyOp::YankOutput, vt)
     };
     assert_eq!(
         last(&mut vt),

@@ -1,22 +1,22 @@
-//! Places in the text: where a motion of vi or emacs leads from a place. It moves nothing.
+//! Computes the destinations of vi and emacs motions.
 
 use qd_terminal::{Pos, Vt};
 
-use super::text::{Logical, last_pos};
+use super::text::{LogicalLine, last_pos};
 
-/// How many logical lines a motion looks at, at the most.
-const LINES_MAX: usize = 10_000;
+/// The most logical lines that a motion scans.
+const MAX_LINES: usize = 10_000;
 
-/// What a word is.
+/// A definition of a word.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Words {
-    /// vi's word: letters and digits, or signs.
+pub(super) enum WordKind {
+    /// vi's word: letters and digits, or punctuation.
     Small,
     /// vi's WORD: everything between blanks.
     Big,
-    /// emacs' word: letters and digits only; signs part words as blanks do.
+    /// emacs' word: letters and digits only.
     Plain,
-    /// What a double click takes: also a path, a URL, a flag.
+    /// The word of a double click, which includes paths, URLs and flags.
     Path,
 }
 
@@ -24,10 +24,10 @@ pub(super) enum Words {
 enum Class {
     Blank,
     Word,
-    Sign,
+    Punctuation,
 }
 
-impl Words {
+impl WordKind {
     fn class(self, c: char) -> Class {
         let letter = c.is_alphanumeric() || c == '_';
         match self {
@@ -37,16 +37,16 @@ impl Words {
             Self::Plain => Class::Blank,
             Self::Small | Self::Path if letter => Class::Word,
             Self::Path if "-./~:@%+=".contains(c) => Class::Word,
-            Self::Small | Self::Path => Class::Sign,
+            Self::Small | Self::Path => Class::Punctuation,
         }
     }
 
-    fn at(self, l: &Logical, i: usize) -> Class {
+    fn at(self, l: &LogicalLine, i: usize) -> Class {
         l.char(i).map_or(Class::Blank, |c| self.class(c))
     }
 }
 
-/// The cell before a place, in reading order.
+/// Returns the previous cell in reading order.
 pub(super) fn before(vt: &Vt, at: Pos) -> Pos {
     match at.col.checked_sub(1) {
         Some(col) => Pos { line: at.line, col },
@@ -58,7 +58,7 @@ pub(super) fn before(vt: &Vt, at: Pos) -> Pos {
     }
 }
 
-/// The cell after a place, in reading order.
+/// Returns the next cell in reading order.
 pub(super) fn after(vt: &Vt, at: Pos) -> Pos {
     if at.col + 1 < vt.size().cols {
         Pos {
@@ -73,21 +73,21 @@ pub(super) fn after(vt: &Vt, at: Pos) -> Pos {
     }
 }
 
-/// The character before a place, in its line; `None` at the beginning.
+/// Returns the previous character in the logical line.
 pub(super) fn left(vt: &Vt, at: Pos) -> Option<Pos> {
-    let l = Logical::at(vt, at.line);
+    let l = LogicalLine::at(vt, at.line);
     l.chars.iter().rev().map(|(p, _)| *p).find(|p| *p < at)
 }
 
-/// The character after a place, in its line; `None` at the end.
+/// Returns the next character in the logical line.
 pub(super) fn right(vt: &Vt, at: Pos) -> Option<Pos> {
-    let l = Logical::at(vt, at.line);
+    let l = LogicalLine::at(vt, at.line);
     l.chars.get(l.chars.partition_point(|(p, _)| *p <= at)).map(|(p, _)| *p)
 }
 
-/// Where the next word begins.
-pub(super) fn word_right(vt: &Vt, at: Pos, words: Words) -> Pos {
-    let l = Logical::at(vt, at.line);
+/// Returns the start of the next word.
+pub(super) fn word_right(vt: &Vt, at: Pos, words: WordKind) -> Pos {
+    let l = LogicalLine::at(vt, at.line);
     let mut i = l.index(at).unwrap_or(0);
     let here = words.at(&l, i);
     while i < l.chars.len() && here != Class::Blank && words.at(&l, i) == here {
@@ -97,16 +97,16 @@ pub(super) fn word_right(vt: &Vt, at: Pos, words: Words) -> Pos {
         i += 1;
     }
     if i < l.chars.len() {
-        return l.place(i);
+        return l.position(i);
     }
     l.next(vt).map_or_else(|| l.end(), |n| n.first_word())
 }
 
-/// Where the word ends, or the next one when the place is an end already.
-pub(super) fn word_end(vt: &Vt, at: Pos, words: Words) -> Pos {
-    let mut l = Logical::at(vt, at.line);
+/// Returns the next word end after `at`.
+pub(super) fn word_end(vt: &Vt, at: Pos, words: WordKind) -> Pos {
+    let mut l = LogicalLine::at(vt, at.line);
     let mut i = l.chars.partition_point(|(p, _)| *p <= at);
-    for _ in 0..LINES_MAX {
+    for _ in 0..MAX_LINES {
         while i < l.chars.len() && words.at(&l, i) == Class::Blank {
             i += 1;
         }
@@ -115,7 +115,7 @@ pub(super) fn word_end(vt: &Vt, at: Pos, words: Words) -> Pos {
             while i + 1 < l.chars.len() && words.at(&l, i + 1) == here {
                 i += 1;
             }
-            return l.place(i);
+            return l.position(i);
         }
         match l.next(vt) {
             Some(n) => (l, i) = (n, 0),
@@ -125,33 +125,33 @@ pub(super) fn word_end(vt: &Vt, at: Pos, words: Words) -> Pos {
     l.end()
 }
 
-/// Behind the end of the word, or of the next one: where emacs goes.
+/// Returns the position after the next word end, as in emacs.
 pub(super) fn word_after(vt: &Vt, at: Pos) -> Pos {
-    let mut l = Logical::at(vt, at.line);
+    let mut l = LogicalLine::at(vt, at.line);
     let mut i = l.chars.partition_point(|(p, _)| *p < at);
-    for _ in 0..LINES_MAX {
-        while i < l.chars.len() && Words::Plain.at(&l, i) == Class::Blank {
+    for _ in 0..MAX_LINES {
+        while i < l.chars.len() && WordKind::Plain.at(&l, i) == Class::Blank {
             i += 1;
         }
         if i < l.chars.len() {
-            while i < l.chars.len() && Words::Plain.at(&l, i) == Class::Word {
+            while i < l.chars.len() && WordKind::Plain.at(&l, i) == Class::Word {
                 i += 1;
             }
-            return l.place(i);
+            return l.position(i);
         }
         match l.next(vt) {
             Some(n) => (l, i) = (n, 0),
             None => break,
         }
     }
-    l.place(l.chars.len())
+    l.position(l.chars.len())
 }
 
-/// Where the word begins, or the one before.
-pub(super) fn word_left(vt: &Vt, at: Pos, words: Words) -> Pos {
-    let mut l = Logical::at(vt, at.line);
+/// Returns the last word start before `at`.
+pub(super) fn word_left(vt: &Vt, at: Pos, words: WordKind) -> Pos {
+    let mut l = LogicalLine::at(vt, at.line);
     let mut i = l.chars.partition_point(|(p, _)| *p < at);
-    for _ in 0..LINES_MAX {
+    for _ in 0..MAX_LINES {
         while i > 0 && words.at(&l, i - 1) == Class::Blank {
             i -= 1;
         }
@@ -160,11 +160,11 @@ pub(super) fn word_left(vt: &Vt, at: Pos, words: Words) -> Pos {
             while i > 0 && words.at(&l, i - 1) == here {
                 i -= 1;
             }
-            return l.place(i);
+            return l.position(i);
         }
         match l.previous(vt) {
             // vi stops at an empty line, emacs does not.
-            Some(p) if p.is_blank() && words != Words::Plain => return p.start(),
+            Some(p) if p.is_blank() && words != WordKind::Plain => return p.start(),
             Some(p) => {
                 i = p.chars.len();
                 l = p;
@@ -175,12 +175,12 @@ pub(super) fn word_left(vt: &Vt, at: Pos, words: Words) -> Pos {
     l.start()
 }
 
-/// The next blank line in a direction, behind the text that lies between; the end of the text when there is none.
+/// Returns the first blank line beyond the next paragraph, or else the end of the text.
 pub(super) fn paragraph(vt: &Vt, at: Pos, up: bool) -> Pos {
-    let step = |l: &Logical| if up { l.previous(vt) } else { l.next(vt) };
-    let mut l = Logical::at(vt, at.line);
+    let step = |l: &LogicalLine| if up { l.previous(vt) } else { l.next(vt) };
+    let mut l = LogicalLine::at(vt, at.line);
     let mut text = !l.is_blank();
-    for _ in 0..LINES_MAX {
+    for _ in 0..MAX_LINES {
         match step(&l) {
             Some(n) => l = n,
             None => break,
@@ -195,20 +195,20 @@ pub(super) fn paragraph(vt: &Vt, at: Pos, up: bool) -> Pos {
 
 const BRACKETS: &[(char, char)] = &[('(', ')'), ('[', ']'), ('{', '}'), ('<', '>')];
 
-/// The bracket that belongs to the one at a place, or to the first one after it in the line.
+/// Returns the match of the first bracket at or after `at` in its line.
 pub(super) fn bracket(vt: &Vt, at: Pos) -> Option<Pos> {
-    let mut l = Logical::at(vt, at.line);
+    let mut l = LogicalLine::at(vt, at.line);
     let from = l.chars.partition_point(|(p, _)| *p < at);
     let pair = |c: char| BRACKETS.iter().find(|(a, b)| *a == c || *b == c);
     let (mut i, (open, close)) = (from..l.chars.len()).find_map(|i| Some((i, *pair(l.char(i)?)?)))?;
     let forward = l.char(i) == Some(open);
     let mut depth = 0_u32;
-    for _ in 0..LINES_MAX {
+    for _ in 0..MAX_LINES {
         while let Some(c) = l.char(i) {
             if c == open || c == close {
                 depth = if (c == open) == forward { depth + 1 } else { depth - 1 };
                 if depth == 0 {
-                    return Some(l.place(i));
+                    return Some(l.position(i));
                 }
             }
             match if forward { Some(i + 1) } else { i.checked_sub(1) } {
@@ -222,60 +222,59 @@ pub(super) fn bracket(vt: &Vt, at: Pos) -> Option<Pos> {
     None
 }
 
-/// A character that is looked for in the line.
+/// A search for a character within the line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Find {
-    /// The character.
-    pub(super) what: char,
+pub(super) struct CharSearch {
+    pub(super) target: char,
     /// Towards the beginning of the line.
     pub(super) back: bool,
     /// Stops one character before it.
     pub(super) till: bool,
 }
 
-/// Where a character is found. `again` passes over the one that a search before has stopped in front of.
-pub(super) fn find(vt: &Vt, at: Pos, f: Find, again: bool) -> Option<Pos> {
-    let l = Logical::at(vt, at.line);
+/// Finds a character. With `again`, it skips the one that the previous search stopped in front of.
+pub(super) fn find(vt: &Vt, at: Pos, f: CharSearch, again: bool) -> Option<Pos> {
+    let l = LogicalLine::at(vt, at.line);
     let here = l.index(at)?;
     let skip = 1 + usize::from(again && f.till);
     let i = if f.back {
         (0..(here + 1).saturating_sub(skip))
             .rev()
-            .find(|i| l.char(*i) == Some(f.what))?
+            .find(|i| l.char(*i) == Some(f.target))?
     } else {
-        (here + skip..l.chars.len()).find(|i| l.char(*i) == Some(f.what))?
+        (here + skip..l.chars.len()).find(|i| l.char(*i) == Some(f.target))?
     };
-    Some(l.place(match (f.till, f.back) {
+    Some(l.position(match (f.till, f.back) {
         (false, _) => i,
         (true, true) => i + 1,
         (true, false) => i - 1,
     }))
 }
 
-/// The ends of the word at a place (the place itself, where there is none).
+/// Returns both ends of the word at `at`, or `at` twice if there is none.
 pub(crate) fn word_at(vt: &Vt, at: Pos) -> (Pos, Pos) {
-    let l = Logical::at(vt, at.line);
+    let l = LogicalLine::at(vt, at.line);
     let Some(i) = l.index(at) else { return (at, at) };
-    let here = Words::Path.at(&l, i);
-    // A click behind the end of the line is on nothing.
-    if here == Class::Blank || (l.place(i + 1) <= at && i + 1 == l.chars.len()) {
+    let here = WordKind::Path.at(&l, i);
+    // A click beyond the end of the line selects nothing.
+    if here == Class::Blank || (l.position(i + 1) <= at && i + 1 == l.chars.len()) {
         return (at, at);
     }
-    let same = |i: &usize| Words::Path.at(&l, *i) == here;
+    let same = |i: &usize| WordKind::Path.at(&l, *i) == here;
     let start = (0..=i).rev().take_while(same).last().unwrap_or(i);
     let end = (i..l.chars.len()).take_while(same).last().unwrap_or(i);
-    (l.place(start), l.place(end))
+    (l.position(start), l.position(end))
 }
 
-/// The word at a place or after it that a search takes from there, and where it begins.
+/// Returns the start and text of the word at or after `at`, for a search.
 pub(super) fn word_text(vt: &Vt, at: Pos) -> Option<(Pos, String)> {
-    let l = Logical::at(vt, at.line);
+    let l = LogicalLine::at(vt, at.line);
     let from = l.index(at)?;
-    let word = |i: usize| Words::Small.at(&l, i) == Class::Word;
+    let word = |i: usize| WordKind::Small.at(&l, i) == Class::Word;
     let i = (from..l.chars.len()).find(|i| word(*i))?;
     let start = (0..=i).rev().take_while(|i| word(*i)).last().unwrap_or(i);
     let text = (start..l.chars.len())
         .take_while(|i| word(*i))
         .filter_map(|i| l.char(i));
-    Some((l.place(start), text.collect()))
+    Some((l.position(start), text.collect()))
 }
